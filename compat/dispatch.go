@@ -178,6 +178,9 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 	case op.Command != nil:
 		c.beforeRemoval(op.Command)
 		c.writes.Add(1)
+		if set, ok := op.Command.(*engine.StringSet); ok && mergeSet(c, set, args, op.Size) {
+			return
+		}
 		if op.Size > inlineBytesMax && uploadable(op.Command) {
 			c.submitBulk(op)
 			return

@@ -6,15 +6,17 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/replies"
+	"tercet.dev/tercet/compat/internal/setrun"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 )
 
 // commandRun merges consecutive pipelined commands into one engine command, so that the per-command cost is paid once. It merges XADDs to
-// one stream that differ only in their fields, or single-ID XACKs in one group. A run is sent before the reader reads again or blocks, so
-// it adds no delay.
+// one stream that differ only in their fields, single-ID XACKs in one group, or SETs without options. A run is sent before the reader reads
+// again or blocks, so it adds no delay.
 type commandRun struct {
 	// slot is the position in the reply queue for the replies of the pipelined commands that are being merged into one proposal, or nil.
 	slot *replies.Slot
@@ -27,13 +29,15 @@ type commandRun struct {
 	// When merging XACKs: group is their consumer group, and ids the entry IDs collected so far. ids is empty when merging XADDs.
 	group []byte
 	ids   []engine.StreamID
+	// sets is non-nil when merging SETs.
+	sets *setrun.Run
 }
 
 // submitAdd submits an XADD that has the ID * and no IDMP, DELAY or RETENTION option, merging it with the preceding XADDs if possible. size
 // estimates its encoded size.
 func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
 	r := &c.runs
-	if r.slot != nil && len(r.ids) == 0 && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.replies.ExtendRun(r.slot, size) {
+	if r.cmd != nil && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.replies.ExtendRun(r.slot, size) {
 		if cap(r.cmd)-len(r.cmd) < size {
 			// Grow the merged command for the XADDs that may follow in the read buffer too, by at most three times its current size.
 			r.cmd = slices.Grow(r.cmd, size+min(3*len(r.cmd), c.r.Buffered()))
@@ -62,13 +66,37 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r.ids = append(r.ids, ack.IDs[0])
 }
 
+// mergeSet submits a SET as part of an MSET, and reports whether it could.
+func mergeSet(c *conn, set *engine.StringSet, args [][]byte, size int) bool {
+	r := &c.runs
+	if r.sets == nil && c.r.Buffered() == 0 || !setrun.Accepts(args) || !c.s.cluster.Reached(feature.Level4) {
+		return false
+	}
+	if c.s.routes != nil && c.s.routes.MayHaveMoved(set.Key) { // its refusal would be that of all
+		return false
+	}
+	if r.sets == nil || !r.sets.Takes(c.db) || !c.replies.ExtendRun(r.slot, size) {
+		c.beforeWrite()
+		r.slot = c.beginRun(formatCall, formatSets, size)
+		r.sets = setrun.New(c.db)
+	}
+	r.sets.Add(args)
+	return true
+}
+
+func formatSets(w *resp.Buffer, n int, r *engine.Result, err error) {
+	for range n {
+		render.Outcome(w, formatCall, r, err)
+	}
+}
+
 // beginRun submits the commands merged so far, and returns the reply queue position for a new run of merged commands.
 func (c *conn) beginRun(format render.Func, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *replies.Slot {
 	c.passOn()
 	return c.replies.EnqueueRun(format, formatRun, size)
 }
 
-// sendRun submits the buffered batch: either merged XADDs or XACKs, or queued scripts. A connection never buffers both at once.
+// sendRun submits the buffered batch: either merged commands or queued scripts. A connection never buffers both at once.
 func (c *conn) sendRun() {
 	c.scripts.Run()
 	r := &c.runs
@@ -79,8 +107,10 @@ func (c *conn) sendRun() {
 	if len(r.ids) > 0 {
 		ack := engine.StreamAck{Key: argv.View(r.key), Group: argv.View(r.group), IDs: r.ids, Each: len(r.ids) > 1}
 		cmd = ack.AppendTo(make([]byte, 0, s.Size()))
+	} else if r.sets != nil {
+		cmd = r.sets.End()
 	}
-	r.slot, r.cmd, r.ids = nil, nil, nil
+	r.slot, r.cmd, r.ids, r.sets = nil, nil, nil, nil
 	_, complete := s.Callbacks()
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Origin: c.tracking.noLoop}, complete)
 }

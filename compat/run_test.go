@@ -7,9 +7,13 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
 )
 
 // TestRuns: XADDs that stand together in a pipeline and differ in their fields alone are one command, and so are XACKs in one group;
@@ -148,4 +152,47 @@ func testGetThen(t *testing.T, line, reply string) {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
+}
+
+// movedKey is a node on which the topic "t" has moved to another cell.
+type movedKey struct{ *raft.Node }
+
+func (movedKey) MayHaveMoved(key string) bool { return key == "t" }
+
+func TestMergedSetsKeepTheirOwnOutcomes(t *testing.T) {
+	t.Parallel()
+	node := servertest.Nodes(t, 1)[0]
+	_, addr := start(t, Options{Backend: movedKey{node}})
+	raise := (&seal.Command{Op: seal.Raise, Topic: "t", Epoch: 1}).Encode()
+	if r, err := node.Propose(t.Context(), raft.Proposal{Command: raise}); err != nil || r.Code != errs.OK {
+		t.Fatal(r.Code, err)
+	}
+	steps := [][2]string{
+		{"SET a 1 EX 100", "+OK"}, {"XADD s 1-1 f v", "$3|1-1"}, {"SET a 2", "+OK"}, {"SET t v", "-" + render.CodeText(errs.Moved)},
+		{"SET s 3", "+OK"}, {"SET " + strings.Repeat("k", limits.KeyBytesMax+1) + " v", "-" + render.CodeText(errs.InvalidName)},
+		{"SET b 4", "+OK"}, {"SET b 5", "+OK"}, {"SET b 6 NX", "$-1"}, {"SET c 7", "+OK"}, {"XADD u 1-* f v", "$3|1-0"},
+		{"SET d 8", "+OK"}, {"SELECT 1", "+OK"}, {"SET a 9", "+OK"}, {"SET e 9", "+OK"}, {"SELECT 0", "+OK"},
+		{"TTL a", ":-1"}, {"MGET a s b c d", "*5|$1|2|$1|3|$1|5|$1|7|$1|8"}, {"EXISTS e", ":0"},
+	}
+	for i := range 1000 {
+		steps = append(steps, [2]string{fmt.Sprint("SET k", i, " ", i), "+OK"})
+	}
+	for i := range 1000 {
+		steps = append(steps, [2]string{fmt.Sprint("INCR k", i), fmt.Sprint(":", i+1)})
+	}
+	var lines []string
+	for _, step := range steps {
+		lines = append(lines, step[0])
+	}
+	for i, reply := range dial(t, addr).together(lines...) {
+		if reply != steps[i][1] {
+			t.Errorf("%.40s: %s, want %s", lines[i], reply, steps[i][1])
+		}
+	}
+
+	// A silent SELECT puts no reply between the SETs.
+	c := dial(t, addr)
+	c.raw("CLIENT REPLY OFF\r\nSET x 0\r\nSELECT 1\r\nSET x 1\r\nCLIENT REPLY ON\r\n")
+	c.wantReply("CLIENT REPLY ON", "+OK")
+	c.check([][2]string{{"GET x", "$1|1"}, {"SELECT 0", "+OK"}, {"GET x", "$1|0"}})
 }

@@ -21,7 +21,7 @@ func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int)
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}, complete)
 }
 
-// passOn sends the commands that this connection has buffered for batching: merged XADDs or XACKs and queued scripts go to the leader, and
+// passOn sends the commands that this connection has buffered for batching: merged commands and queued scripts go to the leader, and
 // forwarded commands to the upstream server.
 func (c *conn) passOn() {
 	c.sendRun()

@@ -157,6 +157,7 @@ func cmdMSet(k *Keyspace, args [][]byte) Value {
 	}
 	for i := 1; i < len(args); i += 2 {
 		k.putString(k.open(args[i]), args[i+1], Expiry{})
+		k.closeObjects()
 	}
 	return OK
 }

@@ -19,14 +19,20 @@ type workspace struct {
 
 var workspaces = sync.Pool{New: func() any { return new(workspace) }}
 
-func (w *workspace) release() {
+// closeObjects ends the use of all open objects, so that their memory serves the next ones.
+func (w *workspace) closeObjects() {
 	for i := range w.opened {
 		w.objects[i] = object{row: w.objects[i].row}
 	}
+	w.opened = 0
+}
+
+func (w *workspace) release() {
+	w.closeObjects()
 	if w.editsTaken {
 		clear(w.edits[:])
 	}
-	w.opened, w.space, w.used, w.editsTaken = 0, w.space[:0], 0, false
+	w.space, w.used, w.editsTaken = w.space[:0], 0, false
 	workspaces.Put(w)
 }
 

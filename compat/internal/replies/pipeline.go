@@ -28,10 +28,10 @@ func (q *Queue) EnqueueRun(format render.Func, formatRun func(w *resp.Buffer, n 
 // Size returns the bytes of the slot's commands.
 func (s *Slot) Size() int { return s.size }
 
-// runBytesMax limits the size of merged XADDs or XACKs, so that several fit in a log entry with other clients' commands.
+// runBytesMax limits the size of merged commands, so that several fit in a log entry with other clients' commands.
 const runBytesMax = 64 << 10
 
-// ExtendRun reserves room for one more XADD or XACK in the batch that is being merged. It returns false if another reply was queued in
+// ExtendRun reserves room for one more command in the batch that is being merged. It returns false if another reply was queued in
 // between, CLIENT REPLY or the RESP version has changed, or the batch or the pipeline is full.
 func (q *Queue) ExtendRun(s *Slot, size int) bool {
 	if q.skipReply || q.noReply != s.silent || q.w.V3 != s.v3 || s.size+size > runBytesMax {

@@ -19,7 +19,7 @@ type Slot struct {
 	// raw is an encoded reply. If it is nil, format formats the reply once the result arrives.
 	raw    []byte
 	format render.Func
-	// run is the number of replies that this queue element stands for, if pipelined XADDs or XACKs were merged into one engine command. It
+	// run is the number of replies that this queue element stands for, if pipelined commands were merged into one engine command. It
 	// is 0 for an ordinary command.
 	run int
 	// formatRun writes the replies of n merged commands.
