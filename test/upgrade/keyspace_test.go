@@ -71,12 +71,17 @@ func (d *dataset) useValkey(s *session, runs int) {
 	expect("APPEND $uploaded !", int64(len(large)+1))
 	expect("GET $uploaded", large+"!")
 
-	// The session has one connection and no other user, so these form a transaction.
-	expect("MULTI", "OK")
-	for _, line := range []string{"INCR $counter", "EVAL " + script + " 1 $counter", "SET $uploaded " + large, "RPUSH $jobs job"} {
-		expect(line, "QUEUED")
+	// One batch, or the client's keepalive PING could join the transaction.
+	var batch valkey.Commands
+	for _, line := range []string{"MULTI", "INCR $counter", "EVAL " + script + " 1 $counter", "SET $uploaded " + large, "RPUSH $jobs job", "EXEC"} {
+		batch = append(batch, s.resp.B().Arbitrary(strings.Fields(d.expand(line))...).Build())
 	}
-	expect("EXEC", []any{count + 3, count + 4, "OK", int64(1)})
+	want := []any{"OK", "QUEUED", "QUEUED", "QUEUED", "QUEUED", []any{count + 3, count + 4, "OK", int64(1)}}
+	for i, result := range s.resp.DoMulti(s.t.Context(), batch...) {
+		if got, err := result.ToAny(); err != nil || !reflect.DeepEqual(got, want[i]) {
+			s.t.Errorf("%s: reply %d of the transaction: %v (%v), want %v", s.node.ID, i, got, err, want[i])
+		}
+	}
 	expect("EVAL_RO return(redis.call('STRLEN',KEYS[1])) 1 $uploaded", int64(len(large)))
 	expect("BLPOP $jobs 60", []any{d.expand("$jobs"), "job"})
 }
