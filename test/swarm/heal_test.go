@@ -108,7 +108,7 @@ func (w *world) revive(c *cell) error {
 			continue
 		}
 		code, _ := n.Process().WaitExit(time.Second)
-		advice := launch.Tail(n.Log, 3)
+		advice := strings.ReplaceAll(launch.Tail(n.Log, 3), n.Data, "DIR") // the path has the scenario's name
 		w.Logf("  %s has exited with %d: %s", n.ID, code, advice)
 		switch {
 		case n.harmed && len(intact) == 1 && strings.Contains(advice, "cluster recover"):
