@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // StateHash returns the applied index and the hash of the replicated state in memory, which is equal on all replicas at that index.
@@ -81,18 +82,18 @@ func blockRows(st *store.Store, t *topic.Topic, b *block.Block, visit func(key, 
 		return nil
 	}
 	err := visit(st.Key(store.RowBlock, t.Inc, b.Base), b.AppendHeader(nil))
-	keys := [][]byte{st.Key(store.RowByStream, t.Inc, b.Stream.Ms, b.Stream.Seq, b.Base)}
+	var keys [][]byte
+	if topic.Indexed(b, st.Level) {
+		keys = append(keys, st.Key(store.RowByStream, t.Inc, b.Stream.Ms, b.Stream.Seq, b.Base))
+	}
 	if err == nil && b.Refs == nil {
 		var payload []byte
 		if payload, err = logicalPayload(st, t, b); err == nil {
 			err = visit(nil, payload)
 		}
-		byIndex := topic.SplitKey(st, t.Inc, b.Index)
-		split, readErr := st.Get(byIndex, func([]byte) error { return nil })
-		if !split {
-			byIndex = st.Key(store.RowByIndex, t.Inc, b.Index)
+		if st.Level < feature.Level5 { // the parts of a split block share this row, and any may delete it
+			keys = append(keys, st.Key(store.RowByIndex, t.Inc, b.Index))
 		}
-		keys, err = append(keys, byIndex), cmp.Or(err, readErr)
 	}
 	for _, r := range b.Refs {
 		if r.Expiry() > now {

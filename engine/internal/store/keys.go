@@ -11,8 +11,8 @@ import (
 // Row kinds. A key begins with its kind and the shard. Each comment gives the rest of the key, the value, and when the row is written.
 const (
 	RowBlock        = 'M' // topic, base offset -> block header and payload location; only the location is ever updated
-	RowByIndex      = 'I' // topic, raft index -> base offset; written once
-	RowByStream     = 'X' // topic, stream ID, base offset -> raft index; written once
+	RowByIndex      = 'I' // topic, raft index -> base offset; written once, for the blocks of topic.Indexed
+	RowByStream     = 'X' // topic, stream ID, base offset -> raft index; like RowByIndex
 	RowExpiry       = 'E' // expiry tick, raft index, 1 for references -> blocks; written once
 	RowTopic        = 'T' // topic -> topic; checkpoint
 	RowGroup        = 'G' // topic, group -> group; checkpoint

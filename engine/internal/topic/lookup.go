@@ -190,96 +190,15 @@ func (ts *Set) ByID(t *Topic, id proto.MessageID) (*block.Block, uint32, error) 
 		}
 		return t.openBlock, i, nil
 	}
-	// Rows of this and later entries may survive from before a crash. They must stay invisible until they are replayed.
-	if id.Index >= ts.Store.Index && !ts.Store.SeeLaterRows && (ts.Store.Applying || id.Index > ts.Store.Index) {
-		return nil, 0, nil
-	}
-	live := t.recent[t.head:]
-	var b *block.Block
-	if n := len(live); n > 0 && id.Index >= live[0].Index {
-		k := sort.Search(n, func(i int) bool { return live[i].Index >= id.Index })
-		if k < n && live[k].Refs != nil {
-			k++ // a log entry's block of due delayed messages precedes its block of new ones
-		}
-		if k == n || live[k].Index != id.Index {
-			if !ts.Store.SeeLaterRows {
-				return nil, 0, nil
-			}
-		} else {
-			b = live[k]
-		}
-	}
+	b, err := ts.blockOfID(t, id)
 	if b == nil {
-		var base uint64
-		found, err := ts.Store.Get(ts.Store.Key(store.RowByIndex, t.Inc, id.Index), func(row []byte) error {
-			r := proto.NewReader(row)
-			base = r.Uvarint()
-			return r.Err()
-		})
-		if err != nil {
-			return nil, 0, err
-		}
-		if !found {
-			return ts.inSplitBlock(t, id)
-		}
-		if b, err = ts.BlockFor(t, base); err != nil {
-			return nil, 0, err
-		}
-		if b == nil || b.Base != base {
-			return nil, 0, nil // the block expired, and a checkpoint has deleted its header
-		}
+		return nil, 0, err
 	}
 	i, ok := b.ByPos(id.Pos)
-	if !ok && b.Own {
-		return ts.inSplitBlock(t, id)
-	}
 	if !ok || t.Removed(b.Base+uint64(i)) {
 		return nil, 0, nil
 	}
 	return b, i, nil
-}
-
-// seekID returns the offset from which to scan for the first live entry whose ID is at least id. The offset is at that entry or shortly
-// before it.
-func (ts *Set) seekID(t *Topic, id proto.StreamID) (uint64, error) {
-	if t.openBlock != nil && t.openBlock.Count > 0 && !proto.Less(id, t.openBlock.Stream) {
-		return t.openBlock.Base + uint64(t.openBlock.SearchID(id)), nil
-	}
-	live := t.recent[t.head:]
-	if k := sort.Search(len(live), func(i int) bool { return proto.Less(id, live[i].Stream) }); k > 0 {
-		return live[k-1].Base + uint64(live[k-1].SearchID(id)), nil
-	}
-	return ts.seekStored(t, id)
-}
-
-func (ts *Set) seekStored(t *Topic, id proto.StreamID) (off uint64, err error) {
-	defer ts.Store.RecoverCorruption(&err)
-	start := max(t.first, t.floor.Offset)
-	c := ts.Store.Cursor(ts.Store.Key(store.RowByStream, t.Inc), ts.Store.Key(store.RowByStream, t.Inc+1))
-	defer c.Close(&err)
-	key := ts.Store.Key(store.RowByStream, t.Inc, id.Ms, id.Seq, ^uint64(0))
-	for ok := c.SeekLT(key); ok; ok = c.Prev() {
-		base, r := c.Part(3), proto.NewReader(c.Value())
-		index := r.Uvarint()
-		if err := r.Err(); err != nil {
-			return 0, fmt.Errorf("engine: ID row of the block at offset %d: %w", base, err)
-		}
-		if !ts.Store.SeeLaterRows && (index > ts.Store.Index || ts.Store.Applying && index == ts.Store.Index) {
-			continue // written by a Raft entry that has not been replayed yet
-		}
-		if base < start {
-			return start, nil
-		}
-		b, err := ts.BlockFor(t, base)
-		if err != nil {
-			return 0, err
-		}
-		if b == nil || b.Base != base {
-			return max(base, start), nil // the block's header has been deleted
-		}
-		return max(base+uint64(b.SearchID(id)), start), nil
-	}
-	return start, nil
 }
 
 // FirstFromID returns the first entry that is live at now and whose ID is at least id, or a nil block.

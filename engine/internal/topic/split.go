@@ -1,13 +1,7 @@
 package topic
 
 import (
-	"encoding/binary"
-
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -41,43 +35,10 @@ func (ts *Set) GrowOpen(factor int) {
 	}
 }
 
-// appendOpen appends the blocks in which a topic's open block is stored, and writes the row that
-// finds them by log index.
-func (ts *Set) appendOpen(blocks []*block.Block, batch *pebble.Batch, t *Topic) []*block.Block {
-	b := t.openBlock
-	row := binary.AppendUvarint(ts.Store.RowBuf[:0], b.Base)
+// appendSplit appends the blocks in which an open block is stored.
+func (ts *Set) appendSplit(blocks []*block.Block, b *block.Block) []*block.Block {
 	if ts.Store.Level < feature.Level5 || !b.Own || b.Bytes <= splitBytes {
-		ts.Store.Put(batch, row, store.RowByIndex, t.Inc, b.Index)
 		return append(blocks, b)
 	}
-	_ = batch.Set(SplitKey(ts.Store, t.Inc, b.Index), binary.AppendUvarint(row, b.End()), nil)
 	return append(blocks, b.Split(splitBytes)...)
-}
-
-// SplitKey returns the key of the row with the range of offsets of a split block. Unlike an
-// ordinary block's row it is not deleted with a block, but when the topic's floor passes it.
-func SplitKey(st *store.Store, topic, index uint64) []byte {
-	return st.Key(store.RowByIndex, topic, index, 0)
-}
-
-// inSplitBlock is ByID for a message whose block was split.
-func (ts *Set) inSplitBlock(t *Topic, id proto.MessageID) (*block.Block, uint32, error) {
-	var lo, hi uint64
-	_, err := ts.Store.Get(SplitKey(ts.Store, t.Inc, id.Index), func(row []byte) error {
-		r := proto.NewReader(row)
-		lo, hi = r.Uvarint(), r.Uvarint()
-		return r.Err()
-	})
-	for err == nil && lo < hi {
-		var b *block.Block
-		mid := lo + (hi-lo)/2
-		if b, err = ts.BlockFor(t, mid); b == nil || b.Base >= hi || id.Pos < b.PosOf(0) {
-			hi = mid
-		} else if i, ok := b.ByPos(id.Pos); ok && !t.Removed(b.Base+uint64(i)) {
-			return b, i, nil
-		} else {
-			lo = b.End()
-		}
-	}
-	return nil, 0, err
 }

@@ -110,6 +110,9 @@ func (ts *Set) RemoveBlock(batch *pebble.Batch, inc, base uint64, gone *GoneBloc
 	}
 	gone.note(b)
 	_ = batch.Delete(ts.Store.Key(store.RowBlock, inc, base), nil)
+	if !Indexed(b, ts.Store.CurrentLevel()) {
+		return nil // rows from a lower level go when the floor passes them
+	}
 	if b.Refs == nil {
 		_ = batch.Delete(ts.Store.Key(store.RowByIndex, inc, b.Index), nil)
 	}

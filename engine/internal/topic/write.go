@@ -25,7 +25,8 @@ func (ts *Set) PutBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, err
 	}
 	for _, t := range ts.Open {
 		first := len(blocks)
-		blocks = ts.appendOpen(blocks, batch, t)
+		ts.putByIndex(batch, t.openBlock)
+		blocks = ts.appendSplit(blocks, t.openBlock)
 		for _, b := range blocks[first:] {
 			if err := ts.putBlock(batch, t, b, entry, entryBytes); err != nil {
 				return nil, err
@@ -103,7 +104,7 @@ func (ts *Set) copyBlock(t *Topic, b *block.Block, entry []byte) (err error) {
 func (ts *Set) putHeader(batch *pebble.Batch, b *block.Block) {
 	ts.Store.RowBuf = b.AppendRow(ts.Store.RowBuf[:0])
 	ts.Store.Put(batch, ts.Store.RowBuf, store.RowBlock, b.Topic, b.Base)
-	ts.Store.Put(batch, binary.AppendUvarint(ts.Store.RowBuf[:0], b.Index), store.RowByStream, b.Topic, b.Stream.Ms, b.Stream.Seq, b.Base)
+	ts.putByStream(batch, b)
 	ts.putPostings(batch, b, b.Deployments())
 }
 
