@@ -507,7 +507,9 @@ func TestExecOfOthers(t *testing.T) {
 		}
 	}))
 	defer refusing.Close()
-	script := fmt.Sprintf(`cd %s; test $(cat) = quick || { until test -e refused; do sleep 0.02; done; sleep 0.2; touch done; }`, dir)
+	// The quick command waits for the slow one to start, because no command starts after the refusal.
+	script := fmt.Sprintf(`cd %s; await() { until test -e $1; do sleep 0.02; done; }
+		if test $(cat) = quick; then await started; else touch started; await refused; sleep 0.2; touch done; fi`, dir)
 	code, _, stderr := invoke("", "receive", "jobs", "--max", "2", "--parallel", "2", "--exec", script, "--server", refusing.URL)
 	if _, err := os.Stat(filepath.Join(dir, "done")); err != nil || code != cli.ExitPrecondition {
 		t.Errorf("exit %d, %v: %s", code, err, stderr)
