@@ -27,6 +27,9 @@ func TestBrowser(t *testing.T) {
 	t.Cleanup(func() {
 		dev.Signal(syscall.SIGINT)
 		dev.WaitExit(time.Minute)
+		if t.Failed() {
+			t.Logf("tercet dev:\n%s", dev.Log())
+		}
 	})
 	var cluster string
 	harness.Until(t, time.Minute, "tercet dev to print its nodes", func() error {

@@ -428,10 +428,17 @@ test("transfer leadership, kill the leader and watch the failover", async () => 
   await confirm("Transfer leadership");
   await see(`All 3 nodes are in sync and ${victim} is the leader.`);
 
+  const { term } = await api("GET", "/v1/cluster");
   await click("Kill", region(`Node ${victim}`));
   await confirm("Kill node");
-  await see(new RegExp(`All 3 nodes are in sync and (?!${victim})`));
-  assert.notEqual(await region("Elections").locator("tbody strong").first().textContent(), victim);
+  // Any node can win: the victim is back after 2 seconds, and a busy machine may elect no leader by then.
+  const elections = region("Elections").locator("tbody tr");
+  const victimsTerm = page.getByRole("cell", { name: String(term), exact: true });
+  await elections.and(page.locator("tr + tr")).filter({ has: victimsTerm }).waitFor();
+  const latestIs = (id) => page.locator("body").filter({ has: elections.first().getByText(id, { exact: true }) });
+  const healthy = cluster.nodes.map(({ id }) => latestIs(id).getByText(`All 3 nodes are in sync and ${id} is the leader.`));
+  await healthy.reduce((a, b) => a.or(b)).first().waitFor();
+  assert.throws(() => process.kill(cluster.nodes.find((node) => node.id === victim).pid, 0), { code: "ESRCH" });
   assert.match(await readFile(home.log, "utf8"), /audit: who=\S*root.*kill/);
 });
 
