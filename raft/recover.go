@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -138,7 +139,8 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool, first ...en
 		return report, err
 	}
 	report.ClusterID = next.Cluster
-	err = appendTakeover(log, eng, last, hraft.Server{ID: hraft.ServerID(self), Address: addr}, next.Cluster, countVoters(config), first...)
+	err = appendTakeover(log, eng, last, hraft.Server{ID: hraft.ServerID(self), Address: addr}, next.Cluster,
+		countVoters(config), report.Applied, first...)
 	if err != nil || len(first) == 0 {
 		return report, err
 	}
@@ -169,7 +171,7 @@ func newClusterID() string {
 // appendTakeover appends, in a new term after last, the entries that make self the only member of a cluster with a new ID. voters is the
 // old cluster's number of voters, which stays the number of zones that durability "all" requires.
 func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, self hraft.Server, clusterID string, voters int,
-	also ...engine.Command) error {
+	committed uint64, also ...engine.Command) error {
 	current, err := log.GetUint64(replica.CurrentTerm)
 	if err != nil {
 		return err
@@ -186,6 +188,9 @@ func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, sel
 	if voters > 1 {
 		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // record how many zones durability "all" requires, unless a number is recorded already
 	}
+	record := engine.Document{Table: seal.TakeoversTable, Key: clusterID, IfAbsent: true,
+		Value: strconv.AppendUint(nil, committed, 10)}
+	eb.Add(0, 0, 0, record.AppendTo(nil))
 	for _, c := range also {
 		eb.Add(0, 0, 0, c.AppendTo(nil))
 	}

@@ -72,7 +72,8 @@ func startLog(d *datadir.Dir, eng *engine.Engine) (err error) {
 	}
 	// The address here is a placeholder: the only member of a cluster corrects its own address when it starts.
 	self := hraft.Server{ID: hraft.ServerID(d.Identity.ID()), Address: "restored:0"}
-	return appendTakeover(log, eng, hraft.Log{Index: last.Index, Term: last.Term}, self, d.Identity.Cluster, countVoters(config))
+	return appendTakeover(log, eng, hraft.Log{Index: last.Index, Term: last.Term}, self, d.Identity.Cluster,
+		countVoters(config), last.Index)
 }
 
 // installBackup installs the backup's checkpoint, replays the log entries that follow it, and checkpoints the result.
