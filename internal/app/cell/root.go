@@ -51,6 +51,24 @@ func (r *Router) AtRoot(e server.Extension, table string, patterns ...string) se
 	return e
 }
 
+// GuardCredentials makes a restored root refuse the PUT routes of an extension, with which a
+// revoked token could create a credential.
+func (r *Router) GuardCredentials(e server.Extension) server.Extension {
+	e.Routes = slices.Clone(e.Routes)
+	for i, guarded := range e.Routes {
+		if guarded.Method != http.MethodPut {
+			continue
+		}
+		e.Routes[i].Handle = func(c *server.Call) (int, any, error) {
+			if err := r.net.CheckCurrent(); err != nil {
+				return 0, nil, err
+			}
+			return guarded.Handle(c)
+		}
+	}
+	return e
+}
+
 type handler = func(*server.Call) (int, any, error)
 
 func (r *Router) atRoot(handle handler, table string) handler {
@@ -65,8 +83,13 @@ func (r *Router) atRoot(handle handler, table string) handler {
 		if v.Self != route.Root {
 			return r.passToRoot(c)
 		}
+		method := c.Request().Method
+		changes := table != "" && method != http.MethodGet && method != http.MethodHead
+		if err := r.net.CheckCurrent(); err != nil && changes {
+			return 0, nil, err
+		}
 		status, document, err := handle(c)
-		if method := c.Request().Method; err == nil && table != "" && method != http.MethodGet && method != http.MethodHead {
+		if err == nil && changes {
 			notePending(c.Context(), r.control.Distribute(c.Context(), table, ""))
 		}
 		return status, document, err

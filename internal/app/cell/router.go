@@ -7,6 +7,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -243,6 +244,9 @@ func documentCell(v *network.View, table string) route.Cell {
 func (r *Router) writeDocument(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	d, v := decode[*engine.Document](p.Command), r.net.View()
 	if err := v.CheckAccess(documentCell(v, d.Table)); err != nil {
+		return raft.Reply{}, err
+	}
+	if err := r.net.CheckCurrent(); err != nil && slices.Contains(r.net.Shared(), d.Table) {
 		return raft.Reply{}, err
 	}
 	reply, err := r.net.Propose(ctx, documentCell(v, d.Table), p)

@@ -259,7 +259,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 			nodecert.Extension(n.Raft),
 			backup.Extension(n.Raft),
 			n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
-			n.cells.AtRoot(compat.UsersExtension(n.Raft, c.Valkey.ACL), ""),
+			n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.Raft, c.Valkey.ACL)), ""),
 			n.cells.Extension(),
 		},
 	})

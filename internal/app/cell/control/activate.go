@@ -176,7 +176,7 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 	}
 	identity, err := c.identity(ctx)
 	if err == nil {
-		err = c.useToken(ctx, request.Secret, identity.Key)
+		err = c.useToken(ctx, request.Secret, identity.Key, false)
 	}
 	if err != nil {
 		return nil, err
@@ -192,6 +192,9 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 			return nil, errOlderLevel()
 		}
 	}
+	if err := c.stampBackup(ctx, v); err != nil {
+		return nil, err
+	}
 	_, err = c.editMember(ctx, route.Root, func(m *network.Member) error {
 		m.Replace(request.ClusterID, former...)
 		m.State, m.Nodes = wire.CellJoining, request.Nodes
@@ -206,8 +209,8 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 	return c.net.View().Member(route.Root), err
 }
 
-// resumeRoot activates a reattached root, and the cells that wait for it, once it has read the routes of every cell. Any of them may have
-// newer routes than the root's backup.
+// resumeRoot activates a reattached root, and the cells that wait for it, once it has read the
+// tables of every cell. Any of them may have later ones than the root's backup.
 func (c *Control) resumeRoot(ctx context.Context) error {
 	if c.net.View().Member(route.Root).State != wire.CellJoining {
 		return nil
@@ -217,10 +220,10 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
-	v := c.net.View()
-	if v.Member(route.Root).State != wire.CellJoining {
+	if !c.net.View().RestoredRoot() || !c.adoptTables(ctx) {
 		return nil
 	}
+	v := c.net.View()
 	others := route.Without(v.IDs(), route.Root)
 	lists, failures := network.Each(others, func(cell route.Cell) ([]engine.StoredDocument, error) {
 		return c.net.Read(ctx, cell, network.RoutesTable, "")
@@ -246,6 +249,9 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 		if err := c.passReleasedSeals(ctx, cell); err != nil {
 			return err
 		}
+	}
+	if err := c.handOver(ctx); err != nil {
+		return err
 	}
 	// The root is last, since its state makes a later pass repeat all this.
 	for _, cell := range append(others, route.Root) {

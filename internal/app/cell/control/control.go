@@ -76,6 +76,7 @@ func New(o Options) *Control {
 	askManage.Handle(c.net, c.serveManage)
 	askGather.Handle(c.net, c.serveGather)
 	askCopy.Handle(c.net, c.serveCopy)
+	askStamp.HandleFrom(c.net, c.serveStamp)
 	askAdopt.HandleFrom(c.net, c.serveAdopt)
 	askJoin.HandleFrom(c.net, c.serveJoin)
 	askActivate.HandleFrom(c.net, c.serveActivate)

@@ -44,6 +44,9 @@ func (f *follower) pass(ctx context.Context, v *network.View) {
 		own := c.net.Status()
 		for _, table := range c.net.Tables() {
 			switch since := f.differs[table]; {
+			case v.Versioned && !root.Serving && (table == network.RoutesTable || root.Digests[table] == own.Digests[table]):
+				// A restored root may have routes that were freed since, and has no stamps of its own yet.
+				delete(f.differs, table)
 			case root.Digests[table] == own.Digests[table] && (!c.stamped(table) || own.Stamps[table].Root == root.ClusterID):
 				delete(f.differs, table)
 			case since.IsZero():

@@ -48,6 +48,8 @@ type storedToken struct {
 	Expires time.Time `json:"expires"`
 	// UsedBy is the key of the cell that has used the token. It may use it again, since a response can be lost.
 	UsedBy []byte `json:"usedBy,omitempty"`
+	// Restored is set if a restored root has issued the token, perhaps to a revoked caller.
+	Restored bool `json:"restored,omitempty"`
 }
 
 func tokenKey(secret []byte) string {
@@ -121,7 +123,8 @@ func (c *Control) NewToken(ctx context.Context) (out wire.CellToken, err error) 
 		t.Peers = append(t.Peers, node.Peer)
 	}
 	if err == nil {
-		_, err = c.net.Put(ctx, tokenTable, tokenKey(t.Secret), storedToken{Expires: expires}, 0)
+		stored := storedToken{Expires: expires, Restored: c.net.CheckCurrent() != nil}
+		_, err = c.net.Put(ctx, tokenTable, tokenKey(t.Secret), stored, 0)
 	}
 	raw, _ := json.Marshal(t) // plain data
 	return wire.CellToken{Token: tokenPrefix + base64.RawURLEncoding.EncodeToString(raw), ExpiresAt: string(wire.AppendTime(nil, expires.UnixMilli()))}, err
@@ -144,7 +147,10 @@ func (c *Control) loadEverywhere(ctx context.Context) error {
 func (c *Control) serveLoad([]byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*copyTimeout)
 	defer cancel()
-	return nil, c.net.Load(ctx)
+	if err := c.net.Load(ctx); err != nil || !c.net.View().RestoredRoot() {
+		return nil, err
+	}
+	return nil, c.net.AwaitReload(ctx)
 }
 
 type joinRequest struct {
@@ -156,6 +162,8 @@ type joinRequest struct {
 	Root   []byte
 	// Level is the cluster's feature level, which releases before level 5 leave out.
 	Level uint32
+	// Cells is the table of a cell that has joined before, which the response will overwrite.
+	Cells *network.Copy `json:",omitempty"`
 }
 
 var (
@@ -200,6 +208,11 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 		return nil, err
 	}
 	cells, err := register(ctx, identity, t, request)
+	if err == nil && v.Versioned && request.Root != nil { // only a registered cell may send a large request
+		if request.Cells, err = c.cellCopy(ctx, v.Self, network.CellsTable); err == nil {
+			cells, err = register(ctx, identity, t, request)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -307,14 +320,17 @@ func (c *Control) checkEmpty(ctx context.Context) error {
 	return err
 }
 
-// useToken marks a token as used by a cell.
-func (c *Control) useToken(ctx context.Context, secret []byte, by link.Key) error {
+// useToken marks a token as used by a cell. fresh says that the cell has not joined before.
+func (c *Control) useToken(ctx context.Context, secret []byte, by link.Key, fresh bool) error {
 	var stored storedToken
 	switch revision, err := c.net.Get(ctx, route.Root, tokenTable, tokenKey(secret), &stored); {
 	case err != nil:
 		return err
 	case revision == 0 || time.Now().After(stored.Expires):
 		return refuse("create another: tercet cell token", "the token is unknown or has expired")
+	case fresh && (stored.Restored || c.net.CheckCurrent() != nil):
+		return refuse("create another once the first cell is active: tercet cell token",
+			"the token admits only restored cells, because the first cell was being restored")
 	case stored.UsedBy == nil:
 		stored.UsedBy = by[:]
 		_, err = c.net.Put(ctx, tokenTable, tokenKey(secret), stored, revision)
@@ -332,7 +348,7 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 	if c.net.View().Versioned && request.Level < feature.Level5 {
 		return nil, errOlderLevel()
 	}
-	if err := c.useToken(ctx, request.Secret, caller); err != nil {
+	if err := c.useToken(ctx, request.Secret, caller, request.Root == nil); err != nil {
 		return nil, err
 	}
 	for {
@@ -358,6 +374,9 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 				}
 				err = refuse("restore the first cell from a later backup", "number %d has been given to another cell", id)
 			}
+		}
+		if err == nil && request.Cells != nil {
+			err = c.adoptCopy(ctx, network.CellsTable, request.Cells)
 		}
 		if err != nil {
 			return nil, err

@@ -117,7 +117,7 @@ func (c *Control) copyStamped(ctx context.Context, table string, later *network.
 		return cmp.Or[error](err, errs.Of(errs.Conflict))
 	}
 	if later == nil {
-		if later, err = c.net.RootCopy(ctx, table); err != nil {
+		if later, err = c.rootCopy(ctx, table); err != nil {
 			return err
 		}
 	}

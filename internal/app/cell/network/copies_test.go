@@ -20,7 +20,7 @@ type tokenNode struct {
 }
 
 func tokensAt(index uint64, names ...string) *Copy {
-	c := &Copy{Stamp: Stamp{"root", index, index}}
+	c := &Copy{Stamp: Stamp{"root", index, index, 1}}
 	for _, name := range names {
 		c.Documents = append(c.Documents, engine.StoredDocument{Key: name})
 	}
@@ -74,10 +74,10 @@ func TestEqualCopyKeepsOutAnEarlierOne(t *testing.T) {
 }
 
 func TestCopyOfALaterRootSupersedes(t *testing.T) {
-	c := Copy{Stamp: Stamp{"second", 5, 5}, FormerRoots: []string{"first"}}
+	c := Copy{Stamp: Stamp{"second", 5, 5, 2}}
 	for old, want := range map[Stamp]bool{
-		{}: true, {"first", 9, 9}: true, {"third", 1, 1}: false,
-		{"second", 4, 5}: true, {"second", 4, 6}: false, {"second", 5, 5}: false,
+		{}: true, {"first", 9, 9, 1}: true, {"third", 1, 1, 3}: false,
+		{"second", 4, 5, 2}: true, {"second", 4, 6, 2}: false, {"second", 5, 5, 2}: false,
 	} {
 		if c.Supersedes(old) != want {
 			t.Errorf("%v: want %t", old, want)
@@ -87,7 +87,7 @@ func TestCopyOfALaterRootSupersedes(t *testing.T) {
 
 func TestEqualDigestDoesNotConfirmARevocation(t *testing.T) {
 	at := func(index uint64) Status {
-		return Status{Versioned: true, Digests: map[string]uint64{"tokens": 7}, Stamps: map[string]Stamp{"tokens": {"root", index, index}}}
+		return Status{Versioned: true, Digests: map[string]uint64{"tokens": 7}, Stamps: map[string]Stamp{"tokens": {"root", index, index, 1}}}
 	}
 	known := map[route.Cell]Status{route.Root: at(3), 1: at(1), 2: at(4)}
 	for cell, want := range []bool{false, true, false} {

@@ -99,6 +99,9 @@ func (n *Network) Node() *raft.Node { return n.node }
 // Tables returns the tables that every cell copies from the root.
 func (n *Network) Tables() []string { return append([]string{CellsTable, RoutesTable}, n.o.Shared...) }
 
+// Shared returns those of the Tables that are not the cell layer's own.
+func (n *Network) Shared() []string { return n.o.Shared }
+
 // retryEvery is the pause before the view is read again after a failure.
 const retryEvery = 100 * time.Millisecond
 

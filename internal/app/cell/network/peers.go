@@ -40,8 +40,6 @@ type Status struct {
 	Nodes   []wire.CellNode   `json:"nodes,omitempty"`
 	Digests map[string]uint64 `json:"digests,omitempty"`
 	Stamps  map[string]Stamp  `json:"stamps,omitempty"`
-	// FormerRoots is Copy.FormerRoots for the stamps.
-	FormerRoots []string `json:"formerRoots,omitempty"`
 	// RoutesIndex is a log index that the digest of the routes covers.
 	RoutesIndex uint64 `json:"routesIndex,omitempty"`
 	// Former is Member.Former of this node's cell, and Versioned is Installation.Versioned.
@@ -97,7 +95,7 @@ func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
 	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Isolated(),
 		Ready: n.ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
-		FormerRoots: v.formerRoots(), RoutesIndex: v.routesIndex, Versioned: v.Versioned}
+		RoutesIndex: v.routesIndex, Versioned: v.Versioned}
 	own.Stamps, own.Digests = n.copies.summary()
 	own.Digests[RoutesTable] = v.routesDigest
 	if m := v.Member(v.Self); m != nil {

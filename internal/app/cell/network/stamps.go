@@ -9,12 +9,14 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
 )
 
 // This file orders the cells' copies of the root's tables, so that a cell can catch up from any other.
 // Routes have versions of their own.
 
-// StampsTable has a Stamp for each copied table. It is not shared.
+// StampsTable has a Stamp for each copied table. It is not shared. The root has one only after a
+// restore, for the copy from which it has continued.
 const StampsTable = "cell-stamps"
 
 // A Stamp places a copy of a table in the log of the root with the cluster ID Root. The copy has every
@@ -23,14 +25,14 @@ type Stamp struct {
 	Root string `json:"root"`
 	Low  uint64 `json:"low"`
 	High uint64 `json:"high"`
+	// Generation orders the clusters that have been the root. The first has 1.
+	Generation uint64 `json:"generation"`
 }
 
 // A Copy is a table as one node has it.
 type Copy struct {
-	Stamp Stamp
-	// FormerRoots are the clusters that its node knows to have been replaced as the root.
-	FormerRoots []string
-	Documents   []engine.StoredDocument
+	Stamp     Stamp
+	Documents []engine.StoredDocument
 }
 
 // Supersedes reports whether the copy may replace one with the stamp old.
@@ -38,15 +40,39 @@ func (c *Copy) Supersedes(old Stamp) bool {
 	if c.Stamp.Root == old.Root {
 		return c.Stamp.Low > old.Low && c.Stamp.Low >= old.High
 	}
-	former := func(s Stamp) bool { return s.Root == "" || slices.Contains(c.FormerRoots, s.Root) }
-	return former(old) && !former(c.Stamp)
+	return c.Stamp.Generation > old.Generation
 }
 
-func (v *View) formerRoots() []string {
-	if root := v.Member(route.Root); root != nil {
-		return root.Former
+// stamp returns the stamp of this cell's table. index is the position of the state that query
+// reads. Until a restored root has resumed, its tables are copies of a former root's.
+func (v *View) stamp(query func(engine.Query) (engine.Answer, error), table string, index uint64) (s Stamp, err error) {
+	get := func(table, key string, value any) error {
+		stored, err := Documents(query, table, key)
+		if len(stored) == 0 {
+			return err
+		}
+		return json.Unmarshal(stored[0].Value, value)
 	}
-	return nil
+	var root Member // the view may be ahead of that state
+	if v.Self == route.Root {
+		err = get(CellsTable, MemberKey(route.Root), &root)
+	}
+	if err == nil {
+		err = get(StampsTable, table, &s)
+	}
+	if root.ClusterID == v.clusterID && root.State == wire.CellActive {
+		s = Stamp{root.ClusterID, index, index, s.Generation + 1}
+	}
+	return s, err
+}
+
+// RootStamp reads the stamp of a table linearizably. It runs on a node of the root.
+func (n *Network) RootStamp(ctx context.Context, table string) (Stamp, error) {
+	index, err := n.RootIndex(ctx)
+	if err != nil {
+		return Stamp{}, err
+	}
+	return n.View().stamp(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, table, index)
 }
 
 // readCopy reads a copied table from this node's applied state, which needs no quorum.
@@ -55,32 +81,17 @@ func (n *Network) readCopy(table string) (*Copy, error) {
 	if v.Cells == nil || v.clusterID == "" || !slices.Contains(n.Tables(), table) {
 		return nil, Unavailable(v.Self)
 	}
-	stamp := func() (s Stamp, _ error) {
-		if v.Self == route.Root {
-			status := n.node.Status()
-			return Stamp{status.ClusterID, status.AppliedIndex, status.AppliedIndex}, nil
-		}
-		stored, err := Documents(n.node.StaleQuery, StampsTable, table)
-		if len(stored) > 0 {
-			err = json.Unmarshal(stored[0].Value, &s)
-		}
-		return s, err
-	}
-	return v.copyBetween(stamp, n.node.StaleQuery, table)
+	stamp := func() (Stamp, error) { return v.stamp(n.node.StaleQuery, table, n.node.Status().AppliedIndex) }
+	return copyBetween(stamp, n.node.StaleQuery, table)
 }
 
-// RootCopy reads a table of the root linearizably.
-func (n *Network) RootCopy(ctx context.Context, table string) (*Copy, error) {
-	v := n.View()
-	stamp := func() (Stamp, error) {
-		index, err := n.RootIndex(ctx)
-		return Stamp{v.Member(route.Root).ClusterID, index, index}, err
-	}
-	return v.copyBetween(stamp, func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, route.Root, q) }, table)
+// CopyOf reads a cell's table linearizably. stamp must do the same for its stamp.
+func (n *Network) CopyOf(ctx context.Context, cell route.Cell, table string, stamp func() (Stamp, error)) (*Copy, error) {
+	return copyBetween(stamp, func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, cell, q) }, table)
 }
 
 // copyBetween reads a table between two readings of its stamp.
-func (v *View) copyBetween(stamp func() (Stamp, error), query func(engine.Query) (engine.Answer, error), table string) (*Copy, error) {
+func copyBetween(stamp func() (Stamp, error), query func(engine.Query) (engine.Answer, error), table string) (*Copy, error) {
 	for {
 		before, err := stamp()
 		if err != nil {
@@ -91,7 +102,7 @@ func (v *View) copyBetween(stamp func() (Stamp, error), query func(engine.Query)
 			return nil, err
 		}
 		if after, err := stamp(); err != nil || after.Root == before.Root {
-			return &Copy{Stamp{before.Root, before.Low, after.High}, v.formerRoots(), documents}, err
+			return &Copy{Stamp{before.Root, before.Low, after.High, before.Generation}, documents}, err
 		}
 	}
 }
@@ -130,7 +141,7 @@ func (n *Network) pullCopies(ctx context.Context, cell route.Cell, s *Status, cl
 		if cell == route.Root {
 			known.High = 0 // its heartbeat has the stamp of the last change, and its copy a current one
 		}
-		if theirs := (Copy{Stamp: s.Stamps[table], FormerRoots: s.FormerRoots}); !theirs.Supersedes(known) {
+		if theirs := (Copy{Stamp: s.Stamps[table]}); !theirs.Supersedes(known) {
 			continue
 		}
 		if later, err := askTable.AskAt(ctx, client, table); err == nil {

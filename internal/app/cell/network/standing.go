@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/server/wire"
 )
 
 // This file decides whether a node may act for its cell.
@@ -68,10 +69,23 @@ func (v *View) refusal() error {
 // CheckAccess returns an error unless this node's clients may use the data of a cell. A retired cell gets
 // no more revocations, and a joining one may still have the tokens of its backup.
 func (v *View) CheckAccess(cell route.Cell) error {
-	if v.Retired || cell != v.Self && v.Self != route.Root {
+	if v.Retired || cell != v.Self {
 		return v.refusal()
 	}
 	return nil
+}
+
+// CheckCurrent returns an error while a restored root may have the tokens of its backup. The caller
+// may then have been revoked, and a later copy would overwrite its change of a shared table.
+func (n *Network) CheckCurrent() error {
+	v := n.View()
+	if !v.RestoredRoot() || n.node.FeatureLevel() < feature.Level5 {
+		return nil
+	}
+	e := errs.New(errs.CellUnavailable,
+		"the first cell has been restored, and takes this change only once it has read the configuration of all other cells")
+	e.Hint = v.Refusal.Hint
+	return e
 }
 
 // AwaitCopies waits until the latest copies of the shared tables that this node can find are in force.
@@ -140,6 +154,25 @@ func (m *Member) Replace(clusterID string, former ...string) {
 	all := slices.Concat(m.Former, former, []string{m.ClusterID})
 	all = slices.DeleteFunc(all, func(id string) bool { return id == clusterID })
 	m.ClusterID, m.Former = clusterID, slices.Compact(slices.Sorted(slices.Values(all)))
+}
+
+// Merge adds another cell's record to that of a restored root, which may itself have removed or
+// replaced the cell since. later says that theirs is from a later copy of the table.
+func (m *Member) Merge(theirs Member, later bool) {
+	former := slices.Concat(m.Former, theirs.Former)
+	switch {
+	case m.ID == route.Root:
+		former = append(former, theirs.ClusterID)
+	case m.State == Removed:
+	case theirs.State == Removed || theirs.Replaced(m.ClusterID):
+		*m = theirs
+	case m.Returned || m.Replaced(theirs.ClusterID):
+	case m.State == wire.CellJoining && m.ClusterID != theirs.ClusterID:
+		former = append(former, theirs.ClusterID)
+	case later:
+		*m = theirs
+	}
+	m.Replace(m.ClusterID, former...)
 }
 
 // Is reports whether a node belongs to the recorded cluster, or to one that has replaced it.

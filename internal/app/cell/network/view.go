@@ -105,6 +105,12 @@ type View struct {
 // Isolated reports whether the cluster must leave the other cells alone.
 func (v *View) Isolated() bool { return v.Detached || v.Retired }
 
+// RestoredRoot reports whether this is the root, between a restore or recovery and its activation.
+func (v *View) RestoredRoot() bool {
+	root := v.Member(route.Root)
+	return root != nil && v.Self == route.Root && (v.Detached || root.State == wire.CellJoining)
+}
+
 // Route returns a topic's route.
 func (v *View) Route(topic string) *route.Route {
 	if r := v.Routes[topic]; r != nil {
@@ -273,7 +279,7 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 		v.Refusal = errs.New(errs.CellUnavailable, "cell %d has been restored or recovered, and serves no messages until it is added again", self.ID)
 		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
 	case self.State == wire.CellJoining && self.ID == route.Root:
-		v.Refusal = errs.New(errs.CellUnavailable, "the first cell has been restored, and serves no messages until it has read the routes of all other cells")
+		v.Refusal = errs.New(errs.CellUnavailable, "the first cell has been restored, and serves no messages until it has read the configuration of all other cells")
 		v.Refusal.Hint = "start or add the other cells, or remove those that are lost"
 	case self.State == wire.CellJoining:
 		v.Refusal = errs.New(errs.CellUnavailable, "cell %d is still being added", self.ID)
