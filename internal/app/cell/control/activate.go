@@ -112,7 +112,8 @@ func (c *Control) serveConverge(ctx context.Context, _ bool) (strays []string, e
 
 // bringUpToDate has a cell converge, and makes it a holder of every topic of which it has messages.
 func (c *Control) bringUpToDate(ctx context.Context, cell route.Cell) error {
-	if len(routesWhere(c.net.View(), func(r *route.Route) bool { return r.Desired != nil })) == 0 {
+	v := c.net.View()
+	if !v.Versioned && len(routesWhere(v, func(r *route.Route) bool { return r.Desired != nil })) == 0 {
 		return nil
 	}
 	if err := c.passReleasedSeals(ctx, cell); err != nil {
@@ -139,30 +140,33 @@ func (c *Control) bringUpToDate(ctx context.Context, cell route.Cell) error {
 	})
 }
 
-// passReleasedSeals raises the root's versions above the routes that a cell has released. A restored
-// root may not know of those.
+// passReleasedSeals raises the root's versions above the routes that a cell has released or given
+// up. A restored root may not know of those.
 func (c *Control) passReleasedSeals(ctx context.Context, cell route.Cell) error {
 	documents, err := c.net.Read(ctx, cell, seal.Table, "")
 	if err != nil {
 		return err
 	}
-	v, released := c.net.View(), map[string]seal.Record{}
+	v, seals := c.net.View(), map[string]seal.Record{}
 	freed := v.Freed
 	for _, d := range documents {
-		if s := seal.DecodeRecord(d.Value); s.Free() {
+		s := seal.DecodeRecord(d.Value)
+		if seals[d.Key] = s; s.Free() || v.Versioned && v.Routes[d.Key] == nil {
 			freed.Cover(s.Number, s.Epoch)
-			released[d.Key] = s
 		}
 	}
 	if freed != v.Freed {
 		err = c.editInstallation(ctx, func(i *network.Installation) error { i.Freed.Cover(freed.Version, freed.Epoch); return nil })
 	}
-	overtaken := func(r *route.Route) bool { return r.Desired.Active() && r.Desired.Version <= released[r.Topic].Number }
+	overtaken := func(r *route.Route) bool {
+		s := seals[r.Topic]
+		return r.Desired.Active() && (s.Free() && r.Desired.Version <= s.Number || r.Epoch < s.Epoch)
+	}
 	return cmp.Or(err, c.editAll(ctx, routesWhere(v, overtaken), func(e *edit) error {
 		if !overtaken(e.Route) {
 			return nil
 		}
-		s := released[e.Topic]
+		s := seals[e.Topic]
 		e.Version, e.Epoch, e.Desired.Joined = max(e.Version, s.Number), max(e.Epoch, s.Epoch)+1, nil
 		return e.publish()
 	}))
@@ -240,6 +244,9 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 		}))
 	}
 	if err != nil {
+		return err
+	}
+	if err := c.repeatReleases(ctx, v.Cells[1:]); err != nil {
 		return err
 	}
 	if err := c.skipVersions(ctx); err != nil {

@@ -88,6 +88,13 @@ func (e *edit) save() error {
 			return err
 		}
 		e.Version, e.Epoch = i.Freed.Version, i.Freed.Epoch
+		s, err := e.c.rootSeal(e.ctx, e.Topic)
+		if err != nil {
+			return err
+		}
+		if s.Free() && s.Number <= e.Version { // a cell may return from a backup with the freed route
+			e.Desired = released(e.Topic, s).Desired
+		}
 	}
 	if e.Version++; e.Desired.Active() {
 		e.Desired.SetHolders(e.Version, e.Holders())

@@ -3,12 +3,15 @@ package control
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/server/wire"
 )
 
 // free deletes the routes that have been released, once every cell has confirmed that.
@@ -82,4 +85,62 @@ func (e *edit) releaseVacant() error {
 	}
 	e.Release()
 	return e.publish()
+}
+
+// rootSeal returns the root's seal of a topic, which is all that remains of a freed route.
+func (c *Control) rootSeal(ctx context.Context, topic string) (seal.Record, error) {
+	documents, err := c.net.Read(ctx, route.Root, seal.Table, topic)
+	if len(documents) == 0 {
+		return seal.Record{}, err
+	}
+	return seal.DecodeRecord(documents[0].Value), nil
+}
+
+// released returns the last version of the route that has left a free seal.
+func released(topic string, s seal.Record) *route.Route {
+	r := &route.Route{Topic: topic, Version: s.Number - 1}
+	r.Release()
+	r.Version, r.Epoch = s.Number, s.Epoch
+	return r
+}
+
+// deletedBy reports whether a release at that version proves that a route's topic was deleted.
+func deletedBy(r *route.Route, release uint64) bool {
+	return r.Managed && !r.ChangedAt.IsZero() && r.Version < release
+}
+
+// repeatReleases applies in a restored root the releases that the other cells' seals record.
+func (c *Control) repeatReleases(ctx context.Context, others []*network.Member) error {
+	if !c.net.View().Versioned {
+		return nil
+	}
+	latest, used := map[string]seal.Record{}, map[string]bool{}
+	for _, m := range others {
+		documents, err := c.net.Read(ctx, m.ID, seal.Table, "")
+		if err != nil {
+			return err
+		}
+		for _, d := range documents {
+			if s := seal.DecodeRecord(d.Value); s.Free() && s.Number > latest[d.Key].Number {
+				latest[d.Key] = s
+			} else if s.Mode == seal.Serving && (m.State != wire.CellJoining || m.Returned) {
+				used[d.Key] = true // the cell may have taken messages since
+			}
+		}
+	}
+	return network.Concurrently(maps.Keys(latest), copyConcurrency, func(topic string) error {
+		_, err := c.edit(ctx, topic, func(e *edit) error {
+			s := latest[topic]
+			if e.revision == 0 { // the next cell to be restored needs the root's seal
+				return c.net.ApplyRoute(e.ctx, released(topic, s))
+			}
+			if used[topic] || !deletedBy(e.Route, s.Number) {
+				return nil
+			}
+			e.Route = released(topic, s)
+			e.Desired.Deleted = s.Number
+			return e.publish()
+		})
+		return err
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
 )
 
 // copyTimeout is how long a change waits for the other cells to copy it. A cell that misses it sees the difference in a heartbeat.
@@ -178,16 +179,26 @@ func routeOf(d engine.StoredDocument) *route.Route {
 // the route instead, this cell stops taking the topic's messages and deletes its copy.
 func (c *Control) returnRoute(ctx context.Context, d engine.StoredDocument) error {
 	r := routeOf(d)
+	s, err := c.rootSeal(ctx, r.Topic)
+	if err != nil {
+		return err
+	}
 	if kept, err := askAdopt.Ask(ctx, c.net, route.Root, r); kept || err != nil {
 		return err
 	}
-	if r.Managed {
-		r.Release()
-		if err := c.net.ApplyRoute(ctx, r); err != nil {
-			return err
-		}
+	switch {
+	case s.Free() && s.Number > r.Version:
+		err = c.net.ApplyRoute(ctx, released(r.Topic, s))
+	case !r.Managed && r.Desired != nil:
+		err = c.net.ApplyRoute(ctx, r)
+	case r.Managed: // a restored root may never have seen the route, so the messages stay
+		r.Epoch++
+		err = (&edit{Route: r, c: c, ctx: ctx}).raise([]route.Cell{c.net.View().Self})
 	}
-	_, err := c.net.Write(ctx, &engine.Document{Table: d.Table, Key: d.Key, Delete: true, IfRevision: d.Revision})
+	if err != nil {
+		return err
+	}
+	_, err = c.net.Write(ctx, &engine.Document{Table: d.Table, Key: d.Key, Delete: true, IfRevision: d.Revision})
 	return err
 }
 
@@ -209,6 +220,13 @@ func (c *Control) adopt(ctx context.Context, newer *route.Route, unknownCell boo
 		if revision == 0 && !unknownCell {
 			_, err = c.net.Get(ctx, route.Root, network.CellsTable, network.InstallationKey, &installation)
 			if err != nil || newer.Version <= installation.Freed.Version {
+				return false, err
+			}
+		}
+		if d := newer.Desired; d != nil && deletedBy(&own, d.Released) && c.net.View().RestoredRoot() {
+			deletion := released(own.Topic, seal.Record{Number: d.Released, Epoch: own.Epoch + 1})
+			deletion.Desired.Deleted = d.Released
+			if err := c.net.ApplyRoute(ctx, deletion); err != nil {
 				return false, err
 			}
 		}

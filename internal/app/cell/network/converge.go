@@ -70,10 +70,14 @@ func (n *Network) ApplyRoute(ctx context.Context, r *route.Route) error {
 	case have.Number >= want.Version && (have.Epoch >= r.Epoch || have.Free()):
 		return nil
 	}
-	plan := seal.Plan{Mode: want.Mode, Steps: want.Steps(r.Topic, v.Self, have.Number)}
+	plan := seal.Plan{Mode: want.Mode}
 	if self := v.Member(v.Self); self != nil && v.clusterID != "" {
-		plan.Restored = v.Detached || self.State == wire.CellJoining
+		if plan.Restored = v.Detached || self.State == wire.CellJoining; self.Returned {
+			want = want.Clone()
+			want.Released = 0 // the root cannot have released the route of a cell that it did not know
+		}
 	}
+	plan.Steps = want.Steps(r.Topic, v.Self, have.Number)
 	if v.Self == route.Root && plan.Mode == seal.Released {
 		plan.Mode = seal.Open
 	}
