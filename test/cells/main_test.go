@@ -115,21 +115,35 @@ func (in *installation) cut(cell int, others ...int) {
 	in.Partition(func(a, b *harness.Node) bool { return crosses(a, b) || crosses(b, a) })
 }
 
+// save backs up all cells, and returns the directory.
+func (in *installation) save() string {
+	in.t.Helper()
+	dir := in.t.TempDir()
+	in.at(0).cli("", "backup create "+dir)
+	return dir
+}
+
+// restore stops a cell, and starts a detached cluster from its backup, at other addresses.
+func (in *installation) restore(cell int, dir string) node {
+	in.t.Helper()
+	in.Kill(in.at(cell).Node)
+	in.cells[cell] = in.newCluster(cell, 1)
+	n := in.at(cell)
+	n.cli("", fmt.Sprintf("backup restore %s --cell %d --data %s --node-id %s", dir, cell, n.Data, n.ID))
+	in.Start(n.Node)
+	in.until("a leader", func() error { return differs(parse[wire.Cluster](n.do("GET /v1/cluster", "")).Leader, n.ID) })
+	return n
+}
+
 // backUp backs up a cell. The result replaces the cell by a cluster with that data, at other addresses,
 // and returns the original, which is stopped.
 func (in *installation) backUp(cell int) (restore func() node) {
 	in.t.Helper()
-	dir, known := in.t.TempDir(), slices.Clone(in.cells)
-	in.at(0).cli("", "backup create "+dir)
+	dir, known := in.save(), slices.Clone(in.cells)
 	return func() node {
 		in.t.Helper()
 		old := in.at(cell)
-		in.Kill(old.Node)
-		in.cells[cell] = in.newCluster(cell, 1)
-		n := in.at(cell)
-		n.cli("", fmt.Sprintf("backup restore %s --cell %d --data %s --node-id %s", dir, cell, n.Data, n.ID))
-		in.Start(n.Node)
-		in.cells[cell].Leader()
+		n := in.restore(cell, dir)
 		in.at(0).cli("", "cell add "+n.URL())
 		for other := 1; cell == 0 && other < len(known); other++ {
 			if in.cells[other] != known[other] { // neither has the other's addresses
