@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
@@ -34,7 +35,11 @@ func (w *world) rewind(c *cell, to mark) {
 			return
 		}
 		a.rewindSettings()
-		a.tokens, a.scheduled, a.streamed, a.failing = nil, nil, nil, false
+		// The first cell takes the tokens back from cell 1, which is never removed.
+		a.tokens = slices.DeleteFunc(a.tokens, func(t *token) bool {
+			return !w.hasCells() || strings.Contains(t.pending, "1")
+		})
+		a.scheduled, a.streamed, a.failing = nil, nil, false
 		for _, e := range a.endpoints {
 			e.live = false
 		}

@@ -45,7 +45,7 @@ func (w *world) requireTokens() {
 }
 
 func (a *app) token(x args) {
-	if x["do"] == "create" || a.tokens == nil {
+	if x["do"] == "create" || len(a.tokens) == 0 {
 		t := &token{name: fmt.Sprint(a.topic, "-", a.clock.now().real.Microseconds())}
 		a.tokens = append(a.tokens, t)
 		a.call("POST /v1/tokens", newToken(t.name, "publish"))
