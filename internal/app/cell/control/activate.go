@@ -257,8 +257,9 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := c.handOver(ctx); err != nil {
-		return err
+	if err := c.handOver(ctx); err != nil { // a cell may not have connected to the new addresses yet
+		c.log.Info("cannot resume the first cell yet", "error", err)
+		return nil
 	}
 	// The root is last, since its state makes a later pass repeat all this.
 	for _, cell := range append(others, route.Root) {

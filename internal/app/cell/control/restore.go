@@ -194,14 +194,18 @@ func mergeDocument[T any](ctx context.Context, c *Control, d engine.StoredDocume
 	return err
 }
 
-// handOver puts the adopted tables in force in the root, and in the cells that wait for it.
+// handOver puts the adopted tables in force in every cell, since any may have missed a revocation.
 func (c *Control) handOver(ctx context.Context) error {
 	v := c.net.View()
 	if !v.Versioned {
 		return nil
 	}
-	_, failures := network.Each(route.Without(v.IDs(wire.CellJoining), route.Root), func(cell route.Cell) (any, error) {
-		for _, table := range c.net.Tables() {
+	_, failures := network.Each(route.Without(v.IDs(), route.Root), func(cell route.Cell) (any, error) {
+		tables := c.net.Shared()
+		if v.Member(cell).State == wire.CellJoining {
+			tables = c.net.Tables()
+		}
+		for _, table := range tables {
 			if _, err := askCopy.Ask(ctx, c.net, cell, copyRequest{Table: table}); err != nil {
 				return nil, err
 			}
