@@ -9,12 +9,6 @@ type cellBackend interface {
 	RefuseValkey() error
 }
 
-// routeBackend is an optional interface of a Backend whose topics can move to other cells.
-type routeBackend interface {
-	// MayHaveMoved reports whether a write to a key may be refused, because its topic is in other cells.
-	MayHaveMoved(key string) bool
-}
-
 // usesData reports whether a command works on keys, scripts or channels, as opposed to the connection or the node.
 func usesData(spec *command.Spec) bool {
 	switch spec.Group {

@@ -178,7 +178,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
 	case op.Command != nil:
 		c.beforeRemoval(op.Command)
 		c.writes.Add(1)
-		if set, ok := op.Command.(*engine.StringSet); ok && mergeSet(c, set, args, op.Size) {
+		if _, ok := op.Command.(*engine.StringSet); ok && mergeSet(c, args, op.Size) {
 			return
 		}
 		if op.Size > inlineBytesMax && uploadable(op.Command) {

@@ -66,28 +66,19 @@ func (c *conn) submitAck(ack *engine.StreamAck, size int) {
 	r.ids = append(r.ids, ack.IDs[0])
 }
 
-// mergeSet submits a SET as part of an MSET, and reports whether it could.
-func mergeSet(c *conn, set *engine.StringSet, args [][]byte, size int) bool {
+// mergeSet submits a SET as part of a run, and reports whether it could.
+func mergeSet(c *conn, args [][]byte, size int) bool {
 	r := &c.runs
-	if r.sets == nil && c.r.Buffered() == 0 || !setrun.Accepts(args) || !c.s.cluster.Reached(feature.Level4) {
-		return false
-	}
-	if c.s.routes != nil && c.s.routes.MayHaveMoved(set.Key) { // its refusal would be that of all
+	if r.sets == nil && c.r.Buffered() == 0 || !setrun.Accepts(args) || !c.s.cluster.Reached(feature.Level5) {
 		return false
 	}
 	if r.sets == nil || !r.sets.Takes(c.db) || !c.replies.ExtendRun(r.slot, size) {
 		c.beforeWrite()
-		r.slot = c.beginRun(formatCall, formatSets, size)
+		r.slot = c.beginRun(setrun.FormatOne, setrun.Format, size)
 		r.sets = setrun.New(c.db)
 	}
 	r.sets.Add(args)
 	return true
-}
-
-func formatSets(w *resp.Buffer, n int, r *engine.Result, err error) {
-	for range n {
-		render.Outcome(w, formatCall, r, err)
-	}
 }
 
 // beginRun submits the commands merged so far, and returns the reply queue position for a new run of merged commands.

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
@@ -154,15 +155,10 @@ func testGetThen(t *testing.T, line, reply string) {
 	}
 }
 
-// movedKey is a node on which the topic "t" has moved to another cell.
-type movedKey struct{ *raft.Node }
-
-func (movedKey) MayHaveMoved(key string) bool { return key == "t" }
-
 func TestMergedSetsKeepTheirOwnOutcomes(t *testing.T) {
 	t.Parallel()
 	node := servertest.Nodes(t, 1)[0]
-	_, addr := start(t, Options{Backend: movedKey{node}})
+	_, addr := start(t, Options{Backend: node})
 	raise := (&seal.Command{Op: seal.Raise, Topic: "t", Epoch: 1}).Encode()
 	if r, err := node.Propose(t.Context(), raft.Proposal{Command: raise}); err != nil || r.Code != errs.OK {
 		t.Fatal(r.Code, err)
@@ -173,6 +169,9 @@ func TestMergedSetsKeepTheirOwnOutcomes(t *testing.T) {
 		{"SET b 4", "+OK"}, {"SET b 5", "+OK"}, {"SET b 6 NX", "$-1"}, {"SET c 7", "+OK"}, {"XADD u 1-* f v", "$3|1-0"},
 		{"SET d 8", "+OK"}, {"SELECT 1", "+OK"}, {"SET a 9", "+OK"}, {"SET e 9", "+OK"}, {"SELECT 0", "+OK"},
 		{"TTL a", ":-1"}, {"MGET a s b c d", "*5|$1|2|$1|3|$1|5|$1|7|$1|8"}, {"EXISTS e", ":0"},
+		{"SET t alone", "-" + render.CodeText(errs.Moved)}, {"EXISTS t", ":0"},
+		{"SELECT 1", "+OK"}, {"SET t 1", "+OK"}, {"SET t 2", "+OK"}, {"GET t", "$1|2"}, {"SELECT 0", "+OK"},
+		{"SETEACH a 1", "-ERR unknown command 'SETEACH', with args beginning with: 'a' '1' "},
 	}
 	for i := range 1000 {
 		steps = append(steps, [2]string{fmt.Sprint("SET k", i, " ", i), "+OK"})
@@ -195,4 +194,19 @@ func TestMergedSetsKeepTheirOwnOutcomes(t *testing.T) {
 	c.raw("CLIENT REPLY OFF\r\nSET x 0\r\nSELECT 1\r\nSET x 1\r\nCLIENT REPLY ON\r\n")
 	c.wantReply("CLIENT REPLY ON", "+OK")
 	c.check([][2]string{{"GET x", "$1|1"}, {"SELECT 0", "+OK"}, {"GET x", "$1|0"}})
+}
+
+func TestSetsAreNotMergedBelowLevel5(t *testing.T) {
+	b := newFake()
+	b.status.Level = feature.Level4
+	b.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
+		if cmd.Kind() != engine.CmdStringSet {
+			t.Errorf("submitted a %T", cmd)
+		}
+		done(raft.Reply{Result: engine.Result{Count: 1}}, nil)
+	}
+	_, addr := start(t, Options{Backend: b})
+	if got := strings.Join(dial(t, addr).together("SET a 1", "SET b 2"), " "); got != "+OK +OK" {
+		t.Errorf("replies are %s", got)
+	}
 }

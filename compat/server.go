@@ -130,8 +130,7 @@ func setDefault[T ~int | ~int64](limit *T, value T) {
 // node.
 type Server struct {
 	backend  Backend
-	cell     cellBackend  // nil if the backend knows no cells
-	routes   routeBackend // likewise
+	cell     cellBackend // nil if the backend knows no cells
 	opts     Options
 	log      hclog.Logger
 	limits   Limits
@@ -216,7 +215,6 @@ func New(o Options) (*Server, error) {
 	others, _ := o.Backend.(pubsub.Transport)
 	s.relay = pubsub.NewRelay(s.bus, others, s.large)
 	s.cell, _ = o.Backend.(cellBackend)
-	s.routes, _ = o.Backend.(routeBackend)
 	s.peers.Transport, _ = o.Backend.(peers.Transport)
 	s.clients.init(s.peers.Transport != nil)
 	s.sentinel, s.sentinelBus = newSentinel(s), pubsub.NewBus()

@@ -72,7 +72,7 @@ func Commands() []Command { return table }
 func Lookup(name []byte) *Command { return byName[string(name)] }
 
 var byName = func() map[string]*Command {
-	m := make(map[string]*Command, len(table))
+	m := map[string]*Command{SetEach: &setEach}
 	for i := range table {
 		m[table[i].Name] = &table[i]
 	}

@@ -97,7 +97,7 @@ func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 			return Null, err
 		}
 	}
-	if k.Seals != nil && cmd.Writes() {
+	if k.Seals != nil && cmd.Writes() && cmd.Name != SetEach {
 		if err := k.checkSeals(cmd, args); err != nil {
 			return Null, err
 		}

@@ -114,9 +114,6 @@ func (r *Router) RefuseValkey() error {
 	return r.net.Refusal()
 }
 
-// Managed reports whether a topic may have a seal.
-func (r *Router) Managed(topic string) bool { return r.net.View().Route(topic).Managed }
-
 // NoteStreamRead keeps the topics of an XREAD in the first cell.
 func (r *Router) NoteStreamRead(ctx context.Context, q *engine.Query) {
 	if q.Kind == engine.QueryStreamRead && q.Stream != nil && r.net.View().Cells != nil {

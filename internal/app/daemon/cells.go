@@ -43,9 +43,6 @@ type valkeyBackend struct {
 // RefuseValkey returns an error if the keyspace is in another cell.
 func (b valkeyBackend) RefuseValkey() error { return b.cells.RefuseValkey() }
 
-// MayHaveMoved reports whether a key may name a topic in other cells.
-func (b valkeyBackend) MayHaveMoved(key string) bool { return b.cells.Managed(key) }
-
 // Query is raft.Node.Query, except that an XREAD keeps its topics in this cell.
 func (b valkeyBackend) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
 	b.cells.NoteStreamRead(ctx, &q)
