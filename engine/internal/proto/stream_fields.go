@@ -94,9 +94,10 @@ func (d *Delivery) publishedBefore(ms uint64) {
 
 // FieldsBody returns the JSON body that HTTP consumers receive for an ordinary stream entry.
 func FieldsBody(fields [][]byte) (contentType string, body []byte) {
-	var b bytes.Buffer
-	contentType, _ = WriteFields(&b, fields) // writing to a buffer cannot fail
-	return contentType, b.Bytes()
+	size := FieldsLen(fields) + 2*len(fields)
+	out := fieldsWriter{b: make([]byte, 0, size+size/4)} // with room for some escapes
+	contentType = out.fields(fields)
+	return contentType, out.b
 }
 
 // fieldsPiece is the approximate size of each write by WriteFields.
@@ -107,32 +108,37 @@ const fieldsPiece = 32 << 10
 // maximum message size. Otherwise it writes an array of base64 [name, value] pairs.
 func WriteFields(w io.Writer, fields [][]byte) (contentType string, err error) {
 	out := fieldsWriter{w: w, b: make([]byte, 0, 1<<10)}
+	contentType = out.fields(fields)
+	return contentType, out.end()
+}
+
+func (o *fieldsWriter) fields(fields [][]byte) (contentType string) {
 	if plainFields(fields) {
-		out.text("{")
+		o.text("{")
 		for i := 0; i+1 < len(fields); i += 2 {
 			if i > 0 {
-				out.text(",")
+				o.text(",")
 			}
-			out.quoted(fields[i])
-			out.text(":")
-			out.quoted(fields[i+1])
+			o.quoted(fields[i])
+			o.text(":")
+			o.quoted(fields[i+1])
 		}
-		out.text("}")
-		return FieldsContentType, out.end()
+		o.text("}")
+		return FieldsContentType
 	}
-	out.text("[")
+	o.text("[")
 	for i := 0; i+1 < len(fields); i += 2 {
 		if i > 0 {
-			out.text(",")
+			o.text(",")
 		}
-		out.text(`["`)
-		out.base64(fields[i])
-		out.text(`","`)
-		out.base64(fields[i+1])
-		out.text(`"]`)
+		o.text(`["`)
+		o.base64(fields[i])
+		o.text(`","`)
+		o.base64(fields[i+1])
+		o.text(`"]`)
 	}
-	out.text("]")
-	return PairsContentType, out.end()
+	o.text("]")
+	return PairsContentType
 }
 
 // plainFields reports whether fields are written as an object.
@@ -162,7 +168,7 @@ func plainFields(fields [][]byte) bool {
 }
 
 type fieldsWriter struct {
-	w   io.Writer
+	w   io.Writer // nil keeps all output in b
 	b   []byte
 	err error
 }
@@ -191,7 +197,7 @@ func (o *fieldsWriter) base64(s []byte) {
 
 // flush writes the buffer if it holds at least least bytes.
 func (o *fieldsWriter) flush(least int) {
-	if len(o.b) < least {
+	if o.w == nil || len(o.b) < least {
 		return
 	}
 	if o.err == nil {
