@@ -144,6 +144,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
 	}
 	codes := make([]errs.Code, len(handles))
 	asked := make([]int, 0, len(handles))
+	s.Receipts = make([]engine.Receipt, 0, len(handles))
 	if slices.ContainsFunc(handles, func(handle string) bool { return strings.HasSuffix(handle, wire.HandedOver) }) {
 		s.Deployment = ""
 	}
