@@ -10,23 +10,26 @@ var listEnds = [2]string{"left", "right"}
 
 // cmdPush returns LPUSH or RPUSH, or with mustExist LPUSHX or RPUSHX.
 func cmdPush(right, mustExist bool) func(*Keyspace, [][]byte) Value {
-	return func(k *Keyspace, args [][]byte) Value {
-		l := k.openList(args[1])
-		if mustExist && l.len() == 0 {
-			return Int(0)
-		}
-		b := batch{entries: k.temp(endBytes)}
-		for i := 2; i < len(args); i++ {
-			if right {
-				b.add(l.element(args[i]))
-			} else {
-				b.add(l.element(args[len(args)+1-i]))
-			}
-		}
-		l.push(right, b)
-		l.save()
-		return Int(l.len())
+	return func(k *Keyspace, args [][]byte) Value { return pushList(k, args, right, mustExist) }
+}
+
+// pushList is not part of cmdPush's closure, where the compiler does not inline openList.
+func pushList(k *Keyspace, args [][]byte, right, mustExist bool) Value {
+	l := k.openList(args[1])
+	if mustExist && l.len() == 0 {
+		return Int(0)
 	}
+	b := batch{entries: k.temp(endBytes)}
+	for i := 2; i < len(args); i++ {
+		if right {
+			b.add(l.element(args[i]))
+		} else {
+			b.add(l.element(args[len(args)+1-i]))
+		}
+	}
+	l.push(right, b)
+	l.save()
+	return Int(l.len())
 }
 
 func popList(k *Keyspace, o *object, right bool, count int64) []Value {
