@@ -55,17 +55,27 @@ func buildSet(c *conn, a [][]byte) (operation.Op, bool) {
 			return c.fail(errExpire("set"))
 		}
 	}
-	return operation.Op{Command: cmd, Size: len(a[1]) + len(a[2]), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		switch {
-		case render.Failed(w, r):
-		case cmd.Get:
-			writeValue(w, r.Stream)
-		case r.Count == 0:
-			w.Null()
-		default:
-			w.OK()
-		}
-	}}, true
+	format := formatSet
+	if cmd.Get {
+		format = formatOldValue
+	}
+	return operation.Op{Command: cmd, Size: len(a[1]) + len(a[2]), Format: format}, true
+}
+
+func formatSet(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	switch {
+	case render.Failed(w, r):
+	case r.Count == 0:
+		w.Null()
+	default:
+		w.OK()
+	}
+}
+
+func formatOldValue(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	if !render.Failed(w, r) {
+		writeValue(w, r.Stream)
+	}
 }
 
 func writeValue(w *resp.Buffer, s *engine.StreamResult) {
@@ -91,9 +101,5 @@ func buildGet(c *conn, a [][]byte) (operation.Op, bool) {
 }
 
 func buildGetDel(_ *conn, a [][]byte) (operation.Op, bool) {
-	return operation.Op{Command: &engine.StringGetDel{Key: string(a[1])}, Size: len(a[1]), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-		if !render.Failed(w, r) {
-			writeValue(w, r.Stream)
-		}
-	}}, true
+	return operation.Op{Command: &engine.StringGetDel{Key: string(a[1])}, Size: len(a[1]), Format: formatOldValue}, true
 }

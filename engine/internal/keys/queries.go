@@ -30,15 +30,17 @@ func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
 	return info
 }
 
+// list adds a key of the selected database to out.
+func (k Access) list(key []byte, stat kv.Stat, out *proto.StreamAnswer) {
+	info := k.describe(kv.Qualify(k.DB, key), stat)
+	info.Name = string(key)
+	out.Keys = append(out.Keys, info)
+}
+
 // Answer runs a read-only query on Valkey keys, one for which KeyQuery is true.
 func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 	s := cmp.Or(q.Stream, &proto.StreamQuery{})
 	k.DB = int(q.DB)
-	list := func(key []byte, stat kv.Stat) {
-		info := k.describe(kv.Qualify(k.DB, key), stat)
-		info.Name = string(key)
-		out.Keys = append(out.Keys, info)
-	}
 	var stat kv.Stat
 	switch q.Kind {
 	case proto.QueryCall:
@@ -57,7 +59,7 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 		room := proto.ReplyBudget{Left: proto.AnswerBytes - 2*limits.KeyBytesMax}
 		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
 		out.Next, *proto.AnswerWork(out), err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
-			list(key, stat)
+			k.list(key, stat, out)
 			return room.Charge(uint64(len(key))+32, false)
 		})
 	default:
@@ -65,7 +67,7 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 		var key []byte
 		if key, err = k.RandomKey(); key != nil {
 			stat, err = k.Stat(kv.Key{DB: k.DB, Name: key})
-			list(key, stat)
+			k.list(key, stat, out)
 		}
 	}
 	return err
