@@ -123,3 +123,17 @@ func TestOnlyReleasedSealsAreEvicted(t *testing.T) {
 	l.expect(errs.OK, converge(-2, 1, seal.Serving))
 	l.expect(errs.TooManyTopics, converge(-3, 1, seal.Serving))
 }
+
+func TestCopyIsFencedByTheRevisionOfItsStamp(t *testing.T) {
+	l := openSealLog(t, feature.Level5)
+	claim := &Document{Table: seal.StampsTable, Key: "tokens", Value: []byte("{}")}
+	token := &Document{Table: "tokens", Key: "a", Value: []byte("{}"), IfAbsent: true}
+	copied := func(fence uint64) Command {
+		return &proto.Seal{Op: seal.Copy, Topic: "tokens", Number: fence, Inner: token.AppendTo(nil)}
+	}
+	overtaken, current := l.do(claim).Revision, l.do(claim).Revision
+	l.expect(errs.Conflict, copied(overtaken))
+	l.expect(errs.OK, copied(current))
+	l.expect(errs.Conflict, token)
+	l.survives()
+}

@@ -12,8 +12,16 @@ type Plan struct {
 	// Restored says that the cell has taken no message since it was restored, so that everything it
 	// holds predates the steps.
 	Restored bool
-	Steps    []Step
+	// Deleted raises Record.Deleted.
+	Deleted uint64
+	Steps   []Step
 }
+
+// The flags of an encoded plan.
+const (
+	planRestored = 1 << iota
+	planDeleted
+)
 
 // A Step is a management command. A cell applies it if its seal's Number is below Version.
 type Step struct {
@@ -27,6 +35,10 @@ type Step struct {
 // Encode returns the encoded plan.
 func (p *Plan) Encode() []byte {
 	b := codec.AppendBool([]byte{byte(p.Mode)}, p.Restored)
+	if p.Deleted != 0 {
+		b[1] |= planDeleted
+		b = binary.AppendUvarint(b, p.Deleted)
+	}
 	for _, s := range p.Steps {
 		b = codec.AppendBytes(codec.AppendBool(binary.AppendUvarint(b, s.Version), s.Destructive), s.Command)
 	}
@@ -36,9 +48,13 @@ func (p *Plan) Encode() []byte {
 // DecodePlan is the inverse of Plan.Encode. The commands alias b.
 func DecodePlan(b []byte) (Plan, error) {
 	r := codec.Reader{Rest: b}
-	p := Plan{Mode: Mode(r.Byte()), Restored: r.Bool()}
-	if p.Mode == Unversioned || p.Mode > Open {
+	mode, flags := Mode(r.Byte()), r.Byte()
+	if mode == Unversioned || mode > Open || flags > planRestored|planDeleted {
 		r.Fail()
+	}
+	p := Plan{Mode: mode, Restored: flags&planRestored != 0}
+	if flags&planDeleted != 0 {
+		p.Deleted = r.Uvarint()
 	}
 	for len(r.Rest) > 0 {
 		p.Steps = append(p.Steps, Step{r.Uvarint(), r.Bool(), r.Bytes()})

@@ -13,6 +13,8 @@ const (
 	Table = "\xffseals"
 	// RoutesTable is the document table of routes, whose documents may be larger than others.
 	RoutesTable = "routes"
+	// StampsTable has a document for each table that a cell copies from the first one.
+	StampsTable = "cell-stamps"
 )
 
 // Mode says how the engine treats a sealed topic. Only Converge sets one other than Unversioned.
@@ -39,6 +41,8 @@ type Record struct {
 	Mode          Mode
 	// Refused is the code of the first step that failed in the Converge with that Number.
 	Refused errs.Code
+	// Deleted is the last version at which a deletion released the route of a topic that had moved.
+	Deleted uint64
 }
 
 // Free reports whether the topic's route has been released.
@@ -49,6 +53,9 @@ func (s Record) Encode() []byte {
 	b := binary.AppendUvarint(binary.AppendUvarint(nil, s.Epoch), s.Number)
 	if s.Mode != Unversioned {
 		b = binary.AppendUvarint(append(b, byte(s.Mode)), uint64(s.Refused))
+		if s.Deleted != 0 {
+			b = binary.AppendUvarint(b, s.Deleted)
+		}
 	}
 	return b
 }
@@ -59,6 +66,9 @@ func DecodeRecord(b []byte) Record {
 	s := Record{Epoch: r.Uvarint(), Number: r.Uvarint()}
 	if len(r.Rest) > 0 {
 		s.Mode, s.Refused = Mode(r.Byte()), errs.Code(r.Uvarint())
+	}
+	if len(r.Rest) > 0 {
+		s.Deleted = r.Uvarint()
 	}
 	return s
 }

@@ -53,6 +53,9 @@ const (
 	PublishFirst
 	// Bar has idempotency keys as its Inner, from EncodeKeys.
 	Bar
+	// Copy applies Inner, a Document command, if the document of StampsTable named Topic has the
+	// revision Number. Otherwise it fails with errs.Conflict. It needs feature level 5.
+	Copy
 )
 
 // Publishes reports whether the operation wraps a command that stores messages.

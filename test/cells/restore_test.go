@@ -192,3 +192,29 @@ func TestRestoredCellDropsTheTopicsOfFreedRoutes(t *testing.T) {
 		})
 	}
 }
+
+func TestRefusedMoveDeletesNothingInALaterBackup(t *testing.T) {
+	in := start(t, 1, 1)
+	root := in.at(0)
+	root.ok("PUT /v1/topics/t", "{}")
+	earlier := in.save()
+	root.move("t", 1)
+	root.publish("t", "kept")
+	later := in.save()
+
+	root, other := in.restore(0, earlier), in.restore(1, earlier)
+	root.cli("", "cell add "+root.URL())
+	root.cli("", "cell add "+other.URL())
+	in.awaitAll()
+	root.ok("PUT /v1/topics/t/groups/ordered", `{"settings":{"ordered":true}}`)
+	root.publish("t", "keyed", wire.HeaderKey, "k")
+	for range 3 { // takes the versions beyond those in the later backup
+		root.refuses("precondition", "POST /v1/topics/t/move", `{"cell":1}`)
+	}
+	in.awaitRoutes(0)
+
+	other = in.restore(1, later)
+	root.cli("", "cell add "+other.URL())
+	in.awaitAll()
+	equal(t, "messages", root.consume("t", "g"), "kept keyed")
+}

@@ -24,6 +24,8 @@ func applySeal(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 		return converge(sh, &v, res)
 	case v.Op == seal.Bar:
 		return queue.Bar(sh, &v, res)
+	case v.Op == seal.Copy:
+		res.Code = sh.Documents.CheckSwap([]byte(seal.StampsTable), v.Topic, v.Number, nil)
 	case !v.Op.Publishes():
 		res.Code = raiseSeal(sh, &v)
 	}
@@ -93,7 +95,8 @@ func converge(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 		return nil
 	}
 	plan, _ := seal.DecodePlan(v.Inner) // Parse has checked it
-	s := seal.Record{Epoch: max(old.Epoch, v.Epoch), Number: v.Number, Mode: plan.Mode}
+	s := seal.Record{Epoch: max(old.Epoch, v.Epoch), Number: v.Number, Mode: plan.Mode,
+		Deleted: max(old.Deleted, plan.Deleted)}
 	if res.Code = storeSeal(sh, name, s); res.Code != errs.OK {
 		return nil
 	}

@@ -57,6 +57,8 @@ func (v *SealView) valid() bool {
 		return false
 	}
 	switch kind {
+	case CmdDocument:
+		return v.Op == seal.Copy
 	case CmdUploadCommit: // its topic is that of the upload
 		return v.Op.Publishes()
 	case CmdPublish, CmdHold, CmdUploadOpen, CmdConditionalPublish:

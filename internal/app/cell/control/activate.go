@@ -66,7 +66,8 @@ func (c *Control) activate(ctx context.Context, cell route.Cell) error {
 	if err == nil {
 		err = c.bringUpToDate(ctx, cell)
 	}
-	if err == nil && m.Returned { // the root may have taken messages of the topics that it did not know were there
+	// The root may have taken messages of the topics that it did not know were there.
+	if err == nil && cell != route.Root && (m.Returned || len(m.Former) > 0) {
 		err = c.bringUpToDate(ctx, route.Root)
 	}
 	if err != nil {

@@ -100,14 +100,16 @@ func (c *Control) rootSeal(ctx context.Context, topic string) (seal.Record, erro
 func released(topic string, s seal.Record) *route.Route {
 	r := &route.Route{Topic: topic, Version: s.Number - 1}
 	r.Release()
-	r.Version, r.Epoch = s.Number, s.Epoch
+	r.Version, r.Epoch, r.Desired.Released = s.Number, s.Epoch, s.Deleted
 	return r
 }
 
-// deletedBy reports whether a release at that version proves that a route's topic was deleted.
+// deletedBy reports whether a deletion at that version has reached a route's topic.
 func deletedBy(r *route.Route, release uint64) bool {
-	return r.Managed && !r.ChangedAt.IsZero() && r.Version < release
+	return hasMoved(r) && r.Version < release
 }
+
+func hasMoved(r *route.Route) bool { return r.Managed && !r.ChangedAt.IsZero() }
 
 // repeatReleases applies in a restored root the releases that the other cells' seals record.
 func (c *Control) repeatReleases(ctx context.Context, others []*network.Member) error {
@@ -134,11 +136,11 @@ func (c *Control) repeatReleases(ctx context.Context, others []*network.Member) 
 			if e.revision == 0 { // the next cell to be restored needs the root's seal
 				return c.net.ApplyRoute(e.ctx, released(topic, s))
 			}
-			if used[topic] || !deletedBy(e.Route, s.Number) {
+			if used[topic] || !deletedBy(e.Route, s.Deleted) {
 				return nil
 			}
 			e.Route = released(topic, s)
-			e.Desired.Deleted = s.Number
+			e.Desired.Deleted = s.Deleted
 			return e.publish()
 		})
 		return err

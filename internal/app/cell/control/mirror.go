@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/server/wire"
 )
 
 // copyTimeout is how long a change waits for the other cells to copy it. A cell that misses it sees the difference in a heartbeat.
@@ -93,7 +94,7 @@ func (c *Control) copyUnstamped(ctx context.Context, table, key string) error {
 	if err != nil {
 		return err
 	}
-	return c.store(ctx, table, own, theirs)
+	return c.store(ctx, table, own, theirs, 0)
 }
 
 // copyStamped replaces a table with a later copy, or with nil with the root's, and then its stamp.
@@ -109,6 +110,15 @@ func (c *Control) copyStamped(ctx context.Context, table string, later *network.
 	if err != nil || later != nil && !later.Supersedes(stamp) {
 		return err
 	}
+	// A late write in another cell is corrected from the root. In the root it would stay, so a new
+	// revision of the stamp first fences the other nodes.
+	var fence uint64
+	if self == route.Root {
+		if revision, err = c.net.Put(ctx, network.StampsTable, table, stamp, revision); err != nil {
+			return err
+		}
+		fence = revision
+	}
 	own, err := c.net.Read(ctx, self, table, "")
 	if err != nil {
 		return err
@@ -122,10 +132,11 @@ func (c *Control) copyStamped(ctx context.Context, table string, later *network.
 			return err
 		}
 	}
-	if err := c.store(ctx, table, own, later.Documents); err != nil {
+	if err := c.store(ctx, table, own, later.Documents, fence); err != nil {
 		return err
 	}
-	if _, err = c.net.Put(ctx, network.StampsTable, table, later.Stamp, revision); errs.CodeOf(err) != errs.Conflict {
+	_, err = c.net.Put(ctx, network.StampsTable, table, later.Stamp, revision)
+	if fence != 0 || errs.CodeOf(err) != errs.Conflict {
 		return err
 	}
 	// Two nodes have written at once, so the table is only as late as the earlier of their copies.
@@ -137,7 +148,7 @@ func (c *Control) copyStamped(ctx context.Context, table string, later *network.
 }
 
 // store writes the differences between two lists of documents. Deletions come last, so that a table of tokens is never empty in between.
-func (c *Control) store(ctx context.Context, table string, own, root []engine.StoredDocument) error {
+func (c *Control) store(ctx context.Context, table string, own, root []engine.StoredDocument, fence uint64) error {
 	left := map[string]engine.StoredDocument{}
 	for _, d := range own {
 		left[d.Key] = d
@@ -145,7 +156,7 @@ func (c *Control) store(ctx context.Context, table string, own, root []engine.St
 	var writes errgroup.Group
 	writes.SetLimit(copyConcurrency)
 	write := func(d engine.Document) {
-		writes.Go(func() error { _, err := c.net.Write(ctx, &d); return err })
+		writes.Go(func() error { _, err := c.net.WriteFenced(ctx, &d, fence); return err })
 	}
 	for _, d := range root {
 		old, exists := left[d.Key]
@@ -204,12 +215,21 @@ func (c *Control) returnRoute(ctx context.Context, d engine.StoredDocument) erro
 
 func (c *Control) serveAdopt(ctx context.Context, caller link.Key, newer *route.Route) (bool, error) {
 	m := c.memberWith(caller)
-	return c.adopt(ctx, newer, m != nil && m.Returned)
+	unseen := m != nil && m.Returned
+	if m != nil && !unseen && m.State == wire.CellJoining && hasMoved(newer) {
+		// Only a deletion frees such a route. Without one, the cell's backup is later than the root's was.
+		s, err := c.rootSeal(ctx, newer.Topic)
+		if err != nil {
+			return false, err
+		}
+		unseen = !deletedBy(newer, s.Deleted)
+	}
+	return c.adopt(ctx, newer, unseen)
 }
 
 // adopt stores a cell's copy of a route if it is newer than the root's, and reports false if the root
-// has freed the route. It cannot have freed that of a cell which it did not know.
-func (c *Control) adopt(ctx context.Context, newer *route.Route, unknownCell bool) (kept bool, _ error) {
+// has freed the route. unseen says that it cannot have done so.
+func (c *Control) adopt(ctx context.Context, newer *route.Route, unseen bool) (kept bool, _ error) {
 	for {
 		var own route.Route
 		var installation network.Installation
@@ -217,14 +237,14 @@ func (c *Control) adopt(ctx context.Context, newer *route.Route, unknownCell boo
 		if err != nil || newer.Version <= own.Version {
 			return true, err
 		}
-		if revision == 0 && !unknownCell {
+		if revision == 0 && !unseen {
 			_, err = c.net.Get(ctx, route.Root, network.CellsTable, network.InstallationKey, &installation)
 			if err != nil || newer.Version <= installation.Freed.Version {
 				return false, err
 			}
 		}
 		if d := newer.Desired; d != nil && deletedBy(&own, d.Released) && c.net.View().RestoredRoot() {
-			deletion := released(own.Topic, seal.Record{Number: d.Released, Epoch: own.Epoch + 1})
+			deletion := released(own.Topic, seal.Record{Number: d.Released, Epoch: own.Epoch + 1, Deleted: d.Released})
 			deletion.Desired.Deleted = d.Released
 			if err := c.net.ApplyRoute(ctx, deletion); err != nil {
 				return false, err

@@ -49,7 +49,7 @@ func (t *Topic) destroy(version uint64, command engine.Command) errs.Code {
 	}
 	switch c := command.(type) {
 	case *engine.TopicDelete:
-		*t = Topic{Mode: t.Mode, Deleted: version, Joined: t.Joined}
+		*t = Topic{Mode: t.Mode, Deleted: version, Released: t.Released, Joined: t.Joined}
 	case *engine.Purge:
 		t.Purged = version
 	case *engine.GroupDelete:

@@ -30,8 +30,8 @@ type Topic struct {
 	// Deleted is the version that began this generation of the topic, and Purged that of the last purge.
 	Deleted uint64 `json:"deleted,omitempty"`
 	Purged  uint64 `json:"purged,omitempty"`
-	// Released is the version at which the topic's route, or an earlier one, was last released. A
-	// route that has left the first cell is released only by a deletion.
+	// Released is the last version at which a deletion released a route of this name that had left the
+	// first cell.
 	Released uint64 `json:"released,omitempty"`
 	// Groups are sorted by name.
 	Groups []Group `json:"groups,omitempty"`
@@ -134,7 +134,7 @@ func (t *Topic) SetHolders(version uint64, holders []uint16) {
 
 // Release ends the desired state. A deletion stays, for the cells that have yet to apply it.
 func (t *Topic) Release(version uint64) {
-	*t = Topic{Version: version, Mode: seal.Released, Deleted: t.Deleted, Released: version}
+	*t = Topic{Version: version, Mode: seal.Released, Deleted: t.Deleted, Released: t.Released}
 }
 
 // Steps returns what a cell must apply if it has reached at least the version from.
@@ -145,7 +145,7 @@ func (t *Topic) Steps(topic string, cell uint16, from uint64) (steps []seal.Step
 		}
 	}
 	deleted := t.Deleted
-	if cell != 0 { // the first cell keeps its topic when a refused change releases the route
+	if cell != 0 { // the first cell can have a later topic of that name without a route
 		deleted = max(deleted, t.Released)
 	}
 	add(deleted, true, &engine.TopicDelete{Topic: topic})

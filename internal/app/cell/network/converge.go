@@ -70,7 +70,7 @@ func (n *Network) ApplyRoute(ctx context.Context, r *route.Route) error {
 	case have.Number >= want.Version && (have.Epoch >= r.Epoch || have.Free()):
 		return nil
 	}
-	plan := seal.Plan{Mode: want.Mode}
+	plan := seal.Plan{Mode: want.Mode, Deleted: want.Released}
 	if self := v.Member(v.Self); self != nil && v.clusterID != "" {
 		if plan.Restored = v.Detached || self.State == wire.CellJoining; self.Returned {
 			want = want.Clone()

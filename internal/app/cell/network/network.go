@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 )
 
@@ -195,7 +196,16 @@ func (n *Network) Put(ctx context.Context, table, key string, value any, revisio
 
 // Write applies a command in this cell, and returns a result code other than OK as an error.
 func (n *Network) Write(ctx context.Context, d *engine.Document) (raft.Reply, error) {
-	reply, err := n.node.Propose(ctx, raft.Proposal{Command: d.AppendTo(nil)})
+	return n.WriteFenced(ctx, d, 0)
+}
+
+// WriteFenced is Write, but fails with errs.Conflict unless fence is 0 or the revision of the table's stamp.
+func (n *Network) WriteFenced(ctx context.Context, d *engine.Document, fence uint64) (raft.Reply, error) {
+	command := d.AppendTo(nil)
+	if fence != 0 {
+		command = (&seal.Command{Op: seal.Copy, Topic: d.Table, Number: fence, Inner: command}).Encode()
+	}
+	reply, err := n.node.Propose(ctx, raft.Proposal{Command: command})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)
 	}

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -17,7 +18,7 @@ import (
 
 // StampsTable has a Stamp for each copied table. It is not shared. The root has one only after a
 // restore, for the copy from which it has continued.
-const StampsTable = "cell-stamps"
+const StampsTable = seal.StampsTable
 
 // A Stamp places a copy of a table in the log of the root with the cluster ID Root. The copy has every
 // change up to the index Low. It has none after High, except from a later copy that was interrupted.

@@ -192,6 +192,9 @@ func (r *Route) Unused() bool { return !r.Managed && !r.Pinned && r.Change == ni
 func (r *Route) Release() {
 	state := cmp.Or(r.Desired, new(desired.Topic))
 	state.Release(r.Version + 1)
+	if !r.ChangedAt.IsZero() { // otherwise a refused change may be the cause
+		state.Released = state.Version
+	}
 	*r = Route{Topic: r.Topic, Version: r.Version, Epoch: r.Epoch + 1, Placement: In(Root), Pinned: r.Pinned, Desired: state}
 }
 
