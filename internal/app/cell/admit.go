@@ -39,11 +39,15 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 	case reads && slices.ContainsFunc(mergedPaths, func(prefix string) bool { return strings.HasPrefix(path, prefix) }):
 		setCells(response, cellhttp.HeaderUnavailable, r.down(r.net.View().IDs()))
 	case !reads && strings.HasPrefix(path, "/v1/"):
-		in = in.WithContext(context.WithValue(ctx, responseKey{}, &changeResponse{header: response}))
+		ctx = context.WithValue(ctx, responseKey{}, &changeResponse{header: response})
 	case in.Header.Get(cellhttp.HeaderFirstAttempt) == "true":
-		in = in.WithContext(context.WithValue(ctx, firstAttemptKey{}, true))
+		ctx = context.WithValue(ctx, firstAttemptKey{}, true)
 	}
-	return in, r.net.AwaitCopies(ctx)
+	ctx, err := r.net.Admit(ctx)
+	if ctx != in.Context() {
+		in = in.WithContext(ctx)
+	}
+	return in, err
 }
 
 // Tokens returns the node as the source of stored tokens. It gives none before the node knows the

@@ -51,6 +51,9 @@ func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{
 	for {
 		failure := Unavailable(cell)
 		if p := n.pick(cell); p != nil {
+			if err := n.checkAdmission(ctx); err != nil {
+				return nil, err
+			}
 			raw, err := p.client.Call(ctx, stop, method, parts...)
 			if err == nil {
 				if raw, err = decodeReply(raw); errs.CodeOf(err) != errs.Draining { // another node will take it

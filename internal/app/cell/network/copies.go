@@ -131,6 +131,13 @@ func (c *copies) current() bool {
 	return !c.behind.Load()
 }
 
+// inForce counts the changes of shared tables that have been reloaded.
+func (c *copies) inForce() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.reloaded
+}
+
 // enforce calls reload after each change of a shared table, until ctx ends.
 func (c *copies) enforce(ctx context.Context, reload func(context.Context) error) {
 	for {

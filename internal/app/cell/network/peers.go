@@ -236,10 +236,12 @@ func (n *Network) heartbeat(ctx context.Context, cell route.Cell, p *peer, clien
 	}
 	n.hear(m, s)
 	if s.ClusterID == m.ClusterID && s.Serving && v.Self != route.Root {
-		err = n.catchUp(ctx, m, s, client)
+		if err := n.catchUp(ctx, m, s, client); err != nil {
+			return err
+		}
 	}
 	p.live.Store(&livePeer{client, s})
-	return err
+	return nil
 }
 
 // catchUp acts on what a node of another cell knows and this one does not.

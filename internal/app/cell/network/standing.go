@@ -102,6 +102,29 @@ func (n *Network) AwaitCopies(ctx context.Context) error {
 	return n.AwaitReload(ctx)
 }
 
+// admittedKey is the context key of copies.inForce as of a request's admission.
+type admittedKey struct{}
+
+// Admit is AwaitCopies for a request that is about to be authenticated. A node that is cut off from
+// the root may lack a revocation, and reconnect while the request waits. With the returned context,
+// the request then reaches no other cell.
+func (n *Network) Admit(ctx context.Context) (context.Context, error) {
+	cutOff := n.View().Self != route.Root && !n.Up(route.Root)
+	if err := n.AwaitCopies(ctx); err != nil || !cutOff {
+		return ctx, err
+	}
+	return context.WithValue(ctx, admittedKey{}, n.copies.inForce()), nil
+}
+
+// checkAdmission refuses a request that Admit has marked, if the shared tables have changed since.
+func (n *Network) checkAdmission(ctx context.Context) error {
+	if then, marked := ctx.Value(admittedKey{}).(uint64); !marked || n.copies.current() && n.copies.inForce() == then {
+		return nil
+	}
+	return errs.New(errs.CellUnavailable,
+		"cell %d lacked the latest tokens or subscriptions when it took the request", n.View().Self)
+}
+
 // AwaitReload waits until the copies that this node has applied or fetched are in force.
 func (n *Network) AwaitReload(ctx context.Context) error {
 	for waited := time.Duration(0); !n.copies.current(); waited += standingPoll {
