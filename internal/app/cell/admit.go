@@ -34,6 +34,8 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 	switch {
 	case reads && slices.Contains(diagnosticPaths, path):
 		return in, nil
+	case path == "/v1/cells/join": // joining replaces the tokens, which must not end the request
+		return in, r.net.AwaitCopies(ctx)
 	case reads && topic != "":
 		r.NoteUnavailable(response, topic)
 	case reads && slices.ContainsFunc(mergedPaths, func(prefix string) bool { return strings.HasPrefix(path, prefix) }):
