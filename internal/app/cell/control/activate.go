@@ -239,7 +239,7 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 	for i, list := range lists {
 		err = cmp.Or(err, network.Concurrently(slices.Values(list), copyConcurrency, func(d engine.StoredDocument) (err error) {
 			if r := routeOf(d); r.Version > c.net.View().Route(r.Topic).Version {
-				_, err = c.adopt(ctx, r, v.Member(others[i]).Returned)
+				_, err = c.adopt(ctx, r, v.Member(others[i]))
 			}
 			return err
 		}))

@@ -214,8 +214,13 @@ func (c *Control) returnRoute(ctx context.Context, d engine.StoredDocument) erro
 }
 
 func (c *Control) serveAdopt(ctx context.Context, caller link.Key, newer *route.Route) (bool, error) {
-	m := c.memberWith(caller)
-	unseen := m != nil && m.Returned
+	return c.adopt(ctx, newer, c.memberWith(caller))
+}
+
+// adopt stores a cell's copy of a route if it is newer than the root's, and reports false if the root
+// has freed the route. m is that cell, or nil if it is unknown.
+func (c *Control) adopt(ctx context.Context, newer *route.Route, m *network.Member) (kept bool, _ error) {
+	unseen := m != nil && m.Returned // the root cannot have freed the route
 	if m != nil && !unseen && m.State == wire.CellJoining && hasMoved(newer) {
 		// Only a deletion frees such a route. Without one, the cell's backup is later than the root's was.
 		s, err := c.rootSeal(ctx, newer.Topic)
@@ -224,12 +229,6 @@ func (c *Control) serveAdopt(ctx context.Context, caller link.Key, newer *route.
 		}
 		unseen = !deletedBy(newer, s.Deleted)
 	}
-	return c.adopt(ctx, newer, unseen)
-}
-
-// adopt stores a cell's copy of a route if it is newer than the root's, and reports false if the root
-// has freed the route. unseen says that it cannot have done so.
-func (c *Control) adopt(ctx context.Context, newer *route.Route, unseen bool) (kept bool, _ error) {
 	for {
 		var own route.Route
 		var installation network.Installation
