@@ -287,8 +287,8 @@ func cmdACLLoad(c *conn, _ [][]byte) {
 		return
 	}
 	c.changingUsers(func() {
-		c.s.usersMu.Lock()
-		defer c.s.usersMu.Unlock()
+		c.s.usersTurn <- struct{}{}
+		defer func() { <-c.s.usersTurn }()
 		c.s.setUsers(users)
 	})
 	ctx, cancel := c.requestContext()

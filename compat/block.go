@@ -98,6 +98,9 @@ func (b *wait) watch() {
 func (b *wait) end() {
 	b.c.nc.SetReadDeadline(time.Unix(1, 0))
 	<-b.watched
+	if b.c.r.Buffered() > 0 {
+		b.c.admission.arrive(time.Now())
+	}
 	b.c.setBlocked(nil)
 	b.c.s.blocked.Add(-1)
 }
@@ -289,11 +292,14 @@ func (c *conn) readGroup(op *operation.Op) {
 		cmd = plain.AppendTo(nil)
 		slice = min(max(time.Duration(op.Group.ClaimIdle)*time.Millisecond, claimEveryMin), claimEveryMax)
 	}
-	begun := time.Now()
+	begun, g := time.Now(), c.grant
 	gave := func(r *raft.Reply) bool {
 		return r.Code != errs.OK || r.Stream != nil && streamcmd.HasEntries(r.Stream.Reads)
 	}
 	c.await(op.Block, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
+		if ok, err := g.confirm(ctx, c.s, waiting.Done()); !ok {
+			return outcome{err: err}
+		}
 		if claim != nil {
 			if o.reply, o.err = c.s.backend.Propose(ctx, raft.Proposal{Command: claim}); o.err != nil || gave(&o.reply) && o.reply.Code != errs.UnsettledLimit {
 				return o

@@ -44,6 +44,7 @@ type conn struct {
 	user          *acl.User
 	authenticated bool
 	usersRev      uint64
+	admission     admission
 	db            uint8
 	multi         *transaction
 	watches       []engine.Watch
@@ -99,7 +100,7 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now()}
-	c.memory = s.memory.NewClient()
+	c.memory, c.admission.c = s.memory.NewClient(), c
 	var input memory.Share
 	c.r = resp.NewReader(counted{nc, &s.counts}, func(n int) bool {
 		ok := c.memory.ResizeInput(&input, input.Bytes()+n)
@@ -145,7 +146,9 @@ func (c *conn) serve() {
 				return
 			}
 			if err = c.r.Fill(); err == nil {
-				c.desc.lastAt.Store(time.Now().UnixNano())
+				now := time.Now()
+				c.desc.lastAt.Store(now.UnixNano())
+				c.admission.arrive(now)
 				continue
 			}
 		}
@@ -164,6 +167,7 @@ func (c *conn) serve() {
 
 // begin sets the client's initial user: the one named by its certificate, or the default user. It returns false if the TLS handshake fails.
 func (c *conn) begin() bool {
+	c.admission.arrive(c.since)
 	c.usersRev = c.s.usersRev.Load()
 	c.useDefaultUser()
 	secured, ok := c.nc.(*tls.Conn)
@@ -190,14 +194,18 @@ func (c *conn) begin() bool {
 		return true
 	}
 	c.setUser(u, true)
+	c.admission.loggedIn(func(u *acl.User) bool { return u.Enabled })
 	return true
 }
 
 // useDefaultUser makes the client the default user, authenticated if that user needs no password.
 func (c *conn) useDefaultUser() {
 	u := c.s.users.Default()
-	c.setUser(u, u.Enabled && u.NoPassword)
+	c.setUser(u, isOpen(u))
+	c.admission.loggedIn(isOpen)
 }
+
+func isOpen(u *acl.User) bool { return u.Enabled && u.NoPassword }
 
 func (c *conn) setUser(u *acl.User, authenticated bool) {
 	c.user, c.authenticated = u, authenticated

@@ -129,6 +129,9 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.replies.CountAs(nil)
 	}()
 	if h.local != nil {
+		if a := &c.admission; a.unconfirmed && a.needsLeader(spec) && !a.confirm(spec, args) {
+			return
+		}
 		h.local(c, args)
 		c.replies.Emit()
 		return
@@ -138,13 +141,19 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.replies.Emit()
 		return
 	}
+	// A blocking command that takes entries is confirmed while it waits, and a stale read never.
+	takes := op.Group != nil || op.Call != nil && op.Call.Awaits != kv.KindNone
+	waits := op.Query != nil && op.Block >= 0
+	if c.admission.unconfirmed && !takes && (op.Command != nil || waits || !c.readsStale()) && !c.admission.confirm(spec, args) {
+		return
+	}
 	if h.audit != operation.NotAudited && op.Command != nil { // a nil command means invalid arguments, so there is no change to audit
 		c.audit(spec, args, op.Command)
 	}
 	if joinScripts(c, spec, args, &op) {
 		return
 	}
-	blocks = op.Group != nil || op.Query != nil && op.Block >= 0 || op.Call != nil && op.Call.Awaits != kv.KindNone
+	blocks = takes || waits
 	c.s.countLookups(&op)
 	c.execute(spec, args, &op)
 }

@@ -103,6 +103,7 @@ func (c *conn) login(user, password string) bool {
 		return false
 	}
 	c.setUser(u, true)
+	c.admission.loggedIn(func(u *acl.User) bool { return u.Authenticate(password) })
 	return true
 }
 

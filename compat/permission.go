@@ -39,7 +39,7 @@ func (c *conn) refreshUser(rev uint64) bool {
 		return false
 	}
 	if !c.authenticated && u.Name == acl.DefaultName {
-		c.setUser(u, u.Enabled && u.NoPassword)
+		c.useDefaultUser()
 		return true
 	}
 	c.user = u

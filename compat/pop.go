@@ -73,7 +73,7 @@ func (c *conn) pop(op *operation.Op) {
 	}
 	c.replies.AwaitLarge()
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
-	p := c.s.startPop(call, timeout, c.memory, c.tracking.noLoop)
+	p := c.s.startPop(c.grant, call, timeout, c.memory, c.tracking.noLoop)
 	ended := c.awaitPop(p, timeout)
 	switch done := closed(p.done); {
 	case done && ended == clientGone:
@@ -92,16 +92,19 @@ func (c *conn) pop(op *operation.Op) {
 	}
 }
 
-func (s *Server) startPop(call *engine.Call, timeout time.Duration, account *memory.Client, by *origin.Client) *blockedPop {
+func (s *Server) startPop(g *grant, call *engine.Call, timeout time.Duration, account *memory.Client, by *origin.Client) *blockedPop {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &blockedPop{call: call, memory: account, stop: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
 	cmd := (&engine.BlockingCall{Call: *call}).AppendTo(nil)
 	go func() {
 		defer close(p.done)
 		defer cancel()
+		until := time.Now().Add(timeout)
+		var again bool
+		again, p.err = g.confirm(ctx, s, p.stop)
 		// An overloaded node may return an empty result before the timeout, so repeat the pop until the timeout has passed.
-		for until := time.Now().Add(timeout); timeout > 0 && !closed(p.stop); timeout = time.Until(until) {
-			pop := raft.Proposal{Command: cmd, Wait: timeout, Stop: p.stop, Reserve: p.reserve, Origin: by}
+		for ; again; again = time.Now().Before(until) && !closed(p.stop) {
+			pop := raft.Proposal{Command: cmd, Wait: max(time.Until(until), time.Millisecond), Stop: p.stop, Reserve: p.reserve, Origin: by}
 			if p.reply, p.err = s.backend.Propose(ctx, pop); !p.empty() {
 				return
 			}

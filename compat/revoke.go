@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"time"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
@@ -12,7 +13,8 @@ import (
 type grant struct {
 	spec *command.Spec
 	// args is a copy of the blocking command, because reading ahead moves the buffer that it arrived in.
-	args [][]byte
+	args    [][]byte
+	arrived time.Time
 	// revoked is closed when an ACL change forbids the command. verdict and object then name the denied command, key or channel.
 	revoked chan struct{}
 	verdict acl.Verdict
@@ -23,7 +25,7 @@ type grant struct {
 
 // runBlocking calls run to execute a blocking command. It registers the command, so that an ACL change that forbids it ends the wait.
 func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation.Op, run func(*operation.Op)) {
-	g := &grant{spec: spec, args: cloneArgs(args), revoked: make(chan struct{}), released: make(chan struct{})}
+	g := &grant{spec: spec, args: cloneArgs(args), arrived: c.admission.arrived, revoked: make(chan struct{}), released: make(chan struct{})}
 	c.mu.Lock()
 	c.grant = g
 	c.mu.Unlock()
@@ -37,16 +39,25 @@ func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation.Op, 
 		return
 	}
 	// An ACL change since the permission check may have missed this blocking command, so check again.
-	if rev := c.s.usersRev.Load(); rev != c.usersRev {
-		if !c.refreshUser(rev) {
-			return
-		}
-		if text := c.permission(spec, args); text != "" {
-			c.reject(spec, text)
-			return
-		}
+	if c.stillPermitted(spec, args) {
+		run(op)
 	}
-	run(op)
+}
+
+// stillPermitted checks a command again if the users have changed, and rejects it if it is now forbidden.
+func (c *conn) stillPermitted(spec *command.Spec, args [][]byte) bool {
+	rev := c.s.usersRev.Load()
+	if rev == c.usersRev {
+		return true
+	}
+	if !c.refreshUser(rev) {
+		return false
+	}
+	text := c.permission(spec, args)
+	if text != "" {
+		c.reject(spec, text)
+	}
+	return text == ""
 }
 
 // revoke ends the client's blocking command unless u, which is nil for a deleted user, may run it.

@@ -27,6 +27,7 @@ import (
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/sentinel"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
 )
@@ -138,7 +139,11 @@ type Server struct {
 	users    *acl.Store
 	usersRev atomic.Uint64
 	cluster  *clusterstate.Cache
-	usersMu  sync.Mutex // serializes reloads of the ACL users
+	// usersTurn serializes reloads of the ACL users, and guards usersStored, their documents.
+	usersTurn   chan struct{}
+	usersStored access.Table
+	// usersLease is nil if no other node can change the users.
+	usersLease *access.Lease
 	// usersFresh is when a failed login last reloaded the users, in Unix nanoseconds.
 	usersFresh atomic.Int64
 	start      sync.Once
@@ -201,7 +206,7 @@ func New(o Options) (*Server, error) {
 		backend: o.Backend, opts: o, log: o.Logger, limits: o.Limits, users: acl.NewStore(),
 		large: budget.New(o.Limits.LargeBytes), started: time.Now(),
 		draining: make(chan struct{}), listeners: map[net.Listener]struct{}{},
-		runID: randomHex(20), zone: o.Backend.Status().Zone,
+		runID: randomHex(20), zone: o.Backend.Status().Zone, usersTurn: make(chan struct{}, 1),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.cluster = clusterstate.New(o.Backend, o.Limits.RequestTimeout)
@@ -222,6 +227,8 @@ func New(o Options) (*Server, error) {
 	s.scripts = s.newScriptRunner()
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
+	} else if s.peers.Transport != nil {
+		s.usersLease = access.NewLease(s.loadUsers)
 	}
 	var err error
 	if s.metrics, err = newMetrics(o.Registerer, s); err != nil {

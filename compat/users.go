@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -27,23 +28,7 @@ const usersTable = "acl"
 // clients under outdated rules.
 const loadUsersTimeout = 10 * time.Second
 
-// storedUsers reads the replicated documents that hold the ACL users' rules, a page at a time.
-func storedUsers(query func(engine.Query) (engine.Answer, error)) (all []engine.StoredDocument, err error) {
-	q := engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Max: 1000}
-	for {
-		a, err := query(q)
-		if err != nil {
-			return nil, err
-		}
-		if all = append(all, a.Documents...); !a.More || len(a.Documents) == 0 {
-			return all, nil
-		}
-		q.After = all[len(all)-1].Key
-	}
-}
-
-func (s *Server) fetchUsers(query func(engine.Query) (engine.Answer, error)) (users []*acl.User, err error) {
-	documents, err := storedUsers(query)
+func (s *Server) parseUsers(documents access.Table) (users []*acl.User) {
 	for _, d := range documents {
 		u, err := acl.NewUser(d.Key).Set(strings.Fields(string(d.Value))...)
 		if err != nil {
@@ -53,19 +38,31 @@ func (s *Server) fetchUsers(query func(engine.Query) (engine.Answer, error)) (us
 		}
 		users = append(users, u)
 	}
-	return users, err
+	return users
 }
 
-// loadUsers reloads the users. Loads are serialized, so that an older result never replaces a newer one.
+// loadUsers reloads the users with a linearizable read.
 func (s *Server) loadUsers(ctx context.Context) error {
-	s.usersMu.Lock()
-	defer s.usersMu.Unlock()
-	users, err := s.fetchUsers(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
-	if err != nil {
-		return err
+	if s.ctx.Err() != nil {
+		return errs.Of(errs.Draining)
 	}
-	s.setUsers(users)
-	return nil
+	return s.readUsers(ctx, func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
+}
+
+// readUsers reloads the users. Loads are serialized, so that an older result never replaces a newer one.
+func (s *Server) readUsers(ctx context.Context, query func(engine.Query) (engine.Answer, error)) error {
+	select {
+	case s.usersTurn <- struct{}{}:
+		defer func() { <-s.usersTurn }()
+	case <-ctx.Done():
+		return errs.Of(errs.NoLeader)
+	}
+	documents, err := access.ReadTable(query, usersTable)
+	if err == nil && !documents.Equal(s.usersStored) {
+		s.usersStored = documents
+		s.setUsers(s.parseUsers(documents))
+	}
+	return err
 }
 
 // freshUsersEvery is the minimum interval between reloads that failed logins trigger.
@@ -115,6 +112,9 @@ func (s *Server) enforceOnIdle(changed map[string]*acl.User) {
 		}
 		if u == nil && !c.changesUsers.Load() {
 			c.replies.Kill("user deleted")
+		} else if u != nil && c.admission.loginRefuted(u) {
+			c.replies.Kill("permission")
+			u = nil
 		}
 		c.revoke(u)
 	}
@@ -144,15 +144,11 @@ func (s *Server) firstUsers() {
 	if s.ctx.Err() != nil {
 		return
 	}
-	users, err := s.fetchUsers(s.backend.StaleQuery)
-	if err != nil {
+	if err := s.readUsers(s.ctx, s.backend.StaleQuery); err != nil {
 		s.log.Error("cannot read the users", "error", err)
 		return
 	}
 	s.log.Warn("no leader yet; using this node's copy of the ACL users")
-	s.usersMu.Lock()
-	s.setUsers(users)
-	s.usersMu.Unlock()
 }
 
 // watchUsers follows changes of the users until the server closes.

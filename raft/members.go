@@ -11,6 +11,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
@@ -214,6 +215,9 @@ func (n *Node) TransferLeadership(ctx context.Context, name string) error {
 
 // admin runs a membership request on the leader, retrying until one is found.
 func (n *Node) admin(ctx context.Context, a adminRequest) error {
+	if err := access.Check(ctx); err != nil {
+		return n.explain(errs.From(err))
+	}
 	for {
 		leader := n.replica.LeaderNow()
 		err := error(errs.Of(errs.NoLeader))

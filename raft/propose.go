@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
@@ -16,6 +17,9 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	c, err := n.newCall(p)
 	if err != nil {
 		return Reply{}, err
+	}
+	if err := access.Check(ctx); err != nil {
+		return Reply{}, n.explain(errs.From(err))
 	}
 	reply, refused := n.sessions.Do(ctx, c)
 	if refused != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/readcheck"
@@ -15,6 +16,9 @@ import (
 
 // Query reads the applied state. The result is linearizable: it reflects everything acknowledged before the call.
 func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	if err := access.Check(ctx); err != nil {
+		return engine.Answer{}, n.explain(errs.From(err))
+	}
 	for {
 		answer, err := n.tryQuery(ctx, &q)
 		if err == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -26,25 +27,24 @@ type Backend interface {
 // Stored reads the replicated token table through query. A document that cannot be parsed is returned as a token with only a name, and
 // reported in unreadable.
 func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, unreadable, err error) {
-	tokens = []Token{}
-	for q := (engine.Query{Kind: engine.QueryDocuments, Table: Table, Max: 1000}); ; {
-		answer, err := query(q)
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, d := range answer.Documents {
-			var t Token
-			if e := json.Unmarshal(d.Value, &t); e != nil || t.Name != d.Key {
-				unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
-				// Keep a placeholder for the unreadable token, so that authentication stays required.
-				t = Token{Name: d.Key}
-			}
-			tokens, q.After = append(tokens, t), d.Key
-		}
-		if !answer.More || len(answer.Documents) == 0 {
-			return tokens, unreadable, nil
+	documents, err := access.ReadTable(query, Table)
+	if err != nil {
+		return nil, nil, err
+	}
+	tokens, unreadable = parseStored(documents)
+	return tokens, unreadable, nil
+}
+
+func parseStored(documents access.Table) (tokens []Token, unreadable error) {
+	tokens = make([]Token, len(documents))
+	for i, d := range documents {
+		if t := &tokens[i]; json.Unmarshal(d.Value, t) != nil || t.Name != d.Key {
+			unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
+			// Keep a placeholder for the unreadable token, so that authentication stays required.
+			*t = Token{Name: d.Key}
 		}
 	}
+	return tokens, unreadable
 }
 
 // Intervals for rereading the replicated token table.
@@ -86,6 +86,8 @@ type source struct {
 	log     hclog.Logger
 	// turn orders the reads, so that an earlier state never replaces a later one.
 	turn chan struct{}
+	// last is the table that is in force, or nil before the first read.
+	last *access.Table
 }
 
 // Reload returns once every change that the replicated table had before the call is in force. It
@@ -101,10 +103,12 @@ func (a *Authenticator) Reload(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	tokens, problem, err := Stored(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
-	if err != nil {
+	documents, err := access.ReadTable(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) }, Table)
+	if err != nil || s.last != nil && s.last.Equal(documents) {
 		return err
 	}
+	s.last = &documents
+	tokens, problem := parseStored(documents)
 	if problem = cmp.Or(problem, a.SetStored(tokens)); problem != nil {
 		s.log.Warn("a stored token cannot be used", "error", problem)
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/repairlog"
@@ -103,6 +104,9 @@ func declareLost(x *request.Context) (any, *errs.Error) {
 		return nil, errs.New(errs.Precondition, "node %s is unreachable", q.Node)
 	case members[i].LevelMax != 0 && members[i].LevelMax < feature.Level5:
 		return nil, errs.New(errs.Precondition, "node %s runs an older release; upgrade it", q.Node)
+	}
+	if err := access.Check(x.R.Context()); err != nil {
+		return nil, errs.From(err)
 	}
 	question, _ := json.Marshal(repairlog.LoseRequest{File: q.File, Force: q.Force}) // cannot fail
 	var result repairlog.LoseResult

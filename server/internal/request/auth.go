@@ -39,6 +39,7 @@ func (x *Context) Authorize(access auth.Access) *errs.Error {
 	if x.Authorizer == nil {
 		return nil
 	}
+	current := x.tokens.current(x.Start)
 	p, err := x.Authorizer.Authenticate(x.R)
 	if err != nil {
 		return errs.From(err)
@@ -47,6 +48,9 @@ func (x *Context) Authorize(access auth.Access) *errs.Error {
 	allowed := p.Allows(access, x.Topic) || access&SomeTopics != 0 && p.AllowsSome(access)
 	if !allowed {
 		return Forbidden(access, x.Topic)
+	}
+	if !current {
+		x.R = x.tokens.deferCheck(x.R, x.Start, p)
 	}
 	return x.CountRequest()
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
@@ -40,6 +41,7 @@ type Env struct {
 
 	// cells is Backend, if that can be one of several cells.
 	cells    cellhttp.Backend
+	tokens   storedTokens
 	meters   auth.Meters
 	sealer   atomic.Pointer[cachedSealer]
 	idPrefix string
@@ -57,6 +59,9 @@ func (env *Env) Init() {
 	var random [5]byte
 	rand.Read(random[:])
 	env.idPrefix = hex.EncodeToString(random[:]) + "-"
+	if a, ok := env.Authorizer.(reloader); ok {
+		env.tokens = storedTokens{a, access.NewLease(a.Reload), env.RequestTimeout}
+	}
 	env.cells, _ = env.Backend.(cellhttp.Backend)
 	if b, ok := env.Backend.(leaderAsker); ok {
 		b.OnAsk(limits.MeterSubject, env.meters.Answer)

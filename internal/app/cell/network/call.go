@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
@@ -45,6 +46,9 @@ func Unavailable(cell route.Cell) *errs.Error {
 // unknown outcome.
 func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{}, hasEffect bool, method byte, parts ...[]byte) ([]byte, error) {
 	if err := n.awaitQuorum(ctx); err != nil {
+		return nil, err
+	}
+	if err := access.Check(ctx); err != nil {
 		return nil, err
 	}
 	var until time.Time

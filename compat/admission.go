@@ -1,0 +1,126 @@
+package compat
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+)
+
+// admission keeps a client from acting by ACL rules that are out of date; see package access.
+type admission struct {
+	c *conn
+	// arrived is when the client's buffered commands were read, and unconfirmed is set until the lease
+	// is known to cover them and the login.
+	arrived     time.Time
+	unconfirmed bool
+	// refusal is the reply to the rest of them once one has waited in vain.
+	refusal string
+	// login is set if the lease did not cover the client's login. It is read by other goroutines.
+	login atomic.Pointer[unconfirmedLogin]
+}
+
+type unconfirmedLogin struct {
+	at    time.Time
+	valid func(*acl.User) bool
+}
+
+// arrive must be called after input has been read, and before it is checked.
+func (a *admission) arrive(now time.Time) {
+	a.arrived, a.unconfirmed, a.refusal = now, !a.c.s.usersLease.Use(now) || a.login.Load() != nil, ""
+}
+
+// loggedIn records a login, which valid repeats for another version of the user. A connection outlives
+// a change of its password, so it must end if that change came first.
+func (a *admission) loggedIn(valid func(*acl.User) bool) {
+	if !a.unconfirmed || !a.c.authenticated {
+		a.login.Store(nil)
+		return
+	}
+	a.login.Store(&unconfirmedLogin{a.arrived, valid})
+	if u := a.c.s.users.Get(a.c.user.Name); u == nil || u != a.c.user && !valid(u) { // a reload may have missed the record
+		a.c.replies.Kill("permission")
+	}
+}
+
+// loginRefuted reports whether a user that has just been loaded disproves an unconfirmed login.
+func (a *admission) loginRefuted(u *acl.User) bool {
+	l := a.login.Load()
+	return l != nil && !a.c.s.usersLease.Covers(l.at) && !l.valid(u)
+}
+
+// confirm waits for the lease and checks an unconfirmed command again. If it returns false, the
+// command has been rejected.
+func (a *admission) confirm(spec *command.Spec, args [][]byte) bool {
+	c := a.c
+	if a.refusal == "" {
+		c.passOn()
+		c.replies.Flush()
+		ctx, cancel := c.requestContext()
+		defer cancel()
+		err := c.s.usersLease.Await(ctx, a.arrived)
+		if err == nil {
+			a.unconfirmed = false
+			a.login.Store(nil)
+			return !closed(c.replies.Done()) && c.stillPermitted(spec, args)
+		}
+		if status := c.s.backend.Status(); status.Health == raft.NoQuorum {
+			cause, _, _ := strings.Cut(status.Hint, "; ")
+			err = errs.New(errs.NoLeader, "%s", cause)
+		}
+		a.refusal = render.ErrorText(err)
+	}
+	if spec.Name == "exec" && c.multi != nil {
+		c.failTransaction()
+		c.endTransaction()
+	}
+	c.replies.Fail(a.refusal)
+	return false
+}
+
+// needsLeader reports whether a command that has a local handler reads or changes replicated state.
+func (a *admission) needsLeader(spec *command.Spec) bool {
+	switch spec.Name {
+	case "exec", "acl|setuser", "acl|deluser":
+		return true
+	case "wait", "waitaof", "script|kill":
+		return false
+	}
+	stale := spec.Is(command.ReadOnly) && !isScripting(spec) && a.c.readsStale()
+	return usesData(spec) && spec.Group != "pubsub" && !stale && !strings.HasSuffix(spec.Name, "|help")
+}
+
+// confirm is admission.confirm for a blocking command, which waits in its own goroutine so that a
+// disconnect is noticed. Unless ok is set, the command must end without a result. stop is closed when
+// the client's wait ends.
+func (g *grant) confirm(ctx context.Context, s *Server, stop <-chan struct{}) (ok bool, _ error) {
+	if !s.usersLease.Covers(g.arrived) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go func() {
+			select {
+			case <-stop:
+				if s.backend.Status().Leader == "" { // otherwise even the shortest wait gets one attempt
+					cancel()
+				}
+			case <-ctx.Done():
+			}
+		}()
+		if err := s.usersLease.Await(ctx, g.arrived); ctx.Err() != nil {
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+	}
+	if closed(g.revoked) {
+		<-stop // so that the client gets the revocation, not a timeout
+		return false, nil
+	}
+	return true, nil
+}

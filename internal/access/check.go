@@ -1,0 +1,34 @@
+package access
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+type checkKey struct{}
+
+type deferredCheck struct {
+	run    func(context.Context) error
+	passed atomic.Bool
+}
+
+// Defer attaches a check to a request that the lease does not cover. The request can still do what
+// needs no quorum, such as reading the node's status. check must be safe for concurrent use.
+func Defer(ctx context.Context, check func(context.Context) error) context.Context {
+	return context.WithValue(ctx, checkKey{}, &deferredCheck{run: check})
+}
+
+// Check runs the request's deferred check, if it has one. It must precede every proposal,
+// linearizable read and request to another cell. Once it has passed it always does, so that a
+// request of several steps is not refused halfway.
+func Check(ctx context.Context) error {
+	c, _ := ctx.Value(checkKey{}).(*deferredCheck)
+	if c == nil || c.passed.Load() {
+		return nil
+	}
+	if err := c.run(ctx); err != nil && !c.passed.Load() {
+		return err
+	}
+	c.passed.Store(true)
+	return nil
+}

@@ -1,0 +1,117 @@
+// Package access bounds the age of the tokens and ACL users by which a node admits requests.
+//
+// A node that is partitioned, paused or behind with the log does not see a revocation, yet its
+// requests may reach the leader. So a request takes effect only after a linearizable read of the
+// rules that began at most MaxAge before the request arrived.
+package access
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+)
+
+// MaxAge is how long after a revocation a node may still admit a request by the earlier rules.
+const MaxAge = time.Second
+
+// loadTimeout is how long a load may take before it is started again.
+const loadTimeout = 5 * time.Second
+
+// A Lease says up to when a node's rules are valid. Requests renew it, so an idle node does no work.
+// A nil Lease is valid for ever.
+type Lease struct {
+	load  func(context.Context) error
+	epoch time.Time
+	// until is the end of the lease, as the time since epoch.
+	until atomic.Int64
+
+	mu      sync.Mutex
+	running *renewal
+}
+
+type renewal struct {
+	done chan struct{}
+	err  error
+}
+
+// NewLease returns an expired lease. load must put in force every change that was committed before
+// its call, and return before its context ends once the node has stopped.
+func NewLease(load func(context.Context) error) *Lease {
+	return &Lease{load: load, epoch: time.Now()}
+}
+
+// Covers reports whether the rules that are in force from now on may judge a request that arrived
+// at the given time.
+func (l *Lease) Covers(arrived time.Time) bool {
+	return l == nil || int64(arrived.Sub(l.epoch)) < l.until.Load()
+}
+
+// Use is Covers, and renews a lease that is half over, so that a busy node's requests do not wait.
+func (l *Lease) Use(arrived time.Time) bool {
+	if l.Covers(arrived.Add(MaxAge / 2)) {
+		return true
+	}
+	l.renew()
+	return l.Covers(arrived)
+}
+
+// Await waits until the lease covers a request. Any error means that the request had no effect.
+func (l *Lease) Await(ctx context.Context, arrived time.Time) error {
+	for !l.Covers(arrived) {
+		r := l.renew()
+		select {
+		case <-r.done:
+			if r.err != nil {
+				return new(*errs.From(r.err)) // callers may add to an error
+			}
+		case <-ctx.Done():
+			e := errs.Of(errs.NoLeader)
+			e.RetryAfter = time.Second
+			return e
+		}
+	}
+	return nil
+}
+
+// renew returns the renewal that is running, and starts one if there is none.
+func (l *Lease) renew() *renewal {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.running == nil {
+		r := &renewal{done: make(chan struct{})}
+		l.running = r
+		go func() {
+			r.err = l.extend()
+			l.mu.Lock()
+			l.running = nil
+			l.mu.Unlock()
+			close(r.done)
+		}()
+	}
+	return l.running
+}
+
+// extend loads the rules, however long the node has no leader.
+func (l *Lease) extend() error {
+	for repeated := false; ; {
+		began := time.Since(l.epoch)
+		ctx, cancel := context.WithTimeout(context.Background(), loadTimeout)
+		err := l.load(ctx)
+		timedOut := ctx.Err() != nil
+		cancel()
+		switch {
+		case err == nil:
+			l.until.Store(int64(began + MaxAge))
+			// A slow load does not cover all requests that arrived during it, and not all of them wait.
+			if repeated || l.Covers(time.Now()) {
+				return nil
+			}
+			repeated = true
+		case !timedOut:
+			return err
+		}
+	}
+}

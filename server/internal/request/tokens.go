@@ -1,0 +1,52 @@
+package request
+
+import (
+	"context"
+	"net/http"
+	"reflect"
+	"time"
+
+	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/auth"
+)
+
+// reloader is an Authorizer whose tokens are replicated.
+type reloader interface {
+	Authorizer
+	Ready() error
+	Reload(ctx context.Context) error
+}
+
+var _ reloader = (*auth.Authenticator)(nil)
+
+// storedTokens keeps requests from taking effect by tokens that are out of date; see package access.
+// Its zero value is for an Authorizer without replicated tokens.
+type storedTokens struct {
+	source  reloader
+	lease   *access.Lease
+	timeout time.Duration
+}
+
+// current reports whether authenticating a request now is enough. No stored token is accepted before
+// the first load.
+func (t *storedTokens) current(arrived time.Time) bool {
+	return t.lease.Use(arrived) || t.source.Ready() != nil
+}
+
+// deferCheck returns a request that is authenticated again before it takes effect.
+func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *auth.Principal) *http.Request {
+	saved := r.Clone(r.Context()) // the check may run after the connection has reused r
+	return r.WithContext(access.Defer(r.Context(), func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, t.timeout)
+		defer cancel()
+		if err := t.lease.Await(ctx, arrived); err != nil {
+			return err
+		}
+		p, err := t.source.Authenticate(saved)
+		if err == nil && p != nil && !reflect.DeepEqual(p, admitted) {
+			return errs.New(errs.Overloaded, "the token's scopes changed while the request was waiting")
+		}
+		return err
+	}))
+}

@@ -1,0 +1,184 @@
+package e2e
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/test/harness"
+)
+
+// A splitCluster has a follower that misses a revocation.
+type splitCluster struct {
+	*harness.Network
+	follower, leader *harness.Node
+}
+
+func startSplitCluster(t *testing.T) splitCluster {
+	testenv.Integration(t)
+	t.Parallel()
+	w := harness.NewNetwork(t)
+	c := w.NewCluster("s", harness.Options{})
+	for _, n := range c.Nodes {
+		w.Start(n)
+	}
+	c.WaitInSync(c.Zones()...)
+	followers, leader := c.Followers()
+	return splitCluster{w, followers[0], leader}
+}
+
+// revoke cuts off the follower, makes a change, and lets the time pass in which it must take effect.
+func (s splitCluster) revoke(change func()) {
+	s.Partition(func(a, b *harness.Node) bool { return (a == s.follower) != (b == s.follower) })
+	change()
+	time.Sleep(access.MaxAge)
+}
+
+// beginRequest returns once a node has authenticated a request and has its body.
+func beginRequest(t *testing.T, n *harness.Node, request, token, body string) (status func() int) {
+	conn, err := net.Dial("tcp", n.HTTP)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	responses := bufio.NewReader(conn)
+	status = func() int {
+		_ = conn.SetDeadline(time.Now().Add(time.Minute))
+		r, err := http.ReadResponse(responses, nil)
+		if err != nil {
+			t.Fatalf("%s: %v", request, err)
+		}
+		defer r.Body.Close()
+		return r.StatusCode
+	}
+	fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\n"+
+		"Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", request, n.HTTP, token, len(body))
+	if got := status(); got != http.StatusContinue {
+		t.Fatalf("%s: %d", request, got)
+	}
+	fmt.Fprint(conn, body)
+	return status
+}
+
+func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
+	s := startSplitCluster(t)
+	do := func(n *harness.Node, token, method, path, body string) harness.Answer {
+		c := n.NewClient()
+		defer c.Close()
+		header := map[string]string{"Authorization": "Bearer " + token, "Content-Type": wire.MediaJSON}
+		a := c.Do(t.Context(), method, path, header, strings.NewReader(body))
+		if a.Status/100 != 2 {
+			t.Fatalf("%s %s: %s", method, path, a)
+		}
+		return a
+	}
+	create := func(name, by string) string {
+		var created wire.CreatedToken
+		a := do(s.follower, by, "POST", "/v1/tokens", `{"name":"`+name+`","scopes":["admin","publish"]}`)
+		if err := json.Unmarshal(a.Body, &created); err != nil {
+			t.Fatal(err)
+		}
+		return created.Secret
+	}
+	admin := create("admin", "none")
+	old := create("old", admin)
+	s.revoke(func() { do(s.leader, admin, "DELETE", "/v1/tokens/old", "") })
+
+	do(s.follower, admin, "GET", "/v1/cluster", "")
+	do(s.follower, admin, "GET", "/v1/topics?stale=true", "")
+	waiting := map[string]func() int{}
+	for request, body := range map[string]string{
+		"POST /api/v3/topic/t":     `{}`,
+		"POST /v1/tokens":          `{"name":"mine","scopes":["admin"]}`,
+		"POST /v1/cluster/members": `{"id":"other"}`,
+		"PUT /v1/topics/other":     `{}`,
+	} {
+		waiting[request] = beginRequest(t, s.follower, request, old, body)
+	}
+	valid := beginRequest(t, s.follower, "POST /api/v3/topic/t", admin, "{}")
+	s.Partition(nil)
+	for request, status := range waiting {
+		if got := status(); got != http.StatusUnauthorized {
+			t.Errorf("%s with the revoked token: %d", request, got)
+		}
+	}
+	if got := valid(); got != http.StatusCreated {
+		t.Errorf("a publish with a valid token: %d", got)
+	}
+	if a := do(s.leader, admin, "GET", "/v1/topics/t", ""); !strings.Contains(string(a.Body), `"published":1,`) {
+		t.Errorf("want one message: %s", a.Body)
+	}
+}
+
+func TestRevokedUserAtAPartitionedNode(t *testing.T) {
+	s := startSplitCluster(t)
+	do := func(c *resptest.Conn, line, want string) {
+		t.Helper()
+		if r, err := c.Do(strings.Fields(line)...); err != nil || r.Text != want {
+			t.Fatalf("%s: %q, %v; want %q", line, r.Text, err, want)
+		}
+	}
+	admin, near := resptest.Dial(t, s.leader.Valkey), resptest.Dial(t, s.follower.Valkey)
+	for _, user := range []string{"valid", "limited", "rotated", "deleted"} {
+		do(near, "ACL SETUSER "+user+" on >old ~* +@all", "OK")
+	}
+	do(admin, "RPUSH jobs a b", "2")
+	do(admin, "XADD s 1-1 f v", "1-1")
+	do(admin, "XGROUP CREATE s g 0", "OK")
+	s.revoke(func() {
+		do(admin, "ACL SETUSER limited -@all", "OK")
+		do(admin, "ACL SETUSER rotated resetpass >new", "OK")
+		do(admin, "ACL DELUSER deleted", "1")
+	})
+
+	// begin returns once the follower has read a pipeline, and answered all but its last command.
+	begin := func(user, pipeline string) *resptest.Conn {
+		c, lines := resptest.Dial(t, s.follower.Valkey), strings.Split("AUTH "+user+" old; "+pipeline, "; ")
+		if err := c.Send([]byte(strings.Join(lines, "\r\n") + "\r\n")); err != nil {
+			t.Fatal(err)
+		}
+		for _, line := range lines[:len(lines)-1] {
+			if r, err := resptest.Read(c.In); err != nil || r.Kind != '+' {
+				t.Fatalf("%s: %q, %v", line, r.Text, err)
+			}
+		}
+		return c
+	}
+	waiting := map[string]*resptest.Conn{}
+	for _, user := range []string{"limited", "rotated", "deleted"} {
+		for _, pipeline := range []string{
+			"SET k v", "LLEN jobs", "BLPOP jobs 0", "XREAD BLOCK 0 STREAMS s 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
+			"MULTI; SET k v; EXEC", `EVAL "redis.call('SET','k','v')" 0`, "ACL SETUSER mine on nopass +@all",
+		} {
+			waiting[user+": "+pipeline] = begin(user, pipeline)
+		}
+	}
+	idle, worker := resptest.Dial(t, s.follower.Valkey), begin("valid", "BLPOP jobs 0")
+	do(idle, "AUTH rotated old", "OK")
+	do(near, "BLPOP jobs 0.01", "-1")
+	s.Partition(nil)
+	for name, c := range waiting {
+		if r, err := resptest.Read(c.In); err == nil && r.Kind != '-' {
+			t.Errorf("%s: %+v", name, r)
+		}
+	}
+	if r, err := resptest.Read(worker.In); err != nil || len(r.Items) != 2 || r.Items[1].Text != "a" {
+		t.Errorf("the valid user's BLPOP: %+v, %v", r, err)
+	}
+	if r, err := idle.Do("SET", "k", "v"); err == nil {
+		t.Errorf("a login with the old password lasts: %+v", r)
+	}
+	do(admin, "EXISTS k", "0")
+	do(admin, "LLEN jobs", "1")
+	do(admin, "XPENDING s g - + 1", "0")
+	do(admin, "ACL DELUSER mine", "0")
+}
