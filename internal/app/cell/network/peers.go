@@ -3,9 +3,11 @@ package network
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -184,14 +186,14 @@ func (n *Network) noteTried(p *peer, began time.Duration) {
 
 // keep connects to one node again and again, until ctx ends.
 func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, p *peer) {
-	logged := false
+	failing := false
 	for {
 		dialled := n.uptime()
 		client, err := identity.Dial(ctx, p.address, link.Key(m.Key))
 		for err == nil {
 			began := n.uptime()
 			if err = n.heartbeat(ctx, m.ID, p, client); err == nil {
-				logged = false
+				failing = false
 				n.noteTried(p, began)
 				select {
 				case <-time.After(heartbeatEvery):
@@ -200,12 +202,15 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 				}
 			}
 		}
-		n.noteTried(p, dialled)
+		// One broken connection does not show that a node is down: it also closes a handshake that is slow.
+		if failing || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, syscall.ECONNREFUSED) {
+			n.noteTried(p, dialled)
+		}
 		if p.live.Store(nil); client != nil {
 			client.Close()
 		}
-		if !logged && ctx.Err() == nil {
-			logged = true
+		if !failing && ctx.Err() == nil {
+			failing = true
 			n.log.Info("no connection to a node of another cell", "cell", m.ID, "address", p.address, "error", err)
 		}
 		if !Sleep(ctx, redialEvery) {
