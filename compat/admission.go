@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -85,15 +86,19 @@ func (a *admission) confirm(spec *command.Spec, args [][]byte) bool {
 }
 
 // needsLeader reports whether a command that has a local handler reads or changes replicated state.
+// EVAL decides that for itself.
 func (a *admission) needsLeader(spec *command.Spec) bool {
-	switch spec.Name {
-	case "exec", "acl|setuser", "acl|deluser":
+	switch c := a.c; spec.Name {
+	case "watch", "acl|setuser", "acl|deluser":
 		return true
-	case "wait", "waitaof", "script|kill":
-		return false
+	case "keys", "randomkey", "cluster|getkeysinslot", "cluster|countkeysinslot":
+		return !c.readsStale()
+	case "exec":
+		return c.multi != nil && (len(c.watches) > 0 || slices.ContainsFunc(c.multi.commands, func(q queued) bool {
+			return handlers[q.spec.ID].build != nil || isEval(q.spec) || a.needsLeader(q.spec)
+		}))
 	}
-	stale := spec.Is(command.ReadOnly) && !isScripting(spec) && a.c.readsStale()
-	return usesData(spec) && spec.Group != "pubsub" && !stale && !strings.HasSuffix(spec.Name, "|help")
+	return false
 }
 
 // confirm is admission.confirm for a blocking command, which waits in its own goroutine so that a

@@ -258,7 +258,11 @@ func (c *conn) readBlocking(op *operation.Op) {
 			p.ID, p.New, p.Tail = a.Stream.Reads[i].From, false, false
 		}
 	}
+	g := c.grant
 	c.await(op.Block, waitSlice, func(_, waiting context.Context, slice time.Duration) (o outcome) {
+		if ok, err := g.confirm(waiting, c.s, waiting.Done()); !ok {
+			return outcome{err: err}
+		}
 		q := q
 		q.Wait = slice
 		if o.answer, o.err = c.s.backend.Query(waiting, q); waiting.Err() != nil {

@@ -184,6 +184,7 @@ func (c *conn) begin() bool {
 	if len(state.VerifiedChains) == 0 {
 		return true
 	}
+	c.admission.arrive(time.Now())
 	name := state.PeerCertificates[0].Subject.CommonName
 	u := c.s.users.Get(name)
 	if u == nil && c.s.freshUsers() {

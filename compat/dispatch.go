@@ -137,14 +137,17 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		return
 	}
 	op, ok := c.build(spec, args)
-	if !ok {
-		c.replies.Emit()
-		return
-	}
 	// A blocking command that takes entries is confirmed while it waits, and a stale read never.
 	takes := op.Group != nil || op.Call != nil && op.Call.Awaits != kv.KindNone
-	waits := op.Query != nil && op.Block >= 0
-	if c.admission.unconfirmed && !takes && (op.Command != nil || waits || !c.readsStale()) && !c.admission.confirm(spec, args) {
+	if ok && c.admission.unconfirmed && !takes && (op.Command != nil || !c.readsStale()) {
+		if user := c.user; !c.admission.confirm(spec, args) {
+			return
+		} else if c.user != user {
+			op, ok = c.build(spec, args) // SCAN filters by the user
+		}
+	}
+	if !ok {
+		c.replies.Emit()
 		return
 	}
 	if h.audit != operation.NotAudited && op.Command != nil { // a nil command means invalid arguments, so there is no change to audit
@@ -153,7 +156,7 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 	if joinScripts(c, spec, args, &op) {
 		return
 	}
-	blocks = takes || waits
+	blocks = takes || op.Query != nil && op.Block >= 0
 	c.s.countLookups(&op)
 	c.execute(spec, args, &op)
 }

@@ -37,6 +37,8 @@ type blockedPop struct {
 	// Closing stop tells the leader to stop waiting for elements. Calling cancel stops waiting for the leader's response.
 	stop   chan struct{}
 	cancel context.CancelFunc
+	// decided is set by whichever comes first: the proposal, or the end of the wait for it.
+	decided atomic.Bool
 	// done is closed when reply and err are set.
 	done  chan struct{}
 	reply raft.Reply
@@ -76,6 +78,9 @@ func (c *conn) pop(op *operation.Op) {
 	p := c.s.startPop(c.grant, call, timeout, c.memory, c.tracking.noLoop)
 	ended := c.awaitPop(p, timeout)
 	switch done := closed(p.done); {
+	case !done && !p.decided.Swap(true):
+		p.cancel()
+		c.finishWait(ended)
 	case done && ended == clientGone:
 		c.s.pushBack(p)
 	case !done:
@@ -103,7 +108,7 @@ func (s *Server) startPop(g *grant, call *engine.Call, timeout time.Duration, ac
 		var again bool
 		again, p.err = g.confirm(ctx, s, p.stop)
 		// An overloaded node may return an empty result before the timeout, so repeat the pop until the timeout has passed.
-		for ; again; again = time.Now().Before(until) && !closed(p.stop) {
+		for again = again && !p.decided.Swap(true); again; again = time.Now().Before(until) && !closed(p.stop) {
 			pop := raft.Proposal{Command: cmd, Wait: max(time.Until(until), time.Millisecond), Stop: p.stop, Reserve: p.reserve, Origin: by}
 			if p.reply, p.err = s.backend.Propose(ctx, pop); !p.empty() {
 				return

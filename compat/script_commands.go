@@ -28,6 +28,9 @@ func evalCommand(name string) func(*conn, [][]byte) {
 			writeReply(&c.w, reply)
 			return
 		}
+		if c.admission.unconfirmed && !c.admission.confirm(spec, a) {
+			return
+		}
 		c.addUnit(p, &scripting.Unit{Steps: []scripting.Step{step}}, c.answering)
 	}
 }

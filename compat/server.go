@@ -27,6 +27,7 @@ import (
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/sentinel"
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft"
@@ -141,7 +142,7 @@ type Server struct {
 	cluster  *clusterstate.Cache
 	// usersTurn serializes reloads of the ACL users, and guards usersStored, their documents.
 	usersTurn   chan struct{}
-	usersStored access.Table
+	usersStored []engine.StoredDocument
 	// usersLease is nil if no other node can change the users.
 	usersLease *access.Lease
 	// usersFresh is when a failed login last reloaded the users, in Unix nanoseconds.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -12,7 +13,6 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -28,7 +28,22 @@ const usersTable = "acl"
 // clients under outdated rules.
 const loadUsersTimeout = 10 * time.Second
 
-func (s *Server) parseUsers(documents access.Table) (users []*acl.User) {
+// storedUsers reads the replicated documents that hold the ACL users' rules, a page at a time.
+func storedUsers(query func(engine.Query) (engine.Answer, error)) (all []engine.StoredDocument, err error) {
+	q := engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Max: 1000}
+	for {
+		a, err := query(q)
+		if err != nil {
+			return nil, err
+		}
+		if all = append(all, a.Documents...); !a.More || len(a.Documents) == 0 {
+			return all, nil
+		}
+		q.After = all[len(all)-1].Key
+	}
+}
+
+func (s *Server) parseUsers(documents []engine.StoredDocument) (users []*acl.User) {
 	for _, d := range documents {
 		u, err := acl.NewUser(d.Key).Set(strings.Fields(string(d.Value))...)
 		if err != nil {
@@ -57,8 +72,8 @@ func (s *Server) readUsers(ctx context.Context, query func(engine.Query) (engine
 	case <-ctx.Done():
 		return errs.Of(errs.NoLeader)
 	}
-	documents, err := access.ReadTable(query, usersTable)
-	if err == nil && !documents.Equal(s.usersStored) {
+	documents, err := storedUsers(query)
+	if err == nil && !reflect.DeepEqual(documents, s.usersStored) {
 		s.usersStored = documents
 		s.setUsers(s.parseUsers(documents))
 	}

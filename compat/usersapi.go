@@ -7,7 +7,6 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -44,7 +43,7 @@ func UsersExtension(b UserDocuments, from string) server.Extension {
 }
 
 func (u usersAPI) list(c *server.Call) (int, any, error) {
-	documents, err := access.ReadTable(func(q engine.Query) (engine.Answer, error) { return u.b.Query(c.Context(), q) }, usersTable)
+	documents, err := storedUsers(func(q engine.Query) (engine.Answer, error) { return u.b.Query(c.Context(), q) })
 	if err != nil {
 		return 0, nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
@@ -118,6 +119,9 @@ func (x *exchange) publishFromNeighbour() *errs.Error {
 	}
 	if e != nil {
 		return e
+	}
+	if err := access.Check(x.R.Context()); err != nil { // the publisher is judged by the same tokens
+		return errs.From(err)
 	}
 	if x.regional, e = newRegional(x); e != nil {
 		return e

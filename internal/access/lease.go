@@ -65,7 +65,7 @@ func (l *Lease) Await(ctx context.Context, arrived time.Time) error {
 		select {
 		case <-r.done:
 			if r.err != nil {
-				return new(*errs.From(r.err)) // callers may add to an error
+				return refusal(r.err)
 			}
 		case <-ctx.Done():
 			e := errs.Of(errs.NoLeader)
@@ -74,6 +74,15 @@ func (l *Lease) Await(ctx context.Context, arrived time.Time) error {
 		}
 	}
 	return nil
+}
+
+// refusal returns a failed load's error as that of a request which had no effect.
+func refusal(cause error) *errs.Error {
+	e := errs.From(cause)
+	if e.Outcome() == errs.Unknown {
+		return errs.New(errs.Overloaded, "this node cannot read the tokens or users").With(cause)
+	}
+	return new(*e) // callers may add to an error
 }
 
 // renew returns the renewal that is running, and starts one if there is none.

@@ -5,12 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -27,7 +27,7 @@ type Backend interface {
 // Stored reads the replicated token table through query. A document that cannot be parsed is returned as a token with only a name, and
 // reported in unreadable.
 func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, unreadable, err error) {
-	documents, err := access.ReadTable(query, Table)
+	documents, err := readTable(query)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -35,7 +35,16 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 	return tokens, unreadable, nil
 }
 
-func parseStored(documents access.Table) (tokens []Token, unreadable error) {
+func readTable(query func(engine.Query) (engine.Answer, error)) (all []engine.StoredDocument, _ error) {
+	for q := (engine.Query{Kind: engine.QueryDocuments, Table: Table, Max: 1000}); ; q.After = all[len(all)-1].Key {
+		a, err := query(q)
+		if all = append(all, a.Documents...); err != nil || !a.More || len(a.Documents) == 0 {
+			return all, err
+		}
+	}
+}
+
+func parseStored(documents []engine.StoredDocument) (tokens []Token, unreadable error) {
 	tokens = make([]Token, len(documents))
 	for i, d := range documents {
 		if t := &tokens[i]; json.Unmarshal(d.Value, t) != nil || t.Name != d.Key {
@@ -87,7 +96,7 @@ type source struct {
 	// turn orders the reads, so that an earlier state never replaces a later one.
 	turn chan struct{}
 	// last is the table that is in force, or nil before the first read.
-	last *access.Table
+	last *[]engine.StoredDocument
 }
 
 // Reload returns once every change that the replicated table had before the call is in force. It
@@ -103,8 +112,8 @@ func (a *Authenticator) Reload(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	documents, err := access.ReadTable(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) }, Table)
-	if err != nil || s.last != nil && s.last.Equal(documents) {
+	documents, err := readTable(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
+	if err != nil || s.last != nil && reflect.DeepEqual(*s.last, documents) {
 		return err
 	}
 	s.last = &documents

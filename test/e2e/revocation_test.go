@@ -24,7 +24,6 @@ type splitCluster struct {
 }
 
 func startSplitCluster(t *testing.T) splitCluster {
-	testenv.Integration(t)
 	t.Parallel()
 	w := harness.NewNetwork(t)
 	c := w.NewCluster("s", harness.Options{})
@@ -70,6 +69,7 @@ func beginRequest(t *testing.T, n *harness.Node, request, token, body string) (s
 }
 
 func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
+	testenv.Integration(t)
 	s := startSplitCluster(t)
 	do := func(n *harness.Node, token, method, path, body string) harness.Answer {
 		c := n.NewClient()
@@ -120,6 +120,7 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 }
 
 func TestRevokedUserAtAPartitionedNode(t *testing.T) {
+	testenv.Integration(t)
 	s := startSplitCluster(t)
 	do := func(c *resptest.Conn, line, want string) {
 		t.Helper()
@@ -128,7 +129,7 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 		}
 	}
 	admin, near := resptest.Dial(t, s.leader.Valkey), resptest.Dial(t, s.follower.Valkey)
-	for _, user := range []string{"valid", "limited", "rotated", "deleted"} {
+	for _, user := range []string{"valid", "narrowed", "limited", "rotated", "deleted"} {
 		do(near, "ACL SETUSER "+user+" on >old ~* +@all", "OK")
 	}
 	do(admin, "RPUSH jobs a b", "2")
@@ -137,6 +138,7 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 	s.revoke(func() {
 		do(admin, "ACL SETUSER limited -@all", "OK")
 		do(admin, "ACL SETUSER rotated resetpass >new", "OK")
+		do(admin, "ACL SETUSER narrowed resetkeys ~s", "OK")
 		do(admin, "ACL DELUSER deleted", "1")
 	})
 
@@ -156,7 +158,7 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 	waiting := map[string]*resptest.Conn{}
 	for _, user := range []string{"limited", "rotated", "deleted"} {
 		for _, pipeline := range []string{
-			"SET k v", "LLEN jobs", "BLPOP jobs 0", "XREAD BLOCK 0 STREAMS s 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
+			"SET k v", "LLEN jobs", "KEYS *", "BLPOP jobs 0", "XREAD BLOCK 0 STREAMS s 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
 			"MULTI; SET k v; EXEC", `EVAL "redis.call('SET','k','v')" 0`, "ACL SETUSER mine on nopass +@all",
 		} {
 			waiting[user+": "+pipeline] = begin(user, pipeline)
@@ -165,7 +167,15 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 	idle, worker := resptest.Dial(t, s.follower.Valkey), begin("valid", "BLPOP jobs 0")
 	do(idle, "AUTH rotated old", "OK")
 	do(near, "BLPOP jobs 0.01", "-1")
+	do(near, "EVAL return(1) 0", "1")
+	do(near, "MULTI", "OK")
+	do(near, "PING", "QUEUED")
+	do(near, "EXEC", "1")
+	scan := begin("narrowed", "SCAN 0")
 	s.Partition(nil)
+	if r, err := resptest.ReadRaw(scan.In); err != nil || strings.Contains(r, "jobs") {
+		t.Errorf("SCAN without access to jobs: %q, %v", r, err)
+	}
 	for name, c := range waiting {
 		if r, err := resptest.Read(c.In); err == nil && r.Kind != '-' {
 			t.Errorf("%s: %+v", name, r)

@@ -60,7 +60,7 @@ func (env *Env) Init() {
 	rand.Read(random[:])
 	env.idPrefix = hex.EncodeToString(random[:]) + "-"
 	if a, ok := env.Authorizer.(reloader); ok {
-		env.tokens = storedTokens{a, access.NewLease(a.Reload), env.RequestTimeout}
+		env.tokens = storedTokens{a, access.NewLease(a.Reload), env}
 	}
 	env.cells, _ = env.Backend.(cellhttp.Backend)
 	if b, ok := env.Backend.(leaderAsker); ok {

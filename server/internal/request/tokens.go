@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/wire"
 )
 
 // reloader is an Authorizer whose tokens are replicated.
@@ -23,9 +24,9 @@ var _ reloader = (*auth.Authenticator)(nil)
 // storedTokens keeps requests from taking effect by tokens that are out of date; see package access.
 // Its zero value is for an Authorizer without replicated tokens.
 type storedTokens struct {
-	source  reloader
-	lease   *access.Lease
-	timeout time.Duration
+	source reloader
+	lease  *access.Lease
+	env    *Env
 }
 
 // current reports whether authenticating a request now is enough. No stored token is accepted before
@@ -38,9 +39,14 @@ func (t *storedTokens) current(arrived time.Time) bool {
 func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *auth.Principal) *http.Request {
 	saved := r.Clone(r.Context()) // the check may run after the connection has reused r
 	return r.WithContext(access.Defer(r.Context(), func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, t.timeout)
+		ctx, cancel := context.WithTimeout(ctx, t.env.RequestTimeout)
 		defer cancel()
-		if err := t.lease.Await(ctx, arrived); err != nil {
+		if saved.Header[wire.HeaderWait] != nil { // a shutdown ends long polls
+			defer context.AfterFunc(t.env.Drained, cancel)()
+		}
+		if err := t.lease.Await(ctx, arrived); err != nil && t.env.Draining() {
+			return errs.Of(errs.Draining)
+		} else if err != nil {
 			return err
 		}
 		p, err := t.source.Authenticate(saved)
