@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -37,7 +36,7 @@ func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (
 	_ = c.enableVersions(ctx) // the route gets its desired state later
 	return c.edit(context.WithoutCancel(ctx), topic, func(e *edit) error {
 		if e.Unfinished() {
-			if err := e.finish(); errors.Is(err, errOvertaken) {
+			if err := e.finish(); overtaken(err) || err != nil && !e.Unfinished() {
 				return err
 			} else if e.Unfinished() {
 				return refuse("try again when all its cells are up", "an earlier change of the topic is not finished: %s", errs.From(err).Text())
@@ -366,7 +365,7 @@ func (e *edit) awaitKeyRates(s survey, until time.Time) error {
 
 // abandon gives the change up and returns cause. The placement has not changed.
 func (e *edit) abandon(cause error) error {
-	if errors.Is(cause, errOvertaken) {
+	if overtaken(cause) {
 		return cause
 	}
 	var cancel context.CancelFunc

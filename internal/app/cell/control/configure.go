@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -133,7 +132,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	if created = e.addGroups(created, ends); isGroup && before.Group(set.Group) == nil {
 		created = append(created, set)
 	}
-	if err := e.publish(); destructive && errors.Is(err, errOvertaken) {
+	if err := e.publish(); destructive && overtaken(err) {
 		return out, notDone(err)
 	} else if err != nil {
 		return out, err
@@ -144,14 +143,15 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	if e.refused != errs.OK && (len(created) > 0 || !destructive) {
 		out.Code, before.Joined = e.refused, nil // every holder then takes the earlier settings again
 		e.Desired = before
-		if err = e.publish(); err == nil {
-			network.Each(route.Without(holders, e.pending...), func(cell route.Cell) (any, error) {
-				return nil, network.Concurrently(slices.Values(created), copyConcurrency, func(set *engine.GroupSet) error {
-					return e.manage(cell, &engine.GroupDelete{Topic: e.Topic, Group: set.Group})
-				})
-			})
+		if err := e.publish(); err != nil {
+			return out, errs.New(errs.OutcomeUnknown, "a cell refused the change, and undoing it in the others failed").With(err)
 		}
-		return out, err
+		network.Each(route.Without(holders, e.pending...), func(cell route.Cell) (any, error) {
+			return nil, network.Concurrently(slices.Values(created), copyConcurrency, func(set *engine.GroupSet) error {
+				return e.manage(cell, &engine.GroupDelete{Topic: e.Topic, Group: set.Group})
+			})
+		})
+		return out, nil
 	}
 	out.Pending = e.pendingOf(holders)
 	out.mayDrop = len(out.Pending) > 0 && before.TopicSettings().DropAcknowledged
@@ -249,7 +249,7 @@ func (e *edit) fencePublishes() error {
 		return network.Unavailable(down[0])
 	}
 	e.Desired.Version, e.Desired.Mode = e.Version+1, seal.Fenced
-	if err := e.publish(); errors.Is(err, errOvertaken) {
+	if err := e.publish(); overtaken(err) {
 		return err
 	} else if err != nil {
 		return notDone(err)

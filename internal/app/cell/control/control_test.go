@@ -7,8 +7,18 @@ import (
 
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
+
+func TestUnknownOutcomeIsNotAConflict(t *testing.T) {
+	unknown := errs.Of(errs.OutcomeUnknown)
+	for err, want := range map[error]bool{errOvertaken: true, notDone(errOvertaken): true, unknown: false, notDone(unknown): false} {
+		if overtaken(err) != want {
+			t.Errorf("%v: overtaken is %t", err, !want)
+		}
+	}
+}
 
 func TestChoose(t *testing.T) {
 	busy, full, idle, half := pressure{cpu: 1.2}, pressure{cpu: 0.2, disk: 1.1}, pressure{cpu: 0.1}, pressure{cpu: 0.7}

@@ -30,7 +30,13 @@ type edit struct {
 }
 
 // errOvertaken means that another node has changed the route, and has taken over its unfinished work.
-var errOvertaken = errs.New(errs.OutcomeUnknown, "another node changed the topic's route at the same time")
+var errOvertaken = errs.New(errs.OutcomeUnknown, "another node changed the topic's route at the same time").With(errStaleRoute)
+
+var errStaleRoute = errors.New("the route has a later version")
+
+// overtaken reports whether err is or wraps errOvertaken. errors.Is would match it by its code, and so
+// take a write that may have been applied for one that was refused.
+func overtaken(err error) bool { return errors.Is(err, errStaleRoute) }
 
 // edit runs work on a topic's route, and returns the route as work has left it. It first waits for a change that another node is making,
 // since two that kept taking it over from each other would never finish.
@@ -74,7 +80,7 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 			continue
 		}
 		read := e.revision
-		if err = work(e); !errors.Is(err, errOvertaken) || e.revision != read {
+		if err = work(e); !overtaken(err) || e.revision != read {
 			return e.Route, err
 		}
 	}

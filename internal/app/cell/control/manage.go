@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -89,10 +88,13 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 	}
 	_ = c.enableVersions(ctx) // the route is managed without a desired state meanwhile
 	_, err = c.edit(context.WithoutCancel(ctx), request.Topic, func(e *edit) (err error) {
-		if out, err = e.manageTopic(ctx, request); err == nil {
-			err = e.regainSettings(request.Command, out.Code)
+		if out, err = e.manageTopic(ctx, request); err != nil {
+			return err
 		}
-		return err
+		if err = e.regainSettings(request.Command, out.Code); err != nil {
+			return errs.New(errs.OutcomeUnknown, "the change was applied, but the topic's settings still count as lost").With(err)
+		}
+		return nil
 	})
 	if out.Route = c.net.View().Route(request.Topic); out.mayDrop && !network.Sleep(ctx, dropLease) {
 		err = errs.Of(errs.OutcomeUnknown).With(ctx.Err())
@@ -110,7 +112,7 @@ func (e *edit) manageTopic(request context.Context, q manageRequest) (out manage
 			return out, errs.New(errs.CellUnavailable, "the topic's route is being changed").With(err)
 		}
 	}
-	if err = cmp.Or(e.resume(), e.upgrade(), request.Err()); errors.Is(err, errOvertaken) {
+	if err = cmp.Or(e.resume(), e.upgrade(), request.Err()); overtaken(err) {
 		return out, err
 	} else if err != nil {
 		return out, notDone(err)
