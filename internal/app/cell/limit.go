@@ -3,6 +3,7 @@ package cell
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -23,7 +24,7 @@ import (
 const (
 	// limitPoll is the mean interval at which a long poll checks a concurrency limit that has been reached.
 	limitPoll = 20 * time.Millisecond
-	// limitTTL is how long a group's settings are cached while its route is unchanged. Only a subscription changes them without the route.
+	// limitTTL is how long a group's settings are cached while its route and the subscriptions are unchanged.
 	limitTTL = time.Second
 	// markTimeout is how long an acknowledgement waits for its cell to be marked as idle.
 	markTimeout = 250 * time.Millisecond
@@ -43,13 +44,34 @@ func (l limit) bucket(c *consumer) bucket.Group {
 type cachedLimit struct {
 	limit
 	version uint64
-	until   time.Time
+	readAt  time.Time
 }
 
-func (c *consumer) cachedLimit(rt *route.Route) (_ cachedLimit, fresh bool) {
+// overrides tracks when subscriptions may be changing the settings of groups, which they do without a
+// new route.
+type overrides struct {
+	// subscriptions is signalled by a change of their table. The groups follow a moment later.
+	subscriptions <-chan struct{}
+	changedAt     atomic.Pointer[time.Time]
+}
+
+func (o *overrides) noteChange() { o.changedAt.Store(new(time.Now())) }
+
+// settledAt reports whether settings that were read at that time may be cached.
+func (o *overrides) settledAt(t time.Time) bool {
+	select {
+	case <-o.subscriptions:
+		o.noteChange()
+	default:
+	}
+	changed := o.changedAt.Load()
+	return changed == nil || t.Sub(*changed) > limitTTL
+}
+
+func (c *consumer) cachedLimit(rt *route.Route, o *overrides) (_ cachedLimit, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.limit, c.limit.version == rt.Version && time.Now().Before(c.limit.until)
+	return c.limit, o.settledAt(c.limit.readAt) && c.limit.version == rt.Version && time.Since(c.limit.readAt) < limitTTL
 }
 
 // limitOf returns the limit that a receive must keep over the cells of a route. asked is the receive's own concurrency limit. The error
@@ -58,9 +80,9 @@ func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, aske
 	if !rt.Managed {
 		return limit{}, nil
 	}
-	cached, fresh := c.cachedLimit(rt)
+	cached, fresh := c.cachedLimit(rt, &r.overrides)
 	if !fresh {
-		cell := rt.Home
+		cell, began := rt.Home, time.Now()
 		for _, holder := range rt.Holders() {
 			if r.net.Up(holder) && (holder == r.net.View().Self || !r.net.Up(cell)) {
 				cell = holder
@@ -78,7 +100,7 @@ func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, aske
 		if layers := a.Groups[0].Layers; layers != nil {
 			l.batch = settings.RateBatch(settings.Resolve(&layers.Own, &layers.Override))
 		}
-		cached = cachedLimit{l, rt.Version, time.Now().Add(limitTTL)}
+		cached = cachedLimit{l, rt.Version, began}
 		c.mu.Lock()
 		c.limit = cached
 		c.mu.Unlock()
@@ -149,7 +171,7 @@ func (r *Router) markIdle(ctx context.Context, topic, group string, cell route.C
 		return
 	}
 	c := r.consumers.get(topic, group, "")
-	if l, fresh := c.cachedLimit(rt); fresh && l.concurrency == 0 {
+	if l, fresh := c.cachedLimit(rt, &r.overrides); fresh && l.concurrency == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, markTimeout)

@@ -65,6 +65,9 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 			notePending(ctx, l.r.control.Distribute(ctx, d.Table, d.Key))
 		}
 		return reply, err
+	case engine.CmdGroupOverride:
+		defer l.r.overrides.noteChange()
+		return l.r.net.Propose(ctx, v.Self, p)
 	default:
 		return l.r.net.Propose(ctx, v.Self, p)
 	}

@@ -23,7 +23,7 @@ func TestPush(t *testing.T) {
 	cells := celltest.Start(t, 3)
 	for name, test := range map[string]func(*testing.T, []*celltest.Cell, string){
 		"before": testPushFollowsRoutes, "after": testPushFromRoutedTopics, "by-id": testPushByID, "concurrency": testPushConcurrency,
-		"failing": testPushFailing, "settings": testPushSettings, "ordered": testPushOrdered,
+		"failing": testPushFailing, "settings": testPushSettings, "ordered": testPushOrdered, "new-limit": testNewLimit,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, cells, name) })
 	}
@@ -223,13 +223,29 @@ func testPushSettings(t *testing.T, cells []*celltest.Cell, topic string) {
 	id := newPushEndpoint(t, cells, nil).subscribe(cells[2], wire.Subscription{Topic: topic, Paused: true, MaxConcurrency: new(int64(1))})
 	equal(t, "leased under the limit", len(tryReceive(t, cells[1], topic, group, client.ReceiveOptions{Max: 10}).must(t)), 1)
 	check(t, cells[2].DeleteSubscription(t.Context(), id))
-	celltest.Await(t, func() error { // nodes cache a group's limit for a second
+	celltest.Await(t, func() error {
 		ds := tryReceive(t, cells[1], topic, group, client.ReceiveOptions{Max: 10})
 		if ds.err == nil {
 			equal(t, "leased without the limit", len(ds.value), 2)
 		}
 		return ds.err
 	})
+}
+
+// testNewLimit checks that a subscription's limit holds over all cells for a group that has just been read without one.
+func testNewLimit(t *testing.T, cells []*celltest.Cell, topic string) {
+	create(t, cells[0], topic, nil)
+	spread(t, cells[0], topic)
+	leased := func() (n int) {
+		for _, c := range cells {
+			n += len(tryReceive(t, c, topic, group, client.ReceiveOptions{Max: 10}).value)
+		}
+		return n
+	}
+	equal(t, "leased from the empty topic", leased()+leased(), 0)
+	newPushEndpoint(t, cells, nil).subscribe(cells[0], wire.Subscription{Topic: topic, Paused: true, MaxConcurrency: new(int64(1))})
+	onePerCell(t, cells, topic)
+	equal(t, "leased under the limit", leased(), 1)
 }
 
 func testPushOrdered(t *testing.T, cells []*celltest.Cell, topic string) {

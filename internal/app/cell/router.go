@@ -54,6 +54,7 @@ type Router struct {
 	// handler is the node's HTTP server, for the requests that other cells pass to the root.
 	handler   atomic.Pointer[http.Handler]
 	consumers consumers
+	overrides overrides
 	// settleTime is how long the last change of leases took. Unlike a receive, it never waits for messages.
 	settleTime atomic.Int64
 }
@@ -66,6 +67,7 @@ func New(o Options) (*Router, error) {
 		return nil, err
 	}
 	r := &Router{ownCell: o.Node, node: o.Node, net: n, log: o.Logger}
+	r.overrides.subscriptions, _ = o.Node.Watch(raft.WatchDocuments, push.Table) // it ends with the node
 	r.control = control.New(control.Options{Network: n, Logger: o.Logger, Scheduled: o.Scheduled, Occupied: func(ctx context.Context) (string, error) {
 		schedule, err := o.Scheduled(ctx, "")
 		subscriptions, err2 := n.Read(ctx, n.View().Self, push.Table, "")
