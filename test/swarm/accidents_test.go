@@ -200,6 +200,8 @@ func (w *world) rollBack(x args) {
 		return
 	}
 	leader := w.victims(args{"node": "leader"})[0]
+	status, _ := leader.Status() // it may be down already
+	leader.outvoted = &status.AppliedIndex
 	w.stop(leader, false)
 	victim := choose(c.nodes, x.int("node"))
 	for _, n := range c.nodes {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -80,7 +81,7 @@ func (w *world) heal(args) {
 	})
 	for _, c := range w.cells {
 		for _, n := range c.nodes {
-			n.harmed, n.hidden = false, false
+			n.harmed, n.hidden, n.outvoted = false, false, nil
 		}
 	}
 	if w.load != nil {
@@ -115,11 +116,15 @@ func (w *world) revive(c *cell) error {
 			w.recoverFrom(c, intact[0])
 		case n.restarts == 0, code != 4 && n.restarts < 3: // an accident may have ended it only now
 			w.restart(n)
+		case n.outvoted != nil && strings.Contains(advice, "#diverged-replicas"):
+			w.rescue(c, n)
+			fallthrough
 		case n.harmed && len(c.nodes) > 1 && n.restarts < 3 && strings.Contains(advice, "replace"):
 			if _, err := w.cli(c, "cluster replace "+n.ID); err != nil {
 				return fmt.Errorf("%w\n%s", err, advice)
 			}
 			n.Wipe()
+			n.outvoted = nil
 			w.restart(n)
 		default:
 			return fmt.Errorf("%s has exited with %d, and %w: %s", n.ID, code, errFinal, advice)
@@ -131,6 +136,22 @@ func (w *world) revive(c *cell) error {
 		}
 	}
 	return nil
+}
+
+// rescue runs a diverged node's directory as a separate cluster, which must have all that the node
+// had applied. It may not push to the endpoints.
+func (w *world) rescue(c *cell, n *node) {
+	old := harness.New(w, harness.Options{Nodes: 1, Token: secret("admin"), Args: []string{"--virtual-clock"}}).Nodes[0]
+	old.ID, old.Zone = n.ID, n.Zone
+	w.check(os.MkdirAll(old.Data, 0o700))
+	w.copy(n.Data, old.Data)
+	w.must(c, "cluster recover --force --standalone --data "+old.Data)
+	old.StartWith()
+	defer old.Kill()
+	old.WaitReady()
+	if status, err := old.Status(); err != nil || status.AppliedIndex < *n.outvoted {
+		w.report("unhealed", "", "the rescued %s has applied %d entries, want %d: %v", n.ID, status.AppliedIndex, *n.outvoted, err)
+	}
 }
 
 // catchUp waits until each node of a cell has applied what any had applied at the start.

@@ -67,6 +67,9 @@ type node struct {
 	// harmed is set if an accident has destroyed some of its data since the last heal, and hidden if
 	// one has only put a file out of reach.
 	harmed, hidden bool
+	// outvoted is set, to its last applied index, if a rolled-back node may have helped to elect a
+	// leader without it since the last heal. No other node may diverge.
+	outvoted *uint64
 	// restarts counts how often the current heal has restarted it.
 	restarts int
 }
