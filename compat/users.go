@@ -73,7 +73,7 @@ func (s *Server) readUsers(ctx context.Context, query func(engine.Query) (engine
 		return errs.Of(errs.NoLeader)
 	}
 	documents, err := storedUsers(query)
-	if err == nil && !reflect.DeepEqual(documents, s.usersStored) {
+	if err == nil && (s.usersRev.Load() == 0 || !reflect.DeepEqual(documents, s.usersStored)) {
 		s.usersStored = documents
 		s.setUsers(s.parseUsers(documents))
 	}
