@@ -54,7 +54,7 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 		bad("removed", "despite its %s", m.removed)
 	case f.final:
 		bad("redelivered", "after a confirmed acknowledgement")
-	case t.clock.atMost(f.leased) < f.lease:
+	case t.clock.atMost(f.leased) < f.lease && (!g.parks || !t.mayHaveExpired(m)): // expiry ends a lease
 		bad("lease", "during another lease")
 	case !g.parks && m.stored() && began.atLeast(m.returned) > m.longest:
 		bad("retention", "after its retention of %v", m.longest)
