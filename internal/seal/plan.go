@@ -30,7 +30,16 @@ type Step struct {
 	// reach a message that was published after their request was answered.
 	Destructive bool
 	Command     []byte
+	// Owed is set if the step creates a group that the cell has missed. It is the offset from which the
+	// messages that have expired meanwhile count as lost.
+	Owed *uint64
 }
+
+// The flags of an encoded step.
+const (
+	stepDestructive = 1 << iota
+	stepOwed
+)
 
 // Encode returns the encoded plan.
 func (p *Plan) Encode() []byte {
@@ -40,7 +49,12 @@ func (p *Plan) Encode() []byte {
 		b = binary.AppendUvarint(b, p.Deleted)
 	}
 	for _, s := range p.Steps {
-		b = codec.AppendBytes(codec.AppendBool(binary.AppendUvarint(b, s.Version), s.Destructive), s.Command)
+		b = codec.AppendBool(binary.AppendUvarint(b, s.Version), s.Destructive)
+		if s.Owed != nil {
+			b[len(b)-1] |= stepOwed
+			b = binary.AppendUvarint(b, *s.Owed)
+		}
+		b = codec.AppendBytes(b, s.Command)
 	}
 	return b
 }
@@ -57,7 +71,14 @@ func DecodePlan(b []byte) (Plan, error) {
 		p.Deleted = r.Uvarint()
 	}
 	for len(r.Rest) > 0 {
-		p.Steps = append(p.Steps, Step{r.Uvarint(), r.Bool(), r.Bytes()})
+		s, flags := Step{Version: r.Uvarint()}, r.Byte()
+		if flags > stepDestructive|stepOwed {
+			r.Fail()
+		} else if flags&stepOwed != 0 {
+			s.Owed = new(r.Uvarint())
+		}
+		s.Destructive, s.Command = flags&stepDestructive != 0, r.Bytes()
+		p.Steps = append(p.Steps, s)
 	}
 	return p, r.Err()
 }

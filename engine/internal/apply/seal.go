@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -104,9 +105,15 @@ func converge(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 		if step.Version <= old.Number || step.Destructive && old.Mode != seal.Fenced && !plan.Restored {
 			continue
 		}
+		late := step.Owed != nil && !plan.Restored && groupOfStep(sh, step) == nil // offsets do not hold across a restore
 		var result proto.Result
 		if err := applyWrapped(sh, v, withinLog(sh, step.Command), 0, &result); err != nil {
 			return err
+		}
+		if late {
+			if g := groupOfStep(sh, step); g != nil {
+				g.LoseExpiredFrom(*step.Owed)
+			}
 		}
 		if s.Refused == errs.OK && !step.Destructive { // a destructive step fails only if there is nothing to destroy
 			s.Refused = result.Code
@@ -117,6 +124,15 @@ func converge(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 		sh.Topics.ScheduleDrop(t)
 	}
 	return nil
+}
+
+// groupOfStep returns the group that a step sets, or nil if there is none.
+func groupOfStep(sh *shard.Shard, step seal.Step) (g *group.Group) {
+	decoded, _ := proto.DecodeCommand(step.Command)
+	if set, ok := decoded.(*proto.GroupSet); ok {
+		g, _ = sh.Groups.Find(set.Topic, set.Group)
+	}
+	return g
 }
 
 // withinLog moves a group's start to the end of the log if it lies beyond that, as it does in a restored

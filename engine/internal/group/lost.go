@@ -22,6 +22,13 @@ func (g *Group) Lose(why proto.LossReason, n uint64) {
 	}
 }
 
+// LoseExpiredFrom counts as lost the messages from off that expired before a new group was created.
+func (g *Group) LoseExpiredFrom(off uint64) {
+	next := g.Topic.Next()
+	owed := next - min(max(off, g.Topic.First()), next)
+	g.Lose(proto.LostExpired, owed-min(owed, g.Ledger.Unaccounted(next)))
+}
+
 // recordsOffsets reports whether the group remembers which messages it loses for a reason. The other
 // reasons also take the message out of the topic.
 func (g *Group) recordsOffsets(why proto.LossReason) bool {

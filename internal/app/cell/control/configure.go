@@ -132,6 +132,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	if created = e.addGroups(created, ends); isGroup && before.Group(set.Group) == nil {
 		created = append(created, set)
 	}
+	e.owe(created, route.Without(holders, e.c.up(holders)...))
 	if err := e.publish(); destructive && overtaken(err) {
 		return out, notDone(err)
 	} else if err != nil {
@@ -153,7 +154,11 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 		})
 		return out, nil
 	}
-	out.Pending = e.pendingOf(holders)
+	if out.Pending = e.pendingOf(holders); e.owe(created, out.Pending) {
+		if err := e.save(); err != nil {
+			return out, errs.New(errs.OutcomeUnknown, "the group was created, but not every cell has it yet").With(err)
+		}
+	}
 	out.mayDrop = len(out.Pending) > 0 && before.TopicSettings().DropAcknowledged
 	return out, nil
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/singleflight"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/idle"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -70,7 +69,7 @@ type Control struct {
 // New returns a Control, and registers its handlers with the network.
 func New(o Options) *Control {
 	c := &Control{o: o, net: o.Network, node: o.Network.Node(), log: o.Logger}
-	c.ends.byCluster = map[string]map[string]engine.StreamID{}
+	c.ends.byCluster = map[string]map[string]position{}
 	askDivert.Handle(c.net, c.serveDivert)
 	askConverge.Handle(c.net, c.serveConverge)
 	askManage.Handle(c.net, c.serveManage)

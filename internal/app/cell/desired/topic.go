@@ -59,6 +59,8 @@ type Group struct {
 	// Start is where the group begins in the cells that After does not list. It is never the end.
 	Start engine.Start `json:"start,omitzero"`
 	After Positions    `json:"after,omitempty"`
+	// Owed has seal.Step.Owed for each holder that did not confirm the group's creation.
+	Owed map[uint16]uint64 `json:"owed,omitempty"`
 	// Retired has the counters of the cells that have left the route, as an encoded engine.Answer.
 	Retired []byte `json:"retired,omitempty"`
 	// Shares has the terms of Retired in the same form, if there are several. The Incarnation of each is
@@ -172,6 +174,9 @@ func (t *Topic) Steps(topic string, cell uint16, from uint64) (steps []seal.Step
 		}
 		set.Create, set.Seek, set.Settings = true, false, new(g.GroupSettings())
 		add(max(g.Changed, joined), false, &set)
+		if offset, missed := g.Owed[cell]; missed && joined <= from {
+			steps[len(steps)-1].Owed = &offset
+		}
 	}
 	return steps
 }

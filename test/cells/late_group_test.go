@@ -1,0 +1,44 @@
+//go:build integration
+
+package cells
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestLateGroupCountsWhatExpiredInACutOffCell(t *testing.T) {
+	in := start(t, 1, 1)
+	root, other := in.at(0), in.at(1)
+	root.ok("PUT /v1/topics/t", "{}")
+	root.ok("POST /v1/topics/t/spread", "")
+	brief := func(body string) { other.publish("t", body, "Vqs-Retention-Seconds", "3000") }
+	brief("expired before any group")
+	other.publish("t", "kept")
+	brief("expired behind a live message")
+	root.advance(1)
+	brief("before the cut")
+	const atEnd = `{"start":{"at":"end"}}`
+	root.ok("PUT /v1/topics/t/groups/timely", atEnd) // which also reads the cell's position
+
+	in.cut(0, 1)
+	root.ok("PUT /v1/topics/t/groups/unconfirmed", "{}")
+	root.awaitUp(1)
+	other.awaitUp(1)
+	root.ok("POST /api/v3/topic/t/consumer/implicit", "", "Accept", "multipart/mixed")
+	root.ok("PUT /v1/topics/t/groups/end", atEnd)
+	brief("after the cut")
+	other.refuses("outcome_unknown", "POST /v1/clock/advance", `{"seconds":3600,"waitSeconds":0}`)
+	in.Kill(other.Node) // so that no request is left in the network
+	in.Partition(nil)
+	in.Start(other.Node)
+	in.awaitAll()
+	for range 2 {
+		for group, want := range map[string]string{"timely": "1 0", "end": "1 0", "unconfirmed": "2 1", "implicit": "2 1"} {
+			root.ok("PATCH /v1/topics/t/groups/"+group, `{"maxDeliveries":9}`)
+			g := root.group("t", group)
+			equal(t, "lost and ready in "+group, fmt.Sprint(g.Lost, g.Ready), want)
+		}
+		in.restart(1)
+	}
+}
