@@ -32,16 +32,16 @@ func (e *Engine) queryTopics(q Query) (Answer, error) {
 	if err := e.Err(); err != nil { // checked under DBMu, so that Close cannot run between the check and the read
 		return Answer{}, err
 	}
-	switch {
-	case q.Kind >= proto.QueryStreamFirst:
+	if q.Kind >= proto.QueryStreamFirst {
 		return queryStream(e.shard, &q)
-	case q.Kind == QueryVerify:
-		return queue.VerifyAnswer(e.shard, &q)
 	}
 	warmCounts(e.shard.Topics, &q)
 	a, sizes, err := answerQueue(e.shard, &q)
 	if err != nil {
 		return Answer{}, err
+	}
+	if q.Kind == QueryVerify {
+		return queue.Verify(e.shard, &q, &a)
 	}
 	total := uint64(0)
 	for i, n := range sizes {

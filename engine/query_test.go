@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/errs"
 )
 
 // TestQueriesBesideEachOther: several look at one group at once, each at another part of its set, and neither they nor
@@ -48,4 +49,31 @@ func TestQueriesBesideEachOther(t *testing.T) {
 		})
 	}
 	all.Wait()
+}
+
+// TestEveryQueryBesideApply runs each kind of query while topics are created and written. The race detector finds a missing lock.
+func TestEveryQueryBesideApply(t *testing.T) {
+	l := openTest(t, Options{})
+	defer l.close()
+	id := l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "first")})[0].Published.ID(0)
+	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
+	l.apply(receive)
+	for kind := range QueryKind(128) {
+		q := Query{Kind: kind, Topic: "t", Group: "g", Key: "t", ID: id, Max: 10}
+		_, alone := l.e.Query(q)
+		var reader sync.WaitGroup
+		reader.Go(func() {
+			for range 50 {
+				if _, err := l.e.Query(q); errs.CodeOf(err) != errs.CodeOf(alone) {
+					t.Errorf("query kind %d: %v beside writes, but %v alone", kind, err, alone)
+					return
+				}
+			}
+		})
+		for i := range 5 {
+			l.apply(&Publish{Topic: fmt.Sprintf("t-%d-%d", kind, i), Messages: messages(time.Hour, "other")})
+			l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "more")}, receive)
+		}
+		reader.Wait()
+	}
 }

@@ -45,6 +45,7 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryDelayed: handle(func(q *proto.Query) delayedRequest { return delayedRequest{q.Topic, q.After, &q.Filter, limitOf(q)} }),
 	proto.QueryMessage: handle(func(q *proto.Query) messageRequest { return messageRequest{targetOf(q), q.ID} }),
 	proto.QueryStory:   handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
+	proto.QueryVerify:  handle(func(q *proto.Query) timelineRequest { return timelineRequest{q.Topic, q.ID} }),
 
 	proto.QueryDelayedOf:         handle(func(q *proto.Query) delayedCountRequest { return delayedCountRequest{targetOf(q), q.From} }),
 	proto.QueryGrant:             handle(func(q *proto.Query) leaseRequest { return leaseRequest{targetOf(q), q.From, q.Max} }),

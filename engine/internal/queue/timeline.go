@@ -234,18 +234,14 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 	return a, nil
 }
 
-// VerifyAnswer reads a message from this node's disk and returns its size and checksum. A large message is read one part at a time.
-func VerifyAnswer(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
-	story := *q
-	story.Kind = proto.QueryStory
-	a, _, err := Query(sh, &story)
-	if err != nil {
-		return proto.Answer{}, err
-	}
+// Verify reads the message that Query found from this node's disk, and returns its size and checksum. A large message is read one part at a
+// time. The caller holds DBMu, but not the shard's lock.
+func Verify(sh *shard.Shard, q *proto.Query, a *proto.Answer) (proto.Answer, error) {
 	d := &a.Messages[0]
 	proto.SourceOf(d).Disk = true
 	s := &proto.Story{State: a.Story.State}
-	if err = sh.Topics.LoadStored(a.Messages); err == nil {
+	err := sh.Topics.LoadStored(a.Messages)
+	if err == nil {
 		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, proto.Castagnoli)
 		if d.Large != nil {
 			s.Bytes, s.CRC, err = sh.Uploads.SumParts(d.Large)
