@@ -32,7 +32,8 @@ type Options struct {
 	CheckpointLogBytes, CheckpointDirtyBytes int64
 	Logger                                   hclog.Logger
 	// OnFatal, if set, is called with the first fatal error, such as corruption or a failed background write. From then on Apply,
-	// Checkpoint and Load return that error. It must not call back into the Engine.
+	// Checkpoint and Load return that error. It must not call back into the Engine. If Pebble cannot write its manifest, the process
+	// exits with code 1 after the call.
 	OnFatal func(error)
 	// Spawn runs a function concurrently; the engine uses it for background file writes. The default runs it synchronously.
 	Spawn func(func())
@@ -54,7 +55,7 @@ type Options struct {
 
 	bufferBytes int64  // overrides store.BufferBytes, for tests
 	packBytes   int64  // the maximum size of a pack; for tests
-	fatal       func() // for tests: called instead of panicking on a fatal Pebble error; must not return
+	fatal       func() // for tests: called instead of exiting or panicking on a fatal Pebble error; must not return
 }
 
 func (o Options) config() store.Config {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -81,11 +83,17 @@ func (p pebbleLogger) Errorf(format string, args ...any) { p.l.Error(fmt.Sprintf
 func (p pebbleLogger) Fatalf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
 	p.l.Error(msg)
-	p.st.Fail(errors.New("engine: fatal store error: " + msg))
+	err := errors.New("engine: fatal store error: " + msg)
+	p.st.Fail(err)
 	if p.st.Config.Fatal != nil {
 		p.st.Config.Fatal()
 	}
-	panic("engine: fatal store error: " + msg)
+	if strings.HasPrefix(msg, "MANIFEST ") {
+		// Pebble holds its locks after a failed manifest write, so the store cannot be closed. Exit as after any other disk error.
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	panic(err.Error()) // in a read, RecoverCorruption recovers it
 }
 
 // AnyExpired reports whether an expiry index has a row that is due at now. It returns true on a read error, which the checkpoint then

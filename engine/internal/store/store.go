@@ -37,7 +37,7 @@ type Config struct {
 	ScanLimit     int    // entries that one command may skip: limits.ScannedPerCommandMax
 	LookAhead     int    // look-ahead of a keyed group: limits.KeyLookAheadMax
 	EntryRowBytes int    // write budget of a log entry: limits.RowBytesPerEntryMax
-	Fatal         func() // replaces the panic when Pebble cannot continue; must not return
+	Fatal         func() // replaces the exit or panic when Pebble cannot continue; must not return
 }
 
 // Store is a shard's Pebble database and payload files, its locks, and the state that belongs to no topic. The other state
