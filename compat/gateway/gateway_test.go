@@ -575,7 +575,8 @@ func TestWaitingReadsLittle(t *testing.T) {
 		t.Errorf("one message was received, and the upstream sent %d MiB", sent>>20)
 	}
 	// What has expired is looked at in small portions, too.
-	result, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, keysOf("t", ""), []string{"0", "100", ""}).ToArray()
+	keys := append(keysOf("t", ""), "{t}:tercet:kept")
+	result, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, keys, []string{"0", "100", ""}).ToArray()
 	if err != nil {
 		t.Fatal(err)
 	}
