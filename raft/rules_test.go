@@ -34,6 +34,12 @@ func ruled(t *testing.T, tweak func(*Config)) *cluster {
 	c.start(founders...)
 	c.elect("n1", "n2")
 	c.inSync(3)
+	// The followers open four client sessions. If a test cut off the leader with those in one entry, the
+	// batcher would wait for that entry or for twice as many commands, and log nothing more.
+	for _, n := range c.all() {
+		c.eventually("open client sessions", n.sessions.IsOpen)
+		must(t, n, Proposal{Command: (&engine.Tick{}).AppendTo(nil)}) // follows any repeated request to open one
+	}
 	return c
 }
 
