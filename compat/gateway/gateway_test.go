@@ -575,8 +575,7 @@ func TestWaitingReadsLittle(t *testing.T) {
 		t.Errorf("one message was received, and the upstream sent %d MiB", sent>>20)
 	}
 	// What has expired is looked at in small portions, too.
-	keys := append(keysOf("t", ""), "{t}:tercet:kept")
-	result, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, keys, []string{"0", "100", ""}).ToArray()
+	result, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, sweepKeys("t"), []string{"0", "100", ""}).ToArray()
 	if err != nil {
 		t.Fatal(err)
 	}

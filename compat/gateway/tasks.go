@@ -238,6 +238,8 @@ func (g *Gateway) promoteDelayed(ctx context.Context, k task) (time.Duration, er
 	return 0, nil
 }
 
+func sweepKeys(topic string) []string { return append(keysOf(topic, ""), "{"+topic+"}:tercet:kept") }
+
 // sweep deletes the expired messages that have reached the task's age, along with their group state. It returns the time until the next
 // sweep is needed: 0 for now, negative for never.
 func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
@@ -249,7 +251,7 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 		var messages []valkey.ValkeyMessage
 		var groups []string
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			result := scriptSweep.Exec(ctx, c, append(keysOf(k.topic, ""), "{"+k.topic+"}:tercet:kept"), args)
+			result := scriptSweep.Exec(ctx, c, sweepKeys(k.topic), args)
 			return tuple.Of(result.ToArray()).Scan("the sweep script", &cursor, &left, &messages, &groups)
 		})
 		if err != nil || cursor == "" {
