@@ -678,7 +678,7 @@ components:
         lost: {type: integer, format: int64, description: "Messages that left the group unacknowledged, counted from feature level 4 on."}
         lostByReason:
           type: object
-          description: "The nonzero counts of expired, max_deliveries, dead_letter_expired, removed, purged, skipped, dropped and damaged."
+          description: "The nonzero counts of expired, max_deliveries, dead_letter_expired, removed, purged, skipped, dropped, damaged and possibly_expired. The last is an upper bound."
           additionalProperties: {type: integer, format: int64}
         rateLimited: {type: boolean, description: "True while messages wait for the group's rate or keyRate, and otherwise absent."}
         lastLostAt: {type: string, format: date-time, description: "About when the last message was lost, purges, seeks and drops aside. Absent if the leader has seen no loss since it started."}

@@ -25,8 +25,9 @@ type cellBackend interface {
 	AskOtherLeaders(ctx context.Context, subject string, question []byte) ([][]byte, error)
 	// CheckGroup returns an error if the settings cannot hold for a group across the topic's cells.
 	CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error
-	// CreateGroups creates a group in those topics of other cells that must not wait for it.
-	CreateGroups(ctx context.Context, pattern, group string) error
+	// CreateGroups creates a group in those topics of other cells that must not wait for it. missed says
+	// that some cell has not confirmed the subscription.
+	CreateGroups(ctx context.Context, pattern, group string, missed bool) error
 	// OtherNodes returns the addresses of the other cells' nodes.
 	OtherNodes() []raft.NodeStatus
 }
@@ -57,7 +58,7 @@ func (singleCell) CheckGroup(context.Context, string, string, *engine.GroupSetti
 	return nil
 }
 
-func (singleCell) CreateGroups(context.Context, string, string) error { return nil }
+func (singleCell) CreateGroups(context.Context, string, string, bool) error { return nil }
 
 // allCells is a Backend whose queries cover all cells.
 type allCells struct{ Backend }
@@ -90,7 +91,7 @@ type configureRequest struct {
 }
 
 // configureOthers has the other cells configure their groups. A cell that fails does so later, when it has copied the subscription.
-func (d *Dispatcher) configureOthers(ctx context.Context, sub *Subscription, at stage) {
+func (d *Dispatcher) configureOthers(ctx context.Context, sub *Subscription, at stage) (missed bool) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	question, err := json.Marshal(configureRequest{settings.Subscription(sub), at})
@@ -100,6 +101,7 @@ func (d *Dispatcher) configureOthers(ctx context.Context, sub *Subscription, at 
 	if err != nil {
 		d.log.Warn("cannot configure a subscription's groups in every cell now", "subscription", sub.ID, "error", err)
 	}
+	return err != nil
 }
 
 func (d *Dispatcher) answerConfigure(question []byte) ([]byte, error) {

@@ -136,12 +136,15 @@ const (
 func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage) error {
 	err := d.configureHere(ctx, sub, at)
 	if err == nil && at == adding {
-		err = d.cells().CreateGroups(ctx, sub.Topic, sub.Group)
+		err = d.cells().CreateGroups(ctx, sub.Topic, sub.Group, false)
 	}
-	if err == nil {
-		d.configureOthers(ctx, sub, at)
+	if err != nil {
+		return err
 	}
-	return err
+	if missed := d.configureOthers(ctx, sub, at); missed && at == adding {
+		return d.cells().CreateGroups(ctx, sub.Topic, sub.Group, true)
+	}
+	return nil
 }
 
 // configureHere is configure for the topics of this cell.

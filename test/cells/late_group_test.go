@@ -4,6 +4,8 @@ package cells
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 )
 
@@ -23,6 +25,9 @@ func TestLateGroupCountsWhatExpiredInACutOffCell(t *testing.T) {
 
 	in.cut(0, 1)
 	root.ok("PUT /v1/topics/t/groups/unconfirmed", "{}")
+	endpoint := httptest.NewServer(http.NotFoundHandler())
+	defer endpoint.Close()
+	root.ok("POST /v1/subscriptions", `{"topic":"t*","consumerGroup":"pushed","url":"`+endpoint.URL+`"}`)
 	root.awaitUp(1)
 	other.awaitUp(1)
 	root.ok("POST /api/v3/topic/t/consumer/implicit", "", "Accept", "multipart/mixed")
@@ -34,10 +39,13 @@ func TestLateGroupCountsWhatExpiredInACutOffCell(t *testing.T) {
 	in.Start(other.Node)
 	in.awaitAll()
 	for range 2 {
-		for group, want := range map[string]string{"timely": "1 0", "end": "1 0", "unconfirmed": "2 1", "implicit": "2 1"} {
+		for group, want := range map[string]string{
+			"timely": "map[expired:1] 0", "end": "map[possibly_expired:1] 0", "unconfirmed": "map[possibly_expired:2] 1",
+			"implicit": "map[possibly_expired:2] 1", "pushed": "map[possibly_expired:2] 1",
+		} {
 			root.ok("PATCH /v1/topics/t/groups/"+group, `{"maxDeliveries":9}`)
 			g := root.group("t", group)
-			equal(t, "lost and ready in "+group, fmt.Sprint(g.Lost, g.Ready), want)
+			equal(t, "losses and depth of "+group, fmt.Sprint(g.LostByReason, g.Depth), want)
 		}
 		in.restart(1)
 	}

@@ -126,7 +126,9 @@ func (t *model) balance(g *group, acknowledged uint64, lost map[string]uint64) (
 		}
 		var counted uint64
 		for _, reason := range reasonsOf[set] {
-			counted += lost[reason]
+			if counted += lost[reason]; reason == "expired" {
+				counted += lost["possibly_expired"]
+			}
 		}
 		if counted < uint64(len(numbers)) {
 			return "unreported", fmt.Errorf("group %s lost the messages %v for one of %s, and reports %v", g.name, numbers, set, lost)

@@ -22,11 +22,11 @@ func (g *Group) Lose(why proto.LossReason, n uint64) {
 	}
 }
 
-// LoseExpiredFrom counts as lost the messages from off that expired before a new group was created.
+// LoseExpiredFrom counts the messages from off that expired before this cell created the group.
 func (g *Group) LoseExpiredFrom(off uint64) {
 	next := g.Topic.Next()
 	owed := next - min(max(off, g.Topic.First()), next)
-	g.Lose(proto.LostExpired, owed-min(owed, g.Ledger.Unaccounted(next)))
+	g.Lose(proto.LostPossiblyExpired, owed-min(owed, g.Ledger.Unaccounted(next)))
 }
 
 // recordsOffsets reports whether the group remembers which messages it loses for a reason. The other

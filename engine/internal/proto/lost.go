@@ -23,6 +23,9 @@ const (
 	LostDropped
 	// LostDamaged: its payload was damaged on every node.
 	LostDamaged
+	// LostPossiblyExpired: it expired in a cell that did not have the group yet. No order holds between
+	// cells, so it may have expired before the group was created. It needs feature level 5.
+	LostPossiblyExpired
 
 	lossReasons = iota
 	// NotLost is the reason given when a message leaves a group's unacknowledged set without being lost, for example because it will be
@@ -30,7 +33,8 @@ const (
 	NotLost LossReason = lossReasons
 )
 
-var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped", "damaged"}
+var lossNames = [lossReasons]string{"expired", "max_deliveries", "dead_letter_expired", "removed", "purged", "skipped", "dropped", "damaged",
+	"possibly_expired"}
 
 // String returns the reason's stable name.
 func (r LossReason) String() string {
@@ -49,6 +53,9 @@ type Lost struct{ n [lossReasons]uint64 }
 // layout has the number of loss reasons, then a count for each. An older release knows fewer reasons.
 func (l *Lost) layout(f coder) coder {
 	reasons := len(l.n)
+	if l.n[LostPossiblyExpired] == 0 { // the form of feature level 4
+		reasons = int(LostPossiblyExpired)
+	}
 	f = f.int(lossReasons, &reasons)
 	for why := range reasons {
 		f = f.uvarint(&l.n[why])

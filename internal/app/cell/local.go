@@ -66,11 +66,34 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 		}
 		return reply, err
 	case engine.CmdGroupOverride:
+		if err := l.createFromRoute(ctx, v, decode[*engine.GroupOverride](p.Command)); err != nil {
+			return raft.Reply{}, err
+		}
 		defer l.r.overrides.noteChange()
 		return l.r.net.Propose(ctx, v.Self, p)
 	default:
 		return l.r.net.Propose(ctx, v.Self, p)
 	}
+}
+
+// createFromRoute converges on the latest route before an override creates a group, because the route may
+// have the group's start and losses. A cell that returns can copy a subscription before the routes.
+func (l Local) createFromRoute(ctx context.Context, v *network.View, o *engine.GroupOverride) error {
+	rt := v.Route(o.Topic)
+	if v.Self == route.Root || o.Settings == nil || !rt.Desired.Active() {
+		return nil
+	}
+	if _, err := l.Node.StaleQuery(engine.Query{Kind: engine.QueryGroup, Topic: o.Topic, Group: o.Group}); err == nil {
+		return nil
+	}
+	sources := []route.Cell{route.Root}
+	if !l.r.net.Up(route.Root) {
+		sources = v.IDs()
+	}
+	for _, cell := range sources {
+		rt = l.r.net.Refresh(ctx, o.Topic, rt, cell)
+	}
+	return l.r.net.Converge(ctx, rt)
 }
 
 // Query reads this cell's state.
@@ -135,14 +158,25 @@ func (l Local) CheckGroup(ctx context.Context, topic, group string, s *engine.Gr
 	return l.r.control.CheckGroup(ctx, l.r.net.View().Route(topic), &engine.GroupSet{Topic: topic, Group: group}, s)
 }
 
-// CreateGroups creates a subscription's group in the matching topics that drop acknowledged messages, so
-// that a cell which is down keeps them for it.
-func (l Local) CreateGroups(ctx context.Context, pattern, group string) error {
-	return network.Concurrently(maps.Values(l.r.net.View().Routes), 1024, func(rt *route.Route) error {
-		if d := rt.Desired; !push.Matches(pattern, rt.Topic) || !d.Active() || !d.TopicSettings().DropAcknowledged {
+// CreateGroups adds a subscription's group to the routes of the matching topics that cannot wait for a cell
+// which is down. That cell then keeps acknowledged messages for the group or, with missed, counts expired ones.
+func (l Local) CreateGroups(ctx context.Context, pattern, group string, missed bool) error {
+	v := l.r.net.View()
+	var lacking []route.Cell
+	if missed {
+		if lacking = slices.DeleteFunc(v.IDs(), l.r.net.Up); len(lacking) == 0 {
+			lacking = v.IDs()
+		}
+	}
+	return network.Concurrently(maps.Values(v.Routes), 1024, func(rt *route.Route) error {
+		d := rt.Desired
+		if !push.Matches(pattern, rt.Topic) || !d.Active() || !d.Exists() {
 			return nil
 		}
-		return l.r.control.CreateGroup(ctx, rt.Topic, group, false)
+		if !missed && d.TopicSettings().DropAcknowledged || d.Group(group) == nil && slices.ContainsFunc(lacking, rt.Holds) {
+			return l.r.control.CreateGroup(ctx, rt.Topic, group, false)
+		}
+		return nil
 	})
 }
 

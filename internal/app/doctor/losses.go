@@ -21,6 +21,7 @@ var lossFixes = map[string]string{
 	"max_deliveries":      "fix the consumer, and set park to keep such messages as dead letters",
 	"dead_letter_expired": "redrive dead letters sooner, or raise parkedRetentionSeconds",
 	"damaged":             "publish the messages that `tercet cluster scrub --status` names again",
+	"possibly_expired":    "a cell was down when the group was created, so use a retention that outlasts such outages",
 	"removed":             "add consumers, or trim the stream with ACKED",
 }
 

@@ -112,6 +112,7 @@ const lossLabels = {
   skipped: "Skipped by a seek",
   dropped: "Dropped as dead letters",
   damaged: "Damaged on every node",
+  possibly_expired: "Expired, possibly before the group existed",
 };
 
 /** @param {Record<string, number>} byReason */

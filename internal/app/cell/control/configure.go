@@ -83,6 +83,8 @@ func (e *edit) importParts(parts []*part) error {
 // answered, and a destructive command is then given up.
 func (e *edit) configure(request context.Context, command engine.Command, implicit bool) (out manageResponse, err error) {
 	holders := e.Holders()
+	set, isGroup := command.(*engine.GroupSet)
+	unknown := isGroup && e.Desired.Group(set.Group) == nil // a subscription may have created it in some holders
 	if exists, confirmed := e.discover(command); implicit && exists {
 		out.mayDrop = !confirmed && e.Desired.TopicSettings().DropAcknowledged // the group may be a moment old
 		return out, nil
@@ -94,7 +96,6 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 		}
 		return out, err
 	}
-	set, isGroup := command.(*engine.GroupSet)
 	if isGroup {
 		if err := checkSize(trial, routeReserve); err != nil && !set.Seek {
 			return out, err
@@ -132,7 +133,11 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	if created = e.addGroups(created, ends); isGroup && before.Group(set.Group) == nil {
 		created = append(created, set)
 	}
-	e.owe(created, route.Without(holders, e.c.up(holders)...))
+	owed := created
+	if unknown && before.Group(set.Group) != nil {
+		owed = append(slices.Clip(created), &engine.GroupSet{Group: set.Group})
+	}
+	e.owe(owed, route.Without(holders, e.c.up(holders)...))
 	if err := e.publish(); destructive && overtaken(err) {
 		return out, notDone(err)
 	} else if err != nil {
@@ -154,7 +159,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 		})
 		return out, nil
 	}
-	if out.Pending = e.pendingOf(holders); e.owe(created, out.Pending) {
+	if out.Pending = e.pendingOf(holders); e.owe(owed, out.Pending) {
 		if err := e.save(); err != nil {
 			return out, errs.New(errs.OutcomeUnknown, "the group was created, but not every cell has it yet").With(err)
 		}
