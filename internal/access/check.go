@@ -8,14 +8,25 @@ import (
 type checkKey struct{}
 
 type deferredCheck struct {
-	run    func(context.Context) error
-	passed atomic.Bool
+	run       func(context.Context) error
+	revocable bool
+	passed    atomic.Bool
 }
 
-// Defer attaches a check to a request that the lease does not cover. The request can still do what
-// needs no quorum, such as reading the node's status. check must be safe for concurrent use.
-func Defer(ctx context.Context, check func(context.Context) error) context.Context {
-	return context.WithValue(ctx, checkKey{}, &deferredCheck{run: check})
+// Defer attaches a check to a request that the lease does not cover. The request can still read the
+// node's status. revocable says that its credential is a replicated one. check must be safe for
+// concurrent use.
+func Defer(ctx context.Context, revocable bool, check func(context.Context) error) context.Context {
+	return context.WithValue(ctx, checkKey{}, &deferredCheck{run: check, revocable: revocable})
+}
+
+// CheckRevocable is Check for an action or a read of contents that needs no quorum. It passes a
+// request whose credential no other node can have revoked.
+func CheckRevocable(ctx context.Context) error {
+	if c, _ := ctx.Value(checkKey{}).(*deferredCheck); c == nil || !c.revocable {
+		return nil
+	}
+	return Check(ctx)
 }
 
 // Check runs the request's deferred check, if it has one. It must precede every proposal,

@@ -125,8 +125,12 @@ type Principal struct {
 	scopes []Scope
 	limits Limits
 	// key identifies the principal for rate limits and quotas.
-	key string
+	key    string
+	stored bool
 }
+
+// Stored reports whether the principal is a token of the replicated table. p may be nil.
+func (p *Principal) Stored() bool { return p != nil && p.stored }
 
 // Allows reports whether the principal has any of the permissions in access on a topic. An empty topic means the whole cluster.
 func (p *Principal) Allows(access Access, topic string) bool {

@@ -203,7 +203,7 @@ func (a *Authenticator) build() error {
 	t := &table{byHash: make(map[[sha256.Size]byte]*entry), loaded: a.loaded}
 	t.required = len(a.configured)+len(a.issuers)+len(a.stored) > 0
 	var problems []error
-	for _, token := range slices.Concat(a.stored, a.configured) {
+	for i, token := range slices.Concat(a.stored, a.configured) {
 		if err := token.Check(); err != nil {
 			problems = append(problems, err)
 			continue
@@ -211,7 +211,8 @@ func (a *Authenticator) build() error {
 		scopes, _ := ParseScopes(token.Scopes)
 		e := &entry{expires: token.Expires}
 		_, _ = hex.Decode(e.hash[:], []byte(token.SHA256))
-		e.principal = &Principal{Name: token.Name, scopes: scopes, limits: token.Limits, key: hex.EncodeToString(e.hash[:])}
+		e.principal = &Principal{Name: token.Name, scopes: scopes, limits: token.Limits, key: hex.EncodeToString(e.hash[:]),
+			stored: i < len(a.stored)}
 		t.byHash[e.hash] = e
 	}
 	a.table.Store(t)

@@ -28,7 +28,12 @@ type memberAsker interface {
 func showScrubs(x *request.Context) (any, *errs.Error) { return askScrubs(x, "") }
 
 // startScrubs handles POST /v1/cluster/scrub. It starts a pass on every member that responds, and does not wait for it.
-func startScrubs(x *request.Context) (any, *errs.Error) { return askScrubs(x, repairlog.Start) }
+func startScrubs(x *request.Context) (any, *errs.Error) {
+	if e := x.ConfirmToken(); e != nil {
+		return nil, e
+	}
+	return askScrubs(x, repairlog.Start)
+}
 
 func askScrubs(x *request.Context, question string) (any, *errs.Error) {
 	b, ok := x.Backend.(memberAsker)

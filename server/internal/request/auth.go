@@ -3,6 +3,7 @@ package request
 import (
 	"context"
 	"encoding/json"
+	"net/http"
 	"strings"
 	"time"
 
@@ -51,6 +52,12 @@ func (x *Context) Authorize(access auth.Access) *errs.Error {
 	}
 	if !current {
 		x.R = x.tokens.deferCheck(x.R, x.Start, p)
+		// What a monitor may read stays available during an outage.
+		if x.Op == OpAdmin && access&auth.Monitor == 0 && (x.R.Method == http.MethodGet || x.R.Method == http.MethodHead) {
+			if e := x.ConfirmToken(); e != nil {
+				return e
+			}
+		}
 	}
 	return x.CountRequest()
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"net/http"
 	"reflect"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 )
@@ -38,7 +40,7 @@ func (t *storedTokens) current(arrived time.Time) bool {
 // deferCheck returns a request that is authenticated again before it takes effect.
 func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *auth.Principal) *http.Request {
 	saved := r.Clone(r.Context()) // the check may run after the connection has reused r
-	return r.WithContext(access.Defer(r.Context(), func(ctx context.Context) error {
+	return r.WithContext(access.Defer(r.Context(), admitted.Stored(), func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, t.env.RequestTimeout)
 		defer cancel()
 		if saved.Header[wire.HeaderWait] != nil { // a shutdown ends long polls
@@ -47,7 +49,11 @@ func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *
 		if err := t.lease.Await(ctx, arrived); err != nil && t.env.Draining() {
 			return errs.Of(errs.Draining)
 		} else if err != nil {
-			return err
+			e := errs.From(err)
+			if status := t.env.Backend.Status(); e.Code == errs.NoLeader && status.Health == raft.NoQuorum {
+				e.Message, e.Hint, _ = strings.Cut(status.Hint, "; ")
+			}
+			return e
 		}
 		p, err := t.source.Authenticate(saved)
 		if err == nil && p != nil && !reflect.DeepEqual(p, admitted) {
@@ -55,4 +61,13 @@ func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *
 		}
 		return err
 	}))
+}
+
+// ConfirmToken returns an error if the request has a stored token that may have been revoked. A handler
+// that proposes a command or reads through the leader need not call it.
+func (x *Context) ConfirmToken() *errs.Error {
+	if err := access.CheckRevocable(x.R.Context()); err != nil {
+		return errs.From(err)
+	}
+	return nil
 }
