@@ -56,26 +56,42 @@ func (a *admission) loginRefuted(u *acl.User) bool {
 	return l != nil && !a.c.s.usersLease.Covers(l.at) && !l.valid(u)
 }
 
+// revocable reports whether a user has a credential, which the default user without a password has not.
+func revocable(u *acl.User) bool { return u.Name != acl.DefaultName || !isOpen(u) }
+
+// inDoubt reports whether even a command that needs no quorum must wait for the lease.
+func (a *admission) inDoubt() bool { return a.unconfirmed && revocable(a.c.user) }
+
+// await waits for the lease, and returns the error reply if that fails.
+func (a *admission) await() (refusal string) {
+	if a.refusal != "" {
+		return a.refusal
+	}
+	c := a.c
+	c.passOn()
+	c.replies.Flush()
+	ctx, cancel := c.requestContext()
+	defer cancel()
+	err := c.s.usersLease.Await(ctx, a.arrived)
+	if err == nil {
+		a.unconfirmed = false
+		a.login.Store(nil)
+		return ""
+	}
+	if status := c.s.backend.Status(); status.Health == raft.NoQuorum {
+		cause, _, _ := strings.Cut(status.Hint, "; ")
+		err = errs.New(errs.NoLeader, "%s", cause)
+	}
+	a.refusal = render.ErrorText(err)
+	return a.refusal
+}
+
 // confirm waits for the lease and checks an unconfirmed command again. If it returns false, the
 // command has been rejected.
 func (a *admission) confirm(spec *command.Spec, args [][]byte) bool {
 	c := a.c
-	if a.refusal == "" {
-		c.passOn()
-		c.replies.Flush()
-		ctx, cancel := c.requestContext()
-		defer cancel()
-		err := c.s.usersLease.Await(ctx, a.arrived)
-		if err == nil {
-			a.unconfirmed = false
-			a.login.Store(nil)
-			return !closed(c.replies.Done()) && c.stillPermitted(spec, args)
-		}
-		if status := c.s.backend.Status(); status.Health == raft.NoQuorum {
-			cause, _, _ := strings.Cut(status.Hint, "; ")
-			err = errs.New(errs.NoLeader, "%s", cause)
-		}
-		a.refusal = render.ErrorText(err)
+	if a.await() == "" {
+		return !closed(c.replies.Done()) && c.stillPermitted(spec, args)
 	}
 	if spec.Name == "exec" && c.multi != nil {
 		c.failTransaction()
@@ -85,9 +101,37 @@ func (a *admission) confirm(spec *command.Spec, args [][]byte) bool {
 	return false
 }
 
-// needsLeader reports whether a command that has a local handler reads or changes replicated state.
-// EVAL decides that for itself.
+// currentUser implements passthrough.Conn.User.
+func (a *admission) currentUser() (_ *acl.User, refusal string) {
+	c, waits := a.c, a.inDoubt()
+	if waits && a.await() != "" {
+		return nil, a.refusal
+	}
+	if rev := c.s.usersRev.Load(); waits && closed(c.replies.Done()) || rev != c.usersRev && !c.refreshUser(rev) {
+		return nil, "NOAUTH Authentication required."
+	}
+	return c.user, ""
+}
+
+// exposes reports whether a command that has a local handler shows contents or affects other clients.
+// The others set up a connection or report the node's status, which clients need during an outage.
+func (a *admission) exposes(spec *command.Spec) bool {
+	switch spec.Name {
+	case "unsubscribe", "punsubscribe", "sunsubscribe", "config|get", "role":
+		return false
+	case "keys", "randomkey", "cluster|getkeysinslot", "cluster|countkeysinslot":
+		return true
+	}
+	return !a.c.sentinelOnly && spec.Group != "sentinel" && spec.Group != "cluster" &&
+		(spec.Group == "pubsub" || spec.Group == "scripting" || spec.Is(command.Admin))
+}
+
+// needsLeader reports whether a command that has a local handler must be confirmed. EVAL also decides
+// that for itself.
 func (a *admission) needsLeader(spec *command.Spec) bool {
+	if revocable(a.c.user) && a.exposes(spec) {
+		return true
+	}
 	switch c := a.c; spec.Name {
 	case "watch", "acl|setuser", "acl|deluser":
 		return true

@@ -18,7 +18,7 @@ func (c *conn) dispatch(args [][]byte) {
 	s := c.s
 	s.counts.commands.Add(1)
 	proxied := s.opts.Upstream != nil && !c.sentinelOnly
-	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() {
+	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() && !c.admission.inDoubt() {
 		if spec, shared := c.upstream.Share(c.upstreamRequest(args)); shared {
 			c.desc.lastCommand.Store(spec)
 			return
@@ -137,9 +137,9 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		return
 	}
 	op, ok := c.build(spec, args)
-	// A blocking command that takes entries is confirmed while it waits, and a stale read never.
+	// A blocking command that takes entries is confirmed while it waits.
 	takes := op.Group != nil || op.Call != nil && op.Call.Awaits != kv.KindNone
-	if ok && c.admission.unconfirmed && !takes && (op.Command != nil || !c.readsStale()) {
+	if ok && c.admission.unconfirmed && !takes && (op.Command != nil || !c.readsStale() || revocable(c.user)) {
 		if user := c.user; !c.admission.confirm(spec, args) {
 			return
 		} else if c.user != user {

@@ -311,6 +311,9 @@ func (s *Server) begin() {
 	if s.opts.UsersFrom == "" {
 		s.wg.Go(s.watchUsers)
 	}
+	if s.usersLease != nil {
+		s.wg.Go(s.dropListenersWithoutLeader)
+	}
 }
 
 // errTooMany and errProtected are the replies to a rejected connection.
@@ -353,10 +356,12 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		return
 	}
 	if s.upstream != nil {
+		c.mu.Lock() // for exceedsUpstream
 		c.upstream = s.upstream.NewClient(passthrough.Conn{
 			Replies: c.replies, Memory: c.memory, Local: localTransaction{c},
-			PassOn: c.passOn, Deny: c.deny, Tracked: c.tracking.tracked,
+			PassOn: c.passOn, User: c.admission.currentUser, Deny: c.deny, Tracked: c.tracking.tracked,
 		}, c.id)
+		c.mu.Unlock()
 	}
 	s.mu.Lock()
 	if s.ctx.Err() != nil {

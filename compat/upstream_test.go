@@ -557,6 +557,47 @@ func TestPassThroughUser(t *testing.T) {
 	c.want("SUBSCRIBE alerts:1", "*3|$9|subscribe|$8|alerts:1|:1")
 }
 
+func TestPassThroughRevocation(t *testing.T) {
+	testenv.Integration(t)
+	_, r, addr := startBoth(t)
+	admin := dial(t, addr)
+	admin.want("ACL SETUSER app on >pw ~* &* +@all", "+OK")
+	listener, kept, blocked, worker, queued := dial(t, addr), dial(t, addr), dial(t, addr), dial(t, addr), dial(t, addr)
+	listener.want("AUTH app pw", "+OK")
+	listener.want("SUBSCRIBE secret", "*3|$9|subscribe|$6|secret|:1")
+	kept.want("AUTH app pw", "+OK")
+	kept.want("SUBSCRIBE secret", "*3|$9|subscribe|$6|secret|:1")
+	kept.want("SUBSCRIBE own", "*3|$9|subscribe|$3|own|:2")
+	kept.want("UNSUBSCRIBE secret", "*3|$11|unsubscribe|$6|secret|:1")
+	blocked.want("AUTH app pw", "+OK")
+	blocked.raw("BLPOP secret 0\r\n")
+	worker.want("AUTH app pw", "+OK")
+	worker.raw("BLPOP own 0\r\n")
+	queued.want("AUTH app pw", "+OK")
+	queued.want("MULTI", "+OK")
+	queued.want("HSET written f v", "+QUEUED")
+	await := func(section, want string) {
+		t.Helper()
+		testenv.Until(t, want, func() error {
+			if info := r.Do("INFO", section); !strings.Contains(info, want) {
+				return fmt.Errorf("%s", info)
+			}
+			return nil
+		})
+	}
+	await("clients", "blocked_clients:2")
+
+	admin.want("ACL SETUSER app resetkeys ~own resetchannels &own", "+OK")
+	if got := queued.do("EXEC"); !strings.HasPrefix(got, "-EXECABORT") {
+		t.Errorf("EXEC: %s", got)
+	}
+	await("clients", "blocked_clients:1")
+	await("stats", "pubsub_channels:1")
+	admin.want("PUBLISH own x", ":1")
+	admin.want("RPUSH own x", ":1")
+	worker.wantLarge("the permitted BLPOP", worker.reply(), "*2|$3|own|$1|x")
+}
+
 // TestPassThroughUnread has a client write a whole pipeline before it reads: what it is behind stays on the upstream, and no limit of this
 // node's ends the connection. Nor does a single reply above the limit.
 func TestPassThroughUnread(t *testing.T) {

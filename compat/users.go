@@ -131,7 +131,9 @@ func (s *Server) enforceOnIdle(changed map[string]*acl.User) {
 			c.replies.Kill("permission")
 			u = nil
 		}
-		c.revoke(u)
+		if c.revoke(u); u != nil && c.exceedsUpstream(u) {
+			c.replies.Kill("permission")
+		}
 	}
 	for _, c := range s.outdated(changed) {
 		if !c.changesUsers.Load() {

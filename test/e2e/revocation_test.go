@@ -3,10 +3,13 @@ package e2e
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -23,10 +26,10 @@ type splitCluster struct {
 	follower, leader *harness.Node
 }
 
-func startSplitCluster(t *testing.T) splitCluster {
+func startSplitCluster(t *testing.T, args ...string) splitCluster {
 	t.Parallel()
 	w := harness.NewNetwork(t)
-	c := w.NewCluster("s", harness.Options{})
+	c := w.NewCluster("s", harness.Options{Args: args})
 	for _, n := range c.Nodes {
 		w.Start(n)
 	}
@@ -83,7 +86,7 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 	}
 	create := func(name, by string) string {
 		var created wire.CreatedToken
-		a := do(s.follower, by, "POST", "/v1/tokens", `{"name":"`+name+`","scopes":["admin","publish"]}`)
+		a := do(s.follower, by, "POST", "/v1/tokens", `{"name":"`+name+`","scopes":["admin","publish","receive"]}`)
 		if err := json.Unmarshal(a.Body, &created); err != nil {
 			t.Fatal(err)
 		}
@@ -95,6 +98,19 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 
 	do(s.follower, admin, "GET", "/v1/cluster", "")
 	do(s.follower, admin, "GET", "/v1/topics?stale=true", "")
+	var refused sync.WaitGroup
+	for _, request := range []string{"GET /v1/topics/t/messages?stale=true", "GET /v1/console/valkey/keys", "POST /v1/cluster/scrub"} {
+		refused.Go(func() {
+			c := s.follower.NewClient()
+			defer c.Close()
+			method, path, _ := strings.Cut(request, " ")
+			a := c.Do(t.Context(), method, path, map[string]string{"Authorization": "Bearer " + old}, nil)
+			if a.Status != http.StatusServiceUnavailable || !strings.Contains(string(a.Body), "no quorum") {
+				t.Errorf("%s with the revoked token: %s", request, a)
+			}
+		})
+	}
+	refused.Wait()
 	waiting := map[string]func() int{}
 	for request, body := range map[string]string{
 		"POST /api/v3/topic/t":     `{}`,
@@ -160,6 +176,7 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 		for _, pipeline := range []string{
 			"SET k v", "LLEN jobs", "KEYS *", "BLPOP jobs 0", "XREAD BLOCK 0 STREAMS s 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
 			"MULTI; SET k v; EXEC", `EVAL "redis.call('SET','k','v')" 0`, "ACL SETUSER mine on nopass +@all",
+			"READONLY; CLIENT CAPA stale; LLEN jobs", "READONLY; CLIENT CAPA stale; KEYS *", "PUBSUB CHANNELS", "CLIENT KILL USER none", "ACL LIST",
 		} {
 			waiting[user+": "+pipeline] = begin(user, pipeline)
 		}
@@ -191,4 +208,48 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 	do(admin, "LLEN jobs", "1")
 	do(admin, "XPENDING s g - + 1", "0")
 	do(admin, "ACL DELUSER mine", "0")
+}
+
+func TestPartitionedNodeServesNoUserFromItsUpstreamOrChannels(t *testing.T) {
+	testenv.Integration(t)
+	for name, args := range map[string][]string{"alone": nil, "upstream": {"--upstream", startRedis(t), "--upstream-except", "jobs:*"}} {
+		t.Run(name, func(t *testing.T) {
+			s := startSplitCluster(t, args...)
+			client := func(n *harness.Node, lines ...string) *resptest.Conn {
+				t.Helper()
+				c := resptest.Dial(t, n.Valkey)
+				for _, line := range lines {
+					if r, err := c.Do(strings.Fields(line)...); err != nil || r.Kind == '-' {
+						t.Fatalf("%s: %q, %v", line, r.Text, err)
+					}
+				}
+				return c
+			}
+			const login = "AUTH app old"
+			client(s.follower, "ACL SETUSER app on >old ~* &* +@all")
+			listener, anonymous := client(s.follower, login, "SUBSCRIBE news"), client(s.follower, "SUBSCRIBE news")
+			refused := map[string]*resptest.Conn{"EXEC": client(s.follower, login, "MULTI", "HSET h f v")}
+			for _, line := range []string{"HSET h f v", "PUBLISH news revoked", "SUBSCRIBE news"} {
+				refused[line] = client(s.follower, login, "HLEN h")
+			}
+			s.revoke(func() { client(s.leader, "ACL DELUSER app") })
+
+			var all sync.WaitGroup
+			for line, c := range refused {
+				all.Go(func() {
+					if r, err := c.Do(strings.Fields(line)...); !strings.HasPrefix(r.Text, "CLUSTERDOWN") {
+						t.Errorf("%s: %+v, %v", line, r, err)
+					}
+				})
+			}
+			all.Wait()
+			if r, err := resptest.Read(listener.In); !errors.Is(err, io.EOF) {
+				t.Errorf("the subscriber is still connected: %+v, %v", r, err)
+			}
+			client(s.follower, "PUBLISH news open")
+			if r, err := resptest.Read(anonymous.In); err != nil || len(r.Items) != 3 || r.Items[2].Text != "open" {
+				t.Errorf("the subscriber without a credential: %+v, %v", r, err)
+			}
+		})
+	}
 }

@@ -30,6 +30,8 @@ type Conn struct {
 	Local   Transaction
 	// PassOn sends the commands that the connection has buffered, and calls Client.Flush.
 	PassOn func()
+	// User returns the client's user with its current rules, or else an error reply. It may wait.
+	User func() (_ *acl.User, refusal string)
 	// Deny records an ACL denial and returns its error reply.
 	Deny func(name string, verdict acl.Verdict, object string) string
 	// Tracked reports whether the current command's reads are tracked. It uses up CLIENT CACHING.
@@ -65,6 +67,9 @@ type Client struct {
 	dirty bool
 	// waits is set while a blocking command, such as BLPOP, that was forwarded to the upstream server may still be waiting there.
 	waits bool
+	// checked is the command that last passed the ACL check.
+	checked acl.Access
+	grants  grants
 }
 
 // NewClient returns the state for the connection with the given ID. It dials nothing yet.
@@ -82,6 +87,7 @@ func (c *Client) Flush() { c.up.Flush() }
 func (c *Client) Leave() {
 	c.dropUpstreamMulti()
 	c.up.Leave()
+	c.grants.endSubscriptions()
 }
 
 // Close is called when the client has stopped sending.

@@ -46,6 +46,9 @@ func (c *Client) sideOf(spec *command.Spec, name string, args [][]byte, known Up
 // upstreamPermission checks a forwarded command against the client's ACL rules. The upstream cannot, because all sessions use one upstream
 // user.
 func (c *Client) upstreamPermission(spec *command.Spec, name string, args [][]byte) string {
+	if refusal := c.refreshUser(); refusal != "" {
+		return refusal
+	}
 	id, ok := command.AnyID(name)
 	switch {
 	case spec != nil && len(spec.Subcommands) == 0:
@@ -67,6 +70,7 @@ func (c *Client) upstreamPermission(spec *command.Spec, name string, args [][]by
 		}
 	}
 	if verdict == acl.Allowed {
+		c.checked = a
 		return ""
 	}
 	what := name

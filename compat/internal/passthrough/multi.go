@@ -1,6 +1,9 @@
 package passthrough
 
 import (
+	"cmp"
+
+	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/proxy"
@@ -94,7 +97,7 @@ func (c *Client) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool,
 	if !c.router.Pool.Budget(size) {
 		return "ERR no memory for a transaction of this size"
 	}
-	t.taken += size
+	t.taken, t.user = t.taken+size, cmp.Or(t.user, c.request.User)
 	t.Add(args, slot)
 	if c.request.Tracking && known.ReadOnly {
 		for _, u := range c.keyUses {
@@ -106,8 +109,9 @@ func (c *Client) addUpstream(args [][]byte, known UpstreamCommand, isKnown bool,
 
 type upstreamQueue struct {
 	proxy.Transaction
-	taken int      // bytes charged to the memory budget
-	reads []string // the keys that were read under CLIENT TRACKING
+	user  *acl.User // whose rules admitted the first command
+	taken int       // bytes charged to the memory budget
+	reads []string  // the keys that were read under CLIENT TRACKING
 }
 
 func (c *Client) dropUpstreamMulti() {
@@ -150,6 +154,15 @@ func (c *Client) endUpstreamMulti(name string) bool {
 }
 
 func (c *Client) execUpstream() {
+	refusal := c.refreshUser()
+	if refusal == "" && c.queue.user != nil && !samePermissions(c.queue.user, c.request.User) {
+		refusal = "EXECABORT Transaction discarded because the user's permissions have changed."
+	}
+	if refusal != "" {
+		c.up.Unwatch()
+		c.conn.Replies.Fail(refusal)
+		return
+	}
 	if _, err := c.router.upstreamCommands(); err != nil {
 		c.up.Unreachable(err)
 		return

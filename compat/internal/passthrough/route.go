@@ -16,7 +16,7 @@ import (
 func (c *Client) Route(spec *command.Spec, r Request) bool {
 	c.request = r
 	handled := c.route(spec, r.Args)
-	c.request = Request{} // do not keep a large read buffer
+	c.request, c.checked = Request{}, acl.Access{} // do not keep a large read buffer
 	return handled
 }
 
@@ -50,6 +50,7 @@ func (c *Client) route(spec *command.Spec, args [][]byte) bool {
 	case "reset":
 		c.dropUpstreamMulti()
 		c.up.Reset()
+		c.grants.endSubscriptions()
 		c.wrote = false
 		return false
 	case "unwatch":
@@ -136,7 +137,7 @@ func (c *Client) route(spec *command.Spec, args [][]byte) bool {
 		c.settle() // pub/sub messages must not overtake earlier replies
 		if err != nil {
 			c.up.Unreachable(err)
-		} else {
+		} else if c.grants.subscribe(name, args[1:]); c.stillPermitted() {
 			c.up.Subscribe(name, args, slot)
 		}
 		return true
@@ -147,7 +148,15 @@ func (c *Client) route(spec *command.Spec, args [][]byte) bool {
 	}
 	c.wrote = c.wrote || known.Writes
 	waits := known.Waits && c.multi == multiNone && (name != "xread" && name != "xreadgroup" || indexAfter(args, "block", 1) > 0)
-	c.waits = waits || c.waits && c.conn.Replies.InFlight()
+	if c.waits && !c.conn.Replies.InFlight() {
+		c.waits = false
+		c.grants.endWaits()
+	}
+	if waits {
+		c.waits = true
+		c.grants.wait(c.checked)
+		defer c.stillPermitted() // once the command is in flight
+	}
 	if c.multi == multiOpen {
 		c.decideMulti(multiUpstream)
 	}
