@@ -712,6 +712,14 @@ func (l losing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error
 		return l.Backend.Propose(ctx, p)
 	}
 	if l.stores {
+		// The leader may take the settings for those of no subscription, and remove them.
+		now, err := apply(ctx, l.Backend, &engine.Tick{})
+		if err == nil {
+			err = removeOrphans(ctx, l.Backend, &plan{revision: now.Index})
+		}
+		if err != nil {
+			return raft.Reply{}, err
+		}
 		if r, err := l.Backend.Propose(ctx, p); err != nil || r.Code != errs.OK {
 			return r, err
 		}

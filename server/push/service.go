@@ -97,11 +97,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	}
 	switch errs.CodeOf(err) {
 	case errs.OK:
-		// Apply the group settings again, because the leader may have reverted them before the subscription was stored. If this fails, the
-		// push workers repair them.
-		if err := d.configure(ctx, next, added); err != nil {
-			d.log.Warn("cannot confirm the settings of a subscription's groups", "subscription", next.ID, "error", err)
-		}
+		d.confirmSettings(ctx, next)
 		return nil
 	case errs.Conflict, errs.Precondition, errs.NotFound:
 		return err
@@ -112,6 +108,7 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 	now, e := find(ctx, d.backend, next.ID)
 	if e == nil && now != nil && now.same(next) {
 		next.Revision = now.Revision
+		d.confirmSettings(ctx, next)
 		return nil // the subscription was stored and only the reply was lost; an error would hide its new secret
 	}
 	if e == nil {
@@ -121,6 +118,14 @@ func (d *Dispatcher) store(ctx context.Context, next *Subscription, revision uin
 		return errs.New(errs.OutcomeUnknown, "the subscription may not have been stored, but its settings may have been applied to its groups").With(err)
 	}
 	return err
+}
+
+// confirmSettings applies the group settings of a subscription again, because the leader may have reverted them before it was stored. If
+// this fails, the push workers repair them.
+func (d *Dispatcher) confirmSettings(ctx context.Context, stored *Subscription) {
+	if err := d.configure(ctx, stored, added); err != nil {
+		d.log.Warn("cannot confirm the settings of a subscription's groups", "subscription", stored.ID, "error", err)
+	}
 }
 
 // A stage says how far a subscription's creation or deletion has got when its groups' settings are updated.
