@@ -404,7 +404,10 @@ test("charts are there on opening, and pages fit a phone", async () => {
   await page.setViewportSize({ width: 1280, height: 720 });
 });
 
-test("without quorum it says what is wrong and still shows the data", async (t) => {
+test("without quorum it says what is wrong and still shows the counters", async (t) => {
+  await api("PUT", "/v1/topics/orders/groups/ledger", { settings: { ordered: true } });
+  await open("topics/orders");
+  await see("ledger", region("Consumer groups"));
   const others = cluster.nodes.filter((node) => node !== home);
   t.after(() => others.forEach((node) => process.kill(node.pid, "SIGCONT")));
   others.forEach((node) => process.kill(node.pid, "SIGSTOP"));
@@ -413,8 +416,9 @@ test("without quorum it says what is wrong and still shows the data", async (t) 
   await follow("orders");
   await see("billing", region("Consumer groups"));
   await follow("Messages");
-  await follow(failed);
-  await seeMarkupAsText(region("Body"));
+  await see("cannot check whether the token was revoked");
+  await open("topics/orders/groups/ledger");
+  await see("cannot check whether the token was revoked", region("Busiest keys"));
   await open("cluster");
   await see("Unreachable", region(`Node ${others[0].id}`));
 });

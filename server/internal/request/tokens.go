@@ -63,11 +63,26 @@ func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *
 	}))
 }
 
+// confirmWithoutQuorum is how long ConfirmToken waits for a quorum that is known to be lost. It allows for
+// an election, and ends before the console gives up.
+const confirmWithoutQuorum = 3 * time.Second
+
 // ConfirmToken returns an error if the request has a stored token that may have been revoked. A handler
 // that proposes a command or reads through the leader need not call it.
 func (x *Context) ConfirmToken() *errs.Error {
-	if err := access.CheckRevocable(x.R.Context()); err != nil {
-		return errs.From(err)
+	ctx := x.R.Context()
+	if x.Principal.Stored() && x.Backend.Status().Health == raft.NoQuorum {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, confirmWithoutQuorum)
+		defer cancel()
 	}
-	return nil
+	err := access.CheckRevocable(ctx)
+	if err == nil {
+		return nil
+	}
+	e := errs.From(err)
+	if e.Code == errs.NoLeader {
+		e.Message = e.Text() + "; this node cannot check whether the token was revoked"
+	}
+	return e
 }
