@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -24,6 +25,8 @@ type regional struct {
 	id string
 	// uncertain is set if another region may have stored the messages.
 	uncertain bool
+	// hasOrigins is set if this cluster's feature level knows limits.OriginHeader.
+	hasOrigins bool
 
 	// home is set if the messages' home region is unavailable and they are stored in this region's outbox topic for it. It is then that
 	// home region, and otherwise nil.
@@ -68,8 +71,17 @@ func (r *regional) beginRelocation() *errs.Error {
 // prepare returns the form in which a message is stored. For a message of a batch, index is its position, size its body's length and head
 // its raw headers. For a single-message publish, those three are zero.
 func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []byte) (engine.NewMessage, *errs.Error) {
+	origin := r.id + "-" + strconv.Itoa(index)
 	if m.Key == "" {
-		m.Key = r.id + "-" + strconv.Itoa(index)
+		m.Key = origin
+	}
+	if r.topic != nil { // an older neighbour sends none
+		if origin = r.header(head, forward.HeaderOrigin); len(origin) > limits.IdempotencyKeyBytesMax {
+			return m, errs.New(errs.InvalidHeader, "%s has more than %d bytes", forward.HeaderOrigin, limits.IdempotencyKeyBytesMax)
+		}
+	}
+	if origin != "" && (r.home != nil || r.hasOrigins) {
+		m.Headers = append(slices.Clip(m.Headers), engine.Header{Name: limits.OriginHeader, Value: origin})
 	}
 	switch {
 	case r.home != nil:

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
@@ -391,5 +392,5 @@ func newRegional(x *exchange) (*regional, *errs.Error) {
 	} else if !request.ValidID(id) {
 		e = errs.New(errs.InvalidHeader, "%s must have 1 to 128 visible characters", forward.HeaderPublishID)
 	}
-	return &regional{x: x, id: id}, e
+	return &regional{x: x, id: id, hasOrigins: x.Backend.Status().Level >= feature.Level5}, e
 }

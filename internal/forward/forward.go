@@ -17,6 +17,8 @@ const (
 	HeaderCaller = "Tercet-Caller"
 	// HeaderPublishID is a random ID from which messages without an idempotency key get one.
 	HeaderPublishID = "Tercet-Publish-Id"
+	// HeaderOrigin is the publish ID and position with which a relocated message was deferred.
+	HeaderOrigin = "Tercet-Origin"
 	// HeaderRelocation marks a publish of deferred messages.
 	HeaderRelocation = "Tercet-Relocation"
 	// HeaderAge is the time in milliseconds since a relocated message was published.

@@ -53,6 +53,13 @@ func (ik *Keys) HashKey(t *topic.Topic, deployment, key []byte) dedup.Hash {
 	return ik.hashKey(&ik.Store.RowBuf, t, deployment, key)
 }
 
+// HashOrigin hashes the idempotency key of a message from another region with its origin. The hash has the topic's name in place of its
+// number, so it outlasts a purge or deletion. No topic has the number 0.
+func (ik *Keys) HashOrigin(t *topic.Topic, deployment, key, origin []byte) dedup.Hash {
+	b := binary.BigEndian.AppendUint64(ik.Store.RowBuf[:0], ik.keySecret())
+	return finishHash(&ik.Store.RowBuf, codec.AppendBytes(codec.AppendBytes(b, t.Name), origin), deployment, key)
+}
+
 // Holds reports whether a topic holds an idempotency key at now. Unlike HashKey, it needs only a read lock.
 func (ik *Keys) Holds(t *topic.Topic, deployment, key []byte, now int64) (bool, error) {
 	_, held, err := ik.FindKey(ik.hashKey(new([]byte), t, deployment, key), now)
@@ -61,6 +68,11 @@ func (ik *Keys) Holds(t *topic.Topic, deployment, key []byte, now int64) (bool, 
 
 func (ik *Keys) hashKey(buf *[]byte, t *topic.Topic, deployment, key []byte) dedup.Hash {
 	b := binary.BigEndian.AppendUint64((*buf)[:0], max(t.Inc, t.IdempotencySalt())^ik.keySecret())
+	return finishHash(buf, b, deployment, key)
+}
+
+// finishHash hashes b, a deployment and a key, and keeps b's memory in buf.
+func finishHash(buf *[]byte, b, deployment, key []byte) dedup.Hash {
 	b = codec.AppendBytes(b, deployment)
 	b = append(b, key...)
 	*buf = b[:0]

@@ -3,9 +3,11 @@ package proto
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // Flags of a message record.
@@ -181,6 +183,17 @@ func (rec *Record) decodeHeaders() []Header {
 	return out
 }
 
+// Origin returns the value of the header limits.OriginHeader, or nil.
+func (rec *Record) Origin() []byte {
+	in := NewReader(rec.headerBytes)
+	for range rec.Headers {
+		if name, value := in.Bytes(), in.Bytes(); string(name) == limits.OriginHeader {
+			return value
+		}
+	}
+	return nil
+}
+
 // RecordCopy receives a message's record and rewrites it for the COPY command: without delay and idempotency key, and with a new retention.
 type RecordCopy struct {
 	Topic     uint64 // the source topic
@@ -265,7 +278,7 @@ func FillDelivery(d *Delivery, rec *Record) {
 		return
 	}
 	d.ContentType = contentType(rec.contentType)
-	d.Headers = rec.decodeHeaders()
+	d.Headers = slices.DeleteFunc(rec.decodeHeaders(), func(h Header) bool { return h.Name == limits.OriginHeader })
 	d.Deployment = string(rec.Deployment)
 	d.Body = rec.Body
 	switch {

@@ -50,7 +50,9 @@ func (rec *Record) fields() [][]byte {
 	out = append(out, []byte(fieldBody), body, []byte(fieldContentType), rec.contentType)
 	in := NewReader(rec.headerBytes)
 	for range rec.Headers {
-		out = append(out, in.Bytes(), in.Bytes())
+		if name, value := in.Bytes(), in.Bytes(); string(name) != limits.OriginHeader {
+			out = append(out, name, value)
+		}
 	}
 	return out
 }

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
@@ -41,6 +42,7 @@ type publishOptions struct {
 	delay           uint32 // seconds
 	byDefault       bool   // the retention is the topic's default
 	key, deployment []byte
+	origin          []byte // see limits.OriginHeader
 }
 
 // fullSize returns the message's size, including the parts of a large message.
@@ -78,6 +80,9 @@ func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs
 			code = errs.BadRequest
 		}
 		pb.options = append(pb.options, publishOptions{delay: uint32(rec.Delay), byDefault: rec.Flags&proto.RecordDefault != 0, key: rec.Key, deployment: rec.Deployment})
+		if len(rec.Key) > 0 && pb.Store.Level >= feature.Level5 {
+			pb.options[len(pb.options)-1].origin = rec.Origin()
+		}
 	}
 	pb.Records = append(pb.Records, recordInfo{start: start, size: size, body: uint32(body), Retention: uint32(min(rec.Retention, math.MaxUint32))})
 	if rec.Headers > 0 && pb.Store.Level >= proto.KeyLevel {
@@ -242,11 +247,20 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 	return errs.OK, nil
 }
 
+// findOriginal returns the message that a pending one duplicates. h is the hash of its idempotency key.
+func (pb *Publisher) findOriginal(t *topic.Topic, x *publishOptions, h dedup.Hash) (proto.MessageID, bool, error) {
+	original, held, err := pb.Dedup.FindKey(h, pb.Store.Stamp.Cluster)
+	if held || err != nil || len(x.origin) == 0 {
+		return original, held, err
+	}
+	return pb.Dedup.FindKey(pb.Dedup.HashOrigin(t, x.deployment, x.key, x.origin), pb.Store.Stamp.Cluster)
+}
+
 // CountDuplicates counts the pending messages that are duplicates by idempotency key. They do not add to the topic's depth.
 func (pb *Publisher) CountDuplicates(t *topic.Topic) (n int, err error) {
 	for i := range pb.options {
 		if x := &pb.options[i]; len(x.key) > 0 {
-			_, held, err := pb.Dedup.FindKey(pb.Dedup.HashKey(t, x.deployment, x.key), pb.Store.Stamp.Cluster)
+			_, held, err := pb.findOriginal(t, x, pb.Dedup.HashKey(t, x.deployment, x.key))
 			if err != nil {
 				return 0, err
 			}
@@ -272,7 +286,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, key
 		}
 		if len(x.key) > 0 {
 			h := pb.Dedup.HashKey(t, x.deployment, x.key)
-			original, held, err := pb.Dedup.FindKey(h, now)
+			original, held, err := pb.findOriginal(t, x, h)
 			if err != nil {
 				return 0, 0, err
 			}
@@ -281,6 +295,9 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, key
 				p.Originals = append(p.Originals, original)
 			} else {
 				window := idempotency.KeyWindow(pb.Records[i].Retention)
+				if len(x.origin) > 0 {
+					pb.Dedup.HoldKey(pb.Dedup.HashOrigin(t, x.deployment, x.key, x.origin), pb.Store.Pos+uint32(i), kind, now, window)
+				}
 				pb.Dedup.HoldKey(h, pb.Store.Pos+uint32(i), kind, now, window)
 				keysHeldUntil = max(keysHeldUntil, now+window)
 			}

@@ -121,17 +121,16 @@ func TestLargeMessages(t *testing.T) {
 	}
 }
 
-// The home stores a request and its response is lost: once for a forward, which is then deferred too, and once for a relocation.
-func TestLostResponsesDoNotDuplicate(t *testing.T) {
-	t.Parallel()
-	var lose atomic.Int32
-	home, away := pair(t, func(home, away *site) {
+// losingResponses returns regions between which the next responses to publishes are lost, each after a call of stored.
+func losingResponses(t *testing.T, lose *atomic.Int32, stored func(home *site)) (home, away *site) {
+	return pair(t, func(home, away *site) {
 		target, _ := url.Parse(home.url())
 		proxy := httputil.NewSingleHostReverseProxy(target)
 		proxy.Transport = home.client.Transport
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost && lose.Add(-1) >= 0 {
 				proxy.ServeHTTP(httptest.NewRecorder(), r)
+				stored(home)
 				panic(http.ErrAbortHandler)
 			}
 			proxy.ServeHTTP(w, r)
@@ -139,6 +138,35 @@ func TestLostResponsesDoNotDuplicate(t *testing.T) {
 		t.Cleanup(server.Close)
 		away.cfg.Failover.URLs = []string{"iad1=" + server.URL}
 	})
+}
+
+func TestRetryDoesNotUndoAPurge(t *testing.T) {
+	for method, path := range map[string]string{"POST": "/v1/topics/t/purge", "DELETE": "/v1/topics/t"} {
+		t.Run(method, func(t *testing.T) {
+			t.Parallel()
+			var lose atomic.Int32
+			home, away := losingResponses(t, &lose, func(home *site) { home.manage(method, path, "") })
+			defer away.stop()
+			const keyed = "vqs-idempotency-key: k\n"
+			lose.Store(2) // a forward and a relocation
+			away.batch("t", "", "a", keyed, "b").want(200, "deferred")
+			away.awaitRelocation(0)
+			home.wantBodies("t", "")
+
+			home.stop()
+			away.batch("t", keyed, "the key is free again").want(200, "deferred")
+			home.start()
+			away.awaitRelocation(0)
+			home.wantBodies("t", "the key is free again")
+		})
+	}
+}
+
+// The home stores a request and its response is lost: once for a forward, which is then deferred too, and once for a relocation.
+func TestLostResponsesDoNotDuplicate(t *testing.T) {
+	t.Parallel()
+	var lose atomic.Int32
+	home, away := losingResponses(t, &lose, func(*site) {})
 	defer away.stop()
 	lose.Store(2)
 	away.batch("t", "", "a", "vqs-delay-seconds: x\n", "bad", "", "b").want(200, "deferred")
