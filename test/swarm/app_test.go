@@ -95,6 +95,11 @@ func (a *app) change(request string, body any) harness.Answer {
 	return answer
 }
 
+func (a *app) open(g *group) {
+	g.late = g.late || !g.exists && a.w.hasCells() && a.w.disturbed.Load()
+	a.model.open(g)
+}
+
 const pendingCells = cellhttp.HeaderPending
 
 type object = map[string]any

@@ -65,6 +65,8 @@ type group struct {
 	// pushed is set once the group may have had a subscription. Those override its settings, and
 	// receive at times that the model does not know.
 	pushed bool
+	// late is set once a cell may have learnt of the group only after an accident.
+	late bool
 	// restarted is set once a push may arrive from before a seek or deletion.
 	restarted bool
 	// fewest is the lowest delivery limit that it may have had. It may have parked or dropped then.

@@ -126,7 +126,7 @@ func (t *model) balance(g *group, acknowledged uint64, lost map[string]uint64) (
 		}
 		var counted uint64
 		for _, reason := range reasonsOf[set] {
-			if counted += lost[reason]; reason == "expired" {
+			if counted += lost[reason]; reason == "expired" && g.late {
 				counted += lost["possibly_expired"]
 			}
 		}
