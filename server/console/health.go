@@ -183,7 +183,7 @@ func clusterHealth(members []member, needsAllZones bool) health {
 		return health{levelCritical, "This node is not a member of a cluster.", "It is waiting to join, or it was removed."}
 	case !hasQuorum(members):
 		return health{levelCritical, fmt.Sprintf("No quorum: %s unreachable.", are(down)),
-			fmt.Sprintf("Publishes and deliveries are refused until %d of the %d nodes can reach each other. Start the nodes or repair the network. The console shows this node's copy of the data.", voters/2+1, voters)}
+			fmt.Sprintf("Publishes and deliveries are refused until %d of the %d nodes can reach each other. Start the nodes or repair the network. Any data shown is this node's copy.", voters/2+1, voters)}
 	case len(leader) == 0:
 		return health{levelCritical, "The cluster is electing a leader.", "Requests wait for the election, which normally takes one to two seconds."}
 	case len(full) > 0:

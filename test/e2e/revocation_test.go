@@ -97,9 +97,12 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 	s.revoke(func() { do(s.leader, admin, "DELETE", "/v1/tokens/old", "") })
 
 	do(s.follower, admin, "GET", "/v1/cluster", "")
-	do(s.follower, admin, "GET", "/v1/topics?stale=true", "")
+	do(s.follower, admin, "GET", "/metrics", "")
 	var refused sync.WaitGroup
-	for _, request := range []string{"GET /v1/topics/t/messages?stale=true", "GET /v1/console/valkey/keys", "POST /v1/cluster/scrub"} {
+	for _, request := range []string{
+		"GET /v1/topics/t/messages?stale=true", "GET /v1/console/valkey/keys", "POST /v1/cluster/scrub",
+		"GET /v1/topics?stale=true", "GET /metrics/topics", "GET /v1/console/groups", "GET /v1/console/valkey/activity",
+	} {
 		refused.Go(func() {
 			c := s.follower.NewClient()
 			defer c.Close()
