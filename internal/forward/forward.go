@@ -21,6 +21,8 @@ const (
 	HeaderOrigin = "Tercet-Origin"
 	// HeaderRelocation marks a publish of deferred messages.
 	HeaderRelocation = "Tercet-Relocation"
+	// HeaderRetry marks a forward of which an earlier attempt may have been stored.
+	HeaderRetry = "Tercet-Region-Retry"
 	// HeaderAge is the time in milliseconds since a relocated message was published.
 	HeaderAge = "Tercet-Age-Ms"
 )

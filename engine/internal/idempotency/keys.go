@@ -56,8 +56,18 @@ func (ik *Keys) HashKey(t *topic.Topic, deployment, key []byte) dedup.Hash {
 // HashOrigin hashes the idempotency key of a message from another region with its origin. The hash has the topic's name in place of its
 // number, so it outlasts a purge or deletion. No topic has the number 0.
 func (ik *Keys) HashOrigin(t *topic.Topic, deployment, key, origin []byte) dedup.Hash {
-	b := binary.BigEndian.AppendUint64(ik.Store.RowBuf[:0], ik.keySecret())
-	return finishHash(&ik.Store.RowBuf, codec.AppendBytes(codec.AppendBytes(b, t.Name), origin), deployment, key)
+	return ik.hashOrigin(&ik.Store.RowBuf, t.Name, deployment, key, origin)
+}
+
+// HoldsOrigin is Holds for the hash of HashOrigin. The topic need not exist.
+func (ik *Keys) HoldsOrigin(name string, deployment, key, origin []byte, now int64) (bool, error) {
+	_, held, err := ik.FindKey(ik.hashOrigin(new([]byte), name, deployment, key, origin), now)
+	return held, err
+}
+
+func (ik *Keys) hashOrigin(buf *[]byte, name string, deployment, key, origin []byte) dedup.Hash {
+	b := binary.BigEndian.AppendUint64((*buf)[:0], ik.keySecret())
+	return finishHash(buf, codec.AppendBytes(codec.AppendBytes(b, name), origin), deployment, key)
 }
 
 // Holds reports whether a topic holds an idempotency key at now. Unlike HashKey, it needs only a read lock.

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/delay"
+	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/idempotency"
 	"tercet.dev/tercet/engine/internal/keyed"
@@ -15,15 +16,17 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
 )
 
 // Publisher holds the messages of the running publish command between their validation and their addition to a topic.
 type Publisher struct {
-	Store  *store.Store
-	Topics *topic.Set
-	Groups *group.Set
-	Delays *delay.Set
-	Dedup  *idempotency.Keys
+	Store     *store.Store
+	Topics    *topic.Set
+	Groups    *group.Set
+	Delays    *delay.Set
+	Dedup     *idempotency.Keys
+	Documents *document.Tables
 
 	Records []recordInfo
 	// options has the optional attributes of each message in Records, or is empty if no message has any.
@@ -253,6 +256,9 @@ func (pb *Publisher) findOriginal(t *topic.Topic, x *publishOptions, h dedup.Has
 	if held || err != nil || len(x.origin) == 0 {
 		return original, held, err
 	}
+	if string(x.origin) == seal.OriginStored { // the original is gone, and the log's first entry holds no message
+		return proto.MessageID{Shard: pb.Store.Config.Shard, Kind: proto.KindPlain, Index: 1}, true, nil
+	}
 	return pb.Dedup.FindKey(pb.Dedup.HashOrigin(t, x.deployment, x.key, x.origin), pb.Store.Stamp.Cluster)
 }
 
@@ -297,6 +303,7 @@ func (pb *Publisher) classify(t *topic.Topic, res *proto.Result) (plain int, key
 				window := idempotency.KeyWindow(pb.Records[i].Retention)
 				if len(x.origin) > 0 {
 					pb.Dedup.HoldKey(pb.Dedup.HashOrigin(t, x.deployment, x.key, x.origin), pb.Store.Pos+uint32(i), kind, now, window)
+					pb.Documents.ExtendOrigins(now + window)
 				}
 				pb.Dedup.HoldKey(h, pb.Store.Pos+uint32(i), kind, now, window)
 				keysHeldUntil = max(keysHeldUntil, now+window)

@@ -35,7 +35,7 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryDocuments: handle(func(q *proto.Query) documentsRequest {
 		return documentsRequest{q.Table, q.Key, q.After, q.From, limitOf(q)}
 	}),
-	proto.QuerySeal: handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Group, q.Key} }),
+	proto.QuerySeal: handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Group, q.Table, q.Key} }),
 
 	proto.QueryPeek:   handle(func(q *proto.Query) peekRequest { return peekRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryBrowse: handle(func(q *proto.Query) browseRequest { return browseRequest{targetOf(q), &q.Filter, q.From, limitOf(q)} }),

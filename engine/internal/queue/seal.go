@@ -29,8 +29,8 @@ func admit(sh *shard.Shard, name []byte) (errs.Code, error) {
 }
 
 // sealRequest asks for a topic's seal and usage, and which of some idempotency keys it holds.
-// With a group, it asks for that group's token buckets.
-type sealRequest struct{ topic, group, keys string }
+// With a group, it asks for that group's token buckets, and with seal.OriginsTable for origins.
+type sealRequest struct{ topic, group, table, keys string }
 
 type sealResult struct {
 	seal.State
@@ -40,6 +40,9 @@ type sealResult struct {
 func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 	if sh.Store.Level < feature.Level4 {
 		return nil, errs.New(errs.Unsupported, "seals need feature level %d", feature.Level4)
+	}
+	if q.table == seal.OriginsTable {
+		return q.origins(sh, now)
 	}
 	if q.group != "" {
 		g, code := sh.Groups.Find(q.topic, q.group)
@@ -65,6 +68,20 @@ func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 		}
 	}
 	return r, nil
+}
+
+func (q sealRequest) origins(sh *shard.Shard, now int64) (*sealResult, error) {
+	origins, err := seal.DecodeOrigins(q.keys)
+	if err != nil {
+		return nil, errs.Of(errs.BadRequest).With(err)
+	}
+	s := seal.State{Now: now, IdempotentUntil: sh.Documents.OriginsUntil(), Held: make([]bool, len(origins))}
+	for i, o := range origins {
+		if s.Held[i], err = sh.Dedup.HoldsOrigin(q.topic, []byte(o.Deployment), []byte(o.Key), []byte(o.ID), now); err != nil {
+			return nil, err
+		}
+	}
+	return &sealResult{State: s}, nil
 }
 
 func (r *sealResult) answer() (proto.Answer, []uint64) {

@@ -69,7 +69,7 @@ func On(st *store.Store) *Shard {
 	us := &upload.Set{Store: st, Topics: ts, Delays: dq}
 	return &Shard{Store: st, Sessions: &session.Table{}, Documents: dt, Topics: ts, Groups: gs,
 		Dedup: ik, Delays: dq, Uploads: us, Keyspace: &keyspace.State{Store: st, Documents: dt, Topics: ts, Groups: gs, Uploads: us},
-		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik}}
+		Publisher: &publish.Publisher{Store: st, Topics: ts, Groups: gs, Delays: dq, Dedup: ik, Documents: dt}}
 }
 
 func (sh *Shard) resetMemory() {

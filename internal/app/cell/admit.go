@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 )
@@ -20,6 +21,7 @@ import (
 type (
 	responseKey     struct{}
 	firstAttemptKey struct{}
+	regionRetryKey  struct{}
 )
 
 // diagnosticPaths are served by a node that is behind, since that is when an operator needs them.
@@ -42,6 +44,8 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 		setCells(response, cellhttp.HeaderUnavailable, r.down(r.net.View().IDs()))
 	case !reads && strings.HasPrefix(path, "/v1/"):
 		ctx = context.WithValue(ctx, responseKey{}, &changeResponse{header: response})
+	case in.Header[forward.HeaderRelocation] != nil, in.Header[forward.HeaderRetry] != nil:
+		ctx = context.WithValue(ctx, regionRetryKey{}, true)
 	case in.Header.Get(cellhttp.HeaderFirstAttempt) == "true":
 		ctx = context.WithValue(ctx, firstAttemptKey{}, true)
 	}

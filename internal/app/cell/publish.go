@@ -37,7 +37,9 @@ type publish struct {
 	p     raft.Proposal
 	topic string
 	route *route.Route
-	// command is decoded, and keys is set, only if the route makes the keys matter.
+	// marked is the route for which markStored has run.
+	marked *route.Route
+	// command is decoded when it is needed, and keys is set only if the route makes the keys matter.
 	command engine.Command
 	keys    []keys
 	// first is set if the client says that this is its first attempt, and some key is generated.
@@ -237,6 +239,9 @@ func (x *publish) place(indexes []int) ([]target, error) {
 				return nil, err
 			}
 			continue
+		}
+		if err := x.markStored(); err != nil {
+			return nil, err
 		}
 		if x.keys == nil && len(x.route.Open) == 1 && len(x.route.Past) == 0 {
 			return []target{{x.route.Home, x.route.Epoch}}, nil

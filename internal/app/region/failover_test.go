@@ -121,22 +121,27 @@ func TestLargeMessages(t *testing.T) {
 	}
 }
 
-// losingResponses returns regions between which the next responses to publishes are lost, each after a call of stored.
+// losingProxy returns the URL of a proxy that loses the next responses to publishes, each after a call of stored.
+func losingProxy(home *site, lose *atomic.Int32, stored func(home *site)) string {
+	target, _ := url.Parse(home.url())
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	proxy.Transport = home.client.Transport
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost && lose.Add(-1) >= 0 {
+			proxy.ServeHTTP(httptest.NewRecorder(), r)
+			stored(home)
+			panic(http.ErrAbortHandler)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	home.t.Cleanup(server.Close)
+	return server.URL
+}
+
+// losingResponses returns regions that are connected by a losingProxy.
 func losingResponses(t *testing.T, lose *atomic.Int32, stored func(home *site)) (home, away *site) {
 	return pair(t, func(home, away *site) {
-		target, _ := url.Parse(home.url())
-		proxy := httputil.NewSingleHostReverseProxy(target)
-		proxy.Transport = home.client.Transport
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.Method == http.MethodPost && lose.Add(-1) >= 0 {
-				proxy.ServeHTTP(httptest.NewRecorder(), r)
-				stored(home)
-				panic(http.ErrAbortHandler)
-			}
-			proxy.ServeHTTP(w, r)
-		}))
-		t.Cleanup(server.Close)
-		away.cfg.Failover.URLs = []string{"iad1=" + server.URL}
+		away.cfg.Failover.URLs = []string{"iad1=" + losingProxy(home, lose, stored)}
 	})
 }
 

@@ -68,6 +68,9 @@ func (n *Neighbour) attempt(ctx context.Context, t target, p *forward.Request) (
 		return nil, err
 	}
 	req.Header = p.Header.Clone()
+	if p.Uncertain {
+		req.Header.Set(forward.HeaderRetry, "true")
+	}
 	var rest *restReader
 	if p.Rest != nil {
 		rest = &restReader{p: p, left: p.Length - int64(len(p.Buffered))}

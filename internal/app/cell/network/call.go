@@ -158,12 +158,22 @@ func (n *Network) queryHere(ctx context.Context, q engine.Query, stale bool) (en
 
 // Seal returns a topic's state in a cell, and which of the idempotency keys it holds.
 func (n *Network) Seal(ctx context.Context, cell route.Cell, topic string, keys ...seal.Key) (seal.State, error) {
-	a, err := n.Query(ctx, cell, engine.Query{Kind: seal.QueryKind, Topic: topic, Key: seal.EncodeKeys(keys)})
+	return n.sealState(ctx, cell, engine.Query{Topic: topic, Key: seal.EncodeKeys(keys)}, len(keys))
+}
+
+// Origins returns which of the origins a cell holds; see seal.OriginsTable.
+func (n *Network) Origins(ctx context.Context, cell route.Cell, topic string, origins ...seal.Origin) (seal.State, error) {
+	return n.sealState(ctx, cell, engine.Query{Topic: topic, Table: seal.OriginsTable, Key: seal.EncodeOrigins(origins)}, len(origins))
+}
+
+func (n *Network) sealState(ctx context.Context, cell route.Cell, q engine.Query, keys int) (seal.State, error) {
+	q.Kind = seal.QueryKind
+	a, err := n.Query(ctx, cell, q)
 	if err != nil {
 		return seal.State{}, err
 	}
 	s, err := seal.DecodeState(a.Last)
-	if err == nil && len(s.Held) != len(keys) {
+	if err == nil && len(s.Held) != keys {
 		err = codec.ErrMalformed
 	}
 	return s, err

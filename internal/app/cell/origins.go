@@ -1,0 +1,86 @@
+package cell
+
+import (
+	"context"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
+)
+
+// markStored turns the messages of another region's retry into duplicates if any cell has stored them.
+// After a purge or deletion, the route no longer leads to that cell.
+func (x *publish) markStored() error {
+	n := x.r.net
+	if x.marked == x.route || x.ctx.Value(regionRetryKey{}) == nil || !n.View().Versioned {
+		return nil
+	}
+	if x.command == nil {
+		x.command = decode[engine.Command](x.p.Command)
+	}
+	origins, headers := originsOf(x.command)
+	if origins == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(x.ctx, rerouteMax)
+	defer cancel()
+	cells := n.View().IDs()
+	states, failures := network.Each(cells, func(cell route.Cell) (seal.State, error) {
+		if !n.Up(cell) {
+			return seal.State{}, network.Unavailable(cell)
+		}
+		return n.Origins(ctx, cell, x.topic, origins...)
+	})
+	for i, cell := range cells {
+		if failures[i] != nil && x.mayHavePurged(cell) {
+			return errs.New(errs.CellUnavailable, "cell %d may have stored the message already, and is unavailable", cell).With(failures[i])
+		}
+		for k, held := range states[i].Held {
+			if held {
+				headers[k].Value = seal.OriginStored
+			}
+		}
+	}
+	if slices.ContainsFunc(headers, func(h *engine.Header) bool { return h.Value == seal.OriginStored }) {
+		x.p = with(x.p, x.command)
+	}
+	x.marked = x.route
+	return nil
+}
+
+// mayHavePurged reports whether a cell may have purged or deleted messages of the topic. The root may
+// have done so before there was a route to record it.
+func (x *publish) mayHavePurged(cell route.Cell) bool {
+	switch d := x.route.Desired; {
+	case cell == route.Root:
+		return true
+	case d != nil:
+		return max(d.Purged, d.Deleted, d.Released) > 0
+	}
+	tombstone, err := x.r.net.Read(x.ctx, route.Root, seal.Table, x.topic)
+	return err != nil || len(tombstone) > 0
+}
+
+// originsOf returns the origins of a command's messages, and the header of each.
+func originsOf(command engine.Command) (origins []seal.Origin, headers []*engine.Header) {
+	var messages []engine.NewMessage
+	switch c := command.(type) {
+	case *engine.Hold:
+		return originsOf(c.Publish)
+	case *engine.Publish:
+		messages = c.Messages
+	case *engine.UploadCommit:
+		messages = append(messages, c.Message)
+	}
+	for _, m := range messages {
+		if i := slices.IndexFunc(m.Headers, func(h engine.Header) bool { return h.Name == limits.OriginHeader }); i >= 0 {
+			origins = append(origins, seal.Origin{Deployment: m.Deployment, Key: m.Key, ID: m.Headers[i].Value})
+			headers = append(headers, &m.Headers[i])
+		}
+	}
+	return origins, headers
+}
