@@ -36,6 +36,7 @@ const (
 	// Only these shapes run the binary under test alone. The release has known faults of repair.
 	unmixed = "one three regions " + celled
 	celled  = "cells small-cells"
+	routed  = "regional-cells " + celled
 )
 
 var actions = []*action{
@@ -63,7 +64,7 @@ var actions = []*action{
 	{name: "eval", app: (*app).eval, params: "library=bit|cjson|cmsgpack|struct"},
 	{name: "load", world: (*world).startLoad, weight: 2, alone: true, shapes: "three upgrade"},
 	{name: "broadcast", app: (*app).broadcast, params: "size=@size"},
-	{name: "xread", app: (*app).xread, shapes: celled},
+	{name: "xread", app: (*app).xread, shapes: routed},
 	{name: "overwrite", app: (*app).overwrite, weight: 2, params: "count=1|5" + anyRead},
 	{name: "expire", app: (*app).expire, params: "ms=5|40|300" + anyRead},
 	{name: "pipeline", app: (*app).pipeline, weight: 2,
@@ -86,9 +87,9 @@ var actions = []*action{
 		covers: "DELETE T/messages/{messageId}, PATCH T/messages/{messageId}, message cancel, message move"},
 	{name: "token", app: (*app).token, weight: 4, params: "do=create|revoke", shapes: "one three upgrade " + celled,
 		covers: "POST /v1/tokens, DELETE /v1/tokens/{name}, token create, token revoke"},
-	{name: "route", app: (*app).route, changes: true, weight: 3, always: true, params: "to=0|1|2|all|all", shapes: celled,
+	{name: "route", app: (*app).route, changes: true, weight: 3, always: true, params: "to=0|1|2|all|all", shapes: routed,
 		covers: "POST T/move, POST T/spread, topic move, topic spread"},
-	{name: "pin", app: (*app).pin, params: "do=pin|unpin", shapes: celled, covers: "POST T/pin, POST T/unpin, topic pin, topic unpin"},
+	{name: "pin", app: (*app).pin, params: "do=pin|unpin", shapes: routed, covers: "POST T/pin, POST T/unpin, topic pin, topic unpin"},
 
 	// Operators of the installation.
 	{name: "advance", world: (*world).advance, weight: 6, always: true, params: "seconds=2|61|61|200|200|700|4000|90000",
@@ -106,9 +107,9 @@ var actions = []*action{
 			"backup restore, cluster add, cell add, cell token, cell join"},
 	{name: "upgrade", world: (*world).upgrade, weight: 6, always: true, shapes: "upgrade",
 		covers: "POST /v1/cluster/finalize, cluster finalize"},
-	{name: "drain", world: (*world).drain, params: "cell=1|2 do=drain|drain|resume", shapes: celled,
+	{name: "drain", world: (*world).drain, params: "cell=1|2 do=drain|drain|resume", shapes: routed,
 		covers: "POST /v1/cells/{id}/drain, POST /v1/cells/{id}/resume, cell drain, cell resume"},
-	{name: "balancer", world: (*world).balancer, weight: 3, params: "log=50000|150000|500000", shapes: celled,
+	{name: "balancer", world: (*world).balancer, weight: 3, params: "log=50000|150000|500000", shapes: routed,
 		covers: "PATCH /v1/cells, cell balancer"},
 	{name: "remove-cell", world: (*world).removeCell, weight: 3, alone: true, params: "by=force|force|drain returns=|1", shapes: celled,
 		covers: "POST /v1/cells/{id}/remove, cell remove"},
@@ -117,16 +118,16 @@ var actions = []*action{
 	{name: "kill", world: (*world).kill, sudden: true, weight: 4, always: true, params: anyNode + "|majority|all [restart=1] [gently=1]"},
 	{name: "pause", world: (*world).pause, sudden: true, params: anyNode, shapes: "three cells upgrade"},
 	{name: "partition", world: (*world).partition, sudden: true, weight: 3, params: anyNode + "|all [from=own|others]",
-		shapes: "three upgrade " + celled},
-	{name: "outage", world: (*world).outage, sudden: true, weight: 4, always: true, shapes: celled,
+		shapes: "three upgrade " + routed},
+	{name: "outage", world: (*world).outage, sudden: true, weight: 4, always: true, shapes: routed,
 		params: "cell=0|1|1|2|2 by=kill|partition|partition"},
 	{name: "isolate", world: (*world).isolate, weight: 3, alone: true, shapes: celled,
 		params: "cell=0|0|1|2 by=kill|partition|fill spread=|1 maxConcurrency=0|2"},
-	{name: "hide", world: (*world).hide, weight: 2, alone: true, shapes: unmixed,
+	{name: "hide", world: (*world).hide, weight: 2, alone: true, shapes: "regional-cells " + unmixed,
 		params: anyNode + "|all file=pack|pack|table at=0|37|99 [unreadable=1]"},
 	{name: "damage", world: (*world).damage, weight: 2, alone: true, shapes: "one three " + celled,
 		params: anyNode + "|majority|all file=pack|table|log second=pack|table|log at=0|13|37|71|99"},
-	{name: "fill", world: (*world).fill, weight: 2, params: anyNode + "|all free=0|1|20|70", shapes: unmixed},
+	{name: "fill", world: (*world).fill, weight: 2, params: anyNode + "|all free=0|1|20|70", shapes: "regional-cells " + unmixed},
 	{name: "wipe", world: (*world).wipe, alone: true, params: anyNode, shapes: "three cells",
 		covers: "POST /v1/cluster/members/{id}/replace, cluster replace"},
 	{name: "roll-back", world: (*world).rollBack, weight: 4, alone: true, params: anyNode + " outage=|1|1", shapes: "three cells"},

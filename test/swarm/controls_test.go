@@ -201,6 +201,20 @@ func TestPendingSettingBindsOnlyAfterAHeal(t *testing.T) {
 	}
 }
 
+func TestOnlyALateGroupMayReportPossiblyExpired(t *testing.T) {
+	m := newModel("t", &clock{origin: time.Now()}, nil)
+	g := m.group("a")
+	m.open(g)
+	m.published(m.add(nil, time.Minute), harness.OK, "id")
+	m.clock.begun.Add(int64(time.Hour))
+	for late, want := range map[bool]string{false: "unreported", true: ""} {
+		g.late = late
+		if rule, err := m.balance(g, 0, map[string]uint64{"possibly_expired": 1}); rule != want {
+			t.Errorf("late %t: rule %q, want %q: %v", late, rule, want, err)
+		}
+	}
+}
+
 func TestDoctorMustMentionLossesAndFailingSchedules(t *testing.T) {
 	green := []finding{{Check: "losses", Status: "ok", Message: "no group has lost a message"}}
 	if err := omission(green, false, nil); err != nil {

@@ -17,10 +17,11 @@ import (
 	"tercet.dev/tercet/test/workload"
 )
 
-// shapes gives the number of clusters and of nodes in each. The second cluster of "regions" is the
+// shapes gives the number of clusters and of nodes in each. With regions, the last cluster is the
 // neighbour, and "upgrade" starts with the latest release.
 var shapes = map[string]struct{ clusters, nodes int }{
 	"one": {1, 1}, "three": {1, 3}, "cells": {3, 3}, "small-cells": {3, 1}, "regions": {2, 1}, "upgrade": {1, 3},
+	"regional-cells": {3, 1},
 }
 
 // A world is a running installation with its applications.
@@ -96,7 +97,7 @@ func newWorld(r *verdict, s scenario) *world {
 	w.backups = filepath.Join(w.cells[0].Dir, "backups")
 	for i, c := range w.cells {
 		w.awaitHealth(func() error { return w.revive(c) })
-		if w.hasCells() && i > 0 {
+		if w.hasCells() && i > 0 && c.nodes[0] != w.neighbour() {
 			w.must(w.cells[0], "cell add "+c.nodes[0].URL())
 		}
 	}
@@ -123,10 +124,13 @@ func (w *world) newCell(i int) *cell {
 	switch {
 	case w.shape == "upgrade":
 		opts.Binary = harness.ReleasedBinary(w)
-	case w.shape == "regions" && i == 0:
+	case w.hasRegions() && i < shapes[w.shape].clusters-1:
 		opts.Args = append(opts.Args, "--region", "iad1")
-	case w.shape == "regions":
-		opts.Args = append(opts.Args, "--region", "cle1", "--neighbour", "iad1="+w.cells[0].nodes[0].URL())
+	case w.hasRegions():
+		opts.Args = append(opts.Args, "--region", "cle1")
+		for _, home := range w.cells[:i] {
+			opts.Args = append(opts.Args, "--neighbour", "iad1="+home.nodes[0].URL())
+		}
 	}
 	c := &cell{Cluster: w.net.NewCluster(fmt.Sprint("c", i), opts)}
 	for _, n := range c.Nodes {
@@ -165,11 +169,13 @@ func (w *world) current() bool { return w.shape != "upgrade" }
 
 func (w *world) hasCells() bool { return strings.HasSuffix(w.shape, "cells") }
 
+func (w *world) hasRegions() bool { return strings.HasPrefix(w.shape, "region") }
+
 func (w *world) neighbour() *node {
-	if w.shape != "regions" {
+	if !w.hasRegions() {
 		return nil
 	}
-	return w.cells[1].nodes[0]
+	return w.cells[len(w.cells)-1].nodes[0]
 }
 
 // choose returns node i, or the next one that runs. If none does, it prefers a dead node to a
