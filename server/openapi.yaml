@@ -5,7 +5,8 @@ info:
   description: >-
     Any node serves any request; a follower forwards it to the leader and never redirects. The queue protocol below
     /api/v3 is that of Vercel Queues, with extensions. Responses echo or generate X-Request-Id. A GET below /v1/topics with
-    ?stale=true reads this node's copy of the state: it needs no quorum and may lack recent changes.
+    ?stale=true reads this node's copy of the state: it may lack recent changes, and needs a quorum only to confirm a
+    stored token.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:

@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"sync/atomic"
+	"time"
 )
 
 type checkKey struct{}
@@ -27,6 +28,24 @@ func CheckRevocable(ctx context.Context) error {
 		return nil
 	}
 	return Check(ctx)
+}
+
+// redactWait allows for an election, and is below the timeouts of doctor and the console.
+const redactWait = 1500 * time.Millisecond
+
+// Withheld replaces a text that Redact hides.
+const Withheld = "(withheld: this node cannot confirm the token)"
+
+// Redact hides those texts of a health report that can name topics or messages, unless CheckRevocable
+// passes.
+func Redact(ctx context.Context, texts ...*string) {
+	ctx, cancel := context.WithTimeout(ctx, redactWait)
+	defer cancel()
+	for _, text := range texts {
+		if *text != "" && CheckRevocable(ctx) != nil {
+			*text = Withheld
+		}
+	}
 }
 
 // Check runs the request's deferred check, if it has one. It must precede every proposal,

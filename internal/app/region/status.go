@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/server/wire"
 )
@@ -35,6 +36,7 @@ func (r *Router) Status(ctx context.Context) (wire.Regions, error) {
 		}
 		if leader, err := n.askLeader(ctx, forward.Amount{}); err == nil {
 			s.DeferredBytes, s.RelocationError = leader.Bytes, leader.RelocationError
+			access.Redact(ctx, &s.RelocationError)
 		}
 		out.Neighbours = append(out.Neighbours, s)
 	}

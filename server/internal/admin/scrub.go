@@ -66,7 +66,23 @@ func askScrubs(x *request.Context, question string) (any, *errs.Error) {
 		})
 	}
 	wg.Wait()
+	access.Redact(x.R.Context(), damageTexts(out)...)
 	return out, nil
+}
+
+// damageTexts returns the fields that can name damaged or lost data.
+func damageTexts(s wire.Scrubs) (texts []*string) {
+	for _, n := range s.Nodes {
+		for _, pass := range []*wire.ScrubPass{n.Current, n.Last} {
+			if pass != nil {
+				texts = append(texts, &pass.Problem)
+			}
+		}
+		for i := range n.Repairs {
+			texts = append(texts, &n.Repairs[i].Detail)
+		}
+	}
+	return texts
 }
 
 func nodeScrubOf(id string, s *repairlog.Status) wire.NodeScrub {

@@ -18,6 +18,7 @@ import (
 const SomeTopics auth.Access = 0x80
 
 // healthPaths report the state of nodes. An operator needs them most when no token can be confirmed.
+// Their handlers must pass any text about users' data to access.Redact.
 var healthPaths = []string{
 	"/metrics", "/v1/node", "/v1/cluster", "/v1/cluster/scrub", "/v1/cells", "/v1/regions",
 	"/v1/console/status", "/v1/console/cluster",

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
 )
 
 // patience bounds every wait. It is reached only by a test that fails.
@@ -59,6 +60,9 @@ func address(t testing.TB) string {
 	}
 	return a
 }
+
+// Raft returns the running node.
+func (c *Cell) Raft() *raft.Node { return c.node.Raft }
 
 // With returns a client that sends a token.
 func (c *Cell) With(token string) *client.Client {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/server/wire"
 )
@@ -82,6 +83,9 @@ func (c *Control) Notes(ctx context.Context) []wire.CellNote {
 		if raw, err := c.net.AskLeader(ctx, route.Root, subjectNotes, nil); err == nil {
 			_ = json.Unmarshal(raw, &out) // serve wrote it
 		}
+	}
+	for i := range out {
+		access.Redact(ctx, &out[i].Topic, &out[i].Reason)
 	}
 	return out
 }

@@ -1,0 +1,33 @@
+package control_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/app/cell/celltest"
+	"tercet.dev/tercet/internal/app/cell/control"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/errs"
+)
+
+func TestNotesNameNoTopicToARevokedToken(t *testing.T) {
+	node, log := celltest.New(t).Raft(), hclog.NewNullLogger()
+	n, err := network.New(network.Options{Node: node, Logger: log, Dir: t.TempDir()})
+	if err == nil {
+		err = n.Load(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := control.New(control.Options{Network: n, Logger: log})
+	node.OnAsk("cell notes", func([]byte) ([]byte, error) { return []byte(`[{"topic":"orders","reason":"orders"}]`), nil })
+	for want, verdict := range map[string]error{"orders": nil, access.Withheld: errs.Of(errs.Unauthorized)} {
+		got := c.Notes(access.Defer(t.Context(), true, func(context.Context) error { return verdict }))
+		if len(got) != 1 || got[0].Topic != want || got[0].Reason != want {
+			t.Errorf("got %+v, want %q", got, want)
+		}
+	}
+}
