@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -81,7 +82,10 @@ func (x *exchange) writeHeld(reply raft.Reply, sealer *engine.Sealer) {
 	sent := wire.SentHeld{MessageID: sealer.MessageID(id), Hold: wire.Hold{ConsumerGroup: x.hold.group}}
 	switch h := &sent.Hold; {
 	case id.Kind == engine.KindDuplicate:
-		h.Status, h.OriginalMessageID = "duplicate", sealer.MessageID(id.Original())
+		h.Status = "duplicate"
+		if id.OriginalIndex != seal.UnknownOriginal {
+			h.OriginalMessageID = sealer.MessageID(id.Original())
+		}
 	case len(reply.Deliveries) > 0:
 		d := &reply.Deliveries[0]
 		h.Status, h.ReceiptHandle, h.DeliveryCount = "held", sealer.Receipt(d.Receipt), d.Count

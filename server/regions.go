@@ -68,7 +68,7 @@ func (x *exchange) routeRegion(rest string, escaped bool) (handler, Access, *err
 		return nil, 0, errs.Of(errs.NotFound)
 	}
 	local := name == x.s.regions.Local()
-	if local && x.R.Header[forward.HeaderCaller] == nil && x.R.Header[forward.HeaderRelocation] == nil {
+	if local && !forward.FromNeighbour(x.R.Header) {
 		return x.routeLocal(rest, escaped)
 	}
 	h, access, e := x.routeTopic(rest, escaped)

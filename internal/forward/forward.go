@@ -27,6 +27,9 @@ const (
 	HeaderAge = "Tercet-Age-Ms"
 )
 
+// FromNeighbour reports whether a publish says that another region has forwarded or relocated it.
+func FromNeighbour(h http.Header) bool { return h[HeaderCaller] != nil || h[HeaderRelocation] != nil }
+
 // BatchMax bounds the messages of one relocation request.
 const BatchMax = 4096
 

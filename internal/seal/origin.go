@@ -10,6 +10,9 @@ const (
 	// OriginStored replaces the origin of a message that some cell has stored, and makes it a duplicate.
 	// Real origins end with a number.
 	OriginStored = "stored"
+	// UnknownOriginal is the log index that such a duplicate has for its original, if that is gone. The
+	// log's first entry holds no message.
+	UnknownOriginal = 1
 )
 
 // An Origin identifies a message from another region. ID is the value of limits.OriginHeader.

@@ -122,6 +122,9 @@ type State struct {
 	Now, IdempotentUntil, KeyedUntil int64
 	// Held says for each key of the query whether it is held.
 	Held []bool
+	// Evicts is set if the cell may have evicted the seal of a deleted topic. Only a query for origins
+	// reports it, in Answer.More.
+	Evicts bool
 }
 
 // Encode returns the Answer.Last for s.

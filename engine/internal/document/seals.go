@@ -53,10 +53,13 @@ func (dt *Tables) setPrivate(table, key string, value []byte) {
 	dt.Store.DirtyBytes.Add(int64(len(key) + len(value) + 64))
 }
 
+// SealsFull reports whether a new seal evicts another. Once it is true, it stays so.
+func (dt *Tables) SealsFull() bool { return len(dt.seals) >= limits.SealsMax }
+
 // ReserveSeal reports whether there is room for another seal. At the limit it evicts the one that was
 // released first.
 func (dt *Tables) ReserveSeal() bool {
-	if len(dt.seals) < limits.SealsMax {
+	if !dt.SealsFull() {
 		return true
 	}
 	var name string

@@ -256,8 +256,8 @@ func (pb *Publisher) findOriginal(t *topic.Topic, x *publishOptions, h dedup.Has
 	if held || err != nil || len(x.origin) == 0 {
 		return original, held, err
 	}
-	if string(x.origin) == seal.OriginStored { // the original is gone, and the log's first entry holds no message
-		return proto.MessageID{Shard: pb.Store.Config.Shard, Kind: proto.KindPlain, Index: 1}, true, nil
+	if string(x.origin) == seal.OriginStored {
+		return proto.MessageID{Shard: pb.Store.Config.Shard, Kind: proto.KindPlain, Index: seal.UnknownOriginal}, true, nil
 	}
 	return pb.Dedup.FindKey(pb.Dedup.HashOrigin(t, x.deployment, x.key, x.origin), pb.Store.Stamp.Cluster)
 }

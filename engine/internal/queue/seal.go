@@ -75,7 +75,8 @@ func (q sealRequest) origins(sh *shard.Shard, now int64) (*sealResult, error) {
 	if err != nil {
 		return nil, errs.Of(errs.BadRequest).With(err)
 	}
-	s := seal.State{Now: now, IdempotentUntil: sh.Documents.OriginsUntil(), Held: make([]bool, len(origins))}
+	s := seal.State{Now: now, IdempotentUntil: sh.Documents.OriginsUntil(), Held: make([]bool, len(origins)),
+		Evicts: sh.Documents.SealsFull()}
 	for i, o := range origins {
 		if s.Held[i], err = sh.Dedup.HoldsOrigin(q.topic, []byte(o.Deployment), []byte(o.Key), []byte(o.ID), now); err != nil {
 			return nil, err
@@ -88,5 +89,5 @@ func (r *sealResult) answer() (proto.Answer, []uint64) {
 	if r.rates != nil {
 		return proto.Answer{Last: r.rates.Encode(), More: true}, nil
 	}
-	return proto.Answer{Last: r.Encode()}, nil
+	return proto.Answer{Last: r.Encode(), More: r.Evicts}, nil
 }

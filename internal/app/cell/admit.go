@@ -21,6 +21,7 @@ import (
 type (
 	responseKey     struct{}
 	firstAttemptKey struct{}
+	regionKey       struct{}
 	regionRetryKey  struct{}
 )
 
@@ -48,6 +49,9 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 		ctx = context.WithValue(ctx, regionRetryKey{}, true)
 	case in.Header.Get(cellhttp.HeaderFirstAttempt) == "true":
 		ctx = context.WithValue(ctx, firstAttemptKey{}, true)
+	}
+	if strings.HasPrefix(path, "/regions/") && forward.FromNeighbour(in.Header) {
+		ctx = context.WithValue(ctx, regionKey{}, true)
 	}
 	ctx, err := r.net.Admit(ctx)
 	if ctx != in.Context() {

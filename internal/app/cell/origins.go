@@ -56,13 +56,15 @@ func (x *publish) markStored() error {
 // have done so before there was a route to record it.
 func (x *publish) mayHavePurged(cell route.Cell) bool {
 	switch d := x.route.Desired; {
-	case cell == route.Root:
+	case cell == route.Root, d != nil && max(d.Purged, d.Deleted, d.Released) > 0:
 		return true
-	case d != nil:
-		return max(d.Purged, d.Deleted, d.Released) > 0
+	case d == nil:
+		if tombstone, err := x.r.net.Read(x.ctx, route.Root, seal.Table, x.topic); err != nil || len(tombstone) > 0 {
+			return true
+		}
 	}
-	tombstone, err := x.r.net.Read(x.ctx, route.Root, seal.Table, x.topic)
-	return err != nil || len(tombstone) > 0
+	root, err := x.r.net.Origins(x.ctx, route.Root, x.topic)
+	return err != nil || root.Evicts
 }
 
 // originsOf returns the origins of a command's messages, and the header of each.

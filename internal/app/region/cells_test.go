@@ -1,16 +1,22 @@
 package region_test
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
+
 	"tercet.dev/tercet/internal/app/cell/celltest"
+	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -85,6 +91,10 @@ func TestRelocationIsStoredOnceAcrossCells(t *testing.T) {
 	remove("moved-first")
 	remove("never-purged")
 	home.do("", "POST", "/v1/cells/1/remove", nil).want(http.StatusPreconditionFailed, "other regions' messages")
+	cells[1].Stop()
+	home.do("", "POST", "/v1/cells/1/remove", nil).want(http.StatusPreconditionFailed, "--force")
+	cells[1].Start()
+	celltest.AwaitUp(t, cells, 2)
 	home.manage("POST", "/v1/clock/advance", `{"seconds":90000,"waitSeconds":0}`)
 	home.manage("POST", "/v1/cells/1/remove", "")
 }
@@ -105,5 +115,119 @@ func TestRepeatedForwardIsStoredOnceAcrossCells(t *testing.T) {
 	lose.Store(1)
 	away.batch("t", "", "a", "", "b").want(http.StatusOK, "")
 	away.awaitRelocation(0)
+	home.wantBodies("t", "")
+}
+
+// forwarded sends what a neighbour would for a publish while the home is up.
+func (s *site) forwarded(topic string, headers ...string) response {
+	s.t.Helper()
+	return s.send("", topic, "a", append(headers, forward.HeaderCaller, "-", forward.HeaderPublishID, "p")...)
+}
+
+func TestRepeatedHoldNamesNoOriginalAcrossCells(t *testing.T) {
+	t.Parallel()
+	home, _ := homeOfCells(t)
+	home.move("t", 1)
+	hold := func() wire.Hold {
+		r := home.forwarded("t", "Vqs-Hold-Consumer-Group", "g", forward.HeaderRetry, "true")
+		return decode[wire.SentHeld](r.want(http.StatusCreated, "")).Hold
+	}
+	if first, second := hold(), hold(); first.Status != "held" || second.OriginalMessageID == "" {
+		t.Errorf("before the deletion: %+v, then %+v", first, second)
+	}
+	home.manage("DELETE", "/v1/topics/t", "")
+	if h := hold(); h.Status != "duplicate" || h.OriginalMessageID != "" {
+		t.Errorf("after the deletion: %+v", h)
+	}
+}
+
+func TestFullRelocationIsStoredOnceAcrossCells(t *testing.T) {
+	t.Parallel()
+	home, _ := homeOfCells(t)
+	relocate := func(first int) {
+		var body []byte
+		for i := first; i < first+forward.BatchMax; i++ {
+			head := fmt.Appendf(nil, "%s: 0\r\n%s: -\r\n%s: p-%d\r\n%s: %0200[4]d\r\n",
+				forward.HeaderAge, forward.HeaderCaller, forward.HeaderOrigin, i, wire.HeaderIdempotencyKey)
+			body = wire.AppendFrame(body, head, fmt.Append(nil, i))
+		}
+		home.send("", "t/batch", string(body), "Content-Type", wire.MediaBatch, forward.HeaderRelocation, "true").
+			want(http.StatusOK, "")
+	}
+	home.move("t", 1)
+	home.manage("POST", "/v1/topics/t/spread", "")
+	relocate(0)
+	home.manage("DELETE", "/v1/topics/t", "")
+	relocate(1)
+	home.wantBodies("t", fmt.Sprint(forward.BatchMax))
+}
+
+func TestStoppedCellNeedsForceOnlyAfterAnotherRegionsMessage(t *testing.T) {
+	t.Parallel()
+	for _, regional := range []bool{false, true} {
+		home, cells := homeOfCells(t)
+		home.move("t", 1)
+		home.send("", "t", "a").want(http.StatusCreated, "")
+		remove := "/v1/cells/1/remove"
+		if regional {
+			second := newSite(t, "iad1")
+			second.cfg = cells[1].Config
+			cells[0].Stop()
+			second.forwarded("t").want(http.StatusTooManyRequests, "needs the first cell")
+			cells[0].Start()
+			celltest.AwaitUp(t, cells, 2)
+			second.forwarded("t").want(http.StatusCreated, "")
+			cells[0].Stop()
+			second.forwarded("t").want(http.StatusCreated, "")
+			cells[0].Start()
+			celltest.AwaitUp(t, cells, 2)
+		}
+		home.manage("DELETE", "/v1/topics/t", "")
+		cells[1].Stop()
+		celltest.AwaitUp(t, cells[:1], 1)
+		if regional {
+			home.do("", "POST", remove, nil).want(http.StatusPreconditionFailed, "may hold")
+			remove += "?force=true"
+		}
+		home.manage("POST", remove, "")
+	}
+}
+
+func TestRelocationWaitsForACellAfterItsSealIsEvicted(t *testing.T) {
+	t.Parallel()
+	home, cells := homeOfCells(t)
+	root := cells[0].Raft()
+	absent := func(table string) error {
+		documents, err := network.Documents(root.StaleQuery, table, "t")
+		if len(documents) > 0 {
+			return fmt.Errorf("table %q has the topic", table)
+		}
+		return err
+	}
+	home.move("t", 1)
+	home.relocate("t", "p-0", "a").want(http.StatusCreated, "")
+	home.manage("DELETE", "/v1/topics/t", "")
+	celltest.Await(t, func() error { return absent(network.RoutesTable) })
+	cells[1].Stop()
+
+	var deletions errgroup.Group
+	deletions.SetLimit(1000)
+	plan := (&seal.Plan{Mode: seal.Open}).Encode()
+	for i := range limits.SealsMax {
+		deletions.Go(func() error {
+			c := seal.Command{Op: seal.Converge, Topic: fmt.Sprint("deleted", i), Epoch: 1, Number: 1, Inner: plan}
+			_, err := root.Propose(t.Context(), raft.Proposal{Command: c.Encode()})
+			return err
+		})
+	}
+	if err := cmp.Or(deletions.Wait(), absent(seal.Table)); err != nil {
+		t.Fatal(err)
+	}
+	cells[0].Stop() // so that its view has no route either
+	cells[0].Start()
+	home.relocate("t", "p-0", "a").want(http.StatusTooManyRequests, "may have stored")
+	cells[1].Start()
+	celltest.AwaitUp(t, cells, 2)
+	home.relocate("t", "p-0", "a").want(http.StatusCreated, "")
 	home.wantBodies("t", "")
 }

@@ -79,6 +79,7 @@ func New(o Options) *Control {
 	askAdopt.HandleFrom(c.net, c.serveAdopt)
 	askJoin.HandleFrom(c.net, c.serveJoin)
 	askActivate.HandleFrom(c.net, c.serveActivate)
+	askRegional.Handle(c.net, c.serveRegional)
 	askActivity.Handle(c.net, c.serveActivity)
 	c.node.OnAsk(subjectLoad, c.serveLoad)
 	c.node.OnAsk(subjectNotes, c.notes.serve)

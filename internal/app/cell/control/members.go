@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"time"
 
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -151,24 +150,6 @@ func (c *Control) checkUnused(cell route.Cell) error {
 		return refuse(hint, "cell %d takes the messages of topic %s", cell, topic)
 	}
 	return nil
-}
-
-// checkOrigins returns an error while a cell is needed to recognise another region's retries. Removing
-// one that is down gives up that record, like the loss of the cell.
-func (c *Control) checkOrigins(ctx context.Context, cell route.Cell) error {
-	v := c.net.View()
-	if m := v.Member(cell); m == nil || m.State == wire.CellJoining || !v.Versioned || !c.net.Up(cell) {
-		return nil
-	}
-	s, err := c.net.Origins(ctx, cell, "")
-	if left := time.Duration(s.IdempotentUntil-s.Now) * time.Millisecond; left > 0 {
-		return refuse("wait, or stop the cell and remove it once tercet region status shows no backlog in any neighbouring region",
-			"cell %d holds the idempotency keys of other regions' messages for another %v", cell, left.Truncate(time.Second)+time.Second)
-	}
-	if errs.CodeOf(err) == errs.CellUnavailable {
-		return nil
-	}
-	return err
 }
 
 // drainHint says how to empty a cell without losing a message.

@@ -161,6 +161,7 @@ func (c *Control) mergeCells(ctx context.Context, theirs *network.Copy) error {
 		if d.Key == network.InstallationKey {
 			// Freed stays, or the routes from after the backup would count as freed.
 			return mergeDocument(ctx, c, d, func(own *network.Installation, other network.Installation) {
+				own.Regional = own.Regional || other.Regional
 				if own.Versioned = true; later {
 					own.Balancer = other.Balancer
 				}

@@ -173,6 +173,7 @@ func (n *Network) sealState(ctx context.Context, cell route.Cell, q engine.Query
 		return seal.State{}, err
 	}
 	s, err := seal.DecodeState(a.Last)
+	s.Evicts = a.More
 	if err == nil && len(s.Held) != keys {
 		err = codec.ErrMalformed
 	}

@@ -57,6 +57,8 @@ type Installation struct {
 	Balancer wire.Balancer `json:"balancer"`
 	// Versioned is set once every cell is at feature level 5. Routes then get a desired state.
 	Versioned bool `json:"versioned,omitempty"`
+	// Regional is set once a cell other than the root may hold a seal.Origin.
+	Regional bool `json:"regional,omitempty"`
 	// Freed is where a new route starts, so that it supersedes a freed route of the same topic.
 	Freed Freed `json:"freed,omitzero"`
 }
