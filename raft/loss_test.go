@@ -2,12 +2,16 @@ package raft
 
 import (
 	"encoding/json"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/internal/testenv"
 )
@@ -61,4 +65,37 @@ func TestOneUnreadableCopyPreventsALoss(t *testing.T) {
 			t.Errorf("%s keeps %v: %v", name, kept, err)
 		}
 	}
+}
+
+func TestDelayedMessageIsLostBeforeItIsDue(t *testing.T) {
+	c := newScrubbed(t, true)
+	n := c.node(c.leader())
+	must(t, n, Proposal{Command: receiveCommand("t", "g", 1)})
+	delayed := func(i int) engine.MessageID {
+		return publishLarge(t, n, strings.Repeat("y", limits.PartBytes)+label(i), 30*time.Minute)
+	}
+	delayed(28)
+	must(t, n, Proposal{Command: (&engine.Delayed{Topic: "t", ID: delayed(29), Delay: 40 * time.Minute}).AppendTo(nil)})
+	intact := delayed(30)
+	c.agree()
+	c.discardLogs()
+	c.restart(func() {
+		for _, name := range founders {
+			c.damage(name, 28, "flip")
+			c.damage(name, 29, "flip")
+		}
+	})
+	c.eventually("the repair of all packs", func() bool {
+		return !slices.ContainsFunc(slices.Collect(maps.Values(c.scrub())), func(s repairlog.Status) bool { return s.LastScrub.Damaged > 0 })
+	})
+	c.restart(func() {})
+	c.sound()
+	n = c.node(c.leader())
+	a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g", Max: 1})
+	if err != nil || maps.Collect(a.Groups[0].Lost.All())[engine.LostDamaged] != 2 || a.Groups[0].Lost.Total() != 2 {
+		t.Fatalf("%+v, %v", a.Groups, err)
+	}
+	must(t, n, Proposal{Command: (&engine.Delayed{Topic: "t", ID: intact}).AppendTo(nil)})
+	c.bodies = append(c.bodies, strings.Repeat("y", limits.PartBytes)+label(30))
+	c.readAll()
 }

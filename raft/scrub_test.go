@@ -46,16 +46,23 @@ func newScrubbed(t *testing.T, repair bool) *scrubbed {
 		must(t, n, Proposal{Command: publishCommand("t", c.bodies[i]), Require: InSyncZones})
 	}
 	large := label(24) + strings.Repeat("y", limits.PartBytes-len(label(24))) + label(25)
-	upload := must(t, n, Proposal{Command: (&engine.UploadOpen{Topic: "t"}).AppendTo(nil)}).Upload
-	for i, part := range slices.Collect(slices.Chunk([]byte(large), limits.PartBytes)) {
-		must(t, n, Proposal{Command: (&engine.UploadPart{Upload: upload, Number: uint32(i), Data: part}).AppendTo(nil)})
-	}
-	must(t, n, Proposal{Command: (&engine.UploadCommit{Upload: upload, Message: engine.NewMessage{ContentType: "text/plain", Retention: time.Hour},
-		Parts: 2, Bytes: int64(len(large)), CRC: crc32.Checksum([]byte(large), crc32.MakeTable(crc32.Castagnoli))}).AppendTo(nil)})
+	publishLarge(t, n, large, 0)
 	c.bodies = append(c.bodies, large)
 	c.agree()
 	c.checkpoint()
 	return c
+}
+
+// publishLarge uploads a message of two parts.
+func publishLarge(t *testing.T, n *Node, large string, delay time.Duration) engine.MessageID {
+	upload := must(t, n, Proposal{Command: (&engine.UploadOpen{Topic: "t"}).AppendTo(nil)}).Upload
+	for i, part := range slices.Collect(slices.Chunk([]byte(large), limits.PartBytes)) {
+		must(t, n, Proposal{Command: (&engine.UploadPart{Upload: upload, Number: uint32(i), Data: part}).AppendTo(nil)})
+	}
+	m := engine.NewMessage{ContentType: "text/plain", Retention: time.Hour, Delay: delay}
+	reply := must(t, n, Proposal{Command: (&engine.UploadCommit{Upload: upload, Message: m,
+		Parts: 2, Bytes: int64(len(large)), CRC: crc32.Checksum([]byte(large), crc32.MakeTable(crc32.Castagnoli))}).AppendTo(nil)})
+	return reply.Published.ID(0)
 }
 
 func (c *scrubbed) checkpoint() {

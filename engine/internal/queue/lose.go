@@ -5,11 +5,13 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
-// Lose applies proto.Lose. It skips messages that are gone or still delayed; res.Count is the number of the others.
+// Lose applies proto.Lose. It skips messages that are gone, and below feature level 5 those that are
+// still delayed. res.Count is the number of the others.
 func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 	if sh.Store.Level < feature.Level4 {
 		res.Code = errs.BadRequest
@@ -31,6 +33,9 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 		}
 		if b == nil || b.Expiry(i) <= sh.Store.Stamp.Cluster || t.Removed(b.Base+uint64(i)) {
 			lost, err := gs.LoseDeadLetters(t, id)
+			if err == nil && !lost {
+				lost, err = loseDelayed(sh, t, id)
+			}
 			if err != nil {
 				return err
 			}
@@ -63,4 +68,20 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 		}
 	}
 	return nil
+}
+
+// loseDelayed cancels a message that is not due yet, and reports whether there was one.
+func loseDelayed(sh *shard.Shard, t *topic.Topic, id proto.MessageID) (bool, error) {
+	if sh.Store.Level < feature.Level5 {
+		return false, nil
+	}
+	var res proto.Result
+	err := sh.Delays.Change(&proto.Delayed{Topic: t.Name, ID: id, Cancel: true}, &res)
+	if err != nil || res.Code != errs.OK {
+		return false, err
+	}
+	for _, g := range group.Of(t).ByInc { // the order does not affect the state
+		g.Lose(proto.LostDamaged, 1)
+	}
+	return true, nil
 }

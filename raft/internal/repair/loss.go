@@ -210,7 +210,7 @@ func (s *Service) remove(p integrity.DamagedPack, losses []integrity.Loss, why s
 		}
 		if len(loss.Messages) > 0 {
 			if removed == 0 {
-				continue // already gone, or still delayed
+				continue // already gone, or delayed below feature level 5
 			}
 			byTopic[loss.Topic] += removed
 		}
