@@ -419,6 +419,8 @@ test("without quorum it says what is wrong and still shows the nodes", async (t)
 });
 
 test("transfer leadership, kill the leader and watch the failover", async () => {
+  // The groups of earlier tests stall after a minute, and that warning replaces the summary of the nodes.
+  (await valkey(["FLUSHALL"])).destroy();
   await open("cluster");
   await see("All 3 nodes are in sync");
   const { leader } = await api("GET", "/v1/cluster");
