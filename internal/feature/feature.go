@@ -2,7 +2,7 @@
 //
 // A cluster's level is replicated state, raised by a log entry (tercet cluster finalize) once every member supports it.
 // Behaviour that an older node would apply, hash or store differently starts at a new level, so that nodes of two
-// releases agree and a replay repeats the past. engine/DESIGN.md lists what each level enables.
+// releases agree and a replay repeats the past. docs/upgrading.md lists what a cluster lacks at each older level.
 package feature
 
 const (
@@ -12,9 +12,11 @@ const (
 	Level3 = 3
 	// Level4 is the highest level of release 0.3.0.
 	Level4 = 4
-	// Level5 is not released. New replicated behaviour goes here.
+	// Level5 is the highest level of release 0.4.0.
 	Level5 = 5
+	// Level6 is not released. New replicated behaviour goes here.
+	Level6 = 6
 
 	// Max is the highest level that this build supports.
-	Max = Level5
+	Max = Level6
 )
