@@ -7,6 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
@@ -141,7 +142,7 @@ func write(sh *shard.Shard) error {
 
 // EncodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
 // it sorts only the topics and strings that changed, not all of them.
-func EncodeDirty(sh *shard.Shard, batch *pebble.Batch) error {
+func EncodeDirty(sh *shard.Shard, batch lsm.Batch) error {
 	deleted := sh.Topics.SaveRemoved(batch)
 	sh.Groups.SaveRemoved(batch)
 	if len(sh.Uploads.DeadParts) > 0 {

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -143,7 +144,7 @@ func copyEarly(gs *group.Set) (*Horizon, error) {
 }
 
 // GatherCopies finds the dead-letter copies that are missing or obsolete as of the checkpoint. Mu is held.
-func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error) {
+func GatherCopies(gs *group.Set, batch lsm.Batch) (work CopyWork, err error) {
 	work.indexed = gs.Store.Level >= feature.Level3
 	words, err := wordsToCheck(gs)
 	if err != nil {
@@ -164,7 +165,7 @@ func GatherCopies(gs *group.Set, batch *pebble.Batch) (work CopyWork, err error)
 // keptBatchBytes bounds a batch of dead-letter copies, or of their deletions.
 const keptBatchBytes = 8 << 20
 
-func commitCopies(batch *pebble.Batch, last bool) error {
+func commitCopies(batch lsm.Batch, last bool) error {
 	if batch.Empty() || !last && batch.Len() < keptBatchBytes {
 		return nil
 	}
@@ -218,7 +219,7 @@ func fetchCopy(peers integrity.Peers, d *proto.Delivery) bool {
 func (k *keptItem) block() blockID { return blockID{k.topic.Inc, k.base} }
 
 // put adds the rows of a loaded dead letter's copy to a batch, which is in memory and cannot fail.
-func (k *keptItem) put(st *store.Store, batch *pebble.Batch, indexed bool) {
+func (k *keptItem) put(st *store.Store, batch lsm.Batch, indexed bool) {
 	off := k.d.Receipt.Offset
 	_ = batch.Set(st.Key(store.RowKept, k.topic.Inc, off), topic.AppendCopy(nil, &k.d, k.dep), nil)
 	if indexed {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/pack"
@@ -35,7 +34,7 @@ func SupplyRows(sh *shard.Shard, request []byte) (response []byte, err error) {
 	st := sideStore(sh.Store.Config)
 	defer closeSide(st)
 	defer st.RecoverCorruption(&err)
-	if st.DB, err = pebble.Open(sh.Store.ExportDir(), st.PebbleOptions(true)); err != nil {
+	if st.DB, err = st.OpenDB(sh.Store.ExportDir(), store.ReadOnly); err != nil {
 		return nil, err
 	}
 	return rowsync.Serve(st.DB, request)
@@ -55,9 +54,8 @@ func pullRows(in *Install, sources integrity.Sources) (fetched int64, err error)
 	if err := linkTables(in, sources.Donors); err != nil {
 		return 0, err
 	}
-	options := st.PebbleOptions(false)
-	options.DisableAutomaticCompactions = true // they would copy the shared tables
-	if st.DB, err = pebble.Open(in.dir, options); err != nil {
+	// Compactions would copy the shared tables.
+	if st.DB, err = st.OpenDB(in.dir, store.NoCompactions); err != nil {
 		return 0, err
 	}
 	if fetched, err = rowsync.Pull(st.DB, sources.AskRows, sources.Room()); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -63,7 +64,7 @@ type gathering struct {
 	linked  map[uint64]bool
 	horizon *Horizon
 
-	batch         *pebble.Batch
+	batch         lsm.Batch
 	blocks, parts *pack.Copier
 	// writing is set after the first pass.
 	writing bool
@@ -78,11 +79,8 @@ type gathering struct {
 func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering, err error) {
 	v := shard.New(in.sh.Store.Config)
 	v.Store.Config.OnFatal, v.Store.Config.Peers, v.Store.Gen = nil, integrity.Alone{}, in.gen
-	options := v.Store.PebbleOptions(false)
 	// Compactions wait until the old generation is gone, because they need room too.
-	options.DisableAutomaticCompactions = true
-	options.ErrorIfNotExists = true
-	if v.Store.DB, err = pebble.Open(in.dir, options); err != nil {
+	if v.Store.DB, err = v.Store.OpenDB(in.dir, store.NoCompactions|store.MustExist); err != nil {
 		return nil, v.Store.AsCorruption(in.gen, err)
 	}
 	defer func() { err = errors.Join(err, v.Store.Err(), CloseStore(v.Keyspace)) }()

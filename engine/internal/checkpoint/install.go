@@ -6,7 +6,6 @@ import (
 	"io"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/block"
@@ -154,7 +153,7 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered 
 	if v.Store.Config.OnFatal, v.Store.Config.Peers = nil, nil; gathered != nil {
 		v.Store.Config.Peers = integrity.Alone{}
 	}
-	db, err := pebble.Open(dir, v.Store.PebbleOptions(true))
+	db, err := v.Store.OpenDB(dir, store.ReadOnly)
 	if err != nil {
 		return nil, fmt.Errorf("opening the store: %w", err)
 	}

@@ -1,8 +1,7 @@
 package checkpoint
 
 import (
-	"github.com/cockroachdb/pebble/v2"
-
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/upload"
@@ -30,7 +29,7 @@ func goneLarge(us *upload.Set, applied uint64, now int64) (gone []proto.Large, e
 }
 
 // sweepLarge removes the parts of the large messages that have expired by tick upto.
-func sweepLarge(us *upload.Set, batch *pebble.Batch, upto int64) error {
+func sweepLarge(us *upload.Set, batch lsm.Batch, upto int64) error {
 	found, err := us.Store.SweepExpiries(batch, store.RowLargeExpiry, upto, func(topic, upload uint64) {
 		us.Store.Mu.RLock()
 		defer us.Store.Mu.RUnlock()

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
@@ -56,7 +54,7 @@ func openReadOnly(st *store.Store, gen uint64) (err error) {
 	defer st.RecoverCorruption(&err)
 	st.Gen = gen
 	name := store.GenerationName(gen)
-	if st.DB, err = pebble.Open(st.Config.FS.PathJoin(st.Config.Dir, name), st.PebbleOptions(true)); err != nil {
+	if st.DB, err = st.OpenDB(st.Config.FS.PathJoin(st.Config.Dir, name), store.ReadOnly); err != nil {
 		return fmt.Errorf("engine: opening %s: %w", name, err)
 	}
 	err = st.Scan(store.RowState, func(_, row []byte) error {
@@ -103,7 +101,7 @@ func createFirst(sh *shard.Shard) (uint64, error) {
 
 // OpenGeneration opens the store in directory number gen and loads its checkpoint.
 func OpenGeneration(sh *shard.Shard, gen uint64) error {
-	db, err := pebble.Open(sh.Store.Config.FS.PathJoin(sh.Store.Config.Dir, store.GenerationName(gen)), sh.Store.PebbleOptions(false))
+	db, err := sh.Store.OpenDB(sh.Store.Config.FS.PathJoin(sh.Store.Config.Dir, store.GenerationName(gen)), store.ReadWrite)
 	if err != nil {
 		return fmt.Errorf("engine: opening %s: %w", store.GenerationName(gen), err)
 	}

@@ -25,7 +25,7 @@ const fromPack = math.MaxUint64 - 1
 func (g *gathering) reindex(d *donor, dir string) (err error) {
 	fs := d.st.Config.FS
 	d.index, d.indexDir = sideStore(d.st.Config), dir
-	if d.index.DB, err = pebble.Open(dir, d.index.PebbleOptions(false)); err != nil {
+	if d.index.DB, err = d.index.OpenDB(dir, store.ReadWrite); err != nil {
 		return err
 	}
 	batch, packs := d.index.DB.NewBatch(), d.st.NewPacks(d.dir)
@@ -59,8 +59,7 @@ func (g *gathering) reindex(d *donor, dir string) (err error) {
 // readTable visits the rows of parts and blocks in a table, from both ends up to any damage.
 func (d *donor) readTable(name string, visit func(key []byte, sequence uint64, row []byte)) {
 	defer d.st.RecoverCorruption(new(error))
-	fs, options := d.st.Config.FS, d.st.PebbleOptions(true)
-	options.EnsureDefaults()
+	fs, options := d.st.Config.FS, store.ReaderOptions(d.st)
 	f, err := fs.Open(fs.PathJoin(d.dir, name))
 	if err != nil {
 		return
@@ -68,7 +67,7 @@ func (d *donor) readTable(name string, visit func(key []byte, sequence uint64, r
 	readable, err := sstable.NewSimpleReadable(f)
 	var r *sstable.Reader
 	if err == nil {
-		r, err = sstable.NewReader(context.Background(), readable, options.MakeReaderOptions())
+		r, err = sstable.NewReader(context.Background(), readable, options)
 	}
 	if err != nil {
 		_ = f.Close() // read only

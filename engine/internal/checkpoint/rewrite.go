@@ -4,9 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -21,7 +20,7 @@ import (
 //
 // A part of a large message counts as live while Pebble lists it; parts that this checkpoint deletes are reclaimed by a later one. gone
 // lists the large messages whose parts can be deleted.
-func rewritePacks(us *upload.Set, batch *pebble.Batch, h *Horizon) (rewritten map[uint64]bool, gone []proto.Large, err error) {
+func rewritePacks(us *upload.Set, batch lsm.Batch, h *Horizon) (rewritten map[uint64]bool, gone []proto.Large, err error) {
 	p := us.Store.Packs
 	exporting := us.Store.Exporting() // an export hard-links the payload files, so rewriting would free no space
 	us.Store.Mu.Lock()

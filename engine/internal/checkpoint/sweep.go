@@ -3,10 +3,9 @@ package checkpoint
 import (
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/delay"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
@@ -16,7 +15,7 @@ import (
 // Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or been removed, and returns each topic's
 // new first stored offset (its floor). Such blocks at the head of a topic take one range deletion per row kind; others are deleted one by
 // one. Delayed payloads are deleted with the last block that refers to them, or once their last reschedule or cancellation is resolved.
-func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
+func Sweep(sh *shard.Shard, batch lsm.Batch, s *store.State, h *Horizon, removed map[uint64]topic.RemovedBlocks, settled []delay.MessageRef) (floors map[uint64]topic.Floor, swept int64, err error) {
 	defer sh.Store.RecoverCorruption(&err)
 	upto := h.tick
 	if upto == sh.Store.Swept && len(removed) == 0 && len(settled) == 0 && len(sh.Delays.Leaving) == 0 {
@@ -118,7 +117,7 @@ func Sweep(sh *shard.Shard, batch *pebble.Batch, s *store.State, h *Horizon, rem
 
 // dropDelayed deletes the stored delayed messages of each log entry in gone.Delayed that no block
 // refers to and that has no message still delayed, as of checkpoint s.
-func dropDelayed(dq *delay.Set, batch *pebble.Batch, gone *topic.GoneBlocks, s *store.State) error {
+func dropDelayed(dq *delay.Set, batch lsm.Batch, gone *topic.GoneBlocks, s *store.State) error {
 	if len(gone.Delayed) == 0 {
 		return nil
 	}

@@ -5,9 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -33,7 +32,7 @@ func newFixture(t *testing.T, delays ...int64) *fixture {
 		f.dq.Add(f.Topic, m)
 		f.ids = append(f.ids, proto.MessageID{Index: f.Store.Index, Pos: m.Pos, Kind: proto.KindDelayed})
 	}
-	f.Write(func(batch *pebble.Batch) {
+	f.Write(func(batch lsm.Batch) {
 		f.Topics.DrainDelayed(func(t *topic.Topic) { f.dq.PutRows(batch, t, f.Store.Entry) })
 	})
 	f.Advance(0)
@@ -62,7 +61,7 @@ func (f *fixture) change(message int, c proto.Delayed) errs.Code {
 // restart makes a checkpoint of the delayed messages, and loads it.
 func (f *fixture) restart() {
 	f.dq.BeginCheckpoint()
-	f.Write(func(batch *pebble.Batch) {
+	f.Write(func(batch lsm.Batch) {
 		s := &f.Store.State
 		f.dq.Save(&store.CheckpointWriter{Batch: batch, Keys: f.Store.Layout, State: s, Previous: s})
 		f.Must(f.dq.RemoveCancelledRows(batch, s))

@@ -8,11 +8,10 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keyed"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -41,7 +40,7 @@ func (dq *Set) stagedRuns(t *topic.Topic) []block.RefRun {
 }
 
 // PutRows writes the rows for the current entry's delayed messages for the topic.
-func (dq *Set) PutRows(batch *pebble.Batch, t *topic.Topic, entry []byte) {
+func (dq *Set) PutRows(batch lsm.Batch, t *topic.Topic, entry []byte) {
 	runs := dq.stagedRuns(t)
 	size := 0
 	for i := range t.NewDelayed() {

@@ -8,9 +8,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -34,7 +33,7 @@ func (dq *Set) ScheduleCompaction() { dq.purged = true }
 // RemoveCancelledRows rewrites the rows of delayed messages to omit the cancelled and rescheduled ones (Set.Leaving), which memory no
 // longer tracks after this checkpoint. A row of the due-time index is kept even if it becomes empty, because every node must process the
 // same rows.
-func (dq *Set) RemoveCancelledRows(batch *pebble.Batch, s *store.State) (err error) {
+func (dq *Set) RemoveCancelledRows(batch lsm.Batch, s *store.State) (err error) {
 	defer dq.Store.RecoverCorruption(&err)
 	if len(dq.Leaving) == 0 {
 		return nil
@@ -85,14 +84,14 @@ func runsAt(c *store.Cursor, kind byte, index uint64, key []byte) ([]block.RefRu
 }
 
 // SweepExpired deletes expired delayed messages and their index rows.
-func (dq *Set) SweepExpired(batch *pebble.Batch, upto int64) error {
+func (dq *Set) SweepExpired(batch lsm.Batch, upto int64) error {
 	_, err := dq.Store.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
 		dq.removeStaged(batch, topic.DelayedEntry{Topic: inc, Index: index}, true)
 	})
 	return err
 }
 
-func (dq *Set) removeStaged(batch *pebble.Batch, x topic.DelayedEntry, matured bool) {
+func (dq *Set) removeStaged(batch lsm.Batch, x topic.DelayedEntry, matured bool) {
 	dq.stagedDeleted++
 	_ = batch.Delete(dq.Store.Key(store.RowStaged, x.Topic, x.Index), nil)
 	_ = batch.Delete(dq.Store.Key(store.RowStagedIndex, x.Topic, x.Index), nil)
@@ -138,7 +137,7 @@ func (dq *Set) KeepChanged(gone *topic.GoneBlocks) {
 }
 
 // DropEntries deletes the delayed messages of the log entries in gone.Delayed. It does not need Mu.
-func (dq *Set) DropEntries(batch *pebble.Batch, gone *topic.GoneBlocks) {
+func (dq *Set) DropEntries(batch lsm.Batch, gone *topic.GoneBlocks) {
 	for x, matured := range gone.Delayed {
 		dq.removeStaged(batch, x, matured)
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -395,7 +395,7 @@ func (g *Group) foldDirty(now int64) {
 }
 
 // EncodeChunks puts the changed chunks of a group into a checkpoint.
-func (gs *Set) EncodeChunks(batch *pebble.Batch, g *Group) {
+func (gs *Set) EncodeChunks(batch lsm.Batch, g *Group) {
 	for c := range g.ChunksIn(0, order.Endless) {
 		if !c.dirty {
 			continue

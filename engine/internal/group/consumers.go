@@ -6,8 +6,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -67,7 +66,7 @@ func (gs *Set) loadConsumer(key, v []byte) error {
 	return nil
 }
 
-func (gs *Set) encodeConsumers(batch *pebble.Batch, g *Group) {
+func (gs *Set) encodeConsumers(batch lsm.Batch, g *Group) {
 	for _, num := range g.goneConsumers {
 		_ = batch.Delete(gs.Store.Key(store.RowConsumer, g.Topic.Inc, g.Inc, uint64(num)), nil) // writes to an in-memory batch cannot fail
 	}

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rate"
 	"tercet.dev/tercet/engine/internal/store"
@@ -141,7 +140,7 @@ func (g *Group) parseRates(r *proto.Reader) {
 	}
 }
 
-func (gs *Set) encodeKeyBuckets(batch *pebble.Batch, g *Group) {
+func (gs *Set) encodeKeyBuckets(batch lsm.Batch, g *Group) {
 	g.keyRates.Save(func() {
 		_ = batch.DeleteRange(gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc), gs.Store.Key(store.RowBucket, g.Topic.Inc, g.Inc+1), nil)
 	}, func(key uint64, b rate.Bucket) {

@@ -4,9 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/ledger"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -16,7 +15,7 @@ import (
 )
 
 // SaveRemoved deletes the rows of deleted groups.
-func (gs *Set) SaveRemoved(batch *pebble.Batch) {
+func (gs *Set) SaveRemoved(batch lsm.Batch) {
 	for _, ids := range gs.removedGroups {
 		if gs.Topics.ByInc[ids[0]] == nil {
 			continue // the group's rows were deleted with its topic
@@ -30,7 +29,7 @@ func (gs *Set) SaveRemoved(batch *pebble.Batch) {
 }
 
 // Save adds the changed groups to a checkpoint.
-func (gs *Set) Save(batch *pebble.Batch) {
+func (gs *Set) Save(batch lsm.Batch) {
 	for _, g := range gs.All {
 		if g == nil {
 			continue

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -78,7 +78,7 @@ func (s *turns) clear() {
 }
 
 // encodeTurns puts the changed round-robin positions of a fair group's keys into a checkpoint.
-func (gs *Set) encodeTurns(batch *pebble.Batch, g *Group) {
+func (gs *Set) encodeTurns(batch lsm.Batch, g *Group) {
 	s := &g.Turns
 	if s.cleared {
 		_ = batch.DeleteRange(gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc), gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc+1), nil)

@@ -8,8 +8,7 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -93,7 +92,7 @@ func (ks *State) LoadString(key, v []byte) error {
 }
 
 // SaveStrings puts the deleted and changed strings into a checkpoint.
-func (ks *State) SaveStrings(batch *pebble.Batch) {
+func (ks *State) SaveStrings(batch lsm.Batch) {
 	for _, inc := range ks.removedStrings {
 		_ = batch.Delete(ks.Store.Key(store.RowString, inc), nil) // a write to an in-memory batch cannot fail
 	}

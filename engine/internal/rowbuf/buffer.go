@@ -11,15 +11,15 @@ import (
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
 )
 
 // Buffer implements kv.Rows. Reads may run concurrently with each other and with Frozen.WriteTo; all else needs exclusive access.
 type Buffer struct {
-	db    *pebble.DB
+	db    lsm.DB
 	store *store
 	// active receives the writes. Reads fall through to layers (ordered oldest first) and then to store. frozen is the number of layers,
 	// from the oldest, that a checkpoint is writing.
@@ -42,7 +42,7 @@ type layer interface {
 
 // New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them,
 // and reports read errors to failed.
-func New(db *pebble.DB, prefix []byte, cacheBytes int, failed func(error)) *Buffer {
+func New(db lsm.DB, prefix []byte, cacheBytes int, failed func(error)) *Buffer {
 	s := &store{source: db, prefix: slices.Clip(prefix), cache: cache{limit: cacheBytes / 2}, failed: failed}
 	return &Buffer{db: db, store: s, active: kv.NewOverlay(s)}
 }
@@ -111,7 +111,7 @@ func (b *Buffer) Spliced() (deltas int, bytesSince int64) {
 // Snapshot is a point-in-time view of the rows. Like the Buffer, it must not be read during a write.
 type Snapshot struct {
 	kv.RowReader
-	stored *pebble.Snapshot
+	stored lsm.Reader
 	store  *store
 	active *kv.Overlay
 }
@@ -190,7 +190,7 @@ type Frozen struct {
 const pointDeletesMax = 64
 
 // WriteTo adds the changes to a batch, which is not indexed.
-func (f *Frozen) WriteTo(batch *pebble.Batch) error {
+func (f *Frozen) WriteTo(batch lsm.Batch) error {
 	// Pebble would grow the batch by doubling it, with copies that cannot be preempted.
 	size := 0
 	for _, layer := range f.layers {

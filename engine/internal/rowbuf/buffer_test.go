@@ -12,13 +12,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/kv"
 )
 
 // TestBufferAgainstMap compares a buffer with a map while writes go on during each phase of a checkpoint. After a checkpoint,
 // Pebble holds exactly the rows as of its Freeze, and no dropped ones. A snapshot from before it is unchanged.
 func TestBufferAgainstMap(t *testing.T) {
-	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), DisableWAL: true})
+	db, err := lsm.Open("", &pebble.Options{FS: vfs.NewMem(), DisableWAL: true})
 	if err != nil {
 		t.Fatal(err)
 	}

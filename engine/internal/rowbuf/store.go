@@ -8,13 +8,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
 )
 
 // store reads the rows that checkpoints have written, in a database or a snapshot of it, through a cache.
 type store struct {
-	source pebble.Reader
+	source lsm.Reader
 	// prefix has no spare capacity, so appending to it copies.
 	prefix []byte
 	cache  cache
@@ -28,7 +29,7 @@ type store struct {
 // iterator keeps Pebble from deleting tables, so the timer expiry closes it after iterLifetime.
 type seeker struct {
 	mu     sync.Mutex
-	iter   *pebble.Iterator
+	iter   lsm.Iterator
 	expiry *time.Timer
 	key    [128]byte
 }
@@ -80,11 +81,11 @@ func (s *store) read(key []byte) (value []byte, err error) {
 	return seek(k.iter, append(append(k.key[:0], s.prefix...), key...))
 }
 
-func (s *store) newIter() (*pebble.Iterator, error) {
+func (s *store) newIter() (lsm.Iterator, error) {
 	return s.source.NewIter(&pebble.IterOptions{UseL6Filters: true})
 }
 
-func seek(it *pebble.Iterator, key []byte) ([]byte, error) {
+func seek(it lsm.Iterator, key []byte) ([]byte, error) {
 	if !it.SeekPrefixGE(key) { // the seek prefix is the whole key, so this is an exact lookup
 		return nil, it.Error()
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/integrity"
 )
@@ -29,7 +30,7 @@ type puller struct {
 	ask func(request []byte) ([]byte, error)
 	// old reads the rows as they were before the pull.
 	old   scanner
-	batch *pebble.Batch
+	batch lsm.Batch
 	// need counts the bytes to write. Once it exceeds room, the rest is only estimated.
 	need, room, fetched int64
 	// want describes all spans so far.
@@ -39,7 +40,7 @@ type puller struct {
 // Pull makes db equal to the database that ask passes to Serve, verifies that, and returns the size
 // of the rows that it has fetched. It returns an *integrity.RoomError instead of writing more than
 // room bytes. After any error, db has a mixture of old and new rows.
-func Pull(db *pebble.DB, ask func(request []byte) ([]byte, error), room int64) (fetched int64, err error) {
+func Pull(db lsm.DB, ask func(request []byte) ([]byte, error), room int64) (fetched int64, err error) {
 	it, err := db.NewIter(nil)
 	if err != nil {
 		return 0, err
@@ -175,7 +176,7 @@ func (p *puller) deleteBefore(bound []byte) {
 	}
 }
 
-func verify(db *pebble.DB, want digest) (err error) {
+func verify(db lsm.DB, want digest) (err error) {
 	it, err := db.NewIter(nil)
 	if err != nil {
 		return err

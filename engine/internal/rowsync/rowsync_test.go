@@ -11,14 +11,16 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/internal/lsm"
 )
 
 type quiet struct{ pebble.Logger }
 
 func (quiet) Infof(string, ...any) {}
 
-func open(t testing.TB, rows map[string]string) *pebble.DB {
-	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), DisableWAL: true, Logger: quiet{pebble.DefaultLogger}})
+func open(t testing.TB, rows map[string]string) lsm.DB {
+	db, err := lsm.Open("", &pebble.Options{FS: vfs.NewMem(), DisableWAL: true, Logger: quiet{pebble.DefaultLogger}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,14 +31,14 @@ func open(t testing.TB, rows map[string]string) *pebble.DB {
 	return db
 }
 
-func from(db *pebble.DB) func([]byte) ([]byte, error) {
+func from(db lsm.DB) func([]byte) ([]byte, error) {
 	return func(request []byte) ([]byte, error) { return Serve(db, request) }
 }
 
 func TestPullGivesTheSendersRows(t *testing.T) {
 	for seed := range uint64(30) {
 		rng, rows := rand.New(rand.NewPCG(seed, 0)), map[string]string{}
-		change := func() *pebble.DB {
+		change := func() lsm.DB {
 			for range rng.IntN(6) {
 				first, size := rng.IntN(1000), rng.IntN(600)-200
 				for i := range 1 << rng.IntN(11) {

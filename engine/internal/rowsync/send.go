@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -31,7 +31,7 @@ func (d *digest) add(row []byte) { d.size, d.sum = d.size+uint64(len(row)), d.su
 
 // scanner reads encoded rows.
 type scanner struct {
-	it  *pebble.Iterator
+	it  lsm.Iterator
 	row []byte
 }
 
@@ -59,7 +59,7 @@ func (s *scanner) scan(from, to []byte, visit func(key, row []byte) bool) error 
 func before(key, bound []byte) bool { return len(bound) == 0 || string(key) < string(bound) }
 
 // Serve answers a request of Pull.
-func Serve(db pebble.Reader, request []byte) (response []byte, err error) {
+func Serve(db lsm.Reader, request []byte) (response []byte, err error) {
 	it, err := db.NewIter(nil)
 	if err != nil {
 		return nil, err

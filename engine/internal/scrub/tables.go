@@ -83,8 +83,7 @@ func (t *tableScrub) run() error {
 	if err != nil {
 		return err
 	}
-	options := t.copy.PebbleOptions(true)
-	options.EnsureDefaults()
+	options := store.ReaderOptions(t.copy)
 	blobs := false
 	for _, name := range names {
 		isTable, isBlob := strings.HasSuffix(name, ".sst"), strings.HasSuffix(name, ".blob")
@@ -99,7 +98,7 @@ func (t *tableScrub) run() error {
 			pack.EvictFile(f, info.Size())
 		}
 		if blobs = blobs || isBlob; isTable {
-			err = t.checkTable(f, options.MakeReaderOptions())
+			err = t.checkTable(f, options)
 		}
 		_ = f.Close() // read only
 		if err != nil {
@@ -142,7 +141,7 @@ func (t *tableScrub) checkTable(f vfs.File, o sstable.ReaderOptions) (err error)
 // in a blob file, because Pebble has no validator for those.
 func (t *tableScrub) checkDatabase(blobs bool) (err error) {
 	st := t.copy
-	if st.DB, err = pebble.Open(t.dir, st.PebbleOptions(true)); err != nil {
+	if st.DB, err = st.OpenDB(t.dir, store.ReadOnly); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, st.DB.Close()) }()

@@ -28,7 +28,7 @@ func TestFailedBlobFileStopsTheStoreAndIsNeverListed(t *testing.T) {
 			open := func() *store.Store {
 				st := store.New(store.Config{FS: files, Logger: hclog.NewNullLogger(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 				var err error
-				if st.DB, err = pebble.Open("db", st.PebbleOptions(false)); err != nil {
+				if st.DB, err = st.OpenDB("db", store.ReadWrite); err != nil {
 					t.Fatal(err)
 				}
 				return st

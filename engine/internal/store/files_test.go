@@ -17,7 +17,7 @@ func TestTableTruncatedWhileOpenIsCorruption(t *testing.T) {
 	st := store.New(store.Config{Dir: t.TempDir(), FS: vfs.Default, Logger: hclog.NewNullLogger(),
 		CacheBytes: 1, MemTableBytes: 1 << 20})
 	var err error
-	if st.DB, err = pebble.Open(st.Config.Dir, st.PebbleOptions(false)); err != nil {
+	if st.DB, err = st.OpenDB(st.Config.Dir, store.ReadWrite); err != nil {
 		t.Fatal(err)
 	}
 	defer st.DB.Close()

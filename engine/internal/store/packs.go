@@ -3,8 +3,7 @@ package store
 import (
 	"errors"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/integrity"
@@ -36,7 +35,7 @@ func (st *Store) LoadPack(key, row []byte) error {
 
 // CheckpointPacks writes the list of payload files to a checkpoint's batch, and removes from it the packs that have expired by
 // a tick of the expiry index or are in rewritten. The caller holds Mu.
-func (st *Store) CheckpointPacks(batch *pebble.Batch, tick int64, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
+func (st *Store) CheckpointPacks(batch lsm.Batch, tick int64, rewritten map[uint64]bool) (*pack.Checkpoint, error) {
 	return st.Packs.Checkpoint(tick*ExpiryUnit, rewritten, func(number uint64, row []byte) {
 		if row == nil {
 			_ = batch.Delete(st.Key(RowPack, number), nil) // writing to an unindexed batch cannot fail

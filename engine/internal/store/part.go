@@ -1,6 +1,8 @@
 package store
 
-import "github.com/cockroachdb/pebble/v2"
+import (
+	"tercet.dev/tercet/engine/internal/lsm"
+)
 
 // A StatePart is a piece of the replicated state that owns its memory and its checkpoint rows. To add one, give it a field in
 // shard.Shard and a place in Shard.Parts.
@@ -20,7 +22,7 @@ type ScanFunc func(kind byte, visit func(key, value []byte) error) error
 
 // CheckpointWriter adds rows to the batch of a checkpoint. Writes to a batch that is not indexed cannot fail.
 type CheckpointWriter struct {
-	Batch *pebble.Batch
+	Batch lsm.Batch
 	Keys  keyLayout
 	// State is the state being checkpointed, and Previous that of the last durable checkpoint.
 	State, Previous *State

@@ -15,6 +15,7 @@ import (
 	sblock "github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/descriptors"
 )
 
@@ -25,12 +26,41 @@ const storeFormat = pebble.FormatValueSeparation
 // memTablesMax is the number of memtables at which Pebble stalls writes.
 const memTablesMax = 4
 
-// PebbleOptions returns the options with which the store's database is opened. Pebble's own WAL is off, because the Raft log is replayed
-// instead.
-func (st *Store) PebbleOptions(readOnly bool) *pebble.Options {
+// OpenMode is a set of options for OpenDB.
+type OpenMode uint8
+
+// The options of OpenDB.
+const (
+	ReadWrite OpenMode = 0
+	ReadOnly  OpenMode = 1 << iota
+	NoCompactions
+	MustExist
+)
+
+// OpenDB opens the database in dir.
+//
+//go:noinline
+func (st *Store) OpenDB(dir string, mode OpenMode) (lsm.DB, error) {
+	return lsm.Open(dir, pebbleOptions(st, mode))
+}
+
+// ReaderOptions returns the options with which to read one of the store's tables.
+//
+//go:noinline
+func ReaderOptions(st *Store) sstable.ReaderOptions {
+	o := pebbleOptions(st, ReadOnly)
+	o.EnsureDefaults()
+	return o.MakeReaderOptions()
+}
+
+// pebbleOptions turns Pebble's own WAL off, because the Raft log is replayed instead. It is no method, so that Store does not reach
+// pebble.Options: see package lsm.
+func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          &blobFS{FS: FS{st.Config.FS}},
-		ReadOnly:                    readOnly,
+		ReadOnly:                    mode&ReadOnly != 0,
+		ErrorIfNotExists:            mode&MustExist != 0,
+		DisableAutomaticCompactions: mode&NoCompactions != 0,
 		DisableWAL:                  true,
 		FormatMajorVersion:          storeFormat,
 		CacheSize:                   st.Config.CacheBytes,
@@ -135,7 +165,7 @@ func (st *Store) Flush() error {
 }
 
 // RowIter returns an iterator over all rows of a kind, for callers that look up many rows in sequence.
-func (st *Store) RowIter(kind byte) (*pebble.Iterator, error) {
+func (st *Store) RowIter(kind byte) (lsm.Iterator, error) {
 	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: st.Key(kind), UpperBound: st.KeyEnd(kind)})
 	if err != nil {
 		return nil, fmt.Errorf("engine: reading rows %c: %w", kind, err)
@@ -144,7 +174,7 @@ func (st *Store) RowIter(kind byte) (*pebble.Iterator, error) {
 }
 
 // Put adds a row to a batch, building its key in place without allocating.
-func (st *Store) Put(batch *pebble.Batch, value []byte, kind byte, parts ...uint64) {
+func (st *Store) Put(batch lsm.Batch, value []byte, kind byte, parts ...uint64) {
 	op := batch.SetDeferred(3+8*len(parts), len(value))
 	st.Layout.Append(op.Key[:0], kind, parts...)
 	copy(op.Value, value)

@@ -37,7 +37,7 @@ func TestFailedManifestWriteExitsWithTheCause(t *testing.T) {
 		return nil
 	}))
 	st := store.New(store.Config{FS: fs, Logger: hclog.NewNullLogger(), MemTableBytes: 1 << 20})
-	db, err := pebble.Open("store", st.PebbleOptions(false))
+	db, err := st.OpenDB("store", store.ReadWrite)
 	if err != nil {
 		t.Fatal(err)
 	}

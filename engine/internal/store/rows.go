@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 )
 
@@ -50,7 +51,7 @@ func (st *Store) ScanRange(from, to []byte, visit func(key, value []byte) error)
 
 // SweepExpiries deletes the rows of an expiry index from the last swept tick up to tick upto, and reports whether there were any. It calls
 // expired with the topic and the number that follow the tick in each row's key.
-func (st *Store) SweepExpiries(batch *pebble.Batch, kind byte, upto int64, expired func(topic, number uint64)) (found bool, err error) {
+func (st *Store) SweepExpiries(batch lsm.Batch, kind byte, upto int64, expired func(topic, number uint64)) (found bool, err error) {
 	from, to := st.Key(kind, uint64(st.Swept)), st.Key(kind, uint64(upto)+1)
 	err = st.ScanRange(from, to, func(key, _ []byte) error {
 		topic, _ := KeyPart(key, 1)
@@ -72,7 +73,7 @@ func (st *Store) SweepExpiries(batch *pebble.Batch, kind byte, upto int64, expir
 // the next seek; a Cursor keeps the first one, finds no row after it, and reports it from Close.
 type Cursor struct {
 	st  *Store
-	it  *pebble.Iterator
+	it  lsm.Iterator
 	err error
 }
 

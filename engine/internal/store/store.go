@@ -4,10 +4,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/integrity"
@@ -62,7 +62,7 @@ type Store struct {
 
 	// Mu guards the fields below, and the state of all other packages.
 	Mu    sync.RWMutex
-	DB    *pebble.DB
+	DB    lsm.DB
 	Packs *pack.Set
 
 	State

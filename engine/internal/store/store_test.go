@@ -4,8 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topictest"
@@ -15,14 +14,14 @@ import (
 func TestSweepDeletesOnlyTheDueRowsOfItsKind(t *testing.T) {
 	l := topictest.New(t)
 	st := l.Store
-	l.Write(func(batch *pebble.Batch) {
+	l.Write(func(batch lsm.Batch) {
 		for _, tick := range []uint64{257, 1, 256, 255} {
 			st.Put(batch, nil, store.RowLargeExpiry, tick, 1, tick)
 			st.Put(batch, nil, store.RowStagedExpiry, tick, 1, tick)
 		}
 	})
 	sweep := func(kind byte, upto int64) (ticks []uint64) {
-		l.Write(func(batch *pebble.Batch) {
+		l.Write(func(batch lsm.Batch) {
 			_, err := st.SweepExpiries(batch, kind, upto, func(_, n uint64) { ticks = append(ticks, n) })
 			l.Must(err)
 		})

@@ -1,8 +1,7 @@
 package topic
 
 import (
-	"github.com/cockroachdb/pebble/v2"
-
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/kv"
@@ -27,7 +26,7 @@ func (t *Topic) DropUnindexed(ids []proto.MessageID) {
 }
 
 // IndexCopies adds the missing rows by message ID to a checkpoint, and returns their topics.
-func (ts *Set) IndexCopies(batch *pebble.Batch) (topics []*Topic) {
+func (ts *Set) IndexCopies(batch lsm.Batch) (topics []*Topic) {
 	for _, inc := range order.SortedWhere(ts.ByInc, func(t *Topic) bool { return len(t.Unindexed) > 0 }) {
 		t := ts.ByInc[inc]
 		topics = append(topics, t)

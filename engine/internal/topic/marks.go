@@ -6,9 +6,8 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -289,7 +288,7 @@ func (t *Topic) AllRemoved(b *block.Block) bool {
 	return b.End() <= from || t.MarksIn(from, b.End()) == b.End()-from
 }
 
-func (ts *Set) encodeMarks(batch *pebble.Batch, t *Topic) {
+func (ts *Set) encodeMarks(batch lsm.Batch, t *Topic) {
 	slices.Sort(t.goneMarks) // equal histories write equal batches
 	for _, key := range t.goneMarks {
 		_ = batch.Delete(ts.Store.Key(store.RowMarks, t.Inc, key), nil) // writes to an in-memory batch cannot fail

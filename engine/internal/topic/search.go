@@ -4,9 +4,8 @@ import (
 	"encoding/binary"
 	"sort"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/feature"
@@ -26,14 +25,14 @@ func Indexed(b *block.Block, level uint32) bool {
 }
 
 // putByIndex writes the row that finds an entry's new messages, before their block is split.
-func (ts *Set) putByIndex(batch *pebble.Batch, b *block.Block) {
+func (ts *Set) putByIndex(batch lsm.Batch, b *block.Block) {
 	if Indexed(b, ts.Store.Level) {
 		row := binary.AppendUvarint(ts.Store.RowBuf[:0], b.Base)
 		ts.Store.Put(batch, row, store.RowByIndex, b.Topic, b.Index)
 	}
 }
 
-func (ts *Set) putByStream(batch *pebble.Batch, b *block.Block) {
+func (ts *Set) putByStream(batch lsm.Batch, b *block.Block) {
 	if Indexed(b, ts.Store.Level) {
 		row := binary.AppendUvarint(ts.Store.RowBuf[:0], b.Index)
 		ts.Store.Put(batch, row, store.RowByStream, b.Topic, b.Stream.Ms, b.Stream.Seq, b.Base)

@@ -7,9 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -50,7 +49,7 @@ func TestLookupsDoNotDependOnIndexRows(t *testing.T) {
 		l.Store.PublishLevelAndSecret()
 		end := l.Topic.Next()
 		ids, streamIDs := make([]proto.MessageID, end), make([]proto.StreamID, end)
-		l.Write(func(batch *pebble.Batch) {
+		l.Write(func(batch lsm.Batch) {
 			dead := false
 			for off := range end {
 				b, i := l.At(off)

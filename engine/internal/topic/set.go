@@ -3,9 +3,8 @@ package topic
 import (
 	"sync"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 )
@@ -91,7 +90,7 @@ func (ts *Set) LoadFloors() error {
 }
 
 // Save adds the changed topics to a checkpoint. It reports whether the checkpoint also deletes delayed messages of a purged topic.
-func (ts *Set) Save(batch *pebble.Batch) (purged bool, err error) {
+func (ts *Set) Save(batch lsm.Batch) (purged bool, err error) {
 	for _, inc := range order.SortedWhere(ts.ByInc, func(t *Topic) bool { return t.dirty || t.cut.Offset > t.floor.Offset }) {
 		t := ts.ByInc[inc]
 		if t.dirty {

@@ -3,9 +3,8 @@ package topic
 import (
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
@@ -31,7 +30,7 @@ func (ts *Set) removedRanges() (ranges [][2]uint64) {
 }
 
 // removePurged deletes the delayed messages that were published before the topic's last purge.
-func (ts *Set) removePurged(batch *pebble.Batch, t *Topic) (removed bool) {
+func (ts *Set) removePurged(batch lsm.Batch, t *Topic) (removed bool) {
 	if t.firstIndex <= t.stagedFrom {
 		return false
 	}
@@ -44,7 +43,7 @@ func (ts *Set) removePurged(batch *pebble.Batch, t *Topic) (removed bool) {
 
 // RemoveBlocks removes the rows of all blocks of a topic from position from up to position to, and records that as
 // the start of its stored rows.
-func (ts *Set) RemoveBlocks(batch *pebble.Batch, inc uint64, from, to Floor, rewound bool) error {
+func (ts *Set) RemoveBlocks(batch lsm.Batch, inc uint64, from, to Floor, rewound bool) error {
 	switch {
 	case rewound:
 		// IDs are out of order, so a range deletion could hit the rows of live blocks.
@@ -103,7 +102,7 @@ func (ts *Set) RaiseFloor(inc uint64, old Floor, gone *GoneBlocks, first uint64,
 }
 
 // RemoveBlock removes the rows of one block.
-func (ts *Set) RemoveBlock(batch *pebble.Batch, inc, base uint64, gone *GoneBlocks) error {
+func (ts *Set) RemoveBlock(batch lsm.Batch, inc, base uint64, gone *GoneBlocks) error {
 	b, err := ts.storedHeader(inc, base)
 	if b == nil {
 		return err
@@ -222,7 +221,7 @@ func (ts *Set) TakeRemoved() map[uint64]RemovedBlocks {
 }
 
 // removeIDs deletes the ID index rows of the stored blocks that start in [from, to).
-func (ts *Set) removeIDs(batch *pebble.Batch, inc, from, to uint64) error {
+func (ts *Set) removeIDs(batch lsm.Batch, inc, from, to uint64) error {
 	return ts.EachHeader(inc, from, to, func(b *block.Block) error {
 		return batch.Delete(ts.Store.Key(store.RowByStream, inc, b.Stream.Ms, b.Stream.Seq, b.Base), nil)
 	})
@@ -241,7 +240,7 @@ func (ts *Set) EachHeader(inc, from, to uint64, visit func(b *block.Block) error
 }
 
 // SaveRemoved deletes the rows of deleted topics, and reports whether there were any.
-func (ts *Set) SaveRemoved(batch *pebble.Batch) bool {
+func (ts *Set) SaveRemoved(batch lsm.Batch) bool {
 	ranges := ts.removedRanges()
 	for _, incs := range ranges {
 		ts.Store.Packs.Loosen()

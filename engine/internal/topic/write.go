@@ -4,9 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
@@ -14,7 +13,7 @@ import (
 )
 
 // PutBlocks adds the headers and index rows of the entry's blocks to batch, and stores their payloads.
-func (ts *Set) PutBlocks(batch *pebble.Batch, entry []byte) ([]*block.Block, error) {
+func (ts *Set) PutBlocks(batch lsm.Batch, entry []byte) ([]*block.Block, error) {
 	if len(ts.Open) == 0 {
 		return nil, nil
 	}
@@ -68,7 +67,7 @@ func (ts *Set) CloseBlocks(entry []byte, blocks []*block.Block) {
 
 // putBlock stores the block that this log entry adds to a topic. It copies the payload to a payload file, or leaves it in its WAL segment,
 // and writes the block's rows. Each row is written once, and holds the log entry's index or the payload's location.
-func (ts *Set) putBlock(batch *pebble.Batch, t *Topic, b *block.Block, entry []byte, entryBytes uint64) error {
+func (ts *Set) putBlock(batch lsm.Batch, t *Topic, b *block.Block, entry []byte, entryBytes uint64) error {
 	var ok bool
 	if b.At, ok = ts.leaveInLog(t, b, entry, entryBytes); !ok {
 		if err := ts.copyBlock(t, b, entry); err != nil {
@@ -101,7 +100,7 @@ func (ts *Set) copyBlock(t *Topic, b *block.Block, entry []byte) (err error) {
 }
 
 // putHeader writes a block's header and its index rows by stream ID and by deployment.
-func (ts *Set) putHeader(batch *pebble.Batch, b *block.Block) {
+func (ts *Set) putHeader(batch lsm.Batch, b *block.Block) {
 	ts.Store.RowBuf = b.AppendRow(ts.Store.RowBuf[:0])
 	ts.Store.Put(batch, ts.Store.RowBuf, store.RowBlock, b.Topic, b.Base)
 	ts.putByStream(batch, b)
@@ -111,7 +110,7 @@ func (ts *Set) putHeader(batch *pebble.Batch, b *block.Block) {
 // putExpiries writes the expiry index rows of the entry's blocks, one row per second of expiry time (tick). A checkpoint uses them to find
 // blocks whose last message has expired. matured is set for blocks of delayed messages that became due, to keep their row keys distinct
 // from those of the entry's other blocks.
-func (ts *Set) putExpiries(batch *pebble.Batch, blocks []*block.Block, matured bool) {
+func (ts *Set) putExpiries(batch lsm.Batch, blocks []*block.Block, matured bool) {
 	ticks := make(map[uint64][]byte)
 	for _, b := range blocks {
 		if b.LastExpiry == order.Never {
@@ -233,7 +232,7 @@ func (ts *Set) blockOf(t *Topic, n int) *block.Block {
 }
 
 // putPostings writes the rows that index a block by deployment.
-func (ts *Set) putPostings(batch *pebble.Batch, b *block.Block, deps []uint64) {
+func (ts *Set) putPostings(batch lsm.Batch, b *block.Block, deps []uint64) {
 	last := uint64(0)
 	if b.LastExpiry != order.Never {
 		last = uint64(b.LastExpiry)

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
@@ -32,7 +33,7 @@ func New(t *testing.T) *Log {
 		Spawn: func(f func()) { f() }, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, PackBytes: store.PackBytes,
 		ResidentSlots: store.ResidentSlots, PageShift: 2, ScanLimit: 1000, LookAhead: 1000})
 	l := &Log{T: t, Store: st, Topics: &topic.Set{Store: st}}
-	db, err := pebble.Open("db", st.PebbleOptions(false))
+	db, err := st.OpenDB("db", store.ReadWrite)
 	l.Must(err)
 	st.DB, st.Packs = db, st.NewPacks("db")
 	t.Cleanup(func() {
@@ -83,7 +84,7 @@ func (l *Log) Publish(messages ...topic.Message) {
 		l.Topics.Append(l.Topic, l.Record(m), id, len(messages))
 	}
 	l.Topics.FinishPublish(l.Topic, 0)
-	l.Write(func(batch *pebble.Batch) {
+	l.Write(func(batch lsm.Batch) {
 		blocks, err := l.Topics.PutBlocks(batch, l.Store.Entry)
 		l.Must(err)
 		l.Topics.CloseBlocks(l.Store.Entry, blocks)
@@ -108,7 +109,7 @@ func (l *Log) At(off uint64) (*block.Block, uint32) {
 }
 
 // Write commits the batch that fill has filled.
-func (l *Log) Write(fill func(*pebble.Batch)) {
+func (l *Log) Write(fill func(lsm.Batch)) {
 	batch := l.Store.DB.NewBatch()
 	fill(batch)
 	l.Must(errors.Join(batch.Commit(pebble.NoSync), batch.Close()))
@@ -116,7 +117,7 @@ func (l *Log) Write(fill func(*pebble.Batch)) {
 
 // Reload saves the changed topics as a checkpoint does, and loads all topics into a new set.
 func (l *Log) Reload() *topic.Set {
-	l.Write(func(batch *pebble.Batch) {
+	l.Write(func(batch lsm.Batch) {
 		l.Topics.SaveRemoved(batch)
 		_, err := l.Topics.Save(batch)
 		l.Must(err)

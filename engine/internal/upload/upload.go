@@ -8,10 +8,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -160,7 +159,7 @@ func (us *Set) PurgeParts(t *topic.Topic) {
 }
 
 // PutParts writes the current entry's upload parts and the index rows of its large messages.
-func (us *Set) PutParts(batch *pebble.Batch) error {
+func (us *Set) PutParts(batch lsm.Batch) error {
 	for i := range us.NewParts {
 		p := &us.NewParts[i]
 		at, err := us.putPart(p)
@@ -227,7 +226,7 @@ func (us *Set) HoldParts(messages map[proto.MessageID]bool) error {
 }
 
 // DropLarge removes the parts of messages that are gone, unless a group keeps them as dead letters.
-func (us *Set) DropLarge(batch *pebble.Batch, gone []proto.Large) {
+func (us *Set) DropLarge(batch lsm.Batch, gone []proto.Large) {
 	for _, l := range gone {
 		if us.Topics.KeptUploads[l.Upload] || us.held[l.Upload] {
 			continue
@@ -322,7 +321,7 @@ func parseUpload(id uint64, row []byte) (*Upload, error) {
 
 // ExpireParts removes the parts of a message that has expired by tick upto. If a group keeps it as a
 // dead letter, a later checkpoint checks again.
-func (us *Set) ExpireParts(batch *pebble.Batch, topic, upload uint64, upto int64) {
+func (us *Set) ExpireParts(batch lsm.Batch, topic, upload uint64, upto int64) {
 	if us.Topics.KeptUploads[upload] || us.held[upload] {
 		us.Store.Put(batch, nil, store.RowLargeExpiry, keptRecheckTick(upto), topic, upload)
 		return
