@@ -68,6 +68,7 @@ type Iterator interface {
 	SetBounds(from, to []byte)
 	Valid() bool
 	Key() []byte
+	Value() []byte
 	LazyValue() pebble.LazyValue
 	ValueAndErr() ([]byte, error)
 	Error() error
