@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-// admission keeps a client from acting by ACL rules that are out of date; see package access.
+// admission keeps a client from reaching the leader by ACL rules that are out of date; see package access.
 type admission struct {
 	c *conn
 	// arrived is when the client's buffered commands were read, and unconfirmed is set until the lease
@@ -56,11 +56,23 @@ func (a *admission) loginRefuted(u *acl.User) bool {
 	return l != nil && !a.c.s.usersLease.Covers(l.at) && !l.valid(u)
 }
 
-// revocable reports whether a user has a credential, which the default user without a password has not.
-func revocable(u *acl.User) bool { return u.Name != acl.DefaultName || !isOpen(u) }
+// admit must precede a command. If the command goes through the leader and the lease does not cover
+// it, admit waits and checks it again. False means that it has been rejected.
+func (a *admission) admit(spec *command.Spec, args [][]byte) bool {
+	return !a.unconfirmed || a.alone(spec) || a.confirm(spec, args)
+}
 
-// inDoubt reports whether even a command that needs no quorum must wait for the lease.
-func (a *admission) inDoubt() bool { return a.unconfirmed && revocable(a.c.user) }
+// alone reports whether this node serves a command without the leader. A transaction needs what its
+// commands do, and has no stale reads.
+func (a *admission) alone(spec *command.Spec) bool {
+	c := a.c
+	if spec.Name != "exec" {
+		return handlers[spec.ID].needs.For(c.readsStale()).Alone()
+	}
+	return c.multi == nil || len(c.watches) == 0 && !slices.ContainsFunc(c.multi.commands, func(q queued) bool {
+		return handlers[q.spec.ID].build != nil || !a.alone(q.spec)
+	})
+}
 
 // await waits for the lease, and returns the error reply if that fails.
 func (a *admission) await() (refusal string) {
@@ -86,8 +98,7 @@ func (a *admission) await() (refusal string) {
 	return a.refusal
 }
 
-// confirm waits for the lease and checks an unconfirmed command again. If it returns false, the
-// command has been rejected.
+// confirm waits for the lease and checks a command again.
 func (a *admission) confirm(spec *command.Spec, args [][]byte) bool {
 	c := a.c
 	if a.await() == "" {
@@ -98,50 +109,6 @@ func (a *admission) confirm(spec *command.Spec, args [][]byte) bool {
 		c.endTransaction()
 	}
 	c.replies.Fail(a.refusal)
-	return false
-}
-
-// currentUser implements passthrough.Conn.User.
-func (a *admission) currentUser() (_ *acl.User, refusal string) {
-	c, waits := a.c, a.inDoubt()
-	if waits && a.await() != "" {
-		return nil, a.refusal
-	}
-	if rev := c.s.usersRev.Load(); waits && closed(c.replies.Done()) || rev != c.usersRev && !c.refreshUser(rev) {
-		return nil, "NOAUTH Authentication required."
-	}
-	return c.user, ""
-}
-
-// exposes reports whether a command that has a local handler shows contents or affects other clients.
-// The others set up a connection or report the node's status, which clients need during an outage.
-func (a *admission) exposes(spec *command.Spec) bool {
-	switch spec.Name {
-	case "unsubscribe", "punsubscribe", "sunsubscribe", "config|get", "role":
-		return false
-	case "keys", "randomkey", "cluster|getkeysinslot", "cluster|countkeysinslot":
-		return true
-	}
-	return !a.c.sentinelOnly && spec.Group != "sentinel" && spec.Group != "cluster" &&
-		(spec.Group == "pubsub" || spec.Group == "scripting" || spec.Is(command.Admin))
-}
-
-// needsLeader reports whether a command that has a local handler must be confirmed. EVAL also decides
-// that for itself.
-func (a *admission) needsLeader(spec *command.Spec) bool {
-	if revocable(a.c.user) && a.exposes(spec) {
-		return true
-	}
-	switch c := a.c; spec.Name {
-	case "watch", "acl|setuser", "acl|deluser":
-		return true
-	case "keys", "randomkey", "cluster|getkeysinslot", "cluster|countkeysinslot":
-		return !c.readsStale()
-	case "exec":
-		return c.multi != nil && (len(c.watches) > 0 || slices.ContainsFunc(c.multi.commands, func(q queued) bool {
-			return handlers[q.spec.ID].build != nil || isEval(q.spec) || a.needsLeader(q.spec)
-		}))
-	}
 	return false
 }
 

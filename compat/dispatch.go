@@ -18,7 +18,7 @@ func (c *conn) dispatch(args [][]byte) {
 	s := c.s
 	s.counts.commands.Add(1)
 	proxied := s.opts.Upstream != nil && !c.sentinelOnly
-	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() && !c.admission.inDoubt() {
+	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() {
 		if spec, shared := c.upstream.Share(c.upstreamRequest(args)); shared {
 			c.desc.lastCommand.Store(spec)
 			return
@@ -129,7 +129,7 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.replies.CountAs(nil)
 	}()
 	if h.local != nil {
-		if a := &c.admission; a.unconfirmed && a.needsLeader(spec) && !a.confirm(spec, args) {
+		if !h.admitsItself && !c.admission.admit(spec, args) {
 			return
 		}
 		h.local(c, args)
@@ -139,8 +139,8 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 	op, ok := c.build(spec, args)
 	// A blocking command that takes entries is confirmed while it waits.
 	takes := op.Group != nil || op.Call != nil && op.Call.Awaits != kv.KindNone
-	if ok && c.admission.unconfirmed && !takes && (op.Command != nil || !c.readsStale() || revocable(c.user)) {
-		if user := c.user; !c.admission.confirm(spec, args) {
+	if ok && !takes {
+		if user := c.user; !c.admission.admit(spec, args) {
 			return
 		} else if c.user != user {
 			op, ok = c.build(spec, args) // SCAN filters by the user

@@ -45,3 +45,11 @@ func (c *conn) refreshUser(rev uint64) bool {
 	c.user = u
 	return true
 }
+
+// currentUser implements passthrough.Conn.User.
+func (c *conn) currentUser() (_ *acl.User, refusal string) {
+	if rev := c.s.usersRev.Load(); rev != c.usersRev && !c.refreshUser(rev) {
+		return nil, "NOAUTH Authentication required."
+	}
+	return c.user, ""
+}

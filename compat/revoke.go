@@ -7,9 +7,6 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/raft"
 )
 
 // grant tracks a running blocking command, so that an ACL change which forbids the command can end its wait.
@@ -102,41 +99,4 @@ func (c *conn) exceedsUpstream(u *acl.User) bool {
 	upstream := c.upstream
 	c.mu.Unlock()
 	return upstream != nil && upstream.Exceeds(u)
-}
-
-// dropListenersWithoutLeader calls dropListeners whenever this node has lost its leader and then cannot
-// read the users within the request timeout.
-func (s *Server) dropListenersWithoutLeader() {
-	changed, stop := s.backend.Watch(raft.WatchLeader, "")
-	defer stop()
-	for {
-		select {
-		case <-changed:
-		case <-s.ctx.Done():
-			return
-		}
-		if s.backend.Status().Leader != "" {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(s.ctx, access.MaxAge+s.limits.RequestTimeout)
-		err := s.usersLease.Await(ctx, time.Now().Add(access.MaxAge)) // only a new read covers that time
-		if cancel(); err != nil && s.ctx.Err() == nil {
-			s.dropListeners()
-		}
-	}
-}
-
-// dropListeners disconnects the clients with a credential that get data without sending a command:
-// subscribers, monitors and those that wait on the upstream.
-func (s *Server) dropListeners() {
-	subscribed, nobody := map[*conn]bool{}, acl.NewUser("")
-	s.bus.Each(func(client pubsub.Client, _ int, _ string) { subscribed[client.(listener).c] = true })
-	for _, c := range s.clients.list() {
-		c.desc.mu.Lock()
-		u, monitors := s.users.Get(c.desc.user), c.desc.monitor
-		c.desc.mu.Unlock()
-		if u != nil && revocable(u) && (subscribed[c] || monitors || c.exceedsUpstream(nobody)) {
-			c.replies.Kill("permission")
-		}
-	}
 }

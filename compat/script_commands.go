@@ -28,7 +28,7 @@ func evalCommand(name string) func(*conn, [][]byte) {
 			writeReply(&c.w, reply)
 			return
 		}
-		if c.admission.unconfirmed && !c.admission.confirm(spec, a) {
+		if !c.admission.admit(spec, a) {
 			return
 		}
 		c.addUnit(p, &scripting.Unit{Steps: []scripting.Step{step}}, c.answering)

@@ -311,9 +311,6 @@ func (s *Server) begin() {
 	if s.opts.UsersFrom == "" {
 		s.wg.Go(s.watchUsers)
 	}
-	if s.usersLease != nil {
-		s.wg.Go(s.dropListenersWithoutLeader)
-	}
 }
 
 // errTooMany and errProtected are the replies to a rejected connection.
@@ -359,7 +356,7 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		c.mu.Lock() // for exceedsUpstream
 		c.upstream = s.upstream.NewClient(passthrough.Conn{
 			Replies: c.replies, Memory: c.memory, Local: localTransaction{c},
-			PassOn: c.passOn, User: c.admission.currentUser, Deny: c.deny, Tracked: c.tracking.tracked,
+			PassOn: c.passOn, User: c.currentUser, Deny: c.deny, Tracked: c.tracking.tracked,
 		}, c.id)
 		c.mu.Unlock()
 	}

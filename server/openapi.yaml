@@ -620,6 +620,7 @@ components:
         divergence: {type: string, description: How the member's replica differs from others; absent unless it does.}
         featureLevelMax: {type: integer, format: int32, description: The highest level the member's release supports; 0 if unknown.}
         unreachable: {type: boolean, description: Set when the responding node cannot reach the member.}
+        lacksRevocation: {type: boolean, description: Set until the member has confirmed a revocation that it missed.}
     Member:
       type: object
       additionalProperties: false

@@ -235,6 +235,8 @@ type ClusterNode struct {
 	LevelMax uint32 `json:"featureLevelMax"`
 	// Unreachable is set when the responding node cannot reach the member. Role is then the last one known.
 	Unreachable bool `json:"unreachable,omitempty"`
+	// LacksRevocation is set until the member has confirmed a revocation that it missed.
+	LacksRevocation bool `json:"lacksRevocation,omitempty"`
 }
 
 // Member names a node in a membership request.

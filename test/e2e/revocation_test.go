@@ -179,7 +179,7 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 		for _, pipeline := range []string{
 			"SET k v", "LLEN jobs", "KEYS *", "BLPOP jobs 0", "XREAD BLOCK 0 STREAMS s 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
 			"MULTI; SET k v; EXEC", `EVAL "redis.call('SET','k','v')" 0`, "ACL SETUSER mine on nopass +@all",
-			"READONLY; CLIENT CAPA stale; LLEN jobs", "READONLY; CLIENT CAPA stale; KEYS *", "PUBSUB CHANNELS", "CLIENT KILL USER none", "ACL LIST",
+			"READONLY; CLIENT CAPA stale; SET k v", "READONLY; CLIENT CAPA stale; MULTI; LLEN jobs; EXEC", "WATCH k",
 		} {
 			waiting[user+": "+pipeline] = begin(user, pipeline)
 		}
@@ -213,7 +213,7 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 	do(admin, "ACL DELUSER mine", "0")
 }
 
-func TestPartitionedNodeServesNoUserFromItsUpstreamOrChannels(t *testing.T) {
+func TestPartitionedNodeServesItsUpstreamAndChannels(t *testing.T) {
 	testenv.Integration(t)
 	for name, args := range map[string][]string{"alone": nil, "upstream": {"--upstream", startRedis(t), "--upstream-except", "jobs:*"}} {
 		t.Run(name, func(t *testing.T) {
@@ -230,28 +230,19 @@ func TestPartitionedNodeServesNoUserFromItsUpstreamOrChannels(t *testing.T) {
 			}
 			const login = "AUTH app old"
 			client(s.follower, "ACL SETUSER app on >old ~* &* +@all")
-			listener, anonymous := client(s.follower, login, "SUBSCRIBE news"), client(s.follower, "SUBSCRIBE news")
-			refused := map[string]*resptest.Conn{"EXEC": client(s.follower, login, "MULTI", "HSET h f v")}
-			for _, line := range []string{"HSET h f v", "PUBLISH news revoked", "SUBSCRIBE news"} {
-				refused[line] = client(s.follower, login, "HLEN h")
-			}
+			listener := client(s.follower, login, "SUBSCRIBE news")
 			s.revoke(func() { client(s.leader, "ACL DELUSER app") })
 
-			var all sync.WaitGroup
-			for line, c := range refused {
-				all.Go(func() {
-					if r, err := c.Do(strings.Fields(line)...); !strings.HasPrefix(r.Text, "CLUSTERDOWN") {
-						t.Errorf("%s: %+v, %v", line, r, err)
-					}
-				})
+			client(s.follower, login, "PUBLISH news alone", "CLIENT LIST", "READONLY", "CLIENT CAPA stale", "XLEN jobs:1")
+			if args != nil {
+				client(s.follower, login, "HSET h f v", "MULTI", "HSET h f v", "EXEC")
 			}
-			all.Wait()
+			if r, err := resptest.Read(listener.In); err != nil || len(r.Items) != 3 || r.Items[2].Text != "alone" {
+				t.Errorf("the subscriber during the partition: %+v, %v", r, err)
+			}
+			s.Partition(nil)
 			if r, err := resptest.Read(listener.In); !errors.Is(err, io.EOF) {
-				t.Errorf("the subscriber is still connected: %+v, %v", r, err)
-			}
-			client(s.follower, "PUBLISH news open")
-			if r, err := resptest.Read(anonymous.In); err != nil || len(r.Items) != 3 || r.Items[2].Text != "open" {
-				t.Errorf("the subscriber without a credential: %+v, %v", r, err)
+				t.Errorf("the subscriber outlasts the partition: %+v, %v", r, err)
 			}
 		})
 	}

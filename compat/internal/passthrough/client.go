@@ -30,7 +30,7 @@ type Conn struct {
 	Local   Transaction
 	// PassOn sends the commands that the connection has buffered, and calls Client.Flush.
 	PassOn func()
-	// User returns the client's user with its current rules, or else an error reply. It may wait.
+	// User returns the client's user with its current rules, or else an error reply.
 	User func() (_ *acl.User, refusal string)
 	// Deny records an ACL denial and returns its error reply.
 	Deny func(name string, verdict acl.Verdict, object string) string
