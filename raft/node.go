@@ -282,6 +282,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.source.Replica = n.replica
 	n.OnAsk(replica.SupplySubject, n.replica.SupplyPayloads)
+	n.OnAsk(replica.DateSubject, n.replica.ServeDate)
 	n.OnAsk(rebuild.Subject, n.source.Serve)
 	n.sessions = proposal.NewSessions(proposal.SessionOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: cfg.test.parkSlice})

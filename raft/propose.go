@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal"
+	"tercet.dev/tercet/raft/internal/replica"
 )
 
 // Propose applies a command and returns its result. It works on any node; a follower forwards the command to the leader. During an
@@ -87,7 +88,8 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 		return nil, err
 	}
 	switch c.Kind() {
-	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel, engine.CmdScriptEffects, engine.CmdTransaction:
+	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel, engine.CmdScriptEffects, engine.CmdTransaction,
+		replica.CmdSetDate:
 		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
 	case engine.CmdAdvance:
 		if !n.cfg.VirtualClock {

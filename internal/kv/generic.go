@@ -177,8 +177,13 @@ func parseExpireCondition(options [][]byte) (c expireCondition) {
 	return c
 }
 
-// allows reports whether the time old, which is 0 for never, may be replaced.
-func (c expireCondition) allows(old, next int64) bool {
+// allows reports whether an expiry may be replaced. byDate compares what EXPIRETIME reports instead of
+// what TTL does: converting between the two is not exact.
+func (c expireCondition) allows(from, to Expiry, byDate bool) bool {
+	old, next := from.At, to.At
+	if byDate {
+		old, next = from.Wall, to.Wall
+	}
 	if old == 0 {
 		return !c.xx && !c.gt
 	}
@@ -191,7 +196,7 @@ func expireCommand(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 		condition := parseExpireCondition(args[3:])
 		expiry := k.expiryArg(args[0], args[2], math.MinInt64/unit, unit, absolute)
 		o := k.open(args[1])
-		if o.kind == KindNone || !condition.allows(o.expiry.At, expiry.At) {
+		if o.kind == KindNone || !condition.allows(o.expiry, expiry, absolute && k.Level >= feature.Level6) {
 			return Int(0)
 		}
 		o.expiry = expiry

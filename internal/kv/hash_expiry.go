@@ -1,6 +1,10 @@
 package kv
 
-import "slices"
+import (
+	"slices"
+
+	"tercet.dev/tercet/internal/feature"
+)
 
 // This file has the hash commands that take their fields after the keyword FIELDS.
 
@@ -70,7 +74,7 @@ func cmdHExpire(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 		names := countedFields(counted, 1, errNumFields)
 		expiry := k.expiryArg(args[0], args[2], fieldTimeMin, unit, absolute)
 		return k.editFields(args[1], names, func(h *hash, name []byte, f field) int {
-			if !condition.allows(f.expiry.Wall, expiry.Wall) {
+			if !condition.allows(f.expiry, expiry, absolute || k.Level < feature.Level6) {
 				return fieldUnchanged
 			}
 			return h.expire(name, f, expiry)

@@ -48,7 +48,7 @@ type Keyspace struct {
 	Level uint32
 	// DB is the selected database.
 	DB int
-	// Now is the cluster time, which decides expiry, and Wall the Unix time. Both are in milliseconds.
+	// Now is the key time (cluster time plus downtime), which decides expiry, and Wall the Unix time. Both are in milliseconds.
 	Now, Wall int64
 	// Version is stored in the header of each key that changes.
 	Version uint64

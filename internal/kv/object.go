@@ -45,7 +45,7 @@ func (k Kind) String() string {
 	return [...]string{"none", "string", "list", "set", "zset", "hash", "stream"}[k]
 }
 
-// Expiry is when a key expires, in cluster time and as the Unix time that clients are told. The zero Expiry is never.
+// Expiry is when a key expires, in key time and as the Unix time that clients are told. The zero Expiry is never.
 type Expiry struct{ At, Wall int64 }
 
 // expiryAt returns the expiry for a Unix time in milliseconds.

@@ -33,7 +33,7 @@ const (
 	missesMax = 12
 )
 
-// Next returns a cluster time before which Sweep has nothing to do, or math.MaxInt64.
+// Next returns a key time before which Sweep has nothing to do, or math.MaxInt64.
 func (s *Sweeper) Next() int64 {
 	at := int64(math.MaxInt64)
 	for db := range s.dbs {

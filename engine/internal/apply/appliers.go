@@ -41,6 +41,7 @@ func init() {
 		proto.CmdExpand:  proto.Decoded(infallible(applyExpand)),
 		proto.CmdAdvance: proto.Decoded(infallible(applyAdvance)),
 		proto.CmdLevel:   proto.Decoded(applyLevel),
+		proto.CmdSetDate: proto.Decoded(infallible(applySetDate)),
 
 		proto.CmdDocument:    proto.Decoded(infallible(func(sh *shard.Shard, c *proto.Document, res *proto.Result) { sh.Documents.Apply(c, res) })),
 		proto.CmdTopicSet:    proto.Decoded(infallible(queue.SetTopic)),

@@ -226,6 +226,18 @@ func applyAdvance(sh *shard.Shard, c *proto.Advance, _ *proto.Result) {
 	sh.Advance += c.By.Milliseconds()
 }
 
+func applySetDate(sh *shard.Shard, c *proto.SetDate, res *proto.Result) {
+	if sh.Store.Level < feature.Level6 {
+		res.Code = errs.BadRequest
+		return
+	}
+	if c.Outage {
+		sh.Store.Downtime += max(c.Offset-sh.Store.DateOffset, 0)
+		sh.Keyspace.ExpireKeys(sh.DropTopic)
+	}
+	sh.Store.DateOffset = c.Offset
+}
+
 func applyLevel(sh *shard.Shard, c *proto.Level, _ *proto.Result) error {
 	if c.Level > feature.Max {
 		return &proto.UnknownError{What: "feature level", Value: uint64(c.Level)}

@@ -39,7 +39,7 @@ func upToDate(sh *shard.Shard, k *kv.Keyspace, c *proto.ScriptEffects) bool {
 	}
 	for _, read := range c.Reads {
 		version, expiresAt := KeyVersion(sh.Topics, k, store.KeyOf(read.Key))
-		if version != read.Version || expiresAt != 0 && expiresAt <= sh.Store.Stamp.Cluster {
+		if version != read.Version || expiresAt != 0 && expiresAt <= sh.Store.KeyTime(sh.Store.Stamp.Cluster) {
 			return false
 		}
 	}
@@ -53,7 +53,7 @@ func applyScriptEffects(sh *shard.Shard, r proto.Reader, end uint32, res *proto.
 		return nil
 	}
 	k := sh.Keyspace.At(0, c.At.Cluster)
-	k.Wall, k.Room = c.At.Wall, math.MaxInt
+	k.Wall, k.Room = sh.Store.KeyWall(c.At), math.MaxInt
 	if !upToDate(sh, k, c) {
 		res.Code, res.Parked = errs.KeyChanged, true
 		return nil

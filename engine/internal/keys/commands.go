@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -182,7 +183,11 @@ func (k Access) expiry(d proto.Deadline) kv.Expiry {
 func (k Access) expireKey(c *proto.KeyExpire, res *proto.Result) error {
 	old, err := k.Stat(store.KeyOf(c.Key))
 	expiry := k.expiry(c.By)
-	if err != nil || old.Kind == kv.KindNone || c.By.Set && !proto.ConditionHolds(c.When, old.Expiry.At, expiry.At) || !c.By.Set && old.Expiry.At == 0 {
+	was, next := old.Expiry.At, expiry.At
+	if c.By.Absolute && k.Level >= feature.Level6 {
+		was, next = old.Expiry.Wall, expiry.Wall
+	}
+	if err != nil || old.Kind == kv.KindNone || c.By.Set && !proto.ConditionHolds(c.When, was, next) || !c.By.Set && old.Expiry.At == 0 {
 		return err
 	}
 	res.Count = 1

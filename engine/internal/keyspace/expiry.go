@@ -10,7 +10,7 @@ import (
 // Expiry is deterministic: each log entry first drops the topics that have expired by its
 // timestamp. A query compares deadlines with the reader's clock.
 
-// ScheduleExpiry schedules a key's expiry at cluster time at; 0 means never.
+// ScheduleExpiry schedules a key's expiry at key time at; 0 means never.
 func (ks *State) ScheduleExpiry(inc uint64, name string, at int64) {
 	if at == 0 {
 		delete(ks.ByExpiry, inc)
@@ -36,7 +36,7 @@ func (ks *State) rebuildExpiries() {
 
 // ExpireKeys drops the keys in memory that have expired by the current entry's timestamp.
 func (ks *State) ExpireKeys(dropTopic func(*topic.Topic)) {
-	for len(ks.Expiries) > 0 && ks.Expiries[0].At <= ks.Store.Stamp.Cluster {
+	for len(ks.Expiries) > 0 && ks.Expiries[0].At <= ks.Store.KeyTime(ks.Store.Stamp.Cluster) {
 		it := ks.Expiries[0]
 		ks.Expiries.Pop()
 		name, ok := ks.ByExpiry[it.Off]
@@ -56,7 +56,7 @@ func (ks *State) ExpireKeys(dropTopic func(*topic.Topic)) {
 // SweepKeys deletes a limited number of expired keys. The limit grows with the size of the log
 // entry, so that deletion keeps up with entries that create many keys.
 func (ks *State) SweepKeys() {
-	if !ks.format().hasRows() || ks.Sweeper.Next() > ks.Store.Stamp.Cluster {
+	if !ks.format().hasRows() || ks.Sweeper.Next() > ks.Store.KeyTime(ks.Store.Stamp.Cluster) {
 		return
 	}
 	n, err := ks.Writer().Sweep(limits.ExpirePerEntryMax + len(ks.Store.Entry)/32)

@@ -178,7 +178,8 @@ func (ks *State) Fill(k *kv.Keyspace, db int, now int64) *kv.Keyspace {
 		seals = ks
 	}
 	*k = kv.Keyspace{Rows: ks.Rows, Streams: ks.Streams, Seals: seals, Sweeper: &ks.Sweeper, OnChange: ks.onChange, OnExpired: ks.onExpired, Level: ks.Store.Level,
-		DB: db, Now: now, Wall: ks.Store.Stamp.Wall + now - ks.Store.Stamp.Cluster, Version: ks.Store.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
+		DB: db, Now: ks.Store.KeyTime(now), Wall: ks.Store.KeyWall(proto.Stamp{Cluster: now, Wall: ks.Store.WallAt(now)}),
+		Version: ks.Store.Index, Seed: xxhash.Sum64(seed[:]), Room: replyBytes}
 	return k
 }
 

@@ -75,6 +75,7 @@ func sampleQueueCommands() map[string]Command {
 		"upload commit":         &UploadCommit{Upload: 7, Message: NewMessage{ContentType: "video/mp4", Retention: time.Hour, Key: "k"}, Parts: 4, Bytes: 1 << 20, CRC: 0xdeadbeef},
 		"upload abort":          &UploadAbort{Upload: 7},
 		"conditional publish":   &ConditionalPublish{Table: "s", Key: "k", IfRevision: 9, Value: []byte("v"), Publish: Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}}},
+		"set date":              &SetDate{Offset: 1_700_000_000_000, Outage: true},
 		"lose":                  &Lose{Topic: 7, IDs: []MessageID{{Index: 9, Pos: 2}}},
 		"group override":        &GroupOverride{Topic: "t", Group: "g", Revision: 9, Settings: &GroupSettings{MaxDeliveries: 3, ExcludeDeployments: []string{"x"}}, Merged: &GroupSettings{Park: true}},
 		"hold":                  &Hold{Topic: "t", Group: "g", Visibility: 30 * time.Second, By: "me", Publish: &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}}},

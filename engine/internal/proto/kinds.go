@@ -53,6 +53,7 @@ func init() {
 		CmdExpand:     {Decode: decodeLayout[Expand]},
 		CmdAdvance:    {Decode: decodeLayout[Advance], level: 1},
 		CmdLevel:      {Decode: decodeLayout[Level], manages: true},
+		CmdSetDate:    {Decode: decodeLayout[SetDate], level: feature.Level6},
 
 		CmdDocument:      {Decode: decodeLayout[Document], level: 1, manages: true},
 		CmdTopicSet:      {Decode: decodeLayout[TopicSet], route: byTopic, level: 1, InExec: true, manages: true},

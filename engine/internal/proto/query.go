@@ -119,7 +119,7 @@ type Answer struct {
 	Stream *StreamAnswer
 	// Keys is the answer to QueryGroupKeys.
 	Keys []GroupKey
-	// Lapsed is the latest expiry, in cluster time, that a read of keys found to have passed, or 0. An
+	// Lapsed is the latest expiry, in key time, that a read of keys found to have passed, or 0. An
 	// entry with an earlier timestamp can still extend that key's life. It is not encoded.
 	Lapsed int64
 }

@@ -153,6 +153,9 @@ func (sh *Shard) SetLevel(level uint32) {
 		sh.Keyspace.MigrateKeys()
 	}
 	sh.Store.NoteWall(sh.Store.Stamp.Cluster)
+	if from < feature.Level6 && level >= feature.Level6 {
+		sh.Store.DateOffset = sh.Store.Stamp.Wall - sh.Store.Stamp.Cluster
+	}
 	sh.Groups.Upgrade(from)
 	if accounts {
 		for _, t := range sh.Topics.ByInc {
@@ -238,10 +241,10 @@ func (sh *Shard) NextTick() (cluster int64, ok bool) {
 		at = min(at, u.Deadline)
 	}
 	if len(sh.Keyspace.Expiries) > 0 {
-		at = min(at, sh.Keyspace.Expiries[0].At)
+		at = min(at, sh.Keyspace.Expiries[0].At-sh.Store.Downtime)
 	}
-	if sh.Store.Level >= feature.Level3 {
-		at = min(at, sh.Keyspace.Sweeper.Next())
+	if next := sh.Keyspace.Sweeper.Next(); sh.Store.Level >= feature.Level3 && next != order.Never {
+		at = min(at, next-sh.Store.Downtime)
 	}
 	return at, at != order.Never
 }

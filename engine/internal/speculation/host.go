@@ -32,7 +32,7 @@ func (h *Host) begin(now proto.Stamp, format commitFormat) *Speculation {
 	s.scratch = h.takeScratch()
 	s.keys = s.scratch.keys
 	s.now = proto.Stamp{Cluster: max(now.Cluster, sh.Store.Stamp.Cluster), Wall: max(now.Wall, sh.Store.Stamp.Wall)}
-	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: s.now.Cluster, Wall: s.now.Wall, Version: math.MaxInt64,
+	s.overlay = kv.Keyspace{Streams: (*forkStreams)(s), Now: sh.Store.KeyTime(s.now.Cluster), Wall: sh.Store.KeyWall(s.now), Version: math.MaxInt64,
 		OnRead: s.read, OnChange: s.changed, Level: sh.Store.Level, InScript: true}
 	s.overlay.Streams = &streamRecorder{s, s.overlay.Streams}
 	if sh.Documents.Seals() > 0 { // a later seal makes the commit fail
@@ -66,10 +66,10 @@ func (h *Host) Invalidate(fx *proto.Effects) {
 		slices.ContainsFunc(fx.Keys, read) || slices.ContainsFunc(fx.Appended, read))
 }
 
-// AwaitEarlier waits for the open transaction if it began before cluster time at, and reports whether it did.
+// AwaitEarlier waits for the open transaction if it began before key time at, and reports whether it did.
 func (h *Host) AwaitEarlier(at int64) bool {
 	s := h.open.Load()
-	if s == nil || !s.format.backdated() || at <= s.now.Cluster {
+	if s == nil || !s.format.backdated() || at <= s.overlay.Now {
 		return false
 	}
 	<-s.closed

@@ -27,7 +27,7 @@ func (f *level3) recordRead(name string, key kv.Key) {
 	if s.sh.Store.Err() != nil {
 		return
 	}
-	s.applied.Rows, s.applied.Now = s.sh.Keyspace.Rows, s.now.Cluster
+	s.applied.Rows, s.applied.Now = s.sh.Keyspace.Rows, s.overlay.Now
 	version, _ := apply.KeyVersion(s.sh.Topics, &s.applied, key)
 	s.effects.Reads = append(s.effects.Reads, proto.Watch{Key: name, Version: version})
 	s.readBytes += len(name) + 3 + binary.MaxVarintLen64

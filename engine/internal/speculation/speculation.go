@@ -121,7 +121,9 @@ func (s *Speculation) Close() {
 }
 
 // Now returns the time at which the commands run.
-func (s *Speculation) Now() proto.Stamp { return s.now }
+func (s *Speculation) Now() proto.Stamp {
+	return proto.Stamp{Cluster: s.now.Cluster, Wall: s.overlay.Wall}
+}
 
 // Ended reports whether the speculation accepts no more commands. The current request can still be committed, unless Conflict is true.
 func (s *Speculation) Ended() bool { return s.err != nil }

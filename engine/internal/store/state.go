@@ -42,6 +42,9 @@ type State struct {
 	// Matured is the cursor over delayed messages: the last row of the due-time index that was processed.
 	Matured DueKey
 	Walls   wallHistory
+	// DateOffset is the date on which the voters last agreed, minus cluster time. Downtime is how long
+	// cluster time has stood still. Both are in milliseconds, and zero below feature level 6.
+	DateOffset, Downtime int64
 }
 
 // AppendRow appends the state row, which ParseState decodes.
@@ -81,6 +84,9 @@ func (s *State) AppendReplicated(b []byte) []byte {
 	if s.Level >= feature.Level3 {
 		b = s.Walls.append(b)
 	}
+	if s.Level >= feature.Level6 {
+		b = codec.AppendVarint(codec.AppendVarint(b, s.DateOffset), s.Downtime)
+	}
 	for i, index := range s.Gone {
 		if index > 0 {
 			b = binary.AppendUvarint(b, uint64(i))
@@ -113,6 +119,9 @@ func ParseState(row []byte) (State, error) {
 	s.Matured = DueKey{Due: int64(r.UpTo(1 << 61)), Topic: r.Uvarint(), Index: r.Uvarint()}
 	if s.Level >= feature.Level3 {
 		s.Walls = parseWallHistory(&r.Reader)
+	}
+	if s.Level >= feature.Level6 {
+		s.DateOffset, s.Downtime = r.Varint(), r.Varint()
 	}
 	for len(r.Rest) > 0 && !r.Failed {
 		i := r.UpTo(goneSlots - 1)

@@ -30,7 +30,7 @@ type streamState struct {
 	maxDeleted proto.StreamID
 	// version is the raft index of the last change, for WATCH.
 	version uint64
-	// expireAt is the key's expiry in cluster time (0: never), expireWall the same in Unix time, as reported to clients.
+	// expireAt is the key's expiry in key time (0: never), expireWall the same in Unix time, as reported to clients.
 	expireAt, expireWall int64
 	// rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
 	rewound bool

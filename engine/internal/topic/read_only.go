@@ -58,7 +58,7 @@ func (t *Topic) ExpiresOutOfOrder() bool { return t.expiresOutOfOrder }
 // LastExpiry returns the latest expiry of any message.
 func (t *Topic) LastExpiry() int64 { return t.lastExpiry }
 
-// ExpireAt returns the cluster time at which the topic's key expires, or 0.
+// ExpireAt returns the key time at which the topic's key expires, or 0.
 func (t *Topic) ExpireAt() int64 { return t.expireAt }
 
 // ExpireWall is ExpireAt in Unix time.

@@ -119,7 +119,7 @@ func (ts *Set) MarkChanged(t *Topic) {
 
 // ByNameAt returns the topic of that name that exists at now.
 func (ts *Set) ByNameAt(name string, now int64) *Topic {
-	if t := ts.ByName[name]; t != nil && (t.expireAt == 0 || t.expireAt > now) {
+	if t := ts.ByName[name]; t != nil && (t.expireAt == 0 || t.expireAt > ts.Store.KeyTime(now)) {
 		return t
 	}
 	return nil

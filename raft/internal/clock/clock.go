@@ -3,6 +3,7 @@ package clock
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -17,7 +18,7 @@ import (
 // and would end leases early once elected. This node's own timestamps never replace the estimate, which would lose each entry's latency.
 //
 // Wall time is this machine's clock, but never lower than a timestamp already used. A virtual clock also keeps the last timestamp's
-// lead over real time. No decision reads the wall clock, so a step in it changes only displayed dates.
+// lead over real time. Leases, delays and retention never read it.
 type Clock struct {
 	// mono and wall are time.Now unless a test replaces them.
 	mono func() time.Time
@@ -32,11 +33,15 @@ type Clock struct {
 	term uint64
 	// stamped is the highest cluster time this node has given to an entry.
 	stamped int64
+	// adopted is the newest term whose leader's time has replaced the estimate.
+	adopted uint64
+	// continuous is set while the estimate continues that of a leader that was serving.
+	continuous atomic.Bool
 }
 
 // New returns a clock that continues from the recovered timestamp and its term.
 func New(mono, wall func() time.Time, virtual bool, term uint64, recovered engine.Stamp) *Clock {
-	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, base: recovered, at: mono()}
+	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, adopted: term, base: recovered, at: mono()}
 }
 
 // SeeTerm records a term found in the log at start, so that its timestamps are not mistaken for a new leader's.
@@ -54,6 +59,9 @@ func (c *Clock) Follow(term uint64, s engine.Stamp) {
 	if term > c.term {
 		c.term = term
 		if s.Cluster > c.stamped {
+			if s.Cluster < c.base.Cluster+now.Sub(c.at).Milliseconds()-DateTolerance {
+				c.continuous.Store(false) // the leader has restarted, and may fail before it counts the downtime
+			}
 			c.setLocked(s.Cluster, now)
 			if c.virtual {
 				c.base.Wall = s.Wall
@@ -73,14 +81,19 @@ func (c *Clock) Follow(term uint64, s engine.Stamp) {
 	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
 }
 
-// Hear updates the clock from the cluster time in a leader's status message.
+// Hear updates the clock from the cluster time in a serving leader's status message.
 func (c *Clock) Hear(term uint64, cluster int64) {
 	now := c.mono()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	newer := term > c.term && cluster > c.stamped
-	c.term = max(c.term, term)
-	if newer || term == c.term && cluster > c.base.Cluster+now.Sub(c.at).Milliseconds() {
+	if term < c.term {
+		return
+	}
+	// A former leader may have stamped entries, which were lost, beyond the time at which this one resumed.
+	newer := term > c.adopted && (cluster > c.stamped || term == c.term)
+	c.term = term
+	c.continuous.Store(true)
+	if newer || cluster > c.base.Cluster+now.Sub(c.at).Milliseconds() {
 		c.setLocked(cluster, now)
 	}
 }
@@ -88,7 +101,7 @@ func (c *Clock) Hear(term uint64, cluster int64) {
 // setLocked sets the cluster time at now, without changing the wall time.
 func (c *Clock) setLocked(cluster int64, now time.Time) {
 	c.base.Wall += c.virtualLead(now.Sub(c.at).Milliseconds())
-	c.base.Cluster, c.at = cluster, now
+	c.base.Cluster, c.at, c.adopted = cluster, now, c.term
 }
 
 // virtualLead returns how many milliseconds to add to the last known wall time, given that lead milliseconds have passed since. That is

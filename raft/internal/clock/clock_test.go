@@ -190,3 +190,41 @@ func TestClusterClockHearsTheLeader(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise its next term would add the outage to cluster time, after keys have counted it already.
+func TestFormerLeaderAdoptsTheTimeOfARestartedOne(t *testing.T) {
+	tc := newTestClock()
+	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1_000})
+	tc.pass(time.Hour)
+	c.Stamp() // for an entry that is lost
+	c.Follow(2, engine.Stamp{Cluster: 2_000})
+	c.Hear(2, 2_100)
+	if got := c.Cluster(); got != 2_100 {
+		t.Fatalf("cluster time %d, want 2100", got)
+	}
+}
+
+func TestAgreedDate(t *testing.T) {
+	for name, c := range map[string]struct {
+		clocks []int64
+		voters int
+		want   int64
+	}{
+		"one fast":         {[]int64{5e3, 9e9, 5e3}, 3, 5e3},
+		"one slow":         {[]int64{5e3, -9e9, 5e3}, 3, 5e3},
+		"one fast of two":  {[]int64{5e3, 9e9}, 3, 5e3},
+		"one slow of two":  {[]int64{5e3, -9e9}, 3, 0},
+		"all stepped back": {[]int64{-5e3, -5e3}, 3, -5e3},
+		"single":           {[]int64{5e3}, 1, 5e3},
+		"single and slow":  {[]int64{-9e9}, 1, 0},
+	} {
+		var readings []Bounds
+		for _, at := range c.clocks {
+			readings = append(readings, Bounds{at, at})
+		}
+		agreed, ok := Agree(readings, c.voters)
+		if got, _ := agreed.Correct(0); !ok || got != c.want {
+			t.Errorf("%s: %d, %t; want %d", name, got, ok, c.want)
+		}
+	}
+}

@@ -77,6 +77,7 @@ func open(cfg Config, limit uint64) (*Replica, error) {
 		return nil, errors.Join(damaged(datadir.NameOf(cfg.ID), err), r.Close())
 	}
 	r.Clock = r.recoveredClock()
+	r.date.r, r.date.store = r, eng.Integrity().(dateStore)
 	r.buildService()
 	replaying.Store(true)
 	defer replaying.Store(false)

@@ -26,7 +26,13 @@ func (r *Replica) checkQuorum(ctx context.Context, since time.Time) error {
 
 // StaleQuery reads this node's applied state, which may lag behind acknowledged writes.
 func (r *Replica) StaleQuery(q engine.Query) (engine.Answer, error) {
-	return r.queryAt(&q, r.Clock.Cluster())
+	now := r.Clock.Cluster()
+	switch q.Kind {
+	case engine.QueryCall, engine.QueryString, engine.QueryKeys, engine.QueryScan, engine.QueryRandomKey:
+		now += r.date.uncounted()
+	default:
+	}
+	return r.queryAt(&q, now)
 }
 
 // queryAt reads the applied state at a cluster time, unless the query has its own.

@@ -116,6 +116,7 @@ type Replica struct {
 	meter   logMeter
 	reads   *readRounds
 	guard   guard
+	date    dateKeeper
 
 	following followerReads
 

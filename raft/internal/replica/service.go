@@ -135,6 +135,9 @@ func (r *Replica) opened(term uint64) {
 	if r.Raft.State() != hraft.Leader || r.Raft.CurrentTerm() != term || r.stalled.Load() || r.tasks.Stopping() {
 		return
 	}
+	if r.opensIn.Load() != term || !r.date.resumed(term) {
+		return
+	}
 	r.opensIn.Store(0)
 	r.trans.Load().Watermark().Lead(term)
 	r.openTerm.Store(term)

@@ -20,6 +20,7 @@ func (r *Replica) Tick(draining bool) {
 	r.watchLeader()
 	r.stepPolicy(draining)
 	r.stepDue()
+	r.date.step()
 	r.stepRing()
 	r.stepCover()
 }

@@ -1,0 +1,21 @@
+package proto
+
+// CmdSetDate is the kind of SetDate. It equals replica.CmdSetDate.
+const CmdSetDate Kind = 60
+
+// SetDate records the date on which the voters' clocks agree. Only the leader proposes it.
+type SetDate struct {
+	// Offset is that date minus cluster time, in milliseconds.
+	Offset int64
+	// Outage says that cluster time has stood still, so an increase of the offset is downtime.
+	// Otherwise the clocks have stepped.
+	Outage bool
+}
+
+// Kind implements Command.
+func (c *SetDate) Kind() Kind { return CmdSetDate }
+
+// AppendTo implements Command.
+func (c *SetDate) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
+
+func (c *SetDate) layout(f coder) coder { return f.varint(&c.Offset).flags(&c.Outage) }

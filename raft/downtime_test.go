@@ -1,0 +1,156 @@
+package raft
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/kv"
+)
+
+// dated is a cluster whose nodes' dates a test moves.
+type dated struct {
+	*cluster
+	ahead map[string]*atomic.Int64
+}
+
+func newDated(t *testing.T) dated {
+	ahead := map[string]*atomic.Int64{"n1": {}, "n2": {}, "n3": {}}
+	c := dated{newCluster(t, func(cfg *Config) {
+		by := ahead[cfg.Name]
+		cfg.test.wall = func() time.Time { return time.Now().Add(time.Duration(by.Load())) }
+	}), ahead}
+	c.start(founders...)
+	c.inSync(3)
+	return c
+}
+
+func (c dated) step(by time.Duration, names ...string) {
+	for _, name := range names {
+		c.ahead[name].Add(int64(by))
+	}
+}
+
+func (c dated) outage(length time.Duration) {
+	for _, n := range c.all() {
+		c.stop(n.cfg.Name)
+	}
+	c.step(length, founders...)
+}
+
+func (c dated) write(lines ...string) {
+	c.t.Helper()
+	for _, line := range lines {
+		must(c.t, c.node(c.leader()), Proposal{Command: (&engine.Call{Args: bytes.Fields([]byte(line))}).AppendTo(nil)})
+	}
+}
+
+func keyQuery(line string) engine.Query {
+	return engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: strings.Fields(line)}}
+}
+
+func (c dated) number(a engine.Answer, err error) int64 {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	v, _ := kv.Decode(a.Stream.Value)
+	return v.Int
+}
+
+// expect checks a command's integer reply on every node.
+func (c dated) expect(line string, least, most int64) {
+	c.t.Helper()
+	for _, n := range c.all() {
+		if got := c.number(n.Query(testContext(c.t), keyQuery(line))); got < least || got > most {
+			c.t.Errorf("%s on %s: %d, want %d to %d", line, n.cfg.Name, got, least, most)
+		}
+	}
+}
+
+func TestKeysExpireDuringAnOutageAndInABackup(t *testing.T) {
+	c := newDated(t)
+	lease(t, c.node("n1"), "leased")
+	lease(t, c.node("n1"), "stream")
+	c.write("setex otp 600 1", "setex session 7200 1", "hset h a 1 b 2", "hexpire h 600 fields 1 a", "expire stream 600")
+	b, err := c.node("n1").Backup(testContext(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored := filepath.Join(t.TempDir(), "restored")
+	if _, err = restoreBackup(b, restored); errors.Join(err, b.Close()) != nil {
+		t.Fatal(err)
+	}
+	check := func() {
+		t.Helper()
+		c.expect("exists otp stream", 0, 0)
+		c.expect("hlen h", 1, 1)
+		c.expect("ttl session", 3400, 3600)
+		if r := must(t, c.node("n1"), Proposal{Command: receiveCommand("leased", "g", 1)}); len(r.Deliveries) != 0 {
+			t.Error("the lease has ended")
+		}
+		c.agree()
+		if c.node("n1").HasTopic("stream") {
+			t.Error("the stream is still a topic")
+		}
+	}
+	(&scrubbed{cluster: c.cluster}).checkpoint()
+	c.outage(time.Hour)
+	c.start("n1")
+	if got := c.number(c.node("n1").StaleQuery(keyQuery("exists otp session"))); got != 1 {
+		t.Errorf("a stale read without a quorum finds %d keys, want 1", got)
+	}
+	c.start("n2")
+	check()
+
+	c.outage(0)
+	c.dirs["n1"] = restored
+	c.start("n1")
+	check()
+}
+
+func TestOneWrongClockErasesNoKeys(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, wrong := range []time.Duration{year, -year} {
+		t.Run(wrong.String(), func(t *testing.T) {
+			c := newDated(t)
+			c.write("setex relative 7200 1")
+			c.outage(0)
+			c.step(wrong, "n1")
+			c.start("n1", "n2")
+			c.makeLeader("n1")
+			c.write("incr absolute", fmt.Sprint("expireat absolute ", time.Now().Unix()+7200))
+			c.expect("exists relative absolute", 2, 2)
+
+			c.outage(time.Hour)
+			c.step(-wrong, "n1")
+			c.start(founders...)
+			c.expect("ttl relative", 3400, 3600)
+			c.expect("ttl absolute", 3400, 3700)
+		})
+	}
+}
+
+func TestClockStepIsNoDowntime(t *testing.T) {
+	c := newDated(t)
+	c.write("setex k 600 1")
+	offset := c.node("n1").replica.Engine.Integrity().(interface{ DateOffset() int64 }).DateOffset
+	c.agree()
+	before := offset()
+	c.eventually("every clock to follow the leader's", func() bool {
+		return c.node("n1").replica.Clock.Continuous() && c.node("n2").replica.Clock.Continuous() && c.node("n3").replica.Clock.Continuous()
+	})
+	c.step(time.Hour, founders...)
+	c.leaderBut(c.leader())
+	c.expect("ttl k", 400, 600)
+	c.eventually("the new date", func() bool { return offset() > before+time.Minute.Milliseconds() })
+	c.outage(0)
+	c.start(founders...)
+	c.expect("ttl k", 400, 600)
+}
