@@ -187,7 +187,7 @@ var catalogue = [codeCount]Info{
 	DeliveryRateLimit:   {"delivery_rate_limit", 429, None, "the consumer group or the message key has reached its delivery rate", "try again after Retry-After seconds"},
 	Moved:               {"moved", 409, None, "the topic has been moved or spread to other cells", "use it over HTTP, through any node"},
 	CellUnavailable:     {"cell_unavailable", 503, None, "a cell that the request needs is unavailable", "try again; to see which cell is down, run tercet cell list"},
-	Unreadable:          {"unreadable", 503, None, "stored data cannot be read now", "try again; tercet doctor or the node's log names the file"},
+	Unreadable:          {"unreadable", 503, None, "stored data cannot be read now", "try again; for the file, see the node's log or run tercet doctor"},
 }
 
 // Info returns the catalogue's entry; an unknown code reads as Internal.
