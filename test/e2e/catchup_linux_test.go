@@ -95,7 +95,11 @@ func TestSnapshotsBetweenReleases(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
 	beside(t)
-	released := harness.ReleasedBinary(t)
+	t.Run("with packs", func(t *testing.T) { exchangeSnapshots(t, harness.BinaryOfRelease(t, "0.3.0")) })
+	t.Run("latest", func(t *testing.T) { exchangeSnapshots(t, harness.ReleasedBinary(t)) })
+}
+
+func exchangeSnapshots(t *testing.T, released string) {
 	c := harness.Start(t, harness.Options{Binary: released})
 	n := c.Node("n3")
 	leaveBehind(t, c, n)

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// TestReleasedCellsUpgrade upgrades three cells of the latest release one at a time. They have a
+// TestReleasedCellsUpgrade upgrades three cells of 0.3.0 one at a time. They have a
 // moved topic, a spread one, and a command that waits for a cell which is down. Their tables hold
 // the nodes' addresses, so the released binary writes this state in each run.
 func TestReleasedCellsUpgrade(t *testing.T) {
@@ -19,21 +19,7 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 	t.Parallel()
 	var cells []*harness.Node
 	for range 3 {
-		cells = append(cells, harness.Start(t, options(1, harness.ReleasedBinary(t))).Nodes[0])
-	}
-	awaitUp := func(from *harness.Node, count int) *session {
-		t.Helper()
-		from.WaitReady()
-		s := &session{t: t, node: from, http: from.NewClient()}
-		t.Cleanup(s.http.Close)
-		harness.Until(t, 10*time.Second, fmt.Sprint(count, " cells"), func() error {
-			list := decode[wire.Cells](t, s.call("GET /v1/cells", "")).Cells
-			if up := slices.DeleteFunc(list, func(c wire.Cell) bool { return !c.Up }); len(up) != count {
-				return fmt.Errorf("%+v", up)
-			}
-			return nil
-		})
-		return s
+		cells = append(cells, harness.Start(t, options(1, harness.BinaryOfRelease(t, "0.3.0"))).Nodes[0])
 	}
 	sent := map[string][]string{}
 	publish := func(s *session, body string) {
@@ -48,7 +34,7 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 	}
 	publishEverywhere := func() {
 		for i, n := range cells {
-			publish(awaitUp(n, 3), fmt.Sprint("through ", i))
+			publish(awaitCells(t, n, 3), fmt.Sprint("through ", i))
 		}
 	}
 
@@ -67,7 +53,7 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 
 	// The group's creation waits for cell 2, which first returns with the new binary.
 	cells[2].Kill()
-	waiting := awaitUp(cells[0], 2).receive("spread", "waiting", 1, nil)
+	waiting := awaitCells(t, cells[0], 2).receive("spread", "waiting", 1, nil)
 	if len(waiting) != 1 {
 		t.Fatalf("the first receive got %d messages", len(waiting))
 	}
@@ -78,11 +64,11 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 		n.WaitReady()
 	}
 	restart(cells[1])
-	awaitUp(cells[1], 2)
+	awaitCells(t, cells[1], 2)
 	restart(cells[0])
 	restart(cells[2])
 	publishEverywhere()
-	mixed := awaitUp(cells[1], 3)
+	mixed := awaitCells(t, cells[1], 3)
 	mixed.publish("emptied", "purged")
 	mixed.cli("topic move emptied 2")
 	mixed.call("POST /v1/topics/emptied/purge", "")
@@ -94,13 +80,13 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 		t.Errorf("after a purge and a seek at the old level: %s", got)
 	}
 	mixed.call("DELETE /v1/topics/emptied", "")
-	awaitUp(cells[0], 3).cli("cluster finalize")
+	awaitCells(t, cells[0], 3).cli("cluster finalize")
 	for _, n := range cells {
 		restart(n)
 	}
 	publishEverywhere()
 
-	s := awaitUp(cells[2], 3)
+	s := awaitCells(t, cells[2], 3)
 	publish(s, "before cells") // the first cell still has this idempotency key
 	s.ok("release with an old receipt handle", s.http.Extend(t.Context(), "spread", "waiting", waiting[0].Receipt, 0))
 	for topic, open := range map[string][]int{"moved": {1}, "spread": {0, 1, 2}} {
@@ -127,5 +113,64 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 		return nil
 	})
 	cells[1].Kill()
-	awaitUp(cells[0], 2).cli("group set moved early --max-deliveries 8")
+	awaitCells(t, cells[0], 2).cli("group set moved early --max-deliveries 8")
+}
+
+// TestReleasedDesiredStateUpgrades upgrades two cells whose route has the counters of a cell that left it, and a setting that one cell has
+// not applied.
+func TestReleasedDesiredStateUpgrades(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	first, second := harness.Start(t, options(1, harness.ReleasedBinary(t))).Nodes[0], harness.Start(t, options(1, harness.ReleasedBinary(t))).Nodes[0]
+	s := connect(t, first)
+	s.cli("cell add " + second.URL())
+	s.publish("moved", "early")
+	s.drain("moved", "g", nil, "early")
+	s.cli("topic move moved 1")
+	s.call("POST /v1/topics/moved/purge", "")
+	harness.Until(t, time.Minute, "the first cell to leave the route", func() error {
+		if r := decode[wire.TopicRoute](t, s.call("GET /v1/topics/moved/route", "")); len(r.Draining) > 0 || r.Changing {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
+	s.publish("moved", "late")
+	second.Kill()
+	awaitCells(t, first, 1).cli("group set moved g --max-deliveries 8")
+
+	for _, finalize := range []bool{true, false} {
+		for _, n := range []*harness.Node{first, second} {
+			n.Kill()
+			n.Binary = harness.Binary(t)
+			n.Start()
+		}
+		awaitCells(t, first, 2)
+		s = awaitCells(t, second, 2)
+		harness.Until(t, 10*time.Second, "the setting and the counters", func() error {
+			if g := decode[wire.Group](t, s.call("GET /v1/topics/moved/groups/g?rates=false", "")); g.Settings.MaxDeliveries != 8 || g.Acknowledged != 1 {
+				return fmt.Errorf("%+v", g)
+			}
+			return nil
+		})
+		if finalize {
+			s.cli("cluster finalize")
+		}
+	}
+	s.drain("moved", "g", nil, "late")
+}
+
+// awaitCells waits until a node sees that many cells up.
+func awaitCells(t *testing.T, from *harness.Node, count int) *session {
+	t.Helper()
+	from.WaitReady()
+	s := &session{t: t, node: from, http: from.NewClient()}
+	t.Cleanup(s.http.Close)
+	harness.Until(t, 10*time.Second, fmt.Sprint(count, " cells"), func() error {
+		list := decode[wire.Cells](t, s.call("GET /v1/cells", "")).Cells
+		if up := slices.DeleteFunc(list, func(c wire.Cell) bool { return !c.Up }); len(up) != count {
+			return fmt.Errorf("%+v", up)
+		}
+		return nil
+	})
+	return s
 }

@@ -29,6 +29,8 @@ type dataset struct {
 	Holder string
 	// Responses maps read-only requests to what the released binary returned.
 	Responses map[string]any
+	// reads are further requests to record.
+	reads []string
 }
 
 const (
@@ -129,6 +131,9 @@ func populate(s *session, name string) *dataset {
 	if d.Level >= feature.Level4 {
 		d.populateLevel4(s)
 	}
+	if d.Level >= feature.Level5 {
+		d.populateLevel5(s)
+	}
 	s.call("POST /v1/clock/advance", `{"seconds":120,"waitSeconds":0}`)
 	return d
 }
@@ -161,7 +166,7 @@ func (d *dataset) record(s *session) {
 		}
 	}
 	d.Responses = map[string]any{}
-	for _, request := range requests {
+	for _, request := range append(requests, d.reads...) {
 		d.Responses[d.expand(request)] = s.observe(d.expand(request))
 	}
 }
@@ -202,6 +207,9 @@ func normalize(v any) any {
 		}
 		for _, key := range []string{"idle", "inactive", "parkedAt", "lastLostAt"} {
 			delete(v, key)
+		}
+		if state := v["state"]; v["group"] != nil && (state == "lost" || state == "acknowledged") {
+			return map[string]any{"state": state, "reason": v["reason"]} // the rest of a timeline is only in the leader's memory
 		}
 		if _, parked := v["reason"]; parked {
 			delete(v, "expiresAt") // converted from cluster time, so it moves by the downtime
@@ -277,6 +285,9 @@ func use(s *session, datasets ...*dataset) {
 		}
 		if d.Level >= feature.Level4 {
 			d.useLevel4(s)
+		}
+		if d.Level >= feature.Level5 {
+			d.useLevel5(s)
 		}
 	}
 	s.call("POST /v1/clock/advance", `{"seconds":7200,"waitSeconds":0}`)
