@@ -1,10 +1,12 @@
 package benchcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"text/tabwriter"
 	"time"
@@ -14,22 +16,30 @@ import (
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/wal/disk"
 )
 
-const summaryMessageBytes = 1024
+const (
+	summaryMessageBytes = 1024
+	// summaryDuration is the default of --duration. The loads' message limits grow in proportion to a longer one.
+	summaryDuration = 3 * time.Second
+	// summaryLogBytes is the space of three nodes' logs, which a longer run does not raise.
+	summaryLogBytes = 2 << 30
+)
 
 // summaryLoads run in order on one cluster. Batches come first, because they fill a new node's log
-// soonest, and leave the backlog that the consumers read.
+// soonest, and leave the backlog that the consumers read. Messages limits each load, so that a faster
+// machine needs no more space.
 var summaryLoads = []struct {
 	name string
 	via  bench.Via
 	bench.Workload
 }{
-	{"HTTP, 16 clients, batches of 100", bench.ViaHTTP, bench.Workload{Topic: "backlog", Publishers: 16, Batch: 100}},
-	{"HTTP, 256 clients", bench.ViaHTTP, bench.Workload{Topic: "http", Publishers: 256}},
-	{"HTTP, 1 client", bench.ViaHTTP, bench.Workload{Topic: "http", Publishers: 1}},
-	{"Valkey, 256 clients", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 256}},
-	{"Valkey, 1 client", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 1}},
+	{"HTTP, 16 clients, batches of 100", bench.ViaHTTP, bench.Workload{Topic: "backlog", Publishers: 16, Batch: 100, Messages: 250_000}},
+	{"HTTP, 256 clients", bench.ViaHTTP, bench.Workload{Topic: "http", Publishers: 256, Messages: 60_000}},
+	{"HTTP, 1 client", bench.ViaHTTP, bench.Workload{Topic: "http", Publishers: 1, Messages: 5000}},
+	{"Valkey, 256 clients", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 256, Messages: 60_000}},
+	{"Valkey, 1 client", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 1, Messages: 5000}},
 	{"HTTP, 16 clients, batches of 100", bench.ViaHTTP,
 		bench.Workload{Topic: "backlog", Consumers: 16, Group: "g", ReceiveMax: 100, Sequential: true}},
 }
@@ -61,7 +71,8 @@ func (a *app) benchSummaryCommand() *cobra.Command {
 		Short: "Measure throughput, latency and durability in about a minute",
 		Long: `Starts three nodes and measures publishing and consuming with clients on sockets. On a second cluster it
 then kills the leader, and then all nodes, under load, and reads every acknowledged message back. The exit
-code is 1 if one is missing. Each row is a run of 'tercet bench publish'.
+code is 1 if one is missing. Each row is a run of 'tercet bench publish'. It needs about 3 GiB of
+free space, and more with a longer --duration.
 
 A kill leaves the kernel's cache intact. 'tercet bench durability' also simulates power loss.`,
 		Example: cli.Examples(`
@@ -72,6 +83,9 @@ A kill leaves the kernel's cache intact. 'tercet bench durability' also simulate
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if duration <= 0 || duration > time.Minute {
 				return cli.Usage(fmt.Errorf("--duration %s: want more than 0 and at most 1m", duration))
+			}
+			if err := checkSummarySpace(cmp.Or(cluster.dir, os.TempDir()), duration); err != nil {
+				return err
 			}
 			r := &summary{Version: a.Version}
 			err := a.withCluster(cmd.Context(), &cluster, false, func(ctx context.Context, s *bench.Subject) error {
@@ -87,8 +101,26 @@ A kill leaves the kernel's cache intact. 'tercet bench durability' also simulate
 		},
 	}
 	cluster.register(cmd)
-	cmd.Flags().DurationVar(&duration, "duration", 3*time.Second, "how long to measure each way of publishing")
+	cmd.Flags().DurationVar(&duration, "duration", summaryDuration, "about how long to measure each way of publishing; a fast machine ends sooner")
 	return cmd
+}
+
+// messageLimit returns how many messages load i may publish after its warm-up, which adds a tenth.
+func messageLimit(i int, duration time.Duration) int64 {
+	return max(10, summaryLoads[i].Messages*duration.Milliseconds()/summaryDuration.Milliseconds())
+}
+
+func checkSummarySpace(dir string, duration time.Duration) error {
+	need := int64(summaryLogBytes)
+	for i := range summaryLoads {
+		need += 3 * messageLimit(i, duration) * summaryMessageBytes * 5 / 4 // with the warm-up and the encoding
+	}
+	free, err := disk.OS().Free(dir)
+	if err == nil && free < need {
+		err = fmt.Errorf("the run needs %s in %s, where %s are free; choose another --dir or a shorter --duration",
+			bench.FormatBytes(need), dir, bench.FormatBytes(free))
+	}
+	return err
 }
 
 func loadName(i int) string {
@@ -103,21 +135,29 @@ func (r *summary) announce(progress io.Writer, step string) {
 }
 
 func (r *summary) measure(ctx context.Context, s *bench.Subject, duration time.Duration, progress io.Writer) error {
+	// With a directory, Measure would ask for room for the logs again before each load.
+	nodes := *s
+	nodes.Dir = ""
 	for i, load := range summaryLoads {
 		r.announce(progress, loadName(i))
-		w := load.Workload
-		w.Size, w.Batch, w.Retention = summaryMessageBytes, max(1, w.Batch), limits.RetentionDefault
-		w.Warmup, w.Duration = duration/6, duration
-		if i == 0 {
-			w.Warmup = duration
+		run := func(messages int64) (*bench.Report, error) {
+			ctx, cancel := context.WithTimeout(ctx, time.Minute+10*duration) // a cluster that refuses would never reach the count
+			defer cancel()
+			w := load.Workload
+			w.Size, w.Batch, w.Retention, w.Messages = summaryMessageBytes, max(1, w.Batch), limits.RetentionDefault, messages
+			return bench.Measure(ctx, &nodes, bench.Plan{Workload: w, Via: load.via})
 		}
-		if w.Consumers > 0 {
-			w.Messages = r.Loads[0].Result.Messages
+		var report *bench.Report
+		var err error
+		if limit := messageLimit(i, duration); load.Consumers > 0 {
+			report, err = run(r.Loads[0].Result.Messages)
+		} else if report, err = run(limit / 10); err == nil { // the warm-up's rate tells how many messages take the duration
+			report, err = run(min(limit, 1+int64(report.MessagesPerSecond*duration.Seconds())))
 		}
-		report, err := bench.Measure(ctx, s, bench.Plan{Workload: w, Via: load.via})
 		if err != nil {
 			return fmt.Errorf("%s: %w", loadName(i), err)
 		}
+		report.Machine = bench.ThisMachine(s.Dir)
 		r.Loads = append(r.Loads, report)
 	}
 	return nil

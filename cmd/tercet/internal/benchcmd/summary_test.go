@@ -1,6 +1,7 @@
 package benchcmd
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -31,5 +32,11 @@ func TestUnfinishedPauseIsALowerBound(t *testing.T) {
 	f.Timeline[30].Acknowledged = 1
 	if got := pauseText(f); got != "2.0 s" {
 		t.Errorf("with one: %q", got)
+	}
+}
+
+func TestSummaryChecksTheFreeSpace(t *testing.T) {
+	if err := checkSummarySpace(t.TempDir(), 1000*time.Hour); err == nil || !strings.Contains(err.Error(), "are free") {
+		t.Errorf("a run that needs a petabyte: %v", err)
 	}
 }
