@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -109,12 +110,26 @@ the tokens of the --config file.`,
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			o.Flags = withoutSecrets(cmd.Flags())
 			return a.server(cmd.Context(), &o)
 		},
 	}
 	o.register(cmd.Flags())
 	cmd.Flags().BoolVar(&o.checkOnly, "check-config", false, "check the settings and the files they name, then exit; opens no port and changes no data")
 	return cmd
+}
+
+// withoutSecrets returns the flags' values, except tokens and URLs that have a user or a query.
+func withoutSecrets(flags *pflag.FlagSet) map[string]string {
+	values := map[string]string{}
+	flags.VisitAll(func(f *pflag.Flag) {
+		value := f.Value.String()
+		if kind, _ := pflag.UnquoteUsage(f); kind == "token" && value != "" || strings.ContainsAny(value, "@?") {
+			value = "(redacted)"
+		}
+		values[f.Name] = value
+	})
+	return values
 }
 
 func (o *serverOptions) checkUpstream() error {

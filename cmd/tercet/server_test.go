@@ -318,3 +318,17 @@ func TestOfflineMistakes(t *testing.T) {
 		}
 	}
 }
+
+func TestReportedFlagsHaveNoSecrets(t *testing.T) {
+	flags := new(app).serverCommand().Flags()
+	err := flags.Parse([]string{"--zone=a", "--peer-token=hunter2", "--upstream=rediss://u:hunter2@cache:6379", "--neighbour=cle1=https://h?key=hunter2"})
+	values := withoutSecrets(flags)
+	if err != nil || values["zone"] != "a" {
+		t.Fatal(values, err)
+	}
+	for name, value := range values {
+		if strings.Contains(value, "hunter2") {
+			t.Errorf("--%s is reported as %s", name, value)
+		}
+	}
+}

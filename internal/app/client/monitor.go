@@ -20,7 +20,12 @@ func (c *Client) Servers() []string {
 
 // Metrics returns the Prometheus metrics of the server at a base URL, which need not be one of Servers. It does not retry.
 func (c *Client) Metrics(ctx context.Context, base string) ([]byte, error) {
-	res, err := c.getAt(ctx, base, "/metrics")
+	return c.ReadAt(ctx, base, "/metrics")
+}
+
+// ReadAt returns the body of a GET at a base URL, like Metrics.
+func (c *Client) ReadAt(ctx context.Context, base, path string) ([]byte, error) {
+	res, err := c.getAt(ctx, base, path)
 	if err != nil {
 		return nil, err
 	}

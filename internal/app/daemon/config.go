@@ -58,6 +58,9 @@ type Config struct {
 	// ConsoleKill lets the console kill the process. `tercet dev` sets it.
 	ConsoleKill bool
 
+	// Flags are the settings that `tercet debug` collects. They hold no secrets.
+	Flags map[string]string
+
 	Version string
 	Logger  hclog.Logger
 	// Hangups makes the node read its certificates and tokens again. It may be nil.

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/debug"
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/app/region"
 	regionapi "tercet.dev/tercet/internal/app/region/api"
@@ -258,6 +259,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 			n.console.Extension(),
 			nodecert.Extension(n.Raft),
 			backup.Extension(n.Raft),
+			debug.Extension(c.Flags),
 			n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 			n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.Raft, c.Valkey.ACL)), ""),
 			n.cells.Extension(),

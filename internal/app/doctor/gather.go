@@ -52,6 +52,8 @@ type Facts struct {
 // Node is a member with its metrics.
 type Node struct {
 	wire.ClusterNode
+	// URL is where the node responded, or else its advertised address.
+	URL string
 	// Metrics is nil if Err is set.
 	Metrics Metrics
 	Err     error
@@ -113,7 +115,7 @@ func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode
 	scheme, _, _ := strings.Cut(c.Server(), "://")
 	var first error
 	for i, base := range append([]string{scheme + "://" + member.HTTP}, c.Servers()...) {
-		n := Node{ClusterNode: member, Asked: time.Now()}
+		n := Node{ClusterNode: member, URL: base, Asked: time.Now()}
 		scrape, cancel := context.WithTimeout(ctx, scrapeTimeout)
 		text, err := c.Metrics(scrape, base)
 		cancel()
@@ -135,7 +137,7 @@ func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode
 			break
 		}
 	}
-	return Node{ClusterNode: member, Err: first}
+	return Node{ClusterNode: member, URL: scheme + "://" + member.HTTP, Err: first}
 }
 
 // gatherGroups finds the groups that have lost messages, and the active ones with an unacknowledged message from before the cutoff.

@@ -15,6 +15,8 @@ import (
 	"tercet.dev/tercet/internal/app/doctor"
 )
 
+const stuckAfterDefault = 15 * time.Minute
+
 func (a *app) doctorCommand() *cobra.Command {
 	var conn cli.Connection
 	var stuckAfter time.Duration
@@ -54,7 +56,7 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 		}),
 	}
 	conn.Register(cmd)
-	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", 15*time.Minute, "report groups whose oldest unacknowledged message is this old")
+	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", stuckAfterDefault, "report groups whose oldest unacknowledged message is this old")
 	return cmd
 }
 
