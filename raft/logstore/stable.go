@@ -37,7 +37,12 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 	case raftTerm:
 		// Raft rewrites its term at every start, so skip an unchanged one. Writers hold the lock until their fsync ends, so the value read
 		// here is durable.
-		if have, err := s.uint64(keyTerm); err == nil && have == v && v != 0 {
+		switch have, err := s.uint64(keyTerm); {
+		case err != nil:
+			return err
+		case v < have:
+			return fmt.Errorf("the term cannot go back from %d to %d", have, v)
+		case v == have && v != 0:
 			return nil
 		}
 		if err := s.o.Shard.SetStable(keyTerm, binary.LittleEndian.AppendUint64(nil, v)); err != nil {

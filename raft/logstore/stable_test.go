@@ -162,3 +162,11 @@ func (w testWriter) Write(p []byte) (int, error) {
 	w.t.Log(string(p))
 	return len(p), nil
 }
+
+func TestTermNeverGoesBack(t *testing.T) {
+	r := newRig(t, base(3))
+	r.set(raftTerm, 7)
+	if err := r.SetUint64([]byte(raftTerm), 6); err == nil || r.number(raftTerm) != 7 {
+		t.Errorf("term %d, error %v", r.number(raftTerm), err)
+	}
+}

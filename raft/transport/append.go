@@ -239,7 +239,8 @@ func (p *pipeline) begin(term uint64) error {
 		return p.mu.broken
 	}
 	if p.mu.tenure != nil {
-		return nil
+		// After the term, Raft may have built the request from a log that the next leader has changed.
+		return context.Cause(p.mu.tenure.ctx)
 	}
 	n, err := p.t.enter(term)
 	if err != nil {

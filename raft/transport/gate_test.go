@@ -405,61 +405,12 @@ func TestBusyRaftBlocksNobody(t *testing.T) {
 	}
 }
 
-// TestHeartbeats: they pass beside everything else, count for reads and not for the watermark.
-func TestHeartbeats(t *testing.T) {
-	ms := members(t, 2)
-	leader, follower := ms[0], ms[1]
-	beat := &hraft.AppendEntriesRequest{RPCHeader: leader.header(), Term: 5}
-	var resp hraft.AppendEntriesResponse
-	if err := leader.AppendEntries(follower.id, "", beat, &resp); err == nil {
-		t.Error("answered without raft")
-	}
-	follower.SetHeartbeatHandler(func(rpc hraft.RPC) {
-		a := rpc.Command.(*hraft.AppendEntriesRequest)
-		if string(a.ID) != string(leader.id) || follower.DecodePeer(a.Addr) != leader.LocalAddr() || !isHeartbeat(a) {
-			t.Errorf("got %+v", a)
-		}
-		rpc.Respond(&hraft.AppendEntriesResponse{Term: a.Term, LastLog: 77, Success: true}, nil)
-	})
-	// The follower's disk and raft are stuck; its heartbeats are not.
-	follower.disk.append(9)
-	follower.disk.stall(time.Hour)
-	before := time.Now()
-	if err := leader.AppendEntries(follower.id, "", beat, &resp); err != nil || !resp.Success || resp.Term != 5 {
-		t.Errorf("%+v, %v", resp, err)
-	}
-	if m := leader.marks.Match(follower.id); m != 0 {
-		t.Errorf("a heartbeat proved %d", m)
-	}
-	if term, at := leader.marks.Confirmed(); term != 5 || at.Before(before) {
-		t.Errorf("confirmed %s in term %d", at, term)
-	}
-	none(t, follower.Consumer(), "a heartbeat stood in raft's queue")
-	follower.SetHeartbeatHandler(func(hraft.RPC) {}) // raft is stopping
-	if err := leader.AppendEntries(follower.id, "", beat, &resp); err == nil {
-		t.Error("an answer from a stopped raft")
-	}
-	follower.SetHeartbeatHandler(func(rpc hraft.RPC) {
-		rpc.Respond(&hraft.AppendEntriesResponse{Term: 9}, nil)
-	})
-	_, was := leader.marks.Confirmed()
-	if err := leader.AppendEntries(follower.id, "", beat, &resp); err != nil || resp.Term != 9 || resp.Success {
-		t.Errorf("%+v, %v", resp, err)
-	}
-	if _, at := leader.marks.Confirmed(); !at.Equal(was) {
-		t.Error("an answer from a newer term confirmed this one")
-	}
-}
-
 // TestStalledDisk: a node whose disk does not sync neither leads nor campaigns, and goes on when it does again.
 func TestStalledDisk(t *testing.T) {
 	ms := members(t, 2)
 	leader, follower := ms[0], ms[1]
 	leader.disk.sync(9)
 	follower.disk.sync(9)
-	follower.SetHeartbeatHandler(func(rpc hraft.RPC) {
-		rpc.Respond(&hraft.AppendEntriesResponse{Term: 5, Success: true}, nil)
-	})
 	p := leader.open(t, follower)
 	push(t, p, leader.request(5, 0, 1))
 	follower.accept(t)

@@ -51,6 +51,12 @@ func (t *Transport) handOver(rpc hraft.RPC) bool {
 	}
 }
 
+// Deliver queues a request for this node's own Raft, as if a peer had sent it, and discards the response.
+// Like any request, it is lost if the queue is full.
+func (t *Transport) Deliver(request hraft.WithRPCHeader) {
+	t.handOver(hraft.RPC{Command: request, RespChan: make(chan hraft.RPCResponse, 1)})
+}
+
 // take passes a small request to Raft and sends Raft's response. Votes need not wait for the disk here: the stable store syncs the term and
 // the vote before Raft responds, and that also syncs all earlier entries, which are in the same WAL.
 func take[Req, Resp any](t *Transport, r *peer.Request, decode func(peer.ID, []byte) (*Req, error), encode func(*Resp) []byte) error {
@@ -94,59 +100,6 @@ func (t *Transport) spawn(f func()) error {
 	}
 	t.wg.Go(f)
 	return nil
-}
-
-// beat is a received heartbeat that is queued for Raft.
-type beat struct {
-	r   *peer.Request
-	req *hraft.AppendEntriesRequest
-}
-
-func (t *Transport) takeHeartbeat(r *peer.Request) error {
-	req, err := decodeHeartbeat(r.Session.Remote().ID, r.Body)
-	if err != nil {
-		return err
-	}
-	select {
-	case t.beats <- &beat{r, req}:
-	default:
-		r.Fail(peer.CodeBusy, "the heartbeat queue is full")
-	}
-	return nil
-}
-
-// serveHeartbeats passes heartbeats to Raft separately from other requests, so that a busy follower does not suspect the leader. It
-// runs in its own goroutine rather than the connection's, because Raft may have to sync a new term to disk.
-//
-// A follower responds even if its disk is stalled. The response only states the follower's term, which is still true. Withholding it
-// would cost a healthy leader its lease and its reads, and would help no commit.
-func (t *Transport) serveHeartbeats() {
-	for {
-		var b *beat
-		select {
-		case b = <-t.beats:
-		case <-t.ctx.Done():
-			return
-		}
-		handler := t.heartbeat.Load()
-		if handler == nil {
-			b.r.Fail(peer.CodeUnbound, "raft has not started")
-			continue
-		}
-		answer := make(chan hraft.RPCResponse, 1)
-		(*handler)(hraft.RPC{Command: b.req, RespChan: answer})
-		select {
-		case a := <-answer:
-			if resp, ok := a.Response.(*hraft.AppendEntriesResponse); ok && a.Error == nil {
-				b.r.Reply(encodeAppendResponse(resp))
-			} else {
-				b.r.Fail(peer.CodeFailed, "raft did not respond")
-			}
-		default:
-			// Raft is shutting down and did not respond.
-			b.r.Fail(peer.CodeUnbound, "raft has stopped")
-		}
-	}
 }
 
 // responder sends the responses to one connection's AppendEntries requests, in order, each once its entries are on disk.

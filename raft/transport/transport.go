@@ -49,7 +49,7 @@ type Options struct {
 	// Mesh carries the frames, and Shard is the Raft group that this transport serves.
 	Mesh  *peer.Mesh
 	Shard uint16
-	// Address is where the other nodes reach this one, as the raft configuration has it.
+	// Address is where the other nodes reach this one, and is sent with every request.
 	Address hraft.ServerAddress
 	// Log and WAL are this node's log store and write-ahead log.
 	Log Log
@@ -108,6 +108,8 @@ type Transport struct {
 	o    Options
 	log  hclog.Logger
 	self peer.ID
+	// ownHeader is the header of the requests that the transport sends by itself.
+	ownHeader hraft.RPCHeader
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -115,8 +117,8 @@ type Transport struct {
 
 	consumer   chan hraft.RPC
 	inboxBytes atomic.Int64
-	heartbeat  atomic.Pointer[func(hraft.RPC)]
-	beats      chan *beat
+	beats      heartbeats
+	prober     prober
 	marks      *Watermark
 	frameLimit int
 
@@ -156,11 +158,10 @@ func New(o Options) *Transport {
 	t := &Transport{o: o, log: o.Logger.Named("transport"), self: o.Mesh.ID(), frameLimit: frameLimit}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.consumer = make(chan hraft.RPC, inboxMax)
-	t.beats = make(chan *beat, 64)
+	t.ownHeader = hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, Addr: encodeAddress(hraft.ServerID(t.self), o.Address)}
 	t.mu.tenures = make(map[*tenure]struct{})
 	t.mu.answers = make(map[*peer.Session]*responder)
 	t.marks = newWatermark(hraft.ServerID(t.self), t.ownDurable, o.OnAdvance)
-	t.wg.Go(t.serveHeartbeats)
 	o.Mesh.Bind(o.Shard, t)
 	return t
 }
@@ -195,8 +196,8 @@ func (t *Transport) ownDurable() uint64 {
 	return t.o.Log.Durable()
 }
 
-// ObserveTerm tells the transport that this node has entered a term, which aborts the waiting appends of earlier terms. It is meant as
-// logstore.Options.OnTerm.
+// ObserveTerm tells the transport that this node has entered a term, which aborts the waiting appends of earlier terms. Responses to
+// heartbeats state that term, so it must be called before Raft acts in it, as logstore.Options.OnTerm is.
 func (t *Transport) ObserveTerm(term uint64) {
 	t.mu.Lock()
 	t.mu.term = max(t.mu.term, term)
@@ -214,6 +215,7 @@ func (t *Transport) LeadershipLost(term uint64) { t.endTenures(term, ErrTermPass
 // The mesh's owner updates the peer table separately (see Peers).
 func (t *Transport) SetConfiguration(_ uint64, c hraft.Configuration) {
 	t.marks.SetConfiguration(c)
+	t.prober.configure(hraft.ServerID(t.self), c)
 }
 
 // Peers converts a configuration to a peer table for peer.Mesh.SetPeers.
@@ -307,11 +309,8 @@ func (t *Transport) waitUnstalled(ctx context.Context) error {
 // Consumer implements hraft.Transport.
 func (t *Transport) Consumer() <-chan hraft.RPC { return t.consumer }
 
-// LocalAddr implements hraft.Transport: the address the configuration has, not the one the listener is bound to.
+// LocalAddr implements hraft.Transport: the advertised address, not the one the listener is bound to.
 func (t *Transport) LocalAddr() hraft.ServerAddress { return t.o.Address }
-
-// SetHeartbeatHandler implements hraft.Transport.
-func (t *Transport) SetHeartbeatHandler(cb func(rpc hraft.RPC)) { t.heartbeat.Store(&cb) }
 
 // EncodePeer implements hraft.Transport. Raft remembers votes by these bytes, so they contain the identity.
 func (t *Transport) EncodePeer(id hraft.ServerID, addr hraft.ServerAddress) []byte {

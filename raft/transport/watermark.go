@@ -377,6 +377,12 @@ func (w *Watermark) aloneLocked() bool {
 // WaitConfirmed waits until a majority has responded, in the given term, to requests sent at or after since. It sends nothing itself
 // and relies on Raft's heartbeats, which Raft.VerifyLeader can trigger at once. The error is ErrTermPassed or the context's.
 func (w *Watermark) WaitConfirmed(ctx context.Context, term uint64, since time.Time) error {
+	_, err := w.awaitConfirmed(ctx, term, since, nil)
+	return err
+}
+
+// awaitConfirmed is WaitConfirmed, but returns false when timeout fires.
+func (w *Watermark) awaitConfirmed(ctx context.Context, term uint64, since time.Time, timeout <-chan time.Time) (ended bool, err error) {
 	for {
 		w.mu.Lock()
 		now, alone, at := w.mu.term, w.aloneLocked(), w.confirmedLocked()
@@ -384,14 +390,16 @@ func (w *Watermark) WaitConfirmed(ctx context.Context, term uint64, since time.T
 		w.mu.Unlock()
 		switch {
 		case now != term || term <= over:
-			return ErrTermPassed
+			return true, ErrTermPassed
 		case alone || !at.IsZero() && !at.Before(since):
-			return nil
+			return true, nil
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return true, context.Cause(ctx)
+		case <-timeout:
+			return false, nil
 		}
 	}
 }

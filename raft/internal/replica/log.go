@@ -23,6 +23,15 @@ type Log struct {
 // Last returns the last index of the log.
 func (l *Log) Last() uint64 { return l.Shard.Last() }
 
+// lastEntry returns the log's last entry, or the applied one if the log is empty.
+func (r *Replica) lastEntry() (index, term uint64) {
+	var l hraft.Log
+	if r.Log.Store.GetLog(r.Log.Last(), &l) != nil {
+		return r.Engine.Applied()
+	}
+	return l.Index, l.Term
+}
+
 // GetLog implements hraft.LogStore. Raft would panic on an entry that it cannot read, so a read error stops the node cleanly and exits
 // Raft's goroutine instead.
 func (l *Log) GetLog(index uint64, e *hraft.Log) error {
@@ -72,7 +81,10 @@ var CurrentTerm = []byte("CurrentTerm")
 func (r *Replica) Bootstrap(c hraft.Configuration) error {
 	r.log.Info("bootstrapping the cluster", "members", describe(c))
 	r.bootstrapped = true
-	err := r.Log.SetUint64(CurrentTerm, 1)
+	term, err := r.Log.GetUint64(CurrentTerm)
+	if err == nil {
+		err = r.Log.SetUint64(CurrentTerm, max(term, 1))
+	}
 	if err == nil {
 		err = r.Log.StoreLog(&hraft.Log{Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: hraft.EncodeConfiguration(c)})
 	}

@@ -19,9 +19,7 @@ func (r *Replica) checkQuorum(ctx context.Context, since time.Time) error {
 	if term == 0 {
 		return hraft.ErrNotLeader
 	}
-	// VerifyLeader only triggers immediate heartbeats. Its result is not used, because it also counts responses to earlier requests.
-	r.Raft.VerifyLeader()
-	return r.trans.Load().Watermark().WaitConfirmed(ctx, term, since)
+	return r.trans.Load().ConfirmLeadership(ctx, term, since)
 }
 
 // StaleQuery reads this node's applied state, which may lag behind acknowledged writes.
