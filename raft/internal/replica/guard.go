@@ -16,8 +16,9 @@ import (
 
 // guard is the state that the guarded stores share.
 type guard struct {
-	// installed is set from a snapshot install to the next append. Raft then deletes the whole log.
-	installed atomic.Bool
+	// installed stands for a snapshot's last entry, from the install to the next append. Raft deletes
+	// the whole log in that time.
+	installed atomic.Pointer[hraft.Log]
 	// inherited holds the leader's term boundaries within the snapshot being received.
 	inherited atomic.Pointer[[]divergence.Point]
 	// refusal is set once the replica has refused a leader, and is about to stop.
@@ -45,17 +46,47 @@ type guardedLog struct{ *Log }
 
 // DeleteRange implements hraft.LogStore. Raft compacts the log only after a snapshot install.
 func (l guardedLog) DeleteRange(from, through uint64) error {
-	if committed := l.r.committed(); from <= committed && !l.r.guard.installed.Load() {
+	if committed := l.r.committed(); from <= committed && l.r.guard.installed.Load() == nil {
 		return l.r.refuseLeader(fmt.Errorf("it has committed the entries %d to %d, which %s lacks",
 			from, committed, l.r.leaderName()))
 	}
 	return l.Log.DeleteRange(from, through)
 }
 
-// StoreLogs implements hraft.LogStore.
+// GetLog implements hraft.LogStore. It makes the entry of rewindLog look like a conflict.
+func (l guardedLog) GetLog(index uint64, e *hraft.Log) error {
+	if last := l.r.guard.installed.Load(); last != nil && index == last.Index {
+		*e = hraft.Log{Index: index, Type: hraft.LogNoop}
+		return nil
+	}
+	return l.Log.GetLog(index, e)
+}
+
+// StoreLogs implements hraft.LogStore. It does not store the entry of rewindLog.
 func (l guardedLog) StoreLogs(entries []*hraft.Log) error {
-	l.r.guard.installed.Store(false)
+	if last := l.r.guard.installed.Load(); last != nil && len(entries) > 0 {
+		if entries[0] == last {
+			return nil
+		}
+		if entries[0].Index != last.Index+1 {
+			return fmt.Errorf("entry %d does not follow the snapshot, which ends at %d", entries[0].Index, last.Index)
+		}
+		l.r.guard.installed.Store(nil)
+	}
 	return l.Log.StoreLogs(entries)
+}
+
+// rewindLog tells Raft that its log ends with the installed snapshot. The library deletes the log but
+// remembers its last entry. Unless the snapshot is beyond that, it rejects every append, and is sent
+// the same snapshot for ever. Only an append that replaces a conflicting entry makes it forget.
+func (r *Replica) rewindLog(last *hraft.Log) {
+	if r.Raft.LastIndex() < last.Index {
+		return
+	}
+	t := r.trans.Load()
+	addr, leader := r.Raft.LeaderWithID()
+	header := hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(leader), Addr: t.EncodePeer(leader, addr)}
+	t.Deliver(&hraft.AppendEntriesRequest{RPCHeader: header, Term: r.Raft.CurrentTerm(), Entries: []*hraft.Log{last}})
 }
 
 // guardedSnapshots is the snapshot store as Raft sees it.
@@ -82,8 +113,13 @@ func (r *Replica) checkSnapshot(snapshot divergence.Point) error {
 		return fmt.Errorf("%s is starting", r.cfg.ID)
 	}
 	committed := r.committed()
+	// A delayed snapshot must not delete what its sender has appended since, and may have committed.
+	needed := committed
+	if index, term := r.lastEntry(); term == r.Raft.CurrentTerm() {
+		needed = max(needed, index)
+	}
 	addr, _ := r.Raft.LeaderWithID()
-	theirs, err := r.cfg.AskHistory(string(addr), committed)
+	theirs, err := r.cfg.AskHistory(string(addr), needed)
 	if err != nil && committed > 0 {
 		return fmt.Errorf("comparing the committed entries with %s: %w", r.leaderName(), err)
 	}
@@ -94,8 +130,8 @@ func (r *Replica) checkSnapshot(snapshot divergence.Point) error {
 	if err := divergence.Fork(append(r.Points(), logged...), append(theirs, snapshot)); err != nil {
 		return r.refuseLeader(fmt.Errorf("it refused the snapshot of %s: %w", r.leaderName(), err))
 	}
-	if snapshot.Index < committed {
-		return fmt.Errorf("the snapshot ends at entry %d, and entry %d is committed", snapshot.Index, committed)
+	if snapshot.Index < needed {
+		return fmt.Errorf("the snapshot ends at entry %d, and entry %d may be committed", snapshot.Index, needed)
 	}
 	theirs = slices.DeleteFunc(theirs, func(p divergence.Point) bool { return p.Index > snapshot.Index })
 	r.guard.inherited.Store(&theirs)
@@ -105,7 +141,9 @@ func (r *Replica) checkSnapshot(snapshot divergence.Point) error {
 // installed is called on the apply goroutine once the engine has opened a received snapshot.
 func (m *machine) installed() {
 	m.last = Head(m.r.Engine)
-	m.r.guard.installed.Store(true)
+	last := &hraft.Log{Index: m.last.Index, Term: m.last.Term, Type: hraft.LogNoop}
+	m.r.guard.installed.Store(last)
+	m.r.rewindLog(last)
 	if points := m.r.guard.inherited.Swap(nil); points != nil {
 		m.r.addBoundaries(*points...)
 	}
