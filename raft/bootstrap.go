@@ -61,13 +61,16 @@ type introduction struct {
 	Cluster      string                   `json:"cluster,omitempty"`
 	Members      map[engine.NodeID]string `json:"members,omitempty"`
 	Leader       string                   `json:"leader,omitempty"`
+	// LeaderID is missing in the responses of older releases.
+	LeaderID engine.NodeID `json:"leaderId,omitempty"`
 	// Admitted is set in a response if the requesting node is a member of the cluster.
 	Admitted bool `json:"admitted,omitempty"`
 	// Applied says whether the answering node's applied configuration lists the asking node.
 	Applied membership `json:"applied,omitzero"`
 	// Known is set in a response to the ID of a member that has the requesting node's name but another data directory (incarnation).
 	Known engine.NodeID `json:"known,omitempty"`
-	// Taken is set in a response to the ID of a member that has another name but is listed at the requesting node's address.
+	// Taken is set in a response to the ID of a member that runs at the requesting node's address. Older
+	// releases go by the address in the configuration.
 	Taken engine.NodeID `json:"taken,omitempty"`
 	// NeedLevel is the cluster's feature level, set if the requesting node's release is too old for it.
 	NeedLevel uint32 `json:"needLevel,omitempty"`
@@ -152,26 +155,26 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	a.Members = make(map[engine.NodeID]string, len(config.Servers))
 	for _, s := range config.Servers {
 		id := engine.NodeID(s.ID)
-		a.Members[id] = string(s.Address)
+		a.Members[id] = n.addressOf(s)
 		switch {
 		case id == q.ID:
 			// A joining node stops asking once it is admitted, so report only a committed configuration: an uncommitted one may be lost.
 			a.Admitted = q.Want == "found" || n.isAppliedMember(id)
 		case datadir.NameOf(id) == datadir.NameOf(q.ID):
 			a.Known = id
-		case string(s.Address) == q.Addr:
+		case a.Members[id] == q.Addr && (id == n.id || n.mesh.Connected(peerID(id))):
 			a.Taken = id
 		}
 	}
 	if n.ready.Load() {
-		addr, _ := n.replica.Raft.LeaderWithID()
-		a.Leader = string(addr)
+		addr, id := n.replica.Raft.LeaderWithID()
+		a.Leader, a.LeaderID = string(addr), engine.NodeID(id)
 		switch {
 		case q.Level == nil || q.Want != "join":
 		case n.tooOld(*q.Level):
 			a.NeedLevel = n.replica.Engine.Level()
 		}
-		if q.Want == "join" && !a.Admitted && a.NeedLevel == 0 && validName(datadir.NameOf(q.ID)) {
+		if q.Want == "join" && !a.Admitted && a.Taken == "" && a.NeedLevel == 0 && validName(datadir.NameOf(q.ID)) {
 			n.joinersMu.Lock()
 			if _, known := n.joiners[datadir.NameOf(q.ID)]; known || len(n.joiners) < 64 {
 				n.joiners[datadir.NameOf(q.ID)] = joiner{id: q.ID, addr: q.Addr, at: n.now()}
@@ -454,8 +457,8 @@ func (n *Node) join(ctx context.Context, members []string) error {
 				return n.wiped(a)
 			}
 			last = fmt.Errorf("this node has not been added yet: run tercet cluster add %s --server URL", n.cfg.Name)
-			if taken := datadir.NameOf(a.Taken); taken != "" {
-				last = fmt.Errorf("%s is still listed at this node's address: if it is gone for good, run tercet cluster remove %s --server URL", taken, taken)
+			if a.Taken != "" {
+				last = fmt.Errorf("%s has the address %s: start this node with another --peer address", datadir.NameOf(a.Taken), n.cfg.PeerAddr)
 			}
 			if a.Leader != "" {
 				queue = append(queue, a.Leader)

@@ -109,7 +109,7 @@ func TestFoundingAfterAskingToJoin(t *testing.T) {
 	c.inSync(3)
 }
 
-// A node that comes in the place of a lost one, under another name, is told what it waits for.
+// A node that advertises a running member's address is told to change its own.
 func TestJoiningAtAnAddressThatIsTaken(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) { cfg.Peers = nil })
 	c.start("n1")
@@ -118,7 +118,7 @@ func TestJoiningAtAnAddressThatIsTaken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	said := &lineCounter{text: "tercet cluster remove n1"}
+	said := &lineCounter{text: "start this node with another --peer address"}
 	cfg := c.configOf("n2")
 	cfg.PeerAddr, cfg.PeerListeners, cfg.Join = c.addrs["n1"], []net.Listener{l}, []string{c.addrs["n1"]}
 	cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: said})

@@ -55,7 +55,11 @@ func (n *Node) sendStatus(id peer.ID, body []byte) {
 }
 
 func (n *Node) recordStatus(c directory.Status) {
+	_, before := n.directory.Get(c.ID)
 	n.directory.Put(c, n.now())
+	if before.IsZero() {
+		n.exchangeNow() // an early election may follow, and the leader must know of a full disk
+	}
 	if err := n.compare(c.ID, c.Points); err != nil {
 		n.stopDiverged(err)
 	}
@@ -88,7 +92,7 @@ func (n *Node) ownStatus(theirs uint64) directory.Status {
 		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.replica.Stalled(), Draining: n.draining.Load(),
 		Points:   append(n.replica.History.Digest(theirs), replica.Head(n.replica.Engine)),
 		Expected: n.directory.Invitations(n.now()), SnapshotShort: n.replica.SnapshotShort(),
-		SnapshotDelta: n.replica.WantsDelta()}
+		SnapshotDelta: n.replica.WantsDelta(), Connected: n.connectedPeers()}
 }
 
 // space returns the free bytes of the data directory, and the disk reserve: the free space below which publishes are refused.

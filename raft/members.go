@@ -25,8 +25,6 @@ import (
 //	ReplaceMember n2:  n2.old is removed ─ n2 is invited ─ n2.new asks … as above
 //	RemoveMember n3:   n3 is removed
 //
-//	n2 has moved:      n2 reports its new address ─ it responds there ─ the configuration is updated
-//
 // Invitations are spread in the nodes' status messages, so any leader can take the next step. An operator's call returns after the
 // first step. A zone has one voter (decision 11): a second node stays a non-voter until the first is removed.
 
@@ -68,25 +66,8 @@ func (n *Node) stepMembership() {
 		return
 	}
 	n.replica.StepZones()
-	if own := hraft.ServerAddress(n.cfg.PeerAddr); len(config.Servers) == 1 && config.Servers[0].Address != own {
-		// This is a single-node cluster whose address has changed, as when it first ran on loopback. Update the address in the
-		// configuration.
-		n.change("moving", func() hraft.IndexFuture { return n.replica.Raft.AddNonvoter(hraft.ServerID(n.id), own, 0, 0) })
-		return
-	}
-	var moving func() hraft.IndexFuture // updating a moved node's address has the lowest priority: the node is reachable anyway
 	for _, s := range config.Servers {
 		id := engine.NodeID(s.ID)
-		at := n.mesh.At(peerID(id))
-		// Raft rejects duplicate addresses, so a node that moved to another member's old address must wait until that member's address is
-		// updated.
-		taken := slices.ContainsFunc(config.Servers, func(o hraft.Server) bool { return string(o.Address) == at })
-		if at != "" && !taken && at == n.alternativeAddr(peerID(id)) {
-			moving = func() hraft.IndexFuture {
-				n.log.Info("member has moved", "node", id, "address", at)
-				return n.replica.Raft.AddNonvoter(s.ID, hraft.ServerAddress(at), 0, 0) // only updates the address: a voter stays a voter
-			}
-		}
 		if s.Suffrage == hraft.Voter || !n.replica.CaughtUp(id) {
 			continue
 		}
@@ -98,14 +79,11 @@ func (n *Node) stepMembership() {
 		return
 	}
 	for _, st := range n.pendingJoiners(now) {
-		if placeTaken(config.Servers, st) || !n.directory.Invited(datadir.NameOf(st.id), now) {
+		if _, taken := n.memberID(datadir.NameOf(st.id)); taken || !n.directory.Invited(datadir.NameOf(st.id), now) {
 			continue
 		}
 		n.change("admitting", func() hraft.IndexFuture { return n.admit(st) })
 		return
-	}
-	if moving != nil {
-		n.change("moving", moving)
 	}
 }
 
@@ -115,14 +93,7 @@ func (n *Node) admit(st joiner) hraft.IndexFuture {
 	if c, _ := n.directory.Get(st.id); c.LevelKnown() && n.tooOld(*c.Level) {
 		return nil
 	}
-	return n.replica.Raft.AddNonvoter(hraft.ServerID(st.id), hraft.ServerAddress(st.addr), 0, 0)
-}
-
-// placeTaken reports whether a joining node must wait because a member has its name or is still listed at its address.
-func placeTaken(members []hraft.Server, st joiner) bool {
-	return slices.ContainsFunc(members, func(s hraft.Server) bool {
-		return datadir.NameOf(engine.NodeID(s.ID)) == datadir.NameOf(st.id) || string(s.Address) == st.addr
-	})
+	return n.replica.Raft.AddNonvoter(hraft.ServerID(st.id), uniqueAddress(n.replica.Configuration().Servers, st), 0, 0)
 }
 
 // change runs a configuration change in a new goroutine, unless one is in progress. The function do starts the change, or returns nil to

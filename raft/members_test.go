@@ -14,10 +14,9 @@ import (
 	"testing"
 	"time"
 
-	hraft "github.com/hashicorp/raft"
-
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -436,8 +435,7 @@ func TestTransferLeadership(t *testing.T) {
 	l.check(c, c.node("n3"))
 }
 
-// A member that comes back at another address is found there, also when it takes that one to agree on anything, its address included,
-// and when it is elected, since it cannot note its own address.
+// A member that comes back at another address is found there, also when the quorum needs it.
 func TestMemberThatMoved(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(founders...)
@@ -454,8 +452,8 @@ func TestMemberThatMoved(t *testing.T) {
 		must(t, c.node(name), Proposal{Command: publishCommand("t", "x")})
 	}
 	c.makeLeader(stays)
-	c.eventually("its address in the configuration", func() bool {
-		return slices.ContainsFunc(c.node(moved).Status().Nodes, func(s NodeStatus) bool { return s.Peer == c.addrs[moved] })
+	c.eventually("its address in the status", func() bool {
+		return slices.ContainsFunc(c.node(stays).Status().Nodes, func(s NodeStatus) bool { return s.Peer == c.addrs[moved] })
 	})
 	if n := c.node(moved); !n.replica.IsVoter(n.id) {
 		t.Errorf("%s does not vote any more", moved)
@@ -690,14 +688,37 @@ func TestUnheard(t *testing.T) {
 	}
 }
 
-// TestPlaceTaken: a joiner waits for its name and for its address, so that the member that has left the address can be moved first.
-func TestPlaceTaken(t *testing.T) {
-	members := []hraft.Server{{ID: "n1.a", Address: "h1:1"}, {ID: "n2.b", Address: "h2:1"}}
-	for st, want := range map[joiner]bool{
-		{id: "n3.c", addr: "h3:1"}: false, {id: "n2.c", addr: "h3:1"}: true, {id: "n3.c", addr: "h2:1"}: true,
-	} {
-		if got := placeTaken(members, st); got != want {
-			t.Errorf("%+v: %t", st, got)
-		}
+// Two members swap their addresses, and each learns the other's from the third. One is then replaced
+// at an address that the configuration has for the other.
+func TestSwappedAddresses(t *testing.T) {
+	c := newCluster(t, nil)
+	c.start(founders...)
+	c.inSync(3)
+	configured := c.node("n2").replica.Configuration().Servers
+	c.stop("n1")
+	c.stop("n3")
+	c.addrs["n1"], c.addrs["n3"] = c.addrs["n3"], c.addrs["n1"]
+	c.tweak = func(cfg *Config) { cfg.Peers, cfg.Join = nil, []string{c.addrs["n2"]} }
+	c.start("n1", "n3")
+	current := func() bool {
+		return !slices.ContainsFunc(c.all(), func(n *Node) bool {
+			return slices.ContainsFunc(n.Status().Nodes, func(s NodeStatus) bool { return s.Peer != c.addrs[s.ID] || s.Unreachable })
+		})
 	}
+	c.eventually("all nodes to know the new addresses", current)
+	if now := c.node("n2").replica.Configuration().Servers; !slices.Equal(now, configured) {
+		t.Errorf("Raft's configuration has changed from %v to %v", configured, now)
+	}
+	c.stop("n3")
+	(&scrubbed{cluster: c}).replace("n3")
+	c.eventually("the new node to know them", current)
+
+	c.eventually("the addresses to be saved", func() bool {
+		return directory.Open(c.node("n3").dir).ReachedAt(c.node("n1").id) == c.addrs["n1"]
+	})
+	for _, name := range founders {
+		c.stop(name)
+	}
+	c.start("n1", "n3")
+	c.leader()
 }

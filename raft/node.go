@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
-	hraft "github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
@@ -27,7 +25,6 @@ import (
 	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/raft/peer"
-	"tercet.dev/tercet/raft/transport"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -64,6 +61,8 @@ type testHooks struct {
 	// raftTimeout, if not zero, overrides Raft's timeouts. With a large value a node campaigns only when told to, and an isolated leader
 	// does not step down.
 	raftTimeout time.Duration
+	// earlyElections keeps early elections on despite raftTimeout.
+	earlyElections bool
 	// repairPatience overrides rebuild.Patience, when not zero.
 	repairPatience time.Duration
 	// noWatermark acknowledges publishes once a majority has them, without waiting for the in-sync zones, which deliberately violates
@@ -130,6 +129,9 @@ type Node struct {
 	broadcast atomic.Pointer[func([]byte) []byte]
 	// asked holds the handlers for other nodes' requests (see OnAsk), by subject.
 	asked sync.Map // string → func([]byte) ([]byte, error)
+
+	// peersMu serialises the updates of the mesh's peer table.
+	peersMu sync.Mutex
 
 	joinersMu sync.Mutex
 	// joiners holds join requests by node name, so that if a waiting node is wiped, only its latest incarnation can join.
@@ -283,6 +285,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.source.Replica = n.replica
 	n.OnAsk(replica.SupplySubject, n.replica.SupplyPayloads)
 	n.OnAsk(replica.DateSubject, n.replica.ServeDate)
+	n.OnAsk(replica.ElectionSubject, n.replica.ServeElectionPoll)
 	n.OnAsk(rebuild.Subject, n.source.Serve)
 	n.sessions = proposal.NewSessions(proposal.SessionOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: cfg.test.parkSlice})
@@ -371,7 +374,7 @@ func (n *Node) openStorage() error {
 		VerifyStore: n.scrubber.VerifySnapshot, Ask: n.askPeer, Donors: func() []string { return rebuild.Donors(n.dir) },
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
 		Test: replica.TestHooks{RaftTimeout: cfg.test.raftTimeout, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
-			NoWatermark: cfg.test.noWatermark, NoCommitWait: cfg.test.noCommitWait, QuorumCheck: cfg.test.quorumCheck}})
+			EarlyElections: cfg.test.earlyElections, NoWatermark: cfg.test.noWatermark, NoCommitWait: cfg.test.noCommitWait, QuorumCheck: cfg.test.quorumCheck}})
 	if _, newer := errors.AsType[*engine.UnknownError](err); newer {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s holds data of a newer release", cfg.Dir), Remedy: sameRelease, Cause: err}
 	}
@@ -389,40 +392,9 @@ func (n *Node) openStorage() error {
 	return n.checkClusterID()
 }
 
-// syncPeers updates the mesh's peer table from a configuration. A joining node has no configuration yet, and keeps its table.
-func (n *Node) syncPeers(c hraft.Configuration) {
-	if peers := transport.Peers(c); len(peers) > 0 {
-		n.mesh.SetPeers(peers)
-	}
-}
-
 // queueBytes returns the size limit of each of the two command queues, the session's and the leader's.
 func (n *Node) queueBytes() int64 {
 	return max(n.cfg.MemoryBudget/8, 16<<20)
-}
-
-// alternativeAddr returns another address to dial for a node that may have moved from its address in the Raft configuration.
-func (n *Node) alternativeAddr(id peer.ID) string {
-	status, heard := n.directory.Get(engine.NodeID(id))
-	if !heard.IsZero() {
-		return status.Peer
-	}
-	listed := ""
-	if i := slices.IndexFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == id.Name() }); i >= 0 {
-		listed = n.cfg.Peers[i].Addr
-	}
-	return chooseAddr(n.mesh.Peers()[id], status.Peer, listed, n.now())
-}
-
-// chooseAddr picks another address to dial for a node that has sent no status message since this process started. configured is its address
-// in the Raft configuration. told is the address that it last reported before this process restarted, and listed the one in Config.Peers;
-// both may be empty. listed is the newer one if all nodes moved at once, while told is usually the newer one if it differs from configured.
-// If members swapped addresses, either can be right, so the result alternates between the two every second.
-func chooseAddr(configured, told, listed string, now time.Time) string {
-	if listed != "" && (told == "" || told == configured || now.Unix()%2 == 0) {
-		return listed
-	}
-	return told
 }
 
 // observe handles a connection event from the mesh.
@@ -435,6 +407,10 @@ func (n *Node) observe(e peer.Event) {
 		}
 	case peer.Up:
 		n.directory.SetRefusing(id, false)
+		n.reached(e.Peer, e.Address)
+		if e.Purpose == peer.Forward {
+			n.exchangeNow()
+		}
 	default:
 		return
 	}

@@ -135,7 +135,7 @@ func (c rebuildPeers) Survey(ctx context.Context) ([]rebuild.Peer, error) {
 			p.Voters = slices.Collect(maps.Keys(a.Members))
 		}
 		for id, at := range a.Members {
-			if at == a.Leader {
+			if id == a.LeaderID || a.LeaderID == "" && at == a.Leader {
 				p.Leader = id
 			}
 		}

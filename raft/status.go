@@ -35,7 +35,7 @@ func (n *Node) Status() Status {
 		id := engine.NodeID(server.ID)
 		name, incarnation := datadir.SplitID(id)
 		c, at := n.directory.Get(id)
-		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.Zone(id), Peer: string(server.Address),
+		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.Zone(id), Peer: n.addressOf(server),
 			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
 		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
 		node.InSync, node.Divergence = node.InSync && c.Diverged == "", n.divergenceOf(id)
@@ -183,6 +183,9 @@ func (n *Node) lag() time.Duration {
 	at := n.replica.Raft.LastContact()
 	if n.replica.Raft.State() == hraft.Leader || at.IsZero() {
 		return 0
+	}
+	if leader := n.replica.RaftLeader(); leader != "" { // Raft sees no heartbeats while it installs a snapshot
+		return min(time.Since(at), time.Since(n.replica.LastHeard(leader)))
 	}
 	return time.Since(at)
 }

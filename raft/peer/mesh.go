@@ -380,6 +380,18 @@ func (m *Mesh) LastHeard(id ID) time.Time {
 // Connected reports whether a control connection to the node is established.
 func (m *Mesh) Connected(id ID) bool { return m.At(id) != "" }
 
+// HasConnection reports whether any connection to or from the node is open.
+func (m *Mesh) HasConnection(id ID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for w := range m.mu.wires {
+		if heard := w.nodeHeard.Load(); heard != nil && heard == m.mu.heard[id] {
+			return true
+		}
+	}
+	return false
+}
+
 // At returns the address of the established control connection to the node, or "" if there is none.
 func (m *Mesh) At(id ID) string {
 	m.mu.Lock()

@@ -5,6 +5,7 @@ package directory
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,6 +46,8 @@ type Status struct {
 	// Expected maps the names that an operator has invited (AddMember, ReplaceMember) to each invitation's expiry in Unix seconds. It is
 	// sent with every status, so that a new leader knows them.
 	Expected map[string]int64 `json:"expected,omitempty"`
+	// Connected has the addresses of the members that the node is connected to.
+	Connected map[engine.NodeID]string `json:"connected,omitempty"`
 	// Points are the hashes by which the receiver compares the two replicas.
 	Points []divergence.Point `json:"points,omitempty"`
 	// Diverged is the reason for which the node has stopped as diverged. PutDiverged sets it.
@@ -69,7 +72,9 @@ type Directory struct {
 	statuses map[engine.NodeID]statusAt
 	// expected maps the names that an operator has invited to the invitations' expiry times.
 	expected map[string]time.Time
-	dirty    bool
+	// reached has the address at which each node last accepted a connection.
+	reached map[engine.NodeID]string
+	dirty   bool
 
 	refusing sync.Map // set of engine.NodeID whose ports refused the last redial
 	// FullDisk is set while a node of the in-sync set has less free space than its disk reserve.
@@ -83,16 +88,18 @@ type statusAt struct {
 
 // directoryFile is the content of members.json.
 type directoryFile struct {
-	Statuses []Status         `json:"cards"`
-	Expected map[string]int64 `json:"expected,omitempty"`
+	Statuses []Status                 `json:"cards"`
+	Reached  map[engine.NodeID]string `json:"reached,omitempty"`
+	Expected map[string]int64         `json:"expected,omitempty"`
 }
 
 // Open loads the other nodes' details from members.json. If the file is missing or damaged, no nodes are known.
 func Open(d *datadir.Dir) *Directory {
-	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName),
+	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName), reached: make(map[engine.NodeID]string),
 		statuses: make(map[engine.NodeID]statusAt), expected: make(map[string]time.Time)}
 	var f directoryFile
 	if raw, err := datadir.ReadFile(d.FS, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
+		maps.Copy(dir.reached, f.Reached)
 		for _, c := range f.Statuses {
 			dir.statuses[c.ID] = statusAt{Status: c}
 		}
@@ -236,6 +243,7 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 	for id, c := range d.statuses {
 		if !keep(id, !c.at.IsZero()) {
 			delete(d.statuses, id)
+			delete(d.reached, id)
 			continue
 		}
 		f.Statuses = append(f.Statuses, Status{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey, Diverged: c.Diverged})
@@ -243,6 +251,7 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 	for name, until := range d.expected {
 		f.Expected[name] = until.Unix()
 	}
+	f.Reached = maps.Clone(d.reached)
 	d.mu.Unlock()
 	raw, err := json.MarshalIndent(f, "", "  ")
 	if err != nil {

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"errors"
 	"math"
 	"time"
 
@@ -44,18 +43,6 @@ func (r *Replica) raftConfig() *hraft.Config {
 	c.NotifyCh = r.notify
 	c.Logger = raftLogger{r.log.Named("hraft"), r.cfg.Bootstrapping}
 	return c
-}
-
-// campaign makes a follower that has heard from no leader start an election now. The Raft library has no call for this, but it fires the
-// heartbeat timer whenever the heartbeat timeout is lowered.
-func (r *Replica) campaign() {
-	usual := r.Raft.ReloadableConfig()
-	longer := usual
-	longer.HeartbeatTimeout++
-	longer.ElectionTimeout++
-	if err := errors.Join(r.Raft.ReloadConfig(longer), r.Raft.ReloadConfig(usual)); err != nil {
-		r.log.Error("cannot start an election", "error", err)
-	}
 }
 
 // raftLogger is hraft's logger. It lowers warnings to Info during bootstrap, when an election is expected.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
@@ -14,6 +15,8 @@ type TestHooks struct {
 	// RaftTimeout overrides Raft's timeouts. InstallGrace and KeepLogBytes override the constants installGrace and keepLogBytes.
 	RaftTimeout, InstallGrace time.Duration
 	KeepLogBytes              int64
+	// EarlyElections keeps early elections on, which RaftTimeout otherwise turns off.
+	EarlyElections bool
 	// NoWatermark acknowledges publishes without waiting for other zones, which breaks invariant R4. QuorumCheck wraps the leadership check
 	// of reads, and can break their linearizability (R7).
 	NoWatermark bool
@@ -31,6 +34,7 @@ type Probe struct {
 	Unfit                        func(engine.NodeID) string
 	AskToCampaign                func(engine.NodeID) error
 	TransferTo                   func(context.Context, engine.NodeID) error
+	CheckSnapshot                func(divergence.Point) error
 	KeptBelow                    func() uint64
 	TruncateLog                  func(index uint64) error
 	SnapshotFloor                func() (uint64, bool)
@@ -43,7 +47,8 @@ type Probe struct {
 // NewProbe returns a Probe, through which tests call the unexported methods of replica r.
 func NewProbe(r *Replica) Probe {
 	return Probe{r: r, Reopen: r.reopen, Follow: r.follow, WatchOpening: r.watchOpening, OpensLater: r.opensLater, Opened: r.opened,
-		Serve: r.serve, Unfit: r.unfit, AskToCampaign: r.askToCampaign, TransferTo: r.transferTo, KeptBelow: r.keptBelow, TruncateLog: r.truncateLog,
+		CheckSnapshot: r.checkSnapshot,
+		Serve:         r.serve, Unfit: r.unfit, AskToCampaign: r.askToCampaign, TransferTo: r.transferTo, KeptBelow: r.keptBelow, TruncateLog: r.truncateLog,
 		SnapshotFloor: r.snaps.floor, Unsynced: r.synced.Unsynced, WaitingReads: r.waitingReads.Load, Watches: r.Watches.count.Load}
 }
 

@@ -117,6 +117,7 @@ type Replica struct {
 	reads   *readRounds
 	guard   guard
 	date    dateKeeper
+	early   earlyElection
 
 	following followerReads
 
@@ -163,14 +164,22 @@ type Replica struct {
 }
 
 // Start begins to take part in elections and replication.
-func (r *Replica) Start() (err error) {
+func (r *Replica) Start() error {
+	term, err := r.Log.GetUint64(CurrentTerm)
+	if err != nil {
+		return err
+	}
+	r.trans.Load().ObserveTerm(term)
+	if !r.bootstrapped {
+		r.early.startTerm = term
+	}
 	if r.Raft, err = hraft.NewRaft(r.raftConfig(), r.machine, guardedLog{r.Log}, r.Log, guardedSnapshots{r.snaps, r},
 		snapshotSender{r.trans.Load(), r}); err != nil {
 		return fmt.Errorf("starting raft: %w", err)
 	}
 	// A single node has no leader to wait for, so it starts an election at once. That matters to tests, which have a virtual clock,
 	// and to a new node, which has waited before its bootstrap.
-	if (r.cfg.VirtualClock || r.bootstrapped) && len(r.Raft.GetConfiguration().Configuration().Servers) == 1 {
+	if (r.cfg.VirtualClock || r.bootstrapped) && len(r.Configuration().Servers) == 1 && r.IsVoter(r.cfg.ID) {
 		r.campaign()
 	}
 	r.started.Store(true)

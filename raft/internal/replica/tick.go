@@ -17,6 +17,7 @@ func (r *Replica) Tick(draining bool) {
 	r.watchOpening()
 	r.watchReplication()
 	r.stepElections()
+	r.stepEarlyElection()
 	r.watchLeader()
 	r.stepPolicy(draining)
 	r.stepDue()
@@ -100,35 +101,6 @@ func (r *Replica) opensLater() bool {
 	last := r.Log.Last()
 	applied, _ := r.Engine.Applied()
 	return last > applied && r.Log.Store.GetLog(last, &l) == nil && l.Type == hraft.LogCommand && l.Term == r.Raft.CurrentTerm()
-}
-
-// stepElections adapts the election timeout to slow disks, because a vote that arrives after the candidate has started a new term is
-// lost. It knows only this node's sync time, and a voter's disk may be slower. So it also doubles the timeout for each consecutive
-// term without a leader, from the second on.
-func (r *Replica) stepElections() {
-	term := r.Raft.CurrentTerm()
-	_, leader := r.Raft.LeaderWithID()
-	c := r.Raft.ReloadableConfig()
-	timeout, longest := c.ElectionTimeout, electionTimeoutMax*c.HeartbeatTimeout
-	switch {
-	case leader != "":
-		timeout, r.leaderlessTerms = c.HeartbeatTimeout, 0
-	case term != r.electedIn && r.electedIn != 0:
-		// Do not double the election timeout after the first term without a leader, which may be just a split vote.
-		if r.leaderlessTerms++; r.leaderlessTerms > 1 {
-			timeout *= 2
-		}
-	}
-	r.electedIn = term
-	beats := 1 + votingSyncs*r.synced.syncDuration()/c.HeartbeatTimeout
-	timeout = min(max(timeout, beats*c.HeartbeatTimeout), longest)
-	if timeout == c.ElectionTimeout {
-		return
-	}
-	c.ElectionTimeout = timeout
-	if err := r.Raft.ReloadConfig(c); err != nil {
-		r.log.Error("cannot set the election time-out", "error", err)
-	}
 }
 
 // stepPolicy proposes changes of the in-sync set.

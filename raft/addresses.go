@@ -1,0 +1,105 @@
+package raft
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft/peer"
+)
+
+// Raft's configuration keeps the address at which a member joined, because the library cannot swap two
+// addresses and has a data race when one changes. Each node instead remembers where it last reached a
+// member, and looks elsewhere when that fails. The handshake proves who is at an address.
+
+// addressOf returns a member's current peer address.
+func (n *Node) addressOf(s hraft.Server) string {
+	// Nodes that bootstrap compare the configured addresses with their --peers.
+	if engine.NodeID(s.ID) == n.id && n.clusterID.Load() != nil {
+		return n.cfg.PeerAddr
+	}
+	return cmp.Or(n.directory.ReachedAt(engine.NodeID(s.ID)), dialable(s.Address))
+}
+
+// uniqueAddress returns a joiner's address for the configuration, in which no two may be equal. Older
+// releases fail to dial one with a suffix, and use the address in the node's status message.
+func uniqueAddress(members []hraft.Server, j joiner) hraft.ServerAddress {
+	if slices.ContainsFunc(members, func(s hraft.Server) bool { return string(s.Address) == j.addr }) {
+		return hraft.ServerAddress(j.addr + "#" + string(j.id))
+	}
+	return hraft.ServerAddress(j.addr)
+}
+
+// dialable undoes uniqueAddress.
+func dialable(configured hraft.ServerAddress) string {
+	addr, _, _ := strings.Cut(string(configured), "#")
+	return addr
+}
+
+// syncPeers updates the mesh's peer table from a configuration. A joining node has no configuration yet, and keeps its table.
+func (n *Node) syncPeers(c hraft.Configuration) {
+	n.peersMu.Lock()
+	defer n.peersMu.Unlock()
+	peers := make(map[peer.ID]string)
+	for _, s := range c.Servers {
+		peers[peer.ID(s.ID)] = n.addressOf(s)
+	}
+	if len(peers) > 0 {
+		n.mesh.SetPeers(peers)
+	}
+}
+
+// reached records the address at which a node has accepted a connection.
+func (n *Node) reached(id peer.ID, addr string) {
+	n.peersMu.Lock()
+	defer n.peersMu.Unlock()
+	n.directory.SetReachedAt(engine.NodeID(id), addr)
+	if peers := n.mesh.Peers(); peers[id] != "" && peers[id] != addr {
+		n.log.Info("member has moved", "member", id, "address", addr)
+		peers[id] = addr
+		n.mesh.SetPeers(peers)
+	}
+}
+
+// connectedPeers returns the addresses of the members that this node is connected to.
+func (n *Node) connectedPeers() map[engine.NodeID]string {
+	connected := make(map[engine.NodeID]string)
+	for id := range n.mesh.Peers() {
+		if addr := n.mesh.At(id); addr != "" {
+			connected[engine.NodeID(id)] = addr
+		}
+	}
+	return connected
+}
+
+// alternativeAddr returns another address to dial for a node that may have moved.
+func (n *Node) alternativeAddr(id peer.ID) string {
+	current := n.mesh.Peers()[id]
+	if addr := n.directory.ReportedElsewhere(engine.NodeID(id), current, n.now()); addr != "" {
+		return addr
+	}
+	status, heard := n.directory.Get(engine.NodeID(id))
+	if !heard.IsZero() {
+		return status.Peer
+	}
+	listed := ""
+	if i := slices.IndexFunc(n.cfg.Peers, func(p Peer) bool { return p.Name == id.Name() }); i >= 0 {
+		listed = n.cfg.Peers[i].Addr
+	}
+	return chooseAddr(current, status.Peer, listed, n.now())
+}
+
+// chooseAddr picks another address to dial for a node that has sent no status message since this process started. configured is its address
+// in the peer table. told is the address that it last reported before this process restarted, and listed the one in Config.Peers;
+// both may be empty. listed is the newer one if all nodes moved at once, while told is usually the newer one if it differs from configured.
+// If members swapped addresses, either can be right, so the result alternates between the two every second.
+func chooseAddr(configured, told, listed string, now time.Time) string {
+	if listed != "" && (told == "" || told == configured || now.Unix()%2 == 0) {
+		return listed
+	}
+	return told
+}
