@@ -126,7 +126,7 @@ linters:
         # The engine and the Valkey port both read this table, so it knows neither.
         kv:
           files: ["**/internal/kv/**"]
-          allow: [$gostd, github.com/RaduBerinde/btreemap, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
+          allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
             tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/redistest, tercet.dev/tercet/internal/resptest, tercet.dev/tercet/internal/testenv]
         script:
           files: ["**/internal/script/**", "!$test"]

@@ -5,30 +5,28 @@ package kv
 type Arena struct {
 	bytes   slab[byte]
 	values  slab[Value]
-	changes slab[change]
 	overlay *Overlay
 }
 
-// arenaRows is the number of changed rows for which an Arena has room.
+// arenaRows is the number of changed rows up to which an Arena keeps its overlay.
 const arenaRows = 2048
 
 // NewArena returns an Arena of about 1 MiB.
 func NewArena() *Arena {
-	return &Arena{bytes: make([]byte, 0, 512<<10), values: make([]Value, 0, 4096), changes: make([]change, 0, arenaRows)}
+	return &Arena{bytes: make([]byte, 0, 512<<10), values: make([]Value, 0, 4096)}
 }
 
 // Reset invalidates the Transaction, with its rows and the replies of its commands.
 func (a *Arena) Reset() {
 	clear(a.values)
-	clear(a.changes)
-	if o := a.overlay; o != nil && len(a.changes) < arenaRows {
-		clear(o.changes)
-		o.order.Clear(true)
-		*o = Overlay{changes: o.changes, order: o.order}
+	if o := a.overlay; o != nil && len(o.changes.index) <= 2*arenaRows {
+		o.changes.truncate(0)
+		clear(o.undo)
+		*o = Overlay{changes: o.changes, undo: o.undo[:0]}
 	} else {
 		a.overlay = nil
 	}
-	a.bytes, a.values, a.changes = a.bytes[:0], a.values[:0], a.changes[:0]
+	a.bytes, a.values = a.bytes[:0], a.values[:0]
 }
 
 func (a *Arena) newOverlay(base RowReader) *Overlay {
@@ -38,15 +36,8 @@ func (a *Arena) newOverlay(base RowReader) *Overlay {
 	if a.overlay == nil {
 		a.overlay = NewOverlay(nil)
 	}
-	a.overlay.base, a.overlay.arena = base, a
+	a.overlay.base = base
 	return a.overlay
-}
-
-func (a *Arena) newChange() *change {
-	if a == nil {
-		return new(change)
-	}
-	return &a.changes.take(1)[:1][0]
 }
 
 // newBytes returns an empty slice with room for n bytes.

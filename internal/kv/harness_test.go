@@ -127,3 +127,13 @@ func (m *memory) fill(command, key string, n int, item func(i int) []string) {
 		m.do(words...)
 	}
 }
+
+// Changes visits the rows that exist.
+func (r *countingRows) Changes(visit func(key string, value []byte) bool) {
+	r.Overlay.Changes(func(key string, value []byte) bool { return value == nil || visit(key, value) })
+}
+
+func (r *countingRows) Len() (n int) {
+	r.Changes(func(string, []byte) bool { n++; return true })
+	return n
+}

@@ -54,7 +54,9 @@ func (t *Transaction) KeyChanges(visit func(key string, value []byte) bool) {
 }
 
 // Release frees the value of a row that KeyChanges has visited, for a transaction that runs no more commands.
-func (t *Transaction) Release(key string) { *t.changes[key] = change{} }
+func (t *Transaction) Release(key string) {
+	t.changes.at(t.changes.find([]byte(key))).value, t.undo = nil, nil
+}
 
 // ErrOvertaken says that another transaction has committed since this one began.
 var ErrOvertaken = errors.New("kv: another transaction has committed")
@@ -67,7 +69,7 @@ func (t *Transaction) CounterChanges(current RowReader, visit func(key string, v
 		return ErrOvertaken
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.counters)) {
-		value, changed := t.lookup(t.changes[key])
+		value, changed := view{o: t.Overlay}.value(t.changes.find([]byte(key)))
 		if key == string(rowLastID) {
 			visit(string(rowLastTransactionID), value)
 			continue
