@@ -357,12 +357,44 @@ func TestNewKeysReadNoBlocks(t *testing.T) {
 	if err := l.e.shard.Store.DB.Compact(t.Context(), []byte{store.RowKeyspace}, []byte{store.RowKeyspace + 1}, false); err != nil {
 		t.Fatal(err)
 	}
+	l.close()
+	l.open() // with an empty cache
 	before := l.e.Metrics().Filter.Hits
 	create("new")
 	if skipped := l.e.Metrics().Filter.Hits - before; skipped < 180 {
 		t.Errorf("the filters answered %d of 200 look-ups", skipped)
 	}
 	l.calls(0, "get old1 -> 1", "get old -> nil", "get old199 -> 1")
+}
+
+func TestKeysAndMessagesShareTheCache(t *testing.T) {
+	const recent, shared = 4 << 20, 6<<20 + 128<<10
+	l := openTest(t, Options{CacheBytes: 1 << 20, RecentBytes: recent})
+	defer l.close()
+	l.initLevel(feature.Level3)
+	var id uint64
+	publish := func() (messages, rows int64) {
+		for range 50 {
+			id++
+			l.add("stream", sid(id, 0), "f", strings.Repeat("x", 100<<10))
+		}
+		l.checkpoint()
+		rows, _ = l.e.shard.Keyspace.Rows.CacheBytes()
+		return l.e.shard.Topics.RecentBytes, rows
+	}
+	publish()
+	for range 8 {
+		l.pushMany(0, "list", 2000)
+		l.checkpoint()
+	}
+	if messages, rows := publish(); messages < recent/5 || rows < shared/2 || messages+rows > shared {
+		t.Errorf("messages have %d bytes and rows %d, of %d", messages, rows, shared)
+	}
+	l.calls(0, "del list -> 1")
+	l.checkpoint()
+	if messages, rows := publish(); messages < recent*9/10 {
+		t.Errorf("without keys, messages have %d bytes and rows %d", messages, rows)
+	}
 }
 
 func TestWriteBufferIsBounded(t *testing.T) {

@@ -1,7 +1,8 @@
-// Package rowbuf stores the rows of the Valkey keyspace: a write buffer in memory above one key range of Pebble.
+// Package rowbuf stores the rows of the Valkey keyspace: a write buffer and a cache above one key range of Pebble.
 //
 // Only a checkpoint writes to that range, so after a crash Pebble holds the rows as of the last checkpoint and the log rebuilds
-// the buffer. A checkpoint calls Freeze, Frozen.WriteTo and, once its batch is committed, Release.
+// the buffer. A checkpoint calls Freeze, Frozen.WriteTo and, once its batch is committed, Release. WriteTo also writes the
+// rows through to the cache. No read can notice that, because the frozen changes hide those rows until Release.
 package rowbuf
 
 import (
@@ -26,6 +27,8 @@ type Buffer struct {
 	active *kv.Overlay
 	layers []layer
 	frozen int
+	// freezes counts the calls of Freeze.
+	freezes uint64
 	// Hash is a rolling hash of all writes in their order. The owner stores it with each checkpoint.
 	Hash uint64
 }
@@ -40,15 +43,31 @@ type layer interface {
 	SetBase(base kv.RowReader)
 }
 
-// New returns an empty buffer above the rows of db that begin with prefix. It caches about cacheBytes of them,
+// New returns an empty buffer above the rows of db that begin with prefix. It caches up to cacheBytes of them,
 // and reports read errors to failed.
-func New(db lsm.DB, prefix []byte, cacheBytes int, failed func(error)) *Buffer {
-	s := &store{source: db, prefix: slices.Clip(prefix), cache: cache{limit: cacheBytes / 2}, failed: failed}
+func New(db lsm.DB, prefix []byte, cacheBytes int64, failed func(error)) *Buffer {
+	s := &store{source: db, prefix: slices.Clip(prefix), cache: newCache(cacheBytes), failed: failed}
+	if db != nil {
+		s.loadIfNew(db)
+	}
 	return &Buffer{db: db, store: s, active: kv.NewOverlay(s)}
 }
 
 // Close releases the buffer's iterator on the database, which can then be closed.
 func (b *Buffer) Close() { b.store.closeIter() }
+
+// CacheBytes returns the memory of the cache, and what it may need once the buffered changes are in it.
+func (b *Buffer) CacheBytes() (used, wanted int64) {
+	used = b.store.cache.bytes.Load()
+	wanted = used + used/4 + b.Bytes()
+	for _, layer := range b.layers[:b.frozen] {
+		wanted += int64(layer.Bytes())
+	}
+	return used, wanted
+}
+
+// LimitCache changes the cache's limit, up to that of New. The next checkpoint evicts any excess.
+func (b *Buffer) LimitCache(bytes int64) { b.store.cache.limit.Store(bytes) }
 
 // Get implements kv.Rows.
 func (b *Buffer) Get(key []byte) ([]byte, bool, error) { return b.active.Get(key) }
@@ -123,14 +142,28 @@ const snapshotCacheBytes = 1 << 20
 // Snapshot takes a snapshot in constant time. Only one may be open at a time.
 func (b *Buffer) Snapshot() *Snapshot {
 	s := &Snapshot{stored: b.db.NewSnapshot(), active: b.active}
-	s.store = &store{source: s.stored, prefix: b.store.prefix, cache: cache{limit: snapshotCacheBytes}, failed: b.store.failed}
-	s.RowReader = s.store
+	s.store = &store{source: s.stored, prefix: b.store.prefix, cache: newCache(snapshotCacheBytes), failed: b.store.failed}
+	s.RowReader = &snapshotBase{s.store, b, b.freezes}
 	b.active.Save()
 	for _, layer := range b.layers {
 		s.RowReader = layer.View(s.RowReader)
 	}
 	s.RowReader = b.active.View(s.RowReader)
 	return s
+}
+
+// snapshotBase reads a snapshot's stored rows, through the buffer's cache until a later checkpoint changes that.
+type snapshotBase struct {
+	*store
+	buffer  *Buffer
+	freezes uint64
+}
+
+func (s *snapshotBase) Get(key []byte) ([]byte, bool, error) {
+	if s.freezes == s.buffer.freezes {
+		return s.buffer.store.Get(key)
+	}
+	return s.store.Get(key)
 }
 
 // Close releases the snapshot. It needs exclusive access to the Buffer.
@@ -150,7 +183,7 @@ func (b *Buffer) EntryBytes() int { return b.active.SinceMark() }
 func (b *Buffer) Each(visit func(key, value []byte) error) (err error) {
 	dropped := droppedIn(append(slices.Clip(b.layers), b.active))
 	scanErr := b.Scan(nil, nil, func(key, value []byte) bool {
-		if !dropped.cover(string(key)) {
+		if !cover(dropped, key) {
 			err = visit(key, value)
 		}
 		return err == nil
@@ -163,6 +196,7 @@ func (b *Buffer) Each(visit func(key, value []byte) error) (err error) {
 
 // Freeze hands the changes so far to a checkpoint, in constant time. They stay readable.
 func (b *Buffer) Freeze() *Frozen {
+	b.freezes++
 	b.layers = append(b.layers, b.active)
 	b.active, b.frozen = kv.NewOverlay(b.active), len(b.layers)
 	return &Frozen{store: b.store, layers: slices.Clone(b.layers)}
@@ -176,7 +210,6 @@ func (b *Buffer) Release() {
 		lowest = b.layers[0]
 	}
 	lowest.SetBase(b.store)
-	b.store.cache.clear()
 	b.store.closeIter()
 }
 
@@ -189,8 +222,11 @@ type Frozen struct {
 // pointDeletesMax is the size up to which a dropped prefix is deleted row by row. Many range deletions slow all reads down.
 const pointDeletesMax = 64
 
-// WriteTo adds the changes to a batch, which is not indexed.
+// WriteTo adds the changes to a batch, which is not indexed, and to the cache.
 func (f *Frozen) WriteTo(batch lsm.Batch) error {
+	if err := f.store.load(min(f.store.misses.Swap(0)*loadBytesPerMiss, loadBytesMax)); err != nil {
+		return err
+	}
 	// Pebble would grow the batch by doubling it, with copies that cannot be preempted.
 	size := 0
 	for _, layer := range f.layers {
@@ -204,21 +240,30 @@ func (f *Frozen) WriteTo(batch lsm.Batch) error {
 	for _, layer := range f.layers {
 		layer.Changes(func(key string, value []byte) bool {
 			switch row = append(row[:len(f.store.prefix)], key...); {
-			case dropped.cover(key):
+			case cover(dropped, key):
+				return true
 			case value == nil:
 				_ = batch.Delete(row, nil)
 			default:
 				_ = batch.Set(row, value, nil)
 			}
+			f.store.cache.update(row[len(f.store.prefix):], value)
 			return true
 		})
 	}
+	ranges, err := f.drop(batch, dropped)
+	f.store.cache.trim(ranges)
+	return err
+}
+
+// drop deletes the stored rows under the prefixes, and returns those that took a range deletion.
+func (f *Frozen) drop(batch lsm.Batch, dropped prefixes) (ranges prefixes, err error) {
 	if len(dropped) == 0 {
-		return nil
+		return nil, nil
 	}
 	it, err := f.store.source.NewIter(nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, prefix := range dropped {
 		from := append(f.store.prefix, prefix...)
@@ -227,6 +272,7 @@ func (f *Frozen) WriteTo(batch lsm.Batch) error {
 		n := 0
 		for it.First(); it.Valid() && n < pointDeletesMax; it.Next() {
 			_ = batch.Delete(it.Key(), nil)
+			f.store.cache.update(it.Key()[len(f.store.prefix):], nil)
 			n++
 		}
 		if it.Error() != nil {
@@ -234,9 +280,10 @@ func (f *Frozen) WriteTo(batch lsm.Batch) error {
 		}
 		if it.Valid() {
 			_ = batch.DeleteRange(from, to, nil)
+			ranges = append(ranges, prefix)
 		}
 	}
-	return it.Close()
+	return ranges, it.Close()
 }
 
 // prefixes is sorted, and no element begins with another.
@@ -261,7 +308,7 @@ func outermost(all []string) prefixes {
 }
 
 // cover reports whether key begins with one of the prefixes.
-func (p prefixes) cover(key string) bool {
-	i := sort.Search(len(p), func(i int) bool { return p[i] > key })
-	return i > 0 && strings.HasPrefix(key, p[i-1])
+func cover[K string | []byte](p prefixes, key K) bool {
+	i := sort.Search(len(p), func(i int) bool { return p[i] > string(key) }) - 1
+	return i >= 0 && len(key) >= len(p[i]) && string(key[:len(p[i])]) == p[i]
 }

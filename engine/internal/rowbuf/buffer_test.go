@@ -19,6 +19,12 @@ import (
 // TestBufferAgainstMap compares a buffer with a map while writes go on during each phase of a checkpoint. After a checkpoint,
 // Pebble holds exactly the rows as of its Freeze, and no dropped ones. A snapshot from before it is unchanged.
 func TestBufferAgainstMap(t *testing.T) {
+	for _, cacheBytes := range []int64{0, 2000, 20_000, 1 << 20} {
+		t.Run(fmt.Sprint(cacheBytes), func(t *testing.T) { testBuffer(t, cacheBytes) })
+	}
+}
+
+func testBuffer(t *testing.T, cacheBytes int64) {
 	db, err := lsm.Open("", &pebble.Options{FS: vfs.NewMem(), DisableWAL: true})
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +33,7 @@ func TestBufferAgainstMap(t *testing.T) {
 	db.Set([]byte("u"), []byte("before"), pebble.NoSync)
 	db.Set([]byte("w"), []byte("after"), pebble.NoSync)
 	rng := rand.New(rand.NewPCG(1, 2))
-	b, model := New(db, []byte("v"), 2000, nil), map[string]string{}
+	b, model := New(db, []byte("v"), cacheBytes, nil), map[string]string{}
 	defer b.Close()
 	objects, last := []int{0, 1, 2}, 2
 	write := func() {
@@ -110,7 +116,10 @@ func TestBufferAgainstMap(t *testing.T) {
 		}
 	}
 	for range 40 {
+		b.LimitCache(cacheBytes >> (8 * (rng.IntN(4) / 3)))
+		early, before := b.Snapshot(), maps.Clone(model)
 		write()
+		compareSnapshot(early, before)
 		splice()
 		snapshot, saved := b.Snapshot(), maps.Clone(model)
 		write()
@@ -120,6 +129,7 @@ func TestBufferAgainstMap(t *testing.T) {
 		if err := frozen.WriteTo(batch); err != nil {
 			t.Fatal(err)
 		}
+		write()
 		batch.Commit(pebble.NoSync)
 		write()
 		b.Release()

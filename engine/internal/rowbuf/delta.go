@@ -40,7 +40,7 @@ func encode(t *kv.Transaction, w io.Writer, written func(key string)) (err error
 	}
 	t.KeyChanges(func(key string, value []byte) bool {
 		defer written(key)
-		return dropped.cover(key) || add(key, value)
+		return cover(dropped, key) || add(key, value)
 	})
 	return err
 }
@@ -50,7 +50,7 @@ func encode(t *kv.Transaction, w io.Writer, written func(key string)) (err error
 func EncodeCounters(delta []byte, t *kv.Transaction, current kv.RowReader) ([]byte, error) {
 	dropped := outermost(t.Dropped())
 	err := t.CounterChanges(current, func(key string, value []byte) {
-		if !dropped.cover(key) {
+		if !cover(dropped, key) {
 			delta = appendRow(delta, key, value)
 		}
 	})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -18,7 +19,11 @@ type store struct {
 	source lsm.Reader
 	// prefix has no spare capacity, so appending to it copies.
 	prefix []byte
-	cache  cache
+	cache  *cache
+	// misses counts the point reads from Pebble since the last checkpoint.
+	misses atomic.Int64
+	// loadFrom is where load continues, or nil.
+	loadFrom []byte
 	// failed is told the error of each read that fails.
 	failed func(error)
 
@@ -55,8 +60,49 @@ func (s *store) Get(key []byte) ([]byte, bool, error) {
 		s.failed(err)
 		return nil, false, err
 	}
-	s.cache.offer(key, value)
+	if len(value) <= lengthMax {
+		s.misses.Add(1)
+		s.cache.offer(key, value)
+	}
 	return value, value != nil, nil
+}
+
+// A checkpoint loads rows in proportion to the cache's misses, so keys that are not in use take no memory.
+const (
+	loadBytesPerMiss = 2 << 10
+	loadBytesMax     = 64 << 20
+)
+
+// load continues to read all stored rows into the cache, for up to budget bytes and while it has
+// room. Afterwards missing rows need no lookup either. Pebble's rows must not change during the call.
+func (s *store) load(budget int64) error {
+	if budget == 0 || !s.cache.hasRoom() {
+		return nil
+	}
+	if s.loadFrom == nil {
+		s.cache.beginLoad()
+	}
+	var next []byte
+	err := s.Scan(s.loadFrom, nil, func(key, value []byte) bool {
+		if budget <= 0 || !s.cache.hasRoom() {
+			next = bytes.Clone(key)
+			return false
+		}
+		budget -= int64(len(key) + len(value))
+		s.cache.fill(key, value)
+		return true
+	})
+	if s.loadFrom = next; err == nil && next == nil {
+		s.cache.endLoad()
+	}
+	return err
+}
+
+// loadIfNew lets the cache of a store without rows answer every read from the start.
+func (s *store) loadIfNew(db lsm.DB) {
+	if size, err := db.EstimateDiskUsage(s.prefix, kv.PrefixEnd(s.prefix)); size == 0 && err == nil {
+		_ = s.load(1) // failed has been told
+	}
 }
 
 // read returns a row, or nil. It uses an iterator because DB.Get ignores the Bloom filters of the lowest level, so that looking up each

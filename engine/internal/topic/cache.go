@@ -36,7 +36,7 @@ func (ts *Set) cacheEntry(entry []byte, blocks []*block.Block) {
 	}
 	ts.recent = append(ts.recent, recentEntry{bytes: int64(cap(entry)) + records, blocks: blocks})
 	ts.RecentBytes += int64(cap(entry)) + records
-	ts.trimRecent()
+	ts.trimRecent(ts.Store.Config.RecentBytes)
 }
 
 // compactEntryBytesMin is the entry size from which cacheEntry copies the records out of an entry that is mostly other data. Otherwise one small
@@ -62,9 +62,31 @@ func (ts *Set) compactRecords(blocks []*block.Block, bytes uint64) []byte {
 	return out
 }
 
-// trimRecent evicts the oldest cached entries until the cache is within RecentBytes.
-func (ts *Set) trimRecent() {
-	for ts.RecentBytes > ts.Store.Config.RecentBytes && ts.recentHead < len(ts.recent) {
+func (ts *Set) cacheLimits() (recent, headers, payloads int64) {
+	c := &ts.Store.Config
+	return max(c.RecentBytes, 0), max(c.CacheBytes/8, 1<<20), max(c.CacheBytes/2, 1<<20)
+}
+
+// CacheBytesMax returns the most memory that the caches of messages take.
+func (ts *Set) CacheBytesMax() int64 {
+	recent, headers, payloads := ts.cacheLimits()
+	return recent + headers + payloads
+}
+
+// LimitCaches scales the limits of the caches down to a total, and returns their size. It follows
+// every entry.
+func (ts *Set) LimitCaches(total int64) (used int64) {
+	recent, headers, payloads := ts.cacheLimits()
+	scale := func(limit int64) int64 {
+		return int64(float64(total) / float64(recent+headers+payloads) * float64(limit))
+	}
+	ts.trimRecent(scale(recent))
+	return ts.RecentBytes + ts.Headers.setLimit(scale(headers)) + ts.Payloads.setLimit(scale(payloads))
+}
+
+// trimRecent evicts the oldest cached entries until the cache is within limit.
+func (ts *Set) trimRecent(limit int64) {
+	for ts.RecentBytes > limit && ts.recentHead < len(ts.recent) {
 		old := &ts.recent[ts.recentHead]
 		for _, b := range old.blocks {
 			b.Data, b.Starts = nil, nil // free only the payload: groups may still reference the block header
@@ -123,7 +145,20 @@ func (c *blockCache[V]) put(topic, base uint64, v V, bytes int64) {
 		c.M = make(map[blockKey]V)
 	}
 	c.M[k], c.order = v, append(c.order, cachedBlock{k, bytes})
-	for c.bytes += bytes; c.bytes > c.limit && len(c.order) > 0; c.order = c.order[1:] {
+	c.bytes += bytes
+	c.trim()
+}
+
+func (c *blockCache[V]) setLimit(limit int64) (used int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit = limit
+	c.trim()
+	return c.bytes
+}
+
+func (c *blockCache[V]) trim() {
+	for ; c.bytes > c.limit && len(c.order) > 0; c.order = c.order[1:] {
 		c.bytes -= c.order[0].bytes
 		delete(c.M, c.order[0].blockKey)
 	}

@@ -105,6 +105,6 @@ func (ts *Set) AppendDue(appended func(*Topic)) error {
 	}
 	ts.recent = append(ts.recent, kept)
 	ts.RecentBytes += kept.bytes
-	ts.trimRecent()
+	ts.trimRecent(ts.Store.Config.RecentBytes)
 	return nil
 }

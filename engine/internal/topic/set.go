@@ -43,8 +43,9 @@ func (ts *Set) Reset() {
 	ts.Dropping, ts.KeptUploads = make(map[uint64]bool), make(map[uint64]bool)
 	ts.RemovedTopics, ts.Open, ts.Delaying, ts.due = nil, nil, nil, nil
 	ts.recent, ts.recentHead, ts.RecentBytes = nil, 0, 0
-	ts.Headers = &blockCache[*block.Block]{limit: max(ts.Store.Config.CacheBytes/8, 1<<20)}
-	ts.Payloads.Reset(max(ts.Store.Config.CacheBytes/2, 1<<20))
+	_, headers, payloads := ts.cacheLimits()
+	ts.Headers = &blockCache[*block.Block]{limit: headers}
+	ts.Payloads.Reset(payloads)
 }
 
 // Begin starts a log entry.
