@@ -67,18 +67,36 @@ func cmdConfigGet(c *conn, a [][]byte) {
 	render.Map(&c.w, found...)
 }
 
+// cmdConfigSet accepts only the values that are in force, which clients set to be sure of them.
 func cmdConfigSet(c *conn, a [][]byte) {
 	if len(a)%2 != 0 {
 		c.w.Error("ERR wrong number of arguments for 'config|set' command")
 		return
 	}
-	for _, kv := range c.s.configuration(c) {
-		if is(a[2], kv[0]) {
-			c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + argv.Clip(a[2], 128) + "') - can't set immutable config")
+	parameters := c.s.configuration(c)
+	for pair := range slices.Chunk(a[2:], 2) {
+		name := argv.Clip(pair[0], 128)
+		i := slices.IndexFunc(parameters, func(p [2]string) bool { return is(pair[0], p[0]) })
+		if i < 0 {
+			c.w.Error("ERR Unknown option or number of arguments for CONFIG SET - '" + name + "'")
+			return
+		}
+		if p := parameters[i]; !sameSetting(p[1], lower(pair[1])) {
+			c.w.Error(strings.TrimSpace("ERR CONFIG SET failed (possibly related to argument '" + name + "') - can't set immutable config " + render.Alternative(p[0])))
 			return
 		}
 	}
-	c.w.Error("ERR Unknown option or number of arguments for CONFIG SET - '" + string(a[2]) + "'")
+	c.w.OK()
+}
+
+var sizeUnits = map[string]int64{"b": 1, "k": 1e3, "kb": 1 << 10, "m": 1e6, "mb": 1 << 20, "g": 1e9, "gb": 1 << 30}
+
+// sameSetting reports whether value is current, perhaps with a unit as in 512mb.
+func sameSetting(current, value string) bool {
+	digits := strings.TrimRight(value, "bkmg")
+	n, err := strconv.ParseInt(digits, 10, 32)
+	unit := sizeUnits[value[len(digits):]]
+	return value == current || err == nil && unit != 0 && itoa(n*unit) == current
 }
 
 func cmdConfigResetStat(c *conn, _ [][]byte) {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
@@ -49,7 +48,7 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	case badSub:
 		s.metrics.unknown(spec.Name + "|" + string(args[1]))
-		c.reject(spec, "ERR unknown subcommand '"+argv.Clip(args[1], 128)+"'. Try "+strings.ToUpper(spec.Name)+" HELP.")
+		c.reject(spec, render.UnknownSubcommand(spec.Name, args[1]))
 		return
 	case !spec.Arguments(len(args)):
 		c.reject(spec, wrongArguments(spec))
@@ -93,7 +92,7 @@ func (c *conn) dispatch(args [][]byte) {
 		}
 	}
 	if isScripting(spec) {
-		if text := c.s.cluster.NeedLevel(spec.Name, kv.FirstLevel); text != "" {
+		if text := c.s.scripts.NeedLevel(spec, args); text != "" {
 			c.reject(spec, text)
 			return
 		}

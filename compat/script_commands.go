@@ -9,10 +9,13 @@ import (
 	"tercet.dev/tercet/internal/feature"
 )
 
-// isScripting reports whether a command is SCRIPT or of the EVAL family.
+// isScripting reports whether a command is about scripts or functions.
 func isScripting(spec *command.Spec) bool { return spec.Group == "scripting" }
 
-func isEval(spec *command.Spec) bool { return isScripting(spec) && spec.NumKeys != 0 }
+// isEval reports whether only the script runner can execute a command.
+func isEval(spec *command.Spec) bool {
+	return isScripting(spec) && (spec.NumKeys != 0 || scripting.IsFunctionStep(spec))
+}
 
 func evalCommand(name string) func(*conn, [][]byte) {
 	spec := command.Lookup(name)
@@ -174,4 +177,22 @@ var scriptHelp = []string{
 	"KILL", "    End the running script and discard its writes.",
 	"LOAD <script>", "    Compile a script, cache it on all nodes and return its SHA-1.",
 	"SHOW <sha1>", "    Return the source of a cached script.",
+}
+
+// cmdFunctionStats asks the runner, unless a slow function keeps that busy.
+func cmdFunctionStats(c *conn, a [][]byte) {
+	if reply := c.s.scripts.BusyStats(); reply != nil {
+		writeReply(&c.w, reply)
+		return
+	}
+	evalCommand("function|stats")(c, a)
+}
+
+var functionHelp = []string{
+	"DELETE <library>", "    Remove a library and its functions.",
+	"FLUSH [ASYNC|SYNC]", "    Remove all libraries.",
+	"KILL", "    End the running function or script and discard its writes.",
+	"LIST [LIBRARYNAME <pattern>] [WITHCODE]", "    Describe the libraries and their functions.",
+	"LOAD [REPLACE] <source>", "    Store a library in the cluster and return its name.",
+	"STATS", "    Count libraries and functions, and show a slow function that is running.",
 }

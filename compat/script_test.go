@@ -352,6 +352,12 @@ func TestScriptsPassThrough(t *testing.T) {
 		{"EVALSHA " + sha + " 1 orders", "-ERR 'evalsha' runs on the upstream only…"},
 		{"SCRIPT DEBUG NO", "+OK"},
 	})
+	c := dial(t, addr)
+	c.load("l", "redis.register_function('get', function() return redis.call('get', 'n') end)", "$1|l")
+	c.check([][2]string{
+		{"FCALL get 0", "$1|2"}, {"FCALL get 1 n", "$1|2"}, {"FUNCTION DUMP", "$…"}, {"FUNCTION LIST", "*1|…"},
+		{"FCALL get 1 orders", "-ERR 'fcall' runs on the upstream only…"},
+	})
 	if got := r.Do("GET", "n"); got != "2" {
 		t.Errorf("the upstream has %q", got)
 	}

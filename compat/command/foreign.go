@@ -8,9 +8,9 @@ var foreign = []struct{ categories, names string }{
 	{"keyspace write fast dangerous", "swapdb"},
 	{"keyspace write slow dangerous", "migrate restore restore-asking"},
 	{"read geo slow", "geodist geohash geopos georadius_ro georadiusbymember_ro geosearch"},
-	{"slow", "function module module|help"},
-	{"slow scripting", "fcall fcall_ro function|dump function|help function|kill function|list function|stats script|debug"},
+	{"slow", "module module|help"},
+	{"slow scripting", "function|dump script|debug"},
 	{"write geo slow", "geoadd georadius georadiusbymember geosearchstore"},
 	{"write hyperloglog admin slow dangerous", "pfdebug"},
-	{"write slow scripting", "function|delete function|flush function|load function|restore"},
+	{"write slow scripting", "function|restore"},
 }

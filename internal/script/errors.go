@@ -95,7 +95,11 @@ func (m *machine) errorReply(value lua.LValue) kv.Value {
 		text = value.String()
 	}
 	text = prefix + text[:min(len(text), errorBytesMax)]
-	if m.errorAt != "" {
+	switch {
+	case m.errorAt == "" || m.loading:
+	case m.script.Library != "":
+		text += " script: " + m.req.Function + ", on @" + m.errorAt + "."
+	default:
 		text += " script: " + m.script.SHA + ", on @" + m.errorAt + "."
 	}
 	return kv.Error(oneLine(text))

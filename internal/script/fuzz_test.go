@@ -41,6 +41,29 @@ func FuzzScript(f *testing.F) {
 	})
 }
 
+func FuzzLibrary(f *testing.F) {
+	f.Add("#!lua name=a\nlocal function f(keys) return keys end redis.register_function('f', f)")
+	f.Add("#!LUA NAME='b'\nserver.register_function{function_name='g', description=1, flags={'no-writes'}, callback=redis.register_function}")
+	vm := smallVM()
+	f.Fuzz(func(t *testing.T, source string) {
+		library, err := CompileLibrary([]byte(source))
+		if err != nil {
+			return
+		}
+		functions, err := vm.Functions(library, &Request{})
+		if err != nil && strings.Contains(err.Error(), "ERR internal error") {
+			t.Fatal(err)
+		}
+		for _, function := range functions[:min(len(functions), 4)] {
+			req := request()
+			req.Function = function.Name
+			if _, err := vm.Run(library, req); err != nil && !errors.Is(err, ErrLimit) {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
 // FuzzJSON checks that a document which encoding/json accepts keeps its meaning through cjson.
 func FuzzJSON(f *testing.F) {
 	f.Add([]byte(`{"a":["\u00e9\ud83d\ude00\n",true,null,{"b":"/"}]}`))

@@ -101,6 +101,7 @@ func (m *machine) mark() int {
 	}
 	k.value(m.globals.RawGetString("KEYS"))
 	k.value(m.globals.RawGetString("ARGV"))
+	k.value(m.callback)
 	k.text(asString(m.tail))
 	for v := range m.addresses {
 		k.bytes += entryCost

@@ -1,4 +1,4 @@
-// Package script compiles and runs the Lua 5.1 scripts of EVAL, with Valkey's libraries, conversions and error texts.
+// Package script compiles and runs the Lua 5.1 scripts of EVAL and FCALL, with Valkey's libraries, conversions and error texts.
 // A script reaches the data only through a callback, and runs within fixed limits. See DESIGN.md.
 package script
 
@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -28,9 +29,20 @@ const (
 	AllowCrossSlotKeys
 )
 
-var flagNames = map[string]Flags{
-	"no-writes": NoWrites, "allow-oom": AllowOOM, "allow-stale": AllowStale, "no-cluster": NoCluster,
-	"allow-cross-slot-keys": AllowCrossSlotKeys,
+// flagNames is in the order of the bits, which are stored with libraries.
+var flagNames = []string{"no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"}
+
+// flagNamed returns a flag, or 0.
+func flagNamed(name string) Flags {
+	if i := slices.Index(flagNames, name); i >= 0 {
+		return 1 << i
+	}
+	return 0
+}
+
+// Names returns the names of the flags that are set.
+func (f Flags) Names() []string {
+	return slices.DeleteFunc(slices.Clone(flagNames), func(name string) bool { return f&flagNamed(name) == 0 })
 }
 
 // Script is a compiled script. Any number of VMs may run it at once.
@@ -40,6 +52,8 @@ type Script struct {
 	// Shebang reports whether the source begins with "#!". A script without one has no Flags.
 	Shebang bool
 	Flags   Flags
+	// Library is the name of a library of functions, and empty for a script.
+	Library string
 
 	// If hoisted is set, main is a prologue that returns the function to run. body caches that function.
 	main    *lua.FunctionProto
@@ -91,10 +105,10 @@ func parseShebang(line string) (Flags, error) {
 			continue
 		}
 		for name := range strings.SplitSeq(list, ",") {
-			if flagNames[name] == 0 {
+			if flagNamed(name) == 0 {
 				return 0, fmt.Errorf("ERR Unexpected flag in script shebang: %s", name)
 			}
-			flags |= flagNames[name]
+			flags |= flagNamed(name)
 		}
 	}
 	return flags, nil

@@ -13,7 +13,9 @@ import (
 
 // Request is the input of one run.
 type Request struct {
-	// Keys and Args become KEYS and ARGV.
+	// Function names the function to call in a library, as it was registered.
+	Function string
+	// Keys and Args become KEYS and ARGV, or a function's arguments.
 	Keys, Args [][]byte
 	// Immutable promises that the bytes of Keys, Args and Call's replies never change. The VM then shares Keys,
 	// Args and long replies instead of copying them, also with the arguments of Call and with the script's reply.
@@ -120,6 +122,8 @@ type machine struct {
 	recycled recycler
 	// impure is the opposite of VM.Repeatable.
 	impure bool
+	// registered collects the result of VM.Functions.
+	registered []Function
 }
 
 // run is the state that is reset for each script.
@@ -144,6 +148,10 @@ type run struct {
 	// addresses numbers the tables and functions that tostring has seen.
 	addresses map[lua.LValue]int
 	random    rand48
+	// loading is set while a library's top level runs. callback is the requested function, once it is registered.
+	loading         bool
+	callback        lua.LValue
+	registeredBytes int
 }
 
 func (m *machine) state(n int) *lua.LState {
@@ -163,10 +171,14 @@ func (m *machine) state(n int) *lua.LState {
 }
 
 var runScript = function("script", func(c call) int {
-	c.globals.RawSetString("KEYS", c.stringList(c.req.Keys))
-	c.globals.RawSetString("ARGV", c.stringList(c.req.Args))
-	c.Push(c.body())
-	c.Call(0, 1)
+	if c.script.Library != "" {
+		c.runLibrary()
+	} else {
+		c.globals.RawSetString("KEYS", c.stringList(c.req.Keys))
+		c.globals.RawSetString("ARGV", c.stringList(c.req.Args))
+		c.Push(c.body())
+		c.Call(0, 1)
+	}
 	c.heap.beginCall()
 	c.reply = c.toReply(c.Get(-1), 0)
 	return 0

@@ -53,11 +53,13 @@ var badInput = []struct {
 	{"none of it was stored", "EXISTS bad evil\r\n", ":0\r\n", true},
 	{"NUL and CR LF", "*5\r\n$4\r\nXADD\r\n$4\r\nk\x00\r\n\r\n$3\r\n1-1\r\n$3\r\n\x00\r\n\r\n$0\r\n\r\n*2\r\n$3\r\nDEL\r\n$4\r\nk\x00\r\n\r\n", "$3\r\n1-1\r\n:1\r\n", true},
 	{"an empty key", "XADD \"\" 1-1 f v\r\n", "-ERR name is not valid\r\n", true},
-	{"FCALL", "FCALL x 0\r\n", "-ERR unknown command 'FCALL', with args beginning with: 'x' '0' \r\n", true},
+	{"FCALL", "FCALL x 0\r\n", "-ERR Function not found\r\n", true},
 	{"MODULE", "MODULE LOAD x\r\n", "-ERR unknown command 'MODULE', with args beginning with: 'LOAD' 'x' \r\n", true},
-	{"MIGRATE", "MIGRATE h 1 k 0 1\r\n", "-ERR unknown command 'MIGRATE', with args beginning with: 'h' '1' 'k' '0' '1' \r\n", true},
+	{"MIGRATE", "MIGRATE h 1 k 0 1\r\n", "-ERR unknown command 'MIGRATE', with args beginning with: 'h' '1' 'k' '0' '1' " +
+		"(Tercet has no DUMP format: use COPY within a cluster, and tercet valkey copy between servers)\r\n", true},
 	{"SHUTDOWN", "SHUTDOWN\r\n", "-ERR unknown command 'SHUTDOWN', with args beginning with: \r\n", true},
-	{"REPLICAOF", "REPLICAOF h 1\r\n", "-ERR unknown command 'REPLICAOF', with args beginning with: 'h' '1' \r\n", true},
+	{"REPLICAOF", "REPLICAOF h 1\r\n", "-ERR unknown command 'REPLICAOF', with args beginning with: 'h' '1' " +
+		"(Tercet has no Valkey replication: use tercet valkey copy to move data, and tercet backup to save it)\r\n", true},
 	{"FLUSHALL", "FLUSHALL\r\n", "-ERR flushall is not allowed on this node: it was not started with --flush-allowed\r\n", true},
 	{"a pattern against a long key", "KEYS " + strings.Repeat("*a", 5_000) + "b\r\n", "*0\r\n", true},
 	{"a transaction that is broken", "MULTI\r\nNOSUCH\r\nEXEC\r\n", "+OK\r\n-ERR unknown command 'NOSUCH', with args beginning with: \r\n-EXECABORT Transaction discarded because of previous errors.\r\n", true},

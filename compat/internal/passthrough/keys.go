@@ -13,7 +13,7 @@ import (
 func (c *Client) sideOf(spec *command.Spec, name string, args [][]byte, known UpstreamCommand, ok bool) side {
 	c.keyUses = c.keyUses[:0]
 	switch {
-	case name == "script":
+	case name == "script", name == "function":
 		return sideUpstream
 	case spec != nil && (spec.First != 0 || spec.NumKeys != 0 || name == "xread" || name == "xreadgroup"):
 		c.keyUses = spec.Keys(c.keyUses, args)

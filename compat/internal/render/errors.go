@@ -97,7 +97,8 @@ func UnknownCommand(args [][]byte) string {
 		}
 		b.WriteString("'" + argv.Clip(a, 128-b.Len()) + "' ")
 	}
-	return "ERR unknown command '" + argv.Clip(args[0], 128) + "', with args beginning with: " + b.String()
+	name := argv.Clip(args[0], 128)
+	return "ERR unknown command '" + name + "', with args beginning with: " + b.String() + Alternative(strings.ToLower(name))
 }
 
 // SubscribedOnly returns the error for a command that a subscribed RESP2 client may not send.

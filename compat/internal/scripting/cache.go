@@ -53,10 +53,14 @@ func (c *scriptCache) get(sha string, named bool) *cachedScript {
 // load returns the cached script with the given source, compiling it if needed, and reports whether it was added. The text of a compile
 // error is the error reply for the client.
 func (c *scriptCache) load(source []byte, named bool) (s *cachedScript, added bool, err error) {
+	return c.loadWith(script.Compile, source, named)
+}
+
+func (c *scriptCache) loadWith(compile func([]byte) (*script.Script, error), source []byte, named bool) (s *cachedScript, added bool, err error) {
 	if s = c.get(script.SHA(source), named); s != nil {
 		return s, false, nil
 	}
-	compiled, err := script.Compile(source)
+	compiled, err := compile(source)
 	if err != nil {
 		return nil, false, err
 	}

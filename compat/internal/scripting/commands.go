@@ -21,6 +21,8 @@ const (
 	scriptFlush
 	// scriptKill ends the running script. Only the node that ended one sends a non-empty response.
 	scriptKill
+	// scriptStats asks for the reply to FUNCTION STATS, which only a node with a slow function gives.
+	scriptStats
 )
 
 // broadcastTimeout limits how long a request about scripts waits for another node.
@@ -50,6 +52,8 @@ func (r *Runner) Received(payload []byte) []byte {
 		}
 	case scriptFlush:
 		r.cache.flush()
+	case scriptStats:
+		return r.functions.busyStats()
 	case scriptKill:
 		if r.kill() {
 			return []byte{1}
@@ -109,16 +113,29 @@ func (r *Runner) Kill() bool {
 	return r.kill() || slices.ContainsFunc(r.broadcastScript(scriptKill, nil), func(b []byte) bool { return len(b) > 0 })
 }
 
-// ParseEval parses a command of the EVAL family and adds its script to p, or returns the error text.
-func (r *Runner) ParseEval(spec *command.Spec, a [][]byte, db uint8, p *Pending) (Step, string) {
+// countKeys returns the number of keys of EVAL or FCALL, or the error text.
+func countKeys(a [][]byte, notInteger string) (int, string) {
 	keys, ok := resp.ParseInt(a[2])
 	switch {
 	case !ok:
-		return Step{}, argv.ErrNotInteger
+		return 0, notInteger
 	case keys > int64(len(a)-3):
-		return Step{}, "ERR Number of keys can't be greater than number of args"
+		return 0, "ERR Number of keys can't be greater than number of args"
 	case keys < 0:
-		return Step{}, "ERR Number of keys can't be negative"
+		return 0, "ERR Number of keys can't be negative"
+	}
+	return int(keys), ""
+}
+
+// ParseEval parses a command of the EVAL family and adds its script to p, or returns the error text.
+// The leader parses the commands about functions.
+func (r *Runner) ParseEval(spec *command.Spec, a [][]byte, db uint8, p *Pending) (Step, string) {
+	if IsFunctionStep(spec) {
+		return CommandStep(db, a), ""
+	}
+	keys, text := countKeys(a, argv.ErrNotInteger)
+	if text != "" {
+		return Step{}, text
 	}
 	var s *cachedScript
 	if strings.HasPrefix(spec.Name, "evalsha") {
@@ -135,11 +152,14 @@ func (r *Runner) ParseEval(spec *command.Spec, a [][]byte, db uint8, p *Pending)
 	if !slices.Contains(p.scripts, s) {
 		p.scripts = append(p.scripts, s)
 	}
-	return Step{db: db, readOnly: spec.Is(command.ReadOnly), sha: s.SHA, keys: int(keys), args: a[3:]}, ""
+	return Step{db: db, readOnly: spec.Is(command.ReadOnly), sha: s.SHA, keys: keys, args: a[3:]}, ""
 }
 
 // RunKeyless tries to run the only script of p on this node; see keyless.Runner.Run.
 func (r *Runner) RunKeyless(ctx context.Context, p *Pending, step *Step, beforeWait func()) (reply []byte, ok bool) {
+	if step.sha == "" {
+		return nil, false
+	}
 	s := p.scripts[0]
 	if step.keys > 0 || s.Shebang && step.readOnly { // the leader checks the flags of a shebang against EVAL_RO
 		return nil, false

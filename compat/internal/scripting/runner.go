@@ -43,9 +43,10 @@ type Config struct {
 // exported methods are safe for concurrent use, except that Run takes one call at a time.
 type Runner struct {
 	Config
-	keyless *keyless.Runner
-	cache   scriptCache
-	vm      *script.VM
+	keyless   *keyless.Runner
+	cache     scriptCache
+	vm        *script.VM
+	functions functionRunner
 	// started is when the running script began, by sinceStart, or 0.
 	started atomic.Int64
 	// users caches the ACL users parsed from the rules that recent callers sent.
@@ -84,7 +85,7 @@ type Runner struct {
 func NewRunner(config Config) *Runner {
 	r := &Runner{Config: config, vm: script.NewVM(), users: map[string]*acl.User{}, subscribers: map[string]int{}}
 	log := func(level int, message string) { r.Log(level, message) }
-	r.keyless = keyless.NewRunner(log)
+	r.keyless, r.functions.r = keyless.NewRunner(log), r
 	r.request = script.Request{Immutable: true, Transient: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
 	r.request.BulkOnly = func() bool { return !r.Cluster.Reached(feature.Level5) } // older nodes cannot decode them
 	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *engine.Query) (engine.Answer, error) { return r.spec.Query(q) }}
@@ -108,6 +109,14 @@ var processStart = time.Now()
 // sinceStart is a monotonic time that is never 0.
 func sinceStart() int64 { return int64(time.Since(processStart)) + 1 }
 
+// runningFor returns how long the current script has run, or 0.
+func (r *Runner) runningFor() time.Duration {
+	if started := r.started.Load(); started != 0 {
+		return time.Duration(sinceStart() - started)
+	}
+	return 0
+}
+
 // killAfter is how long a script must have run for SCRIPT KILL to end it. Without it, the command would hit arbitrary scripts
 // of a busy cluster.
 const killAfter = 20 * time.Millisecond
@@ -117,8 +126,7 @@ func (r *Runner) kill() bool {
 	if r.keyless.Kill(killAfter) {
 		return true
 	}
-	started := r.started.Load()
-	if started == 0 || time.Duration(sinceStart()-started) < killAfter {
+	if r.runningFor() < killAfter {
 		return false
 	}
 	r.vm.Kill()
@@ -245,14 +253,9 @@ func (r *Runner) runUnit(response []byte, u *Unit, scripts []*cachedScript) (_ [
 		r.db, r.readOnly = step.db, step.readOnly
 		var reply kv.Value
 		if scripts[i] != nil {
-			if u.Tracked {
-				r.tracked = map[string]bool{}
-				for _, key := range step.args[:step.keys] {
-					r.tracked[string(key)] = true
-				}
-			}
-			reply, err = r.runScript(step, scripts[i].Script)
-			r.tracked = nil
+			reply, err = r.runScript(step, scripts[i].Script, u.Tracked)
+		} else if spec, _ := findInScript(step.args); spec != nil && IsFunctionStep(spec) {
+			reply, err = r.functions.run(spec, step.args, u.Tracked)
 		} else {
 			reply, err = r.call(step.args, u.V3)
 		}
@@ -269,17 +272,31 @@ func (r *Runner) runUnit(response []byte, u *Unit, scripts []*cachedScript) (_ [
 	return appendNotes(response, r.notes), nil
 }
 
-func (r *Runner) runScript(step *Step, s *script.Script) (kv.Value, error) {
+const errMayWrite = "ERR Can not execute a script with write flag using *_ro command."
+
+func (r *Runner) runScript(step *Step, s *script.Script, tracked bool) (kv.Value, error) {
 	if s.Flags&script.NoWrites != 0 {
 		r.readOnly = true
 	} else if s.Shebang && step.readOnly {
-		return kv.Error("ERR Can not execute a script with write flag using *_ro command."), nil
+		return kv.Error(errMayWrite), nil
+	}
+	return r.runLua(s, "", step.args[:step.keys], step.args[step.keys:], tracked)
+}
+
+// runLua runs a script, or a function of a library.
+func (r *Runner) runLua(s *script.Script, function string, keys, args [][]byte, tracked bool) (kv.Value, error) {
+	if tracked {
+		r.tracked = map[string]bool{}
+		for _, key := range keys {
+			r.tracked[string(key)] = true
+		}
 	}
 	r.micros = max(r.micros+1, r.spec.Now().Wall*1000)
-	r.request.Keys, r.request.Args = step.args[:step.keys], step.args[step.keys:]
+	r.request.Function, r.request.Keys, r.request.Args = function, keys, args
 	r.started.Store(sinceStart())
 	reply, err := r.vm.Run(s, &r.request)
 	r.started.Store(0)
+	r.request.Function, r.tracked = "", nil
 	// Carry over the work done so far, because the scripts of one transaction share the work limit.
 	r.request.Keys, r.request.Args, r.request.Spent = nil, nil, r.vm.Spent()
 	return reply, err
