@@ -41,7 +41,8 @@ func (a *app) valkeyCopyCommand() *cobra.Command {
 		Short: "Copy all keys from one server to another, and compare both",
 		Long: `Copies strings, hashes, lists, sets, sorted sets and streams, with their expiry and consumer groups, from
 ElastiCache, Valkey or Redis to a Tercet cluster, or the reverse. Either side may be in cluster mode. All
-databases are copied, unless --from ends in /NUMBER. The source is only read.
+databases are copied, unless --from ends in /NUMBER, and function libraries, unless --match is given.
+The source is only read.
 
 Stop the source's clients first: the copy is not a snapshot. The command ends by comparing every key, and
 exits with 4 if one is missing, different or partial. After an interruption, run it again: a key appears at the
@@ -101,7 +102,7 @@ func (a *app) valkeyCopy(ctx context.Context, ends *endpointOptions, o valkeycop
 	if err := a.Print(report, func(w io.Writer) error { return writeCopyReport(w, report) }); err != nil || report.Equal {
 		return err
 	}
-	if report.Missing+report.Different == 0 {
+	if report.Missing+report.Different == 0 && len(report.Libraries.Unequal) == 0 {
 		return cli.WithExit(cli.ExitPrecondition, errors.New("some streams were copied only in part: resolve the warnings, or pass --partial"))
 	}
 	return cli.WithExit(cli.ExitPrecondition, errors.New("the destination differs from the source: stop the clients of both, resolve any warnings, and copy with --replace"))
@@ -113,6 +114,15 @@ func writeCopyReport(w io.Writer, r valkeycopy.Report) error {
 		fmt.Fprintf(&b, "%s: database %d, key %s\n", d.Kind, d.Database, d.Key)
 	}
 	fmt.Fprintf(&b, "copied %d keys, deleted %d\n", r.Copied, r.Deleted)
+	libraries := func(what string, names []string) {
+		if len(names) > 0 {
+			fmt.Fprintf(&b, "function libraries %s: %q\n", what, names)
+		}
+	}
+	libraries("copied", r.Libraries.Copied)
+	libraries("deleted", r.Libraries.Deleted)
+	libraries("missing or different", r.Libraries.Unequal)
+	libraries("only at the destination", r.Libraries.Extra)
 	if r.Partial > 0 {
 		fmt.Fprintf(&b, "%d streams have delayed messages, dead letters, settings or HTTP metadata that the copy lacks\n", r.Partial)
 	}
@@ -125,6 +135,8 @@ func writeCopyReport(w io.Writer, r valkeycopy.Report) error {
 	}
 	if r.Equal {
 		fmt.Fprintf(&b, "equal: %d keys\n", r.Keys)
+	} else if n := len(r.Libraries.Unequal); n > 0 && r.Missing+r.Different == 0 {
+		fmt.Fprintf(&b, "not equal: %d of %d function libraries\n", n, r.Libraries.Source)
 	} else if r.Missing+r.Different == 0 {
 		fmt.Fprintf(&b, "not equal: of %d keys, %d are partial\n", r.Keys, r.Partial)
 	} else {

@@ -62,7 +62,9 @@ type Report struct {
 	// no copy holds.
 	Topics  int64 `json:"topics"`
 	Partial int64 `json:"partial"`
-	// Equal reports that no key is missing or different, nor partial without Options.Partial.
+	// Libraries is empty with Options.Match.
+	Libraries Libraries `json:"libraries"`
+	// Equal reports that no key or library is missing or different, nor partial without Options.Partial.
 	Equal bool `json:"equal"`
 	// Differences names the first keys that are missing, different, extra or partial.
 	Differences []Difference `json:"differences"`
@@ -127,10 +129,13 @@ func Run(ctx context.Context, o Options) (Report, error) {
 			err = c.findExtras(ctx, db)
 		}
 	}
+	if err == nil {
+		err = c.copyLibraries(ctx, c.databases[0])
+	}
 	if err == nil && c.protected {
 		err = fmt.Errorf("some of the destination's topics were kept: --match can leave them out, and %w", errProtected)
 	}
-	c.report.Equal = err == nil && c.report.Missing+c.report.Different == 0 && (c.report.Partial == 0 || o.Partial)
+	c.report.Equal = err == nil && c.report.Missing+c.report.Different == 0 && len(c.report.Libraries.Unequal) == 0 && (c.report.Partial == 0 || o.Partial)
 	return c.report, err
 }
 
