@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -24,6 +25,13 @@ func (e *Engine) Query(q Query) (Answer, error) {
 		return e.queryKeys(&q)
 	}
 	return e.queryTopics(q) // a copy, so that a query of keys stays on the stack
+}
+
+// ReadKeys answers the first n reads of a run at a cluster time, under one lock. It is for package raft.
+func (e *Engine) ReadKeys(run *keyread.Run, now int64) (n int) {
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return keys.ReadRun(e.shard, run, now)
 }
 
 func (e *Engine) queryTopics(q Query) (Answer, error) {
@@ -71,11 +79,12 @@ func (e *Engine) queryTopics(q Query) (Answer, error) {
 }
 
 // queryKeys answers a key query outside a transaction: under the lock if it is small, otherwise on a snapshot.
+// A nonzero q.Max bounds the bytes of a large reply.
 func (e *Engine) queryKeys(q *Query) (Answer, error) {
 	for {
 		out := &StreamAnswer{}
 		lapsed, err := readSmall(e.shard, q, out)
-		if errors.Is(err, keys.ErrLargeRead) && q.Max == 0 {
+		if errors.Is(err, keys.ErrLargeRead) && (q.Max == 0 || q.Max > limits.StepWorkMax) {
 			*out = StreamAnswer{}
 			lapsed, err = readLarge(e.shard.Keyspace, q, out)
 		}
@@ -120,6 +129,9 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 		return snapshot, nil
 	}})
 	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
+	if q.Max != 0 {
+		k.Room = min(k.Room, q.Max)
+	}
 	err = keys.Access{Keyspace: k}.Answer(q, out)
 	return k.Lapsed, err
 }

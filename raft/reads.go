@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/readcheck"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
@@ -41,6 +42,9 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 		}
 	}
 }
+
+// LocalKeys returns this node's copy of the Valkey keys. It is for package compat.
+func (n *Node) LocalKeys() keyread.Replica { return n.replica }
 
 // connTo returns the current connection for forwarding requests to a node. It does not wait for one, because an unreachable leader is soon
 // replaced.

@@ -3,8 +3,10 @@ package kv
 import (
 	"bytes"
 	"math"
+	"slices"
 	"strconv"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/glob"
 )
 
@@ -47,7 +49,7 @@ func cmdScan(k *Keyspace, args [][]byte) Value {
 	if err != nil {
 		fail("ERR invalid cursor")
 	}
-	s, none := ScanStep{Cursor: cursor, Count: 10}, false
+	s, none, emptyPattern := ScanStep{Cursor: cursor, Count: 10}, false, false
 	for i := 2; i < len(args); i += 2 {
 		if i+1 == len(args) {
 			fail(errSyntax)
@@ -57,7 +59,8 @@ func cmdScan(k *Keyspace, args [][]byte) Value {
 			intArg(value)
 			s.Count = uint64(intFrom(value, 1, errSyntax))
 		case "match":
-			s.Match, none = string(value), none || len(value) == 0
+			s.Match, emptyPattern = string(value), len(value) == 0
+			none = none || emptyPattern && k.Level < feature.Level6
 		case "type":
 			s.Kind = lower(value)
 			none = none || s.Kind == ""
@@ -69,6 +72,9 @@ func cmdScan(k *Keyspace, args [][]byte) Value {
 		s.Kind = KindNone.String()
 	}
 	names, next := k.listKeys(s, nil)
+	if emptyPattern { // it matches the empty key alone
+		names = slices.DeleteFunc(names, func(name Value) bool { return len(name.Bytes) > 0 })
+	}
 	return Array([]Value{Bulk(strconv.AppendUint(nil, next, 10)), Array(names)})
 }
 

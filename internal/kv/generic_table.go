@@ -1,6 +1,6 @@
 package kv
 
-// keyCommands work on keys of any type. Outside scripts, the Valkey port has handlers of its own for those that feature level 2 has.
+// keyCommands work on keys of any type.
 var keyCommands = []Command{
 	{Name: "copy", Run: cmdCopy, Arity: -3, Flags: "write denyoom", First: 1, Last: 2, Step: 1, KeyFlags: "RO access|OW update", Categories: "keyspace write slow",
 		Since: "6.2.0", Group: "generic", Summary: "Copies a key.", Syntax: "source destination [DB destination-db] [REPLACE]"},

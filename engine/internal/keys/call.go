@@ -46,7 +46,7 @@ func (k Access) call(c *proto.Call, res *proto.Result) error {
 	if err != nil {
 		return err
 	}
-	res.Stream = &proto.StreamResult{Value: encodeReply(&reply)}
+	res.Stream = resultOf(&reply)
 	if n := len(res.Stream.Value); n > smallReply {
 		room.Charge(uint64(n), true)
 	}
@@ -85,3 +85,17 @@ func (k Access) answerCall(words []string, out *proto.StreamAnswer) error {
 }
 
 func encodeReply(v *kv.Value) []byte { return v.AppendTo(make([]byte, 0, v.MaxSize())) }
+
+// resultOf encodes a write's reply. A status or a number shares the allocation of its result.
+func resultOf(v *kv.Value) *proto.StreamResult {
+	r := new(struct {
+		proto.StreamResult
+		short [16]byte
+	})
+	if v.MaxSize() <= len(r.short) {
+		r.Value = v.AppendTo(r.short[:0])
+	} else {
+		r.Value = encodeReply(v)
+	}
+	return &r.StreamResult
+}

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -95,6 +96,39 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 	}
 	return k.Lapsed, err
 }
+
+// ReadRun answers the reads of a run under the engine's lock, for up to limits.StepWorkMax in all. It
+// stops before one that ReadSmall would fail or that meets an expired key, and returns how many it has
+// answered.
+func ReadRun(sh *shard.Shard, run *keyread.Run, now int64) (n int) {
+	err := sh.Store.Err()
+	if err != nil {
+		return 0
+	}
+	defer sh.Store.RecoverPageFault(&err)
+	v := views.Get().(*view)
+	defer views.Put(v)
+	k := sh.Keyspace.Fill(&v.keyspace, 0, max(now, sh.Store.Stamp.Cluster))
+	k.Budget, v.budget = &v.budget, kv.Budget{}
+	for more := true; more && n < len(run.Commands); n++ {
+		c := &run.Commands[n]
+		if c.Row.MinLevel() > k.Level || len(c.Args) > StepArgumentsMax {
+			break
+		}
+		k.DB, k.Seed, k.Hits, k.Misses = int(c.DB), k.Seed+seedStep, 0, 0
+		v.budget.Command = limits.StepWorkMax - v.budget.Total
+		reply, err := k.Run(c.Row, c.Args)
+		if err != nil || v.budget.Exceeded || k.Lapsed != 0 || reply.MaxSize() > k.Room {
+			break
+		}
+		run.Hits, run.Misses = run.Hits+k.Hits, run.Misses+k.Misses
+		more = run.Reply(reply)
+	}
+	return n
+}
+
+// seedStep, 2^64 divided by the golden ratio, gives the random reads of a run distant seeds.
+const seedStep = 0x9e3779b97f4a7c15
 
 // StepArgumentsMax is the maximum number of arguments of a command that runs under the engine's lock. It is needed because the work
 // budget is not checked after a command's first write.

@@ -18,7 +18,7 @@ import (
 
 // A follower asks the leader for a read index:
 //
-//	request   the follower's term
+//	request   the follower's term | for a long poll, the index that it has applied
 //	response  commit index | cluster time; empty unless the node leads in that term
 
 // catchUpMax is how long reads wait for a follower to apply the read index. They are then forwarded.
@@ -55,11 +55,8 @@ func servedByFollowers(q *engine.Query) bool {
 // ReadAsFollower performs a linearizable read of this node's state. Unless served is set, the caller
 // must forward the read to the leader.
 func (r *Replica) ReadAsFollower(ctx context.Context, q *engine.Query) (a engine.Answer, served bool, err error) {
-	f, term := &r.following, r.Raft.CurrentTerm()
-	if !servedByFollowers(q) || f.unsupported.Load() == term || f.missed.Load() > r.appliedIndex.Load() {
-		return a, false, nil
-	}
-	if confirmed := f.rounds.await(ctx, term) == nil; !confirmed {
+	f := &r.following
+	if !servedByFollowers(q) || !f.awaitReadIndex(ctx) {
 		return a, false, nil
 	}
 	switch a, err = r.queryAt(q, f.now.Load()); errs.CodeOf(err) {
@@ -73,48 +70,70 @@ func (r *Replica) ReadAsFollower(ctx context.Context, q *engine.Query) (a engine
 	}
 }
 
+// awaitReadIndex reports whether this node has applied a read index that is valid for ctx.
+func (f *followerReads) awaitReadIndex(ctx context.Context) bool {
+	term := f.r.Raft.CurrentTerm()
+	return f.unsupported.Load() != term && !f.lags() && f.rounds.await(ctx, term) == nil
+}
+
+func (f *followerReads) lags() bool { return f.missed.Load() > f.r.appliedIndex.Load() }
+
+func (f *followerReads) patience() time.Duration { return max(catchUpMax, f.r.cfg.Test.RaftTimeout) }
+
 // catchUp gets a read index from the leader and waits until this node has applied it.
 func (f *followerReads) catchUp(ctx context.Context, _ time.Time) error {
+	index, now, err := f.askCommit(ctx, 0)
+	if err == nil && index > f.r.appliedIndex.Load() {
+		ctx, cancel := context.WithTimeout(ctx, f.patience())
+		defer cancel()
+		if f.r.WaitApplied(ctx, index) != nil {
+			err = errLagging
+		}
+	}
+	if err == nil {
+		f.now.Store(now)
+	} else if errors.Is(err, errLagging) {
+		f.missed.Store(index)
+	}
+	return err
+}
+
+// askCommit gets the leader's commit index and time, and passes the index to this node's Raft. Unless
+// after is 0, the leader first waits for a later index, and the result is no read index.
+func (f *followerReads) askCommit(ctx context.Context, after uint64) (index uint64, now int64, _ error) {
 	r := f.r
 	term := r.Raft.CurrentTerm()
 	addr, leader := r.Raft.LeaderWithID()
-	if leader == "" || engine.NodeID(leader) == r.cfg.ID {
-		return hraft.ErrNotLeader
+	if leader == "" || engine.NodeID(leader) == r.cfg.ID || f.unsupported.Load() == term {
+		return 0, 0, hraft.ErrNotLeader
 	}
-	response, err := r.cfg.AskReadIndex(ctx, engine.NodeID(leader), binary.AppendUvarint(nil, term))
+	request := binary.AppendUvarint(nil, term)
+	if after != 0 {
+		request = binary.AppendUvarint(request, after)
+	}
+	response, err := r.cfg.AskReadIndex(ctx, engine.NodeID(leader), request)
 	if remote, ok := errors.AsType[*peer.RemoteError](err); ok && remote.Code == peer.CodeFailed {
 		f.unsupported.Store(term)
 	}
 	if err != nil {
-		return err
+		return 0, 0, err
 	}
 	in := codec.Reader{Rest: response}
-	index, now := in.Uvarint(), in.Varint()
-	if in.Failed {
-		return hraft.ErrNotLeader
+	switch index, now = in.Uvarint(), in.Varint(); {
+	case in.Failed:
+		return 0, 0, hraft.ErrNotLeader
+	case index <= r.appliedIndex.Load():
+	case index > r.Raft.LastIndex():
+		return index, now, errLagging
+	case index > r.Raft.CommitIndex():
+		r.trans.Load().Commit(leader, addr, term, index)
 	}
-	if index > r.appliedIndex.Load() {
-		if index > r.Raft.LastIndex() {
-			f.missed.Store(index)
-			return errLagging
-		}
-		if index > r.Raft.CommitIndex() {
-			r.trans.Load().Commit(leader, addr, term, index)
-		}
-		ctx, cancel := context.WithTimeout(ctx, max(catchUpMax, r.cfg.Test.RaftTimeout))
-		defer cancel()
-		if r.WaitApplied(ctx, index) != nil {
-			f.missed.Store(index)
-			return errLagging
-		}
-	}
-	f.now.Store(now)
-	return nil
+	return index, now, nil
 }
 
 // ServeReadIndex returns the response to a follower's request for a read index.
 func (r *Replica) ServeReadIndex(ctx context.Context, from engine.NodeID, request []byte) []byte {
-	term, _ := binary.Uvarint(request)
+	term, n := binary.Uvarint(request)
 	if term == 0 || term != r.openTerm.Load() {
 		return nil
 	}
@@ -122,7 +141,11 @@ func (r *Replica) ServeReadIndex(ctx context.Context, from engine.NodeID, reques
 	// majority, no later leader had been elected by then.
 	voters := r.Voters()
 	majority := len(voters) <= 3 && slices.Contains(voters, from) && slices.Contains(voters, r.cfg.ID)
-	if !majority && r.reads.await(ctx, term) != nil {
+	if after, _ := binary.Uvarint(request[n:]); after != 0 {
+		ctx, cancel := context.WithTimeout(ctx, readTimeout/2)
+		defer cancel()
+		_ = r.WaitApplied(ctx, after+1) // the follower asks again
+	} else if !majority && r.reads.await(ctx, term) != nil {
 		return nil
 	}
 	now, index := r.Clock.Now().Cluster, r.Raft.CommitIndex()

@@ -88,20 +88,26 @@ func (r *Replica) whenCurrent(f func(*command.Op), o *command.Op) {
 	}
 }
 
-// ReadLocal performs a linearizable read. This node must be the leader.
-func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer, error) {
+// awaitReadIndex confirms that this node leads, and waits until it has applied its commit index.
+func (r *Replica) awaitReadIndex(ctx context.Context) error {
 	term := r.openTerm.Load()
 	if term == 0 {
-		return engine.Answer{}, errs.Of(errs.NotLeader)
+		return errs.Of(errs.NotLeader)
 	}
 	if err := r.reads.await(ctx, term); err != nil {
-		return engine.Answer{}, errs.Of(errs.NotLeader).With(err)
+		return errs.Of(errs.NotLeader).With(err)
+	}
+	if r.cfg.Test.NoCommitWait {
+		return nil
 	}
 	// A follower may have applied further, and answered a read or invalidated a client's cache.
-	if !r.cfg.Test.NoCommitWait {
-		if err := r.WaitApplied(ctx, r.Raft.CommitIndex()); err != nil {
-			return engine.Answer{}, err
-		}
+	return r.WaitApplied(ctx, r.Raft.CommitIndex())
+}
+
+// ReadLocal performs a linearizable read. This node must be the leader.
+func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer, error) {
+	if err := r.awaitReadIndex(ctx); err != nil {
+		return engine.Answer{}, err
 	}
 	if q.Wait > 0 && q.Kind == engine.QueryStreamRead && q.Stream != nil {
 		return r.readWaiting(ctx, q)

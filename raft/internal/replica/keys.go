@@ -1,0 +1,70 @@
+package replica
+
+import (
+	"context"
+	"time"
+
+	"tercet.dev/tercet/internal/keyread"
+)
+
+// ReadKeys implements keyread.Replica.
+func (r *Replica) ReadKeys(ctx context.Context, run *keyread.Run) int {
+	switch leader := r.LeaderNow(); {
+	case run.Stale:
+	case leader == r.cfg.ID:
+		if r.awaitReadIndex(ctx) != nil {
+			return 0
+		}
+	case leader != "" && r.following.awaitReadIndex(ctx):
+		return r.Engine.ReadKeys(run, r.following.now.Load())
+	default:
+		return 0
+	}
+	return r.Engine.ReadKeys(run, r.Clock.Cluster())
+}
+
+// A follower that has learned nothing asks again after a pause, which doubles between these bounds.
+const followPauseMin, followPauseMax = 250 * time.Microsecond, 16 * time.Millisecond
+
+// FollowCommits implements keyread.Replica. The library's leader announces a commit only with its
+// next entry or after its CommitTimeout, so the follower keeps a long poll open.
+func (r *Replica) FollowCommits(ctx context.Context) {
+	for pause := followPauseMin; ctx.Err() == nil; {
+		applied := r.appliedIndex.Load()
+		poll, cancel := context.WithTimeout(ctx, readTimeout)
+		index, _, err := r.following.askCommit(poll, max(applied, 1))
+		progress := err == nil && index > applied && r.WaitApplied(poll, index) == nil
+		if cancel(); progress {
+			pause = followPauseMin
+			continue
+		}
+		select {
+		case <-time.After(pause):
+			pause = min(2*pause, followPauseMax)
+		case <-ctx.Done():
+		case <-r.tasks.Done():
+			return
+		}
+	}
+}
+
+// Reported implements keyread.Replica.
+func (r *Replica) Reported(index uint64) bool { return r.appliedIndex.Load() >= index }
+
+// AwaitReported implements keyread.Replica.
+func (r *Replica) AwaitReported(index uint64) bool {
+	f := &r.following
+	if f.lags() {
+		return r.Reported(index)
+	}
+	timeout := time.After(f.patience())
+	for changed := r.appliedSignal.next(); !r.Reported(index); changed = r.appliedSignal.next() {
+		select {
+		case <-changed:
+		case <-timeout:
+			f.missed.Store(index)
+			return false
+		}
+	}
+	return true
+}
