@@ -47,10 +47,31 @@ func (l *audits) due(user, command string, key []byte) bool {
 	return true
 }
 
-// audit logs a validated command before it runs.
+// auditingOf says when a data command is audited.
+func auditingOf(row *kv.Command) operation.Auditing {
+	switch row.Name {
+	case "flushall", "flushdb":
+		return operation.Audited
+	case "copy", "del", "unlink", "renamenx", "expire", "expireat", "pexpire", "pexpireat":
+		return operation.AuditedOnStreams
+	}
+	if row.Overwrites {
+		return operation.AuditedOnStreams
+	}
+	return operation.NotAudited
+}
+
+// audit logs a command before it runs.
 func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
-	if handlers[spec.ID].call != nil {
-		if keys := argv.Keys(spec, args); c.namesStream(keys) { // log only the keys, never the values
+	if h := &handlers[spec.ID]; h.audit == operation.NotAudited || h.call == nil && cmd == nil {
+		return // a stream command with invalid arguments has no engine command
+	}
+	if row := handlers[spec.ID].call; row != nil && row.Overwrites {
+		keys := args[1:2]
+		if row.Last != 1 || row.NumKeys != 0 || row.Name == "sort" {
+			keys = argv.Keys(spec, args)
+		}
+		if c.namesStream(keys) { // log only the keys, never the values
 			c.logAudit(spec.Name, quoteArguments(keys))
 		}
 		return
@@ -62,8 +83,6 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
 			return
 		}
 		args = args[:1] // never log an entry's fields
-	case "set":
-		args = args[:1]
 	case "copy":
 		if !slices.ContainsFunc(args[2:], func(a []byte) bool { return is(a, "replace") }) {
 			return
@@ -95,7 +114,7 @@ func removedKeys(name string, args [][]byte) [][]byte {
 	switch name {
 	case "copy":
 		return args[1:2]
-	case "del", "unlink", "rename", "renamenx":
+	case "del", "unlink", "renamenx":
 		return args
 	}
 	return args[:1]

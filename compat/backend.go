@@ -36,5 +36,6 @@ type Backend interface {
 var (
 	_ Backend     = (*raft.Node)(nil)
 	_ Broadcaster = (*raft.Node)(nil)
+	_ localKeys   = (*raft.Node)(nil)
 	_ KeyFollower = (*raft.Node)(nil)
 )

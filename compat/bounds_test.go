@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -87,8 +88,8 @@ func TestRepliesBehindWrite(t *testing.T) {
 	waitFor(t, "the reader to wait", func() bool {
 		return k.replies.Status().Waiting
 	})
-	if n := len(held); n != largeRepliesInFlight+1 {
-		t.Errorf("%d commands are under way, want the write and %d reads", n, largeRepliesInFlight)
+	if n := len(held); n != pipeline.LargeRepliesMax+1 {
+		t.Errorf("%d commands are under way, want the write and %d reads", n, pipeline.LargeRepliesMax)
 	}
 	// Results that are there before their turn count too.
 	write := <-held

@@ -84,6 +84,7 @@ func (c *conn) propose(cmd []byte, staged *staging) (raft.Reply, error) {
 	reply, err := c.s.backend.Propose(context.Background(), p)
 	staged.end(err != nil || reply.Code != errs.OK)
 	c.replies.NoteWrite(&reply, err)
+	c.tracking.tracker.await(reply.Index)
 	return reply, err
 }
 

@@ -1,68 +1,117 @@
 package compat
 
 import (
-	"slices"
+	"strings"
 
+	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/oldkeys"
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/setrun"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
 
-// callHandler returns the handler for a data command that package internal/kv implements. The handler passes the raw arguments to the
-// engine, which executes the command and returns the reply.
-func callHandler(cmd *kv.Command) handler {
-	h := handler{call: cmd, build: func(c *conn, a [][]byte) (operation.Op, bool) {
-		if cmd.Name == "move" && c.s.databases() == 1 {
-			return c.fail("ERR MOVE is not allowed in cluster mode or with --upstream")
+// bindRow makes a row of internal/kv the handler of its command and subcommands.
+func bindRow(row *kv.Command) {
+	specs := []*command.Spec{command.Lookup(row.Name)}
+	if subcommands := specs[0].Subcommands; len(subcommands) > 0 {
+		specs = subcommands
+	}
+	for _, spec := range specs {
+		if !strings.HasSuffix(spec.Name, "|help") {
+			h := &handlers[spec.ID]
+			h.call, h.name, h.build, h.audit = row, []byte(row.Name), rowBuilder(spec, row), auditingOf(row)
 		}
-		return c.callOperation(cmd, a), true
-	}}
-	if cmd.Overwrites {
-		h.audit = operation.AuditedOnStreams
 	}
-	return h
 }
 
-func (c *conn) callOperation(cmd *kv.Command, a [][]byte) operation.Op {
-	op := operation.Op{Call: cmd, Format: formatCall, Block: operation.NoBlock}
-	for _, arg := range a {
-		op.Size += len(arg) + 4
-	}
-	args := slices.Clone(a)
-	args[0] = []byte(cmd.Name)
-	if cmd.Writes() {
-		op.Command = &engine.Call{DB: c.db, Args: args}
-	} else {
-		op.Query = c.readRun.hold(engine.Query{Kind: engine.QueryCall, DB: c.db, Stream: &engine.StreamQuery{Keys: argv.Strings(args)}})
-	}
-	return op
-}
+func isFlush(name string) bool { return name == "flushall" || name == "flushdb" }
 
-// rowOperation builds an operation that runs the internal/kv implementation of the named command, for commands such as SET that this
-// package also implements. a[key] is the command's only key; its database prefix is removed.
-func (c *conn) rowOperation(name string, a [][]byte, key int) operation.Op {
-	a = slices.Clone(a)
-	_, a[key] = kv.Split(a[key])
-	return c.callOperation(kv.Lookup([]byte(name)), a)
-}
-
-// rowOr returns the operation builder for a subcommand with a key, such as OBJECT ENCODING. From feature level 3 on, the builder uses the
-// internal/kv command called name; below that level it calls build.
-func rowOr(name string, build func(*conn, [][]byte) (operation.Op, bool)) func(*conn, [][]byte) (operation.Op, bool) {
+// rowBuilder returns the builder of a data command. The engine parses the arguments, so the operation
+// has no command or query before bind: one that joins a batch never needs them.
+func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (operation.Op, bool) {
+	flushes, listsKeys, reads := isFlush(row.Name), permit.ListsKeys(row), !row.Writes()
 	return func(c *conn, a [][]byte) (operation.Op, bool) {
-		switch ok, err := c.s.cluster.HasLevel(kv.FirstLevel); {
-		case err != nil:
-			return c.fail(render.ErrorText(err))
-		case ok:
-			return c.rowOperation(name, a, 2), true
+		if flushes && !c.s.opts.FlushAllowed {
+			return c.fail("ERR " + row.Name + " is not allowed on this node: it was not started with --flush-allowed")
 		}
-		return build(c, a)
+		if text := permit.RefuseKeys(row, a, c.s.databases()); text != "" {
+			return c.fail(text)
+		}
+		if old, err := c.s.lacksRow(spec, a); err != nil {
+			return c.fail(render.ErrorText(err))
+		} else if old {
+			op, err := oldkeys.Build(spec, c.user, a)
+			if err != nil {
+				return c.fail(err.Error())
+			}
+			return op, true
+		}
+		op := operation.Op{Call: row, Format: formatCall, Block: operation.NoBlock}
+		for _, arg := range a {
+			op.Size += len(arg) + 4
+		}
+		switch {
+		case listsKeys && !c.user.AllKeys():
+			op.Format = formatKeysFor(c.user)
+		case reads:
+			op.Runs = len(a) <= runArgumentsMax
+		case row.Name == "set":
+			op.Runs = setrun.Accepts(a) && (c.runs.sets != nil || c.r.Buffered() > 0) && c.s.cluster.Reached(feature.Level5)
+		}
+		return op, true
+	}
+}
+
+// lacksRow reports whether a data command must be built for a cluster below feature level 3.
+func (s *Server) lacksRow(spec *command.Spec, args [][]byte) (bool, error) {
+	if s.cluster.Reached(kv.FirstLevel) {
+		return false, nil
+	}
+	if !oldkeys.DependsOnLevel(spec, args) {
+		return true, nil
+	}
+	has, err := s.cluster.HasLevel(kv.FirstLevel)
+	return !has, err
+}
+
+// bind gives the operation of a data command its engine command or query, and makes a query count its
+// keyspace hits and misses. The operation then refers to args.
+func (c *conn) bind(op *operation.Op, spec *command.Spec, args [][]byte) {
+	if op.Call != nil {
+		if args[0] = handlers[spec.ID].name; op.Call.Writes() {
+			op.Command = &engine.Call{DB: c.db, Args: args}
+		} else {
+			op.Query = callQuery(c.db, args)
+		}
+	}
+	c.s.countLookups(op)
+}
+
+func callQuery(db uint8, args [][]byte) *engine.Query {
+	return &engine.Query{Kind: engine.QueryCall, DB: db, Stream: &engine.StreamQuery{Keys: argv.Strings(args)}}
+}
+
+// formatKeysFor returns formatCall for a list of keys, of which a user may read only some.
+func formatKeysFor(user *acl.User) render.Func {
+	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		if a == nil || a.Stream == nil {
+			formatCall(w, r, nil)
+		} else if v, err := kv.Decode(a.Stream.Value); err != nil {
+			w.Error(render.ErrUnknownOutcome)
+		} else {
+			permit.HideKeys(&v, user)
+			writeValue(w, &v)
+		}
 	}
 }
 
@@ -100,6 +149,28 @@ func writeValueFrom(w *resp.Buffer, r *codec.Reader, depth int) {
 	if items > 0 && depth == kv.MaxDepth {
 		r.Fail()
 	}
+	writeHead(w, &v, items)
+	for i := 0; i < items && !r.Failed; i++ {
+		if v.Type == kv.TypePairs && w.V3 && i%2 == 0 {
+			w.Array(2)
+		}
+		writeValueFrom(w, r, depth+1)
+	}
+}
+
+// writeValue is writeReply for a value that is not encoded.
+func writeValue(w *resp.Buffer, v *kv.Value) {
+	writeHead(w, v, len(v.Items))
+	for i := range v.Items {
+		if v.Type == kv.TypePairs && w.V3 && i%2 == 0 {
+			w.Array(2)
+		}
+		writeValue(w, &v.Items[i])
+	}
+}
+
+// writeHead writes a value without its items.
+func writeHead(w *resp.Buffer, v *kv.Value, items int) {
 	switch v.Type {
 	case kv.TypeNull:
 		w.Null()
@@ -133,12 +204,6 @@ func writeValueFrom(w *resp.Buffer, r *codec.Reader, depth int) {
 		} else {
 			w.Array(items)
 		}
-	}
-	for i := 0; i < items && !r.Failed; i++ {
-		if v.Type == kv.TypePairs && w.V3 && i%2 == 0 {
-			w.Array(2)
-		}
-		writeValueFrom(w, r, depth+1)
 	}
 }
 

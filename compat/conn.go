@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/passthrough"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/publishing"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
@@ -49,7 +50,7 @@ type conn struct {
 	multi         *transaction
 	watches       []engine.Watch
 	readOnly      bool
-	tracking      tracking
+	tracking      trackingOptions
 	subs          *subscriber
 	monitor       *monitor.Session
 	replies       *replies.Queue
@@ -57,20 +58,17 @@ type conn struct {
 	// memory is safe for concurrent use.
 	memory *memory.Client
 	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
-	inExec    bool
-	streams   streamcmd.Parser
-	polls     streamcmd.Polls
+	inExec  bool
+	streams streamcmd.Parser
+	keyUses []command.KeyUse
+	// order plans the commands, and polls holds the deliveries in flight.
+	order pipeline.Order
+	polls streamcmd.Polls
+	// Each route has a batch.
+	reads     readRun
 	runs      commandRun
-	readRun   readRun
 	scripts   scripting.Pipeline
 	publishes publishing.Pipeline
-	// reading is set while a pipelined XRANGE or XREAD may be in flight. A later write that could delete entries waits for that read; see
-	// beforeWrite.
-	reading bool
-	// getting is set while a pipelined GET or similar read may be in flight. A later write that deletes values waits for that read; see
-	// beforeRemoval.
-	getting bool
-	keyUses []command.KeyUse
 	// writes counts the writes that this client has submitted. A read that must be retried compares it to detect that a later write may
 	// already have been applied.
 	writes atomic.Uint64
@@ -91,25 +89,21 @@ type conn struct {
 	blocked chan ending
 	// grant is non-nil while a blocking command runs, and lets an ACL change cancel that command. Only the reader goroutine assigns it.
 	grant *grant
-	// answering is set while a read under CLIENT TRACKING awaits its reply. Cache invalidations are deferred until after that reply.
-	answering bool
-	// late holds the keys whose cache invalidations are deferred. lateAll is set if all keys must be invalidated.
-	late    []string
-	lateAll bool
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now()}
 	c.memory, c.admission.c = s.memory.NewClient(), c
+	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
 	var input memory.Share
-	c.r = resp.NewReader(counted{nc, &s.counts}, func(n int) bool {
+	c.r = resp.NewReader(counted{c.replies.Input(), &s.counts}, func(n int) bool {
 		ok := c.memory.ResizeInput(&input, input.Bytes()+n)
 		if n > 0 && input.Large() {
 			c.beforeRead() // waiting for memory is not the client's pause
 		}
 		return ok
 	})
-	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
+	c.reads.c, c.reads.run.Reply = c, c.reads.reply
 	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: c.read}
 	c.scripts = scripting.Pipeline{
 		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
@@ -138,10 +132,13 @@ func (c *conn) serve() {
 	}
 	for {
 		args, err := c.r.Buffer()
+		if args == nil {
+			c.reads.answerLast()
+		}
 		if err == nil && args == nil {
 			c.replies.EndPipeline()
 			c.passOn()
-			c.readRun.end()
+			c.order.EndInput()
 			if !c.beforeRead() {
 				return
 			}
@@ -156,9 +153,10 @@ func (c *conn) serve() {
 			c.ended(err)
 			return
 		}
-		c.replies.NextCommand()
-		c.readRun.nextCommand()
+		c.replies.FlushSoon()
 		c.dispatch(args)
+		c.replies.EndCommand()
+		c.tracking.endCommand(c.desc.lastCommand.Load(), c.multi != nil || c.upstream != nil && c.upstream.InTransaction())
 		if c.replies.Ending() {
 			return
 		}
@@ -274,6 +272,7 @@ func (c *conn) ended(err error) {
 
 // leave releases the resources of the connection's reader goroutine when it exits.
 func (c *conn) leave() {
+	c.reads.answerLast()
 	c.sendRun()
 	c.unsubscribeAll()
 	c.endMonitor()
@@ -284,5 +283,5 @@ func (c *conn) leave() {
 		c.upstream.Close()
 	}
 	c.r.Release()
-	c.readRun.release()
+	c.reads.release()
 }

@@ -48,8 +48,7 @@ func (c *conn) deliver(cmd engine.Command, r *engine.Result, held *int64) (unkno
 // submitPoll submits a pipelined XREADGROUP, and completes its delivery when its reply is next.
 func (c *conn) submitPoll(op *operation.Op) {
 	read, cmd := op.Command.(*engine.StreamReadGroup), op.Encode()
-	c.writes.Add(1)
-	c.beforeWrite()
+	c.passOn()
 	s := c.replies.Enqueue(op.Format, len(cmd)+c.replyRoom(op))
 	c.polls.Begin(read)
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, func(r raft.Reply, err error) {
@@ -67,4 +66,23 @@ func (c *conn) submitPoll(op *operation.Op) {
 			s.Complete(r, err)
 		}(r)
 	})
+}
+
+// poll runs an XREADGROUP or XAUTOCLAIM synchronously, which needs no log entry if the command finds no entries. The client must have no
+// other command in flight.
+func (c *conn) poll(op *operation.Op) {
+	ctx, cancel := c.requestContext()
+	defer cancel()
+	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: op.Encode()})
+	c.replies.NoteWrite(&reply, err)
+	c.formatDelivery(op, &reply.Result, err)
+	c.replies.Emit()
+}
+
+// formatDelivery is formatResult for a command that delivers stream entries.
+func (c *conn) formatDelivery(op *operation.Op, r *engine.Result, err error) {
+	if err == nil {
+		err = c.deliver(op.Command, r, c.replies.Held())
+	}
+	c.formatResult(op.Format, r, err)
 }

@@ -1,22 +1,22 @@
 package compat
 
 import (
-	"strings"
 	"time"
 
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/oldkeys"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft"
 )
 
 func (c *conn) dispatch(args [][]byte) {
 	s := c.s
 	s.counts.commands.Add(1)
 	proxied := s.opts.Upstream != nil && !c.sentinelOnly
+	if proxied {
+		c.reads.answer()
+	}
 	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() {
 		if spec, shared := c.upstream.Share(c.upstreamRequest(args)); shared {
 			c.desc.lastCommand.Store(spec)
@@ -24,7 +24,9 @@ func (c *conn) dispatch(args [][]byte) {
 		}
 	}
 	spec, badSub := command.Find(args)
-	c.desc.lastCommand.Store(spec)
+	if c.desc.lastCommand.Store(spec); spec == nil || handlers[spec.ID].call == nil || handlers[spec.ID].local != nil || !spec.Is(command.ReadOnly) {
+		c.reads.answer()
+	}
 	if proxied && !isCrossProtocol(args[0]) {
 		if rev := s.usersRev.Load(); rev != c.usersRev && !c.refreshUser(rev) {
 			return
@@ -85,7 +87,7 @@ func (c *conn) dispatch(args [][]byte) {
 		c.reject(spec, render.SubscribedOnly(spec.Name))
 		return
 	}
-	if call := handlers[spec.ID].call; call != nil {
+	if call := handlers[spec.ID].call; call != nil && !s.cluster.Reached(call.MinLevel()) && !oldkeys.Has(spec.Name) {
 		if text := c.s.cluster.NeedLevel(call.Name, call.MinLevel()); text != "" {
 			c.reject(spec, text)
 			return
@@ -106,39 +108,28 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 	}
-	if c.polls.Delay(spec, args) && !c.settle() {
-		return
-	}
 	c.run(spec, args)
-	if c.answering {
-		c.answered()
-	}
 }
 
 // run runs a command that has passed all checks.
 func (c *conn) run(spec *command.Spec, args [][]byte) {
 	h := &handlers[spec.ID]
 	stats := c.s.ran(spec)
-	c.replies.CountAs(stats)
-	began, blocks := time.Since(c.since), false
-	defer func() {
-		if !blocks {
-			stats.Nanoseconds.Add(uint64(time.Since(c.since) - began))
-		}
-		c.replies.CountAs(nil)
-	}()
+	c.replies.Command().Stats = stats
 	if h.local != nil {
-		if !h.admitsItself && !c.admission.admit(spec, args) {
-			return
+		defer c.spent(stats, time.Since(c.since))
+		if h.admitsItself || c.admission.admit(spec, args) {
+			h.local(c, args)
+			c.replies.Emit()
 		}
-		h.local(c, args)
-		c.replies.Emit()
 		return
 	}
+	stale := h.effects.Has(pipeline.Reads) && c.readsStale()
+	if stale != c.reads.run.Stale {
+		c.reads.answer()
+	}
 	op, ok := c.build(spec, args)
-	// A blocking command that takes entries is confirmed while it waits.
-	takes := op.Group != nil || op.Call != nil && op.Call.Awaits != kv.KindNone
-	if ok && !takes {
+	if ok && !takes(&op) { // a blocking command that takes entries is admitted while it waits
 		if user := c.user; !c.admission.admit(spec, args) {
 			return
 		} else if c.user != user {
@@ -149,132 +140,21 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		c.replies.Emit()
 		return
 	}
-	if h.audit != operation.NotAudited && op.Command != nil { // a nil command means invalid arguments, so there is no change to audit
-		c.audit(spec, args, op.Command)
+	if timedAsRun := op.Runs && h.effects.Has(pipeline.Reads); !timedAsRun && !blocks(&op) {
+		defer c.spent(stats, time.Since(c.since))
 	}
-	if joinScripts(c, spec, args, &op) {
-		return
-	}
-	blocks = takes || op.Query != nil && op.Block >= 0
-	c.s.countLookups(&op)
-	c.execute(spec, args, &op)
+	c.audit(spec, args, op.Command)
+	c.execute(spec, args, &op, stale)
 }
 
-// execute submits a write or runs a query, blocking if the operation asks for that. Blocking commands get a copy of op, so that
-// the others can leave it on the stack.
-func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op) {
-	switch add, _ := op.Command.(*engine.StreamAdd); {
-	case op.Group != nil:
-		c.runBlocking(spec, args, new(*op), c.readGroup)
-	case op.Call != nil && op.Call.Awaits != kv.KindNone:
-		c.runBlocking(spec, args, new(*op), c.pop)
-	case add != nil && op.Size > limits.FieldsBytesMax:
-		c.submitLarge(op)
-	case op.Runs:
-		if ack, ok := op.Command.(*engine.StreamAck); ok {
-			c.submitAck(ack, op.Size)
-		} else {
-			c.submitAdd(add, op.Size)
-		}
-	case op.Polls && c.r.Buffered() == 0 && !c.replies.InFlight():
-		c.poll(op)
-	case op.Paged && op.Polls:
-		c.submitPoll(op)
-	case op.Paged:
-		if c.settle() {
-			reply, err := c.propose(op.Encode(), nil)
-			c.formatDelivery(op, &reply.Result, err)
-			c.replies.Emit()
-		}
-	case op.Command != nil:
-		c.beforeRemoval(op.Command)
-		c.writes.Add(1)
-		if _, ok := op.Command.(*engine.StringSet); ok && mergeSet(c, args, op.Size) {
-			return
-		}
-		if op.Size > inlineBytesMax && uploadable(op.Command) {
-			c.submitBulk(op)
-			return
-		}
-		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op))
-	case op.Block >= 0:
-		c.runBlocking(spec, args, new(*op), c.readBlocking)
-	case !c.tracking.on && !c.readsStale() && !c.readRun.waits(op) && c.replies.InFlight():
-		c.submitRead(op)
-	default:
-		c.trackReads(queued{spec, args})
-		c.answerRead(op)
-	}
-}
-
-// unbounded reports whether a read may return a whole collection. Such a read in a pipeline waits for the earlier commands instead of going
-// through the Raft log, whose replies are limited to a few MiB.
-func unbounded(op *operation.Op) bool {
-	return op.Call != nil && op.Call.LargeReply && strings.Contains(op.Call.Categories, "slow")
-}
-
-// beforeRemoval must be called before submitting a write. If the write deletes values, it waits for any GET in flight, because the GET may
-// have to be retried and must not see the deletion.
-func (c *conn) beforeRemoval(cmd engine.Command) {
-	if !c.getting {
-		return
-	}
-	switch cmd := cmd.(type) {
-	case *engine.KeyDelete, *engine.KeyRename, *engine.StringGetDel, *engine.Flush:
-		c.getting = !c.settle()
-	case *engine.Call:
-		if kv.Lookup(cmd.Args[0]).Deletes() {
-			c.getting = !c.settle()
-		}
-	}
-}
-
-// poll runs an XREADGROUP or XAUTOCLAIM synchronously, which needs no log entry if the command finds no entries. The client must have no
-// other command in flight.
-func (c *conn) poll(op *operation.Op) {
-	ctx, cancel := c.requestContext()
-	defer cancel()
-	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: op.Encode()})
-	c.replies.NoteWrite(&reply, err)
-	c.formatDelivery(op, &reply.Result, err)
-	c.replies.Emit()
-}
-
-// formatDelivery is formatResult for a command that delivers stream entries.
-func (c *conn) formatDelivery(op *operation.Op, r *engine.Result, err error) {
-	if err == nil {
-		err = c.deliver(op.Command, r, c.replies.Held())
-	}
-	c.formatResult(op.Format, r, err)
-}
-
-// largeRepliesInFlight limits how many of a client's in-flight commands may return stream entries. Each such reply can be 4 MiB, and stays
-// in memory until the earlier replies are sent.
-const largeRepliesInFlight = 16
-
-// replyRoom returns how many bytes of the client's pipeline limit (Limits.PipelineBytes) to reserve for an operation's reply: 0 unless the
-// reply can be large.
-func (c *conn) replyRoom(op *operation.Op) int {
-	gives := op.Call != nil && op.Call.LargeReply
-	switch cmd := op.Command.(type) {
-	case nil:
-		switch op.Query.Kind {
-		case engine.QueryStreamRange, engine.QueryStreamRead, engine.QueryStreamInfo, engine.QueryStreamParked, engine.QueryPendingRange, engine.QueryScan, engine.QueryString:
-			gives = true
-		}
-	case *engine.StreamReadGroup, *engine.StreamClaim, *engine.StreamAutoClaim, *engine.StringGetDel:
-		gives = true
-	case *engine.StringSet:
-		gives = cmd.Get
-	}
-	if !gives {
-		return 0
-	}
-	return c.s.limits.PipelineBytes / (largeRepliesInFlight + 1)
+// spent counts the time of a command that began at that age of the connection.
+func (c *conn) spent(stats *cmdstats.Command, began time.Duration) {
+	stats.Nanoseconds.Add(uint64(time.Since(c.since) - began))
 }
 
 // reject replies with an error to a command that has not run. An open transaction will then fail at EXEC.
 func (c *conn) reject(spec *command.Spec, text string) {
+	c.reads.answer()
 	c.failTransaction()
 	if spec != nil {
 		c.s.stats.Of(spec).Rejected.Add(1)

@@ -9,7 +9,7 @@ import (
 
 // formatAnswer writes the reply to a query into c.w, first loading any large entries.
 func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
-	if c.capaStale && c.w.V3 && c.readsStale() {
+	if c.marksStale() && c.readsStale() {
 		// A RESP3 attribute before the reply: stale = true.
 		c.w.Raw([]byte("|1\r\n+stale\r\n#t\r\n"))
 	}
@@ -41,3 +41,6 @@ func (c *conn) formatResult(format render.Func, r *engine.Result, err error) {
 	}
 	render.Outcome(&c.w, format, r, err)
 }
+
+// marksStale reports whether the replies to stale reads have an attribute.
+func (c *conn) marksStale() bool { return c.capaStale && c.w.V3 }

@@ -79,3 +79,37 @@ func TestLargeRepliesOfKeysAndOfAnUpstreamWaitForTheBudget(t *testing.T) {
 		waitFor(t, "the budget to be given back", func() bool { used, _ := s.large.Usage(); return used == s.large.Limit() })
 	}
 }
+
+func TestClientMayWriteAWholePipelineBeforeItReads(t *testing.T) {
+	testenv.Integration(t)
+	s, addr := nodeServer(t)
+	c, value := dial(t, addr), strings.Repeat("v", 12<<20) // more than the socket's buffers
+	c.check([][2]string{{"SET k " + value, "+OK"}, {"XADD s 1-1 f " + value, "$3|1-1"}})
+	for _, second := range []string{"GET small", "GET k", "XRANGE s - +", incrScript} {
+		c := dial(t, addr)
+		c.raw("GET k\r\n")
+		c.send(strings.Fields(second)...)
+		const sets = 8
+		for range sets {
+			c.send("SET", "other", value[:3<<20])
+		}
+		for range 2 + sets {
+			if got := c.reply(); got[0] == '-' {
+				t.Fatalf("with %s: %s", second, got)
+			}
+		}
+		waitFor(t, "the budget to be given back", func() bool { used, _ := s.large.Usage(); return used == 0 })
+	}
+}
+
+func TestSlowReaderDoesNotStallLargeReadsThatFit(t *testing.T) {
+	testenv.Integration(t)
+	s, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Limits: Limits{LargeBytes: 16 << 20, WriteTimeout: time.Hour}})
+	slow, c, value := dial(t, addr), dial(t, addr), strings.Repeat("v", 20<<20)
+	c.check([][2]string{{"SET huge " + value, "+OK"}, {"SET k " + value[:9<<20], "+OK"}})
+	slow.send("GET", "huge")
+	slow.r.Peek(1)
+	c.wantLarge("beside a slow reader", c.do("GET", "k"), bulkReply(value[:9<<20]))
+	slow.wantLarge("the slow reader", slow.reply(), bulkReply(value))
+	waitFor(t, "the budget to be given back", func() bool { used, _ := s.large.Usage(); return used == 0 })
+}

@@ -38,6 +38,7 @@ func TestMixedPipelineRepliesLikeSingleCommands(t *testing.T) {
 		"DEL K", "DEL a b", "EXISTS K", "TYPE K", "EXPIRE K 1000", "PERSIST K", "RENAME K c", "HSET K f v", "HGETALL K",
 		"RPUSH K x", "LPOP K 2", "LRANGE K 0 -1", "SADD K 1", "SMEMBERS K", "ZADD K 1.5 m", "ZRANGE K 0 -1 WITHSCORES",
 		"XADD K 1-* f v", "XLEN K", "MGET a b", "PUBLISH c m", "PING", "NOSUCH",
+		"XGROUP CREATE K g 0", "XREADGROUP GROUP g c STREAMS K >", "XACK K g 1-1", "XDEL K 1-0", "XRANGE K - +",
 	}
 	for seed, addr := range addrs[:2] {
 		rnd := rand.New(rand.NewPCG(uint64(seed), 0))
@@ -68,18 +69,26 @@ func TestMixedPipelineSharesLogEntries(t *testing.T) {
 		return r.Index
 	}
 	const turns = 500
+	dial(t, addrs[0]).want("XGROUP CREATE s g 0 MKSTREAM", "+OK")
 	for _, turn := range [][]string{
 		{"SET k v", incrScript}, {"XADD s * f v", incrScript}, {"SET k v", "PUBLISH c m"}, {incrScript, "PUBLISH c m"},
-		{"HSET h f v", "HGETALL h"},
+		{"HSET h f v", "HGETALL h"}, {"SET k v", "GET k"}, {"SET k v", "GET k", "DEL k"}, {incrScript, "XACK s g 1-1"},
+		{"SET k v", "CLIENT CACHING YES", "GET k"}, {"CLIENT CACHING YES", incrScript},
+		{"CLIENT CACHING YES", "MULTI", "PTTL k", "GET k", "EXEC"}, {"SET k v", "CLIENT CACHING YES", "MULTI", "PTTL k", "GET k", "EXEC"},
+		{"MULTI", "SET k v", "PUBLISH c m", "EXEC"}, {"MULTI", incrScript, "PUBLISH c m", "EXEC"}, {incrScript, "MULTI", "SET k v", "EXEC"},
 	} {
+		c := dial(t, addrs[0])
+		c.want("CLIENT TRACKING ON OPTIN", "+OK") // the default of valkey-go
 		before := index()
-		for _, reply := range dial(t, addrs[0]).together(slices.Repeat(turn, turns)...) {
+		for _, reply := range c.together(slices.Repeat(turn, turns)...) {
 			if reply[0] == '-' {
 				t.Fatalf("%q: %s", turn, reply)
 			}
 		}
 		if entries := index() - before; entries > turns/2 {
 			t.Errorf("%d turns of %q took %d log entries", turns, turn, entries)
+		} else {
+			t.Logf("%d log entries for %q", entries, turn)
 		}
 	}
 }
@@ -90,12 +99,19 @@ func TestPipelinedMessagesFollowTheirWritesInOrder(t *testing.T) {
 	subscriber.do("SUBSCRIBE", "c")
 	const messages = 3000 // more than a connection queues
 	var input strings.Builder
+	want := make([][]string, messages+1)
 	for i := 1; i <= messages; i++ {
 		publish := "PUBLISH c"
 		if i > 2500 && i%7 == 0 {
 			publish = `EVAL "return redis.call('publish','c',ARGV[1])" 1 n`
 		}
+		if i > 2700 && i%3 > 0 {
+			fmt.Fprintf(&input, "MULTI\r\nINCR n\r\n%s %d\r\nEXEC\r\n", publish, i)
+			want[i] = []string{"+OK", "+QUEUED", "+QUEUED", fmt.Sprintf("*2|:%d|:1", i)}
+			continue
+		}
 		fmt.Fprintf(&input, "INCR n\r\n%s %d\r\n", publish, i)
+		want[i] = []string{":" + strconv.Itoa(i), ":1"}
 	}
 	go publisher.nc.Write([]byte(input.String()))
 	for i, written := 1, 0; i <= messages; i++ {
@@ -108,8 +124,9 @@ func TestPipelinedMessagesFollowTheirWritesInOrder(t *testing.T) {
 				t.Fatalf("message %d arrived after %d writes", i, written)
 			}
 		}
-		publisher.wantReply("INCR", ":"+strconv.Itoa(i))
-		publisher.wantReply("PUBLISH", ":1")
+		for _, reply := range want[i] {
+			publisher.wantReply("the publisher", reply)
+		}
 	}
 }
 

@@ -29,19 +29,23 @@ func (p pager) read(q *engine.Query) (engine.Answer, error) {
 	return a, err
 }
 
-// readValue reads from keys. The size of a large reply is known only when it has been built, so the
-// client first waits for its turn to exceed the budget.
+// readValue reads from keys. The size of a large reply is known only when it has been built. Unless
+// it is the client's turn to exceed the budget, the read is tried with growing bounds.
 func (p pager) readValue(q engine.Query) (engine.Answer, error) {
-	small := q
-	small.Max = 1 // makes the engine refuse a large read
-	a, err := p.ask(small)
-	if errs.CodeOf(err) != errs.ReplyTooLarge {
-		return a, err
+	q.Max = 1 // makes the engine refuse a large read
+	for bound := 2 * memory.LargeBytes; ; bound *= 2 {
+		a, err := p.ask(q)
+		if errs.CodeOf(err) != errs.ReplyTooLarge || q.Max == 0 {
+			return a, err
+		}
+		unbounded, err := p.memory.ReserveUnknown(p.held, int64(bound))
+		if err != nil {
+			return a, err
+		}
+		if q.Max = bound; unbounded || bound >= limits.TransactionBytesMax {
+			q.Max = 0
+		}
 	}
-	if err := p.memory.ReserveUnknown(p.held); err != nil {
-		return a, err
-	}
-	return p.ask(q)
 }
 
 // finish fetches the rest of a truncated read. It stays truncated if it exceeds the limit of a reply.

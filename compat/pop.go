@@ -93,6 +93,7 @@ func (c *conn) pop(op *operation.Op) {
 	default:
 		*c.replies.Held() += p.held
 		c.replies.NoteWrite(&p.reply, p.err)
+		c.tracking.tracker.await(p.reply.Index)
 		render.Outcome(&c.w, formatCall, &p.reply.Result, p.err)
 	}
 }

@@ -10,8 +10,10 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // Broadcaster carries messages to the front ends of the other nodes. A Backend that is one makes PUBLISH reach the
@@ -159,10 +161,10 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 // emitConfirmation queues a subscribe or unsubscribe confirmation, unless it is part of a transaction's reply. CLIENT REPLY does not
 // suppress it.
 func (c *conn) emitConfirmation() {
-	if c.inExec {
+	if c.settle(); c.inExec {
+		c.replies.PostponePushes()
 		return
 	}
-	c.settle()
 	c.replies.EmitAlways()
 }
 
@@ -235,15 +237,18 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 			c.w.Error(text)
 			return
 		}
-		if publishLater(c, pubsub.Message{Shard: shard, Channel: a[1], Payload: a[2]}) {
-			return
+		if !c.inExec {
+			step, _ := c.plan(pipeline.Publishes, false)
+			if !step.Sync && c.publishes.Add(pubsub.Message{Shard: shard, Channel: a[1], Payload: a[2]}) {
+				return
+			}
 		}
-		c.settle()
+		c.settle() // a message that does not fit the batch is sent from here
 		if !c.awaitSubscribers(shard, a[1], a[2]) {
 			c.w.Error(render.ErrorText(memory.ErrExhausted))
 			return
 		}
-		c.w.Int(int64(c.s.relay.Publish(shard, a[1], a[2])))
+		c.w.Int(int64(c.publish(shard, a[1], a[2])))
 	}
 }
 
@@ -326,4 +331,16 @@ func (s *Server) serveCountSubscribers(args [][]byte) (counts []peers.Item) {
 		}
 	}
 	return counts
+}
+
+func (s *Server) publishAll(messages []pubsub.Message) []int {
+	return s.relay.PublishAll(messages, len(messages) > 1 && s.cluster.Reached(feature.Level5))
+}
+
+// publish sends a message now, and returns the number of recipients.
+func (c *conn) publish(shard bool, channel, message []byte) int {
+	if c.subs != nil {
+		c.replies.PostponePushes()
+	}
+	return c.s.relay.Publish(shard, channel, message)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"net"
-	"time"
 
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
@@ -14,71 +13,8 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/readcheck"
 	"tercet.dev/tercet/raft"
 )
-
-// readRun is a run of consecutive reads that arrived together. They share one quorum check.
-type readRun struct {
-	check readcheck.Shared
-	// open is set if the next command can continue the run.
-	open bool
-	// logged counts the reads of values that went through the log since one had to wait, and small is
-	// set if that one had a small reply. Both cover only the current input.
-	logged int
-	small  bool
-	// ctx carries check and the timeout, and is reused until renewAt.
-	ctx     context.Context
-	cancel  context.CancelFunc
-	renewAt time.Time
-	// query and answer spare the current command their allocation.
-	query  engine.Query
-	answer engine.Answer
-}
-
-// hold returns a copy of q that is valid until the next command. EXEC may need several.
-func (r *readRun) hold(q engine.Query) *engine.Query {
-	if r.query.Kind != 0 {
-		return new(q)
-	}
-	r.query = q
-	return &r.query
-}
-
-// context returns the context for a read of the run. Reads share one for a hundredth of the timeout,
-// which spares each a timer.
-func (r *readRun) context(timeout time.Duration) context.Context {
-	if now := time.Now(); !now.Before(r.renewAt) {
-		r.release()
-		r.renewAt = now.Add(timeout / 100)
-		r.ctx, r.cancel = context.WithDeadline(readcheck.With(context.Background(), &r.check), now.Add(timeout))
-	}
-	return r.ctx
-}
-
-func (r *readRun) release() {
-	if r.cancel != nil {
-		r.cancel()
-	}
-}
-
-// add makes the current command part of the run, and returns the run.
-func (r *readRun) add() *readRun {
-	r.open = true
-	return r
-}
-
-// nextCommand is called before each command. It starts a new run unless the previous command was added to this one.
-func (r *readRun) nextCommand() {
-	if !r.open {
-		r.check.Reset()
-	}
-	r.open, r.query = false, engine.Query{}
-}
-
-// end is called before more input is read: those commands may have been sent after the run's check.
-func (r *readRun) end() { r.open, r.small, r.logged, r.query = false, false, 0, engine.Query{} }
 
 // readsStale reports whether the client's reads are served from this follower's local, possibly stale state. That needs READONLY. Outside
 // cluster mode it also needs CLIENT CAPA stale, because every node appears to be the primary there and many clients send READONLY on every
@@ -91,36 +27,33 @@ func (c *conn) readsStale() bool {
 	return !leads
 }
 
-// read runs a query for the client. It first waits for the client's earlier commands to complete, unless the client has asked for stale
-// reads.
-func (c *conn) read(q *engine.Query) (engine.Answer, error) { return c.readWith(q, nil) }
-
-// readWith is read as part of a run, or with nil alone.
-func (c *conn) readWith(q *engine.Query, run *readRun) (engine.Answer, error) {
-	stale := c.readsStale()
-	if (!stale || c.answering) && !c.settle() {
+// read runs a query outside the plan, for a command such as WATCH or KEYS. It first waits for the
+// client's earlier commands, unless the client has asked for stale reads.
+func (c *conn) read(q *engine.Query) (engine.Answer, error) {
+	if c.readsStale() {
+		return c.readPages(q, c.s.backend.StaleQuery)
+	}
+	if !c.settle() {
 		return engine.Answer{}, net.ErrClosed
 	}
-	if c.replies.AwaitLarge(); stale {
-		return pager{c.memory, c.replies.Held(), c.s.backend.StaleQuery}.read(q)
-	}
-	return pager{c.memory, c.replies.Held(), func(q engine.Query) (engine.Answer, error) {
-		if run == nil {
-			return c.query(q)
-		}
-		return c.s.backend.Query(run.context(c.s.limits.RequestTimeout), q)
-	}}.read(q)
+	return c.readPages(q, c.query)
 }
 
-// answerRead runs a read as part of the current run, and replies.
-func (c *conn) answerRead(op *operation.Op) {
-	r := c.readRun.add()
-	var err error
-	r.answer, err = c.readWith(op.Query, r)
-	c.formatAnswer(&r.answer, err, op)
-	if r.answer = (engine.Answer{}); r.waits(op) {
-		r.small, r.logged = len(c.w.B) <= joinedBytes, 0
-	}
+func (c *conn) readPages(q *engine.Query, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
+	c.replies.AwaitLarge()
+	return pager{c.memory, c.replies.Held(), ask}.read(q)
+}
+
+// answerQuery answers a read that a readRun cannot, under the same read index.
+func (c *conn) answerQuery(op *operation.Op, stale bool) {
+	answer, err := c.readPages(op.Query, func(q engine.Query) (engine.Answer, error) {
+		if stale {
+			return c.s.backend.StaleQuery(q)
+		}
+		return c.s.backend.Query(c.reads.context(), q)
+	})
+	c.formatAnswer(&answer, err, op)
+	c.order.Replied(len(c.w.B))
 	c.replies.Emit()
 }
 
@@ -132,15 +65,9 @@ func (c *conn) query(q engine.Query) (engine.Answer, error) {
 }
 
 // submitRead sends a pipelined read through the Raft log. The log orders it after the client's earlier writes, so the connection need not
-// wait for those before it parses more commands. A later write that could delete entries does wait for the read; see beforeWrite.
+// wait for those before it parses more commands.
 func (c *conn) submitRead(op *operation.Op) {
 	q, format := *op.Query, op.Format
-	c.reading = c.reading || q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead ||
-		q.Kind == engine.QueryPendingRange && q.Stream.Count > limits.PendingPerReadMax
-	if returnsValues(op) {
-		c.getting = true
-		c.readRun.logged++
-	}
 	writes := c.writes.Load()
 	unwrap := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Stream == nil {

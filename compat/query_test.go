@@ -36,13 +36,14 @@ func TestPipelinedReadsShareQuorumCheck(t *testing.T) {
 		{"one read", read, 1, 1},
 		{"another read", read, 1, 1},
 		{"reads that arrive together", read + read + read, 3, 1},
-		{"another command between them", read + read + "PING\r\n" + read + read, 5, 2},
+		{"another command between them", read + read + "PING\r\n" + read + read, 5, 1},
+		{"a wait between them", read + "WAIT 0 0\r\n" + read, 3, 2},
 		{"a read and the start of another", read + read[:4], 1, 1},
 		{"its end", read[4:], 1, 1},
 	} {
 		c.raw(step.input)
 		for range step.replies {
-			if got := c.reply(); got != ":0" && got != "+PONG" {
+			if got := c.reply(); got[0] != ':' && got != "+PONG" {
 				t.Fatalf("%s: %s", step.name, got)
 			}
 		}

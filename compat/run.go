@@ -4,13 +4,12 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/setrun"
 	"tercet.dev/tercet/compat/internal/streamcmd"
-	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 )
 
@@ -33,58 +32,46 @@ type commandRun struct {
 	sets *setrun.Run
 }
 
-// submitAdd submits an XADD that has the ID * and no IDMP, DELAY or RETENTION option, merging it with the preceding XADDs if possible. size
-// estimates its encoded size.
-func (c *conn) submitAdd(add *engine.StreamAdd, size int) {
-	r := &c.runs
-	if r.cmd != nil && add.Key == string(r.key) && add.NoCreate == r.noCreate && add.Trim == r.trim && c.replies.ExtendRun(r.slot, size) {
-		if cap(r.cmd)-len(r.cmd) < size {
-			// Grow the merged command for the XADDs that may follow in the read buffer too, by at most three times its current size.
-			r.cmd = slices.Grow(r.cmd, size+min(3*len(r.cmd), c.r.Buffered()))
+// extendRun adds a write to the open run, and reports whether it could.
+func (c *conn) extendRun(op *operation.Op, args [][]byte) bool {
+	switch r := &c.runs; cmd := op.Command.(type) {
+	case *engine.StreamAdd:
+		if r.cmd == nil || cmd.Key != string(r.key) || cmd.NoCreate != r.noCreate || cmd.Trim != r.trim || !c.replies.ExtendRun(r.slot, op.Size) {
+			return false
 		}
-		r.cmd = engine.AppendEntry(r.cmd, 0, add.Fields)
-		return
+		if cap(r.cmd)-len(r.cmd) < op.Size {
+			// Grow the merged command for the XADDs that may follow in the read buffer too, by at most three times its current size.
+			r.cmd = slices.Grow(r.cmd, op.Size+min(3*len(r.cmd), c.r.Buffered()))
+		}
+		r.cmd = engine.AppendEntry(r.cmd, 0, cmd.Fields)
+	case *engine.StreamAck:
+		if len(r.ids) == 0 || cmd.Key != string(r.key) || cmd.Group != string(r.group) || !c.replies.ExtendRun(r.slot, op.Size) {
+			return false
+		}
+		r.ids = append(r.ids, cmd.IDs[0])
+	default:
+		if r.sets == nil || !r.sets.Takes(c.db) || !c.replies.ExtendRun(r.slot, op.Size) {
+			return false
+		}
+		r.sets.Add(args)
 	}
-	if streamcmd.Scans(add.Trim) {
-		c.settle() // each such trim may fill an apply step
-	} else if add.Trim.By != engine.TrimNone {
-		c.beforeWrite()
-	}
-	r.slot = c.beginRun(streamcmd.FormatAdd, streamcmd.FormatAdds, size)
-	r.cmd = add.AppendTo(make([]byte, 0, size+64))
-	r.key, r.noCreate, r.trim = append(r.key[:0], add.Key...), add.NoCreate, add.Trim
-}
-
-func (c *conn) submitAck(ack *engine.StreamAck, size int) {
-	r := &c.runs
-	if r.slot == nil || len(r.ids) == 0 || ack.Key != string(r.key) || ack.Group != string(r.group) || !c.replies.ExtendRun(r.slot, size) {
-		c.beforeWrite() // an acknowledgement can delete entries (DropAcknowledged)
-		r.slot = c.beginRun(render.CountOrZero, streamcmd.FormatAcks, size)
-		r.key, r.group, r.ids = append(r.key[:0], ack.Key...), append(r.group[:0], ack.Group...), ack.IDs
-		return
-	}
-	r.ids = append(r.ids, ack.IDs[0])
-}
-
-// mergeSet submits a SET as part of a run, and reports whether it could.
-func mergeSet(c *conn, args [][]byte, size int) bool {
-	r := &c.runs
-	if r.sets == nil && c.r.Buffered() == 0 || !setrun.Accepts(args) || !c.s.cluster.Reached(feature.Level5) {
-		return false
-	}
-	if r.sets == nil || !r.sets.Takes(c.db) || !c.replies.ExtendRun(r.slot, size) {
-		c.beforeWrite()
-		r.slot = c.beginRun(setrun.FormatOne, setrun.Format, size)
-		r.sets = setrun.New(c.db)
-	}
-	r.sets.Add(args)
 	return true
 }
 
-// beginRun submits the commands merged so far, and returns the reply queue position for a new run of merged commands.
-func (c *conn) beginRun(format render.Func, formatRun func(*resp.Buffer, int, *engine.Result, error), size int) *replies.Slot {
+// beginRun ends the open batch, and opens a run with a write.
+func (c *conn) beginRun(op *operation.Op, args [][]byte) {
 	c.passOn()
-	return c.replies.EnqueueRun(format, formatRun, size)
+	switch r := &c.runs; cmd := op.Command.(type) {
+	case *engine.StreamAdd:
+		r.slot = c.replies.EnqueueRun(streamcmd.FormatAdd, streamcmd.FormatAdds, op.Size)
+		r.cmd, r.key, r.noCreate, r.trim = op.Encode(), append(r.key[:0], cmd.Key...), cmd.NoCreate, cmd.Trim
+	case *engine.StreamAck:
+		r.slot = c.replies.EnqueueRun(render.CountOrZero, streamcmd.FormatAcks, op.Size)
+		r.key, r.group, r.ids = append(r.key[:0], cmd.Key...), append(r.group[:0], cmd.Group...), cmd.IDs
+	default:
+		r.slot, r.sets = c.replies.EnqueueRun(setrun.FormatOne, setrun.Format, op.Size), setrun.New(c.db)
+		r.sets.Add(args)
+	}
 }
 
 // sendRun submits the buffered batch: either merged commands or queued scripts. A connection never buffers both at once.
@@ -103,5 +90,5 @@ func (c *conn) sendRun() {
 	}
 	r.slot, r.cmd, r.ids, r.sets = nil, nil, nil, nil
 	_, complete := s.Callbacks()
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Origin: c.tracking.noLoop}, complete)
+	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Origin: c.tracking.noLoop}, c.afterInvalidations(complete))
 }

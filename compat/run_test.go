@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
@@ -200,10 +201,10 @@ func TestSetsAreNotMergedBelowLevel5(t *testing.T) {
 	b := newFake()
 	b.status.Level = feature.Level4
 	b.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
-		if cmd.Kind() != engine.CmdStringSet {
-			t.Errorf("submitted a %T", cmd)
+		if name := cmd.(*engine.Call).Args[0]; string(name) != "set" {
+			t.Errorf("submitted %s", name)
 		}
-		done(raft.Reply{Result: engine.Result{Count: 1}}, nil)
+		done(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Value: kv.OK.AppendTo(nil)}}}, nil)
 	}
 	_, addr := start(t, Options{Backend: b})
 	if got := strings.Join(dial(t, addr).together("SET a 1", "SET b 2"), " "); got != "+OK +OK" {

@@ -1,15 +1,20 @@
 package compat
 
 import (
+	"slices"
+
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/permit"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
+	"tercet.dev/tercet/compat/internal/tracking"
+	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/feature"
@@ -56,15 +61,33 @@ func scriptLog(log hclog.Logger) func(level int, message string) {
 	}
 }
 
-// addUnit queues a script, or a transaction with scripts, behind the client's earlier commands.
-func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, alone bool) {
-	if (alone || !c.scripts.Continues(c.user)) && !c.settle() {
-		return
-	}
-	if c.answering && !c.tracking.bcast {
+// addUnit adds a script or a transaction to the client's request for the script runner.
+func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, step pipeline.Step) {
+	if t := &c.tracking; t.tracker != nil && t.tracked() {
 		u.Tracked, _ = c.s.cluster.HasLevel(feature.Level5)
+		keys, number, format := t.tracker.keys, t.commands, p.Format
+		p.Format = func(w *resp.Buffer, o *scripting.Outcome) {
+			for _, note := range o.Notes {
+				if note.Kind == scripting.NoteUntracked {
+					keys.Use(number, string(note.Args[1]), tracking.Volatile)
+				}
+			}
+			format(w, o)
+		}
 	}
-	c.scripts.Add(c.user, p, u, alone)
+	c.scripts.Add(c.user, p, u, step.Sync)
+}
+
+// joinScripts adds a command that is no script to that request.
+func (c *conn) joinScripts(args [][]byte, e pipeline.Effects) {
+	p := &scripting.Pending{Format: formatScript}
+	if e.Has(pipeline.Reads) {
+		p.Format = func(w *resp.Buffer, o *scripting.Outcome) {
+			formatScript(w, o)
+			c.order.Replied(len(w.B))
+		}
+	}
+	c.scripts.Add(c.user, p, &scripting.Unit{V3: c.w.V3, Steps: []scripting.Step{scripting.CommandStep(c.db, args)}}, false)
 }
 
 // proposeScripts sends a request to the leader, as an upload if it is large.
@@ -98,9 +121,7 @@ func (c *conn) performNote(user string, note scripting.Note) {
 	case scripting.NotePublish, scripting.NoteShardPublish:
 		shard := note.Kind == scripting.NoteShardPublish
 		c.awaitSubscribers(shard, a[0], a[1]) // the script has committed, so publish in any case
-		c.s.relay.Publish(shard, a[0], a[1])
-	case scripting.NoteUntracked:
-		c.changedKeys(c.tracking.redirect, []string{string(a[1])})
+		c.publish(shard, a[0], a[1])
 	case scripting.NoteDenied:
 		c.s.metrics.refused.WithLabelValues("permission").Inc()
 		c.s.aclLog.add(string(a[0]), "lua", string(a[1]), user, c)
@@ -109,4 +130,15 @@ func (c *conn) performNote(user string, note scripting.Note) {
 			c.logAudit(name, quoteArguments(a[1:]))
 		}
 	}
+}
+
+// leaderRunsScripts reports whether the leader is known to have a script runner. A program that embeds
+// nodes need not give each of them one.
+func (s *Server) leaderRunsScripts() bool {
+	_, hosts := s.backend.(scriptHost)
+	if _, leads := s.backend.Leading(); leads || !hosts {
+		return hosts
+	}
+	status := s.backend.Status()
+	return slices.ContainsFunc(status.Nodes, func(n raft.NodeStatus) bool { return n.ID == status.Leader && n.Valkey != "" })
 }

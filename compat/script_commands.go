@@ -2,6 +2,7 @@ package compat
 
 import (
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/resp"
@@ -26,7 +27,6 @@ func evalCommand(name string) func(*conn, [][]byte) {
 			c.w.Error(text)
 			return
 		}
-		c.trackReads(trackedAs(queued{spec, a}))
 		if reply, ok := c.s.scripts.RunKeyless(c.memory.Context(), p, &step, c.passOn); ok {
 			writeReply(&c.w, reply)
 			return
@@ -34,16 +34,11 @@ func evalCommand(name string) func(*conn, [][]byte) {
 		if !c.admission.admit(spec, a) {
 			return
 		}
-		c.addUnit(p, &scripting.Unit{Steps: []scripting.Step{step}}, c.answering)
+		c.track(queued{spec, a})
+		if planned, ok := c.plan(handlers[spec.ID].effects, false); ok {
+			c.addUnit(p, &scripting.Unit{Steps: []scripting.Step{step}}, planned)
+		}
 	}
-}
-
-// trackedAs returns q as CLIENT TRACKING should see it: a script counts as a read of its declared keys, like EVAL_RO.
-func trackedAs(q queued) queued {
-	if isEval(q.spec) {
-		q.spec = command.Lookup("eval_ro")
-	}
-	return q
 }
 
 func formatScript(w *resp.Buffer, o *scripting.Outcome) {
@@ -58,20 +53,20 @@ func formatScript(w *resp.Buffer, o *scripting.Outcome) {
 	writeReply(w, o.Replies[0])
 }
 
-// execScripts executes a MULTI transaction that contains a script or a delivery. A script may read what earlier commands of the transaction write, so
-// the leader's script runner executes all of the commands. refused holds, by index, the errors for commands that the ACL no longer allows.
-func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string) {
+// execScripts has the leader's script runner execute a transaction.
+// refused holds, by index, the errors for commands that the ACL no longer allows.
+func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string, planned pipeline.Step) {
 	u := scripting.Unit{Transaction: true, V3: c.w.V3, Watches: watches}
 	p, parts := &scripting.Pending{}, make([]execPart, len(t.commands))
-	local, db := false, c.db
+	db := c.db
 	for i, q := range t.commands {
 		step, text := scripting.CommandStep(c.db, q.args), refused[i]
 		switch {
 		case text != "":
 		case isEval(q.spec):
 			step, text = c.s.scripts.ParseEval(q.spec, q.args, c.db, p)
-		case handlers[q.spec.ID].build == nil:
-			parts[i].local, local = q, true
+		case handlers[q.spec.ID].build == nil && planned.Sync: // otherwise it is a PUBLISH
+			parts[i].local = q
 			c.applyEarly(q)
 			continue
 		case !scripting.CanCall(q.spec):
@@ -95,12 +90,12 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 		parts[i].format, u.Steps = formatCall, append(u.Steps, step)
 	}
 	c.db = db
-	reads := make([]queued, len(t.commands))
 	for i, q := range t.commands {
 		parts[i].stats = c.s.ran(q.spec)
-		reads[i] = trackedAs(q)
+		if !t.effects.Has(pipeline.Script) && refused[i] == "" {
+			c.audit(q.spec, q.args, nil)
+		}
 	}
-	c.trackReads(reads...)
 	steps := len(u.Steps)
 	p.Format = func(w *resp.Buffer, o *scripting.Outcome) {
 		switch o.State {
@@ -110,9 +105,10 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			w.Error(execAbort(string(o.Replies[0])))
 		default:
 			c.formatExec(w, parts, o.Results(steps))
+			c.order.Replied(len(w.B))
 		}
 	}
-	c.addUnit(p, &u, local || c.answering)
+	c.addUnit(p, &u, planned)
 }
 
 // applyEarly applies a queued SELECT or SCRIPT LOAD while its transaction is being prepared, because later commands of the transaction

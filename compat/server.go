@@ -30,6 +30,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/raft"
 )
 
@@ -132,7 +133,8 @@ func setDefault[T ~int | ~int64](limit *T, value T) {
 // node.
 type Server struct {
 	backend  Backend
-	cell     cellBackend // nil if the backend knows no cells
+	cell     cellBackend     // nil if the backend knows no cells
+	keys     keyread.Replica // nil if the backend offers only queries
 	opts     Options
 	log      hclog.Logger
 	limits   Limits
@@ -220,6 +222,9 @@ func New(o Options) (*Server, error) {
 	s.bus, s.policy = pubsub.NewBus(), permit.Policy{ReserveOutboxes: o.ReserveOutboxes}
 	others, _ := o.Backend.(pubsub.Transport)
 	s.relay = pubsub.NewRelay(s.bus, others, s.large)
+	if node, ok := o.Backend.(localKeys); ok {
+		s.keys = node.LocalKeys()
+	}
 	s.cell, _ = o.Backend.(cellBackend)
 	s.peers.Transport, _ = o.Backend.(peers.Transport)
 	s.clients.init(s.peers.Transport != nil)

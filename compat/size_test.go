@@ -24,7 +24,7 @@ func threeServers(t *testing.T, l Limits) (nodes []*raft.Node, servers []*Server
 	})
 	nodes[0], nodes[leader] = nodes[leader], nodes[0]
 	for _, n := range nodes {
-		s, addr := start(t, Options{Backend: n, Limits: l})
+		s, addr := start(t, Options{Backend: n, Limits: l, FlushAllowed: true})
 		servers, addrs = append(servers, s), append(addrs, addr)
 	}
 	return nodes, servers, addrs

@@ -1,7 +1,12 @@
 package compat
 
 import (
+	"slices"
+
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -9,7 +14,7 @@ import (
 // submit proposes a command asynchronously and reserves the next position in the reply queue. staged holds the command's uploads, if any.
 // room is the number of bytes of the pipeline limit to reserve for a large reply.
 func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int) {
-	c.beforeWrite()
+	c.passOn() // Enqueue may wait for the replies of the open batch
 	s := c.replies.Enqueue(format, len(cmd)+room)
 	reserve, complete := s.Callbacks()
 	if staged != nil {
@@ -18,30 +23,46 @@ func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int)
 			s.Complete(r, err)
 		}
 	}
-	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}, complete)
+	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}, c.afterInvalidations(complete))
 }
 
-// passOn sends the commands that this connection has buffered for batching: merged commands and queued scripts go to the leader, and
-// forwarded commands to the upstream server.
+// passOn ends the open batch: it answers a run of reads, sends merged commands or scripts to the leader,
+// and forwarded commands to the upstream. It precedes every write and all further input, so later
+// reads need a new read index.
 func (c *conn) passOn() {
+	c.reads.answer()
+	c.reads.check.Reset()
 	c.sendRun()
 	if c.upstream != nil {
 		c.upstream.Flush()
 	}
 }
 
-// beforeWrite must be called before submitting a write that may delete entries. It waits for any read of entries in flight, which may need
-// to be continued or retried and must not see the deletion.
-func (c *conn) beforeWrite() {
-	if c.reading {
-		c.reading = !c.settle()
-		return
-	}
-	c.passOn() // enqueue may block until buffered commands have their replies
-}
-
 // settle waits until the client's earlier commands have completed. It returns false if the connection is closed.
 func (c *conn) settle() bool {
 	c.passOn()
 	return c.replies.Settle()
+}
+
+// replyRoom returns how many bytes of the client's pipeline limit (Limits.PipelineBytes) to reserve for an operation's reply: 0 unless the
+// reply can be large.
+func (c *conn) replyRoom(op *operation.Op) int {
+	gives := op.Call != nil && op.Call.LargeReply
+	switch cmd := op.Command.(type) {
+	case nil:
+		switch op.Query.Kind {
+		case engine.QueryStreamRange, engine.QueryStreamRead, engine.QueryStreamInfo, engine.QueryStreamParked, engine.QueryPendingRange, engine.QueryScan, engine.QueryString:
+			gives = true
+		}
+	case *engine.StreamReadGroup, *engine.StreamClaim, *engine.StreamAutoClaim, *engine.StringGetDel:
+		gives = true
+	case *engine.StringSet:
+		gives = cmd.Get
+	case *engine.Call:
+		gives = gives || op.Call.Name == "set" && slices.ContainsFunc(cmd.Args[3:], func(a []byte) bool { return is(a, "get") })
+	}
+	if !gives {
+		return 0
+	}
+	return c.s.limits.PipelineBytes / (pipeline.LargeRepliesMax + 1)
 }

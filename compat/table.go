@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/sentinel"
@@ -25,8 +26,11 @@ type handler struct {
 	build func(c *conn, args [][]byte) (operation.Op, bool)
 	// audit says when the command is written to the audit log.
 	audit operation.Auditing
-	// call is the command's entry in the internal/kv table, if the engine executes it from its raw arguments.
+	// call is the row of a data command, and name its name as the engine expects it.
 	call *kv.Command
+	name []byte
+	// effects are what the planner knows of the command before it has seen the arguments.
+	effects pipeline.Effects
 }
 
 // handlers is indexed by command.ID. Commands that Tercet does not implement have the zero handler.
@@ -101,9 +105,6 @@ func init() {
 		"config|resetstat":                  {needs: need.Local, local: cmdConfigResetStat},
 		"config|rewrite":                    {needs: need.Local, local: cmdConfigRewrite},
 		"config|set":                        {needs: need.Local, local: cmdConfigSet},
-		"copy":                              {build: buildCopy, audit: operation.AuditedOnStreams},
-		"dbsize":                            {build: buildDBSize},
-		"del":                               {build: buildDel, audit: operation.AuditedOnStreams},
 		"discard":                           {needs: need.Local, local: cmdDiscard},
 		"echo":                              {needs: need.Local, local: cmdEcho},
 		"eval":                              {needs: need.Leader, admitsItself: true, local: evalCommand("eval")},
@@ -111,16 +112,8 @@ func init() {
 		"evalsha":                           {needs: need.Leader, admitsItself: true, local: evalCommand("evalsha")},
 		"evalsha_ro":                        {needs: need.Leader, admitsItself: true, local: evalCommand("evalsha_ro")},
 		"exec":                              {needs: need.Leader, local: cmdExec},
-		"exists":                            {build: buildExists},
-		"expire":                            {build: buildExpire("expire", false, true), audit: operation.AuditedOnStreams},
-		"expireat":                          {build: buildExpire("expireat", true, true), audit: operation.AuditedOnStreams},
-		"expiretime":                        {build: buildTTL(true, true)},
 		"fcall":                             {needs: need.Leader, admitsItself: true, local: evalCommand("fcall")},
 		"fcall_ro":                          {needs: need.Leader, admitsItself: true, local: evalCommand("fcall_ro")},
-		"flushall":                          {build: buildFlush, audit: operation.Audited},
-		"flushdb":                           {build: buildFlush, audit: operation.Audited},
-		"get":                               {build: buildGet},
-		"getdel":                            {build: buildGetDel},
 		"function|delete":                   {needs: need.Leader, admitsItself: true, local: evalCommand("function|delete")},
 		"function|flush":                    {needs: need.Leader, admitsItself: true, local: evalCommand("function|flush")},
 		"function|help":                     {needs: need.Local, local: help(functionHelp...)},
@@ -130,7 +123,7 @@ func init() {
 		"function|stats":                    {needs: need.Leader, local: cmdFunctionStats},
 		"hello":                             {needs: need.Local, local: cmdHello},
 		"info":                              {needs: need.Local, local: cmdInfo},
-		"keys":                              {needs: need.Read, local: cmdKeys, build: buildKeys},
+		"keys":                              {needs: need.Read, local: cmdKeys},
 		"lastsave":                          {needs: need.Local, local: cmdLastSave},
 		"latency|doctor":                    {needs: need.Local, local: cmdLatencyDoctor},
 		"latency|graph":                     {needs: need.Local, local: cmdLatencyGraph},
@@ -141,21 +134,11 @@ func init() {
 		"latency|reset":                     {needs: need.Local, local: cmdZero},
 		"lolwut":                            {needs: need.Local, local: cmdLolwut},
 		"memory|help":                       {needs: need.Local, local: help(memoryHelp...)},
-		"memory|usage":                      {build: rowOr("memory", buildMemoryUsage)},
 		"monitor":                           {needs: need.Local, local: cmdMonitor},
 		"multi":                             {needs: need.Local, local: cmdMulti},
-		"object|encoding":                   {build: rowOr("object", buildObject("encoding"))},
-		"object|freq":                       {build: buildObject("freq")},
 		"object|help":                       {needs: need.Local, local: help(objectHelp...)},
-		"object|idletime":                   {build: rowOr("object", buildObject("idletime"))},
-		"object|refcount":                   {build: rowOr("object", buildObject("refcount"))},
-		"persist":                           {build: buildPersist},
-		"pexpire":                           {build: buildExpire("pexpire", false, false), audit: operation.AuditedOnStreams},
-		"pexpireat":                         {build: buildExpire("pexpireat", true, false), audit: operation.AuditedOnStreams},
-		"pexpiretime":                       {build: buildTTL(true, false)},
 		"ping":                              {needs: need.Local, local: cmdPing},
 		"psubscribe":                        {needs: need.Local, local: subscribe(pubsub.Pattern)},
-		"pttl":                              {build: buildTTL(false, false)},
 		"publish":                           {needs: need.Local, local: publishCommand(false)},
 		"pubsub|channels":                   {needs: need.Local, local: pubsubChannels(pubsub.Channel)},
 		"pubsub|help":                       {needs: need.Local, local: help(pubsubHelp...)},
@@ -165,14 +148,11 @@ func init() {
 		"pubsub|shardnumsub":                {needs: need.Local, local: pubsubNumSub(pubsub.Shard)},
 		"punsubscribe":                      {needs: need.Local, local: unsubscribe(pubsub.Pattern)},
 		"quit":                              {needs: need.Local, local: cmdQuit},
-		"randomkey":                         {needs: need.Read, local: cmdRandomKey, build: buildRandomKey},
+		"randomkey":                         {needs: need.Read, local: cmdRandomKey},
 		"readonly":                          {needs: need.Local, local: cmdReadOnly},
 		"readwrite":                         {needs: need.Local, local: cmdReadWrite},
-		"rename":                            {build: buildRename(false), audit: operation.AuditedOnStreams},
-		"renamenx":                          {build: buildRename(true), audit: operation.AuditedOnStreams},
 		"reset":                             {needs: need.Local, local: cmdReset},
 		"role":                              {needs: need.Local, local: cmdRole},
-		"scan":                              {build: buildScan},
 		"script|exists":                     {needs: need.Local, local: cmdScriptExists},
 		"script|flush":                      {needs: need.Local, local: cmdScriptFlush},
 		"script|help":                       {needs: need.Local, local: help(scriptHelp...)},
@@ -192,7 +172,6 @@ func init() {
 		"sentinel|replicas":                 {needs: need.Local, local: aboutMaster((*sentinel.Topology).WriteReplicas)},
 		"sentinel|sentinels":                {needs: need.Local, local: aboutMaster((*sentinel.Topology).WriteSentinels)},
 		"sentinel|slaves":                   {needs: need.Local, local: aboutMaster((*sentinel.Topology).WriteReplicas)},
-		"set":                               {build: buildSet, audit: operation.AuditedOnStreams},
 		"slowlog|get":                       {needs: need.Local, local: cmdSlowlogGet},
 		"slowlog|help":                      {needs: need.Local, local: help(slowlogHelp...)},
 		"slowlog|len":                       {needs: need.Local, local: cmdZero},
@@ -202,10 +181,6 @@ func init() {
 		"subscribe":                         {needs: need.Local, local: subscribe(pubsub.Channel)},
 		"sunsubscribe":                      {needs: need.Local, local: unsubscribe(pubsub.Shard)},
 		"time":                              {needs: need.Local, local: cmdTime},
-		"touch":                             {build: buildExists},
-		"ttl":                               {build: buildTTL(false, true)},
-		"type":                              {build: buildType},
-		"unlink":                            {build: buildDel, audit: operation.AuditedOnStreams},
 		"unsubscribe":                       {needs: need.Local, local: unsubscribe(pubsub.Channel)},
 		"unwatch":                           {needs: need.Local, local: cmdUnwatch},
 		"wait":                              {needs: need.Local, local: cmdWait},
@@ -225,15 +200,11 @@ func init() {
 		handlers[command.Lookup("cluster|"+name).ID] = handler{needs: need.Local, local: clustered(cmdClusterRefused)}
 	}
 	for i := range kv.Commands() {
-		// Give each internal/kv command a handler, unless it already has one here, which works at every feature level. The internal/kv
-		// implementation of such a command is still used by scripts and by rowOperation.
-		cmd := &kv.Commands()[i]
-		if h := &handlers[command.Lookup(cmd.Name).ID]; h.local == nil && h.build == nil && len(command.Lookup(cmd.Name).Subcommands) == 0 {
-			*h = callHandler(cmd)
-		}
+		bindRow(&kv.Commands()[i])
 	}
 	for _, s := range command.Specs() {
 		for _, k := range append([]*command.Spec{s}, s.Subcommands...) {
+			handlers[k.ID].effects = effectsOf(k, &handlers[k.ID])
 			switch h := &handlers[k.ID]; {
 			case h.local != nil || len(k.Subcommands) > 0:
 			case h.build == nil:

@@ -2,11 +2,13 @@ package compat
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/compat/internal/tracking"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
@@ -90,26 +92,22 @@ type changingNode struct {
 	change func()
 }
 
-func (n *changingNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	a, err := n.Node.Query(ctx, q)
-	if q.Kind == engine.QueryString {
-		n.change()
-	}
-	return a, err
+func (n *changingNode) LocalKeys() keyread.Replica { return changingKeys{n.Node.LocalKeys(), n} }
+
+type changingKeys struct {
+	keyread.Replica
+	node *changingNode
 }
 
-func (n *changingNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	r, err := n.Node.Propose(ctx, p)
-	if engine.Kind(p.Command[0]) == engine.CmdExec {
-		n.change()
-	}
-	return r, err
+func (k changingKeys) ReadKeys(ctx context.Context, run *keyread.Run) int {
+	defer k.node.change()
+	return k.Replica.ReadKeys(ctx, run)
 }
 
 // TestTrackingOrder: a change that is made while a value is on its way to the client is told behind the value, or the client would keep it.
 func TestTrackingOrder(t *testing.T) {
 	n := &changingNode{Node: servertest.Nodes(t, 1)[0]}
-	s, addr := start(t, Options{Backend: n})
+	_, addr := start(t, Options{Backend: n})
 	writer := dial(t, addr)
 	n.change = func() { writer.want("SET k new", "+OK") }
 	const changed = ">2|$10|invalidate|*1|$1|k"
@@ -134,18 +132,11 @@ func TestTrackingOrder(t *testing.T) {
 	// A client that has read more than is remembered hears that all has changed, and goes on.
 	n.change = func() {}
 	c := dial(t, addr)
-	id, _ := strconv.ParseUint(strings.TrimPrefix(c.do("CLIENT", "ID"), ":"), 10, 64)
 	c.do("HELLO", "3")
 	c.want("CLIENT TRACKING ON", "+OK")
 	c.want("GET k", "$3|new")
-	s.trackers.mu.Lock()
-	reads := s.trackers.by[s.clients.get(id)].reads
-	for i := range uint64(limits.RememberedBytesMax / 2 / trackedReadBytes) {
-		reads[i] = struct{}{}
-	}
-	s.trackers.mu.Unlock()
-	c.send("GET", "k")
-	for _, want := range []string{">2|$10|invalidate|_", "$3|new", changed} {
+	c.send(append([]string{"EXISTS"}, slices.Repeat([]string{"x"}, limits.RememberedBytesMax/2/tracking.KeyBytes)...)...)
+	for _, want := range []string{":0", ">2|$10|invalidate|_"} {
 		if got := c.reply(); got != want {
 			t.Errorf("with too much to remember: %s, want %s", got, want)
 		}
@@ -235,4 +226,25 @@ func TestNoLoopOmitsOnlyTheClientsOwnWrites(t *testing.T) {
 		addr := redistest.StartProgram(t, "valkey-server").Addr()
 		checkNoLoop(t, addr, addr, "0")
 	})
+}
+
+func TestOwnWriteInvalidatesWithItsReply(t *testing.T) {
+	_, _, addrs := threeServers(t, Limits{})
+	for _, addr := range addrs[:2] {
+		c := dial(t, addr)
+		c.do("HELLO", "3")
+		c.want("CLIENT TRACKING ON", "+OK")
+		c.do("DBSIZE") // a follower catches up
+		for _, write := range [][]string{
+			{"SET n 1"}, {"SET n 1", "SET m 1"}, {incrScript}, {"EVAL return(redis.call('incr','n')) 0"}, {"MULTI", "INCR n", "EXEC"},
+			{"DEL n"}, {"RPUSH n v"}, {"BLPOP n 0"},
+		} {
+			c.do("EXISTS", "n")
+			// PING needs no other node, so it would overtake a late invalidation.
+			got := append(c.together(write...), c.do("PING"), c.reply())
+			if !slices.Contains(got, ">2|$10|invalidate|*1|$1|n") || got[len(got)-1] != "+PONG" {
+				t.Fatalf("%q: %q", write, got)
+			}
+		}
+	}
 }

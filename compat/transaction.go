@@ -10,6 +10,8 @@ import (
 	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/permit"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -29,6 +31,8 @@ type transaction struct {
 	taken memory.Share
 	// dirty is set if a command was rejected while queueing, which makes EXEC fail.
 	dirty bool
+	// effects is set by EXEC.
+	effects pipeline.Effects
 }
 
 // queued is one command of a transaction, with a copy of its arguments.
@@ -133,7 +137,6 @@ func (c *conn) deniedCommands() map[int]string {
 	return out
 }
 
-// cmdExec runs a transaction. Its engine operations become one atomic command. Local commands run while the reply is formatted.
 func cmdExec(c *conn, _ [][]byte) {
 	t := c.multi
 	if t == nil {
@@ -147,10 +150,54 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.w.Error("EXECABORT Transaction discarded because of previous errors.")
 		return
 	}
-	if slices.ContainsFunc(t.commands, func(q queued) bool { return isEval(q.spec) }) || c.runsOnLeader(t) {
-		c.execScripts(t, watches, refused)
-		return
+	t.effects = c.transactionEffects(t, len(watches) > 0, len(refused) > 0)
+	c.track(t.commands...)
+	step, ok := pipeline.Step{Route: pipeline.Submit}, true
+	if t.effects.Has(pipeline.Reads | pipeline.Writes) {
+		step, ok = c.plan(t.effects, c.polls.Any())
 	}
+	switch {
+	case !ok:
+	case step.Route == pipeline.Transact:
+		c.execScripts(t, watches, refused, step)
+	case step.Route != pipeline.Read || !c.reads.answerAtomically(t.commands):
+		c.execLogged(t, watches, refused, step.Sync)
+	}
+}
+
+// transactionEffects returns the effects of a transaction. One that a readRun cannot answer counts as
+// a write.
+func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipeline.Effects {
+	e, arguments, logged := pipeline.Scriptable, 0, refused || len(t.commands) > runReadsMax
+	for _, q := range t.commands {
+		h := &handlers[q.spec.ID]
+		e, arguments = e.Union(h.effects), arguments+len(q.args)
+		logged = logged || h.call == nil || permit.ListsKeys(h.call)
+		if q.spec.Name == "xadd" || q.spec.Name == "xtrim" {
+			if delayed, scans := streamcmd.InspectAddOrTrim(q.spec.Name, q.args); delayed || scans {
+				e &^= pipeline.Scriptable
+			}
+		}
+	}
+	if watches || e.Has(pipeline.Reads) && (logged || arguments > runArgumentsMax) {
+		e |= pipeline.Writes
+	}
+	if !e.Has(pipeline.Script) && c.runsOnLeader(t) {
+		e |= pipeline.Script
+	}
+	if t.bytes > pipeline.SmallBytes {
+		e &^= pipeline.Scriptable
+	}
+	// A large transaction keeps its memory until it has a result, and a large message stays out of the log.
+	if t.taken.Large() || t.bytes > pipeline.SmallBytes && e.Has(pipeline.Publishes) {
+		e |= pipeline.Exclusive
+	}
+	return e
+}
+
+// execLogged proposes the engine operations of a transaction as one atomic command. Local commands run
+// while the reply is formatted, which needs sync.
+func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[int]string, sync bool) {
 	parts := make([]execPart, len(t.commands))
 	exec := engine.Exec{Watches: watches}
 	var ops []operation.Op
@@ -167,12 +214,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		p.stats = c.s.ran(q.spec)
 		if h.build == nil {
 			p.local = q
-			// Apply a queued SELECT early, so that the commands after it are built for its database. It takes lasting effect when it runs.
-			if q.spec.Name == "select" {
-				if selected, text := c.parseSelect(q.args); text == "" {
-					c.db = selected
-				}
-			}
+			c.applyEarly(q)
 			continue
 		}
 		op, ok := c.build(q.spec, q.args)
@@ -181,10 +223,8 @@ func cmdExec(c *conn, _ [][]byte) {
 			c.w.B = c.w.B[:0]
 			continue
 		}
-		if h.audit != operation.NotAudited && op.Command != nil {
-			c.audit(q.spec, q.args, op.Command)
-		}
-		c.s.countLookups(&op)
+		c.audit(q.spec, q.args, op.Command)
+		c.bind(&op, q.spec, q.args)
 		p.format = op.Format
 		op.Command = streamcmd.Detach(op.Command)
 		exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.Command, Query: op.Query})
@@ -193,7 +233,6 @@ func cmdExec(c *conn, _ [][]byte) {
 		room = max(room, c.replyRoom(&op))
 	}
 	c.db = db
-	c.trackReads(t.commands...)
 	if len(exec.Ops) == 0 && len(watches) == 0 {
 		c.formatExec(&c.w, parts, nil)
 		return
@@ -229,21 +268,10 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.w.Error(render.ErrorText(err))
 		return
 	}
-	local := slices.ContainsFunc(parts, func(p execPart) bool { return p.local.spec != nil })
-	if !local && !c.answering && !t.taken.Large() {
-		for _, op := range exec.Ops {
-			c.beforeRemoval(op.Command)
-		}
-		c.writes.Add(1)
+	if !sync {
 		// Reserve pipeline space for two large replies, because the engine limits the reply sizes of a transaction's writes and of its
 		// reads separately.
 		c.submit(cmd, format, staged, 2*room)
-		return
-	}
-	// Wait for the result, so that commands that need no engine run on this goroutine before any later command. Tracked reads also wait,
-	// because invalidations may have to follow their reply. So does a large transaction, which keeps its memory until then.
-	if !c.settle() {
-		staged.end(true)
 		return
 	}
 	reply, err := c.propose(cmd, staged)

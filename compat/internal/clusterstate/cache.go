@@ -45,9 +45,14 @@ func (c *Cache) NeedLevel(name string, level uint32) string {
 	case err != nil:
 		return render.ErrorText(err)
 	case !ok:
-		return fmt.Sprintf("ERR '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", name, level)
+		return LevelError(name, level)
 	}
 	return ""
+}
+
+// LevelError returns the error reply for a command that needs a higher feature level.
+func LevelError(name string, level uint32) string {
+	return fmt.Sprintf("ERR '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", name, level)
 }
 
 // Reached reports whether this node knows that the cluster has a feature level. It asks no other.

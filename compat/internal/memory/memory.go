@@ -95,8 +95,27 @@ func (m *Client) TryReserve(held *int64, n int64) bool {
 	return ok
 }
 
-// ReserveUnknown is Reserve for a reply of unknown size: it waits for the turn to exceed the budget.
-func (m *Client) ReserveUnknown(held *int64) error { return m.Reserve(held, m.budgets.large.Limit()+1) }
+// ReserveUnknown is Reserve for a reply of unknown size. It raises held to least, and reports whether
+// it is also the client's turn to exceed the budget, so that the reply may have any size.
+func (m *Client) ReserveUnknown(held *int64, least int64) (unbounded bool, _ error) {
+	m.Release(held) // others may use it during the wait
+	if err := m.Reserve(held, least); err != nil {
+		return false, err
+	}
+	now, cancel := context.WithCancel(m.open)
+	cancel()
+	excess := m.budgets.large.Limit() + 1
+	if unbounded = m.account.Acquire(now, excess); unbounded {
+		*held += excess
+	}
+	return unbounded, nil
+}
+
+// Charge adds n bytes that are already in use to held.
+func (m *Client) Charge(held *int64, n int64) {
+	m.account.Charge(n)
+	*held += n
+}
 
 // Reserve waits for n bytes of the large budget, and adds them to held.
 func (m *Client) Reserve(held *int64, n int64) error {

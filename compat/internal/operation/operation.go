@@ -21,7 +21,8 @@ type Op struct {
 	Block time.Duration
 	// Group is set for a blocking XREADGROUP that asks only for new entries (ID ">").
 	Group *engine.StreamReadGroup
-	// Runs is set for an XADD or XACK that may be merged with adjacent ones into one command.
+	// Runs is set for a command that may form a run with adjacent ones: an XADD, XACK or SET that is
+	// merged with them, or a read of keys.
 	Runs bool
 	// Polls is set for XREADGROUP and XAUTOCLAIM, which often find no entries. Outside a pipeline they are proposed synchronously, so that
 	// the leader can answer an empty result without writing a log entry.

@@ -34,7 +34,7 @@ type Conn struct {
 	User func() (_ *acl.User, refusal string)
 	// Deny records an ACL denial and returns its error reply.
 	Deny func(name string, verdict acl.Verdict, object string) string
-	// Tracked reports whether the current command's reads are tracked. It uses up CLIENT CACHING.
+	// Tracked reports whether the current command's reads are tracked.
 	Tracked func() bool
 }
 
@@ -129,3 +129,6 @@ func (p proxied) Respond(write func(w *resp.Buffer)) {
 	write(p.c.w)
 	p.Emit()
 }
+
+// InTransaction reports whether the client has sent MULTI.
+func (c *Client) InTransaction() bool { return c.multi != multiNone }

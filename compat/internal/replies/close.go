@@ -51,8 +51,10 @@ func (q *Queue) Done() <-chan struct{} { return q.done }
 // EndReading tells the writer that no more commands follow.
 func (q *Queue) EndReading() {
 	q.memory.Release(&q.held)
+	q.in.close()
 	q.readEnded.Store(true)
 	q.EndPipeline()
+	q.Flush()
 }
 
 // SetReadDeadline sets the deadline of the next read. It reports false if the connection is ending,

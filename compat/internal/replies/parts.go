@@ -21,10 +21,7 @@ func (q *Queue) LoadParts(entries []*engine.StreamEntry) error {
 		return nil
 	}
 	q.mu.Lock()
-	for !q.dead && len(q.out.B)+q.writing > memory.FreeBytes {
-		q.Flush()
-		q.waitLocked()
-	}
+	q.awaitClientLocked(func() bool { return len(q.out.B)+q.writing > memory.FreeBytes })
 	q.mu.Unlock()
 	return q.assemble(&q.held, entries)
 }

@@ -42,6 +42,9 @@ func (q *Queue) ExtendRun(s *Slot, size int) bool {
 	if q.queue[len(q.queue)-1] != s || !q.roomLocked(size) {
 		return false
 	}
+	if q.command.After != nil {
+		s.command.After = q.command.After
+	}
 	s.run++
 	s.size += size
 	q.pending++
@@ -52,7 +55,9 @@ func (q *Queue) ExtendRun(s *Slot, size int) bool {
 // Reserve appends an element to the reply queue for a reply that will arrive already encoded. after is sent right after that reply.
 func (q *Queue) Reserve(after []byte) *Slot {
 	s := q.newSlot()
-	s.silent, s.after = q.silence(), after
+	if s.silent = q.silence(); after != nil {
+		s.command.After = func(out *resp.Buffer) { out.Raw(after) }
+	}
 	q.mu.Lock()
 	q.queue = append(q.queue, s)
 	q.mu.Unlock()

@@ -37,6 +37,7 @@ type Config struct {
 type Queue struct {
 	config *Config
 	nc     net.Conn
+	in     input
 	memory *memory.Client
 	// onBacklog is called when replies from a shared upstream connection pile up.
 	onBacklog func()
@@ -49,8 +50,9 @@ type Queue struct {
 	skipReply, noReply bool
 	// held is how many bytes the current reply has reserved in the memory budget for large replies.
 	held int64
-	// stats counts the running command.
-	stats *cmdstats.Command
+	// command describes the running command.
+	command Command
+	direct  directWriter
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -72,8 +74,13 @@ type Queue struct {
 	taken memory.Share
 	// large is the number of unsent output bytes that belong to replies larger than memory.LargeBytes (4 MiB).
 	large int
-	queue []*Slot
-	head  int
+	// postponed are the pushes that wait for the current reply while postponing is set. Only the reader
+	// changes postponing.
+	postponed      [][]byte
+	postponedBytes int
+	postponing     bool
+	queue          []*Slot
+	head           int
 	// pending and pendingBytes count the submitted commands that have no result yet.
 	pending, pendingBytes int
 	// upDue counts the replies that this client awaits from a shared upstream connection. upWhole is the size of an oversized upstream
@@ -95,7 +102,9 @@ type Queue struct {
 // New returns the queue of a connection whose commands write their replies into w.
 func New(config *Config, nc net.Conn, account *memory.Client, w *resp.Buffer) *Queue {
 	q := &Queue{config: config, nc: nc, memory: account, w: w, wake: make(chan struct{}, 1), done: make(chan struct{})}
-	q.changed.L = &q.mu
+	q.in.src, q.in.memory = nc, account
+	q.changed.L, q.in.changed.L = &q.mu, &q.in.mu
+	q.direct.open(nc)
 	w.OnError, q.out.OnError = config.OnError, config.OnError
 	return q
 }
@@ -106,8 +115,16 @@ func (q *Queue) Current() *resp.Buffer { return q.w }
 // Held returns the memory that is reserved for the current reply until Emit.
 func (q *Queue) Held() *int64 { return &q.held }
 
-// CountAs attributes the next replies to a command, or with nil to none.
-func (q *Queue) CountAs(stats *cmdstats.Command) { q.stats = stats }
+// Command is what the queue does with a command's reply beside sending it. Both fields may be nil.
+type Command struct {
+	Stats *cmdstats.Command
+	// After appends the pushes that follow the reply in the same write. It runs under the queue's lock,
+	// in reply order. Of merged commands, only the last one's runs.
+	After func(out *resp.Buffer)
+}
+
+// Command returns the description of the running command, which the reader sets.
+func (q *Queue) Command() *Command { return &q.command }
 
 // On implements CLIENT REPLY ON.
 func (q *Queue) On() { q.noReply, q.skipReply = false, false }
@@ -135,10 +152,11 @@ func (q *Queue) Emit() {
 	if len(q.w.B) == 0 {
 		return
 	}
-	q.stats.Replied(q.w.B, 1)
+	q.command.Stats.Replied(q.w.B, 1)
 	if q.silence() {
-		q.w.B = nil
-		return
+		if q.w.B = nil; q.command.After == nil {
+			return
+		}
 	}
 	q.delayed.due = true
 	q.mu.Lock()
@@ -149,10 +167,13 @@ func (q *Queue) Emit() {
 		} else {
 			q.out.B = codec.Append(q.out.B, q.w.B)
 		}
+		if q.out.V3 = q.w.V3; q.command.After != nil {
+			q.command.After(&q.out)
+		}
 		q.accountLocked()
 	} else {
 		s := q.newSlot()
-		s.raw, s.ready, s.stats = codec.Clone(q.w.B), true, nil
+		s.raw, s.ready, s.command.Stats = codec.Clone(q.w.B), true, nil
 		q.queue = append(q.queue, s)
 		s.keepLocked(len(s.raw))
 	}
@@ -181,6 +202,44 @@ func (q *Queue) silence() bool {
 // Push sends an out-of-band message, ahead of any queued replies.
 func (q *Queue) Push(p []byte) {
 	q.mu.Lock()
+	if !q.postponing {
+		q.pushLocked(p)
+	} else if q.postponedBytes += len(p); q.postponedBytes <= memory.LargeBytes {
+		q.postponed = append(q.postponed, codec.Clone(p))
+	} else {
+		q.pushPostponedLocked()
+		q.pushLocked(p)
+	}
+	q.mu.Unlock()
+	q.Flush()
+}
+
+// PostponePushes keeps up to memory.LargeBytes of pushes back until EndCommand, so that the messages
+// that a command sends to its own client follow its reply.
+func (q *Queue) PostponePushes() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.postponing = true
+}
+
+// EndCommand runs after each command.
+func (q *Queue) EndCommand() {
+	if q.command = (Command{}); q.postponing {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.postponing, q.delayed.due = false, true
+		q.pushPostponedLocked()
+	}
+}
+
+func (q *Queue) pushPostponedLocked() {
+	for _, p := range q.postponed {
+		q.pushLocked(p)
+	}
+	q.postponed, q.postponedBytes = nil, 0
+}
+
+func (q *Queue) pushLocked(p []byte) {
 	switch {
 	case q.dead:
 	case len(p) <= memory.LargeBytes:
@@ -193,8 +252,6 @@ func (q *Queue) Push(p []byte) {
 		q.ahead = append(q.ahead, output{bytes: q.out.B}, output{bytes: p, message: true})
 		q.writing, q.messageBytes, q.out.B = q.writing+len(q.out.B), q.messageBytes+len(p), nil
 	}
-	q.mu.Unlock()
-	q.Flush()
 }
 
 // drainLocked moves the completed replies at the head of the queue to the output.
@@ -206,6 +263,7 @@ func (q *Queue) drainLocked() {
 		q.head++
 		moved = true
 		before := len(q.out.B)
+		q.out.V3 = s.v3
 		switch {
 		case s.silent:
 		case len(s.raw) > memory.LargeBytes && len(q.out.B) == 0:
@@ -213,15 +271,16 @@ func (q *Queue) drainLocked() {
 		case s.format == nil || s.raw != nil:
 			q.out.B = codec.Append(q.out.B, s.raw)
 		default:
-			q.out.V3 = s.v3
 			if s.run > 0 {
 				s.formatRun(&q.out, s.run, &s.reply.Result, s.err)
 			} else {
 				render.Outcome(&q.out, s.format, &s.reply.Result, s.err)
 			}
 		}
-		s.stats.Replied(q.out.B[before:], max(s.run, 1))
-		q.out.B = append(q.out.B, s.after...)
+		s.command.Stats.Replied(q.out.B[before:], max(s.run, 1))
+		if s.command.After != nil {
+			s.command.After(&q.out)
+		}
 		q.behind -= s.behind
 		if s.format != nil {
 			q.pending -= max(s.run, 1)
@@ -278,10 +337,7 @@ func (q *Queue) noteLargeLocked(reply int) {
 func (q *Queue) AwaitLarge() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for !q.dead && q.large > memory.LargeBytes && len(q.out.B)+q.writing > memory.LargeBytes {
-		q.Flush()
-		q.waitLocked()
-	}
+	q.awaitClientLocked(func() bool { return q.large > memory.LargeBytes && len(q.out.B)+q.writing > memory.LargeBytes })
 }
 
 func (q *Queue) waitLocked() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 
-	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
@@ -31,11 +30,9 @@ type Slot struct {
 	behind    int // bytes that this completed reply holds while earlier replies are pending
 	reply     raft.Reply
 	err       error
-	// after is a client-side cache invalidation to send right after the reply.
-	after []byte
 	// held is the memory reserved for a large reply until it is complete.
-	held  int64
-	stats *cmdstats.Command
+	held    int64
+	command Command
 	// complete and reserve cache the method values s.Complete and s.reserveResult, to avoid allocations per command.
 	complete func(raft.Reply, error)
 	reserve  func(context.Context, int64) bool
@@ -49,7 +46,7 @@ var slots = sync.Pool{New: func() any {
 
 func (q *Queue) newSlot() *Slot {
 	s := slots.Get().(*Slot)
-	s.q, s.stats = q, q.stats
+	s.q, s.command = q, q.command
 	s.v3 = q.w.V3
 	return s
 }
@@ -140,9 +137,6 @@ func (s *Slot) AwaitTurn(ctx context.Context, untaken int) bool {
 	q := s.q
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for !q.dead && ctx.Err() == nil && (q.queue[q.head] != s || len(q.out.B)+q.writing > untaken) {
-		q.Flush()
-		q.waitLocked()
-	}
+	q.awaitClientLocked(func() bool { return ctx.Err() == nil && (q.queue[q.head] != s || len(q.out.B)+q.writing > untaken) })
 	return !q.dead
 }

@@ -3,9 +3,11 @@ package replies
 import (
 	"errors"
 	"io"
+	"net"
 	"os"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"tercet.dev/tercet/compat/internal/memory"
@@ -136,8 +138,8 @@ type delayedFlush struct {
 	armed atomic.Bool
 }
 
-// NextCommand runs before each command, and starts the flush timer if a finished reply is waiting.
-func (q *Queue) NextCommand() {
+// FlushSoon runs before the reader may wait, and starts the flush timer if a finished reply is waiting.
+func (q *Queue) FlushSoon() {
 	d := &q.delayed
 	if !d.due {
 		return
@@ -155,12 +157,50 @@ func (q *Queue) NextCommand() {
 	}
 }
 
-// EndPipeline flushes at once, because the reader has run all the commands that it has read.
+// EndPipeline sends the finished replies, because the reader has run all the commands that it has
+// read. If nothing else is queued it writes them itself, and wakes the writer only for what the socket
+// does not take at once.
 func (q *Queue) EndPipeline() {
 	d := &q.delayed
 	d.due = false
 	if d.armed.Load() && d.timer.Stop() {
 		d.armed.Store(false)
 	}
-	q.Flush()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.drainLocked()
+	if idle := q.head == len(q.queue) && q.writing+q.messageBytes == 0; idle && len(q.out.B) > 0 && cap(q.out.B) <= memory.FreeBytes {
+		if n := q.direct.write(q.out.B); n > 0 {
+			q.config.OnWrite(n)
+			q.out.B = append(q.out.B[:0], q.out.B[n:]...)
+		}
+	}
+	if len(q.out.B) > 0 {
+		q.Flush()
+	}
+}
+
+// directWriter writes to a TCP socket without waiting. On other connections it writes nothing.
+type directWriter struct {
+	socket syscall.RawConn
+	// try writes buf and sets n. It is allocated once.
+	try func(fd uintptr)
+	buf []byte
+	n   int
+}
+
+func (d *directWriter) open(nc net.Conn) {
+	if tcp, ok := nc.(*net.TCPConn); ok {
+		d.socket, _ = tcp.SyscallConn()
+		d.try = func(fd uintptr) { d.n, _ = syscall.Write(int(fd), d.buf) }
+	}
+}
+
+// write returns the number of bytes written. It leaves errors to the writer, which meets them too.
+func (d *directWriter) write(buf []byte) int {
+	if d.buf, d.n = buf, 0; d.socket != nil {
+		_ = d.socket.Control(d.try)
+	}
+	d.buf = nil
+	return max(d.n, 0)
 }

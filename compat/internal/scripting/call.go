@@ -3,7 +3,6 @@ package scripting
 import (
 	"bytes"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -161,11 +160,10 @@ func (r *Runner) refusal(err error) (kv.Value, error) {
 
 func dataCommand(cmd *kv.Command) scriptCommand {
 	name := []byte(cmd.Name)
-	listsKeys := cmd.Name == "keys" || cmd.Name == "scan" || cmd.Name == "randomkey"
-	namesDB := cmd.Name == "move" || cmd.Name == "copy"
+	listsKeys := permit.ListsKeys(cmd)
 	return func(r *Runner, _ *command.Spec, args [][]byte) (kv.Value, error) {
-		if namesDB && r.databases == 1 && (cmd.Name == "move" || slices.ContainsFunc(args[3:], func(a []byte) bool { return command.Is(a, "db") })) {
-			return kv.Error(argv.ErrDBRange), nil
+		if text := permit.RefuseKeys(cmd, args, r.databases); text != "" {
+			return kv.Error(text), nil
 		}
 		args[0] = name
 		reply, err := r.spec.Call(int(r.db), cmd, args)
@@ -173,22 +171,9 @@ func dataCommand(cmd *kv.Command) scriptCommand {
 			return r.refusal(err)
 		}
 		if listsKeys && !r.caller.AllKeys() {
-			hideKeys(&reply, r.caller)
+			permit.HideKeys(&reply, r.caller)
 		}
 		return reply, nil
-	}
-}
-
-// hideKeys removes the keys that a user may not read from a reply of KEYS, SCAN or RANDOMKEY.
-func hideKeys(reply *kv.Value, u *acl.User) {
-	hidden := func(v kv.Value) bool { return v.Type == kv.TypeBulk && !u.MayRead(argv.View(v.Bytes)) }
-	switch {
-	case hidden(*reply):
-		*reply = kv.Null
-	case len(reply.Items) == 2 && reply.Items[1].Type == kv.TypeArray:
-		hideKeys(&reply.Items[1], u)
-	default:
-		reply.Items = slices.DeleteFunc(reply.Items, hidden)
 	}
 }
 

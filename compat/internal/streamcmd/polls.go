@@ -40,13 +40,16 @@ func (p *Polls) End(read *engine.StreamReadGroup, cut bool) {
 	p.count.Add(-1)
 }
 
+// Any reports whether a read is in flight.
+func (p *Polls) Any() bool { return p.count.Load() > 0 }
+
 // Delay reports whether a command must wait for the reads in flight.
 func (p *Polls) Delay(spec *command.Spec, args [][]byte) bool {
-	if p.count.Load() == 0 {
+	if !p.Any() {
 		return false
 	}
 	keys := argv.Keys(spec, args)
-	if spec.Name == "exec" || spec.Group == "scripting" || len(keys) == 0 && spec.Is(command.Write) {
+	if len(keys) == 0 && spec.Is(command.Write) {
 		return true // it may use any key
 	}
 	used := func(s engine.StreamPosition) bool {

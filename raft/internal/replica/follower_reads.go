@@ -35,6 +35,8 @@ type followerReads struct {
 	// missed is the last read index that this node did not reach in time. Until it has, it asks for
 	// no other.
 	missed atomic.Uint64
+	// overdue is the same for AwaitReported.
+	overdue atomic.Uint64
 	// unsupported is a term whose leader runs a release without read indexes.
 	unsupported atomic.Uint64
 }
@@ -73,18 +75,14 @@ func (r *Replica) ReadAsFollower(ctx context.Context, q *engine.Query) (a engine
 // awaitReadIndex reports whether this node has applied a read index that is valid for ctx.
 func (f *followerReads) awaitReadIndex(ctx context.Context) bool {
 	term := f.r.Raft.CurrentTerm()
-	return f.unsupported.Load() != term && !f.lags() && f.rounds.await(ctx, term) == nil
+	return f.unsupported.Load() != term && f.missed.Load() <= f.r.appliedIndex.Load() && f.rounds.await(ctx, term) == nil
 }
-
-func (f *followerReads) lags() bool { return f.missed.Load() > f.r.appliedIndex.Load() }
-
-func (f *followerReads) patience() time.Duration { return max(catchUpMax, f.r.cfg.Test.RaftTimeout) }
 
 // catchUp gets a read index from the leader and waits until this node has applied it.
 func (f *followerReads) catchUp(ctx context.Context, _ time.Time) error {
 	index, now, err := f.askCommit(ctx, 0)
 	if err == nil && index > f.r.appliedIndex.Load() {
-		ctx, cancel := context.WithTimeout(ctx, f.patience())
+		ctx, cancel := context.WithTimeout(ctx, max(catchUpMax, f.r.cfg.Test.RaftTimeout))
 		defer cancel()
 		if f.r.WaitApplied(ctx, index) != nil {
 			err = errLagging

@@ -11,6 +11,7 @@ import (
 func (r *Replica) ReadKeys(ctx context.Context, run *keyread.Run) int {
 	switch leader := r.LeaderNow(); {
 	case run.Stale:
+		return r.Engine.ReadKeys(run, r.Clock.Cluster()+r.date.uncounted())
 	case leader == r.cfg.ID:
 		if r.awaitReadIndex(ctx) != nil {
 			return 0
@@ -51,18 +52,21 @@ func (r *Replica) FollowCommits(ctx context.Context) {
 // Reported implements keyread.Replica.
 func (r *Replica) Reported(index uint64) bool { return r.appliedIndex.Load() >= index }
 
+// reportMax bounds the wait of AwaitReported.
+const reportMax = time.Second
+
 // AwaitReported implements keyread.Replica.
 func (r *Replica) AwaitReported(index uint64) bool {
 	f := &r.following
-	if f.lags() {
+	if !r.Reported(f.overdue.Load()) {
 		return r.Reported(index)
 	}
-	timeout := time.After(f.patience())
+	timeout := time.After(reportMax)
 	for changed := r.appliedSignal.next(); !r.Reported(index); changed = r.appliedSignal.next() {
 		select {
 		case <-changed:
 		case <-timeout:
-			f.missed.Store(index)
+			f.overdue.Store(index)
 			return false
 		}
 	}

@@ -1,7 +1,9 @@
-package compat
+package oldkeys
 
 import (
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
@@ -11,30 +13,23 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-func buildSet(c *conn, a [][]byte) (operation.Op, bool) {
-	// A large value goes to the internal/kv implementation of SET, which applies the size limit of the cluster's feature level.
+func buildSet(a [][]byte) (operation.Op, error) {
 	if len(a[2]) > limits.ValueBytesMax {
-		if text := c.s.cluster.NeedLevel("set", kv.FirstLevel); text != "" {
-			return c.fail(text)
-		}
-		return c.rowOperation("set", a, 1), true
+		return fail(clusterstate.LevelError("set", kv.FirstLevel))
 	}
 	cmd := &engine.StringSet{Key: string(a[1]), Value: a[2]}
 	var expire []byte
 	var absolute, seconds bool
 	for i := 3; i < len(a); i++ {
 		more := i+1 < len(a)
-		opt := lower(a[i])
+		opt := command.Lower(a[i])
 		switch {
 		case opt == "nx" && cmd.When != engine.IfPresent:
 			cmd.When = engine.IfAbsent
 		case opt == "xx" && cmd.When != engine.IfAbsent:
 			cmd.When = engine.IfPresent
 		case opt == "ifeq":
-			if text := c.s.cluster.NeedLevel("set ifeq", kv.FirstLevel); text != "" {
-				return c.fail(text)
-			}
-			return c.rowOperation("set", a, 1), true
+			return fail(clusterstate.LevelError("set ifeq", kv.FirstLevel))
 		case opt == "get":
 			cmd.Get = true
 		case opt == "keepttl" && expire == nil:
@@ -43,23 +38,23 @@ func buildSet(c *conn, a [][]byte) (operation.Op, bool) {
 			i++
 			expire, absolute, seconds = a[i], len(opt) == 4, opt[0] == 'e'
 		default:
-			return c.fail(argv.ErrSyntax)
+			return fail(argv.ErrSyntax)
 		}
 	}
 	if expire != nil {
-		n, ok := c.integer(expire)
+		n, ok := resp.ParseInt(expire)
 		if !ok {
-			return operation.Op{}, false
+			return fail(argv.ErrNotInteger)
 		}
 		if cmd.By, ok = deadline(n, absolute, seconds); !ok || n <= 0 {
-			return c.fail(errExpire("set"))
+			return fail(errExpire("set"))
 		}
 	}
 	format := formatSet
 	if cmd.Get {
 		format = formatOldValue
 	}
-	return operation.Op{Command: cmd, Size: len(a[1]) + len(a[2]), Format: format}, true
+	return operation.Op{Command: cmd, Size: len(a[1]) + len(a[2]), Format: format}, nil
 }
 
 func formatSet(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
@@ -86,8 +81,8 @@ func writeValue(w *resp.Buffer, s *engine.StreamResult) {
 	w.Bulk(s.Value)
 }
 
-func buildGet(c *conn, a [][]byte) (operation.Op, bool) {
-	return operation.Op{Query: c.readRun.hold(engine.Query{Kind: engine.QueryString, Topic: string(a[1])}), Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func buildGet(a [][]byte) (operation.Op, error) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound:
 			w.Null()
@@ -97,9 +92,9 @@ func buildGet(c *conn, a [][]byte) (operation.Op, bool) {
 		default:
 			w.Bulk(a.Stream.Value)
 		}
-	}}, true
+	}}, nil
 }
 
-func buildGetDel(_ *conn, a [][]byte) (operation.Op, bool) {
-	return operation.Op{Command: &engine.StringGetDel{Key: string(a[1])}, Size: len(a[1]), Format: formatOldValue}, true
+func buildGetDel(a [][]byte) (operation.Op, error) {
+	return operation.Op{Command: &engine.StringGetDel{Key: string(a[1])}, Size: len(a[1]), Format: formatOldValue}, nil
 }

@@ -1,10 +1,12 @@
-package compat
+package oldkeys
 
 import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
@@ -12,15 +14,15 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-func buildDel(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildDel(a [][]byte) (operation.Op, error) {
 	size := 0
 	for _, k := range a[1:] {
 		size += len(k) + 4
 	}
-	return operation.Op{Command: &engine.KeyDelete{Keys: argv.Strings(a[1:])}, Format: render.Count, Size: size}, true
+	return operation.Op{Command: &engine.KeyDelete{Keys: argv.Strings(a[1:])}, Format: render.Count, Size: size}, nil
 }
 
-func buildExists(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildExists(a [][]byte) (operation.Op, error) {
 	return operation.KeysQuery(argv.Strings(a[1:]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		n := int64(0)
 		for i := range keys {
@@ -29,18 +31,18 @@ func buildExists(_ *conn, a [][]byte) (operation.Op, bool) {
 			}
 		}
 		w.Int(n)
-	}), true
+	}), nil
 }
 
-func buildType(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildType(a [][]byte) (operation.Op, error) {
 	return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		w.Simple(keys[0].Type.String())
-	}), true
+	}), nil
 }
 
 // buildTTL returns the builder for TTL, PTTL, EXPIRETIME or PEXPIRETIME.
-func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation.Op, bool) {
-	return func(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildTTL(absolute, seconds bool) Builder {
+	return func(a [][]byte) (operation.Op, error) {
 		return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 			k := &keys[0]
 			n := k.TTL
@@ -57,7 +59,7 @@ func buildTTL(absolute, seconds bool) func(c *conn, a [][]byte) (operation.Op, b
 			default:
 				w.Int(n)
 			}
-		}), true
+		}), nil
 	}
 }
 
@@ -77,11 +79,11 @@ func deadline(n int64, absolute, seconds bool) (engine.Deadline, bool) {
 	return engine.Deadline{Set: true, Absolute: absolute, Ms: n}, true
 }
 
-func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) (operation.Op, bool) {
-	return func(c *conn, a [][]byte) (operation.Op, bool) {
+func buildExpire(name string, absolute, seconds bool) Builder {
+	return func(a [][]byte) (operation.Op, error) {
 		var nx, xx, gt, lt bool
 		for _, opt := range a[3:] {
-			switch lower(opt) {
+			switch command.Lower(opt) {
 			case "nx":
 				nx = true
 			case "xx":
@@ -91,22 +93,22 @@ func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) 
 			case "lt":
 				lt = true
 			default:
-				return c.fail("ERR Unsupported option " + string(opt))
+				return fail("ERR Unsupported option " + string(opt))
 			}
 		}
 		switch {
 		case nx && (xx || gt || lt):
-			return c.fail("ERR NX and XX, GT or LT options at the same time are not compatible")
+			return fail("ERR NX and XX, GT or LT options at the same time are not compatible")
 		case gt && lt:
-			return c.fail("ERR GT and LT options at the same time are not compatible")
+			return fail("ERR GT and LT options at the same time are not compatible")
 		}
-		n, ok := c.integer(a[2])
+		n, ok := resp.ParseInt(a[2])
 		if !ok {
-			return operation.Op{}, false
+			return fail(argv.ErrNotInteger)
 		}
 		cmd := &engine.KeyExpire{Key: string(a[1])}
 		if cmd.By, ok = deadline(n, absolute, seconds); !ok {
-			return c.fail(errExpire(name))
+			return fail(errExpire(name))
 		}
 		switch {
 		case nx:
@@ -121,52 +123,51 @@ func buildExpire(name string, absolute, seconds bool) func(c *conn, a [][]byte) 
 		case lt:
 			cmd.When = engine.IfLess
 		}
-		return operation.Op{Command: cmd, Format: render.CountOrZero, Size: len(a[1])}, true
+		return operation.Op{Command: cmd, Format: render.CountOrZero, Size: len(a[1])}, nil
 	}
 }
 
-func buildPersist(_ *conn, a [][]byte) (operation.Op, bool) {
-	return operation.Op{Command: &engine.KeyExpire{Key: string(a[1])}, Format: render.CountOrZero, Size: len(a[1])}, true
+func buildPersist(a [][]byte) (operation.Op, error) {
+	return operation.Op{Command: &engine.KeyExpire{Key: string(a[1])}, Format: render.CountOrZero, Size: len(a[1])}, nil
 }
 
-func buildRename(keep bool) func(c *conn, a [][]byte) (operation.Op, bool) {
+func buildRename(keep bool) Builder {
 	format := render.OK
 	if keep {
 		format = render.Count
 	}
-	return func(_ *conn, a [][]byte) (operation.Op, bool) {
-		return operation.Op{Command: &engine.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, Format: format, Size: len(a[1]) + len(a[2])}, true
+	return func(a [][]byte) (operation.Op, error) {
+		return operation.Op{Command: &engine.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, Format: format, Size: len(a[1]) + len(a[2])}, nil
 	}
 }
 
-func buildCopy(c *conn, a [][]byte) (operation.Op, bool) {
+func buildCopy(a [][]byte) (operation.Op, error) {
 	cmd := &engine.KeyCopy{From: string(a[1]), To: string(a[2])}
 	for i := 3; i < len(a); i++ {
 		switch {
-		case is(a[i], "replace"):
+		case command.Is(a[i], "replace"):
 			cmd.Replace = true
-		case is(a[i], "db") && i+1 < len(a):
+		case command.Is(a[i], "db") && i+1 < len(a):
 			i++
-			n, ok := c.integer(a[i])
+			n, ok := resp.ParseInt(a[i])
 			if !ok {
-				return operation.Op{}, false
+				return fail(argv.ErrNotInteger)
 			}
-			if text := c.checkDB("copy", n); text != "" {
-				return c.fail(text)
+			if n != 0 {
+				return fail(clusterstate.LevelError("copy", kv.FirstLevel))
 			}
-			cmd.To = kv.Qualify(int(n), argv.PlainKey(string(a[2])))
 		default:
-			return c.fail(argv.ErrSyntax)
+			return fail(argv.ErrSyntax)
 		}
 	}
 	if cmd.From == cmd.To {
-		return c.fail("ERR source and destination objects are the same")
+		return fail("ERR source and destination objects are the same")
 	}
-	return operation.Op{Command: cmd, Format: render.CountOrZero, Size: len(a[1]) + len(a[2])}, true
+	return operation.Op{Command: cmd, Format: render.CountOrZero, Size: len(a[1]) + len(a[2])}, nil
 }
 
-func buildObject(what string) func(c *conn, a [][]byte) (operation.Op, bool) {
-	return func(_ *conn, a [][]byte) (operation.Op, bool) {
+func buildObject(what string) Builder {
+	return func(a [][]byte) (operation.Op, error) {
 		return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 			switch {
 			case keys[0].Type == engine.KeyNone:
@@ -182,13 +183,13 @@ func buildObject(what string) func(c *conn, a [][]byte) (operation.Op, bool) {
 			default:
 				w.Int(0)
 			}
-		}), true
+		}), nil
 	}
 }
 
-func buildMemoryUsage(c *conn, a [][]byte) (operation.Op, bool) {
-	if len(a) != 3 && (len(a) != 5 || !is(a[3], "samples")) {
-		return c.fail(argv.ErrSyntax)
+func buildMemoryUsage(a [][]byte) (operation.Op, error) {
+	if len(a) != 3 && (len(a) != 5 || !command.Is(a[3], "samples")) {
+		return fail(argv.ErrSyntax)
 	}
 	return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
 		if keys[0].Type == engine.KeyNone {
@@ -197,23 +198,12 @@ func buildMemoryUsage(c *conn, a [][]byte) (operation.Op, bool) {
 		}
 		// Count memory only: a stream's entries are on disk.
 		w.Int(int64(len(keys[0].Name)) + 512)
-	}), true
+	}), nil
 }
 
-func buildFlush(c *conn, a [][]byte) (operation.Op, bool) {
-	if len(a) > 2 || len(a) == 2 && !is(a[1], "async") && !is(a[1], "sync") {
-		return c.fail(argv.ErrSyntax)
+func buildFlush(a [][]byte) (operation.Op, error) {
+	if len(a) > 2 || len(a) == 2 && !command.Is(a[1], "async") && !command.Is(a[1], "sync") {
+		return fail(argv.ErrSyntax)
 	}
-	if !c.s.opts.FlushAllowed {
-		return c.fail("ERR " + lower(a[0]) + " is not allowed on this node: it was not started with --flush-allowed")
-	}
-	if is(a[0], "flushdb") {
-		switch databases, err := c.s.cluster.HasLevel(kv.FirstLevel); {
-		case err != nil:
-			return c.fail(render.ErrorText(err))
-		case databases:
-			return c.callOperation(kv.Lookup([]byte("flushdb")), a[:1]), true
-		}
-	}
-	return operation.Op{Command: &engine.Flush{}, Format: render.OK}, true
+	return operation.Op{Command: &engine.Flush{}, Format: render.OK}, nil
 }

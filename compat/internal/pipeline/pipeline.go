@@ -1,0 +1,170 @@
+// Package pipeline plans the commands of one connection: which route each takes, and whether it must
+// wait for the earlier ones. Consecutive commands on one route form a batch, so the plan avoids waits
+// and changes of route. The package does no I/O.
+package pipeline
+
+// Effects says what a command does. A transaction has the Union of its commands' effects.
+type Effects uint16
+
+const (
+	// Reads and Writes are set for commands on keys or streams.
+	Reads Effects = 1 << iota
+	Writes
+	// ReadsValues and ReadsEntries mark reads that may be repeated or continued after their place in
+	// the log. RemovesValues and RemovesEntries mark the writes that must wait for them.
+	ReadsValues
+	ReadsEntries
+	RemovesValues
+	RemovesEntries
+	// Unbounded marks a read that may return a whole collection, too much for the log.
+	Unbounded
+	// Stale marks a read that need not see the earlier writes.
+	Stale
+	// Publishes marks a command whose message must follow the earlier writes.
+	Publishes
+	// Polls marks a write that often finds nothing to do. Alone, it then needs no log entry.
+	Polls
+	// Heavy marks a write that may fill an apply step.
+	Heavy
+	// Exclusive marks a command that needs the connection until it has its result.
+	Exclusive
+	// Script marks a command that only the leader's script runner can run, and Scriptable one that
+	// has the same reply there.
+	Script
+	Scriptable
+)
+
+// Has reports whether e has any of the given effects.
+func (e Effects) Has(some Effects) bool { return e&some != 0 }
+
+// Union returns the effects of two commands that run as one. Its neutral element is Scriptable.
+func (e Effects) Union(other Effects) Effects { return (e|other)&^Scriptable | e&other&Scriptable }
+
+// Route is how a command gets its result.
+type Route uint8
+
+const (
+	// Read answers from this node's state, under the read index of the batch.
+	Read Route = iota
+	// Submit proposes the command to the log, which orders it behind the earlier ones.
+	Submit
+	// Transact adds it to a request for the script runner, which takes one commit.
+	Transact
+	// Publish sends a message once the earlier commands have completed.
+	Publish
+)
+
+// Step is the plan for one command.
+type Step struct {
+	Route Route
+	// Wait says that the earlier commands must complete first, and Sync that this one must complete
+	// before the next begins.
+	Wait, Sync bool
+}
+
+// State describes the connection when a command is planned.
+type State struct {
+	// InFlight is set if earlier commands are incomplete, and More if input follows this one.
+	InFlight, More bool
+	// Open is set if a request for the script runner is being collected.
+	Open bool
+	// Conflict is set if the command uses a stream whose delivery is in flight.
+	Conflict bool
+	// Runner reports whether commands that are not scripts may go to the script runner.
+	Runner func() bool
+}
+
+const (
+	// LargeRepliesMax limits the commands in flight whose replies have stored values or entries. Each
+	// reply can be 4 MiB, and stays in memory until the earlier ones are sent.
+	LargeRepliesMax = 16
+	// SmallBytes bounds a Scriptable command, and the expected size of its reply.
+	SmallBytes = 16 << 10
+)
+
+// Order remembers what the planned commands mean for later ones. The zero Order is ready for use.
+type Order struct {
+	// barred are the effects that must wait for the commands in flight.
+	barred Effects
+
+	// The other fields cover the current input. logged counts the reads of values that went through
+	// the log since the last wait, and stalled is set once a write has waited.
+	logged  int
+	stalled bool
+	// sampling is set from the wait of a read until its reply, and small if that reply was small.
+	sampling, small bool
+}
+
+// EndInput is called when all the commands that have arrived are planned.
+func (o *Order) EndInput() { *o = Order{barred: o.barred} }
+
+// Replied takes the size of the reply to a read on the route Read or Transact.
+func (o *Order) Replied(bytes int) {
+	o.small, o.sampling = (o.small || o.sampling) && bytes <= SmallBytes, false
+}
+
+// Plan returns the step for the next command.
+func (o *Order) Plan(e Effects, s State) Step {
+	if !s.InFlight {
+		o.barred, o.logged = 0, 0
+		if !s.More && e.Has(Publishes|Polls) {
+			e |= Exclusive
+		}
+	}
+	step := o.choose(e, s)
+	if step.Wait {
+		o.barred, o.logged = 0, 0
+	}
+	if step.Route == Submit && !e.Has(Writes) {
+		if e.Has(ReadsValues) {
+			o.barred, o.logged = o.barred|RemovesValues, o.logged+1
+		}
+		if e.Has(ReadsEntries) {
+			o.barred |= RemovesEntries
+		}
+	}
+	return step
+}
+
+func (o *Order) choose(e Effects, s State) Step {
+	alone := e.Has(Exclusive)
+	switch {
+	case e.Has(Script):
+		return Step{Route: Transact, Wait: alone || !s.Open, Sync: alone}
+	case !e.Has(Reads | Writes):
+		return Step{Route: Publish, Wait: alone, Sync: alone}
+	case alone:
+		return Step{Route: Submit, Wait: true, Sync: true}
+	case e.Has(Stale):
+		return Step{Route: Read, Wait: s.Conflict}
+	case o.sparesCommit(e, s) && s.Runner():
+		return Step{Route: Transact, Wait: !s.Open}
+	case e.Has(Writes | Publishes):
+		o.stalled = o.stalled || o.stalls(e)
+		return Step{Route: Submit, Wait: s.Conflict || e.Has(o.barred|Heavy|Publishes), Sync: e.Has(Publishes)}
+	case !s.InFlight:
+		return Step{Route: Read}
+	case s.Open || s.Conflict || e.Has(Unbounded) || e.Has(ReadsValues) && o.logged >= LargeRepliesMax:
+		o.sampling = e.Has(ReadsValues | ReadsEntries)
+		return Step{Route: Read, Wait: true}
+	}
+	return Step{Route: Submit}
+}
+
+// stalls reports whether a write would wait for a commit that the script runner could spare it.
+func (o *Order) stalls(e Effects) bool { return e.Has(o.barred&RemovesValues | Publishes) }
+
+// sparesCommit reports whether a command should join or start a request for the script runner. The
+// runner's replies travel through the log, and its transactions can hold up other clients. So a
+// request starts only when this input has waited for the same reason before.
+func (o *Order) sparesCommit(e Effects, s State) bool {
+	switch {
+	case !e.Has(Scriptable) || e.Has(Unbounded|ReadsEntries) && !o.small:
+		return false
+	case s.Open:
+		return true
+	case e.Has(Writes | Publishes):
+		return s.More && o.stalled && o.stalls(e)
+	}
+	return s.More && s.InFlight && o.small && e.Has(ReadsValues)
+}
