@@ -27,6 +27,8 @@ type Options struct {
 	Nodes int
 	// Binary is the program that the nodes start with (default: the one under test).
 	Binary string
+	// Gateway makes each node a `tercet gateway`, whose upstream the test provides at Node.Valkey.
+	Gateway bool
 	// Args are extra arguments for every `tercet server`.
 	Args []string
 	// NodeArgs, if set, returns extra arguments for one node.
@@ -219,6 +221,9 @@ func (c *Cluster) Peers() string {
 // Arguments returns the node's command line without the program name and without --peers or --join.
 func (n *Node) Arguments() []string {
 	args := launch.Node{ID: n.ID, Zone: n.Zone, Data: n.Data, HTTP: n.HTTP, Peer: n.Peer, Valkey: n.Valkey}.Arguments()
+	if n.c.opts.Gateway {
+		args = []string{"gateway", "--http", n.HTTP, "--upstream", n.Valkey}
+	}
 	if c := n.c.opts.TLS; c != nil {
 		args = append(args, "--tls-cert", c.ServerCert, "--tls-key", c.ServerKey)
 	}
@@ -230,7 +235,14 @@ func (n *Node) Arguments() []string {
 }
 
 // Start starts the node's process. It does not wait for it to become ready.
-func (n *Node) Start() { n.c.TB.Helper(); n.StartWith("--peers", n.c.Peers()) }
+func (n *Node) Start() {
+	n.c.TB.Helper()
+	if n.c.opts.Gateway {
+		n.StartWith()
+		return
+	}
+	n.StartWith("--peers", n.c.Peers())
+}
 
 // StartWith starts the node's process with these arguments instead of --peers.
 func (n *Node) StartWith(args ...string) {

@@ -15,7 +15,7 @@ import (
 
 // Network puts a TCP proxy in front of each node's peer port, so that a test can partition nodes without privileges. A partition holds
 // bytes back in both directions and delivers them when it heals, as TCP's retransmission would. Clients still reach every node.
-// Partitions need /proc.
+// Partitions and delays need /proc.
 type Network struct {
 	tb testing.TB
 	// behind is the address that each node really listens on.
@@ -27,6 +27,9 @@ type Network struct {
 	listeners map[*Node]net.Listener
 	// cut says whether two nodes are partitioned. It is nil while there is no partition.
 	cut func(a, b *Node) bool
+	// links are the open connections, oldest first.
+	links  []*link
+	delays []*delay
 
 	// scanMu guards diallers, which has the node that owned each socket at scannedAt, by the socket's local and remote port.
 	scanMu    sync.Mutex
@@ -56,8 +59,10 @@ func NewNetwork(tb testing.TB) *Network {
 // NewCluster makes a cluster whose nodes advertise their proxies. Start them with Start.
 func (w *Network) NewCluster(prefix string, opts Options) (c *Cluster) {
 	own := opts.NodeArgs
-	opts.NodeArgs = func(id string) []string {
-		args := []string{"--peer", w.behind[c.Node(id)]}
+	opts.NodeArgs = func(id string) (args []string) {
+		if !opts.Gateway {
+			args = []string{"--peer", w.behind[c.Node(id)]}
+		}
 		if own != nil {
 			args = append(args, own(id)...)
 		}
@@ -120,12 +125,14 @@ func (w *Network) serve(client net.Conn, to *Node) {
 	}
 	ports := [2]int{client.RemoteAddr().(*net.TCPAddr).Port, client.LocalAddr().(*net.TCPAddr).Port}
 	accepted := time.Now()
-	dialler := sync.OnceValue(func() *Node { return w.dialler(ports, accepted) })
+	l := &link{acceptor: to, dialler: sync.OnceValue(func() *Node { return w.dialler(ports, accepted) })}
+	defer register(&w.mu, &w.links, l)()
 	relay := func(dst, src net.Conn) {
 		defer dst.Close()
 		for buf := make([]byte, 32<<10); ; {
 			n, err := src.Read(buf)
-			w.awaitPath(dialler, to)
+			w.awaitDelays(l, src == server)
+			w.awaitPath(l.dialler, to)
 			if err != nil {
 				return
 			}

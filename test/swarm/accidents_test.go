@@ -3,18 +3,13 @@ package swarm
 import (
 	"bytes"
 	"cmp"
-	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"sync"
 	"syscall"
 	"time"
 
-	"tercet.dev/tercet/internal/volume"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -24,6 +19,10 @@ func (w *world) stop(n *node, gently bool) {
 	if gently && n.Alive() {
 		w.check(n.Process().Signal(syscall.SIGTERM))
 		n.Process().WaitExit(time.Second)
+	}
+	if n.frozen { // a process cannot end while it waits for its disk
+		w.check(n.Process().Signal(syscall.SIGKILL))
+		w.thaw(n)
 	}
 	w.net.Kill(n.Node)
 }
@@ -59,16 +58,22 @@ func (w *world) kill(x args) {
 }
 
 func (w *world) pause(x args) {
-	if n := w.victims(x)[0]; n.Alive() && len(w.cell(x).Up()) > 1 {
+	if n := w.victims(x)[0]; n.Alive() && !n.frozen && len(w.cell(x).Up()) > 1 {
 		w.disturbed.Store(true)
 		n.Pause()
 		w.undo = append(w.undo, n.Resume)
 	}
 }
 
+// canTellNodes reports whether the network can find the node that opened a connection.
+func canTellNodes() bool {
+	_, err := os.Stat("/proc/net/tcp")
+	return err == nil
+}
+
 // partition cuts nodes off from all others, or only from their own cell or the other cells.
 func (w *world) partition(x args) {
-	if _, err := os.Stat("/proc/net/tcp"); err != nil {
+	if !canTellNodes() {
 		return
 	}
 	w.disturbed.Store(true)
@@ -84,6 +89,30 @@ func (w *world) partition(x args) {
 		}
 		return inside(a) && !inside(b) && (!w.hasCells() || cmp.Or(x["from"], from) == from)
 	})
+}
+
+// delay slows what a node sends or receives, or holds it until the next heal. It affects one peer or
+// all, and one of their connections or all.
+func (w *world) delay(x args) {
+	if !canTellNodes() {
+		return
+	}
+	w.disturbed.Store(true)
+	victim, connection := w.victims(x)[0], harness.AllConnections
+	peers := slices.DeleteFunc(slices.Clone(*w.front.Load()), func(n *node) bool { return n == victim })
+	if x.has("peer") {
+		peers = peers[x.int("peer")%len(peers):][:1]
+	}
+	if x.has("connection") {
+		connection = x.int("connection")
+	}
+	for _, peer := range peers {
+		from, to := victim.Node, peer.Node
+		if x["direction"] == "in" {
+			from, to = to, from
+		}
+		w.undo = append(w.undo, w.net.Delay(from, to, connection, cmp.Or(time.Duration(x.int("ms"))*time.Millisecond, forever)))
+	}
 }
 
 var filePatterns = map[string]string{"pack": "engine/gen-*/pack-*", "table": "engine/gen-*/*.sst", "log": "wal/*.wal"}
@@ -215,48 +244,5 @@ func (w *world) rollBack(x args) {
 		if n != leader {
 			w.start(n)
 		}
-	}
-}
-
-// volumeSize is the mount option of a disk that is not full. A tmpfs takes only the memory in use.
-const volumeSize = "size=4g"
-
-func mountVolume(dir string) error {
-	return volume.Mount(context.Background(), dir, "-t", "tmpfs", "-o", volumeSize, "tercet-test")
-}
-
-var canMount = sync.OnceValue(func() bool {
-	dir, err := os.MkdirTemp("", "tercet-fs-")
-	defer os.Remove(dir)
-	return err == nil && runtime.GOOS == "linux" && mountVolume(dir) == nil && volume.Unmount(dir) == nil
-})
-
-func (w *world) mount(n *harness.Node) {
-	dir := n.Data
-	w.check(cmp.Or(os.MkdirAll(dir, 0o700), mountVolume(dir)))
-	w.Cleanup(func() {
-		if err := volume.Unmount(dir); err != nil {
-			w.Error(err)
-		}
-	})
-	n.Data = filepath.Join(dir, "data")
-}
-
-// fill leaves nodes some MiB of free space until the next heal. It needs root.
-func (w *world) fill(x args) {
-	if !w.mounts {
-		return
-	}
-	w.disturbed.Store(true)
-	w.rerouted, w.filled = true, true
-	for _, n := range w.victims(x) {
-		dir := filepath.Dir(n.Data)
-		resize := func(size string) error { return volume.Mount(w.Context(), dir, "-o", "remount,"+size) }
-		w.check(poll(healTime, func() error { // refused if the node has written more meanwhile
-			var fs syscall.Statfs_t
-			w.check(syscall.Statfs(dir, &fs))
-			return resize(fmt.Sprint("size=", int(fs.Blocks-fs.Bfree+1)*int(fs.Bsize)+x.int("free")<<20))
-		}))
-		w.undo = append(w.undo, func() { w.check(resize(volumeSize)) })
 	}
 }

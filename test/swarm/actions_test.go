@@ -20,7 +20,7 @@ type action struct {
 	always, alone bool
 	// changes marks an operator's change to a topic, and sudden an accident that can interrupt one.
 	changes, sudden bool
-	// shapes, if set, lists the shapes that have the action.
+	// shapes, if set, lists the shapes that have the action. See also gatewayActions.
 	shapes string
 	// covers lists the routes that it sends and the CLI commands that send the same, separated by
 	// commas. T, G and C abbreviate paths: see abbreviate.
@@ -30,9 +30,10 @@ type action struct {
 const (
 	anyGroup   = " group=a|a|a|b|c "
 	deployment = " [deployment=blue|green] "
-	anyMessage = deployment + "[size=@size] [key=k1|k2] [delay=1|30|3000] [retention=60|3600|600000] [once=new|generated|again|again] "
+	anyMessage = deployment + "[size=@size] [key=k1|k2] [delay=1|30|3000] [retention=60|3600|600000] [once=new|generated|again|k1|k2] "
 	anyNode    = " cell=0|1|2 node=leader|leader|0|1|2"
 	anyRead    = " by=GET|GET|MGET|EVAL|EVAL_RO|MULTI "
+	anyKey     = " slot=0|0|1|2 "
 	// Only these shapes run the binary under test alone. The release has known faults of repair.
 	unmixed = "one three regions " + celled
 	celled  = "cells small-cells"
@@ -48,9 +49,11 @@ var actions = []*action{
 	{name: "batch", app: (*app).batch, weight: 3, params: "count=2|11|100" + anyMessage,
 		covers: "POST /api/v3/topic/{topic}/batch"},
 	{name: "receive", app: (*app).receive, weight: 8, always: true,
-		params: "count=1|3|10 then=ack|ack-all|release|postpone|extend|abandon [multipart=1] [byID=1] [wait=0|0|0|1]" + anyGroup + deployment,
+		params: "count=1|3|10 then=ack|ack-all|release|postpone|extend|abandon|sdk [multipart=1] [byID=1] [wait=0|0|0|1]" + anyGroup + deployment,
 		covers: "POST C, POST C/id/{messageId}, DELETE C/lease/{receiptHandle}, PATCH C/lease/{receiptHandle}, " +
 			"PATCH C/lease/{receiptHandle}/visibility, POST C/acknowledge, receive, ack, extend, release"},
+	{name: "consume", app: (*app).consume, weight: 4,
+		params: "count=3|5 turns=2|2|3 group=a|b|c|c under=|ordered:1|keyConcurrency:2|maxConcurrency:2|maxDeliveries:2|rate:1/m"},
 	{name: "subscribe", app: (*app).subscribe, weight: 5,
 		params: "reply=ack|500|500|503|postpone|close @subscription [batchSize=3|100] [inlineBytesMax=0]" + anyGroup + deployment,
 		covers: "POST /v1/subscriptions, subscription create"},
@@ -65,10 +68,11 @@ var actions = []*action{
 	{name: "load", world: (*world).startLoad, weight: 2, alone: true, shapes: "three upgrade"},
 	{name: "broadcast", app: (*app).broadcast, params: "size=@size"},
 	{name: "xread", app: (*app).xread, shapes: routed},
-	{name: "overwrite", app: (*app).overwrite, weight: 2, params: "count=1|5" + anyRead},
-	{name: "expire", app: (*app).expire, params: "ms=5|40|300" + anyRead},
+	{name: "overwrite", app: (*app).overwrite, weight: 2, params: "count=1|5" + anyKey + anyRead},
+	{name: "expire", app: (*app).expire, params: "ms=5|40|300" + anyKey + anyRead},
 	{name: "pipeline", app: (*app).pipeline, weight: 2,
-		params: "count=4|12|40 mix=SET,GET|SET,EVAL|SET,PUBLISH|EVAL,GET|EVAL,PUBLISH|SET,INCR,GET,EVAL,PUBLISH"},
+		params: anyKey + "count=4|12|40 mix=SET,GET|SET,EVAL|SET,PUBLISH|EVAL,GET|EVAL,PUBLISH|SET,INCR,GET,EVAL,PUBLISH|" +
+			"SET|SET-EX|SET,SET,SET-EX,TTL|SET,EXPIRE,EVAL,TTL|SET,SET-EX,SET-KEEPTTL,EXPIRE,PERSIST,DEL,INCR,GET,TTL"},
 
 	// Operators of a topic.
 	{name: "configure-topic", app: (*app).configureTopic, changes: true, weight: 2, always: true, params: "@topic",
@@ -87,7 +91,7 @@ var actions = []*action{
 		covers: "DELETE T/messages/{messageId}, PATCH T/messages/{messageId}, message cancel, message move"},
 	{name: "token", app: (*app).token, weight: 4, params: "do=create|revoke", shapes: "one three upgrade " + celled,
 		covers: "POST /v1/tokens, DELETE /v1/tokens/{name}, token create, token revoke"},
-	{name: "route", app: (*app).route, changes: true, weight: 3, always: true, params: "to=0|1|2|all|all", shapes: routed,
+	{name: "route", app: (*app).route, changes: true, weight: 3, always: true, params: "to=0|1|2|all|all [once=new]", shapes: routed,
 		covers: "POST T/move, POST T/spread, topic move, topic spread"},
 	{name: "pin", app: (*app).pin, params: "do=pin|unpin", shapes: routed, covers: "POST T/pin, POST T/unpin, topic pin, topic unpin"},
 
@@ -113,12 +117,18 @@ var actions = []*action{
 		covers: "PATCH /v1/cells, cell balancer"},
 	{name: "remove-cell", world: (*world).removeCell, weight: 3, alone: true, params: "by=force|force|drain returns=|1", shapes: celled,
 		covers: "POST /v1/cells/{id}/remove, cell remove"},
+	{name: "configure-gateways", world: (*world).configureGateways, always: true, alone: true, shapes: "gateway",
+		params: "maxDeliveries=0|1 park=0|1"},
 
 	// Accidents.
 	{name: "kill", world: (*world).kill, sudden: true, weight: 4, always: true, params: anyNode + "|majority|all [restart=1] [gently=1]"},
 	{name: "pause", world: (*world).pause, sudden: true, params: anyNode, shapes: "three cells upgrade"},
 	{name: "partition", world: (*world).partition, sudden: true, weight: 3, params: anyNode + "|all [from=own|others]",
 		shapes: "three upgrade " + routed},
+	{name: "delay", world: (*world).delay, sudden: true, weight: 3, shapes: "three " + routed,
+		params: anyNode + " direction=in|out ms=|20|300|1500 peer=||0|1|5 connection=|||0|1|2|3|4|5|6|7"},
+	{name: "interrupt-upstream", world: (*world).interruptUpstream, weight: 4, always: true, shapes: "gateway",
+		params: "by=kill|cut|silence node=0|1"},
 	{name: "outage", world: (*world).outage, sudden: true, weight: 4, always: true, shapes: routed,
 		params: "cell=0|1|1|2|2 by=kill|partition|partition"},
 	{name: "isolate", world: (*world).isolate, weight: 3, alone: true, shapes: celled,
@@ -128,6 +138,7 @@ var actions = []*action{
 	{name: "damage", world: (*world).damage, weight: 2, alone: true, shapes: "one three " + celled,
 		params: anyNode + "|majority|all file=pack|table|log second=pack|table|log at=0|13|37|71|99"},
 	{name: "fill", world: (*world).fill, weight: 2, params: anyNode + "|all free=0|1|20|70", shapes: "regional-cells " + unmixed},
+	{name: "hang", world: (*world).hang, sudden: true, weight: 2, alone: true, params: "while=||leading|leading|installing", shapes: "three"},
 	{name: "wipe", world: (*world).wipe, alone: true, params: anyNode, shapes: "three cells",
 		covers: "POST /v1/cluster/members/{id}/replace, cluster replace"},
 	{name: "roll-back", world: (*world).rollBack, weight: 4, alone: true, params: anyNode + " outage=|1|1", shapes: "three cells"},
@@ -141,5 +152,8 @@ func findAction(name string) *action {
 }
 
 func (a *action) fits(shape string) bool {
+	if shape == "gateway" {
+		return a.shapes == shape || slices.Contains(gatewayActions, a.name)
+	}
 	return a.shapes == "" || slices.Contains(strings.Fields(a.shapes), shape)
 }

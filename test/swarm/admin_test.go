@@ -28,20 +28,20 @@ func chosen(table settings.Table, x args) (fields object, numbers map[string]uin
 }
 
 // configure changes the settings of a topic or group, which it creates if need be.
-func (a *app) configure(path string, c config, fields, creation object, numbers map[string]uint64) harness.Answer {
+func (a *app) configure(path string, fields, creation object) harness.Answer {
 	answer := a.change("PATCH "+path, fields)
 	if answer.Status == http.StatusNotFound {
 		answer = a.change("PUT "+path, creation)
-	}
-	for name, n := range numbers {
-		c.set(name, n, answer.Outcome)
 	}
 	return answer
 }
 
 func (a *app) configureTopic(x args) {
 	fields, numbers := chosen(settings.Topics, x)
-	a.configure(a.path(), a.config, fields, fields, numbers)
+	answer := a.configure(a.path(), fields, fields)
+	for name, n := range numbers {
+		a.config.set(name, n, answer.Outcome)
+	}
 	a.dropped = a.dropped || a.config.may("dropAcknowledged")
 }
 
@@ -49,7 +49,7 @@ func (a *app) configureGroup(x args) {
 	g := a.group(x["group"])
 	fields, numbers := chosen(settings.Groups, x)
 	creation := object{"settings": fields, "start": wire.Start{At: x["at"]}}
-	answer := a.configure(a.groupPath(g), g.config, fields, creation, numbers)
+	answer := a.configure(a.groupPath(g), fields, creation)
 	if answer.Outcome == harness.No {
 		return
 	}
@@ -60,14 +60,7 @@ func (a *app) configureGroup(x args) {
 	if answer.Outcome != harness.Unknown {
 		a.open(g)
 	}
-	for _, f := range g.fates {
-		f.failed = f.failed && g.config.limit("park") > 0
-	}
-	g.recent, g.parks = nil, g.parks || g.config.may("park")
-	// A subscription's limit may rely on the group's park.
-	for _, limit := range append([]uint64{g.fewest}, g.config.values("maxDeliveries")...) {
-		g.limitDeliveries(limit, g.config.limit("park") > 0)
-	}
+	g.configure(numbers, answer.Outcome)
 }
 
 // join creates a further group, until the topic has five. A first receive does that too.
@@ -86,7 +79,9 @@ func (a *app) inspect(args) {
 		for _, s := range table {
 			// Subscriptions also set the deployments, and each of the two settings clears the other.
 			ofDeployments := s.Type == settings.Deployment || s.Type == settings.Deployments
-			if got := s.Get(shown).N; !ofDeployments && !a.unanswered && !slices.Contains(c.values(s.Name), got) {
+			judged := !ofDeployments && !a.unanswered
+			a.applies("setting", judged && c.may(s.Name))
+			if got := s.Get(shown).N; judged && !slices.Contains(c.values(s.Name), got) {
 				a.violate("setting", "%s shows %s %d, want one of %v", of, s.Name, got, c.values(s.Name))
 			}
 		}
@@ -146,6 +141,8 @@ func (a *app) deleteGroup(x args) {
 func (a *app) deadLetters(x args) {
 	g := a.group(x["group"])
 	answer := a.call("POST "+a.groupPath(g)+"/parked/"+cmp.Or(x["do"], "redrive"), object{"all": true})
+	var changed wire.ParkedChanged
+	g.redriven = g.redriven || g.parks && (!decode(answer, &changed) || changed.Count > 0)
 	for _, m := range a.messages {
 		if x["do"] == "drop" && answer.Outcome != harness.No && g.parks {
 			g.fate(m).excuses = append(g.fate(m).excuses, "dropped")

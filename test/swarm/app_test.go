@@ -30,8 +30,9 @@ type app struct {
 	endpoints []*endpoint
 	tokens    []*token
 	jobs      []jobs
-	// keys counts the Valkey keys that belong to single steps.
-	keys int
+	keys      []*key
+	// watched numbers the key of WATCH, which changes only after an unknown outcome.
+	watched int
 	// spotChecked is the number of messages at the last spotCheck.
 	spotChecked int
 	// scheduled is when it got its schedule, and streamed when it was last read with XREAD.
@@ -155,29 +156,44 @@ func (a *app) publisher() *harness.Client {
 }
 
 func (a *app) publish(x args) {
+	x = a.asSent(x)
 	for range a.toPublish(x) {
-		m, c := a.add(x, limits.RetentionDefault), a.publisher()
-		var p harness.Published
-		a.unlocked(func() { p = c.Publish(a.w.Context(), a.topic, a.body(m), headers(m, x)) })
-		a.w.Logf("  %s: message %d: %v", a.topic, m.number, p.Answer)
-		if p.Status == http.StatusAccepted {
-			p.Outcome = harness.OK
-		}
-		a.published(m, p.Outcome, p.ID)
-		if x.has("hold") && p.Outcome != harness.No {
-			g := a.group(x["hold"])
-			if g.fate(m).deliveries++; a.w.current() {
-				g.fate(m).holds++
-			}
-			var sent struct{ Hold wire.Hold }
-			if decode(p.Answer, &sent) && sent.Hold.Status == "held" {
-				a.settle(g, m, sent.Hold.ReceiptHandle, []string{"ack", "abandon", "release"}[m.number%3])
-			}
-		}
-		if p.Outcome != harness.OK {
+		if !a.publishOne(x) {
 			return
 		}
 	}
+}
+
+// asSent adapts the arguments of a publish to the installation.
+func (a *app) asSent(x args) args {
+	sent := args{}
+	if maps.Copy(sent, x); x.has("delay") {
+		sent["delay"] = fmt.Sprint(a.w.span(x.int("delay")))
+	}
+	return sent
+}
+
+func (a *app) publishOne(x args) (ok bool) {
+	m, c := a.add(x, limits.RetentionDefault), a.publisher()
+	var p harness.Published
+	a.unlocked(func() { p = c.Publish(a.w.Context(), a.topic, a.body(m), headers(m, x)) })
+	a.w.Logf("  %s: message %d: %v", a.topic, m.number, p.Answer)
+	if p.Status == http.StatusAccepted {
+		p.Outcome = harness.OK
+	}
+	a.published(m, p.Outcome, p.ID)
+	if x.has("hold") && p.Outcome != harness.No {
+		g := a.group(x["hold"])
+		if g.fate(m).deliveries++; a.w.current() {
+			g.fate(m).holds++
+		}
+		var sent struct{ Hold wire.Hold }
+		if decode(p.Answer, &sent) && sent.Hold.Status == "held" {
+			a.settle(g, m, sent.Hold.ReceiptHandle, []string{"ack", "abandon", "release"}[m.number%3])
+		}
+	}
+	a.lookUpDuplicate(m)
+	return p.Outcome == harness.OK
 }
 
 // send publishes with the CLI, which retries under an idempotency key of its own.
@@ -220,6 +236,7 @@ func (a *app) batch(x args) {
 		results  []harness.BatchResult
 		answer   harness.Answer
 	)
+	x = a.asSent(x)
 	for range a.toPublish(x) {
 		m := a.add(x, limits.RetentionDefault)
 		messages, bodies = append(messages, m), append(bodies, a.body(m))
@@ -229,6 +246,7 @@ func (a *app) batch(x args) {
 		results, answer = c.BatchWith(a.w.Context(), a.topic, bodies, func(i int) map[string]string { return headers(messages[i], x) })
 	})
 	a.w.Logf("  %s: messages from %d: %v", a.topic, messages[0].number, answer)
+	a.applies("batch", answer.Outcome == harness.OK)
 	for i, m := range messages {
 		switch {
 		case answer.Outcome != harness.OK:
@@ -247,12 +265,33 @@ func (a *app) batch(x args) {
 
 func (a *app) receive(x args) { a.poll(x) }
 
+// consume is a worker on the SDK, whose handler fails on every third message. It receives again when
+// its short leases have ended. It gets a backlog first, and perhaps a limit which that reaches.
+func (a *app) consume(x args) {
+	backlog := args{"count": x["count"]}
+	if name, value, ok := strings.Cut(x["under"], ":"); ok && !a.w.isGateway() {
+		if a.configureGroup(args{"group": x["group"], name: value}); name == "ordered" || name == "keyConcurrency" {
+			backlog["key"] = "k1"
+		}
+	}
+	a.publish(backlog)
+	for turn := range max(1, x.int("turns")) {
+		if n, _ := a.poll(args{"group": x["group"], "count": "10", "then": "sdk", "lease": "1", "wait": fmt.Sprint(min(turn, 1) * 2)}); n == 0 {
+			break
+		}
+	}
+	if g := a.group(x["group"]); g.exists && a.w.current() && !a.w.isGateway() && !a.w.disturbed.Load() {
+		a.auditStory(g)
+	}
+}
+
 // poll receives once, settles the messages, and returns their number.
 func (a *app) poll(x args) (n int, ok bool) {
 	g, c, began := a.group(x["group"]), a.client(), a.clock.now()
 	r := harness.Receive{
-		Topic: a.topic, Group: g.name, Max: count(x), Visibility: lease, Multipart: x.has("multipart"),
-		Header: nonEmpty(map[string]string{"Vqs-Deployment-Id": x["deployment"]}),
+		Topic: a.topic, Group: g.name, Max: count(x), Multipart: x.has("multipart"),
+		Visibility: seconds(a.w.span(cmp.Or(x.int("lease"), int(lease.Seconds())))),
+		Header:     nonEmpty(map[string]string{"Vqs-Deployment-Id": x["deployment"]}),
 	}
 	if x.has("byID") && len(a.messages) > 0 {
 		r.ID = a.messages[max(0, len(a.messages)-r.Max)].id
@@ -268,9 +307,12 @@ func (a *app) poll(x args) (n int, ok bool) {
 		a.w.Logf("  %s: receive: %v", a.topic, answer)
 	}
 	slow := a.clock.now().real-began.real > r.Wait+time.Second
-	// A reply can also be lost between two cells, while the client's receive succeeds.
-	if answer.Outcome == harness.Unknown || a.w.hasCells() && (a.w.disturbed.Load() || slow) {
+	// A reply can also be lost between two cells or behind a gateway, while the client's receive succeeds.
+	if answer.Outcome == harness.Unknown || (a.w.hasCells() || a.w.isGateway()) && (a.w.disturbed.Load() || slow) {
 		g.unseen++
+	}
+	if answer.Outcome == harness.OK && r.ID == "" {
+		a.polled(g, began, x["deployment"])
 	}
 	if answer.Outcome != harness.OK || len(deliveries) == 0 {
 		return 0, answer.Outcome == harness.OK
@@ -281,7 +323,8 @@ func (a *app) poll(x args) (n int, ok bool) {
 		if messages[i] = a.delivered(g, d.Body, x["deployment"]); messages[i] == nil {
 			return 0, true
 		}
-		a.leased(g, messages[i], began, lease)
+		a.leased(g, messages[i], began, r.Visibility)
+		a.placed(g, messages[i], i, d.Count)
 		a.attempted(g, messages[i])
 	}
 	if x["then"] == "ack-all" && !slices.ContainsFunc(messages, func(m *message) bool { return m.coalesce != "" }) {
@@ -289,6 +332,9 @@ func (a *app) poll(x args) (n int, ok bool) {
 		return len(deliveries), true
 	}
 	for i, d := range deliveries {
+		if x["then"] == "sdk" && messages[i].number%3 == 0 { // the SDK abandons a batch at its first error
+			break
+		}
 		if answer := a.settle(g, messages[i], d.Receipt, x["then"]); answer.Outcome == harness.Unknown || answer.Status >= http.StatusTooManyRequests {
 			break
 		}
@@ -315,7 +361,7 @@ func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.
 	f, began := g.fate(m), a.clock.now()
 	path := fmt.Sprintf("/api/v3/topic/%s/consumer/%s/lease/%s", a.topic, g.name, receipt)
 	switch how {
-	case "ack", "ack-all":
+	case "ack", "ack-all", "sdk":
 		answer = a.call("DELETE "+path, nil)
 		if answer.Code == "concurrency_coalesced_pending" { // the handler has run again
 			c := *a.client()
@@ -329,10 +375,10 @@ func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.
 		answer = a.call("PATCH "+path, object{"release": true, "visibilityTimeoutSeconds": 0})
 	case "postpone":
 		f.lease = 0
-		answer = a.call("PATCH "+path, object{"release": true, "visibilityTimeoutSeconds": postponement})
+		answer = a.call("PATCH "+path, object{"release": true, "visibilityTimeoutSeconds": a.w.span(postponement)})
 	case "extend":
-		if answer = a.call("PATCH "+path+"/visibility", object{"visibilityTimeoutSeconds": 600}); answer.Outcome == harness.OK {
-			f.leased, f.lease = began, seconds(600)
+		if answer = a.call("PATCH "+path+"/visibility", object{"visibilityTimeoutSeconds": a.w.span(600)}); answer.Outcome == harness.OK {
+			f.leased, f.lease = began, seconds(a.w.span(600))
 		}
 	}
 	return answer

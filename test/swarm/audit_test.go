@@ -36,13 +36,16 @@ func (w *world) audit() {
 	w.Logf("audit")
 	w.eachApp(func(a *app) {
 		a.auditing = true
-		a.inspect(nil)
 		a.tryRevoked()
+		a.rereadKeys()
 		a.group("new")
 	})
-	w.await(auditTime, (*app).liftLimits)
-	w.relocate()
-	w.await(auditTime, (*app).probe)
+	if !w.isGateway() {
+		w.eachApp(func(a *app) { a.inspect(nil) })
+		w.await(auditTime, (*app).liftLimits)
+		w.relocate()
+		w.await(auditTime, (*app).probe)
+	}
 	// The messages that can be delivered now have no excuse if they then expire.
 	w.eachApp((*app).drain)
 	w.awaitHealth(func() error { return w.moveClock(postponement + 1) })
@@ -51,11 +54,13 @@ func (w *world) audit() {
 	w.await(auditTime, (*app).auditStream)
 	w.await(auditTime, func(a *app) (string, error) { return "jobs", a.auditJobs() })
 	w.await(auditTime, (*app).balanceGroups)
-	if w.current() {
+	if w.current() && !w.isGateway() {
 		w.auditDoctor()
 	}
 	for _, c := range w.cells {
-		c.EqualHashes()
+		if w.checks.add("nodes", len(c.nodes)); !w.isGateway() {
+			c.EqualHashes()
+		}
 	}
 	w.eachApp(func(a *app) {
 		w.mu.Lock()
@@ -105,6 +110,7 @@ func (w *world) await(limit time.Duration, check func(*app) (rule string, err er
 }
 
 func (a *app) liftLimits() (rule string, err error) {
+	a.applies("stuck", true)
 	a.configureTopic(args{"paused": "0", "depthMax": "0", "messageBytesMax": "0"})
 	for _, g := range a.groups {
 		if g.pushed && a.pushers(g) == nil {
@@ -131,6 +137,7 @@ func (a *app) liftLimits() (rule string, err error) {
 
 // probe checks that a topic takes a message in all zones, as doctor has promised by passing.
 func (a *app) probe() (rule string, err error) {
+	a.applies("doctor", true)
 	if a.publish(args{"durability": "all"}); !a.messages[len(a.messages)-1].stored() {
 		return "doctor", errors.New("it passes, and the topic takes no message")
 	}
@@ -165,11 +172,17 @@ func (a *app) balanceGroups() (rule string, err error) {
 	}
 	a.drain()
 	for _, g := range a.groups {
+		if a.w.isGateway() || !a.w.current() {
+			if rule, err := a.balance(g, nil); err != nil {
+				return rule, err
+			}
+			continue
+		}
 		var shown wire.Group
 		if answer := a.call("GET "+a.groupPath(g)+"?rates=false", nil); !decode(answer, &shown) {
 			return "stuck", fmt.Errorf("group %s: %v", g.name, answer)
 		}
-		if rule, err := a.balance(g, shown.Acknowledged, shown.LostByReason); err != nil && (rule == "lost" || a.w.current()) {
+		if rule, err := a.balance(g, &shown); err != nil {
 			return rule, err
 		}
 		a.lossy = a.lossy || shown.Lost > 0
@@ -190,7 +203,7 @@ func (a *app) spotCheck() {
 		return false
 	}
 	for _, m := range a.messages[max(a.spotChecked, len(a.messages)-6):] {
-		if m.stored() && m.id != streamEntry && owed(m) &&
+		if m.stored() && m.id != streamEntry && !a.w.isGateway() && a.applies("lost", owed(m)) &&
 			a.call("GET "+a.path()+"/messages/"+m.id, nil).Status == http.StatusNotFound && owed(m) {
 			a.violate("lost", "message %d is gone", m.number)
 		}
@@ -198,16 +211,16 @@ func (a *app) spotCheck() {
 	a.spotChecked = len(a.messages)
 }
 
-// auditStory checks that a lost message is not shown as acknowledged.
+// auditStory checks that an abandoned or lost message is not shown as acknowledged.
 func (a *app) auditStory(g *group) {
-	i := slices.IndexFunc(a.messages, func(m *message) bool { return m.stored() && a.owes(g, m) && !a.mayHaveExpired(m) })
+	i := slices.IndexFunc(a.messages, func(m *message) bool { return m.stored() && m.removed == "" && a.owes(g, m) && !a.mayHaveExpired(m) })
 	var story wire.Story
-	if i < 0 || !a.w.current() || !decode(a.call("GET "+a.path()+"/messages/"+a.messages[i].id, nil), &story) {
+	if i < 0 || !decode(a.call("GET "+a.path()+"/messages/"+a.messages[i].id, nil), &story) {
 		return
 	}
 	for _, shown := range story.Groups {
-		if shown.Group == g.name && shown.State == "acknowledged" {
-			a.violate("story", "group %s lost message %d, and shows it as acknowledged", g.name, i)
+		if a.applies("story", shown.Group == g.name) && shown.State == "acknowledged" && a.owes(g, a.messages[i]) {
+			a.violate("story", "group %s shows message %d as acknowledged, and no consumer did that", g.name, i)
 		}
 	}
 }
@@ -225,7 +238,7 @@ func (a *app) auditTicks() (rule string, err error) {
 		ticks, _ := a.client().Receive(a.w.Context(), r)
 		for _, tick := range ticks {
 			due := tick.Header.Get("Tercet-Schedule-Due")
-			if ids[due] != "" && ids[due] != tick.ID {
+			if a.applies("tick", true); ids[due] != "" && ids[due] != tick.ID {
 				return "tick", fmt.Errorf("two messages for %s", due)
 			}
 			ids[due] = tick.ID

@@ -74,6 +74,7 @@ func (w *world) isolate(x args) {
 }
 
 func (w *world) expectService(c *cell, topic string, limit time.Duration) {
+	w.checks.add("isolation", 1)
 	if err := poll(limit, func() error { return w.roundTrip(c, topic) }); err != nil {
 		w.report("isolation", "", "%v", err)
 	}
@@ -113,6 +114,10 @@ func (w *world) drain(x args) {
 func (a *app) pin(x args) { a.call("POST "+a.path()+"/"+cmp.Or(x["do"], "pin"), nil) }
 
 func (a *app) route(x args) {
+	if x.has("once") {
+		a.publish(x)
+	}
+	defer a.republish()
 	a.routes[x["to"]] = true
 	if x["to"] == "all" {
 		a.call("POST "+a.path()+"/spread", nil)

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -59,7 +60,13 @@ var controls = []control{
 	{rule: "tick", steps: "schedule; !; advance seconds=4000", audit: (*app).auditTicks,
 		lie: func(a *app) { a.call("DELETE /v1/schedules/"+a.topic, nil) }},
 	{rule: "doctor", steps: "publish; !configure-topic depthMax=1", audit: (*app).probe},
-	{rule: "pipeline", steps: "!overwrite; pipeline mix=INCR,EVAL,GET count=9"},
+	{rule: "pipeline", steps: "overwrite; !overwrite; pipeline mix=INCR,EVAL,GET count=9"},
+	{rule: "key", steps: "overwrite; !pipeline mix=EXPIRE", audit: func(a *app) (string, error) { a.rereadKeys(); return "", nil }},
+	{rule: "duplicate", steps: "publish once=k1; !purge; publish once=k1"},
+	{rule: "duplicate", steps: "publish once=new; !purge", audit: func(a *app) (string, error) { a.republish(); return "", nil }},
+	{rule: "overcounted", steps: "configure-group; !publish; purge", audit: (*app).balanceGroups},
+	{rule: "last-delivery",
+		steps: "configure-group maxDeliveries=2; !configure-group maxDeliveries=5; publish count=2; receive count=2 then=release; receive count=2"},
 }
 
 // A sabotage breaks one rule by changing the installation, whose check must pass before that. foreign
@@ -72,9 +79,9 @@ var sabotages = []struct {
 	{"stale", func(a *app) { a.overwrite(nil) }, replicaFrom},
 	{"pipeline", func(a *app) { a.pipeline(args{"mix": "SET,PUBLISH", "count": "20"}) }, replicaFrom},
 	{"watch", func(a *app) { a.via = 1; a.watch(args{"touch": "1"}) }, replicaFrom},
-	{"expiry", func(a *app) { a.keys = 0; a.expire(nil) }, func(a *app, foreign *node) {
+	{"expiry", func(a *app) { a.keys = nil; a.expire(nil) }, func(a *app, foreign *node) {
 		replicaFrom(a, foreign)
-		resptest.Dial(a.w, foreign.Valkey).Do("SET", a.topic+":key:1", "1")
+		resptest.Dial(a.w, foreign.Valkey).Do("SET", a.topic+":key:0", "1")
 	}},
 	{"batch", func(a *app) { a.batch(args{"count": "2"}) }, func(a *app, _ *node) {
 		short := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") }))
@@ -202,14 +209,14 @@ func TestPendingSettingBindsOnlyAfterAHeal(t *testing.T) {
 }
 
 func TestOnlyALateGroupMayReportPossiblyExpired(t *testing.T) {
-	m := newModel("t", &clock{origin: time.Now()}, nil)
+	m := newModel("t", &clock{origin: time.Now()}, new(verdict))
 	g := m.group("a")
 	m.open(g)
 	m.published(m.add(nil, time.Minute), harness.OK, "id")
 	m.clock.begun.Add(int64(time.Hour))
 	for late, want := range map[bool]string{false: "unreported", true: ""} {
 		g.late = late
-		if rule, err := m.balance(g, 0, map[string]uint64{"possibly_expired": 1}); rule != want {
+		if rule, err := m.balance(g, &wire.Group{LostByReason: map[string]uint64{"possibly_expired": 1}}); rule != want {
 			t.Errorf("late %t: rule %q, want %q: %v", late, rule, want, err)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // exemptions gives the reason for each mutating route and each CLI command that no action covers.
 var exemptions = map[string]string{
 	"changes nothing in a cluster": "backup list, backup verify, cell list, cluster authority show, cluster status, " +
-		"cluster token list, completion, context delete, context list, context set, context unset, context use, doctor, " +
+		"cluster token list, completion, context delete, context list, context set, context unset, context use, debug, doctor, " +
 		"group keys, group list, group show, message list, message show, parked list, peek, region status, schedule list, " +
 		"schedule show, subscription drain, subscription list, subscription show, tail, token list, topic list, topic show, " +
 		"user list, user show, version, wal dump, wal verify, backup prune",

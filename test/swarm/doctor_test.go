@@ -35,6 +35,9 @@ func (w *world) findings() (all []finding, err error) {
 
 // followDoctor returns the problems that doctor finds, and runs a scrub if it advises one.
 func (w *world) followDoctor() error {
+	if w.isGateway() {
+		return nil
+	}
 	all, err := w.findings()
 	for _, f := range all {
 		if !f.problem() {
@@ -56,7 +59,7 @@ func (w *world) doctor(args) {
 		if i < 0 {
 			continue
 		}
-		if all, err := w.findings(); err == nil && !slices.ContainsFunc(all, finding.problem) {
+		if all, err := w.findings(); w.checks.applies("doctor", err == nil) && !slices.ContainsFunc(all, finding.problem) {
 			w.report("doctor", "", "it finds no problem while %s is down", c.nodes[i].ID)
 		}
 		return

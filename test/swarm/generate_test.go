@@ -104,7 +104,7 @@ func newProfile(rng *rand.Rand, shape string, app bool) (p profile) {
 		c := choice{action: a}
 		for _, param := range a.parameters() {
 			if _, drawn := enabled[param.name]; !drawn {
-				enabled[param.name] = rng.IntN(3) == 0
+				enabled[param.name] = rng.IntN(3) == 0 && (shape != "gateway" || !slices.Contains(gatewayLacks, param.name))
 			}
 			if !param.optional || enabled[param.name] {
 				v := param.values
@@ -139,9 +139,15 @@ func generate(seed uint64, shape string) scenario {
 	s := scenario{shape: cmp.Or(shape, slices.Sorted(maps.Keys(shapes))[seed%uint64(len(shapes))])}
 	operator := newProfile(rng, s.shape, false)
 	add := func(topic int, from profile) {
+		if len(from) == 0 {
+			return
+		}
 		next := from.draw(rng)
 		next.args["topic"] = fmt.Sprint("t", topic)
 		s.steps = append(s.steps, next)
+	}
+	if s.shape == "gateway" {
+		s.steps = append(s.steps, operator.only(func(a *action) bool { return a.name == "configure-gateways" }).draw(rng))
 	}
 	var apps []profile
 	for i := range applications {

@@ -52,6 +52,7 @@ func (w *world) heal(args) {
 		return
 	}
 	w.Logf("healing")
+	w.checks.add("unhealed", 1)
 	w.net.Partition(nil)
 	for _, undo := range slices.Backward(w.undo) {
 		undo()
@@ -90,7 +91,15 @@ func (w *world) heal(args) {
 	}
 	w.disturbed.Store(false)
 	w.clock.ended.Store(w.clock.begun.Load())
-	w.eachApp(func(a *app) { a.healed(); a.spotCheck() })
+	w.eachApp(func(a *app) {
+		a.healed()
+		a.spotCheck()
+		a.republish()
+		for _, k := range a.keys {
+			k.inDoubt = false
+		}
+		a.rereadKeys()
+	})
 	w.Logf("healed")
 }
 
@@ -130,8 +139,12 @@ func (w *world) revive(c *cell) error {
 			return fmt.Errorf("%s has exited with %d, and %w: %s", n.ID, code, errFinal, advice)
 		}
 	}
+	ready := "/readyz?insync"
+	if w.isGateway() {
+		ready = "/readyz"
+	}
 	for _, n := range c.nodes {
-		if _, err := launch.Default.Get(w.Context(), n.URL()+"/readyz?insync"); err != nil {
+		if _, err := launch.Default.Get(w.Context(), n.URL()+ready); err != nil {
 			return fmt.Errorf("%s: %w\n%s", n.ID, err, launch.Tail(n.Log, 3))
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/test/harness"
 )
@@ -25,6 +24,8 @@ type message struct {
 	// original is the earlier message with the same idempotency key, if any.
 	original *message
 	once     string
+	// held is set if its publish asked for a hold.
+	held bool
 	// unordered is set if the message joins the log later than its publish returns.
 	unordered      bool
 	sent, returned instant
@@ -49,6 +50,9 @@ type fate struct {
 	// failed is set if the group has had park since it delivered the message, which must then become a
 	// dead letter instead of expiring.
 	failed bool
+	// aside is set if another deployment's subscription may have created the group after the publish. The
+	// group still offers the message, but does not count it as lost.
+	aside bool
 	// finishedBefore is set if the group had finished with the message when it was last restarted.
 	finishedBefore bool
 	// handled is set once a consumer has sent an acknowledgement, and final once that was confirmed.
@@ -65,6 +69,10 @@ type group struct {
 	// pushed is set once the group may have had a subscription. Those override its settings, and
 	// receive at times that the model does not know.
 	pushed bool
+	// pins has the deployment of each subscription that may have created the group.
+	pins []string
+	// redriven is set once its delivery limit may count from a redrive.
+	redriven bool
 	// late is set once a cell may have learnt of the group only after an accident.
 	late bool
 	// restarted is set once a push may arrive from before a seek or deletion.
@@ -96,6 +104,8 @@ type model struct {
 	config   config
 	messages []*message
 	groups   map[string]*group
+	// flags are the settings that a gateway gives to every group.
+	flags map[string]uint64
 	// dropped is set once the topic may have removed acknowledged messages.
 	dropped bool
 	// unanswered is set while a destructive request that got no response may still be running.
@@ -113,10 +123,15 @@ func (t *model) violate(rule, format string, args ...any) {
 	t.verdict.report(rule, t.topic, format, args...)
 }
 
+func (t *model) applies(rule string, precondition bool) bool {
+	return t.verdict.checks.applies(rule, precondition)
+}
+
 func (t *model) group(name string) *group {
 	name = cmp.Or(name, "a")
 	if t.groups[name] == nil {
 		t.groups[name] = &group{name: name, config: config{}, fates: map[*message]*fate{}}
+		t.groups[name].configure(t.flags, harness.OK)
 	}
 	return t.groups[name]
 }
@@ -129,7 +144,7 @@ func (t *model) add(x args, fallback time.Duration) *message {
 	m := &message{
 		number: len(t.messages), size: x.int("size"), outcome: harness.Unknown, sent: t.clock.now(),
 		key: cmp.Or(x["coalesce"], x["key"]), coalesce: x["coalesce"], deployment: x["deployment"],
-		delay: seconds(x.int("delay")), unordered: x.has("delay"), shortest: forever,
+		delay: seconds(x.int("delay")), unordered: x.has("delay"), shortest: forever, held: x.has("hold"),
 	}
 	for _, usual := range t.config.values("retentionDefaultSeconds") {
 		for _, most := range t.config.values("retentionMaxSeconds") {
@@ -137,16 +152,7 @@ func (t *model) add(x args, fallback time.Duration) *message {
 			m.shortest, m.longest = min(m.shortest, retention), max(m.longest, retention)
 		}
 	}
-	if x["once"] == "generated" {
-		m.once = cellhttp.GenerateKey()
-	} else if x.has("once") {
-		m.once = fmt.Sprint("once-", m.number)
-	}
-	for _, old := range t.messages {
-		if x["once"] == "again" && old.once != "" && old.deployment == m.deployment && old.key == m.key && old.original == nil {
-			m.original, m.once = old, old.once
-		}
-	}
+	t.chooseIdempotencyKey(m, x["once"])
 	if t.unanswered || m.original != nil {
 		m.excuses = append(m.excuses, unowed)
 	}
@@ -161,8 +167,8 @@ func (t *model) published(m *message, o harness.Outcome, id string) {
 	if id == "" {
 		m.unordered, m.shortest, m.longest = true, limits.RetentionMin, forever
 	}
-	if old := m.original; old != nil && old.stored() && m.stored() && len(old.excuses) == 0 && !t.mayHaveExpired(old) {
-		m.removed = "deduplication"
+	if old := m.original; old != nil && m.stored() && t.holdsKey(old) {
+		m.removed = deduplication
 	}
 }
 
@@ -223,6 +229,7 @@ func (t *model) open(g *group) {
 	}
 	g.exists = true
 	for _, m := range t.messages {
+		g.fate(m).aside = slices.ContainsFunc(g.pins, func(pin string) bool { return pin != m.deployment })
 		if t.dropped || len(m.excuses) > 0 || t.mayHaveExpired(m) {
 			g.fate(m).excuses = append(g.fate(m).excuses, unowed)
 		}
@@ -298,6 +305,21 @@ func (t *model) rewindSettings() {
 	}
 }
 
+// configure records a change of settings.
+func (g *group) configure(numbers map[string]uint64, o harness.Outcome) {
+	for name, n := range numbers {
+		g.config.set(name, n, o)
+	}
+	for _, f := range g.fates {
+		f.failed = f.failed && g.config.limit("park") > 0
+	}
+	g.recent, g.parks = nil, g.parks || g.config.may("park")
+	// A subscription's limit may rely on the group's park.
+	for _, limit := range append([]uint64{g.fewest}, g.config.values("maxDeliveries")...) {
+		g.limitDeliveries(limit, g.config.limit("park") > 0)
+	}
+}
+
 // limitDeliveries records that a delivery limit may apply. parked says that it surely has park.
 func (g *group) limitDeliveries(limit uint64, parked bool) {
 	if limit > 0 {
@@ -319,6 +341,9 @@ func (t *model) reasons(g *group, m *message) []string {
 		if m.unordered && (m.id == "" || m.delay >= m.shortest) {
 			all = append(all, unowed) // it never reached the groups
 		}
+	}
+	if f.aside && (len(all) > 0 || t.dropped) {
+		all = append(all, unowed)
 	}
 	if g.drops && g.mayBeExhausted(m) {
 		all = append(all, "max_deliveries")

@@ -16,6 +16,10 @@ func (w *world) advance(x args) {
 }
 
 func (w *world) moveClock(by int) error {
+	if w.isGateway() {
+		time.Sleep(seconds(w.span(by)))
+		return nil
+	}
 	wait := 0
 	if by <= 200 {
 		wait = 1 // for the pushes that fall due on the way

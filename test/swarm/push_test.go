@@ -30,12 +30,29 @@ type endpoint struct {
 // Otherwise a long advance of the clock would take thousands of steps.
 const failuresMax, failuresOfMessageMax = 60, 6
 
-func (a *app) subscribe(x args) {
+// subscriptionSettings returns a step's arguments as a subscription can have them.
+func subscriptionSettings(x args) args {
 	x = maps.Clone(x)
 	maps.DeleteFunc(x, func(name, value string) bool { return value == "0" && settings.Groups.Find(name) != nil })
-	if x.has("park") { // a subscription needs both
+	if x.has("parkedRetentionSeconds") {
+		x["park"] = "1"
+	}
+	if x.has("park") {
 		x["maxDeliveries"] = cmp.Or(x["maxDeliveries"], "5")
 	}
+	if x.has("ordered") {
+		delete(x, "keyConcurrency")
+	}
+	return x
+}
+
+func (a *app) subscribe(x args) {
+	e, fields := a.newEndpoint(subscriptionSettings(x))
+	e.live = a.call("POST /v1/subscriptions", fields).Outcome == harness.OK
+}
+
+// newEndpoint records a subscription before it is sent, and returns its JSON fields.
+func (a *app) newEndpoint(x args) (*endpoint, object) {
 	fields, numbers := chosen(settings.Subscriptions(), x)
 	g := a.group(x["group"])
 	e := &endpoint{group: g, deployment: x["deployment"], reply: x["reply"], created: a.clock.now(),
@@ -45,9 +62,9 @@ func (a *app) subscribe(x args) {
 		e.rate = 0
 	}
 	fields["topic"], fields["consumerGroup"] = a.topic, g.name
-	fields["url"] = fmt.Sprint(a.w.endpoints.URL, "/?topic=", a.topic, "&endpoint=", len(a.endpoints))
+	fields["url"] = fmt.Sprint(a.w.endpoints.URL, "/", a.topic, "/", len(a.endpoints))
 	if e.deployment != "" {
-		fields["deploymentId"] = e.deployment
+		fields["deploymentId"], g.pins = e.deployment, append(g.pins, e.deployment)
 	}
 	for _, name := range []string{"batchSize", "inlineBytesMax"} {
 		if x.has(name) {
@@ -63,7 +80,7 @@ func (a *app) subscribe(x args) {
 	a.endpoints = append(a.endpoints, e)
 	g.pushed, g.parks = true, g.parks || x.has("park")
 	g.limitDeliveries(numbers["maxDeliveries"], a.w.current() && (x.has("park") || g.config.limit("park") > 0))
-	e.live = a.call("POST /v1/subscriptions", fields).Outcome == harness.OK
+	return e, fields
 }
 
 func (a *app) unsubscribe(x args) { a.deleteSubscriptions(a.group(x["group"])) }
@@ -102,7 +119,7 @@ func (a *app) unpushed() (rule string, err error) {
 			for _, m := range a.messages {
 				// A key can wait for a message of a deployment that has no subscription.
 				due := e.deployment == "" || m.deployment == e.deployment && m.key == ""
-				if due && a.owes(g, m) && len(a.reasons(g, m)) == 0 && !g.mayBeExhausted(m) {
+				if a.applies("unpushed", due && len(a.reasons(g, m)) == 0 && !g.mayBeExhausted(m)) && a.owes(g, m) {
 					return "unpushed", fmt.Errorf("the subscription of group %s has not delivered message %d", g.name, m.number)
 				}
 			}
@@ -132,10 +149,11 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return
 	}
-	a := w.apps[r.URL.Query().Get("topic")]
+	path := strings.Split(r.URL.Path, "/")
+	a := w.apps[path[1]]
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	e := a.endpoints[args{"n": r.URL.Query().Get("endpoint")}.int("n")]
+	e := a.endpoints[args{"n": path[2]}.int("n")]
 	var pushes []push
 	batched := strings.Contains(r.Header.Get("Content-Type"), "cloudevents-batch")
 	if receipt := r.Header.Get("Ce-Vqsreceipthandle"); receipt != "" {
@@ -148,7 +166,7 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	for _, burst := range e.group.config.values("burst") {
 		e.burst = max(e.burst, burst)
 	}
-	if e.pushes += len(pushes); a.exceeds(e.pushes, e.created, e.rate, e.burst) {
+	if e.pushes += len(pushes); a.applies("push-rate", e.rate > 0) && a.exceeds(e.pushes, e.created, e.rate, e.burst) {
 		a.violate("push-rate", "a subscription of group %s with %d a day got %d messages within %v",
 			e.group.name, e.rate, e.pushes, a.clock.atMost(e.created))
 	}

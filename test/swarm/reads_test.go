@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -11,8 +12,8 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// These actions check that Valkey commands are linearizable through every node. Each step has a key
-// of its own and stops at an error, so no unknown outcome affects a later check.
+// These actions check that Valkey commands are linearizable through every node. A step stops at its
+// first error.
 
 // readTimeout is short because a node that is cut off need not reply.
 const readTimeout = time.Second
@@ -24,9 +25,8 @@ type line struct {
 }
 
 // withLines connects to each running node of the first cell, beginning with the step's.
-func (a *app) withLines(f func(key string, lines []line)) {
-	a.keys++
-	key, nodes := fmt.Sprint(a.topic, ":key:", a.keys), a.w.cells[0].nodes
+func (a *app) withLines(f func(lines []line)) {
+	nodes := a.w.cells[0].nodes
 	var lines []line
 	for i := range nodes {
 		if n := nodes[(a.via+i)%len(nodes)]; n.Alive() {
@@ -37,7 +37,7 @@ func (a *app) withLines(f func(key string, lines []line)) {
 		}
 	}
 	if lines != nil {
-		a.unlocked(func() { f(key, lines) })
+		a.unlocked(func() { f(lines) })
 	}
 }
 
@@ -89,28 +89,31 @@ func numberIn(r resptest.Reply) int {
 
 // overwrite reads a key at all nodes at once after each write.
 func (a *app) overwrite(x args) {
-	a.withLines(func(key string, lines []line) {
-		for want := 1; want <= count(x); want++ {
+	a.withKey(x, func(k *key, lines []line) {
+		key := k.name
+		for want := k.value + 1; want <= k.value+count(x); want++ {
 			if lines[0].do(requestTimeout, []string{"SET", key, fmt.Sprint(want)}) == nil {
 				return
 			}
 			var reading sync.WaitGroup
 			for _, l := range lines {
 				reading.Go(func() {
-					if got, ok := l.get(x["by"], key); ok && got != want {
+					if got, ok := l.get(x["by"], key); a.applies("stale", ok) && got != want {
 						a.violate("stale", "%s returns %d for %s after %s confirmed %d", l.node, got, key, lines[0].node, want)
 					}
 				})
 			}
 			reading.Wait()
 		}
+		k.confirm(content{value: k.value + count(x)})
 	})
 }
 
 // expire reads a key at each node in turn while it expires. It must not be missing early, or be there
 // after any node has missed it.
 func (a *app) expire(x args) {
-	a.withLines(func(key string, lines []line) {
+	a.withKey(x, func(k *key, lines []line) {
+		key := k.name
 		ttl, sent := time.Duration(max(1, x.int("ms")))*time.Millisecond, a.clock.now()
 		if lines[0].do(requestTimeout, []string{"SET", key, "1", "PX", fmt.Sprint(ttl.Milliseconds())}) == nil {
 			return
@@ -124,49 +127,53 @@ func (a *app) expire(x args) {
 				case got == 0 && a.clock.atMost(sent) < ttl:
 					a.violate("stale", "%s lacks %s before its expiry", l.node, key)
 				case got == 0:
+					a.applies("expiry", missedBy != "")
 					missedBy = l.node
 				case missedBy != "":
 					a.violate("expiry", "%s returns %s after it has expired at %s", l.node, key, missedBy)
 				}
 			}
 		}
+		if missedBy != "" {
+			k.confirm(content{})
+		}
 	})
 }
 
-// pipeline sends a mix of commands that raise, read and publish a number, which must run in order.
+// pipeline sends a mix of commands that change, read and publish a number and its expiry, which must run in order.
 func (a *app) pipeline(x args) {
-	a.withLines(func(key string, lines []line) {
+	a.withKey(x, func(k *key, lines []line) {
+		key := k.name
 		rng := harness.Rand(uint64(x.int("via")), key)
 		var commands [][]string
-		var values []int
-		value, announced := 0, 0
+		var wanted []content
+		now, announced := k.content, 0
+		// A channel of its own keeps a late message of an earlier step from the subscriber.
+		channel := fmt.Sprint(key, ":", a.clock.now().real)
 		for range count(x) {
-			command := []string{"GET", key}
-			switch name := pick(rng, strings.Split(x["mix"], ",")); name {
-			case "SET":
-				value += 1000
-				command = []string{name, key, fmt.Sprint(value)}
-			case "INCR":
-				value++
-				command = []string{name, key}
-			case "EVAL":
-				value, announced = value+1, announced+1
-				command = []string{name, "local n = redis.call('INCR', KEYS[1]) redis.call('PUBLISH', KEYS[1], n) return n", "1", key}
-			case "PUBLISH":
+			name := pick(rng, strings.Split(x["mix"], ","))
+			commands = append(commands, now.command(name, key, channel))
+			if wanted = append(wanted, now); name == "EVAL" || name == "PUBLISH" {
 				announced++
-				command = []string{name, key, fmt.Sprint(value)}
 			}
-			commands, values = append(commands, command), append(values, value)
 		}
 		var listening sync.WaitGroup
 		var disorder error
-		if len(lines) == 3 && lines[1].do(readTimeout, []string{"SUBSCRIBE", key}) != nil {
+		if len(lines) == 3 && !strings.Contains(x["mix"], "DEL") && lines[1].do(readTimeout, []string{"SUBSCRIBE", channel}) != nil {
 			listening.Go(func() { disorder = listen(lines[1], lines[2], key, announced) })
 		}
 		replies := lines[0].do(requestTimeout, commands...)
+		if len(replies) == len(commands) {
+			k.confirm(now)
+		}
 		for i, reply := range replies {
-			if name := commands[i][0]; name != "SET" && name != "PUBLISH" && numberIn(reply) != values[i] {
-				a.violate("pipeline", "%s gives %q, want %d, for the last of %.12s", lines[0].node, reply.Text, values[i], commands[:i+1])
+			name, got, want := commands[i][0], numberIn(reply), wanted[i].value
+			if name == "TTL" {
+				got, want = inAges(got), wanted[i].ages
+			}
+			if a.applies("pipeline", slices.Contains([]string{"GET", "INCR", "EVAL", "TTL"}, name)) && got != want {
+				a.violate("pipeline", "%s gives %q, want %+v, for the last of %.12s", lines[0].node, reply.Text, wanted[i], commands[:i+1])
+				k.doubt()
 				break
 			}
 		}

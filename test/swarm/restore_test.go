@@ -35,6 +35,9 @@ func (w *world) rewind(c *cell, to mark) {
 			return
 		}
 		a.rewindSettings()
+		for _, k := range a.keys {
+			k.doubt()
+		}
 		// The first cell takes the tokens back from cell 1, which is never removed.
 		a.tokens = slices.DeleteFunc(a.tokens, func(t *token) bool {
 			return !w.hasCells() || strings.Contains(t.pending, "1")

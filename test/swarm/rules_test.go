@@ -9,10 +9,67 @@ import (
 	"strconv"
 	"time"
 
+	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
 
 // The rules judge what clients observe by what the model knows.
+
+// forbidsDelivery returns the rule, if any, by which a deployment's consumer cannot have got a message yet.
+func (t *model) forbidsDelivery(m *message, deployment string) (rule, why string) {
+	switch {
+	case m.outcome == harness.No:
+		return "refused", "although its publish was refused"
+	case t.clock.atMost(m.sent) < m.delay:
+		return "early", "before the end of its delay"
+	case deployment != "" && m.deployment != deployment:
+		return "deployment", "of another deployment"
+	}
+	return "", ""
+}
+
+// forbidsLease returns the rule, if any, by which a receive that began at an instant cannot return a message.
+func (t *model) forbidsLease(g *group, m *message, began instant) (rule, why string) {
+	switch f := g.fate(m); {
+	case t.unanswered, t.resetting:
+	case m.removed == deduplication:
+		return "duplicate", "although an earlier one has its idempotency key"
+	case m.removed != "":
+		return "removed", "despite its " + m.removed
+	case f.final:
+		return "redelivered", "after a confirmed acknowledgement"
+	case t.clock.atMost(f.leased) < f.lease && (!g.parks || !t.mayHaveExpired(m)): // expiry ends a lease
+		return "lease", "during another lease"
+	case !g.parks && m.stored() && began.atLeast(m.returned) > m.longest:
+		return "retention", "after its retention"
+	case t.config.limit("paused")+g.config.limit("paused") > 0:
+		return "paused", "while paused"
+	}
+	return "", ""
+}
+
+// polled counts a check of each rule that forbade some message to a successful receive.
+func (t *model) polled(g *group, began instant, deployment string) {
+	counted := map[string]bool{"": true}
+	for _, m := range t.messages {
+		rule, _ := t.forbidsDelivery(m, deployment)
+		if rule == "" {
+			rule, _ = t.forbidsLease(g, m, began)
+		}
+		t.applies(rule, !counted[rule])
+		counted[rule] = true
+	}
+}
+
+// placed checks that a retry on its last delivery is first in its response. A consumer that fails on an
+// earlier message would abandon it.
+func (t *model) placed(g *group, m *message, position, deliveryCount int) {
+	limits := g.config.values("maxDeliveries")
+	last := deliveryCount > 1 && len(limits) == 1 && limits[0] == uint64(deliveryCount)
+	if t.applies("last-delivery", last && !g.pushed && !g.redriven && !m.held && !t.unanswered) && position > 0 {
+		t.violate("last-delivery", "group %s got message %d for the last time, behind %d others", g.name, m.number, position)
+	}
+}
 
 // delivered checks what holds for any delivery, however late it arrives. It returns nil for a body
 // that nobody published.
@@ -26,16 +83,12 @@ func (t *model) delivered(g *group, body []byte, deployment string) *message {
 			m = t.messages[n]
 		}
 	}
-	switch {
-	case m == nil || !bytes.Equal(body, t.body(m)):
+	if t.applies("corrupt", true); m == nil || !bytes.Equal(body, t.body(m)) {
 		t.violate("corrupt", "group %s got %d bytes that were not published: %.60q", g.name, len(body), body)
 		return nil
-	case m.outcome == harness.No:
-		t.violate("refused", "group %s got message %d, whose publish was refused", g.name, m.number)
-	case t.clock.atMost(m.sent) < m.delay:
-		t.violate("early", "group %s got message %d before its delay of %v", g.name, m.number, m.delay)
-	case deployment != "" && m.deployment != deployment:
-		t.violate("deployment", "deployment %s got message %d of %q", deployment, m.number, m.deployment)
+	}
+	if rule, why := t.forbidsDelivery(m, deployment); rule != "" {
+		t.violate(rule, "group %s got message %d %s", g.name, m.number, why)
 	}
 	t.verdict.Logf("  %s: group %s got message %d", t.topic, g.name, m.number)
 	g.fate(m).deliveries++
@@ -48,18 +101,8 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 	bad := func(rule, format string, args ...any) {
 		t.violate(rule, "group %s got message %d %s", g.name, m.number, fmt.Sprintf(format, args...))
 	}
-	switch {
-	case t.unanswered, t.resetting:
-	case m.removed != "":
-		bad("removed", "despite its %s", m.removed)
-	case f.final:
-		bad("redelivered", "after a confirmed acknowledgement")
-	case t.clock.atMost(f.leased) < f.lease && (!g.parks || !t.mayHaveExpired(m)): // expiry ends a lease
-		bad("lease", "during another lease")
-	case !g.parks && m.stored() && began.atLeast(m.returned) > m.longest:
-		bad("retention", "after its retention of %v", m.longest)
-	case t.config.limit("paused")+g.config.limit("paused") > 0:
-		bad("paused", "while paused")
+	if rule, why := t.forbidsLease(g, m, began); rule != "" {
+		bad(rule, "%s", why)
 	}
 	f.leased, f.lease = began, lease
 	if g.pushed || t.unanswered || t.resetting {
@@ -73,19 +116,21 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 				ofKey++
 			}
 		}
-		if sameKey && other.number < m.number && g.config.limit("ordered") > 0 && other.stored() && !other.unordered &&
-			f.deliveries+g.unseen == 1 && !o.handled && !g.mayBeExhausted(other) && len(t.reasons(g, other)) == 0 {
+		follows := sameKey && other.number < m.number && other.stored() && !other.unordered
+		if t.applies("order", follows && g.config.limit("ordered") > 0 && f.deliveries+g.unseen == 1) &&
+			!o.handled && !g.mayBeExhausted(other) && len(t.reasons(g, other)) == 0 {
 			bad("order", "before message %d of its key", other.number)
 		}
 	}
 	for name, n := range map[string]uint64{"maxConcurrency": inFlight, "keyConcurrency": ofKey} {
-		if limit := g.config.limit(name); lease > 0 && limit > 0 && n > limit {
+		if limit := g.config.limit(name); t.applies("concurrency", lease > 0 && limit > 0 && n >= limit) && n > limit {
 			bad("concurrency", "as lease %d with %s %d", n, name, limit)
 		}
 	}
 	if t.lagging { // a late change of the rate may add tokens
 		return
 	}
+	t.applies("rate", g.config.limit("rate") > 0)
 	g.recent = append(g.recent, began)
 	for i, since := range g.recent {
 		if n := len(g.recent) - i; t.exceeds(n, since, g.config.limit("rate"), slices.Max(g.config.values("burst"))) {
@@ -100,21 +145,34 @@ func (t *model) exceeds(n int, since instant, perDay, burst uint64) bool {
 }
 
 // balance compares a drained group's counters with the messages that its consumers never
-// acknowledged. Each needs a reason, and the product must have counted one of its reasons.
-func (t *model) balance(g *group, acknowledged uint64, lost map[string]uint64) (rule string, err error) {
+// acknowledged. Each needs a reason, and the product must have counted one of its reasons. shown is nil
+// if there are no counters to judge.
+func (t *model) balance(g *group, shown *wire.Group) (rule string, err error) {
 	missing, reasonsOf, covered := map[string][]int{}, map[string][]string{}, 0
+	var unacknowledged uint64
 	for _, m := range t.messages {
 		if m.coalesce != "" {
 			covered += g.acks
 		}
-		if r := t.reasons(g, m); t.owes(g, m) {
+		if m.outcome != harness.No && !g.fate(m).final {
+			unacknowledged++
+		}
+		r := t.reasons(g, m)
+		if t.applies("lost", m.outcome == harness.OK && len(r) == 0); t.owes(g, m) {
 			missing[fmt.Sprint(r)], reasonsOf[fmt.Sprint(r)] = append(missing[fmt.Sprint(r)], m.number), r
 		}
 	}
 	if numbers := missing["[]"]; numbers != nil {
-		return "lost", fmt.Errorf("group %s never got the messages %v; it reports the losses %v", g.name, numbers, lost)
+		return "lost", fmt.Errorf("group %s never got the messages %v", g.name, numbers)
 	}
-	if acknowledged > uint64(g.acks+covered) {
+	if shown == nil {
+		return "", nil
+	}
+	acknowledged, lost := shown.Acknowledged, shown.LostByReason
+	if t.applies("overcounted", shown.Lost > 0 && !g.restarted) && shown.Lost > unacknowledged+lost["possibly_expired"] {
+		return "overcounted", fmt.Errorf("group %s reports the losses %v, and left only %d messages unacknowledged", g.name, lost, unacknowledged)
+	}
+	if t.applies("acknowledged", acknowledged > 0) && acknowledged > uint64(g.acks+covered) {
 		return "acknowledged", fmt.Errorf("group %s reports %d acknowledgements, and its consumers sent %d", g.name, acknowledged, g.acks)
 	}
 	for _, set := range slices.Sorted(maps.Keys(missing)) {
@@ -130,7 +188,7 @@ func (t *model) balance(g *group, acknowledged uint64, lost map[string]uint64) (
 				counted += lost["possibly_expired"]
 			}
 		}
-		if counted < uint64(len(numbers)) {
+		if t.applies("unreported", true); counted < uint64(len(numbers)) {
 			return "unreported", fmt.Errorf("group %s lost the messages %v for one of %s, and reports %v", g.name, numbers, set, lost)
 		}
 	}

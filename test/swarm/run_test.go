@@ -24,11 +24,14 @@ type verdict struct {
 	violations                   []violation
 	cleanups                     []func()
 	trace                        strings.Builder
+	checks                       tally
 	played, published, delivered int
 }
 
 func (r *verdict) report(rule, topic, format string, args ...any) {
 	v := violation{rule, topic, fmt.Sprintf(format, args...)}
+	listed, _, _ := strings.Cut(strings.Replace(rule, "valkey-", "valkey ", 1), " ")
+	r.checks.add(listed, 0) // so that each negative control proves that its rule is listed
 	r.Logf("VIOLATION %v", v)
 	r.mu.Lock()
 	defer r.mu.Unlock()

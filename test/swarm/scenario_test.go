@@ -29,6 +29,11 @@ func (s scenario) uses(action, argument string) bool {
 	return slices.ContainsFunc(s.steps, func(x step) bool { return x.action == action && (argument == "" || x.has(argument)) })
 }
 
+// beginsWith reports whether the first step on the installation has the action.
+func (s scenario) beginsWith(action string) bool {
+	return s.steps[slices.IndexFunc(s.steps, func(x step) bool { return !x.has("topic") })].action == action
+}
+
 type step struct {
 	action string
 	args

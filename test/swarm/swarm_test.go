@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -72,9 +73,16 @@ func TestSwarm(t *testing.T) {
 func TestFixedSeeds(t *testing.T) {
 	testenv.Integration(t)
 	c := &campaign{t: t, end: time.Now().Add(90 * time.Second)}
-	defer c.finish()
-	for seed := range uint64(len(shapes)) {
-		c.running.Go(func() { c.run(seed, generate(seed, "")) })
+	for i, shape := range slices.Sorted(maps.Keys(shapes)) {
+		seed := uint64(i)
+		for shape == "small-cells" && !generate(seed, shape).beginsWith("isolate") { // few scenarios get to that rule in time
+			seed += uint64(len(shapes))
+		}
+		c.running.Go(func() { c.run(seed, generate(seed, shape)) })
+	}
+	c.finish()
+	if unchecked := c.checks.unchecked(); len(unchecked) > 0 {
+		t.Errorf("these rules had nothing to check: %v", unchecked)
 	}
 }
 
@@ -87,6 +95,7 @@ type campaign struct {
 	running sync.WaitGroup
 	shrunk  sync.Map // of rules
 	covered coverage
+	checks  tally
 }
 
 func (c *campaign) start(seed uint64, shape string) {
@@ -112,6 +121,9 @@ func (c *campaign) run(seed uint64, s scenario) {
 	}
 	s.steps = s.steps[:r.played]
 	c.covered.add(s)
+	for rule, n := range r.checks.counts {
+		c.checks.add(rule, n)
+	}
 	saveTrace(t, fmt.Sprint(seed), r)
 	for _, v := range r.violations {
 		short := s
@@ -125,6 +137,7 @@ func (c *campaign) run(seed uint64, s scenario) {
 func (c *campaign) finish() {
 	c.running.Wait()
 	c.t.Log(&c.covered)
+	c.t.Log(&c.checks)
 }
 
 func shrinkViolation(t *testing.T, s scenario, v violation) (scenario, violation) {
@@ -187,6 +200,7 @@ func TestReplay(t *testing.T) {
 			}
 			defer reserve(t, s)()
 			r := run(t, s, time.Time{})
+			t.Log(&r.checks)
 			saveTrace(t, filepath.Base(t.Name()), r)
 			for _, v := range r.violations {
 				if t.Error(v); *outDir != "" {

@@ -81,7 +81,7 @@ func (a *app) tryRevoked() {
 				c.Timeout, c.Header = time.Second, http.Header{"Authorization": {"Bearer " + secret(t.name)}}
 				for _, topic := range topics {
 					running.Go(func() {
-						if c.Publish(a.w.Context(), topic, nil, nil).Outcome == harness.OK {
+						if p := c.Publish(a.w.Context(), topic, nil, nil); a.applies("revoked", p.Status != 0) && p.Outcome == harness.OK {
 							a.violate("revoked", "token %s published to %q at %s, %v after its revocation",
 								t.name, topic, n.ID, time.Since(t.revoked))
 						}

@@ -59,6 +59,7 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 	var results []valkey.ValkeyResult
 	s.a.unlocked(func() { results = s.DoMulti(ctx, built...) })
 	for _, result := range results {
+		s.a.applies("valkey", result.NonValkeyError() == nil && s.a.w.current())
 		var err error
 		if last, err = result.ToMessage(); last.IsArray() {
 			items, _ := last.ToArray()
@@ -179,6 +180,7 @@ func (a *app) auditJobs() (err error) {
 			found[name]++
 		}
 		for i, j := range a.jobs {
+			a.applies("jobs", true)
 			if n := found[fmt.Sprint(i)]; n != j.count && (n != 0 || j.outcome == harness.OK) {
 				err = fmt.Errorf("enqueue %d with the outcome %s stored %d of %d jobs", i, j.outcome, n, j.count)
 			}
@@ -189,8 +191,8 @@ func (a *app) auditJobs() (err error) {
 
 // watch checks that a transaction aborts if, and only if, another client changed the watched key.
 func (a *app) watch(x args) {
-	a.keys++
-	key := fmt.Sprint(a.topic, ":watched:", a.keys)
+	key := fmt.Sprint(a.topic, ":watched:", a.watched)
+	a.watched++
 	set, del := []string{"MSET"}, []string{"DEL"}
 	for i := range count(x) {
 		other := fmt.Sprint(key, ":", i)
@@ -199,9 +201,9 @@ func (a *app) watch(x args) {
 		}
 		set, del = append(set, other, "v"), append(del, other)
 	}
-	before, meanwhile := [][]string{{"WATCH", key}}, [][]string{set}
+	before, meanwhile := [][]string{{"DEL", key}, {"WATCH", key}}, [][]string{set}
 	if x.has("exists") {
-		before = append([][]string{{"SET", key, "v"}}, before...)
+		before[0] = []string{"SET", key, "v"}
 	}
 	if x["meanwhile"] == "DEL" {
 		meanwhile = append(meanwhile, del)
@@ -222,8 +224,9 @@ func (a *app) watch(x args) {
 		if o != harness.OK {
 			return
 		}
+		a.watched--
 		later, _ := s.do("", []string{"CLIENT", "ID"})
-		if later.String() == id.String() && reply.IsNil() != x.has("touch") && (a.w.current() || x.has("touch")) {
+		if a.applies("watch", later.String() == id.String()) && reply.IsNil() != x.has("touch") && (a.w.current() || x.has("touch")) {
 			a.violate("watch", "the key was changed: %t; EXEC aborted: %t", x.has("touch"), reply.IsNil())
 		}
 	})

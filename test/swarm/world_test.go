@@ -21,7 +21,7 @@ import (
 // neighbour, and "upgrade" starts with the latest release.
 var shapes = map[string]struct{ clusters, nodes int }{
 	"one": {1, 1}, "three": {1, 3}, "cells": {3, 3}, "small-cells": {3, 1}, "regions": {2, 1}, "upgrade": {1, 3},
-	"regional-cells": {3, 1},
+	"regional-cells": {3, 1}, "gateway": {1, 2},
 }
 
 // A world is a running installation with its applications.
@@ -33,12 +33,15 @@ type world struct {
 	cells     []*cell
 	apps      map[string]*app
 	endpoints *httptest.Server
+	upstream  upstream
 	// front are the nodes that a load balancer would know.
 	front atomic.Pointer[[]*node]
 	// load is the running workload, if any.
 	load *workload.Load
 	// mounts says that each node has a file system of its own, and filled that some have little room.
 	mounts, filled bool
+	// hangs says that the first node has a file system that can be frozen instead.
+	hangs bool
 	// rerouted is set once a drain or the balancer may have moved any topic.
 	rerouted bool
 	// steered is set once an operator has drained a cell or changed the balancer.
@@ -73,11 +76,15 @@ type node struct {
 	outvoted *uint64
 	// restarts counts how often the current heal has restarted it.
 	restarts int
+	// ext4 is the mount point of its file system if that can be frozen.
+	ext4   string
+	frozen bool
 }
 
 func newWorld(r *verdict, s scenario) *world {
 	w := &world{verdict: r, shape: s.shape, apps: map[string]*app{}}
 	w.mounts = slices.ContainsFunc(s.steps, func(x step) bool { return x.action == "fill" || x.args["by"] == "fill" }) && canMount()
+	w.hangs = s.uses("hang", "") && findAction("hang").fits(s.shape) && canMount()
 	w.clock.origin = time.Now()
 	for _, step := range s.steps {
 		if topic := step.args["topic"]; topic != "" && w.apps[topic] == nil {
@@ -122,6 +129,8 @@ func (w *world) newCell(i int) *cell {
 		"--virtual-clock", "--wal-segment-size", "8MiB", "--memory", "256MiB", "--push-allow", "127.0.0.0/8", "--drain-grace", "10ms",
 	}}
 	switch {
+	case w.isGateway():
+		opts.Gateway, opts.Args, opts.NodeArgs = true, nil, func(string) []string { return w.upstream.flags }
 	case w.shape == "upgrade":
 		opts.Binary = harness.ReleasedBinary(w)
 	case w.hasRegions() && i < shapes[w.shape].clusters-1:
@@ -138,9 +147,14 @@ func (w *world) newCell(i int) *cell {
 		client.Timeout = requestTimeout
 		w.Cleanup(client.Close)
 		c.nodes = append(c.nodes, &node{Node: n, client: client})
-		if w.mounts {
+		if w.hangs && n == c.Nodes[0] {
+			w.mountExt4(c.nodes[0])
+		} else if w.mounts {
 			w.mount(n)
 		}
+	}
+	if w.isGateway() {
+		w.startUpstream(c)
 	}
 	w.Cleanup(func() {
 		for _, n := range c.nodes {
