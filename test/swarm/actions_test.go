@@ -68,6 +68,8 @@ var actions = []*action{
 	{name: "load", world: (*world).startLoad, weight: 2, alone: true, shapes: "three upgrade"},
 	{name: "broadcast", app: (*app).broadcast, params: "size=@size"},
 	{name: "xread", app: (*app).xread, shapes: routed},
+	{name: "scan", app: (*app).scan, params: "match=|T:key:*|T:key:[01]|T:key:0", shapes: unmixed},
+	{name: "cache", app: (*app).cache, params: anyKey, shapes: unmixed},
 	{name: "overwrite", app: (*app).overwrite, weight: 2, params: "count=1|5" + anyKey + anyRead},
 	{name: "expire", app: (*app).expire, params: "ms=5|40|300" + anyKey + anyRead},
 	{name: "pipeline", app: (*app).pipeline, weight: 2,

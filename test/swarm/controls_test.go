@@ -57,6 +57,7 @@ var controls = []control{
 		audit: func(a *app) (string, error) { a.auditing = true; a.tryRevoked(); return "", nil }},
 	{rule: "jobs", steps: "enqueue; !enqueue", audit: func(a *app) (string, error) { return "jobs", a.auditJobs() }},
 	{rule: "valkey-xadd", steps: "!configure-topic messageBytesMax=1024; xadd size=2000"},
+	{rule: "key", steps: "overwrite; !pipeline mix=DEL; scan match=T:key:*"},
 	{rule: "tick", steps: "schedule; !; advance seconds=4000", audit: (*app).auditTicks,
 		lie: func(a *app) { a.call("DELETE /v1/schedules/"+a.topic, nil) }},
 	{rule: "doctor", steps: "publish; !configure-topic depthMax=1", audit: (*app).probe},

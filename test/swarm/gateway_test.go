@@ -15,7 +15,7 @@ import (
 
 // gatewayActions are the actions that the shape shares with others, and gatewayLacks the arguments that it refuses.
 var (
-	gatewayActions = strings.Fields("publish send batch receive consume xadd dead-letters watch pipeline advance heal kill pause")
+	gatewayActions = strings.Fields("publish send batch receive consume xadd dead-letters watch pipeline scan cache advance heal kill pause")
 	gatewayLacks   = strings.Fields("key coalesce hold")
 )
 
