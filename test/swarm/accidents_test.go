@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -191,6 +192,22 @@ func (w *world) damage(x args) {
 			a.mayLose("damaged")
 			a.scheduled = nil
 		})
+	}
+}
+
+// exchange restarts two nodes with each other's peer address. One of them may then lose its volume.
+func (w *world) exchange(x args) {
+	w.heal(nil)
+	c, a := w.cell(x), w.victims(x)[0]
+	other := (slices.Index(c.nodes, a) + 1) % len(c.nodes)
+	b := c.nodes[other]
+	w.stop(a, true)
+	w.stop(b, true)
+	a.Peer, b.Peer = b.Peer, a.Peer
+	w.start(a)
+	w.start(b)
+	if x.has("wipe") {
+		w.wipe(args{"cell": x["cell"], "node": strconv.Itoa(other)})
 	}
 }
 

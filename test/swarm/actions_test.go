@@ -143,6 +143,7 @@ var actions = []*action{
 	{name: "hang", world: (*world).hang, sudden: true, weight: 2, alone: true, params: "while=||leading|leading|installing", shapes: "three"},
 	{name: "wipe", world: (*world).wipe, alone: true, params: anyNode, shapes: "three cells",
 		covers: "POST /v1/cluster/members/{id}/replace, cluster replace"},
+	{name: "exchange", world: (*world).exchange, weight: 2, alone: true, params: anyNode + " wipe=|1", shapes: "three cells"},
 	{name: "roll-back", world: (*world).rollBack, weight: 4, alone: true, params: anyNode + " outage=|1|1", shapes: "three cells"},
 }
 
