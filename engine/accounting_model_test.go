@@ -272,6 +272,7 @@ func (m *accountModel) start(g *accountGroup, at StartKind) {
 		case live:
 			delete(g.gone, x)
 			g.owed[x] = &accountEntry{state: StateReady, expiry: x.expiry}
+		case o != nil && at == StartBeginning && !x.deleted: // a redriven dead letter that has outlived its message
 		case o != nil:
 			g.lose(x, LostSkipped)
 		}

@@ -592,6 +592,7 @@ func (m *queueModel) groupSet(c *GroupSet) errs.Code {
 	}
 	m.fold(t, g)
 	if created || c.Seek {
+		before := g.start
 		g.start = 0
 		switch c.Start.Kind {
 		case StartEnd:
@@ -608,8 +609,12 @@ func (m *queueModel) groupSet(c *GroupSet) errs.Code {
 		case StartID:
 			g.start = 1 + slices.IndexFunc(t.messages, func(x *qMessage) bool { return x.stream == c.Start.ID })
 		}
+		backwards := c.Start.Kind == StartBeginning
+		for off, x := range t.messages {
+			backwards = backwards || off >= g.start && !x.gone && x.expiry > m.now && (off < before || g.done[off] || g.given[off] != nil)
+		}
 		for off, l := range g.given {
-			if !l.parked {
+			if !l.parked && !(backwards && (off < g.start || t.messages[off].expiry <= m.now)) {
 				delete(g.given, off)
 			}
 		}
@@ -1425,7 +1430,7 @@ func (q *queueMachine) drain(rt *rapid.T) {
 
 // parkIfExpired makes a delivered message a dead letter at the time at, if it expires by the time by.
 func (g *qGroup) parkIfExpired(l *qLease, by, at int64) {
-	if !g.settings.Park || l.parked || l.count == 0 || l.expiry > by {
+	if !g.settings.Park && l.count != l.base || l.parked || l.count == 0 || l.expiry > by {
 		return
 	}
 	l.parked, l.routed, l.deadline = true, false, at

@@ -49,21 +49,26 @@ var tokenBuckets = [...]struct{ rate, burst string }{{"rate", "burst"}, {"keyRat
 // the group's own settings.
 func Resolve(own, override *Group) []Subscriber {
 	subscribers, _ := Subscribers(override)
-	table := Subscriptions()
-	for i, asked := range subscribers {
-		s := &subscribers[i]
-		table.Copy(&s.Group, own)
-		for _, b := range tokenBuckets {
-			if asked.Extra.Get(b.rate).N > 0 && own.Extra.Get(b.rate).N > 0 {
-				s.Extra = s.Extra.with(b.burst, Value{}) // it was chosen for the group's rate
-			}
-		}
-		table.Nonzero(&asked.Group).Copy(&s.Group, &asked.Group)
-		if rate := s.Extra.Get("rate").N; rate > 0 && s.BatchSize > 1 && s.Extra.Get("burst").N == 0 {
-			s.Extra = s.Extra.with("burst", Value{N: min(s.BatchSize-1+DefaultBurst(rate), burstMax)})
-		}
+	for i := range subscribers {
+		subscribers[i] = subscribers[i].inherit(own)
 	}
 	return subscribers
+}
+
+// inherit returns s with the group's own value for each setting that it omits.
+func (s Subscriber) inherit(own *Group) Subscriber {
+	asked, table := s.Group, Subscriptions()
+	table.Copy(&s.Group, own)
+	for _, b := range tokenBuckets {
+		if asked.Extra.Get(b.rate).N > 0 && own.Extra.Get(b.rate).N > 0 {
+			s.Extra = s.Extra.with(b.burst, Value{}) // it was chosen for the group's rate
+		}
+	}
+	table.Nonzero(&asked).Copy(&s.Group, &asked)
+	if rate := s.Extra.Get("rate").N; rate > 0 && s.BatchSize > 1 && s.Extra.Get("burst").N == 0 {
+		s.Extra = s.Extra.with("burst", Value{N: min(s.BatchSize-1+DefaultBurst(rate), burstMax)})
+	}
+	return s
 }
 
 // Combine returns the settings of a group that one or more subscribers share.

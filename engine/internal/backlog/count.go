@@ -102,6 +102,31 @@ func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64
 	return count + count*uint64(rest)/(off-first), err
 }
 
+// ReadyWhere counts the undelivered messages of the selected deployments. It reads a bounded number of
+// blocks, so the result is a lower bound.
+func ReadyWhere(gs *group.Set, g *group.Group, selected func(dep uint64) bool, now int64) (count uint64, _ error) {
+	for dep := range g.Parts {
+		if selected(dep) {
+			n, err := ReadyOf(gs, g, dep, now)
+			if count += n; err != nil {
+				return 0, err
+			}
+		}
+	}
+	for off, looks := g.Next(), 2*group.SkipsMax; looks > 0; looks-- {
+		b, i, err := gs.Topics.FirstLive(g.Topic, nil, off, now, false)
+		if err != nil || b == nil {
+			return count, err
+		}
+		for off = b.End(); i < b.Count; i++ {
+			if dep := b.Dep(i); g.Parts[dep] == nil && selected(dep) && g.Undelivered(b, i, now) {
+				count++
+			}
+		}
+	}
+	return count, nil
+}
+
 // ReadyOfAll counts the group's undelivered messages in all deployments and returns the first one's offset. The group's cursor skips a
 // deployment's messages while that deployment is excluded. To count those, it reads a bounded number of blocks per deployment.
 func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, err error) {

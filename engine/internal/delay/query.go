@@ -141,9 +141,9 @@ func (dq *Set) List(t *topic.Topic, cursor string, filter *proto.MessageFilter, 
 	return a, nil
 }
 
-// CountDelayed counts a topic's delayed messages for one deployment, starting at Raft index from. The scan is bounded: next is the index to
+// CountDelayed counts a topic's delayed messages in the runs that match, starting at Raft index from. The scan is bounded: next is the index to
 // continue at, or 0 at the end.
-func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count, next uint64, err error) {
+func (dq *Set) CountDelayed(t *topic.Topic, matches func(*block.RefRun) bool, from uint64, now int64) (count, next uint64, err error) {
 	defer dq.Store.RecoverCorruption(&err)
 	if t.Delayed() == 0 {
 		return 0, 0, nil
@@ -161,9 +161,9 @@ func (dq *Set) CountDelayed(t *topic.Topic, dep, from uint64, now int64) (count,
 			return 0, 0, err
 		}
 		looks--
-		for _, run := range runs {
+		for i, run := range runs {
 			looks -= int(run.Count)
-			if run.Dep != dep || run.Expiry() <= now {
+			if !matches(&runs[i]) || run.Expiry() <= now {
 				continue
 			}
 			waits := dq.Store.Matured.Before(store.DueKey{Due: run.Due, Topic: t.Inc, Index: index})

@@ -174,6 +174,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		} else if l.coalesced {
 			state |= coalescedBit
 		}
+		if l.reason == wasRedriven && !l.Idle() {
+			state |= redrivenBit
+		}
 		if l.handoffs == 0 && l.claims == 0 {
 			b = append(b, state)
 		} else {
@@ -222,8 +225,10 @@ func parseTime(r *proto.Reader, from int64) int64 {
 
 // Layout of an unacknowledged message's stored state byte: three bits for the state, three for the dead-letter reason, one that says that
 // handoff and claim counts follow, and one for a lease that a receive by ID may take over. For a released message, the lowest bit of the
-// reason means that it is acknowledged together with another message of its concurrency key (coalesced).
+// reason means that it is acknowledged together with another message of its concurrency key (coalesced). For a pending message, the next bit
+// stands for wasRedriven.
 const (
+	redrivenBit  = 2 << whyShift
 	coalescedBit = 1 << whyShift
 	stateMask    = 0x07
 	whyShift     = 3
@@ -256,6 +261,10 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		if state&countsBit != 0 {
 			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
 		}
+		redriven := State(state&stateMask) < AckedAhead && state&redrivenBit != 0
+		if redriven {
+			state &^= redrivenBit
+		}
 		l := Lease{low: prev.low + uint16(d), state: State(state & stateMask), reason: proto.ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
 		l.routed = l.routed && l.state == Leased // only a live lease can be taken over (Routed), but older releases left the flag set after XNACK
 		l.handoffs, l.claims = handoffs, claims
@@ -276,6 +285,9 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.state == slotFree || l.state > DeadLetter ||
 			l.reason > proto.ParkReasonLast || l.reason != proto.ParkUnknown && l.state != DeadLetter {
 			return nil, proto.ErrMalformed
+		}
+		if redriven {
+			l.reason = wasRedriven
 		}
 		c.slots = append(c.slots, l)
 		prev = l
@@ -335,6 +347,7 @@ func (g *Group) addChunk(key uint64, c *Chunk) error {
 		if !g.Passed(c.offset(l), l.dep) {
 			g.ahead++
 		}
+		g.hasRedriven = g.hasRedriven || l.reason == wasRedriven
 		if l.retained {
 			g.keep(c.offset(l))
 		}

@@ -24,6 +24,7 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 	Of(t).Keyed = nil // no stream command reads the index by message key, so XADD on the copy must not build it
 	g.tracked, g.ahead, g.inflight, g.deadLetters, g.ackedAhead = source.tracked, source.ahead, source.inflight, source.deadLetters, source.ackedAhead
 	g.indexed, g.noteBytes, g.Retained, g.blockHint = source.indexed, source.noteBytes, maps.Clone(source.Retained), source.blockHint
+	g.hasRedriven = source.hasRedriven
 	g.leaseEnds, g.retries = slices.Clone(source.leaseEnds), slices.Clone(source.retries)
 	g.ready, g.Expiring = slices.Clone(source.ready), slices.Clone(source.Expiring)
 	consumers := make([]Consumer, 0, len(source.byNum))

@@ -5,6 +5,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // AtCursor returns the first live message at or after the group's cursor. If there is none, it
@@ -126,7 +127,7 @@ func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
 	if !created {
 		gs.Audit(g).abandon(next, proto.LostSkipped)
 	}
-	g.lastID, g.keyIndex = id, nil
+	g.lastID, g.keyIndex, g.aside = id, nil, nil
 	if next < g.next {
 		g.resetCursors(next)
 	} else {
@@ -182,21 +183,39 @@ func (gs *Set) SetID(g *Group, c *proto.StreamGroup) error {
 }
 
 // Seek moves all of a group's cursors to start, and drops its unacknowledged messages except the
-// dead letters. Skipped messages count as lost unless the group was just created. Group.Fold must
-// have run.
+// dead letters and those of keptBySeek. Skipped messages count as lost unless the group was just
+// created. Group.Fold must have run.
 func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 	next, pos, err := gs.Topics.ResolveStart(g.Topic, start)
 	if err != nil {
 		return err
 	}
+	var kept func(uint64, *Lease) bool
 	if !created {
-		gs.Audit(g).beforeSeek(next)
+		kept = gs.keptBySeek(g, start, next)
+		gs.Audit(g).beforeSeek(next, kept)
 	}
 	notDead := func(kind EntryKind, _ uint32) bool { return kind != KindDeadLetter }
-	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead})
+	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead, except: kept})
 	g.lastID = pos
-	g.resetCursors(next)
+	if g.resetCursors(next); g.aside != nil {
+		gs.passAside(g)
+	}
 	gs.Audit(g).resetLedger()
 	gs.Topics.ScheduleDrop(g.Topic)
 	return nil
+}
+
+// keptBySeek selects the pending messages that a seek to offset next would not deliver again. It is
+// nil below feature level 6, and unless the seek goes backwards: to the beginning, or before a
+// message that the group has passed or received.
+func (gs *Set) keptBySeek(g *Group, start *proto.Start, next uint64) func(uint64, *Lease) bool {
+	a := gs.Audit(g)
+	repeated := func(b *block.Block, i uint32) bool { return !g.Undelivered(b, i, a.Now) }
+	if gs.Store.Level < feature.Level6 || start.Kind != proto.StartBeginning && !a.findsLive(next, repeated) {
+		return nil
+	}
+	return func(off uint64, l *Lease) bool {
+		return !l.Idle() && !g.Topic.Removed(off) && (off < next || a.outlivesMessage(off, l))
+	}
 }

@@ -33,7 +33,7 @@ func (g *Group) outOfTime(off uint64, l *Lease, at int64) bool {
 // keepsDeadLetter reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither
 // shown nor redriven.
 func (g *Group) keepsDeadLetter(off uint64, l *Lease) bool {
-	return g.policy(l).park && (*g.level < feature.Level2 || !g.Topic.Removed(off))
+	return g.parks(l) && (*g.level < feature.Level2 || !g.Topic.Removed(off))
 }
 
 // expiredRetention is how long a dead letter with the reason ParkExpired is kept by default. The
@@ -129,6 +129,9 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 func (g *Group) Redrive(off uint64, l *Lease, at int64) {
 	g.countDeadLetters(-1)
 	l.state, l.deadline, l.exempt = Released, at, l.count
+	if *g.level >= feature.Level6 {
+		l.reason, g.hasRedriven = wasRedriven, true
+	}
 	g.touch(off)
 	g.schedule(&g.retries, order.Timer{At: at, Off: off})
 }

@@ -26,6 +26,12 @@ type span struct {
 	after    proto.StreamID
 }
 
+func (s span) append(b []byte) []byte {
+	return proto.AppendStreamID(binary.AppendUvarint(binary.AppendUvarint(b, s.from), s.to), s.after)
+}
+
+func parseSpan(r *proto.Reader) span { return span{r.Uvarint(), r.Uvarint(), r.StreamID()} }
+
 // excluded reports whether receives without a deployment skip this deployment's messages.
 func (p *Partition) excluded() bool {
 	return len(p.Open) > 0 && p.Open[len(p.Open)-1].to == order.Endless
@@ -150,13 +156,19 @@ func (gs *Set) Partition(g *Group, dep uint64) (*Partition, errs.Code, error) {
 	if len(g.Parts) >= limits.DeploymentsPerGroupMax {
 		return nil, errs.TooManyGroups, nil
 	}
+	g.dirty = true
+	return g.ensurePartition(dep), errs.OK, nil
+}
+
+// ensurePartition is Set.Partition without the limit.
+func (g *Group) ensurePartition(dep uint64) *Partition {
 	if g.Parts == nil {
 		g.Parts = make(map[uint64]*Partition)
 	}
-	p := &Partition{}
-	g.Parts[dep] = p
-	g.dirty = true
-	return p, errs.OK, nil
+	if g.Parts[dep] == nil {
+		g.Parts[dep] = &Partition{}
+	}
+	return g.Parts[dep]
 }
 
 // Pass moves a deployment's cursor to offset next, and drops the ranges below it that were skipped while the deployment was excluded. The
@@ -252,15 +264,8 @@ func (gs *Set) exclude(g *Group, s *proto.GroupSettings) (errs.Code, error) {
 	if len(g.Parts)+added > limits.DeploymentsPerGroupMax {
 		return errs.TooManyGroups, nil
 	}
-	if g.Parts == nil {
-		g.Parts = make(map[uint64]*Partition)
-	}
 	for dep := range wanted {
-		p := g.Parts[dep]
-		if p == nil {
-			p = &Partition{}
-			g.Parts[dep] = p
-		}
+		p := g.ensurePartition(dep)
 		if p.excluded() {
 			continue
 		}
@@ -290,10 +295,7 @@ func (g *Group) resetPartitions() {
 	g.Parts, g.behind = nil, 0
 	g.resetKeyed()
 	for dep := range g.excludes {
-		if g.Parts == nil {
-			g.Parts = make(map[uint64]*Partition)
-		}
-		g.Parts[dep] = &Partition{Open: []span{{from: g.next, to: order.Endless, after: g.lastID}}}
+		g.ensurePartition(dep).Open = []span{{from: g.next, to: order.Endless, after: g.lastID}}
 	}
 }
 
@@ -337,9 +339,7 @@ func (g *Group) appendParts(b []byte) []byte {
 		b = binary.AppendUvarint(b, p.next)
 		b = binary.AppendUvarint(b, uint64(len(p.Open)))
 		for _, s := range p.Open {
-			b = binary.AppendUvarint(b, s.from)
-			b = binary.AppendUvarint(b, s.to)
-			b = proto.AppendStreamID(b, s.after)
+			b = s.append(b)
 		}
 	}
 	return b
@@ -354,7 +354,7 @@ func (g *Group) parseParts(r *proto.Reader) {
 		d := r.Uint64()
 		p := &Partition{next: r.Uvarint()}
 		for range r.Count(4) {
-			s := span{from: r.Uvarint(), to: r.Uvarint(), after: r.StreamID()}
+			s := parseSpan(r)
 			if k := len(p.Open); s.from > s.to || k > 0 && s.from < p.Open[k-1].to {
 				r.Fail()
 				return

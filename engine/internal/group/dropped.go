@@ -121,6 +121,9 @@ func (gs *Set) dropHead(t *topic.Topic, left *int) error {
 func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 	off, dep := b.Base+uint64(i), b.Dep(i)
 	for _, g := range Of(t).ByInc { // map order does not matter
+		if g.mayRestore(off, dep) {
+			return true
+		}
 		l := g.Find(off)
 		if l == nil {
 			if !g.Passed(off, dep) && (*g.level < feature.Level2 || g.Reaches(b, i)) {
@@ -210,7 +213,7 @@ func (gs *Set) Purge(t *topic.Topic) {
 	for _, inc := range incs {
 		g := groups[inc]
 		g.RemoveAll(Removal{To: order.Endless, Lost: proto.LostPurged})
-		g.lastID = t.LastID()
+		g.lastID, g.aside = t.LastID(), nil
 		g.resetCursors(t.Next())
 		gs.RecheckWaiters(g)
 	}

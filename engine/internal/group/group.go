@@ -53,7 +53,8 @@ type Group struct {
 	// skip.
 	Parts    map[uint64]*Partition
 	excludes map[uint64]bool
-	behind   int // number of formerly excluded deployments with undelivered messages behind the group's cursor
+	behind   int    // number of formerly excluded deployments with undelivered messages behind the group's cursor
+	aside    *aside // nil unless the group sets messages aside
 	// readyOf holds a heap of the due retries of each deployment; readyParts is the total number of items in them.
 	readyOf    map[uint64]*order.Timers
 	readyParts int
@@ -68,6 +69,7 @@ type Group struct {
 	shard        *shardLimit
 	level        *uint32      // the shard's feature level
 	blockHint    *block.Block // the block that the group's cursor was last in; speeds up the next lookup
+	hasRedriven  bool         // some entry may have wasRedriven; stays set after it is gone
 	hasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
 	reportedDue  int64        // the due time last reported by NextDue or in Effects
 	scheduledDue int64        // the time of the group's earliest timer in Set.due, which rechecks its long polls

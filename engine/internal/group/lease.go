@@ -28,11 +28,14 @@ type Lease struct {
 	flags    uint8 // flagLapsed and flagReady, set by Group.Fold; local to the node, so not stored or hashed
 	// routed is set if a receive by ID may take over this lease as the same delivery (see proto.Route).
 	routed bool
-	reason proto.ParkReason // the dead-letter reason, if state is DeadLetter
+	reason proto.ParkReason // the dead-letter reason, if state is DeadLetter; see also wasRedriven
 	// coalesced marks a released message that will be acknowledged together with the next acknowledged message that has the same
 	// concurrency key.
 	coalesced bool
 }
+
+// wasRedriven is the reason of a pending entry that was redriven at feature level 6 or later.
+const wasRedriven proto.ParkReason = math.MaxUint8
 
 // State is the state of a Lease.
 type State uint8

@@ -105,7 +105,7 @@ func (k EntryKind) lossOnExpiry() proto.LossReason {
 // lossOnGiveUp returns the loss reason for a message that used up its deliveries and does not become a dead letter. Replicas process the
 // end of its last lease at different times, so the result must not depend on that time.
 func (g *Group) lossOnGiveUp(l *Lease) proto.LossReason {
-	if g.policy(l).park {
+	if g.parks(l) {
 		return proto.LostDeadLetterExpired
 	}
 	return proto.LostMaxDeliveries
@@ -162,6 +162,30 @@ func (a Auditor) firstLive(hint *block.Block, off uint64) (*block.Block, uint64)
 		return nil, a.G.Topic.Next()
 	}
 	return b, b.Base + uint64(i)
+}
+
+// findsLiveMax bounds the messages that findsLive examines.
+const findsLiveMax = 16 * SkipsMax
+
+// findsLive reports whether one of the next live messages from an offset on matches.
+func (a Auditor) findsLive(from uint64, matches func(b *block.Block, i uint32) bool) bool {
+	b, off := a.firstLive(nil, from)
+	for left := findsLiveMax; b != nil && left > 0; left-- {
+		if matches(b, uint32(off-b.Base)) {
+			return true
+		}
+		b, off = a.firstLive(b, off+1)
+	}
+	return false
+}
+
+// outlivesMessage reports whether l is, or was, a dead letter whose message has expired.
+func (a Auditor) outlivesMessage(off uint64, l *Lease) bool {
+	if !l.retained {
+		return false
+	}
+	_, live := a.firstLive(nil, off)
+	return live != off
 }
 
 // frontier returns the offset of the first live message that the group may still receive for the first time.
@@ -287,25 +311,22 @@ func (a Auditor) BeforeRemove(b *block.Block, i uint32, why proto.LossReason) {
 	}
 }
 
-// beforeSeek prepares a group for moving its cursor to offset to. It removes all unacknowledged messages except dead letters, and counts
+// beforeSeek prepares a group for moving its cursor to offset to. It removes all unacknowledged messages except dead letters and kept ones, and counts
 // those that will not be delivered again as lost (skipped). The group's expired leases must have been processed (Group.Fold).
-func (a Auditor) beforeSeek(to uint64) {
+func (a Auditor) beforeSeek(to uint64, kept func(uint64, *Lease) bool) {
 	g := a.G
 	if !g.countsLosses() {
 		return
 	}
 	a.abandon(to, proto.LostSkipped)
 	pending := func(kind EntryKind, _ uint32) bool { return kind.Pending() }
-	if len(g.Retained) > 0 {
+	if len(g.Retained) > 0 && kept == nil {
 		g.Each(func(off uint64, l *Lease) {
-			if !l.retained || l.Idle() {
-				return
-			}
-			if _, live := a.firstLive(nil, off); live != off { // a redriven dead letter whose original message has expired cannot be delivered again after the seek
+			if !l.Idle() && a.outlivesMessage(off, l) {
 				g.RemoveAsLost(off, l, proto.LostSkipped)
 			}
 		})
 	}
-	g.RemoveAll(Removal{from: to, To: order.Endless, Wanted: pending, Stored: true, Lost: proto.NotLost})
-	g.RemoveAll(Removal{To: order.Endless, Wanted: pending, Lost: proto.LostSkipped})
+	g.RemoveAll(Removal{from: to, To: order.Endless, Wanted: pending, except: kept, Stored: true, Lost: proto.NotLost})
+	g.RemoveAll(Removal{To: order.Endless, Wanted: pending, except: kept, Lost: proto.LostSkipped})
 }

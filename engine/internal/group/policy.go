@@ -25,6 +25,8 @@ func policyOf(s *proto.GroupSettings) retryPolicy {
 type retryPolicies struct {
 	byDeployment map[uint64]retryPolicy
 	others       retryPolicy
+	// unpinned is set if a subscription without a deployment takes the other messages.
+	unpinned bool
 	// fewest is the lowest limit on deliveries among them, or 0 if none has one.
 	fewest uint32
 }
@@ -42,7 +44,7 @@ func (g *Group) derive() {
 	for i := range subscribers {
 		s := &subscribers[i].Group
 		if fewest = settings.Strictest(fewest, uint64(s.MaxDeliveries)); s.Deployment == "" {
-			p.others = policyOf(s)
+			p.others, p.unpinned = policyOf(s), true
 		} else {
 			p.byDeployment[proto.Deployment(s.Deployment)] = policyOf(s)
 		}
@@ -90,9 +92,43 @@ func (g *Group) policy(l *Lease) retryPolicy {
 	return g.policies.others
 }
 
+// parks reports whether a message is kept as a dead letter when it is given up. One that nobody has
+// received since its redrive always is: the subscription whose policy parked it may be gone.
+func (g *Group) parks(l *Lease) bool {
+	return g.policy(l).park || l.reason == wasRedriven && l.count == l.exempt
+}
+
+// pinned reports whether a deployment has a subscription of its own.
+func (g *Group) pinned(dep uint64) bool {
+	_, ok := g.policies.byDeployment[dep]
+	return ok
+}
+
+// HasPinned reports whether some deployment has a subscription of its own.
+func (g *Group) HasPinned() bool { return len(g.policies.byDeployment) > 0 }
+
+// Unpushed reports whether the group has, or had, subscriptions, and none takes a deployment's messages.
+func (g *Group) Unpushed(dep uint64) bool {
+	if g.Override.Layers == nil {
+		return g.Override.Revision > 0
+	}
+	return g.HasPinned() && !g.pinned(dep) && !g.policies.unpinned
+}
+
+// Selects returns the filter for a query's deployment: one ID, settings.Unpinned, or "" for all.
+func (g *Group) Selects(deployment string) func(dep uint64) bool {
+	if deployment == settings.Unpinned {
+		return func(dep uint64) bool { return !g.pinned(dep) }
+	}
+	only := proto.Deployment(deployment)
+	return func(dep uint64) bool { return only == 0 || dep == only }
+}
+
 // parksOnExpiry reports whether some of the group's failed messages may become dead letters when
 // they expire. Settings.Park is set if any policy parks.
-func (g *Group) parksOnExpiry() bool { return g.Settings.Park && *g.level >= feature.Level5 }
+func (g *Group) parksOnExpiry() bool {
+	return g.Settings.Park && *g.level >= feature.Level5 || g.hasRedriven
+}
 
 // MayKeep reports whether Fold may create dead letters that outlive their messages.
 func (g *Group) MayKeep() bool {

@@ -48,11 +48,11 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 	return due
 }
 
-// Tally adds the counts of the group's unacknowledged messages at now to info, for one deployment unless only is 0. It returns the lowest
+// Tally adds the counts of the group's unacknowledged messages at now to info, for the deployments that Selects gives. It returns the lowest
 // pending offset whose message is still stored, or order.Never.
-func (g *Group) Tally(info *proto.GroupInfo, only uint64, now int64) uint64 {
+func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint64 {
 	t, oldest := g.Topic, uint64(order.Never)
-	counts := func(dep uint64) bool { return only == 0 || dep == only }
+	counts := g.Selects(deployment)
 	add := func(kind EntryKind, n int, count uint32) {
 		switch kind {
 		case KindDeadLetter:
@@ -153,6 +153,9 @@ func (g *Group) LastPending(now int64) proto.StreamID {
 
 // StateOf returns a message's state in the group at now, and its entry in the unacknowledged set, if it has one.
 func (g *Group) StateOf(off, dep uint64, now int64) (proto.MessageState, Lease) {
+	if g.mayRestore(off, dep) {
+		return proto.StateReady, Lease{}
+	}
 	if l := g.Find(off); l != nil {
 		v, ok := g.View(off, l, now)
 		switch {

@@ -59,7 +59,7 @@ func (g *Group) AppendRow(b []byte) []byte { return g.appendRowWith(b, g.Lost, g
 func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) []byte {
 	more := !DefaultSettings(&g.Settings)
 	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
-	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0))
+	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil))
 	b = codec.AppendBytes(b, g.Name)
 	b = proto.AppendStreamID(b, g.lastID)
 	b = binary.AppendUvarint(b, g.next)
@@ -82,6 +82,9 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) [
 	if len(losses) > 0 {
 		b = losses.Append(b)
 	}
+	if g.aside != nil {
+		b = g.aside.append(b)
+	}
 	return g.streamGroup.append(b)
 }
 
@@ -91,7 +94,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowGroup, v)
 	}
-	f := r.Flags(4)
+	f := r.Flags(5)
 	g := New(t, r.Text(), inc)
 	g.lastID, g.next, g.epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
 	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
@@ -112,6 +115,9 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	}
 	if f&8 != 0 {
 		g.losses = ledger.ParseLosses(&r)
+	}
+	if f&16 != 0 {
+		g.aside = parseAside(&r)
 	}
 	g.derive()
 	g.streamGroup = parseStreamGroup(&r)

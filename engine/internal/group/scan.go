@@ -75,6 +75,8 @@ type Removal struct {
 	// Wanted filters entries by state and consumer; nil selects all. If it distinguishes live leases from other entries, Group.Fold must
 	// have run.
 	Wanted func(kind EntryKind, consumer uint32) bool
+	// except, if set, spares single entries.
+	except func(off uint64, l *Lease) bool
 	// Owner, if not 0, is the one consumer whose messages are removed. It lets RemoveAll skip chunks that have none of them.
 	Owner uint32
 	// Stored, if set, skips entries whose message has been removed from the topic.
@@ -101,7 +103,7 @@ func (g *Group) RemoveAll(r Removal) int {
 				continue
 			}
 			live, end := c.live, g.EndOf(c)
-			whole := r.from <= c.Base && end <= r.To && !(r.Stored && g.Topic.MarksIn(c.Base, end) > 0) &&
+			whole := r.except == nil && r.from <= c.Base && end <= r.To && !(r.Stored && g.Topic.MarksIn(c.Base, end) > 0) &&
 				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
 			if whole && !g.recordsOffsets(r.Lost) && g.discard(c, func(EntryKind) proto.LossReason { return r.Lost }) {
 				n += live
@@ -109,7 +111,7 @@ func (g *Group) RemoveAll(r Removal) int {
 			}
 		}
 		g.EachIn(c, r.from, r.To, func(off uint64, l *Lease) {
-			if wanted(l.Kind(), l.consumer) && !(r.Stored && g.Topic.Removed(off)) {
+			if wanted(l.Kind(), l.consumer) && !(r.Stored && g.Topic.Removed(off)) && (r.except == nil || !r.except(off, l)) {
 				g.RemoveAsLost(off, l, r.Lost)
 				n++
 			}

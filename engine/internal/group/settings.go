@@ -59,6 +59,12 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 			return errs.BadRequest, nil
 		}
 	}
+	if len(s.ExcludeDeployments) > 0 {
+		gs.Admit(g, 0)
+	}
+	for _, dep := range subscribedDeployments(override) {
+		gs.Admit(g, dep)
+	}
 	if code, err := gs.exclude(g, s); code != errs.OK || err != nil {
 		return code, err
 	}
@@ -138,9 +144,13 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 		}
 		override = proto.ResolveSettings(s, gs.Store.Stamp.Cluster)
 	}
+	first := g.Override == OverrideState{}
 	code, err := gs.Configure(g, &old.Own, override)
 	if code == errs.OK && err == nil {
 		g.Override.Revision, g.Override.Merged = c.Revision, false
+		if first {
+			gs.startPinned(g, override)
+		}
 	}
 	return code, err
 }

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 )
 
 type topicPage struct {
@@ -195,9 +196,14 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 	if info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost; last > 0 {
 		info.LostAt = gs.Store.WallWhen(last)
 	}
-	oldest := g.Tally(&info, proto.Deployment(deployed), now)
+	if deployed == settings.Unpinned && !g.HasPinned() {
+		deployed = ""
+	}
+	oldest := g.Tally(&info, deployed, now)
 	var err error
-	if name := g.DeploymentOrDefault(deployed); name != "" {
+	if name := g.DeploymentOrDefault(deployed); name == settings.Unpinned {
+		info.Ready, err = backlog.ReadyWhere(gs, g, g.Selects(name), now)
+	} else if name != "" {
 		dep := proto.Deployment(name)
 		b, i, e1 := backlog.FirstUndeliveredOf(gs, g, dep, order.Endless, now)
 		if e1 != nil {

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 )
 
 type messagePage struct {
@@ -193,6 +194,8 @@ func matchesMetadata(f *proto.MessageFilter, g *group.Group, b *block.Block, i u
 	return state == f.State
 }
 
+// deadLettersRequest lists dead letters. With settings.Unpinned, a page has only its first that no
+// subscription would take.
 type deadLettersRequest struct {
 	target
 	filter *proto.ParkedFilter
@@ -224,6 +227,9 @@ func (r deadLettersRequest) run(sh *shard.Shard, now int64) (p deadLetterPage, _
 	}
 	for _, off := range offs {
 		v, _ := g.View(off, g.Find(off), now)
+		if r.deployment == settings.Unpinned && (len(p.parked) > 0 || !g.Unpushed(v.Dep())) {
+			continue
+		}
 		d, size, err := unackedDelivery(gs, g, off, &v)
 		if err != nil {
 			return p, err
@@ -273,6 +279,7 @@ func (r delayedRequest) run(sh *shard.Shard, now int64) (delayedPage, error) {
 }
 
 // delayedCountRequest counts the delayed messages of a deployment that were published from Raft index from on.
+// With a group, it leaves out those that the group will set aside.
 type delayedCountRequest struct {
 	target
 	from uint64
@@ -289,10 +296,16 @@ func (c delayedCount) answer() (proto.Answer, []uint64) {
 }
 
 func (r delayedCountRequest) run(sh *shard.Shard, now int64) (delayedCount, error) {
-	t, err := findTopic(sh, r.topic)
-	if err != nil {
+	t, g, err := r.find(sh)
+	if t == nil {
 		return delayedCount{}, err
 	}
-	count, next, err := sh.Delays.CountDelayed(t, proto.Deployment(r.deployment), r.from, now)
+	dep := proto.Deployment(r.deployment)
+	matches := func(run *block.RefRun) bool { return run.Dep == dep }
+	if g != nil {
+		selected := g.Selects(r.deployment)
+		matches = func(run *block.RefRun) bool { return selected(run.Dep) && !g.SetsAsideDelayed(run) }
+	}
+	count, next, err := sh.Delays.CountDelayed(t, matches, r.from, now)
 	return delayedCount{t.Name, count, next}, err
 }

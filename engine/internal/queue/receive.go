@@ -64,6 +64,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	if len(v.Deployment) == 0 && g.Settings.Deployment != "" {
 		v.Deployment = []byte(g.Settings.Deployment)
 	}
+	sh.Groups.Admit(g, sh.Topics.DeploymentOf(v.Deployment))
 	bytes := proto.ReplyBudget{Left: proto.AnswerBytes}
 	if v.Max <= limits.ReceiveMessagesMax {
 		bytes.Left = proto.SmallBatchBytesMax
@@ -297,6 +298,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	g.RaiseVersion()
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
+	sh.Groups.Admit(g, b.Dep(i))
 	byKey := g.Keyed()
 	if byKey {
 		if err := keyed.Pass(sh.Groups, g); err != nil {

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// undeliveredRequest asks whether a limit keeps a group from receiving new messages. With newest set, it also asks for the newest
+// undeliveredRequest asks whether a limit keeps a group from receiving new messages, and for its settings. With newest set, it also asks for the newest
 // undelivered message that the group could receive.
 type undeliveredRequest struct {
 	target
@@ -20,16 +20,20 @@ type undeliveredRequest struct {
 type undeliveredResult struct {
 	refusal *proto.Result
 	newest  *proto.Story
+	groups  []proto.GroupInfo
 }
 
 func (u undeliveredResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Refusal: u.refusal, Story: u.newest}, nil
+	return proto.Answer{Refusal: u.refusal, Story: u.newest, Groups: u.groups}, nil
 }
 
 func (r undeliveredRequest) run(sh *shard.Shard, now int64) (a undeliveredResult, _ error) {
 	_, g, err := r.find(sh)
+	if err != nil {
+		return a, err
+	}
+	a.groups = []proto.GroupInfo{{Topic: r.topic, Name: g.Name, Settings: *proto.ResolveSettings(&g.Settings, 0), Layers: proto.CloneLayers(g.Override.Layers)}}
 	switch {
-	case err != nil:
 	case !sh.Groups.HasRoomAt(g, now):
 		a.refusal = &proto.Result{Code: errs.UnsettledLimit}
 	case r.newest && !g.Paused():

@@ -152,6 +152,7 @@ const entriesPreallocMax = 256
 // unacknowledged messages stopped it.
 func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
 	t, now, at := g.Topic, gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
+	gs.Admit(g, 0)
 	if c.NoAck {
 		gs.Topics.ScheduleDrop(t)
 	}

@@ -59,7 +59,7 @@ func (ts *Set) AddDue(t *Topic, run block.RefRun) {
 
 // AppendDue gives the messages of AddDue their offsets and stream IDs, and writes their rows. It
 // calls appended for each topic that has grown.
-func (ts *Set) AppendDue(appended func(*Topic)) error {
+func (ts *Set) AppendDue(appended func(*Topic, *block.Block)) error {
 	topics := ts.due
 	ts.due = nil
 	if len(topics) == 0 {
@@ -96,7 +96,7 @@ func (ts *Set) AppendDue(appended func(*Topic)) error {
 		t.recent = append(t.recent, b)
 		kept.blocks = append(kept.blocks, b)
 		kept.bytes += block.HeaderBytes(b)
-		appended(t)
+		appended(t, b)
 		ts.Store.NoteAppended(t.Name, origin.Command{})
 	}
 	ts.putExpiries(batch, kept.blocks, true)

@@ -59,6 +59,9 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 			return false, nil // do not wait: Apply must refresh the consumer's last-seen time
 		}
 	}
+	if g.SetsAside(0) && (proto.ProbeOf(r).Consumer != "" || g.SetsAside(proto.Deployment(g.DeploymentOrDefault(r.Deployment)))) {
+		return false, nil // do not wait: Apply may restore messages
+	}
 	held := g.Tracked()
 	if gs.Store.Level >= feature.Level3 {
 		held = g.Inflight()

@@ -1,0 +1,210 @@
+package group
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
+)
+
+// From feature level 6, a group that begins with pinned subscriptions sets aside the earlier messages
+// of other deployments. Its cursor passes them, so they block no key and are not counted. Nothing is
+// discarded: the first subscription or receive that covers their deployment restores them.
+
+// aside describes the messages that a group has set aside.
+type aside struct {
+	// index is the log entry of the first subscription. Delayed messages published up to it are set
+	// aside when they become visible.
+	index uint64
+	// span begins at the group's start position, and contains all messages that are set aside.
+	span
+	// admitted lists, sorted, the deployments that have had a consumer. The group has received no
+	// message of any other.
+	admitted []uint64
+}
+
+// SetsAside reports whether the group may have set aside messages of a deployment (0: none).
+func (g *Group) SetsAside(dep uint64) bool {
+	if g.aside == nil {
+		return false
+	}
+	_, admitted := slices.BinarySearch(g.aside.admitted, dep)
+	return !admitted
+}
+
+// SetsAsideDelayed reports whether the group will set aside a run of delayed messages.
+func (g *Group) SetsAsideDelayed(r *block.RefRun) bool {
+	return g.SetsAside(r.Dep) && r.Index <= g.aside.index
+}
+
+// mayRestore reports whether Admit would make the message at off undelivered.
+func (g *Group) mayRestore(off, dep uint64) bool { return g.SetsAside(dep) && off >= g.aside.from }
+
+// subscribedDeployments returns the deployments of an override's subscribers, sorted. It includes 0
+// if one has none.
+func subscribedDeployments(override *proto.GroupSettings) (deps []uint64) {
+	if override == nil {
+		return nil
+	}
+	subscribers, _ := settings.Subscribers(override)
+	for i := range subscribers {
+		deps = append(deps, proto.Deployment(subscribers[i].Deployment))
+	}
+	slices.Sort(deps)
+	return slices.Compact(deps)
+}
+
+// startPinned sets messages aside if a group that has never been read gets its first override, and
+// all subscribers are pinned.
+func (gs *Set) startPinned(g *Group, override *proto.GroupSettings) {
+	deps := subscribedDeployments(override)
+	unread := g.delivered == 0 && g.tracked == 0 && g.consumerCount == 0 && len(g.Parts) == 0 && g.aside == nil
+	if gs.Store.Level < feature.Level6 || !unread || len(deps) == 0 || deps[0] == 0 || len(deps) >= limits.DeploymentsPerGroupMax {
+		return
+	}
+	a := gs.Audit(g)
+	g.aside = &aside{index: gs.Store.Index, span: span{g.next, g.next, g.lastID}, admitted: deps}
+	if a.findsLive(g.next, func(b *block.Block, i uint32) bool { return g.SetsAside(b.Dep(i)) }) {
+		a.abandon(0, proto.NotLost)
+		g.aside.to = g.Topic.Next()
+		gs.passAside(g)
+		a.resetLedger()
+	} else if g.Topic.Delayed() == 0 {
+		g.aside = nil
+	}
+}
+
+// passAside takes the cursor of a group without deployment cursors as its start position, and moves
+// it past the messages to set aside. The admitted deployments keep theirs.
+func (gs *Set) passAside(g *Group) {
+	s := g.aside
+	s.span = span{g.next, max(g.next, s.to), g.lastID}
+	g.next = s.to
+	for _, dep := range s.admitted {
+		gs.reopen(g, dep)
+	}
+	g.recountCursors()
+}
+
+// firstAside returns the offset of the first live message of a deployment (0: any) in aside.span.
+func (gs *Set) firstAside(g *Group, dep uint64) (off uint64, found bool) {
+	if dep == 0 {
+		_, off = gs.Audit(g).firstLive(nil, g.aside.from)
+		return off, off < g.aside.to
+	}
+	b, i, err := gs.Topics.NextOf(g.Topic, dep, g.aside.from, gs.Store.Stamp.Cluster)
+	if store.MustRead(err); b == nil {
+		return 0, false
+	}
+	return b.Base + uint64(i), b.Base+uint64(i) < g.aside.to
+}
+
+// reopen makes a deployment's messages between the start position and the cursor undelivered.
+func (gs *Set) reopen(g *Group, dep uint64) {
+	if off, found := gs.firstAside(g, dep); found && off < g.next {
+		g.ensurePartition(dep).Open = []span{{off, g.next, g.aside.after}}
+	}
+}
+
+// recountCursors updates what is derived from the cursors after they were set directly.
+func (g *Group) recountCursors() {
+	g.countBehind()
+	g.countAhead()
+	g.resetKeyed()
+	g.blockHint = nil
+}
+
+// Admit restores the messages of a deployment (0: all) that the group has set aside. Call it before
+// the group delivers to that deployment.
+func (gs *Set) Admit(g *Group, dep uint64) {
+	if !g.SetsAside(dep) {
+		return
+	}
+	s := g.aside
+	if len(s.admitted)+1 >= limits.DeploymentsPerGroupMax {
+		dep = 0
+	}
+	if _, found := gs.firstAside(g, dep); found {
+		gs.restore(g, dep)
+	}
+	i, _ := slices.BinarySearch(s.admitted, dep)
+	s.admitted, g.dirty = slices.Insert(s.admitted, i, dep), true
+	if _, stored := gs.firstAside(g, 0); dep == 0 || !stored && g.Topic.Delayed() == 0 {
+		g.aside = nil
+	}
+}
+
+func (gs *Set) restore(g *Group, dep uint64) {
+	gs.Fold(g)
+	gs.Audit(g).abandon(0, proto.NotLost)
+	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost,
+		Wanted: func(kind EntryKind, _ uint32) bool { return kind == KindAcked },
+		except: func(_ uint64, l *Lease) bool { return !g.SetsAside(l.dep) || dep != 0 && l.dep != dep }})
+	if dep != 0 {
+		gs.reopen(g, dep)
+	} else {
+		for _, admitted := range g.aside.admitted {
+			p := g.ensurePartition(admitted)
+			p.next = max(p.next, g.next)
+		}
+		g.next, g.lastID = g.aside.from, g.aside.after
+	}
+	g.recountCursors()
+	gs.Audit(g).resetLedger()
+}
+
+// NoticeDue lets a topic's groups set aside delayed messages of the block that it has just appended.
+func (gs *Set) NoticeDue(t *topic.Topic, b *block.Block) {
+	for _, g := range Of(t).ByInc { // the groups are independent, so map order does not matter
+		for k := 0; g.aside != nil && k < len(b.Refs); k++ {
+			if r := &b.Refs[k]; g.SetsAsideDelayed(r) {
+				gs.setAsideRun(g, b, r)
+			}
+		}
+	}
+}
+
+// setAsideRun passes a run of messages if the cursor is at it, and otherwise marks them as finished.
+func (gs *Set) setAsideRun(g *Group, b *block.Block, r *block.RefRun) {
+	g.RaiseVersion()
+	gs.Fold(g)
+	gs.Audit(g).CatchUp()
+	for i := r.From; i < r.From+r.Count; i++ {
+		off := b.Base + uint64(i)
+		g.received(off)
+		if g.aside.to = off + 1; g.next == off {
+			g.Advance(off + 1)
+			continue
+		}
+		l := g.insert(off, r.Dep, b.StreamOf(i))
+		g.epoch++
+		l.epoch, l.deliveredAt, l.expiry = g.epoch, gs.Store.Stamp.Cluster, r.Expiry()
+		g.ackAhead(off, l)
+		g.schedule(&g.Expiring, order.Timer{At: l.expiry, Off: off})
+		gs.Store.DirtyBytes.Add(48)
+	}
+}
+
+func (s *aside) append(b []byte) []byte {
+	b = s.span.append(binary.AppendUvarint(b, s.index))
+	b = binary.AppendUvarint(b, uint64(len(s.admitted)))
+	for _, dep := range s.admitted {
+		b = binary.LittleEndian.AppendUint64(b, dep)
+	}
+	return b
+}
+
+func parseAside(r *proto.Reader) *aside {
+	s := &aside{index: r.Uvarint(), span: parseSpan(r)}
+	for range r.Count(8) {
+		s.admitted = append(s.admitted, r.Uint64())
+	}
+	return s
+}

@@ -1,0 +1,153 @@
+package engine
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
+)
+
+// atLevels5And6 runs the same steps at both levels, with resident and with evicted chunks.
+func atLevels5And6(t *testing.T, s GroupSettings, five, six string, steps func(l backlogLog) string) {
+	t.Helper()
+	for level, expected := range map[uint32]string{feature.Level5: five, feature.Level6: six} {
+		for _, slots := range []int{0, -1} {
+			want(t, fmt.Sprintf("level %d, %d resident slots", level, slots), steps(openBacklog(t, level, Options{residentSlots: slots}, s)), expected)
+		}
+	}
+}
+
+// subscribe gives the group one subscription for each deployment. A subscription without one goes last.
+func (l backlogLog) subscribe(s GroupSettings, deployments ...string) {
+	var subscribers []settings.Subscriber
+	for _, s.Deployment = range deployments {
+		subscribers = append(subscribers, settings.Subscriber{Group: s})
+	}
+	override := settings.WithSubscribers(settings.Combine(subscribers), subscribers)
+	if s.Deployment == "" {
+		override.ExcludeDeployments = deployments[:len(deployments)-1]
+	}
+	l.do(&GroupOverride{Topic: "t", Group: "g", Revision: l.next(), Settings: &override})
+}
+
+func (l backlogLog) sendFor(deployment string, delay time.Duration) MessageID {
+	m := keyedMessage(HeaderKey, "k")
+	m.Deployment, m.Delay = deployment, delay
+	published := l.do(&Publish{Topic: "t", Messages: []NewMessage{m}}).Published
+	return published.ID(0)
+}
+
+// finish receives and acknowledges up to n messages for a deployment, and returns their offsets.
+func (l backlogLog) finish(deployment string, n int) (offsets []uint64) {
+	for range n {
+		ds := l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1, Visibility: time.Minute}).Deliveries
+		if len(ds) == 0 {
+			break
+		}
+		l.settle(Settle{Op: Acknowledge}, ds...)
+		offsets = append(offsets, ds[0].Receipt.Offset)
+	}
+	return offsets
+}
+
+func TestEarlierDeploymentsNeitherBlockAPinnedGroupNorCountAsLost(t *testing.T) {
+	for ordered, five := range map[bool]string{true: "[] [] 6 ready, expired=7", false: "[1 3 5] [1 3 5] 3 ready, expired=4"} {
+		atLevels5And6(t, GroupSettings{Ordered: ordered}, five, "[1 3 5] [1 3 5] 0 ready, expired=1", func(l backlogLog) string {
+			l.sendFor("old", 0)
+			l.sendFor("new", 0)
+			l.sendFor("old", time.Second)
+			l.sendFor("old", time.Minute)
+			l.subscribe(GroupSettings{}, "new")
+			for _, wait := range []time.Duration{time.Second, time.Minute} {
+				l.restart()
+				l.pass(wait)
+				l.do(&Tick{})
+				l.sendFor("new", 0)
+			}
+			l.restart()
+			first := l.finish("new", 9)
+			l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+			again, ready := l.finish("new", 9), l.info().Ready
+			l.sendFor("mistyped", 0) // a later message counts
+			l.pass(2 * time.Hour)
+			return fmt.Sprint(first, " ", again, " ", ready, " ready, ", l.lost())
+		})
+	}
+}
+
+// Whoever joins a pinned group later, and however, each message is delivered exactly once.
+func TestMessagesSetAsideAreRestoredForLaterConsumers(t *testing.T) {
+	for seed := range uint64(60) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		l := openBacklog(t, feature.Level6, Options{residentSlots: -r.IntN(2)}, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
+		l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
+		var ids []MessageID
+		send := func() {
+			ids = append(ids, l.sendFor(oneOf(r, "a", "b", "c", ""), oneOf(r, 0, 0, 2*time.Second, 9*time.Second)))
+		}
+		for range 1 + r.IntN(12) {
+			send()
+		}
+		l.subscribe(GroupSettings{}, "a")
+		for range 25 {
+			switch l.pass(time.Second); r.IntN(14) {
+			case 0:
+				l.subscribe(GroupSettings{}, oneOf(r, []string{"a", "b"}, []string{"c"}, []string{"a", ""})...)
+			case 1:
+				l.finish(oneOf(r, "b", "c", ""), 2)
+			case 2:
+				if ds := l.do(&ReceiveID{Topic: "t", Group: "g", ID: oneOf(r, ids...), Visibility: time.Minute}).Deliveries; len(ds) > 0 {
+					l.settle(Settle{Op: Acknowledge}, ds...)
+				}
+			case 3:
+				l.restart()
+			case 4, 5, 6:
+				l.finish("a", 1)
+			default:
+				send()
+			}
+		}
+		l.pass(time.Minute)
+		l.subscribe(GroupSettings{}, "")
+		l.finish("", 99)
+		l.pass(2 * time.Hour)
+		want(t, fmt.Sprint("seed ", seed), fmt.Sprint(l.info().Acknowledged, l.lost()), fmt.Sprint(len(ids)))
+	}
+}
+
+func TestRedrivenMessageThatNobodyReceivesIsParkedAgain(t *testing.T) {
+	atLevels5And6(t, GroupSettings{}, "0 parked, [], expired=1", "1 parked, [k0], ", func(l backlogLog) string {
+		l.subscribe(GroupSettings{MaxDeliveries: 1, Park: true}, "old")
+		l.sendFor("old", 0)
+		ds, _ := l.take(1)
+		l.settle(Settle{Op: Release}, ds...)
+		l.subscribe(GroupSettings{}, "new")
+		redrive := &Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1}
+		l.do(redrive)
+		l.restart()
+		l.pass(24 * time.Hour)
+		parked := l.info().Parked
+		l.do(&Tick{})
+		l.restart() // deletes the block
+		l.do(redrive)
+		_, got := l.take(1)
+		return fmt.Sprintf("%d parked, [%s], %s", parked, got, l.lost())
+	})
+}
+
+func TestSeekBackwardsKeepsAnOlderRetry(t *testing.T) {
+	atLevels5And6(t, GroupSettings{}, "k1, skipped=1", "k1 poison0, ", func(l backlogLog) string {
+		l.fail(1, time.Hour, time.Minute)
+		l.pass(time.Second)
+		l.sendFor("", 0)
+		l.finish("", 1)
+		l.do(&GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartTime, Time: l.now.Wall}})
+		l.restart()
+		l.pass(time.Minute)
+		_, got := l.take(9)
+		return got + ", " + l.lost()
+	})
+}
