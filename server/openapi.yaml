@@ -780,6 +780,7 @@ components:
       properties:
         count: {type: integer, format: int64}
         dryRun: {type: boolean}
+        warning: {type: string, description: Set if no subscription takes some of the redriven messages.}
     Move:
       type: object
       additionalProperties: false

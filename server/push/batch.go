@@ -25,9 +25,6 @@ const (
 	budgetPoll = 20 * time.Millisecond
 )
 
-// perRequest is how many messages a request may carry.
-func (s *Subscription) perRequest() int { return int(max(s.BatchSize, 1)) }
-
 // checkBatchLevel rejects a batched subscription below the feature level batchLevel, where an older leader would push its messages one by
 // one.
 func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
@@ -43,9 +40,10 @@ func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
 // startBatches divides the messages of a receive into requests and starts them.
 func (l *topicWorker) startBatches(ds []engine.Delivery, bare bool, granted time.Time) {
 	sub := l.runner.sub
+	last := l.resolve().MaxDeliveries
 	var together []engine.Delivery
 	for _, d := range ds {
-		if attempt := int64(d.Count) - int64(d.Handoffs); attempt >= aloneFrom || attempt > 1 && attempt == sub.MaxDeliveries {
+		if attempt := attempts(&d); attempt >= aloneFrom || attempt > 1 && attempt == last {
 			l.startBatch([]engine.Delivery{d}, bare, l.runner.ep.enter(false), granted)
 		} else {
 			together = append(together, d)
@@ -76,6 +74,8 @@ type batch struct {
 	ticket   *ticket
 	messages []engine.Delivery
 	bare     bool
+	// byID is set to send no payload.
+	byID bool
 }
 
 // single wraps one message of the batch in a push value, so that the code that queries a single push's lease can be reused.
@@ -93,7 +93,6 @@ func receiptsOf(ds []engine.Delivery) []engine.Receipt {
 
 // run sends the batch's HTTP request, then acknowledges or releases its messages.
 func (b *batch) run(granted time.Time) {
-	sub := b.runner.sub
 	stop, valid := b.keepLeases(granted)
 	defer stop()
 	if b.ticket.wait(b.worker.ctx) != nil || b.worker.ctx.Err() != nil {
@@ -112,15 +111,77 @@ func (b *batch) run(granted time.Time) {
 		b.settle(takeBack, receiptsOf(b.messages))
 		return
 	}
-	b.route()
-	a, results := b.send()
-	b.d.metrics.observe(a)
-	b.ticket.finish(a, a.reason)
-	stop()
-	if a.noResponse && b.d.life.Err() != nil {
-		return // shutdown aborted the request and the handler may still be running, so let the leases expire
+	b.deliver(stop, valid)
+}
+
+// deliver sends the loaded messages, in several requests after a 413, and settles them. The
+// arguments are the results of keepLeases.
+func (b *batch) deliver(stop func(), valid func() bool) {
+	var worst outcome
+	for parts := []*batch{b}; len(parts) > 0; {
+		part := parts[0]
+		parts = parts[1:]
+		part.route()
+		a, results := part.send()
+		b.d.metrics.observe(a)
+		if smaller := part.shrink(a); smaller != nil && valid() {
+			parts = append(smaller, parts...)
+			continue
+		}
+		unreceived := part.releaseUnreceived(results)
+		if worst.reason == "" || a.verdict == overloaded {
+			if worst = a; unreceived {
+				worst.reason = notReceived
+			}
+		}
+		var unsent []*batch
+		if a.verdict == overloaded || !valid() {
+			unsent, parts = parts, nil
+		}
+		if len(parts) == 0 {
+			b.ticket.finish(worst, worst.reason)
+			stop()
+		}
+		for _, rest := range unsent {
+			b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(rest.messages))
+		}
+		// If a shutdown aborted the request, the handler may still be running, so let the leases expire.
+		if !a.noResponse || b.d.life.Err() == nil {
+			part.finish(results, a)
+		}
 	}
-	b.finish(results, result{delay: max(time.Duration(sub.RetryAfter)*time.Second, a.pause), reason: a.reason})
+}
+
+// shrink returns the requests to make after a 413: the halves of the batch, or its only message by
+// ID. Halves come first because a batch endpoint may be unable to receive by ID.
+func (b *batch) shrink(a outcome) []*batch {
+	half := len(b.messages) / 2
+	if !a.tooLarge || half == 0 && !b.inline(&b.messages[0]) {
+		return nil
+	}
+	first, second := *b, *b
+	if first.byID = half == 0; first.byID {
+		return []*batch{&first}
+	}
+	first.messages, second.messages = b.messages[:half], b.messages[half:]
+	return []*batch{&first, &second}
+}
+
+// retryDelay returns the subscription's delay for a message. The batch shares the jitter, so that one
+// command can release its messages.
+func (b *batch) retryDelay(d *engine.Delivery) time.Duration {
+	return b.runner.sub.retryDelay(attempts(d), b.messages[0].Receipt.Offset)
+}
+
+// releaseUnreceived fails the messages that the endpoint acknowledged without having got their
+// payloads, and reports whether there were any. A receive by ID makes the batch's receipt stale.
+func (b *batch) releaseUnreceived(results map[string]result) (found bool) {
+	for i := range b.messages {
+		if d := &b.messages[i]; !b.inline(d) && results[b.d.sealer.Load().MessageID(d.ID)].acknowledged {
+			found = b.single(d).release(d.Receipt, b.retryDelay(d), notReceived) || found
+		}
+	}
+	return found
 }
 
 // keepLeases extends the leases until stop is called. valid reports whether they are known to be still live.
@@ -150,7 +211,7 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 
 // inline reports whether a loaded message's body is included in the request.
 func (b *batch) inline(d *engine.Delivery) bool {
-	return d.Large == nil && int64(len(d.Body)) <= b.runner.sub.InlineMax
+	return !b.byID && d.Large == nil && int64(len(d.Body)) <= b.runner.sub.InlineMax
 }
 
 // load reads the messages and reserves their size in the memory budget. If there is no room it drops the bodies, waits and reads them
@@ -241,20 +302,24 @@ func (b *batch) send() (a outcome, results map[string]result) {
 
 // finish acknowledges or releases each message of the batch according to the endpoint's result for it. A message without a result counts as
 // failed.
-func (b *batch) finish(results map[string]result, failed result) {
+func (b *batch) finish(results map[string]result, a outcome) {
 	sealer := b.d.sealer.Load()
 	byResult := map[result][]engine.Receipt{}
 	for i := range b.messages {
 		d := &b.messages[i]
 		r, ok := results[sealer.MessageID(d.ID)]
 		if !ok {
-			r = failed
+			r = result{delay: max(b.retryDelay(d), a.pause), reason: a.reason}
+		} else if r.delay < 0 {
+			r.delay = b.retryDelay(d)
 		}
 		receipt := d.Receipt
 		// For a message pushed without its body, the endpoint may have taken over the lease with a receive by ID. Look up the current
 		// lease.
 		if !b.inline(d) {
-			receipt, _, _ = b.single(d).currentLease()
+			if receipt, _, _ = b.single(d).currentLease(); r.acknowledged && receipt == d.Receipt {
+				continue // it is settled, or was never received
+			}
 		}
 		byResult[r] = append(byResult[r], receipt)
 	}

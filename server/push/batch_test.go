@@ -221,14 +221,14 @@ func TestEachResultStandsAlone(t *testing.T) {
 		{"id":"negative","status":"retry","retryAfterSeconds":-1,"error":"e"},
 		{"id":"null","status":"retry","retryAfterSeconds":null,"error":"e"},
 		{"id":"nan","status":"retry","retryAfterSeconds":"NaN","error":"e"},
-		{"id":"object","status":"retry","retryAfterSeconds":"soon","error":{"code":5}}]}`), 60)
+		{"id":"object","status":"retry","retryAfterSeconds":"soon","error":{"code":5}}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for id, want := range map[string]result{
 		"ack": {acknowledged: true}, "fraction": {delay: 3 * time.Second, reason: "e"}, "string": {delay: 30 * time.Second, reason: "e"},
-		"huge": {delay: limits.RaisedRetentionMax, reason: "e"}, "negative": {reason: "e"}, "null": {delay: time.Minute, reason: "e"},
-		"nan": {delay: time.Minute, reason: "e"}, "object": {delay: time.Minute, reason: `{"code":5}`},
+		"huge": {delay: limits.RaisedRetentionMax, reason: "e"}, "negative": {reason: "e"}, "null": {delay: -time.Second, reason: "e"},
+		"nan": {delay: -time.Second, reason: "e"}, "object": {delay: -time.Second, reason: `{"code":5}`},
 	} {
 		if got[id] != want {
 			t.Errorf("%s: got %+v, want %+v", id, got[id], want)
@@ -239,9 +239,9 @@ func TestEachResultStandsAlone(t *testing.T) {
 func FuzzParseResults(f *testing.F) {
 	f.Add([]byte(`{"results":[{"id":"a","status":"retry","retryAfterSeconds":2.5,"error":null},{"id":"b","status":"ack"}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		results, _ := parseResults(text, 60)
+		results, _ := parseResults(text)
 		for id, r := range results {
-			if r.delay < 0 || r.delay > limits.RaisedRetentionMax || r.delay%time.Second != 0 || r.acknowledged == (r.reason != "") {
+			if r.delay < -time.Second || r.delay > limits.RaisedRetentionMax || r.delay%time.Second != 0 || r.acknowledged == (r.reason != "") {
 				t.Errorf("%q: %+v", id, r)
 			}
 		}

@@ -118,7 +118,7 @@ func (b *batch) request(ctx context.Context, now time.Time) (*http.Request, erro
 	return e.signed(ctx, http.Header{"Content-Type": {mediaCloudEventsBatch}}, body.Bytes())
 }
 
-// result is the outcome for one message: acknowledged, or retried after delay.
+// result is the outcome for one message: acknowledged, or retried after delay. A negative delay stands for the subscription's.
 type result struct {
 	acknowledged bool
 	delay        time.Duration
@@ -137,7 +137,7 @@ func (b *batch) classify(res *http.Response, err error, now time.Time) (outcome,
 	}
 	a, results := outcome{kind: "2xx"}, map[string]result{}
 	if res.StatusCode != http.StatusNoContent {
-		if results, err = parseResults(text, b.runner.sub.RetryAfter); err != nil {
+		if results, err = parseResults(text); err != nil {
 			a.reason = err.Error()
 			return a, nil
 		}
@@ -161,8 +161,7 @@ func (b *batch) classify(res *http.Response, err error, now time.Time) (outcome,
 }
 
 // parseResults returns a batch's results by message ID. Each is parsed separately, so that a malformed one does not invalidate the others.
-// retryAfter is the default delay in seconds.
-func parseResults(text []byte, retryAfter int64) (map[string]result, error) {
+func parseResults(text []byte) (map[string]result, error) {
 	if len(text) > resultsBytesMax {
 		return nil, fmt.Errorf("the response to a batch has more than %d bytes", resultsBytesMax)
 	}
@@ -183,7 +182,7 @@ func parseResults(text []byte, retryAfter int64) (map[string]result, error) {
 			}
 			continue
 		}
-		seconds := retryAfter
+		seconds := int64(-1)
 		if asked, err := strconv.ParseFloat(string(r.RetryAfterSeconds), 64); err == nil && !math.IsNaN(asked) {
 			seconds = int64(math.Ceil(min(max(asked, 0), limits.RaisedRetentionMax.Seconds())))
 		}

@@ -71,6 +71,7 @@ type canaries struct {
 // run sends test pushes (canaries) whenever the subscription is stuck, until the subscription stops.
 func (c *canaries) run() {
 	for ep := c.runner.ep; ; {
+		c.d.resolveLimit(c.runner) // a worker that waits for a slot would not see its group's limit rise
 		stuck, healthy, next := ep.stuck(c.d.stuckAfter)
 		if stuck {
 			c.step(healthy)
@@ -170,6 +171,16 @@ func (c *canaries) send(m *candidate) bool {
 	c.runner.ep.canarySent()
 	l.start(reply.Deliveries[0], reply.Bare, t, time.Now())
 	return true
+}
+
+// resolveLimit updates the concurrency limit of a subscription to one topic.
+func (d *Dispatcher) resolveLimit(f *runner) {
+	d.mu.Lock()
+	l := f.workers[f.sub.Topic]
+	d.mu.Unlock()
+	if l != nil {
+		l.resolve()
+	}
 }
 
 func (d *Dispatcher) workersOf(f *runner) []*topicWorker {

@@ -19,6 +19,10 @@ type cellBackend interface {
 	// Holds reports whether this cell takes or stores messages of a topic. IsHome is true in exactly one such cell.
 	Holds(topic string) bool
 	IsHome(topic string) bool
+	// IsRoot is true in the cell that stores the subscriptions. The others have copies.
+	IsRoot() bool
+	// ProposeAll applies a management command in all cells of its topic.
+	ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	// QueryAll merges the answers of all cells.
 	QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error)
 	// AskOtherLeaders is AskLeader for each other cell. It returns the answers that arrived, and an error if one is missing.
@@ -46,7 +50,12 @@ type singleCell struct{ backend Backend }
 
 func (singleCell) Holds(string) bool             { return true }
 func (singleCell) IsHome(string) bool            { return true }
+func (singleCell) IsRoot() bool                  { return true }
 func (singleCell) OtherNodes() []raft.NodeStatus { return nil }
+
+func (c singleCell) ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	return c.backend.Propose(ctx, p)
+}
 
 func (c singleCell) QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error) {
 	return c.backend.Query(ctx, q)
@@ -60,8 +69,12 @@ func (singleCell) CheckGroup(context.Context, string, string, *engine.GroupSetti
 
 func (singleCell) CreateGroups(context.Context, string, string, bool) error { return nil }
 
-// allCells is a Backend whose queries cover all cells.
+// allCells is a Backend whose commands and queries cover all cells.
 type allCells struct{ Backend }
+
+func (b allCells) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	return cellsOf(b.Backend).ProposeAll(ctx, p)
+}
 
 func (b allCells) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
 	return cellsOf(b.Backend).QueryAll(ctx, q)

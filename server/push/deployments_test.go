@@ -210,7 +210,7 @@ func testLaneWithOutdatedPlan(t *testing.T, r *rig) {
 		revision = r.node.Status().AppliedIndex
 		r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: e.URL, DeploymentID: deployment})
 	}
-	l := &topicWorker{d: r.d, runner: &runner{sub: &Subscription{Group: "g"}}, topic: "orders", ctx: t.Context()}
+	l := &topicWorker{d: r.d, runner: &runner{sub: &target{Group: "g"}}, topic: "orders", ctx: t.Context()}
 	for _, claimed := range [][]string{{"blue"}, {"blue", "deleted"}, {"blue", "red"}} {
 		l.settings.Store(&groupSettings{rest: true, claimed: claimed, revision: revision})
 		if err := l.ensure(); err != nil {

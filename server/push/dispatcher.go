@@ -112,7 +112,7 @@ type Dispatcher struct {
 }
 
 type runner struct {
-	sub     *Subscription
+	sub     *target
 	ep      *endpoint
 	http    *requester
 	workers map[string]*topicWorker
@@ -124,6 +124,8 @@ type runner struct {
 	claiming sync.RWMutex
 	// overLimit is set while some of the subscription's topics have no worker because the node is at workersMax.
 	overLimit atomic.Bool
+	// refusedSize is the size of a payload that got a 413 and was then received by ID, or 0. Payloads from that size are pushed by ID.
+	refusedSize atomic.Int64
 }
 
 // New returns a Dispatcher, which pushes nothing until Start is called.
@@ -161,6 +163,7 @@ func (d *Dispatcher) Start() {
 	ctx, cancel := context.WithCancel(d.life)
 	d.stop = cancel
 	d.loop.Go(func() { d.run(ctx) })
+	d.loop.Go(func() { d.deleteRetired(ctx) })
 }
 
 // Drain stops receiving messages and waits for the requests in progress. When ctx ends it aborts them and leaves their leases to expire.
@@ -314,8 +317,8 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 }
 
 func (d *Dispatcher) newRunner(s *Subscription) *runner {
-	f := &runner{sub: s, ep: newEndpoint(s, &d.pool), workers: make(map[string]*topicWorker)}
-	f.http = newRequester(s, d.guard, f.ep.maxLimit)
+	f := &runner{sub: s.target(), http: newRequester(s, d.guard, requestsMax), workers: make(map[string]*topicWorker)}
+	f.ep = newEndpoint(f.sub, &d.pool)
 	f.ctx, f.cancel = context.WithCancel(d.life)
 	d.loop.Go((&canaries{d: d, runner: f}).run)
 	return f

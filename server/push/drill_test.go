@@ -539,7 +539,7 @@ func TestHandlerOutlastsItsRequest(t *testing.T) {
 	d, code := r.receiveID("routed", "g", p.id())
 	p.reply(504)
 	r.settled()
-	if code != errs.OK || !r.d.settle("routed", &Subscription{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
+	if code != errs.OK || !r.d.settle("routed", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
 		t.Errorf("the lease that the handler took over is gone, %v", code)
 	}
 	// Where nobody holds on to it, the message comes again after its time.
@@ -909,13 +909,8 @@ func TestPark(t *testing.T) {
 	if g := r.group("order-new", "g"); g.Settings.Park || g.Settings.ParkedRetention != 0 || g.Settings.MaxDeliveries != 2 {
 		t.Errorf("the group's settings are %+v", g.Settings)
 	}
-	for _, bad := range []wire.Subscription{
-		{Topic: "t", ConsumerGroup: "g", URL: app.URL, Park: true},
-		{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(2), ParkedRetentionSeconds: n64(5)},
-		{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(2), Park: true, ParkedRetentionSeconds: n64(0)},
-	} {
-		if _, err := r.CreateSubscription(t.Context(), bad, false); err == nil {
-			t.Errorf("%+v was accepted", bad)
-		}
+	w.ParkedRetentionSeconds = n64(0)
+	if _, err := r.CreateSubscription(t.Context(), w, false); err == nil {
+		t.Errorf("%+v was accepted", w)
 	}
 }

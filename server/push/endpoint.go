@@ -1,11 +1,14 @@
 package push
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
+
+	"tercet.dev/tercet/internal/settings"
 )
 
 // Concurrency limits. A subscription starts with startLimit slots for requests. The limit rises while its endpoint responds, and falls when
@@ -99,7 +102,6 @@ type endpoint struct {
 	pool *pool
 	// probeMax is the longest pause between two probe requests of an open circuit breaker.
 	probeMax time.Duration
-	maxLimit int
 	paused   bool
 
 	// inPool is set while the endpoint is queued for a slot of the shared concurrency pool. The pool's mutex guards it.
@@ -107,6 +109,7 @@ type endpoint struct {
 
 	mu       sync.Mutex
 	limit    float64
+	maxLimit int
 	inflight int
 	// stalled counts the running requests that are no longer expected to succeed. They do not count against the concurrency limit.
 	stalled int
@@ -143,15 +146,28 @@ type endpoint struct {
 	health                      health
 }
 
-func newEndpoint(s *Subscription, p *pool) *endpoint {
-	e := &endpoint{pool: p, probeMax: max(probeMin, time.Duration(s.RetryAfter)*time.Second), maxLimit: requestsMax, paused: s.Paused, changed: make(chan struct{}), turns: make(chan struct{}, 1)}
-	if s.MaxConcurrency > 0 && s.Topic[len(s.Topic)-1] != '*' {
-		e.maxLimit = int(min(int64(e.maxLimit), s.MaxConcurrency))
-	}
+func newEndpoint(s *target, p *pool) *endpoint {
+	e := &endpoint{pool: p, probeMax: max(probeMin, time.Duration(s.RetryAfter)*time.Second), limit: startLimit, maxLimit: requestsMax, paused: s.Paused, changed: make(chan struct{}), turns: make(chan struct{}, 1)}
 	e.canary.wake = make(chan struct{}, 1)
-	e.limit = float64(min(startLimit, e.maxLimit))
 	e.opened, e.open = context.WithCancel(context.Background())
+	e.bound(s, s.effectiveIn(nil))
 	return e
+}
+
+// bound caps the concurrency limit at maxConcurrency. That applies per topic, so it does not cap a prefix.
+func (e *endpoint) bound(s *target, effective settings.Effective) {
+	most := min(cmp.Or(effective.MaxConcurrency, requestsMax), requestsMax)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if most == e.maxLimit || s.Topic[len(s.Topic)-1] == '*' {
+		return
+	}
+	if !e.slowStartOver {
+		e.limit = max(e.limit, startLimit)
+	}
+	e.maxLimit, e.limit = most, min(e.limit, float64(most))
+	e.admitWaitersLocked()
+	e.notifyLocked()
 }
 
 // notifyLocked wakes the waiting workers, unless the circuit breaker is closed and no concurrency slot is free. There can be thousands of
@@ -371,7 +387,7 @@ func (t *ticket) stall(reason string) bool {
 	e, now := t.e, time.Now()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if t.over {
+	if t.over || t.stalled {
 		return false
 	}
 	t.dropCanaryLocked()

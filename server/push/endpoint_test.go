@@ -15,7 +15,7 @@ func testEndpoint(s Subscription) *endpoint {
 	if s.RetryAfter == 0 {
 		s.RetryAfter = 60
 	}
-	return newEndpoint(&s, &pool{free: poolMax})
+	return newEndpoint(s.target(), &pool{free: poolMax})
 }
 
 // acquire waits for a place and gives up the position when ctx ends first.
@@ -337,7 +337,7 @@ func TestBreakerHoldsBack(t *testing.T) {
 func TestPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pool{free: 3}
-		greedy, modest := newEndpoint(&Subscription{Topic: "a", RetryAfter: 1}, p), newEndpoint(&Subscription{Topic: "b", RetryAfter: 1}, p)
+		greedy, modest := newEndpoint(&target{Topic: "a", RetryAfter: 1}, p), newEndpoint(&target{Topic: "b", RetryAfter: 1}, p)
 		var waiting atomic.Int32
 		for range startLimit {
 			go func() {
@@ -393,10 +393,10 @@ func TestProbeThatTakesLong(t *testing.T) {
 				t.Fatal(turn, err)
 			}
 			d := &Dispatcher{backend: granted{left: func() time.Duration { return left }}}
-			p := &push{d: d, runner: &runner{sub: &Subscription{Lease: 60}}, worker: new(topicWorker), ticket: e.enter(true), begun: time.Now()}
+			p := &push{d: d, runner: &runner{sub: &target{Lease: 60}}, worker: new(topicWorker), ticket: e.enter(true), begun: time.Now()}
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			go p.watchForStall(ctx)
+			go p.watchForStall(ctx, false)
 			synctest.Wait()
 			if s := e.snapshot(); s.breaker != want {
 				t.Errorf("with %v left of the lease (0: acknowledged) the breaker is %s, want %s", left, s.breaker, want)
@@ -407,7 +407,7 @@ func TestProbeThatTakesLong(t *testing.T) {
 
 // A probe is judged by its own answer: that an older request stalls or fails meanwhile says nothing of it.
 func TestProbeAmongOldRequests(t *testing.T) {
-	e := newEndpoint(&Subscription{Topic: "a", RetryAfter: 1}, &pool{free: poolMax})
+	e := newEndpoint(&target{Topic: "a", RetryAfter: 1}, &pool{free: poolMax})
 	failed, old, probe := e.enter(false), e.enter(false), e.enter(true)
 	if failed.end() {
 		t.Error("an overload is no news though the breaker is closed")

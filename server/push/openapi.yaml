@@ -16,7 +16,7 @@ paths:
       operationId: createSubscription
       summary: Creates the subscription of a topic, group and deployment, or replaces it.
       description: >-
-        In force once the response arrives. Its groups start at the beginning of their topics. A new subscription gets a signing secret,
+        In force once the response arrives. A new subscription gets a signing secret,
         which only this response shows. A token needs the scopes admin and receive for the topics.
       parameters:
         - {name: dryRun, in: query, schema: {type: boolean}, description: Report the change (200) without making it.}
@@ -55,6 +55,33 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Subscription"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/subscriptions/{id}/retire:
+    parameters: [{$ref: "#/components/parameters/subscription"}]
+    post:
+      tags: [subscriptions]
+      operationId: retireSubscription
+      summary: Deletes a subscription once its deployment has no messages left. Creating it again cancels that.
+      responses:
+        "204": {description: The subscription is retiring.}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/subscriptions/{id}/drain:
+    parameters: [{$ref: "#/components/parameters/subscription"}]
+    get:
+      tags: [subscriptions]
+      operationId: drainSubscription
+      summary: The messages that one subscription has not finished.
+      responses:
+        "200": {description: The remaining messages per group., content: {application/json: {schema: {$ref: "#/components/schemas/DeploymentDrain"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/deployments:
+    get:
+      tags: [subscriptions]
+      operationId: listDeployments
+      summary: The remaining messages of each deployment that has a subscription.
+      description: Covers only topics in the token's scopes. An entry with an empty deploymentId has the messages that no subscription of their group takes.
+      responses:
+        "200": {description: The deployments by ID., content: {application/json: {schema: {$ref: "#/components/schemas/Deployments"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/deployments/{deployment}/drain:
     parameters:
       - {name: deployment, in: path, required: true, schema: {type: string}}
@@ -83,6 +110,8 @@ components:
         deploymentId: {type: string, description: Only messages of this deployment.}
         type: {type: string, enum: [queue/v2beta, queue/v1beta], default: queue/v2beta}
         retryAfterSeconds: {type: integer, minimum: 1, maximum: 604800, default: 60}
+        retryAfterMaxSeconds: {type: integer, minimum: 1, maximum: 604800, description: "Makes the retry delay double from retryAfterSeconds up to this value, with jitter."}
+        start: {type: string, writeOnly: true, enum: [beginning, end], default: beginning, description: Where the groups that this request creates begin.}
         inlineBytesMax: {type: integer, minimum: 0, maximum: 262144, default: 262144}
         batchSize: {type: integer, minimum: 1, maximum: 100, description: "Makes each request a CloudEvents batch of at most this many messages, which its response settles."}
         leaseSeconds: {type: integer, minimum: 30, maximum: 3600, default: 60}
@@ -99,6 +128,8 @@ components:
         createdAt: {type: string, format: date-time, readOnly: true}
         changedAt: {type: string, format: date-time, readOnly: true}
         revision: {type: integer, readOnly: true}
+        retiring: {type: boolean, readOnly: true}
+        effective: {$ref: "#/components/schemas/GroupSettings"}
         state: {$ref: "#/components/schemas/SubscriptionState"}
     SubscriptionState:
       type: object
@@ -139,12 +170,18 @@ components:
       properties:
         secret: {type: string}
         overlapSeconds: {type: integer, minimum: 0, maximum: 2592000, default: 86400}
+    Deployments:
+      type: object
+      required: [deployments]
+      properties:
+        deployments: {type: array, items: {$ref: "#/components/schemas/DeploymentDrain"}}
     DeploymentDrain:
       type: object
       required: [deploymentId, drained, groups]
       properties:
         deploymentId: {type: string}
         drained: {type: boolean}
+        retiring: {type: boolean}
         groups: {type: array, items: {$ref: "#/components/schemas/DrainGroup"}}
     DrainGroup:
       type: object
@@ -156,3 +193,4 @@ components:
         delayed: {type: integer}
         ready: {type: integer}
         unsettled: {type: integer}
+        parked: {type: integer}

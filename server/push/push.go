@@ -54,11 +54,19 @@ func (p *push) run() {
 	}
 	a := p.send()
 	p.d.metrics.observe(a)
-	delay, failure := max(time.Duration(sub.RetryAfter)*time.Second, a.pause), a.reason
+	var refused int
+	if size := len(p.delivery.Body); a.tooLarge && !p.routing && p.extend() && p.route() {
+		refused, a = size, p.send()
+		p.d.metrics.observe(a)
+	}
+	delay, failure := max(sub.retryDelay(attempts(&p.delivery), p.delivery.Receipt.Offset), a.pause), a.reason
 	// After a successful push without a body, release the message in case the handler never fetched it. If the handler did fetch it with a
 	// receive by ID, the push's receipt is stale and the release has no effect.
 	if failure == "" && p.routing && p.release(p.delivery.Receipt, delay, notReceived) {
 		failure = notReceived
+	}
+	if refused > 0 && failure == "" {
+		p.runner.refusedSize.Store(int64(refused))
 	}
 	p.ticket.finish(a, failure)
 	if a.noResponse && p.handlerRunning() {
@@ -73,7 +81,7 @@ func (p *push) run() {
 			}
 		}
 	}
-	if a.sdkSucceeded && (sub.MaxConcurrency > 0 || sub.KeyConcurrency > 0) {
+	if a.sdkSucceeded {
 		p.releaseIfPostponed()
 	}
 }
@@ -84,6 +92,9 @@ const notReceived = "responded without receiving the message by ID"
 // releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
 // would occupy a concurrency slot while no handler is running.
 func (p *push) releaseIfPostponed() {
+	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 {
+		return
+	}
 	if r, left, ok := p.currentLease(); ok {
 		// Commands take whole seconds. Round up, so that the message is not delivered early.
 		p.release(r, left+time.Second-time.Millisecond, "the handler asked for a later delivery")
@@ -204,13 +215,18 @@ func (p *push) load() bool {
 			return false
 		}
 	}
-	size := int64(len(p.delivery.Body))
+	size, refused := int64(len(p.delivery.Body)), p.runner.refusedSize.Load()
 	// Push only the ID of an empty message, because frameworks may report an empty body as missing and the SDK rejects an inline push
 	// without a body.
-	if sub.Type == wire.PushV2Beta && p.delivery.Large == nil && size > 0 && size <= sub.InlineMax && p.reserveBudget(size) {
+	if sub.Type == wire.PushV2Beta && p.delivery.Large == nil && size > 0 && size <= sub.InlineMax && (refused == 0 || size < refused) && p.reserveBudget(size) {
 		// If this node was partitioned while the push was queued, the lease may have expired and gone to another node.
 		return time.Now().Before(p.until)
 	}
+	return p.route()
+}
+
+// route makes the push routing-only, and reports whether it still holds the lease.
+func (p *push) route() bool {
 	p.routing = true
 	p.delivery.Body = nil
 	p.runner.claiming.RLock()
@@ -267,7 +283,8 @@ func (p *push) send() outcome {
 	if err != nil {
 		return classifyError(err)
 	}
-	defer time.AfterFunc(e.until.Sub(now)-stallCheckLead, func() { p.watchForStall(ctx) }).Stop()
+	routing := p.routing // the watcher may outlive this request
+	defer time.AfterFunc(e.until.Sub(now)-stallCheckLead, func() { p.watchForStall(ctx, routing) }).Stop()
 	p.runner.http.begun.Store(p, now)
 	defer p.runner.http.begun.Delete(p)
 	d.metrics.inflight.Inc()
@@ -284,7 +301,7 @@ const stallCheckLead = time.Second
 
 // watchForStall marks the request as stalled, which frees its concurrency slot, once no handler is working on the message. That is when the
 // lease is about to expire without an extension, or a message pushed without its body was never fetched. The request itself keeps running.
-func (p *push) watchForStall(ctx context.Context) {
+func (p *push) watchForStall(ctx context.Context, routing bool) {
 	for {
 		a, err := p.queryLease()
 		left := p.lease() / 3 // time until the next check, if the query fails
@@ -298,7 +315,7 @@ func (p *push) watchForStall(ctx context.Context) {
 			}
 			l := a.Story.Groups[0]
 			left = time.Duration(l.LeasedUntil-a.Story.VisibleAt)*time.Millisecond - stallCheckLead
-			if left <= 0 || l.Count != p.delivery.Count || p.routing && a.Next == p.delivery.Receipt.Epoch {
+			if left <= 0 || l.Count != p.delivery.Count || routing && a.Next == p.delivery.Receipt.Epoch {
 				break
 			}
 			if left > extensionSlack {
@@ -346,13 +363,13 @@ func (p *push) settle(s engine.Settle) bool {
 	return p.d.settle(p.topic, p.runner.sub, p.delivery.Receipt, s)
 }
 
-func (d *Dispatcher) settle(topic string, sub *Subscription, receipt engine.Receipt, s engine.Settle) bool {
+func (d *Dispatcher) settle(topic string, sub *target, receipt engine.Receipt, s engine.Settle) bool {
 	code, err := d.change(topic, sub, receipt, s)
 	return err == nil && code == errs.OK
 }
 
 // change proposes the acknowledgement, extension or release s for one lease. An error means that the outcome is unknown.
-func (d *Dispatcher) change(topic string, sub *Subscription, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
+func (d *Dispatcher) change(topic string, sub *target, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
 	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []engine.Receipt{receipt}
 	// Do not use the dispatcher's context: results must still be recorded while the node shuts down.
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)

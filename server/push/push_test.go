@@ -260,7 +260,7 @@ func TestRoutingOnly(t *testing.T) {
 				t.Errorf("a second receive by id: %v", code)
 			}
 			app.none()
-			if ok := r.d.settle("orders", &Subscription{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}); !ok {
+			if ok := r.d.settle("orders", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}); !ok {
 				t.Error("the acknowledgement was refused")
 			}
 			p.reply(200)
@@ -635,7 +635,7 @@ func TestRoutingOnlyFailed(t *testing.T) {
 	// What the handler settled before it failed stays settled.
 	p := app.next()
 	d, code := r.receiveID("orders", "g", id)
-	if code != errs.OK || !r.d.settle("orders", &Subscription{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
+	if code != errs.OK || !r.d.settle("orders", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
 		t.Fatalf("receive by id: %v", code)
 	}
 	p.reply(500)
@@ -651,7 +651,7 @@ func TestRoutingOnlyAnswered(t *testing.T) {
 	id := r.publish("orders", "m")
 	settle := func(d engine.Delivery, s engine.Settle) {
 		t.Helper()
-		if !r.d.settle("orders", &Subscription{Group: "g"}, d.Receipt, s) {
+		if !r.d.settle("orders", &target{Group: "g"}, d.Receipt, s) {
 			t.Error("the lease is gone")
 		}
 	}
@@ -707,7 +707,7 @@ func TestRedriven(t *testing.T) {
 			}
 			r.ack(p)
 		} else if d, code := r.receiveID("orders", "g", p.id()); code != errs.OK || d.Count != 2 || string(d.Body) != body ||
-			!r.d.settle("orders", &Subscription{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
+			!r.d.settle("orders", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
 			t.Errorf("receive by id: %v, count %d, %q", code, d.Count, d.Body)
 		}
 		p.reply(200)

@@ -50,7 +50,7 @@ var unprefixedHeaders = map[string]string{
 
 // event holds the data from which a push request is built.
 type event struct {
-	sub    *Subscription
+	sub    *target
 	url    *url.URL
 	topic  string
 	region string
@@ -169,6 +169,8 @@ type outcome struct {
 	noResponse bool
 	// unreachable is set if no connection could be made, so that the message played no part in the failure.
 	unreachable bool
+	// tooLarge is set for a 413.
+	tooLarge bool
 	// sdkSucceeded is set if the SDK sent its success response. It has then either acknowledged the message, or extended the lease to delay the
 	// next delivery.
 	sdkSucceeded bool
@@ -203,7 +205,7 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 			_, readErr = io.Copy(io.Discard, io.LimitReader(res.Body, responseBytesMax-responseHeadBytes))
 		}
 	}
-	a := outcome{kind: strconv.Itoa(res.StatusCode/100) + "xx"}
+	a := outcome{kind: strconv.Itoa(res.StatusCode/100) + "xx", tooLarge: res.StatusCode == http.StatusRequestEntityTooLarge}
 	switch code := res.StatusCode; {
 	case code >= 200 && code < 300:
 		// A read error does not matter here: the status has arrived, and the lease decides the outcome.

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -64,6 +65,9 @@ func (d *Dispatcher) Extension() server.Extension {
 		route("GET", "/v1/subscriptions/{id}", d.serveGet),
 		route("DELETE", "/v1/subscriptions/{id}", d.serveDelete),
 		route("POST", "/v1/subscriptions/{id}/secret", d.serveRotate),
+		route("POST", "/v1/subscriptions/{id}/retire", d.serveRetire),
+		route("GET", "/v1/subscriptions/{id}/drain", d.serveSubscriptionDrain),
+		route("GET", "/v1/deployments", d.serveDeployments),
 		route("GET", "/v1/deployments/{deployment}/drain", d.serveDrain),
 	}}
 }
@@ -147,12 +151,26 @@ func (d *Dispatcher) serveGet(c *server.Call) (int, any, error) {
 	return http.StatusOK, settings.Subscription(&out), nil
 }
 
-func (d *Dispatcher) serveDelete(c *server.Call) (int, any, error) {
+// named returns the subscription in a request's path, if the client has access to its topics.
+func (d *Dispatcher) named(c *server.Call, access server.Access) (*Subscription, error) {
 	s, err := d.find(c.Context(), c.Param("id"))
+	if err != nil {
+		return nil, err
+	}
+	return s, c.Allows(access, s.Topic)
+}
+
+func (d *Dispatcher) serveRetire(c *server.Call) (int, any, error) {
+	s, err := d.named(c, server.Admin)
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := c.Allows(server.Admin, s.Topic); err != nil {
+	return http.StatusNoContent, nil, d.retire(c.Context(), s)
+}
+
+func (d *Dispatcher) serveDelete(c *server.Call) (int, any, error) {
+	s, err := d.named(c, server.Admin)
+	if err != nil {
 		return 0, nil, err
 	}
 	return http.StatusNoContent, nil, d.Delete(c.Context(), s.ID)
@@ -163,11 +181,8 @@ func (d *Dispatcher) serveRotate(c *server.Call) (int, any, error) {
 	if err := c.Decode(&r); err != nil {
 		return 0, nil, err
 	}
-	s, err := d.find(c.Context(), c.Param("id"))
+	s, err := d.named(c, server.Admin)
 	if err != nil {
-		return 0, nil, err
-	}
-	if err := c.Allows(server.Admin, s.Topic); err != nil {
 		return 0, nil, err
 	}
 	out, err := d.Rotate(c.Context(), s.ID, r)
@@ -188,6 +203,24 @@ func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {
 		}
 	}
 	return http.StatusOK, out, nil
+}
+
+func (d *Dispatcher) serveSubscriptionDrain(c *server.Call) (int, any, error) {
+	s, err := d.named(c, readAccess)
+	if err != nil {
+		return 0, nil, err
+	}
+	v, err := d.survey(c.Context(), func(other *Subscription) bool { return other.Group == s.Group })
+	if err != nil {
+		return 0, nil, err
+	}
+	out, err := v.count(c.Context(), s.Deployment, v.groupsOf(s))
+	return http.StatusOK, out, err
+}
+
+func (d *Dispatcher) serveDeployments(c *server.Call) (int, any, error) {
+	out, err := d.deployments(c.Context(), func(topic string) bool { return c.Allows(readAccess, topic) == nil })
+	return http.StatusOK, out, err
 }
 
 // stateSubject names the request with which other nodes ask the leader for subscription states.
@@ -262,7 +295,7 @@ func (d *Dispatcher) answerStates(question []byte) ([]byte, error) {
 	for i := range of {
 		if q := &of[i]; q.ChangedAt == "" {
 			q.State = d.State(q.ID, q.Revision)
-		} else if f := d.runnerOf(q.ID); f != nil && f.sub.toWire().ChangedAt == q.ChangedAt {
+		} else if f := d.runnerOf(q.ID); f != nil && request.FormatTime(f.sub.ChangedAt) == q.ChangedAt {
 			q.State = d.stateOf(f)
 		}
 	}

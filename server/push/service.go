@@ -9,7 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -19,11 +19,14 @@ import (
 const writeAttempts = 8
 
 // Create creates or replaces the subscription of a topic, group and deployment; created reports which. When it returns, the groups exist,
-// starting at the beginning of their topics, and every later publish will be pushed. With dryRun it only reports what would change.
+// starting at w.Start, and every later publish will be pushed. With dryRun it only reports what would change.
 func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bool) (out wire.Subscription, created, changed bool, err error) {
 	s, err := fromWire(w, d.guard)
 	if err == nil {
 		err = d.checkBatchLevel(s)
+	}
+	if err == nil && s.RetryAfterMax > 0 {
+		err = d.needLevel(feature.Level6, "retryAfterMaxSeconds")
 	}
 	if err != nil {
 		return out, false, false, err
@@ -53,8 +56,8 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			next.Secrets = []Secret{{Text: secret}}
 		}
 		for _, setting := range settings.Subscriptions().Nonzero(s) {
-			if d.backend.Status().Level < setting.Level {
-				return out, false, false, errs.New(errs.Unsupported, "%s needs feature level %d: upgrade all nodes, then run tercet cluster finalize", setting.Name, setting.Level)
+			if err := d.needLevel(setting.Level, setting.Name); err != nil {
+				return out, false, false, err
 			}
 		}
 		if err := d.checkGroups(ctx, s); err != nil {
@@ -62,6 +65,11 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 		}
 		if dryRun {
 			return next.toWire(), old == nil, true, nil
+		}
+		if w.Start == "end" && old == nil {
+			if err := createGroupsAtEnd(ctx, allCells{d.backend}, s); err != nil {
+				return out, false, false, err
+			}
 		}
 		switch err := d.store(ctx, &next, revision); errs.CodeOf(err) {
 		case errs.OK:
@@ -75,6 +83,25 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 		}
 	}
 	return out, false, false, errs.New(errs.Conflict, "the subscription is being changed concurrently")
+}
+
+func (d *Dispatcher) needLevel(level uint32, what string) error {
+	if d.backend.Status().Level >= level {
+		return nil
+	}
+	return errs.New(errs.Unsupported, "%s needs feature level %d: upgrade all nodes, then run tercet cluster finalize", what, level)
+}
+
+// createGroupsAtEnd creates a subscription's missing groups at the ends of their topics.
+func createGroupsAtEnd(ctx context.Context, b Backend, s *Subscription) error {
+	names, err := matches(ctx, b, s.Topic)
+	if err != nil {
+		return err
+	}
+	return concurrently(ctx, names, func(ctx context.Context, topic string) error {
+		_, err := apply(ctx, b, &engine.GroupSet{Topic: topic, Group: s.Group, Create: true, Start: engine.Start{Kind: engine.StartEnd}})
+		return err
+	})
 }
 
 // uncancelable returns a context that keeps ctx's deadline but ignores its cancellation. A multi-step change must finish even if the client
@@ -240,6 +267,13 @@ func (d *Dispatcher) Get(ctx context.Context, id string) (wire.Subscription, err
 	}
 	w := s.toWire()
 	w.State = d.State(s.ID, s.Revision)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if g, _ := groupOf(ctx, allCells{d.backend}, groupKey{s.Topic, s.Group}); g != nil { // the rest is useful without it
+		w.Effective = new(wire.GroupSettings)
+		settings.Groups.Copy(w.Effective, new(s.target().effectiveIn(g).Group))
+		w.Effective.ExcludeDeployments = append([]string{}, w.Effective.ExcludeDeployments...) // never null in JSON
+	}
 	return w, nil
 }
 
@@ -260,7 +294,12 @@ func (d *Dispatcher) Delete(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := apply(ctx, d.backend, &engine.Document{Table: Table, Key: id, Delete: true}); err != nil {
+	return d.delete(ctx, gone, 0)
+}
+
+// delete deletes a subscription if it has the given revision (0: any).
+func (d *Dispatcher) delete(ctx context.Context, gone *Subscription, revision uint64) error {
+	if _, err := apply(ctx, d.backend, &engine.Document{Table: Table, Key: gone.ID, Delete: true, IfRevision: revision}); err != nil {
 		return err
 	}
 	if err := d.configure(ctx, gone, removed); err != nil {
@@ -314,76 +353,6 @@ func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret)
 	return out, errs.New(errs.Conflict, "the subscription is being changed concurrently")
 }
 
-// Drained reports how many of a deployment's messages its subscriptions have not finished, by group.
-func (d *Dispatcher) Drained(ctx context.Context, deployment string) (wire.DeploymentDrain, error) {
-	out := wire.DeploymentDrain{DeploymentID: deployment, Drained: true, Groups: []wire.DrainGroup{}}
-	if !request.ValidName(deployment) {
-		return out, errs.New(errs.InvalidName, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
-	}
-	subs, err := list(ctx, d.backend)
-	if err != nil {
-		return out, err
-	}
-	subs = slices.DeleteFunc(subs, func(s *Subscription) bool { return s.Deployment != deployment })
-	if len(subs) == 0 {
-		return out, errs.New(errs.NotFound, "no subscription has the deployment %q", deployment)
-	}
-	known, err := matchingTopics(ctx, allCells{d.backend}, subs)
-	if err != nil {
-		return out, err
-	}
-	if len(known) > 0 {
-		// A list of topics leaves out the cells that are down, whose messages would then count as finished.
-		if _, err := d.cells().AskOtherLeaders(ctx, stateSubject, []byte("[]")); err != nil {
-			return out, err
-		}
-	}
-	p := makePlan(subs, known)
-	for _, s := range subs {
-		for _, topic := range p.topics[s.ID] {
-			// Count delayed messages first, so that one that becomes visible meanwhile is counted twice instead of missed.
-			left := wire.DrainGroup{SubscriptionID: s.ID, Topic: topic, ConsumerGroup: s.Group}
-			if left.Delayed, err = d.delayed(ctx, topic, deployment); err != nil {
-				return out, err
-			}
-			a, err := d.cells().QueryAll(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: s.Group, Deployment: deployment, Max: 1})
-			if err != nil && !missing(err) {
-				return out, err
-			}
-			if len(a.Groups) > 0 {
-				left.Ready, left.Unsettled = a.Groups[0].Ready, uint64(a.Groups[0].Unsettled)
-			}
-			if left.Delayed+left.Ready+left.Unsettled > 0 {
-				out.Drained = false
-				out.Groups = append(out.Groups, left)
-			}
-		}
-	}
-	slices.SortFunc(out.Groups, func(a, b wire.DrainGroup) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.ConsumerGroup, b.ConsumerGroup))
-	})
-	return out, nil
-}
-
-// delayed counts the messages of a deployment in a topic that are not visible yet.
-func (d *Dispatcher) delayed(ctx context.Context, topic, deployment string) (n uint64, err error) {
-	for q := (engine.Query{Kind: engine.QueryDelayedOf, Topic: topic, Deployment: deployment}); ; {
-		a, err := d.cells().QueryAll(ctx, q)
-		if errs.CodeOf(err) == errs.TopicNotFound {
-			return 0, nil
-		}
-		if err != nil {
-			return 0, err
-		}
-		for _, t := range a.Topics {
-			n += t.Delayed
-		}
-		if q.From = a.Next; q.From == 0 {
-			return n, nil
-		}
-	}
-}
-
 // State returns the state of a subscription's revision, or nil if this node is not pushing it.
 func (d *Dispatcher) State(id string, revision uint64) *wire.SubscriptionState {
 	if f := d.runnerOf(id); f != nil && f.sub.Revision == revision {
@@ -399,6 +368,7 @@ func (d *Dispatcher) runnerOf(id string) *runner {
 }
 
 func (d *Dispatcher) stateOf(f *runner) *wire.SubscriptionState {
+	d.resolveLimit(f)
 	// A spread topic is counted by one of its cells.
 	homes := slices.DeleteFunc(d.workersOf(f), func(l *topicWorker) bool { return !d.cells().IsHome(l.topic) })
 	s, reason := d.snapshotOf(f)

@@ -52,6 +52,7 @@ type Subscription struct {
 	Deployment        string   `json:"deployment,omitempty"`
 	Type              string   `json:"type"`
 	RetryAfter        int64    `json:"retryAfter"`
+	RetryAfterMax     int64    `json:"retryAfterMax,omitempty"`
 	InitialDelay      int64    `json:"initialDelay,omitempty"`
 	MaxConcurrency    int64    `json:"maxConcurrency,omitempty"`
 	Ordered           bool     `json:"ordered,omitempty"`
@@ -65,6 +66,7 @@ type Subscription struct {
 	Lease             int64    `json:"lease"`
 	Timeout           int64    `json:"timeout"`
 	Paused            bool     `json:"paused,omitempty"`
+	Retiring          bool     `json:"retiring,omitempty"`
 	Source            string   `json:"source,omitempty"`
 	Secrets           []Secret `json:"secrets"`
 	BearerToken       string   `json:"bearerToken,omitempty"`
@@ -152,6 +154,10 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 		problem("url: %v", err)
 	}
 	s.RetryAfter = number("retryAfterSeconds", w.RetryAfterSeconds, retryAfterDefault, 1, retryAfterMax)
+	s.RetryAfterMax = number("retryAfterMaxSeconds", w.RetryAfterMaxSeconds, 0, s.RetryAfter, retryAfterMax)
+	if w.Start != "" && w.Start != "beginning" && w.Start != "end" {
+		problem("start must be beginning or end")
+	}
 	for _, setting := range settings.Subscriptions() {
 		if err := setting.CheckSubscription(w); err != nil {
 			problem("%v", err)
@@ -159,12 +165,6 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	}
 	if settings.Subscriptions().Copy(s, w); s.Ordered && s.KeyConcurrency > 1 {
 		problem("an ordered subscription has one message per key in flight, so keyConcurrency can only be 1")
-	}
-	if s.Park && w.MaxDeliveries == nil {
-		problem("park needs maxDeliveries")
-	}
-	if !s.Park && w.ParkedRetentionSeconds != nil {
-		problem("parkedRetentionSeconds needs park")
 	}
 	s.InlineMax = number("inlineBytesMax", w.InlineBytesMax, inlineBytesMax, 0, inlineBytesMax)
 	s.BatchSize = number("batchSize", w.BatchSize, 0, 1, batchSizeMax)
@@ -202,11 +202,14 @@ func (s *Subscription) toWire() wire.Subscription {
 	w := wire.Subscription{
 		ID: s.ID, Topic: s.Topic, ConsumerGroup: s.Group, URL: s.URL, DeploymentID: s.Deployment, Type: s.Type,
 		RetryAfterSeconds: new(s.RetryAfter), InlineBytesMax: new(s.InlineMax),
-		LeaseSeconds: new(s.Lease), TimeoutSeconds: new(s.Timeout), Paused: s.Paused, Source: s.Source,
+		LeaseSeconds: new(s.Lease), TimeoutSeconds: new(s.Timeout), Paused: s.Paused, Retiring: s.Retiring, Source: s.Source,
 		ClientCertificate: s.ClientCertificate, CACertificate: s.CACertificate, HasBearerToken: s.BearerToken != "",
 		CreatedAt: request.FormatTime(s.CreatedAt), ChangedAt: request.FormatTime(s.ChangedAt), Revision: s.Revision,
 	}
 	settings.Subscriptions().Copy(&w, s)
+	if s.RetryAfterMax > 0 {
+		w.RetryAfterMaxSeconds = new(s.RetryAfterMax)
+	}
 	if s.BatchSize > 0 {
 		w.BatchSize = new(s.BatchSize)
 	}
@@ -220,20 +223,6 @@ func (s *Subscription) same(t *Subscription) bool {
 	x, errX := json.Marshal(&a)
 	y, errY := json.Marshal(&b)
 	return errX == nil && errY == nil && string(x) == string(y) && a.Extra == b.Extra
-}
-
-// keys returns the signing keys that are valid at nowMs.
-func (s *Subscription) keys(nowMs int64) [][]byte {
-	var keys [][]byte
-	for _, secret := range s.Secrets {
-		if secret.Until != 0 && secret.Until <= nowMs {
-			continue
-		}
-		if key, err := secretKey(secret.Text); err == nil {
-			keys = append(keys, key)
-		}
-	}
-	return keys
 }
 
 func (s *Subscription) tlsConfig() (*tls.Config, error) {

@@ -395,7 +395,7 @@ func (a answering) Query(context.Context, engine.Query) (engine.Answer, error) {
 func TestBoundIsNoError(t *testing.T) {
 	for code, failed := range map[errs.Code]bool{errs.ConcurrencyLimit: false, errs.UnsettledLimit: false, errs.TooManyGroups: true} {
 		d := &Dispatcher{backend: answering{reply: raft.Reply{Result: engine.Result{Code: code}}}, life: t.Context()}
-		l := &topicWorker{d: d, runner: &runner{sub: &Subscription{Topic: "orders"}}, ctx: t.Context()}
+		l := &topicWorker{d: d, runner: &runner{sub: &target{Topic: "orders"}}, ctx: t.Context()}
 		l.settings.Store(new(groupSettings))
 		if _, err := l.receive(permit{interrupted: t.Context()}, 1); (err != nil) != failed {
 			t.Errorf("%v: %v", code, err)
@@ -408,7 +408,7 @@ func TestNothingIsPushedBeyondItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sub := &Subscription{Topic: "orders", Type: wire.PushV2Beta, InlineMax: 10, Lease: 30, MaxConcurrency: 1}
 		d := &Dispatcher{backend: answering{err: errs.Of(errs.OutcomeUnknown)}, log: hclog.NewNullLogger(), life: t.Context()}
-		f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool), ctx: t.Context()}
+		f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool), ctx: t.Context()}
 		for _, wait := range []time.Duration{25 * time.Second, 35 * time.Second} {
 			f.ep.enter(false)
 			p := &push{d: d, runner: f, worker: &topicWorker{ctx: t.Context()}, ticket: f.ep.enter(false), until: time.Now().Add(30 * time.Second), delivery: engine.Delivery{Body: []byte("m")}}
@@ -485,7 +485,7 @@ func TestStalledRequest(t *testing.T) {
 				if d.metrics, err = newMetrics(registry, d); err != nil {
 					t.Fatal(err)
 				}
-				f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
+				f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
 				d.runners[sub.ID] = f
 				p := &push{d: d, runner: f, topic: "orders", worker: &topicWorker{ctx: t.Context()}, ticket: f.ep.enter(false), begun: begun, until: begun.Add(lease),
 					delivery: engine.Delivery{Body: []byte("m"), Receipt: engine.Receipt{Epoch: 1}}}
@@ -563,7 +563,7 @@ func TestLastDeliveryIsNotGivenBack(t *testing.T) {
 		gone, leave := context.WithCancel(t.Context())
 		leave()
 		for count := range uint32(3) {
-			f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool)}
+			f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool)}
 			f.ep.enter(false)
 			p := &push{d: d, runner: f, worker: &topicWorker{ctx: gone}, ticket: f.ep.enter(false), delivery: engine.Delivery{Count: count}}
 			time.AfterFunc(10*time.Millisecond, func() { f.ep.release(served, "", 0) })
@@ -581,7 +581,7 @@ func TestChangedBeforeItWasSent(t *testing.T) {
 	leave()
 	newFeed := func() *runner {
 		sub := &Subscription{ID: "s", Topic: "orders", Lease: 30}
-		return &runner{sub: sub, ep: newEndpoint(sub, &d.pool)}
+		return &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool)}
 	}
 	old, now := newFeed(), newFeed()
 	now.workers = map[string]*topicWorker{"orders": {runner: now, ctx: t.Context()}}
@@ -612,7 +612,7 @@ func TestDeadConnections(t *testing.T) {
 	r := newRequester(&Subscription{URL: app.URL}, &Guard{Allow: loopback}, idle)
 	defer r.retire()
 	send := func(path string) error {
-		e := event{sub: &Subscription{}, url: &url.URL{Scheme: "http", Host: app.Listener.Addr().String(), Path: path}, delivery: &engine.Delivery{Body: []byte("m")}, receipt: "r"}
+		e := event{sub: &target{}, url: &url.URL{Scheme: "http", Host: app.Listener.Addr().String(), Path: path}, delivery: &engine.Delivery{Body: []byte("m")}, receipt: "r"}
 		req, err := e.request(t.Context())
 		if err != nil {
 			return err
@@ -683,7 +683,7 @@ func TestBoundOfOneDeployment(t *testing.T) {
 		if d.metrics, err = newMetrics(nil, d); err != nil {
 			t.Fatal(err)
 		}
-		f := &runner{sub: sub, ep: newEndpoint(sub, &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
+		f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
 		d.backend = backlog{granted: granted{left: func() time.Duration { return stallCheckLead }}, during: new(sync.Once), do: func() {
 			for range requestsFree { // other topics take all places, and one of their requests opens the breaker
 				f.ep.enter(false)

@@ -3,6 +3,7 @@ package push
 import (
 	"context"
 	"errors"
+	"reflect"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 )
 
@@ -33,6 +35,8 @@ type topicWorker struct {
 	runner   *runner
 	topic    string
 	settings atomic.Pointer[groupSettings]
+	// resolved caches the result of resolve.
+	resolved atomic.Pointer[resolution]
 	// begun is set once the worker is known to have started a long poll.
 	begun  atomic.Bool
 	ctx    context.Context
@@ -188,11 +192,33 @@ func (l *topicWorker) yieldProbe() {
 // room returns how many more messages the worker may receive under the subscription's maxConcurrency. If that equals the group's limit, the
 // engine enforces it. A group shared by several deployments has the sum of their limits, so each worker must enforce its own.
 func (l *topicWorker) room() int {
-	most := l.runner.sub.MaxConcurrency
-	if most == 0 || most == int64(l.settings.Load().asked.MaxConcurrency) {
+	e := l.resolve()
+	if e.MaxConcurrency == 0 || e.MaxConcurrency == e.GroupConcurrency {
 		return receiveMax - receiveMax%l.runner.sub.perRequest()
 	}
-	return int(most - l.underway.Load())
+	return e.MaxConcurrency - int(l.underway.Load())
+}
+
+// A resolution is a subscription's effective settings, and the group that they were derived from.
+type resolution struct {
+	settings.Effective
+	group *engine.GroupInfo
+}
+
+// resolve returns the settings in force for the worker's messages, and applies them to the endpoint.
+// It reads the group each time, because its own settings can change without the subscription.
+func (l *topicWorker) resolve() *settings.Effective {
+	var g *engine.GroupInfo
+	if a, _ := l.peek(engine.QueryGroupLimit); len(a.Groups) > 0 {
+		g = &a.Groups[0]
+	}
+	r := l.resolved.Load()
+	if r == nil || g != nil && !reflect.DeepEqual(g, r.group) {
+		r = &resolution{l.runner.sub.effectiveIn(g), g}
+		l.resolved.Store(r)
+	}
+	l.runner.ep.bound(l.runner.sub, r.Effective)
+	return &r.Effective
 }
 
 func (l *topicWorker) count(n int64) {

@@ -26,6 +26,10 @@ type Subscription struct {
 	Type string `json:"type,omitempty"`
 	// RetryAfterSeconds is the delay before a failed delivery is retried (default 60).
 	RetryAfterSeconds *int64 `json:"retryAfterSeconds,omitempty"`
+	// RetryAfterMaxSeconds makes the delay double with each delivery, up to this value (default: a fixed delay).
+	RetryAfterMaxSeconds *int64 `json:"retryAfterMaxSeconds,omitempty"`
+	// Start is where the groups that this request creates begin: "beginning" (default) or "end". It is not stored.
+	Start string `json:"start,omitempty"`
 	// InitialDelaySeconds delays each message after it is published, and all pushes after the subscription is created or changed (default
 	// 0).
 	InitialDelaySeconds *int64 `json:"initialDelaySeconds,omitempty"`
@@ -77,6 +81,11 @@ type Subscription struct {
 	CreatedAt      string `json:"createdAt,omitempty"`
 	ChangedAt      string `json:"changedAt,omitempty"`
 	Revision       uint64 `json:"revision,omitempty"`
+	// Retiring is set, in responses, if the subscription will be deleted once its deployment has no messages left.
+	Retiring bool `json:"retiring,omitempty"`
+	// Effective has the settings in force, including those taken from the group. It is set only in the response for one subscription,
+	// and not for a prefix.
+	Effective *GroupSettings `json:"effective,omitempty"`
 	// State is omitted if the leader could not be reached.
 	State *SubscriptionState `json:"state,omitempty"`
 }
@@ -146,10 +155,18 @@ type DeploymentDrain struct {
 	// Drained is set when nothing is left.
 	Drained bool         `json:"drained"`
 	Groups  []DrainGroup `json:"groups"`
+	// Retiring is set if one of the deployment's subscriptions is.
+	Retiring bool `json:"retiring,omitempty"`
+}
+
+// Deployments is the response to GET /v1/deployments. An entry without an ID has the messages that no subscription of their group takes.
+type Deployments struct {
+	Deployments []DeploymentDrain `json:"deployments"`
 }
 
 // DrainGroup counts a deployment's unfinished messages in one group.
 type DrainGroup struct {
+	// SubscriptionID is empty if no subscription takes the messages.
 	SubscriptionID string `json:"subscriptionId"`
 	Topic          string `json:"topic"`
 	ConsumerGroup  string `json:"consumerGroup"`
@@ -157,4 +174,6 @@ type DrainGroup struct {
 	Delayed   uint64 `json:"delayed"`
 	Ready     uint64 `json:"ready"`
 	Unsettled uint64 `json:"unsettled"`
+	// Parked counts dead letters.
+	Parked uint64 `json:"parked"`
 }

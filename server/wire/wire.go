@@ -452,6 +452,8 @@ type ParkedChange struct {
 type ParkedChanged struct {
 	Count  int64 `json:"count"`
 	DryRun bool  `json:"dryRun"`
+	// Warning is set if no subscription takes some of the redriven messages.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Move is the body of PATCH on a delayed message. DelaySeconds counts from now.

@@ -118,6 +118,14 @@ func (l Local) QueryAll(ctx context.Context, q engine.Query) (engine.Answer, err
 	return l.r.Query(ctx, q)
 }
 
+// ProposeAll is Router.Propose.
+func (l Local) ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	return l.r.Propose(ctx, p)
+}
+
+// IsRoot reports whether this is the first cell.
+func (l Local) IsRoot() bool { return l.r.net.View().Self == route.Root }
+
 // AskOtherLeaders sends a request to the leader of each other cell. It returns the answers that arrived, and an error if one is missing.
 func (l Local) AskOtherLeaders(ctx context.Context, subject string, question []byte) ([][]byte, error) {
 	v := l.r.net.View()

@@ -3,8 +3,10 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
@@ -67,4 +69,38 @@ func (c *Client) RotateSecret(ctx context.Context, id string, r wire.RotateSecre
 // DrainDeployment says what a deployment's subscriptions have left to do.
 func (c *Client) DrainDeployment(ctx context.Context, deployment string) (wire.DeploymentDrain, error) {
 	return get[wire.DeploymentDrain](ctx, c, "/v1/deployments/"+url.PathEscape(deployment)+"/drain")
+}
+
+// DrainSubscription says what one subscription has left to do.
+func (c *Client) DrainSubscription(ctx context.Context, id string) (wire.DeploymentDrain, error) {
+	return get[wire.DeploymentDrain](ctx, c, "/v1/subscriptions/"+url.PathEscape(id)+"/drain")
+}
+
+// Deployments says what each deployment has left to do.
+func (c *Client) Deployments(ctx context.Context) (wire.Deployments, error) {
+	return get[wire.Deployments](ctx, c, "/v1/deployments")
+}
+
+// RetireSubscription has a subscription deleted once its deployment has no messages left.
+func (c *Client) RetireSubscription(ctx context.Context, id string) error {
+	return c.json(ctx, request{method: http.MethodPost, path: "/v1/subscriptions/" + url.PathEscape(id) + "/retire", repeatable: true}, nil)
+}
+
+// DescribeDrain lists the remaining messages of the first few groups in one line.
+func DescribeDrain(d *wire.DeploymentDrain) string {
+	const shown = 5
+	var groups []string
+	for _, g := range d.Groups[:min(len(d.Groups), shown)] {
+		var counts []string
+		for i, n := range []uint64{g.Delayed, g.Ready, g.Unsettled, g.Parked} {
+			if n > 0 {
+				counts = append(counts, fmt.Sprint(n, " ", []string{"delayed", "undelivered", "unacknowledged", "parked"}[i]))
+			}
+		}
+		groups = append(groups, fmt.Sprintf("%s in group %q of topic %q", strings.Join(counts, ", "), g.ConsumerGroup, g.Topic))
+	}
+	if more := len(d.Groups) - shown; more > 0 {
+		groups = append(groups, fmt.Sprintf("more in %d other groups", more))
+	}
+	return strings.Join(groups, "; ")
 }

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -8,7 +10,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -131,6 +135,9 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 			command.Filter.IDs, ids = ids[:n], ids[n:]
 		}
 		ctx, cancel := x.CommandContext()
+		if op == engine.Redrive && out.Warning == "" {
+			out.Warning = unpushedWarning(ctx, x, &command)
+		}
 		reply, e := x.ProposeContext(ctx, raft.Proposal{Command: command.AppendTo(nil)})
 		cancel()
 		if e != nil {
@@ -149,6 +156,24 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 		}
 	}
 	return out, nil
+}
+
+// unpushedWarning returns a warning if a step of a redrive selects a message that no subscription takes.
+func unpushedWarning(ctx context.Context, x *request.Context, c *engine.Parked) string {
+	if x.Backend.Status().Level < feature.Level6 { // an older leader ignores the query's deployment
+		return ""
+	}
+	a, e := x.Query(ctx, engine.Query{Kind: engine.QueryParked, Topic: c.Topic, Group: c.Group, Deployment: settings.Unpinned, Parked: c.Filter, From: c.From, Max: c.Max})
+	if e != nil || len(a.Parked) == 0 {
+		return ""
+	}
+	which := "without a deployment"
+	if d := a.Parked[0].Delivery.Deployment; d != "" {
+		which = "of deployment " + d
+	}
+	return fmt.Sprintf("no subscription takes the messages %s; unless a consumer polls for them, they become dead letters again when they expire. "+
+		"To hand them to the current deployment, subscribe its URL without a deployment: tercet subscription create %s --group %s --url URL --max-deliveries 5 --park",
+		which, c.Topic, c.Group)
 }
 
 // partialError returns the error for an interrupted redrive or drop. If some messages were changed, it reports their count and an

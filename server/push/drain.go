@@ -1,0 +1,215 @@
+package push
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire"
+)
+
+// A survey counts the remaining messages of some subscriptions, in all cells.
+type survey struct {
+	d    *Dispatcher
+	subs []*Subscription
+	plan *plan
+}
+
+func (d *Dispatcher) survey(ctx context.Context, wanted func(*Subscription) bool) (*survey, error) {
+	subs, err := list(ctx, d.backend)
+	if err != nil {
+		return nil, err
+	}
+	subs = slices.DeleteFunc(subs, func(s *Subscription) bool { return !wanted(s) })
+	known, err := matchingTopics(ctx, allCells{d.backend}, subs)
+	if err == nil && len(known) > 0 {
+		// A list of topics leaves out the cells that are down, whose messages would then count as finished.
+		_, err = d.cells().AskOtherLeaders(ctx, stateSubject, []byte("[]"))
+	}
+	return &survey{d, subs, makePlan(subs, known)}, err
+}
+
+// groupsOf returns the groups that the subscriptions push, without counts.
+func (v *survey) groupsOf(subs ...*Subscription) (groups []wire.DrainGroup) {
+	for _, s := range subs {
+		for _, topic := range v.plan.topics[s.ID] {
+			groups = append(groups, wire.DrainGroup{SubscriptionID: s.ID, Topic: topic, ConsumerGroup: s.Group})
+		}
+	}
+	return groups
+}
+
+// count counts a deployment's remaining messages in some groups. Without a deployment, it counts those
+// that no pinned subscription takes.
+func (v *survey) count(ctx context.Context, deployment string, groups []wire.DrainGroup) (wire.DeploymentDrain, error) {
+	out := wire.DeploymentDrain{DeploymentID: deployment, Groups: []wire.DrainGroup{}}
+	var mu sync.Mutex
+	err := concurrently(ctx, groups, func(ctx context.Context, g wire.DrainGroup) error {
+		if err := countGroup(ctx, allCells{v.d.backend}, cmp.Or(deployment, settings.Unpinned), &g); err != nil && !missing(err) {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if g.Delayed+g.Ready+g.Unsettled+g.Parked > 0 {
+			out.Groups = append(out.Groups, g)
+		}
+		return nil
+	})
+	slices.SortFunc(out.Groups, func(a, b wire.DrainGroup) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.ConsumerGroup, b.ConsumerGroup))
+	})
+	out.Drained = err == nil && len(out.Groups) == 0
+	out.Retiring = deployment != "" && slices.ContainsFunc(v.subs, func(s *Subscription) bool { return s.Retiring && s.Deployment == deployment })
+	return out, err
+}
+
+// countGroup counts delayed messages first, so that one that becomes visible meanwhile is counted
+// twice instead of missed.
+func countGroup(ctx context.Context, b Backend, deployment string, g *wire.DrainGroup) error {
+	q := engine.Query{Kind: engine.QueryDelayedOf, Topic: g.Topic, Group: g.ConsumerGroup, Deployment: deployment, Max: 1}
+	for more := true; more; more = q.From != 0 {
+		a, err := b.Query(ctx, q)
+		if err != nil {
+			return err
+		}
+		for i := range a.Topics {
+			g.Delayed += a.Topics[i].Delayed
+		}
+		q.From = a.Next
+	}
+	q.Kind = engine.QueryGroup
+	a, err := b.Query(ctx, q)
+	if len(a.Groups) > 0 {
+		g.Ready, g.Unsettled, g.Parked = a.Groups[0].Ready, uint64(a.Groups[0].Unsettled), uint64(a.Groups[0].Parked)
+	}
+	return err
+}
+
+// drain is count for subscriptions of one deployment, with a Drained that can be relied on. Groups are
+// counted at different moments, so a handler can publish to one that was counted and acknowledge in
+// one that was not. Two empty counts, between which no push began, rule that out.
+func (v *survey) drain(ctx context.Context, subs []*Subscription) (out wire.DeploymentDrain, err error) {
+	groups := v.groupsOf(subs...)
+	for range drainAttempts {
+		before := v.d.pushesBegun(ctx, subs)
+		for range 2 {
+			if out, err = v.count(ctx, subs[0].Deployment, groups); !out.Drained {
+				return out, err
+			}
+		}
+		if v.d.pushesBegun(ctx, subs) == before {
+			return out, nil
+		}
+	}
+	out.Drained = false
+	return out, nil
+}
+
+// drainAttempts is how often pushes may interrupt an empty count before the deployment counts as busy.
+const drainAttempts = 3
+
+// pushesBegun counts the requests that the current leaders have begun for some subscriptions.
+func (d *Dispatcher) pushesBegun(ctx context.Context, subs []*Subscription) (n uint64) {
+	documents := make([]*wire.Subscription, len(subs))
+	for i, s := range subs {
+		documents[i] = new(s.toWire())
+		documents[i].State = d.State(s.ID, s.Revision)
+	}
+	d.fillStates(ctx, documents)
+	for _, w := range documents {
+		if s := w.State; s != nil {
+			n += s.Requests + uint64(s.Inflight+s.Stalled)
+		}
+	}
+	return n
+}
+
+// Drained reports how many of a deployment's messages its subscriptions have not finished, by group.
+// If it has none, it reports what the deployment has left in any group.
+func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.DeploymentDrain, _ error) {
+	if !request.ValidName(deployment) {
+		return out, errs.New(errs.InvalidName, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
+	}
+	v, err := d.survey(ctx, func(s *Subscription) bool { return s.Deployment == deployment })
+	if err != nil {
+		return out, err
+	}
+	if len(v.subs) > 0 {
+		return v.drain(ctx, v.subs)
+	}
+	groups, err := allGroups(ctx, allCells{d.backend})
+	if err != nil {
+		return out, err
+	}
+	if out, err = v.count(ctx, deployment, groups); out.Drained {
+		err = errs.New(errs.NotFound, "no subscription has the deployment %q, and no group has a message of it left", deployment)
+	}
+	return out, err
+}
+
+// allGroups returns the groups of all topics, without counts.
+func allGroups(ctx context.Context, b Backend) (groups []wire.DrainGroup, _ error) {
+	names, err := topics(ctx, b, "")
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	err = concurrently(ctx, names, func(ctx context.Context, topic string) error {
+		for q, more := (engine.Query{Kind: engine.QueryGroups, Topic: topic, Max: pageMax}), true; more; {
+			a, err := b.Query(ctx, q)
+			if err != nil && !missing(err) {
+				return err
+			}
+			mu.Lock()
+			for i := range a.Groups {
+				q.After = a.Groups[i].Name
+				groups = append(groups, wire.DrainGroup{Topic: topic, ConsumerGroup: q.After})
+			}
+			mu.Unlock()
+			more = a.More
+		}
+		return nil
+	})
+	return groups, err
+}
+
+// deployments counts the remaining messages of each deployment that has a subscription, and those
+// that no subscription takes in these subscriptions' groups.
+func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string) bool) (wire.Deployments, error) {
+	out := wire.Deployments{Deployments: []wire.DeploymentDrain{}}
+	v, err := d.survey(ctx, func(*Subscription) bool { return true })
+	if err != nil {
+		return out, err
+	}
+	groups := map[string][]wire.DrainGroup{}
+	for _, s := range v.subs {
+		if s.Deployment != "" && readable(s.Topic) {
+			groups[s.Deployment] = append(groups[s.Deployment], v.groupsOf(s)...)
+		}
+	}
+	if d.backend.Status().Level >= feature.Level5 { // from which the engine knows the pinned deployments
+		for key, g := range v.plan.settings {
+			if !g.rest && readable(key.topic) {
+				groups[""] = append(groups[""], wire.DrainGroup{Topic: key.topic, ConsumerGroup: key.group})
+			}
+		}
+	}
+	for _, deployment := range slices.Sorted(maps.Keys(groups)) {
+		left, err := v.count(ctx, deployment, groups[deployment])
+		if err != nil {
+			return out, err
+		}
+		if deployment != "" || !left.Drained {
+			out.Deployments = append(out.Deployments, left)
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,84 @@
+package push
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/internal/feature"
+)
+
+// The leader checks retiring subscriptions every retirePoll, but spends at most 1/retireShare of its
+// time on that.
+const (
+	retirePoll  = time.Second
+	retireShare = 50
+)
+
+// retire marks a subscription for deletion once its deployment is drained. It needs a feature level
+// because an older node would not clear the mark when a rollback creates the subscription again.
+func (d *Dispatcher) retire(ctx context.Context, s *Subscription) error {
+	if err := d.needLevel(feature.Level6, "retiring a subscription"); err != nil || s.Retiring {
+		return err
+	}
+	next := *s
+	next.Retiring, next.ChangedAt = true, time.Now().UnixMilli()
+	return put(ctx, d.backend, &next, s.Revision)
+}
+
+// deleteRetired deletes the retiring subscriptions that are drained, until ctx ends.
+func (d *Dispatcher) deleteRetired(ctx context.Context) {
+	for pause := retirePoll; waitUntil(ctx, nil, time.Now().Add(pause)) == nil; {
+		begun := time.Now()
+		for deployment := range d.retiringDeployments() {
+			if err := d.deleteIfDrained(ctx, deployment); err != nil {
+				d.log.Debug("cannot check a retiring deployment", "deployment", deployment, "error", err)
+			}
+		}
+		pause = min(max(retirePoll, retireShare*time.Since(begun)), time.Minute)
+	}
+}
+
+// retiringDeployments is empty except on the first cell's leader.
+func (d *Dispatcher) retiringDeployments() map[string]bool {
+	if !d.cells().IsRoot() {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	deployments := map[string]bool{}
+	for _, f := range d.runners {
+		if f.sub.Retiring {
+			deployments[f.sub.Deployment] = true
+		}
+	}
+	return deployments
+}
+
+// deleteIfDrained waits for all subscriptions of a deployment, because the handlers of one may publish
+// for another. Of the subscriptions without a deployment it waits only for the retiring ones.
+func (d *Dispatcher) deleteIfDrained(ctx context.Context, deployment string) error {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	v, err := d.survey(ctx, func(s *Subscription) bool { return s.Deployment == deployment })
+	if err != nil {
+		return err
+	}
+	subs := slices.DeleteFunc(slices.Clone(v.subs), func(s *Subscription) bool { return deployment == "" && !s.Retiring })
+	if len(subs) == 0 {
+		return nil
+	}
+	if left, err := v.drain(ctx, subs); !left.Drained {
+		return err
+	}
+	for _, s := range subs {
+		if !s.Retiring {
+			continue
+		}
+		if err := d.delete(ctx, s, s.Revision); err != nil {
+			return err
+		}
+		d.log.Info("deleted a retired subscription", "subscription", s.ID, "deployment", deployment)
+	}
+	return nil
+}
