@@ -31,22 +31,21 @@ func CheckGroup(old, g *Group) error {
 	return nil
 }
 
-// Ineffective describes the group settings in holder that do nothing, because another that they need
-// is set neither there nor in one of the others. Each text begins with the setting's name.
-func Ineffective(holder any, others ...any) (warnings []string) {
+// Warnings describes the settings that do nothing, or less than their names suggest, because of
+// another. Each text begins with the setting's name.
+func (e Effective) Warnings() (warnings []string) {
 	for _, rule := range []struct{ name, needs, text string }{
 		{"burst", "rate", "limits nothing without a rate; add one, such as rate: 10/s"},
 		{"keyBurst", "keyRate", "limits nothing without a key rate; add one, such as keyRate: 10/m"},
 		{"parkedRetentionSeconds", "park", "has no effect without park: true"},
+		{"park", "maxDeliveries", "keeps a failing message only when it expires; to stop retries sooner, add maxDeliveries: 10"},
 	} {
-		needs := Groups.Find(rule.needs)
-		met := !needs.Get(holder).IsZero()
-		for _, other := range others {
-			met = met || !needs.Get(other).IsZero()
-		}
-		if !met && !Groups.Find(rule.name).Get(holder).IsZero() {
+		if Groups.Find(rule.needs).Get(&e.Group).IsZero() && !Groups.Find(rule.name).Get(&e.Group).IsZero() {
 			warnings = append(warnings, rule.name+" "+rule.text)
 		}
+	}
+	if e.Ordered && e.KeyConcurrency > 1 {
+		warnings = append(warnings, "keyConcurrency has no effect, because ordered allows one message per key; remove one of them")
 	}
 	return warnings
 }

@@ -79,6 +79,9 @@ func Diagnose(f *Facts) (findings []Finding) {
 	} else {
 		findings = run(f, checks...)
 	}
+	if len(f.Deployments) > 0 || f.DeploymentsErr != nil {
+		findings = append(findings, run(f, check{name: "deployments", run: checkDeployments})...)
+	}
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
 			findings = append(findings, Finding{Check: "schedules", Status: Failure, Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),

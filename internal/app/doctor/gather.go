@@ -35,6 +35,9 @@ type Facts struct {
 	LossyGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
+	// Deployments is empty without pinned subscriptions, and from an older release.
+	Deployments    []wire.DeploymentDrain
+	DeploymentsErr error
 	// Scrubs is empty if it could not be read, as from an older release.
 	Scrubs wire.Scrubs
 	// Regions are the neighbours.
@@ -94,6 +97,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 	}
 	f.GroupsErr = f.gatherGroups(ctx, c, f.Time.Add(-stuckAfter))
 	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
+	f.gatherDeployments(ctx, c)
 	f.Schedules, _ = c.Schedules(ctx)
 	return f, ctx.Err()
 }

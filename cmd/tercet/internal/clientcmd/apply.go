@@ -50,23 +50,25 @@ type desired struct {
 
 // manifestSubscription is wire.Subscription as it stands in YAML. Secrets stand in files beside it, or in variables.
 type manifestSubscription struct {
-	Topic             string                  `yaml:"topic"`
-	ConsumerGroup     string                  `yaml:"consumerGroup"`
-	URL               string                  `yaml:"url"`
-	DeploymentID      string                  `yaml:"deploymentId"`
-	Type              string                  `yaml:"type"`
-	RetryAfterSeconds *int64                  `yaml:"retryAfterSeconds"`
-	InlineBytesMax    *int64                  `yaml:"inlineBytesMax"`
-	BatchSize         *int64                  `yaml:"batchSize"`
-	LeaseSeconds      *int64                  `yaml:"leaseSeconds"`
-	TimeoutSeconds    *int64                  `yaml:"timeoutSeconds"`
-	Paused            bool                    `yaml:"paused"`
-	Settings          subscriptionSettingKeys `yaml:",inline"`
-	Secret            secret                  `yaml:"secret"`
-	BearerToken       secret                  `yaml:"bearerToken"`
-	ClientCertificate secret                  `yaml:"clientCertificate"`
-	ClientKey         secret                  `yaml:"clientKey"`
-	CACertificate     secret                  `yaml:"caCertificate"`
+	Topic                string                  `yaml:"topic"`
+	ConsumerGroup        string                  `yaml:"consumerGroup"`
+	URL                  string                  `yaml:"url"`
+	DeploymentID         string                  `yaml:"deploymentId"`
+	Type                 string                  `yaml:"type"`
+	RetryAfterSeconds    *int64                  `yaml:"retryAfterSeconds"`
+	RetryAfterMaxSeconds *int64                  `yaml:"retryAfterMaxSeconds"`
+	Start                string                  `yaml:"start"`
+	InlineBytesMax       *int64                  `yaml:"inlineBytesMax"`
+	BatchSize            *int64                  `yaml:"batchSize"`
+	LeaseSeconds         *int64                  `yaml:"leaseSeconds"`
+	TimeoutSeconds       *int64                  `yaml:"timeoutSeconds"`
+	Paused               bool                    `yaml:"paused"`
+	Settings             subscriptionSettingKeys `yaml:",inline"`
+	Secret               secret                  `yaml:"secret"`
+	BearerToken          secret                  `yaml:"bearerToken"`
+	ClientCertificate    secret                  `yaml:"clientCertificate"`
+	ClientKey            secret                  `yaml:"clientKey"`
+	CACertificate        secret                  `yaml:"caCertificate"`
 }
 
 // secret is a value, or where it stands: {file: PATH} or {env: NAME}.
@@ -117,16 +119,18 @@ func relativeTo(dir, file string) string {
 
 // manifestVercel is a vercel.json and where its application answers.
 type manifestVercel struct {
-	File         string                  `yaml:"file"`
-	App          string                  `yaml:"app"`
-	DeploymentID string                  `yaml:"deploymentId"`
-	BearerToken  secret                  `yaml:"bearerToken"`
-	Secret       secret                  `yaml:"secret"`
-	Settings     subscriptionSettingKeys `yaml:",inline"`
+	File                 string                  `yaml:"file"`
+	App                  string                  `yaml:"app"`
+	DeploymentID         string                  `yaml:"deploymentId"`
+	RetryAfterMaxSeconds *int64                  `yaml:"retryAfterMaxSeconds"`
+	Start                string                  `yaml:"start"`
+	BearerToken          secret                  `yaml:"bearerToken"`
+	Secret               secret                  `yaml:"secret"`
+	Settings             subscriptionSettingKeys `yaml:",inline"`
 }
 
 // completeTriggers gives the subscriptions of a vercel.json the settings of its entry that their
-// triggers omit. The dead-letter settings go only to those with maxDeliveries.
+// triggers omit.
 func completeTriggers(subs []wire.Subscription, item manifestItem, warn warnFunc) error {
 	table := settings.Subscriptions()
 	given, err := item.settings(table)
@@ -134,7 +138,6 @@ func completeTriggers(subs []wire.Subscription, item manifestItem, warn warnFunc
 	if err = cmp.Or(err, setSettings(&entry, given)); err != nil {
 		return err
 	}
-	limited := false
 	for i := range subs {
 		s := &subs[i]
 		for _, setting := range table.Nonzero(&entry).Changed(&entry, s) {
@@ -144,12 +147,6 @@ func completeTriggers(subs []wire.Subscription, item manifestItem, warn warnFunc
 				item.warn(warn, fmt.Sprintf("%s does not apply to group %s, whose trigger has its own; remove one of them", setting.Name, s.ConsumerGroup))
 			}
 		}
-		if limited = limited || s.MaxDeliveries != nil; s.MaxDeliveries == nil {
-			s.Park, s.ParkedRetentionSeconds = false, nil
-		}
-	}
-	if len(subs) > 0 && !limited && (entry.Park || entry.ParkedRetentionSeconds != nil) {
-		item.warn(warn, "park has no effect, because no trigger has maxDeliveries; add maxDeliveries: 10 beside it")
 	}
 	return nil
 }
@@ -199,6 +196,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		w := wire.Subscription{
 			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, URL: s.URL, DeploymentID: s.DeploymentID, Type: s.Type, RetryAfterSeconds: s.RetryAfterSeconds,
 			InlineBytesMax: s.InlineBytesMax, BatchSize: s.BatchSize, LeaseSeconds: s.LeaseSeconds, TimeoutSeconds: s.TimeoutSeconds, Paused: s.Paused, Source: source,
+			RetryAfterMaxSeconds: s.RetryAfterMaxSeconds, Start: s.Start,
 		}
 		item := newManifestItem(file, &nodes.Subscriptions[i], groupLabel(s.Topic, s.ConsumerGroup))
 		given, err := item.settings(settings.Subscriptions())
@@ -231,7 +229,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		signing, err := v.Secret.read(dir, getenv, userfile.Secret)
 		invalid.AddIf(err != nil, "%s:%d: secret: %w", file, v.Secret.line, err)
 		for j := range more {
-			more[j].BearerToken, more[j].Secret = token, signing
+			more[j].BearerToken, more[j].Secret, more[j].RetryAfterMaxSeconds, more[j].Start = token, signing, v.RetryAfterMaxSeconds, v.Start
 			item.label = groupLabel(more[j].Topic, more[j].ConsumerGroup)
 			want.subscriptionItems = append(want.subscriptionItems, item)
 		}
@@ -309,48 +307,20 @@ func ApplySubscriptions(ctx context.Context, cl *client.Client, source string, s
 			return fmt.Errorf("%s: %w", groupLabel(s.Topic, s.ConsumerGroup), err)
 		}
 	}
-	return storeSubscriptions(ctx, cl, source, subs, prune, dryRun, tell)
+	obsolete, err := storeSubscriptions(ctx, cl, source, subs, dryRun, tell)
+	for i := 0; i < len(obsolete) && prune && err == nil; i++ {
+		if !dryRun {
+			err = cl.DeleteSubscription(ctx, obsolete[i].ID)
+		}
+		if err == nil || isNotFound(err) {
+			err = tell(appliedOf(&obsolete[i], "deleted"))
+		}
+	}
+	return err
 }
 
-// storeSubscriptions is ApplySubscriptions for subscriptions that have been checked.
-func storeSubscriptions(ctx context.Context, cl *client.Client, source string, subs []wire.Subscription, prune, dryRun bool, tell func(Applied) error) error {
-	have, err := cl.Subscriptions(ctx)
-	if err != nil {
-		return err
-	}
-	before := make(map[string]wire.Subscription, len(have))
-	for _, s := range have {
-		before[s.ID] = s
-	}
-	kept := map[string]bool{}
-	for _, s := range subs {
-		out, err := cl.CreateSubscription(ctx, s, dryRun)
-		if err != nil {
-			return fmt.Errorf("topic %q, group %q: %w", s.Topic, s.ConsumerGroup, err)
-		}
-		kept[out.ID] = true
-		line := Applied{Change: out.Change, ID: out.ID, Topic: out.Topic, ConsumerGroup: out.ConsumerGroup, DeploymentID: out.DeploymentID, URL: out.URL, Secret: out.Secret}
-		if old, ok := before[out.ID]; ok && out.Change == "changed" {
-			line.Fields = differences(&old, &out)
-		}
-		if err := tell(line); err != nil {
-			return err
-		}
-	}
-	for _, s := range have {
-		if !prune || s.Source != source || kept[s.ID] {
-			continue
-		}
-		if !dryRun {
-			if err := cl.DeleteSubscription(ctx, s.ID); err != nil && !isNotFound(err) {
-				return err
-			}
-		}
-		if err := tell(Applied{Change: "deleted", ID: s.ID, Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL}); err != nil {
-			return err
-		}
-	}
-	return nil
+func appliedOf(s *wire.Subscription, change string) Applied {
+	return Applied{Change: change, ID: s.ID, Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL, Secret: s.Secret}
 }
 
 // differences names what differs between two subscriptions, with both values where they are shown at all.
@@ -364,6 +334,7 @@ func differences(a, b *wire.Subscription) []string {
 	add("url", a.URL, b.URL)
 	add("type", a.Type, b.Type)
 	add("retryAfterSeconds", bound(a.RetryAfterSeconds), bound(b.RetryAfterSeconds))
+	add("retryAfterMaxSeconds", bound(a.RetryAfterMaxSeconds), bound(b.RetryAfterMaxSeconds))
 	for _, s := range settings.Subscriptions() {
 		add(s.Name, settingText(s, a), settingText(s, b))
 	}
@@ -372,6 +343,7 @@ func differences(a, b *wire.Subscription) []string {
 	add("leaseSeconds", bound(a.LeaseSeconds), bound(b.LeaseSeconds))
 	add("timeoutSeconds", bound(a.TimeoutSeconds), bound(b.TimeoutSeconds))
 	add("paused", fmt.Sprint(a.Paused), fmt.Sprint(b.Paused))
+	add("retiring", fmt.Sprint(a.Retiring), fmt.Sprint(b.Retiring))
 	add("source", a.Source, b.Source)
 	if a.ClientCertificate != b.ClientCertificate {
 		out = append(out, "clientCertificate")
@@ -385,12 +357,6 @@ func differences(a, b *wire.Subscription) []string {
 	return out
 }
 
-// A plannedChange is a change to a topic, group or schedule that has been checked.
-type plannedChange interface {
-	apply(context.Context, *client.Client) error
-	text() string
-}
-
 func (a *app) applyCommand() *cobra.Command {
 	var c cli.Connection
 	var file string
@@ -402,7 +368,8 @@ func (a *app) applyCommand() *cobra.Command {
 		Long: `Creates and updates topics, groups, subscriptions and schedules to match a YAML file, which can also refer
 to a vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
 --prune deletes the subscriptions and schedules that have the file's source and are no longer in it, and
-never a topic or a group. docs/manifests.md describes the format.`,
+never a topic or a group. A subscription goes on until its deployment has no messages left.
+docs/manifests.md describes the format.`,
 		Example: cli.Examples(`
 			tercet apply -f subscriptions.yaml
 			tercet apply -f subscriptions.yaml --prune --dry-run
@@ -419,36 +386,21 @@ never a topic or a group. docs/manifests.md describes the format.`,
 				return err
 			}
 			counts := map[string]int{}
-			perform := func(c plannedChange, change string) error {
-				if counts[change]++; !dryRun {
-					if err := c.apply(ctx, cl); err != nil {
-						return err
-					}
-				}
-				return a.Printf(c, "%s", c.text())
-			}
-			for i := range p.settings {
-				if err := perform(&p.settings[i], p.settings[i].Change); err != nil {
-					return err
-				}
-			}
-			err = storeSubscriptions(ctx, cl, want.source, want.subscriptions, prune, dryRun, func(s Applied) error {
-				counts[s.Change]++
-				return a.Printf(s, "%s", appliedText(s))
+			err = p.execute(ctx, schedules, dryRun, func(s step) error {
+				counts[s.kind()]++
+				return a.Printf(s, "%s", s.text())
 			})
 			if err != nil {
 				return err
 			}
-			for i := range schedules {
-				if err := perform(&schedules[i], schedules[i].Change); err != nil {
-					return err
-				}
+			verb, retiring := "", ""
+			if n := counts["retiring"]; n > 0 {
+				retiring = fmt.Sprintf(", %d retiring", n)
 			}
-			verb := ""
 			if dryRun {
 				verb = "would be "
 			}
-			a.Note("%s%d created, %d changed, %d deleted, %d unchanged", verb, counts["created"], counts["changed"], counts["deleted"], counts["unchanged"])
+			a.Note("%s%d created, %d changed, %d deleted, %d unchanged%s", verb, counts["created"], counts["changed"], counts["deleted"], counts["unchanged"], retiring)
 			return nil
 		}),
 	}
@@ -462,14 +414,17 @@ never a topic or a group. docs/manifests.md describes the format.`,
 }
 
 // signs stand before the lines of apply.
-var signs = map[string]string{"created": "+", "changed": "~", "deleted": "-", "unchanged": "="}
+var signs = map[string]string{"created": "+", "changed": "~", "deleted": "-", "retiring": "-", "unchanged": "="}
 
-func appliedText(s Applied) string {
+func (s Applied) text() string {
 	name := s.Topic + " " + s.ConsumerGroup
 	if s.DeploymentID != "" {
 		name += " " + s.DeploymentID
 	}
 	lines := append([]string{fmt.Sprintf("%s %s %s %s", signs[s.Change], s.ID, name, s.URL)}, s.Fields...)
+	if s.Change == "retiring" {
+		lines = append(lines, "retiring: deleted once no messages are left")
+	}
 	if s.Secret != "" {
 		lines = append(lines, "secret "+s.Secret+" (shown only now)")
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/internal/app/client"
@@ -24,6 +25,9 @@ type planner struct {
 	cl              *client.Client
 	prune, takeOver bool
 	warn            warnFunc
+	// earlyGroups are created before any subscription. Their topics drop a message as soon as the
+	// existing groups have acknowledged it.
+	earlyGroups []settingsChange
 }
 
 // plan completes p.settings and returns the changes to schedules.
@@ -39,13 +43,14 @@ func (p *planner) plan(ctx context.Context) ([]scheduleChange, error) {
 	}
 	for i := range p.settings {
 		c := &p.settings[i]
-		var pushed []any
+		warnings := groupWarnings(&c.group)
 		for j := range subscriptions {
 			if s := &subscriptions[j]; s.ConsumerGroup == c.Group && push.Matches(s.Topic, c.Topic) {
-				pushed = append(pushed, s)
+				remaining := effective(s, &c.group).Warnings()
+				warnings = slices.DeleteFunc(warnings, func(w string) bool { return !slices.Contains(remaining, w) })
 			}
 		}
-		c.item.warn(p.warn, settings.Ineffective(&c.group, pushed...)...)
+		c.item.warn(p.warn, append(c.nameWarnings(), warnings...)...)
 	}
 	return p.planSchedules(ctx, subscriptions)
 }
@@ -80,9 +85,16 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 	if err != nil {
 		return nil, err
 	}
+	existing := slices.Clone(others)
 	for i, s := range p.subscriptions {
 		item := p.subscriptionItems[i]
 		out, err := p.cl.CreateSubscription(ctx, s, true)
+		if _, trigger := item.values["app"]; trigger && err != nil && strings.Contains(err.Error(), "park needs maxDeliveries") {
+			item.warn(p.warn, "park does not apply: until the nodes are upgraded, it needs maxDeliveries beside it or in the trigger")
+			s.Park, s.ParkedRetentionSeconds = false, nil
+			p.subscriptions[i] = s
+			out, err = p.cl.CreateSubscription(ctx, s, true)
+		}
 		if err != nil {
 			return nil, item.errorf("%w", err)
 		}
@@ -92,6 +104,9 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 			}
 			others = slices.Delete(others, j, j+1)
 		}
+		if out.Change == "created" {
+			p.planNewGroups(ctx, &s, item, existing)
+		}
 		var own settings.Group
 		if c := p.planned(s.Topic, s.ConsumerGroup); c != nil {
 			own = c.group
@@ -99,15 +114,76 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 			own, _ = ownSettings(ctx, p.cl, s.Topic, s.ConsumerGroup) // a new group, or a prefix, has none
 		}
 		given, _ := item.settings(settings.Subscriptions()) // readManifest has reported the errors
-		item.warn(p.warn, subscriptionWarnings(&s, given, &own)...)
+		ofGroup := groupWarnings(&own)                      // those belong to the group's entry
+		item.warn(p.warn, slices.DeleteFunc(subscriptionWarnings(&s, given, &own), func(w string) bool { return slices.Contains(ofGroup, w) })...)
 	}
 	others = slices.DeleteFunc(others, func(s wire.Subscription) bool { return p.prune && s.Source == p.source })
 	return append(others, p.subscriptions...), nil
 }
 
+// planNewGroups prepares the groups that a new subscription will create, and warns if they would repeat
+// the work of a group that the manifest no longer has.
+func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item manifestItem, existing []wire.Subscription) {
+	var repeated uint64
+	var renamed string
+	for _, t := range p.topicsOf(ctx, s.Topic) {
+		if c := p.planned(t.Name, s.ConsumerGroup); c != nil {
+			c.start.At = s.Start
+		} else if t.Settings.DropAcknowledged {
+			p.earlyGroups = append(p.earlyGroups, settingsChange{Topic: t.Name, Group: s.ConsumerGroup, start: wire.Start{At: s.Start}, item: item})
+		}
+		old := slices.IndexFunc(existing, func(o wire.Subscription) bool { return push.Matches(o.Topic, t.Name) && p.replaces(s, &o) })
+		if old < 0 || s.Start != "" || t.Stored == 0 {
+			continue
+		}
+		if _, err := p.cl.Group(ctx, t.Name, s.ConsumerGroup); isMissing(err) {
+			repeated, renamed = repeated+t.Stored, existing[old].ConsumerGroup
+		}
+	}
+	if repeated > 0 {
+		item.warn(p.warn, fmt.Sprintf("this new group runs up to %d stored messages again, including those that group %s has finished; "+
+			"if the route was renamed, add start: end", repeated, renamed))
+	}
+}
+
+// replaces reports whether s can get the messages of a subscription whose group the manifest has dropped.
+func (p *planner) replaces(s, old *wire.Subscription) bool {
+	return old.Source == p.source && (s.DeploymentID == old.DeploymentID || s.DeploymentID == "" || old.DeploymentID == "") &&
+		!slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.Topic == old.Topic && o.ConsumerGroup == old.ConsumerGroup })
+}
+
+// topicsOf returns the existing topics that match a pattern. It leaves out those that cannot be read
+// now, because a subscription can be created while a cell is down.
+func (p *planner) topicsOf(ctx context.Context, pattern string) (topics []wire.Topic) {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	prefix, more := strings.CutSuffix(pattern, "*")
+	if t, err := p.cl.Topic(ctx, prefix); err == nil && t.Name != "" {
+		topics = append(topics, t)
+	}
+	for after := prefix; more; {
+		page, _ := p.cl.Topics(ctx, after, 1000)
+		topics = append(topics, slices.DeleteFunc(page.Topics, func(t wire.Topic) bool { return !push.Matches(pattern, t.Name) })...)
+		after, more = page.Next, page.Next != "" && strings.HasPrefix(page.Next, prefix)
+	}
+	return topics
+}
+
+// effective returns the settings of a subscription that is alone in a group with these of its own.
+func effective(s *wire.Subscription, own *settings.Group) settings.Effective {
+	return settings.RequestOf(s, 0).Resolve(own, nil)
+}
+
+// groupWarnings describes the ineffective settings of a group, given as a pointer to any of its forms.
+func groupWarnings(group any) []string {
+	var own settings.Group
+	settings.Groups.Copy(&own, group)
+	return settings.Request{}.Resolve(&own, nil).Warnings()
+}
+
 // subscriptionWarnings describes the given settings that have no effect in a group with these of its own.
 func subscriptionWarnings(s *wire.Subscription, given client.Settings, own *settings.Group) []string {
-	warnings := settings.Ineffective(s, own)
+	warnings := effective(s, own).Warnings()
 	for _, setting := range settings.Subscriptions().Nonzero(own) {
 		if given[setting.Name] == setting.JSON(settings.Value{}) && setting.Get(s).IsZero() {
 			warnings = append(warnings, fmt.Sprintf("%s stays %v: a subscription cannot turn off its group's setting; change the group",

@@ -9,9 +9,12 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/app/vercel"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -36,8 +39,11 @@ type settingsChange struct {
 	// Fields are the settings that differ.
 	Fields []string `json:"fields,omitempty"`
 
-	item  manifestItem
-	given client.Settings
+	item manifestItem
+	// given is applied before the subscriptions, and deferred after them.
+	given, deferred client.Settings
+	// start is where a new group begins.
+	start wire.Start
 	// topic or group holds the settings after the change, once it is planned.
 	topic settings.Topic
 	group settings.Group
@@ -95,10 +101,14 @@ func (c *settingsChange) plan(ctx context.Context, cl *client.Client) error {
 		settings.Topics.Copy(&c.topic, &t.Settings)
 		old := c.topic
 		invalid = cmp.Or(c.patch(settings.Topics, &c.topic, new(wire.TopicSettings)), settings.CheckTopic(&old, &c.topic))
+		c.deferSettings(settings.Topics, &old, &c.topic)
 	} else {
 		c.group, err = ownSettings(ctx, cl, c.Topic, c.Group)
 		old := c.group
 		invalid = cmp.Or(c.patch(settings.Groups, &c.group, new(wire.GroupSettings)), settings.CheckGroup(&old, &c.group))
+		if err == nil {
+			c.deferSettings(settings.Groups, &old, &c.group)
+		}
 	}
 	switch c.Change = "unchanged"; {
 	case isMissing(err):
@@ -110,6 +120,43 @@ func (c *settingsChange) plan(ctx context.Context, cl *client.Client) error {
 		return c.item.errorf("%w", err)
 	}
 	return nil
+}
+
+// deferSettings holds back the changes that would drop or release messages which a subscription of
+// the same manifest is meant to keep or to limit.
+func (c *settingsChange) deferSettings(table settings.Table, old, next any) {
+	c.deferred = client.Settings{}
+	for _, s := range table.Changed(old, next) {
+		from, to := s.Get(old).N, s.Get(next).N
+		late := to == 0 && s.Combine != nil // the setting may be moving to a subscription
+		switch s.Name {
+		case "dropAcknowledged":
+			late = to != 0
+		case "paused":
+			late = to == 0
+		case "maxDeliveries":
+			late = settings.Strictest(from, to) == to
+		case "keyConcurrency":
+			late = late || c.deferred["ordered"] != nil // the two are checked together
+		}
+		if late {
+			c.deferred[s.Name] = c.given[s.Name]
+			delete(c.given, s.Name)
+		}
+	}
+}
+
+// nameWarnings describes the names that only Valkey clients can use.
+func (c *settingsChange) nameWarnings() (warnings []string) {
+	usable := func(name string) bool { return push.Matches("*", name) }
+	rule := fmt.Sprintf("cannot be used by HTTP clients or subscriptions, which need up to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
+	if !usable(c.Topic) {
+		warnings = append(warnings, fmt.Sprintf("this topic %s; write %s", rule, strings.Join(wordPattern.FindAllString(c.Topic, -1), "-")))
+	}
+	if c.Group != "" && !usable(c.Group) {
+		warnings = append(warnings, fmt.Sprintf("this name %s; the group of a trigger in that file is %s", rule, vercel.Group(c.Group)))
+	}
+	return warnings
 }
 
 // patch stores the given settings in current and lists the differences. form is their empty JSON form.
@@ -134,7 +181,7 @@ func (c *settingsChange) apply(ctx context.Context, cl *client.Client) (err erro
 	case c.Group == "":
 		_, err = cl.CreateTopic(ctx, c.Topic, c.given)
 	default:
-		_, err = cl.CreateGroup(ctx, c.Topic, c.Group, wire.Start{}, c.given)
+		_, err = cl.CreateGroup(ctx, c.Topic, c.Group, c.start, c.given)
 	}
 	if err != nil {
 		return c.item.errorf("%w", err)

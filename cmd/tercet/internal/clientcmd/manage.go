@@ -356,7 +356,8 @@ choose another start position or settings. An existing group keeps its position.
 		a.groupKeysCommand(),
 		pause("pause", "Pause delivery to a group; messages in flight can still be acknowledged", true),
 		pause("resume", "Resume delivery to a group", false),
-		a.verb("seek TOPIC GROUP", "Move a group to another position in its topic", "Ends the group's leases and delivers all messages from the new position again. Dead letters stay parked.", `
+		a.verb("seek TOPIC GROUP", "Move a group to another position in its topic", `Delivers all messages from the new position again, and ends their leases. Dead letters stay parked.
+Older messages that are in flight or await a retry are kept by a seek backwards, and skipped by one forwards.`, `
 			tercet group seek orders billing --at beginning
 			tercet group seek orders billing --time 2h
 			tercet group seek orders billing --message ID

@@ -250,6 +250,9 @@ func (a *app) parkedCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if n.Warning != "" {
+				a.Note("WARNING: %s", n.Warning)
+			}
 			if n.DryRun {
 				return a.Printf(n, "%d would be %s\n", n.Count, done)
 			}

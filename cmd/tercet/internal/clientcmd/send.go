@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/problems"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
@@ -32,6 +33,7 @@ type sendOptions struct {
 	delay       time.Duration
 	headers     []string
 	durability  string
+	deployment  string
 	residency   string
 	key         string
 	// messageKey is the key of every message, messageKeyField the field of each line that holds its key.
@@ -84,8 +86,8 @@ are added. A line whose number has changed is stored again.`,
 			tercet send orders '{"id": 2}' --durability all -o json`),
 		Args: cobra.RangeArgs(1, 2),
 		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
-			// An unset shell variable must not silently turn ordering or deduplication off.
-			for _, name := range []string{"message-key", "message-key-field", "idempotency-key", "key-field", "run"} {
+			// An unset shell variable must not silently turn ordering, deduplication or pinning off.
+			for _, name := range []string{"message-key", "message-key-field", "idempotency-key", "key-field", "run", "deployment"} {
 				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
 					return cli.Usage(fmt.Errorf("--%s is empty: give it a value, or leave it out", name))
 				}
@@ -109,6 +111,7 @@ are added. A line whose number has changed is stored again.`,
 	f.Var((*cli.LongDuration)(&o.retention), "retention", "how long the messages are kept, from 1m to 7d or the topic's --retention-max (default 24h)")
 	f.Var((*cli.LongDuration)(&o.delay), "delay", "delay before the messages can be delivered")
 	f.StringArrayVar(&o.headers, "header", nil, "application `header` as 'Name: value', may be repeated")
+	f.StringVar(&o.deployment, "deployment", "", "pin the messages to this deployment `ID`")
 	f.StringVar(&o.durability, "durability", "", "`level`: in-sync, or all, which fails while a zone is down (default: the node's setting)")
 	f.StringVar(&o.residency, "residency", "", "`policy`: strict fails while the home region is down, instead of storing messages in another one")
 	f.StringVar(&o.key, "idempotency-key", "", "deduplication `key`: only the first message with it is delivered (default: random)")
@@ -124,8 +127,11 @@ are added. A line whose number has changed is stored again.`,
 
 // message checks the flags and returns a message without body.
 func (o *sendOptions) message() (client.Message, client.Durability, error) {
-	m := client.Message{ContentType: o.contentType, Retention: o.retention, Delay: o.delay}
+	m := client.Message{ContentType: o.contentType, Retention: o.retention, Delay: o.delay, Deployment: o.deployment}
 	var invalid problems.List
+	if o.deployment != "" {
+		invalid.Wrap("--deployment", settings.Groups.Find("deploymentId").Check(settings.Value{Names: []string{o.deployment}}))
+	}
 	if o.retention != 0 {
 		if o.retention < limits.RetentionMin || o.retention > limits.RaisedRetentionMax {
 			invalid.Addf("--retention %s: want %s to %s", o.retention, limits.RetentionMin, limits.RaisedRetentionMax)

@@ -107,6 +107,6 @@ func (a *app) warn(warnings []string) {
 
 // printChangedGroup prints a group, and warns of its settings that have no effect.
 func (a *app) printChangedGroup(g wire.Group, err error) error {
-	a.warn(settings.Ineffective(&g.Settings))
+	a.warn(groupWarnings(&g.Settings))
 	return a.printDocument(g, err)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -71,6 +72,7 @@ func (a *app) subscriptionCreate() *cobra.Command {
 	var s wire.Subscription
 	var n struct{ inline, batch int64 }
 	retry, lease, timeout := wholeTime(60), wholeTime(60), wholeTime(1800)
+	var retryMax wholeTime
 	given, registerSettings := settingFlags(settings.Subscriptions(), "default")
 	var files struct{ secret, token, cert, key, ca string }
 	var flags *pflag.FlagSet
@@ -78,7 +80,7 @@ func (a *app) subscriptionCreate() *cobra.Command {
 		Use:   "create TOPIC",
 		Short: "Create a subscription, or replace the one of the same topic, group and deployment",
 		Long: `Creates a subscription. TOPIC is a name, or a prefix followed by *. The subscription is active when the
-command returns, or after --initial-delay. A new group starts at the beginning of the topic.
+command returns, or after --initial-delay. It takes the settings that you omit from its group.
 
 A new subscription gets a random secret that signs its pushes (Standard Webhooks). The secret is printed
 only once. Your own secrets are read from files, to keep them out of the shell's history.`,
@@ -97,7 +99,8 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 				to   **int64
 			}{
 				"retry-after": {(*int64)(&retry), &s.RetryAfterSeconds}, "batch-size": {&n.batch, &s.BatchSize}, "inline-bytes": {&n.inline, &s.InlineBytesMax},
-				"lease": {(*int64)(&lease), &s.LeaseSeconds}, "answer-timeout": {(*int64)(&timeout), &s.TimeoutSeconds},
+				"retry-after-max": {(*int64)(&retryMax), &s.RetryAfterMaxSeconds},
+				"lease":           {(*int64)(&lease), &s.LeaseSeconds}, "answer-timeout": {(*int64)(&timeout), &s.TimeoutSeconds},
 			} {
 				if flags.Changed(name) {
 					*f.to = f.from
@@ -129,6 +132,9 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 				own, _ := ownSettings(ctx, cl, s.Topic, s.ConsumerGroup) // a prefix has none
 				a.warn(subscriptionWarnings(&s, given, &own))
 			}
+			if flags.Changed("deployment") && s.DeploymentID == "" {
+				a.Note("WARNING: --deployment is empty, so the subscription takes the messages of every deployment; if that is meant, leave it out")
+			}
 			text := out.ID + " " + out.Change
 			if out.Secret != "" {
 				text += "\nsecret " + out.Secret + " (shown only now)"
@@ -143,6 +149,8 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 	flags.StringVar(&s.DeploymentID, "deployment", "", "only messages of this deployment `ID`")
 	flags.StringVar(&s.Type, "type", wire.PushV2Beta, "request format: queue/v2beta, or queue/v1beta, which never includes the payload")
 	flags.Var(&retry, "retry-after", "`time` to wait before retrying a failed delivery")
+	flags.Var(&retryMax, "retry-after-max", "double the retry delay with each delivery, up to this `time` (default: a fixed delay)")
+	flags.StringVar(&s.Start, "start", "", "`position` of a new group: beginning or end (default: beginning)")
 	registerSettings(flags)
 	flags.Int64Var(&n.inline, "inline-bytes", 256<<10, "largest payload in `bytes` to include in the request; 0 for none")
 	flags.Int64Var(&n.batch, "batch-size", 0, "send CloudEvents batches of up to this `number` of messages, 1 to 100; the response settles each (default: one message per request)")
@@ -187,6 +195,9 @@ func (a *app) subscriptionList() *cobra.Command {
 				if t := s.State; t != nil {
 					state, inflight, failed = t.State, strconv.Itoa(t.Inflight), strconv.FormatUint(t.Failed, 10)
 				}
+				if s.Retiring {
+					state += ",retiring"
+				}
 				rows = append(rows, []string{s.ID, s.Topic, s.ConsumerGroup, orDash(s.DeploymentID), state, inflight, failed, s.URL})
 			}
 			return cli.Table(a.Out, rows)
@@ -210,6 +221,10 @@ func (a *app) subscriptionShow() *cobra.Command {
 }
 
 func showSubscription(w io.Writer, s *wire.Subscription) error {
+	if s.Effective != nil {
+		s = new(*s)
+		settings.Subscriptions().Copy(s, s.Effective)
+	}
 	rows := [][]string{
 		{"id", s.ID}, {"topic", s.Topic}, {"consumer group", s.ConsumerGroup}, {"deployment", orDash(s.DeploymentID)}, {"url", s.URL}, {"type", s.Type},
 		{"retry after", seconds(s.RetryAfterSeconds)}, {"initial delay", seconds(s.InitialDelaySeconds)},
@@ -227,6 +242,15 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		if value != "" {
 			rows = append(rows, []string{name, value})
 		}
+	}
+	if s.RetryAfterMaxSeconds != nil {
+		add("retry after at most", seconds(s.RetryAfterMaxSeconds))
+	}
+	if s.Effective == nil {
+		add("omitted settings", "are each group's; see tercet group show")
+	}
+	if s.Retiring {
+		add("retiring", "deleted once no messages are left")
 	}
 	if t := s.State; t != nil {
 		add("state", t.State)
@@ -257,7 +281,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 // afterDeliveries says what becomes of a message after its last delivery.
 func afterDeliveries(s *wire.Subscription) string {
 	switch {
-	case s.MaxDeliveries == nil:
+	case s.MaxDeliveries == nil && !s.Park:
 		return "-"
 	case !s.Park:
 		return "dropped"
@@ -282,17 +306,20 @@ func bound(v *int64) string {
 }
 
 func (a *app) subscriptionDelete() *cobra.Command {
-	return a.verb("delete ID...", "Delete subscriptions", `Deletes subscriptions. Their consumer groups remain, so a subscription that is created again resumes
-where this one stopped.`, `
+	return a.verb("delete ID...", "Delete subscriptions", `Deletes subscriptions at once, and says which messages they leave behind. Their consumer groups remain, so
+a subscription that is created again resumes where this one stopped.`, `
 			tercet subscription delete sub_abc
 			tercet subscription delete sub_abc sub_def
 			tercet subscription list -o json | jq -r 'select(.deploymentId=="dpl_1") | .id' | xargs tercet subscription delete`, cobra.MinimumNArgs(1), nil,
 		func(ctx context.Context, cl *client.Client, args []string) error {
 			for _, id := range args {
+				left := leftBehind(ctx, cl, id)
 				if err := cl.DeleteSubscription(ctx, id); err != nil {
 					return err
 				}
-				a.Note("deleted %s", id)
+				if a.Note("deleted %s", id); left != "" {
+					a.Note("WARNING: %s", left)
+				}
 			}
 			return nil
 		})
@@ -348,8 +375,8 @@ func (a *app) subscriptionDrain() *cobra.Command {
 		Use:   "drain DEPLOYMENT",
 		Short: "Show the messages that a deployment has yet to process",
 		Long: `For each group that the deployment subscribes to, prints how many of its messages are delayed,
-undelivered and unacknowledged. The exit code is 4 while any remain. It is safe to stop a deployment once
-nothing publishes to it and none remain.`,
+undelivered, unacknowledged and parked. The exit code is 4 while any remain. It is safe to stop a deployment
+once nothing publishes to it and none remain. --wait ends early if only dead letters remain.`,
 		Example: cli.Examples(`
 			tercet subscription drain dpl_1
 			tercet subscription drain dpl_1 -o json | jq .groups
@@ -358,11 +385,13 @@ nothing publishes to it and none remain.`,
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			until := time.Now().Add(wait)
 			d, err := cl.DrainDeployment(ctx, args[0])
-			for err == nil && !d.Drained && time.Now().Before(until) {
+			for err == nil && !d.Drained && !onlyParked(&d) && time.Now().Before(until) {
 				if !cli.Pause(ctx, time.Second) {
 					return context.Cause(ctx)
 				}
-				d, err = cl.DrainDeployment(ctx, args[0])
+				if d, err = cl.DrainDeployment(ctx, args[0]); isNotFound(err) { // its subscriptions have retired
+					d, err = wire.DeploymentDrain{DeploymentID: args[0], Drained: true, Groups: []wire.DrainGroup{}}, nil
+				}
 			}
 			if err != nil {
 				return err
@@ -372,9 +401,9 @@ nothing publishes to it and none remain.`,
 					_, err := fmt.Fprintln(w, "nothing is left")
 					return err
 				}
-				rows := [][]string{{"TOPIC", "GROUP", "DELAYED", "NEVER DELIVERED", "NOT ACKNOWLEDGED"}}
+				rows := [][]string{{"TOPIC", "GROUP", "DELAYED", "NEVER DELIVERED", "NOT ACKNOWLEDGED", "PARKED"}}
 				for _, g := range d.Groups {
-					rows = append(rows, []string{g.Topic, g.ConsumerGroup, strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10)})
+					rows = append(rows, []string{g.Topic, g.ConsumerGroup, strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10), strconv.FormatUint(g.Parked, 10)})
 				}
 				return cli.Table(w, rows)
 			})
@@ -387,6 +416,10 @@ nothing publishes to it and none remain.`,
 	c.Register(cmd)
 	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the deployment to drain")
 	return cmd
+}
+
+func onlyParked(d *wire.DeploymentDrain) bool {
+	return len(d.Groups) > 0 && !slices.ContainsFunc(d.Groups, func(g wire.DrainGroup) bool { return g.Delayed+g.Ready+g.Unsettled > 0 })
 }
 
 // isNotFound reports an answer that says there is no such thing.
