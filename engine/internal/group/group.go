@@ -342,6 +342,7 @@ func (g *Group) ackAhead(off uint64, l *Lease) {
 		g.countDeadLetters(-1)
 	}
 	l.state, l.flags, l.deadline, l.routed, l.coalesced = AckedAhead, 0, order.Never, false, false
+	l.reason = proto.ParkUnknown // as in its row
 	g.ackedAhead++
 	g.touch(off)
 }
