@@ -770,8 +770,12 @@ func TestNothingThere(t *testing.T) {
 // TestRefusedInTheMiddle lets an entry be refused while those around it are taken: what follows it is taken back.
 func TestRefusedInTheMiddle(t *testing.T) {
 	testenv.Integration(t)
-	from, to := redistest.Start(t), redistest.Start(t)
-	b := copyOrders(t, from, to, 100)
+	refuseInTheMiddle(t, redistest.Start(t))
+	refuseInTheMiddle(t, redistest.Start(t, "--rename-command", "XSETID", "hidden"))
+}
+
+func refuseInTheMiddle(t *testing.T, to *redistest.Server) {
+	b := copyOrders(t, redistest.Start(t), to, 100)
 	at := b.Place
 	es := []entry{{"99999999999999-1", []string{"a", "1"}}, {"99999999999998-1", []string{"refused", "2"}}, {"99999999999999-2", []string{"b", "3"}}}
 	if err := b.store(t.Context(), es); err == nil || !strings.Contains(err.Error(), "the copy ends before it") {

@@ -321,7 +321,7 @@ func (b *Bridge) rollBack(ctx context.Context, before record, es []entry, refuse
 			ids = append(ids, es[i].id)
 		}
 	}
-	_, err := b.transact(ctx, next, func(c valkey.Client) []valkey.Completed {
+	undo := func(c valkey.Client) []valkey.Completed {
 		if len(ids) == 0 {
 			return nil
 		}
@@ -329,7 +329,11 @@ func (b *Bridge) rollBack(ctx context.Context, before record, es []entry, refuse
 			c.B().Xdel().Key(b.o.Copy).Id(ids...).Build(),
 			c.B().Arbitrary("XSETID").Keys(b.o.Copy).Args(next.Place).Build(),
 		}
-	})
+	}
+	_, err := b.transact(ctx, next, undo)
+	if err != nil && len(ids) > 0 && strings.Contains(err.Error(), "unknown command") { // ElastiCache Serverless may lack XSETID
+		_, err = b.transact(ctx, next, func(c valkey.Client) []valkey.Completed { return undo(c)[:1] })
+	}
 	if err != nil {
 		return fmt.Errorf("entry %s was refused (%w), and the entries after it could not be removed: %w", es[refused].id, refusal, err)
 	}

@@ -40,6 +40,8 @@ type reader struct {
 	// forTercet asks for commands that a Tercet cluster accepts.
 	forTercet bool
 	emit      func(element) error
+	// destination is the server that will run the commands, or nil in a comparison.
+	destination *side
 	// leftOut, unless nil, is told of state that only Tercet stores, and warn of other state that
 	// does not work in a copy.
 	leftOut func(what string)

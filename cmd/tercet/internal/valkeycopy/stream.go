@@ -49,8 +49,8 @@ func (r *reader) infos(ctx context.Context, name string, args ...string) ([]info
 }
 
 func (r *reader) readStream(ctx context.Context) error {
-	entries, err := r.readEntries(ctx)
-	if err == nil && entries == 0 { // Only a group can create an empty stream.
+	newest, err := r.readEntries(ctx)
+	if err == nil && newest == "0-0" { // Only a group can create an empty stream.
 		if err = r.add("XGROUP CREATE", temporaryMark, "0", "MKSTREAM"); err == nil {
 			err = r.add("XGROUP DESTROY", temporaryMark)
 		}
@@ -62,12 +62,15 @@ func (r *reader) readStream(ctx context.Context) error {
 	if stream, err = r.do(ctx, r.key, "XINFO STREAM").AsMap(); err != nil {
 		return err
 	}
-	counters := append(stream.option("ENTRIESADDED", "entries-added"), stream.option("MAXDELETEDID", "max-deleted-entry-id")...)
-	if err := r.emit(element{command{"XSETID", []string{stream.text("last-generated-id")}}, counters}); err != nil {
+	counted, err := r.readLastID(ctx, stream, newest)
+	if err != nil {
 		return err
 	}
 	groups, err := r.infos(ctx, "XINFO GROUPS")
 	for i := 0; i < len(groups) && err == nil; i++ {
+		if !counted {
+			delete(groups[i], "entries-read") // It would give a wrong lag without entries-added.
+		}
 		err = r.readGroup(ctx, groups[i])
 	}
 	if err != nil {
@@ -76,8 +79,30 @@ func (r *reader) readStream(ctx context.Context) error {
 	return r.inspect(ctx, "", "TERCET GETSTREAM")
 }
 
-func (r *reader) readEntries(ctx context.Context) (n int, err error) {
-	from, overHTTP := "-", 0
+// readLastID emits the stream's last ID, and reports whether its counters went with it. ElastiCache Serverless may lack XSETID.
+// There, an entry that is deleted at once sets the ID.
+func (r *reader) readLastID(ctx context.Context, stream info, newest string) (counted bool, err error) {
+	last := stream.text("last-generated-id")
+	if r.destination != nil && !r.destination.tercet {
+		err = r.destination.do(ctx, r.key, "XSETID", "no ID").Error()
+	}
+	switch {
+	case isUnknownCommand(err) && last == newest:
+		return false, nil
+	case isUnknownCommand(err):
+		if err = r.add("XADD", last, temporaryMark, ""); err == nil {
+			err = r.add("XDEL", last)
+		}
+		return false, err
+	case endsRun(err):
+		return false, err
+	}
+	counters := append(stream.option("ENTRIESADDED", "entries-added"), stream.option("MAXDELETEDID", "max-deleted-entry-id")...)
+	return true, r.emit(element{command{"XSETID", []string{last}}, counters})
+}
+
+func (r *reader) readEntries(ctx context.Context) (newest string, err error) {
+	newest, from, overHTTP := "0-0", "-", 0
 	err = paginate(func(count int) (bytes int, more bool, err error) {
 		entries, err := r.do(ctx, r.key, "XRANGE", from, "+", "COUNT", strconv.Itoa(count)).AsXRangeSlices()
 		if err != nil {
@@ -98,14 +123,14 @@ func (r *reader) readEntries(ctx context.Context) (n int, err error) {
 				return 0, false, err
 			}
 			// Tercet may return fewer entries than asked for, so only an empty page is the end.
-			n, bytes, from, more = n+1, bytes+sizeOf(args), "("+entry.ID, entry.ID != lastID
+			newest, bytes, from, more = entry.ID, bytes+sizeOf(args), "("+entry.ID, entry.ID != lastID
 		}
 		return bytes, more, nil
 	})
 	if overHTTP > 0 && r.tercet && r.leftOut != nil {
 		r.leftOut(fmt.Sprintf("the expiry, keys and deployment of %d HTTP messages", overHTTP))
 	}
-	return n, err
+	return newest, err
 }
 
 // checkComplete refuses the stand-in that Tercet returns for a message that is too large for this protocol.

@@ -108,6 +108,7 @@ func (c *copier) transfer(ctx context.Context, db *database, key string) error {
 		}
 		return w.flush(ctx)
 	})
+	r.destination = db.to
 	h, err := r.read(ctx)
 	if err == nil && h.kind != "none" {
 		if h.expiresAt > 0 {
