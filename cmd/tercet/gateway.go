@@ -290,16 +290,39 @@ type probed struct {
 	Readers         []gateway.ReaderReport `json:"readers,omitempty"`
 	Problems        []string               `json:"problems"`
 	Remarks         []string               `json:"remarks"`
+	Rehearsal       []rehearsalStep        `json:"rehearsal,omitempty"`
+}
+
+type rehearsalStep struct {
+	Step  string `json:"step"`
+	Error string `json:"error,omitempty"`
+}
+
+// rehearse adds the steps of a rehearsal to the report. After a signal it still cleans up.
+func (a *app) rehearse(ctx context.Context, o gateway.Options, p *probed) error {
+	ctx, stop := a.untilSignal(ctx, hclog.NewNullLogger())
+	defer stop()
+	return gateway.Rehearse(ctx, o, func(name string, err error) {
+		step := rehearsalStep{Step: name}
+		if err != nil {
+			step.Error = err.Error()
+		}
+		p.Rehearsal = append(p.Rehearsal, step)
+	})
 }
 
 func (a *app) gatewayTestCommand() *cobra.Command {
+	var rehearse bool
 	var o gatewayOptions
 	cmd := &cobra.Command{
 		Use:   "test [ADDRESS]",
 		Short: "Check whether an upstream meets the gateway's requirements",
 		Long: `Connects as "tercet gateway" would with the same flags, environment and configuration file. Prints the
 upstream's version, mode, replicas, durability, permissions and latency, and how to fix each problem. It
-changes nothing. The exit code is 4 if the gateway would not start.`,
+changes nothing. The exit code is 4 if the gateway would not start.
+
+With --rehearse it also publishes, delays, receives, extends, acknowledges, expires and parks messages on
+scratch keys, which it then deletes. The exit code is 4 if a step fails.`,
 		Example: cli.Examples(`
 			tercet gateway test localhost:6379
 			tercet gateway test rediss://app:secret@master.orders.use1.cache.amazonaws.com:6379 --wait-replicas 2 --require-durability replicas=2
@@ -333,6 +356,9 @@ changes nothing. The exit code is 4 if the gateway would not start.`,
 				LatencyMicros: r.Latency.Microseconds(), Durability: r.Level.String(), User: r.User, Refused: append([]string{}, r.Refused...),
 				Readers: r.Readers, Problems: append([]string{}, r.Problems...), Remarks: append([]string{}, r.Remarks...),
 			}
+			if rehearse && refusal == nil {
+				refusal = a.rehearse(cmd.Context(), gateway.Options{Target: target, Worth: worth}, &p)
+			}
 			if err := a.Print(p, p.text); err != nil {
 				return err
 			}
@@ -343,6 +369,7 @@ changes nothing. The exit code is 4 if the gateway would not start.`,
 		},
 	}
 	o.registerUpstream(cmd.Flags())
+	cmd.Flags().BoolVar(&rehearse, "rehearse", false, "also run each queue operation on scratch keys named tercet:gateway:rehearsal:*")
 	// The gateway's other settings may stand in the same file. They change nothing here.
 	var others pflag.FlagSet
 	o.registerServing(&others)
@@ -398,6 +425,13 @@ func (p probed) text(w io.Writer) error {
 			what = role(r.Role) + ", zone " + orUnknown(r.Zone)
 		}
 		rows = append(rows, []string{"peeks are served by", r.Addr + ", " + what})
+	}
+	for _, s := range p.Rehearsal {
+		result := "ok"
+		if s.Error != "" {
+			result = "failed: " + s.Error
+		}
+		rows = append(rows, []string{"rehearsal: " + s.Step, result})
 	}
 	if err := cli.Table(w, rows); err != nil {
 		return err

@@ -131,15 +131,15 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	if c.Latest {
 		start = "$"
 	}
-	args := append([]string{
-		c.Group, g.o.Consumer, strconv.Itoa(min(c.Max, limits.ReceiveMessagesMax)), itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency),
+	args := []string{
+		g.o.Consumer, strconv.Itoa(min(c.Max, limits.ReceiveBatchMax)), itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency),
 		start, c.Deployment,
-	}, g.deliveryLimitArgs()...)
+	}
 	var reply raft.Reply
 	due := time.Duration(-1)
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
 		// Ignore cancellation: if the reply were discarded, the script's messages would stay leased without any consumer receiving them.
-		result := scriptReceive.Exec(context.WithoutCancel(ctx), client, keysOf(c.Topic, c.Group), args)
+		result := g.evalGroup(context.WithoutCancel(ctx), client, scriptReceive, c.Topic, c.Group, args)
 		var rows []valkey.ValkeyMessage
 		var left, busy, limited int64
 		err := tuple.Of(result.ToArray()).Scan("the receive script", &rows, &left, &busy, &limited)
@@ -151,6 +151,7 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 		}
 		if limited == 1 {
 			reply.Code, reply.Inflight, reply.Count = errs.ConcurrencyLimit, int(busy), int64(c.MaxConcurrency)
+			reply.RetryAfter = max(due, 0)
 		}
 		reply.Deliveries, err = g.appendDeliveries(nil, c.Topic, c.Group, rows, true)
 		return err
@@ -161,20 +162,12 @@ func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply
 	return reply, due, err
 }
 
-func (g *Gateway) deliveryLimitArgs() []string {
-	park := "0"
-	if g.o.Park {
-		park = "1"
-	}
-	return []string{strconv.Itoa(g.o.MaxDeliveries), park}
-}
-
-// releaseIfCanceled returns reply, unless the request was cancelled meanwhile. Then it releases the leased messages and returns an error.
+// releaseIfCanceled returns reply, unless the request was cancelled meanwhile. Then it undoes the deliveries and returns an error.
 func (g *Gateway) releaseIfCanceled(ctx context.Context, topic, group string, reply raft.Reply) (raft.Reply, error) {
 	if len(reply.Deliveries) == 0 || ctx.Err() == nil {
 		return reply, nil
 	}
-	back := &engine.Settle{Topic: topic, Group: group, Op: engine.Release}
+	back := &engine.Settle{Topic: topic, Group: group, Op: engine.TakeBack}
 	for i := range reply.Deliveries {
 		back.Receipts = append(back.Receipts, reply.Deliveries[i].Receipt)
 	}
@@ -203,7 +196,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		// A duplicate's ID is valid as long as the original message exists.
 		original := id.Original()
 		look := *c
-		look.ID = original
+		look.ID, look.Deployment = original, ""
 		found, err := g.byID(ctx, &look, true, false)
 		if err != nil {
 			return reply, err
@@ -218,16 +211,16 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 	if id.Kind == engine.KindDelayed {
 		kind, text = "d", strconv.FormatUint(id.Index, 10)
 	}
-	args := append([]string{c.Group, g.o.Consumer, kind, text, itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency), c.Deployment, "0"}, g.deliveryLimitArgs()...)
+	args := []string{g.o.Consumer, kind, text, itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency), c.Deployment, "0"}
 	asking := context.WithoutCancel(ctx) // if cancelled, the script could lease a message that no consumer receives
 	if peek {
 		asking = ctx
-		args[7] = "1"
+		args[6] = "1"
 	}
 	script := scriptReceiveID
 	run := func(client valkey.Client) error {
 		reply = raft.Reply{}
-		result, err := script.Exec(asking, client, keysOf(c.Topic, c.Group), args).ToArray()
+		result, err := g.evalGroup(asking, client, script, c.Topic, c.Group, args).ToArray()
 		if err != nil {
 			return err
 		}
@@ -284,10 +277,12 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 	switch {
 	case c.Op == engine.Acknowledge:
 		operation = "ack"
+	case c.Op == engine.TakeBack:
+		operation = "takeback"
 	case c.Op == engine.Release, c.Visibility == 0:
 		operation = "release"
 	}
-	args := append([]string{c.Group, operation, itoa(c.Visibility.Milliseconds()), c.Reason, c.Deployment}, g.deliveryLimitArgs()...)
+	args := []string{operation, itoa(c.Visibility.Milliseconds()), c.Reason, c.Deployment, g.o.Consumer}
 	var asked []int
 	for i, r := range c.Receipts {
 		if r.Topic != hash {
@@ -301,7 +296,7 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 		return reply, nil
 	}
 	err := g.up.call(ctx, false, func(client valkey.Client) error {
-		result := scriptSettle.Exec(ctx, client, keysOf(c.Topic, c.Group), args)
+		result := g.evalGroup(ctx, client, scriptSettle, c.Topic, c.Group, args)
 		var codes []string
 		if err := tuple.Of(result.ToArray()).Scan("the settle script", &codes, &reply.ExpiresAt); err != nil {
 			return err
@@ -316,7 +311,7 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 	})
 	switch {
 	case err != nil:
-	case operation == "release":
+	case operation == "release", operation == "takeback":
 		g.waits.wake(c.Topic)
 	case operation == "ack":
 		g.waits.freed(c.Topic)
@@ -341,8 +336,8 @@ func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, 
 		ds = ds[:0]
 		cursor := ""
 		for range peekRounds {
-			args := []string{q.Group, strconv.Itoa(max(q.Max, 1) - len(ds)), q.Deployment, strconv.Itoa(g.o.MaxDeliveries), cursor}
-			result := scriptPeek.Exec(ctx, client, keysOf(q.Topic, q.Group), args)
+			args := []string{strconv.Itoa(max(q.Max, 1) - len(ds)), q.Deployment, cursor}
+			result := g.evalGroup(ctx, client, scriptPeek, q.Topic, q.Group, args)
 			var rows []valkey.ValkeyMessage
 			err := tuple.Of(result.ToArray()).Scan("the peek script", &rows, &cursor)
 			if err != nil {
@@ -359,18 +354,4 @@ func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, 
 	}
 	err := g.up.call(ctx, true, run)
 	return ds, err
-}
-
-// message returns one message by ID, without leasing it.
-func (g *Gateway) message(ctx context.Context, q engine.Query) ([]engine.Delivery, error) {
-	reply, err := g.byID(ctx, &engine.ReceiveID{Topic: q.Topic, Group: q.Group, ID: q.ID, Deployment: q.Deployment}, true, true)
-	if err != nil {
-		return nil, err
-	}
-	if reply.Code != errs.OK {
-		e := errs.Of(reply.Code)
-		e.RetryAfter = reply.RetryAfter
-		return nil, e
-	}
-	return reply.Deliveries, nil
 }

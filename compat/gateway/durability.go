@@ -119,7 +119,7 @@ type Report struct {
 	// Problems prevent the gateway from working as configured. Remarks are warnings. Each text ends with the remedy.
 	Problems, Remarks []string
 
-	clockAhead time.Duration // the upstream server's clock minus this process's
+	clock *clock
 }
 
 // Allows returns an error if the upstream has problems or cannot give the durability want.
@@ -197,7 +197,8 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 	}
 	slices.Sort(best)
 	r.Latency = best[len(best)/2]
-	if r.clockAhead, err = clockAhead(ctx, one); err != nil {
+	r.clock = new(clock)
+	if err := r.clock.sync(ctx, one); err != nil {
 		return r, probeError("TIME", err, w)
 	}
 	if who, err := one.Do(ctx, one.B().AclWhoami().Build()).ToString(); err == nil {
@@ -229,6 +230,10 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		if shards := shardCount(ctx, c); shards > 1 {
 			problem("the upstream is a cluster of %d shards, and --upstream-mode single reaches only one: leave the flag out", shards)
 		}
+	}
+	err = c.Do(ctx, c.B().Eval().Script(luaAllowOOM+lua("clock")+"return now").Numkeys(1).Key(probePrefix+"probe").Arg("").Build()).Error()
+	if r.clock.inScripts = err == nil; isServerError(err) && !notWritable(err) && len(r.Problems) == 0 {
+		remark("scripts cannot call TIME, like on ElastiCache Serverless: the gateway passes them the server's time, exact to one round trip")
 	}
 	noWait := lacksCommand(one.Do(ctx, one.B().Wait().Numreplicas(0).Timeout(1).Build()).Error())
 	if noWait {
@@ -270,19 +275,6 @@ func probe(ctx context.Context, c valkey.Client, t Target, w Worth) (Report, err
 		remark("WAIT counts copies in memory: they survive the primary, not a failure of all at once")
 	}
 	return r, nil
-}
-
-// clockAhead returns the server's clock minus this process's.
-func clockAhead(ctx context.Context, c valkey.Client) (time.Duration, error) {
-	start := time.Now()
-	clock, err := c.Do(ctx, c.B().Time().Build()).AsIntSlice()
-	if err != nil {
-		return 0, err
-	}
-	if len(clock) != 2 {
-		return 0, fmt.Errorf("the response has %d elements", len(clock))
-	}
-	return time.Unix(clock[0], clock[1]*1000).Sub(start.Add(time.Since(start) / 2)), nil
 }
 
 // anyServer calls f on each of the upstream's nodes until one responds. In cluster mode the client would send a keyless command to an

@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/internal/faultproxy"
 	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/server"
 )
 
 // TestDurabilityIsTold publishes with and without replicas: every answer says what the publish is worth, and what is not worth enough is no success.
@@ -59,6 +60,12 @@ func TestDurabilityIsTold(t *testing.T) {
 	tell(waiting, "replicas=1", send)
 	tell(waiting, "replicas=1", batch, multipart...)
 	tell(waiting, "replicas=1", contact)
+	if got := waiting.call("GET", "/v1/cluster", "").body; !strings.Contains(got, `"durability":"replicas=1"`) {
+		t.Errorf("GET /v1/cluster: %s", got)
+	}
+	if _, stored, err := waiting.g.Contact(server.ContactOptions{}).Produce(t.Context(), []string{"a", "b"}); err != nil || stored.Zones != 1 {
+		t.Errorf("a replica in an unknown zone counts as %d zones, %v", stored.Zones, err)
+	}
 
 	hasty := open(t, Options{Target: target, Worth: Worth{Replicas: 1, Timeout: 2 * time.Second}})
 	replica.Kill()

@@ -45,20 +45,19 @@ type Options struct {
 
 // Gateway is a server.Backend over an upstream. It is safe for concurrent use.
 type Gateway struct {
-	o      Options
-	log    hclog.Logger
-	up     *Upstream
-	reader *reader // nil if peeks go to the primary
-	report Report
-	secret atomic.Pointer[[]byte]
-	// clockAhead is the upstream's clock minus this process's, in milliseconds.
-	clockAhead atomic.Int64
-	waits      waits
-	batchers   publishBatchers
-	acks       ackBatcher
-	tasks      tasks
-	metrics    *metrics
-	draining   atomic.Bool
+	o        Options
+	log      hclog.Logger
+	up       *Upstream
+	reader   *reader // nil if peeks go to the primary
+	report   Report
+	secret   atomic.Pointer[[]byte]
+	clock    *clock
+	waits    waits
+	batchers publishBatchers
+	acks     ackBatcher
+	tasks    tasks
+	metrics  *metrics
+	draining atomic.Bool
 
 	stop  context.CancelFunc
 	ctx   context.Context
@@ -69,11 +68,28 @@ type Gateway struct {
 // to retry the request. Replica waits and long polls have their own timeouts.
 const responseTimeout = 4 * time.Second
 
-// startTimeouts is the deadline for probing the upstream and loading the secret, in response timeouts.
+// startTimeouts is the deadline for probing the upstream, and again for loading the secret, in response timeouts.
 const startTimeouts = 5
 
 // Open connects to the upstream and probes it. It fails if the upstream cannot give Options.Require.
 func Open(ctx context.Context, o Options) (*Gateway, error) {
+	g, err := newGateway(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeouts*g.o.Target.timeout)
+	defer cancel()
+	if err := g.openSecret(ctx); err != nil {
+		g.Close()
+		return nil, err
+	}
+	g.group.Go(g.tasks.run)
+	g.group.Go(g.keepSecret)
+	return g, nil
+}
+
+// newGateway returns a gateway that has written nothing and does no background work.
+func newGateway(ctx context.Context, o Options) (*Gateway, error) {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
@@ -93,7 +109,6 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 		up.Close()
 		return nil, err
 	}
-	// Upstream.call retries for as long as its context lasts.
 	ctx, cancel := context.WithTimeout(ctx, startTimeouts*o.Target.timeout)
 	defer cancel()
 	g.report, err = probe(ctx, up.current.Load().Client, o.Target, o.Worth)
@@ -104,15 +119,12 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 		}
 		err = g.report.Allows(o.Require)
 	}
-	if err == nil {
-		g.clockAhead.Store(g.report.clockAhead.Milliseconds())
-		err = g.openSecret(ctx)
-	}
 	if err != nil {
 		g.stop()
 		up.Close()
 		return nil, err
 	}
+	g.clock = g.report.clock
 	g.waits.init(g)
 	g.batchers.init(g)
 	if g.report.Replicas < o.Worth.Replicas {
@@ -120,8 +132,6 @@ func Open(ctx context.Context, o Options) (*Gateway, error) {
 	}
 	g.acks.init(g)
 	g.tasks.init(g)
-	g.group.Go(g.tasks.run)
-	g.group.Go(g.keepSecret)
 	return g, nil
 }
 
@@ -227,6 +237,9 @@ func (g *Gateway) Status() raft.Status {
 	}
 }
 
+// Durability names the durability level of a publish, for GET /v1/cluster.
+func (g *Gateway) Durability() string { return g.report.Level.String() }
+
 // StateHash implements server.Backend: a gateway has no state.
 func (g *Gateway) StateHash() (index, hash uint64) { return 0, 0 }
 
@@ -310,7 +323,15 @@ func (g *Gateway) Query(ctx context.Context, q engine.Query) (engine.Answer, err
 	case engine.QueryPeek:
 		a.Messages, err = g.peek(ctx, q)
 	case engine.QueryMessage:
-		a.Messages, err = g.message(ctx, q)
+		var reply raft.Reply
+		reply, err = g.byID(ctx, &engine.ReceiveID{Topic: q.Topic, Group: q.Group, ID: q.ID, Deployment: q.Deployment}, true, true)
+		switch a.Messages = reply.Deliveries; reply.Code {
+		case errs.OK:
+		case errs.MessageNotFound:
+			err = errs.Of(reply.Code)
+		default:
+			a.Refusal = &reply.Result
+		}
 	case engine.QueryParked:
 		a.Next, a.Parked, err = g.listParked(ctx, q)
 	default:

@@ -575,7 +575,7 @@ func TestWaitingReadsLittle(t *testing.T) {
 		t.Errorf("one message was received, and the upstream sent %d MiB", sent>>20)
 	}
 	// What has expired is looked at in small portions, too.
-	result, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, sweepKeys("t"), []string{"0", "100", ""}).ToArray()
+	result, err := scriptSweep.Exec(t.Context(), a.g.up.current.Load().Client, sweepKeys("t"), []string{"0", "100", "", ""}).ToArray()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -691,7 +691,7 @@ func TestAbandonedReceive(t *testing.T) {
 			t.Errorf("%T: somebody was answered who had gone", receive)
 		}
 		m := a.one("t", "g", "x", "Tercet-Wait-Seconds", "60")
-		if m.Count != 2+2*i {
+		if m.Count != 1+i {
 			t.Errorf("%T: delivery %d after it was abandoned", receive, m.Count)
 		}
 		a.extend(200, "t", "g", m.Receipt, 0)
@@ -779,7 +779,7 @@ func TestParked(t *testing.T) {
 	}
 	all := list("")
 	if len(all.Messages) != 3 || all.Next != 0 || all.Messages[1].MessageID != ids[1] || all.Messages[1].Deliveries != 2 ||
-		string(all.Messages[1].Body) != "b" || all.Messages[1].LastError != "max_deliveries" {
+		string(all.Messages[1].Body) != "b" || all.Messages[1].LastError != "released without a reason" {
 		t.Errorf("listed %+v", all)
 	}
 	first := list("?limit=2")
@@ -794,7 +794,7 @@ func TestParked(t *testing.T) {
 	}
 	change("drop", `{"all": true, "dryRun": true}`, 3)
 	change("drop", `{"messageIds": ["`+ids[1]+`"]}`, 1)
-	change("redrive", `{"error": "max", "max": 1}`, 1)
+	change("redrive", `{"error": "max_deliveries", "max": 1}`, 1)
 	if got := a.one("t", "g", "a"); got.Count != 3 {
 		t.Errorf("delivery %d of what came back, want 3", got.Count)
 	} else {

@@ -13,11 +13,11 @@ import (
 // idempotencyKey is the upstream key that stores an idempotency key of a topic and deployment. It has no TTL, because the
 // volatile-* eviction policies (ElastiCache's default) evict exactly the keys that have one. Its expiry time is in keyIndex.
 func idempotencyKey(topic, deployment, key string) string {
-	return "{" + topic + "}:tercet:key:" + deployment + ":" + key
+	return prefixOf(topic) + "key:" + deployment + ":" + key
 }
 
 // keyIndex is the sorted set of a topic's idempotency keys by expiry time.
-func keyIndex(topic string) string { return "{" + topic + "}:tercet:keys" }
+func keyIndex(topic string) string { return prefixOf(topic) + "keys" }
 
 // expireKeys deletes a topic's expired idempotency keys. It returns the time until the next one expires: 0 if more have
 // expired already, negative if there is none.
@@ -27,7 +27,7 @@ func (g *Gateway) expireKeys(ctx context.Context, topic string) (time.Duration, 
 		keys := append([]string{keyIndex(topic)}, expired...)
 		var left int64
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			result := scriptExpireKeys.Exec(ctx, c, keys, []string{strconv.Itoa(sweepScanMax)})
+			result := scriptExpireKeys.Exec(ctx, c, keys, []string{strconv.Itoa(sweepScanMax), g.clock.arg()})
 			return tuple.Of(result.ToArray()).Scan("the key expiry script", &expired, &left)
 		})
 		if err != nil || len(expired) == 0 {

@@ -10,6 +10,7 @@ import (
 
 type metrics struct {
 	operations *prometheus.HistogramVec
+	lost       *prometheus.CounterVec
 }
 
 func newMetrics(r prometheus.Registerer, g *Gateway) (*metrics, error) {
@@ -18,6 +19,12 @@ func newMetrics(r prometheus.Registerer, g *Gateway) (*metrics, error) {
 		Help:    "Time of one operation on the upstream, by operation and outcome (ok, or the error's code).",
 		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18),
 	}, []string{"op", "outcome"})}
+	m.lost = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "tercet_gateway_lost_total", Help: "Messages that this gateway removed from a group without an acknowledgement. The log names the group.",
+	}, []string{"reason"})
+	for _, reason := range lossReasons {
+		m.lost.WithLabelValues(reason)
+	}
 	if r == nil {
 		return m, nil
 	}
@@ -28,7 +35,7 @@ func newMetrics(r prometheus.Registerer, g *Gateway) (*metrics, error) {
 	connected := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tercet_gateway_connection_age_seconds", Help: "Time since the upstream was last dialled anew.",
 	}, func() float64 { return time.Since(g.up.current.Load().since).Seconds() })
-	collectors := []prometheus.Collector{m.operations, durability, connected}
+	collectors := []prometheus.Collector{m.operations, m.lost, durability, connected}
 	if g.o.Target.IAM != nil {
 		collectors = append(collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "tercet_gateway_token_age_seconds", Help: "Time since the last IAM token was made. Connections log in again after 10 hours.",
@@ -48,4 +55,19 @@ func (m *metrics) observe(op string, start time.Time, err error) {
 		outcome = errs.From(err).Code.String()
 	}
 	m.operations.WithLabelValues(op, outcome).Observe(time.Since(start).Seconds())
+}
+
+// lossReasons are those of a cluster that the scripts report.
+var lossReasons = []string{"expired", "max_deliveries", "dead_letter_expired", "removed", "dropped"}
+
+// recordLosses counts and logs lost messages, given the reason of each.
+func (g *Gateway) recordLosses(topic, group string, reasons []string) {
+	counts := make(map[string]int)
+	for _, reason := range reasons {
+		counts[reason]++
+	}
+	for reason, n := range counts {
+		g.metrics.lost.WithLabelValues(reason).Add(float64(n))
+		g.log.Warn("messages were lost", "topic", topic, "group", group, "reason", reason, "count", n)
+	}
 }

@@ -2,7 +2,7 @@ package gateway
 
 import (
 	"context"
-	_ "embed"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,15 +13,6 @@ import (
 )
 
 // This file gives package bridge access to the gateway's message fields and auxiliary keys.
-
-var (
-	//go:embed lua/hold.lua
-	luaHold string
-	//go:embed lua/delayed.lua
-	luaDelayed string
-
-	scriptDelayed = valkey.NewLuaScript(luaCommon + luaDelayed)
-)
 
 // reserved returns the value of the gateway metadata field name, such as tercet-expires, in a stream entry's field-value pairs. It returns
 // "" if the entry lacks the field or was not written by a gateway.
@@ -53,7 +44,8 @@ func DeploymentOf(pairs []string) string { return reserved(pairs, fieldDeploymen
 // the source server. held alternates entry IDs and delivery counts; a count of -1 acknowledges the entry instead.
 func Hold(b valkey.Builder, stream, group, consumer string, held []string) valkey.Completed {
 	keys := keysOf(stream, group)
-	return b.Eval().Script(luaCommon + luaHold).Numkeys(int64(len(keys))).Key(keys...).Arg(append([]string{group, consumer}, held...)...).Build()
+	// No delivery limit applies, and the time 0 makes the messages due on any clock.
+	return b.Eval().Script(luaHold).Numkeys(int64(len(keys))).Key(keys...).Arg(consumer).Arg(held...).Arg(group, "0", "0", "0").Build()
 }
 
 // DelayedKey returns the key of the sorted set of a topic's delayed messages.
@@ -75,7 +67,11 @@ type Delayed struct {
 
 // TakeDelayed deletes the delayed messages whose numbers are in moved, then returns up to most of the rest, earliest due first.
 func TakeDelayed(ctx context.Context, c valkey.Client, topic string, most int, moved []string) ([]Delayed, error) {
-	rows, err := scriptDelayed.Exec(ctx, c, keysOf(topic, ""), append([]string{strconv.Itoa(most)}, moved...)).ToArray()
+	var upstream clock
+	if err := upstream.sync(ctx, c); err != nil {
+		return nil, err
+	}
+	rows, err := scriptDelayed.Exec(ctx, c, keysOf(topic, ""), slices.Concat([]string{strconv.Itoa(most)}, moved, []string{upstream.arg()})).ToArray()
 	if err != nil {
 		return nil, err
 	}

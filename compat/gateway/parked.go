@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 
@@ -48,15 +49,21 @@ func (g *Gateway) listParked(ctx context.Context, q engine.Query) (next uint64, 
 	return next, page, err
 }
 
+// parkReasons maps the reasons of lua/parked.lua to the engine's, with the text for a dead letter that has no error of its own.
+var parkReasons = map[string]struct {
+	code engine.ParkReason
+	text string
+}{
+	"lease_expired": {engine.ParkLeaseExpired, "the lease ran out"},
+	"released":      {engine.ParkReleased, "released without a reason"},
+	"expired":       {engine.ParkExpired, "the retention was too short for another delivery"},
+}
+
 // parked lists, redrives or drops a group's dead letters with one script call. The paging cursors, c.From and next, are an index into the
 // sorted set of dead letters plus one, so that 0 can mean the first page (c.From) or no more pages (next).
 func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deployment string) (count int64, next uint64, rows []engine.ParkedMessage, err error) {
-	rank, dry := max(c.From, 1)-1, "0"
-	if c.DryRun {
-		dry = "1"
-	}
-	args := append([]string{c.Group, operation, strconv.Itoa(c.Max), strconv.FormatUint(rank, 10), dry, c.Filter.Error, itoa(c.Filter.Since), itoa(c.Filter.Until), deployment},
-		g.deliveryLimitArgs()...)
+	rank, dry := max(c.From, 1)-1, boolArg(c.DryRun)
+	args := []string{operation, strconv.Itoa(c.Max), strconv.FormatUint(rank, 10), dry, c.Filter.Error, itoa(c.Filter.Since), itoa(c.Filter.Until), deployment}
 	for _, id := range c.Filter.IDs {
 		if id.Kind == engine.KindDelayed {
 			args = append(args, "d"+strconv.FormatUint(id.Index, 10))
@@ -65,7 +72,7 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		}
 	}
 	err = g.up.call(ctx, operation != "redrive", func(client valkey.Client) error {
-		result := scriptParked.Exec(ctx, client, keysOf(c.Topic, c.Group), args)
+		result := g.evalGroup(ctx, client, scriptParked, c.Topic, c.Group, args)
 		var list []valkey.ValkeyMessage
 		if err := tuple.Of(result.ToArray()).Scan("the dead letter script", &count, &next, &list); err != nil {
 			return err
@@ -81,13 +88,11 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 				return err
 			}
 			p.ParkedAt, p.Delivery.LeaseUntil = p.Delivery.LeaseUntil, 0
-			var expired int64
-			if err := tuple.Of(parts[5:], nil).Scan("the dead letter script", &p.Error, &expired); err != nil {
+			var reason string
+			if err := tuple.Of(parts[5:], nil).Scan("the dead letter script", &p.Error, &reason); err != nil {
 				return err
 			}
-			if expired == 1 {
-				p.Reason = engine.ParkExpired
-			}
+			p.Reason, p.Error = parkReasons[reason].code, cmp.Or(p.Error, parkReasons[reason].text)
 			rows = append(rows, p)
 		}
 		return nil

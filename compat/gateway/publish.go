@@ -51,9 +51,9 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 	// With a multi-zone log, waiting for replicas adds no durability.
 	job := &publishJob{topic: c.Topic, durability: g.o.Worth, all: require == raft.AllZones && !g.o.Worth.MultiAZLog}
 	if m := &c.Messages[0]; len(c.Messages) == 1 && m.Key == "" && m.Delay == 0 {
-		job.add = append(append([]string{"*"}, entryOf(m)...), fieldExpires, itoa(g.serverNow()+m.Retention.Milliseconds()))
+		job.add = append(append([]string{"*"}, entryOf(m)...), fieldExpires, itoa(g.clock.now()+m.Retention.Milliseconds()))
 	} else {
-		job.script(c)
+		job.script(c, g.clock)
 	}
 	// If every message has an idempotency key, the publish is safe to retry.
 	repeatable := !slices.ContainsFunc(c.Messages, func(m engine.NewMessage) bool { return m.Key == "" })
@@ -104,7 +104,11 @@ func (g *Gateway) store(ctx context.Context, job *publishJob, repeatable bool) (
 	}
 	reached := job.durability
 	reached.Replicas = job.copies
-	reply := raft.Reply{Zones: 1 + job.copies, Worth: reached.Level().String()}
+	// Replicas may be in the primary's zone. Only the multi-zone log is known to span two.
+	reply := raft.Reply{Zones: 1, Worth: reached.Level().String()}
+	if reached.MultiAZLog {
+		reply.Zones = 2
+	}
 	reply.Published.Count = uint32(len(job.ids))
 	reply.Published.IDs = job.ids
 	g.waits.wake(job.topic)
@@ -118,6 +122,7 @@ type publishJob struct {
 	add        []string // the arguments of XADD after the key
 	keys       []string // the publish script's keys, if the job is not a single XADD
 	args       []string
+	clock      *clock
 
 	ids      []engine.MessageID
 	copies   int  // how many replicas confirmed the write
@@ -125,7 +130,8 @@ type publishJob struct {
 }
 
 // script builds the keys and arguments of one script call for all messages.
-func (j *publishJob) script(c *engine.Publish) {
+func (j *publishJob) script(c *engine.Publish, clock *clock) {
+	j.clock = clock
 	j.keys = append(keysOf(c.Topic, ""), keyIndex(c.Topic))
 	for i := range c.Messages {
 		m := &c.Messages[i]
@@ -168,7 +174,7 @@ func entryOf(m *engine.NewMessage) []string {
 // command builds the Valkey command for the publish: an XADD or a script call.
 func (j *publishJob) command(b valkey.Builder) valkey.Completed {
 	if j.add == nil {
-		return b.Eval().Script(luaCommon + luaPublish).Numkeys(int64(len(j.keys))).Key(j.keys...).Arg(j.args...).Build()
+		return b.Eval().Script(luaPublish).Numkeys(int64(len(j.keys))).Key(j.keys...).Arg(j.args...).Arg(j.clock.arg()).Build()
 	}
 	return b.Arbitrary("XADD").Keys(j.topic).Args(j.add...).Build()
 }
@@ -176,7 +182,7 @@ func (j *publishJob) command(b valkey.Builder) valkey.Completed {
 // run sends the job on the shared, auto-pipelining client.
 func (j *publishJob) run(ctx context.Context, c valkey.Client) error {
 	if j.add == nil {
-		return j.parseReply(scriptPublish.Exec(ctx, c, j.keys, j.args))
+		return j.parseReply(scriptPublish.Exec(ctx, c, j.keys, append(j.args, j.clock.arg())))
 	}
 	return j.parseReply(c.Do(ctx, j.command(c.B())))
 }
@@ -292,9 +298,4 @@ func bodyOf(pairs []string) (contentType string, body []byte) {
 		body = append(append(append(body, name...), ':'), value...)
 	}
 	return "application/json", append(body, '}')
-}
-
-// serverNow estimates the upstream's time in Unix milliseconds.
-func (g *Gateway) serverNow() int64 {
-	return time.Now().UnixMilli() + g.clockAhead.Load()
 }

@@ -1,67 +1,96 @@
 package gateway
 
 import (
-	_ "embed"
+	"context"
+	"embed"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/valkey-io/valkey-go"
+
+	"tercet.dev/tercet/compat/internal/tuple"
 )
+
+//go:embed lua/*.lua
+var luaFiles embed.FS
+
+// lua concatenates files of the directory lua.
+func lua(names ...string) (source string) {
+	for _, name := range names {
+		text, err := luaFiles.ReadFile("lua/" + name + ".lua")
+		if err != nil {
+			panic(err)
+		}
+		source += string(text)
+	}
+	return source
+}
+
+func topicLua(name string) string { return lua("clock", "common", name) }
+
+// groupLua returns a script for evalGroup.
+func groupLua(name string) string {
+	return topicLua("group") + "local result = (function()\n" + lua(name) + "end)()\nreturn result.err and result or { result, lost }"
+}
 
 // The Lua scripts. Except for the secret and task scripts, each uses the keys of one topic, which share a hash slot.
 var (
-	//go:embed lua/common.lua
-	luaCommon string
-	//go:embed lua/publish.lua
-	luaPublish string
-	//go:embed lua/receive.lua
-	luaReceive string
-	//go:embed lua/receiveid.lua
-	luaReceiveID string
-	//go:embed lua/settle.lua
-	luaSettle string
-	//go:embed lua/peek.lua
-	luaPeek string
-	//go:embed lua/sweep.lua
-	luaSweep string
-	//go:embed lua/forget.lua
-	luaForget string
-	//go:embed lua/place.lua
-	luaPlace string
-	//go:embed lua/tasks.lua
-	luaTasks string
-	//go:embed lua/parked.lua
-	luaParked string
-	//go:embed lua/secret.lua
-	luaSecret string
-	//go:embed lua/expirekeys.lua
-	luaExpireKeys string
+	luaPublish = topicLua("publish")
+	luaHold    = lua("clock", "common", "group", "hold")
 
 	// The peek scripts are read-only, so that replicas can run them.
-	scriptPeek   = valkey.NewLuaScriptReadOnly(luaCommon + luaPeek)
-	scriptPeekID = valkey.NewLuaScriptReadOnly(luaCommon + luaReceiveID)
+	scriptPeek   = valkey.NewLuaScriptReadOnly(groupLua("peek"))
+	scriptPeekID = valkey.NewLuaScriptReadOnly(groupLua("receiveid"))
 
-	scriptPublish   = valkey.NewLuaScript(luaCommon + luaPublish)
-	scriptReceive   = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaReceive)
-	scriptReceiveID = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaReceiveID)
-	scriptSettle    = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaSettle)
-	scriptSweep     = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaSweep)
-	scriptForget    = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaForget)
-	scriptPlace     = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaPlace)
-	scriptParked    = valkey.NewLuaScript(luaAllowOOM + luaCommon + luaParked)
-
-	scriptTasks  = valkey.NewLuaScript(luaAllowOOM + luaTasks)
-	scriptSecret = valkey.NewLuaScript(luaAllowOOM + luaSecret)
-
-	scriptExpireKeys = valkey.NewLuaScript(luaAllowOOM + luaExpireKeys)
+	scriptPublish    = valkey.NewLuaScript(luaPublish)
+	scriptDelayed    = valkey.NewLuaScript(topicLua("delayed"))
+	scriptReceive    = valkey.NewLuaScript(luaAllowOOM + groupLua("receive"))
+	scriptReceiveID  = valkey.NewLuaScript(luaAllowOOM + groupLua("receiveid"))
+	scriptSettle     = valkey.NewLuaScript(luaAllowOOM + groupLua("settle"))
+	scriptForget     = valkey.NewLuaScript(luaAllowOOM + groupLua("forget"))
+	scriptParked     = valkey.NewLuaScript(luaAllowOOM + groupLua("parked"))
+	scriptSweep      = valkey.NewLuaScript(luaAllowOOM + topicLua("sweep"))
+	scriptPlace      = valkey.NewLuaScript(luaAllowOOM + topicLua("place"))
+	scriptExpireKeys = valkey.NewLuaScript(luaAllowOOM + lua("clock", "expirekeys"))
+	scriptTasks      = valkey.NewLuaScript(luaAllowOOM + lua("clock", "tasks"))
+	scriptSecret     = valkey.NewLuaScript(luaAllowOOM + lua("secret"))
 )
+
+// evalGroup runs a script of a consumer group, and records the messages that the group lost in it.
+func (g *Gateway) evalGroup(ctx context.Context, c valkey.Client, script *valkey.Lua, topic, group string, args []string) valkey.ValkeyResult {
+	args = append(slices.Clip(args), group, strconv.Itoa(g.o.MaxDeliveries), boolArg(g.o.Park), g.clock.arg())
+	parts, err := script.Exec(ctx, c, keysOf(topic, group), args).ToArray()
+	var lost []string
+	if err := tuple.Of(parts, err).Scan("a script", nil, &lost); err != nil {
+		return valkey.NewErrorResult(err)
+	}
+	g.recordLosses(topic, group, lost)
+	return valkey.NewResult(parts[0], nil)
+}
+
+func boolArg(b bool) string {
+	if b {
+		return "1"
+	}
+	return "0"
+}
 
 // luaAllowOOM lets a script run on a server at its memory limit. Scripts that deliver, acknowledge or delete messages need it, because they
 // are what frees memory.
 const luaAllowOOM = "#!lua flags=allow-oom\n"
 
-// keysOf returns the keys of a topic, and of a group of it, in the order that the scripts expect. A stream's own name is its hash tag:
-// "{orders}:…" and "orders" are in one slot.
+// prefixOf returns the prefix of a topic's other keys. A stream's own name is its hash tag: "{orders}:…" and "orders" are in one slot.
+func prefixOf(topic string) string {
+	if strings.HasPrefix(topic, scratchPrefix) {
+		return topic + ":"
+	}
+	return "{" + topic + "}:tercet:"
+}
+
+// keysOf returns the keys of a topic, and of a group of it, in the order that the scripts expect.
 func keysOf(topic, group string) []string {
-	base := "{" + topic + "}:tercet:"
+	base := prefixOf(topic)
 	g := base + "group:" + group + ":"
 	return []string{
 		topic, base + "delayed", base + "staged", base + "placed",

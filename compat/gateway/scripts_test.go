@@ -49,7 +49,7 @@ func TestBehindOtherDeployments(t *testing.T) {
 		a.send("t", strings.Repeat("x", 700_000), "Vqs-Deployment-Id", "old")
 	}
 	a.send("t", "x", "Vqs-Deployment-Id", "new")
-	long, err := scriptPeek.Exec(t.Context(), a.g.up.current.Load().Client, keysOf("t", "g"), []string{"g", "1", "new", "0", ""}).ToArray()
+	long, err := a.g.evalGroup(t.Context(), a.g.up.current.Load().Client, scriptPeek, "t", "g", []string{"1", "new", ""}).ToArray()
 	if err != nil || len(long) != 2 {
 		t.Fatalf("a look: %v, %v", long, err)
 	}

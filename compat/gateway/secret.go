@@ -26,7 +26,7 @@ func (g *Gateway) Secret() []byte { return *g.secret.Load() }
 // openSecret loads the upstream's secret, creating it if there is none.
 func (g *Gateway) openSecret(ctx context.Context) error {
 	fresh := make([]byte, secretBytes)
-	binary.BigEndian.PutUint64(fresh, uint64(g.serverNow()))
+	binary.BigEndian.PutUint64(fresh, uint64(g.clock.now()))
 	rand.Read(fresh[8:])
 	var secret string
 	err := g.up.call(ctx, true, func(c valkey.Client) (err error) {
@@ -49,20 +49,9 @@ func (g *Gateway) openSecret(ctx context.Context) error {
 // keepSecret periodically restores a lost secret and measures the upstream's clock offset, until the gateway is closed.
 func (g *Gateway) keepSecret() {
 	g.every(secretEvery, func(ctx context.Context) error {
-		g.syncClock()
+		_ = g.syncClock(ctx) // the previous offset stays in use
 		return g.agreeOnSecret(ctx)
 	}, "cannot check the receipt secret", secretKey)
-}
-
-// syncClock measures the clock offset again, because clocks drift and a failover changes the server. On an error it keeps the old value.
-func (g *Gateway) syncClock() {
-	_ = g.up.current.Load().use(func(c valkey.Client) error {
-		ahead, err := clockAhead(g.ctx, c)
-		if err == nil {
-			g.clockAhead.Store(ahead.Milliseconds())
-		}
-		return err
-	})
 }
 
 // agreeOnSecret compares this gateway's key for signing receipts with the one stored on the upstream server, and restores the stored one if

@@ -72,8 +72,9 @@ const (
 
 // tasks is this gateway's worker for the shared maintenance tasks.
 type tasks struct {
-	g  *Gateway
-	mu sync.Mutex
+	g   *Gateway
+	key string // of the task set
+	mu  sync.Mutex
 	// Changes not yet sent to the upstream's task set: added has the tasks to add, with their due times, and done those to remove.
 	added map[task]int64
 	done  []task
@@ -84,7 +85,7 @@ type tasks struct {
 }
 
 func (t *tasks) init(g *Gateway) {
-	t.g, t.added, t.denied = g, make(map[task]int64), make(map[task]bool)
+	t.g, t.key, t.added, t.denied = g, tasksKey, make(map[task]int64), make(map[task]bool)
 }
 
 // handBack releases a maintenance task that this gateway may not run, so that another gateway can.
@@ -103,7 +104,7 @@ func (t *tasks) handBack(k task) {
 
 // schedule schedules a task to run after the given time, unless it is already due sooner.
 func (t *tasks) schedule(k task, after time.Duration) {
-	t.scheduleAt(k, t.g.serverNow()+after.Milliseconds())
+	t.scheduleAt(k, t.g.clock.now()+after.Milliseconds())
 }
 
 func (t *tasks) scheduleAt(k task, at int64) {
@@ -118,7 +119,7 @@ func (t *tasks) scheduleAt(k task, at int64) {
 func (t *tasks) scheduleDurably(ctx context.Context, k task, after time.Duration) {
 	t.schedule(k, after) // also queue the task for the next regular batch, in case a failover loses the immediate write
 	err := t.g.up.current.Load().use(func(c valkey.Client) error {
-		return c.Do(ctx, c.B().Arbitrary("ZADD").Keys(tasksKey).Args("LT", itoa(t.g.serverNow()+after.Milliseconds()), k.String()).Build()).Error()
+		return c.Do(ctx, c.B().Arbitrary("ZADD").Keys(t.key).Args("LT", itoa(t.g.clock.now()+after.Milliseconds()), k.String()).Build()).Error()
 	})
 	if err != nil {
 		t.g.log.Debug("cannot schedule a maintenance task", "topic", k.topic, "error", err)
@@ -127,7 +128,7 @@ func (t *tasks) scheduleDurably(ctx context.Context, k task, after time.Duration
 
 // run processes due tasks until the gateway is closed.
 func (t *tasks) run() {
-	t.g.every(tasksEvery, t.work, "cannot fetch maintenance tasks: expired messages are not being removed", tasksKey)
+	t.g.every(tasksEvery, t.work, "cannot fetch maintenance tasks: expired messages are not being removed", t.key)
 }
 
 func (t *tasks) work(ctx context.Context) error {
@@ -175,7 +176,7 @@ func (t *tasks) exchange(ctx context.Context) (due []task, err error) {
 		}
 		var names []string
 		err = t.g.up.call(ctx, true, func(c valkey.Client) (err error) {
-			names, err = scriptTasks.Exec(ctx, c, []string{tasksKey}, args).AsStrSlice()
+			names, err = scriptTasks.Exec(ctx, c, []string{t.key}, append(args, t.g.clock.arg())).AsStrSlice()
 			return err
 		})
 		if err != nil {
@@ -228,7 +229,7 @@ func (g *Gateway) promoteDelayed(ctx context.Context, k task) (time.Duration, er
 	for range sweepRounds {
 		var left int64
 		err := g.up.call(ctx, true, func(c valkey.Client) (err error) {
-			left, err = scriptPlace.Exec(ctx, c, keysOf(k.topic, ""), nil).ToInt64()
+			left, err = scriptPlace.Exec(ctx, c, keysOf(k.topic, ""), []string{g.clock.arg()}).ToInt64()
 			return err
 		})
 		if err != nil || left != 0 {
@@ -238,7 +239,7 @@ func (g *Gateway) promoteDelayed(ctx context.Context, k task) (time.Duration, er
 	return 0, nil
 }
 
-func sweepKeys(topic string) []string { return append(keysOf(topic, ""), "{"+topic+"}:tercet:kept") }
+func sweepKeys(topic string) []string { return append(keysOf(topic, ""), prefixOf(topic)+"kept") }
 
 // sweep deletes the expired messages that have reached the task's age, along with their group state. It returns the time until the next
 // sweep is needed: 0 for now, negative for never.
@@ -251,37 +252,57 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 		var messages []valkey.ValkeyMessage
 		var groups []string
 		err := g.up.call(ctx, true, func(c valkey.Client) error {
-			result := scriptSweep.Exec(ctx, c, sweepKeys(k.topic), args)
+			result := scriptSweep.Exec(ctx, c, sweepKeys(k.topic), append(args, g.clock.arg()))
 			return tuple.Of(result.ToArray()).Scan("the sweep script", &cursor, &left, &messages, &groups)
 		})
 		if err != nil || cursor == "" {
 			return time.Duration(left) * time.Millisecond, err
 		}
-		args = append(head[:2:2], cursor)
-		var known []string
-		for _, row := range messages {
-			m, err := row.AsStrSlice()
-			if err != nil || len(m) != 3 {
-				return 0, errs.New(errs.Internal, "malformed message %q in the upstream response to the sweep script: %v", m, err)
-			}
-			args, known = append(args, m[0], m[1]), append(known, m[0], m[2])
-		}
-		for _, group := range groups {
-			var kept []string
-			err := g.up.call(ctx, true, func(c valkey.Client) (err error) {
-				forget := slices.Concat([]string{group}, g.deliveryLimitArgs(), known)
-				kept, err = scriptForget.Exec(ctx, c, keysOf(k.topic, group), forget).AsStrSlice()
-				return err
-			})
-			if err != nil {
+		expired := make([]expiredEntry, len(messages))
+		for i, row := range messages {
+			e := &expired[i]
+			if err := tuple.Of(row.ToArray()).Scan("the sweep script", &e.id, &e.number, &e.deployment, &e.expiry); err != nil {
 				return 0, err
 			}
-			for i := len(head) + 1; i < len(args); i += 2 {
-				if slices.Contains(kept, args[i]) {
-					args[i+1] = "keep"
+		}
+		// A group counts an entry that it has not reached as lost only once it is known that no group keeps it in the stream.
+		for _, final := range []bool{false, true} {
+			for _, group := range groups {
+				if err := g.forget(ctx, k.topic, group, expired, final); err != nil {
+					return 0, err
 				}
 			}
 		}
+		args = append(head[:2:2], cursor)
+		for _, e := range expired {
+			if e.kept {
+				e.number = "keep"
+			}
+			args = append(args, e.id, e.number)
+		}
 	}
 	return 0, nil
+}
+
+// expiredEntry is a row of the sweep script's result.
+type expiredEntry struct {
+	id, number, deployment, expiry string
+	kept                           bool // by some group
+}
+
+// forget removes a group's state for expired entries, and marks those that the group keeps.
+func (g *Gateway) forget(ctx context.Context, topic, group string, expired []expiredEntry, final bool) error {
+	args := []string{boolArg(final)}
+	for _, e := range expired {
+		if !final || !e.kept {
+			args = append(args, e.id, e.deployment, e.expiry)
+		}
+	}
+	return g.up.call(ctx, true, func(c valkey.Client) error {
+		kept, err := g.evalGroup(ctx, c, scriptForget, topic, group, args).AsStrSlice()
+		for i, e := range expired {
+			expired[i].kept = e.kept || slices.Contains(kept, e.id)
+		}
+		return err
+	})
 }

@@ -135,7 +135,8 @@ func TestExpiredMessagesLeaveNothing(t *testing.T) {
 	a.ack(204, "t", "g", parse(t, a.status(200, a.byID("t", "g", ahead)))[0].Receipt)
 	dead := a.send("t", "dead")
 	for range 2 {
-		a.extend(200, "t", "g", parse(t, a.status(200, a.byID("t", "g", dead)))[0].Receipt, 0)
+		receipt := parse(t, a.status(200, a.byID("t", "g", dead)))[0].Receipt
+		a.status(200, a.call("PATCH", "/api/v3/topic/t/consumer/g/lease/"+receipt, `{"visibilityTimeoutSeconds":0,"release":true,"reason":"no"}`))
 	}
 	a.status(200, a.byID("t", "g", a.send("t", "leased")))
 	for _, key := range []string{"aside", "late", "parked", "why", "held", "leases", "next"} {

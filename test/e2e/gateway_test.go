@@ -73,6 +73,7 @@ func TestGatewayLook(t *testing.T) {
 		says      string // on stderr
 	}{
 		{"argument", "TERCET_UPSTREAM=" + gone, []string{upstream}, 0, ""},
+		{"rehearsal", "TERCET_UPSTREAM=" + upstream, []string{"--rehearse"}, 0, ""},
 		{"environment", "TERCET_UPSTREAM=" + upstream, nil, 0, ""},
 		{"template's variable", "VALKEY_ENDPOINT=" + upstream, nil, 0, ""},
 		{"file", "TERCET_CONFIG=" + config, nil, 4, "replicas=1 is required"},
@@ -96,9 +97,10 @@ func TestGatewayLook(t *testing.T) {
 		var found struct {
 			Upstream, Role, Durability string
 			Refused, Problems          []string
+			Rehearsal                  []any
 		}
 		if err := json.Unmarshal(out, &found); err != nil || found.Upstream != "redis://"+upstream || found.Role != "master" || found.Durability != "memory" ||
-			len(found.Refused)+len(found.Problems) > 0 {
+			len(found.Refused)+len(found.Problems) > 0 || (len(found.Rehearsal) > 0) != (c.name == "rehearsal") {
 			t.Errorf("%s: %+v, %v; printed %s", c.name, found, err, out)
 		}
 	}

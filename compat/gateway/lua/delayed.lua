@@ -8,8 +8,7 @@ end
 local out = {}
 local first = redis.call('ZRANGE', delayed, 0, tonumber(ARGV[1]) - 1, 'WITHSCORES')
 for i = 1, #first, 2 do
-  local text = redis.call('HGET', staged, first[i])
-  local pairs = text and cmsgpack.unpack(text) or {}
+  local pairs = stagedFields(first[i]) or {}
   out[#out + 1] = { first[i], number(math.max(first[i + 1] - now, 0)), number(math.max(expiry(pairs) - now, 0)), pairs }
 end
 return out

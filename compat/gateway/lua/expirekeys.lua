@@ -3,8 +3,6 @@
 -- KEYS: the topic's index of idempotency keys, then the keys to delete. ARGV: maximum number of keys to list
 -- Result: {keys that have expired, ms until the first remaining key expires or -1}
 local index = KEYS[1]
-local clock = redis.call('TIME')
-local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
 for i = 2, #KEYS do
   local expires = redis.call('ZSCORE', index, KEYS[i])
   if expires and tonumber(expires) <= now then -- otherwise a publish has reused the key since it was listed

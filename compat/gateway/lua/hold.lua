@@ -1,10 +1,10 @@
 -- Imports another server's HTTP leases into a group, as messages that are deliverable at once.
--- ARGV: group, consumer, then for each entry: id, deliveries, -1 for one that is settled
-local group, consumer = ARGV[1], ARGV[2]
-local at = position(group)
-for i = 3, #ARGV, 2 do
+-- ARGV: consumer, then for each entry: id, deliveries, -1 for one that is settled
+local consumer = ARGV[1]
+local at = position()
+for i = 2, #ARGV, 2 do
   local id, count = ARGV[i], tonumber(ARGV[i + 1])
-  forget(group, id)
+  forget(id)
   redis.call('ZREM', parked, id)
   local entry = count >= 0 and redis.call('XRANGE', stream, id, id)[1]
   if entry then

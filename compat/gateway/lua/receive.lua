@@ -1,11 +1,11 @@
 -- Leases messages for a group: first new ones in stream order, then those whose lease or retry
 -- delay has ended, in order of due time.
--- ARGV: group, consumer, max, visibility ms, max concurrency (0: none), start of a new group (0 or $), deployment ("": all),
---       max deliveries (0: no limit), park (1: keep as dead letters)
+-- ARGV: consumer, max, visibility ms, max concurrency (0: none), start of a new group (0 or $), deployment ("": all)
 -- Result: {entries, ms until something may become due or -1, under lease, limited (1)}
-local group, consumer, max, visibility = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
-local concurrency, start, deployment = tonumber(ARGV[5]), ARGV[6], ARGV[7]
-deliveries, park = tonumber(ARGV[8]), ARGV[9] == '1'
+local consumer, max, visibility = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
+local concurrency, start, deployment = tonumber(ARGV[4]), ARGV[5], ARGV[6]
+local small = max <= 10
+local bytes = (small and 7 or 4) * 2 ^ 20
 mature(100)
 local room, limited = max, 0
 if concurrency > 0 then
@@ -16,38 +16,46 @@ end
 local out = {}
 local more = false -- set if a scan stopped at its limit
 
--- take returns a pending entry's fields. XCLAIM also keeps the native delivery count right for
--- other tools.
-local function take(id)
-  local got = redis.call('XCLAIM', stream, group, consumer, 0, id)
-  if got[1] and got[1][1] then return got[1][2] end
-  return nil
+local hasLast = false
+
+-- offer leases a message. If the response cannot take it, it ends the response and returns false.
+-- A consumer may abandon a small response at its first failure, so such a response has at most one
+-- retry on its last delivery, and that comes first.
+local function offer(id, pairs, h, retry)
+  local last = retry and small and deliveries > 0 and h.count - h.base >= deliveries - 1
+  for _, text in ipairs(pairs) do bytes = bytes - #text end
+  if last and hasLast or bytes < 0 and #out > 0 then
+    room = #out
+    return false
+  end
+  hasLast = hasLast or last
+  table.insert(out, last and 1 or #out + 1, grant(id, pairs, h, visibility))
+  return true
 end
 
--- over retires a message that has expired or reached the delivery limit, and reports whether it
--- did.
-local function over(id, h)
-  if h.expires > 0 and h.expires <= now then
-    if not parkExpiring(id, h, now) then forget(group, id) end
-  elseif spent(h) then
-    giveUp(group, id, h)
-  else
+local function unseen(pairs, own)
+  return { count = 0, granted = 0, expires = expiry(pairs), ahead = 0, base = 0, deployment = own }
+end
+
+-- claim returns a pending entry's fields, and sets the delivery count that other clients see.
+local function claim(id, count)
+  local got = redis.call('XCLAIM', stream, group, consumer, 0, id, 'RETRYCOUNT', number(count))
+  return got[1] and got[1][2]
+end
+
+-- again redelivers a message, and returns false if it must wait for the next response.
+local function again(id, h)
+  local pairs = claim(id, h.count + 1)
+  if not pairs then
+    vanished(id, h)
+  elseif not offer(id, pairs, h, true) then
+    claim(id, h.count)
     return false
   end
   return true
 end
 
--- again redelivers a message.
-local function again(id, h)
-  local pairs = take(id)
-  if pairs then
-    out[#out + 1] = grant(id, pairs, h, visibility)
-  else
-    forget(group, id)
-  end
-end
-
--- passed leases the messages in set, which receives for other deployments skipped.
+-- passed leases the messages in set, which earlier receives skipped.
 local function passed(set, lease)
   local from, to, looked = '-', '+', 0
   if deployment ~= '' then from, to = '[' .. deployment .. '\1', '(' .. deployment .. '\2' end
@@ -55,30 +63,37 @@ local function passed(set, lease)
     local members = redis.call('ZRANGE', set, from, to, 'BYLEX', 'LIMIT', 0, room - #out)
     if #members == 0 then break end
     looked = looked + #members
-    redis.call('ZREM', set, unpack(members))
     for _, member in ipairs(members) do
       local own, id = string.match(member, '^(.*)\1(.*)$')
-      lease(unpadded(id), own)
+      if not lease(unpadded(id), own) then break end
+      redis.call('ZREM', set, member)
     end
   end
+  more = more or looked >= 1000
   granted()
 end
 
 passed(aside, function(id, own)
-  local pairs = take(id)
-  if not pairs then return end
-  local h = { count = 0, granted = 0, expires = expiry(pairs), ahead = 0, base = 0, deployment = own }
-  if not over(id, h) then out[#out + 1] = grant(id, pairs, h, visibility) end
+  local pairs = claim(id, 1)
+  if not pairs then
+    vanished(id, unseen({}, own))
+  elseif ended(expiry(pairs)) then
+    missed(id, expiry(pairs))
+  else
+    return offer(id, pairs, unseen(pairs, own))
+  end
+  return true
 end)
 
 local looked, size = 0, 0 -- bound the scan, which blocks other clients; size counts skipped entries
 while #out < room and looked < 1000 and size < 2 ^ 20 do
-  local got = redis.pcall('XREADGROUP', 'GROUP', group, consumer, 'COUNT', room - #out, 'STREAMS', stream, '>')
+  local count = math.min(room - #out, 10)
+  local got = redis.pcall('XREADGROUP', 'GROUP', group, consumer, 'COUNT', count, 'STREAMS', stream, '>')
   if got and got.err then
     if not string.find(got.err, 'NOGROUP', 1, true) then return got end
-    local failed = create(group, start)
+    local failed = create(start)
     if failed then return failed end
-    got = redis.call('XREADGROUP', 'GROUP', group, consumer, 'COUNT', room - #out, 'STREAMS', stream, '>')
+    got = redis.call('XREADGROUP', 'GROUP', group, consumer, 'COUNT', count, 'STREAMS', stream, '>')
   end
   if not got or #got == 0 then break end
   local ids = {}
@@ -91,44 +106,41 @@ while #out < room and looked < 1000 and size < 2 ^ 20 do
     local own = field(pairs, 'tercet-deployment') or ''
     local h = read(known[i])
     if h and h.ahead == 2 then
-      forget(group, id) -- already acknowledged by ID
+      forget(id) -- already acknowledged by ID
     elseif h then
       h.ahead = 0 -- already received by ID
       save(id, h)
-    elseif expires > 0 and expires <= now then
-      redis.call('XACK', stream, group, id)
-    elseif deployment ~= '' and own ~= deployment then
+    elseif ended(expires) then
+      missed(id, expires)
+    elseif not (named(id) and (deployment == '' or own == deployment) and offer(id, pairs, unseen(pairs, own))) then
       for _, text in ipairs(pairs) do size = size + #text end
       if named(id) then redis.call('ZADD', aside, 0, apart(own, id)) end
-    elseif named(id) then
-      out[#out + 1] = grant(id, pairs, { count = 0, granted = 0, expires = expires, ahead = 0, deployment = own }, visibility)
     end
   end
 end
 
 granted()
-more = looked >= 1000 or size >= 2 ^ 20
+more = more or looked >= 1000 or size >= 2 ^ 20
 
 passed(late, function(id)
   local h = load(id)
-  if h and not over(id, h) then again(id, h) end
+  return not h or retire(id, h) or again(id, h)
 end)
 
 -- Retries for other deployments move to late, so that no receive has to skip them again.
 looked = 0
 while #out < room and looked < 1000 do
-  local due = redis.call('ZRANGE', nexts, '-inf', now, 'BYSCORE', 'LIMIT', 0, room - #out)
+  local due = dueRetries(room - #out)
   if #due == 0 then break end
   looked = looked + #due
   for _, id in ipairs(due) do
     local h = load(id)
     if not h then
       redis.call('ZREM', nexts, id)
-    elseif not over(id, h) then
+    elseif not retire(id, h) then
       if deployment == '' or h.deployment == deployment then
-        again(id, h)
+        if not again(id, h) then break end
       else
-        redis.call('ZREM', leases, id)
         redis.call('ZREM', nexts, id)
         redis.call('ZADD', late, 0, apart(h.deployment, id))
       end

@@ -4,7 +4,7 @@
 -- ARGV: age in ms, maximum entries to scan, cursor ("" at first), then for each listed message:
 -- id, and "keep" or its number or ""
 -- Result: {cursor or "" if nothing was scanned, ms until the next entry reaches the age or -1,
--- messages, groups}; a message is {id, number, deployment}
+-- messages, groups}; a message is {id, number, deployment, expiry}
 local age, most, place = tonumber(ARGV[1]), tonumber(ARGV[2]), ARGV[3]
 local mark = 'swept:' .. ARGV[1]
 local kept, recheck = KEYS[12], 3600 * 1000
@@ -24,7 +24,7 @@ else
 end
 local found, looked, size = {}, 0, 0
 local function list(id, pairs)
-  found[#found + 1] = { id, field(pairs, 'tercet-id') or '', field(pairs, 'tercet-deployment') or '' }
+  found[#found + 1] = { id, field(pairs, 'tercet-id') or '', field(pairs, 'tercet-deployment') or '', number(expiry(pairs)) }
 end
 for _, id in ipairs(redis.call('ZRANGE', kept, '-inf', now, 'BYSCORE', 'LIMIT', 0, 10)) do
   local entry = redis.call('XRANGE', stream, id, id)[1]
@@ -39,7 +39,7 @@ while looked < most and size < 2 ^ 20 do
     place = entry[1]
     for _, text in ipairs(entry[2]) do size = size + #text end
     local expires = expiry(entry[2])
-    if expires > 0 and expires <= now then list(place, entry[2]) end
+    if ended(expires) then list(place, entry[2]) end
   end
 end
 local groups = {}

@@ -4,8 +4,6 @@
 -- of tasks to skip, the names of both, then for each new task: time, name
 -- Result: names
 local tasks, most, done, others = KEYS[1], tonumber(ARGV[1]), tonumber(ARGV[3]), tonumber(ARGV[4])
-local clock = redis.call('TIME')
-local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
 for i = 5, 4 + done do redis.call('ZREM', tasks, '!' .. ARGV[i]) end
 local left = {}
 for i = 5 + done, 4 + done + others do left[ARGV[i]] = true end

@@ -28,7 +28,13 @@ func (c cluster) showNode(x *request.Context) (any, *errs.Error) {
 }
 
 // showCluster handles GET /v1/cluster.
-func showCluster(x *request.Context) (any, *errs.Error) { return clusterOf(x.Backend.Status()), nil }
+func showCluster(x *request.Context) (any, *errs.Error) {
+	c := clusterOf(x.Backend.Status())
+	if gateway, ok := x.Backend.(interface{ Durability() string }); ok {
+		c.Durability = gateway.Durability()
+	}
+	return c, nil
+}
 
 func clusterOf(st raft.Status) wire.Cluster {
 	c := wire.Cluster{

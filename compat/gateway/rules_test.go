@@ -1,0 +1,397 @@
+package gateway
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/server/wire"
+)
+
+// policy is a group's settings on a cluster, and the flags of a gateway.
+type policy struct {
+	MaxDeliveries int  `json:"maxDeliveries"`
+	Park          bool `json:"park"`
+}
+
+// deliveryRules are scenarios of "action => result" lines. See queue.do for the actions.
+var deliveryRules = []struct {
+	name string
+	policy
+	script string
+}{
+	{"a poison message takes no other with it", policy{2, false}, `
+		send bad b c
+		receive max=10 => bad#1 b#1 c#1
+		pass 90
+		send new
+		receive max=10 => bad#2 new#1
+		receive max=10 => b#2
+		receive max=10 => c#2
+		ack b c new
+		pass 90
+		receive
+		lost => max_deliveries=1`},
+	{"retries of a deployment wait their turn too", policy{2, false}, `
+		send a b deployment=old
+		receive max=10 => a#1 b#1
+		pass 90
+		receive deployment=new
+		ack a => lease_expired
+		receive max=10 deployment=old => a#2
+		receive max=10 deployment=old => b#2`},
+	{"a message that was never sent costs no delivery", policy{1, false}, `
+		send a
+		receive => a#1
+		takeback a
+		receive => a#1`},
+	{"a dead letter says how its last delivery ended", policy{2, true}, `
+		send a b c
+		receive max=10 => a#1 b#1 c#1
+		release a b c reason=first
+		id a b c => a#2 b#2 c#2
+		release a reason=second
+		release b
+		pass 90
+		ack c => not_in_flight
+		parked => a#2 released (second) b#2 released (released without a reason) c#2 lease_expired (the lease ran out)
+		drop a => 1
+		redrive b => 1
+		receive => b#3
+		pass 90000
+		parked => b#3 expired (the retention was too short for another delivery)
+		lost => dead_letter_expired=1 dropped=1`},
+	{"a redriven message that nobody receives is parked again", policy{1, true}, `
+		send a retention=600
+		receive => a#1
+		release a reason=no
+		redrive a => 1
+		pass 700
+		parked => a#1 expired (no)`},
+	{"each expired message is lost once", policy{}, `
+		send leased unread acknowledged retention=600
+		receive lease=3600 => leased#1
+		id acknowledged => acknowledged#1
+		ack acknowledged
+		pass 700
+		lost => expired=2
+		receive
+		lost => expired=2`},
+	{"a lease ends with its message", policy{}, `
+		send a retention=600
+		send b
+		receive lease=3600 => a#1
+		receive concurrency=1 => concurrency_limit (retry later)
+		pass 700
+		receive concurrency=1 => b#1`},
+	{"a peek by ID sees the group's state", policy{}, `
+		send a
+		receive => a#1
+		id a lease=0 => leased_elsewhere (retry later)
+		release a
+		id a lease=0 => a#2
+		id a => a#2
+		ack a
+		id a lease=0 => already_acknowledged`},
+	{"a delayed message belongs to its deployment", policy{}, `
+		send a delay=600 deployment=old
+		id a deployment=new => message_not_found
+		id a => not_yet_visible (retry later)
+		pass 700
+		receive lease=0 => a#1
+		id a lease=0 => a#1`},
+	{"a duplicate names its original", policy{}, `
+		send a b key=k
+		id b => duplicate of a
+		id b lease=0 => duplicate of a
+		receive max=10 => a#1`},
+	{"a response holds 7 MiB", policy{}, `
+		send a b c d e f g h i bytes=1000000
+		receive max=10 => a#1 b#1 c#1 d#1 e#1 f#1 g#1
+		receive max=10 => h#1 i#1`},
+	{"a receive in frames is not limited to ten", policy{2, false}, `
+		send a b c d e f g h i j k l
+		frames => 12
+		pass 90
+		frames => 12`},
+}
+
+func TestDeliveryRules(t *testing.T) {
+	testenv.Integration(t)
+	for name, backend := range map[string]backend{"cluster": clusterBackend(t), "gateway": gatewayBackend(t)} {
+		for i, rule := range deliveryRules {
+			t.Run(name+"/"+rule.name, func(t *testing.T) {
+				q := backend(t, fmt.Sprint("t", i), rule.policy)
+				for line := range strings.Lines(strings.TrimSpace(rule.script)) {
+					action, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
+					if got := q.do(action); got != want {
+						t.Errorf("%s: %q, want %q", action, got, want)
+					}
+				}
+			})
+		}
+	}
+}
+
+// TestSameAsCluster compares the results of random actions. They are a minute apart, and each lease, delay and retention ends
+// in the middle of a minute of its own, so that real time does not matter.
+func TestSameAsCluster(t *testing.T) {
+	testenv.Integration(t)
+	rnd := rand.New(rand.NewPCG(testenv.Seed(t), 0))
+	cluster, gateway := clusterBackend(t), gatewayBackend(t)
+	for i, p := range []policy{{}, {1, true}, {2, false}, {2, true}, {3, true}} {
+		topic := fmt.Sprint("t", i)
+		c, g := cluster(t, topic, p), gateway(t, topic, p)
+		var trace []string
+		do := func(action ...any) {
+			text := fmt.Sprint(action...)
+			want, got := c.do(text), g.do(text)
+			if trace = append(trace, text+" => "+want); got != want {
+				t.Fatalf("%+v\n%s\nthe gateway: %s", p, strings.Join(trace, "; "), got)
+			}
+		}
+		taken, sent := map[int]bool{}, 0
+		for minute := range 200 {
+			after := func(least int) int {
+				n := least + rnd.IntN(8)
+				for taken[minute+n] {
+					n++
+				}
+				taken[minute+n] = true
+				return 60*n + 30
+			}
+			m := fmt.Sprint("m", max(sent-rnd.IntN(5), 1))
+			switch n := rnd.IntN(20); {
+			case n < 3 || sent == 0:
+				sent++
+				do("send m", sent, " retention=", after(15+rnd.IntN(30)))
+			case n < 7:
+				do("receive max=", 1+rnd.IntN(4), " concurrency=", 1+rnd.IntN(6), " lease=", after(0))
+			case n < 9:
+				do("id ", m, " lease=", after(0))
+			case n < 12:
+				do("release ", m, " for=", after(0), " reason=", []string{"", "no"}[rnd.IntN(2)])
+			case n < 13:
+				do("extend ", m, " for=", after(0))
+			case n < 17:
+				do([]string{"ack ", "takeback ", "redrive ", "drop "}[n-13], m)
+			default:
+				do([]string{"parked", "receive max=3 lease=0", "id lease=0 " + m}[n-17])
+			}
+			do("pass 60")
+		}
+		for range 2 {
+			do("pass 400000")
+			do("parked")
+			do("lost")
+		}
+		if !strings.Contains(strings.Join(trace, " "), "#2") {
+			t.Errorf("%+v: nothing was redelivered", p)
+		}
+	}
+}
+
+// queue is the group "g" of a topic, on a cluster or a gateway. Messages are named by their bodies.
+type queue struct {
+	*api
+	backend       server.Backend
+	topic         string
+	pass          func(time.Duration)
+	lost          func() map[string]uint64
+	ids, receipts map[string]string
+}
+
+type backend func(t *testing.T, topic string, p policy) *queue
+
+func newQueue(a *api, b server.Backend, topic string) *queue {
+	a.none(topic, "g")
+	return &queue{api: a, backend: b, topic: topic, ids: map[string]string{}, receipts: map[string]string{}}
+}
+
+func clusterBackend(t *testing.T) backend {
+	node := servertest.Nodes(t, 1)[0]
+	s, err := server.New(server.Options{Backend: node, Limits: server.Limits{RequestTimeout: time.Minute}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := httptest.NewServer(s)
+	t.Cleanup(func() { h.Close(); s.Close() })
+	return func(t *testing.T, topic string, p policy) *queue {
+		q := newQueue(&api{t: t, url: h.URL, client: h.Client()}, node, topic)
+		settings, _ := json.Marshal(p)
+		q.admin("PATCH", "", string(settings), new(any))
+		q.pass = func(d time.Duration) {
+			q.propose(&engine.Advance{By: d})
+			q.propose(&engine.Advance{By: time.Millisecond}) // Delayed messages become visible with the next log entry.
+		}
+		q.lost = func() map[string]uint64 {
+			var g wire.Group
+			q.admin("GET", "", "", &g)
+			return g.LostByReason
+		}
+		return q
+	}
+}
+
+func gatewayBackend(t *testing.T) backend {
+	mock := startServerless(t)
+	return func(t *testing.T, topic string, p policy) *queue {
+		registry := prometheus.NewRegistry()
+		o := Options{Target: mock.target, MaxDeliveries: p.MaxDeliveries, Park: p.Park, Registerer: registry}
+		mock.databases++
+		o.Target.Database = mock.databases
+		a := openServer(t, o, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
+		mock.Do("-n", strconv.Itoa(mock.databases), "SET", tasksKey, "no set, so that only the test sweeps")
+		q := newQueue(a, a.g, topic)
+		q.pass = func(d time.Duration) {
+			mock.ahead.Add(int64(d))
+			if err := a.g.syncClock(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		q.lost = func() map[string]uint64 {
+			// Entry IDs do not follow the mock's clock, so each sweep must begin anew.
+			mock.Do("-n", strconv.Itoa(o.Target.Database), "HDEL", keysOf(topic, "")[3], "swept:0")
+			a.sweep(topic)
+			lost := map[string]uint64{}
+			for _, reason := range lossReasons {
+				lost[reason] = uint64(a.metric(`tercet_gateway_lost_total{reason="` + reason + `"}`))
+			}
+			return lost
+		}
+		return q
+	}
+}
+
+func (q *queue) admin(method, path, body string, into any) {
+	got := q.status(200, q.call(method, "/v1/topics/"+q.topic+"/groups/g"+path, body, "Content-Type", "application/json"))
+	if err := json.Unmarshal([]byte(got.body), into); err != nil {
+		q.t.Fatal(err)
+	}
+}
+
+func (q *queue) propose(c engine.Command) raft.Reply {
+	reply, err := q.backend.Propose(q.t.Context(), raft.Proposal{Command: c.AppendTo(nil)})
+	if err != nil {
+		q.t.Fatal(err)
+	}
+	return reply
+}
+
+var optionHeaders = map[string]string{
+	"max": "Vqs-Max-Messages", "lease": "Vqs-Visibility-Timeout-Seconds", "concurrency": "Vqs-Max-Concurrency", "key": "Vqs-Idempotency-Key",
+	"deployment": "Vqs-Deployment-Id", "retention": "Vqs-Retention-Seconds", "delay": "Vqs-Delay-Seconds",
+}
+
+// do runs "verb operands… option=value…" once for each operand, and returns what a client learns.
+func (q *queue) do(action string) string {
+	words, options := strings.Fields(action), map[string]string{"for": "0"}
+	var operands, headers, results []string
+	for _, word := range words[1:] {
+		if name, value, ok := strings.Cut(word, "="); !ok {
+			operands = append(operands, word)
+		} else if options[name] = value; optionHeaders[name] != "" {
+			headers = append(headers, optionHeaders[name], value)
+		}
+	}
+	if len(operands) == 0 {
+		operands = []string{""}
+	}
+	for _, operand := range operands {
+		results = append(results, q.act(words[0], operand, options, headers)...)
+	}
+	return strings.Join(results, " ")
+}
+
+func (q *queue) act(verb, m string, options map[string]string, headers []string) (results []string) {
+	group := "/api/v3/topic/" + q.topic + "/consumer/g"
+	lease := group + "/lease/" + q.receipts[m]
+	switch verb {
+	case "send":
+		size, _ := strconv.Atoi(options["bytes"])
+		q.ids[m] = q.send(q.topic, m+strings.Repeat(" ", size), headers...)
+	case "receive", "id":
+		if verb == "id" {
+			group += "/id/" + q.ids[m]
+		}
+		got := q.call("POST", group, "", append(headers, "Accept", ndjson)...)
+		if got.status != 200 {
+			return q.failure(got)
+		}
+		for _, d := range parse(q.t, got) {
+			name := strings.TrimSpace(string(d.Body))
+			if results = append(results, fmt.Sprint(name, "#", d.Count)); options["lease"] != "0" {
+				q.receipts[name] = d.Receipt
+			}
+		}
+	case "frames":
+		return []string{strconv.Itoa(len(q.propose(&engine.Receive{Topic: q.topic, Group: "g", Max: 100, Visibility: time.Minute}).Deliveries))}
+	case "ack":
+		return q.failure(q.call("DELETE", lease, ""))
+	case "extend":
+		return q.failure(q.call("PATCH", lease, `{"visibilityTimeoutSeconds":`+options["for"]+`}`))
+	case "release":
+		return q.failure(q.call("PATCH", lease, fmt.Sprintf(`{"visibilityTimeoutSeconds":%s,"release":true,"reason":%q}`, options["for"], options["reason"])))
+	case "takeback": // as the server does when it cannot write the response, so no client has the receipt
+		if receipt, err := engine.NewSealer(q.backend.Secret()).ParseReceipt(q.receipts[m]); err == nil {
+			q.propose(&engine.Settle{Topic: q.topic, Group: "g", Op: engine.TakeBack, Receipts: []engine.Receipt{receipt}})
+			delete(q.receipts, m)
+		}
+	case "redrive", "drop":
+		var changed wire.ParkedChanged
+		q.admin("POST", "/parked/"+verb, `{"messageIds":["`+q.ids[m]+`"]}`, &changed)
+		return []string{fmt.Sprint(changed.Count)}
+	case "parked":
+		var page wire.Parked
+		q.admin("GET", "/parked", "", &page)
+		for _, p := range page.Messages {
+			results = append(results, fmt.Sprintf("%s#%d %s (%s)", p.Body, p.Deliveries, p.Reason, p.LastError))
+		}
+		slices.Sort(results)
+	case "lost":
+		for reason, n := range q.lost() {
+			if n > 0 {
+				results = append(results, fmt.Sprint(reason, "=", n))
+			}
+		}
+		slices.Sort(results)
+	case "pass":
+		seconds, _ := strconv.Atoi(m)
+		q.pass(time.Duration(seconds) * time.Second)
+	default:
+		q.t.Fatalf("unknown action %q", verb)
+	}
+	return results
+}
+
+func (q *queue) failure(got answer) []string {
+	if got.status < 300 {
+		return nil
+	}
+	var e struct{ Code, OriginalMessageID string }
+	if err := json.Unmarshal([]byte(got.body), &e); err != nil || got.status >= 500 {
+		q.t.Fatalf("%d %s", got.status, got.body)
+	}
+	for name, id := range q.ids {
+		if id == e.OriginalMessageID {
+			e.Code += " of " + name
+		}
+	}
+	if wait, _ := strconv.Atoi(got.head.Get("Retry-After")); wait > 1 {
+		e.Code += " (retry later)"
+	}
+	return []string{e.Code}
+}
