@@ -64,6 +64,31 @@ func TestListenerLogin(t *testing.T) {
 	}
 }
 
+func TestRESP2ListenerLogin(t *testing.T) {
+	testenv.Integration(t)
+	r := redistest.Start(t)
+	_, addr := startOn(t, renewing{Target(r.Addr()), 20 * time.Millisecond})
+	proxied, direct := dial(t, addr), dial(t, r.Addr())
+	same := func(commands ...string) {
+		t.Helper()
+		for _, command := range commands {
+			proxied.want(command, direct.do(strings.Fields(command)...))
+		}
+	}
+	for range 2 {
+		same("SUBSCRIBE ch", "PSUBSCRIBE p*", "PING", "PING text")
+		before := loginsAt(r)
+		testenv.Eventually(t, "logins", func() bool { return loginsAt(r) > before+2 })
+		for _, channel := range []string{"ch", "pattern"} {
+			r.Do("PUBLISH", channel, "hi")
+			if got, want := proxied.reply(), direct.reply(); got != want {
+				t.Errorf("heard %s, want %s", got, want)
+			}
+		}
+		same("UNSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE p*", "PING", "GET missing", "HGETALL missing")
+	}
+}
+
 // TestSharedLogin: a shared connection logs in anew between the commands of its clients, and nobody is given the reply.
 func TestSharedLogin(t *testing.T) {
 	testenv.Integration(t)

@@ -37,9 +37,10 @@ func (c *Client) sendTo(u *session, args [][]byte, replies int, after []byte) {
 		} else if s := selectionOf(args); s != nil {
 			w.sent = &sentCommand{replies: 1, selects: s}
 		}
-	// Expect no reply for a subscriber's PING or for an unsubscribe from all channels: neither can fail, and the unsubscribe has an unknown
-	// number of confirmations.
-	case command.Is(args[0], "ping"), len(args) == 1 && strings.Contains(command.Lower(args[0]), "unsub"):
+	case command.Is(args[0], "ping"):
+		w = &pendingReply{sent: &sentCommand{replies: 1, sub: "pong"}}
+	// Expect no reply for an unsubscribe from all channels: it cannot fail, and has an unknown number of confirmations.
+	case len(args) == 1 && strings.Contains(command.Lower(args[0]), "unsub"):
 	default:
 		w = &pendingReply{sent: &sentCommand{raw: raw.B, replies: max(len(args)-1, 1), sub: command.Lower(args[0])}}
 	}

@@ -3,6 +3,9 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,6 +30,37 @@ func (u *session) stayLoggedIn() {
 			u.send()
 		}
 	}
+}
+
+// switchProtocol precedes a command with HELLO if needed. A server refuses AUTH from a RESP2 subscriber, so a session whose login
+// expires subscribes in RESP3, and returns to RESP2 for the client's next ordinary command. The caller holds u.mu.
+func (u *session) switchProtocol(next *pendingReply) {
+	pubsub := next.sent != nil && next.sent.sub != ""
+	if own := next.s == nil && next.sent == nil; own || u.v3 || !u.login.expires || pubsub == u.upgraded {
+		return
+	}
+	u.upgraded, u.waiting = pubsub, append(u.waiting, pendingReply{})
+	appendCommand(&u.out, [][]byte{[]byte("HELLO"), []byte(strconv.Itoa(respVersion(pubsub)))})
+}
+
+// pushToRESP2 converts a pub/sub message or confirmation of the given kind, in place if it can.
+func pushToRESP2(push []byte, kind string) []byte {
+	push[0] = '*'
+	if strings.HasSuffix(kind, "unsubscribe") {
+		channel := bytes.Index(push, []byte(kind)) + len(kind) + len("\r\n")
+		if push[channel] == '_' {
+			return slices.Concat(push[:channel], []byte("$-1"), push[channel+1:])
+		}
+	}
+	return push
+}
+
+// pongToRESP2 converts the reply to a subscriber's PING.
+func pongToRESP2(reply []byte) []byte {
+	if reply[0] == '+' {
+		reply = []byte("$0\r\n\r\n")
+	}
+	return append([]byte("*2\r\n$4\r\npong\r\n"), reply...)
 }
 
 // login tracks when an upstream connection must authenticate again. Senders block while one of them renews it.

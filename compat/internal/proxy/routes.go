@@ -219,6 +219,7 @@ func (u *session) enqueueRedirected(asking bool, w pendingReply) bool {
 	if u.closed {
 		return false
 	}
+	u.switchProtocol(&w)
 	if asking {
 		u.waiting = append(u.waiting, pendingReply{})
 		u.out.Raw([]byte("*1\r\n$6\r\nASKING\r\n"))

@@ -39,7 +39,9 @@ type session struct {
 	// subscribing is set after the first subscribe command. subs is the upstream's latest count of subscriptions.
 	subscribing bool
 	subs        int
-	ended       chan struct{}
+	// upgraded is set while a RESP2 client's commands are sent in RESP3.
+	upgraded bool
+	ended    chan struct{}
 }
 
 type pendingReply struct {
@@ -60,7 +62,8 @@ type sentCommand struct {
 	readOnly bool // one of the replies was READONLY
 	refusal  []byte
 	hops     int
-	// sub is the name of a subscribe or unsubscribe command. Its confirmations are push messages; only an error counts as a reply.
+	// sub is the name of a subscribe or unsubscribe command, or "pong" for a RESP2 subscriber's PING. Its confirmations are push messages;
+	// only an error counts as a reply.
 	sub     string
 	watched bool // a transaction under WATCH, which must not be redirected
 	v3      bool
@@ -128,6 +131,7 @@ func (u *session) enqueue(args [][]byte, raw []byte, w *pendingReply) bool {
 		return false
 	}
 	if w != nil {
+		u.switchProtocol(w)
 		u.waiting = append(u.waiting, *w)
 		if w.sent != nil {
 			w.sent.left = w.sent.replies
@@ -451,21 +455,27 @@ func (u *session) take(reply []byte) (due bool) {
 	if word, count, ok := subscription(reply); ok && (push || !u.v3 && u.subscribing && (u.subs > 0 || count >= 0)) {
 		if count >= 0 {
 			u.subs = count
-			if head := u.head(); head.sub == word {
-				if head.left--; head.left == 0 {
-					u.pop()
-				}
+		}
+		if head := u.head(); head.sub == word {
+			if head.left--; head.left == 0 {
+				u.pop()
 			}
 		}
+		if push && !u.v3 {
+			reply = pushToRESP2(reply, word)
+		}
 		push = true
+	}
+	for !push && reply[0] != '-' && u.head().sub != "" {
+		if push = u.head().sub == "pong"; push && u.subs > 0 {
+			reply = pongToRESP2(reply)
+		}
+		u.pop()
 	}
 	if push {
 		u.mu.Unlock()
 		u.c.conn.Push(reply)
 		return false
-	}
-	for reply[0] != '-' && u.head().sub != "" {
-		u.pop()
 	}
 	if len(u.waiting) == 0 {
 		u.mu.Unlock()
