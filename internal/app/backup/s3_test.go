@@ -41,7 +41,7 @@ func TestS3(t *testing.T) {
 	}
 	harness.StartProcess(t, filepath.Join(dir, "weed.log"), dir, []string{"AWS_ACCESS_KEY_ID=tercet", "AWS_SECRET_ACCESS_KEY=secret"}, argv...)
 
-	s, err := s3store.Open(t.Context(), "s3://backups/with a/prefix/", endpoint)
+	s, err := s3store.Open(t.Context(), "s3://backups/with a/prefix/", endpoint, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,8 @@ import (
 
 type app struct {
 	*cli.App
-	s3Endpoint string
+	s3Endpoint      string
+	s3VirtualHosted bool
 }
 
 // Command returns `tercet backup` with its subcommands.
@@ -45,6 +46,7 @@ A backup contains every message and the cluster's secrets. Encrypt it with --enc
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.PersistentFlags().StringVar(&a.s3Endpoint, "s3-endpoint", "", "`URL` of an S3-compatible server (default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or AWS)")
+	cmd.PersistentFlags().BoolVar(&a.s3VirtualHosted, "s3-virtual-hosted", false, "address the bucket as BUCKET.ENDPOINT instead of ENDPOINT/BUCKET")
 	cmd.AddCommand(a.create(), a.list(), a.verify(), a.prune(), a.restore())
 	return cmd
 }
@@ -52,7 +54,7 @@ A backup contains every message and the cluster's secrets. Encrypt it with --enc
 func (a *app) open(ctx context.Context, dest string) (backup.Store, error) {
 	switch {
 	case strings.HasPrefix(dest, s3store.Scheme):
-		s, err := s3store.Open(ctx, dest, a.s3Endpoint)
+		s, err := s3store.Open(ctx, dest, a.s3Endpoint, a.s3VirtualHosted)
 		if err != nil {
 			return nil, cli.Usage(err)
 		}

@@ -45,7 +45,7 @@ func newBucket(t *testing.T) (*bucket, *Store) {
 	server := httptest.NewServer(b)
 	t.Cleanup(server.Close)
 	b.url = server.URL
-	s, err := Open(t.Context(), "s3://b", b.url)
+	s, err := Open(t.Context(), "s3://b", b.url, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,8 +40,8 @@ type Store struct {
 }
 
 // Open prepares the destination s3://BUCKET[/PREFIX]. Credentials, region and endpoint come from the AWS SDK's usual sources;
-// a non-empty endpoint overrides the last.
-func Open(ctx context.Context, address, endpoint string) (*Store, error) {
+// a non-empty endpoint overrides the last. With a custom endpoint the bucket is in the path, unless virtualHosted puts it in the host name.
+func Open(ctx context.Context, address, endpoint string, virtualHosted bool) (*Store, error) {
 	bucket, prefix, _ := strings.Cut(strings.TrimPrefix(address, Scheme), "/")
 	if bucket == "" {
 		return nil, fmt.Errorf("%q names no bucket: want s3://BUCKET/PREFIX", address)
@@ -56,7 +56,7 @@ func Open(ctx context.Context, address, endpoint string) (*Store, error) {
 			o.BaseEndpoint = &endpoint
 		}
 		// Many compatible servers support neither virtual-hosted buckets nor trailing checksums.
-		o.UsePathStyle = o.BaseEndpoint != nil
+		o.UsePathStyle = o.BaseEndpoint != nil && !virtualHosted
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		configureTransport(o)

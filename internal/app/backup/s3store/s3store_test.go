@@ -173,7 +173,7 @@ func TestWrongEndpointFailsEarly(t *testing.T) {
 		panic(http.ErrAbortHandler)
 	}))
 	defer server.Close()
-	s, err := Open(t.Context(), "s3://b", server.URL)
+	s, err := Open(t.Context(), "s3://b", server.URL, false)
 	if err != nil {
 		t.Fatal(err)
 	}
