@@ -1,7 +1,9 @@
 package server
 
 import (
+	"fmt"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -111,7 +113,7 @@ func (c *topicCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
 		for i := range labels {
-			labels[i] = strings.ToValidUTF8(labels[i], "\ufffd")
+			labels[i] = labelValue(labels[i])
 		}
 		ch <- prometheus.MustNewConstMetric(d, kind, v, labels...)
 	}
@@ -142,4 +144,22 @@ func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 		send(groupCountMax, prometheus.GaugeValue, float64(g.CountMax), g.Topic, g.Name)
 		send(groupAgeMax, prometheus.GaugeValue, float64(g.AgeMax)/1000, g.Topic, g.Name)
 	}
+}
+
+// labelValue makes a name valid UTF-8 and keeps distinct names distinct: an invalid byte becomes U+FFFD and two hexadecimal digits,
+// and U+FFFD itself is doubled.
+func labelValue(name string) string {
+	const mark = string(utf8.RuneError)
+	if !strings.ContainsRune(name, utf8.RuneError) {
+		return name
+	}
+	var b strings.Builder
+	for i, r := range name {
+		if b.WriteRune(r); strings.HasPrefix(name[i:], mark) {
+			b.WriteString(mark)
+		} else if r == utf8.RuneError {
+			fmt.Fprintf(&b, "%02x", name[i])
+		}
+	}
+	return b.String()
 }
