@@ -366,6 +366,10 @@ func TestStoryOfParked(t *testing.T) {
 	}
 	check := func(when string) {
 		t.Helper()
+		listed, err := l.e.Query(Query{Kind: QueryBrowse, Topic: "t", Max: 10, Now: l.now.Cluster, Filter: MessageFilter{Since: testStart.Wall}})
+		if m := listed.Messages; err != nil || len(m) != 2 || string(m[0].Body)+string(m[1].Body) != "ab" {
+			t.Errorf("%s: listed %+v, %v", when, m, err)
+		}
 		for i, body := range []string{"a", "b"} {
 			s, code := story(i)
 			if code != errs.OK {

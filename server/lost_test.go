@@ -46,3 +46,40 @@ func TestOwnSettingsUnderAnOverride(t *testing.T) {
 		t.Errorf("effective %+v, own %+v, of subscriptions %+v", g.Settings, own, asked)
 	}
 }
+
+func TestDeadLettersAreSearchedWhileKept(t *testing.T) {
+	_, base := start(t, Options{Backend: newNode(t), VirtualClock: true})
+	m := manager{t, base}
+	m.do(200, "PUT", "/v1/topics/orders/groups/g", `{"settings":{"maxDeliveries":1,"park":true,"parkedRetentionSeconds":7200}}`, nil)
+	m.do(200, "PUT", "/v1/topics/orders/groups/other", `{}`, nil)
+	for i, retention := range []string{"600", "3600", "600"} {
+		sendMessage(t, base, "orders", fmt.Append(nil, "dead", i), wire.HeaderRetention, retention)
+		bodiesOf(t, base, "orders", "g")
+	}
+	sendMessage(t, base, "orders", []byte("expired"), wire.HeaderRetention, "600")
+	sendMessage(t, base, "orders", []byte("live"))
+	search := func(query, want string) {
+		t.Helper()
+		var bodies []string
+		for from, more := uint64(0), true; more; {
+			var page wire.Messages
+			m.do(200, "GET", fmt.Sprintf("/v1/topics/orders/messages?from=%d&%s", from, query), "", &page)
+			for _, found := range page.Messages {
+				bodies = append(bodies, string(found.Body))
+			}
+			from, more = page.Next, page.Next != 0
+		}
+		if got := strings.Join(bodies, " "); got != want {
+			t.Errorf("%s: %q, want %q", query, got, want)
+		}
+	}
+	for range 2 {
+		m.advance(40 * time.Minute)
+		search("limit=1", "dead0 dead1 dead2 live")
+		search("text=dead2", "dead2")
+		search("text=dead&group=g&state=parked", "dead0 dead1 dead2")
+	}
+	search("group=other", "live")
+	m.advance(time.Hour)
+	search("", "live")
+}

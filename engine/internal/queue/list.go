@@ -135,43 +135,6 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 	return p, nil
 }
 
-// browseRequest lists stored messages. The group is optional, and only the filter on states uses it.
-type browseRequest struct {
-	target
-	filter *proto.MessageFilter
-	from   uint64
-	limit  int
-}
-
-func (r browseRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
-	t, g, err := r.find(sh)
-	if t == nil || g == nil && r.group != "" {
-		return p, err
-	}
-	from, looks := r.from, proto.BrowseScanMax
-	var hint *block.Block
-	for {
-		b, i, err := sh.Topics.FirstLive(t, hint, from, now, false)
-		if err != nil || b == nil {
-			return p, err
-		}
-		hint = b
-		from = b.Base + uint64(i)
-		if len(p.messages) == r.limit || looks == 0 {
-			p.next, p.more = from, true
-			return p, nil
-		}
-		looks--
-		if !matchesMetadata(r.filter, g, b, i, now) {
-			from++
-			continue
-		}
-		p.messages = append(p.messages, sh.Groups.DeliveryAt(t, nil, b, i))
-		p.sizes = append(p.sizes, b.SizeOf(i))
-		from++
-	}
-}
-
 // matchesContent applies the header condition, which needs the loaded message.
 func matchesContent(f *proto.MessageFilter, d *proto.Delivery) bool {
 	return f.Header == "" || slices.ContainsFunc(d.Headers, func(h proto.Header) bool {
