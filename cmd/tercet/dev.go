@@ -57,7 +57,8 @@ A node that dies is restarted after 2 seconds, and Ctrl-C stops them all. The da
 run. If the cluster has tokens, set TERCET_TOKEN.
 
 With --app, messages are pushed to a local application: each function with a queue trigger in vercel.json
-gets the messages of its topic, at the route where Next.js or Vercel serves it.
+gets the messages of its topic, at the route where Next.js or Vercel serves it. Messages that keep
+failing become dead letters, and the signing secret is printed.
 
 With --regions, each region gets a cluster, and the clusters fail over to each other. Each further region
 uses the previous one's ports + 10 and a subdirectory of --data. --app applies to the first.

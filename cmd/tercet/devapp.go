@@ -2,10 +2,15 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
 	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
@@ -47,11 +52,17 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 		return
 	}
 	defer cl.Close()
+	secret, err := signingSecret(o.secretFile())
+	if err != nil {
+		a.Note("--app: %v", err)
+		return
+	}
+	a.Note("pushes are signed with WEBHOOK_SECRET=%s", secret)
 	var applied, failed string
 	for {
 		// The whole content is compared: editors replace files, and times are coarse.
 		if data, err := os.ReadFile(o.vercelJSON); err == nil && string(data) != applied && string(data) != failed {
-			if err := a.applyVercel(ctx, cl, o); err == nil {
+			if err := a.applyVercel(ctx, cl, o, secret); err == nil {
 				applied, failed = string(data), ""
 			} else if code := cli.ExitCode(err); ctx.Err() == nil && (code == cli.ExitUnavailable || code == cli.ExitOutcomeUnknown) {
 				a.Note("%v; trying again", err)
@@ -66,13 +77,34 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 	}
 }
 
+func (o *devOptions) secretFile() string { return filepath.Join(o.data, "webhook.secret") }
+
+// signingSecret returns the secret of the application's subscriptions. A cluster never reveals a stored one, so it is kept in a file.
+func signingSecret(file string) (string, error) {
+	secret, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		key := make([]byte, 32)
+		rand.Read(key)
+		secret = base64.StdEncoding.AppendEncode([]byte("whsec_"), key)
+		err = os.WriteFile(file, secret, 0o600)
+	}
+	return strings.TrimSpace(string(secret)), err
+}
+
 // applyVercel makes the subscriptions what the vercel.json says now.
-func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions) error {
+func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions, secret string) error {
 	subs, err := clientcmd.ReadVercel(o.vercelJSON, o.app, o.deployment, devSource, a.Note)
 	if err != nil {
 		return err
 	}
-	return clientcmd.ApplySubscriptions(ctx, cl, devSource, subs, true, false, func(s clientcmd.Applied) error {
+	for i := range subs {
+		subs[i].Park = true // vercel.json cannot ask for dead letters
+		// An existing subscription keeps its secret, which the application may have. ApplySubscriptions reports an invalid one.
+		if planned, err := cl.CreateSubscription(ctx, subs[i], true); err == nil && planned.Change == "created" {
+			subs[i].Secret = secret
+		}
+	}
+	err = clientcmd.ApplySubscriptions(ctx, cl, devSource, subs, true, false, func(s clientcmd.Applied) error {
 		switch s.Change {
 		case "created", "changed":
 			a.Note("pushing %s to %s, as group %s", s.Topic, s.URL, s.ConsumerGroup)
@@ -85,4 +117,15 @@ func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions) 
 		}
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	for _, s := range subs {
+		s.Secret = secret
+		if planned, err := cl.CreateSubscription(ctx, s, true); err == nil && planned.Change != "unchanged" {
+			a.Note("pushes to %s keep an earlier secret; to use this one, run `tercet subscription rotate %s --secret-file %s`",
+				s.URL, planned.ID, o.secretFile())
+		}
+	}
+	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -1021,14 +1022,18 @@ func TestPushDev(t *testing.T) {
 	file := filepath.Join(project, "vercel.json")
 	write := func(route, topic string) {
 		t.Helper()
-		text := fmt.Sprintf(`{"functions": {"app/(jobs)/api/queues/%s/route.ts": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": %q}]}}}`, route, topic)
+		text := fmt.Sprintf(`{"functions": {"app/(jobs)/api/queues/%s/route.ts": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": %q, "maxDeliveries": 1}]}}}`, route, topic)
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	write("first", "order-*")
 	got := make(chan string, 64)
-	app := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	var last atomic.Pointer[http.Header]
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if last.Store(&r.Header); strings.HasSuffix(r.URL.Path, "second") {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
 		got <- r.URL.Path + " " + r.Header.Get("ce-vqsqueuename") + " " + r.Header.Get("ce-vqsconsumergroup")
 	}))
 	t.Cleanup(app.Close)
@@ -1081,6 +1086,20 @@ func TestPushDev(t *testing.T) {
 	said("no longer pushing order-*")
 	send("jobs")
 	expect("/api/queues/second jobs app_S_28jobs_29_Sapi_Squeues_Ssecond_Sroute_Dts")
+	harness.Until(t, 30*time.Second, "the dead letter", func() error {
+		if a := cl.Do(t.Context(), "GET", "/v1/topics/jobs/groups", nil, nil); !strings.Contains(string(a.Body), `"parked":1`) {
+			return fmt.Errorf("%s", a.Body)
+		}
+		return nil
+	})
+	_, printed, _ := strings.Cut(dev.Log(), "WEBHOOK_SECRET=whsec_")
+	printed, _, _ = strings.Cut(printed, "\n")
+	key, _ := base64.StdEncoding.DecodeString(printed)
+	mac, header := hmac.New(sha256.New, key), last.Load()
+	fmt.Fprintf(mac, "%s.%s.m", header.Get("webhook-id"), header.Get("webhook-timestamp"))
+	if header.Get("webhook-signature") != "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)) || strings.Contains(dev.Log(), "earlier secret") {
+		t.Errorf("the push is not signed with the printed secret:\n%s", dev.Log())
+	}
 	if err := dev.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
