@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -218,24 +219,28 @@ func cmdACLDelUser(c *conn, a [][]byte) {
 		return
 	}
 	c.changingUsers(func() {
-		n := 0
-		for _, name := range a[2:] {
+		var n int64
+		var err error
+		for i := 2; i < len(a) && err == nil; i++ {
 			ctx, cancel := c.requestContext()
-			gone, err := deleteUser(ctx, c.s.backend, string(name))
-			if gone {
-				err = c.s.enforceUsers(ctx)
-			}
-			cancel()
-			if err != nil {
-				c.w.Error(render.ErrorText(err))
-				return
-			}
-			if gone {
+			var gone bool
+			gone, err = deleteUser(ctx, c.s.backend, string(a[i]))
+			if cancel(); gone {
 				n++
-				c.logAudit("acl|deluser", strconv.Quote(string(name)))
+				c.logAudit("acl|deluser", strconv.Quote(string(a[i])))
 			}
 		}
-		c.w.Int(int64(n))
+		if n > 0 {
+			ctx, cancel := c.requestContext()
+			defer cancel()
+			announceUsers(ctx, c.s.backend, true)
+			err = cmp.Or(err, c.s.enforceUsers(ctx))
+		}
+		if err != nil {
+			c.w.Error(render.ErrorText(err))
+			return
+		}
+		c.w.Int(n)
 	})
 }
 
@@ -287,8 +292,8 @@ func cmdACLLoad(c *conn, _ [][]byte) {
 		return
 	}
 	c.changingUsers(func() {
-		c.s.usersTurn <- struct{}{}
-		defer func() { <-c.s.usersTurn }()
+		c.s.usersFile.Lock()
+		defer c.s.usersFile.Unlock()
 		c.s.setUsers(users)
 	})
 	ctx, cancel := c.requestContext()

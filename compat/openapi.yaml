@@ -23,7 +23,8 @@ paths:
       operationId: setACLUser
       summary: Creates or replaces a user from Valkey ACL rules.
       description: >-
-        The rules are applied to a user that is off and may do nothing. Every node judges by them at a client's next command.
+        The rules are applied to a user that is off and may do nothing. Every node judges by them at a client's next command,
+        except those in the header Tercet-Pending-Nodes.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/ACLRules"}}}
@@ -35,7 +36,7 @@ paths:
       operationId: deleteACLUser
       summary: Deletes a user; its clients are disconnected at their next command. 412 for the user default.
       responses:
-        "204": {description: Deleted.}
+        "204": {description: Deleted. The header Tercet-Pending-Nodes lists the nodes that have not confirmed that.}
         default: {$ref: "#/components/responses/Error"}
 components:
   schemas:

@@ -27,7 +27,6 @@ import (
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/sentinel"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/keyread"
@@ -142,9 +141,9 @@ type Server struct {
 	users    *acl.Store
 	usersRev atomic.Uint64
 	cluster  *clusterstate.Cache
-	// usersTurn serializes reloads of the ACL users, and guards usersStored, their documents.
-	usersTurn   chan struct{}
-	usersStored []engine.StoredDocument
+	// usersTable is nil if the users come from a file. usersFile then serializes ACL LOAD.
+	usersTable *access.Table
+	usersFile  sync.Mutex
 	// usersLease is nil if no other node can change the users.
 	usersLease *access.Lease
 	// usersFresh is when a failed login last reloaded the users, in Unix nanoseconds.
@@ -209,7 +208,7 @@ func New(o Options) (*Server, error) {
 		backend: o.Backend, opts: o, log: o.Logger, limits: o.Limits, users: acl.NewStore(),
 		large: budget.New(o.Limits.LargeBytes), started: time.Now(),
 		draining: make(chan struct{}), listeners: map[net.Listener]struct{}{},
-		runID: randomHex(20), zone: o.Backend.Status().Zone, usersTurn: make(chan struct{}, 1),
+		runID: randomHex(20), zone: o.Backend.Status().Zone,
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.cluster = clusterstate.New(o.Backend, o.Limits.RequestTimeout)
@@ -233,7 +232,7 @@ func New(o Options) (*Server, error) {
 	s.scripts = s.newScriptRunner()
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
-	} else if s.peers.Transport != nil {
+	} else if s.usersTable = s.newUsersTable(); s.peers.Transport != nil {
 		s.usersLease = access.NewLease(s.loadUsers)
 	}
 	var err error
@@ -300,7 +299,7 @@ func (s *Server) begin() {
 	} else if b, ok := s.backend.(KeyFollower); ok {
 		b.OnKeys(func(keys []string) { s.keysChanged(keys, nil) })
 	}
-	s.firstUsers()
+	s.followUsers()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil {
@@ -313,9 +312,6 @@ func (s *Server) begin() {
 		endWatch()
 	})
 	s.wg.Go(s.invalidateWithoutLeader)
-	if s.opts.UsersFrom == "" {
-		s.wg.Go(s.watchUsers)
-	}
 }
 
 // errTooMany and errProtected are the replies to a rejected connection.

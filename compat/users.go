@@ -4,15 +4,16 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -24,36 +25,53 @@ import (
 // usersTable names the replicated key-value table that maps each ACL user's name to its rules.
 const usersTable = "acl"
 
-// loadUsersTimeout limits how long start-up waits to read the users from the leader. A node with stale or empty state must not admit
-// clients under outdated rules.
-const loadUsersTimeout = 10 * time.Second
+// A node that starts waits for the leader's users, because its own may be out of date: for
+// loadUsersTimeout at most, and for loadUsersAlone if it has no quorum.
+const (
+	loadUsersTimeout = 10 * time.Second
+	loadUsersAlone   = time.Second
+)
 
-// storedUsers reads the replicated documents that hold the ACL users' rules, a page at a time.
-func storedUsers(query func(engine.Query) (engine.Answer, error)) (all []engine.StoredDocument, err error) {
-	q := engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Max: 1000}
+// storedUsers reads the ACL users' rules, a page at a time.
+func storedUsers(query func(engine.Query) (engine.Answer, error)) (access.Credentials, error) {
+	all, q := access.Credentials{}, engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Max: 1000}
 	for {
 		a, err := query(q)
-		if err != nil {
-			return nil, err
+		for _, d := range a.Documents {
+			all[d.Key], q.After = access.Credential{Value: d.Value, Revision: d.Revision}, d.Key
 		}
-		if all = append(all, a.Documents...); !a.More || len(a.Documents) == 0 {
-			return all, nil
+		if err != nil || !a.More || len(a.Documents) == 0 {
+			return all, err
 		}
-		q.After = all[len(all)-1].Key
 	}
 }
 
-func (s *Server) parseUsers(documents []engine.StoredDocument) (users []*acl.User) {
-	for _, d := range documents {
-		u, err := acl.NewUser(d.Key).Set(strings.Fields(string(d.Value))...)
+func (s *Server) parseUsers(stored access.Credentials) (users []*acl.User) {
+	for name, rules := range stored {
+		u, err := acl.NewUser(name).Set(strings.Fields(string(rules.Value))...)
 		if err != nil {
 			// A rule from a newer release: disable the user on this node.
-			s.log.Error("a user's rules cannot be read: the user is off on this node", "user", d.Key, "error", err)
-			u = acl.NewUser(d.Key)
+			s.log.Error("a user's rules cannot be read: the user is off on this node", "user", name, "error", err)
+			u = acl.NewUser(name)
 		}
 		users = append(users, u)
 	}
 	return users
+}
+
+func (s *Server) newUsersTable() *access.Table {
+	return access.NewTable(access.Source{
+		Name: usersTable,
+		Leader: func(ctx context.Context) (access.Credentials, error) {
+			return storedUsers(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
+		},
+		Replica: func() (access.Replica, error) {
+			status := s.backend.Status()
+			own, err := storedUsers(s.backend.StaleQuery)
+			return access.Replica{Applied: status.AppliedIndex, Credentials: own, Joining: status.Role == raft.NonVoter || status.Role == raft.Outsider}, err
+		},
+		Install: func(stored access.Credentials, _ bool) { s.setUsers(s.parseUsers(stored)) },
+	})
 }
 
 // loadUsers reloads the users with a linearizable read.
@@ -61,23 +79,7 @@ func (s *Server) loadUsers(ctx context.Context) error {
 	if s.ctx.Err() != nil {
 		return errs.Of(errs.Draining)
 	}
-	return s.readUsers(ctx, func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
-}
-
-// readUsers reloads the users. Loads are serialized, so that an older result never replaces a newer one.
-func (s *Server) readUsers(ctx context.Context, query func(engine.Query) (engine.Answer, error)) error {
-	select {
-	case s.usersTurn <- struct{}{}:
-		defer func() { <-s.usersTurn }()
-	case <-ctx.Done():
-		return errs.Of(errs.NoLeader)
-	}
-	documents, err := storedUsers(query)
-	if err == nil && (s.usersRev.Load() == 0 || !reflect.DeepEqual(documents, s.usersStored)) {
-		s.usersStored = documents
-		s.setUsers(s.parseUsers(documents))
-	}
-	return err
+	return s.usersTable.Reload(ctx)
 }
 
 // freshUsersEvery is the minimum interval between reloads that failed logins trigger.
@@ -142,50 +144,33 @@ func (s *Server) enforceOnIdle(changed map[string]*acl.User) {
 	}
 }
 
-// firstUsers loads the users before the first client is accepted.
-func (s *Server) firstUsers() {
-	if s.opts.UsersFrom != "" {
+// followUsers keeps the replicated users up to date until the server closes. It returns when clients
+// can be accepted.
+func (s *Server) followUsers() {
+	if s.usersTable == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, loadUsersTimeout)
-	defer cancel()
-	for ctx.Err() == nil {
-		if s.loadUsers(ctx) == nil {
+	if store, ok := s.backend.(access.Store); ok {
+		store.Persist(s.usersTable)
+	}
+	s.mu.Lock()
+	if s.ctx.Err() == nil {
+		s.wg.Go(func() {
+			changed, end := s.backend.Watch(raft.WatchDocuments, usersTable)
+			defer end()
+			s.usersTable.Follow(s.ctx, changed)
+		})
+	}
+	s.mu.Unlock()
+	for began := time.Now(); s.ctx.Err() == nil; time.Sleep(2 * time.Millisecond) {
+		switch rules, loaded := s.usersTable.Rules(); {
+		case loaded:
+			return
+		case time.Since(began) > loadUsersTimeout,
+			time.Since(began) > loadUsersAlone && rules.Credentials != nil && s.backend.Status().Health == raft.NoQuorum:
+			s.log.Warn("no leader yet; using the last known ACL users")
 			return
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
-	if s.ctx.Err() != nil {
-		return
-	}
-	if err := s.readUsers(s.ctx, s.backend.StaleQuery); err != nil {
-		s.log.Error("cannot read the users", "error", err)
-		return
-	}
-	s.log.Warn("no leader yet; using this node's copy of the ACL users")
-}
-
-// watchUsers follows changes of the users until the server closes.
-func (s *Server) watchUsers() {
-	changed, end := s.backend.Watch(raft.WatchDocuments, usersTable)
-	defer end()
-	var again <-chan time.Time
-	for {
-		select {
-		case <-changed:
-		case <-again:
-		case <-s.ctx.Done():
-			return
-		}
-		again = nil
-		ctx, cancel := context.WithTimeout(s.ctx, s.limits.RequestTimeout)
-		if err := s.loadUsers(ctx); err != nil {
-			again = time.After(100 * time.Millisecond)
-		}
-		cancel()
 	}
 }
 
@@ -213,9 +198,11 @@ func (s *Server) serveReloadUsers([][]byte) []peers.Item {
 	return nil
 }
 
-// announceUsers tells the other nodes to reload the ACL users now. An unreachable node reloads them when it applies the change from the
-// Raft log.
-func announceUsers(b UserDocuments) {
+// announceUsers has the other nodes load the ACL users, and end the blocking commands that those forbid.
+func announceUsers(ctx context.Context, b UserDocuments, revokes bool) {
+	var distributed sync.WaitGroup
+	defer distributed.Wait()
+	distributed.Go(func() { access.Distribute(ctx, b, usersTable, revokes) })
 	if others, ok := b.(peers.Transport); ok {
 		_, _ = (&peers.Group{Transport: others}).Others(peers.ReloadUsers) // cannot fail: the request has no arguments
 	}
@@ -272,7 +259,11 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 		case reply.Code != errs.OK:
 			return nil, errs.Of(reply.Code)
 		}
-		announceUsers(b)
+		revokes := name == acl.DefaultName // it is open until it is stored
+		if len(a.Documents) > 0 {
+			revokes = !bytes.Equal(a.Documents[0].Value, doc.Value)
+		}
+		announceUsers(ctx, b, revokes)
 		return next, nil
 	}
 }
@@ -300,6 +291,7 @@ func isLevel4Rule(rule string) bool {
 		slices.ContainsFunc(kv.Commands(), func(c kv.Command) bool { return c.Name == name && strings.HasPrefix(c.Since, "9.") })
 }
 
+// deleteUser reports whether the user existed. The caller must then call announceUsers.
 func deleteUser(ctx context.Context, b UserDocuments, name string) (bool, error) {
 	doc := engine.Document{Table: usersTable, Key: name, Delete: true}
 	reply, err := b.Propose(ctx, raft.Proposal{Command: doc.AppendTo(nil)})
@@ -311,7 +303,6 @@ func deleteUser(ctx context.Context, b UserDocuments, name string) (bool, error)
 	case reply.Code != errs.OK:
 		return false, errs.Of(reply.Code)
 	}
-	announceUsers(b)
 	return true, nil
 }
 

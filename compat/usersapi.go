@@ -2,11 +2,14 @@ package compat
 
 import (
 	_ "embed"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -25,7 +28,7 @@ type usersAPI struct {
 func UsersExtension(b UserDocuments, from string) server.Extension {
 	u := usersAPI{b, from}
 	route := func(method, pattern string, handle func(*server.Call) (int, any, error)) server.Route {
-		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Handle: func(c *server.Call) (int, any, error) {
+		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Needs: need.Leader, Handle: func(c *server.Call) (int, any, error) {
 			if u.from != "" {
 				e := errs.New(errs.Precondition, "the users of this node come from the file %s", u.from)
 				e.Hint = "edit the ACL file on every node and run ACL LOAD"
@@ -48,14 +51,14 @@ func (u usersAPI) list(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	out := wire.ACLUsers{Users: []wire.ACLUser{}}
-	for _, d := range documents {
-		out.Users = append(out.Users, storedUser(&d))
+	for _, name := range slices.Sorted(maps.Keys(documents)) {
+		out.Users = append(out.Users, storedUser(name, documents[name].Value))
 	}
 	return http.StatusOK, out, nil
 }
 
-func storedUser(d *engine.StoredDocument) wire.ACLUser {
-	return wire.ACLUser{Name: d.Key, Rules: strings.Fields(string(d.Value))}
+func storedUser(name string, rules []byte) wire.ACLUser {
+	return wire.ACLUser{Name: name, Rules: strings.Fields(string(rules))}
 }
 
 func errNoUser(name string) error {
@@ -71,7 +74,7 @@ func (u usersAPI) show(c *server.Call) (int, any, error) {
 	if len(a.Documents) == 0 {
 		return 0, nil, errNoUser(name)
 	}
-	return http.StatusOK, storedUser(&a.Documents[0]), nil
+	return http.StatusOK, storedUser(name, a.Documents[0].Value), nil
 }
 
 // set replaces all of a user's rules.
@@ -109,5 +112,6 @@ func (u usersAPI) remove(c *server.Call) (int, any, error) {
 	case !gone:
 		return 0, nil, errNoUser(name)
 	}
+	announceUsers(c.Context(), u.b, true)
 	return http.StatusNoContent, nil, nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 )
@@ -70,7 +71,7 @@ func (x *exchange) serve() {
 		x.fail(errs.New(errs.BadRequest, "more than %d headers", headerCountMax))
 		return
 	}
-	handle, access, e := x.route()
+	handle, scope, e := x.route()
 	// Load balancers probe with HTTP/1.0 and no Host, which no browser can send.
 	if e == nil && (x.Op != request.OpHealth || r.Host != "") {
 		e = s.checkHost(r)
@@ -78,22 +79,27 @@ func (x *exchange) serve() {
 	if e == nil {
 		e = checkOrigin(r)
 	}
-	if e == nil && access != 0 {
-		if e = x.Authorize(access); e != nil && s.openDiagnostic(r) {
-			e = nil
+	if e == nil && scope != 0 {
+		e = x.Authorize(scope)
+		if e == nil && x.Principal == nil && x.Needs.Alone() && access.Alone(x.R.Context()) {
+			e = s.checkHostName(r) // checkHost has assumed that a token is required
 		}
 	}
 	if e != nil {
 		x.fail(e)
 		return
 	}
-	if access != 0 {
+	if scope != 0 {
 		s.unknown.check(r.Header)
+	}
+	changes := x.Op == request.OpAdmin && r.Method != http.MethodGet && r.Method != http.MethodHead
+	if changes {
+		x.R = x.R.WithContext(access.WithResponse(x.R.Context(), x.W.Header()))
 	}
 	if e := handle(x); e != nil {
 		x.fail(e)
 	}
-	if x.Op == request.OpAdmin && r.Method != http.MethodGet && r.Method != http.MethodHead {
+	if changes {
 		x.audit()
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -45,6 +46,9 @@ type Route struct {
 	// Scoped admits a token that has Access for any topic; Handle must then check each topic with Call.Allows. Otherwise a path
 	// without {topic} needs Access for all topics.
 	Scoped bool
+	// Needs says whether the route works without a quorum. It is not for applications: their routes work
+	// as far as they need no leader, once the node has loaded its tokens.
+	Needs need.Need
 	// Handle serves the request. The document is sent as JSON with the status, unless it is a Stream or the status is 204. An error is
 	// sent as an error response.
 	Handle func(*Call) (status int, document any, err error)

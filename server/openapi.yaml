@@ -5,8 +5,7 @@ info:
   description: >-
     Any node serves any request; a follower forwards it to the leader and never redirects. The queue protocol below
     /api/v3 is that of Vercel Queues, with extensions. Responses echo or generate X-Request-Id. A GET below /v1/topics with
-    ?stale=true reads this node's copy of the state: it may lack recent changes, and needs a quorum only to confirm a
-    stored token.
+    ?stale=true reads this node's copy of the state: it needs no quorum and may lack recent changes.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
@@ -183,7 +182,7 @@ paths:
     delete:
       tags: [tokens]
       operationId: revokeToken
-      summary: Revokes a token. Each node rejects it once it has applied the change.
+      summary: Revokes a token. The header Tercet-Pending-Nodes lists the nodes that have not confirmed that.
       description: >-
         412 for the last non-expiring admin token while other tokens exist, and for the last token unless open=true.
       parameters:

@@ -3,6 +3,7 @@ package server
 import (
 	"strings"
 
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -15,34 +16,34 @@ func (s *Server) listRoutes(o Options) []route {
 	const topic = topicPrefix + "{topic}"
 	const group = topic + "/consumer/{group}"
 	routes := []route{
-		{"POST", topic, request.OpSend, Publish, (*exchange).send},
-		{"POST", topic + "/batch", request.OpBatch, Publish, (*exchange).sendBatch},
-		{"POST", group, request.OpReceive, Receive, (*exchange).receive},
-		{"POST", group + "/acknowledge", request.OpAcknowledge, Receive, (*exchange).acknowledgeMany},
-		{"POST", group + "/extend", request.OpExtend, Receive, (*exchange).extendMany},
-		{"POST", group + "/id/{messageId}", request.OpReceiveID, Receive, (*exchange).receiveID},
-		{"DELETE", group + "/lease/{receiptHandle}", request.OpAcknowledge, Receive, (*exchange).acknowledge},
-		{"PATCH", group + "/lease/{receiptHandle}", request.OpExtend, Receive, (*exchange).extend},
-		{"PATCH", group + "/lease/{receiptHandle}/visibility", request.OpExtend, Receive, (*exchange).extend},
+		{"POST", topic, request.OpSend, Publish, need.Leader, (*exchange).send},
+		{"POST", topic + "/batch", request.OpBatch, Publish, need.Leader, (*exchange).sendBatch},
+		{"POST", group, request.OpReceive, Receive, need.Leader, (*exchange).receive},
+		{"POST", group + "/acknowledge", request.OpAcknowledge, Receive, need.Leader, (*exchange).acknowledgeMany},
+		{"POST", group + "/extend", request.OpExtend, Receive, need.Leader, (*exchange).extendMany},
+		{"POST", group + "/id/{messageId}", request.OpReceiveID, Receive, need.Leader, (*exchange).receiveID},
+		{"DELETE", group + "/lease/{receiptHandle}", request.OpAcknowledge, Receive, need.Leader, (*exchange).acknowledge},
+		{"PATCH", group + "/lease/{receiptHandle}", request.OpExtend, Receive, need.Leader, (*exchange).extend},
+		{"PATCH", group + "/lease/{receiptHandle}/visibility", request.OpExtend, Receive, need.Leader, (*exchange).extend},
 
-		{"GET", "/livez", request.OpHealth, 0, (*exchange).livez},
-		{"GET", "/readyz", request.OpHealth, 0, (*exchange).readyz},
-		{"GET", "/healthz", request.OpHealth, 0, (*exchange).healthz},
-		{"GET", "/metrics", request.OpOther, Observe, (*exchange).showMetrics},
-		{"GET", "/metrics/topics", request.OpOther, Observe | request.SomeTopics, (*exchange).topicMetrics},
-		{"GET", "/v1/openapi.yaml", request.OpAdmin, 0, (*exchange).openAPIYAML},
-		{"GET", "/v1/openapi.json", request.OpAdmin, 0, (*exchange).openAPIJSON},
+		{"GET", "/livez", request.OpHealth, 0, need.Local, (*exchange).livez},
+		{"GET", "/readyz", request.OpHealth, 0, need.Local, (*exchange).readyz},
+		{"GET", "/healthz", request.OpHealth, 0, need.Local, (*exchange).healthz},
+		{"GET", "/metrics", request.OpOther, Observe, need.Local, (*exchange).showMetrics},
+		{"GET", "/metrics/topics", request.OpOther, Observe | request.SomeTopics, need.Leader, (*exchange).topicMetrics},
+		{"GET", "/v1/openapi.yaml", request.OpAdmin, 0, need.Local, (*exchange).openAPIYAML},
+		{"GET", "/v1/openapi.json", request.OpAdmin, 0, need.Local, (*exchange).openAPIJSON},
 	}
 	if s.pages != nil {
-		routes = append(routes, route{"GET", "/", request.OpOther, 0, (*exchange).servePage})
+		routes = append(routes, route{"GET", "/", request.OpOther, 0, need.Local, (*exchange).servePage})
 	} else {
-		routes = append(routes, route{"GET", "/", request.OpOther, Observe, (*exchange).statusPage})
+		routes = append(routes, route{"GET", "/", request.OpOther, Observe, need.Local, (*exchange).statusPage})
 	}
 	if s.contact != nil {
 		routes = append(routes,
-			route{"POST", contactPrefix + "produce", request.OpSend, Publish, (*exchange).contactProduce},
-			route{"GET", contactPrefix + "consume", request.OpReceive, Receive, (*exchange).contactConsume},
-			route{"POST", contactPrefix + "acknowledge", request.OpAcknowledge, Receive, (*exchange).contactAcknowledge})
+			route{"POST", contactPrefix + "produce", request.OpSend, Publish, need.Leader, (*exchange).contactProduce},
+			route{"GET", contactPrefix + "consume", request.OpReceive, Receive, need.Leader, (*exchange).contactConsume},
+			route{"POST", contactPrefix + "acknowledge", request.OpAcknowledge, Receive, need.Leader, (*exchange).contactAcknowledge})
 	}
 	options := admin.Options{Members: o.Backend, Version: o.Version, VirtualClock: o.VirtualClock, TokenWarning: o.TokenWarning}
 	for _, extension := range o.Extensions {
@@ -54,14 +55,14 @@ func (s *Server) listRoutes(o Options) []route {
 		}
 	}
 	for _, r := range admin.Routes(options) {
-		routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, func(x *exchange) *errs.Error { return r.Serve(&x.Context) }})
+		routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, r.Needs, func(x *exchange) *errs.Error { return r.Serve(&x.Context) }})
 	}
 	for _, extension := range o.Extensions {
 		for _, r := range extension.Routes {
 			if r.Scoped {
 				r.Access |= request.SomeTopics
 			}
-			routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, r.serve})
+			routes = append(routes, route{r.Method, r.Pattern, request.OpAdmin, r.Access, r.Needs, r.serve})
 		}
 	}
 	return routes

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 )
@@ -37,6 +38,7 @@ type route struct {
 	method, pattern string
 	op              request.Op
 	access          Access
+	needs           need.Need
 	handle          handler
 }
 
@@ -126,6 +128,7 @@ func (x *exchange) match(prefix, rest string, escaped bool) (handler, Access, *e
 		return nil, 0, errs.New(errs.MethodNotAllowed, "the path allows only %s", res.allow)
 	}
 	x.Op, x.Pattern, x.Template = r.op, res.pattern, res.segments
+	x.Needs = r.needs.For(r.needs == need.Read && x.R.URL.Query().Get("stale") == "true")
 	return r.handle, r.access, nil
 }
 

@@ -1,8 +1,8 @@
-// Package access bounds the age of the tokens and ACL users by which a node admits requests.
+// Package access holds the tokens and ACL users by which a node admits requests, and bounds their age.
 //
-// A node that is partitioned, paused or behind with the log does not see a revocation, yet its
-// requests may reach the leader. So a request takes effect only after a linearizable read of the
-// rules that began at most MaxAge before the request arrived.
+// A node that is partitioned, paused or behind with the log does not see a revocation. It serves what
+// it can alone under the last rules that it knew. A request reaches the leader only after a
+// linearizable read of the rules that began at most MaxAge before the request arrived.
 package access
 
 import (

@@ -82,7 +82,7 @@ func TestRenewalOutlastsAnOutage(t *testing.T) {
 
 func TestCheckRunsUntilItHasPassed(t *testing.T) {
 	calls := 0
-	ctx := Defer(t.Context(), true, func(context.Context) error {
+	ctx := Defer(t.Context(), func(context.Context) error {
 		if calls++; calls != 2 {
 			return errs.Of(errs.Unauthorized)
 		}

@@ -6,11 +6,16 @@ import (
 	"crypto/rand"
 	"net/http"
 	"strings"
+
+	"tercet.dev/tercet/internal/access/need"
 )
 
 const (
 	// HeaderPending lists the cells in which a successful change is not in force yet.
 	HeaderPending = "Tercet-Pending-Cells"
+	// HeaderPendingNodes lists the nodes that have not confirmed a revocation. With several cells a node is
+	// CELL/NAME, and CELL/* stands for those of a cell that did not respond.
+	HeaderPendingNodes = "Tercet-Pending-Nodes"
 	// HeaderUnavailable lists the cells that a response leaves out.
 	HeaderUnavailable = "Tercet-Unavailable-Cells"
 	// HeaderFirstAttempt says that no earlier request can have stored the generated keys of a publish.
@@ -30,7 +35,9 @@ func Generated(key string) bool { return strings.HasPrefix(key, generatedPrefix)
 type Backend interface {
 	// Admit runs before authentication, and fails if this cell knows that its tokens are out of date.
 	// It returns the request to serve. topic is the one in the path, or "".
-	Admit(response http.Header, r *http.Request, topic string) (*http.Request, error)
+	Admit(response http.Header, r *http.Request, topic string, needs need.Need) (*http.Request, error)
+	// Forwards reports whether this node can send requests to other cells.
+	Forwards() bool
 	// NoteUnavailable sets HeaderUnavailable if a cell of the topic is down.
 	NoteUnavailable(response http.Header, topic string)
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -113,10 +114,10 @@ type Authenticator struct {
 
 	mu                 sync.Mutex // guards the configured and the replicated tokens, from which the lookup table is built
 	configured, stored []Token
-	loaded             bool // SetStored has been called, or the cluster has no replicated token table
+	loaded             bool    // SetStored has been called, or the cluster has no replicated token table
+	lastKnown          []Token // not nil if stored tokens are known before they are loaded
 	table              atomic.Pointer[table]
-	local              atomic.Pointer[localState] // set by Follow
-	source             atomic.Pointer[source]     // set by Follow
+	source             atomic.Pointer[access.Table] // set by Follow
 }
 
 // table is an immutable snapshot of the valid tokens.
@@ -127,6 +128,17 @@ type table struct {
 	required bool
 	// loaded is set once the tokens from the replicated state are included.
 	loaded bool
+	// lastKnown, if set, is the table for what the node serves alone until then.
+	lastKnown *table
+}
+
+// tableFor returns the table that judges a request.
+func (a *Authenticator) tableFor(ctx context.Context) *table {
+	t := a.table.Load()
+	if t.lastKnown != nil && access.Alone(ctx) {
+		return t.lastKnown
+	}
+	return t
 }
 
 type entry struct {
@@ -192,18 +204,33 @@ func (a *Authenticator) SetConfigured(tokens []Token) error {
 }
 
 // SetStored replaces the tokens from the replicated table. Invalid ones are skipped and named in the error.
-func (a *Authenticator) SetStored(tokens []Token) error {
+func (a *Authenticator) SetStored(tokens []Token) error { return a.setStored(tokens, true) }
+
+func (a *Authenticator) setStored(tokens []Token, loaded bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.stored, a.loaded = tokens, true
+	if loaded {
+		a.stored, a.loaded, a.lastKnown = tokens, true, nil
+	} else {
+		a.lastKnown = tokens
+	}
 	return a.build()
 }
 
 func (a *Authenticator) build() error {
-	t := &table{byHash: make(map[[sha256.Size]byte]*entry), loaded: a.loaded}
-	t.required = len(a.configured)+len(a.issuers)+len(a.stored) > 0
+	t, err := a.newTable(a.stored)
+	if t.loaded = a.loaded; !a.loaded && a.lastKnown != nil {
+		t.lastKnown, err = a.newTable(a.lastKnown)
+	}
+	a.table.Store(t)
+	return err
+}
+
+func (a *Authenticator) newTable(stored []Token) (*table, error) {
+	t := &table{byHash: make(map[[sha256.Size]byte]*entry), loaded: true}
+	t.required = len(a.configured)+len(a.issuers)+len(stored) > 0
 	var problems []error
-	for i, token := range slices.Concat(a.stored, a.configured) {
+	for i, token := range slices.Concat(stored, a.configured) {
 		if err := token.Check(); err != nil {
 			problems = append(problems, err)
 			continue
@@ -212,11 +239,10 @@ func (a *Authenticator) build() error {
 		e := &entry{expires: token.Expires}
 		_, _ = hex.Decode(e.hash[:], []byte(token.SHA256))
 		e.principal = &Principal{Name: token.Name, scopes: scopes, limits: token.Limits, key: hex.EncodeToString(e.hash[:]),
-			stored: i < len(a.stored)}
+			stored: i < len(stored)}
 		t.byHash[e.hash] = e
 	}
-	a.table.Store(t)
-	return errors.Join(problems...)
+	return t, errors.Join(problems...)
 }
 
 // Configured returns the tokens of the configuration.
@@ -251,7 +277,7 @@ var errCredential = errs.Of(errs.Unauthorized)
 // Authenticate returns the principal for a request's Authorization header.
 func (a *Authenticator) Authenticate(r *http.Request) (*Principal, error) {
 	values := r.Header["Authorization"]
-	switch t := a.table.Load(); {
+	switch t := a.tableFor(r.Context()); {
 	case t.loaded && !t.required:
 		return nil, nil
 	case !t.loaded && len(values) == 0:
@@ -273,7 +299,7 @@ func (a *Authenticator) Check(ctx context.Context, credential string) (*Principa
 	if len(credential) == 0 || len(credential) > credentialBytesMax {
 		return nil, errCredential
 	}
-	t := a.table.Load()
+	t := a.tableFor(ctx)
 	hash := sha256.Sum256([]byte(credential))
 	if e := t.byHash[hash]; e != nil && subtle.ConstantTimeCompare(e.hash[:], hash[:]) == 1 {
 		if !e.expires.IsZero() && !a.now().Before(e.expires) {
@@ -286,7 +312,7 @@ func (a *Authenticator) Check(ctx context.Context, credential string) (*Principa
 			return i.check(ctx, credential, hash)
 		}
 	}
-	if !t.loaded {
+	if !t.loaded || a.Ready() != nil { // the token may be newer than the last known ones
 		return nil, notLoaded()
 	}
 	return nil, errCredential
@@ -295,6 +321,6 @@ func (a *Authenticator) Check(ctx context.Context, credential string) (*Principa
 // notLoaded returns a retryable error, because the credential may be a stored token that is not loaded yet.
 func notLoaded() error {
 	e := errs.New(errs.NoLeader, "this node has not loaded the cluster's tokens yet, which needs a quorum")
-	e.Hint = "start the nodes that are down; /readyz names them, and tokens of the configuration file work meanwhile"
+	e.Hint = "start the nodes that are down, which /readyz names; until then the tokens that this node knew can read its status, and its data with ?stale=true"
 	return e
 }

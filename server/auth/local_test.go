@@ -1,46 +1,45 @@
 package auth
 
 import (
+	"net/http/httptest"
 	"testing"
 
-	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/errs"
 )
 
-type replicaWith struct {
-	status raft.Status
-	token  bool
-}
-
-func (r replicaWith) Status() raft.Status { return r.status }
-
-func (r replicaWith) StaleQuery(engine.Query) (a engine.Answer, err error) {
-	if r.token {
-		a.Documents = []engine.StoredDocument{{Key: "admin"}}
-	}
-	return a, nil
-}
-
-func TestAuthenticationIsPresumedOffOnlyWithoutAnyCredential(t *testing.T) {
-	leaderless := raft.Status{ClusterID: "c"}
-	hash, _ := HashSecret(NewSecret())
+func TestLastKnownTokensAdmitOnlyWhatANodeServesAlone(t *testing.T) {
+	admin := []Token{{Name: "admin", SHA256: hashOf("secret"), Scopes: []string{"admin"}}}
 	for name, c := range map[string]struct {
-		local      localState
-		configured []Token
-		want       bool
+		known, configured []Token
+		token             string
+		want              errs.Code
 	}{
-		"no credential":    {local: replicaWith{status: leaderless}, want: true},
-		"stored token":     {local: replicaWith{leaderless, true}},
-		"configured token": {local: replicaWith{status: leaderless}, configured: []Token{{Name: "t", SHA256: hash, Scopes: []string{"admin"}}}},
-		"no state yet":     {local: replicaWith{}},
-		"a leader":         {local: replicaWith{status: raft.Status{ClusterID: "c", Leader: "n1"}}},
+		"nothing is known":        {want: errs.NoLeader},
+		"authentication was off":  {known: []Token{}},
+		"authentication was on":   {known: admin, want: errs.Unauthorized},
+		"a token is configured":   {known: []Token{}, configured: admin, want: errs.Unauthorized},
+		"a known token":           {known: admin, token: "secret"},
+		"a token that may be new": {known: admin, token: "other", want: errs.NoLeader},
 	} {
 		a, err := New(Options{Stored: true, Tokens: c.configured})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a.local.Store(&c.local); a.PresumedOff() != c.want || !a.Required() {
-			t.Errorf("%s: presumed off: %t, required: %t", name, a.PresumedOff(), a.Required())
+		a.setStored(c.known, false)
+		r := httptest.NewRequest("GET", "/", nil)
+		if c.token != "" {
+			r.Header.Set("Authorization", "Bearer "+c.token)
+		}
+		if _, err := a.Authenticate(r); errs.CodeOf(err) != errs.NoLeader {
+			t.Errorf("%s, for the leader: %v", name, err)
+		}
+		alone := access.WithAlone(t.Context(), a.Ready())
+		if _, err := a.Authenticate(r.WithContext(alone)); errs.CodeOf(err) != c.want || access.Check(alone) == nil {
+			t.Errorf("%s, alone: %v; check: %v", name, err, access.Check(alone))
+		}
+		if off := c.want == errs.OK && c.token == ""; a.PresumedOff() != off {
+			t.Errorf("%s: presumed off: %t", name, !off)
 		}
 	}
 }

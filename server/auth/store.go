@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"reflect"
-	"time"
+	"maps"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -35,91 +37,85 @@ func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, un
 	return tokens, unreadable, nil
 }
 
-func readTable(query func(engine.Query) (engine.Answer, error)) (all []engine.StoredDocument, _ error) {
-	for q := (engine.Query{Kind: engine.QueryDocuments, Table: Table, Max: 1000}); ; q.After = all[len(all)-1].Key {
+func readTable(query func(engine.Query) (engine.Answer, error)) (access.Credentials, error) {
+	for all, q := (access.Credentials{}), (engine.Query{Kind: engine.QueryDocuments, Table: Table, Max: 1000}); ; {
 		a, err := query(q)
-		if all = append(all, a.Documents...); err != nil || !a.More || len(a.Documents) == 0 {
+		for _, d := range a.Documents {
+			all[d.Key], q.After = access.Credential{Value: d.Value, Revision: d.Revision}, d.Key
+		}
+		if err != nil || !a.More || len(a.Documents) == 0 {
 			return all, err
 		}
 	}
 }
 
-func parseStored(documents []engine.StoredDocument) (tokens []Token, unreadable error) {
-	tokens = make([]Token, len(documents))
-	for i, d := range documents {
-		if t := &tokens[i]; json.Unmarshal(d.Value, t) != nil || t.Name != d.Key {
-			unreadable = fmt.Errorf("the stored token %q cannot be parsed", d.Key)
+func parseStored(stored access.Credentials) (tokens []Token, unreadable error) {
+	tokens = make([]Token, len(stored))
+	for i, name := range slices.Sorted(maps.Keys(stored)) {
+		if t := &tokens[i]; json.Unmarshal(stored[name].Value, t) != nil || t.Name != name {
+			unreadable = fmt.Errorf("the stored token %q cannot be parsed", name)
 			// Keep a placeholder for the unreadable token, so that authentication stays required.
-			*t = Token{Name: d.Key}
+			*t = Token{Name: name}
 		}
 	}
 	return tokens, unreadable
 }
 
-// Intervals for rereading the replicated token table.
-const (
-	followRetry = 200 * time.Millisecond
-	// followEvery is the interval of a fallback reload of the tokens. Changes normally arrive at once through a watch.
-	followEvery = 30 * time.Second
-)
-
-// Follow keeps the stored tokens in sync with the replicated table until ctx ends. Reads are linearizable, because a lagging node's local
-// state could still accept revoked tokens. While reads fail, the current tokens stay in use.
-func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger) {
-	if local, ok := b.(localState); ok {
-		a.local.Store(&local)
-	}
-	changed, cancel := b.Watch(raft.WatchDocuments, Table)
-	defer cancel()
-	a.source.Store(&source{backend: b, log: log, turn: make(chan struct{}, 1)})
-	for {
-		wait := followEvery
-		if err := a.Reload(ctx); err != nil {
-			wait = followRetry
-			if c := errs.CodeOf(err); ctx.Err() == nil && c != errs.NoLeader && c != errs.NotLeader && c != errs.Draining {
-				log.Warn("the cluster's tokens cannot be read", "error", err)
-			}
-		}
-		select {
-		case <-changed:
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return
-		}
-	}
+// localState is a Backend whose own replica can be read without a quorum.
+type localState interface {
+	Status() raft.Status
+	StaleQuery(q engine.Query) (engine.Answer, error)
 }
 
-// source is where Follow reads the tokens.
-type source struct {
-	backend Backend
-	log     hclog.Logger
-	// turn orders the reads, so that an earlier state never replaces a later one.
-	turn chan struct{}
-	// last is the table that is in force, or nil before the first read.
-	last *[]engine.StoredDocument
+// Follow keeps the stored tokens in sync with the replicated table until ctx ends. Without a quorum,
+// the last known tokens stay in use.
+func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger) {
+	changed, cancel := b.Watch(raft.WatchDocuments, Table)
+	defer cancel()
+	t := access.NewTable(access.Source{
+		Name: Table,
+		Leader: func(ctx context.Context) (access.Credentials, error) {
+			current, err := readTable(func(q engine.Query) (engine.Answer, error) { return b.Query(ctx, q) })
+			if c := errs.CodeOf(err); err != nil && ctx.Err() == nil && c != errs.NoLeader && c != errs.NotLeader && c != errs.Draining {
+				log.Warn("the cluster's tokens cannot be read", "error", err)
+			}
+			return current, err
+		},
+		Replica: func() (access.Replica, error) {
+			local, ok := b.(localState)
+			if !ok {
+				return access.Replica{}, errors.ErrUnsupported
+			}
+			status := local.Status()
+			own, err := readTable(local.StaleQuery)
+			return access.Replica{Applied: status.AppliedIndex, Credentials: own, Joining: status.Role == raft.NonVoter || status.Role == raft.Outsider}, err
+		},
+		Install: func(c access.Credentials, loaded bool) {
+			tokens, problem := parseStored(c)
+			if problem = cmp.Or(problem, a.setStored(tokens, loaded)); problem != nil {
+				log.Warn("a stored token cannot be used", "error", problem)
+			}
+		},
+	})
+	if store, ok := b.(access.Store); ok {
+		store.Persist(t)
+	}
+	a.source.Store(t)
+	t.Follow(ctx, changed)
 }
 
 // Reload returns once every change that the replicated table had before the call is in force. It
 // does nothing before Follow has been called.
 func (a *Authenticator) Reload(ctx context.Context) error {
-	s := a.source.Load()
-	if s == nil {
-		return nil
-	}
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	documents, err := readTable(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
-	if err != nil || s.last != nil && reflect.DeepEqual(*s.last, documents) {
-		return err
-	}
-	s.last = &documents
-	tokens, problem := parseStored(documents)
-	if problem = cmp.Or(problem, a.SetStored(tokens)); problem != nil {
-		s.log.Warn("a stored token cannot be used", "error", problem)
+	if t := a.source.Load(); t != nil {
+		return t.Reload(ctx)
 	}
 	return nil
+}
+
+// PresumedOff reports whether the tokens have not been loaded through a leader, and neither the
+// configuration nor the last known tokens require a credential.
+func (a *Authenticator) PresumedOff() bool {
+	t := a.table.Load()
+	return t.lastKnown != nil && !t.lastKnown.required
 }

@@ -34,7 +34,9 @@ func (b *catchingUp) Query(context.Context, engine.Query) (engine.Answer, error)
 	return b.answer(b.tokens)
 }
 
-func (b *catchingUp) StaleQuery(engine.Query) (engine.Answer, error) { return b.answer(nil) }
+func (b *catchingUp) StaleQuery(engine.Query) (engine.Answer, error) { return engine.Answer{}, nil }
+
+func (b *catchingUp) Status() raft.Status { return raft.Status{AppliedIndex: 1} }
 
 func (b *catchingUp) Watch(raft.WatchKind, string) (<-chan struct{}, func()) {
 	return b.changed, func() {}
@@ -48,7 +50,7 @@ func TestFollowWhileCatchingUp(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &catchingUp{
-		tokens:  []engine.StoredDocument{{Key: "root", Value: value}},
+		tokens:  []engine.StoredDocument{{Key: "root", Value: value, Revision: 2}},
 		readers: make(chan error), changed: make(chan struct{}), done: ctx.Done(),
 	}
 	a, err := New(Options{Stored: true})
@@ -61,11 +63,7 @@ func TestFollowWhileCatchingUp(t *testing.T) {
 	defer cancel()
 	for _, reading := range []error{nil, nil, errs.Of(errs.Overloaded), nil} {
 		b.readers <- reading
-		// Either is taken once the reading has had its effect.
-		select {
-		case b.changed <- struct{}{}:
-		case b.readers <- nil:
-		}
+		b.changed <- struct{}{}
 		if !a.Required() {
 			t.Fatal("no token is required any more")
 		}

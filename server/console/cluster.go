@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -172,9 +171,6 @@ func (c *Console) serveCluster(*server.Call) (any, error) {
 func (c *Console) serveKill(call *server.Call) (int, any, error) {
 	if c.kill == nil {
 		return 0, nil, errNotKillable()
-	}
-	if err := access.CheckRevocable(call.Context()); err != nil {
-		return 0, nil, err
 	}
 	_, err := c.node.AskMember(call.Context(), call.Param("id"), subjectKill, nil)
 	return http.StatusNoContent, nil, err

@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -100,26 +101,26 @@ func (c *Console) Close() {
 func (c *Console) Extension() server.Extension {
 	const anyScope = server.Publish | server.Observe
 	const operator = server.Admin | server.Monitor
-	get := func(path string, access server.Access, scoped bool, handle func(*server.Call) (any, error)) server.Route {
-		return server.Route{Method: http.MethodGet, Pattern: "/v1/console/" + path, Access: access, Scoped: scoped,
+	get := func(path string, access server.Access, scoped bool, needs need.Need, handle func(*server.Call) (any, error)) server.Route {
+		return server.Route{Method: http.MethodGet, Pattern: "/v1/console/" + path, Access: access, Scoped: scoped, Needs: needs,
 			Handle: func(call *server.Call) (int, any, error) {
 				document, err := handle(call)
 				return http.StatusOK, document, err
 			}}
 	}
 	return server.Extension{OpenAPI: openAPI, Pages: pages{}, Routes: []server.Route{
-		get("status", anyScope, true, c.serveStatus),
-		get("overview", server.Observe, true, c.serveOverview),
-		get("history", server.Observe, true, c.serveHistory),
-		get("topics", server.Observe, true, c.serveTopics),
-		get("groups", server.Observe, true, c.serveGroups),
-		get("topics/{topic}", server.Observe, false, c.serveTopic),
-		get("topics/{topic}/messages/{messageId}/body", server.Receive, false, c.serveBody),
-		get("cluster", operator, false, c.serveCluster),
-		get("valkey/activity", operator, false, c.serveValkey),
-		get("valkey/keys", server.Admin, false, c.serveKeys),
-		get("valkey/value", server.Admin, false, c.serveValue),
-		{Method: http.MethodPost, Pattern: "/v1/console/nodes/{id}/kill", Access: server.Admin, Handle: c.serveKill},
+		get("status", anyScope, true, need.Local, c.serveStatus),
+		get("overview", server.Observe, true, need.Stale, c.serveOverview),
+		get("history", server.Observe, true, need.Stale, c.serveHistory),
+		get("topics", server.Observe, true, need.Stale, c.serveTopics),
+		get("groups", server.Observe, true, need.Stale, c.serveGroups),
+		get("topics/{topic}", server.Observe, false, need.Stale, c.serveTopic),
+		get("topics/{topic}/messages/{messageId}/body", server.Receive, false, need.Stale, c.serveBody),
+		get("cluster", operator, false, need.Local, c.serveCluster),
+		get("valkey/activity", operator, false, need.Local, c.serveValkey),
+		get("valkey/keys", server.Admin, false, need.Local, c.serveKeys),
+		get("valkey/value", server.Admin, false, need.Local, c.serveValue),
+		{Method: http.MethodPost, Pattern: "/v1/console/nodes/{id}/kill", Access: server.Admin, Needs: need.Local, Handle: c.serveKill},
 	}}
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server"
@@ -57,7 +58,7 @@ func (d *Dispatcher) Extension() server.Extension {
 		if method == http.MethodGet {
 			access = readAccess
 		}
-		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Handle: handle}
+		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Needs: need.Leader, Handle: handle}
 	}
 	return server.Extension{OpenAPI: openAPI, Busy: d.busy, CheckHold: newHoldCheck(d.life, d.backend).check, Routes: []server.Route{
 		route("POST", "/v1/subscriptions", d.serveCreate),

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/test/harness"
 )
 
 // missRevocation revokes a token while the last cell is down, and returns its header value.
@@ -72,4 +73,18 @@ func TestOlderCopyDoesNotBringATokenBack(t *testing.T) {
 	in.Start(late.Node)
 	late.awaitRejection(brief)
 	early.awaitRejection(brief)
+}
+
+func TestRevocationNamesTheNodeOfAnotherCell(t *testing.T) {
+	in := start(t, 1, 3)
+	followers, _ := in.cells[1].Followers()
+	old, root := in.authenticate(), in.at(0)
+	root.publish("t", "x")
+	absent := node{followers[0], in}
+	in.Partition(func(a, b *harness.Node) bool { return a == absent.Node && b != root.Node })
+	contains(t, root.cli("", "token revoke old"), "not in force yet on node 1/"+absent.ID+". ")
+	equal(t, "a read of the first cell", absent.do("GET /v1/topics/t/messages?stale=true", "", "Authorization", old).status/100 == 2, false)
+	absent.ok("GET /v1/topics?stale=true", "")
+	in.Partition(nil)
+	absent.awaitRejection(old)
 }

@@ -117,8 +117,8 @@ func TestDiagnosticsWorkAfterAStartWithoutQuorum(t *testing.T) {
 	if text, err := n.Metrics(); !strings.Contains(text, "tercet_raft_has_quorum 0") {
 		t.Errorf("metrics: %v\n%s", err, text)
 	}
-	if a := client.Do(t.Context(), "POST", "/v1/cluster/scrub", nil, nil); a.Code != "no_leader" {
-		t.Errorf("a request that is no diagnostic: %v", a)
+	if a := client.Do(t.Context(), "GET", "/v1/topics", nil, nil); a.Code != "no_leader" {
+		t.Errorf("a request that needs the leader: %v", a)
 	}
 }
 

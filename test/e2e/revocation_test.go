@@ -2,18 +2,19 @@ package e2e
 
 import (
 	"bufio"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/wire"
@@ -38,11 +39,18 @@ func startSplitCluster(t *testing.T, args ...string) splitCluster {
 	return splitCluster{w, followers[0], leader}
 }
 
-// revoke cuts off the follower, makes a change, and lets the time pass in which it must take effect.
+// revoke cuts off the follower, and makes a change.
 func (s splitCluster) revoke(change func()) {
 	s.Partition(func(a, b *harness.Node) bool { return (a == s.follower) != (b == s.follower) })
 	change()
-	time.Sleep(access.MaxAge)
+}
+
+func fileWith(t *testing.T, text string) string {
+	path := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
 
 // beginRequest returns once a node has authenticated a request and has its body.
@@ -94,26 +102,15 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 	}
 	admin := create("admin", "none")
 	old := create("old", admin)
-	s.revoke(func() { do(s.leader, admin, "DELETE", "/v1/tokens/old", "") })
-
-	do(s.follower, admin, "GET", "/v1/cluster", "")
-	do(s.follower, admin, "GET", "/metrics", "")
-	var refused sync.WaitGroup
-	for _, request := range []string{
-		"GET /v1/topics/t/messages?stale=true", "GET /v1/console/valkey/keys", "POST /v1/cluster/scrub",
-		"GET /v1/topics?stale=true", "GET /metrics/topics", "GET /v1/console/groups", "GET /v1/console/valkey/activity",
-	} {
-		refused.Go(func() {
-			c := s.follower.NewClient()
-			defer c.Close()
-			method, path, _ := strings.Cut(request, " ")
-			a := c.Do(t.Context(), method, path, map[string]string{"Authorization": "Bearer " + old}, nil)
-			if a.Status != http.StatusServiceUnavailable || !strings.Contains(string(a.Body), "no quorum") {
-				t.Errorf("%s with the revoked token: %s", request, a)
-			}
-		})
+	cli := func(args ...string) string {
+		out, errs, _ := tercet(t, time.Minute, append(args, "--server", s.leader.URL(), "--token-file", fileWith(t, admin))...)
+		return out + errs
 	}
-	refused.Wait()
+	s.revoke(func() {
+		if out := cli("token", "revoke", "old"); !strings.Contains(out, "not in force yet on node "+s.follower.ID+". ") {
+			t.Errorf("tercet token revoke: %s", out)
+		}
+	})
 	waiting := map[string]func() int{}
 	for request, body := range map[string]string{
 		"POST /api/v3/topic/t":     `{}`,
@@ -124,6 +121,9 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 		waiting[request] = beginRequest(t, s.follower, request, old, body)
 	}
 	valid := beginRequest(t, s.follower, "POST /api/v3/topic/t", admin, "{}")
+	for _, path := range []string{"/v1/cluster", "/metrics", "/v1/topics?stale=true", "/v1/console/groups"} {
+		do(s.follower, old, "GET", path, "")
+	}
 	s.Partition(nil)
 	for request, status := range waiting {
 		if got := status(); got != http.StatusUnauthorized {
@@ -136,6 +136,89 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 	if a := do(s.leader, admin, "GET", "/v1/topics/t", ""); !strings.Contains(string(a.Body), `"published":1,`) {
 		t.Errorf("want one message: %s", a.Body)
 	}
+}
+
+// A node that is down misses a revocation. The others are then killed, and each node starts alone.
+func TestCredentialsAfterARestartWithoutAQuorum(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	const admin, old = "admin-token-0123456789", "old-token-0123456789"
+	c := harness.Start(t, harness.Options{Token: admin})
+	do := func(n *harness.Node, token, request, body string, want int) harness.Answer {
+		t.Helper()
+		api, header := harness.NewClient(n.URL()), map[string]string{"Content-Type": wire.MediaJSON}
+		defer api.Close()
+		if token != "" {
+			header["Authorization"] = "Bearer " + token
+		}
+		method, path, _ := strings.Cut(request, " ")
+		a := api.Do(t.Context(), method, path, header, strings.NewReader(body))
+		if a.Status != want {
+			t.Fatalf("%s at %s with the token %q: %s; want %d", request, n.ID, token, a, want)
+		}
+		return a
+	}
+	create := func(token string) {
+		do(c.Nodes[0], admin, "POST /v1/tokens", fmt.Sprintf(`{"name":"%.3s","scopes":["admin"],"sha256":"%x"}`, token, sha256.Sum256([]byte(token))), 201)
+	}
+	eachAlone := func(check func(*harness.Node)) {
+		for _, n := range c.Up() {
+			n.Kill()
+		}
+		for _, n := range c.Nodes {
+			n.Start()
+			harness.Until(t, 10*time.Second, "the status of "+n.ID, func() error { _, err := n.Cluster(); return err })
+			check(n)
+			n.Kill()
+		}
+	}
+	start := func(nodes ...*harness.Node) {
+		for _, n := range nodes {
+			n.Start()
+		}
+		for _, n := range nodes {
+			n.WaitReady()
+		}
+	}
+	create(admin)
+	eachAlone(func(n *harness.Node) {
+		do(n, "", "GET /metrics", "", 401)
+		do(n, "", "GET /v1/cluster", "", 401)
+	})
+
+	start(c.Nodes...)
+	c.WaitInSync(c.Zones()...)
+	create(old)
+	do(c.Nodes[0], admin, "PUT /v1/acl/users/old", `{"rules":["on",">old"]}`, 200)
+	followers, leader := c.Followers()
+	absent := followers[0]
+	absent.Kill()
+	for _, request := range []string{"DELETE /v1/tokens/old", "DELETE /v1/acl/users/old"} {
+		if got := do(followers[1], admin, request, "", 204).Header.Get("Tercet-Pending-Nodes"); got != absent.ID {
+			t.Errorf("%s names %q, want %s", request, got, absent.ID)
+		}
+	}
+	eachAlone(func(n *harness.Node) {
+		do(n, old, "GET /v1/topics?stale=true", "", map[bool]int{true: 200, false: 503}[n == absent])
+		if r, err := resptest.Dial(t, n.Valkey).Do("AUTH", "old", "old"); err != nil || (r.Text == "OK") != (n == absent) {
+			t.Errorf("AUTH at %s: %q, %v", n.ID, r.Text, err)
+		}
+	})
+
+	awaitDoctor := func(named bool) {
+		harness.Until(t, 15*time.Second, "tercet doctor", func() error {
+			out, errs, _ := tercet(t, time.Minute, "doctor", "--server", leader.URL(), "--token-file", fileWith(t, admin))
+			if !strings.Contains(out, "authentication") || strings.Contains(out, absent.ID+" lacks a revocation") != named {
+				return errors.New(out + errs)
+			}
+			return nil
+		})
+	}
+	start(leader, followers[1])
+	awaitDoctor(true)
+	start(absent)
+	awaitDoctor(false)
+	do(absent, old, "GET /v1/topics?stale=true", "", 401)
 }
 
 func TestRevokedUserAtAPartitionedNode(t *testing.T) {

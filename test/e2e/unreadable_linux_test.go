@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -12,9 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/testenv"
-	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -193,32 +190,4 @@ func TestOperatorDeclaresALossAndTheBytesAreKept(t *testing.T) {
 	if !bytes.Equal(kept, content) {
 		t.Fatalf("the pack that came back was not kept: %v", err)
 	}
-}
-
-func TestScrubStatusNamesNoMessageToAnUnconfirmedToken(t *testing.T) {
-	testenv.Integration(t)
-	beside(t)
-	c := storeTopic(t, 3)
-	c.eachPack(takeAway)
-	c.start()
-	n := c.Nodes[0]
-	c.cli(4, "cluster", "scrub")
-	c.cli(0, "cluster", "declare-lost", n.ID, c.packs[0], "--force")
-	var token wire.CreatedToken
-	out := c.cli(0, "token", "create", "admin", "--scope", "admin", "-o", "json")
-	if err := json.NewDecoder(strings.NewReader(out)).Decode(&token); err != nil {
-		t.Fatal(err, out)
-	}
-	expect := func(named bool) {
-		t.Helper()
-		a := client(t, n).Do(t.Context(), "GET", "/v1/cluster/scrub", map[string]string{"Authorization": "Bearer " + token.Secret}, nil)
-		if body := string(a.Body); strings.Contains(body, "of topic") != named || strings.Contains(body, access.Withheld) == named {
-			t.Fatalf("want the lost messages named: %t; got %d %s", named, a.Status, body)
-		}
-	}
-	expect(true)
-	c.Nodes[1].Kill()
-	c.Nodes[2].Kill()
-	time.Sleep(access.MaxAge) // the time in which a revocation must take effect
-	expect(false)
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -22,9 +23,9 @@ var openAPI []byte
 func Extension(n *raft.Node) server.Extension {
 	s := &source{node: n}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
-		{Method: http.MethodPost, Pattern: "/v1/backup", Access: server.Admin, Handle: s.serve},
-		{Method: http.MethodGet, Pattern: "/v1/backup/last", Access: server.Monitor, Handle: record{n}.get},
-		{Method: http.MethodPut, Pattern: "/v1/backup/last", Access: server.Admin, Handle: record{n}.put},
+		{Method: http.MethodPost, Pattern: "/v1/backup", Access: server.Admin, Needs: need.Leader, Handle: s.serve},
+		{Method: http.MethodGet, Pattern: "/v1/backup/last", Access: server.Monitor, Needs: need.Local, Handle: record{n}.get},
+		{Method: http.MethodPut, Pattern: "/v1/backup/last", Access: server.Admin, Needs: need.Leader, Handle: record{n}.put},
 	}}
 }
 

@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/cellhttp"
@@ -25,18 +27,13 @@ type (
 	regionRetryKey  struct{}
 )
 
-// diagnosticPaths are served by a node that is behind, since that is when an operator needs them.
-var diagnosticPaths = []string{"/metrics", "/v1/node", "/v1/cluster", "/v1/cluster/scrub", "/v1/cells"}
-
 // Admit implements cellhttp.Backend.
-func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*http.Request, error) {
+func (r *Router) Admit(response http.Header, in *http.Request, topic string, needs need.Need) (*http.Request, error) {
 	if r.net.View().Cells == nil {
 		return in, nil
 	}
 	ctx, path, reads := in.Context(), in.URL.Path, in.Method == http.MethodGet || in.Method == http.MethodHead
 	switch {
-	case reads && slices.Contains(diagnosticPaths, path):
-		return in, nil
 	case path == "/v1/cells/join": // joining replaces the tokens, which must not end the request
 		return in, r.net.AwaitCopies(ctx)
 	case reads && topic != "":
@@ -53,6 +50,9 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 	if strings.HasPrefix(path, "/regions/") && forward.FromNeighbour(in.Header) {
 		ctx = context.WithValue(ctx, regionKey{}, true)
 	}
+	if needs == need.Local || needs == need.Stale && !r.Forwards() {
+		return in, nil
+	}
 	ctx, err := r.net.Admit(ctx)
 	if ctx != in.Context() {
 		in = in.WithContext(ctx)
@@ -60,12 +60,16 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string) (*h
 	return in, err
 }
 
+// Forwards implements cellhttp.Backend.
+func (r *Router) Forwards() bool { return r.net.View().Cells != nil && r.net.Quorum() == nil }
+
 // Tokens returns the node as the source of stored tokens. It gives none before the node knows the
 // other cells, because Admit cannot tell until then whether they are out of date.
-func (r *Router) Tokens() auth.Backend { return tokenSource{r.node, r.net} }
+func (r *Router) Tokens(store access.Store) auth.Backend { return tokenSource{r.node, store, r.net} }
 
 type tokenSource struct {
 	*raft.Node
+	access.Store
 	net *network.Network
 }
 

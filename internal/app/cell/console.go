@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -48,6 +49,26 @@ func (r *Router) AskHolders(ctx context.Context, topic, subject string, question
 		}
 	}
 	return byCell, nil
+}
+
+// AskCells sends a repeatable raft.Node.OnAsk request to one node of each cell that is up and knows the
+// subject. A failure gives a nil response. In a single cluster it sends nothing and returns nil.
+func (r *Router) AskCells(ctx context.Context, subject string, question []byte) map[int][]byte {
+	v := r.net.View()
+	if v.Cells == nil {
+		return nil
+	}
+	cells := reader{net: r.net, view: v}.reachable(v.IDs())
+	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) {
+		return askHolder.Ask(ctx, r.net, cell, holderRequest{subject, question})
+	})
+	byCell := map[int][]byte{}
+	for i, cell := range cells {
+		if errs.CodeOf(failures[i]) != errs.NotFound {
+			byCell[int(cell)] = responses[i]
+		}
+	}
+	return byCell
 }
 
 func (r *Router) serveHolder(ctx context.Context, q holderRequest) ([]byte, error) {

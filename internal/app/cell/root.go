@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"slices"
 
+	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/cellhttp"
@@ -28,8 +30,8 @@ type httpRequest struct {
 type httpResponse struct {
 	Status int
 	Body   []byte
-	// Pending is the value of cellhttp.HeaderPending.
-	Pending string
+	// Pending and PendingNodes are the values of cellhttp.HeaderPending and HeaderPendingNodes.
+	Pending, PendingNodes string
 
 	header http.Header
 }
@@ -45,7 +47,7 @@ func (r *Router) AtRoot(e server.Extension, table string, patterns ...string) se
 	e.Routes = slices.Clone(e.Routes)
 	for i := range e.Routes {
 		if len(patterns) == 0 || slices.Contains(patterns, e.Routes[i].Pattern) {
-			e.Routes[i].Handle = r.atRoot(e.Routes[i].Handle, table)
+			e.Routes[i].Handle = r.atRoot(e.Routes[i].Handle, table, e.Routes[i].Needs)
 		}
 	}
 	return e
@@ -71,8 +73,11 @@ func (r *Router) GuardCredentials(e server.Extension) server.Extension {
 
 type handler = func(*server.Call) (int, any, error)
 
-func (r *Router) atRoot(handle handler, table string) handler {
+func (r *Router) atRoot(handle handler, table string, needs need.Need) handler {
 	return func(c *server.Call) (int, any, error) {
+		if needs.Alone() && !r.net.View().Known && r.net.Quorum() != nil { // loading the view needs a quorum
+			return handle(c)
+		}
 		v, err := r.view(c.Context(), 0)
 		if err != nil {
 			return 0, nil, err
@@ -121,6 +126,7 @@ func (r *Router) passToRoot(c *server.Call) (int, any, error) {
 	if own := responseOf(c.Context()); own != nil && response.Pending != "" {
 		own.header.Set(cellhttp.HeaderPending, response.Pending)
 	}
+	access.NotePending(c.Context(), response.PendingNodes)
 	if response.Status < http.StatusBadRequest {
 		return response.Status, json.RawMessage(response.Body), nil
 	}
@@ -143,7 +149,7 @@ func (r *Router) serveHTTP(ctx context.Context, in httpRequest) (out *httpRespon
 	}()
 	request.Header, out = in.Header, &httpResponse{Status: http.StatusOK, header: http.Header{}}
 	(*handler).ServeHTTP(out, request)
-	out.Pending = out.header.Get(cellhttp.HeaderPending)
+	out.Pending, out.PendingNodes = out.header.Get(cellhttp.HeaderPending), out.header.Get(cellhttp.HeaderPendingNodes)
 	return out, nil
 }
 

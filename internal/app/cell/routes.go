@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -29,18 +30,18 @@ const pageMax = 1000
 func (r *Router) Extension() server.Extension {
 	a := api{r}
 	root := func(method, pattern string, handle handler) server.Route {
-		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Handle: r.atRoot(handle, "")}
+		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Needs: need.Leader, Handle: r.atRoot(handle, "", need.Leader)}
 	}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
-		{Method: "GET", Pattern: "/v1/cells", Access: server.Admin | server.Monitor, Handle: a.listCells},
+		{Method: "GET", Pattern: "/v1/cells", Access: server.Admin | server.Monitor, Needs: need.Local, Handle: a.listCells},
 		root("PATCH", "/v1/cells", a.setBalancer),
 		root("POST", "/v1/cells/tokens", a.createToken),
-		{Method: "POST", Pattern: "/v1/cells/join", Access: server.Admin, Handle: a.join},
+		{Method: "POST", Pattern: "/v1/cells/join", Access: server.Admin, Needs: need.Leader, Handle: a.join},
 		root("POST", "/v1/cells/{id}/drain", a.setDraining(true)),
 		root("POST", "/v1/cells/{id}/resume", a.setDraining(false)),
 		root("POST", "/v1/cells/{id}/remove", a.remove),
-		{Method: "GET", Pattern: "/v1/routes", Access: server.Observe, Scoped: true, Handle: a.listRoutes},
-		{Method: "GET", Pattern: "/v1/topics/{topic}/route", Access: server.Observe, Handle: a.showRoute},
+		{Method: "GET", Pattern: "/v1/routes", Access: server.Observe, Scoped: true, Needs: need.Local, Handle: a.listRoutes},
+		{Method: "GET", Pattern: "/v1/topics/{topic}/route", Access: server.Observe, Needs: need.Local, Handle: a.showRoute},
 		root("POST", "/v1/topics/{topic}/spread", a.spread),
 		root("POST", "/v1/topics/{topic}/move", a.move),
 		root("POST", "/v1/topics/{topic}/pin", a.pin(true)),

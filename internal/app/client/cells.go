@@ -192,15 +192,18 @@ func (c *Client) CellClients(ctx context.Context, cells []wire.Cell) []*Client {
 	return clients
 }
 
-// warnOfCells passes on what a response says about cells that are down.
+// warnOfCells passes on what a response says about cells and nodes that are down.
 func (c *Client) warnOfCells(h http.Header) {
-	for _, note := range [...]struct{ header, text string }{
-		{cellhttp.HeaderPending, "the change is not in force yet in cell "},
-		{cellhttp.HeaderUnavailable, "the response leaves out cell "},
+	for _, note := range [...]struct{ header, text, advice string }{
+		{cellhttp.HeaderPending, "the change is not in force yet in cell ", ""},
+		{cellhttp.HeaderUnavailable, "the response leaves out cell ", ""},
+		{cellhttp.HeaderPendingNodes, "the change is not in force yet on node ", ". Until such a node catches up, it serves its own data, " +
+			"Pub/Sub and the upstream under the old credentials. To end that now, stop it on its host (systemctl stop tercet, or SIGTERM) " +
+			"and start it once it can reach the others; tercet doctor shows when it has caught up"},
 	} {
 		if cells := h.Get(note.header); cells != "" && c.warn != nil {
 			if _, told := c.warned.LoadOrStore(note.text+cells, true); !told {
-				c.warn(note.text + cells)
+				c.warn(note.text + cells + note.advice)
 			}
 		}
 	}

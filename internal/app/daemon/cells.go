@@ -5,13 +5,17 @@ import (
 	"net"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell"
+	"tercet.dev/tercet/internal/app/credentials"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/app/schedule"
 	"tercet.dev/tercet/raft"
 )
 
 func (n *Node) openCells() (err error) {
+	n.credentials = credentials.Open(n.Raft, n.cfg.Data, n.log.Named("auth"))
+	n.onClose(n.credentials.Close)
 	n.cells, err = cell.New(cell.Options{
 		Node: n.Raft, Logger: n.log.Named("cell"), Registerer: n.registry, Dir: n.cfg.Data, Await: n.cfg.AwaitCell, Shared: []string{region.ResidencyTable},
 		Reload:    n.security.Tokens.Reload,
@@ -20,7 +24,9 @@ func (n *Node) openCells() (err error) {
 	if err == nil {
 		n.linked.Store(n.cells)
 		n.background(n.cells.Run)
-		n.background(func(ctx context.Context) { n.security.Tokens.Follow(ctx, n.cells.Tokens(), n.log.Named("auth")) })
+		n.background(func(ctx context.Context) {
+			n.security.Tokens.Follow(ctx, n.cells.Tokens(n.credentials), n.log.Named("auth"))
+		})
 	}
 	return err
 }
@@ -38,6 +44,11 @@ type valkeyBackend struct {
 	*raft.Node
 	cells *cell.Router
 	largeMemory
+	access.Store
+}
+
+func (n *Node) valkeyBackend() valkeyBackend {
+	return valkeyBackend{n.Raft, n.cells, n.large, n.credentials}
 }
 
 // RefuseValkey returns an error if the keyspace is in another cell.

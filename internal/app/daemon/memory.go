@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/budget"
 )
@@ -18,4 +19,5 @@ func (m largeMemory) LargeMemory() *budget.Pool { return m.pool }
 type httpBackend struct {
 	*cell.Router
 	largeMemory
+	access.Store
 }

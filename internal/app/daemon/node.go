@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/credentials"
 	"tercet.dev/tercet/internal/app/debug"
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/app/region"
@@ -59,6 +60,8 @@ type Node struct {
 	cells    *cell.Router
 	large    largeMemory
 	valkey   *valkeyPort
+	// credentials saves the tokens and users.
+	credentials *credentials.Store
 	// httpLimits are set by limitConnections.
 	httpLimits server.Limits
 	// valkeyServer is valkey.srv for HTTP requests, which may arrive while the port is being opened.
@@ -148,7 +151,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	c.Valkey.reserveOutboxes = n.regions.HasNeighbours()
-	n.valkey, err = c.Valkey.open(valkeyBackend{n.Raft, n.cells, n.large}, valkeyListeners, sentinelListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
+	n.valkey, err = c.Valkey.open(n.valkeyBackend(), valkeyListeners, sentinelListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
 	n.onClose(n.valkey.close)
 	if n.valkey != nil {
 		n.console.SetValkey(n.valkey.srv)
@@ -249,21 +252,12 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft))
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.http, err = server.New(server.Options{
-		Backend: httpBackend{n.cells, n.large}, Spool: c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
+		Backend: httpBackend{n.cells, n.large, credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells}},
+		Spool:   c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.cells, c.Contact),
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
 		Regions: n.regions, Limits: n.httpLimits,
-		Extensions: []server.Extension{
-			n.cells.AtRoot(n.pusher.Extension(), ""),
-			n.cells.AtRoot(scheduler.Extension(), ""),
-			n.console.Extension(),
-			nodecert.Extension(n.Raft),
-			backup.Extension(n.Raft),
-			debug.Extension(c.Flags),
-			n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
-			n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.Raft, c.Valkey.ACL)), ""),
-			n.cells.Extension(),
-		},
+		Extensions: n.extensions(scheduler),
 	})
 	if err != nil {
 		return err
@@ -276,6 +270,20 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		go func() { n.failed <- n.http.Serve(l) }()
 	}
 	return nil
+}
+
+func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
+	return []server.Extension{
+		n.cells.AtRoot(n.pusher.Extension(), ""),
+		n.cells.AtRoot(scheduler.Extension(), ""),
+		n.console.Extension(),
+		nodecert.Extension(n.Raft),
+		backup.Extension(n.Raft),
+		debug.Extension(n.cfg.Flags),
+		n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
+		n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
+		n.cells.Extension(),
+	}
 }
 
 func (n *Node) onClose(f func()) { n.closers = append(n.closers, f) }

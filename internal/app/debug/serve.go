@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 )
@@ -33,8 +34,8 @@ func Extension(settings map[string]string) server.Extension {
 		}{settings}, nil
 	}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
-		{Method: http.MethodGet, Pattern: "/v1/debug/settings", Access: server.Admin, Handle: show},
-		{Method: http.MethodGet, Pattern: "/v1/debug/profiles/{name}", Access: server.Admin, Handle: profile},
+		{Method: http.MethodGet, Pattern: "/v1/debug/settings", Access: server.Admin, Needs: need.Local, Handle: show},
+		{Method: http.MethodGet, Pattern: "/v1/debug/profiles/{name}", Access: server.Admin, Needs: need.Local, Handle: profile},
 	}}
 }
 

@@ -264,6 +264,12 @@ func checkVersions(f *Facts, report report) string {
 }
 
 func checkAuthentication(f *Facts, report report) string {
+	for _, n := range f.Cluster.Nodes {
+		if n.LacksRevocation {
+			report(Failure, n.ID+" lacks a revocation, and accepts the old credentials for what it serves alone",
+				"reconnect it; until then, stop it on its host (`systemctl stop tercet`, or SIGTERM)")
+		}
+	}
 	fixes := map[string]string{
 		"http":   "create a token with `tercet token create`, or configure auth",
 		"valkey": "give the default user a password with --valkey-acl or `tercet user set`, or turn the port off",

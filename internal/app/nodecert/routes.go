@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -39,7 +40,7 @@ func Extension(b Backend) server.Extension { return tokens{b: b, now: time.Now}.
 
 func (t tokens) extension() server.Extension {
 	route := func(method, pattern string, handle func(*server.Call) (int, any, error)) server.Route {
-		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Handle: handle}
+		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Needs: need.Leader, Handle: handle}
 	}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
 		route("POST", "/v1/cluster/tokens", t.create),

@@ -34,9 +34,8 @@ func (r *Router) Status(ctx context.Context) (wire.Regions, error) {
 		if b.oldestAt > 0 {
 			s.OldestAt = string(wire.AppendTime(nil, b.oldestAt))
 		}
-		if leader, err := n.askLeader(ctx, forward.Amount{}); err == nil {
+		if leader, err := n.askLeader(ctx, forward.Amount{}); err == nil && access.Check(ctx) == nil {
 			s.DeferredBytes, s.RelocationError = leader.Bytes, leader.RelocationError
-			access.Redact(ctx, &s.RelocationError)
 		}
 		out.Neighbours = append(out.Neighbours, s)
 	}

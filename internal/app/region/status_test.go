@@ -24,8 +24,8 @@ func TestStatusNamesNoTopicToARevokedToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, verdict := range map[string]error{"orders is full": nil, access.Withheld: errs.Of(errs.Unauthorized)} {
-		got, err := r.Status(access.Defer(t.Context(), true, func(context.Context) error { return verdict }))
+	for want, verdict := range map[string]error{"orders is full": nil, "": errs.Of(errs.Unauthorized)} {
+		got, err := r.Status(access.Defer(t.Context(), func(context.Context) error { return verdict }))
 		if err != nil || got.Neighbours[0].RelocationError != want {
 			t.Errorf("got %+v, %v; want %q", got, err, want)
 		}

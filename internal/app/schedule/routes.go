@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -32,7 +33,7 @@ const (
 // Extension returns the routes. A change needs the admin scope for the schedule's topic, and one that leads to messages also needs publish.
 func (s *Scheduler) Extension() server.Extension {
 	route := func(method, pattern string, access server.Access, handle func(*server.Call) (int, any, error)) server.Route {
-		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Handle: func(c *server.Call) (int, any, error) {
+		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Needs: need.Leader, Handle: func(c *server.Call) (int, any, error) {
 			status, document, err := handle(c)
 			return status, document, withHint(err)
 		}}

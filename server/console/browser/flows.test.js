@@ -404,7 +404,7 @@ test("charts are there on opening, and pages fit a phone", async () => {
   await page.setViewportSize({ width: 1280, height: 720 });
 });
 
-test("without quorum it says what is wrong and still shows the nodes", async (t) => {
+test("without quorum it says what is wrong and still shows the data", async (t) => {
   await api("PUT", "/v1/topics/orders/groups/ledger", { settings: { ordered: true } });
   await open("topics/orders");
   await see("ledger", region("Consumer groups"));
@@ -413,7 +413,13 @@ test("without quorum it says what is wrong and still shows the nodes", async (t)
   others.forEach((node) => process.kill(node.pid, "SIGSTOP"));
   await open("topics");
   await see(`No quorum: ${others[0].id} and ${others[1].id} are unreachable.`);
-  await see("cannot check whether the token was revoked");
+  await follow("orders");
+  await see("billing", region("Consumer groups"));
+  await follow("Messages");
+  await follow(failed);
+  await seeMarkupAsText(region("Body"));
+  await open("topics/orders/groups/ledger");
+  await see("Busiest keys");
   await open("cluster");
   await see("Unreachable", region(`Node ${others[0].id}`));
 });

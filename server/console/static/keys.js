@@ -1,6 +1,6 @@
 // The blocked and the busiest keys of a group that delivers by key.
 
-import { ApiError, pathOf, read } from "./api.js";
+import { pathOf, read } from "./api.js";
 import { h } from "./dom.js";
 import { figure } from "./figures.js";
 import { plural, relative } from "./format.js";
@@ -42,14 +42,7 @@ function cause(k, settings) {
 export async function keyCards(route, group, settings) {
   if (!settings.ordered && !settings.fair && !settings.keyConcurrency && !settings.keyRate) return [];
   /** @type {{total: number, blocked: GroupKey[], busiest: GroupKey[]}} */
-  let keys;
-  try {
-    keys = await read(route, `v1/${pathOf(group)}/keys`);
-  } catch (error) {
-    if (error instanceof ApiError && error.code === "no_leader") return [card("Busiest keys", null, empty("Unavailable", error.message))];
-    throw error;
-  }
-  const { total, blocked, busiest } = keys;
+  const { total, blocked, busiest } = await read(route, `v1/${pathOf(group)}/keys`);
   /** @type {Column<GroupKey>[]} */
   const shared = [
     { title: "Key", cell: (k) => h("span", { class: "name" }, k.key) },

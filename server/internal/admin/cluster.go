@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
@@ -32,6 +34,12 @@ func showCluster(x *request.Context) (any, *errs.Error) {
 	c := clusterOf(x.Backend.Status())
 	if gateway, ok := x.Backend.(interface{ Durability() string }); ok {
 		c.Durability = gateway.Durability()
+	}
+	if store, ok := x.Backend.(access.Store); ok {
+		pending := store.Pending()
+		for i, n := range c.Nodes {
+			c.Nodes[i].LacksRevocation = slices.Contains(pending, n.ID)
+		}
 	}
 	return c, nil
 }

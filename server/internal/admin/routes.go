@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"time"
 
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -34,6 +35,7 @@ type Options struct {
 type Route struct {
 	Method, Pattern string
 	Access          auth.Access
+	Needs           need.Need
 	handle          func(*request.Context) (document any, e *errs.Error)
 }
 
@@ -41,49 +43,49 @@ type Route struct {
 func Routes(o Options) []Route {
 	cluster, clock, issuer, rates := cluster{o.Members, o.Version}, clock{o.VirtualClock, o.Busy, o.Due}, tokenIssuer{o.TokenWarning}, new(rates)
 	return []Route{
-		{"GET", "/v1/node", auth.Admin | auth.Monitor, cluster.showNode},
-		{"GET", "/v1/cluster", auth.Admin | auth.Monitor, showCluster},
-		{"POST", "/v1/cluster/members", auth.Admin, cluster.addMember},
-		{"DELETE", "/v1/cluster/members/{id}", auth.Admin, cluster.removeMember},
-		{"POST", "/v1/cluster/members/{id}/replace", auth.Admin, cluster.replaceMember},
-		{"POST", "/v1/cluster/transfer", auth.Admin, cluster.transfer},
-		{"POST", "/v1/cluster/finalize", auth.Admin, finalize},
-		{"GET", "/v1/cluster/scrub", auth.Admin | auth.Monitor, showScrubs},
-		{"POST", "/v1/cluster/scrub", auth.Admin, startScrubs},
-		{"POST", "/v1/cluster/lost", auth.Admin, declareLost},
-		{"PUT", "/v1/cluster/zones", auth.Admin, setZones},
-		{"POST", "/v1/clock/advance", auth.Admin, clock.advanceClock},
+		{"GET", "/v1/node", auth.Admin | auth.Monitor, need.Local, cluster.showNode},
+		{"GET", "/v1/cluster", auth.Admin | auth.Monitor, need.Local, showCluster},
+		{"POST", "/v1/cluster/members", auth.Admin, need.Leader, cluster.addMember},
+		{"DELETE", "/v1/cluster/members/{id}", auth.Admin, need.Leader, cluster.removeMember},
+		{"POST", "/v1/cluster/members/{id}/replace", auth.Admin, need.Leader, cluster.replaceMember},
+		{"POST", "/v1/cluster/transfer", auth.Admin, need.Leader, cluster.transfer},
+		{"POST", "/v1/cluster/finalize", auth.Admin, need.Leader, finalize},
+		{"GET", "/v1/cluster/scrub", auth.Admin | auth.Monitor, need.Local, showScrubs},
+		{"POST", "/v1/cluster/scrub", auth.Admin, need.Local, startScrubs},
+		{"POST", "/v1/cluster/lost", auth.Admin, need.Leader, declareLost},
+		{"PUT", "/v1/cluster/zones", auth.Admin, need.Leader, setZones},
+		{"POST", "/v1/clock/advance", auth.Admin, need.Leader, clock.advanceClock},
 
-		{"GET", "/v1/tokens", auth.Admin, listTokens},
-		{"POST", "/v1/tokens", auth.Admin, issuer.createToken},
-		{"DELETE", "/v1/tokens/{name}", auth.Admin, revokeToken},
+		{"GET", "/v1/tokens", auth.Admin, need.Leader, listTokens},
+		{"POST", "/v1/tokens", auth.Admin, need.Leader, issuer.createToken},
+		{"DELETE", "/v1/tokens/{name}", auth.Admin, need.Leader, revokeToken},
 
-		{"GET", "/v1/topics", auth.Observe | request.SomeTopics, listTopics},
-		{"GET", "/v1/topics/{topic}", auth.Observe, showTopic},
-		{"PUT", "/v1/topics/{topic}", auth.Admin, createTopic},
-		{"PATCH", "/v1/topics/{topic}", auth.Admin, changeTopic},
-		{"DELETE", "/v1/topics/{topic}", auth.Admin, deleteTopic},
-		{"POST", "/v1/topics/{topic}/pause", auth.Admin, pauseTopic},
-		{"POST", "/v1/topics/{topic}/resume", auth.Admin, resumeTopic},
-		{"POST", "/v1/topics/{topic}/purge", auth.Admin, purgeTopic},
+		{"GET", "/v1/topics", auth.Observe | request.SomeTopics, need.Read, listTopics},
+		{"GET", "/v1/topics/{topic}", auth.Observe, need.Read, showTopic},
+		{"PUT", "/v1/topics/{topic}", auth.Admin, need.Leader, createTopic},
+		{"PATCH", "/v1/topics/{topic}", auth.Admin, need.Leader, changeTopic},
+		{"DELETE", "/v1/topics/{topic}", auth.Admin, need.Leader, deleteTopic},
+		{"POST", "/v1/topics/{topic}/pause", auth.Admin, need.Leader, pauseTopic},
+		{"POST", "/v1/topics/{topic}/resume", auth.Admin, need.Leader, resumeTopic},
+		{"POST", "/v1/topics/{topic}/purge", auth.Admin, need.Leader, purgeTopic},
 
-		{"GET", "/v1/topics/{topic}/groups", auth.Observe, listGroups},
-		{"GET", "/v1/topics/{topic}/groups/{group}", auth.Observe, rates.showGroup},
-		{"PUT", "/v1/topics/{topic}/groups/{group}", auth.Admin, createGroup},
-		{"PATCH", "/v1/topics/{topic}/groups/{group}", auth.Admin, changeGroup},
-		{"DELETE", "/v1/topics/{topic}/groups/{group}", auth.Admin, deleteGroup},
-		{"POST", "/v1/topics/{topic}/groups/{group}/pause", auth.Admin, pauseGroup},
-		{"POST", "/v1/topics/{topic}/groups/{group}/resume", auth.Admin, resumeGroup},
-		{"POST", "/v1/topics/{topic}/groups/{group}/seek", auth.Admin, seekGroup},
-		{"GET", "/v1/topics/{topic}/groups/{group}/keys", auth.Receive, listKeys},
-		{"GET", "/v1/topics/{topic}/groups/{group}/parked", auth.Receive, listParked},
-		{"POST", "/v1/topics/{topic}/groups/{group}/parked/redrive", auth.Admin, redriveParked},
-		{"POST", "/v1/topics/{topic}/groups/{group}/parked/drop", auth.Admin, dropParked},
+		{"GET", "/v1/topics/{topic}/groups", auth.Observe, need.Read, listGroups},
+		{"GET", "/v1/topics/{topic}/groups/{group}", auth.Observe, need.Read, rates.showGroup},
+		{"PUT", "/v1/topics/{topic}/groups/{group}", auth.Admin, need.Leader, createGroup},
+		{"PATCH", "/v1/topics/{topic}/groups/{group}", auth.Admin, need.Leader, changeGroup},
+		{"DELETE", "/v1/topics/{topic}/groups/{group}", auth.Admin, need.Leader, deleteGroup},
+		{"POST", "/v1/topics/{topic}/groups/{group}/pause", auth.Admin, need.Leader, pauseGroup},
+		{"POST", "/v1/topics/{topic}/groups/{group}/resume", auth.Admin, need.Leader, resumeGroup},
+		{"POST", "/v1/topics/{topic}/groups/{group}/seek", auth.Admin, need.Leader, seekGroup},
+		{"GET", "/v1/topics/{topic}/groups/{group}/keys", auth.Receive, need.Read, listKeys},
+		{"GET", "/v1/topics/{topic}/groups/{group}/parked", auth.Receive, need.Read, listParked},
+		{"POST", "/v1/topics/{topic}/groups/{group}/parked/redrive", auth.Admin, need.Leader, redriveParked},
+		{"POST", "/v1/topics/{topic}/groups/{group}/parked/drop", auth.Admin, need.Leader, dropParked},
 
-		{"GET", "/v1/topics/{topic}/messages", auth.Receive, listMessages},
-		{"GET", "/v1/topics/{topic}/messages/{messageId}", auth.Receive, showTimeline},
-		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, moveDelayed},
-		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, cancelDelayed},
+		{"GET", "/v1/topics/{topic}/messages", auth.Receive, need.Read, listMessages},
+		{"GET", "/v1/topics/{topic}/messages/{messageId}", auth.Receive, need.Read, showTimeline},
+		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, need.Leader, moveDelayed},
+		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, need.Leader, cancelDelayed},
 	}
 }
 

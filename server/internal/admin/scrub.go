@@ -28,12 +28,7 @@ type memberAsker interface {
 func showScrubs(x *request.Context) (any, *errs.Error) { return askScrubs(x, "") }
 
 // startScrubs handles POST /v1/cluster/scrub. It starts a pass on every member that responds, and does not wait for it.
-func startScrubs(x *request.Context) (any, *errs.Error) {
-	if e := x.ConfirmToken(); e != nil {
-		return nil, e
-	}
-	return askScrubs(x, repairlog.Start)
-}
+func startScrubs(x *request.Context) (any, *errs.Error) { return askScrubs(x, repairlog.Start) }
 
 func askScrubs(x *request.Context, question string) (any, *errs.Error) {
 	b, ok := x.Backend.(memberAsker)
@@ -66,23 +61,7 @@ func askScrubs(x *request.Context, question string) (any, *errs.Error) {
 		})
 	}
 	wg.Wait()
-	access.Redact(x.R.Context(), damageTexts(out)...)
 	return out, nil
-}
-
-// damageTexts returns the fields that can name damaged or lost data.
-func damageTexts(s wire.Scrubs) (texts []*string) {
-	for _, n := range s.Nodes {
-		for _, pass := range []*wire.ScrubPass{n.Current, n.Last} {
-			if pass != nil {
-				texts = append(texts, &pass.Problem)
-			}
-		}
-		for i := range n.Repairs {
-			texts = append(texts, &n.Repairs[i].Detail)
-		}
-	}
-	return texts
 }
 
 func nodeScrubOf(id string, s *repairlog.Status) wire.NodeScrub {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/server/auth"
@@ -89,7 +90,8 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	if !x.Authorizer.Required() && (!t.Everything(auth.Admin) || !t.Expires.IsZero()) {
+	first := !x.Authorizer.Required()
+	if first && (!t.Everything(auth.Admin) || !t.Expires.IsZero()) {
 		e := errs.New(errs.Precondition, "the first token must be a non-expiring admin token for all topics, because it turns authentication on")
 		e.Hint = "create a token with the scope admin first"
 		return nil, e
@@ -106,7 +108,7 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 		}
 		return nil, e
 	}
-	reloadTokens(ctx, x)
+	enforceTokens(ctx, x, first) // the first token revokes access without one
 	out.Token = tokenOf(&t, tokenOfCluster)
 	if api.warning != nil {
 		out.Warning = api.warning()
@@ -165,16 +167,18 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	if e = apply(ctx, x, &engine.Document{Table: auth.Table, Key: name, Delete: true}); e == nil {
-		reloadTokens(ctx, x)
+		enforceTokens(ctx, x, true)
 	}
 	return nil, e
 }
 
-// reloadWaitMax bounds reloadTokens, since this node may have no leader.
+// reloadWaitMax bounds this node's own reload, since it may have no leader.
 const reloadWaitMax = time.Second
 
-// reloadTokens puts a change in force on this node, so that the client's next request sees it.
-func reloadTokens(ctx context.Context, x *request.Context) {
+// enforceTokens puts a change in force, so that the client's next request sees it. The response names
+// the nodes that lack a revocation.
+func enforceTokens(ctx context.Context, x *request.Context, revokes bool) {
+	access.Distribute(ctx, x.Backend, auth.Table, revokes)
 	if a, ok := x.Authorizer.(*auth.Authenticator); ok {
 		ctx, cancel := context.WithTimeout(ctx, reloadWaitMax)
 		defer cancel()

@@ -3,11 +3,11 @@ package request
 import (
 	"context"
 	"encoding/json"
-	"net/http"
-	"slices"
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
@@ -16,13 +16,6 @@ import (
 // SomeTopics is a flag in the access of a route without {topic}. It admits a token that has the access for any topic; the handler must
 // then filter by topic.
 const SomeTopics auth.Access = 0x80
-
-// healthPaths report the state of nodes. An operator needs them most when no token can be confirmed.
-// Their handlers must pass any text about users' data to access.Redact.
-var healthPaths = []string{
-	"/metrics", "/v1/node", "/v1/cluster", "/v1/cluster/scrub", "/v1/cells", "/v1/regions",
-	"/v1/console/status", "/v1/console/cluster",
-}
 
 // Forbidden returns the error for a token that lacks a scope.
 func Forbidden(access auth.Access, topic string) *errs.Error {
@@ -38,34 +31,35 @@ func Forbidden(access auth.Access, topic string) *errs.Error {
 
 // Authorize authenticates the client, checks its access to x.Topic, and counts the request. Without an Authorizer it allows
 // everything.
-func (x *Context) Authorize(access auth.Access) *errs.Error {
+func (x *Context) Authorize(scope auth.Access) *errs.Error {
 	if x.cells != nil {
 		var err error
-		if x.R, err = x.cells.Admit(x.W.Header(), x.R, x.Topic); err != nil {
+		x.R, err = x.cells.Admit(x.W.Header(), x.R, x.Topic, x.Needs)
+		if err == nil && x.Needs == need.Stale { // a stale query has no context for a deferred check
+			err = x.tokens.awaitWhile(x.R.Context(), x.Start, x.cells.Forwards)
+		}
+		if err != nil {
 			return errs.From(err)
 		}
 	}
 	if x.Authorizer == nil {
 		return nil
 	}
-	current := x.tokens.current(x.Start)
+	leased, notLoaded := x.tokens.lease.Use(x.Start), x.tokens.notLoaded()
 	p, err := x.Authorizer.Authenticate(x.R)
+	if err != nil && notLoaded != nil && x.Needs.Alone() {
+		x.R = x.R.WithContext(access.WithAlone(x.R.Context(), notLoaded))
+		p, err = x.Authorizer.Authenticate(x.R)
+	}
 	if err != nil {
 		return errs.From(err)
 	}
 	x.Principal = p
-	allowed := p.Allows(access, x.Topic) || access&SomeTopics != 0 && p.AllowsSome(access)
-	if !allowed {
-		return Forbidden(access, x.Topic)
+	if allowed := p.Allows(scope, x.Topic) || scope&SomeTopics != 0 && p.AllowsSome(scope); !allowed {
+		return Forbidden(scope, x.Topic)
 	}
-	if !current {
+	if !leased && notLoaded == nil {
 		x.R = x.tokens.deferCheck(x.R, x.Start, p)
-		reads := x.R.Method == http.MethodGet || x.R.Method == http.MethodHead
-		if reads && (x.Op == OpAdmin || x.Op == OpOther) && !slices.Contains(healthPaths, x.R.URL.Path) {
-			if e := x.ConfirmToken(); e != nil {
-				return e
-			}
-		}
 	}
 	return x.CountRequest()
 }

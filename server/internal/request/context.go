@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
@@ -83,6 +84,8 @@ type Context struct {
 
 	Op      Op
 	Outcome Outcome
+	// Needs is the route's column, with need.Read resolved.
+	Needs need.Need
 	// LongPoll is set for a receive that may wait for messages. It counts against a separate concurrency limit, and its duration is not
 	// measured.
 	LongPoll bool

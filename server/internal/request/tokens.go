@@ -31,16 +31,18 @@ type storedTokens struct {
 	env    *Env
 }
 
-// current reports whether authenticating a request now is enough. No stored token is accepted before
-// the first load.
-func (t *storedTokens) current(arrived time.Time) bool {
-	return t.lease.Use(arrived) || t.source.Ready() != nil
+// notLoaded returns an error until the tokens have been read through a leader.
+func (t *storedTokens) notLoaded() error {
+	if t.source == nil {
+		return nil
+	}
+	return t.source.Ready()
 }
 
 // deferCheck returns a request that is authenticated again before it takes effect.
 func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *auth.Principal) *http.Request {
 	saved := r.Clone(r.Context()) // the check may run after the connection has reused r
-	return r.WithContext(access.Defer(r.Context(), admitted.Stored(), func(ctx context.Context) error {
+	return r.WithContext(access.Defer(r.Context(), func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, t.env.RequestTimeout)
 		defer cancel()
 		if saved.Header[wire.HeaderWait] != nil { // a shutdown ends long polls
@@ -63,26 +65,18 @@ func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *
 	}))
 }
 
-// confirmWithoutQuorum is how long ConfirmToken waits for a quorum that is known to be lost. It allows for
-// an election, and ends before the console gives up.
-const confirmWithoutQuorum = 3 * time.Second
+// quorumPoll is how often awaitWhile checks its condition.
+const quorumPoll = 50 * time.Millisecond
 
-// ConfirmToken returns an error if the request has a stored token that may have been revoked. A handler
-// that proposes a command or reads through the leader need not call it.
-func (x *Context) ConfirmToken() *errs.Error {
-	ctx := x.R.Context()
-	if x.Principal.Stored() && x.Backend.Status().Health == raft.NoQuorum {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, confirmWithoutQuorum)
-		defer cancel()
+// awaitWhile waits for the lease as long as needed returns true.
+func (t *storedTokens) awaitWhile(ctx context.Context, arrived time.Time, needed func() bool) error {
+	for !t.lease.Covers(arrived) && needed() {
+		poll, cancel := context.WithTimeout(ctx, quorumPoll)
+		err := t.lease.Await(poll, arrived)
+		failed := poll.Err() == nil || ctx.Err() != nil || time.Since(arrived) > t.env.RequestTimeout
+		if cancel(); err != nil && failed {
+			return err
+		}
 	}
-	err := access.CheckRevocable(ctx)
-	if err == nil {
-		return nil
-	}
-	e := errs.From(err)
-	if e.Code == errs.NoLeader {
-		e.Message = e.Text() + "; this node cannot check whether the token was revoked"
-	}
-	return e
+	return nil
 }

@@ -80,12 +80,9 @@ func (c *Control) Notes(ctx context.Context) []wire.CellNote {
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	if c.net.Up(route.Root) {
-		if raw, err := c.net.AskLeader(ctx, route.Root, subjectNotes, nil); err == nil {
+		if raw, err := c.net.AskLeader(ctx, route.Root, subjectNotes, nil); err == nil && access.Check(ctx) == nil {
 			_ = json.Unmarshal(raw, &out) // serve wrote it
 		}
-	}
-	for i := range out {
-		access.Redact(ctx, &out[i].Topic, &out[i].Reason)
 	}
 	return out
 }

@@ -24,9 +24,9 @@ func TestNotesNameNoTopicToARevokedToken(t *testing.T) {
 	}
 	c := control.New(control.Options{Network: n, Logger: log})
 	node.OnAsk("cell notes", func([]byte) ([]byte, error) { return []byte(`[{"topic":"orders","reason":"orders"}]`), nil })
-	for want, verdict := range map[string]error{"orders": nil, access.Withheld: errs.Of(errs.Unauthorized)} {
-		got := c.Notes(access.Defer(t.Context(), true, func(context.Context) error { return verdict }))
-		if len(got) != 1 || got[0].Topic != want || got[0].Reason != want {
+	for want, verdict := range map[string]error{"orders": nil, "": errs.Of(errs.Unauthorized)} {
+		got := c.Notes(access.Defer(t.Context(), func(context.Context) error { return verdict }))
+		if (len(got) == 0) != (want == "") || len(got) > 0 && got[0].Topic != want {
 			t.Errorf("got %+v, want %q", got, want)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 
+	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
@@ -24,12 +25,12 @@ func Extension(r *region.Router) server.Extension {
 	const neighbour = auth.Region | auth.Admin
 	h := handlers{r}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
-		{Method: http.MethodGet, Pattern: "/v1/regions", Access: auth.Admin | auth.Monitor, Handle: h.status},
-		{Method: http.MethodGet, Pattern: "/v1/regions/{region}/probe", Access: neighbour, Handle: h.probe},
-		{Method: http.MethodGet, Pattern: "/v1/regions/{region}/policy", Access: neighbour, Handle: h.policy},
-		{Method: http.MethodPost, Pattern: "/v1/regions/{region}/refresh", Access: neighbour, Handle: h.refresh},
-		{Method: http.MethodGet, Pattern: "/v1/topics/{topic}/residency", Access: auth.Observe, Handle: h.residency},
-		{Method: http.MethodPut, Pattern: "/v1/topics/{topic}/residency", Access: auth.Admin, Handle: h.setResidency},
+		{Method: http.MethodGet, Pattern: "/v1/regions", Access: auth.Admin | auth.Monitor, Needs: need.Local, Handle: h.status},
+		{Method: http.MethodGet, Pattern: "/v1/regions/{region}/probe", Access: neighbour, Needs: need.Leader, Handle: h.probe},
+		{Method: http.MethodGet, Pattern: "/v1/regions/{region}/policy", Access: neighbour, Needs: need.Leader, Handle: h.policy},
+		{Method: http.MethodPost, Pattern: "/v1/regions/{region}/refresh", Access: neighbour, Needs: need.Leader, Handle: h.refresh},
+		{Method: http.MethodGet, Pattern: "/v1/topics/{topic}/residency", Access: auth.Observe, Needs: need.Leader, Handle: h.residency},
+		{Method: http.MethodPut, Pattern: "/v1/topics/{topic}/residency", Access: auth.Admin, Needs: need.Leader, Handle: h.setResidency},
 	}}
 }
 
