@@ -88,6 +88,34 @@ func TestAcknowledgedMessagesAreDroppedOnlyUnderTheLease(t *testing.T) {
 	l.stores(1)
 }
 
+func TestMessagesKeptWithoutTheDropLeaseDoNotFillATopic(t *testing.T) {
+	for _, deployment := range []string{"", "d"} {
+		for _, level := range []uint32{feature.Level5, feature.Level6} {
+			l := openSealLog(t, level)
+			l.expect(errs.OK, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DropAcknowledged: true, DepthMax: 3}},
+				&GroupSet{Topic: "t", Group: "a", Create: true}, &GroupSet{Topic: "t", Group: "b", Create: true}, converged(1, servingPlan))
+			publish := routed(1, &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("m"), Retention: time.Hour, Deployment: deployment}}})
+			receive := func(group string) *Settle {
+				d := l.do(&Receive{Topic: "t", Group: group, Deployment: deployment, Max: 1, Visibility: time.Minute}).Deliveries[0]
+				return &Settle{Topic: "t", Group: group, Op: Acknowledge, Receipts: []Receipt{d.Receipt}}
+			}
+			l.expect(errs.OK, publish, publish, publish)
+			receive("a") // it stays at the head of the topic
+			l.do(receive("b"))
+			for range 5 {
+				l.do(receive("a"))
+				l.expect(errs.TopicFull, publish)
+				l.do(receive("b"))
+				if l.survives(); level < feature.Level6 {
+					l.expect(errs.TopicFull, publish)
+					break
+				}
+				l.expect(errs.OK, publish)
+			}
+		}
+	}
+}
+
 func TestBarRefusesOnlyTheFirstAttempt(t *testing.T) {
 	l := openSealLog(t, feature.Level5)
 	bar := &proto.Seal{Op: seal.Bar, Topic: "t", Inner: []byte(seal.EncodeKeys([]seal.Key{{Key: "a"}}))}

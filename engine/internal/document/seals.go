@@ -96,6 +96,11 @@ func (dt *Tables) hasDropLease() bool {
 
 // KeepsAcknowledged reports whether a topic may have a group that this cell does not know yet.
 func (dt *Tables) KeepsAcknowledged(topic string) bool {
+	return dt.DropsUnderLease(topic) && !dt.hasDropLease()
+}
+
+// DropsUnderLease reports whether dropping a topic's acknowledged messages needs the drop lease.
+func (dt *Tables) DropsUnderLease(topic string) bool {
 	s, _ := dt.seals[topic].seal()
-	return s.Mode != seal.Unversioned && !dt.hasDropLease()
+	return s.Mode != seal.Unversioned
 }
