@@ -148,7 +148,7 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) *e
 	if e != nil {
 		return e
 	}
-	r := *x.R
+	r, begun := *x.R, time.Now()
 	envelope := forward.Envelope{Topic: x.Topic, Caller: caller, AllZones: r.Header.Get(wire.HeaderDurability) == "all"}
 	if home.Up() {
 		p, e := x.outgoing(region)
@@ -156,15 +156,18 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) *e
 			return e
 		}
 		p.Header.Set(forward.HeaderCaller, caller)
-		begun := time.Now()
+		begun = time.Now()
 		if x.relay(p, home.Forward(r.Context(), p)) {
 			return nil
 		}
-		envelope.Forwarding = time.Since(begun)
 		r.Body, x.Start = io.NopCloser(bytes.NewReader(p.Buffered)), time.Now()
 		if p.Rest != nil {
 			r.Body = io.NopCloser(io.MultiReader(r.Body, x.R.Body))
 		}
+	}
+	// A home node that hands a publish over may also send it to another neighbour.
+	if x.regional.uncertain || r.Header[forward.HeaderPublishID] != nil {
+		envelope.Forwarding = max(time.Since(begun), time.Millisecond)
 	}
 	if e = home.CheckDeferral(x.Topic); e == nil {
 		e = checkResidency(r.Header[wire.HeaderResidency], region)

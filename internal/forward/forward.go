@@ -19,7 +19,7 @@ const (
 	HeaderPublishID = "Tercet-Publish-Id"
 	// HeaderOrigin is the publish ID and position with which a relocated message was deferred.
 	HeaderOrigin = "Tercet-Origin"
-	// HeaderRelocation marks a publish of deferred messages.
+	// HeaderRelocation marks a publish of deferred messages. Its value is FirstRelocation or "true".
 	HeaderRelocation = "Tercet-Relocation"
 	// HeaderRetry marks a forward of which an earlier attempt may have been stored.
 	HeaderRetry = "Tercet-Region-Retry"
@@ -27,8 +27,16 @@ const (
 	HeaderAge = "Tercet-Age-Ms"
 )
 
+// FirstRelocation says that no earlier request can have stored the messages.
+const FirstRelocation = "first"
+
 // FromNeighbour reports whether a publish says that another region has forwarded or relocated it.
 func FromNeighbour(h http.Header) bool { return h[HeaderCaller] != nil || h[HeaderRelocation] != nil }
+
+// Repeated reports whether an earlier request of a neighbour may have stored the messages of a publish.
+func Repeated(h http.Header) bool {
+	return h[HeaderRetry] != nil || h[HeaderRelocation] != nil && h.Get(HeaderRelocation) != FirstRelocation
+}
 
 // BatchMax bounds the messages of one relocation request.
 const BatchMax = 4096
@@ -82,7 +90,7 @@ type Envelope struct {
 	// AllZones records a request for durability all.
 	AllZones bool
 	// Forwarding is how long ago the attempts to forward the message began. It counts towards the age, so that the message does not
-	// outlive the idempotency key of a copy that one of them has stored.
+	// outlive the idempotency key of a copy that one of them has stored. It is 0 if none can have.
 	Forwarding time.Duration
 }
 

@@ -42,7 +42,7 @@ func (r *Router) Admit(response http.Header, in *http.Request, topic string, nee
 		setCells(response, cellhttp.HeaderUnavailable, r.down(r.net.View().IDs()))
 	case !reads && strings.HasPrefix(path, "/v1/"):
 		ctx = context.WithValue(ctx, responseKey{}, &changeResponse{header: response})
-	case in.Header[forward.HeaderRelocation] != nil, in.Header[forward.HeaderRetry] != nil:
+	case forward.Repeated(in.Header):
 		ctx = context.WithValue(ctx, regionRetryKey{}, true)
 	case in.Header.Get(cellhttp.HeaderFirstAttempt) == "true":
 		ctx = context.WithValue(ctx, firstAttemptKey{}, true)

@@ -192,9 +192,7 @@ func (x *publish) keyed() bool {
 
 func (x *publish) send(to target, command []byte) (raft.Reply, error) {
 	if to.cell != route.Root && x.ctx.Value(regionKey{}) != nil {
-		if err := x.r.control.RecordRegional(x.ctx); err != nil {
-			return raft.Reply{}, err
-		}
+		x.r.control.RecordRegional(x.ctx)
 	}
 	p, op := x.p, seal.Publish
 	if x.first {

@@ -2,6 +2,7 @@ package region_test
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -173,14 +174,17 @@ func TestStoppedCellNeedsForceOnlyAfterAnotherRegionsMessage(t *testing.T) {
 			second := newSite(t, "iad1")
 			second.cfg = cells[1].Config
 			cells[0].Stop()
-			second.forwarded("t").want(http.StatusTooManyRequests, "needs the first cell")
-			cells[0].Start()
-			celltest.AwaitUp(t, cells, 2)
-			second.forwarded("t").want(http.StatusCreated, "")
-			cells[0].Stop()
 			second.forwarded("t").want(http.StatusCreated, "")
 			cells[0].Start()
 			celltest.AwaitUp(t, cells, 2)
+			celltest.Await(t, func() error {
+				d, err := network.Documents(cells[0].Raft().StaleQuery, network.CellsTable, network.InstallationKey)
+				var i network.Installation
+				if err != nil || json.Unmarshal(d[0].Value, &i) != nil || !i.Regional {
+					return fmt.Errorf("the first cell has not recorded the message: %w", err)
+				}
+				return nil
+			})
 		}
 		home.manage("DELETE", "/v1/topics/t", "")
 		cells[1].Stop()
@@ -230,4 +234,36 @@ func TestRelocationWaitsForACellAfterItsSealIsEvicted(t *testing.T) {
 	celltest.AwaitUp(t, cells, 2)
 	home.relocate("t", "p-0", "a").want(http.StatusCreated, "")
 	home.wantBodies("t", "")
+}
+
+func TestOnlyMessagesThatWereSentWaitForOtherCells(t *testing.T) {
+	t.Parallel()
+	home, cells := homeOfCells(t)
+	home.move("t", 1)
+	home.manage("POST", "/v1/topics/t/purge", "")
+	second, away := newSite(t, "iad1"), newSite(t, "cle1")
+	second.cfg = cells[1].Config
+	second.manage("PUT", "/v1/topics/t/groups/check", "{}")
+	var lose atomic.Int32
+	away.cfg.Failover.URLs = []string{"iad1=" + losingProxy(second, &lose, func(*site) {})}
+	away.start()
+	defer away.stop()
+	away.awaitState(wire.NeighbourUp)
+	deferOne := func(body string) {
+		cells[1].Stop()
+		away.awaitState(wire.NeighbourDown)
+		away.send("", "t", body).want(http.StatusAccepted, "deferred")
+		cells[1].Start()
+	}
+	cells[0].Stop()
+	deferOne("a")
+	away.awaitRelocation(0)
+	second.wantBodies("t", "a")
+
+	lose.Store(1)
+	deferOne("b")
+	away.await("the retry to wait", func(n wire.Neighbour) bool { return strings.Contains(n.RelocationError, "may have stored") })
+	cells[0].Start()
+	away.awaitRelocation(0)
+	second.wantBodies("t", "b")
 }

@@ -43,13 +43,14 @@ const (
 // relocate moves deferred messages to their home until ctx ends.
 func (n *Neighbour) relocate(ctx context.Context) {
 	defer n.relocationError.Store(nil)
-	order := newDueOrder()
+	order, tried := newDueOrder(), new(attempts)
+	tried.reset(ctx, n)
 	for pause := time.Duration(0); sleep(ctx, pause); {
 		if b, err := n.backlog(); err != nil || !b.exists {
 			pause = pollEvery
 			continue
 		}
-		p := &pass{Neighbour: n, order: order, blocked: map[string]error{}}
+		p := &pass{Neighbour: n, order: order, attempts: tried, blocked: map[string]error{}}
 		p.batchBytes.Store(batchBytes)
 		err := p.run(ctx)
 		if ctx.Err() != nil {
@@ -73,7 +74,8 @@ func (n *Neighbour) relocate(ctx context.Context) {
 // pass is one run through the outbox, from its oldest message. It relocates each topic's messages in order.
 type pass struct {
 	*Neighbour
-	order *dueOrder
+	order    *dueOrder
+	attempts *attempts
 	// batchBytes is lowered when a proxy refuses the size of a request.
 	batchBytes atomic.Int64
 	// receivedAt is when the messages in hand were received, and receivedStamp the cluster time of that in Unix ms.
@@ -122,6 +124,7 @@ func (p *pass) run(ctx context.Context) error {
 		p.relocationError.Store(nil)
 		if wait == idleWait {
 			p.order.forget()
+			p.attempts.compact()
 		}
 		wait = idleWait
 	}
@@ -159,6 +162,7 @@ func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delive
 	}
 	p.leases += int64(len(reply.Deliveries))
 	if b, err := p.backlog(); err != nil || b.leased > p.leases {
+		p.attempts.reset(ctx, p.Neighbour)
 		return nil, cmp.Or(err, errors.New("a former leader has leased some messages"))
 	}
 	return reply.Deliveries, nil
@@ -261,9 +265,17 @@ func (p *pass) record(d *engine.Delivery, failure *responseError) error {
 // sendTopic sends the messages of one topic in order, and stops at the first that has to wait.
 func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.Delivery) error {
 	for most := len(messages); len(messages) > 0; {
-		request, ages := p.request(ctx, topic, messages[:min(most, len(messages))])
+		batch := messages[:min(most, len(messages))]
+		unsent := p.attempts.unsent(topic, batch)
+		request, ages := p.request(ctx, topic, batch[:cmp.Or(unsent, len(batch))])
+		if unsent > 0 {
+			request.Header.Set(forward.HeaderRelocation, forward.FirstRelocation)
+		}
 		n := len(ages)
 		res := p.Forward(ctx, request)
+		if request.Uncertain || res != nil && res.Status/100 != 4 {
+			p.attempts.sent(topic, batch[n-1])
+		}
 		if res == nil {
 			return cmp.Or(request.ReadErr, errDown)
 		}

@@ -125,6 +125,7 @@ func (c *Control) Run(ctx context.Context) {
 	lead(tickEvery, always, (&follower{c: c, differs: map[string]time.Time{}}).pass)
 	lead(tickEvery, root, (&finisher{c: c, seen: map[string]sighting{}, running: &running}).pass)
 	lead(sweepEvery, root, c.sweep)
+	lead(sweepEvery, always, c.recordOrigins)
 	lead(tickEvery, always, logged("apply the topics' configuration", c.converge))
 	lead(renewEvery, always, logged("renew the drop lease", c.renewDropLease))
 	lead(sweepEvery, always, logged("record the idle cells", func(ctx context.Context, _ *network.View) error {

@@ -12,17 +12,24 @@ import (
 
 var askRegional = network.Subject[struct{}, bool]{Name: "regional", Repeatable: true}
 
-// RecordRegional sets Installation.Regional. It must succeed before a cell other than the root stores
-// a message from another region.
-func (c *Control) RecordRegional(ctx context.Context) error {
-	if v := c.net.View(); v.Regional || !v.Versioned {
-		return nil
+// RecordRegional sets Installation.Regional, before a cell other than the root stores a message from
+// another region. If the root is down, the cell's leader does it later.
+func (c *Control) RecordRegional(ctx context.Context) {
+	if v := c.net.View(); !v.Regional && v.Versioned && c.net.Up(route.Root) {
+		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+		defer cancel()
+		_, _ = askRegional.Ask(ctx, c.net, route.Root, struct{}{}) // recordOrigins tries again
 	}
-	_, err := askRegional.Ask(ctx, c.net, route.Root, struct{}{})
-	if err == nil || errs.CodeOf(err) == errs.Unsupported { // an older root has no use for it
-		return nil
+}
+
+// recordOrigins calls RecordRegional if this cell holds the keys of other regions' messages.
+func (c *Control) recordOrigins(ctx context.Context, v *network.View) {
+	if v.Self == route.Root || v.Regional || !v.Versioned {
+		return
 	}
-	return errs.New(errs.CellUnavailable, "the first message from another region needs the first cell").With(err)
+	if s, err := c.net.Origins(ctx, v.Self, ""); err == nil && s.IdempotentUntil > s.Now {
+		c.RecordRegional(ctx)
+	}
 }
 
 func (c *Control) serveRegional(ctx context.Context, _ struct{}) (bool, error) {
