@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -102,7 +101,7 @@ func (x *Context) ResultError(r *engine.Result) *errs.Error {
 // Query reads the engine's state. A GET with ?stale=true reads this node's copy, which needs no quorum and may lack recent changes.
 func (x *Context) Query(ctx context.Context, q engine.Query) (answer engine.Answer, e *errs.Error) {
 	var err error
-	if b, ok := x.Backend.(StaleReader); ok && x.Needs == need.Stale {
+	if b, ok := x.Backend.(StaleReader); ok && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true" {
 		answer, err = b.StaleQuery(q)
 	} else {
 		answer, err = x.Backend.Query(ctx, q)
