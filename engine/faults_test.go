@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -106,9 +105,8 @@ func (f *failing) MaybeError(op errorfs.Op) error {
 		if f.failed.CompareAndSwap(false, true) {
 			f.what.Store(fmt.Sprintf("%v %s", op.Kind, op.Path))
 		}
-		if op.Kind == errorfs.OpFileSync && strings.HasPrefix(filepath.Base(op.Path), store.GenerationPrefix) ||
-			strings.HasSuffix(op.Path, ".blob") && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
-			f.die() // Pebble panics, on whatever goroutine it is, when it cannot sync its directory or finish a blob file
+		if strings.HasSuffix(op.Path, ".blob") && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
+			f.die() // Pebble panics, on whatever goroutine it is, when it cannot finish a blob file
 		}
 		return errInjected
 	}

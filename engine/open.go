@@ -32,7 +32,7 @@ type Options struct {
 	CheckpointLogBytes, CheckpointDirtyBytes int64
 	Logger                                   hclog.Logger
 	// OnFatal, if set, is called with the first fatal error, such as corruption or a failed background write. From then on Apply,
-	// Checkpoint and Load return that error. It must not call back into the Engine. If Pebble cannot write its manifest, the process
+	// Checkpoint and Load return that error. It must not call back into the Engine. If Pebble cannot write or switch its manifest, the process
 	// exits with code 1 after the call.
 	OnFatal func(error)
 	// Spawn runs a function concurrently; the engine uses it for background file writes. The default runs it synchronously.

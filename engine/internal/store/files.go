@@ -8,11 +8,10 @@ import (
 	"math"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS wraps the store's file system to work around Pebble's handling of hard links, manifests and truncated tables.
+// FS wraps the store's file system to work around Pebble's handling of hard links and manifests.
 type FS struct{ vfs.FS }
 
 // Link implements vfs.FS. If the file system has no hard links it copies the file, because Pebble would treat the failure as a permission
@@ -51,29 +50,6 @@ func (m FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
-}
-
-// Open implements vfs.FS. It makes a truncated table or blob file count as corruption, which Pebble
-// would report as io.EOF.
-func (m FS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
-	f, err := m.FS.Open(name, options...)
-	if err == nil && (strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")) {
-		return tableFile{f, name}, nil
-	}
-	return f, err
-}
-
-type tableFile struct {
-	vfs.File
-	name string
-}
-
-func (f tableFile) ReadAt(p []byte, offset int64) (int, error) {
-	n, err := f.File.ReadAt(p, offset)
-	if n < len(p) && errors.Is(err, io.EOF) {
-		err = fmt.Errorf("%w: %s ends before byte %d", pebble.ErrCorruption, f.name, offset+int64(len(p)))
-	}
-	return n, err
 }
 
 func readFile(fs vfs.FS, path string) (string, error) {

@@ -76,6 +76,7 @@ func (st *Store) ReadPack(id integrity.PayloadID, at pack.Place, disk bool, look
 			st.MarkDamaged(at.Pack, detail)
 			return nil, &CorruptError{File: st.Packs.Path(at.Pack), Detail: detail, Remedy: "the node is repairing it"}
 		}
+		st.logReadError(st.Packs.Path(at.Pack), err)
 		if c := (*CorruptError)(nil); errors.As(err, &c) && !disk {
 			st.Fail(err)
 		}

@@ -57,7 +57,7 @@ func ReaderOptions(st *Store) sstable.ReaderOptions {
 // pebble.Options: see package lsm.
 func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          &blobFS{FS: FS{st.Config.FS}},
+		FS:                          &blobFS{FS: FS{&reportingFS{FS: st.Config.FS, st: st}}},
 		ReadOnly:                    mode&ReadOnly != 0,
 		ErrorIfNotExists:            mode&MustExist != 0,
 		DisableAutomaticCompactions: mode&NoCompactions != 0,
@@ -120,10 +120,18 @@ func (p pebbleLogger) Fatalf(format string, args ...any) {
 	}
 	if strings.HasPrefix(msg, "MANIFEST ") {
 		// Pebble holds its locks after a failed manifest write, so the store cannot be closed. Exit as after any other disk error.
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+		p.st.exit(err)
 	}
 	panic(err.Error()) // in a read, RecoverCorruption recovers it
+}
+
+// exit ends the process with the cause.
+func (st *Store) exit(err error) {
+	if st.Config.Fatal != nil {
+		st.Config.Fatal()
+	}
+	fmt.Fprintln(os.Stderr, err)
+	os.Exit(1)
 }
 
 // AnyExpired reports whether an expiry index has a row that is due at now. It returns true on a read error, which the checkpoint then

@@ -96,6 +96,8 @@ type Store struct {
 	flushed chan struct{} // signalled when Pebble has flushed
 
 	compactions compactions
+	// readErrors maps a file to the time at which a failed read of it was last logged.
+	readErrors sync.Map
 
 	// SeeLaterRows makes reads see the rows of log entries that have not been replayed yet, against rule 16(a) of DESIGN.md. The crash
 	// tests set it to show that they detect that bug.
