@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/readcheck"
 	"tercet.dev/tercet/raft/internal/proposal"
@@ -99,7 +100,7 @@ func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) 
 	}
 	data, err := n.replica.Engine.LoadPart(*d.Large, number)
 	if err != nil {
-		return nil, errs.From(err)
+		return nil, integrity.ReadError(err)
 	}
 	return data, nil
 }

@@ -320,7 +320,7 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 	c.makeLeader("n2")
 	all := &engine.Query{Kind: engine.QueryStreamRange, Topic: "t", Stream: &engine.StreamQuery{End: engine.StreamIDMax, Count: 3}}
 	r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Query: all}, {Command: &engine.StreamGroup{Op: engine.GroupCreate, Key: "t", Group: "s"}}}})
-	if err != nil || r.Stream.Exec[0].Result.Code != errs.Internal || r.Stream.Exec[1].Result.Code != errs.OK {
+	if err != nil || r.Stream.Exec[0].Result.Code != errs.Unreadable || r.Stream.Exec[1].Result.Code != errs.OK {
 		t.Fatalf("a read and a write: %+v, %v", r.Stream, err)
 	}
 	read := &engine.StreamReadGroup{Group: "s", Consumer: "c", Count: 3, Streams: []engine.StreamPosition{{Key: "t", New: true}}}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
 )
 
 // LostDir is the store's directory for packs with lost messages.
@@ -167,4 +168,14 @@ type Loss struct {
 	Messages []string
 	// Command is the encoded command that removes them. It needs feature level 4.
 	Command []byte
+}
+
+// ReadError returns the error for a failed read of the store. A read changes nothing, so its outcome
+// is never unknown.
+func ReadError(err error) *errs.Error {
+	e := errs.From(err)
+	if e.Outcome() == errs.Unknown {
+		return &errs.Error{Code: errs.Unreadable, Message: e.Message, Cause: e.Cause}
+	}
+	return e
 }

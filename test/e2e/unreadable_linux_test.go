@@ -191,3 +191,20 @@ func TestOperatorDeclaresALossAndTheBytesAreKept(t *testing.T) {
 		t.Fatalf("the pack that came back was not kept: %v", err)
 	}
 }
+
+func TestFirstReceivePassesUnreadableMessages(t *testing.T) {
+	testenv.Integration(t)
+	beside(t)
+	c := storeTopic(t, 3)
+	c.eachPack(takeAway)
+	c.start()
+	followers, _ := c.Followers()
+	cl := client(t, followers[0])
+	untilTaken(t, cl, "t", [][]byte{[]byte("new")}, nil)
+	ds, a := cl.Receive(t.Context(), harness.Receive{Topic: "t", Group: "g", Max: 1, Visibility: lease})
+	if len(ds) != 1 || string(ds[0].Body) != "new" {
+		t.Fatalf("%d messages: %v", len(ds), a)
+	}
+	c.eachPack(putBack)
+	c.receives("t", c.bodies...)
+}

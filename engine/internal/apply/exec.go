@@ -170,7 +170,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 		err = sh.Topics.LoadEntriesLocked(proto.AnswerEntries(a.Stream))
 	}
 	if errors.Is(err, integrity.ErrUnavailable) { // a read of payloads is not recorded, so it may fail on this node alone
-		r.Result.Code = errs.Internal
+		r.Result.Code = errs.Unreadable
 		return nil
 	}
 	if err != nil {

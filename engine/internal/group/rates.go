@@ -67,6 +67,9 @@ func (g *Group) TakeTokens(n int, now int64) {
 	}
 }
 
+// RefundToken undoes TakeTokens for one delivery.
+func (g *Group) RefundToken() { g.bucket, g.dirty = g.limit.Refund(g.bucket), true }
+
 // keyBucketBytes is the approximate size of a key's bucket in a checkpoint.
 const keyBucketBytes = 48
 

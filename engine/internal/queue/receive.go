@@ -462,6 +462,9 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		g.AllowTakeOver(rc.Offset, l)
 	case v.Op == proto.TakeBack && gs.Store.Level >= feature.Level5:
 		g.TakeBack(rc.Offset, l, now+v.Visibility)
+		if v.Visibility > 0 && gs.Store.Level >= feature.Level6 {
+			g.RefundToken() // unreadable messages would otherwise use up the group's rate
+		}
 	case v.Op == proto.TakeBack:
 		g.TakeBack(rc.Offset, l, now)
 	case releases && (v.Op != proto.Postpone || now+v.Visibility < l.Expiry() || g.Exhausted(l) || g.Topic.Removed(rc.Offset)):

@@ -91,6 +91,9 @@ func (l Limit) Take(b Bucket, n int, now int64) Bucket {
 	return Bucket{at: max(b.at, now), used: l.usedAt(b, now) + int64(n)*token}
 }
 
+// Refund returns b as if one delivery had not happened.
+func (l Limit) Refund(b Bucket) Bucket { return Bucket{at: b.at, used: max(l.used(b)-token, 0)} }
+
 // used caps b.used, which may stem from a larger burst.
 func (l Limit) used(b Bucket) int64 { return min(b.used, l.burst*token) }
 

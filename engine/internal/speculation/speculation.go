@@ -207,7 +207,7 @@ func (s *Speculation) run(command func() error) (err error) {
 	case errors.Is(err, integrity.ErrUnavailable):
 		s.err = errs.New(errs.Overloaded, "a message is damaged and no intact copy is reachable; see tercet cluster scrub --status")
 	case errs.CodeOf(err) == errs.Internal:
-		s.err = err
+		s.err = integrity.ReadError(err) // nothing has been proposed
 	default:
 		s.err = s.format.checkLimits()
 	}

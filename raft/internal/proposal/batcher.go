@@ -66,7 +66,7 @@ type batcherEnv struct {
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng is the engine, which is asked whether a waiting long poll can be served.
 	eng longpoll.Engine
-	// guard, if set, replaces the reads that would delete unread entries: see Leader.settleNoAck.
+	// guard, if set, replaces the reads that would delete unread entries: see Leader.settleGroupRead.
 	guard integrity.ReadGuard
 	// fatal stops the node.
 	fatal func(error)

@@ -312,7 +312,7 @@ func (f *forwarded) Finish(o *command.Op, out command.Outcome) {
 		switch err := f.l.load(&o.Request, &o.Reply.Result); {
 		case err == nil:
 			f.r.Reply(outcomeFrame(o, out))
-		case errors.Is(err, integrity.ErrUnavailable): // the sender would retry a failed call until its deadline
+		case errors.Is(err, integrity.ErrUnavailable), errs.CodeOf(err) == errs.Unreadable: // the sender would retry a failed call until its deadline
 			f.r.Reply(appendOutcome(nil, nil, command.Outcome{Kind: command.Refused, Err: errs.From(err)}))
 		default:
 			f.r.Fail(peer.CodeFailed, err.Error())

@@ -3,6 +3,7 @@ package proposal
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -51,6 +52,8 @@ type Leader struct {
 	batcher *batcher
 	acks    *acks
 	inbox   inbox
+	// searching keeps two searches from leasing for the same run of unreadable messages.
+	searching sync.Mutex
 
 	scripts *scripting.Runner
 	// routeFunc is the method value of route, which is allocated once.

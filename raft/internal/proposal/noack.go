@@ -12,13 +12,8 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
-const (
-	// unreadableMax is the number of unreadable entries after which the rest of a read is not tried.
-	// Each attempt asks the other members.
-	unreadableMax = 256
-	// settleTimeout limits how long a reply waits for its entries to be acknowledged or taken back.
-	settleTimeout = 5 * time.Second
-)
+// settleTimeout limits how long a reply waits for its entries to be acknowledged or taken back.
+const settleTimeout = 5 * time.Second
 
 // readGroupPrefix is the kind and version with which each XREADGROUP begins.
 var readGroupPrefix = (&engine.StreamReadGroup{}).AppendTo(nil)[:2]
@@ -42,21 +37,21 @@ func withAck(guard integrity.ReadGuard, q *command.Request) []byte {
 	return multi.AppendTo(nil)
 }
 
-// settleNoAck completes the XREADGROUP NOACK in a command, if there is one. loadErr is the error of
+// settleGroupRead completes the XREADGROUP in a command, if there is one. loadErr is the error of
 // loading its result, and the returned error replaces it.
 //
 // The group has passed the entries, so those that cannot be sent are made pending again. In a stream
-// that drops acknowledged entries they would be gone by now. Such a read is therefore logged without
+// that drops acknowledged entries those of NOACK would be gone by now. Such a read is therefore logged without
 // NOACK, and acknowledged here.
-func (l *Leader) settleNoAck(q *command.Request, r *engine.StreamResult, loadErr error) error {
+func (l *Leader) settleGroupRead(q *command.Request, r *engine.StreamResult, loadErr error) error {
 	pending := withAck(l.batcher.env.guard, q) != nil
 	if loadErr == nil && !pending && len(r.InParts()) == 0 {
 		return nil
 	}
 	switch c, _ := engine.DecodeCommand(q.Bytes); c := c.(type) {
 	case *engine.StreamReadGroup:
-		if c.NoAck {
-			return l.sendReadable(c, r, pending)
+		if c.NoAck || loadErr != nil || l.damaged() {
+			return l.searchStreams(c, r, pending)
 		}
 	case *engine.Exec:
 		// A transaction's reply fails as a whole.
@@ -80,13 +75,35 @@ func (l *Leader) settleNoAck(q *command.Request, r *engine.StreamResult, loadErr
 	return loadErr
 }
 
+// searchStreams is sendReadable, but repeats the read while it finds only unreadable entries and the
+// group has new ones left.
+func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
+	unread := func(p engine.StreamPosition) bool { return l.batcher.env.guard.HasUnread(p.Key, c.Group) }
+	c.Park = false
+	for start := time.Now(); ; {
+		err := l.sendReadable(c, r, pending)
+		if errs.CodeOf(err) != errs.Unreadable || len(r.Reads) > 0 || time.Since(start) > searchTimeout || !slices.ContainsFunc(c.Streams, unread) {
+			return err
+		}
+		switch next, applied := l.await(c); {
+		case !applied:
+			return errs.Of(errs.OutcomeUnknown).With(err)
+		case next.Stream == nil:
+			return err
+		default:
+			*r = *next.Stream
+		}
+	}
+}
+
 // sendReadable leaves the readable entries in a result, and fails if there are only others. pending
 // says that the read was logged without NOACK.
 func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
 	var (
-		history  engine.StreamResult
-		failure  error
-		failures int
+		history engine.StreamResult
+		failure error
+		start   = time.Now()
+		undone  = true
 	)
 	for _, s := range r.Reads {
 		if !readsNew(c, s.Key) {
@@ -101,19 +118,19 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 		}
 		var sent, back []engine.StreamEntry
 		for _, entry := range s.Entries {
-			if historyErr == nil && failures < unreadableMax {
+			if historyErr == nil && (failure == nil || time.Since(start) < searchTimeout) { // each failure asks the other members
 				one := engine.StreamResult{Entries: []engine.StreamEntry{entry}}
 				err := l.loadWhole(&one)
 				if err == nil {
 					sent = append(sent, one.Entries...)
 					continue
 				}
-				failure, failures = err, failures+1
+				failure = err
 			}
 			back = append(back, entry)
 		}
 		s.Entries = sent
-		l.takeBackEntries(s.Key, c.Group, back)
+		undone = l.takeBackEntries(s.Key, c.Group, back) && undone
 		if pending {
 			l.acknowledgeEntries(s.Key, c.Group, sent)
 		}
@@ -122,7 +139,10 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 	if len(r.Reads) > 0 {
 		failure = nil
 	}
-	return cmp.Or(historyErr, failure)
+	if failure = cmp.Or(historyErr, failure); failure != nil && undone {
+		return integrity.ReadError(failure)
+	}
+	return failure
 }
 
 // readsNew reports whether a command reads a stream's new entries, and not its history.
@@ -146,11 +166,13 @@ func (l *Leader) loadWhole(r *engine.StreamResult) error {
 	return errs.Of(errs.OutcomeUnknown).With(err)
 }
 
-// takeBackEntries makes entries deliverable again, without counting a delivery.
-func (l *Leader) takeBackEntries(key, group string, entries []engine.StreamEntry) {
-	if len(entries) > 0 {
-		l.await(&engine.StreamNack{Key: key, Group: group, IDs: idsOf(entries), Mode: engine.NackSilent, RetryCount: -1, Force: true})
+// takeBackEntries makes entries deliverable again, without counting a delivery, and reports whether it has.
+func (l *Leader) takeBackEntries(key, group string, entries []engine.StreamEntry) bool {
+	if len(entries) == 0 {
+		return true
 	}
+	_, applied := l.await(&engine.StreamNack{Key: key, Group: group, IDs: idsOf(entries), Mode: engine.NackSilent, RetryCount: -1, Force: true})
+	return applied
 }
 
 // acknowledgeEntries acknowledges the entries that NOACK would not have left pending.
@@ -170,11 +192,17 @@ func idsOf(entries []engine.StreamEntry) []engine.StreamID {
 }
 
 // await proposes one of the leader's own commands, and waits so that the client sees its effect.
-func (l *Leader) await(cmd engine.Command) {
-	done := make(chan struct{})
-	l.Urge(cmd, func(bool) { close(done) })
+func (l *Leader) await(cmd engine.Command) (r engine.Result, applied bool) {
+	done := make(chan bool, 1)
+	o := &command.Op{Request: command.OwnRequest(cmd), Urgent: true,
+		From: command.OriginFunc(func(_ *command.Op, out command.Outcome) { done <- out.Kind == command.Replied })}
+	l.batcher.enqueue(o)
 	select {
-	case <-done:
+	case applied = <-done:
 	case <-time.After(settleTimeout):
 	}
+	if applied {
+		r = o.Reply.Result
+	}
+	return r, applied
 }

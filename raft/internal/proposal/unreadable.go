@@ -1,12 +1,24 @@
 package proposal
 
 import (
+	"cmp"
 	"errors"
+	"slices"
+	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft/internal/proposal/command"
+)
+
+const (
+	// searchTimeout is how long a consumer's command searches for readable messages behind unreadable
+	// ones. It is below integrity.RedeliveryDelay, so a receive meets no message twice.
+	searchTimeout = 3 * time.Second
+	// searchBatch is the most unreadable messages that one log entry passes.
+	searchBatch = 1000
 )
 
 // Load loads the payloads in the result of a call that this node has applied as the leader.
@@ -18,43 +30,113 @@ func (l *Leader) Load(c *Call, r *engine.Result) error { return l.load(&c.first.
 func (l *Leader) load(q *command.Request, r *engine.Result) error {
 	err := Load(l.env.Engine, q.Kind, r)
 	if r.Stream != nil {
-		err = l.settleNoAck(q, r.Stream, err)
+		return l.settleGroupRead(q, r.Stream, err)
+	}
+	for i := 0; i < len(r.Deliveries) && err == nil && q.Is(command.Leases); i++ {
+		err = l.checkParts(&r.Deliveries[i])
 	}
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, integrity.ErrUnavailable) {
-		err = errs.New(errs.OutcomeUnknown, "a message's payload cannot be read now; tercet doctor names the file").With(err)
-	}
-	back := engine.Settle{Op: engine.TakeBack, Visibility: integrity.RedeliveryDelay}
+	s := search{l: l, undone: true}
 	switch c, _ := engine.DecodeCommand(q.Bytes); c := c.(type) {
 	case *engine.Receive:
-		back.Topic, back.Group = c.Topic, c.Group
-	case *engine.ReceiveID:
-		back.Topic, back.Group, back.Visibility = c.Topic, c.Group, 0 // its caller chooses when to retry
+		s.receive, s.delay = *c, integrity.RedeliveryDelay
+		r.Deliveries = s.keepReadable(r.Deliveries)
+		// Below level 5 a message that is taken back has no delay, so the search would not end.
+		if len(r.Deliveries) == 0 && errors.Is(err, integrity.ErrUnavailable) && l.env.Engine.Level() >= feature.Level5 {
+			r.Deliveries = s.run()
+		}
+	case *engine.ReceiveID: // without a delay: its caller chooses when to retry
+		s.receive = engine.Receive{Topic: c.Topic, Group: c.Group, Max: 1}
+		r.Deliveries = s.keepReadable(r.Deliveries)
 	default:
 		return err
 	}
-	var (
-		loaded []engine.Delivery
-		failed uint64 // the log entry of the last unreadable block, which is not tried again
-	)
-	for i := range r.Deliveries {
-		switch d := &r.Deliveries[i]; {
-		case d.Body != nil || d.ID.Index != failed && l.env.Engine.Load(r.Deliveries[i:i+1]) == nil:
-			loaded = append(loaded, *d)
-		case !d.Gone:
-			if failed = d.ID.Index; d.Receipt.Epoch != 0 { // a peek leases nothing
-				back.Receipts = append(back.Receipts, d.Receipt)
-			}
+	switch {
+	case len(r.Deliveries) > 0:
+		return nil
+	case s.undone:
+		return integrity.ReadError(err)
+	}
+	return err
+}
+
+// checkParts returns an error if a part of a large message is unavailable. The caller loads the parts
+// later, so they are read here only while a pack is known to be damaged.
+func (l *Leader) checkParts(d *engine.Delivery) error {
+	if d.Large == nil || !l.damaged() {
+		return nil
+	}
+	for i := range d.Large.Parts {
+		if _, err := l.env.Engine.LoadPart(*d.Large, i); errors.Is(err, integrity.ErrUnavailable) {
+			return errs.Of(errs.OutcomeUnknown).With(err)
 		}
 	}
-	if len(back.Receipts) > 0 {
-		l.Urge(&back, nil)
-	}
-	if len(loaded) == 0 {
-		return err
-	}
-	r.Deliveries = loaded
 	return nil
+}
+
+func (l *Leader) damaged() bool { return len(l.env.Engine.Integrity().DamagedPacks()) > 0 }
+
+// search finds the readable messages of one receive.
+type search struct {
+	l       *Leader
+	receive engine.Receive
+	// delay is how long an unreadable message is held back.
+	delay time.Duration
+	// failed is the offset of the last unreadable message. Those in [from, to) are known to be unreadable.
+	failed, from, to uint64
+	// undone is set while every lease that is not returned is known to have been taken back.
+	undone bool
+}
+
+// run repeats the receive until it gets a readable message or none at all.
+func (s *search) run() (found []engine.Delivery) {
+	deadline := time.Now().Add(searchTimeout)
+	more := func(length uint64) bool { return length < searchBatch && time.Now().Before(deadline) }
+	for len(found) == 0 && s.undone && more(0) {
+		next := s.receive
+		s.l.searching.Lock()
+		s.from, s.to = s.l.batcher.env.guard.UnavailableRun(next.Topic, next.Group, s.failed, more)
+		next.Max, next.Park = max(next.Max, int(s.to-s.from)), false
+		r, applied := s.l.await(&next)
+		s.l.searching.Unlock()
+		if s.undone = applied; len(r.Deliveries) == 0 {
+			break
+		}
+		found = s.keepReadable(r.Deliveries)
+	}
+	return found
+}
+
+// keepReadable returns as many readable messages as the receive asks for, and takes back the others.
+func (s *search) keepReadable(ds []engine.Delivery) (readable []engine.Delivery) {
+	var unreadable, surplus []engine.Receipt
+	var entry uint64 // the log entry of the last unreadable block, which is not tried again
+	for i := range ds {
+		d := &ds[i]
+		known := d.ID.Index == entry || d.Receipt.Offset >= s.from && d.Receipt.Offset < s.to
+		switch loaded := d.Body != nil || !known && s.l.env.Engine.Load(ds[i:i+1]) == nil; {
+		case d.Gone:
+		case !loaded || s.l.checkParts(d) != nil:
+			if s.failed, unreadable = d.Receipt.Offset, append(unreadable, d.Receipt); !loaded {
+				entry = d.ID.Index
+			}
+		case len(readable) == s.receive.Max:
+			surplus = append(surplus, d.Receipt)
+		default:
+			readable = append(readable, *d)
+		}
+	}
+	s.takeBack(unreadable, s.delay)
+	s.takeBack(surplus, 0)
+	return readable
+}
+
+func (s *search) takeBack(receipts []engine.Receipt, delay time.Duration) {
+	receipts = slices.DeleteFunc(receipts, func(r engine.Receipt) bool { return r.Epoch == 0 }) // a peek leases nothing
+	if len(receipts) > 0 {
+		r, applied := s.l.await(&engine.Settle{Topic: s.receive.Topic, Group: s.receive.Group, Op: engine.TakeBack, Visibility: delay, Receipts: receipts})
+		s.undone = s.undone && applied && cmp.Or(r.Code, cmp.Or(r.Codes...)) == errs.OK
+	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -41,7 +42,7 @@ func (r *Replica) queryAt(q *engine.Query, now int64) (engine.Answer, error) {
 	}
 	a, err := r.Engine.Query(query)
 	if err != nil {
-		return engine.Answer{}, errs.From(err)
+		return engine.Answer{}, integrity.ReadError(err)
 	}
 	return a, nil
 }

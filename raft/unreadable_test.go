@@ -1,0 +1,64 @@
+package raft
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
+)
+
+func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
+	c := newCluster(t, func(cfg *Config) { cfg.Peers, cfg.Repair = nil, true })
+	c.start("n1")
+	n := c.node(c.leader())
+	for range 30 {
+		must(t, n, Proposal{Command: publishCommand("t", slices.Repeat([]string{"old"}, 100)...)})
+	}
+	(&scrubbed{cluster: c}).discardLogs()
+	c.stop("n1")
+	packs, _ := filepath.Glob(filepath.Join(c.dirs["n1"], "engine", "gen-*", "pack-*"))
+	os.Rename(packs[0], packs[0]+".away")
+	c.start("n1")
+	n = c.node(c.leader())
+	must(t, n, Proposal{Command: publishCommand("t", "1", "2", "3", "4", "5")})
+
+	var limited engine.GroupSettings
+	settings.Groups.Find("rate").Set(&limited, settings.Value{N: 1})
+	settings.Groups.Find("burst").Set(&limited, settings.Value{N: 500})
+	for name, s := range map[string]engine.GroupSettings{"plain": {}, "limited": limited, "fair": {Fair: true}, "stream": {}} {
+		set := engine.GroupSet{Topic: "t", Group: name, Create: true, Settings: &s, Start: engine.Start{Kind: engine.StartBeginning}}
+		must(t, n, Proposal{Command: set.AppendTo(nil)})
+	}
+	for _, group := range []string{"plain", "limited", "fair"} {
+		if ds := must(t, n, Proposal{Command: receiveCommand("t", group, 2)}).Deliveries; len(ds) != 2 || string(ds[0].Body) != "1" {
+			t.Errorf("%s: %+v", group, ds)
+		}
+	}
+	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 700, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	if r := must(t, n, Proposal{Command: read.AppendTo(nil)}); r.Given() != 5 {
+		t.Errorf("XREADGROUP: %d entries", r.Given())
+	}
+
+	_, readErr := n.Propose(testContext(t), Proposal{Command: read.AppendTo(nil)})
+	_, browseErr := n.Query(testContext(t), engine.Query{Kind: engine.QueryBrowse, Topic: "t", Max: 10})
+	for _, err := range []error{readErr, browseErr} {
+		if err == nil || errs.From(err).Outcome() != errs.None {
+			t.Errorf("a read of unreadable messages: %v", err)
+		}
+	}
+
+	os.Rename(packs[0]+".away", packs[0])
+	left := 3003
+	c.eventually("the other messages", func() bool {
+		for _, d := range must(t, n, Proposal{Command: receiveCommand("t", "plain", 1000)}).Deliveries {
+			if left--; d.Count != 1 {
+				t.Fatalf("delivery count %d", d.Count)
+			}
+		}
+		return left == 0
+	})
+}
