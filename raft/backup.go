@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/pin"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
@@ -30,7 +31,8 @@ type tailHeader struct {
 }
 
 // Backup is a consistent copy of a node's state: hard links to a checkpoint, and the log entries after it. It holds on to
-// that disk space until Close.
+// that disk space until Close, or until it is not read for 10 s while the disk is close to its reserve.
+// Reads then fail.
 type Backup struct {
 	// Index and Term identify the checkpoint.
 	Index, Term uint64
@@ -39,6 +41,7 @@ type Backup struct {
 
 	export *engine.Export
 	tail   *os.File
+	pin    *pin.Pin
 }
 
 // Backup returns a copy of the state that includes everything acknowledged before the call. It works on any member while
@@ -55,8 +58,9 @@ func (n *Node) Backup(ctx context.Context) (*Backup, error) {
 	}
 	b := &Backup{Index: x.Meta.Index, Term: x.Meta.Term, Files: slices.Clone(x.Files), export: x}
 	if err := n.copyTail(ctx, b); err != nil {
-		return nil, errors.Join(err, b.Close())
+		return nil, errors.Join(err, b.release())
 	}
+	b.pin = n.replica.Pins().Add("backup", pin.Timeouts{LowDisk: replica.LowDiskTimeout}, b.release)
 	return b, nil
 }
 
@@ -107,14 +111,39 @@ func anonymousFile(dir string) (*os.File, error) {
 
 // Open opens one of Files.
 func (b *Backup) Open(name string) (io.ReadCloser, error) {
-	if name == logTailName {
-		return io.NopCloser(io.NewSectionReader(b.tail, 0, b.Files[len(b.Files)-1].Size)), nil
+	f := backupFile{pin: b.pin}
+	err := b.pin.Use(func() (err error) {
+		if name == logTailName {
+			f.ReadCloser = io.NopCloser(io.NewSectionReader(b.tail, 0, b.Files[len(b.Files)-1].Size))
+		} else {
+			f.ReadCloser, err = b.export.Open(name)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
-	return b.export.Open(name)
+	return f, nil
+}
+
+// backupFile counts each read as progress.
+type backupFile struct {
+	io.ReadCloser
+	pin *pin.Pin
+}
+
+func (f backupFile) Read(p []byte) (n int, err error) {
+	err = f.pin.Use(func() error {
+		n, err = f.ReadCloser.Read(p)
+		return err
+	})
+	return n, err
 }
 
 // Close releases the copy.
-func (b *Backup) Close() error {
+func (b *Backup) Close() error { return b.pin.Close() }
+
+func (b *Backup) release() error {
 	if b.tail != nil {
 		b.tail.Close()
 	}

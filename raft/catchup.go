@@ -2,6 +2,7 @@ package raft
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -28,4 +29,36 @@ func (n *Node) catchUpHint() string {
 		}
 	}
 	return strings.Join(hints, "; ")
+}
+
+// pinning names a transfer for which this node keeps files, or is empty.
+func (n *Node) pinning() string {
+	for p := range n.replica.Pins().All {
+		if !p.Released() {
+			return p.Name
+		}
+	}
+	return ""
+}
+
+// pinnedDiskHint names a full disk on which a purge would free nothing. It is empty if there is none.
+func (n *Node) pinnedDiskHint() string {
+	for _, id := range n.replica.InSync().Nodes {
+		if c, at := n.directory.Get(id); c.Pinning != "" && c.DiskFull() && n.now().Sub(at) < diskStatusAgeMax {
+			return fmt.Sprintf("disk full on %s, so publishes are refused; the %s keeps deleted data there: "+
+				"wait for it, stop its receiver, or grow the volume", datadir.NameOf(id), c.Pinning)
+		}
+	}
+	return ""
+}
+
+// serveVerify answers a request with the subject replica.VerifySubject.
+func (n *Node) serveVerify(request []byte) ([]byte, error) {
+	if !n.running() {
+		return nil, ErrClosed
+	}
+	if found := divergences(n.Status().Nodes); len(found) > 0 {
+		return nil, errors.New(found[0])
+	}
+	return n.replica.ServeVerify(request)
 }

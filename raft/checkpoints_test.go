@@ -71,7 +71,6 @@ func TestOneSnapshotIsEnough(t *testing.T) {
 		from, sending = probe(n).SnapshotFloor()
 		return sending
 	})
-	probe(n).ProlongSnapshots() // it waits for as long as the test does
 	c.outrun(n, from)
 	goOn()
 	c.inSync(3)

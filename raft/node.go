@@ -286,6 +286,8 @@ func (n *Node) start(ctx context.Context) error {
 	n.OnAsk(replica.SupplySubject, n.replica.SupplyPayloads)
 	n.OnAsk(replica.DateSubject, n.replica.ServeDate)
 	n.OnAsk(replica.ElectionSubject, n.replica.ServeElectionPoll)
+	n.OnAsk(replica.VerifySubject, n.serveVerify)
+	n.metrics.add(n.log, n.replica.Pins())
 	n.OnAsk(rebuild.Subject, n.source.Serve)
 	n.sessions = proposal.NewSessions(proposal.SessionOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: cfg.test.parkSlice})

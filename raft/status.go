@@ -72,7 +72,7 @@ func (n *Node) Status() Status {
 	slices.Sort(s.InSync)
 	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int { return cmp.Compare(a.ID, b.ID) })
 	s.Health, s.Hint = q.health(len(s.InSync), s.IntendedZones)
-	for _, hint := range []string{n.catchUpHint(), fullDiskHint(s.Nodes)} {
+	for _, hint := range []string{n.catchUpHint(), cmp.Or(n.pinnedDiskHint(), fullDiskHint(s.Nodes))} {
 		if hint == "" {
 			continue
 		}

@@ -15,6 +15,9 @@ type Sources struct {
 	Room func() int64
 	// Placeholders allows an install without the payloads that neither node can read.
 	Placeholders bool
+	// Redundant, if set, waits until two other nodes have verified their copies of the state. The open
+	// store's packs may then be deleted to make room. It calls keepAlive while it waits.
+	Redundant func(keepAlive func() error) error
 }
 
 // Transfer describes how a snapshot's payloads were obtained.

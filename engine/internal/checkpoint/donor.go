@@ -35,6 +35,8 @@ type link struct {
 	pack.File
 	// present is the size of the linked file, and 0 if there is none.
 	present uint64
+	// live estimates the bytes of the file that the snapshot needs.
+	live int64
 	// err is why a file that may exist is not linked.
 	err error
 }

@@ -109,10 +109,15 @@ func (g *gathering) run() error {
 	// The first pass reads no payload on either node, so a snapshot that cannot fit costs little.
 	err := g.eachBatch(func(items []*item) error {
 		for _, it := range items {
-			g.need += it.need()
+			if g.need += it.need(); it.present() {
+				it.link.live += it.liveBytes
+			}
 		}
 		return nil
 	})
+	if err == nil {
+		err = g.makeRoom()
+	}
 	if err = cmp.Or(err, integrity.CheckRoom(g.need, g.sources.Room())); err != nil {
 		return err
 	}

@@ -120,6 +120,20 @@ func (p *Set) remove(k *pack) (err error) {
 	return err
 }
 
+// Discardable reports whether a pack's file exists, and is no longer appended to.
+func (p *Set) Discardable(number uint64) bool {
+	k := p.list[number]
+	if k == p.tail || p.cur != nil && p.cur.pack == k || p.parts != nil && p.parts.pack == k {
+		return false
+	}
+	_, err := p.fs.Stat(p.Path(number))
+	return err == nil
+}
+
+// Discard deletes the file of a pack that stays listed, and from then on reads as missing. It does not
+// need the engine's lock.
+func (p *Set) Discard(number uint64) error { return p.remove(&pack{number: number}) }
+
 // File describes a payload file in a checkpoint. Size is the length that the checkpoint covers, and DiskBytes the file's size on disk.
 type File struct {
 	Number, Size, DiskBytes uint64

@@ -160,11 +160,11 @@ func checkLag(f *Facts, report report) string {
 }
 
 func checkDisk(f *Facts, report report) string {
-	const fix = "grow the volume, or find the largest topics with `tercet topic list`, and purge them or shorten their retention"
 	gib := func(bytes float64) string { return fmt.Sprintf("%.1f GiB", bytes/(1<<30)) }
 	var frees []float64
 	for n, free := range f.gauges("tercet_disk_free_bytes") {
 		frees = append(frees, free)
+		fix := checkTransfers(n, report)
 		switch reserve, _ := n.Metrics.gauge("tercet_disk_reserve_bytes"); {
 		case free <= reserve:
 			report(Failure, fmt.Sprintf("%s has %s free, within its reserve of %s: publishes are refused", n.ID, gib(free), gib(reserve)), fix)

@@ -31,6 +31,8 @@ type Status struct {
 	Applied uint64 `json:"applied,omitempty"`
 	// SnapshotShort is how many more free bytes the node needs for the snapshot that it has refused.
 	SnapshotShort int64 `json:"snapshotShort,omitempty"`
+	// Pinning names a transfer for which the node keeps files.
+	Pinning string `json:"pinning,omitempty"`
 	// SnapshotDelta asks for snapshots that send only the rows in which the node differs.
 	SnapshotDelta bool `json:"snapshotDelta,omitempty"`
 	// Leads is the term in which the node is serving as leader, or 0 if it is not.

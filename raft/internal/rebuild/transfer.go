@@ -114,6 +114,7 @@ func (s *Source) open(q request) ([]byte, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	_ = s.closeLocked()                                      // an export that has stalled; its files are gone
 	export := max(s.export+1, uint64(time.Now().UnixNano())) // not reused after a restart
 	s.export, s.stream = export, stream
 	s.idle = time.AfterFunc(idleMax, func() {

@@ -15,7 +15,9 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
+	"tercet.dev/tercet/raft/internal/pin"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/raft/transport"
 	"tercet.dev/tercet/wal"
@@ -55,6 +57,8 @@ type Origin struct {
 	// Donors and Placeholders are those of integrity.Sources.
 	Donors       []string
 	Placeholders bool
+	// Redundant, if set, is integrity.Sources.Redundant for a snapshot.
+	Redundant func(m engine.Meta, keepAlive func() error) error
 }
 
 // unexported is what Raft passes from snapshots.Open to snapshotSender.InstallSnapshot.
@@ -83,7 +87,7 @@ func (t snapshotSender) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddr
 	} else if status.SnapshotDelta {
 		version = snapshotDelta
 	}
-	meta, stream, err := t.r.snaps.open(version)
+	meta, stream, err := t.r.snaps.open(version, datadir.NameOf(engine.NodeID(id)))
 	if err != nil {
 		return err
 	}
@@ -98,12 +102,18 @@ func (t snapshotSender) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddr
 	return t.Transport.InstallSnapshot(id, addr, args, resp, stream)
 }
 
-// awaitRoom returns a follower's status once that shows no lack of room, or after shortageRetry.
+// awaitRoom returns a follower's status once that shows no lack of room, or after shortageRetry. It
+// waits for a connection first, so that nothing is exported for a node that is down.
 func (r *Replica) awaitRoom(id engine.NodeID) (directory.Status, error) {
 	for start := time.Now(); ; {
 		status, _ := r.cfg.Directory.Get(id)
 		waited := time.Since(start)
-		if status.SnapshotShort == 0 && (status.LevelKnown() || waited >= statusWait) || waited >= shortageRetry {
+		switch {
+		case r.Raft.State() != hraft.Leader || r.cfg.Mesh.Peers()[peer.ID(id)] == "":
+			return status, hraft.ErrLeadershipLost
+		case !r.cfg.Mesh.Connected(peer.ID(id)):
+			start = time.Now()
+		case status.SnapshotShort == 0 && (status.LevelKnown() || waited >= statusWait) || waited >= shortageRetry:
 			return status, nil
 		}
 		if err := r.tasks.Sleep(context.Background(), shortagePoll); err != nil {
@@ -115,23 +125,31 @@ func (r *Replica) awaitRoom(id engine.NodeID) (directory.Status, error) {
 // SupplyPayloads answers a request with the subject SupplySubject.
 func (r *Replica) SupplyPayloads(request []byte) ([]byte, error) { return r.snaps.supply(request) }
 
-func (s *snapshots) supply(request []byte) ([]byte, error) {
-	s.supplyMu.RLock()
-	defer s.supplyMu.RUnlock()
-	r := codec.Reader{Rest: request}
-	if index := r.Uvarint(); s.supplying == nil || s.supplying.index != index {
+func (s *snapshots) supply(request []byte) (response []byte, err error) {
+	r, e := codec.Reader{Rest: request}, s.supplying.Load()
+	if index := r.Uvarint(); e == nil || e.index != index {
 		return nil, errors.New("the snapshot is no longer being sent")
 	}
-	if s.supplying.version == snapshotDelta && r.Bool() {
-		return s.rows.SupplyRows(r.Rest)
+	serve := s.rows.SupplyPayloads
+	if e.version == snapshotDelta && r.Bool() {
+		serve = s.rows.SupplyRows
 	}
-	return s.rows.SupplyPayloads(r.Rest)
+	err = e.use(func() error {
+		response, err = serve(r.Rest)
+		return err
+	})
+	return response, err
 }
 
-func (s *snapshots) setSupplying(e *export) {
-	s.supplyMu.Lock()
-	defer s.supplyMu.Unlock()
-	s.supplying = e
+// Pins returns the transfers for which this replica keeps files.
+func (r *Replica) Pins() *pin.Set { return &r.snaps.pins }
+
+// reach makes a member reachable that may have joined while this node was away.
+func (r *Replica) reach(id hraft.ServerID, addr hraft.ServerAddress) {
+	if peers := r.cfg.Mesh.Peers(); peers != nil && id != "" && peers[peer.ID(id)] == "" {
+		peers[peer.ID(id)] = string(addr)
+		r.cfg.Mesh.SetPeers(peers)
+	}
 }
 
 // leaderOrigin returns the Origin of the snapshot that the leader has begun to send.
@@ -140,11 +158,7 @@ func (r *Replica) leaderOrigin() Origin {
 		return Origin{}
 	}
 	addr, id := r.Raft.LeaderWithID()
-	// The leader may have joined while this node was away.
-	if peers := r.cfg.Mesh.Peers(); peers != nil && id != "" && peers[peer.ID(id)] == "" {
-		peers[peer.ID(id)] = string(addr)
-		r.cfg.Mesh.SetPeers(peers)
-	}
+	r.reach(id, addr)
 	supply := func(request []byte) ([]byte, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), supplyTimeout)
 		defer cancel()
@@ -156,7 +170,11 @@ func (r *Replica) leaderOrigin() Origin {
 		}()
 		return r.cfg.Ask(ctx, engine.NodeID(id), SupplySubject, request)
 	}
-	return Origin{Supply: supply, Donors: r.cfg.Donors(), Placeholders: r.cfg.Store.Peers != nil}
+	o := Origin{Supply: supply, Donors: r.cfg.Donors()}
+	if r.cfg.Store.Peers != nil { // only a node that repairs can start without some of its payloads
+		o.Placeholders, o.Redundant = true, r.awaitRedundancy
+	}
+	return o
 }
 
 // commit completes, verifies and activates a snapshot whose stream has arrived.
@@ -173,6 +191,9 @@ func (k *sink) commit() (integrity.Transfer, error) {
 		}
 	}
 	sources := integrity.Sources{Ask: ask(), Donors: k.origin.Donors, Room: k.s.room, Placeholders: k.origin.Placeholders}
+	if k.origin.Redundant != nil {
+		sources.Redundant = func(keepAlive func() error) error { return k.origin.Redundant(k.got, keepAlive) }
+	}
 	if k.version == snapshotDelta {
 		sources.Ask, sources.AskRows = ask(0), ask(1)
 	}

@@ -31,6 +31,11 @@ func (r *Replica) checkpoints() {
 			return
 		case <-t.C:
 		}
+		for p := range r.Pins().All {
+			if p.Expire(time.Now(), r.lowDisk()) {
+				r.log.Warn("released the files of a transfer that makes no progress", "transfer", p.Name)
+			}
+		}
 		applied, _ := r.Engine.Applied()
 		due := time.Since(last) >= checkpointEvery && applied > r.Engine.Durable().Index
 		if !reclaim.due(r, applied) && !due && !r.Engine.NeedsCheckpoint() {
@@ -49,6 +54,13 @@ func (r *Replica) checkpoints() {
 			return
 		}
 	}
+}
+
+// lowDisk reports whether space must be freed. That begins a little above the disk reserve, which may
+// avoid rejecting publishes at all.
+func (r *Replica) lowDisk() bool {
+	space, err := r.cfg.WAL.Space()
+	return err == nil && space.Free < space.Reserve+space.Reserve/4
 }
 
 // reclaimer triggers checkpoints that free disk space, even while nothing is published.
@@ -70,10 +82,7 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 		return false
 	}
 	c.looked = time.Now()
-	// Start freeing disk space aggressively while the free space is still a little above the disk reserve, which may avoid rejecting
-	// publishes at all.
-	space, err := r.cfg.WAL.Space()
-	r.Engine.SetDiskPressure(err == nil && space.Free < space.Reserve+space.Reserve/4)
+	r.Engine.SetDiskPressure(r.lowDisk())
 	if r.Engine.NeedsReclaim(r.Clock.Now().Cluster) {
 		c.waiting, c.index = true, applied
 		r.cfg.Tick()

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/pin"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
@@ -72,20 +73,11 @@ func (p Probe) Policy(f func(*insync.Policy)) {
 // View returns a voter's replication state, as passed to the policy for the in-sync set.
 func (p Probe) View(id engine.NodeID) insync.Voter { return p.r.view(id, p.r.Log.Last(), time.Now()) }
 
-// ProlongSnapshots makes the snapshots being sent wait another hour for their receivers.
-func (p Probe) ProlongSnapshots() {
-	p.r.snaps.mu.Lock()
-	defer p.r.snaps.mu.Unlock()
-	for e := range p.r.snaps.exports {
-		e.openedAt = e.openedAt.Add(time.Hour)
-	}
-}
-
-// PretendSnapshot registers a snapshot at index as being sent for an hour.
+// PretendSnapshot registers a snapshot at index as being sent.
 func (p Probe) PretendSnapshot(index uint64) {
 	p.r.snaps.mu.Lock()
 	defer p.r.snaps.mu.Unlock()
-	p.r.snaps.exports[&export{s: p.r.snaps, index: index, openedAt: time.Now().Add(time.Hour)}] = struct{}{}
+	p.r.snaps.exports[&export{s: p.r.snaps, index: index, pin: new(pin.Set).Add("", pin.Timeouts{}, nil)}] = struct{}{}
 }
 
 // SetMeter replaces the samples that map log indexes to WAL positions with a single one, which places index at the end of the log or at its

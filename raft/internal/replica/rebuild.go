@@ -18,9 +18,9 @@ func (r *Replica) ExportSnapshot(rows bool) (*hraft.SnapshotMeta, io.ReadCloser,
 		return nil, nil, err
 	}
 	if rows {
-		return r.snaps.open(snapshotRows)
+		return r.snaps.open(snapshotRows, "a repair")
 	}
-	return r.snaps.open(snapshotWhole)
+	return r.snaps.open(snapshotWhole, "a repair")
 }
 
 // CreateStore creates a store in the empty directory o.Dir from a stream of ExportSnapshot. The store is verified and durable when

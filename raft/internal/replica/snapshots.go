@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/pin"
 )
 
 // A snapshot is sent between nodes in this format:
@@ -52,16 +53,21 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // entries it needs next.
 const installGrace = 30 * time.Second
 
-// unreadMax is how long an exported snapshot waits for its receiver to connect. The export pins store files and the log, so it is then
-// discarded, and a later receiver gets a new one.
-const unreadMax = 10 * time.Second
+const (
+	// An export's files are released once its receiver has made no progress for stallTimeout, or for
+	// LowDiskTimeout while the disk is close to its reserve. The transfer stays open, because a receiver
+	// that has everything is silent while it verifies. If it needed more, it was only slow, and the
+	// timeouts double, up to stallDoublingsMax times.
+	stallTimeout      = 30 * time.Second
+	LowDiskTimeout    = 10 * time.Second
+	stallDoublingsMax = 4
+	// silentLogMax is how long the log is kept for a receiver that may be verifying.
+	silentLogMax = 10 * time.Minute
+)
 
 // verifiedFor is how long a check of the store's checksums stays valid while no follower reads a snapshot. Raft keeps opening snapshots for
-// a node that is down, and each would otherwise repeat the check.
+// a node that it cannot reach, and each would otherwise repeat the check.
 const verifiedFor = time.Hour
-
-// errUnread is returned when reading a snapshot that was discarded after unreadMax.
-var errUnread = errors.New("the snapshot expired before its receiver connected; a new one will be sent")
 
 // snapshots implements hraft.SnapshotStore. There is exactly one snapshot: the engine's durable checkpoint
 // (decision 2). Nothing is stored here.
@@ -90,9 +96,12 @@ type snapshots struct {
 	// damage in this node's tables.
 	deltaFailed atomic.Bool
 
-	// supplying is the open export of version 2 or 3, or nil. supplyMu keeps it open during a request.
-	supplyMu  sync.RWMutex
-	supplying *export
+	// supplying is the latest export of version 2 or 3, or nil.
+	supplying    atomic.Pointer[export]
+	pins         pin.Set
+	verification verification
+	// doublings is how often the next export's timeouts are doubled.
+	doublings atomic.Int32
 
 	mu sync.Mutex
 	// exports holds the snapshots that are being sent or were sent recently enough that the log entries after them are still kept.
@@ -132,18 +141,13 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 	return meta, unexported{io.NopCloser(bytes.NewReader(nil)), meta}, nil
 }
 
-// open exports the durable checkpoint and streams it in that version of the format.
-func (s *snapshots) open(version byte) (*hraft.SnapshotMeta, io.ReadCloser, error) {
+// open exports the durable checkpoint and streams it in that version of the format. receiver is for operators.
+func (s *snapshots) open(version byte, receiver string) (*hraft.SnapshotMeta, io.ReadCloser, error) {
 	// Wait for a running export instead of failing, because Raft would retry, and log the error, with every append.
-	for waits := true; waits; {
-		select {
-		case s.sending <- struct{}{}:
-			waits = false
-		case <-s.stop:
-			return nil, nil, hraft.ErrRaftShutdown
-		case <-time.After(100 * time.Millisecond):
-			s.floor() // called only for its side effect: it discards an exported snapshot that no follower reads
-		}
+	select {
+	case s.sending <- struct{}{}:
+	case <-s.stop:
+		return nil, nil, hraft.ErrRaftShutdown
 	}
 	x, err := s.export(version == snapshotWhole)
 	if err != nil {
@@ -160,14 +164,16 @@ func (s *snapshots) open(version byte) (*hraft.SnapshotMeta, io.ReadCloser, erro
 	}
 	header := encodeSnapshotHeader(version, x)
 	size := int64(len(header)+crc32.Size*len(x.Files)) + sizeOf(x.Files)
-	e := &export{s: s, x: x, version: version, index: x.Meta.Index, openedAt: time.Now(), head: bytes.NewReader(header)}
+	e := &export{s: s, x: x, version: version, index: x.Meta.Index, doublings: s.doublings.Load(), head: bytes.NewReader(header)}
+	timeouts := pin.Timeouts{Normal: stallTimeout << e.doublings, LowDisk: LowDiskTimeout << e.doublings}
+	e.pin = s.pins.Add("snapshot for "+receiver, timeouts, e.release)
 	s.mu.Lock()
 	s.exports[e] = struct{}{}
 	s.mu.Unlock()
 	if version != snapshotWhole {
-		s.setSupplying(e)
+		s.supplying.Store(e)
 	}
-	s.log.Info("sending a snapshot", "index", x.Meta.Index, "term", x.Meta.Term, "bytes", size, "files", len(x.Files))
+	s.log.Info("sending a snapshot", "to", receiver, "index", x.Meta.Index, "term", x.Meta.Term, "bytes", size, "files", len(x.Files))
 	return hraftMeta(x.Meta, "", size), e, nil
 }
 
@@ -205,11 +211,8 @@ func (s *snapshots) floor() (index uint64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for e := range s.exports {
-		if e.closedAt.IsZero() && time.Since(e.openedAt) > unreadMax && e.abandon() {
-			// Close takes s.mu and deletes files, so run it in another goroutine.
-			go func() { _ = e.Close() }()
-		}
-		if !e.closedAt.IsZero() && time.Since(e.closedAt) > s.grace {
+		unread := e.pin.Released() && !e.begun.Load()
+		if unread || e.pin.Idle(time.Now()) > silentLogMax || !e.closedAt.IsZero() && time.Since(e.closedAt) > s.grace {
 			delete(s.exports, e)
 			continue
 		}
@@ -239,40 +242,46 @@ func encodeSnapshotHeader(version byte, x *engine.Export) []byte {
 
 // export is a snapshot being sent.
 type export struct {
-	s        *snapshots
-	x        *engine.Export
-	version  byte
-	index    uint64
-	openedAt time.Time
-	closedAt time.Time // guarded by s.mu
+	s         *snapshots
+	x         *engine.Export
+	version   byte
+	index     uint64
+	pin       *pin.Pin
+	doublings int32
+	closedAt  time.Time // guarded by s.mu
 
-	// state decides the race between the follower's first read of the snapshot and discarding it as unread.
-	state atomic.Uint32
+	// begun is set by the first read.
+	begun atomic.Bool
 
 	head io.Reader // the stream's header, or the previous file's checksum, still to be sent
 	next int       // index of the next file to send
 	file io.ReadCloser
 	left int64
 	sum  hash.Hash32
-	once sync.Once
 }
 
-// States of a snapshot that is being sent.
-const (
-	exportWaiting uint32 = iota
-	exportRead
-	exportAbandoned
-)
-
-// abandon gives up an exported snapshot that nobody has begun to read.
-func (e *export) abandon() bool { return e.state.CompareAndSwap(exportWaiting, exportAbandoned) }
+// use serves one request of the receiver.
+func (e *export) use(serve func() error) error {
+	err := e.pin.Use(func() error {
+		e.begun.Store(true)
+		return serve()
+	})
+	if errors.Is(err, pin.ErrStalled) && e.begun.Load() {
+		e.s.doublings.Store(min(e.doublings+1, stallDoublingsMax))
+	}
+	return err
+}
 
 // Read implements io.Reader.
-func (e *export) Read(p []byte) (int, error) {
-	e.state.CompareAndSwap(exportWaiting, exportRead)
-	if e.state.Load() == exportAbandoned {
-		return 0, errUnread
-	}
+func (e *export) Read(p []byte) (n int, err error) {
+	err = e.use(func() error {
+		n, err = e.read(p)
+		return err
+	})
+	return n, err
+}
+
+func (e *export) read(p []byte) (int, error) {
 	for {
 		if e.head != nil {
 			n, err := e.head.Read(p)
@@ -319,21 +328,26 @@ func (e *export) Read(p []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (e *export) Close() (err error) {
-	e.once.Do(func() {
-		if e.file != nil {
-			_ = e.file.Close() // opened read-only, so Close cannot lose data
-		}
-		e.s.setSupplying(nil)
-		err = e.x.Close()
-		e.s.mu.Lock()
-		e.closedAt = time.Now()
-		e.s.mu.Unlock()
-		if e.state.Load() == exportRead {
-			e.s.verifiedAt = time.Time{}
-		}
-		<-e.s.sending
-	})
+func (e *export) Close() error {
+	if e.s.supplying.CompareAndSwap(e, nil); e.begun.Load() && !e.pin.Released() {
+		e.s.doublings.Store(0)
+	}
+	e.s.mu.Lock()
+	e.closedAt = time.Now()
+	e.s.mu.Unlock()
+	return e.pin.Close()
+}
+
+// release deletes the export's files, and lets the next export begin.
+func (e *export) release() error {
+	if e.file != nil {
+		_ = e.file.Close() // opened read-only, so Close cannot lose data
+	}
+	err := e.x.Close()
+	if e.begun.Load() {
+		e.s.verifiedAt = time.Time{}
+	}
+	<-e.s.sending
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/go-hclog"
@@ -13,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft/internal/pin"
 	"tercet.dev/tercet/raft/internal/rafttest"
 )
 
@@ -58,14 +60,14 @@ func stream(t *testing.T, s *snapshots) (*hraft.SnapshotMeta, []byte) {
 	if err != nil || len(list) != 1 {
 		t.Fatalf("%+v, %v", list, err)
 	}
-	meta, r, err := s.open(snapshotWhole)
+	meta, r, err := s.open(snapshotWhole, "n2")
 	if err != nil {
 		t.Fatal(err)
 	}
 	stopped := make(chan struct{})
 	close(stopped)
 	s.stop = stopped
-	if _, _, err := s.open(snapshotWhole); err == nil {
+	if _, _, err := s.open(snapshotWhole, "n2"); err == nil {
 		t.Fatal("two snapshots are sent at a time")
 	}
 	s.stop = nil
@@ -176,17 +178,14 @@ func TestSnapshotDamage(t *testing.T) {
 // A snapshot whose receiver does not come is given up, and holds neither files nor log; the next one is fresh.
 func TestSnapshotThatNobodyReads(t *testing.T) {
 	_, _, source, _ := snapshotPair(t)
-	_, r, err := source.open(snapshotWhole)
+	_, r, err := source.open(snapshotWhole, "n2")
 	if err != nil {
 		t.Fatal(err)
 	}
-	source.mu.Lock()
-	for e := range source.exports {
-		e.openedAt = e.openedAt.Add(-2 * unreadMax)
+	for p := range source.pins.All {
+		p.Expire(time.Now().Add(stallTimeout), false)
 	}
-	source.grace = 0
-	source.mu.Unlock()
-	_, next, err := source.open(snapshotWhole) // for another node
+	_, next, err := source.open(snapshotWhole, "n2") // for another node
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -194,13 +193,34 @@ func TestSnapshotThatNobodyReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	testenv.Eventually(t, "the log to be free", func() bool { _, kept := source.floor(); return !kept })
-	if _, err := r.Read(make([]byte, 10)); !errors.Is(err, errUnread) {
+	if _, err := r.Read(make([]byte, 10)); !errors.Is(err, pin.ErrStalled) {
 		t.Fatalf("reading it: %v", err)
 	}
 	if err := r.Close(); err != nil {
 		t.Fatal(err)
 	}
 	stream(t, source)
+}
+
+func TestSlowReceiverGetsLongerTimeouts(t *testing.T) {
+	_, _, source, _ := snapshotPair(t)
+	for attempt, stalls := range []bool{true, false, true} {
+		_, r, err := source.open(snapshotWhole, "n2")
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Read(make([]byte, 10))
+		for p := range source.pins.All {
+			p.Expire(time.Now().Add(stallTimeout), false)
+		}
+		if _, kept := source.floor(); !kept {
+			t.Error("the log is not kept for a receiver that may be verifying")
+		}
+		if _, err := io.ReadAll(r); errors.Is(err, pin.ErrStalled) != stalls {
+			t.Errorf("attempt %d: %v", attempt, err)
+		}
+		r.Close()
+	}
 }
 
 func FuzzSnapshotHeader(f *testing.F) {
