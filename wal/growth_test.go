@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/wal/disk/sim"
 )
 
@@ -79,4 +80,29 @@ func TestLowSpaceDeletesSpareSegments(t *testing.T) {
 		t.Errorf("a pool of %d below the reserve", got)
 	}
 	must(t, w.Close())
+}
+
+// A start that takes a spare file for a new segment refills the pool, and then has nothing more to do.
+func TestPreallocatorRestsAfterAStart(t *testing.T) {
+	d := sim.New(1, sim.Options{})
+	o := Options{Dir: "/log", FS: d, SegmentSize: 4 * fillChunk}
+	w := mustOpen(t, o)
+	last := w.segs[0].path
+	testenv.Eventually(t, "a full pool", func() bool { return w.Stats().Pool > PrefillDefault })
+	must(t, w.Close())
+	must(t, d.Link(last, "/log/linked")) // a linked segment cannot be continued
+
+	o.Prefill = PrefillDefault + 1
+	w = mustOpen(t, o)
+	defer w.Close()
+	k := &w.prealloc
+	k.work.Lock()
+	defer k.work.Unlock()
+	for range 20 {
+		more, err := k.advance()
+		if must(t, err); !more {
+			return
+		}
+	}
+	t.Error("the preallocator keeps creating and deleting files")
 }

@@ -350,7 +350,9 @@ func (k *preallocator) advance() (more bool, err error) {
 	if k.started {
 		k.measure()
 	}
-	if ready && (k.busy || !lacking && k.filling == nil) {
+	// Open must not begin to fill a spare file: the running preallocator would never finish it.
+	opening := !k.started && !k.w.opts.stepped
+	if ready && (opening || k.busy || !lacking && k.filling == nil) {
 		return false, nil
 	}
 	// room is the free disk space required to create the file. Only a segment that the committer goroutine is waiting for may take the last
@@ -363,7 +365,7 @@ func (k *preallocator) advance() (more bool, err error) {
 		room += k.w.headroom()
 	}
 	// The first segment is zero-filled during Open, when that delays no sync.
-	if (k.started || k.w.opts.stepped) && !k.mustFill {
+	if !opening && !k.mustFill {
 		err := k.allocate(size, room)
 		if err == nil {
 			return true, k.prepare()
