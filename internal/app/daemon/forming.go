@@ -24,6 +24,8 @@ type forming struct {
 	conns     chan net.Conn
 	done      chan struct{}
 	wg        sync.WaitGroup
+	// started is closed when the node has started.
+	started chan struct{}
 	// open counts the accepted connections that are not closed yet.
 	open sync.WaitGroup
 }
@@ -31,10 +33,14 @@ type forming struct {
 // formingPatience bounds the last answers of forming.
 const formingPatience = time.Second
 
+// formingDelay is how long a request waits for its refusal. Clients that retry at once would otherwise
+// take the CPU time that the start needs.
+const formingDelay = 250 * time.Millisecond
+
 // serveForming begins to answer on the listeners, by TLS if secure is not nil. stop ends it and leaves the listeners
 // open, with nobody turned away. It waits up to patience for the connections that were accepted.
 func serveForming(listeners []net.Listener, secure *tls.Config, patience time.Duration, log hclog.Logger) (stop func()) {
-	f := &forming{listeners: listeners, conns: make(chan net.Conn), done: make(chan struct{})}
+	f := &forming{listeners: listeners, conns: make(chan net.Conn), done: make(chan struct{}), started: make(chan struct{})}
 	f.http = &http.Server{Handler: f, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second}
 	f.http.ErrorLog = log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
 	f.http.SetKeepAlivesEnabled(false)
@@ -73,6 +79,7 @@ func serveForming(listeners []net.Listener, secure *tls.Config, patience time.Du
 		f.deadline(time.Unix(1, 0))
 		f.wg.Wait()
 		f.deadline(time.Time{})
+		close(f.started)
 		// Not http.Server.Shutdown: it drops the requests that arrive on accepted connections after it began.
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		go func() {
@@ -126,6 +133,10 @@ func (f *forming) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_, _ = w.Write([]byte(e.Text() + "\n"))
 	default:
+		select {
+		case <-time.After(formingDelay):
+		case <-f.started:
+		}
 		// 429 is understood by every operation: nothing happened, come again.
 		h.Set("Content-Type", wire.MediaJSON)
 		h.Set("Retry-After", "1")
