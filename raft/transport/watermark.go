@@ -374,8 +374,8 @@ func (w *Watermark) aloneLocked() bool {
 	return len(w.mu.voters) == 1 && w.mu.voters[0] == w.self
 }
 
-// WaitConfirmed waits until a majority has responded, in the given term, to requests sent at or after since. It sends nothing itself
-// and relies on Raft's heartbeats, which Raft.VerifyLeader can trigger at once. The error is ErrTermPassed or the context's.
+// WaitConfirmed waits until a majority has responded, in the given term, to requests sent at or after since. It sends nothing itself,
+// unlike Transport.ConfirmLeadership. The error is ErrTermPassed or the context's.
 func (w *Watermark) WaitConfirmed(ctx context.Context, term uint64, since time.Time) error {
 	_, err := w.awaitConfirmed(ctx, term, since, nil)
 	return err
