@@ -33,6 +33,8 @@ type app struct {
 	keys      []*key
 	// watched numbers the key of WATCH, which changes only after an unknown outcome.
 	watched int
+	// deployment is that of the last rollout, which the SDK puts on each message.
+	deployment string
 	// spotChecked is the number of messages at the last spotCheck.
 	spotChecked int
 	// scheduled is when it got its schedule, and streamed when it was last read with XREAD.
@@ -166,7 +168,7 @@ func (a *app) publish(x args) {
 
 // asSent adapts the arguments of a publish to the installation.
 func (a *app) asSent(x args) args {
-	sent := args{}
+	sent := args{"deployment": a.deployment}
 	if maps.Copy(sent, x); x.has("delay") {
 		sent["delay"] = fmt.Sprint(a.w.span(x.int("delay")))
 	}

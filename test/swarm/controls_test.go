@@ -52,6 +52,7 @@ var controls = []control{
 	{rule: "push-rate", steps: "subscribe reply=ack; !; publish count=2", audit: (*app).unpushed,
 		lie: func(a *app) { a.endpoints[0].rate = 1 }},
 	{rule: "unpushed", steps: "!configure-topic paused=1; subscribe reply=ack; publish", audit: (*app).unpushed},
+	{rule: "unpushed", steps: "deploy reply=ack; deploy reply=ack prune=1 backlog=30; !unsubscribe; advance seconds=61", audit: (*app).unpushed},
 	{rule: "revoked", steps: "token do=create; !",
 		lie:   func(a *app) { a.tokens[0].revoked = time.Now().Add(-revocationTime) },
 		audit: func(a *app) (string, error) { a.auditing = true; a.tryRevoked(); return "", nil }},

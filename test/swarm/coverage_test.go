@@ -22,7 +22,7 @@ var exemptions = map[string]string{
 	"needs a Redis server":                     "bridge migrate, gateway test, valkey copy",
 	"sets paused, as configure-topic and configure-group do": "POST T/pause, POST T/resume, POST G/pause, POST G/resume, " +
 		"topic pause, topic resume, group pause, group resume",
-	"repeats requests that have actions": "apply, POST C/extend, POST /v1/subscriptions/{id}/retire",
+	"repeats requests that have actions": "POST C/extend",
 	"sent by the product itself":         "PUT /v1/backup/last, POST /v1/regions/{region}/refresh",
 	"the nodes run without TLS": "POST /v1/cluster/authority/rotate, POST /v1/cluster/tokens, DELETE /v1/cluster/tokens/{id}, " +
 		"cluster authority rotate, cluster token create, cluster token revoke",

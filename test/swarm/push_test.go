@@ -24,6 +24,9 @@ type endpoint struct {
 	pushes      int
 	// live is set while the subscription surely exists, and slow if it has a rate of either kind.
 	live, slow bool
+	// applied is set if a manifest made it. Once pruned, it must still deliver its part of the first owed messages.
+	applied, pruned bool
+	owed            int
 }
 
 // An endpoint recovers after this many pushes, and for a message after this many deliveries.
@@ -119,6 +122,9 @@ func (a *app) unpushed() (rule string, err error) {
 			for _, m := range a.messages {
 				// A key can wait for a message of a deployment that has no subscription.
 				due := e.deployment == "" || m.deployment == e.deployment && m.key == ""
+				if e.pruned { // it may be gone before a seek or a relocation gives it more work
+					due = due && m.number < e.owed && m.stored() && !g.restarted
+				}
 				if a.applies("unpushed", due && len(a.reasons(g, m)) == 0 && !g.mayBeExhausted(m)) && a.owes(g, m) {
 					return "unpushed", fmt.Errorf("the subscription of group %s has not delivered message %d", g.name, m.number)
 				}
@@ -158,6 +164,8 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	batched := strings.Contains(r.Header.Get("Content-Type"), "cloudevents-batch")
 	if receipt := r.Header.Get("Ce-Vqsreceipthandle"); receipt != "" {
 		pushes = []push{{Body: body, receipt: receipt}}
+	} else if event := new(struct{ Data struct{ MessageID string } }); !batched && json.Unmarshal(body, event) == nil {
+		pushes = []push{{ID: cmp.Or(event.Data.MessageID, r.Header.Get("Ce-Vqsmessageid"))}}
 	} else if !batched {
 		pushes = []push{{ID: r.Header.Get("Ce-Vqsmessageid")}}
 	} else if err := json.Unmarshal(body, &pushes); err != nil {

@@ -1,0 +1,163 @@
+package swarm
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/test/harness"
+)
+
+// triggerSettings are those that a vercel.json can have.
+var triggerSettings = []string{"initialDelaySeconds", "maxConcurrency", "maxDeliveries"}
+
+// routeGroup is the group that Vercel derives from api/v.ts. The others need the older type of trigger, which names its group.
+const routeGroup = "api_Sv_Dts"
+
+// distribute deals a step's settings out to its places: the group, by the API or in the manifest, the
+// manifest's entry for the subscription, and the trigger in vercel.json.
+func distribute(x args) map[string]args {
+	x = subscriptionSettings(x)
+	places := strings.Split(x["in"], ",")
+	at := map[string]args{"api": {}, "groups": {}, "entry": {}, "trigger": {}}
+	for i, s := range settings.Subscriptions().Where(func(s *settings.Setting) bool { return x.has(s.Name) }) {
+		place := places[i%len(places)]
+		if at[place] == nil || place == "trigger" && !(x.has("vercel") && slices.Contains(triggerSettings, s.Name)) {
+			place = "entry"
+		}
+		at[place][s.Name] = x[s.Name]
+	}
+	return at
+}
+
+// deploy ships the application with `tercet apply`. Its deployments are blue and green in turn, so every
+// second one is also a rollback. The previous one publishes until the last moment.
+func (a *app) deploy(x args) {
+	a.discoverGroups()
+	a.publish(args{"count": "2", "delay": x["backlog"]})
+	if !x.has("same") || a.deployment == "" {
+		a.deployment = map[string]string{"": "blue", "blue": "green", "green": "blue"}[a.deployment]
+	}
+	dir, at, first := filepath.Join(a.w.cells[0].Dir, a.topic), distribute(x), len(a.endpoints)
+	own := args{"deployment": a.deployment, "reply": x["reply"]}
+	maps.Copy(own, at["entry"])
+	maps.Copy(own, at["trigger"])
+	groupFields, groupNumbers := chosen(settings.Groups, at["groups"])
+	lists := map[string][]object{}
+	for name := range strings.SplitSeq(cmp.Or(x["groups"], "a"), ",") {
+		if len(at["api"]) > 0 {
+			at["api"]["group"] = name
+			a.configureGroup(at["api"])
+		}
+		if len(groupFields) > 0 {
+			groupFields["topic"], groupFields["name"] = a.topic, name
+			lists["groups"] = append(lists["groups"], maps.Clone(groupFields))
+			a.group(name).configure(groupNumbers, harness.Unknown) // pushes may overtake the command's exit
+		}
+		own["group"] = name
+		if _, fields := a.newEndpoint(own); x.has("vercel") {
+			lists["vercel"] = append(lists["vercel"], a.writeProject(filepath.Join(dir, name), fields, at["trigger"]))
+		} else {
+			lists["subscriptions"] = append(lists["subscriptions"], fields)
+		}
+	}
+	for _, e := range a.endpoints[:first] {
+		if e.applied && x.has("prune") && !e.pruned {
+			e.pruned, e.owed, e.rate = true, len(a.messages), 0
+			e.live = e.live && !a.unanswered && !a.resetting
+		}
+	}
+	contested := a.lagging // a request of an earlier apply may still arrive
+	o := a.apply(dir, lists, x.has("prune"))
+	for _, e := range a.endpoints[first:] {
+		e.group.configure(groupNumbers, o)
+		if e.applied, e.live = true, o != harness.Unknown && !contested; e.live && o == harness.OK {
+			a.inspectSubscription(e, own)
+		}
+		if x.has("redrive") {
+			a.deadLetters(args{"group": e.group.name})
+		}
+	}
+}
+
+// discoverGroups records the groups that subscriptions have created.
+func (a *app) discoverGroups() {
+	for _, g := range a.groups {
+		if g.pushed && !g.exists && !a.w.disturbed.Load() && a.call("GET "+a.groupPath(g)+"?rates=false", nil).Outcome == harness.OK {
+			a.open(g)
+		}
+	}
+}
+
+// writeProject moves a subscription's trigger to a vercel.json, and returns the manifest's entry for that.
+func (a *app) writeProject(dir string, subscription object, ofTrigger args) (entry object) {
+	trigger := object{"type": wire.PushV2Beta, "topic": a.topic}
+	if group := subscription["consumerGroup"]; group != routeGroup {
+		trigger["type"], trigger["consumer"] = wire.PushV1Beta, group
+	}
+	entry = object{"file": filepath.Join(dir, "vercel.json"), "app": subscription["url"]}
+	for name, value := range subscription {
+		if ofTrigger.has(name) {
+			trigger[name] = value
+		} else if settings.Groups.Find(name) != nil {
+			entry[name] = value
+		}
+	}
+	a.w.writeJSON(filepath.Join(dir, "api/v.ts"), nil)
+	a.w.writeJSON(filepath.Join(dir, "vercel.json"), object{"functions": object{"api/v.ts": object{"experimentalTriggers": []object{trigger}}}})
+	return entry
+}
+
+func (w *world) writeJSON(path string, value any) {
+	data, err := json.Marshal(value)
+	w.Logf("  %s: %s", filepath.Base(path), data)
+	w.check(cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600)))
+}
+
+// apply applies a manifest. A failure may leave some of its changes.
+func (a *app) apply(dir string, lists map[string][]object, prune bool) harness.Outcome {
+	manifest, file, server := object{"source": a.topic}, filepath.Join(dir, "tercet.yaml"), a.client().Base
+	for name, list := range lists {
+		manifest[name] = list
+	}
+	a.w.writeJSON(file, manifest)
+	var (
+		out string
+		err error
+	)
+	a.unlocked(func() {
+		out, err = a.w.cli(a.w.cells[0], fmt.Sprintf("apply -f %s --prune=%t --timeout 2s --server %s", file, prune, server))
+	})
+	if err == nil && !(a.w.hasCells() && (a.w.disturbed.Load() || strings.Contains(out, " cell"))) {
+		return harness.OK
+	}
+	a.lagging = true
+	if a.w.disturbed.Store(true); err == nil {
+		return pending
+	}
+	return harness.Unknown
+}
+
+// inspectSubscription checks that a subscription has each setting that its entry or trigger gave.
+func (a *app) inspectSubscription(e *endpoint, given args) {
+	var list struct{ Subscriptions []object }
+	decode(a.call("GET /v1/subscriptions?limit=1000", nil), &list)
+	fields, _ := chosen(settings.Subscriptions(), given)
+	for _, shown := range list.Subscriptions {
+		if shown["topic"] != a.topic || shown["consumerGroup"] != e.group.name || shown["deploymentId"] != e.deployment {
+			continue
+		}
+		for name, want := range fields {
+			if a.applies("setting", true); fmt.Sprint(shown[name]) != fmt.Sprint(want) {
+				a.violate("setting", "the subscription of group %s shows %s %v, want %v", e.group.name, name, shown[name], want)
+			}
+		}
+	}
+}
