@@ -55,7 +55,7 @@ var actions = []*action{
 	{name: "consume", app: (*app).consume, weight: 4,
 		params: "count=3|5 turns=2|2|3 group=a|b|c|c under=|ordered:1|keyConcurrency:2|maxConcurrency:2|maxDeliveries:2|rate:1/m"},
 	{name: "subscribe", app: (*app).subscribe, weight: 5,
-		params: "reply=ack|500|500|503|postpone|close @subscription [batchSize=3|100] [inlineBytesMax=0]" + anyGroup + deployment,
+		params: "reply=ack|204|413|500|500|503|postpone|close @subscription [batchSize=3|100] [inlineBytesMax=0]" + anyGroup + deployment,
 		covers: "POST /v1/subscriptions, subscription create"},
 	{name: "unsubscribe", app: (*app).unsubscribe, params: anyGroup,
 		covers: "DELETE /v1/subscriptions/{id}, subscription delete"},

@@ -178,6 +178,15 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		a.violate("push-rate", "a subscription of group %s with %d a day got %d messages within %v",
 			e.group.name, e.rate, e.pushes, a.clock.atMost(e.created))
 	}
+	if e.reply == "204" && batched && !a.auditing && e.pushes <= failuresMax { // a handler that never receives by ID
+		for _, p := range pushes {
+			if p.Body != nil || p.Data != nil {
+				a.handle(&endpoint{group: e.group, deployment: e.deployment, reply: "ack"}, p)
+			}
+		}
+		out.WriteHeader(http.StatusNoContent)
+		return
+	}
 	var results []object
 	reply := e.reply
 	for _, p := range pushes {
@@ -190,8 +199,8 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	switch reply {
 	case "ack", "postpone":
 		json.NewEncoder(out).Encode(object{"results": results})
-	case "503":
-		out.WriteHeader(http.StatusServiceUnavailable)
+	case "413", "503":
+		out.WriteHeader(args{"status": reply}.int("status"))
 	case "close":
 		panic(http.ErrAbortHandler)
 	default:
