@@ -20,7 +20,8 @@ type token struct {
 	tried bool
 }
 
-// revocationTime is twice the second within which a revocation is in force on every node.
+// revocationTime is twice the second within which a revocation is in force in other cells, and in the release.
+// Within a cluster it is in force when its reply arrives.
 const revocationTime = 2 * time.Second
 
 func secret(name string) string { return "swarm-token-0123456789abcdef-" + name }
@@ -67,7 +68,8 @@ func (a *app) token(x args) {
 func (a *app) tryRevoked() {
 	var running sync.WaitGroup
 	for _, t := range a.tokens {
-		if t.revoked.IsZero() || time.Since(t.revoked) < revocationTime || t.tried && !a.auditing {
+		spreading := (a.w.hasCells() || !a.w.current()) && time.Since(t.revoked) < revocationTime
+		if t.revoked.IsZero() || spreading || t.tried && !a.auditing {
 			continue
 		}
 		t.tried = true
