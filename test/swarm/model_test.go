@@ -50,9 +50,6 @@ type fate struct {
 	// failed is set if the group has had park since it delivered the message, which must then become a
 	// dead letter instead of expiring.
 	failed bool
-	// aside is set if another deployment's subscription may have created the group after the publish. The
-	// group still offers the message, but does not count it as lost.
-	aside bool
 	// finishedBefore is set if the group had finished with the message when it was last restarted.
 	finishedBefore bool
 	// handled is set once a consumer has sent an acknowledgement, and final once that was confirmed.
@@ -69,8 +66,12 @@ type group struct {
 	// pushed is set once the group may have had a subscription. Those override its settings, and
 	// receive at times that the model does not know.
 	pushed bool
-	// pins has the deployment of each subscription that may have created the group.
-	pins []string
+	// pins has the deployment of each pinned subscription that it may have had, and inCells says that
+	// each cell starts those by itself.
+	pins    []string
+	inCells bool
+	// firstRead is the number of messages at its first delivery, or 0 before that.
+	firstRead int
 	// redriven is set once its delivery limit may count from a redrive.
 	redriven bool
 	// late is set once a cell may have learnt of the group only after an accident.
@@ -229,7 +230,6 @@ func (t *model) open(g *group) {
 	}
 	g.exists = true
 	for _, m := range t.messages {
-		g.fate(m).aside = slices.ContainsFunc(g.pins, func(pin string) bool { return pin != m.deployment })
 		if t.dropped || len(m.excuses) > 0 || t.mayHaveExpired(m) {
 			g.fate(m).excuses = append(g.fate(m).excuses, unowed)
 		}
@@ -342,7 +342,7 @@ func (t *model) reasons(g *group, m *message) []string {
 			all = append(all, unowed) // it never reached the groups
 		}
 	}
-	if f.aside && (len(all) > 0 || t.dropped) {
+	if g.maySetAside(m) && (len(all) > 0 || t.dropped) {
 		all = append(all, unowed)
 	}
 	if g.drops && g.mayBeExhausted(m) {
@@ -354,6 +354,13 @@ func (t *model) reasons(g *group, m *message) []string {
 		all = append(all, unowed)
 	}
 	return slices.Compact(slices.Sorted(slices.Values(all)))
+}
+
+// maySetAside reports whether a subscription of another deployment may have become the group's first
+// consumer after a publish. The group still offers that message, but does not count it as lost.
+func (g *group) maySetAside(m *message) bool {
+	earlier := g.firstRead == 0 || m.number < g.firstRead || g.restarted || g.inCells
+	return earlier && slices.ContainsFunc(g.pins, func(pin string) bool { return pin != m.deployment })
 }
 
 func (g *group) mayBeExhausted(m *message) bool {

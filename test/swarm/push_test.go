@@ -67,7 +67,7 @@ func (a *app) newEndpoint(x args) (*endpoint, object) {
 	fields["topic"], fields["consumerGroup"] = a.topic, g.name
 	fields["url"] = fmt.Sprint(a.w.endpoints.URL, "/", a.topic, "/", len(a.endpoints))
 	if e.deployment != "" {
-		fields["deploymentId"], g.pins = e.deployment, append(g.pins, e.deployment)
+		fields["deploymentId"], g.pins, g.inCells = e.deployment, append(g.pins, e.deployment), a.w.hasCells()
 	}
 	for _, name := range []string{"batchSize", "inlineBytesMax"} {
 		if x.has(name) {

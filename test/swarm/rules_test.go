@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -92,6 +93,7 @@ func (t *model) delivered(g *group, body []byte, deployment string) *message {
 	}
 	t.verdict.Logf("  %s: group %s got message %d", t.topic, g.name, m.number)
 	g.fate(m).deliveries++
+	g.firstRead = cmp.Or(g.firstRead, len(t.messages))
 	return m
 }
 
