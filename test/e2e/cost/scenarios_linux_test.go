@@ -30,8 +30,9 @@ var scenarios = []scenario{
 	{name: "xack-100", prepare: xack},
 	{name: "set", prepare: set(1)},
 	{name: "set-pipeline-100", prepare: set(batch)},
-	{name: "get-pipeline-100", prepare: get},
-	{name: "get-100-via-follower", prepare: get, viaFollower: true},
+	{name: "get", prepare: get(1)},
+	{name: "get-pipeline-100", prepare: get(batch)},
+	{name: "get-100-via-follower", prepare: get(batch), viaFollower: true},
 	{name: "script-jobs-10", prepare: scriptJobs},
 	{name: "http-publish", prepare: httpPublish},
 	{name: "http-batch-100", prepare: httpBatch},
@@ -67,13 +68,15 @@ func set(pipeline int) func(*testing.T, *harness.Node, string, int) (request, er
 	}
 }
 
-func get(t *testing.T, n *harness.Node, key string, _ int) (request, error) {
-	c := dialValkey(t, n)
-	_, err := c.do(1, "SET", key, small)
-	return func() error {
-		_, err := c.do(batch, "GET", key)
-		return err
-	}, err
+func get(commands int) func(*testing.T, *harness.Node, string, int) (request, error) {
+	return func(t *testing.T, n *harness.Node, key string, _ int) (request, error) {
+		c := dialValkey(t, n)
+		_, err := c.do(1, "SET", key, small)
+		return func() error {
+			_, err := c.do(commands, "GET", key)
+			return err
+		}, err
+	}
 }
 
 // fillStream creates a stream with a group and the given number of batches.
