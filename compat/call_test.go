@@ -166,3 +166,17 @@ func TestTableCommandsPassThrough(t *testing.T) {
 		t.Errorf("MGET of both sides: %s; the upstream has %s keys", got, r.Do("DBSIZE"))
 	}
 }
+
+func TestEmptyPatternMatchesOnlyTheEmptyKey(t *testing.T) {
+	old := newFake() // below feature level 3
+	old.query = func(engine.Query) (engine.Answer, error) {
+		return engine.Answer{Stream: &engine.StreamAnswer{Keys: []engine.KeyInfo{{Name: "k"}, {Name: ""}}}}, nil
+	}
+	for _, backend := range []Backend{servertest.Nodes(t, 1)[0], old} {
+		_, addr := start(t, Options{Backend: backend})
+		c := dial(t, addr)
+		c.do("SET", "k", "v")
+		c.do("SET", "", "v")
+		c.wantLarge("SCAN", c.do("SCAN", "0", "MATCH", ""), "*2|$1|0|*1|$0|")
+	}
+}

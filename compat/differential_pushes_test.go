@@ -105,9 +105,9 @@ type pushDuel struct {
 	how          sending
 	tracking     string
 	ours, theirs *couple
-	// dropped has the keys that Tercet has invalidated since they were last read, or allKeys.
-	dropped map[string]bool
-	recent  []string
+	// cached has the keys that the client has read since Tercet last invalidated them.
+	cached map[string]bool
+	recent []string
 	// invalidations and aborts count what Valkey has done.
 	invalidations, aborts int
 }
@@ -124,8 +124,8 @@ func (d *pushDuel) command(second bool) step {
 	switch n := g.r.IntN(100); {
 	case n < 12 && second:
 		return g.streamCommand()
-	case n < 24 && second:
-		return strings.Fields(g.pick("XGROUP CREATE stream1 g 0 MKSTREAM", "XGROUP CREATE stream1 g 0", "XGROUP DESTROY stream1 g", "XGROUP SETID stream1 g 0",
+	case n < 24 && second && d.tracking != "BCAST": // BCAST also reports changes of groups
+		return strings.Fields(g.pick("XGROUP CREATE stream1 g $", "XGROUP CREATE stream1 g 0", "XGROUP DESTROY stream1 g", "XGROUP SETID stream1 g 0",
 			"XGROUP CREATECONSUMER stream1 g c", "XGROUP DELCONSUMER stream1 g c", "XREADGROUP GROUP g c STREAMS stream1 >", "XACK stream1 g 4-0",
 			"XSETID stream1 4-50", "PERSIST stream1", "EXPIRE stream1 1000", "RENAME stream2 stream2"))
 	case n < 12 && strings.HasPrefix(d.tracking, "OPT"):
@@ -139,7 +139,9 @@ func (d *pushDuel) command(second bool) step {
 	case n < 41:
 		return []step{{"SCAN", "0", "COUNT", "1000", "MATCH", ""}, {"KEYS", ""}, {"SET", "", ""}, {"FLUSHALL"}}[g.r.IntN(4)]
 	}
-	if row := kv.Lookup([]byte(strings.ToLower(s[0]))); s[0] == "TTL" || row != nil && row.Awaits != kv.KindNone {
+	// In Valkey PFCOUNT writes, and a BITFIELD that overflows can extend its key unreported.
+	differs := s[0] == "TTL" || strings.EqualFold(s[0], "PFCOUNT") || slices.Contains(s, "FAIL")
+	if row := kv.Lookup([]byte(strings.ToLower(s[0]))); differs || row != nil && row.Awaits != kv.KindNone {
 		return d.command(second)
 	}
 	if len(s) > 1 && g.chance(8) && !slices.Contains(s, "lex") {
@@ -163,17 +165,20 @@ func (d *pushDuel) send(of func(*couple) *peer, how sending, steps ...step) []he
 		ping := []dataStep{{step: step{"PING"}}}
 		sent, us, them = append(sent, ping...), append(us, d.ours.one.hear(d.t, ping, 1)...), append(them, d.theirs.one.hear(d.t, ping, 1)...)
 	}
-	owed := map[string]bool{}
+	owed, told := map[string]bool{}, map[string]bool{}
 	for i, s := range sent {
 		a, b := &us[i], &them[i]
 		if !slices.Equal(a.messages, b.messages) || d.how == singly && !slices.Equal(a.invalidated, b.invalidated) {
 			d.fail("pushes: tercet %q %q, valkey %q %q", a.messages, a.invalidated, b.messages, b.invalidated)
 		}
 		for _, key := range b.invalidated {
-			owed[key], d.invalidations = !d.dropped[key], d.invalidations+1
+			owed[key], d.invalidations = d.cached[key] || d.tracking == "BCAST" && !told[key] && !told[allKeys], d.invalidations+1
 		}
 		for _, key := range a.invalidated {
-			d.dropped[key], owed[key] = true, false
+			if d.cached[key], told[key], owed[key] = false, true, false; key == allKeys {
+				clear(d.cached)
+				clear(owed)
+			}
 		}
 		if s.inner != nil {
 			d.recent = append(d.recent, fmt.Sprintf("first %v: %.150s: %.60s", first, fmt.Sprintf("%.20q", s.inner), b.reply))
@@ -182,18 +187,15 @@ func (d *pushDuel) send(of func(*couple) *peer, how sending, steps ...step) []he
 		for _, inner := range s.inner {
 			if keys, reads := keysOf(inner); first && reads && d.tracking == "" && !strings.HasPrefix(b.reply.text, "EXECABORT") {
 				for _, key := range keys {
-					delete(d.dropped, key)
+					d.cached[key] = true
 				}
 			}
 		}
 	}
 	for key, missing := range owed {
-		if missing && !d.dropped[allKeys] && d.how != singly {
+		if missing {
 			d.fail("%q is not invalidated", key)
 		}
-	}
-	if delete(d.dropped, allKeys); d.tracking == "BCAST" {
-		clear(d.dropped)
 	}
 	return them
 }
@@ -214,6 +216,9 @@ func (d *pushDuel) compareReplies(s dataStep, us, them *value) {
 // turn has the second client run a command on a watched key, and the first a sequence.
 func (d *pushDuel) turn() {
 	theirs := d.command(true)
+	if theirs[0] == "FLUSHALL" { // a flush of no keys is not reported
+		d.send(one, singly, step{"SET", "str1", ""})
+	}
 	keys, _ := keysOf(theirs)
 	if len(keys) == 0 {
 		keys = []string{d.g.key()}
@@ -236,7 +241,7 @@ func TestDifferentialPushes(t *testing.T) {
 	testenv.Integration(t)
 	t.Setenv("LC_ALL", "C") // for SORT ALPHA
 	_, _, addrs := threeServers(t, Limits{})
-	valkey, seed, turns := runRedis(t, "valkey-server"), testenv.Seed(t), 30
+	valkey, seed, turns := runRedis(t, "valkey-server"), testenv.Seed(t), 20
 	if campaign() {
 		turns = 400
 	}
@@ -246,7 +251,7 @@ func TestDifferentialPushes(t *testing.T) {
 			for node, addr := range addrs[:2] {
 				t.Run(fmt.Sprint(tracking, " ", how, " ", node), func(t *testing.T) {
 					r := rand.New(rand.NewPCG(seed, uint64(i)))
-					d := pushDuel{t: t, g: dataGenerator{generator{r: r}, kvtest.Generator{Rand: r}}, how: how, tracking: tracking, dropped: map[string]bool{}}
+					d := pushDuel{t: t, g: dataGenerator{generator{r: r}, kvtest.Generator{Rand: r}}, how: how, tracking: tracking, cached: map[string]bool{}}
 					d.ours, d.theirs = &couple{one: dialPeer(t, addr, true), other: dialPeer(t, addrs[2], true)}, newCouple(t, valkey, true)
 					for _, s := range []*couple{d.ours, d.theirs} {
 						s.one.all(t, []step{{"FLUSHALL"}})

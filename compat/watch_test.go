@@ -42,3 +42,20 @@ func TestWatchOfAMissingKeyIgnoresOtherKeys(t *testing.T) {
 		c.check([][2]string{{"MULTI", "+OK"}, {write, "+QUEUED"}, {"EXEC", "-" + execAbort(render.ErrWatchTooOld.Error())}, {"EXISTS job", ":0"}})
 	}
 }
+
+func TestOnlyAStreamsContentsAbortItsWatch(t *testing.T) {
+	_, addr := nodeServer(t)
+	c, other := dial(t, addr), dial(t, addr)
+	c.want("XADD s 1-1 f v", "$3|1-1")
+	for _, row := range [][2]string{
+		{"XGROUP CREATE s g 0", "*0"}, {"XGROUP SETID s g $", "*0"}, {"XSETID s 2-0", "*0"}, {"XADD s 3-0 f v", "*-1"}, {"XGROUP DESTROY s g", "*0"},
+		{"MULTI,XGROUP CREATE s g 0,XADD s 4-0 f v,EXEC", "*-1"}, {"MULTI,XDEL s 1-1,XGROUP SETID s g 0,EXEC", "*-1"},
+		{"COPY s t,COPY t s REPLACE", "*-1"}, {"XGROUP SETID s g 0", "*0"}, {"RENAME s t,RENAME t s", "*-1"}, {"EXPIRE s 1000", "*-1"},
+	} {
+		c.want("WATCH s", "+OK")
+		other.together(strings.Split(row[0], ",")...)
+		if got := c.together("MULTI", "EXEC")[1]; got != row[1] {
+			t.Errorf("EXEC after %s: %s, want %s", row[0], got, row[1])
+		}
+	}
+}

@@ -43,7 +43,7 @@ func (h *hash) expire(name []byte, f field, expiry Expiry) (result int) {
 		h.remove(name)
 		return fieldDeleted
 	}
-	if f.expiry != expiry {
+	if f.expiry != expiry || expiry.At != 0 && h.fields.k.Level >= feature.Level6 { // setting the same time aborts WATCH too
 		f.expiry = expiry
 		h.put(name, f)
 	}

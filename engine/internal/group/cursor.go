@@ -174,7 +174,7 @@ func (gs *Set) SetID(g *Group, c *proto.StreamGroup) error {
 		id = g.Topic.LastID()
 	}
 	g.entriesRead = max(c.EntriesRead, -1)
-	gs.Topics.MarkChanged(g.Topic)
+	gs.Topics.MarkMetadataChanged(g.Topic)
 	if g.hasWaiters {
 		gs.RecheckWaiters(g)
 	}

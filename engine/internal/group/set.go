@@ -133,7 +133,7 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	gs.add(t, g)
 	gs.Audit(g).resetLedger()
 	if gs.Store.Level >= feature.Level2 {
-		gs.Topics.MarkChanged(t)
+		gs.Topics.MarkMetadataChanged(t)
 	}
 	gs.Store.DirtyBytes.Add(int64(len(name)) + 64)
 	return g, errs.OK
@@ -185,7 +185,7 @@ func (gs *Set) Drop(g *Group) {
 	g.unkey()
 	gs.listKeyRated(g, false)
 	gs.Pager.forget(g)
-	gs.Topics.MarkChanged(g.Topic)
+	gs.Topics.MarkMetadataChanged(g.Topic)
 	gs.touched = slices.DeleteFunc(gs.touched, func(o *Group) bool { return o == g })
 	gs.All[g.number] = nil
 	gs.Limit.Held -= g.Unacked()

@@ -21,7 +21,7 @@ func (k Access) describe(name string, s kv.Stat) proto.KeyInfo {
 	switch {
 	case k.Sh == nil:
 	case s.Kind == kv.KindStream:
-		info.Version = k.Sh.Topics.ByName[name].Version()
+		info.Version = k.Sh.Topics.ByName[name].WatchVersion()
 	default:
 		info.Version = k.Sh.Keyspace.WatchVersion(name, s)
 	}

@@ -77,7 +77,7 @@ func (ks *State) Splice(delta *rowbuf.Staged, checksum uint64) {
 // at which any key in the same hash bucket was created or deleted.
 func (ks *State) Version(name string, now int64) uint64 {
 	if t := ks.Topics.ByNameAt(name, now); t != nil {
-		return t.Version()
+		return t.WatchVersion()
 	}
 	return ks.format().version(name, now)
 }

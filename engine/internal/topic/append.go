@@ -66,7 +66,7 @@ func (ts *Set) publishedSize(record, whole uint32) uint64 {
 // FinishPublish ends an accepted publish, which gives the topic a new version even if it had only
 // duplicates. keysHeldUntil is when its last new idempotency key expires, or 0.
 func (ts *Set) FinishPublish(t *Topic, keysHeldUntil int64) {
-	t.version, t.dirty = ts.Store.Index, true
+	t.version, t.watched, t.dirty = ts.Store.Index, 0, true
 	if ts.Store.Level >= feature.Level4 {
 		t.usage.IdempotentUntil = max(t.usage.IdempotentUntil, keysHeldUntil)
 	}

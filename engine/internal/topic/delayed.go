@@ -87,7 +87,7 @@ func (ts *Set) AppendDue(appended func(*Topic, *block.Block)) error {
 		}
 		t.next += uint64(b.Count)
 		t.lastID = b.StreamOf(b.Count - 1)
-		t.version, t.dirty = ts.Store.Index, true
+		t.version, t.watched, t.dirty = ts.Store.Index, 0, true
 		for i := range b.Refs {
 			for range b.Refs[i].Count {
 				t.countAdded(b.Refs[i].Expiry())

@@ -44,7 +44,7 @@ func (ts *Set) Rename(t *Topic, name string) {
 	ts.Store.KeyCreatedOrDeleted(t.Name)
 	ts.MarkStreamed(t)
 	delete(ts.ByName, t.Name)
-	t.Name, t.dirty, t.version = name, true, ts.Store.Index
+	t.Name, t.dirty, t.version, t.watched = name, true, ts.Store.Index, 0
 	ts.ByName[name] = t
 	if t.openBlock == nil { // CloseBlocks reports a topic with an open block
 		ts.Store.NoteAppended(name, ts.Store.Origin)
@@ -84,7 +84,7 @@ func (ts *Set) SetID(t *Topic, c *proto.StreamSetID) {
 	if c.MaxDeleted != (proto.StreamID{}) {
 		t.maxDeleted = c.MaxDeleted
 	}
-	ts.MarkChanged(t)
+	ts.MarkMetadataChanged(t)
 	ts.MarkStreamed(t)
 }
 
@@ -92,7 +92,7 @@ func (ts *Set) SetID(t *Topic, c *proto.StreamSetID) {
 func (ts *Set) Purge(t *Topic) {
 	t.RemoveBelow(t.next)
 	t.firstIndex, t.firstPos = ts.Store.Index, ts.Store.Pos
-	t.version = ts.Store.Index
+	t.version, t.watched = ts.Store.Index, 0
 	ts.Store.NoteKey(t.Name)
 	// A purge makes the topic's idempotency keys usable again. Their stored rows are never
 	// overwritten, so give the topic a new number to hash its keys with.

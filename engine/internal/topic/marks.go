@@ -28,8 +28,9 @@ type streamState struct {
 	// added counts all entries ever added to the stream (XINFO's entries-added). maxDeleted is the greatest ID that XDEL removed.
 	added      uint64
 	maxDeleted proto.StreamID
-	// version is the raft index of the last change, for WATCH.
-	version uint64
+	// version is the raft index of the last change. If only metadata has changed since an earlier
+	// version, watched is that one, and otherwise 0.
+	version, watched uint64
 	// expireAt is the key's expiry in key time (0: never), expireWall the same in Unix time, as reported to clients.
 	expireAt, expireWall int64
 	// rewound is set once XSETID has lowered the last ID. Blocks may then be out of ID order.
@@ -122,7 +123,7 @@ func (ts *Set) Remove(t *Topic, b *block.Block, off uint64) (grew bool) {
 	bitmaps := len(t.Marks)
 	t.mark(off)
 	t.noteDead(b)
-	t.version = ts.Store.Index
+	t.version, t.watched = ts.Store.Index, 0
 	ts.Store.DirtyBytes.Add(8)
 	return len(t.Marks) > bitmaps
 }
@@ -224,7 +225,7 @@ func parseMarks(row []byte) (*markChunk, error) {
 func (s *streamState) append(b []byte) []byte {
 	u := &s.usage
 	bounds := u.IdempotentUntil != 0 || u.KeyedUntil != 0
-	b = append(b, proto.Flags(s.rewound, s.expires, s.expiresOutOfOrder, s.dropping, u.Streamed, u.Coalesces, bounds))
+	b = append(b, proto.Flags(s.rewound, s.expires, s.expiresOutOfOrder, s.dropping, u.Streamed, u.Coalesces, bounds, s.watched != 0))
 	b = binary.AppendUvarint(b, s.added)
 	b = proto.AppendStreamID(b, s.maxDeleted)
 	b = binary.AppendUvarint(b, s.version)
@@ -234,16 +235,24 @@ func (s *streamState) append(b []byte) []byte {
 	if bounds {
 		b = codec.AppendVarint(codec.AppendVarint(b, u.IdempotentUntil), u.KeyedUntil)
 	}
+	if s.watched != 0 {
+		b = binary.AppendUvarint(b, s.watched)
+	}
 	return b
 }
 
 func parseStreamPart(r *proto.Reader) streamState {
-	f := r.Flags(7)
+	f := r.Flags(8)
 	s := streamState{rewound: f&1 != 0, expires: f&2 != 0, expiresOutOfOrder: f&4 != 0, dropping: f&8 != 0, added: r.Uvarint(), maxDeleted: r.StreamID(),
 		version: r.Uvarint(), expireAt: r.Varint(), expireWall: r.Varint(), lastExpiry: r.Varint()}
 	if s.usage = (Usage{Streamed: f&16 != 0, Coalesces: f&32 != 0}); f&64 != 0 {
 		s.usage.IdempotentUntil, s.usage.KeyedUntil = r.Varint(), r.Varint()
 		if s.usage.IdempotentUntil == 0 && s.usage.KeyedUntil == 0 {
+			r.Fail()
+		}
+	}
+	if f&128 != 0 {
+		if s.watched = r.Uvarint(); s.watched == 0 {
 			r.Fail()
 		}
 	}

@@ -1,6 +1,8 @@
 package topic
 
 import (
+	"cmp"
+
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/proto"
 )
@@ -75,6 +77,9 @@ func (t *Topic) CreatedByUpload() uint64 { return t.createdByUpload }
 
 // Version returns the log index of the last change.
 func (t *Topic) Version() uint64 { return t.version }
+
+// WatchVersion returns the version that WATCH compares.
+func (t *Topic) WatchVersion() uint64 { return cmp.Or(t.watched, t.version) }
 
 // Dirty reports whether the topic has changed since it was saved.
 func (t *Topic) Dirty() bool { return t.dirty }

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // Set holds a shard's topics and the caches of their blocks.
@@ -111,9 +112,19 @@ func (ts *Set) Save(batch lsm.Batch) (purged bool, err error) {
 	return purged, nil
 }
 
+// MarkMetadataChanged is MarkChanged for a change of t's groups or last ID, which from feature level 6
+// aborts no transaction. The exception is a topic that never had a message: if an upload created it, the
+// leader deletes it under a watch.
+func (ts *Set) MarkMetadataChanged(t *Topic) {
+	watched := t.WatchVersion()
+	if ts.MarkChanged(t); ts.Store.Level >= feature.Level6 && t.published > 0 {
+		t.watched = watched
+	}
+}
+
 // MarkChanged gives t a new version, which aborts the transactions that watch it.
 func (ts *Set) MarkChanged(t *Topic) {
-	t.version, t.dirty = ts.Store.Index, true
+	t.version, t.watched, t.dirty = ts.Store.Index, 0, true
 	ts.Store.NoteKey(t.Name)
 	ts.Store.DirtyBytes.Add(64)
 }
