@@ -280,6 +280,8 @@ func (a *Authenticator) Authenticate(r *http.Request) (*Principal, error) {
 	switch t := a.tableFor(r.Context()); {
 	case t.loaded && !t.required:
 		return nil, nil
+	case len(values) == 0 && access.IsMonitor(r.Context()):
+		return &Principal{Name: "doctor", scopes: []Scope{{Access: Monitor}}}, nil
 	case !t.loaded && len(values) == 0:
 		return nil, notLoaded()
 	}

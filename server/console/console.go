@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/internal/access/need"
+	"tercet.dev/tercet/internal/finding"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -33,7 +34,11 @@ type Options struct {
 	Kill func()
 	// Cells reads topics in all cells. If it is nil, the console shows those of Node's cluster.
 	Cells installation
-	// FailingSchedules, if set, counts the failing schedules by topic.
+	// Diagnose runs the health checks. If it is nil, the console shows only whether Node is ready.
+	Diagnose func(context.Context) ([]finding.Finding, error)
+	// FailingSchedules is ignored.
+	//
+	// Deprecated: Diagnose reports failing schedules.
 	FailingSchedules func(context.Context) (map[string]int, error)
 }
 
@@ -52,8 +57,7 @@ type Console struct {
 	valkey  atomic.Pointer[Valkey]
 	started time.Time
 
-	failingSchedules func(context.Context) (map[string]int, error)
-
+	checks    checks
 	tracker   tracker
 	history   history
 	observer  observer
@@ -71,7 +75,7 @@ func New(o Options) *Console {
 		o.Logger = hclog.NewNullLogger()
 	}
 	c := &Console{node: o.Node, topics: o.Node, cells: o.Cells, log: o.Logger, kill: o.Kill, started: time.Now()}
-	c.failingSchedules = o.FailingSchedules
+	c.checks.diagnose = o.Diagnose
 	if o.Cells != nil {
 		c.topics = o.Cells
 	}
@@ -94,6 +98,7 @@ func (c *Console) SetValkey(v Valkey) { c.valkey.Store(&v) }
 // Close stops the sampling. Call it before closing the node.
 func (c *Console) Close() {
 	c.stop()
+	c.checks.close()
 	c.running.Wait()
 }
 

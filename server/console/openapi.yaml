@@ -3,7 +3,7 @@ paths:
     get:
       tags: [console]
       operationId: consoleStatus
-      summary: The cluster's health in one sentence, and what the token may do. Any scope.
+      summary: The worst finding of the health checks, and what the token may do. Any scope.
       responses: &responses
         "200":
           description: >-
@@ -14,7 +14,7 @@ paths:
     get:
       tags: [console]
       operationId: consoleOverview
-      summary: Totals, the busiest topics and the groups that need attention, over the topics that the token may see.
+      summary: The findings of the health checks, and totals, the busiest topics and the groups that need attention, over the topics that the token may see.
       responses: *responses
   /v1/console/history:
     get:

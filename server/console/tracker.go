@@ -15,8 +15,6 @@ const (
 	stalledAfter = time.Minute
 	// keepingUp is the time within which a group must be able to clear its backlog, at its current ack rate, to be shown as keeping up.
 	keepingUp = 3 * time.Second
-	// losingFor is how long the console lists a group as needing attention after the group has lost a message.
-	losingFor = 24 * time.Hour
 	// scanShare limits the topic scans that requests trigger to 1/scanShare of the elapsed time.
 	scanShare = 200
 )
@@ -53,6 +51,8 @@ type figures struct {
 	// SecondsToDrain estimates the time until the backlog is empty. It is nil unless the backlog is empty or shrinking.
 	SecondsToDrain *float64 `json:"secondsToDrain"`
 	State          string   `json:"state"`
+	// RateLimited is set for a group whose messages wait for its rate or key rate.
+	RateLimited bool `json:"rateLimited,omitempty"`
 	// StoredBytes is a topic's approximate size. Only the list of topics has it.
 	StoredBytes uint64 `json:"storedBytes,omitempty"`
 
@@ -106,8 +106,6 @@ type groupFigures struct {
 	incarnation uint64
 	paused      bool
 	acked       uint64
-	// losing is set if, within the last losingFor, the group lost a message other than at an operator's request.
-	losing bool
 }
 
 // snapshot holds the figures of all topics, in no particular order. It is immutable.
@@ -261,7 +259,7 @@ func (t *tracker) figuresOf(s *engine.TopicStats, at time.Time, wall int64) topi
 			Ready: info.Ready, Inflight: uint64(info.Inflight), Retrying: uint64(info.Unsettled - info.Inflight), Dead: uint64(info.Parked), Lost: info.Lost.Total(),
 			Delayed: s.Delayed, PublishRate: topic.PublishRate, oldestAt: info.OldestAt, OldestSeconds: ageSeconds(info.OldestAt, wall),
 		}}
-		g.losing = info.LostAt > 0 && wall-info.LostAt < losingFor.Milliseconds()
+		g.RateLimited = info.RateLimited
 		trend := t.trends[trendKey{s.Incarnation, info.Incarnation}]
 		var growth float64
 		g.AckRate, growth = trend.rates(groupMark(info, at))

@@ -3,6 +3,7 @@
 type GroupState = "no_groups" | "empty" | "keeping_up" | "draining" | "steady" | "rate_limited" | "paused" | "growing" | "stalled";
 
 interface Figures {
+  rateLimited?: boolean;
   ready: number;
   delayed: number;
   inflight: number;
@@ -118,6 +119,15 @@ interface Overview {
   groups: number;
   attention: List;
   busiest: List;
+  findings?: Finding[];
+  findingsTotal: number;
+}
+
+interface Finding {
+  check: string;
+  status: "ok" | "warn" | "fail";
+  message: string;
+  fix?: string;
 }
 
 interface Status {
@@ -132,7 +142,7 @@ interface Status {
   serving: boolean;
   /** Absent in a single cluster. */
   cells?: { self: number; active: number[]; allUp: boolean };
-  health: { level: "ok" | "warning" | "critical"; summary: string; detail: string };
+  health: { level: "pending" | "ok" | "warning" | "critical"; summary: string; detail: string };
 }
 
 interface ScheduleSpec {

@@ -1,8 +1,13 @@
 package cell
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"net/http"
+	"time"
 
+	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -28,6 +33,8 @@ func (r *Router) Refusal() error { return r.net.Refusal() }
 type holderRequest struct {
 	Subject  string
 	Question []byte
+	// Node is the member to ask, or empty for any.
+	Node string `json:",omitempty"`
 }
 
 var askHolder = network.Subject[holderRequest, []byte]{Name: "holder", Repeatable: true}
@@ -38,7 +45,7 @@ func (r *Router) AskHolders(ctx context.Context, topic, subject string, question
 	v := r.net.View()
 	cells := reader{net: r.net, view: v, stale: true}.reachable(v.Route(topic).Holders())
 	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) {
-		return askHolder.Ask(ctx, r.net, cell, holderRequest{subject, question})
+		return askHolder.Ask(ctx, r.net, cell, holderRequest{Subject: subject, Question: question})
 	})
 	byCell := map[int][]byte{}
 	for i, cell := range cells {
@@ -60,7 +67,7 @@ func (r *Router) AskCells(ctx context.Context, subject string, question []byte) 
 	}
 	cells := reader{net: r.net, view: v}.reachable(v.IDs())
 	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) {
-		return askHolder.Ask(ctx, r.net, cell, holderRequest{subject, question})
+		return askHolder.Ask(ctx, r.net, cell, holderRequest{Subject: subject, Question: question})
 	})
 	byCell := map[int][]byte{}
 	for i, cell := range cells {
@@ -72,5 +79,45 @@ func (r *Router) AskCells(ctx context.Context, subject string, question []byte) 
 }
 
 func (r *Router) serveHolder(ctx context.Context, q holderRequest) ([]byte, error) {
-	return r.AskMember(ctx, r.Status().ID, q.Subject, q.Question)
+	return r.AskMember(ctx, cmp.Or(q.Node, r.Status().ID), q.Subject, q.Question)
+}
+
+const (
+	subjectMonitor = "monitor"
+	monitorTimeout = 10 * time.Second
+)
+
+// Monitor has a node of a cell serve a GET request with the scope monitor. It uses the peer port, so it needs neither a token nor a
+// client certificate.
+func (r *Router) Monitor(ctx context.Context, cell int, node, uri string) (status int, body []byte, err error) {
+	out := new(httpResponse)
+	switch {
+	case route.Cell(cell) != r.net.View().Self:
+		body, err = askHolder.Ask(ctx, r.net, route.Cell(cell), holderRequest{subjectMonitor, []byte(uri), node})
+	case node != r.Status().ID:
+		body, err = r.AskMember(ctx, node, subjectMonitor, []byte(uri))
+	default:
+		out, err = r.serveMonitor(ctx, uri)
+	}
+	if err == nil && body != nil {
+		err = json.Unmarshal(body, out)
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	return out.Status, out.Body, nil
+}
+
+func (r *Router) serveMonitor(ctx context.Context, uri string) (*httpResponse, error) {
+	ctx, cancel := context.WithTimeout(access.AsMonitor(ctx), monitorTimeout)
+	defer cancel()
+	return r.serveHTTP(ctx, httpRequest{Method: http.MethodGet, URL: uri, Header: http.Header{}})
+}
+
+func (r *Router) answerMonitor(uri []byte) ([]byte, error) {
+	out, err := r.serveMonitor(context.Background(), string(uri))
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(out)
 }

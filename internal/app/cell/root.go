@@ -25,6 +25,8 @@ type httpRequest struct {
 	Method, URL string
 	Header      http.Header
 	Body        []byte
+	// Monitor passes on access.IsMonitor.
+	Monitor bool `json:",omitempty"`
 }
 
 type httpResponse struct {
@@ -104,7 +106,7 @@ func (r *Router) atRoot(handle handler, table string, needs need.Need) handler {
 // passToRoot has a node of the root serve a request. That node checks the client's credentials again.
 func (r *Router) passToRoot(c *server.Call) (int, any, error) {
 	in := c.Request()
-	out := httpRequest{Method: in.Method, URL: in.URL.RequestURI(), Header: http.Header{}}
+	out := httpRequest{Method: in.Method, URL: in.URL.RequestURI(), Header: http.Header{}, Monitor: access.IsMonitor(c.Context())}
 	if out.Method == http.MethodHead {
 		out.Method = http.MethodGet
 	}
@@ -137,6 +139,9 @@ func (r *Router) passToRoot(c *server.Call) (int, any, error) {
 }
 
 func (r *Router) serveHTTP(ctx context.Context, in httpRequest) (out *httpResponse, err error) {
+	if in.Monitor {
+		ctx = access.AsMonitor(ctx)
+	}
 	handler := r.handler.Load()
 	request, err := http.NewRequestWithContext(ctx, in.Method, "http://localhost"+in.URL, bytes.NewReader(in.Body))
 	if err != nil || handler == nil {

@@ -82,6 +82,7 @@ func New(o Options) (*Router, error) {
 	askSizes.Handle(n, r.serveSizes)
 	askStats.Handle(n, r.serveStats)
 	askHolder.Handle(n, r.serveHolder)
+	r.node.OnAsk(subjectMonitor, r.answerMonitor)
 	bucket.Serve(n)
 	return r, o.Registerer.Register(collector{r})
 }

@@ -51,6 +51,8 @@ type Options struct {
 	Patience time.Duration
 	// TLS is used for https servers.
 	TLS *tls.Config
+	// Transport, if set, carries the requests in place of TCP and TLS.
+	Transport http.RoundTripper
 	// Waiting is told, once, why a request is being tried again for more than a moment.
 	Waiting func(why error)
 	// Warn is told, once for each text, that a response leaves out cells or is not in force in some.
@@ -129,6 +131,9 @@ func New(o Options) (*Client, error) {
 		MaxIdleConnsPerHost: 1024,
 		IdleConnTimeout:     90 * time.Second,
 		DisableCompression:  true,
+	}
+	if o.Transport != nil {
+		c.http.Transport = o.Transport
 	}
 	// A node passes requests on itself and never redirects; following one could lose the token.
 	c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

@@ -9,28 +9,22 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/internal/finding"
 	"tercet.dev/tercet/server/wire"
 )
 
+// Finding is one result of a check.
+type Finding = finding.Finding
+
 // Status is the severity of a finding.
-type Status string
+type Status = finding.Status
 
-// A warning needs attention. A failure means that service, durability or security is impaired now.
+// The severities.
 const (
-	OK      Status = "ok"
-	Warning Status = "warn"
-	Failure Status = "fail"
+	OK      = finding.OK
+	Warning = finding.Warning
+	Failure = finding.Failure
 )
-
-// Finding is one result of a check. Fix is set unless Status is OK.
-type Finding struct {
-	Check   string `json:"check"`
-	Status  Status `json:"status"`
-	Message string `json:"message"`
-	Fix     string `json:"fix,omitempty"`
-	// Cell is set if the check examined one cell of several.
-	Cell *int `json:"cell,omitempty"`
-}
 
 // The thresholds. DESIGN.md lists them.
 const (

@@ -31,13 +31,15 @@ test("move and spread a topic, read it in both cells, and lose a cell", async (t
   const screenshot = (name) => process.env.TERCET_TEST_SCREENSHOTS && page.screenshot({ path: `${process.env.TERCET_TEST_SCREENSHOTS}/console-cells-${name}.png`, fullPage: true });
 
   await open("");
-  await see("The only node");
+  await region("Checks").waitFor();
   assert.doesNotMatch(await page.locator("body").innerText(), /cell/i);
   const { token } = await (await postToFirst("/v1/cells/tokens")).json();
   await api("POST", "/v1/cells/join", { token });
   await api("PATCH", "/v1/cells", { enabled: false });
   await refresh();
-  await see("All 2 cells are up.");
+  await open("?checks=all");
+  for (const text of ["2 of 2 are up", "cell 0: 1 of 1 respond", "none failing"]) await see(text, region("Checks"));
+  await page.goBack();
 
   // Each cell gets a dead letter and a message in flight.
   await api("PUT", "/v1/topics/orders/groups/billing", { settings: { maxDeliveries: 1, park: true } });
@@ -109,7 +111,7 @@ test("move and spread a topic, read it in both cells, and lose a cell", async (t
   await screenshot("down");
   await follow("Overview");
   await page.getByRole("heading", { name: "Overview" }).waitFor();
-  await see("Cell 0 is down.");
+  await see("cell 0 is down, and its messages wait");
   await open("topics/orders");
   await row("Route", /Cell 0\s*Open\s*Down/);
   await screenshot("topic-down");

@@ -59,7 +59,8 @@ afterEach(() => assert.deepEqual(problems.splice(0), []));
 
 test("a new cluster shows its health and the next command", async () => {
   await open("");
-  await see("All 3 nodes are in sync");
+  await follow("Show all", region("Checks"));
+  await see("3 of 3 respond", region("Checks"));
   await see("tercet send orders");
 });
 
@@ -90,6 +91,9 @@ test("find a failed message and redrive it", async () => {
 
   await follow("Dead letters", page.getByRole("navigation", { name: "Sections" }));
   await follow("orders / billing");
+  await follow("Search bodies");
+  await see("order 3", region("Dead"));
+  await page.goBack();
   await seeMarkupAsText(region("By reason"));
   await follow("Preview", region("By reason").getByRole("row").filter({ hasText: markup }));
   await follow(failed, region("Messages with this reason"));
@@ -256,7 +260,7 @@ test("an ordered group shows its blocked and busiest keys", async () => {
   await api("DELETE", "/v1/topics/payments");
 });
 
-test("a key rate is set in the form, and the group says that it is limited", async () => {
+test("a key rate is set in the form, and the group says that it is limited", async (t) => {
   await api("PUT", "/v1/topics/calls/groups/api", {});
   for (const body of ["1", "2"]) await send("calls", body, { "Tercet-Key": "tenant" });
   await open("topics/calls/groups/api");
@@ -266,6 +270,12 @@ test("a key rate is set in the form, and the group says that it is limited", asy
   assert.equal((await receive("calls", "api", 2)).length, 1);
   await see("This group is at its delivery rate limit.");
   await see("Next delivery in", region("Blocked keys"));
+  const endpoint = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
+  t.after(() => endpoint.close().closeAllConnections());
+  await open("subscriptions");
+  const { id } = await api("POST", "/v1/subscriptions", { topic: "calls", consumerGroup: "api", url: `http://127.0.0.1:${endpoint.address().port}/` });
+  await see("Rate limited", region("calls / api"));
+  await api("DELETE", `/v1/subscriptions/${id}`);
   await open("topics");
   await api("DELETE", "/v1/topics/calls");
 });
@@ -297,7 +307,28 @@ test("a failing subscription says why", async (t) => {
   await see("Last errors");
   await see("500", region("hooks / web").getByRole("table").first());
   await see(/will be pushed again|keeps failing/);
+  await open("?checks=all");
+  await region("Checks").getByRole("row", { name: /^(Warning|Failure) endpoints .*topic "hooks"/ }).waitFor();
+  await see("3 of 3 respond", region("Checks")); // with tokens required
+  assert.equal(await page.locator("main .notice.good").count(), 0);
+  await screenshot("checks");
   assert.equal(await page.locator("main img, main b").count(), 0);
+});
+
+test("the overview shows what a deployment has left, and a redrive to nobody warns", async (t) => {
+  const endpoint = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
+  t.after(() => endpoint.close().closeAllConnections());
+  await api("PUT", "/v1/topics/builds/groups/web", { settings: { maxDeliveries: 1, park: true } });
+  await send("builds", "old", { "Vqs-Deployment-Id": "dpl_1" });
+  await fail("builds", "web", (await receive("builds", "web"))[0], "no");
+  await api("POST", "/v1/subscriptions", { topic: "builds", consumerGroup: "web", deploymentId: "dpl_2", url: `http://127.0.0.1:${endpoint.address().port}/` });
+  await send("builds", "new", { "Vqs-Deployment-Id": "dpl_2", "Vqs-Delay-Seconds": 3600 });
+  await open("");
+  await see(/dpl_2 has .*1 delayed/, region("Checks"));
+  await open("topics/builds/groups/web/dead-letters");
+  await click("Redrive all");
+  await confirm("Redrive");
+  await see(/no subscription/i, page.locator(".toast .notice"));
 });
 
 test("create, run, pause, edit and delete a schedule", async () => {
@@ -412,7 +443,7 @@ test("without quorum it says what is wrong and still shows the data", async (t) 
   t.after(() => others.forEach((node) => process.kill(node.pid, "SIGCONT")));
   others.forEach((node) => process.kill(node.pid, "SIGSTOP"));
   await open("topics");
-  await see(`No quorum: ${others[0].id} and ${others[1].id} are unreachable.`);
+  await see("no quorum: the cluster cannot serve requests");
   await follow("orders");
   await see("billing", region("Consumer groups"));
   await follow("Messages");
@@ -425,15 +456,14 @@ test("without quorum it says what is wrong and still shows the data", async (t) 
 });
 
 test("transfer leadership, kill the leader and watch the failover", async () => {
-  // The groups of earlier tests stall after a minute, and that warning replaces the summary of the nodes.
-  (await valkey(["FLUSHALL"])).destroy();
+  await open("?checks=all");
+  await see("leads; zones in sync", region("Checks"));
   await open("cluster");
-  await see("All 3 nodes are in sync");
   const { leader } = await api("GET", "/v1/cluster");
   const victim = cluster.nodes.find((node) => node !== home && node.id !== leader).id;
   await click("Make leader", region(`Node ${victim}`));
   await confirm("Transfer leadership");
-  await see(`All 3 nodes are in sync and ${victim} is the leader.`);
+  await region(`Node ${victim}`).getByText("Leader", { exact: true }).waitFor();
 
   const { term } = await api("GET", "/v1/cluster");
   await click("Kill", region(`Node ${victim}`));
@@ -442,9 +472,8 @@ test("transfer leadership, kill the leader and watch the failover", async () => 
   const elections = region("Elections").locator("tbody tr");
   const victimsTerm = page.getByRole("cell", { name: String(term), exact: true });
   await elections.and(page.locator("tr + tr")).filter({ has: victimsTerm }).waitFor();
-  const latestIs = (id) => page.locator("body").filter({ has: elections.first().getByText(id, { exact: true }) });
-  const healthy = cluster.nodes.map(({ id }) => latestIs(id).getByText(`All 3 nodes are in sync and ${id} is the leader.`));
-  await healthy.reduce((a, b) => a.or(b)).first().waitFor();
+  await open("?checks=all");
+  await see("leads; zones in sync", region("Checks"));
   assert.throws(() => process.kill(cluster.nodes.find((node) => node.id === victim).pid, 0), { code: "ESRCH" });
   assert.match(await readFile(home.log, "utf8"), /audit: who=\S*root.*kill/);
 });

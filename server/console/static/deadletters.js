@@ -107,7 +107,9 @@ export async function deadLettersPage(route) {
         { title: "", cell: causeActions },
       ], causes.slice(0, causesShownMax)),
       notes.length > 0 && footer(notes.join(" "), partial && wanted < sampleMax && linkButton("Count more", withQuery({ sample: wanted * 10 }), "small"))),
-    card(chosen === null ? "Messages" : "Messages with this reason", chosen !== null && h("a", { href: withQuery({ cause: null, offset: null }) }, "Show all"),
+    card(chosen === null ? "Messages" : "Messages with this reason",
+      [chosen !== null && h("a", { href: withQuery({ cause: null, offset: null }) }, "Show all"),
+        h("a", { href: `#/topics/${topicPath}/messages?state=parked&group=${group.groupPath}` }, "Search bodies")],
       matching.length === 0 ? empty("No dead letters have this reason") : table([
         idColumn(topicPath),
         { title: "Failed", class: "wide", cell: (letter) => moment(letter.parkedAt) },

@@ -7,7 +7,7 @@ import { button, errorNotice } from "./ui.js";
 /** @param {Child} content */
 export function toast(content) {
   const element = byId("toasts").appendChild(h("div", { class: "toast" }, content));
-  setTimeout(() => element.remove(), 6000);
+  setTimeout(() => element.remove(), element.querySelector(".notice") ? 30_000 : 6000);
 }
 
 /**

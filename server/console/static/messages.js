@@ -118,7 +118,7 @@ async function matching(route, topic, search, state, group, parts) {
   const oldest = String((unacknowledged ? group.oldestOffset : advance(0)) || "");
   const start = { from: route.query.get("cursor") ?? oldest, after: route.query.get("after") ?? "" };
   const none = group && { leased: group.inflight, waiting: group.retrying }[state] === 0;
-  // The list of dead letters is faster and includes those kept beyond their retention, but it cannot search.
+  // The list of dead letters is faster, but it cannot search.
   const parked = group && state === "parked" && !isSet(search);
   const path = parked ? `v1/${pathOf(group)}/parked` : `v1/${pathOf(topic)}/messages${group && state ? `?group=${group.groupPath}` : ""}`;
   const { messages, cursor, searched } = await collect(route, path, parked ? {} : { ...search, state }, none ? null : start, limit, advance);

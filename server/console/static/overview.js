@@ -4,13 +4,33 @@ import { get } from "./api.js";
 import { charts, loadSeries } from "./charts.js";
 import { h } from "./dom.js";
 import { columns, countTiles } from "./figures.js";
-import { count, plural, sentence } from "./format.js";
+import { count, plural } from "./format.js";
+import { withQuery } from "./location.js";
 import { noTopics } from "./topics.js";
-import { card, empty, heading, notice, table, tiles } from "./ui.js";
+import { badge, card, empty, footer, heading, notice, table, tiles } from "./ui.js";
 
 /** @param {Status} status */
 export const healthNotice = ({ health }) =>
-  notice(/** @type {const} */ ({ ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary, sentence(health.detail));
+  notice(/** @type {const} */ ({ pending: "muted", ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary, health.detail);
+
+/** @type {Record<Finding["status"], [Tone, string]>} */
+const results = { ok: ["good", "OK"], warn: ["warn", "Warning"], fail: ["bad", "Failure"] };
+
+/**
+ * The findings of tercet doctor.
+ * @param {Overview} overview
+ * @param {boolean} all includes the checks that pass; what each deployment has left is always shown
+ */
+function checksCard({ findings = [], findingsTotal }, all) {
+  const shown = findings.filter((f) => all || f.status !== "ok" || f.check === "deployments");
+  return findings.length > 0 && card("Checks", h("a", { href: withQuery({ checks: all ? null : "all" }) }, all ? "Show less" : "Show all"),
+    shown.length > 0 && table([
+      { title: "Result", cell: (f) => badge(...results[f.status]) },
+      { title: "Check", class: "wide", cell: (f) => f.check },
+      { title: "Finding", class: "wrap", cell: (f) => [f.message, f.fix && h("div", { class: "muted" }, `Fix: ${f.fix}`)] },
+    ], shown),
+    shown.length === findings.length && findingsTotal > shown.length && footer(`The first ${shown.length} of ${count(findingsTotal)}. Run tercet doctor for all.`));
+}
 
 /** @param {Route} route */
 export async function overviewPage(route) {
@@ -21,7 +41,8 @@ export async function overviewPage(route) {
   }
   /** @type {[Overview, Series]} */
   const [o, series] = await Promise.all([get("v1/console/overview"), loadSeries(route)]);
-  const top = [heading("Overview", { note: `${plural(o.topics, "topic")}, ${plural(o.groups, "consumer group")}` }), healthNotice(status)];
+  const top = [heading("Overview", { note: `${plural(o.topics, "topic")}, ${plural(o.groups, "consumer group")}` }), healthNotice(status),
+    checksCard(o, route.query.has("checks"))];
   if (o.topics === 0) return [top, h("div", { class: "card" }, noTopics())];
   const { attention, busiest } = o;
   return [
@@ -31,7 +52,7 @@ export async function overviewPage(route) {
     h("div", { class: "pair" },
       card("Needs attention", attention.total > attention.rows.length && h("a", { href: "#/topics?sort=state" }, `All ${count(attention.total)}`),
         attention.total === 0
-          ? empty("Nothing needs attention", "No group is stalled, falling behind or holding dead letters.")
+          ? empty("No group needs attention", "No group is stalled, falling behind or holding dead letters.")
           : table([columns.topicAndGroup, columns.state, columns.backlog, columns.dead, columns.lost], attention.rows)),
       card("Busiest topics", h("a", { href: "#/topics?sort=publishRate" }, "All topics"),
         busiest.total === 0

@@ -5,8 +5,14 @@ import { ask, field, select } from "./dialog.js";
 import { h, patch } from "./dom.js";
 import { count, plural } from "./format.js";
 import { causeOf } from "./reasons.js";
+import { notice } from "./ui.js";
 
 const batchMax = 500;
+
+/** @typedef {{count: number, warning?: string}} Changed */
+
+/** @type {(text: string, warning?: string) => Child} */
+const outcome = (text, warning) => (warning ? notice("warn", text, warning) : text);
 
 /**
  * @param {Row} group
@@ -17,9 +23,9 @@ export const redriveMessage = (group, messageId) => ask({
   content: h("p", {}, `Group ${group.group} receives it again, with a fresh allowance of deliveries.`),
   action: "Redrive",
   submit: async () => {
-    /** @type {{count: number}} */
+    /** @type {Changed} */
     const result = await change("POST", `v1/${pathOf(group)}/parked/redrive`, { messageIds: [messageId] });
-    return `Redrove ${plural(result.count, "message")}.`;
+    return outcome(`Redrove ${plural(result.count, "message")}.`, result.warning);
   },
 });
 
@@ -31,14 +37,16 @@ export const redriveMessage = (group, messageId) => ask({
  * @param {string | undefined} cause all causes if undefined
  * @param {string} until
  * @param {number} size
+ * @returns {AsyncGenerator<Changed & {examined: number}>}
  */
 async function* batches(path, verb, cause, until, size) {
-  /** @type {(body: object) => Promise<number>} */
-  const apply = async (body) => /** @type {{count: number}} */ (await change("POST", `${path}/${verb}`, body)).count;
+  /** @type {(body: object) => Promise<Changed>} */
+  const apply = (body) => change("POST", `${path}/${verb}`, body);
   if (cause === undefined) {
     for (let changed = size; changed === size; ) {
-      changed = await apply({ until, max: size });
-      yield { examined: changed, changed };
+      const result = await apply({ until, max: size });
+      changed = result.count;
+      yield { examined: changed, ...result };
     }
     return;
   }
@@ -48,10 +56,10 @@ async function* batches(path, verb, cause, until, size) {
     /** @type {MessagePage<DeadLetter>} */
     const page = await get(path, { from, until, limit: 1000, body: false });
     const ids = page.messages.filter((letter) => causeOf(letter) === cause).map((letter) => letter.messageId);
-    yield { examined: page.messages.length - ids.length, changed: 0 };
+    yield { examined: page.messages.length - ids.length, count: 0 };
     for (let i = 0; i < ids.length; i += size) {
       const messageIds = ids.slice(i, i + size);
-      yield { examined: messageIds.length, changed: await apply({ messageIds }) };
+      yield { examined: messageIds.length, ...await apply({ messageIds }) };
     }
     from = page.next;
   } while (from !== 0);
@@ -83,20 +91,22 @@ export function changeDeadLetters(verb, group, selection) {
       const started = Date.now();
       let examined = 0;
       let changed = 0;
+      let warning = "";
       try {
         for await (const batch of batches(`v1/${pathOf(group)}/parked`, verb, selection?.cause, new Date(detail.now + 1).toISOString(), size)) {
           examined += batch.examined;
-          changed += batch.changed;
+          changed += batch.count;
+          warning = batch.warning ?? warning;
           patch(progress, [h("progress", { max: Math.max(dead, 1), value: examined, "aria-label": "Progress" }),
             h("small", {}, `${past} ${count(changed)}; examined ${count(examined)} of ${count(dead)}. Cancel stops here.`)]);
           if (perSecond) await new Promise((resolve) => setTimeout(resolve, started + (changed / perSecond) * 1000 - Date.now()));
-          if (closed.aborted) return `Stopped. ${past} ${plural(changed, "message")}.`;
+          if (closed.aborted) return outcome(`Stopped. ${past} ${plural(changed, "message")}.`, warning);
         }
       } catch (error) {
         if (changed > 0 && error instanceof Error) error.message = `stopped after ${plural(changed, "message")}: ${error.message}`;
         throw error;
       }
-      return `${past} ${plural(changed, "message")}.`;
+      return outcome(`${past} ${plural(changed, "message")}.`, warning);
     },
   });
 }

@@ -39,11 +39,12 @@ function diagnose(s, groups) {
   if (state.succeeded > 0 && sum((g) => g.inflight) > state.inflight && sum((g) => g.ackRate) === 0) {
     return ["warn", "Not acknowledging", "The endpoint responds with 2xx but has not acknowledged the messages. They are pushed again when their leases end."];
   }
+  if (groups.some((g) => g.rateLimited)) return ["info", "Rate limited", "Messages wait for the group's delivery rate limit."];
   if (sum((g) => g.retrying) > 0) return ["warn", "Retrying", `${plural(sum((g) => g.retrying), "message")} failed and will be pushed again after the retry delay.`];
   if (state.inflight > 0 || sum((g) => g.ackRate) > 0) return ["good", "Delivering", ""];
   if (sum((g) => g.ready) > 0) {
     if (s.initialDelaySeconds) return ["info", "Waiting", `Messages wait for the initial delay of ${duration(s.initialDelaySeconds)}.`];
-    return ["info", "Waiting", "The group has ready messages and no push is in flight. They may belong to another deployment."];
+    return ["info", "Waiting", "The group has ready messages and no push is in flight."];
   }
   if (sum((g) => g.dead) > 0) return ["warn", "Dead letters", `Nothing is ready, and ${plural(sum((g) => g.dead), "message")} failed the maximum number of deliveries.`];
   return ["muted", "Idle", sum((g) => g.delayed) > 0 ? "The topic has only delayed messages." : "There is nothing to deliver."];

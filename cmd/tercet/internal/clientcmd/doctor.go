@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/app/doctor"
 )
 
-const stuckAfterDefault = 15 * time.Minute
+const stuckAfterDefault = doctor.StuckAfter
 
 func (a *app) doctorCommand() *cobra.Command {
 	var conn cli.Connection

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/internal/testenv"
 )
 
 // apply applies a manifest, and checks whether that succeeds and what it prints.
@@ -144,9 +145,10 @@ func TestDoctorAndConsoleShowAScheduleThatSkipsRefusedTicks(t *testing.T) {
 	if _, out, _ := c.run("doctor"); !strings.Contains(out, `schedule "s" cannot publish`) {
 		t.Error(out)
 	}
-	if _, status := c.request("GET", "/v1/console/status", ""); !strings.Contains(status, "1 schedule is failing") {
-		t.Error(status)
-	}
+	testenv.Eventually(t, "the console to show it", func() bool {
+		_, status := c.request("GET", "/v1/console/status", "")
+		return strings.Contains(status, `schedule \"s\" cannot publish`)
+	})
 }
 
 func TestScheduleRunCountsAgainstTheTokensQuota(t *testing.T) {

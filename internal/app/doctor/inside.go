@@ -1,0 +1,81 @@
+package doctor
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/internal/app/client"
+)
+
+// StuckAfter is the default age of an unacknowledged message at which its group is reported.
+const StuckAfter = 15 * time.Minute
+
+// Get has a node of a cell serve a GET request.
+type Get func(ctx context.Context, cell int, node, uri string) (status int, body []byte, err error)
+
+// FromNode runs the checks inside the given node, for its console.
+func FromNode(ctx context.Context, cell int, node string, get Get) ([]Finding, error) {
+	const self = "localhost"
+	options := client.Options{Servers: []string{self}, Transport: peerTransport{get, map[string]peer{self: {cell, node}}}, Patience: -1}
+	c, err := client.New(options)
+	if err != nil {
+		return nil, err
+	}
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ask, cancel := context.WithTimeout(ctx, 2*scrapeTimeout)
+	cells, _ := c.CellsAt(ask, c.Server()) // without them, Gather examines this cluster
+	cancel()
+	hosts := map[string]peer{self: {cell, node}}
+	for _, other := range cells.Cells {
+		for _, n := range other.Nodes {
+			hosts[client.NodeAddress(n)] = peer{other.ID, n.ID}
+		}
+	}
+	options.Transport = peerTransport{get, hosts}
+	for i, n := range cluster.Nodes {
+		alias := fmt.Sprint("member-", i) // Members may advertise the same address, such as 0.0.0.0.
+		hosts[n.HTTP], hosts[alias] = peer{cell, n.ID}, peer{cell, n.ID}
+		options.Servers = append(options.Servers, alias)
+	}
+	if c, err = client.New(options); err != nil {
+		return nil, err
+	}
+	facts, err := Gather(ctx, c, StuckAfter)
+	if err != nil {
+		return nil, err
+	}
+	// Peer connections never reach another cluster, so that check would always pass.
+	return slices.DeleteFunc(Diagnose(facts), func(f Finding) bool { return f.Check == "cluster" }), nil
+}
+
+type peer struct {
+	cell int
+	node string
+}
+
+// peerTransport sends each request to the node that advertises its host.
+type peerTransport struct {
+	get   Get
+	hosts map[string]peer
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t peerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	to, ok := t.hosts[r.URL.Host]
+	if !ok {
+		return nil, fmt.Errorf("no node advertises %s", r.URL.Host)
+	}
+	status, body, err := t.get(r.Context(), to.cell, to.node, r.URL.RequestURI())
+	if err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body)), Request: r}, nil
+}

@@ -1,0 +1,22 @@
+// Package finding has the results of the health checks, which package doctor makes and the console shows.
+package finding
+
+// Status is the severity of a finding.
+type Status string
+
+// A warning needs attention. A failure means that service, durability or security is impaired now.
+const (
+	OK      Status = "ok"
+	Warning Status = "warn"
+	Failure Status = "fail"
+)
+
+// Finding is one result of a check. Fix is set unless Status is OK.
+type Finding struct {
+	Check   string `json:"check"`
+	Status  Status `json:"status"`
+	Message string `json:"message"`
+	Fix     string `json:"fix,omitempty"`
+	// Cell is set if the check examined one cell of several.
+	Cell *int `json:"cell,omitempty"`
+}

@@ -1,0 +1,95 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/internal/finding"
+)
+
+const (
+	// The pause between runs of the checks is checksPauseFactor times the length of the last, within these bounds.
+	checksPauseMin, checksPauseMax = 2 * time.Second, time.Minute
+	checksPauseFactor              = 10
+	checksTimeout                  = 2 * time.Minute
+	// checksOverdue is how long after that pause a request still gets the old findings while new ones are made.
+	checksOverdue = 15 * time.Second
+)
+
+// checks runs the health checks in the background while somebody asks for them. All requests share one run.
+type checks struct {
+	diagnose func(context.Context) ([]finding.Finding, error)
+	running  sync.WaitGroup
+
+	mu       sync.Mutex
+	closed   bool
+	topology string
+	cancel   context.CancelFunc // of the run in progress, or nil
+	findings []finding.Finding
+	known    bool
+	due      time.Time
+}
+
+// latest returns the last findings without waiting. A change of topology discards them and starts the checks again.
+func (c *checks) latest(topology string) (findings []finding.Finding, known bool) {
+	if c.diagnose == nil {
+		return nil, true
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if topology != c.topology || c.cancel == nil && time.Since(c.due) > checksOverdue {
+		c.abandon()
+		c.topology, c.findings, c.known, c.due = topology, nil, false, time.Time{}
+	}
+	if c.cancel == nil && !c.closed && !time.Now().Before(c.due) {
+		ctx, cancel := context.WithCancel(context.Background())
+		c.cancel = cancel
+		c.running.Go(func() { c.run(ctx) })
+	}
+	return c.findings, c.known
+}
+
+func (c *checks) run(ctx context.Context) {
+	start := time.Now()
+	limited, cancel := context.WithTimeout(ctx, checksTimeout)
+	defer cancel()
+	findings, err := c.diagnose(limited)
+	if err != nil {
+		findings = []finding.Finding{{Check: "doctor", Status: finding.Warning, Message: "the checks did not finish: " + err.Error(), Fix: "run `tercet doctor`"}}
+	}
+	slices.SortStableFunc(findings, func(a, b finding.Finding) int { return rank(a) - rank(b) })
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if ctx.Err() == nil {
+		c.abandon()
+		c.findings, c.known = findings, true
+		c.due = time.Now().Add(min(max(checksPauseFactor*time.Since(start), checksPauseMin), checksPauseMax))
+	}
+}
+
+// rank orders findings by severity. The many passed checks of single cells come last.
+func rank(f finding.Finding) int {
+	order := []finding.Status{finding.Failure, finding.Warning, finding.OK}
+	if f.Status == finding.OK && f.Cell != nil {
+		return len(order)
+	}
+	return slices.Index(order, f.Status)
+}
+
+// abandon ends the run in progress, if any. The caller holds c.mu.
+func (c *checks) abandon() {
+	if c.cancel != nil {
+		c.cancel()
+		c.cancel = nil
+	}
+}
+
+func (c *checks) close() {
+	c.mu.Lock()
+	c.closed = true
+	c.abandon()
+	c.mu.Unlock()
+	c.running.Wait()
+}

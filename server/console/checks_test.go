@@ -1,0 +1,54 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tercet.dev/tercet/internal/finding"
+	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/server/servertest"
+)
+
+func TestChecksAreSharedAndFresh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var runs atomic.Int64
+		c := checks{diagnose: func(context.Context) ([]finding.Finding, error) {
+			run := runs.Add(1)
+			time.Sleep(3 * time.Second)
+			return []finding.Finding{{Status: finding.OK}, {Status: finding.Failure, Message: fmt.Sprint("run ", run)}}, nil
+		}}
+		defer c.close()
+		for i, step := range []struct {
+			seconds        time.Duration
+			topology, want string
+		}{
+			{0, "a", ""}, {1, "a", ""}, {3, "a", "run 1"}, {20, "a", "run 1"},
+			{10, "a", "run 1"}, // starts run 2
+			{2, "b", ""}, {2, "b", ""}, {2, "b", "run 3"},
+			{3600, "b", ""}, {4, "b", "run 4"},
+		} {
+			time.Sleep(step.seconds * time.Second)
+			if got, known := c.latest(step.topology); known != (step.want != "") || known && got[0].Message != step.want {
+				t.Errorf("step %d: %v, want %q", i, got, step.want)
+			}
+		}
+	})
+}
+
+func TestFindingsNeedTheMonitorScope(t *testing.T) {
+	s := newSite(t, servertest.Nodes(t, 1)[0])
+	s.console.checks.diagnose = func(context.Context) ([]finding.Finding, error) {
+		return []finding.Finding{{Check: "groups", Status: finding.Failure, Message: "secrets is stuck"}}, nil
+	}
+	for _, path := range []string{"/v1/console/status", "/v1/console/overview"} {
+		testenv.Eventually(t, path, func() bool { return strings.Contains(s.do("monitor", "GET", path, "").Body.String(), "secrets") })
+		if got := s.do("shop", "GET", path, ""); got.Code != 200 || strings.Contains(got.Body.String(), "secrets") {
+			t.Errorf("%s for a token of other topics: %s", path, got.Body)
+		}
+	}
+}
