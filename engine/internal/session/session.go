@@ -33,7 +33,9 @@ type Outcome struct {
 	acked     uint32
 	published proto.Published
 	count     int64
-	more      *outcomeMore
+	// value is the reply of a Valkey data command or a script.
+	value []byte
+	more  *outcomeMore
 }
 
 // outcomeMore holds the fields that most results do not need.
@@ -56,7 +58,10 @@ type grantRecord struct {
 func (o *Outcome) set(r *proto.Result) {
 	*o = Outcome{done: true, code: r.Code, published: r.Published, count: r.Count}
 	plain := r.Intake == 0 && r.RetryAfter == 0 && r.Inflight == 0 && r.ExpiresAt == 0 && r.Original == (proto.MessageID{}) &&
-		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && r.Stream == nil
+		r.Revision == 0 && r.Next == 0 && r.Upload == 0 && (r.Stream == nil || onlyValue(r))
+	if plain && r.Stream != nil {
+		o.value = r.Stream.Value
+	}
 	if plain && len(r.Deliveries) == 0 && !slices.ContainsFunc(r.Codes, func(c errs.Code) bool { return c != errs.OK }) {
 		o.acked = uint32(len(r.Codes))
 		return
@@ -83,11 +88,20 @@ func (o *Outcome) set(r *proto.Result) {
 	o.more = m
 }
 
+func onlyValue(r *proto.Result) bool {
+	s := r.Stream
+	return s.Value != nil && !r.Wrapped() && !r.Repeat && !r.Parked &&
+		s.Reads == nil && s.Entries == nil && s.Deleted == nil && s.Next == (proto.StreamID{}) && s.Statuses == nil && s.Exec == nil
+}
+
 // Result rebuilds the recorded result for a repeated command. Its deliveries have no payloads.
 func (o *Outcome) Result() proto.Result {
 	r := proto.Result{Code: o.code, Published: o.published, Count: o.count}
 	if o.acked > 0 {
 		r.Codes = make([]errs.Code, o.acked)
+	}
+	if o.value != nil {
+		r.Stream = &proto.StreamResult{Value: o.value}
 	}
 	if o.more == nil {
 		return r

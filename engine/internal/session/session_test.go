@@ -14,6 +14,11 @@ func TestOutcome(t *testing.T) {
 	grants := []proto.Delivery{{ID: proto.MessageID{Index: 7, Pos: 3}, Receipt: proto.Receipt{Topic: 1, Group: 2, Offset: 9, Epoch: 4}, Stream: proto.StreamID{Ms: 5, Seq: 6}, Count: 2, PublishedAt: 10, ExpiresAt: 11, LeaseUntil: 12}}
 	for name, r := range map[string]proto.Result{
 		"nothing":                  {},
+		"value":                    {Count: 1, Stream: &proto.StreamResult{Value: []byte("v")}},
+		"empty value":              {Stream: &proto.StreamResult{Value: []byte{}}},
+		"no value":                 {Stream: &proto.StreamResult{}},
+		"value and more":           {Stream: &proto.StreamResult{Value: []byte("v"), Statuses: []int8{1}}},
+		"wrapped value":            proto.Wrap(proto.Result{Stream: &proto.StreamResult{Value: []byte("v")}}),
 		"refused":                  {Code: errs.InvalidName},
 		"published":                {Published: proto.Published{Index: 3, Pos: 1, Count: 2, Offset: 8, Stream: proto.StreamID{Ms: 1, Seq: 2}}},
 		"given":                    {Deliveries: grants},
