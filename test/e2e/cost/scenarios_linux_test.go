@@ -28,8 +28,9 @@ var scenarios = []scenario{
 	{name: "xadd-pipeline-100", prepare: xadd(batch, small)},
 	{name: "xreadgroup-100", prepare: xreadgroup},
 	{name: "xack-100", prepare: xack},
-	{name: "set", prepare: set(1)},
-	{name: "set-pipeline-100", prepare: set(batch)},
+	{name: "set", prepare: store("SET", 1)},
+	{name: "set-pipeline-100", prepare: store("SET", batch)},
+	{name: "lpush", prepare: store("LPUSH", 1)},
 	{name: "get", prepare: get(1)},
 	{name: "get-pipeline-100", prepare: get(batch)},
 	{name: "get-100-via-follower", prepare: get(batch), viaFollower: true},
@@ -58,11 +59,11 @@ func xadd(pipeline int, payload string) func(*testing.T, *harness.Node, string, 
 	}
 }
 
-func set(pipeline int) func(*testing.T, *harness.Node, string, int) (request, error) {
+func store(command string, pipeline int) func(*testing.T, *harness.Node, string, int) (request, error) {
 	return func(t *testing.T, n *harness.Node, key string, _ int) (request, error) {
 		c := dialValkey(t, n)
 		return func() error {
-			_, err := c.do(pipeline, "SET", key, small)
+			_, err := c.do(pipeline, command, key, small)
 			return err
 		}, nil
 	}
