@@ -123,7 +123,9 @@ func TestCatchUpAfterTheDataHasTurnedOver(t *testing.T) {
 			fill("new")
 			(&scrubbed{cluster: c.cluster}).discardLogs()
 			if !damaged {
+				snapshot := c.node(c.leader()).replica.Engine.Durable().Index
 				c.start("n3")
+				c.check(c.node("n3").replica.WaitApplied(testContext(t), snapshot)) // verify would read the deleted pack
 				c.verify()
 				return
 			}
