@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -25,14 +26,22 @@ func TestSnapshotReplacesALongerLog(t *testing.T) {
 	old := c.node("n1")
 	f.refuse(around("n1")...)
 	stale := c.appendUncommitted(old, 200)
+	var r Reply
 	for range 5 {
-		must(t, c.node("n2"), Proposal{Command: publishCommand("t", "x")})
+		r = must(t, c.node("n2"), Proposal{Command: publishCommand("t", "x")})
 	}
-	leader := c.node(c.node("n2").Status().Leader)
-	if err := leader.replica.DiscardLogBefore(leader.Status().AppliedIndex); err != nil {
-		t.Fatal(err)
+	next, voter := "n2", "n3"
+	for _, n := range []*Node{c.node(next), c.node(voter)} {
+		if err := errors.Join(n.replica.WaitApplied(testContext(t), r.Index), n.replica.DiscardLogBefore(r.Index)); err != nil {
+			t.Fatal(err)
+		}
 	}
-	r := must(t, leader, Proposal{Command: publishCommand("t", "y")})
+	// This leader's first append still waits for n1, and would truncate its log.
+	if c.node(next).Status().Role == Leader {
+		next, voter = voter, next
+	}
+	c.elect(next, voter)
+	r = must(t, c.node(next), Proposal{Command: publishCommand("t", "y")})
 	if r.Index >= stale {
 		t.Fatalf("the leader's log has reached %d", r.Index)
 	}
