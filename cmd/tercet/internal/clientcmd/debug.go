@@ -28,6 +28,7 @@ FILE must not exist; the default is tercet-debug-TIME.zip.
 It needs the admin scope, and no quorum. What a node does not return is listed on stderr and in the archive.`,
 		Example: cli.Examples(`
 			tercet debug
+			tercet debug --server https://n1.example.com:7300 --token-file admin.token
 			tercet debug slow-publishes.zip --cpu-seconds 30`),
 		Args: cobra.MaximumNArgs(1),
 		RunE: a.WithClient(&conn, func(ctx context.Context, cl *client.Client, args []string) error {
