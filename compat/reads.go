@@ -121,7 +121,7 @@ func (r *readRun) answerAtomically(commands []queued) bool {
 // readLocally has the node write as many of the missing replies as it can under one lock.
 func (r *readRun) readLocally(limit int) {
 	s := r.c.s
-	if s.keys == nil {
+	if !s.readsDirectly {
 		return
 	}
 	r.run.Commands, r.run.Hits, r.run.Misses, r.limit = r.commands[r.next:], 0, 0, limit
@@ -144,7 +144,7 @@ func (r *readRun) reply(v kv.Value) bool {
 // query answers the next read with a query.
 func (r *readRun) query() {
 	c, cmd := r.c, &r.commands[r.next]
-	if now := time.Now(); c.s.keys != nil && now.After(r.renewAt) { // readLocally has used up a part of the timeout
+	if now := time.Now(); c.s.readsDirectly && now.After(r.renewAt) { // readLocally has used up a part of the timeout
 		r.renewAt = now.Add(c.s.limits.RequestTimeout / 100)
 		defer func() { r.renewAt = now }()
 	}

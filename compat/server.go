@@ -141,6 +141,8 @@ type Server struct {
 	users    *acl.Store
 	usersRev atomic.Uint64
 	cluster  *clusterstate.Cache
+	// readsDirectly is set if reads use keys. A backend that embeds a node may override its queries.
+	readsDirectly bool
 	// usersTable is nil if the users come from a file. usersFile then serializes ACL LOAD.
 	usersTable *access.Table
 	usersFile  sync.Mutex
@@ -222,7 +224,8 @@ func New(o Options) (*Server, error) {
 	others, _ := o.Backend.(pubsub.Transport)
 	s.relay = pubsub.NewRelay(s.bus, others, s.large)
 	if node, ok := o.Backend.(localKeys); ok {
-		s.keys = node.LocalKeys()
+		_, unwrapped := node.(*raft.Node)
+		s.keys, s.readsDirectly = node.LocalKeys(), unwrapped || keyread.IsDirect(node)
 	}
 	s.cell, _ = o.Backend.(cellBackend)
 	s.peers.Transport, _ = o.Backend.(peers.Transport)

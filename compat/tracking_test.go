@@ -89,6 +89,7 @@ func TestTrackingRedirect(t *testing.T) {
 // changingNode is a node where something happens between a read of a value and its reply.
 type changingNode struct {
 	*raft.Node
+	keyread.Direct
 	change func()
 }
 

@@ -27,6 +27,17 @@ type Run struct {
 	Hits, Misses uint64
 }
 
+// Direct is embedded by a backend that wraps a node, to let reads of keys bypass its Query and StaleQuery.
+type Direct struct{}
+
+func (Direct) direct() {}
+
+// IsDirect reports whether a backend embeds Direct.
+func IsDirect(backend any) bool {
+	_, ok := backend.(interface{ direct() })
+	return ok
+}
+
 // Replica is a node's copy of the keys.
 type Replica interface {
 	// ReadKeys answers the first n commands of a run, linearizably unless it is stale. It stops before

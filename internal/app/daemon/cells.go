@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/internal/app/credentials"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/app/schedule"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/raft"
 )
 
@@ -45,10 +46,11 @@ type valkeyBackend struct {
 	cells *cell.Router
 	largeMemory
 	access.Store
+	keyread.Direct
 }
 
 func (n *Node) valkeyBackend() valkeyBackend {
-	return valkeyBackend{n.Raft, n.cells, n.large, n.credentials}
+	return valkeyBackend{n.Raft, n.cells, n.large, n.credentials, keyread.Direct{}}
 }
 
 // RefuseValkey returns an error if the keyspace is in another cell.

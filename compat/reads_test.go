@@ -1,0 +1,35 @@
+package compat
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
+)
+
+type keyQueryCounter struct {
+	*raft.Node
+	queries atomic.Int64
+}
+
+func (n *keyQueryCounter) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	if q.Kind == engine.QueryCall {
+		n.queries.Add(1)
+	}
+	return n.Node.Query(ctx, q)
+}
+
+func TestBackendThatOverridesQuerySeesKeyReads(t *testing.T) {
+	n := &keyQueryCounter{Node: servertest.Nodes(t, 1)[0]}
+	_, addr := start(t, Options{Backend: n})
+	c := dial(t, addr)
+	c.want("SET k v", "+OK")
+	c.want("GET k", "$1|v")
+	c.want("STRLEN k", ":1")
+	if got := n.queries.Load(); got != 2 {
+		t.Errorf("Query saw %d of 2 reads", got)
+	}
+}
