@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testenv"
 )
 
@@ -21,8 +22,8 @@ func TestReadWithoutAcknowledgementSkipsNoUnreadableEntry(t *testing.T) {
 		"small entries":    {read, false, 1, 6},
 		"parts":            {read, false, 24, 18},
 		"dropAcknowledged": {read, true, 1, 6},
-		"in a transaction": {&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}, false, 1, 0},
-		"both":             {&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}, true, 1, 0},
+		"in a transaction": {&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}, false, 1, 6},
+		"both":             {&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}, true, 1, 6},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newScrubbed(t, true)
@@ -43,18 +44,81 @@ func TestReadWithoutAcknowledgementSkipsNoUnreadableEntry(t *testing.T) {
 			got := 0
 			for _, n := range c.all() {
 				r, _ := n.Propose(testContext(t), Proposal{Command: k.command.AppendTo(nil)})
-				got += r.Given()
+				got += firstResult(r.Result).Given()
 			}
 			os.Rename(file+".away", file)
 			n := c.node(c.leader())
-			rest := must(t, n, Proposal{Command: k.command.AppendTo(nil)}).Result
-			if rest.Stream != nil && rest.Stream.Exec != nil {
-				rest = rest.Stream.Exec[0].Result
-			}
+			rest := firstResult(must(t, n, Proposal{Command: k.command.AppendTo(nil)}).Result)
 			a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g"})
 			if err != nil || got < k.readable || got == 25 || got+rest.Given() != 25 || a.Groups[0].Unsettled != 0 {
 				t.Fatal(fmt.Sprintf("%d entries, then %d: %+v", got, rest.Given(), a.Groups), err)
 			}
 		})
 	}
+}
+
+// firstResult returns the result of a transaction's first operation, or of a single command.
+func firstResult(r engine.Result) *engine.Result {
+	if r.Stream != nil && r.Stream.Exec != nil {
+		return &r.Stream.Exec[0].Result
+	}
+	return &r
+}
+
+func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
+	testenv.Integration(t)
+	c := newScrubbed(t, true)
+	c.discardLogs()
+	c.restart(func() {
+		for _, name := range founders {
+			os.Remove(c.damage(name, 1, "none"))
+		}
+	})
+	leader := c.node(c.leader())
+	must(t, leader, Proposal{Command: (&engine.GroupSet{Topic: "t", Group: "g", Create: true, Start: engine.Start{Kind: engine.StartBeginning}}).AppendTo(nil)})
+	delivered := map[engine.StreamID]uint64{}
+	run := func(n *Node, cmd engine.Command) *engine.Result {
+		r := firstResult(must(t, n, Proposal{Command: cmd.AppendTo(nil)}).Result)
+		if r.Stream != nil {
+			for _, read := range append(r.Stream.Reads, engine.StreamRead{Entries: r.Stream.Entries}) {
+				for _, e := range read.Entries {
+					delivered[e.ID]++
+				}
+			}
+		}
+		return r
+	}
+	multi := func(cmd engine.Command) engine.Command { return &engine.Exec{Ops: []engine.ExecOp{{Command: cmd}}} }
+	read := multi(&engine.StreamReadGroup{Group: "g", Consumer: "c", Count: 5, Streams: []engine.StreamPosition{{Key: "t", New: true}}})
+	for range 10 {
+		run(leader, read)
+	}
+	readable := len(delivered)
+	if code := run(leader, read).Code; readable < 6 || code != errs.Unreadable {
+		t.Fatalf("%d entries, then %v", readable, code)
+	}
+	pending := func() (ids []engine.StreamID) {
+		a, err := leader.Query(testContext(t), engine.Query{Kind: engine.QueryPendingRange, Topic: "t", Group: "g",
+			Stream: &engine.StreamQuery{End: engine.StreamIDMax, Count: 100}})
+		if err != nil || len(a.Stream.Pending.Entries) != 25 {
+			t.Fatalf("%+v, %v", a.Stream, err)
+		}
+		for _, p := range a.Stream.Pending.Entries {
+			if ids = append(ids, p.ID); p.Count != delivered[p.ID] {
+				t.Errorf("%v was delivered %d times, and counts %d", p.ID, delivered[p.ID], p.Count)
+			}
+		}
+		return ids
+	}
+	claim := &engine.StreamClaim{Key: "t", Group: "g", Consumer: "d", IDs: pending(), Idle: -1, Time: -1, RetryCount: -1}
+	auto := &engine.StreamAutoClaim{Key: "t", Group: "g", Consumer: "e", Count: 100}
+	one := &engine.StreamAutoClaim{Key: "t", Group: "g", Consumer: "f", Start: claim.IDs[1], Count: 1}
+	for _, n := range c.all() {
+		for cmd, want := range map[engine.Command]int{claim: readable, auto: readable, multi(claim): readable, multi(auto): readable, one: 1} {
+			if got := run(n, cmd).Given(); got != want {
+				t.Errorf("%+v returned %d entries, want %d", cmd, got, want)
+			}
+		}
+	}
+	pending()
 }

@@ -37,7 +37,7 @@ func withAck(guard integrity.ReadGuard, q *command.Request) []byte {
 	return multi.AppendTo(nil)
 }
 
-// settleGroupRead completes the XREADGROUP in a command, if there is one. loadErr is the error of
+// settleGroupRead completes each XREADGROUP and claim in a command. loadErr is the error of
 // loading its result, and the returned error replaces it.
 //
 // The group has passed the entries, so those that cannot be sent are made pending again. In a stream
@@ -48,31 +48,94 @@ func (l *Leader) settleGroupRead(q *command.Request, r *engine.StreamResult, loa
 	if loadErr == nil && !pending && len(r.InParts()) == 0 {
 		return nil
 	}
-	switch c, _ := engine.DecodeCommand(q.Bytes); c := c.(type) {
+	c, _ := engine.DecodeCommand(q.Bytes)
+	if loadErr == nil && !hasNoAck(c) && !l.damaged() {
+		return nil
+	}
+	switch c := c.(type) {
 	case *engine.StreamReadGroup:
-		if c.NoAck || loadErr != nil || l.damaged() {
-			return l.searchStreams(c, r, pending)
-		}
+		return l.searchStreams(c, r, pending)
+	case *engine.StreamAutoClaim:
+		return l.searchPending(c, r)
+	case *engine.StreamClaim:
+		return l.settleClaim(c, r, time.Now())
 	case *engine.Exec:
-		// A transaction's reply fails as a whole.
-		for i, op := range c.Ops {
-			if read, ok := op.Command.(*engine.StreamReadGroup); ok && read.NoAck && r.Exec[i].Result.Stream != nil {
-				if loadErr == nil {
-					loadErr = l.loadWhole(r)
-				}
-				for _, s := range r.Exec[i].Result.Stream.Reads {
-					switch {
-					case !readsNew(read, s.Key):
-					case loadErr != nil:
-						l.takeBackEntries(s.Key, read.Group, s.Entries)
-					case pending:
-						l.acknowledgeEntries(s.Key, read.Group, s.Entries)
-					}
-				}
-			}
-		}
+		return l.settleExec(c, r, pending)
 	}
 	return loadErr
+}
+
+func hasNoAck(c engine.Command) bool {
+	if multi, ok := c.(*engine.Exec); ok {
+		return slices.ContainsFunc(multi.Ops, func(op engine.ExecOp) bool { return hasNoAck(op.Command) })
+	}
+	read, ok := c.(*engine.StreamReadGroup)
+	return ok && read.NoAck
+}
+
+// settleExec settles each operation of a transaction, so that an unreadable entry fails no other
+// operation. It repeats none, because that would not be atomic.
+func (l *Leader) settleExec(c *engine.Exec, r *engine.StreamResult, pending bool) (unknown error) {
+	start := time.Now()
+	for i := range r.Exec {
+		var err error
+		x := &r.Exec[i]
+		switch read, isRead := c.Ops[i].Command.(*engine.StreamReadGroup); {
+		case x.Result.Stream == nil:
+			if err = l.loadWhole(&engine.StreamResult{Exec: r.Exec[i : i+1]}); err != nil {
+				err = integrity.ReadError(err)
+			}
+		case isRead:
+			err = l.sendReadable(read, x.Result.Stream, pending && read.NoAck, start)
+		default:
+			err = l.settleClaim(c.Ops[i].Command, x.Result.Stream, start)
+		}
+		if errs.CodeOf(err) == errs.Unreadable {
+			x.Result, x.Answer = engine.Result{Code: errs.Unreadable}, nil
+		} else if err != nil {
+			unknown = err
+		}
+	}
+	return unknown
+}
+
+// settleClaim leaves the readable entries in the result of a claim, and ignores other commands. A claim
+// of only unreadable entries succeeds too: an error would lose its cursor or its remaining IDs.
+func (l *Leader) settleClaim(c engine.Command, r *engine.StreamResult, start time.Time) error {
+	var undo engine.StreamNack
+	switch c := c.(type) {
+	case *engine.StreamClaim:
+		undo = engine.StreamNack{Key: c.Key, Group: c.Group, RetryCount: c.RetryCount}
+	case *engine.StreamAutoClaim:
+		undo = engine.StreamNack{Key: c.Key, Group: c.Group, RetryCount: -1}
+	default:
+		return nil
+	}
+	sent, back, err := l.splitReadable(r.Entries, start)
+	if r.Entries = sent; l.takeBackEntries(undo, back) {
+		return nil
+	}
+	return err
+}
+
+// searchPending is settleClaim, but follows the cursor while it finds only unreadable entries. Those
+// stay claimable, so a client that always starts at 0-0 would never pass them.
+func (l *Leader) searchPending(c *engine.StreamAutoClaim, r *engine.StreamResult) error {
+	for start := time.Now(); len(r.Entries) > 0; {
+		err := l.settleClaim(c, r, start)
+		if err != nil || len(r.Entries)+len(r.Deleted) > 0 || r.Next == (engine.StreamID{}) || time.Since(start) > searchTimeout {
+			return err
+		}
+		c.Start = r.Next
+		next, applied := l.await(c)
+		if !applied {
+			return errs.Of(errs.OutcomeUnknown)
+		}
+		if next.Stream != nil {
+			*r = *next.Stream
+		}
+	}
+	return nil
 }
 
 // searchStreams is sendReadable, but repeats the read while it finds only unreadable entries and the
@@ -81,7 +144,7 @@ func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult
 	unread := func(p engine.StreamPosition) bool { return l.batcher.env.guard.HasUnread(p.Key, c.Group) }
 	c.Park = false
 	for start := time.Now(); ; {
-		err := l.sendReadable(c, r, pending)
+		err := l.sendReadable(c, r, pending, start)
 		if errs.CodeOf(err) != errs.Unreadable || len(r.Reads) > 0 || time.Since(start) > searchTimeout || !slices.ContainsFunc(c.Streams, unread) {
 			return err
 		}
@@ -98,11 +161,10 @@ func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult
 
 // sendReadable leaves the readable entries in a result, and fails if there are only others. pending
 // says that the read was logged without NOACK.
-func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
+func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool, start time.Time) error {
 	var (
 		history engine.StreamResult
 		failure error
-		start   = time.Now()
 		undone  = true
 	)
 	for _, s := range r.Reads {
@@ -116,23 +178,15 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 		if !readsNew(c, s.Key) {
 			continue
 		}
-		var sent, back []engine.StreamEntry
-		for _, entry := range s.Entries {
-			if historyErr == nil && (failure == nil || time.Since(start) < searchTimeout) { // each failure asks the other members
-				one := engine.StreamResult{Entries: []engine.StreamEntry{entry}}
-				err := l.loadWhole(&one)
-				if err == nil {
-					sent = append(sent, one.Entries...)
-					continue
-				}
-				failure = err
-			}
-			back = append(back, entry)
+		back := s.Entries
+		if s.Entries = nil; historyErr == nil {
+			var err error
+			s.Entries, back, err = l.splitReadable(back, start)
+			failure = cmp.Or(err, failure)
 		}
-		s.Entries = sent
-		undone = l.takeBackEntries(s.Key, c.Group, back) && undone
+		undone = l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1, Force: c.NoAck}, back) && undone
 		if pending {
-			l.acknowledgeEntries(s.Key, c.Group, sent)
+			l.acknowledgeEntries(s.Key, c.Group, s.Entries)
 		}
 	}
 	r.Reads = slices.DeleteFunc(r.Reads, func(s engine.StreamRead) bool { return len(s.Entries) == 0 && readsNew(c, s.Key) })
@@ -143,6 +197,23 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 		return integrity.ReadError(failure)
 	}
 	return failure
+}
+
+// splitReadable loads entries one by one, and returns those to send and those to take back. Each failure
+// asks the other members, so after a failure it stops loading at searchTimeout from start.
+func (l *Leader) splitReadable(entries []engine.StreamEntry, start time.Time) (sent, back []engine.StreamEntry, failure error) {
+	for i, entry := range entries {
+		if failure != nil && time.Since(start) > searchTimeout {
+			return sent, append(back, entries[i:]...), failure
+		}
+		one := engine.StreamResult{Entries: []engine.StreamEntry{entry}}
+		if err := l.loadWhole(&one); err != nil {
+			back, failure = append(back, entry), err
+		} else {
+			sent = append(sent, one.Entries...)
+		}
+	}
+	return sent, back, failure
 }
 
 // readsNew reports whether a command reads a stream's new entries, and not its history.
@@ -167,11 +238,12 @@ func (l *Leader) loadWhole(r *engine.StreamResult) error {
 }
 
 // takeBackEntries makes entries deliverable again, without counting a delivery, and reports whether it has.
-func (l *Leader) takeBackEntries(key, group string, entries []engine.StreamEntry) bool {
+func (l *Leader) takeBackEntries(undo engine.StreamNack, entries []engine.StreamEntry) bool {
 	if len(entries) == 0 {
 		return true
 	}
-	_, applied := l.await(&engine.StreamNack{Key: key, Group: group, IDs: idsOf(entries), Mode: engine.NackSilent, RetryCount: -1, Force: true})
+	undo.IDs, undo.Mode = idsOf(entries), engine.NackSilent
+	_, applied := l.await(&undo)
 	return applied
 }
 
