@@ -190,7 +190,8 @@ func TestManageGroups(t *testing.T) {
 		t.Fatalf("after seek to a time: %d messages", len(got))
 	}
 	expect(t, call(t, "DELETE", lease(base, "orders", "begin", got[0].head["vqs-receipt-handle"]), nil), 204, "")
-	if g := m.group("orders", "begin"); g.Inflight != 1 || g.Acknowledged != 1 || g.Depth != 1 {
+	// The seek went back to b, and so kept the lease of a.
+	if g := m.group("orders", "begin"); g.Inflight != 2 || g.Acknowledged != 1 || g.Depth != 2 {
 		t.Errorf("group %+v", g)
 	}
 	var group wire.Group
