@@ -14,7 +14,9 @@ type staleBackend struct {
 }
 
 func (s *staleBackend) StaleQuery(q engine.Query) (engine.Answer, error) {
-	s.stale.Add(1)
+	if q.Stream != nil { // not the server's own read of its users
+		s.stale.Add(1)
+	}
 	return s.fakeBackend.StaleQuery(q)
 }
 
