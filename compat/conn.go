@@ -93,7 +93,7 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now()}
-	c.memory, c.admission.c = s.memory.NewClient(), c
+	c.memory, c.admission.c = s.memory.NewClient(nc.RemoteAddr().String()), c
 	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
 	var input memory.Share
 	c.r = resp.NewReader(counted{c.replies.Input(), &s.counts}, func(n int) bool {
@@ -232,13 +232,10 @@ func (c *conn) beforeRead() bool {
 	return c.replies.SetReadDeadline(deadline)
 }
 
-// midRequest reports whether the client owes the rest of a command, or of a transaction that exceeds
-// the memory budget and so makes other clients wait.
+// midRequest reports whether the client owes the rest of a command, or of a transaction that holds
+// part of the large memory budget.
 func (c *conn) midRequest() bool {
-	if c.r.Buffered() > 0 || c.multi == nil || !c.multi.taken.Large() {
-		return c.r.Buffered() > 0
-	}
-	return c.memory.Overdrawn()
+	return c.r.Buffered() > 0 || c.multi != nil && c.multi.taken.Large()
 }
 
 // ended closes the connection after a read error or EOF. It first sends an error reply if the client violated the protocol.

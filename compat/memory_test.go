@@ -14,7 +14,7 @@ func TestLargeRequestsAndRepliesWaitForTheBudget(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
 	s, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Limits: Limits{LargeBytes: 1 << 20}})
-	c, small, other := dial(t, addr), dial(t, addr), s.large.NewAccount()
+	c, small, other := dial(t, addr), dial(t, addr), s.large.NewAccount("test")
 	value := strings.Repeat("v", 5<<20)
 	whole := bulkReply(value)
 	exhaust := func() {
@@ -61,15 +61,34 @@ func TestIdleTransactionCannotKeepTheBudget(t *testing.T) {
 	waitFor(t, "the memory to be given back", func() bool { return s.bufferBytes() < 64<<10 })
 }
 
+func TestIdleTransactionWithinTheBudgetIsNamedAndEnds(t *testing.T) {
+	s, addr := start(t, Options{Limits: Limits{MemoryBytes: 1 << 20, LargeBytes: 8 << 20, CommandTimeout: 2 * time.Second}})
+	idle := dial(t, addr)
+	idle.pipeline([2]string{"MULTI", "+OK"}, [2]string{"ECHO " + strings.Repeat("v", 600<<10), "+QUEUED"})
+	// The largest account waits itself, behind a small overdrawn one.
+	waiter := s.large.NewAccount("waiter")
+	waitFor(t, "the read buffer to be released", func() bool { used, _ := s.large.Usage(); return used < 1<<20 })
+	used, _ := s.large.Usage()
+	waiter.Charge(s.large.Limit() - used)
+	s.large.NewAccount("overdrawn").Acquire(t.Context(), 1)
+	go waiter.Acquire(t.Context(), 1)
+	waitFor(t, "the client to be named", func() bool {
+		_, holder := s.large.Contention()
+		return holder == "Valkey client "+idle.nc.LocalAddr().String()
+	})
+	idle.closed("")
+	waitFor(t, "the wait to end", func() bool { waited, _ := s.large.Contention(); return waited == 0 })
+}
+
 func TestLargeRepliesOfKeysAndOfAnUpstreamWaitForTheBudget(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
 	for _, o := range []Options{{Backend: servertest.Nodes(t, 1)[0]}, {Upstream: Target(redistest.Start(t).Addr())}} {
 		s, addr := start(t, o)
-		c, other := dial(t, addr), s.large.NewAccount()
+		c, other := dial(t, addr), s.large.NewAccount("test")
 		c.wantScript(`for i=1,600 do redis.call('set',i..string.rep('k',8000),1) end`, "$-1")
 		other.Acquire(t.Context(), s.large.Limit()+1)
-		s.large.NewAccount().Charge(s.large.Limit())
+		s.large.NewAccount("test").Charge(s.large.Limit())
 		c.send("KEYS", "*")
 		waitFor(t, "the reply to wait", func() bool { _, waiting := s.large.Usage(); return waiting == 1 })
 		other.Release(s.large.Limit() + 1)

@@ -31,7 +31,7 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]engine.
 	if !ok || size <= smallReplyBytes || x.Load.Bytes.Load()+size <= x.Load.BytesMax {
 		return x.deliver(d.format, messages)
 	}
-	account := owner.LargeMemory().NewAccount()
+	account := owner.LargeMemory().NewAccount("HTTP client " + x.R.RemoteAddr)
 	if account.TryAcquire(size) {
 		defer account.Release(size)
 		return x.deliver(d.format, messages)

@@ -22,7 +22,7 @@ func TestLargeReceiveWaitsForMemoryWithoutALease(t *testing.T) {
 	s, base := start(t, Options{Backend: budgetedNode{newNode(t), pool}})
 	sendMessage(t, base, "large", make([]byte, limits.MessageBytesMax))
 	sendMessage(t, base, "small", []byte("x"))
-	other := pool.NewAccount()
+	other := pool.NewAccount("test")
 	other.Acquire(t.Context(), 2)
 	s.env.Load.Bytes.Add(s.env.Load.BytesMax)
 	var consumer sync.WaitGroup
@@ -44,7 +44,7 @@ func TestLargeReceiveByIDWaitsForMemory(t *testing.T) {
 	pool := budget.New(1)
 	s, base := start(t, Options{Backend: budgetedNode{newNode(t), pool}})
 	id := sendMessage(t, base, "large", make([]byte, limits.MessageBytesMax))
-	other := pool.NewAccount()
+	other := pool.NewAccount("test")
 	other.Acquire(t.Context(), 2)
 	s.env.Load.Bytes.Add(s.env.Load.BytesMax)
 	var consumer sync.WaitGroup

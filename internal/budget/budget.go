@@ -9,6 +9,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 )
 
 // Pool is a number of bytes that accounts share. It is safe for concurrent use.
@@ -19,19 +20,21 @@ type Pool struct {
 	used      int64
 	overdrawn *Account
 	waiting   []*waiter
+	holders   map[*Account]struct{}
 }
 
 type waiter struct {
 	account *Account
 	bytes   int64
 	granted chan struct{}
+	since   time.Time
 }
 
 // Owner is a backend whose front ends share a Pool.
 type Owner interface{ LargeMemory() *Pool }
 
 // New returns a pool of limit bytes.
-func New(limit int64) *Pool { return &Pool{limit: limit} }
+func New(limit int64) *Pool { return &Pool{limit: limit, holders: map[*Account]struct{}{}} }
 
 // Limit returns the size of the pool. Whoever acquires more is the overdrawn account.
 func (p *Pool) Limit() int64 { return p.limit }
@@ -43,14 +46,40 @@ func (p *Pool) Usage() (bytes int64, waiting int) {
 	return p.used, len(p.waiting)
 }
 
+// Contention returns how long the oldest call has waited, and the name of the largest account that does
+// not wait itself. It returns zero values if no call waits.
+func (p *Pool) Contention() (waited time.Duration, holder string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.waiting) == 0 {
+		return 0, ""
+	}
+	var most int64
+	for a := range p.holders {
+		if a.held > most && !slices.ContainsFunc(p.waiting, func(w *waiter) bool { return w.account == a }) {
+			most, holder = a.held, a.name
+		}
+	}
+	return time.Since(p.waiting[0].since), holder
+}
+
 // Account is what one client holds of a pool. It is safe for concurrent use.
 type Account struct {
 	pool *Pool
+	name string
 	held int64
 }
 
-// NewAccount returns an empty account. It needs no closing.
-func (p *Pool) NewAccount() *Account { return &Account{pool: p} }
+// NewAccount returns an empty account, which name describes to an operator. It needs no closing.
+func (p *Pool) NewAccount(name string) *Account { return &Account{pool: p, name: name} }
+
+func (p *Pool) add(a *Account, n int64) {
+	if a.held, p.used = a.held+n, p.used+n; a.held == 0 {
+		delete(p.holders, a)
+	} else {
+		p.holders[a] = struct{}{}
+	}
+}
 
 // take adds n bytes to a if they fit, or with overdraw if a is or can become the overdrawn account.
 func (p *Pool) take(a *Account, n int64, overdraw bool) bool {
@@ -65,7 +94,7 @@ func (p *Pool) take(a *Account, n int64, overdraw bool) bool {
 	default:
 		return false
 	}
-	a.held, p.used = a.held+n, p.used+n
+	p.add(a, n)
 	return true
 }
 
@@ -85,7 +114,7 @@ func (a *Account) Acquire(ctx context.Context, n int64) bool {
 	if p.take(a, n, true) {
 		return true
 	}
-	w := &waiter{a, n, make(chan struct{})}
+	w := &waiter{a, n, make(chan struct{}), time.Now()}
 	p.waiting = append(p.waiting, w)
 	p.mu.Unlock()
 	select {
@@ -112,7 +141,7 @@ func (a *Account) Release(n int64) {
 	p := a.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	a.held, p.used = a.held-n, p.used-n
+	p.add(a, -n)
 	if p.overdrawn != nil && (p.overdrawn.held == 0 || p.used <= p.limit) {
 		p.overdrawn = nil
 	}

@@ -33,7 +33,7 @@ func TestOnlyOneAccountExceedsThePoolAndAllFinish(t *testing.T) {
 		var clients sync.WaitGroup
 		for i := range held {
 			clients.Go(func() {
-				r, a := rand.New(rand.NewPCG(seed, uint64(i))), p.NewAccount()
+				r, a := rand.New(rand.NewPCG(seed, uint64(i))), p.NewAccount("test")
 				for range 50 {
 					var total int64
 					for range 1 + r.IntN(6) {
@@ -59,7 +59,7 @@ func TestWhatFitsPassesTheOverdrawnAccount(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	p := New(100)
-	a, b := p.NewAccount(), p.NewAccount()
+	a, b := p.NewAccount("test"), p.NewAccount("test")
 	got := []bool{a.TryAcquire(101), a.Acquire(ended, 500), b.Acquire(ended, 101), b.Acquire(ended, 100)}
 	if want := []bool{false, true, false, true}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

@@ -68,8 +68,8 @@ type Client struct {
 }
 
 // NewClient returns a client that holds nothing.
-func (b *Budgets) NewClient() *Client {
-	m := &Client{budgets: b, account: b.large.NewAccount()}
+func (b *Budgets) NewClient(addr string) *Client {
+	m := &Client{budgets: b, account: b.large.NewAccount("Valkey client " + addr)}
 	m.open, m.cancel = context.WithCancel(context.Background())
 	return m
 }
@@ -79,12 +79,6 @@ func (m *Client) Close() { m.cancel() }
 
 // Context returns a context that ends with Close.
 func (m *Client) Context() context.Context { return m.open }
-
-// Overdrawn reports whether the client exceeds the large budget, and so makes others wait.
-func (m *Client) Overdrawn() bool {
-	_, overdrawn := m.account.Held()
-	return overdrawn
-}
 
 // TryReserve is Reserve without waiting or exceeding the budget.
 func (m *Client) TryReserve(held *int64, n int64) bool {
@@ -177,7 +171,7 @@ func (m *Client) ResizeInput(h *Share, bytes int) bool {
 func (m *Client) ResizeOutput(h *Share, bytes int, large bool) bool {
 	return m.resize(h, Share{bytes, large && bytes > LargeBytes || h.large && bytes > FreeBytes}, func(n int64) bool {
 		used, _ := m.budgets.large.Usage()
-		if !m.Overdrawn() && used > 2*m.budgets.large.Limit()+unreservedBytesMax {
+		if _, overdrawn := m.account.Held(); !overdrawn && used > 2*m.budgets.large.Limit()+unreservedBytesMax {
 			return false
 		}
 		m.account.Charge(n)

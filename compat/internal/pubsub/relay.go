@@ -65,7 +65,7 @@ type arrival struct {
 
 // NewRelay returns the relay of a bus. others is nil if there are no other nodes.
 func NewRelay(bus *Bus, others Transport, memory *budget.Pool) *Relay {
-	return &Relay{bus: bus, others: others, account: memory.NewAccount(), limit: memory.Limit(),
+	return &Relay{bus: bus, others: others, account: memory.NewAccount("Valkey subscribers"), limit: memory.Limit(),
 		arriving: map[uint64]*arrival{}, readers: map[*byte]int{}}
 }
 

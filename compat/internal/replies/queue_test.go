@@ -23,7 +23,7 @@ func TestRepliesLeaveInCommandOrderAndReturnTheirMemory(t *testing.T) {
 		OutputBytes: 1 << 20, PipelineCommands: 8, PipelineBytes: 1 << 20, WriteTimeout: time.Minute, OnWrite: func(int) {},
 	}
 	budgets, long := memory.New(1<<20, budget.New(0)), strings.Repeat("x", 2*memory.FreeBytes)
-	q := New(&config, server, budgets.NewClient(), new(resp.Buffer))
+	q := New(&config, server, budgets.NewClient("test"), new(resp.Buffer))
 	var writer sync.WaitGroup
 	writer.Go(q.Serve)
 

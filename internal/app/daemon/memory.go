@@ -1,6 +1,11 @@
 package daemon
 
 import (
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/budget"
@@ -14,6 +19,19 @@ func newLargeMemory(memory int64) largeMemory { return largeMemory{budget.New(ma
 
 // LargeMemory implements budget.Owner.
 func (m largeMemory) LargeMemory() *budget.Pool { return m.pool }
+
+var memoryWaitDesc = prometheus.NewDesc("tercet_memory_wait_seconds",
+	"Longest current wait for the budget of large requests and replies, labelled with its largest holder.", []string{"holder"}, nil)
+
+// Describe implements prometheus.Collector.
+func (largeMemory) Describe(ch chan<- *prometheus.Desc) { ch <- memoryWaitDesc }
+
+// Collect implements prometheus.Collector. It omits short waits, because each holder is a new series.
+func (m largeMemory) Collect(ch chan<- prometheus.Metric) {
+	if waited, holder := m.pool.Contention(); waited >= 2*time.Second && holder != "" {
+		ch <- prometheus.MustNewConstMetric(memoryWaitDesc, prometheus.GaugeValue, waited.Seconds(), strings.ToValidUTF8(holder, "?"))
+	}
+}
 
 // httpBackend is the backend of the HTTP port.
 type httpBackend struct {

@@ -249,8 +249,8 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	n.onClose(func() { n.pusher.Close() })
 	scheduler := schedule.New(n.cells, n.log.Named("schedule"))
 	n.background(scheduler.Run)
-	n.registry.MustRegister(scheduler, backup.Metric(n.Raft))
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
+	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)
 	n.http, err = server.New(server.Options{
 		Backend: httpBackend{n.cells, n.large, credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells}},
 		Spool:   c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,

@@ -126,6 +126,7 @@ func checkQuorum(f *Facts, report report) string {
 }
 
 func checkNodes(f *Facts, report report) string {
+	checkMemory(f, report)
 	for _, n := range f.Nodes {
 		switch {
 		case n.Unreachable && n.Divergence != "":

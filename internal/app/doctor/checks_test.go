@@ -89,6 +89,7 @@ func TestDiagnose(t *testing.T) {
 		{from: "index 90000", to: "index 10", want: "warn lag", says: "n2 is 89990"},
 		{from: "5e10", to: "1.5e9", want: "warn disk", says: "n2 has 1.4 GiB"},
 		{from: "5e10", to: "9e8", want: "fail disk", says: "refused"},
+		{from: "5e10", to: "5e10\n" + `tercet_memory_wait_seconds{holder="Valkey client 10.0.0.7:4000"} 9`, want: "warn nodes", says: "9s for memory held by Valkey client 10.0.0.7:4000"},
 		{from: "995", to: "900", want: "warn fsync", says: "400ms"},
 		{from: "stalled 0", to: "stalled 1", want: "fail fsync", says: "n2"},
 		{from: "seconds 1800000000", to: "seconds 1800000002", want: "warn clock", says: "n2 is 1.999s ahead"},
