@@ -268,7 +268,7 @@ func TestQueue(t *testing.T) {
 		}
 		a.none("dep", "g", "Vqs-Deployment-Id", "b")
 		a.one("dep", "g", "0", "Vqs-Deployment-Id", "a")
-		for deployment, want := range map[string]string{"a": "2 4", "b": "", "": "free 2 4"} {
+		for deployment, want := range map[string]string{"a": "2 4", "b": "", "": "2 4 free"} {
 			headers := []string{"Vqs-Max-Messages", "10", "Vqs-Visibility-Timeout-Seconds", "0"}
 			if deployment != "" {
 				headers = append(headers, "Vqs-Deployment-Id", deployment)

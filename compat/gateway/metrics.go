@@ -4,7 +4,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/compat/internal/tuple"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -20,7 +22,7 @@ func newMetrics(r prometheus.Registerer, g *Gateway) (*metrics, error) {
 		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18),
 	}, []string{"op", "outcome"})}
 	m.lost = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "tercet_gateway_lost_total", Help: "Messages that this gateway removed from a group without an acknowledgement. The log names the group.",
+		Name: "tercet_gateway_lost_total", Help: "Messages that left a group without an acknowledgement, as found by this gateway. The log names the group.",
 	}, []string{"reason"})
 	for _, reason := range lossReasons {
 		m.lost.WithLabelValues(reason)
@@ -60,14 +62,20 @@ func (m *metrics) observe(op string, start time.Time, err error) {
 // lossReasons are those of a cluster that the scripts report.
 var lossReasons = []string{"expired", "max_deliveries", "dead_letter_expired", "removed", "dropped"}
 
-// recordLosses counts and logs lost messages, given the reason of each.
-func (g *Gateway) recordLosses(topic, group string, reasons []string) {
-	counts := make(map[string]int)
-	for _, reason := range reasons {
-		counts[reason]++
+// recordLosses counts and logs lost messages, given rows of a reason and a count.
+func (g *Gateway) recordLosses(topic, group string, rows []valkey.ValkeyMessage) error {
+	counts := make(map[string]int64)
+	for _, row := range rows {
+		var reason string
+		var n int64
+		if err := tuple.Of(row.ToArray()).Scan("a script", &reason, &n); err != nil {
+			return err
+		}
+		counts[reason] += n
 	}
 	for reason, n := range counts {
 		g.metrics.lost.WithLabelValues(reason).Add(float64(n))
 		g.log.Warn("messages were lost", "topic", topic, "group", group, "reason", reason, "count", n)
 	}
+	return nil
 }

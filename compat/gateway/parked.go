@@ -59,11 +59,9 @@ var parkReasons = map[string]struct {
 	"expired":       {engine.ParkExpired, "the retention was too short for another delivery"},
 }
 
-// parked lists, redrives or drops a group's dead letters with one script call. The paging cursors, c.From and next, are an index into the
-// sorted set of dead letters plus one, so that 0 can mean the first page (c.From) or no more pages (next).
+// parked lists, redrives or drops a group's dead letters with one script call. c.From and next are the script's cursors.
 func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deployment string) (count int64, next uint64, rows []engine.ParkedMessage, err error) {
-	rank, dry := max(c.From, 1)-1, boolArg(c.DryRun)
-	args := []string{operation, strconv.Itoa(c.Max), strconv.FormatUint(rank, 10), dry, c.Filter.Error, itoa(c.Filter.Since), itoa(c.Filter.Until), deployment}
+	args := []string{operation, strconv.Itoa(c.Max), strconv.FormatUint(c.From, 10), boolArg(c.DryRun), c.Filter.Error, itoa(c.Filter.Since), itoa(c.Filter.Until), deployment}
 	for _, id := range c.Filter.IDs {
 		if id.Kind == engine.KindDelayed {
 			args = append(args, "d"+strconv.FormatUint(id.Index, 10))
@@ -97,5 +95,11 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		}
 		return nil
 	})
+	switch count {
+	case -1:
+		return 0, 0, nil, errs.Of(errs.TopicNotFound)
+	case -2:
+		return 0, 0, nil, errs.Of(errs.GroupNotFound)
+	}
 	return count, next, rows, err
 }

@@ -22,7 +22,7 @@ type serverless struct {
 }
 
 func startServerless(t *testing.T) *serverless {
-	s := &serverless{Server: redistest.StartProgram(t, "valkey-server", strings.Fields("--rename-command TIME x1 --rename-command XSETID x2 --rename-command WAIT x3")...)}
+	s := &serverless{Server: redistest.StartProgram(t, "valkey-server", strings.Fields("--databases 64 --rename-command TIME x1 --rename-command XSETID x2 --rename-command WAIT x3")...)}
 	f := newFront(t, s.Addr(), func(_ net.Conn, args []string) []string {
 		if args[0] != "TIME" {
 			return args

@@ -118,6 +118,52 @@ var deliveryRules = []struct {
 		id b => duplicate of a
 		id b lease=0 => duplicate of a
 		receive max=10 => a#1`},
+	{"dead letters are in publish order", policy{1, true}, `
+		send a b c
+		receive max=10 => a#1 b#1 c#1
+		release c reason=no
+		pass 5
+		release b a reason=no
+		parked => a#1 released (no) b#1 released (no) c#1 released (no)`},
+	{"dead letters need their topic and group", policy{}, `
+		send a
+		get TOPIC/groups/other/parked => group_not_found
+		get other/groups/g/parked => topic_not_found`},
+	{"skipped messages keep their order across deployments", policy{}, `
+		send a deployment=y
+		send b deployment=x
+		send c
+		send d deployment=y
+		receive deployment=z
+		receive max=10 lease=0 => a#1 b#1 c#1 d#1
+		receive max=10 => a#1 b#1 c#1 d#1
+		release d for=10
+		release b for=20
+		release a for=30
+		pass 90
+		receive deployment=z
+		receive max=10 lease=0 => d#2 b#2 a#2 c#2
+		receive deployment=y => d#2
+		receive max=10 => b#2 a#2 c#2`},
+	{"a message trimmed before its delivery is lost", policy{}, `
+		send a b c d e f
+		receive => a#1
+		id c => c#1
+		ack a c
+		trim 2
+		receive => e#1
+		ack e
+		lost => removed=2
+		trim 0
+		lost => removed=3
+		receive
+		lost => removed=3`},
+	{"a delayed message that expires unseen is lost", policy{}, `
+		send a b delay=300 retention=600
+		pass 700
+		lost => expired=2
+		receive
+		lost => expired=2`},
 	{"a response holds 7 MiB", policy{}, `
 		send a b c d e f g h i bytes=1000000
 		receive max=10 => a#1 b#1 c#1 d#1 e#1 f#1 g#1
@@ -204,12 +250,30 @@ func TestSameAsCluster(t *testing.T) {
 	}
 }
 
+func TestNativeReadIsNoLoss(t *testing.T) {
+	testenv.Integration(t)
+	mock, registry := startServerless(t), prometheus.NewRegistry()
+	a := openServer(t, Options{Target: mock.target, Registerer: registry}, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
+	a.none("t", "g")
+	a.send("t", "a")
+	mock.Do("XREADGROUP", "GROUP", "g", "native", "NOACK", "STREAMS", "t", ">")
+	for want := range 2 {
+		mock.Do("XTRIM", "t", "MAXLEN", "0")
+		a.sweep("t")
+		if got := int(a.metric(`tercet_gateway_lost_total{reason="removed"}`)); got != want {
+			t.Errorf("%d lost, want %d", got, want)
+		}
+		a.send("t", "unread")
+	}
+}
+
 // queue is the group "g" of a topic, on a cluster or a gateway. Messages are named by their bodies.
 type queue struct {
 	*api
 	backend       server.Backend
 	topic         string
 	pass          func(time.Duration)
+	trim          func(length uint64)
 	lost          func() map[string]uint64
 	ids, receipts map[string]string
 }
@@ -237,6 +301,9 @@ func clusterBackend(t *testing.T) backend {
 			q.propose(&engine.Advance{By: d})
 			q.propose(&engine.Advance{By: time.Millisecond}) // Delayed messages become visible with the next log entry.
 		}
+		q.trim = func(length uint64) {
+			q.propose(&engine.StreamTrim{Key: topic, Trim: engine.Trim{By: engine.TrimMaxLen, MaxLen: length}})
+		}
 		q.lost = func() map[string]uint64 {
 			var g wire.Group
 			q.admin("GET", "", "", &g)
@@ -256,6 +323,9 @@ func gatewayBackend(t *testing.T) backend {
 		a := openServer(t, o, server.Options{Registerer: registry, Gatherer: registry}, server.ContactOptions{})
 		mock.Do("-n", strconv.Itoa(mock.databases), "SET", tasksKey, "no set, so that only the test sweeps")
 		q := newQueue(a, a.g, topic)
+		q.trim = func(length uint64) {
+			mock.Do("-n", strconv.Itoa(o.Target.Database), "XTRIM", topic, "MAXLEN", fmt.Sprint(length))
+		}
 		q.pass = func(d time.Duration) {
 			mock.ahead.Add(int64(d))
 			if err := a.g.syncClock(t.Context()); err != nil {
@@ -355,12 +425,19 @@ func (q *queue) act(verb, m string, options map[string]string, headers []string)
 		q.admin("POST", "/parked/"+verb, `{"messageIds":["`+q.ids[m]+`"]}`, &changed)
 		return []string{fmt.Sprint(changed.Count)}
 	case "parked":
-		var page wire.Parked
-		q.admin("GET", "/parked", "", &page)
-		for _, p := range page.Messages {
-			results = append(results, fmt.Sprintf("%s#%d %s (%s)", p.Body, p.Deliveries, p.Reason, p.LastError))
+		for from, more := uint64(0), true; more; more = from != 0 {
+			var page wire.Parked
+			q.admin("GET", fmt.Sprint("/parked?limit=2&from=", from), "", &page)
+			for _, p := range page.Messages {
+				results = append(results, fmt.Sprintf("%s#%d %s (%s)", p.Body, p.Deliveries, p.Reason, p.LastError))
+			}
+			from = page.Next
 		}
-		slices.Sort(results)
+	case "get":
+		return q.failure(q.call("GET", "/v1/topics/"+strings.Replace(m, "TOPIC", q.topic, 1), ""))
+	case "trim":
+		length, _ := strconv.ParseUint(m, 10, 64)
+		q.trim(length)
 	case "lost":
 		for reason, n := range q.lost() {
 			if n > 0 {

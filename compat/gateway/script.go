@@ -31,7 +31,7 @@ func topicLua(name string) string { return lua("clock", "common", name) }
 
 // groupLua returns a script for evalGroup.
 func groupLua(name string) string {
-	return topicLua("group") + "local result = (function()\n" + lua(name) + "end)()\nreturn result.err and result or { result, lost }"
+	return topicLua("group") + lua("audit") + "local result = (function()\n" + lua(name) + "end)()\nreturn result.err and result or { result, lost }"
 }
 
 // The Lua scripts. Except for the secret and task scripts, each uses the keys of one topic, which share a hash slot.
@@ -61,12 +61,11 @@ var (
 func (g *Gateway) evalGroup(ctx context.Context, c valkey.Client, script *valkey.Lua, topic, group string, args []string) valkey.ValkeyResult {
 	args = append(slices.Clip(args), group, strconv.Itoa(g.o.MaxDeliveries), boolArg(g.o.Park), g.clock.arg())
 	parts, err := script.Exec(ctx, c, keysOf(topic, group), args).ToArray()
-	var lost []string
+	var lost []valkey.ValkeyMessage
 	if err := tuple.Of(parts, err).Scan("a script", nil, &lost); err != nil {
 		return valkey.NewErrorResult(err)
 	}
-	g.recordLosses(topic, group, lost)
-	return valkey.NewResult(parts[0], nil)
+	return valkey.NewResult(parts[0], g.recordLosses(topic, group, lost))
 }
 
 func boolArg(b bool) string {
@@ -94,6 +93,6 @@ func keysOf(topic, group string) []string {
 	g := base + "group:" + group + ":"
 	return []string{
 		topic, base + "delayed", base + "staged", base + "placed",
-		g + "leases", g + "next", g + "held", g + "aside", g + "parked", g + "why", g + "late",
+		g + "leases", g + "next", g + "held", g + "aside", g + "parked", g + "why", g + "late", g + "late-order", g + "parked-order",
 	}
 }

@@ -255,8 +255,8 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 			result := scriptSweep.Exec(ctx, c, sweepKeys(k.topic), append(args, g.clock.arg()))
 			return tuple.Of(result.ToArray()).Scan("the sweep script", &cursor, &left, &messages, &groups)
 		})
-		if err != nil || cursor == "" {
-			return time.Duration(left) * time.Millisecond, err
+		if err != nil {
+			return 0, err
 		}
 		expired := make([]expiredEntry, len(messages))
 		for i, row := range messages {
@@ -271,6 +271,9 @@ func (g *Gateway) sweep(ctx context.Context, k task) (time.Duration, error) {
 				if err := g.forget(ctx, k.topic, group, expired, final); err != nil {
 					return 0, err
 				}
+			}
+			if cursor == "" { // nothing has expired, so that pass only audited the groups
+				return time.Duration(left) * time.Millisecond, nil
 			}
 		}
 		args = append(head[:2:2], cursor)

@@ -1,5 +1,6 @@
 -- Shared by all scripts of a topic. Keys, in this order:
---   1 stream, 2 delayed, 3 staged, 4 placed, 5 leases, 6 next, 7 held, 8 aside, 9 parked, 10 why, 11 late
+--   1 stream, 2 delayed, 3 staged, 4 placed, 5 leases, 6 next, 7 held, 8 aside, 9 parked, 10 why, 11 late,
+--   12 late-order, 13 parked-order
 -- All of them hash to the stream's slot. DESIGN.md describes their contents.
 local stream, delayed, staged, placed = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 
@@ -38,13 +39,33 @@ local function stagedFields(n)
   return packed and cmsgpack.unpack(packed)
 end
 
--- mature moves up to most due delayed messages into the stream.
+-- increase adds to a counter in placed. HINCRBY is not among the required commands.
+local function increase(name, n) redis.call('HSET', placed, name, number((redis.call('HGET', placed, name) or 0) + n)) end
+
+-- groups returns the rows of XINFO GROUPS, and whether the stream exists.
+local function groups()
+  local rows = redis.pcall('XINFO', 'GROUPS', stream)
+  return rows.err and {} or rows, not rows.err
+end
+
+-- existed reports whether a group was created before a time.
+local function existed(group, at) return at > tonumber(redis.call('HGET', placed, 'created:' .. group) or 0) end
+
+-- mature moves up to most due delayed messages into the stream, and returns their number. It leaves
+-- a count of the expired ones for each group's audit.
 local function mature(most)
   local due = redis.call('ZRANGE', delayed, '-inf', now, 'BYSCORE', 'LIMIT', 0, most)
   for _, n in ipairs(due) do
     local pairs = stagedFields(n)
-    if pairs and not ended(expiry(pairs)) then redis.call('HSET', placed, n, redis.call('XADD', stream, '*', unpack(pairs))) end
+    if pairs and ended(expiry(pairs)) then
+      for _, g in ipairs((groups())) do
+        if existed(field(g, 'name'), expiry(pairs)) then increase('expired:' .. field(g, 'name'), 1) end
+      end
+    elseif pairs then
+      redis.call('HSET', placed, n, redis.call('XADD', stream, '*', unpack(pairs)))
+    end
     redis.call('HDEL', staged, n)
     redis.call('ZREM', delayed, n)
   end
+  return #due
 end

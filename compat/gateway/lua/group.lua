@@ -4,9 +4,11 @@ local park = table.remove(ARGV) == '1'
 local deliveries = tonumber((table.remove(ARGV)))
 local group = table.remove(ARGV)
 local leases, nexts, held, aside, parked, why, late = KEYS[5], KEYS[6], KEYS[7], KEYS[8], KEYS[9], KEYS[10], KEYS[11]
+local lateOrder, parkedOrder = KEYS[12], KEYS[13]
 
--- lost has the reason of each loss, and is returned with the script's result.
+-- lost has a {reason, count} for each loss, and is returned with the script's result.
 local lost = {}
+local function report(reason, n) lost[#lost + 1] = { reason, n } end
 
 -- A value in held is "count granted expires ahead base deployment". base is the count at the last
 -- redrive. ahead is 1 for a message received by ID ahead of the group's position, and 2 once that
@@ -85,9 +87,7 @@ end
 
 -- position returns the id of the last message the group has passed, nil without the group.
 local function position()
-  local groups = redis.pcall('XINFO', 'GROUPS', stream)
-  if groups.err then return nil end
-  for _, g in ipairs(groups) do
+  for _, g in ipairs((groups())) do
     if field(g, 'name') == group then return field(g, 'last-delivered-id') end
   end
   return nil
@@ -97,7 +97,12 @@ end
 local function create(start)
   local made = redis.pcall('XGROUP', 'CREATE', stream, group, start, 'MKSTREAM')
   if made.err and not string.find(made.err, 'BUSYGROUP', 1, true) then return made end
-  if not made.err then redis.call('HSET', placed, 'created:' .. group, number(now)) end
+  if made.err then return nil end
+  redis.call('HSET', placed, 'created:' .. group, number(now))
+  local info = redis.pcall('XINFO', 'STREAM', stream)
+  if info.err then return nil end
+  local tally = field(info, 'entries-added') - (start == '$' and 0 or field(info, 'length'))
+  redis.call('HSET', placed, 'tally:' .. group, number(tally), 'position:' .. group, position())
   return nil
 end
 
@@ -117,6 +122,56 @@ local function named(id) return tonumber(string.match(id, '-(%d+)$')) < 2 ^ 32 e
 local function unpadded(id)
   local ms, seq = string.match(id, '^0*(%d+)-0*(%d+)$')
   return ms .. '-' .. seq
+end
+
+-- skipped iterates over a deployment's members of aside, late or late-order, and yields the ID,
+-- deployment and member. For "" it merges up to 1000 deployments.
+local function skipped(set, deployment)
+  local function first(from, own)
+    local member = redis.call('ZRANGE', set, from, own and '(' .. own .. '\2' or '+', 'BYLEX', 'LIMIT', 0, 1)[1]
+    if not member then return nil end
+    local name, key = string.match(member, '^(.*)\1(.*)$')
+    return { member = member, own = name, key = key }
+  end
+  local heads, head = {}, first('[' .. deployment .. '\1', deployment ~= '' and deployment)
+  while head and #heads < 1000 do
+    heads[#heads + 1] = head
+    head = deployment == '' and first('[' .. head.own .. '\2')
+  end
+  return function()
+    if #heads == 0 then return nil end
+    local least = 1
+    for i = 2, #heads do
+      if heads[i].key < heads[least].key then least = i end
+    end
+    local taken = table.remove(heads, least)
+    heads[#heads + 1] = first('(' .. taken.member, taken.own)
+    return unpadded(string.match(taken.key, '%S+$')), taken.own, taken.member
+  end
+end
+
+-- removeLate removes a retry from late and its index.
+local function removeLate(id, deployment)
+  redis.call('ZREM', late, apart(deployment, id))
+  local member = redis.call('HGET', why, 'late:' .. id)
+  if not member then return end
+  redis.call('ZREM', lateOrder, member)
+  redis.call('HDEL', why, 'late:' .. id)
+end
+
+-- addLate moves a due retry from next to late.
+local function addLate(id, deployment)
+  removeLate(id, deployment)
+  local member = deployment .. '\1' .. string.format('%016.0f ', redis.call('ZSCORE', nexts, id)) .. padded(id)
+  redis.call('ZREM', nexts, id)
+  redis.call('ZADD', late, 0, apart(deployment, id))
+  redis.call('ZADD', lateOrder, 0, member)
+  redis.call('HSET', why, 'late:' .. id, member)
+end
+
+local function unpark(id)
+  redis.call('ZREM', parked, id)
+  redis.call('ZREM', parkedOrder, padded(id))
 end
 
 -- dueRetries returns up to most IDs by due time. The set sorts equal times by text, with 1-10
@@ -139,9 +194,9 @@ end
 
 -- lose finishes a message without an acknowledgement.
 local function lose(id, h, reason)
-  lost[#lost + 1] = reason
-  redis.call('ZREM', parked, id)
-  redis.call('ZREM', late, apart(h.deployment, id))
+  report(reason, 1)
+  unpark(id)
+  removeLate(id, h.deployment)
   finish(id, h)
 end
 
@@ -155,15 +210,16 @@ end
 -- missed passes an entry that expired undelivered. That is a loss if the group existed by then.
 local function missed(id, expires)
   redis.call('XACK', stream, group, id)
-  if expires > tonumber(redis.call('HGET', placed, 'created:' .. group) or 0) then lost[#lost + 1] = 'expired' end
+  if existed(group, expires) then report('expired', 1) end
 end
 
 -- parkAt makes a message a dead letter as of a time.
 local function parkAt(id, h, at)
   redis.call('ZADD', parked, at, id)
+  redis.call('ZADD', parkedOrder, 0, padded(id))
   redis.call('ZREM', nexts, id)
   redis.call('ZREM', leases, id)
-  redis.call('ZREM', late, apart(h.deployment, id))
+  removeLate(id, h.deployment)
 end
 
 -- giveUp parks or loses a message that reached the delivery limit at a time.

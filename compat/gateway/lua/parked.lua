@@ -1,17 +1,19 @@
--- Lists, redrives or drops a group's dead letters, in the order in which they were parked.
--- ARGV: operation (list, redrive, drop), max, rank to begin at, dry run (1), part of the reason, since, until (ms, 0: no bound),
+-- Lists, redrives or drops a group's dead letters, in stream order.
+-- ARGV: operation (list, redrive, drop), max, cursor (0 at first), dry run (1), part of the reason, since, until (ms, 0: no bound),
 --       deployment, then the selected IDs (none: all), each prefixed by its kind (p or d)
--- Result: {count, rank to continue at or 0, rows}; a row is {id, deliveries, last delivery time,
+-- Result: {count, cursor or 0 at the end, rows}; a row is {id, deliveries, last delivery time,
 -- time of parking, fields, last error, reason}. The scan is bounded, so it may
--- stop with fewer than max.
-local operation, max, rank = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
+-- stop with fewer than max. The count is -1 without the topic, and -2 without the group.
+local operation, max, cursor = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
 local dry, part, since, till, deployment = ARGV[4] == '1', ARGV[5], tonumber(ARGV[6]), tonumber(ARGV[7]), ARGV[8]
+local function length(set) return redis.call('ZCOUNT', set, '-inf', '+inf') end
+if not position() then return { (select(2, groups()) or length(delayed) > 0) and -2 or -1, 0, {} } end
 -- Park messages that have expired or whose last lease has, even if no receive has run since.
 local function review(id)
   local h = load(id)
   if h then retire(id, h) end
 end
-if (park or deliveries > 0) and rank == 0 then
+if (park or deliveries > 0) and cursor == 0 then
   for _, set in ipairs({ leases, nexts }) do
     for _, id in ipairs(redis.call('ZRANGE', set, 0, 999)) do review(id) end
   end
@@ -24,9 +26,9 @@ local count, rows, looked, size = 0, {}, 0, 0
 local function work(id, at)
   looked = looked + 1
   local h = load(id)
-  if h then retire(id, h) end
-  if not h or h.ahead == 2 then
-    redis.call('ZREM', parked, id)
+  if h and at then retire(id, h) end
+  if not (h and at) or h.ahead == 2 then
+    unpark(id)
     return false
   end
   local failure, reason = redis.call('HGET', why, id) or '', 'released'
@@ -54,7 +56,7 @@ local function work(id, at)
     return true
   end
   if operation == 'redrive' then
-    redis.call('ZREM', parked, id)
+    unpark(id)
     if failure == '' then redis.call('HDEL', why, id) end
     h.base = h.count
     save(id, h)
@@ -74,10 +76,40 @@ if ARGV[9] then
   end
   return { count, 0, rows }
 end
-while count < max and looked < 1000 and size < 2 ^ 20 do
-  local first = redis.call('ZRANGE', parked, rank, rank, 'WITHSCORES')
-  if not first[1] then return { count, 0, rows } end
-  if work(first[1], tonumber(first[2])) then rank = rank + 1 end
+
+-- Gateways up to 0.4.0 do not update the index. Repair it, 1000 ranks per call.
+local repair = redis.call('HGET', placed, 'repair:' .. group)
+if repair or length(parked) ~= length(parkedOrder) then
+  local from = tonumber(repair or 0)
+  local ids, members = redis.call('ZRANGE', parked, from, from + 999), redis.call('ZRANGE', parkedOrder, from, from + 999)
+  for _, id in ipairs(ids) do redis.call('ZADD', parkedOrder, 0, padded(id)) end
+  for _, member in ipairs(members) do
+    if not redis.call('ZSCORE', parked, unpadded(member)) then redis.call('ZREM', parkedOrder, member) end
+  end
+  if #ids + #members > 0 then redis.call('HSET', placed, 'repair:' .. group, from + 1000) else redis.call('HDEL', placed, 'repair:' .. group) end
+  return { 0, math.max(cursor, 1), rows }
 end
--- The cursor is the rank plus one, because 0 means the end.
-return { count, redis.call('ZRANGE', parked, rank, rank)[1] and rank + 1 or 0, rows }
+
+-- A cursor is an entry ID, as ms * 2048 + sequence, so that a redrive does not revisit a message that
+-- is parked again. If that is not between 2^32 and 2^53, the cursor is the rank plus one.
+local rank = math.max(cursor - 1, 0)
+if cursor >= 2 ^ 32 then
+  -- Binary search: ZLEXCOUNT is not among the required commands.
+  local from, high = padded(number(math.floor(cursor / 2048)) .. '-' .. number(cursor % 2048)), length(parkedOrder)
+  rank = 0
+  while rank < high do
+    local middle = math.floor((rank + high) / 2)
+    if redis.call('ZRANGE', parkedOrder, middle, middle)[1] < from then rank = middle + 1 else high = middle end
+  end
+end
+while true do
+  local member = redis.call('ZRANGE', parkedOrder, rank, rank)[1]
+  if not member then return { count, 0, rows } end
+  local id = unpadded(member)
+  if count >= max or looked >= 1000 or size >= 2 ^ 20 then
+    local ms, seq = string.match(id, '^(%d+)-(%d+)$')
+    cursor = ms * 2048 + seq
+    return { count, number(tonumber(seq) < 2048 and cursor >= 2 ^ 32 and cursor < 2 ^ 53 and cursor or rank + 1), rows }
+  end
+  if work(id, tonumber(redis.call('ZSCORE', parked, id))) then rank = rank + 1 end
+end

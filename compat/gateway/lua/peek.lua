@@ -2,7 +2,7 @@
 -- ARGV: max, deployment, the cursor from the previous call ("" at first)
 -- Result: {messages, cursor or "" at the end}
 local max, deployment, place = tonumber(ARGV[1]), ARGV[2], ARGV[3]
-local out = {}
+local out, seen = {}, {}
 
 -- show adds a message, unless it has expired, has reached the delivery limit, or is for another
 -- deployment.
@@ -17,12 +17,12 @@ end
 -- passed adds the messages in set, which receives for other deployments skipped.
 local function passed(set)
   if #out == max then return end
-  local from, to = '-', '+'
-  if deployment ~= '' then from, to = '[' .. deployment .. '\1', '(' .. deployment .. '\2' end
-  for _, member in ipairs(redis.call('ZRANGE', set, from, to, 'BYLEX', 'LIMIT', 0, max + 100)) do
-    if #out == max then return end
-    local id = unpadded(string.match(member, '\1(.*)$'))
-    local entry = redis.call('XRANGE', stream, id, id)[1]
+  local looked = 0
+  for id, own in skipped(set, deployment) do
+    if #out == max or looked == max + 100 then return end
+    local waits = not seen[id] and (set == aside or redis.call('ZSCORE', late, apart(own, id)))
+    local entry = waits and redis.call('XRANGE', stream, id, id)[1]
+    looked, seen[id] = looked + 1, true
     if entry then show(id, entry[2], load(id)) end
   end
 end
@@ -47,6 +47,7 @@ for _, n in ipairs(redis.call('ZRANGE', delayed, '-inf', now, 'BYSCORE', 'LIMIT'
   local pairs = stagedFields(n)
   if pairs then show('0-0', pairs, nil) end
 end
+passed(lateOrder)
 passed(late)
 for _, id in ipairs(#out < max and dueRetries(1000) or {}) do
   local h = load(id)

@@ -3,7 +3,7 @@
 -- ARGV: for each message: index of its key in KEYS or 0, retention in ms, delay in ms, and its
 -- fields as one packed list, because ElastiCache Serverless accepts fewer than 4000 arguments.
 -- Result: for each message {kind, id[, original]}; kinds: p plain, d delayed, x duplicate.
-local index = KEYS[12]
+local index = KEYS[14]
 
 -- original returns the message that was published under an idempotency key, unless the key has expired. A key that is not in the index
 -- was written by an older gateway and has a TTL.

@@ -7,6 +7,7 @@ local concurrency, start, deployment = tonumber(ARGV[4]), ARGV[5], ARGV[6]
 local small = max <= 10
 local bytes = (small and 7 or 4) * 2 ^ 20
 mature(100)
+audit(1000)
 local room, limited = max, 0
 if concurrency > 0 then
   local free = concurrency - redis.call('ZCOUNT', leases, '(' .. number(now), '+inf')
@@ -57,17 +58,13 @@ end
 
 -- passed leases the messages in set, which earlier receives skipped.
 local function passed(set, lease)
-  local from, to, looked = '-', '+', 0
-  if deployment ~= '' then from, to = '[' .. deployment .. '\1', '(' .. deployment .. '\2' end
-  while #out < room and looked < 1000 do
-    local members = redis.call('ZRANGE', set, from, to, 'BYLEX', 'LIMIT', 0, room - #out)
-    if #members == 0 then break end
-    looked = looked + #members
-    for _, member in ipairs(members) do
-      local own, id = string.match(member, '^(.*)\1(.*)$')
-      if not lease(unpadded(id), own) then break end
-      redis.call('ZREM', set, member)
-    end
+  if #out >= room then return end
+  local looked = 0
+  for id, own, member in skipped(set, deployment) do
+    if not lease(id, own) then break end
+    redis.call('ZREM', set, member)
+    looked = looked + 1
+    if #out >= room or looked >= 1000 then break end
   end
   more = more or looked >= 1000
   granted()
@@ -98,13 +95,14 @@ while #out < room and looked < 1000 and size < 2 ^ 20 do
   if not got or #got == 0 then break end
   local ids = {}
   for i, entry in ipairs(got[1][2]) do ids[i] = entry[1] end
-  local known = redis.call('HMGET', held, unpack(ids))
+  local known, first = redis.call('HMGET', held, unpack(ids)), 0
   for i, entry in ipairs(got[1][2]) do
     local id, pairs = entry[1], entry[2]
     looked = looked + 1
     local expires = expiry(pairs)
     local own = field(pairs, 'tercet-deployment') or ''
     local h = read(known[i])
+    if not h then first = first + 1 end
     if h and h.ahead == 2 then
       forget(id) -- already acknowledged by ID
     elseif h then
@@ -117,15 +115,20 @@ while #out < room and looked < 1000 and size < 2 ^ 20 do
       if named(id) then redis.call('ZADD', aside, 0, apart(own, id)) end
     end
   end
+  advance(first, ids[#ids])
 end
 
 granted()
 more = more or looked >= 1000 or size >= 2 ^ 20
 
-passed(late, function(id)
-  local h = load(id)
-  return not h or retire(id, h) or again(id, h)
-end)
+local function retry(id, own)
+  local h = redis.call('ZSCORE', late, apart(own, id)) and load(id)
+  if h and not retire(id, h) and not again(id, h) then return false end
+  removeLate(id, own)
+  return true
+end
+passed(lateOrder, retry)
+passed(late, retry) -- gateways up to 0.4.0 do not update the index
 
 -- Retries for other deployments move to late, so that no receive has to skip them again.
 looked = 0
@@ -141,8 +144,7 @@ while #out < room and looked < 1000 do
       if deployment == '' or h.deployment == deployment then
         if not again(id, h) then break end
       else
-        redis.call('ZREM', nexts, id)
-        redis.call('ZADD', late, 0, apart(h.deployment, id))
+        addLate(id, h.deployment)
       end
     end
   end

@@ -48,9 +48,10 @@ if concurrency > 0 then
   if busy >= concurrency then return { 'limited', number(busy) } end
 end
 if h then
-  redis.call('ZREM', late, apart(own, id))
+  removeLate(id, own)
 else
   h = { count = 0, granted = 0, expires = expires, ahead = before(at, id) and 1 or 0, base = 0, deployment = own }
+  advance(h.ahead)
   if waiting then redis.call('ZREM', aside, apart(own, id)) end
 end
 redis.call('XCLAIM', stream, group, consumer, 0, id, 'RETRYCOUNT', number(h.count + 1), 'FORCE', 'JUSTID')

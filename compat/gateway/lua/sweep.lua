@@ -1,13 +1,13 @@
 -- Deletes the messages that the previous call listed, then scans on through the entries that have
 -- reached an age, and lists the expired ones. One that a group keeps is listed again every hour.
--- KEYS[12]: kept
+-- KEYS[14]: kept
 -- ARGV: age in ms, maximum entries to scan, cursor ("" at first), then for each listed message:
 -- id, and "keep" or its number or ""
 -- Result: {cursor or "" if nothing was scanned, ms until the next entry reaches the age or -1,
 -- messages, groups}; a message is {id, number, deployment, expiry}
 local age, most, place = tonumber(ARGV[1]), tonumber(ARGV[2]), ARGV[3]
 local mark = 'swept:' .. ARGV[1]
-local kept, recheck = KEYS[12], 3600 * 1000
+local kept, recheck = KEYS[14], 3600 * 1000
 if place == '' then
   place = redis.call('HGET', placed, mark) or '0-0'
 else
@@ -22,7 +22,7 @@ else
   end
   redis.call('HSET', placed, mark, place)
 end
-local found, looked, size = {}, 0, 0
+local found, looked, size = {}, mature(most), 0
 local function list(id, pairs)
   found[#found + 1] = { id, field(pairs, 'tercet-id') or '', field(pairs, 'tercet-deployment') or '', number(expiry(pairs)) }
 end
@@ -42,13 +42,13 @@ while looked < most and size < 2 ^ 20 do
     if ended(expires) then list(place, entry[2]) end
   end
 end
-local groups = {}
-if #found > 0 then
-  for i, g in ipairs(redis.call('XINFO', 'GROUPS', stream)) do groups[i] = field(g, 'name') end
+local names = {}
+if #found > 0 or looked == 0 then
+  for i, g in ipairs((groups())) do names[i] = field(g, 'name') end
 end
 local left = -1
 local first = redis.call('XRANGE', stream, '(' .. place, '+', 'COUNT', 1)[1]
 if first then left = math.max(string.match(first[1], '^%d+') + age - now, 0) end
 local due = redis.call('ZRANGE', kept, 0, 0, 'WITHSCORES')[2]
 if due and (left < 0 or due - now < left) then left = math.max(due - now, 0) end
-return { looked > 0 and place or '', left, found, groups }
+return { looked > 0 and place or '', left, found, names }
