@@ -19,4 +19,6 @@ type Finding struct {
 	Fix     string `json:"fix,omitempty"`
 	// Cell is set if the check examined one cell of several.
 	Cell *int `json:"cell,omitempty"`
+	// Topic, if set, is the only topic or pattern that the finding concerns.
+	Topic string `json:"-"`
 }

@@ -35,7 +35,7 @@ type site struct {
 	handler http.Handler
 }
 
-var testScopes = map[string]string{"root": "admin,publish,receive", "monitor": "monitor", "shop": "receive:orders*", "sender": "publish", "support": "admin receive:orders*"}
+var testScopes = map[string]string{"root": "admin,publish,receive", "monitor": "monitor", "team": "monitor:orders*", "shop": "receive:orders*", "sender": "publish", "support": "admin receive:orders*"}
 
 func secretOf(token string) string { return token + "-0123456789abcdefghij" }
 
@@ -127,8 +127,8 @@ func TestAPI(t *testing.T) {
 
 	t.Run("scopes", func(t *testing.T) {
 		for path, allowed := range map[string]string{
-			"status": "root monitor shop sender support", "overview": "root monitor shop support", "topics": "root monitor shop support", "groups": "root monitor shop support",
-			"history": "root monitor shop support", "history?topic=secrets": "root monitor support", "topics/orders": "root monitor shop support", "topics/secrets": "root monitor support",
+			"status": "root monitor team shop sender support", "overview": "root monitor team shop support", "topics": "root monitor team shop support", "groups": "root monitor team shop support",
+			"history": "root monitor team shop support", "history?topic=secrets": "root monitor support", "topics/orders": "root monitor team shop support", "topics/secrets": "root monitor support",
 			strings.TrimPrefix(bodyPath, "/v1/console/"): "root shop support", "cluster": "root monitor support", "valkey/activity": "root monitor support", "valkey/keys": "root support",
 		} {
 			if w := s.do("", "GET", "/v1/console/"+path, ""); w.Code != http.StatusUnauthorized {
@@ -139,7 +139,7 @@ func TestAPI(t *testing.T) {
 				if strings.Contains(allowed, token) {
 					want = http.StatusOK
 				}
-				if w.Code != want || token == "shop" && want == http.StatusOK && strings.Contains(w.Body.String(), "secrets") {
+				if w.Code != want || (token == "shop" || token == "team") && want == http.StatusOK && strings.Contains(w.Body.String(), "secrets") {
 					t.Errorf("%s as %s: %d %s", path, token, w.Code, w.Body)
 				}
 			}
@@ -243,7 +243,7 @@ func TestAPI(t *testing.T) {
 		nodes[0].Close()
 		nodes[2].Close()
 		harness.Until(t, time.Minute, "the status to name the problem", func() error {
-			if status := call[statusResponse](second, "root", "GET", "/v1/console/status", ""); status.Serving || status.Health.Level != levelCritical {
+			if status := call[statusResponse](second, "root", "GET", "/v1/console/status", ""); status.Serving || !strings.HasPrefix(status.Health.Summary, "No quorum") {
 				return io.ErrNoProgress
 			}
 			return nil

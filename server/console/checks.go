@@ -1,12 +1,16 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"tercet.dev/tercet/internal/finding"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/auth"
 )
 
 const (
@@ -17,6 +21,35 @@ const (
 	// checksOverdue is how long after that pause a request still gets the old findings while new ones are made.
 	checksOverdue = 15 * time.Second
 )
+
+// findings returns the results of the checks that p may see, worst first, or false while there are none for the present leader, members
+// and cells.
+func (c *Console) findings(p *auth.Principal) ([]finding.Finding, bool) {
+	const access = server.Admin | server.Monitor
+	if !p.AllowsSome(access) {
+		return nil, true
+	}
+	status := c.node.Status()
+	topology := fmt.Sprint(status.Leader, status.Health, status.InSync, cellsStatusOf(c.outline()))
+	for _, n := range status.Nodes {
+		topology += fmt.Sprint(n.ID, n.Unreachable)
+	}
+	all, known := c.checks.latest(topology)
+	return slices.DeleteFunc(slices.Clone(all), func(f finding.Finding) bool { return !p.AllowsPattern(access, f.Topic) }), known
+}
+
+// withFindings replaces h by the worst finding, unless h is more serious.
+func (h health) withFindings(findings []finding.Finding, known bool) health {
+	switch worst := cmp.Or(findings...); {
+	case worst.Status == finding.Failure:
+		return health{levelCritical, worst.Message, worst.Fix}
+	case worst.Status == finding.Warning && h.Level != levelCritical:
+		return health{levelWarning, worst.Message, worst.Fix}
+	case !known && h.Level == levelOK:
+		h.Detail = "The other checks are running."
+	}
+	return h
+}
 
 // checks runs the health checks in the background while somebody asks for them. All requests share one run.
 type checks struct {

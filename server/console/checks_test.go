@@ -52,3 +52,30 @@ func TestFindingsNeedTheMonitorScope(t *testing.T) {
 		}
 	}
 }
+
+func TestHealthOfATopicScopedToken(t *testing.T) {
+	node := servertest.Nodes(t, 1)[0]
+	for topic, want := range map[string]string{"": levelOK, "secrets": levelOK, "o*": levelOK, "orders": levelCritical} {
+		s := newSite(t, node)
+		s.console.checks.diagnose = func(context.Context) ([]finding.Finding, error) {
+			return []finding.Finding{{Status: finding.Failure, Message: "down", Topic: topic}}, nil
+		}
+		testenv.Eventually(t, "the finding", func() bool { return s.health("monitor").Summary == "down" })
+		total := call[overview](s, "team", "GET", "/v1/console/overview", "").FindingsTotal
+		if got := s.health("team"); got.Level != want || (total == 0) != (want == levelOK) || s.health("shop").Level != levelOK {
+			t.Errorf("a finding about %q: %+v, %d findings", topic, got, total)
+		}
+	}
+}
+
+func TestFailingSchedulesWithoutDiagnose(t *testing.T) {
+	s := newSite(t, servertest.Nodes(t, 1)[0])
+	s.console.failingSchedules = func(context.Context) (map[string]int, error) { return map[string]int{"orders": 1, "secrets": 2}, nil }
+	for token, want := range map[string]string{"monitor": "3 schedules", "team": "1 schedule", "shop": "healthy."} {
+		testenv.Eventually(t, want, func() bool { return strings.Contains(s.health(token).Summary, want) })
+	}
+}
+
+func (s *site) health(token string) health {
+	return call[statusResponse](s, token, "GET", "/v1/console/status", "").Health
+}

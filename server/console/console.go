@@ -34,11 +34,9 @@ type Options struct {
 	Kill func()
 	// Cells reads topics in all cells. If it is nil, the console shows those of Node's cluster.
 	Cells installation
-	// Diagnose runs the health checks. If it is nil, the console shows only whether Node is ready.
+	// Diagnose, if set, runs the checks of tercet doctor.
 	Diagnose func(context.Context) ([]finding.Finding, error)
-	// FailingSchedules is ignored.
-	//
-	// Deprecated: Diagnose reports failing schedules.
+	// FailingSchedules, if set, counts the failing schedules by topic.
 	FailingSchedules func(context.Context) (map[string]int, error)
 }
 
@@ -56,6 +54,8 @@ type Console struct {
 	kill    func()
 	valkey  atomic.Pointer[Valkey]
 	started time.Time
+
+	failingSchedules func(context.Context) (map[string]int, error)
 
 	checks    checks
 	tracker   tracker
@@ -75,7 +75,7 @@ func New(o Options) *Console {
 		o.Logger = hclog.NewNullLogger()
 	}
 	c := &Console{node: o.Node, topics: o.Node, cells: o.Cells, log: o.Logger, kill: o.Kill, started: time.Now()}
-	c.checks.diagnose = o.Diagnose
+	c.checks.diagnose, c.failingSchedules = o.Diagnose, o.FailingSchedules
 	if o.Cells != nil {
 		c.topics = o.Cells
 	}

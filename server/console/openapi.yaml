@@ -3,7 +3,7 @@ paths:
     get:
       tags: [console]
       operationId: consoleStatus
-      summary: The worst finding of the health checks, and what the token may do. Any scope.
+      summary: The cluster's health in one sentence, and what the token may do. Any scope.
       responses: &responses
         "200":
           description: >-

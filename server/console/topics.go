@@ -214,7 +214,7 @@ type overview struct {
 	// Attention lists groups that are stalled, falling behind, paused with a backlog or have dead letters.
 	Attention list `json:"attention"`
 	Busiest   list `json:"busiest"`
-	// Findings are the worst of FindingsTotal. They name nodes and any topic, so they need a scope for the whole cluster.
+	// Findings are the worst of FindingsTotal.
 	Findings      []finding.Finding `json:"findings,omitempty"`
 	FindingsTotal int               `json:"findingsTotal"`
 }
@@ -230,10 +230,8 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 		return nil, err
 	}
 	out := overview{Totals: figures{State: stateNoGroups}}
-	if call.Principal().Allows(server.Admin|server.Monitor, "") {
-		all, _ := c.findings()
-		out.Findings, out.FindingsTotal = all[:min(len(all), overviewFindings)], len(all)
-	}
+	all, _ := c.findings(call.Principal())
+	out.Findings, out.FindingsTotal = all[:min(len(all), overviewFindings)], len(all)
 	var attention, busy, idle []entry
 	for t := range s.visible(call.Principal()) {
 		out.Totals.addTopic(&t.figures)
@@ -245,7 +243,7 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 			idle = append(idle, entry{topic: t})
 		}
 		for i := range t.groups {
-			if g := &t.groups[i]; g.Dead > 0 || severity[g.State] >= severity[statePaused] && g.backlog() > 0 {
+			if g := &t.groups[i]; g.Dead > 0 || g.losing || severity[g.State] >= severity[statePaused] && g.backlog() > 0 {
 				attention = append(attention, entry{t, g})
 			}
 		}

@@ -15,6 +15,8 @@ const (
 	stalledAfter = time.Minute
 	// keepingUp is the time within which a group must be able to clear its backlog, at its current ack rate, to be shown as keeping up.
 	keepingUp = 3 * time.Second
+	// losingFor is how long the console lists a group as needing attention after the group has lost a message.
+	losingFor = 24 * time.Hour
 	// scanShare limits the topic scans that requests trigger to 1/scanShare of the elapsed time.
 	scanShare = 200
 )
@@ -53,6 +55,8 @@ type figures struct {
 	State          string   `json:"state"`
 	// RateLimited is set for a group whose messages wait for its rate or key rate.
 	RateLimited bool `json:"rateLimited,omitempty"`
+	// InitialDelaySeconds is a group's effective initial delay.
+	InitialDelaySeconds float64 `json:"initialDelaySeconds,omitempty"`
 	// StoredBytes is a topic's approximate size. Only the list of topics has it.
 	StoredBytes uint64 `json:"storedBytes,omitempty"`
 
@@ -106,6 +110,8 @@ type groupFigures struct {
 	incarnation uint64
 	paused      bool
 	acked       uint64
+	// losing is set if, within the last losingFor, the group lost a message other than at an operator's request.
+	losing bool
 }
 
 // snapshot holds the figures of all topics, in no particular order. It is immutable.
@@ -259,7 +265,8 @@ func (t *tracker) figuresOf(s *engine.TopicStats, at time.Time, wall int64) topi
 			Ready: info.Ready, Inflight: uint64(info.Inflight), Retrying: uint64(info.Unsettled - info.Inflight), Dead: uint64(info.Parked), Lost: info.Lost.Total(),
 			Delayed: s.Delayed, PublishRate: topic.PublishRate, oldestAt: info.OldestAt, OldestSeconds: ageSeconds(info.OldestAt, wall),
 		}}
-		g.RateLimited = info.RateLimited
+		g.losing = info.LostAt > 0 && wall-info.LostAt < losingFor.Milliseconds()
+		g.RateLimited, g.InitialDelaySeconds = info.RateLimited, info.Settings.InitialDelay.Seconds()
 		trend := t.trends[trendKey{s.Incarnation, info.Incarnation}]
 		var growth float64
 		g.AckRate, growth = trend.rates(groupMark(info, at))

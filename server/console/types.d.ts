@@ -3,6 +3,7 @@
 type GroupState = "no_groups" | "empty" | "keeping_up" | "draining" | "steady" | "rate_limited" | "paused" | "growing" | "stalled";
 
 interface Figures {
+  initialDelaySeconds?: number;
   rateLimited?: boolean;
   ready: number;
   delayed: number;
@@ -142,7 +143,7 @@ interface Status {
   serving: boolean;
   /** Absent in a single cluster. */
   cells?: { self: number; active: number[]; allUp: boolean };
-  health: { level: "pending" | "ok" | "warning" | "critical"; summary: string; detail: string };
+  health: { level: "ok" | "warning" | "critical"; summary: string; detail: string };
 }
 
 interface ScheduleSpec {

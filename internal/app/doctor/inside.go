@@ -53,7 +53,19 @@ func FromNode(ctx context.Context, cell int, node string, get Get) ([]Finding, e
 		return nil, err
 	}
 	// Peer connections never reach another cluster, so that check would always pass.
-	return slices.DeleteFunc(Diagnose(facts), func(f Finding) bool { return f.Check == "cluster" }), nil
+	return slices.DeleteFunc(withTopics(facts, Diagnose(facts)), func(f Finding) bool { return f.Check == "cluster" }), nil
+}
+
+// withTopics sets the topic of each problem with a subscription's endpoint.
+func withTopics(f *Facts, findings []Finding) []Finding {
+	topics := map[string]string{}
+	for i, s := range f.Subscriptions {
+		checkEndpoints(&Facts{Subscriptions: f.Subscriptions[i : i+1]}, func(_ Status, message, _ string) { topics[message] = s.Topic })
+	}
+	for i := range findings {
+		findings[i].Topic = topics[findings[i].Message]
+	}
+	return findings
 }
 
 type peer struct {

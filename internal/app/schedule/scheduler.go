@@ -85,6 +85,7 @@ func (t timer) failing() bool { return t.failure != "" && !t.at.IsZero() }
 func New(b Backend, log hclog.Logger) *Scheduler {
 	s := &Scheduler{backend: b, log: log, metrics: newMetrics(), warnings: rate.Sometimes{Interval: time.Second}, flushes: make(chan chan struct{})}
 	b.OnAsk(statusSubject, s.answerStatus)
+	b.OnAsk(failingSubject, s.answerFailing)
 	b.OnAsk(flushSubject, s.answerFlush)
 	return s
 }

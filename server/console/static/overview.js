@@ -11,7 +11,7 @@ import { badge, card, empty, footer, heading, notice, table, tiles } from "./ui.
 
 /** @param {Status} status */
 export const healthNotice = ({ health }) =>
-  notice(/** @type {const} */ ({ pending: "muted", ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary, health.detail);
+  notice(/** @type {const} */ ({ ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary, health.detail);
 
 /** @type {Record<Finding["status"], [Tone, string]>} */
 const results = { ok: ["good", "OK"], warn: ["warn", "Warning"], fail: ["bad", "Failure"] };

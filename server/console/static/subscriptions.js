@@ -43,7 +43,8 @@ function diagnose(s, groups) {
   if (sum((g) => g.retrying) > 0) return ["warn", "Retrying", `${plural(sum((g) => g.retrying), "message")} failed and will be pushed again after the retry delay.`];
   if (state.inflight > 0 || sum((g) => g.ackRate) > 0) return ["good", "Delivering", ""];
   if (sum((g) => g.ready) > 0) {
-    if (s.initialDelaySeconds) return ["info", "Waiting", `Messages wait for the initial delay of ${duration(s.initialDelaySeconds)}.`];
+    const delay = groups.find((g) => g.ready > 0 && g.initialDelaySeconds)?.initialDelaySeconds;
+    if (delay) return ["info", "Waiting", `Messages wait for the initial delay of ${duration(delay)}.`];
     return ["info", "Waiting", "The group has ready messages and no push is in flight."];
   }
   if (sum((g) => g.dead) > 0) return ["warn", "Dead letters", `Nothing is ready, and ${plural(sum((g) => g.dead), "message")} failed the maximum number of deliveries.`];
