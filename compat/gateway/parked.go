@@ -95,11 +95,5 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		}
 		return nil
 	})
-	switch count {
-	case -1:
-		return 0, 0, nil, errs.Of(errs.TopicNotFound)
-	case -2:
-		return 0, 0, nil, errs.Of(errs.GroupNotFound)
-	}
 	return count, next, rows, err
 }

@@ -125,10 +125,6 @@ var deliveryRules = []struct {
 		pass 5
 		release b a reason=no
 		parked => a#1 released (no) b#1 released (no) c#1 released (no)`},
-	{"dead letters need their topic and group", policy{}, `
-		send a
-		get TOPIC/groups/other/parked => group_not_found
-		get other/groups/g/parked => topic_not_found`},
 	{"skipped messages keep their order across deployments", policy{}, `
 		send a deployment=y
 		send b deployment=x
@@ -433,8 +429,6 @@ func (q *queue) act(verb, m string, options map[string]string, headers []string)
 			}
 			from = page.Next
 		}
-	case "get":
-		return q.failure(q.call("GET", "/v1/topics/"+strings.Replace(m, "TOPIC", q.topic, 1), ""))
 	case "trim":
 		length, _ := strconv.ParseUint(m, 10, 64)
 		q.trim(length)

@@ -3,11 +3,10 @@
 --       deployment, then the selected IDs (none: all), each prefixed by its kind (p or d)
 -- Result: {count, cursor or 0 at the end, rows}; a row is {id, deliveries, last delivery time,
 -- time of parking, fields, last error, reason}. The scan is bounded, so it may
--- stop with fewer than max. The count is -1 without the topic, and -2 without the group.
+-- stop with fewer than max.
 local operation, max, cursor = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
 local dry, part, since, till, deployment = ARGV[4] == '1', ARGV[5], tonumber(ARGV[6]), tonumber(ARGV[7]), ARGV[8]
 local function length(set) return redis.call('ZCOUNT', set, '-inf', '+inf') end
-if not position() then return { (select(2, groups()) or length(delayed) > 0) and -2 or -1, 0, {} } end
 -- Park messages that have expired or whose last lease has, even if no receive has run since.
 local function review(id)
   local h = load(id)
