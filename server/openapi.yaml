@@ -537,7 +537,10 @@ components:
         clusterId: {type: string}
         term: {type: integer, format: int64}
         leader: {type: string}
-        durability: {type: string, description: "in-sync or all. A gateway reports its level, such as memory or replicas=1."}
+        durability:
+          anyOf:
+            - {type: string, enum: [in-sync, all]}
+            - {type: string, description: "A gateway's level, such as memory or replicas=1."}
         inSync: {type: array, items: {type: string}}
         featureLevel: {type: integer, format: int32, description: The feature level in force.}
         nodes: {type: array, items: {$ref: "#/components/schemas/ClusterNode"}}
