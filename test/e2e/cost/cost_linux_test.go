@@ -65,9 +65,13 @@ func measureScenario(t *testing.T, c *cluster, s scenario) (map[string]distribut
 	if err != nil {
 		return nil, err
 	}
+	counted := followers[:1]
+	if s.probes {
+		counted = followers
+	}
 	measured := map[string]distribution{}
 	for _, src := range sources {
-		all, err := sampler{c, leader, followers}.measure(src, send)
+		all, err := sampler{c, leader, followers, counted}.measure(src, send)
 		if err != nil {
 			return measured, err
 		}

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// A source reads cumulative counters from the leader and one follower. Each source is sampled on its own, because
+// A source reads cumulative counters from the leader and followers. Each source is sampled on its own, because
 // reading one changes the counters of the others.
 type source struct {
 	counters []string
@@ -19,7 +19,7 @@ type source struct {
 	// selfCounting is set if a read adds to the counters that it returns.
 	selfCounting bool
 	// read returns one value for each of counters.
-	read func(c *cluster, leader, follower *harness.Node) ([]int, error)
+	read func(c *cluster, leader *harness.Node, followers []*harness.Node) ([]int, error)
 }
 
 var sources = []source{
@@ -29,14 +29,21 @@ var sources = []source{
 	{counters: []string{"log-entries"}, read: logIndex},
 }
 
-func onBoth(read func(*cluster, *harness.Node) (int, error)) func(*cluster, *harness.Node, *harness.Node) ([]int, error) {
-	return func(c *cluster, leader, follower *harness.Node) ([]int, error) {
+func onBoth(read func(*cluster, *harness.Node) (int, error)) func(*cluster, *harness.Node, []*harness.Node) ([]int, error) {
+	return func(c *cluster, leader *harness.Node, followers []*harness.Node) ([]int, error) {
 		first, err := read(c, leader)
 		if err != nil {
 			return nil, err
 		}
-		second, err := read(c, follower)
-		return []int{first, second}, err
+		sum := 0
+		for _, n := range followers {
+			count, err := read(c, n)
+			if err != nil {
+				return nil, err
+			}
+			sum += count
+		}
+		return []int{first, sum}, nil
 	}
 }
 
@@ -58,7 +65,7 @@ func writeCalls(_ *cluster, n *harness.Node) (int, error) {
 }
 
 // logIndex uses /v1/cluster, because /v1/node computes the state hash.
-func logIndex(_ *cluster, leader, _ *harness.Node) ([]int, error) {
+func logIndex(_ *cluster, leader *harness.Node, _ []*harness.Node) ([]int, error) {
 	status, err := leader.Cluster()
 	var index uint64
 	for _, member := range status.Nodes {

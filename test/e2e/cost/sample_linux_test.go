@@ -34,6 +34,8 @@ type sampler struct {
 	cluster   *cluster
 	leader    *harness.Node
 	followers []*harness.Node
+	// counted are the followers whose counters are summed.
+	counted []*harness.Node
 }
 
 // measure returns a distribution for each of the source's counters, without the cost of reading them.
@@ -64,7 +66,7 @@ func (s sampler) sample(src source, send request) ([]distribution, error) {
 			return nil, err
 		}
 		now := time.Now()
-		after, err := src.read(s.cluster, s.leader, s.followers[0])
+		after, err := src.read(s.cluster, s.leader, s.counted)
 		if err != nil {
 			return nil, err
 		}

@@ -18,6 +18,8 @@ type request func() error
 type scenario struct {
 	name        string
 	viaFollower bool
+	// probes is set if the leader asks whichever follower is nearer. The counts of both are then summed.
+	probes bool
 	// prepare connects to the node and stores what the given number of requests will consume.
 	prepare func(t *testing.T, n *harness.Node, topic string, requests int) (request, error)
 }
@@ -31,8 +33,8 @@ var scenarios = []scenario{
 	{name: "set", prepare: store("SET", 1)},
 	{name: "set-pipeline-100", prepare: store("SET", batch)},
 	{name: "lpush", prepare: store("LPUSH", 1)},
-	{name: "get", prepare: get(1)},
-	{name: "get-pipeline-100", prepare: get(batch)},
+	{name: "get", prepare: get(1), probes: true},
+	{name: "get-pipeline-100", prepare: get(batch), probes: true},
 	{name: "get-100-via-follower", prepare: get(batch), viaFollower: true},
 	{name: "script-jobs-10", prepare: scriptJobs},
 	{name: "http-publish", prepare: httpPublish},
