@@ -117,7 +117,8 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 	stats := c.s.ran(spec)
 	c.replies.Command().Stats = stats
 	if h.local != nil {
-		defer c.spent(stats, time.Since(c.since))
+		began := time.Since(c.since)
+		defer c.spent(stats, began)
 		if h.admitsItself || c.admission.admit(spec, args) {
 			h.local(c, args)
 			c.replies.Emit()
@@ -141,7 +142,8 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		return
 	}
 	if timedAsRun := op.Runs && h.effects.Has(pipeline.Reads); !timedAsRun && !blocks(&op) {
-		defer c.spent(stats, time.Since(c.since))
+		began := time.Since(c.since)
+		defer c.spent(stats, began)
 	}
 	c.audit(spec, args, op.Command)
 	c.execute(spec, args, &op, stale)
