@@ -12,7 +12,7 @@ import (
 
 // TestOverlayAgainstMap covers several pages and runs, keys with equal heads, views and rollbacks.
 func TestOverlayAgainstMap(t *testing.T) {
-	rng := rand.New(rand.NewPCG(uint64(testenv.Seed(t)), 1))
+	rng := rand.New(rand.NewPCG(testenv.Seed(t), 1))
 	model := map[string]string{}
 	randomKey := func() string { return fmt.Sprint([]string{"", "one long head/"}[rng.IntN(2)], rng.IntN(2*runRows)) }
 	write := func(o *Overlay, n int) {
