@@ -47,7 +47,7 @@ func TestReadme(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := shellBlocks(t, string(text), "Start", "Use HTTP", "Kill a node", "Real input")
+	script := shellBlocks(t, string(text), "Send and receive", "Use HTTP", "Kill a node", "Real input")
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o700); err != nil {
 		t.Fatal(err)
@@ -66,7 +66,6 @@ func TestReadme(t *testing.T) {
 		}
 		script = strings.ReplaceAll(script, old, with)
 	}
-	replace("make run\n", "")
 	replace("go run ./", "go run -C '"+root+"' ./")
 	for i := range doc.Nodes {
 		replace("127.0.0.1:"+strconv.Itoa(7301+i), "127.0.0.1:"+strconv.Itoa(port+i))
