@@ -18,6 +18,13 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	for range 30 {
 		must(t, n, Proposal{Command: publishCommand("t", slices.Repeat([]string{"old"}, 100)...)})
 	}
+	// XREADGROUP tries each entry, and has a time limit. Its group meets only the last 300.
+	stream := engine.GroupSet{Topic: "t", Group: "stream", Create: true, Start: engine.Start{Kind: engine.StartBeginning}}
+	must(t, n, Proposal{Command: stream.AppendTo(nil)})
+	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 90, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	for range 30 {
+		must(t, n, Proposal{Command: read.AppendTo(nil)})
+	}
 	(&scrubbed{cluster: c}).discardLogs()
 	c.stop("n1")
 	packs, _ := filepath.Glob(filepath.Join(c.dirs["n1"], "engine", "gen-*", "pack-*"))
@@ -29,7 +36,7 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	var limited engine.GroupSettings
 	settings.Groups.Find("rate").Set(&limited, settings.Value{N: 1})
 	settings.Groups.Find("burst").Set(&limited, settings.Value{N: 500})
-	for name, s := range map[string]engine.GroupSettings{"plain": {}, "limited": limited, "fair": {Fair: true}, "stream": {}} {
+	for name, s := range map[string]engine.GroupSettings{"plain": {}, "limited": limited, "fair": {Fair: true}} {
 		set := engine.GroupSet{Topic: "t", Group: name, Create: true, Settings: &s, Start: engine.Start{Kind: engine.StartBeginning}}
 		must(t, n, Proposal{Command: set.AppendTo(nil)})
 	}
@@ -38,7 +45,6 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 			t.Errorf("%s: %+v", group, ds)
 		}
 	}
-	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 700, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
 	if r := must(t, n, Proposal{Command: read.AppendTo(nil)}); r.Given() != 5 {
 		t.Errorf("XREADGROUP: %d entries", r.Given())
 	}
