@@ -14,7 +14,7 @@ type staleBackend struct {
 }
 
 func (s *staleBackend) StaleQuery(q engine.Query) (engine.Answer, error) {
-	if q.Stream != nil { // not the server's own read of its users
+	if q.Kind != engine.QueryDocuments { // not the server's own read of its users
 		s.stale.Add(1)
 	}
 	return s.fakeBackend.StaleQuery(q)
