@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,7 +16,6 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/daemon"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -84,15 +86,28 @@ func (c *Cell) Start() {
 		return
 	}
 	c.node = node
-	err = await(func() error {
-		if _, err := c.Node(ctx); errors.Is(err, errs.Of(errs.NoLeader)) { // it has not loaded the tokens
-			return err
-		}
-		return node.Raft.Ready()
-	})
-	if err != nil {
+	if err := await(func() error { return errors.Join(c.tokensLoaded(ctx), node.Raft.Ready()) }); err != nil {
 		c.t.Error(err)
 	}
+}
+
+// tokensLoaded reads that one check, because a detached cell is never ready as a whole.
+func (c *Cell) tokensLoaded(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.URL+"/healthz?verbose", nil)
+	if err != nil {
+		return err
+	}
+	req.Close = true
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	checks, err := io.ReadAll(res.Body)
+	if err == nil && !strings.Contains(string(checks), "[+]tokens") {
+		err = errors.New(string(checks))
+	}
+	return err
 }
 
 // Stop stops the node without draining it.
