@@ -157,7 +157,11 @@ func TestRuleOfOpening(t *testing.T) {
 			must(t, c.node("n1"), Proposal{Command: publishCommand("t", "second")})
 			c.elect("n2", "n3")
 			if !kept {
-				probe(next).Opened(next.replica.Raft.CurrentTerm())
+				next.replica.Clock.Resume() // counting downtime would wait for the blocked apply
+				c.eventually("n2 to take up its leadership", func() bool {
+					probe(next).Opened(next.replica.Raft.CurrentTerm())
+					return next.replica.OpenTerm() != 0
+				})
 				if got := count(t, next, "t"); got != 1 {
 					t.Errorf("open too early, it has %d messages", got)
 				}
