@@ -18,13 +18,14 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	for range 30 {
 		must(t, n, Proposal{Command: publishCommand("t", slices.Repeat([]string{"old"}, 100)...)})
 	}
-	// XREADGROUP tries each entry, and has a time limit. Its group meets only the last 300.
+	// XREADGROUP tries each entry, and has a time limit. Its group meets only the last 10.
 	stream := engine.GroupSet{Topic: "t", Group: "stream", Create: true, Start: engine.Start{Kind: engine.StartBeginning}}
 	must(t, n, Proposal{Command: stream.AppendTo(nil)})
-	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 90, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
-	for range 30 {
+	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 1495, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	for range 2 {
 		must(t, n, Proposal{Command: read.AppendTo(nil)})
 	}
+	read.Count = 5
 	(&scrubbed{cluster: c}).discardLogs()
 	c.stop("n1")
 	packs, _ := filepath.Glob(filepath.Join(c.dirs["n1"], "engine", "gen-*", "pack-*"))
