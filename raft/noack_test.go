@@ -48,10 +48,14 @@ func TestReadWithoutAcknowledgementSkipsNoUnreadableEntry(t *testing.T) {
 			}
 			os.Rename(file+".away", file)
 			n := c.node(c.leader())
-			rest := firstResult(must(t, n, Proposal{Command: k.command.AppendTo(nil)}).Result)
+			rest := 0
+			c.eventually("the redelivery delay", func() bool {
+				rest += firstResult(must(t, n, Proposal{Command: k.command.AppendTo(nil)}).Result).Given()
+				return got+rest >= 25
+			})
 			a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g"})
-			if err != nil || got < k.readable || got == 25 || got+rest.Given() != 25 || a.Groups[0].Unsettled != 0 {
-				t.Fatal(fmt.Sprintf("%d entries, then %d: %+v", got, rest.Given(), a.Groups), err)
+			if err != nil || got < k.readable || got == 25 || got+rest != 25 || a.Groups[0].Unsettled != 0 {
+				t.Fatal(fmt.Sprintf("%d entries, then %d: %+v", got, rest, a.Groups), err)
 			}
 		})
 	}

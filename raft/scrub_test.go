@@ -324,7 +324,7 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 		t.Fatalf("a read and a write: %+v, %v", r.Stream, err)
 	}
 	read := &engine.StreamReadGroup{Group: "s", Consumer: "c", Count: 3, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
-	if r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}); errs.CodeOf(err) != errs.OutcomeUnknown {
+	if r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}); err != nil || firstResult(r.Result).Given() != 2 {
 		t.Fatalf("XREADGROUP: %+v, %v", r, err)
 	}
 

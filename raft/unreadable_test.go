@@ -18,14 +18,6 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	for range 30 {
 		must(t, n, Proposal{Command: publishCommand("t", slices.Repeat([]string{"old"}, 100)...)})
 	}
-	// XREADGROUP tries each entry, and has a time limit. Its group meets only the last 10.
-	stream := engine.GroupSet{Topic: "t", Group: "stream", Create: true, Start: engine.Start{Kind: engine.StartBeginning}}
-	must(t, n, Proposal{Command: stream.AppendTo(nil)})
-	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 1495, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
-	for range 2 {
-		must(t, n, Proposal{Command: read.AppendTo(nil)})
-	}
-	read.Count = 5
 	(&scrubbed{cluster: c}).discardLogs()
 	c.stop("n1")
 	packs, _ := filepath.Glob(filepath.Join(c.dirs["n1"], "engine", "gen-*", "pack-*"))
@@ -37,7 +29,7 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	var limited engine.GroupSettings
 	settings.Groups.Find("rate").Set(&limited, settings.Value{N: 1})
 	settings.Groups.Find("burst").Set(&limited, settings.Value{N: 500})
-	for name, s := range map[string]engine.GroupSettings{"plain": {}, "limited": limited, "fair": {Fair: true}} {
+	for name, s := range map[string]engine.GroupSettings{"plain": {}, "stream": {}, "limited": limited, "fair": {Fair: true}} {
 		set := engine.GroupSet{Topic: "t", Group: name, Create: true, Settings: &s, Start: engine.Start{Kind: engine.StartBeginning}}
 		must(t, n, Proposal{Command: set.AppendTo(nil)})
 	}
@@ -46,11 +38,23 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 			t.Errorf("%s: %+v", group, ds)
 		}
 	}
-	if r := must(t, n, Proposal{Command: read.AppendTo(nil)}); r.Given() != 5 {
-		t.Errorf("XREADGROUP: %d entries", r.Given())
+	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 1, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	for i, want := range []string{"1", "2", "3", "4", "5", "1"} {
+		entry := must(t, n, Proposal{Command: read.AppendTo(nil)}).Stream.Reads[0].Entries[0]
+		if string(entry.Fields[1]) != want {
+			t.Fatalf("XREADGROUP %d: %q, want %s", i, entry.Fields, want)
+		}
+		if i == 0 { // it is now behind the unreadable retries
+			nack := engine.StreamNack{Key: "t", Group: "stream", IDs: []engine.StreamID{entry.ID}, RetryCount: -1}
+			must(t, n, Proposal{Command: nack.AppendTo(nil)})
+		}
 	}
 
-	_, readErr := n.Propose(testContext(t), Proposal{Command: read.AppendTo(nil)})
+	var readErr error
+	c.eventually("the retries", func() bool {
+		_, readErr = n.Propose(testContext(t), Proposal{Command: read.AppendTo(nil)})
+		return readErr != nil
+	})
 	_, browseErr := n.Query(testContext(t), engine.Query{Kind: engine.QueryBrowse, Topic: "t", Max: 10})
 	for _, err := range []error{readErr, browseErr} {
 		if err == nil || errs.From(err).Outcome() != errs.None {

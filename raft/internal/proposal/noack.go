@@ -138,25 +138,36 @@ func (l *Leader) searchPending(c *engine.StreamAutoClaim, r *engine.StreamResult
 	return nil
 }
 
-// searchStreams is sendReadable, but repeats the read while it finds only unreadable entries and the
-// group has new ones left.
+// searchStreams is sendReadable, but repeats a read of new entries while it finds only unreadable ones.
+// XREADGROUP cannot hold those back, so the search of a receive passes them.
 func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
-	unread := func(p engine.StreamPosition) bool { return l.batcher.env.guard.HasUnread(p.Key, c.Group) }
-	c.Park = false
-	for start := time.Now(); ; {
-		err := l.sendReadable(c, r, pending, start)
-		if errs.CodeOf(err) != errs.Unreadable || len(r.Reads) > 0 || time.Since(start) > searchTimeout || !slices.ContainsFunc(c.Streams, unread) {
-			return err
-		}
-		switch next, applied := l.await(c); {
-		case !applied:
-			return errs.Of(errs.OutcomeUnknown).With(err)
-		case next.Stream == nil:
-			return err
-		default:
-			*r = *next.Stream
-		}
+	start := time.Now()
+	failure := l.sendReadable(c, r, pending, start)
+	if failure == nil || !l.canSearch() || slices.ContainsFunc(c.Streams, func(p engine.StreamPosition) bool { return !readsNew(c, p.Key) }) {
+		return failure
 	}
+	searches := make([]search, len(c.Streams))
+	for i, p := range c.Streams {
+		searches[i] = search{l: l, start: start, delay: integrity.RedeliveryDelay, undone: true,
+			receive: engine.Receive{Topic: p.Key, Group: c.Group, Visibility: time.Minute, Existing: true}}
+	}
+	for c.Park = false; errs.CodeOf(failure) == errs.Unreadable && time.Since(start) < searchTimeout; {
+		for i := range searches {
+			if searches[i].step(); !searches[i].undone {
+				return errs.Of(errs.OutcomeUnknown).With(failure)
+			}
+		}
+		next, applied := l.await(c)
+		if !applied {
+			return errs.Of(errs.OutcomeUnknown).With(failure)
+		}
+		if next.Stream == nil {
+			break
+		}
+		*r = *next.Stream
+		failure = l.sendReadable(c, r, pending, start)
+	}
+	return failure
 }
 
 // sendReadable leaves the readable entries in a result, and fails if there are only others. pending

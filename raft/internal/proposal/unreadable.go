@@ -38,13 +38,12 @@ func (l *Leader) load(q *command.Request, r *engine.Result) error {
 	if err == nil {
 		return nil
 	}
-	s := search{l: l, undone: true}
+	s := search{l: l, start: time.Now(), undone: true}
 	switch c, _ := engine.DecodeCommand(q.Bytes); c := c.(type) {
 	case *engine.Receive:
 		s.receive, s.delay = *c, integrity.RedeliveryDelay
 		r.Deliveries = s.keepReadable(r.Deliveries)
-		// Below level 5 a message that is taken back has no delay, so the search would not end.
-		if len(r.Deliveries) == 0 && errors.Is(err, integrity.ErrUnavailable) && l.env.Engine.Level() >= feature.Level5 {
+		if len(r.Deliveries) == 0 && errors.Is(err, integrity.ErrUnavailable) && l.canSearch() {
 			r.Deliveries = s.run()
 		}
 	case *engine.ReceiveID: // without a delay: its caller chooses when to retry
@@ -78,9 +77,14 @@ func (l *Leader) checkParts(d *engine.Delivery) error {
 
 func (l *Leader) damaged() bool { return len(l.env.Engine.Integrity().DamagedPacks()) > 0 }
 
+// canSearch is false below level 5, where a message that is taken back has no delay, so that a search would not end.
+func (l *Leader) canSearch() bool { return l.env.Engine.Level() >= feature.Level5 }
+
 // search finds the readable messages of one receive.
 type search struct {
-	l       *Leader
+	l     *Leader
+	start time.Time
+	// receive has a Max of 0 if the search only passes unreadable messages.
 	receive engine.Receive
 	// delay is how long an unreadable message is held back.
 	delay time.Duration
@@ -92,21 +96,31 @@ type search struct {
 
 // run repeats the receive until it gets a readable message or none at all.
 func (s *search) run() (found []engine.Delivery) {
-	deadline := time.Now().Add(searchTimeout)
-	more := func(length uint64) bool { return length < searchBatch && time.Now().Before(deadline) }
-	for len(found) == 0 && s.undone && more(0) {
-		next := s.receive
-		s.l.searching.Lock()
-		s.from, s.to = s.l.batcher.env.guard.UnavailableRun(next.Topic, next.Group, s.failed, more)
-		next.Max, next.Park = max(next.Max, int(s.to-s.from)), false
-		r, applied := s.l.await(&next)
-		s.l.searching.Unlock()
-		if s.undone = applied; len(r.Deliveries) == 0 {
-			break
-		}
-		found = s.keepReadable(r.Deliveries)
+	for more := true; more && len(found) == 0 && s.undone && time.Since(s.start) < searchTimeout; {
+		found, more = s.step()
 	}
 	return found
+}
+
+// step receives the next run of unreadable messages, and reports whether the group had any message.
+func (s *search) step() (found []engine.Delivery, more bool) {
+	r := s.lease()
+	return s.keepReadable(r.Deliveries), len(r.Deliveries) > 0
+}
+
+func (s *search) lease() (r engine.Result) {
+	s.l.searching.Lock()
+	defer s.l.searching.Unlock()
+	next, guard := s.receive, s.l.batcher.env.guard
+	s.from, s.to = guard.UnavailableRun(next.Topic, next.Group, s.failed, func(length uint64) bool {
+		return length < searchBatch && time.Since(s.start) < searchTimeout
+	})
+	if next.Max == 0 && s.from == s.to && guard.HasUnread(next.Topic, next.Group) {
+		return r // the next message is readable, and would lose its place
+	}
+	next.Max, next.Park = max(next.Max, int(s.to-s.from), 1), false
+	r, s.undone = s.l.await(&next)
+	return r
 }
 
 // keepReadable returns as many readable messages as the receive asks for, and takes back the others.
