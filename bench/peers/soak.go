@@ -68,7 +68,7 @@ func soak(ctx context.Context, o options) error {
 	if err := load.calibrate(ctx, min(duration/6, 15*time.Second)); err != nil {
 		return fmt.Errorf("calibration: %w", err)
 	}
-	gauges := soakGauges(c, dir, load)
+	gauges := soakGauges(ctx, c, dir, load)
 	meter, err := bench.StartMeter(c.pids())
 	if err != nil {
 		return err
@@ -101,16 +101,30 @@ func soak(ctx context.Context, o options) error {
 	return nil
 }
 
-func soakGauges(c *tercetCluster, dir string, load *soakLoad) []*gauge {
+// liveHeap has the node at a bench endpoint collect garbage, and returns the bytes that remain.
+func liveHeap(ctx context.Context, endpoint string) (size float64, _ error) {
+	profile, err := launch.Patient.Get(context.WithoutCancel(ctx), "http://"+endpoint+"/debug/pprof/heap?gc=1&debug=1")
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(string(profile), "\n# HeapAlloc = ")
+	_, err = fmt.Sscan(rest, &size)
+	return size, err
+}
+
+func soakGauges(ctx context.Context, c *tercetCluster, dir string, load *soakLoad) []*gauge {
 	const mib = 1 << 20
 	var all []*gauge
-	for _, p := range c.processes {
+	for i, p := range c.processes {
 		all = append(all, &gauge{name: p.name + " memory", unit: "MiB", share: 0.1, slack: 8, read: func() (float64, error) {
 			u, err := bench.ReadProcess(p.PID)
 			if err != nil {
 				return 0, fmt.Errorf("%w; its log ends with: %s", err, launch.Tail(p.Log, 10))
 			}
 			return float64(u.RSS) / mib, nil
+		}}, &gauge{name: p.name + " live heap", unit: "MiB", share: 0.1, slack: 8, read: func() (float64, error) {
+			size, err := liveHeap(ctx, c.endpoints[i])
+			return size / mib, err
 		}}, &gauge{name: p.name + " disk", unit: "MiB", share: 0.1, slack: 64, read: func() (float64, error) {
 			n, err := bench.DiskUsage(filepath.Join(dir, p.name))
 			return float64(n) / mib, err
