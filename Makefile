@@ -46,8 +46,9 @@ help: ## list the targets
 run: build ## build, then start three nodes on this machine (Ctrl-C stops them)
 	@bin/tercet dev
 
+# The compiler is faster when it collects garbage less often.
 build: ## build bin/tercet
-	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
+	GOGC=400 GOMEMLIMIT=2GiB $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
 
 dist: ## archives, .deb and .rpm packages and checksums, into dist/ (PLATFORMS=linux/amd64 for one)
 	GO='$(GO)' deploy/package/build '$(VERSION)' $(PLATFORMS)
