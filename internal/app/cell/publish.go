@@ -328,6 +328,15 @@ func (x *publish) anyOpen(rt *route.Route) route.Cell {
 	return rt.Open[first]
 }
 
+// QueryOpen implements cellhttp.Backend.
+func (r *Router) QueryOpen(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	rt := r.net.View().Route(q.Topic)
+	if !rt.Managed {
+		return r.Query(ctx, q)
+	}
+	return reader{net: r.net, view: r.net.View(), ctx: ctx}.in((&publish{r: r}).anyOpen(rt), q)
+}
+
 // split stores a batch whose messages belong to several cells. The reply has an ID and a code for each message. If none was stored and all
 // failed alike, that is the result of the whole.
 func (x *publish) split() (raft.Reply, error) {

@@ -239,6 +239,8 @@ func TestRelocationWaitsForACellAfterItsSealIsEvicted(t *testing.T) {
 func TestOnlyMessagesThatWereSentWaitForOtherCells(t *testing.T) {
 	t.Parallel()
 	home, cells := homeOfCells(t)
+	home.send("", "draining", "keeps cell 0 in the route").want(http.StatusCreated, "")
+	home.move("draining", 1)
 	home.move("t", 1)
 	home.manage("POST", "/v1/topics/t/purge", "")
 	second, away := newSite(t, "iad1"), newSite(t, "cle1")
@@ -249,19 +251,21 @@ func TestOnlyMessagesThatWereSentWaitForOtherCells(t *testing.T) {
 	away.start()
 	defer away.stop()
 	away.awaitState(wire.NeighbourUp)
-	deferOne := func(body string) {
+	deferOne := func(body string, topics ...string) {
 		cells[1].Stop()
 		away.awaitState(wire.NeighbourDown)
-		away.send("", "t", body).want(http.StatusAccepted, "deferred")
+		for _, topic := range topics {
+			away.send("", topic, body).want(http.StatusAccepted, "deferred")
+		}
 		cells[1].Start()
 	}
 	cells[0].Stop()
-	deferOne("a")
+	deferOne("a", "t", "draining")
 	away.awaitRelocation(0)
 	second.wantBodies("t", "a")
 
 	lose.Store(1)
-	deferOne("b")
+	deferOne("b", "t")
 	away.await("the retry to wait", func(n wire.Neighbour) bool { return strings.Contains(n.RelocationError, "may have stored") })
 	cells[0].Start()
 	away.awaitRelocation(0)

@@ -103,6 +103,8 @@ func (x *Context) Query(ctx context.Context, q engine.Query) (answer engine.Answ
 	var err error
 	if b, ok := x.Backend.(StaleReader); ok && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true" {
 		answer, err = b.StaleQuery(q)
+	} else if x.cells != nil && x.Op.Publishes() && q.Kind == engine.QueryTopic { // it needs the settings, not the counts
+		answer, err = x.cells.QueryOpen(ctx, q)
 	} else {
 		answer, err = x.Backend.Query(ctx, q)
 	}
