@@ -20,7 +20,7 @@ import (
 // Outline returns the number, state and reachability of each cell, without a request. A single cluster lists none.
 func (r *Router) Outline() wire.Cells {
 	v := r.net.View()
-	out := wire.Cells{Self: int(v.Self), Detached: v.Detached}
+	out := wire.Cells{Self: int(v.Self), Detached: v.Is(network.Detached)}
 	for _, m := range v.Cells {
 		out.Cells = append(out.Cells, wire.Cell{ID: int(m.ID), State: m.State, Up: r.net.Up(m.ID)})
 	}
@@ -28,7 +28,7 @@ func (r *Router) Outline() wire.Cells {
 }
 
 // Refusal returns why this node's cell serves no messages, or nil.
-func (r *Router) Refusal() error { return r.net.Refusal() }
+func (r *Router) Refusal() error { return r.net.Allows(context.Background(), network.Serve) }
 
 type holderRequest struct {
 	Subject  string

@@ -32,7 +32,7 @@ func (l Local) Secret() []byte { return l.r.Secret() }
 // Holds reports whether this cell has, or may get, messages of a topic that it is allowed to deliver.
 func (l Local) Holds(topic string) bool {
 	v := l.r.net.View()
-	return v.Refusal == nil && v.Route(topic).Holds(v.Self)
+	return v.Is(network.Serving) && v.Route(topic).Holds(v.Self)
 }
 
 // IsHome reports whether this cell is the topic's home cell.
@@ -52,7 +52,7 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	}
 	switch engine.Kind(p.Command[0]) {
 	case engine.CmdReceive:
-		if err := cmp.Or(l.r.net.Refusal(), l.r.net.AwaitCopies(ctx)); err != nil {
+		if err := l.r.net.Allows(ctx, network.Push); err != nil {
 			return raft.Reply{}, err
 		}
 		return l.r.receive(ctx, p, true)

@@ -4,6 +4,8 @@ import (
 	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/internal/app/cell/network"
 )
 
 var (
@@ -40,7 +42,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	one := map[bool]float64{true: 1}
 	gauge(infoDesc, 1, strconv.Itoa(int(v.Self)))
-	gauge(detachedDesc, one[v.Detached])
+	gauge(detachedDesc, one[v.Is(network.Detached)])
 	gauge(routesDesc, float64(len(v.Routes)))
 	gauge(cpuDesc, n.Status().Load.CPU)
 	counter(changesDesc, c.r.control.Changed.Load(), "done")

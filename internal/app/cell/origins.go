@@ -16,7 +16,7 @@ import (
 // After a purge or deletion, the route no longer leads to that cell.
 func (x *publish) markStored() error {
 	n := x.r.net
-	if x.marked == x.route || x.ctx.Value(regionRetryKey{}) == nil || !n.View().Versioned {
+	if x.marked == x.route || !network.RequestOf(x.ctx).Repeated || !n.View().Versioned {
 		return nil
 	}
 	if x.command == nil {

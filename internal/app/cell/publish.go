@@ -134,7 +134,7 @@ func (x *publish) readKeys() {
 	}
 	for i := range x.keys {
 		if k := &x.keys[i]; x.route.Desired.Active() && cellhttp.Generated(k.idempotency.Key) {
-			k.generated, x.first = true, x.ctx.Value(firstAttemptKey{}) != nil
+			k.generated, x.first = true, network.RequestOf(x.ctx).FirstAttempt
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (x *publish) keyed() bool {
 }
 
 func (x *publish) send(to target, command []byte) (raft.Reply, error) {
-	if to.cell != route.Root && x.ctx.Value(regionKey{}) != nil {
+	if to.cell != route.Root && network.RequestOf(x.ctx).FromRegion {
 		x.r.control.RecordRegional(x.ctx)
 	}
 	p, op := x.p, seal.Publish

@@ -84,7 +84,7 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 		if !rt.Managed {
 			return x.in(rt.Home, q)
 		}
-		if response := responseOf(x.ctx); response != nil && rt.Desired.Active() && (q.Kind == engine.QueryTopic || q.Kind == engine.QueryGroup) {
+		if response := network.RequestOf(x.ctx).Change; response != nil && rt.Desired.Active() && (q.Kind == engine.QueryTopic || q.Kind == engine.QueryGroup) {
 			return x.forChange(rt, q, response)
 		}
 		return x.merged(rt, q)
@@ -94,7 +94,7 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 }
 
 func (x reader) in(cell route.Cell, q engine.Query) (engine.Answer, error) {
-	if err := x.view.CheckAccess(cell); err != nil {
+	if err := x.net.Allows(x.ctx, needToUse(x.view, cell)); err != nil {
 		return engine.Answer{}, err
 	}
 	return x.net.QueryAs(x.ctx, cell, q, x.stale)
@@ -104,7 +104,7 @@ func (x reader) in(cell route.Cell, q engine.Query) (engine.Answer, error) {
 func (x reader) reachable(cells []route.Cell) []route.Cell {
 	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool {
 		if x.stale {
-			return cell != x.view.Self && (len(x.net.Statuses(cell)) == 0 || x.net.Quorum() != nil)
+			return cell != x.view.Self && (len(x.net.Statuses(cell)) == 0 || !x.net.HasQuorum())
 		}
 		return !x.net.Up(cell)
 	})
@@ -122,17 +122,17 @@ func (x reader) merged(rt *route.Route, q engine.Query) (engine.Answer, error) {
 
 // forChange reads a topic or group for a request that changes it, which goes ahead without the cells that
 // are down. Without any, the answer has only the desired settings.
-func (x reader) forChange(rt *route.Route, q engine.Query, response *changeResponse) (a engine.Answer, err error) {
+func (x reader) forChange(rt *route.Route, q engine.Query, response *network.Response) (a engine.Answer, err error) {
 	var cancel context.CancelFunc
 	x.ctx, cancel = context.WithTimeout(x.ctx, staleTimeout)
 	defer cancel()
 	if up := x.reachable(rt.Holders()); len(up) > 0 {
 		if a, err = x.mergedFrom(up, rt, q); err == nil || control.Missing(err) {
-			response.name(cellhttp.HeaderUnavailable, route.Without(rt.Holders(), up...))
+			response.SetCells(cellhttp.HeaderUnavailable, route.Without(rt.Holders(), up...))
 			return a, err
 		}
 	}
-	response.name(cellhttp.HeaderUnavailable, rt.Holders())
+	response.SetCells(cellhttp.HeaderUnavailable, rt.Holders())
 	switch d, g := rt.Desired, rt.Desired.Group(q.Group); {
 	case !d.Exists():
 		return a, network.Unavailable(rt.Home)

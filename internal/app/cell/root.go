@@ -64,7 +64,7 @@ func (r *Router) GuardCredentials(e server.Extension) server.Extension {
 			continue
 		}
 		e.Routes[i].Handle = func(c *server.Call) (int, any, error) {
-			if err := r.net.CheckCurrent(); err != nil {
+			if err := r.net.Allows(c.Context(), network.ChangeShared); err != nil {
 				return 0, nil, err
 			}
 			return guarded.Handle(c)
@@ -77,22 +77,22 @@ type handler = func(*server.Call) (int, any, error)
 
 func (r *Router) atRoot(handle handler, table string, needs need.Need) handler {
 	return func(c *server.Call) (int, any, error) {
-		if needs.Alone() && !r.net.View().Known && r.net.Quorum() != nil { // loading the view needs a quorum
+		if needs.Alone() && !known(r.net.View()) && !r.net.HasQuorum() { // loading the view needs a quorum
 			return handle(c)
 		}
 		v, err := r.view(c.Context(), 0)
 		if err != nil {
 			return 0, nil, err
 		}
-		if v.Retired {
-			return 0, nil, r.net.Refusal()
+		if err := r.net.Allows(c.Context(), network.UseOwnCell); err != nil {
+			return 0, nil, err
 		}
 		if v.Self != route.Root {
 			return r.passToRoot(c)
 		}
 		method := c.Request().Method
 		changes := table != "" && method != http.MethodGet && method != http.MethodHead
-		if err := r.net.CheckCurrent(); err != nil && changes {
+		if err := r.net.Allows(c.Context(), network.ChangeShared); err != nil && changes {
 			return 0, nil, err
 		}
 		status, document, err := handle(c)
@@ -125,8 +125,8 @@ func (r *Router) passToRoot(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	if own := responseOf(c.Context()); own != nil && response.Pending != "" {
-		own.header.Set(cellhttp.HeaderPending, response.Pending)
+	if own := network.RequestOf(c.Context()).Change; own != nil && response.Pending != "" {
+		own.Header.Set(cellhttp.HeaderPending, response.Pending)
 	}
 	access.NotePending(c.Context(), response.PendingNodes)
 	if response.Status < http.StatusBadRequest {

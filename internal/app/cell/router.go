@@ -99,7 +99,7 @@ func (r *Router) Run(ctx context.Context) {
 func (r *Router) ServeLink(ctx context.Context, conn net.Conn) { r.net.Serve(ctx, conn) }
 
 // Ready returns nil if requests are expected to succeed.
-func (r *Router) Ready() error { return cmp.Or(r.node.Ready(), r.net.Refusal()) }
+func (r *Router) Ready() error { return cmp.Or(r.node.Ready(), r.Refusal()) }
 
 // Secret returns the key of message IDs and receipts, which all cells share.
 func (r *Router) Secret() []byte {
@@ -114,7 +114,7 @@ func (r *Router) RefuseValkey() error {
 	if v := r.net.View(); v.Self != route.Root {
 		return errs.New(errs.Unsupported, "the Valkey keyspace is in the first cell: connect to one of its nodes")
 	}
-	return r.net.Refusal()
+	return r.Refusal()
 }
 
 // NoteStreamRead keeps the topics of an XREAD in the first cell.
@@ -149,9 +149,12 @@ func (r *Router) AskRoot(ctx context.Context, subject string, question []byte) (
 	return r.net.AskLeader(ctx, route.Root, subject, question)
 }
 
-// view returns the view once the node knows whether it is in an installation. A timeout of 0 means none.
+// known reports whether a view shows if the cluster is in an installation.
+func known(v *network.View) bool { return v.Loaded || v.Cells != nil }
+
+// view returns the view once that is known. A timeout of 0 means none.
 func (r *Router) view(ctx context.Context, timeout time.Duration) (*network.View, error) {
-	if v := r.net.View(); v.Known {
+	if v := r.net.View(); known(v) {
 		return v, nil
 	}
 	if timeout > 0 {
@@ -169,9 +172,9 @@ func (r *Router) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 	if err != nil {
 		return raft.Reply{}, err
 	}
-	if v.Single {
+	if v.Is(network.Single) {
 		// Only a node that lags behind the arrival of the second cell can meet a seal here.
-		if reply, err := r.node.Propose(ctx, p); reply.Code != errs.Moved || r.net.Load(ctx) != nil || r.net.View().Single {
+		if reply, err := r.node.Propose(ctx, p); reply.Code != errs.Moved || r.net.Load(ctx) != nil || r.net.View().Is(network.Single) {
 			return reply, err
 		}
 	}
@@ -182,7 +185,7 @@ func (r *Router) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 	if info.Kind == engine.CmdDocument {
 		return r.writeDocument(ctx, p)
 	}
-	if err := r.net.Refusal(); err != nil {
+	if err := r.net.Allows(ctx, network.Serve); err != nil {
 		return raft.Reply{}, err
 	}
 	switch topic := string(info.Topic); info.Kind {
@@ -241,12 +244,19 @@ func documentCell(v *network.View, table string) route.Cell {
 	return v.Self
 }
 
+func needToUse(v *network.View, cell route.Cell) network.Need {
+	if cell == v.Self {
+		return network.UseOwnCell
+	}
+	return network.UseOtherCell
+}
+
 func (r *Router) writeDocument(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	d, v := decode[*engine.Document](p.Command), r.net.View()
-	if err := v.CheckAccess(documentCell(v, d.Table)); err != nil {
+	if err := r.net.Allows(ctx, needToUse(v, documentCell(v, d.Table))); err != nil {
 		return raft.Reply{}, err
 	}
-	if err := r.net.CheckCurrent(); err != nil && slices.Contains(r.net.Shared(), d.Table) {
+	if err := r.net.Allows(ctx, network.ChangeShared); err != nil && slices.Contains(r.net.Shared(), d.Table) {
 		return raft.Reply{}, err
 	}
 	reply, err := r.net.Propose(ctx, documentCell(v, d.Table), p)

@@ -53,7 +53,7 @@ type api struct{ *Router }
 
 func (a api) listCells(c *server.Call) (int, any, error) {
 	v := a.net.View()
-	out := wire.Cells{Self: int(v.Self), Detached: v.Detached, Retired: v.Retired, Cells: []wire.Cell{}, Balancer: v.Balancer, Notes: []wire.CellNote{}}
+	out := wire.Cells{Self: int(v.Self), Detached: v.Is(network.Detached), Retired: v.Is(network.Retired), Cells: []wire.Cell{}, Balancer: v.Balancer, Notes: []wire.CellNote{}}
 	for _, m := range v.Cells {
 		out.Cells = append(out.Cells, a.describe(c.Context(), m))
 	}
@@ -66,7 +66,7 @@ func (a api) listCells(c *server.Call) (int, any, error) {
 func (a api) describe(ctx context.Context, m *network.Member) wire.Cell {
 	statuses := a.net.AllStatuses(ctx, m.ID)
 	out := wire.Cell{ID: int(m.ID), State: m.State, ClusterID: m.ClusterID, Up: a.net.Up(m.ID), Nodes: slices.Clone(m.Nodes), Load: control.Load(statuses)}
-	if v := a.net.View(); m.ID == v.Self && v.Detached {
+	if v := a.net.View(); m.ID == v.Self && v.Is(network.Detached) {
 		out.Nodes, out.ClusterID = a.net.Members()
 	}
 	for _, s := range statuses {

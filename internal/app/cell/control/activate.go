@@ -176,7 +176,7 @@ func (c *Control) passReleasedSeals(ctx context.Context, cell route.Cell) error 
 // reattachRoot makes a restored or recovered cluster the root. It stays in the state joining until resumeRoot succeeds.
 func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*network.Member, error) {
 	v := c.net.View()
-	if v.Cells == nil || v.Refusal == nil {
+	if v.Cells == nil || v.Is(network.Serving) {
 		return nil, refuse("give the URL of a node of the new cluster", "this cluster is the first cell already")
 	}
 	identity, err := c.identity(ctx)
@@ -186,7 +186,7 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 	if err != nil {
 		return nil, err
 	}
-	if v.Detached && c.net.Runs(ctx, v.Member(route.Root)) {
+	if v.Is(network.Detached) && c.net.Runs(ctx, v.Member(route.Root)) {
 		return nil, errStillRunning(route.Root)
 	}
 	// The other cells may know clusters that were the root after this one's backup.

@@ -30,7 +30,7 @@ type Plan func(r *route.Route) (route.Placement, error)
 
 // Change gives a topic a new placement. It runs on a node of the root, and goes on if the caller disconnects.
 func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (*route.Route, error) {
-	if err := c.net.Refusal(); err != nil {
+	if err := c.net.Allows(ctx, network.Serve); err != nil {
 		return nil, err
 	}
 	_ = c.enableVersions(ctx) // the route gets its desired state later
@@ -71,7 +71,7 @@ func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (
 
 // Pin keeps the balancer and drains from changing a topic's route, or lets them again.
 func (c *Control) Pin(ctx context.Context, topic string, pinned bool) (*route.Route, error) {
-	if err := c.net.Refusal(); err != nil {
+	if err := c.net.Allows(ctx, network.Serve); err != nil {
 		return nil, err
 	}
 	return c.edit(ctx, topic, func(e *edit) error {

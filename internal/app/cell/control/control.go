@@ -120,8 +120,8 @@ func (c *Control) Run(ctx context.Context) {
 		}
 	}
 	always := func(*network.View) bool { return true }
-	root := func(v *network.View) bool { return v.Self == route.Root && v.Refusal == nil }
-	restoredRoot := func(v *network.View) bool { return v.Self == route.Root && v.Refusal != nil }
+	root := func(v *network.View) bool { return v.Self == route.Root && v.Is(network.Serving) }
+	restoredRoot := func(v *network.View) bool { return v.Self == route.Root && !v.Is(network.Serving) }
 	lead(tickEvery, always, (&follower{c: c, differs: map[string]time.Time{}}).pass)
 	lead(tickEvery, root, (&finisher{c: c, seen: map[string]sighting{}, running: &running}).pass)
 	lead(sweepEvery, root, c.sweep)

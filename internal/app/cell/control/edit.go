@@ -57,7 +57,7 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 	if v := c.net.View(); v.Cells == nil || v.Self != route.Root {
 		return nil, refuse("add a cell first: tercet cell add", "this cluster is not the first cell of an installation")
 	} else if v.Isolated() {
-		return nil, c.net.Refusal()
+		return nil, c.net.Allows(ctx, network.Serve)
 	}
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()

@@ -99,7 +99,7 @@ func (c *Control) NewToken(ctx context.Context) (out wire.CellToken, err error) 
 	}
 	nodes, clusterID := c.net.Members()
 	if c.net.View().Cells == nil {
-		if err := c.net.Refusal(); err != nil {
+		if err := c.net.Allows(ctx, network.Serve); err != nil {
 			return out, err
 		}
 		_, err = c.net.Put(ctx, network.CellsTable, network.InstallationKey, network.Installation{Secret: c.node.Secret(), Balancer: defaultBalancer}, 0)
@@ -123,7 +123,7 @@ func (c *Control) NewToken(ctx context.Context) (out wire.CellToken, err error) 
 		t.Peers = append(t.Peers, node.Peer)
 	}
 	if err == nil {
-		stored := storedToken{Expires: expires, Restored: c.net.CheckCurrent() != nil}
+		stored := storedToken{Expires: expires, Restored: c.net.Allows(ctx, network.ChangeShared) != nil}
 		_, err = c.net.Put(ctx, tokenTable, tokenKey(t.Secret), stored, 0)
 	}
 	raw, _ := json.Marshal(t) // plain data
@@ -150,7 +150,7 @@ func (c *Control) serveLoad([]byte) ([]byte, error) {
 	if err := c.net.Load(ctx); err != nil || !c.net.View().RestoredRoot() {
 		return nil, err
 	}
-	return nil, c.net.AwaitReload(ctx)
+	return nil, c.net.Allows(ctx, network.ConfirmCopy)
 }
 
 type joinRequest struct {
@@ -188,7 +188,7 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 	v, request := c.net.View(), joinRequest{Secret: t.Secret, Level: c.node.FeatureLevel()}
 	request.Nodes, request.ClusterID = c.net.Members()
 	switch {
-	case v.Retired:
+	case v.Is(network.Retired):
 		return nil, errRetired(v.Self)
 	case bytes.Equal(t.Key, identity.Key[:]):
 		return c.reattachRoot(ctx, request)
@@ -276,7 +276,8 @@ func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []en
 		active, err = askActivate.Ask(ctx, c.net, route.Root, true)
 		return err
 	}
-	for _, step := range append(steps, c.net.AwaitReload, activate, copyOf(network.CellsTable), c.loadEverywhere) {
+	reload := func(ctx context.Context) error { return c.net.Allows(ctx, network.ConfirmCopy) }
+	for _, step := range append(steps, reload, activate, copyOf(network.CellsTable), c.loadEverywhere) {
 		if err := c.repeatStep(ctx, step); err != nil {
 			return nil, err
 		}
@@ -328,7 +329,7 @@ func (c *Control) useToken(ctx context.Context, secret []byte, by link.Key, fres
 		return err
 	case revision == 0 || time.Now().After(stored.Expires):
 		return refuse("create another: tercet cell token", "the token is unknown or has expired")
-	case fresh && (stored.Restored || c.net.CheckCurrent() != nil):
+	case fresh && (stored.Restored || c.net.Allows(ctx, network.ChangeShared) != nil):
 		return refuse("create another once the first cell is active: tercet cell token",
 			"the token admits only restored cells, because the first cell was being restored")
 	case stored.UsedBy == nil:

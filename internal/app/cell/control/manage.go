@@ -79,7 +79,7 @@ func (c *Control) askManage(ctx context.Context, request manageRequest) (errs.Co
 }
 
 func (c *Control) serveManage(ctx context.Context, request manageRequest) (out manageResponse, err error) {
-	if err := c.net.Refusal(); err != nil {
+	if err := c.net.Allows(ctx, network.Serve); err != nil {
 		return out, err
 	}
 	if request.Implicit {

@@ -122,7 +122,7 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 	c.Distribute(ctx, network.CellsTable, "")
 	c.log.Info("cell removed", "cell", cell, "forced", lost)
 	// A restored root must first adopt the other cells' routes, which a new version of its own would hide.
-	if v := c.net.View(); v.Refusal == nil {
+	if v := c.net.View(); v.Is(network.Serving) {
 		using := routesWhere(v, func(r *route.Route) bool { return r.Uses([]route.Cell{cell}) })
 		_ = c.editAll(ctx, using, (*edit).finish) // the root's leader does what is left
 	}
@@ -132,7 +132,7 @@ func (c *Control) Remove(ctx context.Context, cell route.Cell, lost bool) error 
 // checkUnused returns an error unless a cell is known to hold no topic.
 func (c *Control) checkUnused(cell route.Cell) error {
 	v := c.net.View()
-	if m := v.Member(cell); m != nil && (v.Refusal != nil || m.Returned) {
+	if m := v.Member(cell); m != nil && (!v.Is(network.Serving) || m.Returned) {
 		return refuse("start or add every cell first; tercet doctor says what to do about one that is lost",
 			"the first cell has been restored, and does not know yet which topics cell %d holds", cell)
 	}

@@ -52,7 +52,7 @@ func (c *Control) serveCopy(ctx context.Context, r copyRequest) (bool, error) {
 	if err := c.copy(ctx, r.Table, r.Key); err != nil {
 		return false, err
 	}
-	return true, c.net.AwaitReload(ctx)
+	return true, c.net.Allows(ctx, network.ConfirmCopy)
 }
 
 // copy makes this cell's table, or one document of it, equal to the root's. It reads its own first and

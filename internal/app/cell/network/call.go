@@ -45,7 +45,7 @@ func Unavailable(cell route.Cell) *errs.Error {
 // call sends a request to a node of another cell. If the connection is lost, a request that has no effect is repeated, and any other has an
 // unknown outcome.
 func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{}, hasEffect bool, method byte, parts ...[]byte) ([]byte, error) {
-	if err := n.awaitQuorum(ctx); err != nil {
+	if err := n.Allows(ctx, Forward); err != nil {
 		return nil, err
 	}
 	if err := access.Check(ctx); err != nil {
@@ -55,7 +55,7 @@ func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{
 	for {
 		failure := Unavailable(cell)
 		if p := n.pick(cell); p != nil {
-			if err := n.checkAdmission(ctx); err != nil {
+			if err := n.checkTokens(RequestOf(ctx)); err != nil {
 				return nil, err
 			}
 			raw, err := p.client.Call(ctx, stop, method, parts...)

@@ -72,11 +72,8 @@ type Network struct {
 // New returns a Network with the view that the node has stored. Register handlers, then call Run.
 func New(o Options) (*Network, error) {
 	n := &Network{o: o, node: o.Node, log: o.Logger, started: time.Now(), handlers: map[string]handler{}, strangers: make(chan struct{}, strangersMax)}
-	v := &View{Routes: map[string]*route.Route{}, Changed: make(chan struct{})}
-	if o.Await {
-		v.Refusal = errs.New(errs.CellUnavailable, "this cluster was started with --await-cell, and has not been added as a cell yet")
-		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
-	}
+	v := &View{Routes: map[string]*route.Route{}, Changed: make(chan struct{}), await: o.Await}
+	v.Standing = v.standing()
 	n.view.Store(v)
 	n.node.OnAsk(subjectStatus, func([]byte) ([]byte, error) { return json.Marshal(n.Status()) })
 	askLeader.Handle(n, n.serveAskLeader)

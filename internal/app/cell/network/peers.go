@@ -24,6 +24,8 @@ const (
 	// heartbeatLate is how long a node may take to answer a heartbeat before it gets no more requests.
 	heartbeatLate = time.Second
 	redialEvery   = 200 * time.Millisecond
+	// suspendedAfter is the gap between two passes of the connection loop that counts as a suspension.
+	suspendedAfter = 3 * time.Second
 )
 
 // Status is what a node says about itself in heartbeats, in both directions.
@@ -95,7 +97,7 @@ func nodesOf(s *raft.Status) (nodes []wire.CellNode) {
 // Status returns this node's current status.
 func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
-	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Refusal == nil, Detached: v.Isolated(),
+	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Is(Serving), Detached: v.Isolated(),
 		Ready: n.ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
 		RoutesIndex: v.routesIndex, Versioned: v.Versioned}
 	own.Stamps, own.Digests = n.copies.summary()
@@ -357,7 +359,7 @@ func (n *Network) pick(cell route.Cell) (best *livePeer) {
 func (n *Network) Up(cell route.Cell) bool {
 	v := n.View()
 	if cell == v.Self {
-		return v.Refusal == nil && n.ready() == nil
+		return v.Is(Serving) && n.ready() == nil
 	}
 	l := n.pick(cell)
 	return l != nil && l.status.Ready && v.Member(cell).State != wire.CellJoining

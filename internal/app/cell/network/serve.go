@@ -58,7 +58,7 @@ func (n *Network) dispatch(ctx context.Context, from *caller, request link.Reque
 		return nil, errs.New(errs.Forbidden, "cell %d has been replaced by cluster %s", m.ID, m.ClusterID)
 	case request.Method == methodHeartbeat:
 	case v.Isolated():
-		return nil, v.Refusal
+		return nil, v.refusal(Serve)
 	default:
 		if err := n.checkCluster(m, s); err != nil {
 			return nil, err
@@ -79,8 +79,8 @@ func (n *Network) dispatch(ctx context.Context, from *caller, request link.Reque
 	case methodPropose:
 		p := raft.Proposal{Require: raft.Require(r.Byte()), Wait: time.Duration(r.Varint()) * time.Millisecond, Timeout: time.Duration(r.Varint()) * time.Millisecond}
 		p.Command, p.Stop = r.Rest, request.Stop
-		if v.Refusal != nil && !catchesUp(p.Command) {
-			return nil, v.Refusal
+		if !v.Is(Serving) && !catchesUp(p.Command) {
+			return nil, v.refusal(Serve)
 		}
 		reply, err := n.node.Propose(ctx, p)
 		out = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(out, reply.Index), reply.Term), uint64(reply.Zones))

@@ -2,146 +2,197 @@ package network
 
 import (
 	"context"
-	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/server/wire"
 )
 
-// This file decides whether a node may act for its cell.
+// Standing is a cluster's membership in an installation. Each value is one bit, so that they form sets.
+type Standing uint16
+
+// The standings.
+const (
+	Unknown      Standing = 1 << iota // no cells are stored, but the node may lag
+	Single                            // in no installation
+	Awaiting                          // started with --await-cell, and not added yet
+	Unidentified                      // a cell, but the node has not learned its cluster ID yet
+	DetachedCell                      // restored or recovered, and not added again
+	DetachedRoot
+	JoiningCell // added, and still copying the configuration
+	JoiningRoot
+	Active
+	Retired // removed or replaced
+
+	Detached = DetachedCell | DetachedRoot
+	Serving  = Unknown | Single | Active
+	linked   = JoiningCell | JoiningRoot | Active // connected to the other cells
+)
+
+// standing computes Standing from the rest of the view.
+func (v *View) standing() Standing {
+	detached, joining := DetachedCell, JoiningCell
+	if v.Self == route.Root {
+		detached, joining = DetachedRoot, JoiningRoot
+	}
+	switch {
+	case v.record == nil && v.await:
+		return Awaiting
+	case v.record == nil && v.Loaded:
+		return Single
+	case v.record == nil:
+		return Unknown
+	case v.clusterID == "":
+		return Unidentified
+	case v.clusterID == v.retiredID || v.record.Replaced(v.clusterID) || v.record.State == Removed:
+		return Retired
+	case v.clusterID != v.record.ClusterID:
+		return detached
+	case v.record.State == wire.CellJoining:
+		return joining
+	}
+	return Active
+}
+
+// Is reports whether the cluster's standing is in a set.
+func (v *View) Is(set Standing) bool { return v.Standing&set != 0 }
+
+// A Need is something that a node may do only in some standings.
+type Need uint8
+
+// The needs.
+const (
+	Serve        Need = iota // serve messages, and change topics and groups
+	Push                     // deliver to subscriptions
+	Authenticate             // check a client's token
+	UseOwnCell               // read this cell, or write its documents, for a client
+	UseOtherCell             // the same in another cell
+	ChangeShared             // change a shared table, or create a credential
+	ConfirmCopy              // report that a copied table is in force
+	Forward                  // send a request to another cell
+)
+
+// A condition is a transient state of the node, for which a request waits.
+type condition uint8
 
 const (
-	// retiredKey names the document in IdentityTable that has the ID of a cluster which was replaced or
-	// removed.
-	retiredKey = "retired"
-	// suspendedAfter is the gap between two passes of the connection loop that counts as a suspension.
-	suspendedAfter = 3 * time.Second
-	// contactMax is how long a request waits for a node that has started or resumed to try the other
-	// cells. It covers a dial that times out.
+	contacted condition = 1 << iota // it has tried every other node since it started or was suspended
+	caughtUp                        // as of the last heartbeat, the latest shared tables are in force
+	reloaded                        // the same, as of now
+	quorum                          // it follows its cell's log
+)
+
+var rules = [...]struct {
+	refusedIn Standing
+	waitsFor  condition
+}{
+	Serve:        {^Serving, contacted}, // any other node may know that this cluster has been replaced
+	Push:         {^Serving, contacted | caughtUp},
+	Authenticate: {Unidentified, contacted | caughtUp},
+	UseOwnCell:   {Retired, 0},                                   // it gets no more revocations
+	UseOtherCell: {^Serving, 0},                                  // it may still have the tokens of its backup
+	ChangeShared: {Unidentified | DetachedRoot | JoiningRoot, 0}, // another cell's later copy would overwrite the change
+	ConfirmCopy:  {0, reloaded},
+	Forward:      {0, quorum}, // its tokens and routes may otherwise be of any age
+}
+
+// waitsFor returns the conditions of a need in this standing.
+func (s Standing) waitsFor(need Need) condition {
+	if s&linked == 0 {
+		return rules[need].waitsFor &^ (contacted | caughtUp)
+	}
+	return rules[need].waitsFor
+}
+
+// refusal returns why the cluster's standing rules out a need, or nil.
+func (v *View) refusal(need Need) error {
+	if !v.Is(rules[need].refusedIn) {
+		return nil
+	}
+	var e *errs.Error
+	switch v.Standing {
+	case Unidentified:
+		return errs.New(errs.NoLeader, "this node does not know its cluster's ID yet")
+	case Awaiting:
+		e = errs.New(errs.CellUnavailable, "this cluster was started with --await-cell, and has not been added as a cell yet")
+		e.Hint = "run tercet cell add with the URL of one of its nodes"
+	case DetachedCell, DetachedRoot:
+		e = errs.New(errs.CellUnavailable, "cell %d has been restored or recovered, and serves no messages until it is added again", v.Self)
+		e.Hint = "run tercet cell add with the URL of one of its nodes"
+	case JoiningRoot:
+		e = errs.New(errs.CellUnavailable, "the first cell has been restored, and serves no messages until it has read the configuration of all other cells")
+		e.Hint = "start or add the other cells, or remove those that are lost"
+	case JoiningCell:
+		e = errs.New(errs.CellUnavailable, "cell %d is still being added", v.Self)
+		e.Hint = "if tercet cell add has failed, run it again"
+	default:
+		e = errs.New(errs.CellUnavailable, "this cluster was cell %d, and has been removed or replaced", v.Self)
+		e.Hint = "use a node of another cell; tercet cluster recover --standalone gives access to what this one stores"
+	}
+	if need == ChangeShared {
+		e.Message = "the first cell has been restored, and takes this change only once it has read the configuration of all other cells"
+	}
+	return e
+}
+
+const (
+	// contactMax is how long a request waits for the condition contacted. It covers a dial that times out.
 	contactMax = 5 * time.Second
-	// catchUpMax is how long a request waits for its cell to copy a table, or to elect a leader.
-	catchUpMax = 3 * time.Second
-	// standingPoll is the interval at which such a request looks again.
-	standingPoll = 5 * time.Millisecond
+	// catchUpMax is how long it waits for its cell to copy a table, or to elect a leader.
+	catchUpMax    = 3 * time.Second
+	conditionPoll = 10 * time.Millisecond
 	// readyFor is how long a node's readiness is cached. Noticing the loss of a leader takes far longer.
 	readyFor = 20 * time.Millisecond
 )
 
+// Allows waits for the conditions of a need, and returns nil if the cluster's standing allows it.
+func (n *Network) Allows(ctx context.Context, need Need) error {
+	if need == ChangeShared && n.node.FeatureLevel() < feature.Level5 {
+		return nil // a restored root adopts no copies
+	}
+	if n.View().Is(Unidentified) {
+		n.followClusterID() // the node may be ready before the next tick
+	}
+	for c := contacted; c <= rules[need].waitsFor; c <<= 1 {
+		for waited := time.Duration(0); n.View().Standing.waitsFor(need)&c != 0; waited += conditionPoll {
+			timeout, err := n.check(c)
+			if err == nil {
+				break
+			}
+			if waited >= timeout || !Sleep(ctx, conditionPoll) {
+				return err
+			}
+		}
+	}
+	return n.View().refusal(need)
+}
+
+// check returns an error while a condition is unmet, and how long to wait for it.
+func (n *Network) check(c condition) (timeout time.Duration, _ error) {
+	switch {
+	case c == quorum:
+		return catchUpMax, n.quorumErr()
+	case c == contacted && int64(n.uptime()) > n.informedUntil.Load():
+		return contactMax, errs.New(errs.CellUnavailable, "this node has started or resumed, and is still contacting the other cells")
+	case (c == reloaded || c == caughtUp && n.copies.behind.Load()) && !n.copies.current():
+		if err := n.quorumErr(); err != nil {
+			return 0, err
+		}
+		return catchUpMax, errs.New(errs.CellUnavailable, "cell %d has not applied the latest tokens and subscriptions yet", n.View().Self)
+	}
+	return 0, nil
+}
+
 // uptime is a monotonic clock whose readings fit an atomic integer.
 func (n *Network) uptime() time.Duration { return time.Since(n.started) }
 
-// awaitContact waits while this node has not tried every other node since it started or was suspended.
-// Any of them may know that this cell is behind, or has been replaced.
-func (n *Network) awaitContact() error {
-	if v := n.View(); v.Cells == nil {
-		return nil
-	} else if v.clusterID == "" {
-		n.followClusterID() // the node may be ready before the next tick
-	}
-	for began := n.uptime(); int64(began) > n.informedUntil.Load() && !n.View().Isolated(); time.Sleep(standingPoll) {
-		if n.uptime()-began > contactMax {
-			return errs.New(errs.CellUnavailable, "this node has started or resumed, and is still contacting the other cells")
-		}
-	}
-	return nil
-}
+// HasQuorum reports whether this node follows its cell's log.
+func (n *Network) HasQuorum() bool { return n.quorumErr() == nil }
 
-// Refusal returns why this node serves no messages, or nil.
-func (n *Network) Refusal() error {
-	if err := n.awaitContact(); err != nil {
-		return err
-	}
-	return n.View().refusal()
-}
-
-func (v *View) refusal() error {
-	if v.Refusal == nil {
-		return nil
-	}
-	clone := *v.Refusal // callers may add to an error
-	return &clone
-}
-
-// CheckAccess returns an error unless this node's clients may use the data of a cell. A retired cell gets
-// no more revocations, and a joining one may still have the tokens of its backup.
-func (v *View) CheckAccess(cell route.Cell) error {
-	if v.Retired || cell != v.Self {
-		return v.refusal()
-	}
-	return nil
-}
-
-// CheckCurrent returns an error while a restored root may have the tokens of its backup. The caller
-// may then have been revoked, and a later copy would overwrite its change of a shared table.
-func (n *Network) CheckCurrent() error {
-	v := n.View()
-	if !v.RestoredRoot() || n.node.FeatureLevel() < feature.Level5 {
-		return nil
-	}
-	e := errs.New(errs.CellUnavailable,
-		"the first cell has been restored, and takes this change only once it has read the configuration of all other cells")
-	e.Hint = v.Refusal.Hint
-	return e
-}
-
-// AwaitCopies waits until the latest copies of the shared tables that this node can find are in force.
-func (n *Network) AwaitCopies(ctx context.Context) error {
-	if err := n.awaitContact(); err != nil {
-		return err
-	}
-	switch v := n.View(); {
-	case v.clusterID == "":
-		return v.refusal()
-	case v.Isolated() || !n.copies.behind.Load(): // an isolated cell stores no copies
-		return nil
-	}
-	return n.AwaitReload(ctx)
-}
-
-// admittedKey is the context key of copies.inForce as of a request's admission.
-type admittedKey struct{}
-
-// Admit is AwaitCopies for a request that is about to be authenticated. A node that is cut off from
-// the root may lack a revocation, and reconnect while the request waits. With the returned context,
-// the request then reaches no other cell.
-func (n *Network) Admit(ctx context.Context) (context.Context, error) {
-	cutOff := n.View().Self != route.Root && !n.Up(route.Root)
-	if err := n.AwaitCopies(ctx); err != nil || !cutOff {
-		return ctx, err
-	}
-	return context.WithValue(ctx, admittedKey{}, n.copies.inForce()), nil
-}
-
-// checkAdmission refuses a request that Admit has marked, if the shared tables have changed since.
-func (n *Network) checkAdmission(ctx context.Context) error {
-	if then, marked := ctx.Value(admittedKey{}).(uint64); !marked || n.copies.current() && n.copies.inForce() == then {
-		return nil
-	}
-	return errs.New(errs.CellUnavailable,
-		"cell %d lacked the latest tokens or subscriptions when it took the request", n.View().Self)
-}
-
-// AwaitReload waits until the copies that this node has applied or fetched are in force.
-func (n *Network) AwaitReload(ctx context.Context) error {
-	for waited := time.Duration(0); !n.copies.current(); waited += standingPoll {
-		if err := n.Quorum(); err != nil {
-			return err
-		}
-		if waited > catchUpMax || !Sleep(ctx, standingPoll) {
-			return errs.New(errs.CellUnavailable, "cell %d has not applied the latest tokens and subscriptions yet", n.View().Self)
-		}
-	}
-	return nil
-}
-
-// Quorum returns an error unless this node follows its cell's log. Otherwise its tokens and routes may
-// be of any age.
-func (n *Network) Quorum() error {
-	if err := n.ready(); err != nil && errs.CodeOf(err) != errs.Draining {
+func (n *Network) quorumErr() error {
+	if err := n.ready(); errs.CodeOf(err) != errs.Draining {
 		return err
 	}
 	return nil
@@ -158,93 +209,4 @@ func (n *Network) ready() error {
 		n.readyUntil.Store(int64(now + readyFor))
 	}
 	return err
-}
-
-// awaitQuorum is Quorum, after the time that an election takes.
-func (n *Network) awaitQuorum(ctx context.Context) error {
-	for waited := time.Duration(0); ; waited += 4 * standingPoll {
-		if err := n.Quorum(); err == nil || waited > catchUpMax || !Sleep(ctx, 4*standingPoll) {
-			return err
-		}
-	}
-}
-
-// Replaced reports whether a cluster was this cell before another took its place.
-func (m *Member) Replaced(clusterID string) bool { return slices.Contains(m.Former, clusterID) }
-
-// Replace gives the cell to another cluster. former lists further clusters that have been the cell.
-func (m *Member) Replace(clusterID string, former ...string) {
-	all := slices.Concat(m.Former, former, []string{m.ClusterID})
-	all = slices.DeleteFunc(all, func(id string) bool { return id == clusterID })
-	m.ClusterID, m.Former = clusterID, slices.Compact(slices.Sorted(slices.Values(all)))
-}
-
-// Merge adds another cell's record to that of a restored root, which may itself have removed or
-// replaced the cell since. later says that theirs is from a later copy of the table.
-func (m *Member) Merge(theirs Member, later bool) {
-	former := slices.Concat(m.Former, theirs.Former)
-	switch {
-	case m.ID == route.Root:
-		former = append(former, theirs.ClusterID)
-	case m.State == Removed:
-	case theirs.State == Removed || theirs.Replaced(m.ClusterID):
-		*m = theirs
-	case m.Returned || m.Replaced(theirs.ClusterID):
-	case m.State == wire.CellJoining && m.ClusterID != theirs.ClusterID:
-		former = append(former, theirs.ClusterID)
-	case later:
-		*m = theirs
-	}
-	m.Replace(m.ClusterID, former...)
-}
-
-// Is reports whether a node belongs to the recorded cluster, or to one that has replaced it.
-func (m *Member) Is(s *Status) bool {
-	return s.ClusterID == m.ClusterID || !s.Detached && slices.Contains(s.Former, m.ClusterID)
-}
-
-// checkCluster refuses a caller whose last heartbeat, s, named another cluster than the cell's.
-func (n *Network) checkCluster(m *Member, s *Status) error {
-	if m.Is(s) || !n.View().Versioned && min(s.Level, n.node.FeatureLevel()) < feature.Level5 {
-		return nil
-	}
-	return errs.New(errs.CellUnavailable, "cell %d is cluster %s, and the caller is not", m.ID, m.ClusterID)
-}
-
-// retire stops this node's service, and records that in the log for the cell's other nodes and restarts.
-func (n *Network) retire(cause error) {
-	n.update(func(v *View) bool {
-		if !v.Retired {
-			n.log.Error("this cluster is no longer a cell, and serves no messages", "reason", cause)
-		}
-		v.retire()
-		return true
-	})
-}
-
-func (v *View) retire() {
-	v.Retired = true
-	v.Refusal = errs.New(errs.CellUnavailable, "this cluster was cell %d, and has been removed or replaced", v.Self)
-	v.Refusal.Hint = "use a node of another cell; tercet cluster recover --standalone gives access to what this one stores"
-}
-
-// recordRetirement waits until the cell is retired, and then stores that.
-func (n *Network) recordRetirement(ctx context.Context) {
-	for v := n.View(); !v.Retired; v = n.View() {
-		select {
-		case <-v.Changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-	record := &engine.Document{Table: IdentityTable, Key: retiredKey, Value: []byte(n.View().clusterID)}
-	for {
-		if _, err := n.Write(ctx, record); err == nil {
-			n.log.Info("retirement recorded")
-			return
-		}
-		if !Sleep(ctx, retryEvery) {
-			return
-		}
-	}
 }

@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
@@ -76,8 +75,7 @@ func (f *Freed) Cover(version, epoch uint64) {
 
 // View is a node's knowledge of the installation, from its own cell's copies. It is immutable.
 type View struct {
-	// Single is set if the cluster is known to be in no installation. Known is set if that is known either way.
-	Single, Known bool
+	Standing Standing
 	// Loaded is set once the cells have been read linearizably. Before, they may be of any age.
 	Loaded bool
 	Self   route.Cell
@@ -85,32 +83,27 @@ type View struct {
 	// Cells are sorted by number, and leave out those that were removed.
 	Cells   []*Member
 	Removed []route.Cell
-	// Detached is set if the cluster has been restored or recovered since it was added.
-	Detached bool
-	// Retired is set once the cluster knows that it has been removed or replaced.
-	Retired bool
-	// Refusal is why this cell serves no messages, or nil.
-	Refusal *errs.Error
 	Routes  map[string]*route.Route
 	// Changed is closed when the view is replaced.
 	Changed chan struct{}
 
-	// clusterID is the one that Detached was derived from.
-	clusterID string
-	identity  *link.Identity
-	byKey     map[link.Key]*Member
+	// record is this cell's own, or nil. retiredID is a cluster ID that is known to be retired.
+	record               *Member
+	clusterID, retiredID string
+	await                bool
+	identity             *link.Identity
+	byKey                map[link.Key]*Member
 	// stored and routesDigest describe this cell's table of routes, as of the log index routesIndex or later.
 	stored                    map[string]storedRoute
 	routesDigest, routesIndex uint64
 }
 
 // Isolated reports whether the cluster must leave the other cells alone.
-func (v *View) Isolated() bool { return v.Detached || v.Retired }
+func (v *View) Isolated() bool { return v.Is(Unidentified | Detached | Retired) }
 
 // RestoredRoot reports whether this is the root, between a restore or recovery and its activation.
 func (v *View) RestoredRoot() bool {
-	root := v.Member(route.Root)
-	return root != nil && v.Self == route.Root && (v.Detached || root.State == wire.CellJoining)
+	return v.Self == route.Root && v.Is(Unidentified|DetachedRoot|JoiningRoot)
 }
 
 // Route returns a topic's route.
@@ -172,6 +165,9 @@ func (n *Network) update(change func(*View) bool) {
 	old := n.View()
 	v := *old
 	if change(&v) {
+		if v.Standing = v.standing(); v.Is(Retired) {
+			v.retiredID = v.clusterID // whatever later records say
+		}
 		v.Changed = make(chan struct{})
 		n.view.Store(&v)
 		close(old.Changed)
@@ -197,7 +193,7 @@ func (n *Network) reload(query func(engine.Query) (engine.Answer, error), curren
 		}
 		n.update(func(v *View) bool {
 			if table == CellsTable {
-				v.Loaded, err = v.Loaded || current, n.setCells(v, documents, identity, current)
+				v.Loaded, err = v.Loaded || current, n.setCells(v, documents, identity)
 			} else {
 				v.routesDigest, v.routesIndex, err = digest(documents), status.AppliedIndex, n.setRoutes(v, documents)
 			}
@@ -219,7 +215,7 @@ func digest(documents []engine.StoredDocument) uint64 {
 }
 
 // setCells derives the cell's membership from its tables. The caller holds viewMu.
-func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument, current bool) (err error) {
+func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument) (err error) {
 	var newest uint64
 	for _, d := range documents {
 		newest = max(newest, d.Revision)
@@ -264,28 +260,11 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument,
 	}
 	// A cell's own record is written after the others, so a cluster without one is still on its own.
 	if self == nil {
-		v.Known = v.Known || current
-		v.Single = v.Known && !n.o.Await
 		return nil
 	}
-	v.Single, v.Known, v.Self, v.Cells, v.Removed, v.byKey = false, true, self.ID, cells, removed, byKey
-	clusterID := n.node.Status().ClusterID
-	v.clusterID, v.Retired = clusterID, v.Retired && clusterID == v.clusterID
-	switch v.Detached, v.Refusal = v.clusterID != self.ClusterID, nil; {
-	case v.clusterID == "":
-		v.Refusal = errs.New(errs.NoLeader, "this node does not know its cluster's ID yet")
-	case v.Retired || retired == clusterID || self.Replaced(clusterID) || self.State == Removed:
-		v.Detached = false
-		v.retire()
-	case v.Detached:
-		v.Refusal = errs.New(errs.CellUnavailable, "cell %d has been restored or recovered, and serves no messages until it is added again", self.ID)
-		v.Refusal.Hint = "run tercet cell add with the URL of one of its nodes"
-	case self.State == wire.CellJoining && self.ID == route.Root:
-		v.Refusal = errs.New(errs.CellUnavailable, "the first cell has been restored, and serves no messages until it has read the configuration of all other cells")
-		v.Refusal.Hint = "start or add the other cells, or remove those that are lost"
-	case self.State == wire.CellJoining:
-		v.Refusal = errs.New(errs.CellUnavailable, "cell %d is still being added", self.ID)
-		v.Refusal.Hint = "if tercet cell add has failed, run it again"
+	v.record, v.Self, v.Cells, v.Removed, v.byKey = self, self.ID, cells, removed, byKey
+	if v.clusterID = n.node.Status().ClusterID; v.clusterID == retired {
+		v.retiredID = retired
 	}
 	return nil
 }
