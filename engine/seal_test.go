@@ -67,11 +67,7 @@ func (l sealLog) sealState(topic string, keys ...string) seal.State {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	s, err := seal.DecodeState(a.Last)
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	return s
+	return *a.Seal
 }
 
 func (l sealLog) hasTopic() bool {

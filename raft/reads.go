@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/readcheck"
+	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -122,7 +123,7 @@ func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, er
 	if err != nil {
 		return engine.Answer{}, errs.Of(errs.NotLeader).With(err)
 	}
-	answer, err := readAnswer(reply)
+	answer, err := readAnswer(reply, q)
 	if errs.CodeOf(err) == errs.ReplyTooLarge {
 		return n.readHere(ctx, q)
 	}
@@ -159,11 +160,11 @@ func (n *Node) QueryMember(ctx context.Context, name string, q engine.Query) (en
 	if err != nil {
 		return engine.Answer{}, errs.New(errs.Overloaded, "node %s does not respond", name).With(err)
 	}
-	return readAnswer(reply)
+	return readAnswer(reply, &q)
 }
 
 // readAnswer decodes another node's response to a query into its result or error.
-func readAnswer(reply []byte) (engine.Answer, error) {
+func readAnswer(reply []byte, q *engine.Query) (engine.Answer, error) {
 	r := codec.Reader{Rest: reply}
 	code := errs.Code(r.Uvarint())
 	if r.Failed {
@@ -173,6 +174,9 @@ func readAnswer(reply []byte) (engine.Answer, error) {
 		return engine.Answer{}, &errs.Error{Code: code, Message: string(r.Rest)}
 	}
 	a, err := engine.DecodeAnswer(r.Rest)
+	if err == nil && q.Kind == seal.QueryKind {
+		a.Seal, err = seal.DecodeState(a.Last, a.More, q.Group)
+	}
 	if err != nil {
 		return engine.Answer{}, errs.Of(errs.Internal).With(err)
 	}

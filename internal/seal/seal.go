@@ -111,7 +111,7 @@ func DecodeKeys(text string) (keys []Key, err error) {
 	return keys, r.Err()
 }
 
-// State describes Query.Topic in one cell. It is returned in Answer.Last, also for a topic that does not exist.
+// State describes Query.Topic in one cell. It is returned in Answer.Seal, also for a topic that does not exist.
 type State struct {
 	// Epoch is the seal's epoch, or 0 without a seal.
 	Epoch uint64
@@ -123,24 +123,42 @@ type State struct {
 	// Held says for each key of the query whether it is held.
 	Held []bool
 	// Evicts is set if the cell may have evicted the seal of a deleted topic. Only a query for origins
-	// reports it, in Answer.More.
+	// reports it.
 	Evicts bool
+	// Rates is the only field set for a query that names a group. Releases up to 0.3.0 leave it nil.
+	Rates *Rates
 }
 
-// Encode returns the Answer.Last for s.
-func (s *State) Encode() string {
+// Rates describes the token buckets of a group in one cell.
+type Rates struct {
+	// Idle is the time in ms since the last delivery under the group's rate, or -1 if there was none.
+	Idle int64
+	// Tokens is the number of deliveries that the rate allows now.
+	Tokens int64
+	// KeysFullIn is the time in ms until the bucket of every message key is full.
+	KeysFullIn int64
+}
+
+// Encode returns s as it travels between nodes: in the places of an encoded answer's Last and More.
+func (s *State) Encode() (last string, more bool) {
+	if r := s.Rates; r != nil {
+		return string(codec.AppendVarint(codec.AppendVarint(codec.AppendVarint(nil, r.Idle), r.Tokens), r.KeysFullIn)), true
+	}
 	b := codec.AppendBool(codec.AppendBool(binary.AppendUvarint(nil, s.Epoch), s.Streamed), s.Coalesces)
 	b = codec.AppendVarint(codec.AppendVarint(codec.AppendVarint(b, s.Now), s.IdempotentUntil), s.KeyedUntil)
 	for _, held := range s.Held {
 		b = codec.AppendBool(b, held)
 	}
-	return string(b)
+	return string(b), s.Evicts
 }
 
-// DecodeState is the inverse of State.Encode.
-func DecodeState(text string) (State, error) {
-	r := codec.Reader{Rest: []byte(text)}
-	s := State{Epoch: r.Uvarint(), Streamed: r.Bool(), Coalesces: r.Bool(), Now: r.Varint(), IdempotentUntil: r.Varint(), KeyedUntil: r.Varint()}
+// DecodeState is the inverse of State.Encode. group is that of the query.
+func DecodeState(last string, more bool, group string) (*State, error) {
+	r := codec.Reader{Rest: []byte(last)}
+	if group != "" && more {
+		return &State{Rates: &Rates{r.Varint(), r.Varint(), r.Varint()}}, r.Err()
+	}
+	s := &State{Evicts: more, Epoch: r.Uvarint(), Streamed: r.Bool(), Coalesces: r.Bool(), Now: r.Varint(), IdempotentUntil: r.Varint(), KeyedUntil: r.Varint()}
 	for len(r.Rest) > 0 {
 		s.Held = append(s.Held, r.Bool())
 	}

@@ -35,11 +35,7 @@ func TestThroughEveryNode(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s, err := seal.DecodeState(a.Last)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return s
+			return *a.Seal
 		}
 		poll := func() <-chan raft.Reply {
 			done := make(chan raft.Reply, 1)

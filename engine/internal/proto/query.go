@@ -3,6 +3,8 @@ package proto
 import (
 	"math"
 	"time"
+
+	"tercet.dev/tercet/internal/seal"
 )
 
 // QueryKind says what a Query asks for.
@@ -122,6 +124,8 @@ type Answer struct {
 	// Lapsed is the latest expiry, in key time, that a read of keys found to have passed, or 0. An
 	// entry with an earlier timestamp can still extend that key's life. It is not encoded.
 	Lapsed int64
+	// Seal answers the internal query of cells. DecodeAnswer does not know the query, and leaves it nil.
+	Seal *seal.State
 }
 
 // TopicInfo describes a topic.

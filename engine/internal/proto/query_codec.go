@@ -30,7 +30,13 @@ func (q *Query) layout(f coder) coder {
 }
 
 // AppendAnswer appends the encoding of a, which the leader sends back to a follower.
-func AppendAnswer(b []byte, a *Answer) []byte { return a.layout(coder{b: b}).b }
+func AppendAnswer(b []byte, a *Answer) []byte {
+	if a.Seal != nil {
+		last, more := a.Seal.Encode()
+		a = &Answer{Last: last, More: more}
+	}
+	return a.layout(coder{b: b}).b
+}
 
 // DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
 func DecodeAnswer(b []byte) (a Answer, err error) {

@@ -32,10 +32,7 @@ func admit(sh *shard.Shard, name []byte) (errs.Code, error) {
 // With a group, it asks for that group's token buckets, and with seal.OriginsTable for origins.
 type sealRequest struct{ topic, group, table, keys string }
 
-type sealResult struct {
-	seal.State
-	rates *seal.Rates
-}
+type sealResult struct{ seal.State }
 
 func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 	if sh.Store.Level < feature.Level4 {
@@ -49,7 +46,7 @@ func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 		if code != errs.OK {
 			return nil, errs.Of(code)
 		}
-		return &sealResult{rates: new(g.Rates(now))}, nil
+		return &sealResult{seal.State{Rates: new(g.Rates(now))}}, nil
 	}
 	keys, err := seal.DecodeKeys(q.keys)
 	if err != nil {
@@ -85,9 +82,4 @@ func (q sealRequest) origins(sh *shard.Shard, now int64) (*sealResult, error) {
 	return &sealResult{State: s}, nil
 }
 
-func (r *sealResult) answer() (proto.Answer, []uint64) {
-	if r.rates != nil {
-		return proto.Answer{Last: r.rates.Encode(), More: true}, nil
-	}
-	return proto.Answer{Last: r.Encode(), More: r.Evicts}, nil
-}
+func (r *sealResult) answer() (proto.Answer, []uint64) { return proto.Answer{Seal: &r.State}, nil }

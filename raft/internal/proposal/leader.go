@@ -79,8 +79,7 @@ func NewLeader(env Env) *Leader {
 	l.batcher.pops.Length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
 	l.batcher.polls.Sealed = func(topic string) bool {
 		a, _ := env.Engine.Query(engine.Query{Kind: seal.QueryKind, Topic: topic}) // it fails below feature level 4, which has no seals
-		state, err := seal.DecodeState(a.Last)
-		return err == nil && state.Epoch > 0
+		return a.Seal != nil && a.Seal.Epoch > 0
 	}
 	l.batcher.polls.Deleted = func(ops []*command.Op) {
 		for _, o := range ops {

@@ -64,8 +64,8 @@ func Read(ctx context.Context, n *network.Network, cell route.Cell, topic, group
 		return seal.Rates{}, network.Unavailable(cell)
 	}
 	a, err := n.Query(ctx, cell, engine.Query{Kind: seal.QueryKind, Topic: topic, Group: group})
-	if a.More {
-		return seal.DecodeRates(a.Last)
+	if err == nil && a.Seal.Rates != nil {
+		return *a.Seal.Rates, nil
 	}
 	if code := errs.CodeOf(err); code == errs.TopicNotFound || code == errs.GroupNotFound {
 		err = nil

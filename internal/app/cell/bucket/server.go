@@ -76,10 +76,11 @@ func (s *server) serve(question []byte) ([]byte, error) {
 	if rebuild {
 		used = s.usage(r, g)
 	}
-	now, err := s.clusterTime(g.Topic)
+	a, err := s.net.Node().StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: g.Topic})
 	if err != nil {
 		return nil, err
 	}
+	now := time.UnixMilli(a.Seal.Now)
 	if rebuild {
 		limiter := rate.NewLimiter(rate.Limit(g.perSecond()), int(g.burst()))
 		// The holders have counted the leases for which the caller asks.
@@ -93,15 +94,6 @@ func (s *server) serve(question []byte) ([]byte, error) {
 	available, missing := int(tokens)/batch*batch, max(float64(batch)-tokens, 0)
 	b.limiter.AllowN(now, min(q.Take, available))
 	return json.Marshal(Tokens{available, time.Duration(missing / g.perSecond() * float64(time.Second))})
-}
-
-func (s *server) clusterTime(topic string) (time.Time, error) {
-	a, err := s.net.Node().StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: topic})
-	if err != nil {
-		return time.Time{}, err
-	}
-	state, err := seal.DecodeState(a.Last)
-	return time.UnixMilli(state.Now), err
 }
 
 // usage bounds the deliveries under a group's rate, and has the time since the last.

@@ -39,7 +39,7 @@ func (c *Control) NoteReader(ctx context.Context, topic string) {
 		return
 	}
 	a, _ := c.node.StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: topic}) // without an answer, the read is recorded
-	if state, _ := seal.DecodeState(a.Last); !state.Streamed && state.Epoch == 0 {
+	if a.Seal == nil || !a.Seal.Streamed && a.Seal.Epoch == 0 {
 		if _, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
 			return // the read of its first message records it
 		}

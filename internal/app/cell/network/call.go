@@ -141,6 +141,9 @@ func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q engine.Query, 
 		if raw, err = n.call(ctx, cell, nil, false, methodQuery, engine.AppendQuery(codec.AppendBool(nil, stale), &q)); err == nil {
 			a, err = engine.DecodeAnswer(raw)
 		}
+		if err == nil && q.Kind == seal.QueryKind {
+			a.Seal, err = seal.DecodeState(a.Last, a.More, q.Group)
+		}
 	}
 	QualifyAnswer(cell, q.Kind, &a)
 	return a, err
@@ -172,12 +175,10 @@ func (n *Network) sealState(ctx context.Context, cell route.Cell, q engine.Query
 	if err != nil {
 		return seal.State{}, err
 	}
-	s, err := seal.DecodeState(a.Last)
-	s.Evicts = a.More
-	if err == nil && len(s.Held) != keys {
+	if len(a.Seal.Held) != keys {
 		err = codec.ErrMalformed
 	}
-	return s, err
+	return *a.Seal, err
 }
 
 type handler func(ctx context.Context, caller link.Key, request []byte) ([]byte, error)
