@@ -33,6 +33,8 @@ const (
 type limit struct {
 	concurrency          int
 	perDay, burst, batch uint64
+	// deliveries is set if the group has maxDeliveries, or a subscription that may give it that.
+	deliveries bool
 }
 
 func (l limit) any() bool { return l.concurrency > 0 || l.perDay > 0 }
@@ -97,6 +99,7 @@ func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, aske
 		}
 		s := &a.Groups[0].Settings
 		l := limit{concurrency: s.MaxConcurrency, perDay: s.Extra.Get("rate").N, burst: s.Extra.Get("burst").N}
+		l.deliveries = s.MaxDeliveries > 0 || a.Groups[0].Layers != nil
 		if layers := a.Groups[0].Layers; layers != nil {
 			l.batch = settings.RateBatch(settings.Resolve(&layers.Own, &layers.Override))
 		}
@@ -106,10 +109,17 @@ func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, aske
 		c.mu.Unlock()
 	}
 	if len(rt.Holders()) == 1 {
-		return limit{}, nil
+		return limit{deliveries: cached.deliveries}, nil
 	}
 	cached.concurrency = int(settings.Strictest(uint64(cached.concurrency), uint64(asked)))
 	return cached.limit, nil
+}
+
+// limitsDeliveries reports whether a lease that no consumer sees may be its message's last. A receive
+// must then report such a lease as an unknown outcome. In other groups it expires, and the receive goes on.
+func (r *Router) limitsDeliveries(ctx context.Context, c *consumer) bool {
+	l, err := r.limitOf(ctx, c, r.net.View().Route(c.Topic), 0)
+	return l.deliveries || err != nil && !control.Missing(err)
 }
 
 // room is how many deliveries a limit allows.
@@ -206,7 +216,10 @@ func (r *Router) admit(ctx context.Context, c *consumer, asked int, reply *raft.
 		allowed, err = r.room(ctx, c, rt, l, leased)
 	}
 	keep := min(max(allowed.n, 0), leased)
-	r.takeBack(c.GroupRef, reply.Deliveries[keep:])
+	if !r.takeBack(c.GroupRef, reply.Deliveries[keep:]) && (err != nil || l.deliveries) {
+		reply.Deliveries = reply.Deliveries[:keep]
+		return errs.OK, r.abandon(c, reply)
+	}
 	if reply.Deliveries = reply.Deliveries[:keep]; keep > 0 {
 		return errs.OK, nil
 	}

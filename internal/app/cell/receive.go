@@ -24,6 +24,8 @@ const (
 	downPause = 200 * time.Millisecond
 	// answerMax is how long a cell may take to answer a long poll after its wait has ended, and to end leases.
 	answerMax = 15 * time.Second
+	// stopMax is how long a response waits for the receive's polls in other cells to end.
+	stopMax = 2 * time.Second
 	// contendedMax is how often a receive that may not wait competes for the last room under a limit.
 	contendedMax = 3
 )
@@ -221,7 +223,7 @@ func (x *receive) poll(most int) (reply raft.Reply, err error) {
 			}
 			p.Wait, x.from = 0, cell
 			reply, err = x.r.net.ProposeBy(x.ctx, x.route, cell, p)
-			if x.c.tried(cell, reply.Deliveries, most, time.Now()); len(reply.Deliveries) > 0 || reply.Code == errs.Moved {
+			if x.c.tried(cell, reply.Deliveries, most, time.Now()); x.r.decides(x.ctx, x.c, &reply, err) {
 				return reply, err
 			}
 			if err == nil && (!answered || reply.Code != errs.OK) {
@@ -236,21 +238,30 @@ func (x *receive) poll(most int) (reply raft.Reply, err error) {
 			return reply, err
 		}
 		reply, err = x.wait(cells[primary], p, most)
-		if err == nil || errors.Is(err, errRouteChanged) || x.own || len(x.route.Holders()) == 1 || !x.pause(downPause) {
+		if err == nil || errors.Is(err, errRouteChanged) || x.own || len(x.route.Holders()) == 1 ||
+			x.r.decides(x.ctx, x.c, &reply, err) || !x.pause(downPause) {
 			return reply, err
 		}
 	}
 }
 
-type polled struct {
-	cell  route.Cell
-	reply raft.Reply
-	err   error
+func unknown(err error) bool { return err != nil && errs.From(err).Outcome() == errs.Unknown }
+
+// decides reports whether one cell's result is that of the whole receive.
+func (r *Router) decides(ctx context.Context, c *consumer, reply *raft.Reply, err error) bool {
+	return len(reply.Deliveries) > 0 || reply.Code == errs.Moved || unknown(err) && r.limitsDeliveries(ctx, c)
 }
 
-// wait is a long poll in the primary cell, and through scouts in the others. It returns the first messages. If another cell leases some
+type polled struct {
+	cell    route.Cell
+	reply   raft.Reply
+	err     error
+	decides bool
+}
+
+// wait is a long poll in the primary cell, and after a moment also in the others. It returns the first messages. If another cell leases some
 // before its wait has been stopped, they are taken back, which counts no delivery.
-func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Reply, error) {
+func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (reply raft.Reply, err error) {
 	// The polls outlive the request, so that what they lease is known.
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(x.ctx), x.until.Add(answerMax))
 	waiting, stop := context.WithCancel(ctx)
@@ -262,7 +273,7 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Repl
 		if len(reply.Deliveries) > 0 {
 			c.tried(cell, reply.Deliveries, most, time.Now())
 		}
-		return polled{cell, reply, err}
+		return polled{cell, reply, err, r.decides(ctx, c, &reply, err)}
 	}
 	go func() { results <- poll(primary) }()
 	defer func() {
@@ -270,13 +281,27 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Repl
 			cancel()
 			return
 		}
+		undone := make(chan bool, 1)
 		go func() {
 			defer cancel()
+			all := true
 			for range running {
 				late := <-results
-				r.takeBack(c.GroupRef, late.reply.Deliveries)
+				all = r.takeBack(c.GroupRef, late.reply.Deliveries) && !unknown(late.err) && all
 			}
+			undone <- all
 		}()
+		if x.ctx.Err() != nil || !r.limitsDeliveries(x.ctx, c) {
+			return
+		}
+		select {
+		case all := <-undone:
+			if all {
+				return
+			}
+		case <-time.After(min(stopMax, x.command.Visibility/2)): // the reply's leases must outlast this
+		}
+		err = r.abandon(c, &reply)
 	}()
 	var scouts <-chan time.Time
 	if !x.own && len(x.route.Holders()) > 1 {
@@ -303,17 +328,16 @@ func (x *receive) wait(primary route.Cell, p raft.Proposal, most int) (raft.Repl
 			}
 		case got := <-results:
 			running--
-			found := len(got.reply.Deliveries) > 0
-			if x.from = got.cell; got.cell == primary && stale && !found {
+			if x.from = got.cell; got.cell == primary && stale && (!got.decides || got.reply.Code == errs.Moved) {
 				return raft.Reply{}, errRouteChanged
-			} else if got.cell == primary || found || got.reply.Code == errs.Moved {
+			} else if got.cell == primary || got.decides {
 				return got.reply, got.err
 			}
 		}
 	}
 }
 
-// scout waits in a cell until it has messages or ctx ends. A node has one scout at a time in each cell for a group, which bounds both the
+// scout polls a secondary cell until that decides the receive, or ctx ends. A node has one such poll in each cell for a group, which bounds both the
 // waiters that idle consumers cost and the messages that have to be taken back.
 func (r *Router) scout(ctx context.Context, c *consumer, cell route.Cell, poll func(route.Cell) polled) polled {
 	turn := c.scout(cell)
@@ -325,7 +349,7 @@ func (r *Router) scout(ctx context.Context, c *consumer, cell route.Cell, poll f
 	for ctx.Err() == nil {
 		if r.net.Up(cell) {
 			// A node that is shutting down ends a poll early and empty.
-			if got := poll(cell); len(got.reply.Deliveries) > 0 || got.reply.Code == errs.Moved {
+			if got := poll(cell); got.decides {
 				return got
 			}
 		}
@@ -334,10 +358,17 @@ func (r *Router) scout(ctx context.Context, c *consumer, cell route.Cell, poll f
 	return polled{cell: cell}
 }
 
-// takeBack undoes deliveries of one cell that no consumer has seen. If that fails, the leases expire.
-func (r *Router) takeBack(g engine.GroupRef, deliveries []engine.Delivery) {
+// abandon takes back a reply's deliveries, and returns the error of a receive that may have left other leases.
+func (r *Router) abandon(c *consumer, reply *raft.Reply) error {
+	r.takeBack(c.GroupRef, reply.Deliveries)
+	reply.Deliveries, reply.Code = nil, errs.OK
+	return errs.New(errs.OutcomeUnknown, "a cell may have leased messages that could be neither delivered nor returned")
+}
+
+// takeBack undoes deliveries of one cell that no consumer has seen. If it reports false, the leases expire and count.
+func (r *Router) takeBack(g engine.GroupRef, deliveries []engine.Delivery) bool {
 	if len(deliveries) == 0 {
-		return
+		return true
 	}
 	s := engine.Settle{Topic: g.Topic, Group: g.Group, Op: engine.TakeBack}
 	for i := range deliveries {
@@ -345,16 +376,18 @@ func (r *Router) takeBack(g engine.GroupRef, deliveries []engine.Delivery) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), answerMax)
 	defer cancel()
-	if _, err := r.net.Propose(ctx, deliveries[0].Receipt.Shard, with(raft.Proposal{}, &s)); err != nil && r.node.Err() == nil {
+	reply, err := r.net.Propose(ctx, deliveries[0].Receipt.Shard, with(raft.Proposal{}, &s))
+	if err != nil && r.node.Err() == nil {
 		r.log.Warn("undelivered messages stay leased until their leases expire", "topic", g.Topic, "group", g.Group, "error", err)
 	}
+	return len(reply.Codes) > 0 && slices.Max(reply.Codes) == errs.OK
 }
 
 // receiveID leases a message in the cell that its ID names.
 func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	command := decode[*engine.ReceiveID](p.Command)
 	cell, c := command.ID.Shard, r.consumers.get(command.Topic, command.Group, command.Deployment)
-	if r.net.View().Member(cell) == nil {
+	if slices.Contains(r.net.View().Removed, cell) {
 		return refused(errs.MessageNotFound)
 	}
 	command.ID = network.LocalID(command.ID)
