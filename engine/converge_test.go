@@ -116,7 +116,7 @@ func TestMessagesKeptWithoutTheDropLeaseDoNotFillATopic(t *testing.T) {
 	}
 }
 
-func TestBarRefusesOnlyTheFirstAttempt(t *testing.T) {
+func TestRetryFencesOnlyItsOwnFirstAttempt(t *testing.T) {
 	l := openSealLog(t, feature.Level5)
 	bar := &proto.Seal{Op: seal.Bar, Topic: "t", Inner: []byte(seal.EncodeKeys([]seal.Key{{Key: "a"}}))}
 	l.expect(errs.OK, converged(1, servingPlan), bar, bar)

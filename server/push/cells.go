@@ -23,14 +23,14 @@ type cellBackend interface {
 	IsRoot() bool
 	// ProposeAll applies a management command in all cells of its topic.
 	ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	// QueryAll merges the answers of all cells.
+	// QueryAll merges the answers of all cells. It names the topics of a cell that is down, and fails if it needs more of it.
 	QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error)
 	// AskOtherLeaders is AskLeader for each other cell. It returns the answers that arrived, and an error if one is missing.
 	AskOtherLeaders(ctx context.Context, subject string, question []byte) ([][]byte, error)
 	// CheckGroup returns an error if the settings cannot hold for a group across the topic's cells.
 	CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error
-	// CreateGroups creates a group in those topics of other cells that must not wait for it. missed says
-	// that some cell has not confirmed the subscription.
+	// CreateGroups adds a group to the routes of the matching topics that drop acknowledged messages. With missed, some
+	// cell has not confirmed the subscription, and it does so for all matching topics.
 	CreateGroups(ctx context.Context, pattern, group string, missed bool) error
 	// OtherNodes returns the addresses of the other cells' nodes.
 	OtherNodes() []raft.NodeStatus

@@ -30,10 +30,6 @@ func (d *Dispatcher) survey(ctx context.Context, wanted func(*Subscription) bool
 	}
 	subs = slices.DeleteFunc(subs, func(s *Subscription) bool { return !wanted(s) })
 	known, err := matchingTopics(ctx, allCells{d.backend}, subs)
-	if err == nil && len(known) > 0 {
-		// A list of topics leaves out the cells that are down, whose messages would then count as finished.
-		_, err = d.cells().AskOtherLeaders(ctx, stateSubject, []byte("[]"))
-	}
 	return &survey{d, subs, makePlan(subs, known)}, err
 }
 

@@ -43,7 +43,7 @@ var askHolder = network.Subject[holderRequest, []byte]{Name: "holder", Repeatabl
 // cell, and leaves out the cells that are down or do not have the topic yet.
 func (r *Router) AskHolders(ctx context.Context, topic, subject string, question []byte) (map[int][]byte, error) {
 	v := r.net.View()
-	cells := reader{net: r.net, view: v, stale: true}.reachable(v.Route(topic).Holders())
+	cells := reader{net: r.net, view: v, mode: staleRead}.reachable(v.Route(topic).Holders())
 	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) {
 		return askHolder.Ask(ctx, r.net, cell, holderRequest{Subject: subject, Question: question})
 	})

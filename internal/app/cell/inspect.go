@@ -95,7 +95,7 @@ func (r *Router) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
 		}
 		return indexes, names
 	}
-	cells := reader{net: r.net, view: v, stale: true}.reachable(v.IDs())
+	cells := reader{net: r.net, view: v, mode: staleRead}.reachable(v.IDs())
 	parts, _ := network.Each(cells, func(cell route.Cell) ([]uint64, error) {
 		if _, names := held(cell); names != nil {
 			return askSizes.Ask(ctx, r.net, cell, names)
@@ -189,7 +189,7 @@ func (r *Router) StatsOf(topic string) (engine.TopicStats, int64, error) {
 func (r *Router) stats(v *network.View, cells []route.Cell, topic string) (all []engine.TopicStats, wall int64, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), staleTimeout)
 	defer cancel()
-	up := reader{net: r.net, view: v, stale: true}.reachable(cells)
+	up := reader{net: r.net, view: v, mode: staleRead}.reachable(cells)
 	if len(up) == 0 {
 		return nil, 0, network.Unavailable(cells[0])
 	}

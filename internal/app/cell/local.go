@@ -70,10 +70,8 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 			return raft.Reply{}, err
 		}
 		defer l.r.overrides.noteChange()
-		return l.r.net.Propose(ctx, v.Self, p)
-	default:
-		return l.r.net.Propose(ctx, v.Self, p)
 	}
+	return l.r.net.Propose(ctx, v.Self, p)
 }
 
 // createFromRoute converges on the latest route before an override creates a group, because the route may
@@ -113,9 +111,9 @@ func (l Local) query(ctx context.Context, q engine.Query, stale bool) (engine.An
 	return l.r.net.QueryAs(ctx, l.r.net.View().Self, q, stale)
 }
 
-// QueryAll is Router.Query.
+// QueryAll is Router.Query for decisions, so its lists leave out no cell.
 func (l Local) QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	return l.r.Query(ctx, q)
+	return l.r.query(ctx, q, completeRead)
 }
 
 // ProposeAll is Router.Propose.
@@ -166,22 +164,15 @@ func (l Local) CheckGroup(ctx context.Context, topic, group string, s *engine.Gr
 	return l.r.control.CheckGroup(ctx, l.r.net.View().Route(topic), &engine.GroupSet{Topic: topic, Group: group}, s)
 }
 
-// CreateGroups adds a subscription's group to the routes of the matching topics that cannot wait for a cell
-// which is down. That cell then keeps acknowledged messages for the group or, with missed, counts expired ones.
+// CreateGroups adds a subscription's group to the routes of the matching topics. A cell that lacks the
+// subscription then keeps acknowledged messages for the group or, with missed, counts expired ones.
 func (l Local) CreateGroups(ctx context.Context, pattern, group string, missed bool) error {
-	v := l.r.net.View()
-	var lacking []route.Cell
-	if missed {
-		if lacking = slices.DeleteFunc(v.IDs(), l.r.net.Up); len(lacking) == 0 {
-			lacking = v.IDs()
-		}
-	}
-	return network.Concurrently(maps.Values(v.Routes), 1024, func(rt *route.Route) error {
+	return network.Concurrently(maps.Values(l.r.net.View().Routes), 1024, func(rt *route.Route) error {
 		d := rt.Desired
 		if !push.Matches(pattern, rt.Topic) || !d.Active() || !d.Exists() {
 			return nil
 		}
-		if !missed && d.TopicSettings().DropAcknowledged || d.Group(group) == nil && slices.ContainsFunc(lacking, rt.Holds) {
+		if !missed && d.TopicSettings().DropAcknowledged || missed && d.Group(group) == nil {
 			return l.r.control.CreateGroup(ctx, rt.Topic, group, false)
 		}
 		return nil

@@ -22,6 +22,10 @@ const staleTimeout = 2 * time.Second
 
 // Query reads the cells that a query concerns, and merges their answers. They are not one snapshot.
 func (r *Router) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	return r.query(ctx, q, partialRead)
+}
+
+func (r *Router) query(ctx context.Context, q engine.Query, mode readMode) (engine.Answer, error) {
 	v, err := r.view(ctx, 0)
 	switch {
 	case err != nil:
@@ -29,10 +33,10 @@ func (r *Router) Query(ctx context.Context, q engine.Query) (engine.Answer, erro
 	case v.Cells == nil:
 		return r.node.Query(ctx, q)
 	}
-	a, err := reader{r.net, v, ctx, false}.read(q)
+	a, err := reader{r.net, v, ctx, mode}.read(q)
 	// A cell may have left the route during the read, and taken its counters with it.
 	if now := r.net.View(); !slices.Equal(now.Route(q.Topic).Draining, v.Route(q.Topic).Draining) {
-		return reader{r.net, now, ctx, false}.read(q)
+		return reader{r.net, now, ctx, mode}.read(q)
 	}
 	return a, err
 }
@@ -45,16 +49,25 @@ func (r *Router) StaleQuery(q engine.Query) (engine.Answer, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), staleTimeout)
 	defer cancel()
-	return reader{r.net, v, ctx, true}.read(q)
+	return reader{r.net, v, ctx, staleRead}.read(q)
 }
 
 // reader answers queries from several cells.
 type reader struct {
-	net   *network.Network
-	view  *network.View
-	ctx   context.Context
-	stale bool
+	net  *network.Network
+	view *network.View
+	ctx  context.Context
+	mode readMode
 }
+
+// readMode says how a read treats a cell that is down.
+type readMode uint8
+
+const (
+	partialRead  readMode = iota // lists and peeks leave it out, and counts fail
+	staleRead                    // all reads leave it out, and none needs a quorum
+	completeRead                 // a list of topics takes their names from the routes, and other reads fail
+)
 
 func (x reader) read(q engine.Query) (engine.Answer, error) {
 	rt := x.view.Route(q.Topic)
@@ -65,7 +78,7 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 		return x.in(x.view.Self, q)
 	case engine.QueryMessage, engine.QueryStory, engine.QueryVerify:
 		cell := q.ID.Shard
-		if x.view.Member(cell) == nil {
+		if slices.Contains(x.view.Removed, cell) {
 			return engine.Answer{}, errs.Of(errs.MessageNotFound)
 		}
 		q.ID = network.LocalID(q.ID)
@@ -97,36 +110,36 @@ func (x reader) in(cell route.Cell, q engine.Query) (engine.Answer, error) {
 	if err := x.net.Allows(x.ctx, needToUse(x.view, cell)); err != nil {
 		return engine.Answer{}, err
 	}
-	return x.net.QueryAs(x.ctx, cell, q, x.stale)
+	return x.net.QueryAs(x.ctx, cell, q, x.mode == staleRead)
 }
 
 // reachable returns those of the cells that can answer now.
 func (x reader) reachable(cells []route.Cell) []route.Cell {
 	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool {
-		if x.stale {
+		if x.mode == staleRead {
 			return cell != x.view.Self && (len(x.net.Statuses(cell)) == 0 || !x.net.HasQuorum())
 		}
 		return !x.net.Up(cell)
 	})
 }
 
-// merged runs a query in all cells of a topic. Counts of one topic or group are complete or an error. Lists, peeks and stale reads leave
-// out the cells that are down.
+// merged runs a query in all cells of a topic.
 func (x reader) merged(rt *route.Route, q engine.Query) (engine.Answer, error) {
 	cells := rt.Holders()
-	if up := x.reachable(cells); len(up) > 0 && (x.stale || q.Kind == engine.QueryGroups || q.Kind == engine.QueryPeek) {
+	if up := x.reachable(cells); len(up) > 0 && (x.mode == staleRead || q.Kind == engine.QueryGroups || q.Kind == engine.QueryPeek) && x.mode != completeRead {
 		cells = up
 	}
 	return x.mergedFrom(cells, rt, q)
 }
 
 // forChange reads a topic or group for a request that changes it, which goes ahead without the cells that
-// are down. Without any, the answer has only the desired settings.
+// are down or lack the change. Without any, the answer has only the desired settings.
 func (x reader) forChange(rt *route.Route, q engine.Query, response *network.Response) (a engine.Answer, err error) {
 	var cancel context.CancelFunc
 	x.ctx, cancel = context.WithTimeout(x.ctx, staleTimeout)
 	defer cancel()
-	if up := x.reachable(rt.Holders()); len(up) > 0 {
+	pending := func(cell route.Cell) bool { return response.Names(cellhttp.HeaderPending, cell) }
+	if up := slices.DeleteFunc(x.reachable(rt.Holders()), pending); len(up) > 0 {
 		if a, err = x.mergedFrom(up, rt, q); err == nil || control.Missing(err) {
 			response.SetCells(cellhttp.HeaderUnavailable, route.Without(rt.Holders(), up...))
 			return a, err
@@ -187,9 +200,12 @@ func cut[T any](items []T, name func(T) string, truncated bool, last string, mos
 	return items[:min(len(items), most)], truncated || len(items) > most
 }
 
-// topics lists the topics of all cells that are up.
+// topics lists the topics of all cells.
 func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 	cells := route.Union(x.reachable(x.view.IDs()), []route.Cell{x.view.Self})
+	if x.mode == completeRead {
+		cells = route.Union(cells, []route.Cell{route.Root}) // its topics have no routes
+	}
 	for {
 		answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return x.in(cell, q) })
 		if err := cmp.Or(failures...); err != nil {
@@ -210,6 +226,13 @@ func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 				}
 			}
 		}
+		if x.mode == completeRead {
+			for name, rt := range x.view.Routes {
+				if name > q.After && len(route.Without(rt.Holders(), cells...)) > 0 {
+					out.Topics = mergeTopics(out.Topics, []engine.TopicInfo{{Name: name}}, rt.Home)
+				}
+			}
+		}
 		out.Topics, out.More = cut(out.Topics, func(t engine.TopicInfo) string { return t.Name }, truncated, last, q.Max)
 		if q.After = last; len(out.Topics) > 0 || !out.More {
 			addRetired(x.view, out.Topics)
@@ -218,69 +241,57 @@ func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 	}
 }
 
-// from returns the cells through which a list continues. A stale read leaves out those that are down, unless all are.
-func (x reader) from(rt *route.Route, first route.Cell) []route.Cell {
-	if x.stale && len(x.reachable(rt.Holders())) > 0 {
-		return x.reachable(cellsFrom(rt, first))
+// walk reads a paged list from the first cell, from first on, that has more of it. Only in that cell does
+// the query's cursor apply. rest begins with the cell that answered.
+func (x reader) walk(rt *route.Route, first route.Cell, q engine.Query) (a engine.Answer, rest []route.Cell, err error) {
+	cells, found := cellsFrom(rt, first), first != route.Root
+	if x.mode == staleRead && len(x.reachable(rt.Holders())) > 0 {
+		cells = x.reachable(cells)
 	}
-	return cellsFrom(rt, first)
-}
-
-// page lists by offset, going through the cells in order.
-func (x reader) page(rt *route.Route, q engine.Query) (a engine.Answer, err error) {
-	first, from := route.Split(q.From)
-	cells, found := x.from(rt, first), first != route.Root
 	for i, cell := range cells {
-		if q.From = 0; cell == first {
-			q.From = from
+		if cell != first {
+			q.From, q.After = 0, ""
 		}
 		if a, err = x.in(cell, q); control.Missing(err) {
 			continue
 		}
-		if found = true; err != nil || a.More || a.Next != 0 {
-			return a, err
-		}
-		if len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
-			if i+1 < len(cells) {
-				a.More, a.Next = true, route.Qualify(cells[i+1], 0)
-			}
-			return a, nil
+		if found = true; err != nil {
+			return a, nil, err
+		} else if a.More || a.Next != 0 || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
+			return a, cells[i:], nil
 		}
 	}
 	if found {
 		err = nil
+	}
+	return a, nil, err
+}
+
+// page lists by offset.
+func (x reader) page(rt *route.Route, q engine.Query) (engine.Answer, error) {
+	var first route.Cell
+	first, q.From = route.Split(q.From)
+	a, rest, err := x.walk(rt, first, q)
+	if !a.More && a.Next == 0 && len(rest) > 1 {
+		a.More, a.Next = true, route.Qualify(rest[1], 0)
 	}
 	return a, err
 }
 
-// delayed lists delayed messages, going through the cells in order. A cursor is CELL/CURSOR, except in the root.
-func (x reader) delayed(rt *route.Route, q engine.Query) (a engine.Answer, err error) {
-	first, after := route.Root, q.After
-	if text, rest, ok := strings.Cut(after, "/"); ok {
+// delayed lists delayed messages. A cursor is CELL/CURSOR, except in the root.
+func (x reader) delayed(rt *route.Route, q engine.Query) (engine.Answer, error) {
+	first := route.Root
+	if text, after, ok := strings.Cut(q.After, "/"); ok {
 		if n, err := strconv.ParseUint(text, 10, 16); err == nil {
-			first, after = route.Cell(n), rest
+			first, q.After = route.Cell(n), after
 		}
 	}
-	cells, found := x.from(rt, first), first != route.Root
-	for i, cell := range cells {
-		if q.After = ""; cell == first {
-			q.After = after
-		}
-		if a, err = x.in(cell, q); control.Missing(err) {
-			continue
-		}
-		switch found = true; {
-		case a.More && cell != route.Root:
-			a.Last = fmt.Sprintf("%d/%s", cell, a.Last)
-		case !a.More && len(a.Messages) > 0 && i+1 < len(cells):
-			a.More, a.Last = true, fmt.Sprintf("%d/", cells[i+1])
-		}
-		if err != nil || a.More || len(a.Messages) > 0 {
-			return a, err
-		}
-	}
-	if found {
-		err = nil
+	a, rest, err := x.walk(rt, first, q)
+	switch {
+	case a.More && len(rest) > 0 && rest[0] != route.Root:
+		a.Last = fmt.Sprintf("%d/%s", rest[0], a.Last)
+	case !a.More && len(rest) > 1:
+		a.More, a.Last = true, fmt.Sprintf("%d/", rest[1])
 	}
 	return a, err
 }

@@ -23,7 +23,7 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 	}
 	parts := partition(indexes, targets)
 	replies, failures := network.Each(parts, func(part part) (raft.Reply, error) {
-		if r.net.View().Member(part.cell) == nil {
+		if slices.Contains(r.net.View().Removed, part.cell) {
 			return raft.Reply{Result: engine.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
 		}
 		local := *command
@@ -57,7 +57,7 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 func (r *Router) changeDelayed(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	command := decode[*engine.Delayed](p.Command)
 	cell := command.ID.Shard
-	if r.net.View().Member(cell) == nil {
+	if slices.Contains(r.net.View().Removed, cell) {
 		return refused(errs.MessageNotFound)
 	}
 	command.ID = network.LocalID(command.ID)

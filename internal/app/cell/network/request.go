@@ -3,6 +3,7 @@ package network
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -72,4 +73,11 @@ func (r *Response) SetCells(name string, cells []route.Cell) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.Header.Set(name, strings.Join(numbers, ","))
+}
+
+// Names reports whether SetCells has put a cell into a header.
+func (r *Response) Names(name string, cell route.Cell) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Contains(strings.Split(r.Header.Get(name), ","), strconv.Itoa(int(cell)))
 }
