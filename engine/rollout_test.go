@@ -78,6 +78,38 @@ func TestEarlierDeploymentsNeitherBlockAPinnedGroupNorCountAsLost(t *testing.T) 
 	}
 }
 
+// The old deployment sends until its traffic has moved. The group knows it from a subscription or a message.
+func TestLaterMessagesOfAnOlderDeploymentAreSetAside(t *testing.T) {
+	for ordered, five := range map[bool]string{true: "[] 9 ready, cursor 1, expired=9", false: "[2 5 8] 6 ready, cursor 1, expired=6"} {
+		for _, subscribed := range []bool{true, false} {
+			atLevels5And6(t, GroupSettings{Ordered: ordered}, five, "[2 5 8] 0 ready, cursor 10, ", func(l backlogLog) string {
+				if subscribed {
+					override := settings.WithSubscribers(GroupSettings{}, []settings.Subscriber{{Group: GroupSettings{Deployment: "old"}}})
+					l.do(&GroupOverride{Topic: "t", Group: "other", Revision: l.next(), Settings: &override})
+					l.sendFor("new", 0)
+				} else {
+					l.sendFor("old", 0)
+				}
+				l.do(&GroupDelete{Topic: "t", Group: "g"})
+				l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Start: Start{Kind: StartEnd}, Settings: &GroupSettings{Ordered: ordered}})
+				l.subscribe(GroupSettings{}, "new")
+				l.subscribe(GroupSettings{}, "new", "newer")
+				for range 3 {
+					l.sendFor("old", 0)
+					l.sendFor("new", 0)
+					l.sendFor("old", time.Second)
+					l.restart()
+					l.pass(time.Second)
+					l.do(&Tick{})
+				}
+				got, info := l.finish("new", 9), l.info()
+				l.pass(2 * time.Hour)
+				return fmt.Sprint(got, " ", info.Ready, " ready, cursor ", info.Offset, ", ", l.lost())
+			})
+		}
+	}
+}
+
 // Whoever joins a pinned group later, and however, each message is delivered exactly once.
 func TestMessagesSetAsideAreRestoredForLaterConsumers(t *testing.T) {
 	for seed := range uint64(60) {

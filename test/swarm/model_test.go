@@ -356,10 +356,10 @@ func (t *model) reasons(g *group, m *message) []string {
 	return slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// maySetAside reports whether a subscription of another deployment may have become the group's first
-// consumer after a publish. The group still offers that message, but does not count it as lost.
+// maySetAside reports whether a subscription of another deployment may have been the group's first
+// consumer. The group then still offers the message, but does not count it as lost.
 func (g *group) maySetAside(m *message) bool {
-	earlier := g.firstRead == 0 || m.number < g.firstRead || g.restarted || g.inCells
+	earlier := m.deployment != "" || g.firstRead == 0 || m.number < g.firstRead || g.restarted || g.inCells
 	return earlier && slices.ContainsFunc(g.pins, func(pin string) bool { return pin != m.deployment })
 }
 

@@ -136,6 +136,9 @@ func FollowDeploymentCursors(ts *topic.Set, g *group.Group, now int64) error {
 		}
 		off := b.Base + uint64(i)
 		unread, _, _ := g.Unread(b.Dep(i), off)
+		for g.SetsAside(b.Dep(i)) && unread < b.Base+uint64(b.DepEnd(i)) && g.Find(unread) != nil {
+			unread++
+		}
 		if unread == off {
 			break
 		}

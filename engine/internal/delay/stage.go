@@ -169,10 +169,7 @@ func (dq *Set) PromoteDue() (err error) {
 	if err := rows.Err(); err != nil {
 		return err
 	}
-	return dq.Topics.AppendDue(func(t *topic.Topic, b *block.Block) {
-		dq.Groups.NoticeDue(t, b)
-		keyed.NoticePublish(dq.Groups, t)
-	})
+	return dq.Topics.AppendDue(func(t *topic.Topic, b *block.Block) { keyed.NoticePublish(dq.Groups, t, b.Base) })
 }
 
 // makeDue hands a run of due messages to its topic, or counts them as lost if they have expired.

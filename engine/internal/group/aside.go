@@ -15,8 +15,9 @@ import (
 )
 
 // From feature level 6, a group that begins with pinned subscriptions sets aside the earlier messages
-// of other deployments. Its cursor passes them, so they block no key and are not counted. Nothing is
-// discarded: the first subscription or receive that covers their deployment restores them.
+// of other deployments, and the later ones of deployments that predate it. Its cursor passes them, so
+// they block no key and are not counted. Nothing is discarded: the first subscription or receive that
+// covers their deployment restores them.
 
 // aside describes the messages that a group has set aside.
 type aside struct {
@@ -28,6 +29,9 @@ type aside struct {
 	// admitted lists, sorted, the deployments that have had a consumer. The group has received no
 	// message of any other.
 	admitted []uint64
+	// older lists, sorted, the other deployments that used the topic at index. They keep sending until
+	// their traffic has moved. A later message of any other deployment may be a mistake, and counts.
+	older []uint64
 }
 
 // SetsAside reports whether the group may have set aside messages of a deployment (0: none).
@@ -40,8 +44,31 @@ func (g *Group) SetsAside(dep uint64) bool {
 }
 
 // SetsAsideDelayed reports whether the group will set aside a run of delayed messages.
-func (g *Group) SetsAsideDelayed(r *block.RefRun) bool {
-	return g.SetsAside(r.Dep) && r.Index <= g.aside.index
+func (g *Group) SetsAsideDelayed(r *block.RefRun) bool { return g.setsAsideAt(r.Dep, r.Index) }
+
+// setsAsideAt reports whether the group sets aside what a deployment publishes in a log entry.
+func (g *Group) setsAsideAt(dep, index uint64) bool {
+	if !g.SetsAside(dep) {
+		return false
+	}
+	_, older := slices.BinarySearch(g.aside.older, dep)
+	return older || index <= g.aside.index
+}
+
+// otherDeployments returns, sorted, the deployments that are not admitted and have a subscription in
+// another of the topic's groups, or one of its newest messages.
+func (gs *Set) otherDeployments(g *Group) []uint64 {
+	deps := map[uint64]bool{}
+	for _, other := range Of(g.Topic).ByInc {
+		for dep := range other.policies.byDeployment {
+			deps[dep] = true
+		}
+	}
+	gs.Audit(g).findsLive(max(g.Topic.Next(), SkipsMax)-SkipsMax, func(b *block.Block, i uint32) bool {
+		deps[b.Dep(i)] = true
+		return false
+	})
+	return slices.DeleteFunc(order.SortedKeys(deps), func(dep uint64) bool { return dep == 0 || !g.SetsAside(dep) })
 }
 
 // mayRestore reports whether Admit would make the message at off undelivered.
@@ -71,13 +98,22 @@ func (gs *Set) startPinned(g *Group, override *proto.GroupSettings) {
 	}
 	a := gs.Audit(g)
 	g.aside = &aside{index: gs.Store.Index, span: span{g.next, g.next, g.lastID}, admitted: deps}
+	g.aside.older = gs.otherDeployments(g)
 	if a.findsLive(g.next, func(b *block.Block, i uint32) bool { return g.SetsAside(b.Dep(i)) }) {
 		a.abandon(0, proto.NotLost)
 		g.aside.to = g.Topic.Next()
 		gs.passAside(g)
 		a.resetLedger()
-	} else if g.Topic.Delayed() == 0 {
+	} else if g.Topic.Delayed() == 0 && len(g.aside.older) == 0 {
 		g.aside = nil
+	}
+	g.listAside()
+}
+
+// listAside has NoticeAppended visit the group's topic.
+func (g *Group) listAside() {
+	if g.aside != nil {
+		Of(g.Topic).setsAside = true
 	}
 }
 
@@ -136,7 +172,8 @@ func (gs *Set) Admit(g *Group, dep uint64) {
 	}
 	i, _ := slices.BinarySearch(s.admitted, dep)
 	s.admitted, g.dirty = slices.Insert(s.admitted, i, dep), true
-	if _, stored := gs.firstAside(g, 0); dep == 0 || !stored && g.Topic.Delayed() == 0 {
+	older := func(dep uint64) bool { return g.setsAsideAt(dep, order.Endless) }
+	if _, stored := gs.firstAside(g, 0); dep == 0 || !stored && g.Topic.Delayed() == 0 && !slices.ContainsFunc(gs.otherDeployments(g), older) {
 		g.aside = nil
 	}
 }
@@ -160,51 +197,65 @@ func (gs *Set) restore(g *Group, dep uint64) {
 	gs.Audit(g).resetLedger()
 }
 
-// NoticeDue lets a topic's groups set aside delayed messages of the block that it has just appended.
-func (gs *Set) NoticeDue(t *topic.Topic, b *block.Block) {
+// NoticeAppended lets a topic's groups set aside the messages that it has just appended, from an
+// offset on.
+func (gs *Set) NoticeAppended(t *topic.Topic, from uint64) {
+	if !Of(t).setsAside || gs.Store.Fork != nil { // a script's entries have no deployment
+		return
+	}
 	for _, g := range Of(t).ByInc { // the groups are independent, so map order does not matter
-		for k := 0; g.aside != nil && k < len(b.Refs); k++ {
-			if r := &b.Refs[k]; g.SetsAsideDelayed(r) {
-				gs.setAsideRun(g, b, r)
+		if g.aside == nil {
+			continue
+		}
+		a := gs.Audit(g)
+		for b, off := a.firstLive(nil, from); b != nil; b, off = a.firstLive(b, off+1) {
+			i, index := uint32(off-b.Base), uint64(order.Endless)
+			if b.Refs != nil {
+				index = b.Ref(i).Index
+			}
+			if g.setsAsideAt(b.Dep(i), index) {
+				gs.setAside(g, b, i)
 			}
 		}
 	}
 }
 
-// setAsideRun passes a run of messages if the cursor is at it, and otherwise marks them as finished.
-func (gs *Set) setAsideRun(g *Group, b *block.Block, r *block.RefRun) {
+// setAside passes a message if the cursor is at it, and otherwise marks it as finished.
+func (gs *Set) setAside(g *Group, b *block.Block, i uint32) {
+	off := b.Base + uint64(i)
 	g.RaiseVersion()
 	gs.Fold(g)
 	gs.Audit(g).CatchUp()
-	for i := r.From; i < r.From+r.Count; i++ {
-		off := b.Base + uint64(i)
-		g.received(off)
-		if g.aside.to = off + 1; g.next == off {
-			g.Advance(off + 1)
-			continue
-		}
-		l := g.insert(off, r.Dep, b.StreamOf(i))
-		g.epoch++
-		l.epoch, l.deliveredAt, l.expiry = g.epoch, gs.Store.Stamp.Cluster, r.Expiry()
-		g.ackAhead(off, l)
-		g.schedule(&g.Expiring, order.Timer{At: l.expiry, Off: off})
-		gs.Store.DirtyBytes.Add(48)
+	g.received(off)
+	if g.aside.to = off + 1; g.next == off {
+		g.Advance(off + 1)
+		return
 	}
+	l := g.insert(off, b.Dep(i), b.StreamOf(i))
+	g.epoch++
+	l.epoch, l.deliveredAt, l.expiry = g.epoch, gs.Store.Stamp.Cluster, b.Expiry(i)
+	g.ackAhead(off, l)
+	g.schedule(&g.Expiring, order.Timer{At: l.expiry, Off: off})
+	gs.Store.DirtyBytes.Add(48)
 }
 
 func (s *aside) append(b []byte) []byte {
 	b = s.span.append(binary.AppendUvarint(b, s.index))
-	b = binary.AppendUvarint(b, uint64(len(s.admitted)))
-	for _, dep := range s.admitted {
-		b = binary.LittleEndian.AppendUint64(b, dep)
+	for _, deps := range [][]uint64{s.admitted, s.older} {
+		b = binary.AppendUvarint(b, uint64(len(deps)))
+		for _, dep := range deps {
+			b = binary.LittleEndian.AppendUint64(b, dep)
+		}
 	}
 	return b
 }
 
 func parseAside(r *proto.Reader) *aside {
 	s := &aside{index: r.Uvarint(), span: parseSpan(r)}
-	for range r.Count(8) {
-		s.admitted = append(s.admitted, r.Uint64())
+	for _, deps := range []*[]uint64{&s.admitted, &s.older} {
+		for range r.Count(8) {
+			*deps = append(*deps, r.Uint64())
+		}
 	}
 	return s
 }

@@ -70,6 +70,7 @@ type Group struct {
 	level        *uint32      // the shard's feature level
 	blockHint    *block.Block // the block that the group's cursor was last in; speeds up the next lookup
 	hasRedriven  bool         // some entry may have wasRedriven; stays set after it is gone
+	polled       bool         // the last receive since the override changed was not a subscription's
 	hasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
 	reportedDue  int64        // the due time last reported by NextDue or in Effects
 	scheduledDue int64        // the time of the group's earliest timer in Set.due, which rechecks its long polls

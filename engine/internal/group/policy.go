@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
@@ -113,6 +114,15 @@ func (g *Group) Unpushed(dep uint64) bool {
 		return g.Override.Revision > 0
 	}
 	return g.HasPinned() && !g.pinned(dep) && !g.policies.unpinned
+}
+
+// NoteReceive records who receives from the group. A subscription gives its ID.
+func (g *Group) NoteReceive(by []byte) { g.polled = !bytes.HasPrefix(by, []byte("sub_")) }
+
+// Abandoned reports whether the group's last subscription was deleted, and this node has seen no other
+// consumer since.
+func (g *Group) Abandoned() bool {
+	return g.Override.Layers == nil && g.Override.Revision > 0 && !g.polled && len(g.Consumers) == 0
 }
 
 // Selects returns the filter for a query's deployment: one ID, settings.Unpinned, or "" for all.

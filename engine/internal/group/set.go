@@ -65,6 +65,8 @@ type List struct {
 	ByInc   map[uint64]*Group
 	Waiting []*Group // the groups with long polls
 	Keyed   []*Group // the groups that deliver by key
+	// setsAside is set once some group has set messages aside. It only saves work.
+	setsAside bool
 }
 
 // noGroups is the shared, read-only List of every topic that has never had a group.
@@ -102,6 +104,7 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	g.pager, g.shift, g.fork = &gs.Pager, gs.chunkShift(), gs.Store.Fork
 	gs.Limit.Held += g.Unacked()
 	g.rekey(&proto.GroupSettings{})
+	g.listAside()
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]

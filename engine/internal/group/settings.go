@@ -147,7 +147,7 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 	first := g.Override == OverrideState{}
 	code, err := gs.Configure(g, &old.Own, override)
 	if code == errs.OK && err == nil {
-		g.Override.Revision, g.Override.Merged = c.Revision, false
+		g.Override.Revision, g.Override.Merged, g.polled = c.Revision, false, false
 		if first {
 			gs.startPinned(g, override)
 		}

@@ -49,9 +49,10 @@ func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 // lookAheadWork times Config.ScanLimit bounds the work of one LookAhead. That is about a million messages if they have few keys.
 const lookAheadWork = 16
 
-// NoticePublish lets a topic's groups that deliver by key index its new messages while their block is in memory.
+// NoticePublish lets a topic's groups set aside and index its new messages, which begin at offset from, while their block is in memory.
 // It also has the long polls of all its groups rechecked.
-func NoticePublish(gs *group.Set, t *topic.Topic) {
+func NoticePublish(gs *group.Set, t *topic.Topic, from uint64) {
+	gs.NoticeAppended(t, from)
 	for _, g := range group.Of(t).Keyed {
 		LookAhead(gs, g, false)
 	}

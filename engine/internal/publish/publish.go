@@ -148,7 +148,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 	}
 	pb.Topics.FinishPublish(t, keysHeldUntil)
 	if plain > 0 {
-		keyed.NoticePublish(pb.Groups, t)
+		keyed.NoticePublish(pb.Groups, t, p.Offset)
 	}
 	return nil
 }

@@ -112,10 +112,14 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 type overriddenRequest struct {
 	from  uint64
 	limit int
+	// abandoned lists those that have lost their subscriptions instead. Query.Deployment is then settings.Unpinned.
+	abandoned bool
 }
 
 func (r overriddenRequest) run(sh *shard.Shard, _ int64) (p groupPage, _ error) {
-	groups := slices.DeleteFunc(slices.Clone(sh.Groups.All), func(g *group.Group) bool { return g == nil || g.Override.Layers == nil || g.Inc < r.from })
+	groups := slices.DeleteFunc(slices.Clone(sh.Groups.All), func(g *group.Group) bool {
+		return g == nil || g.Inc < r.from || r.abandoned && !g.Abandoned() || !r.abandoned && g.Override.Layers == nil
+	})
 	slices.SortFunc(groups, func(a, b *group.Group) int { return cmp.Compare(a.Inc, b.Inc) })
 	if p.more = len(groups) > r.limit; p.more {
 		groups, p.next = groups[:r.limit], groups[r.limit].Inc

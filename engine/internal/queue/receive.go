@@ -49,6 +49,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		return nil
 	}
 	g.RaiseVersion()
+	g.NoteReceive(v.By)
 	now := sh.Store.Stamp.Cluster
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
