@@ -153,6 +153,7 @@ func New(o Options) (*Dispatcher, error) {
 		return nil, fmt.Errorf("push: %w", err)
 	}
 	d.backend.OnAsk(stateSubject, d.answerStates)
+	d.backend.OnAsk(abandonedSubject, d.answerAbandoned)
 	d.backend.OnAsk(workSubject, d.answerWork)
 	d.backend.OnAsk(configureSubject, d.answerConfigure)
 	return d, nil

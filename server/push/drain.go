@@ -3,8 +3,10 @@ package push
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"tercet.dev/tercet/engine"
@@ -129,7 +131,7 @@ func (d *Dispatcher) pushesBegun(ctx context.Context, subs []*Subscription) (n u
 }
 
 // Drained reports how many of a deployment's messages its subscriptions have not finished, by group.
-// If it has none, it reports what the deployment has left in any group.
+// If it has none, it reports what the deployment has left that no subscription takes.
 func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.DeploymentDrain, _ error) {
 	if !request.ValidName(deployment) {
 		return out, errs.New(errs.InvalidName, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
@@ -141,44 +143,55 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.D
 	if len(v.subs) > 0 {
 		return v.drain(ctx, v.subs)
 	}
-	groups, err := allGroups(ctx, allCells{d.backend})
+	if v, err = d.survey(ctx, func(*Subscription) bool { return true }); err != nil {
+		return out, err
+	}
+	groups, err := v.uncovered(ctx)
 	if err != nil {
 		return out, err
 	}
 	if out, err = v.count(ctx, deployment, groups); out.Drained {
-		err = errs.New(errs.NotFound, "no subscription has the deployment %q, and no group has a message of it left", deployment)
+		err = errs.New(errs.NotFound, "no subscription has the deployment %q, and none of its messages waits for one: it has retired, or the ID is wrong", deployment)
 	}
 	return out, err
 }
 
-// allGroups returns the groups of all topics, without counts.
-func allGroups(ctx context.Context, b Backend) (groups []wire.DrainGroup, _ error) {
-	names, err := topics(ctx, b, "")
-	if err != nil {
-		return nil, err
+// abandonedSubject names the request for a cell's groups that have lost their last subscription.
+const abandonedSubject = "push abandoned"
+
+// answerAbandoned returns a word "topic/group" for each.
+func (d *Dispatcher) answerAbandoned([]byte) (answer []byte, _ error) {
+	ctx, cancel := context.WithTimeout(d.life, askTimeout)
+	defer cancel()
+	keys, err := listOverridden(ctx, d.backend, settings.Unpinned)
+	for _, key := range keys {
+		answer = fmt.Appendf(answer, "%s/%s ", key.topic, key.group)
 	}
-	var mu sync.Mutex
-	err = concurrently(ctx, names, func(ctx context.Context, topic string) error {
-		for q, more := (engine.Query{Kind: engine.QueryGroups, Topic: topic, Max: pageMax}), true; more; {
-			a, err := b.Query(ctx, q)
-			if err != nil && !missing(err) {
-				return err
-			}
-			mu.Lock()
-			for i := range a.Groups {
-				q.After = a.Groups[i].Name
-				groups = append(groups, wire.DrainGroup{Topic: topic, ConsumerGroup: q.After})
-			}
-			mu.Unlock()
-			more = a.More
+	return answer, err
+}
+
+// uncovered returns the groups whose subscriptions are all pinned or deleted, without counts. The survey
+// must have all subscriptions.
+func (v *survey) uncovered(ctx context.Context) (groups []wire.DrainGroup, _ error) {
+	own, err := v.d.answerAbandoned(nil)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	answers, _ := v.d.cells().AskOtherLeaders(ctx, abandonedSubject, nil) // an older release cannot tell
+	all := maps.Clone(v.plan.settings)
+	for name := range strings.FieldsSeq(string(slices.Concat(append(answers, own)...))) {
+		topic, group, _ := strings.Cut(name, "/")
+		all[groupKey{topic, group}] = v.plan.settings[groupKey{topic, group}]
+	}
+	for key, g := range all {
+		if g == nil || !g.rest {
+			groups = append(groups, wire.DrainGroup{Topic: key.topic, ConsumerGroup: key.group})
 		}
-		return nil
-	})
+	}
 	return groups, err
 }
 
 // deployments counts the remaining messages of each deployment that has a subscription, and those
-// that no subscription takes in these subscriptions' groups.
+// that no subscription takes in groups that have or had one.
 func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string) bool) (wire.Deployments, error) {
 	out := wire.Deployments{Deployments: []wire.DeploymentDrain{}}
 	v, err := d.survey(ctx, func(*Subscription) bool { return true })
@@ -192,11 +205,11 @@ func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string
 		}
 	}
 	if d.backend.Status().Level >= feature.Level5 { // from which the engine knows the pinned deployments
-		for key, g := range v.plan.settings {
-			if !g.rest && readable(key.topic) {
-				groups[""] = append(groups[""], wire.DrainGroup{Topic: key.topic, ConsumerGroup: key.group})
-			}
+		uncovered, err := v.uncovered(ctx)
+		if err != nil {
+			return out, err
 		}
+		groups[""] = slices.DeleteFunc(uncovered, func(g wire.DrainGroup) bool { return !readable(g.Topic) })
 	}
 	for _, deployment := range slices.Sorted(maps.Keys(groups)) {
 		left, err := v.count(ctx, deployment, groups[deployment])

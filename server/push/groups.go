@@ -100,20 +100,33 @@ func groupOf(ctx context.Context, b Backend, key groupKey) (*engine.GroupInfo, e
 // removeOrphans removes the subscription-requested settings from groups that have no subscription in the plan p, which must cover all
 // subscriptions. An interrupted subscription change can leave such settings behind.
 func removeOrphans(ctx context.Context, b Backend, p *plan) error {
+	keys, err := listOverridden(ctx, b, "")
+	if err != nil {
+		return err
+	}
 	var orphans []groupChange
-	for q, more := (engine.Query{Kind: engine.QueryOverriddenGroups, Max: pageMax}), hasOverrides(b); more; {
+	for _, key := range keys {
+		if p.settings[key] == nil {
+			orphans = append(orphans, groupChange{groupKey: key, revision: p.revision})
+		}
+	}
+	return applyAll(ctx, b, orphans)
+}
+
+// listOverridden returns this cell's groups that have an override. With settings.Unpinned it returns
+// those that have had no consumer since theirs was removed.
+func listOverridden(ctx context.Context, b Backend, deployment string) (keys []groupKey, _ error) {
+	for q, more := (engine.Query{Kind: engine.QueryOverriddenGroups, Deployment: deployment, Max: pageMax}), hasOverrides(b); more; {
 		a, err := b.Query(ctx, q)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		for i := range a.Groups {
-			if key := (groupKey{a.Groups[i].Topic, a.Groups[i].Name}); p.settings[key] == nil {
-				orphans = append(orphans, groupChange{groupKey: key, revision: p.revision})
-			}
+			keys = append(keys, groupKey{a.Groups[i].Topic, a.Groups[i].Name})
 		}
 		q.From, more = a.Next, a.More
 	}
-	return applyAll(ctx, b, orphans)
+	return keys, nil
 }
 
 func applyAll(ctx context.Context, b Backend, changes []groupChange) error {

@@ -8,6 +8,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/after"}
         - {$ref: "#/components/parameters/limit"}
+        - {name: effective, in: query, schema: {type: boolean}, description: "Include each subscription's effective settings, which reads its groups."}
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Subscriptions"}}}}
         default: {$ref: "#/components/responses/Error"}

@@ -128,6 +128,12 @@ func (d *Dispatcher) serveList(c *server.Call) (int, any, error) {
 		}
 	}
 	d.fillStates(c.Context(), asked)
+	if q.Get("effective") == "true" {
+		_ = concurrently(c.Context(), asked, func(ctx context.Context, s *wire.Subscription) error {
+			s.Effective = d.effective(ctx, s)
+			return nil
+		})
+	}
 	documents := make([]*settings.Document, len(asked))
 	for i, s := range asked {
 		redact(c, s)

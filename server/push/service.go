@@ -267,14 +267,31 @@ func (d *Dispatcher) Get(ctx context.Context, id string) (wire.Subscription, err
 	}
 	w := s.toWire()
 	w.State = d.State(s.ID, s.Revision)
+	w.Effective = d.effective(ctx, &w)
+	return w, nil
+}
+
+// effective returns a subscription's settings in force, or nil if its groups differ or cannot be read in time.
+func (d *Dispatcher) effective(ctx context.Context, w *wire.Subscription) *wire.GroupSettings {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if g, _ := groupOf(ctx, allCells{d.backend}, groupKey{s.Topic, s.Group}); g != nil { // the rest is useful without it
-		w.Effective = new(wire.GroupSettings)
-		settings.Groups.Copy(w.Effective, new(s.target().effectiveIn(g).Group))
-		w.Effective.ExcludeDeployments = append([]string{}, w.Effective.ExcludeDeployments...) // never null in JSON
+	b, t := allCells{d.backend}, target{asked: settings.RequestOf(w, *cmp.Or(w.BatchSize, new(int64)))}
+	names, err := matches(ctx, b, w.Topic)
+	if err != nil {
+		return nil
 	}
-	return w, nil
+	e := t.effectiveIn(nil)
+	for i, topic := range names {
+		g, err := groupOf(ctx, b, groupKey{topic, w.ConsumerGroup})
+		previous := e.Group
+		if e = t.effectiveIn(g); err != nil || i > 0 && len(settings.Subscriptions().Changed(&previous, &e.Group)) > 0 {
+			return nil
+		}
+	}
+	out := new(wire.GroupSettings)
+	settings.Groups.Copy(out, &e.Group)
+	out.ExcludeDeployments = append([]string{}, out.ExcludeDeployments...) // never null in JSON
+	return out
 }
 
 func (d *Dispatcher) find(ctx context.Context, id string) (*Subscription, error) {

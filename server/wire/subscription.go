@@ -83,8 +83,8 @@ type Subscription struct {
 	Revision       uint64 `json:"revision,omitempty"`
 	// Retiring is set, in responses, if the subscription will be deleted once its deployment has no messages left.
 	Retiring bool `json:"retiring,omitempty"`
-	// Effective has the settings in force, including those taken from the group. It is set only in the response for one subscription,
-	// and not for a prefix.
+	// Effective has the settings in force, including those taken from the group. A list has it only with ?effective=true,
+	// and a prefix only if all its groups give the same.
 	Effective *GroupSettings `json:"effective,omitempty"`
 	// State is omitted if the leader could not be reached.
 	State *SubscriptionState `json:"state,omitempty"`

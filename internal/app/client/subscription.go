@@ -26,14 +26,21 @@ func (c *Client) CreateSubscription(ctx context.Context, s wire.Subscription, dr
 
 // Subscriptions returns all subscriptions by ID.
 func (c *Client) Subscriptions(ctx context.Context) ([]wire.Subscription, error) {
-	var all []wire.Subscription
-	after := ""
+	return c.ListSubscriptions(ctx, false)
+}
+
+// ListSubscriptions is Subscriptions, optionally with their effective settings.
+func (c *Client) ListSubscriptions(ctx context.Context, effective bool) (all []wire.Subscription, _ error) {
+	after, more := "", ""
+	if effective {
+		more = "&effective=true"
+	}
 	for {
 		var p struct {
 			Subscriptions []json.RawMessage
 			Next          string
 		}
-		if err := c.json(ctx, request{method: http.MethodGet, path: page("/v1/subscriptions", after, 500)}, &p); err != nil {
+		if err := c.json(ctx, request{method: http.MethodGet, path: page("/v1/subscriptions", after, 500) + more}, &p); err != nil {
 			return nil, err
 		}
 		for _, document := range p.Subscriptions {

@@ -12,9 +12,6 @@ import (
 )
 
 func (f *Facts) gatherDeployments(ctx context.Context, c *client.Client) {
-	if !slices.ContainsFunc(f.Subscriptions, func(s wire.Subscription) bool { return s.DeploymentID != "" }) {
-		return
-	}
 	if all, err := c.Deployments(ctx); !errors.Is(err, errs.Of(errs.NotFound)) {
 		f.Deployments, f.DeploymentsErr = all.Deployments, err
 	}
@@ -36,7 +33,8 @@ func checkDeployments(f *Facts, report report) string {
 			report(OK, name+" has nothing left", "")
 		case d.DeploymentID == "":
 			report(Warning, "no subscription takes "+left, "unless a consumer polls for them, subscribe their deployment, or hand them to the current one: "+
-				fmt.Sprintf("`tercet subscription create %s --group %s --url URL`", d.Groups[0].Topic, d.Groups[0].ConsumerGroup))
+				fmt.Sprintf("`tercet subscription create %s --group %s --url URL`; if the route was removed, run `tercet group delete %[1]s %[2]s`",
+					d.Groups[0].Topic, d.Groups[0].ConsumerGroup))
 		case d.Retiring && parked >= 0:
 			report(Warning, name+" has "+left, "redrive or drop its dead letters while it still runs; "+
 				fmt.Sprintf("see `tercet parked list %s %s`", d.Groups[parked].Topic, d.Groups[parked].ConsumerGroup))

@@ -35,7 +35,7 @@ type Facts struct {
 	LossyGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
-	// Deployments is empty without pinned subscriptions, and from an older release.
+	// Deployments is empty from an older release.
 	Deployments    []wire.DeploymentDrain
 	DeploymentsErr error
 	// Scrubs is empty if it could not be read, as from an older release.

@@ -107,15 +107,8 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 		if out.Change == "created" {
 			p.planNewGroups(ctx, &s, item, existing)
 		}
-		var own settings.Group
-		if c := p.planned(s.Topic, s.ConsumerGroup); c != nil {
-			own = c.group
-		} else {
-			own, _ = ownSettings(ctx, p.cl, s.Topic, s.ConsumerGroup) // a new group, or a prefix, has none
-		}
 		given, _ := item.settings(settings.Subscriptions()) // readManifest has reported the errors
-		ofGroup := groupWarnings(&own)                      // those belong to the group's entry
-		item.warn(p.warn, slices.DeleteFunc(subscriptionWarnings(&s, given, &own), func(w string) bool { return slices.Contains(ofGroup, w) })...)
+		item.warn(p.warn, p.subscriptionWarnings(ctx, &s, given)...)
 	}
 	others = slices.DeleteFunc(others, func(s wire.Subscription) bool { return p.prune && s.Source == p.source })
 	return append(others, p.subscriptions...), nil
@@ -148,8 +141,12 @@ func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item 
 
 // replaces reports whether s can get the messages of a subscription whose group the manifest has dropped.
 func (p *planner) replaces(s, old *wire.Subscription) bool {
-	return old.Source == p.source && (s.DeploymentID == old.DeploymentID || s.DeploymentID == "" || old.DeploymentID == "") &&
-		!slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.Topic == old.Topic && o.ConsumerGroup == old.ConsumerGroup })
+	return old.Source == p.source && (s.DeploymentID == old.DeploymentID || s.DeploymentID == "" || old.DeploymentID == "") && p.dropsGroup(old)
+}
+
+// dropsGroup reports whether the manifest has no subscription for the group of an existing one.
+func (p *planner) dropsGroup(old *wire.Subscription) bool {
+	return !slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.Topic == old.Topic && o.ConsumerGroup == old.ConsumerGroup })
 }
 
 // topicsOf returns the existing topics that match a pattern. It leaves out those that cannot be read
@@ -181,16 +178,42 @@ func groupWarnings(group any) []string {
 	return settings.Request{}.Resolve(&own, nil).Warnings()
 }
 
-// subscriptionWarnings describes the given settings that have no effect in a group with these of its own.
-func subscriptionWarnings(s *wire.Subscription, given client.Settings, own *settings.Group) []string {
-	warnings := effective(s, own).Warnings()
-	for _, setting := range settings.Subscriptions().Nonzero(own) {
-		if given[setting.Name] == setting.JSON(settings.Value{}) && setting.Get(s).IsZero() {
-			warnings = append(warnings, fmt.Sprintf("%s stays %v: a subscription cannot turn off its group's setting; change the group",
-				setting.Name, setting.JSON(setting.Get(own))))
+// groupsChecked bounds the existing groups of a prefix that are read for warnings.
+const groupsChecked = 100
+
+// groupsOf returns the own settings that a subscription's groups will have.
+func (p *planner) groupsOf(ctx context.Context, s *wire.Subscription) (groups []settings.Group) {
+	for i := range p.settings {
+		if c := &p.settings[i]; c.Group == s.ConsumerGroup && push.Matches(s.Topic, c.Topic) {
+			groups = append(groups, c.group)
 		}
 	}
-	return warnings
+	for i, t := range p.topicsOf(ctx, s.Topic) {
+		if i < groupsChecked && p.planned(t.Name, s.ConsumerGroup) == nil {
+			own, _ := ownSettings(ctx, p.cl, t.Name, s.ConsumerGroup) // a new group has none
+			groups = append(groups, own)
+		}
+	}
+	if groups == nil {
+		return make([]settings.Group, 1)
+	}
+	return groups
+}
+
+// subscriptionWarnings describes the given settings that have no effect in one of a subscription's groups.
+func (p *planner) subscriptionWarnings(ctx context.Context, s *wire.Subscription, given client.Settings) (warnings []string) {
+	for _, own := range p.groupsOf(ctx, s) {
+		ofGroup := groupWarnings(&own) // those belong to the group's entry
+		warnings = append(warnings, slices.DeleteFunc(effective(s, &own).Warnings(), func(w string) bool { return slices.Contains(ofGroup, w) })...)
+		for _, setting := range settings.Subscriptions().Nonzero(&own) {
+			if given[setting.Name] == setting.JSON(settings.Value{}) && setting.Get(s).IsZero() {
+				warnings = append(warnings, fmt.Sprintf("%s stays %v: a subscription cannot turn off its group's setting; change the group",
+					setting.Name, setting.JSON(setting.Get(&own))))
+			}
+		}
+	}
+	slices.Sort(warnings)
+	return slices.Compact(warnings)
 }
 
 // planSchedules validates the manifest's schedules, given the subscriptions that will exist.

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -138,12 +139,13 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 		left, err := p.cl.DrainDeployment(ctx, s.DeploymentID)
 		retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
 		if busy[s.DeploymentID] = retire; retire {
-			p.warn("keep %s running until `tercet subscription drain %[1]s` shows nothing left; `tercet subscription delete` does not wait", s.DeploymentID)
+			p.warn("keep %s running until its subscriptions are gone. `tercet subscription drain %[1]s` shows what is left; `tercet subscription delete` does not wait", s.DeploymentID)
 		}
 	}
 	change, remove := "deleted", p.cl.DeleteSubscription
 	if retire {
 		change, remove = "retiring", p.cl.RetireSubscription
+		p.warnOfBlockedKeys(ctx, s)
 	}
 	if dryRun || retire && s.Retiring {
 		return change, nil
@@ -159,6 +161,16 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 		return change, nil
 	default:
 		return change, err
+	}
+}
+
+// warnOfBlockedKeys warns if nobody will take later deployments' messages in the ordered group of a
+// retiring subscription. Order spans deployments, so they block its own.
+func (p *planner) warnOfBlockedKeys(ctx context.Context, s *wire.Subscription) {
+	ordered := func(own settings.Group) bool { return effective(s, &own).Ordered }
+	if s.DeploymentID != "" && p.dropsGroup(s) && slices.ContainsFunc(p.groupsOf(ctx, s), ordered) {
+		p.warn("WARNING: %s is ordered, so messages of newer deployments may block those of %s until they expire; keep its route until %[2]s has retired",
+			groupLabel(s.Topic, s.ConsumerGroup), s.DeploymentID)
 	}
 }
 

@@ -245,3 +245,47 @@ func TestSettingActsTheSameWhereverItIsGiven(t *testing.T) {
 		check()
 	}
 }
+
+func TestDoctorReportsWhatTheLastSubscriptionLeft(t *testing.T) {
+	c := wholeNode(t)
+	for _, topic := range []string{"left", "polled"} {
+		said := c.must("subscription", "create", topic, "--group", "g", "--deployment", "d", "--paused", "--url", serveApp(t, http.NotFound))
+		c.pipe("1\n2\n", "send", topic, "--jsonl", "--deployment", "d")
+		c.prints("subscription delete "+strings.Fields(said)[0], "leaves behind 2 undelivered")
+	}
+	c.must("receive", "polled", "--group", "g")
+	c.prints("doctor", `no subscription takes 2 undelivered in group "g" of topic "left" fix:`)
+	c.prints("subscription drain d", "left g 0 2 0 0")
+}
+
+func TestDrainWaitIgnoresGroupsThatTheDeploymentNeverHad(t *testing.T) {
+	before := wire.DeploymentDrain{Retiring: true, Groups: []wire.DrainGroup{{SubscriptionID: "s", Topic: "own"}}}
+	for g, want := range map[wire.DrainGroup]bool{{Topic: "other"}: true, {Topic: "own"}: false, {SubscriptionID: "s", Topic: "other"}: false} {
+		if retired(&before, &wire.DeploymentDrain{Groups: []wire.DrainGroup{g}}) != want {
+			t.Errorf("%+v: want %v", g, want)
+		}
+	}
+}
+
+func TestPrefixesAndListsShowEffectiveSettings(t *testing.T) {
+	c := wholeNode(t)
+	c.must("group", "create", "t1", "g", "--park", "--max-deliveries", "9")
+	said := c.apply("groups: [{topic: t2, name: g, park: true}]\n"+
+		"subscriptions: [{topic: t*, consumerGroup: g, maxDeliveries: 2, parkedRetentionSeconds: 60, url: '"+serveApp(t, http.NotFound)+"'}]", "", true)
+	if strings.Contains(said, "WARNING") {
+		t.Error(said)
+	}
+	show := "subscription show " + regexp.MustCompile(`sub_\w+`).FindString(said)
+	c.prints(show, "max deliveries 2 then parked")
+	c.prints("subscription list -o json", `"park":true`)
+	c.must("topic", "create", "t3")
+	c.prints(show, "max deliveries 2 then each group's")
+}
+
+func TestRemovingAnOrderedRouteWarns(t *testing.T) {
+	c := wholeNode(t)
+	c.must("group", "create", "t", "g", "--ordered")
+	c.apply("source: shop\nsubscriptions: [{topic: t, consumerGroup: g, deploymentId: d, url: '"+serveApp(t, http.NotFound)+"'}]", "", true)
+	c.must("send", "t", "m", "--deployment", "d", "--delay", "1h")
+	c.apply("source: shop", "--prune", true, "1 retiring", "may block those of d")
+}

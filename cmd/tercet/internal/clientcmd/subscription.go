@@ -129,8 +129,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 				return err
 			}
 			if len(given) > 0 {
-				own, _ := ownSettings(ctx, cl, s.Topic, s.ConsumerGroup) // a prefix has none
-				a.warn(subscriptionWarnings(&s, given, &own))
+				a.warn((&planner{cl: cl}).subscriptionWarnings(ctx, &s, given))
 			}
 			if flags.Changed("deployment") && s.DeploymentID == "" {
 				a.Note("WARNING: --deployment is empty, so the subscription takes the messages of every deployment; if that is meant, leave it out")
@@ -173,7 +172,7 @@ func (a *app) subscriptionList() *cobra.Command {
 			tercet subscription list -o json | jq -r 'select(.state.breaker=="open") | .url'
 			tercet subscription list -o json | jq -r 'select(.source=="dev") | .id'`, cobra.NoArgs, nil,
 		func(ctx context.Context, cl *client.Client, _ []string) error {
-			all, err := cl.Subscriptions(ctx)
+			all, err := cl.ListSubscriptions(ctx, a.Output == cli.OutputJSON)
 			if err != nil {
 				return err
 			}
@@ -225,15 +224,23 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		s = new(*s)
 		settings.Subscriptions().Copy(s, s.Effective)
 	}
+	resolved := func(name, text string) string {
+		if s.Effective == nil && settings.Groups.Find(name).Get(s).IsZero() {
+			return "each group's; see tercet group show"
+		}
+		return text
+	}
 	rows := [][]string{
 		{"id", s.ID}, {"topic", s.Topic}, {"consumer group", s.ConsumerGroup}, {"deployment", orDash(s.DeploymentID)}, {"url", s.URL}, {"type", s.Type},
-		{"retry after", seconds(s.RetryAfterSeconds)}, {"initial delay", seconds(s.InitialDelaySeconds)},
-		{"max concurrency", bound(s.MaxConcurrency)}, {"max deliveries", bound(s.MaxDeliveries)}, {"then", afterDeliveries(s)}, {"inline up to", bound(s.InlineBytesMax) + " bytes"},
-		{"ordered", strconv.FormatBool(s.Ordered)}, {"fair", strconv.FormatBool(s.Fair)}, {"key concurrency", bound(s.KeyConcurrency)},
+		{"retry after", seconds(s.RetryAfterSeconds)}, {"initial delay", resolved("initialDelaySeconds", seconds(s.InitialDelaySeconds))},
+		{"max concurrency", resolved("maxConcurrency", bound(s.MaxConcurrency))}, {"max deliveries", resolved("maxDeliveries", bound(s.MaxDeliveries))},
+		{"then", resolved("park", afterDeliveries(s))}, {"inline up to", bound(s.InlineBytesMax) + " bytes"},
+		{"ordered", resolved("ordered", strconv.FormatBool(s.Ordered))}, {"fair", resolved("fair", strconv.FormatBool(s.Fair))},
+		{"key concurrency", resolved("keyConcurrency", bound(s.KeyConcurrency))},
 		{"lease", seconds(s.LeaseSeconds)}, {"answer within", seconds(s.TimeoutSeconds)}, {"source", orDash(s.Source)}, {"created", s.CreatedAt}, {"changed", s.ChangedAt},
 	}
 	for _, setting := range settings.Subscriptions().InExtra() {
-		rows = append(rows, []string{strings.ToLower(setting.Label), settingText(setting, s)})
+		rows = append(rows, []string{strings.ToLower(setting.Label), resolved(setting.Name, settingText(setting, s))})
 	}
 	if s.BatchSize != nil {
 		rows = append(rows, []string{"batch size", bound(s.BatchSize)})
@@ -245,9 +252,6 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 	}
 	if s.RetryAfterMaxSeconds != nil {
 		add("retry after at most", seconds(s.RetryAfterMaxSeconds))
-	}
-	if s.Effective == nil {
-		add("omitted settings", "are each group's; see tercet group show")
 	}
 	if s.Retiring {
 		add("retiring", "deleted once no messages are left")
@@ -389,7 +393,8 @@ once nothing publishes to it and none remain. --wait ends early if only dead let
 				if !cli.Pause(ctx, time.Second) {
 					return context.Cause(ctx)
 				}
-				if d, err = cl.DrainDeployment(ctx, args[0]); isNotFound(err) { // its subscriptions have retired
+				before := d
+				if d, err = cl.DrainDeployment(ctx, args[0]); isNotFound(err) || err == nil && retired(&before, &d) {
 					d, err = wire.DeploymentDrain{DeploymentID: args[0], Drained: true, Groups: []wire.DrainGroup{}}, nil
 				}
 			}
@@ -416,6 +421,15 @@ once nothing publishes to it and none remain. --wait ends early if only dead let
 	c.Register(cmd)
 	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the deployment to drain")
 	return cmd
+}
+
+// retired reports whether a deployment's subscriptions have finished and gone between two counts. The
+// second then has only groups that it never subscribed to, such as that of a route which it removed.
+func retired(before, after *wire.DeploymentDrain) bool {
+	return before.Retiring && !after.Retiring && !slices.ContainsFunc(after.Groups, func(g wire.DrainGroup) bool {
+		same := func(o wire.DrainGroup) bool { return o.Topic == g.Topic && o.ConsumerGroup == g.ConsumerGroup }
+		return g.SubscriptionID != "" || slices.ContainsFunc(before.Groups, same)
+	})
 }
 
 func onlyParked(d *wire.DeploymentDrain) bool {
