@@ -261,6 +261,25 @@ func TestNativeReadIsNoLoss(t *testing.T) {
 		}
 		a.send("t", "unread")
 	}
+	// The gateway reads again before its next audit.
+	for topic, commands := range map[string][]string{
+		"older":   {"XREADGROUP GROUP g tercet STREAMS older >"},
+		"moved":   {"XGROUP SETID moved g $"},
+		"deleted": {"XREADGROUP GROUP g native NOACK STREAMS deleted >", "XTRIM deleted MAXLEN 0"},
+	} {
+		a.none(topic, "g")
+		a.none(topic, "g")
+		a.send(topic, "a")
+		for _, command := range commands {
+			mock.Do(strings.Fields(command)...)
+		}
+		a.send(topic, "b")
+		a.one(topic, "g", "b")
+		a.sweep(topic)
+		if got := a.metric(`tercet_gateway_lost_total{reason="removed"}`); got != 1 {
+			t.Fatalf("%s: %v lost, want 1", topic, got)
+		}
+	}
 }
 
 // queue is the group "g" of a topic, on a cluster or a gateway. Messages are named by their bodies.

@@ -1,10 +1,25 @@
 -- Counts the messages that left the topic before the group reached them.
 
--- advance adds n entries to the group's tally, and records the position after a read.
-local function advance(n, at)
-  if not redis.call('HGET', placed, 'tally:' .. group) then return end
-  increase('tally:' .. group, n)
-  if at then redis.call('HSET', placed, 'position:' .. group, at) end
+-- advance adds n entries to the group's tally. After a read it takes the IDs, and ends the tally if
+-- they do not follow the last read: another client has then moved the group.
+local function advance(n, ids)
+  local tally, known = unpack(redis.call('HMGET', placed, 'tally:' .. group, 'position:' .. group))
+  if not tally then return end
+  if ids and (not before(known, ids[1]) or redis.call('XRANGE', stream, '(' .. known, '(' .. ids[1], 'COUNT', 1)[1]) then
+    redis.call('HDEL', placed, 'tally:' .. group)
+  else
+    redis.call('HSET', placed, 'tally:' .. group, number(tally + n), 'position:' .. group, ids and ids[#ids] or known)
+  end
+end
+
+-- shared reports whether several consumers have used the group in the last ms. One may have deleted
+-- what it read, which advance cannot see.
+local function shared(ms)
+  local rows, n = redis.pcall('XINFO', 'CONSUMERS', stream, group), 0
+  for _, row in ipairs(rows) do
+    if field(row, 'idle') <= ms then n = n + 1 end
+  end
+  return rows.err or n > 1
 end
 
 -- unread returns the number of entries after a position, or nil if that needs a long scan.
@@ -16,20 +31,20 @@ local function unread(info, at)
   return n < 10 and n or nil
 end
 
--- audit reports the losses, at most once in an interval of ms. Call it before every read.
+-- audit reports the losses, at most once in an interval of ms. Its cost grows with the topic's groups.
 local function audit(interval)
-  local at = position()
-  if not at then return end
   local tally, known, audited, expired = unpack(redis.call('HMGET', placed, 'tally:' .. group, 'position:' .. group, 'audited:' .. group, 'expired:' .. group))
   if expired then
     report('expired', tonumber(expired))
     redis.call('HDEL', placed, 'expired:' .. group)
   end
-  if tally and known ~= at then -- another client has read an unknown number of entries
+  local age = math.abs(now - (audited or 0))
+  local at = age >= interval and position()
+  if not at then return end
+  if tally and (known ~= at or shared(age + 10)) then -- another client has read an unknown number of entries
     tally = false
     redis.call('HDEL', placed, 'tally:' .. group)
   end
-  if audited and math.abs(now - audited) < interval then return end
   redis.call('HSET', placed, 'audited:' .. group, number(now))
   local info = redis.pcall('XINFO', 'STREAM', stream)
   if info.err then return end

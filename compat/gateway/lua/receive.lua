@@ -115,7 +115,8 @@ while #out < room and looked < 1000 and size < 2 ^ 20 do
       if named(id) then redis.call('ZADD', aside, 0, apart(own, id)) end
     end
   end
-  advance(first, ids[#ids])
+  advance(first, ids)
+  if #ids < count then break end
 end
 
 granted()
@@ -127,8 +128,10 @@ local function retry(id, own)
   removeLate(id, own)
   return true
 end
-passed(lateOrder, retry)
-passed(late, retry) -- gateways up to 0.4.0 do not update the index
+if #out < room and redis.call('ZRANGE', late, 0, 0)[1] then
+  passed(lateOrder, retry)
+  passed(late, retry) -- gateways up to 0.4.0 do not update the index
+end
 
 -- Retries for other deployments move to late, so that no receive has to skip them again.
 looked = 0
