@@ -104,7 +104,7 @@ func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions, 
 			subs[i].Secret = secret
 		}
 	}
-	err = clientcmd.ApplySubscriptions(ctx, cl, devSource, subs, true, false, func(s clientcmd.Applied) error {
+	err = clientcmd.ApplySubscriptions(ctx, cl, devSource, subs, func(s clientcmd.Applied) error {
 		switch s.Change {
 		case "created", "changed":
 			a.Note("pushing %s to %s, as group %s", s.Topic, s.URL, s.ConsumerGroup)

@@ -298,21 +298,18 @@ type Applied struct {
 	Secret string   `json:"secret,omitempty"`
 }
 
-// ApplySubscriptions makes the cluster's subscriptions fit: those given are created or changed, and with prune those of
+// ApplySubscriptions makes the cluster's subscriptions fit: those given are created or changed, and those of
 // the same source that are not given are deleted. tell is called for each.
-func ApplySubscriptions(ctx context.Context, cl *client.Client, source string, subs []wire.Subscription, prune, dryRun bool, tell func(Applied) error) error {
+func ApplySubscriptions(ctx context.Context, cl *client.Client, source string, subs []wire.Subscription, tell func(Applied) error) error {
 	// Check all first: a mistake in the last one should not leave half of them.
 	for _, s := range subs {
 		if _, err := cl.CreateSubscription(ctx, s, true); err != nil {
 			return fmt.Errorf("%s: %w", groupLabel(s.Topic, s.ConsumerGroup), err)
 		}
 	}
-	obsolete, err := storeSubscriptions(ctx, cl, source, subs, dryRun, tell)
-	for i := 0; i < len(obsolete) && prune && err == nil; i++ {
-		if !dryRun {
-			err = cl.DeleteSubscription(ctx, obsolete[i].ID)
-		}
-		if err == nil || isNotFound(err) {
+	obsolete, err := storeSubscriptions(ctx, cl, source, subs, false, tell)
+	for i := 0; i < len(obsolete) && err == nil; i++ {
+		if err = cl.DeleteSubscription(ctx, obsolete[i].ID); err == nil || isNotFound(err) {
 			err = tell(appliedOf(&obsolete[i], "deleted"))
 		}
 	}
