@@ -12,6 +12,9 @@ import (
 )
 
 func (f *Facts) gatherDeployments(ctx context.Context, c *client.Client) {
+	if f.SubscriptionsErr != nil { // checkEndpoints reports it
+		return
+	}
 	if all, err := c.Deployments(ctx); !errors.Is(err, errs.Of(errs.NotFound)) {
 		f.Deployments, f.DeploymentsErr = all.Deployments, err
 	}
