@@ -1,9 +1,11 @@
 package raft
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 )
 
 // A broadcast reaches every other node that is there, none twice, and not its sender; one that is away is left out at once.
@@ -15,8 +17,11 @@ func TestBroadcast(t *testing.T) {
 		c.node(name).OnBroadcast(func(payload []byte) []byte { return append([]byte(name+" heard "), payload...) })
 	}
 	ask := func(from string) []string {
+		// A broadcast waits until its context ends for a node that stops at that moment.
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
 		var got []string
-		for _, b := range c.node(from).Broadcast(testContext(t), []byte("hello")) {
+		for _, b := range c.node(from).Broadcast(ctx, []byte("hello")) {
 			got = append(got, string(b))
 		}
 		slices.Sort(got)
