@@ -142,8 +142,7 @@ func readReplies(r *bufio.Reader, scratch *[]byte, n int, each func(i int, v res
 // replyChecker checks the replies to one publish request.
 type replyChecker struct {
 	d *RESPDriver
-	// written counts the XADDs that returned an ID, and replicas is WAIT's reply.
-	written  int
+	// replicas is WAIT's reply.
 	replicas int64
 }
 
@@ -158,7 +157,6 @@ func (j *replyChecker) reply(_ int, v respValue) error {
 	if v.kind != '$' || v.null {
 		return errs.New(errs.Internal, "unexpected XADD reply of type %q", v.kind)
 	}
-	j.written++
 	return nil
 }
 

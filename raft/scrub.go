@@ -98,5 +98,3 @@ func (h scrubHost) ScrubFiles(repair bool) (damaged []string, err error) {
 func (h scrubHost) StoredBytes() int64 {
 	return int64(h.n.replica.Engine.DiskUsage(0).Stored) + h.n.wal.Stats().Bytes
 }
-
-func (h scrubHost) Fatal(err error) { h.n.fatal(err) }

@@ -14,5 +14,5 @@
 // after the previous one is synced, which lets recovery tell corruption from a torn write: unreadable data that is followed by a valid
 // batch must have been synced, so it is corrupt.
 //
-// DESIGN.md has the format, the invariants by number, and a crash argument for each operation.
+// DESIGN.md has the format, the invariants by number, and the rules of recovery.
 package wal

@@ -77,13 +77,10 @@ type scanResult struct {
 	// started is set if the data at the offset where the scan stopped shows that a batch was being written there.
 	started bool
 	reason  string
-	// batches counts the complete batches, and last is the offset of the last one.
-	batches int
-	last    int64
+	// last is the offset of the last complete batch.
+	last int64
 	// first is the header of the batch at the head of the segment, if that is valid.
 	first *batchHeader
-	// headBad is set if the segment's first state record is unreadable.
-	headBad bool
 }
 
 // torn reports whether the scan ended at a write that was in progress.
@@ -144,20 +141,18 @@ func (s *scanner) scan(end int64, v visitor) (scanResult, error) {
 		if err := v.batch(&h); err != nil {
 			return st, err
 		}
-		pos, at, reason, err := s.records(&h, off, end, v)
+		pos, _, reason, err := s.records(&h, off, end, v)
 		if err != nil {
 			return st, err
 		}
 		if reason != "" {
 			st.end, st.next, st.reason, st.started = pos, next, reason, true
-			st.headBad = off == 0 && at == 0
 			return st, nil
 		}
 		if pos == end {
 			st.end, st.clean, st.reason = pos, true, "end"
 			return st, nil
 		}
-		st.batches++
 		st.last, off = off, next
 	}
 }

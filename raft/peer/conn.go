@@ -13,9 +13,8 @@ import (
 // Conn is an established outgoing connection. This node sends requests on it, and the other end responds in any order.
 type Conn struct {
 	*wire
-	remote  Remote
-	purpose Purpose
-	last    atomic.Uint64 // number of the newest request
+	remote Remote
+	last   atomic.Uint64 // number of the newest request
 
 	pending struct {
 		sync.Mutex

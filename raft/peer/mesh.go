@@ -558,7 +558,7 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 	_ = nc.SetDeadline(time.Time{})
 	w := m.newWire(nc, purpose)
 	w.nodeHeard.Store(m.markActive(h.ID))
-	c := &Conn{wire: w, purpose: purpose, remote: Remote{
+	c := &Conn{wire: w, remote: Remote{
 		ID: h.ID, Zone: h.Zone, Cluster: h.Cluster, Address: nc.RemoteAddr().String(), Version: version,
 	}}
 	c.pending.calls = make(map[uint64]func([]byte, error))

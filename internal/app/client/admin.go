@@ -12,11 +12,6 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Node returns what the server in use says of itself. It is never forwarded, and no other server is asked.
-func (c *Client) Node(ctx context.Context) (wire.Node, error) {
-	return call[wire.Node](ctx, c, request{method: http.MethodGet, path: "/v1/node", only: true})
-}
-
 // Ready returns nil when the server in use takes requests.
 func (c *Client) Ready(ctx context.Context) error {
 	return c.json(ctx, request{method: http.MethodGet, path: "/readyz", only: true}, nil)

@@ -273,8 +273,6 @@ type Deliveries struct {
 	// Repeated reports that an earlier attempt at the same request went without an answer. Messages that it leased never
 	// arrived; they are delivered again when their lease is over.
 	Repeated bool
-	// Warning is the server's text about a message that was stored but will not be delivered.
-	Warning string
 
 	body   io.ReadCloser // nil without messages
 	frames *wire.Reader

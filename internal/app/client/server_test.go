@@ -55,12 +55,10 @@ func TestAgainstServer(t *testing.T) {
 	}
 	check(c.Live(ctx))
 	check(c.Ready(ctx))
-	node, err := c.Node(ctx)
-	check(err)
 	cluster, err := c.Cluster(ctx)
 	check(err)
-	if node.ID != "n1" || node.Role != "leader" || cluster.Leader != "n1" || len(cluster.Nodes) != 1 || cluster.ClusterID == "" {
-		t.Errorf("node %+v, cluster %+v", node, cluster)
+	if cluster.Leader != "n1" || len(cluster.Nodes) != 1 || cluster.ClusterID == "" {
+		t.Errorf("cluster %+v", cluster)
 	}
 
 	body := []byte("\x00\r\n--\xff")

@@ -81,8 +81,8 @@ type Policy struct {
 
 type dropRecord struct {
 	count int
-	// at is when the node last left the in-sync set, and returned when it last rejoined.
-	at, returned time.Time
+	// returned is when the node last rejoined the in-sync set.
+	returned time.Time
 }
 
 type voterRecord struct {
@@ -116,7 +116,6 @@ func (p *Policy) Observe(now time.Time, set engine.InSync) {
 			f.count = 0
 		}
 		f.count++
-		f.at = now
 	}
 	for _, id := range set.Nodes {
 		if f := p.drops[id]; f != nil && !slices.Contains(p.set.Nodes, id) {

@@ -32,8 +32,6 @@ type Node interface {
 	ScrubFiles(repair bool) (damaged []string, err error)
 	// StoredBytes returns the size of the store and the log.
 	StoredBytes() int64
-	// Fatal stops the node.
-	Fatal(err error)
 	// Rebuild stops the node to repair damage to its store or log. If that would cost the quorum, or
 	// the repair could not finish, it returns the obstacle instead.
 	Rebuild(ctx context.Context, damage error) error
