@@ -14,7 +14,6 @@ import (
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -25,13 +24,6 @@ func (e *Engine) Query(q Query) (Answer, error) {
 		return e.queryKeys(&q)
 	}
 	return e.queryTopics(q) // a copy, so that a query of keys stays on the stack
-}
-
-// ReadKeys answers the first n reads of a run at a cluster time, under one lock. It is for package raft.
-func (e *Engine) ReadKeys(run *keyread.Run, now int64) (n int) {
-	e.shard.Store.Mu.RLock()
-	defer e.shard.Store.Mu.RUnlock()
-	return keys.ReadRun(e.shard, run, now)
 }
 
 func (e *Engine) queryTopics(q Query) (Answer, error) {

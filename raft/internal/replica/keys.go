@@ -9,19 +9,20 @@ import (
 
 // ReadKeys implements keyread.Replica.
 func (r *Replica) ReadKeys(ctx context.Context, run *keyread.Run) int {
+	store := r.Engine.Integrity().(keyread.Store)
 	switch leader := r.LeaderNow(); {
 	case run.Stale:
-		return r.Engine.ReadKeys(run, r.Clock.Cluster()+r.date.uncounted())
+		return store.ReadKeys(run, r.Clock.Cluster()+r.date.uncounted())
 	case leader == r.cfg.ID:
 		if r.awaitReadIndex(ctx) != nil {
 			return 0
 		}
 	case leader != "" && r.following.awaitReadIndex(ctx):
-		return r.Engine.ReadKeys(run, r.following.now.Load())
+		return store.ReadKeys(run, r.following.now.Load())
 	default:
 		return 0
 	}
-	return r.Engine.ReadKeys(run, r.Clock.Cluster())
+	return store.ReadKeys(run, r.Clock.Cluster())
 }
 
 // A follower that has learned nothing asks again after a pause, which doubles between these bounds.
