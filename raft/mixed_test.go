@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft/internal/replica"
 )
 
 // everyCommand returns a sample of each command of the engine, of which the golden vectors hold at least one, by name.
@@ -110,7 +111,7 @@ func TestMixedReleases(t *testing.T) {
 					}
 				}
 				kind := engine.Kind(commands[name][0])
-				if kind == engine.CmdScriptEffects || kind == engine.CmdTransaction { // only a leader proposes these
+				if kind == engine.CmdScriptEffects || kind == engine.CmdTransaction || kind == replica.CmdSetDate { // only a leader proposes these
 					if code != errs.BadRequest {
 						t.Errorf("mixture %d: a client's %s through %s: %v", mixtures, name, via, code)
 					}
