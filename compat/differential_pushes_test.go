@@ -105,6 +105,8 @@ type pushDuel struct {
 	how          sending
 	tracking     string
 	ours, theirs *couple
+	// catchUp waits until the first client's node has applied every write so far.
+	catchUp func()
 	// cached has the keys that the client has read since Tercet last invalidated them.
 	cached map[string]bool
 	recent []string
@@ -158,7 +160,8 @@ func (d *pushDuel) send(of func(*couple) *peer, how sending, steps ...step) []he
 		together = 1
 	}
 	if first {
-		sent = append(sent, dataStep{step: step{"DBSIZE"}}) // a follower catches up
+		sent = append(sent, dataStep{step: step{"DBSIZE"}}) // its reply follows the invalidations
+		d.catchUp()
 	}
 	us, them := of(d.ours).hear(d.t, sent, together), of(d.theirs).hear(d.t, sent, together)
 	if first { // Valkey sends the invalidations of BCAST at the end of its event loop
@@ -240,7 +243,7 @@ func (d *pushDuel) turn() {
 func TestDifferentialPushes(t *testing.T) {
 	testenv.Integration(t)
 	t.Setenv("LC_ALL", "C") // for SORT ALPHA
-	_, _, addrs := threeServers(t, Limits{})
+	nodes, _, addrs := threeServers(t, Limits{})
 	valkey, seed, turns := runRedis(t, "valkey-server"), testenv.Seed(t), 20
 	if campaign() {
 		turns = 400
@@ -252,10 +255,15 @@ func TestDifferentialPushes(t *testing.T) {
 				t.Run(fmt.Sprint(tracking, " ", how, " ", node), func(t *testing.T) {
 					r := rand.New(rand.NewPCG(seed, uint64(i)))
 					d := pushDuel{t: t, g: dataGenerator{generator{r: r}, kvtest.Generator{Rand: r}}, how: how, tracking: tracking, cached: map[string]bool{}}
+					d.catchUp = func() {
+						index := max(nodes[0].Status().AppliedIndex, nodes[1].Status().AppliedIndex, nodes[2].Status().AppliedIndex)
+						waitFor(t, "the follower", func() bool { return nodes[node].LocalKeys().AwaitReported(index) })
+					}
 					d.ours, d.theirs = &couple{one: dialPeer(t, addr, true), other: dialPeer(t, addrs[2], true)}, newCouple(t, valkey, true)
 					for _, s := range []*couple{d.ours, d.theirs} {
 						s.one.all(t, []step{{"FLUSHALL"}})
-						s.one.all(t, []step{{"DBSIZE"}, strings.Fields("CLIENT TRACKING ON " + tracking), {"CLIENT", "CACHING", "YES"}, {"GET", "unused"}})
+						d.catchUp()
+						s.one.all(t, []step{strings.Fields("CLIENT TRACKING ON " + tracking), {"CLIENT", "CACHING", "YES"}, {"GET", "unused"}})
 						if (uint64(i)+seed)%2 == 0 {
 							s.one.all(t, []step{{"SUBSCRIBE", "c"}})
 							defer s.one.all(t, []step{{"UNSUBSCRIBE"}})
