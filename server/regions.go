@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/forward"
@@ -169,7 +170,9 @@ func (x *exchange) publishForNeighbour(region string, home forward.Neighbour) *e
 	if x.regional.uncertain || r.Header[forward.HeaderPublishID] != nil {
 		envelope.Forwarding = max(time.Since(begun), time.Millisecond)
 	}
-	if e = home.CheckDeferral(x.Topic); e == nil {
+	ctx, cancel := x.CommandContext()
+	defer cancel()
+	if e = home.CheckDeferral(ctx, caller, x.Topic); e == nil {
 		e = checkResidency(r.Header[wire.HeaderResidency], region)
 	}
 	if e != nil {
@@ -263,6 +266,9 @@ func (x *exchange) handOver() *errs.Error {
 	}
 	if e != nil {
 		return e
+	}
+	if cells, ok := x.Backend.(cellhttp.Backend); ok && x.R.Header[forward.HeaderPublishID] == nil {
+		x.regional.id = cells.EpochPrefix(x.Topic) + x.regional.id
 	}
 	p, e := x.outgoing(regions.Local())
 	if e != nil {

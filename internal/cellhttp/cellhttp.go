@@ -21,6 +21,7 @@ const (
 	// HeaderUnavailable lists the cells that a response leaves out.
 	HeaderUnavailable = "Tercet-Unavailable-Cells"
 	// HeaderFirstAttempt says that no earlier request can have stored the generated keys of a publish.
+	// A proxy that repeats a request must remove it, or a spread topic can store the messages twice.
 	HeaderFirstAttempt = "Tercet-First-Attempt"
 
 	generatedPrefix = "tercet-generated-"
@@ -38,6 +39,8 @@ type Backend interface {
 	// Admit runs before authentication, and fails if this cell knows that its tokens are out of date.
 	// It returns the request to serve. topic is the one in the path, or "".
 	Admit(response http.Header, r *http.Request, topic string, needs need.Need) (*http.Request, error)
+	// EpochPrefix returns the start of the ID of a publish that is handed to another region.
+	EpochPrefix(topic string) string
 	// Forwards reports whether this node can send requests to other cells.
 	Forwards() bool
 	// NoteUnavailable sets HeaderUnavailable if a cell of the topic is down.

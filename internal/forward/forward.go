@@ -49,8 +49,8 @@ type Neighbour interface {
 	Forward(ctx context.Context, p *Request) *Response
 	// Outbox returns the local topic that holds the messages deferred for it.
 	Outbox() string
-	// CheckDeferral returns an error if messages of one of its topics must not be stored in the outbox.
-	CheckDeferral(topic string) *errs.Error
+	// CheckDeferral returns an error if a publisher's messages to one of its topics must not be stored in the outbox.
+	CheckDeferral(ctx context.Context, caller, topic string) *errs.Error
 	// Reserve counts messages that are about to be deferred against the outbox's quota.
 	Reserve(ctx context.Context, a Amount) *errs.Error
 	// CountDeferred adds messages that were stored in the outbox to the metrics.

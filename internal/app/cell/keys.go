@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 )
@@ -33,6 +34,8 @@ type keys struct {
 	idempotency seal.Key
 	// generated is set if one of Tercet's clients has made up the idempotency key.
 	generated bool
+	// origin is set if the idempotency key is the publish ID and position of a message from another region.
+	origin bool
 }
 
 // owned reports whether the message must go to one particular cell.
@@ -54,6 +57,7 @@ func keysOf(m *engine.NewMessage) keys {
 		if h.Name == engine.HeaderKey || h.Name == engine.HeaderConcurrencyKey {
 			k.message = h.Value
 		}
+		k.origin = k.origin || h.Name == limits.OriginHeader && h.Value == m.Key
 	}
 	return k
 }
@@ -76,7 +80,7 @@ func (x *publish) questions(rt *route.Route, all []keys, targets []target) (ques
 		}
 		q := &questions[at]
 		q.indexes, q.keys = append(q.indexes, i), append(q.keys, all[i].idempotency)
-		q.bar, q.needed = q.bar || to.epoch == rt.Epoch && to != targets[i], q.needed || !x.firstOf(all[i])
+		q.bar, q.needed = q.bar || to.epoch == rt.Epoch && to != targets[i], q.needed || !x.isNew(all[i])
 	}
 	for i, k := range all {
 		if k.idempotency.Key == "" || x.firstOf(k) && time.Since(rt.ChangedAt) > firstAttemptAge {
@@ -101,6 +105,11 @@ func (x *publish) questions(rt *route.Route, all []keys, targets []target) (ques
 // firstOf reports whether a message is the first attempt with a generated key. While two placements take
 // messages, a retry might not find it, so it is treated as a retry itself.
 func (x *publish) firstOf(k keys) bool { return k.generated && x.first && x.route.Unsealed() == nil }
+
+// isNew reports whether no earlier request can have stored a message's idempotency key by an earlier route.
+func (x *publish) isNew(k keys) bool {
+	return x.firstOf(k) || k.origin && x.route.Unsealed() == nil && (!network.RequestOf(x.ctx).Repeated || x.sameEpoch(k.idempotency.Key))
+}
 
 func (x *publish) ask(q question) (seal.State, error) {
 	n, timeout := x.r.net, rerouteMax
@@ -140,7 +149,7 @@ func (x *publish) lookUp(rt *route.Route, all []keys, targets []target) (sealed 
 		}
 	}
 	for i, q := range questions {
-		if failures[i] != nil && slices.ContainsFunc(q.indexes, func(i int) bool { return !found[i] && !x.firstOf(all[i]) }) {
+		if failures[i] != nil && slices.ContainsFunc(q.indexes, func(i int) bool { return !found[i] && !x.isNew(all[i]) }) {
 			return false, errs.New(errs.CellUnavailable, "cell %d may hold the idempotency key, and is unavailable", q.cell).With(failures[i])
 		}
 	}

@@ -3,10 +3,13 @@ package cell
 import (
 	"context"
 	"slices"
+	"strconv"
+	"strings"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
@@ -23,7 +26,9 @@ func (x *publish) markStored() error {
 		x.command = decode[engine.Command](x.p.Command)
 	}
 	origins, headers := originsOf(x.command)
-	if origins == nil {
+	if !slices.ContainsFunc(origins, func(o seal.Origin) bool {
+		return !x.sameEpoch(o.ID) || len(x.route.Open) > 1 && cellhttp.Generated(o.Key) // such a key has no owner
+	}) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(x.ctx, rerouteMax)
@@ -50,6 +55,24 @@ func (x *publish) markStored() error {
 	}
 	x.marked = x.route
 	return nil
+}
+
+// EpochPrefix implements cellhttp.Backend.
+func (r *Router) EpochPrefix(topic string) string { return epochPrefix(r.net.View().Route(topic)) }
+
+// epochPrefix is empty while an earlier placement still takes messages.
+func epochPrefix(rt *route.Route) string {
+	if !rt.Desired.Active() || rt.Unsealed() != nil {
+		return ""
+	}
+	return "epoch" + strconv.FormatUint(rt.Epoch, 10) + "-"
+}
+
+// sameEpoch reports whether a message was handed over in the route's epoch. All its copies then go to one
+// cell, which recognises them.
+func (x *publish) sameEpoch(origin string) bool {
+	prefix := epochPrefix(x.route)
+	return prefix != "" && strings.HasPrefix(origin, prefix)
 }
 
 // mayHavePurged reports whether a cell may have purged or deleted messages of the topic. The root may

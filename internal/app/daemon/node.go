@@ -280,7 +280,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 		nodecert.Extension(n.Raft),
 		backup.Extension(n.Raft),
 		debug.Extension(n.cfg.Flags),
-		n.cells.AtRoot(regionapi.Extension(n.regions), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
+		n.cells.AtRoot(regionapi.Extension(n.regions, n.cells), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 		n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
 		n.cells.Extension(),
 	}

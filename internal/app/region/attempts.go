@@ -1,55 +1,101 @@
 package region
 
 import (
+	"bytes"
 	"context"
-	"math"
-	"sync"
+	"encoding/json"
+	"maps"
+	"slices"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 )
 
-// attempts tracks which messages of an outbox the home may have stored. It must look for those in all its
-// cells, and takes the others while cells are down.
+// attemptsTable has the attempts of each neighbour.
+const attemptsTable = "relocation"
+
+// attempts is a write-ahead record of the messages of an outbox that the home may have stored. The home must
+// look for those in all its cells, and takes the others while cells are down.
 type attempts struct {
-	mu sync.Mutex
-	// The messages below floor count as sent, and so do a topic's below its entry in next.
-	floor uint64
-	next  map[string]uint64
+	// The record is void in a restored cluster, which has another ID. Below feature level 6 a leader may not
+	// keep it, so it is valid only in Term.
+	ClusterID string `json:"clusterId"`
+	Term      uint64 `json:"term,omitempty"`
+	// Incarnation is the outbox's.
+	Incarnation uint64 `json:"incarnation"`
+	// The messages below Floor count as sent, and so do a topic's below its entry in Next.
+	Floor uint64            `json:"floor"`
+	Next  map[string]uint64 `json:"next,omitempty"`
+
+	stored engine.StoredDocument
 }
 
-// reset counts all messages that the outbox has now as sent, since a former leader may have had them.
-func (a *attempts) reset(ctx context.Context, n *Neighbour) {
-	a.floor, a.next = math.MaxUint64, map[string]uint64{}
-	answer, err := n.router.node.Query(ctx, engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()})
-	if err == nil {
-		a.floor = answer.Topics[0].Next
-	} else if errs.CodeOf(err) == errs.TopicNotFound {
-		a.floor = 0
+// loadAttempts reads the record. Without a valid one, all messages of the outbox count as sent.
+func (n *Neighbour) loadAttempts(ctx context.Context) (*attempts, error) {
+	query := n.router.linearizable(ctx)
+	var outbox engine.TopicInfo
+	if answer, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()}); err == nil {
+		outbox = answer.Topics[0]
+	} else if errs.CodeOf(err) != errs.TopicNotFound {
+		return nil, err
 	}
-}
-
-// compact frees the topics' entries. Call it when no message waits.
-func (a *attempts) compact() {
-	for _, next := range a.next {
-		a.floor = max(a.floor, next)
+	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: attemptsTable, Key: n.Region})
+	if err != nil {
+		return nil, err
 	}
-	clear(a.next)
+	a, status := &attempts{Next: map[string]uint64{}}, n.router.node.Status()
+	if len(answer.Documents) > 0 {
+		a.stored = answer.Documents[0]
+	}
+	if json.Unmarshal(a.stored.Value, a) != nil || a.ClusterID != status.ClusterID || a.Term != 0 && a.Term != status.Term {
+		a.Floor = outbox.Next
+	} else if a.Incarnation != outbox.Incarnation {
+		a.Floor, a.Next = 0, map[string]uint64{}
+	}
+	a.ClusterID, a.Term, a.Incarnation, a.Floor = status.ClusterID, status.Term, outbox.Incarnation, max(a.Floor, outbox.First)
+	if status.Level >= feature.Level6 {
+		a.Term = 0
+	}
+	maps.DeleteFunc(a.Next, func(_ string, next uint64) bool { return next <= a.Floor })
+	return a, nil
 }
 
-// sent records that the home may have stored a topic's messages up to d.
-func (a *attempts) sent(topic string, d *engine.Delivery) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.next[topic] = max(a.next[topic], d.Receipt.Offset+1)
+// saveAttempts stores the record as if the pending messages had been sent. It fails if another leader has
+// changed it.
+func (n *Neighbour) saveAttempts(ctx context.Context, a *attempts, pending map[string][]*engine.Delivery) error {
+	ahead := *a
+	ahead.Next = maps.Clone(a.Next)
+	for topic, messages := range pending {
+		ahead.sent(topic, messages)
+	}
+	value, _ := json.Marshal(ahead) // plain data
+	if len(value) > limits.DocumentBytesMax {
+		ahead.Floor, ahead.Next = max(a.Floor, slices.Max(slices.Collect(maps.Values(ahead.Next)))), nil
+		value, _ = json.Marshal(ahead)
+	}
+	if len(pending) == 0 && bytes.Equal(value, a.stored.Value) {
+		return nil
+	}
+	reply, err := n.router.propose(ctx, &engine.Document{
+		Table: attemptsTable, Key: n.Region, Value: value, IfRevision: a.stored.Revision, IfAbsent: a.stored.Revision == 0,
+	})
+	a.stored = engine.StoredDocument{Value: value, Revision: reply.Revision}
+	return err
+}
+
+// sent notes that the home may have stored messages of a topic.
+func (a *attempts) sent(topic string, messages []*engine.Delivery) {
+	for _, d := range messages {
+		a.Next[topic] = max(a.Next[topic], d.Receipt.Offset+1)
+	}
 }
 
 // unsent returns how many of a topic's first messages the home cannot have stored.
 func (a *attempts) unsent(topic string, messages []*engine.Delivery) int {
-	a.mu.Lock()
-	defer a.mu.Unlock()
 	for i, d := range messages {
-		if d.Receipt.Offset < max(a.floor, a.next[topic]) || headerOf(d, forwardingHeader) != "" {
+		if d.Receipt.Offset < max(a.Floor, a.Next[topic]) || headerOf(d, forwardingHeader) != "" {
 			return i
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/celltest"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
@@ -239,7 +240,7 @@ func TestRelocationWaitsForACellAfterItsSealIsEvicted(t *testing.T) {
 func TestOnlyMessagesThatWereSentWaitForOtherCells(t *testing.T) {
 	t.Parallel()
 	home, cells := homeOfCells(t)
-	home.send("", "draining", "keeps cell 0 in the route").want(http.StatusCreated, "")
+	home.send("", "draining", "keeps cell 0 in the route", wire.HeaderIdempotencyKey, "k").want(http.StatusCreated, "")
 	home.move("draining", 1)
 	home.move("t", 1)
 	home.manage("POST", "/v1/topics/t/purge", "")
@@ -257,17 +258,59 @@ func TestOnlyMessagesThatWereSentWaitForOtherCells(t *testing.T) {
 		for _, topic := range topics {
 			away.send("", topic, body).want(http.StatusAccepted, "deferred")
 		}
-		cells[1].Start()
 	}
 	cells[0].Stop()
 	deferOne("a", "t", "draining")
+	away.stop()
+	away.start()
+	cells[1].Start()
 	away.awaitRelocation(0)
 	second.wantBodies("t", "a")
 
 	lose.Store(1)
 	deferOne("b", "t")
-	away.await("the retry to wait", func(n wire.Neighbour) bool { return strings.Contains(n.RelocationError, "may have stored") })
+	cells[1].Start()
+	waits := func(n wire.Neighbour) bool { return strings.Contains(n.RelocationError, "may have stored") }
+	away.await("the retry to wait", waits)
+	away.stop()
+	away.start()
+	away.await("the next leader to wait", waits)
 	cells[0].Start()
 	away.awaitRelocation(0)
 	second.wantBodies("t", "b")
+}
+
+func TestPolicyOnlyAdvancesWhileTheFirstCellIsDown(t *testing.T) {
+	t.Parallel()
+	cells := celltest.Start(t, 3, func(c *daemon.Config) { c.Region = "iad1" })
+	home, away := newSite(t, "iad1"), newSite(t, "cle1")
+	home.cfg = cells[0].Config
+	for _, c := range cells {
+		away.cfg.Failover.URLs = append(away.cfg.Failover.URLs, "iad1="+c.URL)
+	}
+	away.start()
+	away.awaitState(wire.NeighbourUp)
+	away.stop()
+	cells[2].Stop()
+	home.manage("PUT", "/v1/topics/private/residency", `{"residency":"strict"}`)
+	has := func(node *raft.Node, table, key string) {
+		t.Helper()
+		celltest.Await(t, func() error {
+			if d, err := network.Documents(node.StaleQuery, table, key); len(d) == 0 {
+				return fmt.Errorf("table %s lacks %s: %w", table, key, err)
+			}
+			return nil
+		})
+	}
+	has(cells[1].Raft(), region.ResidencyTable, "private")
+	cells[0].Stop()
+	away.start()
+	has(away.node.Raft, "region-iad1", "topic/private")
+
+	cells[1].Stop()
+	away.awaitState(wire.NeighbourDown)
+	cells[2].Start()
+	away.awaitState(wire.NeighbourUp)
+	away.do("", "POST", "/v1/regions/iad1/refresh", nil).want(http.StatusServiceUnavailable, "")
+	away.send("", "private", "no").want(http.StatusTooManyRequests, "strict residency")
 }

@@ -6,6 +6,8 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptrace"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -17,31 +19,48 @@ import (
 // Forward sends a request to the neighbour's nodes in turn. It returns the first response that is about the request, be it an
 // error, or nil if no node is able to serve it or a cell that it needs is down.
 func (n *Neighbour) Forward(ctx context.Context, p *forward.Request) *forward.Response {
-	for _, t := range n.targets() {
+	if res, _ := n.send(ctx, p); res != nil && !failureOf(res).is(errs.CellUnavailable) {
+		return res
+	}
+	return nil
+}
+
+// send is Forward, but also returns the error of a cell that is down, and the endpoint that responded.
+// A node that is cut off reaches fewer cells and may lack a new token, so its refusal is not final.
+func (n *Neighbour) send(ctx context.Context, p *forward.Request) (refusal *forward.Response, from *endpoint) {
+	topic, _, _ := strings.Cut(p.Path, "/")
+	refused := map[string]bool{}
+	for _, t := range n.targets(topic) {
+		if len(refused) > 0 && refused[n.partition(t.endpoint)] {
+			continue
+		}
 		if p.Consumed || ctx.Err() != nil {
 			break
 		}
 		res, err := n.attempt(ctx, t, p)
-		p.Header.Del(cellhttp.HeaderFirstAttempt)
 		if err == nil {
-			failure := failureOf(res)
-			// The region is up for other messages, and its other nodes would need the same cell.
-			if failure != nil && failure.code == errs.CellUnavailable.String() {
-				if p.Header[forward.HeaderRelocation] != nil {
-					return res // so that the region's status names the cell
-				}
-				return nil
+			switch failure := failureOf(res); {
+			case failure.is(errs.CellUnavailable):
+				refusal, from, refused[n.partition(t.endpoint)] = res, t.endpoint, true
+				n.demote(t.endpoint, topic)
+			case failure != nil && unavailable(failure, p):
+				err, p.Uncertain = failure, p.Uncertain || failure.status >= http.StatusInternalServerError
+			case t.cell() == 0 || !failure.is(errs.Forbidden) && !failure.is(errs.Unauthorized):
+				return res, t.endpoint
+			case p.Header[forward.HeaderCaller] != nil && t.Probe != nil && slices.Contains(t.Unavailable, 0):
+				// The policy has allowed the publisher, so the message may be deferred.
+			case refusal == nil:
+				refusal, from = res, t.endpoint
 			}
-			if failure == nil || !unavailable(failure, p) {
-				return res
-			}
-			err, p.Uncertain = failure, p.Uncertain || failure.status >= http.StatusInternalServerError
 		}
-		if ctx.Err() == nil && p.ReadErr == nil && t.while.Err() == nil {
-			n.setState(t.endpoint, false, err)
+		if err != nil && ctx.Err() == nil && p.ReadErr == nil && t.while.Err() == nil {
+			n.setState(t.endpoint, nil, err)
 		}
 	}
-	return nil
+	if p.Uncertain && p.Header[forward.HeaderRelocation] == nil {
+		return nil, nil // another node may have accepted what this one refused
+	}
+	return refusal, from
 }
 
 // unavailable reports whether an error is about the node that responded rather than about the request.
@@ -70,6 +89,7 @@ func (n *Neighbour) attempt(ctx context.Context, t target, p *forward.Request) (
 	req.Header = p.Header.Clone()
 	if p.Uncertain {
 		req.Header.Set(forward.HeaderRetry, "true")
+		req.Header.Del(cellhttp.HeaderFirstAttempt)
 	}
 	var rest *restReader
 	if p.Rest != nil {

@@ -1,11 +1,14 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -18,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/internal/descriptors"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/server/wire"
 )
@@ -27,6 +31,9 @@ var probeTimeout = 3 * time.Second
 
 // responseBytesMax bounds a neighbour's response: a policy, or the results of a batch.
 const responseBytesMax = 16 << 20
+
+// demoteFor is how long a node that could not reach a topic's cell is the last choice for that topic.
+const demoteFor = time.Minute
 
 // Neighbour is another region, as this node sees it.
 type Neighbour struct {
@@ -54,7 +61,10 @@ type endpoint struct {
 	// up is nil while the node is down. It is cancelled when the node goes down, which ends the requests that wait for it.
 	up     context.Context
 	cancel context.CancelFunc
-	leader bool
+	// probe is its last response to a probe, or nil.
+	probe *Probe
+	// demoted has the time of its last demotion for each topic.
+	demoted map[string]time.Time
 	// err is why it is down.
 	err error
 }
@@ -75,7 +85,7 @@ func newNeighbour(r *Router, remote *Remote, messages *prometheus.CounterVec) *N
 	}
 	for _, u := range remote.URLs {
 		// Assumed to be up until a probe or a request says otherwise, so that a restart defers nothing.
-		e := &endpoint{url: u}
+		e := &endpoint{url: u, demoted: map[string]time.Time{}}
 		e.up, e.cancel = context.WithCancel(context.Background())
 		n.endpoints = append(n.endpoints, e)
 	}
@@ -84,13 +94,26 @@ func newNeighbour(r *Router, remote *Remote, messages *prometheus.CounterVec) *N
 
 // Probe is the response to a probe.
 type Probe struct {
+	// Leader marks the preferred nodes: the leaders that reach most cells.
 	Leader bool `json:"leader"`
+	// Cell is the node's cell. It is nil up to release 0.4.0. Unavailable are the cells that it cannot reach.
+	Cell        *uint16  `json:"cell"`
+	Unavailable []uint16 `json:"unavailable,omitempty"`
+}
+
+const unknownCell = math.MaxUint16
+
+func (p *Probe) cell() uint16 {
+	if p == nil || p.Cell == nil {
+		return unknownCell
+	}
+	return *p.Cell
 }
 
 // probe keeps the state of one endpoint current.
 func (n *Neighbour) probe(ctx context.Context, e *endpoint) {
 	for {
-		var p Probe
+		var p *Probe
 		err := n.call(ctx, e.url, http.MethodGet, "/v1/regions/"+n.Region+"/probe", &p)
 		if ctx.Err() != nil {
 			return
@@ -98,19 +121,20 @@ func (n *Neighbour) probe(ctx context.Context, e *endpoint) {
 		if failure, ok := errors.AsType[*responseError](err); ok && failure.status == http.StatusTooManyRequests {
 			err = nil // busy, not down
 		}
-		n.setState(e, p.Leader, err)
+		n.setState(e, p, err)
 		if !sleep(ctx, pollEvery) {
 			return
 		}
 	}
 }
 
-// setState records that an endpoint is up, or why it is down.
-func (n *Neighbour) setState(e *endpoint, leader bool, err error) {
+// setState records that an endpoint is up, or why it is down. p may be nil.
+func (n *Neighbour) setState(e *endpoint, p *Probe, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before, _ := n.stateLocked()
-	e.leader, e.err = leader, err
+	e.probe, e.err = cmp.Or(p, e.probe), err
+	maps.DeleteFunc(e.demoted, func(_ string, at time.Time) bool { return time.Since(at) > demoteFor })
 	switch {
 	case err == nil && e.up == nil:
 		e.up, e.cancel = context.WithCancel(context.Background())
@@ -158,27 +182,64 @@ func (n *Neighbour) Up() bool {
 	return state == wire.NeighbourUp
 }
 
+// responds is Up without the nodes that are only assumed to be.
+func (n *Neighbour) responds() bool {
+	return slices.ContainsFunc(n.targets(""), func(t target) bool { return t.Probe != nil })
+}
+
 // target is an endpoint that was up when a request chose it.
 type target struct {
 	*endpoint
+	*Probe
 	while context.Context
 }
 
-// targets returns the endpoints that are up, the leader first.
-func (n *Neighbour) targets() []target {
+// targets returns the endpoints that are up, leaders first, and last those that were demoted for the topic.
+func (n *Neighbour) targets(topic string) []target {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var targets []target
 	for _, e := range n.endpoints {
 		switch {
 		case e.up == nil:
-		case e.leader:
-			targets = slices.Insert(targets, 0, target{e, e.up})
+		case e.probe != nil && e.probe.Leader:
+			targets = slices.Insert(targets, 0, target{e, e.probe, e.up})
 		default:
-			targets = append(targets, target{e, e.up})
+			targets = append(targets, target{e, e.probe, e.up})
 		}
 	}
+	slices.SortStableFunc(targets, func(a, b target) int { return a.demoted[topic].Compare(b.demoted[topic]) })
 	return targets
+}
+
+// demote makes a node and the others of its partition the last choice for a topic.
+func (n *Neighbour) demote(e *endpoint, topic string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, other := range n.endpoints {
+		if other == e || e.probe.cell() != unknownCell && other.partitionLocked() == e.partitionLocked() {
+			other.demoted[topic] = time.Now()
+		}
+	}
+}
+
+// partition is equal for nodes that would refuse the same requests. A refusal takes a second, so a request
+// goes to only one of them.
+func (n *Neighbour) partition(e *endpoint) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return e.partitionLocked()
+}
+
+func (e *endpoint) partitionLocked() string {
+	switch p := e.probe; {
+	case p == nil, p.Cell == nil && p.Leader:
+		return e.url
+	case p.Unavailable != nil:
+		return fmt.Sprint("without ", p.Unavailable)
+	default:
+		return fmt.Sprint("cell ", p.cell())
+	}
 }
 
 // responseError is an error response of a neighbour. code is empty if a proxy made it.
@@ -188,6 +249,8 @@ type responseError struct {
 }
 
 func (e *responseError) Error() string { return fmt.Sprintf("%d %s: %s", e.status, e.code, e.text) }
+
+func (e *responseError) is(code errs.Code) bool { return e != nil && e.code == code.String() }
 
 // failureOf returns the error that a response reports, or nil for a 2xx.
 func failureOf(r *forward.Response) *responseError {
@@ -245,14 +308,3 @@ func (n *Neighbour) call(ctx context.Context, base, method, path string, out any
 
 // errDown means that no node of a neighbour is up.
 var errDown = errors.New("the region is down")
-
-// callAny is call to the first node that succeeds.
-func (n *Neighbour) callAny(ctx context.Context, method, path string, out any) error {
-	err := errDown
-	for _, t := range n.targets() {
-		if err = n.call(ctx, t.url, method, path, out); err == nil {
-			break
-		}
-	}
-	return err
-}

@@ -24,6 +24,7 @@ func (n *Neighbour) Outbox() string { return limits.OutboxPrefix + n.Region }
 const (
 	envelopePrefix = "tercet-home-"
 	topicHeader    = envelopePrefix + "topic"
+	callerHeader   = envelopePrefix + "tercet-caller"
 	// The time in milliseconds that forwarding took before the message was deferred, and a request for durability all.
 	forwardingHeader = envelopePrefix + "forwarding-ms"
 	durabilityHeader = envelopePrefix + "tercet-durability"
@@ -44,7 +45,7 @@ func (*Router) Wrap(e *forward.Envelope, m engine.NewMessage, bodyBytes int64) (
 		}
 	}
 	add(topicHeader, e.Topic)
-	add(envelopePrefix+"tercet-caller", e.Caller)
+	add(callerHeader, e.Caller)
 	add(envelopePrefix+"vqs-idempotency-key", m.Key)
 	add(envelopePrefix+"vqs-deployment-id", m.Deployment)
 	duration(envelopePrefix+"vqs-retention-seconds", m.Retention, time.Second)

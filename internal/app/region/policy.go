@@ -1,7 +1,6 @@
 package region
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -42,6 +41,8 @@ type clusterPolicy struct {
 	Authenticated bool          `json:"authenticated"`
 	Issuers       []auth.Issuer `json:"issuers,omitempty"`
 	ClientCA      string        `json:"clientCA,omitempty"`
+	// Version orders the copies that the home's cells have. Only the home interprets it.
+	Version string `json:"version,omitempty"`
 }
 
 // Digest identifies the contents of a policy.
@@ -53,18 +54,22 @@ func (e Entries) Digest() string {
 	return fmt.Sprintf("%x", h.Sum(nil)[:16])
 }
 
-func readTable(table string, query func(engine.Query) (engine.Answer, error)) (Entries, error) {
+// readTable also returns the revision of the entry clusterKey, which sorts first.
+func readTable(table string, query func(engine.Query) (engine.Answer, error)) (_ Entries, revision uint64, _ error) {
 	entries := Entries{}
 	for q := (engine.Query{Kind: engine.QueryDocuments, Table: table, Max: 1000}); ; {
 		answer, err := query(q)
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		for _, d := range answer.Documents {
 			entries[d.Key], q.After = d.Value, d.Key
+			if d.Key == clusterKey {
+				revision = d.Revision
+			}
 		}
 		if !answer.More {
-			return entries, nil
+			return entries, revision, nil
 		}
 	}
 }
@@ -89,18 +94,22 @@ func (r *Router) Probe(ctx context.Context) (Probe, error) {
 	return Probe{Leader: leader}, nil
 }
 
-// Policy returns the policy of the local region.
-func (r *Router) Policy(ctx context.Context) (Entries, error) {
+// Policy returns the policy of the local region. version is called last, so that it covers what was read.
+func (r *Router) Policy(ctx context.Context, version func(tables ...string) string) (Entries, error) {
+	if err := r.o.Tokens.Reload(ctx); err != nil { // this node may lag behind the one that was asked before
+		return nil, err
+	}
 	if err := r.o.Tokens.Ready(); err != nil { // the policy would lack the stored tokens
 		return nil, err
 	}
-	strict, err := readTable(ResidencyTable, r.linearizable(ctx))
+	strict, _, err := readTable(ResidencyTable, r.linearizable(ctx))
 	if err != nil {
 		return nil, err
 	}
 	tokens, issuers := r.o.Tokens.Credentials()
 	values := map[string]any{
-		clusterKey: clusterPolicy{Strict: r.o.Strict, Authenticated: r.o.Tokens.Required(), Issuers: issuers, ClientCA: r.o.ClientCA},
+		clusterKey: clusterPolicy{Strict: r.o.Strict, Authenticated: r.o.Tokens.Required(), Issuers: issuers, ClientCA: r.o.ClientCA,
+			Version: version(auth.Table, ResidencyTable)},
 	}
 	for topic := range strict {
 		values[topicPrefix+topic] = true
@@ -122,64 +131,15 @@ func (r *Router) Policy(ctx context.Context) (Entries, error) {
 
 func (n *Neighbour) policyTable() string { return "region-" + n.Region }
 
-// keepPolicy keeps the stored copy of the neighbour's policy current.
-func (n *Neighbour) keepPolicy(ctx context.Context) {
-	var reported string
-	for {
-		err := n.Refresh(ctx)
-		if err != nil && n.Up() && ctx.Err() == nil && err.Error() != reported {
-			reported = err.Error()
-			n.log.Warn("cannot update the neighbour's policy", "error", err)
-		}
-		if !sleep(ctx, pollEvery) {
-			return
-		}
-	}
-}
-
-// Refresh fetches the neighbour's policy and stores what has changed.
-func (n *Neighbour) Refresh(ctx context.Context) error {
-	if !n.Up() {
-		return errDown
-	}
-	// Read before fetching, so that a concurrent refresh with a newer policy is not undone.
-	stored, err := readTable(n.policyTable(), n.router.linearizable(ctx))
-	if err != nil {
-		return err
-	}
-	var fetched Entries
-	if err := n.callAny(ctx, http.MethodGet, "/v1/regions/"+n.Region+"/policy?known="+stored.Digest(), &fetched); err != nil || fetched == nil {
-		return err
-	}
-	var changes []*engine.Document
-	for key := range stored {
-		if fetched[key] == nil {
-			changes = append(changes, &engine.Document{Table: n.policyTable(), Key: key, Delete: true})
-		}
-	}
-	// A policy counts from its cluster entry on, which sorts first and is therefore stored last.
-	for _, key := range slices.Backward(slices.Sorted(maps.Keys(fetched))) {
-		if !bytes.Equal(stored[key], fetched[key]) {
-			changes = append(changes, &engine.Document{Table: n.policyTable(), Key: key, Value: fetched[key]})
-		}
-	}
-	for _, change := range changes {
-		if _, err := n.router.propose(ctx, change); err != nil && errs.CodeOf(err) != errs.NotFound {
-			return fmt.Errorf("store %s: %w", change.Key, err)
-		}
-	}
-	return nil
-}
-
 // followPolicy loads the stored policy whenever it changes. It reads this node's own state, which needs no quorum.
 func (n *Neighbour) followPolicy(ctx context.Context) {
 	changed, cancel := n.router.node.Watch(raft.WatchDocuments, n.policyTable())
 	defer cancel()
 	for {
-		entries, err := readTable(n.policyTable(), n.router.node.StaleQuery)
+		entries, revision, err := readTable(n.policyTable(), n.router.node.StaleQuery)
 		if err == nil && entries[clusterKey] != nil {
 			var p *Policy
-			p, err = parsePolicy(entries, n.policy.Load(), n)
+			p, err = parsePolicy(entries, revision, n.policy.Load(), n)
 			n.policy.Store(p) // nil after an error: an older policy may allow too much
 		}
 		if err != nil && ctx.Err() == nil {
@@ -193,14 +153,15 @@ func (n *Neighbour) followPolicy(ctx context.Context) {
 
 // Policy is a neighbour's policy as this node last loaded it.
 type Policy struct {
+	revision     uint64
 	cluster      clusterPolicy
 	strictTopics map[string]bool
 	tokens       *auth.Authenticator
 	clientCAs    *x509.CertPool
 }
 
-func parsePolicy(entries Entries, previous *Policy, n *Neighbour) (*Policy, error) {
-	p := &Policy{strictTopics: map[string]bool{}}
+func parsePolicy(entries Entries, revision uint64, previous *Policy, n *Neighbour) (*Policy, error) {
+	p := &Policy{revision: revision, strictTopics: map[string]bool{}}
 	if err := json.Unmarshal(entries[clusterKey], &p.cluster); err != nil {
 		return nil, err
 	}
@@ -237,6 +198,32 @@ func (n *Neighbour) loadedPolicy() (*Policy, *errs.Error) {
 	e := errs.New(errs.RegionUnavailable, "this cluster has not yet fetched the tokens and residency rules of region %s", n.Region)
 	e.Hint = "retry once the regions have reached each other; tercet region status shows why they have not"
 	return nil, e
+}
+
+// currentPolicy is loadedPolicy once this node has caught up with its cluster, which it has not just after a restart.
+func (n *Neighbour) currentPolicy(ctx context.Context) (*Policy, *errs.Error) {
+	answer, err := n.router.node.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: n.policyTable(), Key: clusterKey})
+	if err != nil {
+		return nil, errs.From(err)
+	}
+	for {
+		if p, e := n.loadedPolicy(); e != nil || len(answer.Documents) == 0 || p.revision >= answer.Documents[0].Revision {
+			return p, e
+		}
+		if !sleep(ctx, healthEvery/5) {
+			return nil, errs.New(errs.RegionUnavailable, "this node has not yet loaded the latest tokens and residency rules of region %s", n.Region)
+		}
+	}
+}
+
+// allows reports whether the publisher that a HeaderCaller names may publish to a topic. A nil policy allows nothing.
+func (p *Policy) allows(caller, topic string) bool {
+	if p == nil || !p.cluster.Authenticated {
+		return p != nil
+	}
+	id, _ := url.QueryUnescape(caller)
+	principal, _ := p.tokens.Resume(id)
+	return principal != nil && principal.Allows(auth.Publish, topic)
 }
 
 // Authenticate applies a neighbour's rules to a request. The principal is nil if the neighbour requires no token.
@@ -277,12 +264,14 @@ func (p *Policy) certified(state *tls.ConnectionState) bool {
 // deferralLevel is the feature level from which every node counts the quota, relocates, and hides the outbox from consumers.
 const deferralLevel = feature.Level3
 
-// CheckDeferral returns an error if messages of the neighbour's topic must not be stored here.
-func (n *Neighbour) CheckDeferral(topic string) *errs.Error {
-	p, e := n.loadedPolicy()
+// CheckDeferral returns an error if a publisher's messages to the neighbour's topic must not be stored here.
+func (n *Neighbour) CheckDeferral(ctx context.Context, caller, topic string) *errs.Error {
+	p, e := n.currentPolicy(ctx)
 	switch state, cause := n.state(); {
 	case e != nil:
 		return e
+	case !p.allows(caller, topic):
+		return errs.Of(errs.Unauthorized)
 	case p.cluster.Strict:
 		return forward.StrictError(n.Region, "the cluster")
 	case p.strictTopics[topic]:

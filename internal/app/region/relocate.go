@@ -43,14 +43,16 @@ const (
 // relocate moves deferred messages to their home until ctx ends.
 func (n *Neighbour) relocate(ctx context.Context) {
 	defer n.relocationError.Store(nil)
-	order, tried := newDueOrder(), new(attempts)
-	tried.reset(ctx, n)
+	if a, err := n.loadAttempts(ctx); err == nil {
+		_ = n.saveAttempts(ctx, a, nil) // without a record, the first messages count as sent
+	}
+	order := newDueOrder()
 	for pause := time.Duration(0); sleep(ctx, pause); {
 		if b, err := n.backlog(); err != nil || !b.exists {
 			pause = pollEvery
 			continue
 		}
-		p := &pass{Neighbour: n, order: order, attempts: tried, blocked: map[string]error{}}
+		p := &pass{Neighbour: n, order: order, blocked: map[string]error{}}
 		p.batchBytes.Store(batchBytes)
 		err := p.run(ctx)
 		if ctx.Err() != nil {
@@ -74,8 +76,7 @@ func (n *Neighbour) relocate(ctx context.Context) {
 // pass is one run through the outbox, from its oldest message. It relocates each topic's messages in order.
 type pass struct {
 	*Neighbour
-	order    *dueOrder
-	attempts *attempts
+	order *dueOrder
 	// batchBytes is lowered when a proxy refuses the size of a request.
 	batchBytes atomic.Int64
 	// receivedAt is when the messages in hand were received, and receivedStamp the cluster time of that in Unix ms.
@@ -86,7 +87,8 @@ type pass struct {
 	leases int64
 
 	// results guards the fields below while topics are being sent.
-	results sync.Mutex
+	results  sync.Mutex
+	attempts *attempts
 	// blocked are the topics that the home cannot take now. Their messages stay leased until the next pass.
 	blocked map[string]error
 	// done are the messages to delete, and rejected those to park, by reason.
@@ -99,7 +101,7 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.rewind(ctx); err != nil {
 		return fmt.Errorf("prepare the outbox: %w", err)
 	}
-	for !p.Up() {
+	for !p.responds() {
 		p.relocationError.Store(nil) // the neighbour's state is the reason
 		if !sleep(ctx, healthEvery) {
 			return ctx.Err()
@@ -124,7 +126,6 @@ func (p *pass) run(ctx context.Context) error {
 		p.relocationError.Store(nil)
 		if wait == idleWait {
 			p.order.forget()
-			p.attempts.compact()
 		}
 		wait = idleWait
 	}
@@ -162,7 +163,6 @@ func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delive
 	}
 	p.leases += int64(len(reply.Deliveries))
 	if b, err := p.backlog(); err != nil || b.leased > p.leases {
-		p.attempts.reset(ctx, p.Neighbour)
 		return nil, cmp.Or(err, errors.New("a former leader has leased some messages"))
 	}
 	return reply.Deliveries, nil
@@ -172,7 +172,10 @@ func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delive
 func (p *pass) now() int64 { return p.receivedStamp + time.Since(p.receivedAt).Milliseconds() }
 
 // move sends messages home, then deletes or parks them.
-func (p *pass) move(ctx context.Context, messages []engine.Delivery) error {
+func (p *pass) move(ctx context.Context, messages []engine.Delivery) (err error) {
+	if !p.Up() {
+		return errDown
+	}
 	p.done, p.rejected = nil, map[string][]engine.Receipt{}
 	byTopic := map[string][]*engine.Delivery{}
 	for i := range messages {
@@ -182,6 +185,12 @@ func (p *pass) move(ctx context.Context, messages []engine.Delivery) error {
 		} else if p.blocked[topic] == nil {
 			byTopic[topic] = append(byTopic[topic], d)
 		}
+	}
+	if p.attempts, err = p.loadAttempts(ctx); err == nil {
+		err = p.saveAttempts(ctx, p.attempts, byTopic)
+	}
+	if err != nil {
+		return fmt.Errorf("record the attempt: %w", err)
 	}
 	var senders errgroup.Group
 	senders.SetLimit(topicsAtOnce)
@@ -196,7 +205,7 @@ func (p *pass) move(ctx context.Context, messages []engine.Delivery) error {
 		})
 	}
 	_ = senders.Wait() // errors are in blocked
-	return p.settle(ctx)
+	return errors.Join(p.saveAttempts(ctx, p.attempts, nil), p.settle(ctx))
 }
 
 // settle acknowledges the messages that are done and parks those that were rejected.
@@ -248,6 +257,9 @@ func (p *pass) record(d *engine.Delivery, failure *responseError) error {
 	if failure.code == "" && failure.status == http.StatusRequestEntityTooLarge {
 		failure = &responseError{failure.status, errs.MessageTooLarge.String(), "a proxy refused the message with 413: raise its limit on request bodies"}
 	}
+	if failure.code == errs.Forbidden.String() && p.policy.Load().allows(headerOf(d, callerHeader), headerOf(d, topicHeader)) {
+		return failure // the node's cell lacks a new token, or the policy will soon have the revocation
+	}
 	switch code, _ := errs.ByName(failure.code); code {
 	case errs.MessageNotFound:
 		p.done = append(p.done, d)
@@ -266,15 +278,19 @@ func (p *pass) record(d *engine.Delivery, failure *responseError) error {
 func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.Delivery) error {
 	for most := len(messages); len(messages) > 0; {
 		batch := messages[:min(most, len(messages))]
+		p.results.Lock()
 		unsent := p.attempts.unsent(topic, batch)
+		p.results.Unlock()
 		request, ages := p.request(ctx, topic, batch[:cmp.Or(unsent, len(batch))])
 		if unsent > 0 {
 			request.Header.Set(forward.HeaderRelocation, forward.FirstRelocation)
 		}
 		n := len(ages)
-		res := p.Forward(ctx, request)
+		res, from := p.send(ctx, request)
 		if request.Uncertain || res != nil && res.Status/100 != 4 {
-			p.attempts.sent(topic, batch[n-1])
+			p.results.Lock()
+			p.attempts.sent(topic, batch[:n])
+			p.results.Unlock()
 		}
 		if res == nil {
 			return cmp.Or(request.ReadErr, errDown)
@@ -298,6 +314,9 @@ func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.D
 				}
 			}
 			if err := p.record(d, result); err != nil {
+				if failure == nil { // send has not seen this failure
+					p.demote(from, topic)
+				}
 				return err
 			}
 			if result == nil {

@@ -52,7 +52,7 @@ func (r *Router) SetResidency(ctx context.Context, topic string, strict bool) (w
 	var calls sync.WaitGroup
 	for i, n := range r.neighbours {
 		calls.Go(func() {
-			if n.callAny(ctx, http.MethodPost, "/v1/regions/"+r.o.Region+"/refresh", nil) != nil {
+			if !n.announce(ctx) {
 				unconfirmed[i] = n.Region
 			}
 		})
@@ -60,4 +60,19 @@ func (r *Router) SetResidency(ctx context.Context, topic string, strict bool) (w
 	calls.Wait()
 	unconfirmed = slices.DeleteFunc(unconfirmed, func(region string) bool { return region == "" })
 	return wire.Residency{Residency: residency(strict || r.o.Strict), Unconfirmed: unconfirmed}, nil
+}
+
+// announce has each of the neighbour's cells fetch the local policy, and reports whether all did.
+func (n *Neighbour) announce(ctx context.Context) bool {
+	confirmed := map[uint16]bool{}
+	for _, t := range n.targets("") {
+		if !confirmed[t.cell()] && n.call(ctx, t.url, http.MethodPost, "/v1/regions/"+n.router.o.Region+"/refresh", nil) == nil {
+			confirmed[t.cell()] = true
+		}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(confirmed) > 0 && !slices.ContainsFunc(n.endpoints, func(e *endpoint) bool {
+		return e.probe.cell() != unknownCell && !confirmed[e.probe.cell()]
+	})
 }

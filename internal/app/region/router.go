@@ -91,7 +91,7 @@ func (r *Router) Run(ctx context.Context) {
 		}
 	}
 	tasks.Go(func() { r.watchHealth(ctx) })
-	tasks.Go(func() { r.whileLeading(ctx) })
+	tasks.Go(func() { r.runRole(ctx) })
 	tasks.Wait()
 }
 
@@ -147,8 +147,8 @@ func (r *Router) watchHealth(ctx context.Context) {
 	}
 }
 
-// whileLeading runs the leader's tasks, anew for each term.
-func (r *Router) whileLeading(ctx context.Context) {
+// runRole runs the tasks of a leader or follower, anew for each term.
+func (r *Router) runRole(ctx context.Context) {
 	changed, cancel := r.node.Watch(raft.WatchLeader, "")
 	defer cancel()
 	for ctx.Err() == nil {
@@ -156,8 +156,8 @@ func (r *Router) whileLeading(ctx context.Context) {
 		tenure, end := context.WithCancel(ctx)
 		var tasks sync.WaitGroup
 		for _, n := range r.neighbours {
+			tasks.Go(func() { n.keepPolicy(tenure, leading) })
 			if leading {
-				tasks.Go(func() { n.keepPolicy(tenure) })
 				tasks.Go(func() { n.account(tenure) })
 				tasks.Go(func() { n.relocate(tenure) })
 			}

@@ -7,6 +7,8 @@ import (
 	"regexp"
 
 	"tercet.dev/tercet/internal/access/need"
+	"tercet.dev/tercet/internal/app/cell"
+	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
@@ -21,9 +23,9 @@ var openAPI []byte
 var topicName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
 
 // Extension returns the routes.
-func Extension(r *region.Router) server.Extension {
+func Extension(r *region.Router, cells *cell.Router) server.Extension {
 	const neighbour = auth.Region | auth.Admin
-	h := handlers{r}
+	h := handlers{r, cells}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
 		{Method: http.MethodGet, Pattern: "/v1/regions", Access: auth.Admin | auth.Monitor, Needs: need.Local, Handle: h.status},
 		{Method: http.MethodGet, Pattern: "/v1/regions/{region}/probe", Access: neighbour, Needs: need.Leader, Handle: h.probe},
@@ -34,7 +36,10 @@ func Extension(r *region.Router) server.Extension {
 	}}
 }
 
-type handlers struct{ router *region.Router }
+type handlers struct {
+	router *region.Router
+	cells  *cell.Router
+}
 
 func (h handlers) status(c *server.Call) (int, any, error) {
 	status, err := h.router.Status(c.Context())
@@ -54,14 +59,30 @@ func (h handlers) probe(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	probe, err := h.router.Probe(c.Context())
-	return http.StatusOK, probe, err
+	if err != nil {
+		return 0, nil, err
+	}
+	self, unavailable, majority, err := h.cells.Reach(c.Context())
+	return http.StatusOK, region.Probe{Leader: probe.Leader && majority, Cell: &self, Unavailable: unavailable}, err
 }
 
+// policy serves the first cell's policy. Another cell's copy goes only to a neighbour that has none, or no later one.
 func (h handlers) policy(c *server.Call) (int, any, error) {
 	if err := h.checkLocal(c); err != nil {
 		return 0, nil, err
 	}
-	entries, err := h.router.Policy(c.Context())
+	self, _, _, err := h.cells.Reach(c.Context())
+	switch q := c.Query(); {
+	case err != nil, self == route.Root, q.Get("known") == region.Entries{}.Digest():
+	case q.Has("since"):
+		err = h.cells.CheckVersion(c.Context(), q.Get("since"))
+	default:
+		return h.cells.PassToRoot(c)
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	entries, err := h.router.Policy(c.Context(), h.cells.Version)
 	if err == nil && entries.Digest() == c.Query().Get("known") {
 		return http.StatusNoContent, nil, nil
 	}
