@@ -3,7 +3,7 @@
 #   scheme: https
 #   authorization: {credentials_file: /etc/prometheus/tercet.token}   # a token with the monitor scope
 #
-# docs/monitoring.md#cells has the targets and labels for an installation with cells.
+# docs/scaling.md#monitoring has the targets and labels for an installation with cells.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

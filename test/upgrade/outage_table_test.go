@@ -15,7 +15,7 @@ const (
 
 var outageNames = [outages]string{"a follower down", "no quorum", "no quorum, node restarted", "first cell down", "another cell down"}
 
-// An availability is a row of the table, and of the one in docs/operating.md.
+// An availability is a row of the table, and of those in docs/operating.md and docs/scaling.md.
 type availability struct {
 	name string
 	// works has a character for each outage: y if all operations succeed, n if none does, - if the row does

@@ -20,12 +20,17 @@ import (
 )
 
 func TestManualHasTheTableOfAvailability(t *testing.T) {
-	want := "| | " + strings.Join(outageNames[:], " | ") + " |\n" + strings.Repeat("|---", int(outages)+1) + "|\n"
-	for _, row := range availabilities {
-		want += "| " + row.name + " |" + strings.NewReplacer("y", " yes |", "n", " no |", "-", " |").Replace(row.works) + "\n"
-	}
-	if manual, err := os.ReadFile("../../docs/operating.md"); err != nil || !strings.Contains(string(manual), want+"\n") {
-		t.Errorf("docs/operating.md (%v) lacks this table:\n%s", err, want)
+	for page, columns := range map[string][2]int{"operating.md": {0, 3}, "scaling.md": {3, int(outages)}} {
+		names := outageNames[columns[0]:columns[1]]
+		want := "| | " + strings.Join(names, " | ") + " |\n" + strings.Repeat("|---", len(names)+1) + "|\n"
+		for _, row := range availabilities {
+			if works := row.works[columns[0]:columns[1]]; strings.Trim(works, "-") != "" {
+				want += "| " + row.name + " |" + strings.NewReplacer("y", " yes |", "n", " no |", "-", " |").Replace(works) + "\n"
+			}
+		}
+		if manual, err := os.ReadFile("../../docs/" + page); err != nil || !strings.Contains(string(manual), want+"\n") {
+			t.Errorf("docs/%s (%v) lacks this table:\n%s", page, err, want)
+		}
 	}
 }
 
