@@ -146,7 +146,7 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.D
 	if v, err = d.survey(ctx, func(*Subscription) bool { return true }); err != nil {
 		return out, err
 	}
-	groups, err := v.uncovered(ctx)
+	groups, err := v.uncovered(ctx, true)
 	if err != nil {
 		return out, err
 	}
@@ -171,12 +171,15 @@ func (d *Dispatcher) answerAbandoned([]byte) (answer []byte, _ error) {
 }
 
 // uncovered returns the groups whose subscriptions are all pinned or deleted, without counts. The survey
-// must have all subscriptions.
-func (v *survey) uncovered(ctx context.Context) (groups []wire.DrainGroup, _ error) {
+// must have all subscriptions. With complete, every cell must respond.
+func (v *survey) uncovered(ctx context.Context, complete bool) (groups []wire.DrainGroup, _ error) {
 	own, err := v.d.answerAbandoned(nil)
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	answers, _ := v.d.cells().AskOtherLeaders(ctx, abandonedSubject, nil) // an older release cannot tell
+	answers, missed := v.d.cells().AskOtherLeaders(ctx, abandonedSubject, nil)
+	if complete && v.d.backend.Status().Level >= feature.Level6 { // an older release cannot tell
+		err = cmp.Or(err, missed)
+	}
 	all := maps.Clone(v.plan.settings)
 	for name := range strings.FieldsSeq(string(slices.Concat(append(answers, own)...))) {
 		topic, group, _ := strings.Cut(name, "/")
@@ -205,7 +208,7 @@ func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string
 		}
 	}
 	if d.backend.Status().Level >= feature.Level5 { // from which the engine knows the pinned deployments
-		uncovered, err := v.uncovered(ctx)
+		uncovered, err := v.uncovered(ctx, false)
 		if err != nil {
 			return out, err
 		}

@@ -142,15 +142,26 @@ func testPushFromRoutedTopics(t *testing.T, cells []*celltest.Cell, name string)
 		equal(t, "stored", stored(t, cells[0], wide), [3]uint64{1, 1, 1})
 
 		e := newPushEndpoint(t, cells, nil)
+		ids := map[string]bool{}
 		subscribe := func(paused bool) {
 			for _, topic := range []string{moved, wide} {
-				e.subscribe(cells[1], wire.Subscription{Topic: cmp.Or(pattern, topic), DeploymentID: prefix, Paused: paused})
+				ids[e.subscribe(cells[1], wire.Subscription{Topic: cmp.Or(pattern, topic), DeploymentID: prefix, Paused: paused})] = true
 			}
 		}
 		subscribe(true)
 		drain := get(cells[2].DrainDeployment(t.Context(), prefix)).must(t)
 		equal(t, "groups with messages", len(drain.Groups), 2)
 		equal(t, "ready", [2]uint64{drain.Groups[0].Ready, drain.Groups[1].Ready}, [2]uint64{1, 3})
+		for id := range ids {
+			get(id, cells[1].DeleteSubscription(t.Context(), id)).must(t)
+		}
+		celltest.Await(t, func() error { // a cell may remove its overrides later
+			left, err := cells[1].DrainDeployment(t.Context(), prefix)
+			if err == nil && len(left.Groups) != 2 {
+				err = fmt.Errorf("after the deletion: %+v", left)
+			}
+			return err
+		})
 		subscribe(false)
 		e.expect(append(sent, "moved")...)
 		equal(t, "drained", get(cells[2].DrainDeployment(t.Context(), prefix)).must(t).Drained, true)
