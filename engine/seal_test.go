@@ -67,7 +67,12 @@ func (l sealLog) sealState(topic string, keys ...string) seal.State {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return *a.Seal
+	sent, _ := DecodeAnswer(AppendAnswer(nil, &a)) // as another node gets it
+	s, err := seal.DecodeState(sent.Last, sent.More, "")
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return *s
 }
 
 func (l sealLog) hasTopic() bool {
