@@ -54,6 +54,63 @@ func TestPurgeReachesOnlyWhatWasFenced(t *testing.T) {
 	l.stores(0)
 }
 
+func TestRouteIsStoredWithItsGroups(t *testing.T) {
+	l := openSealLog(t, feature.Level5)
+	store := func(topic string, revision, version uint64, groups ...string) Command {
+		w := seal.RouteWrite{Route: fmt.Append(nil, version)}
+		for _, g := range groups {
+			w.Groups = append(w.Groups, seal.GroupWrite{Name: []byte(g[:1]), Value: []byte(g[1:])})
+		}
+		return &proto.Seal{Op: seal.StoreRoute, Topic: topic, Epoch: revision, Number: version, Inner: w.Encode()}
+	}
+	has := func(since uint64, want string) {
+		t.Helper()
+		l.survives()
+		a, err := l.e.Query(Query{Kind: QueryDocuments, Table: seal.GroupsTable, Key: "t", From: since})
+		got := ""
+		for _, d := range a.Documents {
+			got += d.Key + string(d.Value)
+		}
+		if err != nil || got != want {
+			t.Fatalf("since %d: %q, %v; want %q", since, got, err, want)
+		}
+	}
+	l.expect(errs.BadRequest, store("t", 0, 1, "a1"))
+	l.do(&Level{Level: feature.Level6})
+	first := l.do(store("t", 0, 1, "\x001", "b1", "c1")).Revision
+	has(0, "t1\x001b1c1")
+	l.expect(errs.OK, store("t", first, 2, "b", "c2", "d2"))
+	l.expect(errs.Conflict, store("t", first, 3, "e3"), store("t", 0, 3, "e3"))
+	has(0, "t2\x001c2d2")
+	has(1, "t2c2d2")
+	for i := range limits.DocumentTablesMax {
+		l.expect(errs.OK, store(fmt.Sprint(i), 0, 1, "a1"))
+	}
+	l.expect(errs.OK, &Document{Table: "new", Key: "k"}, &Document{Table: seal.RoutesTable, Key: "t", Delete: true})
+	has(0, "")
+}
+
+func TestLateGroupCountsNoAcknowledgedMessageAsLost(t *testing.T) {
+	for level, want := range map[uint32]uint64{feature.Level5: 4, feature.Level6: 1} {
+		l := openSealLog(t, level)
+		l.expect(errs.OK, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DropAcknowledged: true}})
+		for i, retention := range []time.Duration{time.Hour, time.Hour, time.Hour, time.Hour, time.Minute} {
+			l.do(&Publish{Topic: "t", Messages: []NewMessage{{Retention: retention}}})
+			if d := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: 30 * time.Second}).Deliveries[0]; i%4 != 0 {
+				l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
+			}
+		}
+		l.now.Cluster += 120_000
+		for i, start := range []StartKind{StartBeginning, StartID} {
+			set := GroupSet{Topic: "t", Group: fmt.Sprint("late", i), Create: true, Start: Start{Kind: start}}
+			l.do(converged(uint64(i+1), servingPlan, seal.Step{Version: uint64(i + 1), Command: set.AppendTo(nil), Owed: new(uint64)}))
+			if a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: set.Group}); err != nil || a.Groups[0].Lost.Total() != want {
+				t.Errorf("level %d: %+v, %v; want %d lost", level, a.Groups, err, want)
+			}
+		}
+	}
+}
+
 func TestOpenSealOnlyRefusesLateCommands(t *testing.T) {
 	l := openSealLog(t, feature.Level5)
 	l.expect(errs.OK, converged(1, servingPlan), converged(3, seal.Plan{Mode: seal.Open}), converged(2, fencedPlan))

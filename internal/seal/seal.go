@@ -56,13 +56,16 @@ const (
 	// Copy applies Inner, a Document command, if the document of StampsTable named Topic has the
 	// revision Number. Otherwise it fails with errs.Conflict. It needs feature level 5.
 	Copy
+	// StoreRoute applies Inner, a RouteWrite for version Number of the topic's route, if the route's document
+	// has the revision Epoch. Otherwise it fails with errs.Conflict. It needs feature level 6.
+	StoreRoute
 )
 
 // Publishes reports whether the operation wraps a command that stores messages.
 func (op Op) Publishes() bool { return op == Publish || op == PublishFirst }
 
 // Wraps reports whether the operation's Inner, if any, is an engine command.
-func (op Op) Wraps() bool { return op != Converge && op != Bar }
+func (op Op) Wraps() bool { return op != Converge && op != Bar && op != StoreRoute }
 
 // Command wraps an encoded engine command. Its result is that of Inner.
 type Command struct {

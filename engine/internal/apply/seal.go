@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/queue"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -15,7 +14,8 @@ func applySeal(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 	var v proto.SealView
 	v.Parse(&r)
 	switch {
-	case r.Err() != nil || sh.Store.Level < feature.Level4 || v.Op >= seal.Converge && sh.Store.Level < feature.Level5:
+	case r.Err() != nil || sh.Store.Level < feature.Level4 || v.Op >= seal.Converge && sh.Store.Level < feature.Level5,
+		v.Op >= seal.StoreRoute && sh.Store.Level < feature.Level6:
 		res.Code = errs.BadRequest
 	case v.Op == seal.Renew:
 		renewDropLease(sh, &v)
@@ -25,6 +25,9 @@ func applySeal(sh *shard.Shard, r proto.Reader, end uint32, res *proto.Result) e
 		return converge(sh, &v, res)
 	case v.Op == seal.Bar:
 		return queue.Bar(sh, &v, res)
+	case v.Op == seal.StoreRoute:
+		sh.Documents.StoreRoute(&v, res)
+		return nil
 	case v.Op == seal.Copy:
 		res.Code = sh.Documents.CheckSwap([]byte(seal.StampsTable), v.Topic, v.Number, nil)
 	case !v.Op.Publishes():
@@ -105,14 +108,17 @@ func converge(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 		if step.Version <= old.Number || step.Destructive && old.Mode != seal.Fenced && !plan.Restored {
 			continue
 		}
-		late := step.Owed != nil && !plan.Restored && groupOfStep(sh, step) == nil // offsets do not hold across a restore
+		var late *proto.GroupSet
+		if step.Owed != nil && !plan.Restored { // offsets do not hold across a restore
+			late = creation(sh, step)
+		}
 		var result proto.Result
 		if err := applyWrapped(sh, v, withinLog(sh, step.Command), 0, &result); err != nil {
 			return err
 		}
-		if late {
-			if g := groupOfStep(sh, step); g != nil {
-				g.LoseExpiredFrom(*step.Owed)
+		if late != nil {
+			if g, _ := sh.Groups.Find(late.Topic, late.Group); g != nil {
+				g.LoseExpiredFrom(*step.Owed, late.Start.Kind == proto.StartBeginning)
 			}
 		}
 		if s.Refused == errs.OK && !step.Destructive { // a destructive step fails only if there is nothing to destroy
@@ -126,13 +132,15 @@ func converge(sh *shard.Shard, v *proto.SealView, res *proto.Result) error {
 	return nil
 }
 
-// groupOfStep returns the group that a step sets, or nil if there is none.
-func groupOfStep(sh *shard.Shard, step seal.Step) (g *group.Group) {
+// creation returns a step's command if that sets a group which does not exist, and otherwise nil.
+func creation(sh *shard.Shard, step seal.Step) *proto.GroupSet {
 	decoded, _ := proto.DecodeCommand(step.Command)
 	if set, ok := decoded.(*proto.GroupSet); ok {
-		g, _ = sh.Groups.Find(set.Topic, set.Group)
+		if g, _ := sh.Groups.Find(set.Topic, set.Group); g == nil {
+			return set
+		}
 	}
-	return g
+	return nil
 }
 
 // withinLog moves a group's start to the end of the log if it lies beyond that, as it does in a restored

@@ -49,6 +49,15 @@ func (dt *Tables) bytesMax(table string) int {
 
 // Apply applies a Document command, which writes or deletes one replicated configuration value, optionally on a condition.
 func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
+	if dt.write(c, res); res.Code == errs.OK && c.Table == seal.RoutesTable {
+		table := groupsOf(c.Key)
+		for _, group := range order.SortedKeys(dt.documents[table]) {
+			dt.remove(table, group)
+		}
+	}
+}
+
+func (dt *Tables) write(c *proto.Document, res *proto.Result) {
 	switch {
 	case c.Delete && (c.IfAbsent || len(c.Value) > 0):
 		res.Code = errs.BadRequest
@@ -69,16 +78,12 @@ func (dt *Tables) Apply(c *proto.Document, res *proto.Result) {
 	case d == nil && c.IfRevision != 0, d != nil && (c.IfAbsent || c.IfRevision != 0 && c.IfRevision != d.revision):
 		res.Code = errs.Conflict
 		return
-	case d == nil && len(t) >= limits.DocumentsPerTableMax, t == nil && len(dt.documents) >= limits.DocumentTablesMax:
+	case d == nil && len(t) >= limits.DocumentsPerTableMax, t == nil && dt.tablesFull():
 		res.Code = errs.Overloaded
 		return
 	}
 	if c.Delete {
-		delete(t, c.Key)
-		dt.removedDocuments = append(dt.removedDocuments, documentName{c.Table, c.Key})
-		if len(t) == 0 {
-			delete(dt.documents, c.Table)
-		}
+		dt.remove(c.Table, c.Key)
 	} else {
 		// Copy the value, so that it does not keep the whole log entry in memory.
 		dt.put(c.Table, c.Key, &Document{value: append([]byte{}, c.Value...), revision: dt.Store.Index, dirty: true})
@@ -174,6 +179,13 @@ func (dt *Tables) put(table, key string, d *Document) {
 	dt.documents[table][key] = d
 }
 
+func (dt *Tables) remove(table, key string) {
+	dt.removedDocuments = append(dt.removedDocuments, documentName{table, key})
+	if delete(dt.documents[table], key); len(dt.documents[table]) == 0 {
+		delete(dt.documents, table)
+	}
+}
+
 // AppendHash appends the canonical form of the configuration tables for the state hash.
 func (dt *Tables) AppendHash(b []byte) []byte {
 	for _, table := range order.SortedKeys(dt.documents) {
@@ -190,6 +202,11 @@ func (dt *Tables) AppendHash(b []byte) []byte {
 // List returns the configuration value with that key in a table. If key is empty, it returns up to limit values whose keys sort above
 // after and whose revisions are above since, in key order.
 func (dt *Tables) List(table, key, after string, since uint64, limit int) (list []proto.StoredDocument, more bool) {
+	if table == seal.GroupsTable && key != "" {
+		list, _ = dt.List(seal.RoutesTable, key, "", 0, 1)
+		groups, more := dt.List(groupsOf(key), "", "", since, limits.GroupsPerTopicMax)
+		return append(list, groups...), more
+	}
 	t := dt.documents[table]
 	if t == nil || key != "" && t[key] == nil {
 		return nil, false

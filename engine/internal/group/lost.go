@@ -22,10 +22,18 @@ func (g *Group) Lose(why proto.LossReason, n uint64) {
 	}
 }
 
-// LoseExpiredFrom counts the messages from off that expired before this cell created the group.
-func (g *Group) LoseExpiredFrom(off uint64) {
+// LoseExpiredFrom counts the messages from off that expired before this cell created the group. For a group
+// that starts at the beginning, off is the number of messages that were gone by then, at any offsets.
+func (g *Group) LoseExpiredFrom(off uint64, beginning bool) {
 	next := g.Topic.Next()
-	owed := next - min(max(off, g.Topic.First()), next)
+	from := min(max(off, g.Topic.First()), next)
+	owed := next - from
+	if beginning {
+		from = g.Topic.First()
+	}
+	if *g.level >= feature.Level6 { // a removed message was acknowledged
+		owed = min(owed, next-from-g.Topic.MarksIn(from, next))
+	}
 	g.Lose(proto.LostPossiblyExpired, owed-min(owed, g.Ledger.Unaccounted(next)))
 }
 

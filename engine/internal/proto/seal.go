@@ -48,6 +48,10 @@ func (v *SealView) valid() bool {
 		_, err := seal.DecodeKeys(string(v.Inner))
 		return err == nil
 	}
+	if v.Op == seal.StoreRoute {
+		_, err := seal.DecodeRouteWrite(v.Inner)
+		return err == nil
+	}
 	if v.Op == seal.Converge {
 		plan, err := seal.DecodePlan(v.Inner)
 		return err == nil && !slices.ContainsFunc(plan.Steps, func(s seal.Step) bool { return !v.manages(s.Command) })
