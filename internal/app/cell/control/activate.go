@@ -230,16 +230,14 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 	}
 	v := c.net.View()
 	others := route.Without(v.IDs(), route.Root)
-	lists, failures := network.Each(others, func(cell route.Cell) ([]engine.StoredDocument, error) {
-		return c.net.Read(ctx, cell, network.RoutesTable, "")
-	})
+	lists, failures := network.Each(others, func(cell route.Cell) ([]network.Stored, error) { return c.net.ReadRoutes(ctx, cell, "") })
 	if cmp.Or(failures...) != nil {
 		return nil
 	}
 	for i, list := range lists {
-		err = cmp.Or(err, network.Concurrently(slices.Values(list), copyConcurrency, func(d engine.StoredDocument) (err error) {
-			if r := routeOf(d); r.Version > c.net.View().Route(r.Topic).Version {
-				_, err = c.adopt(ctx, r, v.Member(others[i]))
+		err = cmp.Or(err, network.Concurrently(slices.Values(list), copyConcurrency, func(r network.Stored) (err error) {
+			if r.Version > c.net.View().Route(r.Topic).Version {
+				_, err = c.adopt(ctx, r.Route, v.Member(others[i]))
 			}
 			return err
 		}))
@@ -273,12 +271,12 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 
 // skipVersions adds versionSkip to every route.
 func (c *Control) skipVersions(ctx context.Context) error {
-	documents, err := c.net.Read(ctx, route.Root, network.RoutesTable, "")
+	routes, err := c.net.ReadRoutes(ctx, route.Root, "")
 	if err == nil {
-		err = network.Concurrently(slices.Values(documents), copyConcurrency, func(d engine.StoredDocument) error {
-			r := routeOf(d)
+		err = network.Concurrently(slices.Values(routes), copyConcurrency, func(old network.Stored) error {
+			r := old.Clone()
 			r.Version += versionSkip
-			_, err := c.net.Put(ctx, network.RoutesTable, d.Key, r, d.Revision)
+			_, err := c.net.PutRoute(ctx, old, r)
 			return err
 		})
 	}

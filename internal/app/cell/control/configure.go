@@ -19,23 +19,24 @@ import (
 // holderTimeout is how long a holder may take to confirm a version. It covers an election.
 const holderTimeout = 3 * time.Second
 
-// offer has all cells converge on the route, and records which did not and what their engines refused.
-func (e *edit) offer() {
-	cells := e.c.net.View().IDs()
+// offer has cells converge on a route. It returns those that did not, and what an engine has refused.
+func (c *Control) offer(ctx context.Context, r *route.Route, cells []route.Cell) (pending []route.Cell, refused errs.Code) {
 	codes, failures := network.Each(cells, func(cell route.Cell) (errs.Code, error) {
-		if cell != route.Root && !e.c.net.Up(cell) {
+		if cell != route.Root && !c.net.Up(cell) {
 			return 0, network.Unavailable(cell)
 		}
 		timeout := copyTimeout
-		if e.Holds(cell) {
+		if r.Holds(cell) {
 			timeout = holderTimeout
 		}
-		ctx, cancel := context.WithTimeout(e.ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		return e.c.net.Offer(ctx, cell, e.Route)
+		return c.net.Offer(ctx, cell, r)
 	})
-	e.pending, e.refused = failed(cells, failures), cmp.Or(codes...)
+	return failed(cells, failures), cmp.Or(codes...)
 }
+
+func (e *edit) offer() { e.pending, e.refused = e.c.offer(e.ctx, e.Route, e.c.net.View().IDs()) }
 
 // failed returns the cells that have an error.
 func failed(cells []route.Cell, failures []error) (out []route.Cell) {
@@ -121,7 +122,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	}
 	var ends desired.Positions
 	if isGroup && set.Start.Kind == engine.StartEnd {
-		ends, err = e.c.ends.read(e.ctx, e.c.net, e.Topic, holders)
+		ends, err = e.c.updateEnds(e.ctx, e.Topic, e.Holders())
 	}
 	if err = cmp.Or(err, request.Err()); destructive && err != nil {
 		return out, e.unfence(err)
@@ -137,7 +138,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	if unknown && before.Group(set.Group) != nil {
 		owed = append(slices.Clip(created), &engine.GroupSet{Group: set.Group})
 	}
-	e.owe(owed, route.Without(holders, e.c.up(holders)...))
+	e.recordMissed(owed, route.Without(holders, e.c.up(holders)...))
 	if err := e.publish(); destructive && overtaken(err) {
 		return out, notDone(err)
 	} else if err != nil {
@@ -159,7 +160,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 		})
 		return out, nil
 	}
-	if out.Pending = e.pendingOf(holders); e.owe(owed, out.Pending) {
+	if out.Pending = e.pendingOf(holders); e.recordMissed(owed, out.Pending) {
 		if err := e.save(); err != nil {
 			return out, errs.New(errs.OutcomeUnknown, "the group was created, but not every cell has it yet").With(err)
 		}
@@ -180,7 +181,7 @@ func addsExclusion(old, changed *desired.Group) bool {
 }
 
 // waitingGroups returns the other new groups of the topic whose first receives wait at this node, and that
-// start where first does. Each version rewrites the whole route, so they share one.
+// start where first does. Versions are written one at a time, so they share one.
 func (e *edit) waitingGroups(first *engine.GroupSet) (sets []*engine.GroupSet) {
 	for request := range e.c.creating.Range {
 		command, _ := engine.DecodeCommand(request.(*manageRequest).Command) // its own request reports an error

@@ -56,7 +56,6 @@ type Control struct {
 	busy      sync.Map
 	refreshes singleflight.Group
 	notes     notes
-	ends      ends
 	readers   readers
 	// creating has a *manageRequest for each first receive that waits at this node for its group.
 	creating sync.Map
@@ -69,7 +68,6 @@ type Control struct {
 // New returns a Control, and registers its handlers with the network.
 func New(o Options) *Control {
 	c := &Control{o: o, net: o.Network, node: o.Network.Node(), log: o.Logger}
-	c.ends.byCluster = map[string]map[string]position{}
 	askDivert.Handle(c.net, c.serveDivert)
 	askConverge.Handle(c.net, c.serveConverge)
 	askManage.Handle(c.net, c.serveManage)
@@ -139,7 +137,7 @@ func (c *Control) Run(ctx context.Context) {
 	lead(tickEvery, always, logged("store another cell's tables", c.storeLater))
 	// Only a follower may have reached that cell.
 	repeat(sweepEvery, always, logged("store another cell's tables", c.storeLater))
-	repeat(endsEvery, root, c.noteEnds)
+	repeat(endsEvery, root, logged("record the ends of the topics", c.recordEnds))
 	lead(sweepEvery, restoredRoot, logged("resume the first cell", func(ctx context.Context, _ *network.View) error { return c.resumeRoot(ctx) }))
 	lead(sweepEvery, root, (&evacuator{c: c, next: map[string]time.Time{}}).pass)
 	lead(balanceEvery, root, (&balancer{c: c}).pass)

@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
@@ -21,9 +21,10 @@ import (
 // An edit is one node's work on one route, which it has read from the root's log.
 type edit struct {
 	*route.Route
-	c        *Control
-	ctx      context.Context
-	revision uint64
+	c   *Control
+	ctx context.Context
+	// stored is the version in the root's table.
+	stored network.Stored
 	// pending are the cells that did not confirm the last offer, and refused is what an engine refused of it.
 	pending []route.Cell
 	refused errs.Code
@@ -67,11 +68,12 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 	}
 	defer unlock()
 	for {
-		e := &edit{Route: &route.Route{Topic: topic, Placement: route.In(route.Root)}, c: c, ctx: ctx}
-		if e.revision, err = c.net.Get(ctx, route.Root, network.RoutesTable, topic, e.Route); err != nil {
+		stored, err := c.net.GetRoute(ctx, route.Root, topic)
+		if err != nil {
 			return nil, err
 		}
-		c.net.Learn(e.Clone())
+		c.net.Learn(stored.Route)
+		e := &edit{Route: stored.Clone(), c: c, ctx: ctx, stored: stored}
 		if e.Version != seen.version {
 			seen = sighting{e.Version, time.Now()}
 		}
@@ -79,8 +81,7 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 			network.Sleep(ctx, 20*time.Millisecond) // the next read fails if ctx has ended
 			continue
 		}
-		read := e.revision
-		if err = work(e); !overtaken(err) || e.revision != read {
+		if err = work(e); !overtaken(err) || e.stored != stored {
 			return e.Route, err
 		}
 	}
@@ -104,18 +105,21 @@ func (e *edit) save() error {
 	}
 	if e.Version++; e.Desired.Active() {
 		e.Desired.SetHolders(e.Version, e.Holders())
+		if e.Desired.Checksum = 0; e.c.net.View().MinLevel >= feature.Level6 {
+			e.Desired.Checksum = e.Desired.Sum()
+		}
 	}
-	revision, err := e.c.net.Put(e.ctx, network.RoutesTable, e.Topic, e.Route, e.revision)
+	stored, err := e.c.net.PutRoute(e.ctx, e.stored, e.Clone())
 	switch errs.CodeOf(err) {
 	case errs.OK:
-		e.revision = revision
-		e.c.net.Learn(e.Clone())
+		e.stored = stored
+		e.c.net.Learn(stored.Route)
 	case errs.Conflict:
 		err = errOvertaken
 	case errs.MessageTooLarge:
 		err = errRouteTooLarge()
 	case errs.Overloaded:
-		if e.revision == 0 && len(e.c.net.View().Routes) >= limits.RoutesMax {
+		if e.stored.Revision == 0 && len(e.c.net.View().Routes) >= limits.RoutesMax {
 			err = refuse("deleting a topic that is no longer used frees its route", "%d topics have a route, which is the limit", limits.RoutesMax)
 		}
 	}
@@ -128,7 +132,7 @@ const routeReserve = 128 << 10
 
 // checkSize returns an error unless a desired state leaves that many bytes of its route free.
 func checkSize(state *desired.Topic, free int) error {
-	if raw, _ := json.Marshal(state); len(raw) > limits.RouteBytesMax-free { // plain data
+	if state.Size() > limits.RouteBytesMax-free {
 		return errRouteTooLarge()
 	}
 	return nil

@@ -22,7 +22,7 @@ func (c *Control) free(ctx context.Context, v *network.View) error {
 	var mu sync.Mutex
 	var unused []*edit
 	failure := c.editAll(ctx, routesWhere(v, func(r *route.Route) bool { return r.Unused() || vacant(r) }), func(e *edit) error {
-		if err := e.releaseVacant(); err != nil || !e.Unused() || e.revision == 0 {
+		if err := e.releaseVacant(); err != nil || !e.Unused() || e.stored.Revision == 0 {
 			return err
 		}
 		if e.Desired != nil {
@@ -51,7 +51,7 @@ func (c *Control) free(ctx context.Context, v *network.View) error {
 	}
 	defer c.Distribute(ctx, network.RoutesTable, "")
 	return cmp.Or(failure, network.Concurrently(slices.Values(unused), copyConcurrency, func(e *edit) error {
-		_, err := c.net.Write(ctx, &engine.Document{Table: network.RoutesTable, Key: e.Topic, Delete: true, IfRevision: e.revision})
+		_, err := c.net.Write(ctx, &engine.Document{Table: network.RoutesTable, Key: e.Topic, Delete: true, IfRevision: e.stored.Revision})
 		return err
 	}))
 }
@@ -133,7 +133,7 @@ func (c *Control) repeatReleases(ctx context.Context, others []*network.Member) 
 	return network.Concurrently(maps.Keys(latest), copyConcurrency, func(topic string) error {
 		_, err := c.edit(ctx, topic, func(e *edit) error {
 			s := latest[topic]
-			if e.revision == 0 { // the next cell to be restored needs the root's seal
+			if e.stored.Revision == 0 { // the next cell to be restored needs the root's seal
 				return c.net.ApplyRoute(e.ctx, released(topic, s))
 			}
 			if used[topic] || !deletedBy(e.Route, s.Deleted) {

@@ -98,7 +98,7 @@ func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) 
 		// A cell may apply the command late, so the end becomes a fixed position.
 		if set.Start.Kind == engine.StartEnd {
 			var err error
-			if last, err = e.c.ends.read(e.ctx, e.c.net, e.Topic, e.Holders()); err != nil && set.Seek {
+			if last, err = e.c.updateEnds(e.ctx, e.Topic, e.Holders()); err != nil && set.Seek {
 				return 0, notDone(err)
 			}
 			set.Start = engine.Start{}

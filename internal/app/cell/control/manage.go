@@ -19,6 +19,8 @@ type manageRequest struct {
 	Command []byte
 	// Implicit is set for the creation of a group by its first receive. It goes ahead while a cell of the topic is down.
 	Implicit bool
+	// Known is the caller's version of the route.
+	Known uint64
 }
 
 type manageResponse struct {
@@ -46,7 +48,7 @@ func (c *Control) CreateGroup(ctx context.Context, topic, group string, latest b
 	}
 	command := create.AppendTo(nil)
 	_, err, _ := c.refreshes.Do(string(command), func() (any, error) {
-		code, _, err := c.askManage(context.WithoutCancel(ctx), manageRequest{topic, command, true})
+		code, _, err := c.askManage(context.WithoutCancel(ctx), manageRequest{Topic: topic, Command: command, Implicit: true})
 		if errs.CodeOf(err) == errs.Precondition {
 			return nil, err
 		} else if err != nil { // the receive has leased nothing, whatever became of the group
@@ -71,11 +73,25 @@ func (c *Control) ConfirmGroup(ctx context.Context, topic, group string, latest 
 func (c *Control) askManage(ctx context.Context, request manageRequest) (errs.Code, []route.Cell, error) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
+	known := c.net.View().Route(request.Topic)
+	request.Known = known.Version
 	response, err := askManage.Ask(ctx, c.net, route.Root, request)
-	if err == nil {
-		c.net.Learn(response.Route)
+	if err != nil {
+		return 0, nil, err
 	}
-	return response.Code, response.Pending, err
+	r := network.Stored{Route: response.Route}
+	if !r.Desired.Complete(known.Desired) {
+		if r, err = c.net.GetRoute(ctx, route.Root, request.Topic); err != nil {
+			return 0, nil, errs.New(errs.OutcomeUnknown, "the first cell took the command, but reading its result failed").With(err)
+		}
+	}
+	// This node may reach a holder that the root's did not, and will read the result there.
+	if c.net.Learn(r.Route); len(response.Pending) > 0 && c.net.View().Self != route.Root {
+		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+		defer cancel()
+		response.Pending, _ = c.offer(ctx, r.Route, response.Pending)
+	}
+	return response.Code, response.Pending, nil
 }
 
 func (c *Control) serveManage(ctx context.Context, request manageRequest) (out manageResponse, err error) {
@@ -96,7 +112,7 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 		}
 		return nil
 	})
-	if out.Route = c.net.View().Route(request.Topic); out.mayDrop && !network.Sleep(ctx, dropLease) {
+	if out.Route = c.net.View().Route(request.Topic).Since(request.Known); out.mayDrop && !network.Sleep(ctx, dropLease) {
 		err = errs.Of(errs.OutcomeUnknown).With(ctx.Err())
 	}
 	return out, err

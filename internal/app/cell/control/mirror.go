@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
+	"maps"
 	"slices"
 	"time"
 
@@ -59,7 +59,9 @@ func (c *Control) serveCopy(ctx context.Context, r copyRequest) (bool, error) {
 // writes on condition, so that it cannot undo a concurrent, later copy.
 func (c *Control) copy(ctx context.Context, table, key string) (err error) {
 	for {
-		if c.stamped(table) { // a stamp is about the whole table
+		if table == network.RoutesTable {
+			err = c.copyRoutes(ctx, key)
+		} else if c.stamped(table) { // a stamp is about the whole table
 			err = c.copyStamped(ctx, table, nil)
 		} else {
 			err = c.copyUnstamped(ctx, table, key)
@@ -160,9 +162,6 @@ func (c *Control) store(ctx context.Context, table string, own, root []engine.St
 	}
 	for _, d := range root {
 		old, exists := left[d.Key]
-		if table == network.RoutesTable && exists && !bytes.Equal(old.Value, d.Value) && routeOf(old).Version > routeOf(d).Version {
-			continue
-		}
 		if delete(left, d.Key); !exists || !bytes.Equal(old.Value, d.Value) {
 			write(engine.Document{Table: table, Key: d.Key, Value: d.Value, IfRevision: old.Revision, IfAbsent: !exists})
 		}
@@ -171,25 +170,42 @@ func (c *Control) store(ctx context.Context, table string, own, root []engine.St
 		return err
 	}
 	for _, d := range left {
-		if table == network.RoutesTable {
-			writes.Go(func() error { return c.returnRoute(ctx, d) })
-		} else {
-			write(engine.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
-		}
+		write(engine.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
 	}
 	return writes.Wait()
 }
 
-func routeOf(d engine.StoredDocument) *route.Route {
-	r := new(route.Route)
-	_ = json.Unmarshal(d.Value, r) // a route that cannot be parsed has version 0, and is replaced
-	return r
+// copyRoutes stores the root's route of a topic, or with "" all its routes, and returns to it those of
+// which this cell has a later version.
+func (c *Control) copyRoutes(ctx context.Context, topic string) error {
+	own, err := c.net.ReadRoutes(ctx, c.net.View().Self, topic)
+	if err != nil {
+		return err
+	}
+	theirs, err := c.net.ReadRoutes(ctx, route.Root, topic)
+	if err != nil {
+		return err
+	}
+	pairs := map[string][2]network.Stored{}
+	for _, r := range own {
+		pairs[r.Topic] = [2]network.Stored{r}
+	}
+	for _, r := range theirs {
+		pairs[r.Topic] = [2]network.Stored{pairs[r.Topic][0], r}
+	}
+	return network.Concurrently(maps.Values(pairs), copyConcurrency, func(pair [2]network.Stored) (err error) {
+		if own, root := pair[0], pair[1]; root.Route == nil || own.Route != nil && own.Version > root.Version {
+			err = c.returnRoute(ctx, own.Clone(), own.Revision)
+		} else if own.Hash != root.Hash {
+			_, err = c.net.PutRoute(ctx, own, root.Route)
+		}
+		return err
+	})
 }
 
 // returnRoute offers the root a route that it lacks, as it does after a restore. If the root has freed
 // the route instead, this cell stops taking the topic's messages and deletes its copy.
-func (c *Control) returnRoute(ctx context.Context, d engine.StoredDocument) error {
-	r := routeOf(d)
+func (c *Control) returnRoute(ctx context.Context, r *route.Route, revision uint64) error {
 	s, err := c.rootSeal(ctx, r.Topic)
 	if err != nil {
 		return err
@@ -209,7 +225,7 @@ func (c *Control) returnRoute(ctx context.Context, d engine.StoredDocument) erro
 	if err != nil {
 		return err
 	}
-	_, err = c.net.Write(ctx, &engine.Document{Table: d.Table, Key: d.Key, Delete: true, IfRevision: d.Revision})
+	_, err = c.net.Write(ctx, &engine.Document{Table: network.RoutesTable, Key: r.Topic, Delete: true, IfRevision: revision})
 	return err
 }
 
@@ -230,26 +246,25 @@ func (c *Control) adopt(ctx context.Context, newer *route.Route, m *network.Memb
 		unseen = !deletedBy(newer, s.Deleted)
 	}
 	for {
-		var own route.Route
 		var installation network.Installation
-		revision, err := c.net.Get(ctx, route.Root, network.RoutesTable, newer.Topic, &own)
+		own, err := c.net.GetRoute(ctx, route.Root, newer.Topic)
 		if err != nil || newer.Version <= own.Version {
 			return true, err
 		}
-		if revision == 0 && !unseen {
+		if own.Revision == 0 && !unseen {
 			_, err = c.net.Get(ctx, route.Root, network.CellsTable, network.InstallationKey, &installation)
 			if err != nil || newer.Version <= installation.Freed.Version {
 				return false, err
 			}
 		}
-		if d := newer.Desired; d != nil && deletedBy(&own, d.Released) && c.net.View().RestoredRoot() {
+		if d := newer.Desired; d != nil && deletedBy(own.Route, d.Released) && c.net.View().RestoredRoot() {
 			deletion := released(own.Topic, seal.Record{Number: d.Released, Epoch: own.Epoch + 1, Deleted: d.Released})
 			deletion.Desired.Deleted = d.Released
 			if err := c.net.ApplyRoute(ctx, deletion); err != nil {
 				return false, err
 			}
 		}
-		if _, err = c.net.Put(ctx, network.RoutesTable, newer.Topic, newer, revision); errs.CodeOf(err) != errs.Conflict {
+		if _, err = c.net.PutRoute(ctx, own, newer); errs.CodeOf(err) != errs.Conflict {
 			return true, err
 		}
 	}

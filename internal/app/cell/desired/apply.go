@@ -110,7 +110,7 @@ func (t *Topic) setGroup(version uint64, c *engine.GroupSet, ends Positions) err
 		return errs.TooManyGroups
 	}
 	t.Import(version, engine.TopicSettings{}, []engine.GroupInfo{{Name: c.Group}})
-	g := t.Group(c.Group)
+	g := *t.Group(c.Group)
 	if c.Seek {
 		g.Sought = version
 	}
@@ -125,6 +125,7 @@ func (t *Topic) setGroup(version uint64, c *engine.GroupSet, ends Positions) err
 		g.Limited = version
 	}
 	g.Changed, g.Settings = version, settings.AppendGroup(nil, &s)
+	t.Put(g)
 	return errs.OK
 }
 
@@ -135,11 +136,11 @@ func (t *Topic) Import(version uint64, s engine.TopicSettings, groups []engine.G
 		t.Version, t.Changed, t.Settings = version, version, settings.AppendTopic(nil, &s)
 	}
 	for i := range groups {
-		if at, found := t.find(groups[i].Name); !found {
+		if t.Group(groups[i].Name) == nil {
 			own := groups[i].OwnSettings()
 			own.NotBefore = 0 // a cluster time means nothing in another cell
-			g := Group{Name: []byte(groups[i].Name), Changed: version, Settings: settings.AppendGroup(nil, &own)}
-			t.Version, t.Groups = version, slices.Insert(t.Groups, at, g)
+			t.Put(Group{Name: []byte(groups[i].Name), Changed: version, Settings: settings.AppendGroup(nil, &own)})
+			t.Version = version
 		}
 	}
 }

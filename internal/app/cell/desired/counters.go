@@ -33,7 +33,7 @@ func (t *Topic) Retire(version, id uint64, topic *engine.TopicInfo, groups []eng
 			if excess := len(shares) - min(sharesMax, max(groupSharesMax/len(t.Groups), 1)); excess > 0 {
 				shares = slices.Replace(shares, 0, excess+1, sum(shares[:excess+1]...))
 			}
-			g.setShares(shares)
+			t.setShares(*g, shares)
 		}
 	}
 }
@@ -44,9 +44,8 @@ func (t *Topic) Reinstate(id uint64) {
 		t.Published, t.Bytes = t.Published-t.Shares[i].Published, t.Bytes-t.Shares[i].Bytes
 		t.Shares = slices.Delete(t.Shares, i, i+1)
 	}
-	for i := range t.Groups {
-		g := &t.Groups[i]
-		g.setShares(slices.DeleteFunc(g.shares(), func(s engine.GroupInfo) bool { return s.Incarnation == id }))
+	for _, g := range t.Groups {
+		t.setShares(*g, slices.DeleteFunc(g.shares(), func(s engine.GroupInfo) bool { return s.Incarnation == id }))
 	}
 }
 
@@ -59,7 +58,7 @@ func (g *Group) shares() []engine.GroupInfo {
 	return a.Groups
 }
 
-func (g *Group) setShares(shares []engine.GroupInfo) {
+func (t *Topic) setShares(g Group, shares []engine.GroupInfo) {
 	encode := func(groups ...engine.GroupInfo) []byte {
 		return engine.AppendAnswer(nil, &engine.Answer{Groups: groups})
 	}
@@ -69,6 +68,7 @@ func (g *Group) setShares(shares []engine.GroupInfo) {
 	case len(shares) > 1:
 		g.Retired, g.Shares = encode(sum(shares...)), encode(shares...)
 	}
+	t.Put(g)
 }
 
 func sum(parts ...engine.GroupInfo) (total engine.GroupInfo) {

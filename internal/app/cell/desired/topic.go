@@ -6,7 +6,6 @@
 package desired
 
 import (
-	"bytes"
 	"maps"
 	"slices"
 
@@ -34,7 +33,9 @@ type Topic struct {
 	// first cell.
 	Released uint64 `json:"released,omitempty"`
 	// Groups are sorted by name.
-	Groups []Group `json:"groups,omitempty"`
+	Groups []*Group `json:"groups,omitempty"`
+	// Checksum is the Sum of all groups from feature level 6. With 0, they are stored in the route's document.
+	Checksum uint64 `json:"checksum,omitempty"`
 	// Tombstones are the last deletions of groups, oldest first.
 	Tombstones []Tombstone `json:"tombstones,omitempty"`
 	// Joined has the version at which each holder became one.
@@ -46,36 +47,14 @@ type Topic struct {
 	Shares []Share `json:"shares,omitempty"`
 }
 
-// Group is the desired state of a consumer group.
-type Group struct {
-	// Name need not be UTF-8.
-	Name     []byte `json:"name"`
-	Settings []byte `json:"settings"`
-	// Changed is the version of the last change, Sought that of the last seek, and Limited the one at
-	// which the group last went from no concurrency limit to having one.
-	Changed uint64 `json:"changed"`
-	Sought  uint64 `json:"sought,omitempty"`
-	Limited uint64 `json:"limited,omitempty"`
-	// Start is where the group begins in the cells that After does not list. It is never the end.
-	Start engine.Start `json:"start,omitzero"`
-	After Positions    `json:"after,omitempty"`
-	// Owed has seal.Step.Owed for each holder that did not confirm the group's creation.
-	Owed map[uint16]uint64 `json:"owed,omitempty"`
-	// Retired has the counters of the cells that have left the route, as an encoded engine.Answer.
-	Retired []byte `json:"retired,omitempty"`
-	// Shares has the terms of Retired in the same form, if there are several. The Incarnation of each is
-	// its Share.ID, or 0 for a sum.
-	Shares []byte `json:"shares,omitempty"`
-}
-
 // A Tombstone records the deletion of a group.
 type Tombstone struct {
 	Name    []byte `json:"name"`
 	Version uint64 `json:"version"`
 }
 
-// Clone returns a copy that can be changed, or nil for nil. It shares the maps and encoded values, which
-// are only ever replaced.
+// Clone returns a copy that can be changed, or nil for nil. It shares the groups, maps and encoded values,
+// which are only ever replaced.
 func (t *Topic) Clone() *Topic {
 	if t == nil {
 		return nil
@@ -100,25 +79,6 @@ func (t *Topic) TopicSettings() engine.TopicSettings {
 		return engine.TopicSettings{}
 	}
 	return settings.ReadTopic(&codec.Reader{Rest: t.Settings})
-}
-
-// GroupSettings decodes Settings.
-func (g *Group) GroupSettings() engine.GroupSettings {
-	return settings.ReadGroup(&codec.Reader{Rest: g.Settings})
-}
-
-func (t *Topic) find(name string) (index int, found bool) {
-	return slices.BinarySearchFunc(t.Groups, []byte(name), func(g Group, name []byte) int {
-		return bytes.Compare(g.Name, name)
-	})
-}
-
-// Group returns a group, or nil.
-func (t *Topic) Group(name string) *Group {
-	if i, found := t.find(name); found {
-		return &t.Groups[i]
-	}
-	return nil
 }
 
 // SetHolders records which cells hold the topic. A new one lacks every setting and group.
@@ -160,8 +120,7 @@ func (t *Topic) Steps(topic string, cell uint16, from uint64) (steps []seal.Step
 		return steps
 	}
 	add(max(t.Changed, joined), false, &engine.TopicSet{Topic: topic, Create: true, Settings: new(t.TopicSettings())})
-	for i := range t.Groups {
-		g := &t.Groups[i]
+	for _, g := range t.Groups {
 		if max(g.Changed, joined) <= from {
 			continue
 		}

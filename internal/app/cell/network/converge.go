@@ -92,7 +92,7 @@ func (n *Network) ApplyRoute(ctx context.Context, r *route.Route) error {
 	return err
 }
 
-func sealRecord(query func(engine.Query) (engine.Answer, error), topic string) (_ seal.Record, found bool, _ error) {
+func sealRecord(query reader, topic string) (_ seal.Record, found bool, _ error) {
 	documents, err := Documents(query, seal.Table, topic)
 	if len(documents) == 0 {
 		return seal.Record{}, false, err
@@ -105,7 +105,11 @@ var askRoute = Subject[*route.Route, errs.Code]{Name: "route", Repeatable: true}
 // Offer has a cell store a route that has a desired state, and converge on it. The code is that of a
 // setting which its engine has refused.
 func (n *Network) Offer(ctx context.Context, cell route.Cell, r *route.Route) (errs.Code, error) {
-	return askRoute.Ask(ctx, n, cell, r)
+	code, err := askRoute.Ask(ctx, n, cell, r.Since(r.Version-1))
+	if errs.CodeOf(err) == errBehind {
+		return askRoute.Ask(ctx, n, cell, r)
+	}
+	return code, err
 }
 
 func (n *Network) serveRoute(ctx context.Context, r *route.Route) (errs.Code, error) {
@@ -114,6 +118,12 @@ func (n *Network) serveRoute(ctx context.Context, r *route.Route) (errs.Code, er
 	}
 	if s, _, _ := sealRecord(n.node.StaleQuery, r.Topic); s.Free() && s.Number > r.Version {
 		return errs.OK, nil // the route has been released since
+	}
+	if known := n.View().Route(r.Topic); !r.Desired.Complete(known.Desired) {
+		if known.Version <= r.Version {
+			return 0, errs.Of(errBehind)
+		}
+		return errs.OK, n.Converge(ctx, known)
 	}
 	n.Learn(r)
 	if err := n.Converge(ctx, r); err != nil || !r.Holds(n.View().Self) {
@@ -151,7 +161,7 @@ func (n *Network) ProposeBy(ctx context.Context, r *route.Route, cell route.Cell
 	return reply, err
 }
 
-// errBehind is the code with which a cell asks for the route of a command.
+// errBehind is the code with which a cell asks for the whole route.
 const errBehind = errs.KeyChanged
 
 // admitRouted compares the route of another cell's command with this node's, and converges on it.

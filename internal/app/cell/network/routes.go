@@ -2,16 +2,12 @@ package network
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"sync"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/errs"
 )
 
 // This file keeps the routes of the view. They come from this cell's table and from other cells, and
@@ -20,28 +16,19 @@ import (
 // refreshTimeout bounds the read of one route.
 const refreshTimeout = time.Second
 
-// storedRoute describes a document in this cell's table of routes.
-type storedRoute struct{ revision, version, hash uint64 }
-
 // setRoutes keeps the newer of each stored and known route. The caller holds viewMu.
-func (n *Network) setRoutes(v *View, documents []engine.StoredDocument) error {
-	stored := make(map[string]storedRoute, len(documents))
+func (v *View) setRoutes(routes []Stored) {
+	stored := make(map[string]Stored, len(routes))
 	v.Routes = maps.Clone(v.Routes)
-	for _, d := range documents {
-		if stored[d.Key] = v.stored[d.Key]; stored[d.Key].revision >= d.Revision {
+	for _, r := range routes {
+		if stored[r.Topic] = v.stored[r.Topic]; stored[r.Topic].Revision >= r.Revision {
 			continue
 		}
-		r := new(route.Route)
-		if err := json.Unmarshal(d.Value, r); err != nil {
-			return err
+		if stored[r.Topic] = r; r.Version >= v.Route(r.Topic).Version {
+			v.Routes[r.Topic] = r.Route
 		}
-		if r.Version >= v.Route(d.Key).Version {
-			v.Routes[d.Key] = r
-		}
-		stored[d.Key] = storedRoute{d.Revision, r.Version, xxhash.Sum64(d.Value)}
 	}
 	v.stored = stored
-	return nil
 }
 
 // Learn adds routes that were read elsewhere to the view, if they are newer.
@@ -86,10 +73,9 @@ func (n *Network) Refresh(ctx context.Context, topic string, stale *route.Route,
 		_, _, _ = n.flights.Do(MemberKey(cell)+topic, func() (any, error) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), refreshTimeout)
 			defer cancel()
-			r := new(route.Route)
-			revision, err := n.Get(ctx, cell, RoutesTable, topic, r)
-			if err == nil && revision != 0 {
-				n.Learn(r)
+			found, err := n.readRoutes(ctx, cell, topic, true)
+			if err == nil && len(found) > 0 {
+				n.Learn(found[0].Route)
 			} else if err == nil && cell == route.Root {
 				n.forget(known)
 			}
@@ -114,21 +100,6 @@ func (n *Network) forgetFreed(ctx context.Context) {
 	}
 }
 
-// storeRoute writes a route to this cell's table, unless that has the same or a later version.
-func (n *Network) storeRoute(ctx context.Context, r *route.Route) error {
-	for v := n.View(); v.Self != route.Root && v.stored[r.Topic].version < r.Version; v = n.View() {
-		var old struct{ Version uint64 }
-		revision, err := n.Get(ctx, v.Self, RoutesTable, r.Topic, &old)
-		if err == nil && old.Version < r.Version {
-			_, err = n.Put(ctx, RoutesTable, r.Topic, r, revision)
-		}
-		if errs.CodeOf(err) != errs.Conflict {
-			return err
-		}
-	}
-	return nil
-}
-
 // routeCursors has, by cluster ID, the log index up to which this node has seen a cell's routes.
 type routeCursors struct {
 	mu   sync.Mutex
@@ -145,7 +116,7 @@ func (c *routeCursors) advance(clusterID string, index uint64) uint64 {
 }
 
 // pullRoutes learns the routes that have changed in another cell. query reads a state at index or later.
-func (n *Network) pullRoutes(m *Member, index uint64, query func(engine.Query) (engine.Answer, error)) error {
+func (n *Network) pullRoutes(m *Member, index uint64, query reader) error {
 	from := n.cursors.advance(m.ClusterID, 0)
 	if index <= from {
 		return nil
@@ -154,19 +125,16 @@ func (n *Network) pullRoutes(m *Member, index uint64, query func(engine.Query) (
 	if err != nil {
 		return err
 	}
-	var routes []*route.Route
 	v := n.View()
-	for _, d := range documents {
-		if v.stored[d.Key].hash == xxhash.Sum64(d.Value) {
-			continue
-		}
-		r := new(route.Route)
-		if err := json.Unmarshal(d.Value, r); err != nil {
-			return err
-		}
+	changed, err := v.decodeRoutes(query, documents, true)
+	if err != nil {
+		return err
+	}
+	var routes []*route.Route
+	for _, r := range changed {
 		// Another cell may still have a route that the root has freed.
-		if m.ID == route.Root || v.Routes[d.Key] != nil || r.Version > v.Freed.Version {
-			routes = append(routes, r)
+		if m.ID == route.Root || v.Routes[r.Topic] != nil || r.Version > v.Freed.Version {
+			routes = append(routes, r.Route)
 		}
 	}
 	n.Learn(routes...)
@@ -181,5 +149,5 @@ func (n *Network) PullRoutes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return n.pullRoutes(root, index, func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, route.Root, q) })
+	return n.pullRoutes(root, index, n.reader(ctx, route.Root))
 }

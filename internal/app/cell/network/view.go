@@ -56,6 +56,8 @@ type Installation struct {
 	Balancer wire.Balancer `json:"balancer"`
 	// Versioned is set once every cell is at feature level 5. Routes then get a desired state.
 	Versioned bool `json:"versioned,omitempty"`
+	// MinLevel is the feature level that every cell has reached, once that is 6 or more.
+	MinLevel uint32 `json:"minLevel,omitempty"`
 	// Regional is set once a cell other than the root may hold a seal.Origin.
 	Regional bool `json:"regional,omitempty"`
 	// Freed is where a new route starts, so that it supersedes a freed route of the same topic.
@@ -94,7 +96,7 @@ type View struct {
 	identity             *link.Identity
 	byKey                map[link.Key]*Member
 	// stored and routesDigest describe this cell's table of routes, as of the log index routesIndex or later.
-	stored                    map[string]storedRoute
+	stored                    map[string]Stored
 	routesDigest, routesIndex uint64
 }
 
@@ -186,16 +188,21 @@ func (n *Network) reload(query func(engine.Query) (engine.Answer, error), curren
 			return err
 		}
 		var identity []engine.StoredDocument
-		if table == CellsTable && len(documents) > 0 {
-			if identity, err = Documents(query, IdentityTable, ""); err != nil {
-				return err
-			}
+		var routes []Stored
+		if table == RoutesTable {
+			routes, err = n.View().decodeRoutes(query, documents, false)
+		} else if len(documents) > 0 {
+			identity, err = Documents(query, IdentityTable, "")
+		}
+		if err != nil {
+			return err
 		}
 		n.update(func(v *View) bool {
 			if table == CellsTable {
 				v.Loaded, err = v.Loaded || current, n.setCells(v, documents, identity)
 			} else {
-				v.routesDigest, v.routesIndex, err = digest(documents), status.AppliedIndex, n.setRoutes(v, documents)
+				v.routesDigest, v.routesIndex = digest(documents), status.AppliedIndex
+				v.setRoutes(routes)
 			}
 			return err == nil
 		})

@@ -159,6 +159,13 @@ func (r *Route) Clone() *Route {
 	return clone
 }
 
+// Since returns the route for a reader that has that version; see desired.Topic.Since.
+func (r *Route) Since(version uint64) *Route {
+	delta := *r
+	delta.Desired = r.Desired.Since(version)
+	return &delta
+}
+
 // Holders returns the open and the draining cells, sorted. The caller must not modify the result.
 func (r *Route) Holders() []Cell {
 	if len(r.Draining) == 0 {
