@@ -50,3 +50,29 @@ func TestLateGroupCountsWhatExpiredInACutOffCell(t *testing.T) {
 		in.restart(1)
 	}
 }
+
+func TestEndOfAStoppedCellOutlivesARestartOfTheFirst(t *testing.T) {
+	in := start(t, 1, 1)
+	root, other := in.at(0), in.at(1)
+	const atEnd = `{"start":{"at":"end"}}`
+	root.ok("PUT /v1/topics/t", "{}")
+	root.move("t", 1)
+	other.publish("t", "acknowledged", "Vqs-Retention-Seconds", "3000")
+	equal(t, "messages", root.consume("t", "g"), "acknowledged")
+	root.advance(1)
+	other.publish("t", "old")
+	root.ok("PUT /v1/topics/t/groups/timely", atEnd) // which also reads the cell's position
+	in.Kill(other.Node)
+	in.Kill(root.Node)
+	in.Start(root.Node)
+	root.awaitUp(1)
+	root.ok("PUT /v1/topics/t/groups/end", atEnd)
+	root.ok("PUT /v1/topics/t/groups/all", "{}")
+	in.Start(other.Node)
+	in.awaitAll()
+	other.publish("t", "new")
+	for group, want := range map[string]string{"end": "new", "all": "new old"} {
+		equal(t, "messages of "+group, root.consume("t", group), want)
+		equal(t, "losses of "+group, root.group("t", group).Lost, 0)
+	}
+}

@@ -78,33 +78,64 @@ func TestSettingThatOneCellRefusesIsUndone(t *testing.T) {
 	equal(t, "messages", root.consume("t", "g"), "included skipped")
 }
 
-func TestConcurrentFirstReceivesShareTheWritesOfARoute(t *testing.T) {
-	const groups, routeBytes = 32, 4 * 200 * 250 * 4 / 3
+// metric returns the sum of a metric over the first nodes of all cells.
+func (in *installation) metric(name string) (sum float64) {
+	for cell := range in.cells {
+		_, line, _ := strings.Cut(in.at(cell).ok("GET /metrics", "").body, "\n"+name+" ")
+		var n float64
+		_, err := fmt.Sscan(line, &n)
+		equal(in.t, name, err, nil)
+		sum += n
+	}
+	return sum
+}
+
+const logBytes, cpuSeconds = "tercet_wal_synced_bytes_total", "process_cpu_seconds_total"
+
+func TestGroupIsWrittenWithoutTheOthers(t *testing.T) {
+	const large = 24
 	in := start(t, 1, 1)
-	root := in.at(0)
-	for i := range 4 {
+	root, other := in.at(0), in.at(1)
+	for i := range large {
 		root.ok(fmt.Sprint("PUT /v1/topics/t/groups/large", i), excluding(200, 250))
 	}
 	root.move("t", 1)
 	root.awaitDrained("t")
 	root.publish("t", "x")
-	logBytes := func() (n float64) {
-		_, line, _ := strings.Cut(root.ok("GET /metrics", "").body, "\ntercet_wal_synced_bytes_total ")
-		_, err := fmt.Sscan(line, &n)
-		equal(t, "error", err, nil)
-		return n
-	}
-	before, statuses := logBytes(), make([]int, groups)
+	before, statuses := in.metric(logBytes), make([]int, 16)
 	var receives sync.WaitGroup
-	for i := range groups {
-		receives.Go(func() { statuses[i] = root.receive("t", fmt.Sprint("g", i)).status })
+	for i := range statuses {
+		receives.Go(func() { statuses[i] = in.at(i%2).receive("t", fmt.Sprint("g", i)).status })
 	}
 	receives.Wait()
 	for _, status := range statuses {
 		equal(t, "status", status, http.StatusOK)
 	}
-	if writes := (logBytes() - before) / routeBytes; writes > groups/2 {
-		t.Fatalf("%d new groups wrote the route %.0f times", groups, writes)
+	other.ok("PATCH /v1/topics/t/groups/g0", `{"maxDeliveries":3}`)
+	other.ok("DELETE /v1/topics/t/groups/g1", "")
+	if written := in.metric(logBytes) - before; written > large*200*250 {
+		t.Fatalf("the cells wrote %.0f bytes, more than the settings of the other groups", written)
+	}
+
+	in.restart(0)
+	in.Kill(other.Node)
+	root.ok("POST /v1/cells/1/remove?force=true", "")
+	equal(t, "groups", parse[wire.Topic](root.ok("GET /v1/topics/t", "")).Groups, large+len(statuses)-1)
+	equal(t, "setting", root.group("t", "g0").Settings.MaxDeliveries, 3)
+}
+
+// BenchmarkFirstReceives measures 2,000 first receives in a moved topic, one at a time, in two halves.
+func BenchmarkFirstReceives(b *testing.B) {
+	in := start(b, 1, 1)
+	in.at(0).ok("PUT /v1/topics/t", "{}")
+	in.at(0).move("t", 1)
+	for _, half := range []string{"first", "second"} {
+		cpu, written := in.metric(cpuSeconds), in.metric(logBytes)
+		for i := range 1000 {
+			equal(b, "status", in.at(i%2).receive("t", fmt.Sprint(half, i)).status, http.StatusNoContent)
+		}
+		b.ReportMetric(in.metric(cpuSeconds)-cpu, "cpu-s/"+half)
+		b.ReportMetric((in.metric(logBytes)-written)/1e6, "MB/"+half)
 	}
 }
 

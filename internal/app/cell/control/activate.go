@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
@@ -57,18 +56,17 @@ func (c *Control) serveActivate(ctx context.Context, caller link.Key, _ bool) (*
 
 // activate brings a joining cell's seals and groups up to date, and then lets it serve.
 func (c *Control) activate(ctx context.Context, cell route.Cell) error {
-	v := c.net.View()
-	m := v.Member(cell)
+	m := c.net.View().Member(cell)
 	if m == nil || m.State != wire.CellJoining || m.Fresh {
 		return nil
 	}
-	err := c.editAll(ctx, routesWhere(v, unversioned), func(e *edit) error { return e.catchUp(cell) })
+	err := level4{c}.catchUp(ctx, cell)
 	if err == nil {
-		err = c.bringUpToDate(ctx, cell)
+		err = c.controller().bringUpToDate(ctx, cell)
 	}
 	// The root may have taken messages of the topics that it did not know were there.
 	if err == nil && cell != route.Root && (m.Returned || len(m.Former) > 0) {
-		err = c.bringUpToDate(ctx, route.Root)
+		err = c.controller().bringUpToDate(ctx, route.Root)
 	}
 	if err != nil {
 		return err
@@ -88,7 +86,7 @@ func (c *Control) activate(ctx context.Context, cell route.Cell) error {
 	for until := time.Now().Add(copyTimeout); !c.net.Up(cell) && time.Now().Before(until); {
 		network.Sleep(ctx, 10*time.Millisecond)
 	}
-	_ = c.enableVersions(ctx) // the root's leader tries again
+	_ = c.raiseLevel(ctx) // the root's leader tries again
 	c.log.Info("cell added", "cell", cell)
 	return nil
 }
@@ -112,12 +110,8 @@ func (c *Control) serveConverge(ctx context.Context, _ bool) (strays []string, e
 }
 
 // bringUpToDate has a cell converge, and makes it a holder of every topic of which it has messages.
-func (c *Control) bringUpToDate(ctx context.Context, cell route.Cell) error {
-	v := c.net.View()
-	if !v.Versioned && len(routesWhere(v, func(r *route.Route) bool { return r.Desired != nil })) == 0 {
-		return nil
-	}
-	if err := c.passReleasedSeals(ctx, cell); err != nil {
+func (c versioned) bringUpToDate(ctx context.Context, cell route.Cell) error {
+	if err := c.advancePastSeals(ctx, cell); err != nil {
 		return err
 	}
 	strays, err := askConverge.Ask(ctx, c.net, cell, true)
@@ -141,9 +135,9 @@ func (c *Control) bringUpToDate(ctx context.Context, cell route.Cell) error {
 	})
 }
 
-// passReleasedSeals raises the root's versions above the routes that a cell has released or given
+// advancePastSeals raises the root's versions above the routes that a cell has released or given
 // up. A restored root may not know of those.
-func (c *Control) passReleasedSeals(ctx context.Context, cell route.Cell) error {
+func (c versioned) advancePastSeals(ctx context.Context, cell route.Cell) error {
 	documents, err := c.net.Read(ctx, cell, seal.Table, "")
 	if err != nil {
 		return err
@@ -152,7 +146,7 @@ func (c *Control) passReleasedSeals(ctx context.Context, cell route.Cell) error 
 	freed := v.Freed
 	for _, d := range documents {
 		s := seal.DecodeRecord(d.Value)
-		if seals[d.Key] = s; s.Free() || v.Versioned && v.Routes[d.Key] == nil {
+		if seals[d.Key] = s; s.Free() || v.Routes[d.Key] == nil {
 			freed.Cover(s.Number, s.Epoch)
 		}
 	}
@@ -193,11 +187,12 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 	var former []string
 	statuses, _ := network.Each(v.Cells[1:], func(m *network.Member) ([]*network.Status, error) { return c.net.Probe(ctx, m), nil })
 	for _, s := range slices.Concat(statuses...) {
-		if former = append(former, s.Caller...); s.Versioned && request.Level < feature.Level5 {
-			return nil, errOlderLevel()
+		former = append(former, s.Caller...)
+		if err := checkLevel(request.Level, network.Installation{Versioned: s.Versioned, MinLevel: s.MinLevel}); err != nil {
+			return nil, err
 		}
 	}
-	if err := c.stampBackup(ctx, v); err != nil {
+	if err := c.controller().stampBackup(ctx, v); err != nil {
 		return nil, err
 	}
 	_, err = c.editMember(ctx, route.Root, func(m *network.Member) error {
@@ -245,18 +240,13 @@ func (c *Control) resumeRoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.repeatReleases(ctx, v.Cells[1:]); err != nil {
+	if err := c.controller().repeatReleases(ctx, v.Cells[1:]); err != nil {
 		return err
 	}
 	if err := c.skipVersions(ctx); err != nil {
 		return err
 	}
-	for _, cell := range others {
-		if err := c.passReleasedSeals(ctx, cell); err != nil {
-			return err
-		}
-	}
-	if err := c.handOver(ctx); err != nil { // a cell may not have connected to the new addresses yet
+	if err := c.controller().handOver(ctx); err != nil { // a cell may not have connected to the new addresses yet
 		c.log.Info("cannot resume the first cell yet", "error", err)
 		return nil
 	}

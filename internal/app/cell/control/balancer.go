@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -44,16 +45,33 @@ func (p pressure) work() float64 { return max(p.cpu, p.log) }
 
 func (p pressure) hasRoom() bool { return p.work() < roomBelow && p.disk < 1 }
 
-// pressures returns the pressure of every active cell that is up.
-func (c *Control) pressures(ctx context.Context) map[route.Cell]pressure {
+// pressures returns the pressure of every active cell that is up. With connected, it leaves out those whose
+// leader's load is unknown, or that some node cannot reach: a topic would be less available there.
+func (c *Control) pressures(ctx context.Context, connected bool) map[route.Cell]pressure {
 	v, all := c.net.View(), map[route.Cell]pressure{}
-	for _, cell := range v.IDs(wire.CellActive) {
-		if c.net.Up(cell) {
-			load, b := Load(c.net.AllStatuses(ctx, cell)), v.Balancer
+	var nodes []*network.Status
+	for _, cell := range c.up(v.IDs(wire.CellActive, wire.CellDraining)) {
+		own := c.net.AllStatuses(ctx, cell)
+		if nodes = append(nodes, own...); v.Member(cell).State == wire.CellActive {
+			load, b := Load(own), v.Balancer
 			all[cell] = pressure{load.CPU / b.CPU, load.LogBytesPerSecond / b.LogBytesPerSecond, load.Disk / b.Disk}
 		}
 	}
+	maps.DeleteFunc(all, func(cell route.Cell, _ pressure) bool {
+		return connected && !isConnected(v.Member(cell).ClusterID, nodes)
+	})
 	return all
+}
+
+func isConnected(clusterID string, nodes []*network.Status) (led bool) {
+	for _, s := range nodes {
+		if s.ClusterID == clusterID {
+			led = led || s.Leader
+		} else if s.Ready && s.Reaches != nil && !slices.Contains(s.Reaches, clusterID) {
+			return false
+		}
+	}
+	return led
 }
 
 // byLoad returns cells from the least to the most loaded.
@@ -70,7 +88,7 @@ func byLoad(all map[route.Cell]pressure, eligible func(pressure) bool) (cells []
 }
 
 func (c *Control) leastLoaded(ctx context.Context) route.Cell {
-	return append(byLoad(c.pressures(ctx), func(pressure) bool { return true }), route.Root)[0]
+	return append(byLoad(c.pressures(ctx, true), func(pressure) bool { return true }), route.Root)[0]
 }
 
 // balancer relieves at most one cell in each window.
@@ -89,7 +107,7 @@ func (b *balancer) pass(ctx context.Context, v *network.View) {
 		b.busySince = map[route.Cell]time.Time{}
 	}
 	defer func() { b.lastPass = time.Now() }()
-	all, window := b.c.pressures(ctx), time.Duration(v.Balancer.WindowSeconds)*time.Second
+	all, window := b.c.pressures(ctx, true), time.Duration(v.Balancer.WindowSeconds)*time.Second
 	for _, cell := range v.IDs() {
 		switch p, since := all[cell], b.busySince[cell]; {
 		case max(p.work(), p.disk) < 1:

@@ -33,7 +33,7 @@ func (c *Control) Change(ctx context.Context, topic, reason string, plan Plan) (
 	if err := c.net.Allows(ctx, network.Serve); err != nil {
 		return nil, err
 	}
-	_ = c.enableVersions(ctx) // the route gets its desired state later
+	_ = c.raiseLevel(ctx) // the route gets its desired state later
 	return c.edit(context.WithoutCancel(ctx), topic, func(e *edit) error {
 		if e.Unfinished() {
 			if err := e.finish(); overtaken(err) || err != nil && !e.Unfinished() {
@@ -225,7 +225,10 @@ func (e *edit) change() error {
 		e.Managed, err = managed && e.Epoch > 0, errStreamed()
 	}
 	if err == nil && !e.Change.Announced {
-		err = e.announce()
+		var s survey
+		if s, err = e.check(to); err == nil {
+			err = e.controller.addHolders(e, s, route.Without(to.Open, e.Holders()...))
+		}
 	}
 	if err == nil {
 		err = e.fence()
@@ -245,47 +248,36 @@ func (e *edit) change() error {
 	return nil
 }
 
-// announce creates the topic in the new cells, and makes them holders in a new epoch. Consumers thus know them before they get a message.
-func (e *edit) announce() error {
-	s, err := e.check(e.Change.To)
-	if err != nil {
+// addHolders creates the topic in the new cells, and announces them.
+func (versioned) addHolders(e *edit, s survey, added []route.Cell) error {
+	source := e.Holders()[0]
+	if err := e.importParts(s.parts); err != nil {
 		return err
 	}
-	added := route.Without(e.Change.To.Open, e.Holders()...)
-	source := e.Holders()[0]
-	if e.Desired != nil || e.c.net.View().Versioned {
-		if err := e.importParts(s.parts); err != nil {
-			return err
-		}
+	if err := e.announce(s, added, e.clear); err != nil {
+		return err
+	} else if e.refused != errs.OK {
+		return errs.Of(e.refused)
+	} else if err := e.confirmed(); err != nil {
+		return err
 	}
-	_, failures := network.Each(added, func(cell route.Cell) (any, error) {
-		if err := e.clear(cell); err != nil || e.Desired != nil {
-			return nil, err
-		}
-		return nil, e.copySettings(cell, s.parts[0], source)
-	})
-	if err := cmp.Or(failures...); err != nil {
+	return inEach(added, func(cell route.Cell) error { return e.copyOverrides(cell, s.parts[0], source) })
+}
+
+// announce prepares cells, and makes them holders in a new epoch. Consumers thus know them before they get a message.
+func (e *edit) announce(s survey, added []route.Cell, prepare func(route.Cell) error) error {
+	if err := inEach(added, prepare); err != nil {
 		return err
 	}
 	e.step("prepared")
 	group, _ := s.undrained()
-	e.Draining, e.Epoch, e.Change.Announced = route.Union(e.Draining, added), e.Epoch+1, true
-	e.Change.Added = added
+	e.Draining, e.Epoch, e.Change.Announced, e.Change.Added = route.Union(e.Draining, added), e.Epoch+1, true, added
 	e.Frozen = group != "" && e.MovesMessageKeys(e.Change.To)
-	if err := e.publish(); err != nil {
-		return err
+	err := e.publish()
+	if err == nil {
+		e.step("announced")
 	}
-	if e.Desired != nil {
-		if e.refused != errs.OK {
-			return errs.Of(e.refused)
-		}
-		if err := e.confirmed(); err != nil {
-			return err
-		}
-		_, failures = network.Each(added, func(cell route.Cell) (any, error) { return nil, e.copyOverrides(cell, s.parts[0], source) })
-	}
-	e.step("announced")
-	return cmp.Or(failures...)
+	return err
 }
 
 // clear deletes the topic in a cell that is not a holder, unless it has messages there.
@@ -374,13 +366,13 @@ func (e *edit) abandon(cause error) error {
 	e.Epoch += uint64(oneIf(e.Frozen))
 	added := e.Change.Added
 	e.Change, e.Frozen, e.Draining = nil, false, route.Without(e.Draining, added...)
-	if neverMoved(e.Route) && (e.Desired != nil || e.c.net.View().Versioned) {
-		e.Release()
+	if neverMoved(e.Route) {
+		e.controller.release(e)
 	}
 	if err := e.publish(); err != nil {
 		return undecided(err)
 	}
-	network.Each(e.c.up(added), func(cell route.Cell) (any, error) { return nil, e.clear(cell) })
+	_ = inEach(e.c.up(added), e.clear) // otherwise an empty topic stays behind
 	e.c.Refused.Add(1)
 	e.c.log.Warn("route change abandoned", "topic", e.Topic, "reason", cause)
 	if failure := errs.From(cause); failure.Outcome() == errs.Unknown {

@@ -86,14 +86,15 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	holders := e.Holders()
 	set, isGroup := command.(*engine.GroupSet)
 	unknown := isGroup && e.Desired.Group(set.Group) == nil // a subscription may have created it in some holders
-	if exists, confirmed := e.discover(command); implicit && exists {
-		out.mayDrop = !confirmed && e.Desired.TopicSettings().DropAcknowledged // the group may be a moment old
+	exists, silent := e.discover(command)
+	if implicit && exists {
+		out.mayDrop = len(silent) > 0 && e.Desired.TopicSettings().DropAcknowledged // the group may be a moment old
 		return out, nil
 	}
 	before, trial := e.Desired.Clone(), e.Desired.Clone()
 	if out.Code = trial.Apply(e.Version+1, command, nil); out.Code != errs.OK {
-		if Missing(errs.Of(out.Code)) && len(e.c.up(holders)) == 0 {
-			err = network.Unavailable(holders[0])
+		if Missing(errs.Of(out.Code)) && len(silent) > 0 && (len(silent) == len(holders) || e.Desired.Destructive(command)) {
+			err = network.Unavailable(silent[0]) // it may have the topic or group
 		}
 		return out, err
 	}
@@ -195,7 +196,7 @@ func (e *edit) waitingGroups(first *engine.GroupSet) (sets []*engine.GroupSet) {
 	}
 	// One that a subscription has created in some holder must be imported instead.
 	missing, _ := network.Each(sets, func(set *engine.GroupSet) (*engine.GroupSet, error) {
-		_, failures := e.askHolders(engine.Query{Kind: engine.QueryGroup, Topic: e.Topic, Group: set.Group})
+		_, failures := e.ask(e.c.up(e.Holders()), engine.Query{Kind: engine.QueryGroup, Topic: e.Topic, Group: set.Group})
 		if slices.ContainsFunc(failures, func(err error) bool { return !Missing(err) }) {
 			return nil, nil
 		}
@@ -219,19 +220,17 @@ func (e *edit) addGroups(sets []*engine.GroupSet, ends desired.Positions) (added
 	return added
 }
 
-// askHolders runs a query in the holders that are up.
-func (e *edit) askHolders(q engine.Query) ([]engine.Answer, []error) {
+// ask runs a query in some cells.
+func (e *edit) ask(cells []route.Cell, q engine.Query) ([]engine.Answer, []error) {
 	ctx, cancel := context.WithTimeout(e.ctx, copyTimeout)
 	defer cancel()
-	return network.Each(e.c.up(e.Holders()), func(cell route.Cell) (engine.Answer, error) {
-		return e.c.net.Query(ctx, cell, q)
-	})
+	return network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return e.c.net.Query(ctx, cell, q) })
 }
 
 // discover imports the topic or group of a command from the holders that are up, since a publish or a
 // subscription may have created it. It reports whether the desired state and all of them have the group,
-// and whether every holder has said so.
-func (e *edit) discover(command engine.Command) (exists, confirmed bool) {
+// and which holders have not answered.
+func (e *edit) discover(command engine.Command) (exists bool, silent []route.Cell) {
 	q := engine.Query{Kind: engine.QueryGroup, Topic: e.Topic}
 	switch c := command.(type) {
 	case *engine.GroupSet:
@@ -240,17 +239,21 @@ func (e *edit) discover(command engine.Command) (exists, confirmed bool) {
 		q.Group = c.Group
 	default:
 		if q.Kind = engine.QueryTopic; e.Desired.Exists() {
-			return false, false
+			return false, nil
 		}
 	}
 	exists = e.Desired.Group(q.Group) != nil
-	answers, failures := e.askHolders(q)
+	up, silent := e.c.up(e.Holders()), e.Holders()
+	answers, failures := e.ask(up, q)
 	for i, err := range failures {
+		if err == nil || Missing(err) {
+			silent = route.Without(silent, up[i])
+		}
 		if err == nil || errs.CodeOf(err) == errs.GroupNotFound {
 			e.Desired.Import(e.Version+1, engine.TopicSettings{}, answers[i].Groups)
 		}
 	}
-	return exists && !slices.ContainsFunc(failures, Missing), len(failures) == len(e.Holders()) && cmp.Or(failures...) == nil
+	return exists && !slices.ContainsFunc(failures, Missing), silent
 }
 
 // fencePublishes fixes the end of the topic in every holder: each takes no message until it has the next

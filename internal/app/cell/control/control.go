@@ -132,7 +132,7 @@ func (c *Control) Run(ctx context.Context) {
 		return idle.Sweep(ctx, c.net)
 	}))
 	lead(sweepEvery, root, logged("upgrade the routes", c.upgradeRoutes))
-	lead(sweepEvery, root, logged("free the unused routes", c.free))
+	lead(sweepEvery, root, logged("free the unused routes", func(ctx context.Context, v *network.View) error { return c.controller().free(ctx, v) }))
 	lead(readerRefresh, root, logged("forget the old stream readers", c.expireReaders))
 	lead(tickEvery, always, logged("store another cell's tables", c.storeLater))
 	// Only a follower may have reached that cell.
@@ -191,6 +191,11 @@ func (c *Control) lock(ctx context.Context, topic string) (unlock func(), err er
 // up returns those of the cells that are up.
 func (c *Control) up(cells []route.Cell) []route.Cell {
 	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool { return !c.net.Up(cell) })
+}
+
+// inEach calls do for all cells concurrently, and returns the first error.
+func inEach(cells []route.Cell, do func(route.Cell) error) error {
+	return network.Concurrently(slices.Values(cells), -1, do)
 }
 
 // refuse returns the error for a change that would break a guarantee or cannot be made now.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/app/cell/link"
+	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
@@ -63,4 +64,25 @@ func FuzzParseToken(f *testing.F) {
 			t.Errorf("accepted %+v", token)
 		}
 	})
+}
+
+func TestTopicsMoveOnlyToAConnectedCell(t *testing.T) {
+	leader, follower := &network.Status{ClusterID: "a", Leader: true}, &network.Status{ClusterID: "a"}
+	other := func(ready bool, reaches ...string) *network.Status {
+		return &network.Status{ClusterID: "b", Ready: ready, Reaches: reaches}
+	}
+	for name, c := range map[string]struct {
+		nodes []*network.Status
+		want  bool
+	}{
+		"all reach it":           {[]*network.Status{leader, follower, other(true, "a")}, true},
+		"its leader is unseen":   {[]*network.Status{follower, other(true, "a")}, false},
+		"a link is cut":          {[]*network.Status{leader, other(true, "c")}, false},
+		"a node serves nothing":  {[]*network.Status{leader, other(false, "c")}, true},
+		"a node does not report": {[]*network.Status{leader, other(true)}, true},
+	} {
+		if got := isConnected("a", c.nodes); got != c.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
 }

@@ -21,8 +21,9 @@ import (
 // An edit is one node's work on one route, which it has read from the root's log.
 type edit struct {
 	*route.Route
-	c   *Control
-	ctx context.Context
+	c          *Control
+	ctx        context.Context
+	controller controller
 	// stored is the version in the root's table.
 	stored network.Stored
 	// pending are the cells that did not confirm the last offer, and refused is what an engine refused of it.
@@ -73,7 +74,7 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 			return nil, err
 		}
 		c.net.Learn(stored.Route)
-		e := &edit{Route: stored.Clone(), c: c, ctx: ctx, stored: stored}
+		e := &edit{Route: stored.Clone(), c: c, ctx: ctx, stored: stored, controller: c.controllerOf(stored.Route)}
 		if e.Version != seen.version {
 			seen = sighting{e.Version, time.Now()}
 		}
@@ -105,7 +106,7 @@ func (e *edit) save() error {
 	}
 	if e.Version++; e.Desired.Active() {
 		e.Desired.SetHolders(e.Version, e.Holders())
-		if e.Desired.Checksum = 0; e.c.net.View().MinLevel >= feature.Level6 {
+		if e.Desired.Checksum = 0; e.c.net.View().Level() >= feature.Level6 {
 			e.Desired.Checksum = e.Desired.Sum()
 		}
 	}
@@ -163,10 +164,7 @@ func (e *edit) finish() error {
 		return err
 	}
 	if removed := e.c.net.View().Removed; e.Uses(removed) {
-		lost := unversioned(e.Route) && len(route.Without(e.Holders(), removed...)) == 0
-		if e.Forget(removed); lost {
-			e.loseSettings()
-		}
+		e.controller.forgetHolders(e, removed)
 		e.Reason, e.ChangedAt = "one of its cells was removed by force", time.Now().UTC().Truncate(time.Millisecond)
 		if err := e.publish(); err != nil {
 			return err
@@ -180,6 +178,10 @@ func (e *edit) finish() error {
 	_, err := e.applyCommands()
 	return cmp.Or(err, e.sealPast())
 }
+
+func (versioned) forgetHolders(e *edit, lost []route.Cell) { e.Forget(lost) }
+
+func (versioned) release(e *edit) { e.Release() }
 
 // send applies a seal command in a cell, and returns a result code other than OK as an error. inner may be nil.
 func (e *edit) send(cell route.Cell, op seal.Op, number uint64, inner []byte) error {
@@ -202,6 +204,5 @@ func (e *edit) manage(cell route.Cell, inner engine.Command) error {
 
 // raise raises the seals of cells to the route's epoch.
 func (e *edit) raise(cells []route.Cell) error {
-	_, failures := network.Each(cells, func(cell route.Cell) (any, error) { return nil, e.send(cell, seal.Raise, 0, nil) })
-	return cmp.Or(failures...)
+	return inEach(cells, func(cell route.Cell) error { return e.send(cell, seal.Raise, 0, nil) })
 }

@@ -44,10 +44,7 @@ func (f *follower) pass(ctx context.Context, v *network.View) {
 		own := c.net.Status()
 		for _, table := range c.net.Tables() {
 			switch since := f.differs[table]; {
-			case v.Versioned && !root.Serving && (table == network.RoutesTable || root.Digests[table] == own.Digests[table]):
-				// A restored root may have routes that were freed since, and has no stamps of its own yet.
-				delete(f.differs, table)
-			case root.Digests[table] == own.Digests[table] && (!c.stamped(table) || own.Stamps[table].Root == root.ClusterID):
+			case !c.controller().outdated(table, own, root):
 				delete(f.differs, table)
 			case since.IsZero():
 				f.differs[table] = time.Now()
@@ -64,7 +61,7 @@ func (f *follower) pass(ctx context.Context, v *network.View) {
 
 // recordMembers stores the members that a cell's leader reports, if they have changed.
 func (c *Control) recordMembers(ctx context.Context, known *network.Member, s *network.Status) error {
-	if len(s.Nodes) == 0 || known.ClusterID == s.ClusterID && slices.Equal(known.Nodes, s.Nodes) {
+	if len(s.Nodes) == 0 || s.Level < c.net.View().MinLevel || known.ClusterID == s.ClusterID && slices.Equal(known.Nodes, s.Nodes) {
 		return nil
 	}
 	_, err := c.editMember(ctx, known.ID, func(m *network.Member) error {

@@ -15,8 +15,8 @@ import (
 )
 
 // free deletes the routes that have been released, once every cell has confirmed that.
-func (c *Control) free(ctx context.Context, v *network.View) error {
-	if !v.Versioned || len(c.up(v.IDs())) < len(v.Cells) {
+func (c versioned) free(ctx context.Context, v *network.View) error {
+	if len(c.up(v.IDs())) < len(v.Cells) {
 		return nil
 	}
 	var mu sync.Mutex
@@ -112,10 +112,7 @@ func deletedBy(r *route.Route, release uint64) bool {
 func hasMoved(r *route.Route) bool { return r.Managed && !r.ChangedAt.IsZero() }
 
 // repeatReleases applies in a restored root the releases that the other cells' seals record.
-func (c *Control) repeatReleases(ctx context.Context, others []*network.Member) error {
-	if !c.net.View().Versioned {
-		return nil
-	}
+func (c versioned) repeatReleases(ctx context.Context, others []*network.Member) error {
 	latest, used := map[string]seal.Record{}, map[string]bool{}
 	for _, m := range others {
 		documents, err := c.net.Read(ctx, m.ID, seal.Table, "")

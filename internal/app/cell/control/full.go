@@ -50,7 +50,7 @@ func (c *Control) Divert(ctx context.Context, topic string, full route.Cell) boo
 
 func (c *Control) serveDivert(ctx context.Context, q divertRequest) (*route.Route, error) {
 	threshold := c.net.View().Balancer.Disk
-	room := route.Without(byLoad(c.pressures(ctx), func(p pressure) bool { return p.disk < 1/threshold }), q.Full)
+	room := route.Without(byLoad(c.pressures(ctx, false), func(p pressure) bool { return p.disk < 1/threshold }), q.Full)
 	if len(room) == 0 {
 		return nil, refuse("", "no other cell has disk space")
 	}

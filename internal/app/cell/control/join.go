@@ -346,8 +346,8 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 	if c.net.View().Self != route.Root {
 		return nil, refuse("create the token again", "this is not the first cell")
 	}
-	if c.net.View().Versioned && request.Level < feature.Level5 {
-		return nil, errOlderLevel()
+	if err := checkLevel(request.Level, c.net.View().Installation); err != nil {
+		return nil, err
 	}
 	if err := c.useToken(ctx, request.Secret, caller, request.Root == nil); err != nil {
 		return nil, err
@@ -358,7 +358,7 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 			return nil, err
 		}
 		if i := slices.IndexFunc(members, func(m network.Member) bool { return bytes.Equal(m.Key, caller[:]) }); i >= 0 {
-			_, err = c.editMember(ctx, members[i].ID, func(m *network.Member) error { return c.replace(m, request) })
+			_, err = c.editMember(ctx, members[i].ID, func(m *network.Member) error { return c.replace(ctx, m, request) })
 		} else {
 			id := members[len(members)-1].ID + 1
 			if request.Root != nil { // the root has been restored from a backup that is older than this cell
@@ -388,12 +388,12 @@ func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRe
 }
 
 // replace lets a restored or recovered cluster take the place of a cell.
-func (c *Control) replace(m *network.Member, request joinRequest) error {
+func (c *Control) replace(ctx context.Context, m *network.Member, request joinRequest) error {
 	switch {
 	case m.State == network.Removed || m.Replaced(request.ClusterID):
 		return errRetired(m.ID)
 	case m.ClusterID == request.ClusterID:
-	case len(c.net.Statuses(m.ID)) > 0:
+	case c.net.Runs(ctx, m):
 		return errStillRunning(m.ID)
 	default:
 		m.Replace(request.ClusterID)
@@ -411,7 +411,11 @@ func errRetired(cell route.Cell) error {
 		"this cluster was cell %d, and has been removed or replaced", cell)
 }
 
-func errOlderLevel() error {
+// checkLevel refuses a cluster below the installation's feature level. A level of 0 means 4.
+func checkLevel(level uint32, i network.Installation) error {
+	if max(level, feature.Level4) >= i.Level() {
+		return nil
+	}
 	return refuse("upgrade its nodes, and run tercet cluster finalize with one of them as --server",
-		"the other cells are at feature level %d, and the cluster to be added is not", feature.Level5)
+		"the other cells are at feature level %d, and the cluster to be added is not", i.Level())
 }

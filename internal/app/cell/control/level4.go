@@ -10,35 +10,77 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
 )
 
-// This file manages the routes of an installation that has a cell below feature level 5. They have no
-// desired state: the holders have the configuration, and commands wait in the route.
+// level4 is the controller of an installation that has a cell below feature level 5. Its routes have no
+// desired state: the holders have the configuration, and commands wait in the route. They are never freed.
+// Tables are copied only from the root.
+type level4 struct{ *Control }
 
 // commandsMax bounds the commands of one topic that wait for a cell.
 const commandsMax = 100
 
-// enableVersions records that routes may have a desired state, once every cell is at feature level 5.
-func (c *Control) enableVersions(ctx context.Context) error {
-	v := c.net.View()
-	older := func(cell route.Cell) bool {
-		s := c.net.Leader(cell)
-		return s == nil || s.Level < feature.Level5
-	}
-	if v.Versioned || c.node.FeatureLevel() < feature.Level5 || slices.ContainsFunc(route.Without(v.IDs(), route.Root), older) {
+func (level4) release(*edit)                                           {}
+func (level4) free(context.Context, *network.View) error               { return nil }
+func (level4) recordRegional(context.Context)                          {}
+func (level4) checkOrigins(context.Context, route.Cell) error          { return nil }
+func (level4) stampBackup(context.Context, *network.View) error        { return nil }
+func (level4) repeatReleases(context.Context, []*network.Member) error { return nil }
+func (level4) handOver(context.Context) error                          { return nil }
+
+// bringUpToDate has work only in a restored root that has adopted routes of level 5.
+func (c level4) bringUpToDate(ctx context.Context, cell route.Cell) error {
+	if len(routesWhere(c.net.View(), func(r *route.Route) bool { return r.Desired != nil })) == 0 {
 		return nil
 	}
-	return c.editInstallation(ctx, func(i *network.Installation) error { i.Versioned = true; return nil })
+	return versioned(c).bringUpToDate(ctx, cell)
+}
+
+func (level4) outdated(table string, own, root *network.Status) bool {
+	return root.Digests[table] != own.Digests[table]
+}
+
+func (c level4) copyTable(ctx context.Context, table, key string) error {
+	own, err := c.net.Read(ctx, c.net.View().Self, table, key)
+	if err != nil {
+		return err
+	}
+	theirs, err := c.net.Read(ctx, route.Root, table, key)
+	if err != nil {
+		return err
+	}
+	return c.store(ctx, table, own, theirs, 0)
+}
+
+func (level4) manage(_ context.Context, e *edit, command engine.Command, implicit bool) (manageResponse, error) {
+	code, err := e.record(command, implicit)
+	return manageResponse{Code: code}, err
+}
+
+func (level4) addHolders(e *edit, s survey, added []route.Cell) error {
+	return e.announce(s, added, func(cell route.Cell) error {
+		if err := e.clear(cell); err != nil {
+			return err
+		}
+		return e.copySettings(cell, s.parts[0], e.Holders()[0])
+	})
+}
+
+func (level4) forgetHolders(e *edit, lost []route.Cell) {
+	left := route.Without(e.Holders(), lost...)
+	if e.Forget(lost); len(left) == 0 {
+		e.loseSettings()
+	}
 }
 
 func unversioned(r *route.Route) bool { return r.Managed && r.Desired == nil }
 
 // upgradeRoutes gives each route a desired state as soon as it can have one.
 func (c *Control) upgradeRoutes(ctx context.Context, v *network.View) error {
-	if err := c.enableVersions(ctx); err != nil || !v.Versioned {
+	if err := c.raiseLevel(ctx); err != nil || !v.Versioned {
 		return err
 	}
 	return c.editAll(ctx, routesWhere(v, unversioned), (*edit).upgrade)
@@ -60,6 +102,7 @@ func (e *edit) upgrade() error {
 		e.c.note(e.Home, e.Topic, errs.From(err).Text(), evacuateRetry)
 		return nil
 	}
+	e.controller = versioned{e.c}
 	return e.publish()
 }
 
@@ -143,11 +186,41 @@ func (e *edit) applyOnce(command route.Command) (errs.Code, error) {
 	return errs.CodeOf(failures[0]), nil
 }
 
+// dropDestructive removes the purges, seeks and deletions that 0.3.0 has left waiting in the route. They
+// would reach the messages that a cell has taken since.
+func (e *edit) dropDestructive() error {
+	waiting := len(e.Commands)
+	e.Commands = slices.DeleteFunc(e.Commands, func(c route.Command) bool {
+		var what string
+		command, _ := engine.DecodeCommand(c.Bytes) // the cell reports a malformed command
+		switch command := command.(type) {
+		case *engine.Purge:
+			what = "purge"
+		case *engine.TopicDelete:
+			what = "deletion"
+		case *engine.GroupDelete:
+			what = "deletion of group " + command.Group
+		case *engine.GroupSet:
+			if command.Seek {
+				what = "seek of group " + command.Group
+			}
+		}
+		if what != "" {
+			e.c.log.Warn("dropped a command that was waiting for a cell; repeat it if it is still wanted", "topic", e.Topic, "command", what)
+		}
+		return what != ""
+	})
+	if len(e.Commands) == waiting {
+		return nil
+	}
+	return e.publish()
+}
+
 // applyCommands applies the recorded commands in order in each holder, and removes those that all have applied. It returns the result code
 // of each command that some cell has applied: OK if it succeeded in any.
 func (e *edit) applyCommands() (map[uint64]errs.Code, error) {
-	if len(e.Commands) == 0 {
-		return nil, nil
+	if err := e.dropDestructive(); err != nil || len(e.Commands) == 0 {
+		return nil, err
 	}
 	results, failures := network.Each(e.Holders(), func(cell route.Cell) (codes []errs.Code, _ error) {
 		if !e.c.net.Up(cell) {
@@ -202,8 +275,15 @@ func (e *edit) copySettings(cell route.Cell, p *part, source route.Cell) error {
 	return e.copyOverrides(cell, p, source)
 }
 
-// catchUp gives a cell that may have been restored the topic's current seal, settings and groups.
+// catchUp gives a cell that may have been restored the seals, settings and groups of the routes of level 4.
+func (c level4) catchUp(ctx context.Context, cell route.Cell) error {
+	return c.editAll(ctx, routesWhere(c.net.View(), unversioned), func(e *edit) error { return e.catchUp(cell) })
+}
+
 func (e *edit) catchUp(cell route.Cell) error {
+	if err := e.dropDestructive(); err != nil {
+		return err
+	}
 	own, err := e.c.readPart(e.ctx, cell, e.Topic)
 	if err != nil || own == nil && !e.Holds(cell) && cell != route.Root {
 		return err
@@ -243,13 +323,23 @@ func (e *edit) catchUp(cell route.Cell) error {
 // otherPart returns the part from which a holder can copy the topic's settings, or nil.
 func (e *edit) otherPart(cell route.Cell) (*part, route.Cell, error) {
 	for _, source := range route.Without(e.Holders(), cell) {
-		if e.Holds(cell) && (source == route.Root || e.c.net.Up(source)) {
+		// The read fails if only other nodes reach the source. Its settings must not count as lost then.
+		m := e.c.net.View().Member(source)
+		if e.Holds(cell) && (source == route.Root || e.c.net.Up(source) || m != nil && m.State != wire.CellJoining && e.c.reachedByOthers(m)) {
 			if p, err := e.c.readPart(e.ctx, source, e.Topic); p != nil || err != nil {
 				return p, source, err
 			}
 		}
 	}
 	return nil, 0, nil
+}
+
+// reachedByOthers reports whether a cell answers another cell's heartbeats, and not this node's.
+func (c *Control) reachedByOthers(m *network.Member) bool {
+	return len(c.net.Statuses(m.ID)) == 0 && slices.ContainsFunc(c.net.View().IDs(), func(cell route.Cell) bool {
+		s := c.net.Leader(cell)
+		return s != nil && slices.Contains(s.Reaches, m.ClusterID)
+	})
 }
 
 // loseSettings stops publishes, which would create the topic with default settings.

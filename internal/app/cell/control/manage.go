@@ -102,7 +102,7 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 		c.creating.Store(&request, nil)
 		defer c.creating.Delete(&request)
 	}
-	_ = c.enableVersions(ctx) // the route is managed without a desired state meanwhile
+	_ = c.raiseLevel(ctx) // the route is managed without a desired state meanwhile
 	_, err = c.edit(context.WithoutCancel(ctx), request.Topic, func(e *edit) (err error) {
 		if out, err = e.manageTopic(ctx, request); err != nil {
 			return err
@@ -133,18 +133,18 @@ func (e *edit) manageTopic(request context.Context, q manageRequest) (out manage
 	} else if err != nil {
 		return out, notDone(err)
 	}
-	switch {
-	case !e.Managed:
+	if !e.Managed {
 		reply, err := e.c.net.ProposeBy(e.ctx, e.Clone(), route.Root, raft.Proposal{Command: q.Command})
 		if out.Code = reply.Code; reply.Code == errs.Moved {
 			err = errOvertaken
 		}
 		return out, err
-	case unversioned(e.Route):
-		out.Code, err = e.record(command, q.Implicit)
-		return out, err
 	}
-	if out, err = e.configure(request, command, q.Implicit); err == nil && out.Code == errs.OK {
+	return e.controller.manage(request, e, command, q.Implicit)
+}
+
+func (versioned) manage(request context.Context, e *edit, command engine.Command, implicit bool) (out manageResponse, err error) {
+	if out, err = e.configure(request, command, implicit); err == nil && out.Code == errs.OK {
 		if set, ok := command.(*engine.GroupSet); ok && e.Desired.Group(set.Group).GroupSettings().MaxConcurrency > 0 {
 			e.markIdle(set.Group)
 		}

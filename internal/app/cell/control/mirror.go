@@ -61,10 +61,8 @@ func (c *Control) copy(ctx context.Context, table, key string) (err error) {
 	for {
 		if table == network.RoutesTable {
 			err = c.copyRoutes(ctx, key)
-		} else if c.stamped(table) { // a stamp is about the whole table
-			err = c.copyStamped(ctx, table, nil)
 		} else {
-			err = c.copyUnstamped(ctx, table, key)
+			err = c.controller().copyTable(ctx, table, key)
 		}
 		if code := errs.CodeOf(err); code != errs.Conflict && code != errs.NotFound {
 			return err
@@ -82,21 +80,19 @@ func (c *Control) storeLater(ctx context.Context, _ *network.View) (err error) {
 	return err
 }
 
-// stamped reports whether the copies of a table have a network.Stamp.
-func (c *Control) stamped(table string) bool {
-	return table != network.RoutesTable && c.net.View().Versioned
+// copyTable copies all documents, because a stamp is about the whole table.
+func (c versioned) copyTable(ctx context.Context, table, _ string) error {
+	return c.copyStamped(ctx, table, nil)
 }
 
-func (c *Control) copyUnstamped(ctx context.Context, table, key string) error {
-	own, err := c.net.Read(ctx, c.net.View().Self, table, key)
-	if err != nil {
-		return err
+// outdated reports whether this cell must copy a table. A restored root that does not serve yet may have
+// routes that were freed since, and has no stamps of its own.
+func (versioned) outdated(table string, own, root *network.Status) bool {
+	differs := root.Digests[table] != own.Digests[table]
+	if table == network.RoutesTable {
+		return differs && root.Serving
 	}
-	theirs, err := c.net.Read(ctx, route.Root, table, key)
-	if err != nil {
-		return err
-	}
-	return c.store(ctx, table, own, theirs, 0)
+	return differs || root.Serving && own.Stamps[table].Root != root.ClusterID
 }
 
 // copyStamped replaces a table with a later copy, or with nil with the root's, and then its stamp.

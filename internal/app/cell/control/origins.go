@@ -14,8 +14,10 @@ var askRegional = network.Subject[struct{}, bool]{Name: "regional", Repeatable: 
 
 // RecordRegional sets Installation.Regional, before a cell other than the root stores a message from
 // another region. If the root is down, the cell's leader does it later.
-func (c *Control) RecordRegional(ctx context.Context) {
-	if v := c.net.View(); !v.Regional && v.Versioned && c.net.Up(route.Root) {
+func (c *Control) RecordRegional(ctx context.Context) { c.controller().recordRegional(ctx) }
+
+func (c versioned) recordRegional(ctx context.Context) {
+	if !c.net.View().Regional && c.net.Up(route.Root) {
 		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 		defer cancel()
 		_, _ = askRegional.Ask(ctx, c.net, route.Root, struct{}{}) // recordOrigins tries again
@@ -24,7 +26,7 @@ func (c *Control) RecordRegional(ctx context.Context) {
 
 // recordOrigins calls RecordRegional if this cell holds the keys of other regions' messages.
 func (c *Control) recordOrigins(ctx context.Context, v *network.View) {
-	if v.Self == route.Root || v.Regional || !v.Versioned {
+	if v.Self == route.Root || v.Regional {
 		return
 	}
 	if s, err := c.net.Origins(ctx, v.Self, ""); err == nil && s.IdempotentUntil > s.Now {
@@ -46,11 +48,11 @@ func (c *Control) serveRegional(ctx context.Context, _ struct{}) (bool, error) {
 
 // checkOrigins returns an error unless a cell is known to be of no use in recognising another
 // region's retries.
-func (c *Control) checkOrigins(ctx context.Context, cell route.Cell) error {
+func (c versioned) checkOrigins(ctx context.Context, cell route.Cell) error {
 	const force = "once tercet region status shows no backlog in any neighbouring region, stop the cell and remove it with --force"
 	v := c.net.View()
 	m := v.Member(cell)
-	if m == nil || m.Fresh || !v.Versioned {
+	if m == nil || m.Fresh {
 		return nil
 	}
 	if m.State != wire.CellJoining && c.net.Up(cell) {

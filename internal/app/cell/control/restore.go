@@ -14,7 +14,6 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
@@ -27,9 +26,9 @@ func (c *Control) stampedTables() []string {
 
 // stampBackup stamps a detached root's tables with the index at which it left the former root's
 // log. If that root was still joining, they have their stamps already.
-func (c *Control) stampBackup(ctx context.Context, v *network.View) error {
+func (c versioned) stampBackup(ctx context.Context, v *network.View) error {
 	former := v.Member(route.Root)
-	if !v.Versioned || former.State == wire.CellJoining {
+	if former.State == wire.CellJoining {
 		return nil
 	}
 	takeovers, err := c.net.Read(ctx, route.Root, seal.TakeoversTable, "")
@@ -121,8 +120,8 @@ func (c *Control) adoptCopy(ctx context.Context, table string, theirs *network.C
 	if theirs.Stamp.Root == "" { // the cell is not versioned, or has copied nothing yet
 		return nil
 	}
-	if c.node.FeatureLevel() < feature.Level5 {
-		return errOlderLevel()
+	if err := checkLevel(c.node.FeatureLevel(), network.Installation{Versioned: true}); err != nil {
+		return err
 	}
 	// A cell has confirmed only the changes up to Low, so the highest Low has every confirmed one.
 	theirs.Stamp.High = theirs.Stamp.Low
@@ -162,7 +161,7 @@ func (c *Control) mergeCells(ctx context.Context, theirs *network.Copy) error {
 			// Freed stays, or the routes from after the backup would count as freed.
 			return mergeDocument(ctx, c, d, func(own *network.Installation, other network.Installation) {
 				own.Regional = own.Regional || other.Regional
-				if own.Versioned = true; later {
+				if own.Raise(other.Level()); later {
 					own.Balancer = other.Balancer
 				}
 			})
@@ -196,10 +195,12 @@ func mergeDocument[T any](ctx context.Context, c *Control, d engine.StoredDocume
 }
 
 // handOver puts the adopted tables in force in every cell, since any may have missed a revocation.
-func (c *Control) handOver(ctx context.Context) error {
+func (c versioned) handOver(ctx context.Context) error {
 	v := c.net.View()
-	if !v.Versioned {
-		return nil
+	for _, cell := range route.Without(v.IDs(), route.Root) {
+		if err := c.advancePastSeals(ctx, cell); err != nil {
+			return err
+		}
 	}
 	_, failures := network.Each(route.Without(v.IDs(), route.Root), func(cell route.Cell) (any, error) {
 		tables := c.net.Shared()

@@ -1,7 +1,9 @@
 package desired_test
 
 import (
+	"encoding/json"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -93,6 +95,43 @@ func TestLateCellEndsLikeASingleCluster(t *testing.T) {
 		}
 		if state.Exists() && publish("late") == errs.OK {
 			publish("direct")
+		}
+	}
+}
+
+// TestChangedGroupsRebuildTheState follows a state by its changes, as a reader and a cell's table do.
+func TestChangedGroupsRebuildTheState(t *testing.T) {
+	rng, state, known := rand.New(rand.NewPCG(1, 0)), new(desired.Topic), new(desired.Topic)
+	table := map[string]string{}
+	for range 2000 {
+		state = state.Clone()
+		state.Apply(state.Version+1, randomCommand(rng, "t"), desired.Positions{1: {Ms: state.Version}})
+		if state.Checksum = state.Sum(); rng.IntN(3) > 0 {
+			continue
+		}
+		raw, _ := json.Marshal(state.Since(known.Version))
+		got := new(desired.Topic)
+		if err := json.Unmarshal(raw, got); err != nil {
+			t.Fatal(err)
+		}
+		if len(got.Groups) < len(state.Groups) && got.Complete(new(desired.Topic)) || !got.Complete(known) {
+			t.Fatalf("%s must be complete with version %d, and only with that", raw, known.Version)
+		}
+		for _, w := range got.Writes(known) {
+			if table[string(w.Name)] == string(w.Value) {
+				t.Fatalf("version %d writes the unchanged group %s", state.Version, w.Name)
+			}
+			if table[string(w.Name)] = string(w.Value); w.Value == nil {
+				delete(table, string(w.Name))
+			}
+		}
+		want := map[string]string{}
+		for _, g := range state.Groups {
+			raw, _ := json.Marshal(g)
+			want[string(g.Name)] = string(raw)
+		}
+		if known = got; !maps.Equal(table, want) {
+			t.Fatalf("version %d:\n got %v\nwant %v", state.Version, table, want)
 		}
 	}
 }

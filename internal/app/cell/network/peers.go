@@ -46,9 +46,12 @@ type Status struct {
 	Stamps  map[string]Stamp  `json:"stamps,omitempty"`
 	// RoutesIndex is a log index that the digest of the routes covers.
 	RoutesIndex uint64 `json:"routesIndex,omitempty"`
-	// Former is Member.Former of this node's cell, and Versioned is Installation.Versioned.
+	// Former is Member.Former of this node's cell. Versioned and MinLevel are those of the Installation.
 	Former    []string `json:"former,omitempty"`
 	Versioned bool     `json:"versioned,omitempty"`
+	MinLevel  uint32   `json:"minLevel,omitempty"`
+	// Reaches has the IDs of the clusters that answer this node's heartbeats. It is nil up to 0.4.0.
+	Reaches []string `json:"reaches"`
 	// Caller, in a reply, has the cluster ID on record for the calling cell, and then its former ones.
 	Caller []string `json:"caller,omitempty"`
 
@@ -99,7 +102,12 @@ func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
 	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Is(Serving), Detached: v.Isolated(),
 		Ready: n.ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
-		RoutesIndex: v.routesIndex, Versioned: v.Versioned}
+		RoutesIndex: v.routesIndex, Versioned: v.Versioned, MinLevel: v.MinLevel, Reaches: []string{}}
+	for _, m := range v.Cells {
+		if n.pick(m.ID) != nil {
+			own.Reaches = append(own.Reaches, m.ClusterID)
+		}
+	}
 	own.Stamps, own.Digests = n.copies.summary()
 	own.Digests[RoutesTable] = v.routesDigest
 	if m := v.Member(v.Self); m != nil {
@@ -365,9 +373,30 @@ func (n *Network) Up(cell route.Cell) bool {
 	return l != nil && l.status.Ready && v.Member(cell).State != wire.CellJoining
 }
 
-// Runs reports whether a node of the cluster in a cell's record answers at one of the recorded addresses.
+// Runs reports whether the cluster in a cell's record answers this node or any other that this one reaches,
+// or sends it heartbeats.
 func (n *Network) Runs(ctx context.Context, m *Member) bool {
-	return slices.ContainsFunc(n.Probe(ctx, m), func(s *Status) bool { return s.ClusterID == m.ClusterID })
+	v, began := n.View(), time.Now()
+	if slices.ContainsFunc(n.Probe(ctx, m), func(s *Status) bool { return s.ClusterID == m.ClusterID }) {
+		return true
+	}
+	for s := n.Leader(m.ID); s != nil && s.ClusterID == m.ClusterID && Sleep(ctx, retryEvery); s = n.Leader(m.ID) {
+		if s.at.Sub(began) > retryEvery { // an earlier one may have been in transit when the cell stopped
+			return true
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatLate)
+	defer cancel()
+	witnesses, _ := Each(route.Without(v.IDs(), m.ID), func(cell route.Cell) ([]*Status, error) {
+		if cell == v.Self {
+			return n.AllStatuses(ctx, cell), nil
+		}
+		return n.Probe(ctx, v.Member(cell)), nil
+	})
+	return slices.ContainsFunc(slices.Concat(witnesses...), func(s *Status) bool {
+		// A restored root's record of itself may be older than the witness's.
+		return slices.Contains(s.Reaches, m.ClusterID) || m.ID == v.Self && len(s.Caller) > 0 && slices.Contains(s.Reaches, s.Caller[0])
+	})
 }
 
 // Probe returns the statuses of the nodes that answer at a cell's recorded addresses.

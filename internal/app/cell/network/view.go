@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
@@ -54,14 +55,28 @@ type Installation struct {
 	// Secret authenticates message IDs and receipts in every cell. It is the root's, so that those from before the second cell stay valid.
 	Secret   []byte        `json:"secret"`
 	Balancer wire.Balancer `json:"balancer"`
-	// Versioned is set once every cell is at feature level 5. Routes then get a desired state.
-	Versioned bool `json:"versioned,omitempty"`
-	// MinLevel is the feature level that every cell has reached, once that is 6 or more.
-	MinLevel uint32 `json:"minLevel,omitempty"`
+	// Versioned and MinLevel store Level, from 5 and from 6.
+	Versioned bool   `json:"versioned,omitempty"`
+	MinLevel  uint32 `json:"minLevel,omitempty"`
 	// Regional is set once a cell other than the root may hold a seal.Origin.
 	Regional bool `json:"regional,omitempty"`
 	// Freed is where a new route starts, so that it supersedes a freed route of the same topic.
 	Freed Freed `json:"freed,omitzero"`
+}
+
+// Level returns the feature level that every cell has reached, and that a cell needs to join.
+func (i *Installation) Level() uint32 {
+	if i.Versioned {
+		return max(i.MinLevel, feature.Level5)
+	}
+	return feature.Level4
+}
+
+// Raise raises Level to a level above 4.
+func (i *Installation) Raise(level uint32) {
+	if i.Versioned = true; level > i.Level() {
+		i.MinLevel = level
+	}
 }
 
 // Freed is at least the version, and above the epoch, of every route that has been freed.
