@@ -6,6 +6,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/singleflight"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/idle"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -191,6 +193,17 @@ func (c *Control) lock(ctx context.Context, topic string) (unlock func(), err er
 // up returns those of the cells that are up.
 func (c *Control) up(cells []route.Cell) []route.Cell {
 	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool { return !c.net.Up(cell) })
+}
+
+// deleteWhere deletes the documents of a table in this cell that satisfy a condition.
+func (c *Control) deleteWhere(ctx context.Context, table string, unwanted func(engine.StoredDocument) bool) error {
+	documents, err := network.Documents(c.node.StaleQuery, table, "")
+	return cmp.Or(err, network.Concurrently(slices.Values(documents), copyConcurrency, func(d engine.StoredDocument) (err error) {
+		if unwanted(d) {
+			_, err = c.net.Write(ctx, &engine.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
+		}
+		return err
+	}))
 }
 
 // inEach calls do for all cells concurrently, and returns the first error.

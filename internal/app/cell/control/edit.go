@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
-	"tercet.dev/tercet/raft"
 )
 
 // An edit is one node's work on one route, which it has read from the root's log.
@@ -96,7 +95,7 @@ func (e *edit) save() error {
 			return err
 		}
 		e.Version, e.Epoch = i.Freed.Version, i.Freed.Epoch
-		s, err := e.c.rootSeal(e.ctx, e.Topic)
+		s, err := e.c.net.RootSeal(e.ctx, e.Topic)
 		if err != nil {
 			return err
 		}
@@ -186,10 +185,7 @@ func (versioned) release(e *edit) { e.Release() }
 // send applies a seal command in a cell, and returns a result code other than OK as an error. inner may be nil.
 func (e *edit) send(cell route.Cell, op seal.Op, number uint64, inner []byte) error {
 	command := seal.Command{Op: op, Topic: e.Topic, Epoch: e.Epoch, Number: number, Inner: inner}
-	reply, err := e.c.net.Propose(e.ctx, cell, raft.Proposal{Command: command.Encode()})
-	if err == nil && reply.Code != errs.OK {
-		err = errs.Of(reply.Code)
-	}
+	_, err := e.c.net.Apply(e.ctx, cell, command.Encode())
 	return err
 }
 

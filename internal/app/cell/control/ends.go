@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"slices"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -75,12 +74,7 @@ func (c *Control) recordEnds(ctx context.Context, v *network.View) error {
 		_, err := c.updateEnds(ctx, r.Topic, route.Without(r.Holders(), route.Root))
 		return err // a cell that is down keeps its ends
 	})
-	documents, err := network.Documents(c.node.StaleQuery, endsTable, "")
-	freed := slices.DeleteFunc(documents, func(d engine.StoredDocument) bool { return c.net.View().Routes[d.Key] != nil })
-	return cmp.Or(err, network.Concurrently(slices.Values(freed), copyConcurrency, func(d engine.StoredDocument) error {
-		_, err := c.net.Write(ctx, &engine.Document{Table: endsTable, Key: d.Key, Delete: true, IfRevision: d.Revision})
-		return err
-	}))
+	return c.deleteWhere(ctx, endsTable, func(d engine.StoredDocument) bool { return c.net.View().Routes[d.Key] == nil })
 }
 
 // recordMissed records the last known positions of new groups in cells that will create them late, so

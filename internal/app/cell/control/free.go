@@ -87,15 +87,6 @@ func (e *edit) releaseVacant() error {
 	return e.publish()
 }
 
-// rootSeal returns the root's seal of a topic, which is all that remains of a freed route.
-func (c *Control) rootSeal(ctx context.Context, topic string) (seal.Record, error) {
-	documents, err := c.net.Read(ctx, route.Root, seal.Table, topic)
-	if len(documents) == 0 {
-		return seal.Record{}, err
-	}
-	return seal.DecodeRecord(documents[0].Value), nil
-}
-
 // released returns the last version of the route that has left a free seal.
 func released(topic string, s seal.Record) *route.Route {
 	r := &route.Route{Topic: topic, Version: s.Number - 1}

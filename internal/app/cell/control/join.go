@@ -112,20 +112,16 @@ func (c *Control) NewToken(ctx context.Context) (out wire.CellToken, err error) 
 		}
 		_ = c.loadEverywhere(ctx) // a node that is down loads the tables when it returns
 	}
-	old, err := c.net.Read(ctx, c.net.View().Self, tokenTable, "")
-	for _, d := range old {
-		if stored := (storedToken{}); json.Unmarshal(d.Value, &stored) != nil || time.Now().After(stored.Expires) {
-			_, _ = c.net.Write(ctx, &engine.Document{Table: tokenTable, Key: d.Key, Delete: true}) // the next token tries again
-		}
-	}
+	_ = c.deleteWhere(ctx, tokenTable, func(d engine.StoredDocument) bool { // the next token tries again
+		var stored storedToken
+		return json.Unmarshal(d.Value, &stored) != nil || time.Now().After(stored.Expires)
+	})
 	t, expires := token{Secret: []byte(rand.Text()), Key: identity.Key[:]}, time.Now().Add(tokenLife)
 	for _, node := range nodes {
 		t.Peers = append(t.Peers, node.Peer)
 	}
-	if err == nil {
-		stored := storedToken{Expires: expires, Restored: c.net.Allows(ctx, network.ChangeShared) != nil}
-		_, err = c.net.Put(ctx, tokenTable, tokenKey(t.Secret), stored, 0)
-	}
+	stored := storedToken{Expires: expires, Restored: c.net.Allows(ctx, network.ChangeShared) != nil}
+	_, err = c.net.Put(ctx, tokenTable, tokenKey(t.Secret), stored, 0)
 	raw, _ := json.Marshal(t) // plain data
 	return wire.CellToken{Token: tokenPrefix + base64.RawURLEncoding.EncodeToString(raw), ExpiresAt: string(wire.AppendTime(nil, expires.UnixMilli()))}, err
 }

@@ -126,7 +126,7 @@ func (c *Control) copyStamped(ctx context.Context, table string, later *network.
 		return cmp.Or[error](err, errs.Of(errs.Conflict))
 	}
 	if later == nil {
-		if later, err = c.rootCopy(ctx, table); err != nil {
+		if later, err = c.cellCopy(ctx, route.Root, table); err != nil {
 			return err
 		}
 	}
@@ -202,7 +202,7 @@ func (c *Control) copyRoutes(ctx context.Context, topic string) error {
 // returnRoute offers the root a route that it lacks, as it does after a restore. If the root has freed
 // the route instead, this cell stops taking the topic's messages and deletes its copy.
 func (c *Control) returnRoute(ctx context.Context, r *route.Route, revision uint64) error {
-	s, err := c.rootSeal(ctx, r.Topic)
+	s, err := c.net.RootSeal(ctx, r.Topic)
 	if err != nil {
 		return err
 	}
@@ -235,7 +235,7 @@ func (c *Control) adopt(ctx context.Context, newer *route.Route, m *network.Memb
 	unseen := m != nil && m.Returned // the root cannot have freed the route
 	if m != nil && !unseen && m.State == wire.CellJoining && hasMoved(newer) {
 		// Only a deletion frees such a route. Without one, the cell's backup is later than the root's was.
-		s, err := c.rootSeal(ctx, newer.Topic)
+		s, err := c.net.RootSeal(ctx, newer.Topic)
 		if err != nil {
 			return false, err
 		}

@@ -68,11 +68,8 @@ func (c *Control) checkReaders(ctx context.Context, topic string) error {
 
 // expireReaders deletes the records that are older than readerLife.
 func (c *Control) expireReaders(ctx context.Context, _ *network.View) error {
-	documents, err := network.Documents(c.node.StaleQuery, readersTable, "")
-	for _, d := range documents {
-		if last := (time.Time{}); err == nil && json.Unmarshal(d.Value, &last) == nil && c.node.WallTime().Sub(last) > readerLife {
-			_, err = c.net.Write(ctx, &engine.Document{Table: readersTable, Key: d.Key, Delete: true, IfRevision: d.Revision})
-		}
-	}
-	return err
+	return c.deleteWhere(ctx, readersTable, func(d engine.StoredDocument) bool {
+		var last time.Time
+		return json.Unmarshal(d.Value, &last) == nil && c.node.WallTime().Sub(last) > readerLife
+	})
 }

@@ -69,16 +69,12 @@ func (c *Control) serveStamp(ctx context.Context, caller link.Key, table string)
 	return c.net.RootStamp(ctx, table)
 }
 
-// rootCopy reads a table of the root linearizably.
-func (c *Control) rootCopy(ctx context.Context, table string) (*network.Copy, error) {
-	return c.net.CopyOf(ctx, route.Root, table, func() (network.Stamp, error) {
-		return askStamp.Ask(ctx, c.net, route.Root, table)
-	})
-}
-
-// cellCopy is rootCopy for any other cell.
+// cellCopy reads a cell's table and its stamp linearizably.
 func (c *Control) cellCopy(ctx context.Context, cell route.Cell, table string) (*network.Copy, error) {
 	return c.net.CopyOf(ctx, cell, table, func() (s network.Stamp, err error) {
+		if cell == route.Root {
+			return askStamp.Ask(ctx, c.net, cell, table)
+		}
 		_, err = c.net.Get(ctx, cell, network.StampsTable, table, &s)
 		return s, err
 	})
@@ -202,18 +198,18 @@ func (c versioned) handOver(ctx context.Context) error {
 			return err
 		}
 	}
-	_, failures := network.Each(route.Without(v.IDs(), route.Root), func(cell route.Cell) (any, error) {
+	err := inEach(route.Without(v.IDs(), route.Root), func(cell route.Cell) error {
 		tables := c.net.Shared()
 		if v.Member(cell).State == wire.CellJoining {
 			tables = c.net.Tables()
 		}
 		for _, table := range tables {
 			if _, err := askCopy.Ask(ctx, c.net, cell, copyRequest{Table: table}); err != nil {
-				return nil, err
+				return err
 			}
 		}
-		return nil, nil
+		return nil
 	})
 	_ = c.loadEverywhere(ctx) // a node that is down loads the tokens when it returns
-	return cmp.Or(failures...)
+	return err
 }

@@ -82,14 +82,17 @@ func (n *Network) ApplyRoute(ctx context.Context, r *route.Route) error {
 		plan.Mode = seal.Open
 	}
 	command := seal.Command{Op: seal.Converge, Topic: r.Topic, Epoch: r.Epoch, Number: want.Version, Inner: plan.Encode()}
-	reply, err := n.node.Propose(ctx, raft.Proposal{Command: command.Encode()})
-	if err == nil && reply.Code != errs.OK {
-		err = errs.Of(reply.Code)
-	}
+	_, err = n.Apply(ctx, v.Self, command.Encode())
 	if now, _, _ := sealRecord(n.node.StaleQuery, r.Topic); now.Number == want.Version && now.Refused != errs.OK {
 		n.log.Error("a setting of a topic or group was refused in this cell", "topic", r.Topic, "code", now.Refused)
 	}
 	return err
+}
+
+// RootSeal returns the root's seal of a topic, which is all that remains of a freed route.
+func (n *Network) RootSeal(ctx context.Context, topic string) (seal.Record, error) {
+	s, _, err := sealRecord(n.reader(ctx, route.Root), topic)
+	return s, err
 }
 
 func sealRecord(query reader, topic string) (_ seal.Record, found bool, _ error) {

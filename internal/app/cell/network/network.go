@@ -202,7 +202,12 @@ func (n *Network) WriteFenced(ctx context.Context, d *engine.Document, fence uin
 	if fence != 0 {
 		command = (&seal.Command{Op: seal.Copy, Topic: d.Table, Number: fence, Inner: command}).Encode()
 	}
-	reply, err := n.node.Propose(ctx, raft.Proposal{Command: command})
+	return n.Apply(ctx, n.View().Self, command)
+}
+
+// Apply is Propose, except that a result code other than OK is an error.
+func (n *Network) Apply(ctx context.Context, cell route.Cell, command []byte) (raft.Reply, error) {
+	reply, err := n.Propose(ctx, cell, raft.Proposal{Command: command})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)
 	}

@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
-	"tercet.dev/tercet/raft"
 )
 
 // This file reads and writes the documents of routes. It transfers only the groups that have changed.
@@ -109,10 +108,7 @@ func (n *Network) PutRoute(ctx context.Context, old Stored, r *route.Route) (Sto
 	}
 	w := seal.RouteWrite{Route: encode(r.Since(math.MaxUint64)), Groups: r.Desired.Writes(cmp.Or(old.Route, route.Default).Desired)}
 	command := seal.Command{Op: seal.StoreRoute, Topic: r.Topic, Epoch: old.Revision, Number: r.Version, Inner: w.Encode()}
-	reply, err := n.node.Propose(ctx, raft.Proposal{Command: command.Encode()})
-	if err == nil && reply.Code != errs.OK {
-		err = errs.Of(reply.Code)
-	}
+	reply, err := n.Apply(ctx, n.View().Self, command.Encode())
 	return Stored{Route: r, Revision: reply.Revision}, err
 }
 
