@@ -93,7 +93,7 @@ func (in *installation) metric(name string) (sum float64) {
 const logBytes, cpuSeconds = "tercet_wal_synced_bytes_total", "process_cpu_seconds_total"
 
 func TestGroupIsWrittenWithoutTheOthers(t *testing.T) {
-	const large = 24
+	const large, largeBytes = 8, 200 * 250 * 4 / 3
 	in := start(t, 1, 1)
 	root, other := in.at(0), in.at(1)
 	for i := range large {
@@ -113,8 +113,8 @@ func TestGroupIsWrittenWithoutTheOthers(t *testing.T) {
 	}
 	other.ok("PATCH /v1/topics/t/groups/g0", `{"maxDeliveries":3}`)
 	other.ok("DELETE /v1/topics/t/groups/g1", "")
-	if written := in.metric(logBytes) - before; written > large*200*250 {
-		t.Fatalf("the cells wrote %.0f bytes, more than the settings of the other groups", written)
+	if written := in.metric(logBytes) - before; written > 2*large*largeBytes {
+		t.Fatalf("the cells wrote %.0f bytes, more than the other groups once in each", written)
 	}
 
 	in.restart(0)

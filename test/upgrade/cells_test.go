@@ -135,6 +135,18 @@ func TestReleasedDesiredStateUpgrades(t *testing.T) {
 		return nil
 	})
 	s.publish("moved", "late")
+	for i, n := range []*harness.Node{second, first} { // side by side, in both orders
+		for _, binary := range []string{harness.Binary(t), n.Binary} {
+			n.Kill()
+			n.Binary = binary
+			n.Start()
+			for j, s := range []*session{awaitCells(t, first, 2), awaitCells(t, second, 2)} {
+				if binary == harness.Binary(t) {
+					s.drain("moved", fmt.Sprint("mixed", 2*i+j), nil, "late")
+				}
+			}
+		}
+	}
 	second.Kill()
 	awaitCells(t, first, 1).cli("group set moved g --max-deliveries 8")
 
@@ -154,6 +166,7 @@ func TestReleasedDesiredStateUpgrades(t *testing.T) {
 		})
 		if finalize {
 			s.cli("cluster finalize")
+			s.drain("moved", "finalized", nil, "late")
 		}
 	}
 	s.drain("moved", "g", nil, "late")

@@ -108,6 +108,9 @@ var askRoute = Subject[*route.Route, errs.Code]{Name: "route", Repeatable: true}
 // Offer has a cell store a route that has a desired state, and converge on it. The code is that of a
 // setting which its engine has refused.
 func (n *Network) Offer(ctx context.Context, cell route.Cell, r *route.Route) (errs.Code, error) {
+	if cell == n.View().Self {
+		return n.serveRoute(ctx, r.Clone())
+	}
 	code, err := askRoute.Ask(ctx, n, cell, r.Since(r.Version-1))
 	if errs.CodeOf(err) == errBehind {
 		return askRoute.Ask(ctx, n, cell, r)

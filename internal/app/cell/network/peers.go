@@ -385,15 +385,15 @@ func (n *Network) Runs(ctx context.Context, m *Member) bool {
 			return true
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatLate)
-	defer cancel()
 	witnesses, _ := Each(route.Without(v.IDs(), m.ID), func(cell route.Cell) ([]*Status, error) {
-		if cell == v.Self {
-			return n.AllStatuses(ctx, cell), nil
+		if cell != v.Self { // a heartbeat may be from before the cell stopped
+			if current := n.Probe(ctx, v.Member(cell)); len(current) > 0 {
+				return current, nil
+			}
 		}
-		return n.Probe(ctx, v.Member(cell)), nil
+		return n.AllStatuses(ctx, cell), nil
 	})
-	return slices.ContainsFunc(slices.Concat(witnesses...), func(s *Status) bool {
+	return ctx.Err() != nil || slices.ContainsFunc(slices.Concat(witnesses...), func(s *Status) bool {
 		// A restored root's record of itself may be older than the witness's.
 		return slices.Contains(s.Reaches, m.ClusterID) || m.ID == v.Self && len(s.Caller) > 0 && slices.Contains(s.Reaches, s.Caller[0])
 	})
