@@ -116,7 +116,13 @@ func (c *Control) adoptCopy(ctx context.Context, table string, theirs *network.C
 	if theirs.Stamp.Root == "" { // the cell is not versioned, or has copied nothing yet
 		return nil
 	}
-	if err := checkLevel(c.node.FeatureLevel(), network.Installation{Versioned: true}); err != nil {
+	installation := network.Installation{Versioned: true}
+	for _, d := range theirs.Documents {
+		if table == network.CellsTable && d.Key == network.InstallationKey {
+			_ = json.Unmarshal(d.Value, &installation) // mergeCells reports an error
+		}
+	}
+	if err := checkLevel(c.node.FeatureLevel(), installation); err != nil {
 		return err
 	}
 	// A cell has confirmed only the changes up to Low, so the highest Low has every confirmed one.
