@@ -19,7 +19,7 @@ groups:
           summary: "A majority is reachable but has elected no leader."
           runbook_url: docs/monitoring.md#tercetnoleader
 
-      # Every node reports on every cell. Counting half of them ignores one isolated node, and catches a partition between two cells.
+      # Every node reports on every cell. Counting half of them ignores one isolated node.
       - alert: TercetCellDown
         expr: avg by (installation, cell) (tercet_cell_up) <= 0.5
         for: 1m
@@ -27,6 +27,19 @@ groups:
         annotations:
           summary: "Cell {{ $labels.cell }} is down or cut off, so its messages wait."
           runbook_url: docs/monitoring.md#tercetcelldown
+
+      # A node that serves its own cell cannot reach a cell that some node sees up.
+      - alert: TercetCellLinkDown
+        expr: |
+          min by (installation, from_cell, cell) (
+            tercet_cell_up * ignoring (cell, from_cell) group_left (from_cell)
+            label_replace(tercet_cell_up * tercet_cell_info == 1, "from_cell", "$1", "cell", "(.*)")
+          ) == 0 and on (installation, cell) tercet_cell_up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cell {{ $labels.cell }} runs, but nodes of cell {{ $labels.from_cell }} cannot reach it."
+          runbook_url: docs/monitoring.md#tercetcelllinkdown
 
       - alert: TercetCellDetached
         expr: max by (cluster) (tercet_cell_detached) == 1

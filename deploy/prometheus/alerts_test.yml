@@ -371,6 +371,32 @@ tests:
               summary: "The cluster has run for 50 hours without a first successful backup."
               runbook_url: docs/monitoring.md#tercetbackupmissing
 
+  # Cell 1 loses its link to cell 2, in that direction only. All along, node a2 is isolated and cell 3 is down.
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_cell_info{installation="i",cluster="i-0",instance="a1",cell="0"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a1",cell="0"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a1",cell="2"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a1",cell="3"}', values: 0x70}
+      - {series: 'tercet_cell_info{installation="i",cluster="i-0",instance="a2",cell="0"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a2",cell="0"}', values: 0x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-0",instance="a2",cell="2"}', values: 0x70}
+      - {series: 'tercet_cell_info{installation="i",cluster="i-1",instance="b1",cell="1"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-1",instance="b1",cell="1"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-1",instance="b1",cell="2"}', values: 1x10 0x60}
+      - {series: 'tercet_cell_info{installation="i",cluster="i-2",instance="c1",cell="2"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-2",instance="c1",cell="1"}', values: 1x70}
+      - {series: 'tercet_cell_up{installation="i",cluster="i-2",instance="c1",cell="2"}', values: 1x70}
+    alert_rule_test:
+      - {alertname: TercetCellLinkDown, eval_time: 10m}
+      - alertname: TercetCellLinkDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, installation: i, from_cell: "1", cell: "2"}
+            exp_annotations:
+              summary: "Cell 2 runs, but nodes of cell 1 cannot reach it."
+              runbook_url: docs/monitoring.md#tercetcelllinkdown
+
   # Cell 2 loses its quorum. All along, one node of cell 0 is isolated.
   - interval: 1m
     input_series:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,6 +18,11 @@ import (
 
 // routeChangeMax is how long a route change may take before it is reported.
 const routeChangeMax = 5 * time.Second
+
+// linkSettles covers the heartbeats in which all nodes learn of a cell's new leader.
+const linkSettles = 1500 * time.Millisecond
+
+const linkFix = "allow connections in both directions between the peer ports of all cells"
 
 // recoverCell is the remedy for a cell that has lost most of its nodes.
 const recoverCell = "if only one still has its data, stop it, run `tercet cluster recover --data DIR` there, " +
@@ -53,23 +59,16 @@ func (f *Facts) gatherCells(ctx context.Context, c *client.Client, cells wire.Ce
 			unreadable = fmt.Errorf("cell %d is down", cell.ID)
 		}
 	}
-	var workers errgroup.Group
-	workers.SetLimit(16)
-	workers.Go(func() error {
-		in.StuckRoutes, in.RoutesErr = stuckRoutes(ctx, c)
-		return nil
-	})
-	for i, own := range c.CellClients(ctx, cells.Cells) {
-		workers.Go(func() error {
-			urls := own.Servers()
-			if cells.Cells[i].ID == cells.Self {
-				urls = append(urls, c.Servers()...)
-			}
-			in.PerCell[i] = gatherCell(ctx, own, cells.Cells[i], urls, known)
-			return nil
-		})
+	var routes sync.WaitGroup
+	routes.Go(func() { in.StuckRoutes, in.RoutesErr = stuckRoutes(ctx, c) })
+	if in.gatherEach(ctx, c, known); len(in.brokenLinks()) > 0 {
+		select {
+		case <-time.After(linkSettles):
+			in.gatherEach(ctx, c, known)
+		case <-ctx.Done():
+		}
 	}
-	_ = workers.Wait() // the workers store their errors
+	routes.Wait()
 	for i, cell := range in.PerCell {
 		if cells.Detached && cells.Cells[i].ID == cells.Self {
 			in.PerCell[i].Detached, in.PerCell[i].URL, unreadable = true, c.Server(), fmt.Errorf("cell %d is detached", cells.Self)
@@ -82,6 +81,53 @@ func (f *Facts) gatherCells(ctx context.Context, c *client.Client, cells wire.Ce
 		}
 	}
 	return unreadable
+}
+
+func (in *Installation) gatherEach(ctx context.Context, c *client.Client, known []string) {
+	var workers errgroup.Group
+	workers.SetLimit(16)
+	for i, own := range c.CellClients(ctx, in.Cells.Cells) {
+		workers.Go(func() error {
+			cell, urls := in.Cells.Cells[i], own.Servers()
+			if cell.ID == in.Self {
+				urls = append(urls, c.Servers()...)
+			}
+			in.PerCell[i] = gatherCell(ctx, own, cell, urls, known)
+			return nil
+		})
+	}
+	_ = workers.Wait() // the workers store their errors
+}
+
+// brokenLinks returns, for each cell that some node sees up, the cells or nodes that cannot reach it.
+// It leaves out the nodes that do not serve their own cell, which other checks report.
+func (in *Installation) brokenLinks() map[string][]string {
+	broken, running := map[string][]string{}, map[string]bool{}
+	for i, from := range in.PerCell {
+		if from.Facts == nil {
+			continue
+		}
+		id, failing := strconv.Itoa(in.Cells.Cells[i].ID), map[string][]string{}
+		for _, n := range from.Nodes {
+			sees := map[string]bool{}
+			for _, s := range n.Metrics.series("tercet_cell_up") {
+				sees[labelOf(s, "cell")] = s.GetGauge().GetValue() == 1
+			}
+			for to, up := range sees {
+				if running[to] = running[to] || up; !up && sees[id] {
+					failing[to] = append(failing[to], n.ID+" of cell "+id)
+				}
+			}
+		}
+		for to, nodes := range failing {
+			if len(nodes) == len(from.Nodes) {
+				nodes = []string{"cell " + id}
+			}
+			broken[to] = append(broken[to], nodes...)
+		}
+	}
+	maps.DeleteFunc(broken, func(to string, _ []string) bool { return !running[to] })
+	return broken
 }
 
 // gatherCell asks each of the cell's addresses once, so that a cell that is down does not delay the report.
@@ -163,7 +209,7 @@ func checkCells(f *Facts, report report) string {
 			"stop its nodes, and use a node of another cell as --server")
 		return ""
 	}
-	versions, levels := make(map[string][]string), make(map[string][]string)
+	versions, levels, broken := make(map[string][]string), make(map[string][]string), in.brokenLinks()
 	for i, c := range in.Cells.Cells {
 		own, id := in.PerCell[i], strconv.Itoa(c.ID)
 		switch {
@@ -172,9 +218,11 @@ func checkCells(f *Facts, report report) string {
 				fmt.Sprintf("run `tercet cell add %s`, with a node of the first cell as --server; add the first cell before the others", own.URL))
 		case c.State == wire.CellJoining:
 			report(Warning, fmt.Sprintf("cell %d is still being added", c.ID), "if this lasts, start all its nodes and repeat `tercet cell add`; a restored first cell also waits until it reaches every other cell")
+		case broken[id] != nil:
+			report(Failure, fmt.Sprintf("cell %d runs, but %s cannot reach it", c.ID, strings.Join(broken[id], " and ")), linkFix)
 		case !c.Up && own.Facts != nil && own.Cluster.Leader != "":
 			if !in.Detached { // a detached cell reaches none
-				report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), "allow connections between the peer ports of all cells")
+				report(Failure, fmt.Sprintf("cell %d runs, but cell %d cannot reach it", c.ID, in.Self), linkFix)
 			}
 		case !c.Up && own.Facts != nil: // a restore would lose what this node has, and a forced removal is refused
 			report(Failure, fmt.Sprintf("cell %d has no leader, and its messages wait", c.ID),

@@ -50,6 +50,39 @@ func TestDiagnoseCells(t *testing.T) {
 	}
 }
 
+func TestBrokenLinksAreNamed(t *testing.T) {
+	// For each cell, each node's tercet_cell_up of cells 0, 1 and 2. Doctor cannot reach a cell with "".
+	for views, want := range map[[3]string]string{
+		{"111 111 111", "111 111 111", "111 111 111"}: "",
+		{"111 111 111", "111 000 111", "111 111 111"}: "",
+		{"111 111 111", "110 110 110", "111 111 111"}: "cell 2 runs, but cell 1 cannot reach it;",
+		{"111 111 111", "111 110 111", "111 111 111"}: "cell 2 runs, but n2 of cell 1 cannot reach it;",
+		{"111 111 111", "110 110 110", "101 101 101"}: "cell 1 runs, but cell 2 cannot reach it;cell 2 runs, but cell 1 cannot reach it;",
+		{"110 110 110", "111 111 111", ""}:            "cell 2 runs, but cell 0 cannot reach it;",
+		{"110 110 110", "110 110 110", ""}:            "cell 2 is down, and its messages wait;",
+	} {
+		in := &Installation{PerCell: make([]CellFacts, len(views))}
+		for id, nodes := range views {
+			in.Cells.Cells = append(in.Cells.Cells, wire.Cell{ID: id, State: wire.CellActive, Up: views[0][id] == '1'})
+			if nodes != "" {
+				in.PerCell[id].Facts = facts(t, "", "")
+			}
+			for n, view := range strings.Fields(nodes) {
+				text := "# TYPE tercet_cell_up gauge\n"
+				for to, up := range view {
+					text += fmt.Sprintf("tercet_cell_up{cell=\"%d\"} %c\n", to, up)
+				}
+				in.PerCell[id].Nodes[n].Metrics, _ = ParseMetrics(strings.NewReader(text))
+			}
+		}
+		got := ""
+		checkCells(&Facts{Installation: in}, func(_ Status, message, _ string) { got += message + ";" })
+		if got != want {
+			t.Errorf("%q: got %q, want %q", views, got, want)
+		}
+	}
+}
+
 func TestCellWithASurvivorIsNotGivenUp(t *testing.T) {
 	f, survivor := facts(t, "", ""), facts(t, "", "")
 	survivor.Cluster.Leader = ""
