@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
@@ -56,15 +55,8 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 			return raft.Reply{}, err
 		}
 		return l.r.receive(ctx, p, true)
-	case engine.CmdReceiveID, engine.CmdSettle:
+	case engine.CmdReceiveID, engine.CmdSettle, engine.CmdDocument:
 		return l.r.Propose(ctx, p)
-	case engine.CmdDocument:
-		reply, err := l.r.Propose(ctx, p)
-		if err == nil && reply.Code == errs.OK {
-			d := decode[*engine.Document](p.Command)
-			notePending(ctx, l.r.control.Distribute(ctx, d.Table, d.Key))
-		}
-		return reply, err
 	case engine.CmdGroupOverride:
 		if err := l.createFromRoute(ctx, v, decode[*engine.GroupOverride](p.Command)); err != nil {
 			return raft.Reply{}, err

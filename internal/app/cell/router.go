@@ -260,7 +260,7 @@ func (r *Router) writeDocument(ctx context.Context, p raft.Proposal) (raft.Reply
 		return raft.Reply{}, err
 	}
 	reply, err := r.net.Propose(ctx, documentCell(v, d.Table), p)
-	if err == nil && d.Table == auth.Table {
+	if err == nil && (d.Table == auth.Table || d.Table == push.Table && reply.Code == errs.OK) {
 		notePending(ctx, r.control.Distribute(ctx, d.Table, d.Key))
 	}
 	return reply, err
