@@ -28,6 +28,13 @@ With cells, it checks all of them first, and then finalizes each, the first cell
 				return err
 			}
 			if len(all.Cells) > 0 && !all.Detached {
+				// A node that is cut off may not know every cell.
+				first := cl.CellClients(ctx, all.Cells[:1])[0]
+				if latest, err := first.Cells(ctx); err != nil {
+					return fmt.Errorf("no cell was finalized: cell 0: %w", err)
+				} else if len(latest.Cells) > 0 && latest.Cells[0].ClusterID == all.Cells[0].ClusterID {
+					all = latest
+				}
 				return a.finalizeCells(ctx, all.Cells, cl.CellClients(ctx, all.Cells))
 			}
 			s, err := cl.Finalize(ctx)
