@@ -309,8 +309,10 @@ func (a *app) poll(x args) (n int, ok bool) {
 		a.w.Logf("  %s: receive: %v", a.topic, answer)
 	}
 	slow := a.clock.now().real-began.real > r.Wait+time.Second
-	// A reply can also be lost between two cells or behind a gateway, while the client's receive succeeds.
-	if answer.Outcome == harness.Unknown || (a.w.hasCells() || a.w.isGateway()) && (a.w.disturbed.Load() || slow) {
+	// A reply can also be lost behind a gateway while the client's receive succeeds, or between cells in a
+	// group without maxDeliveries. That lease counts if the group gets the limit later.
+	silent := a.w.isGateway() || a.w.hasCells() && g.config.limit("maxDeliveries") == 0
+	if answer.Outcome == harness.Unknown || silent && (a.w.disturbed.Load() || slow) {
 		g.unseen++
 	}
 	if answer.Outcome == harness.OK && r.ID == "" {
