@@ -121,7 +121,7 @@ func TestClientMayWriteAWholePipelineBeforeItReads(t *testing.T) {
 	}
 }
 
-func TestSlowReaderDoesNotStallLargeReadsThatFit(t *testing.T) {
+func TestSlowReadersStallNoLargeRead(t *testing.T) {
 	testenv.Integration(t)
 	s, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0], Limits: Limits{LargeBytes: 16 << 20, WriteTimeout: time.Hour}})
 	slow, c, value := dial(t, addr), dial(t, addr), strings.Repeat("v", 20<<20)
@@ -129,6 +129,11 @@ func TestSlowReaderDoesNotStallLargeReadsThatFit(t *testing.T) {
 	slow.send("GET", "huge")
 	slow.r.Peek(1)
 	c.wantLarge("beside a slow reader", c.do("GET", "k"), bulkReply(value[:9<<20]))
+	subscriber := dial(t, addr)
+	subscriber.do("SUBSCRIBE", "news")
+	c.wantLarge("PUBLISH", c.do("PUBLISH", "news", value), ":1")
+	c.wantLarge("above the budget, beside two slow readers", c.do("GET", "huge"), bulkReply(value))
+	subscriber.reply()
 	slow.wantLarge("the slow reader", slow.reply(), bulkReply(value))
 	waitFor(t, "the budget to be given back", func() bool { used, _ := s.large.Usage(); return used == 0 })
 }

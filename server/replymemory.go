@@ -32,9 +32,14 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]engine.
 		return x.deliver(d.format, messages)
 	}
 	account := owner.LargeMemory().NewAccount("HTTP client " + x.R.RemoteAddr)
+	send := func(messages []engine.Delivery) *errs.Error {
+		account.AddUnread(size)
+		defer account.AddUnread(-size)
+		return x.deliver(d.format, messages)
+	}
 	if account.TryAcquire(size) {
 		defer account.Release(size)
-		return x.deliver(d.format, messages)
+		return send(messages)
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
@@ -59,5 +64,5 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]engine.
 	if messages, e = fetch(); e != nil {
 		return e
 	}
-	return x.deliver(d.format, messages)
+	return send(messages)
 }

@@ -3,6 +3,8 @@
 // A client takes memory in steps, because the size of a request is known only at its end. Clients
 // that each hold a part and wait for more would deadlock, so one account at a time may be overdrawn.
 // It never waits, which also lets a request run that is larger than the whole budget.
+//
+// A reply that only waits for a slow client moves to a separate allowance, so that it holds up no other.
 package budget
 
 import (
@@ -17,7 +19,8 @@ type Pool struct {
 	limit int64
 
 	mu        sync.Mutex
-	used      int64
+	used      int64 // without slow
+	slow      int64
 	overdrawn *Account
 	waiting   []*waiter
 	holders   map[*Account]struct{}
@@ -43,7 +46,14 @@ func (p *Pool) Limit() int64 { return p.limit }
 func (p *Pool) Usage() (bytes int64, waiting int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.used, len(p.waiting)
+	return p.used + p.slow, len(p.waiting)
+}
+
+// Excess returns by how much the bytes in use exceed the pool, not counting those of slow readers.
+func (p *Pool) Excess() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.used - p.limit
 }
 
 // Contention returns how long the oldest call has waited, and the name of the largest account that does
@@ -67,7 +77,11 @@ func (p *Pool) Contention() (waited time.Duration, holder string) {
 type Account struct {
 	pool *Pool
 	name string
-	held int64
+	// held counts against the pool, and slow against the allowance of slow readers.
+	held, slow int64
+	// unread is the part of both that waits for the client to read. It has not been 0 since unreadSince.
+	unread      int64
+	unreadSince time.Time
 }
 
 // NewAccount returns an empty account, which name describes to an operator. It needs no closing.
@@ -116,12 +130,18 @@ func (a *Account) Acquire(ctx context.Context, n int64) bool {
 	}
 	w := &waiter{a, n, make(chan struct{}), time.Now()}
 	p.waiting = append(p.waiting, w)
-	p.mu.Unlock()
-	select {
-	case <-w.granted:
-	case <-ctx.Done():
+	for waits := true; waits; {
+		p.excuseSlowReaders()
+		p.mu.Unlock()
+		select {
+		case <-w.granted:
+			waits = false
+		case <-ctx.Done():
+			waits = false
+		case <-time.After(slowAfter):
+		}
+		p.mu.Lock()
 	}
-	p.mu.Lock()
 	i := slices.Index(p.waiting, w)
 	if i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
@@ -142,6 +162,11 @@ func (a *Account) Release(n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.add(a, -n)
+	p.grant()
+}
+
+// grant serves the waiting calls that now fit.
+func (p *Pool) grant() {
 	if p.overdrawn != nil && (p.overdrawn.held == 0 || p.used <= p.limit) {
 		p.overdrawn = nil
 	}
@@ -158,5 +183,46 @@ func (a *Account) Release(n int64) {
 func (a *Account) Held() (bytes int64, overdrawn bool) {
 	a.pool.mu.Lock()
 	defer a.pool.mu.Unlock()
-	return a.held, a.pool.overdrawn == a
+	return a.held + a.slow, a.pool.overdrawn == a
+}
+
+const (
+	// slowAfter is how long a client may take to read a reply before it counts as slow.
+	slowAfter = 250 * time.Millisecond
+	// slowPools is the allowance of slow readers, as a multiple of the pool. It admits one of any size.
+	slowPools = 4
+)
+
+// AddUnread notes that n more of the account's bytes only wait for the client to read them. Undo it with
+// a negative n before they are released.
+func (a *Account) AddUnread(n int64) {
+	if n == 0 {
+		return
+	}
+	a.pool.mu.Lock()
+	defer a.pool.mu.Unlock()
+	if a.unread == 0 {
+		a.unreadSince = time.Now()
+	}
+	a.unread += n
+	a.pool.setSlow(a, min(a.slow, a.unread))
+}
+
+func (p *Pool) setSlow(a *Account, bytes int64) {
+	p.add(a, a.slow-bytes)
+	p.slow, a.slow = p.slow+bytes-a.slow, bytes
+}
+
+// excuseSlowReaders moves the replies of slow readers to their allowance, as far as they fit.
+func (p *Pool) excuseSlowReaders() {
+	before := p.slow
+	for a := range p.holders {
+		fits := p.slow == 0 || p.slow+a.unread-a.slow <= slowPools*p.limit
+		if a.unread > a.slow && fits && time.Since(a.unreadSince) >= slowAfter {
+			p.setSlow(a, a.unread)
+		}
+	}
+	if p.slow != before {
+		p.grant()
+	}
 }

@@ -68,3 +68,28 @@ func TestWhatFitsPassesTheOverdrawnAccount(t *testing.T) {
 		t.Errorf("%d bytes and %d waiters", bytes, waiting)
 	}
 }
+
+func TestSlowReadersHoldUpNobodyWithinTheirAllowance(t *testing.T) {
+	for size, want := range map[int64]int{130: 4, 1000: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			p := New(100)
+			var readers []*Account
+			for a := p.NewAccount("test"); a.Acquire(ctx, size); a = p.NewAccount("test") {
+				a.AddUnread(size)
+				readers = append(readers, a)
+			}
+			if used, _ := p.Usage(); len(readers) != want || used != int64(want)*size {
+				t.Errorf("%d replies of %d bytes take %d, want %d replies", len(readers), size, used, want)
+			}
+			for _, a := range readers {
+				a.AddUnread(-size)
+				a.Release(size)
+			}
+			if p.used != 0 || p.slow != 0 || len(p.holders) != 0 {
+				t.Errorf("the pool is not empty: %+v", p)
+			}
+		})
+	}
+}

@@ -153,6 +153,8 @@ func (m *Client) Release(held *int64) {
 type Share struct {
 	bytes int
 	large bool
+	// output is set for unsent replies.
+	output bool
 }
 
 // Bytes returns the size of the share.
@@ -164,14 +166,13 @@ func (h Share) Large() bool { return h.large }
 // ResizeInput changes the size of a read buffer or a transaction, and may wait.
 func (m *Client) ResizeInput(h *Share, bytes int) bool {
 	large := bytes > smallBytes && (h.large || bytes > h.bytes && (bytes > LargeBytes || m.budgets.crowded(bytes-h.bytes)))
-	return m.resize(h, Share{bytes, large}, func(n int64) bool { return m.Reserve(new(int64), n) == nil })
+	return m.resize(h, Share{bytes, large, false}, func(n int64) bool { return m.Reserve(new(int64), n) == nil })
 }
 
 // ResizeOutput changes the size of the unsent replies. Large ones have waited before they were built.
 func (m *Client) ResizeOutput(h *Share, bytes int, large bool) bool {
-	return m.resize(h, Share{bytes, large && bytes > LargeBytes || h.large && bytes > FreeBytes}, func(n int64) bool {
-		used, _ := m.budgets.large.Usage()
-		if _, overdrawn := m.account.Held(); !overdrawn && used > 2*m.budgets.large.Limit()+unreservedBytesMax {
+	return m.resize(h, Share{bytes, large && bytes > LargeBytes || h.large && bytes > FreeBytes, true}, func(n int64) bool {
+		if _, overdrawn := m.account.Held(); !overdrawn && m.budgets.large.Excess() > m.budgets.large.Limit()+unreservedBytesMax {
 			return false
 		}
 		m.account.Charge(n)
@@ -200,6 +201,9 @@ func (m *Client) resize(h *Share, to Share, takeLarge func(n int64) bool) bool {
 		m.budgets.small.Add(int64(small))
 	case !m.budgets.Take(small):
 		return false
+	}
+	if h.output || to.output {
+		m.account.AddUnread(int64(large))
 	}
 	m.account.Release(int64(max(-large, 0)))
 	*h = to

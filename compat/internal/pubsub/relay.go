@@ -227,6 +227,7 @@ func (r *Relay) Retain(message []byte) {
 	defer r.mu.Unlock()
 	if r.readers[&message[0]]++; r.readers[&message[0]] == 1 {
 		r.account.Charge(int64(len(message)))
+		r.account.AddUnread(int64(len(message)))
 	}
 }
 
@@ -236,6 +237,7 @@ func (r *Relay) Release(message []byte) {
 	defer r.mu.Unlock()
 	if r.readers[&message[0]]--; r.readers[&message[0]] == 0 {
 		delete(r.readers, &message[0])
+		r.account.AddUnread(-int64(len(message)))
 		r.account.Release(int64(len(message)))
 	}
 }
