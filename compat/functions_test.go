@@ -5,10 +5,16 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
+	"tercet.dev/tercet/compat/internal/clusterstate"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
 )
 
 // load loads or replaces a library. want is a prefix of the reply.
@@ -118,8 +124,24 @@ func TestFunctionsThroughFailover(t *testing.T) {
 func TestFunctionsBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = feature.Level5
+	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{{"FCALL f 0", "-ERR unknown command 'FCALL', with args beginning with: 'f' '0' ('fcall' needs feature level 6…"}})
+}
+
+// unfinalized is a node that has not yet applied its cluster's feature level.
+type unfinalized struct{ *raft.Node }
+
+func (unfinalized) Status() raft.Status { return raft.Status{Level: feature.Level2} }
+
+func TestLaggingNodeLearnsEachLevelFromTheLeader(t *testing.T) {
+	t.Parallel()
+	cluster := clusterstate.New(unfinalized{servertest.Nodes(t, 1)[0]}, time.Minute)
+	for level := uint32(feature.Level3); level <= feature.Max; level++ {
+		if text := cluster.NeedLevel("command", level); text != "" {
+			t.Error(text)
+		}
+	}
 }
 
 func TestMissingFeatures(t *testing.T) {

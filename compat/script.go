@@ -64,7 +64,7 @@ func scriptLog(log hclog.Logger) func(level int, message string) {
 // addUnit adds a script or a transaction to the client's request for the script runner.
 func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, step pipeline.Step) {
 	if t := &c.tracking; t.tracker != nil && t.tracked() {
-		u.Tracked, _ = c.s.cluster.HasLevel(feature.Level5)
+		u.Tracked = c.s.cluster.Reached(feature.Level5)
 		keys, number, format := t.tracker.keys, t.commands, p.Format
 		p.Format = func(w *resp.Buffer, o *scripting.Outcome) {
 			for _, note := range o.Notes {

@@ -303,8 +303,7 @@ func (c *conn) runsOnLeader(t *transaction) bool {
 	if !delivers && scans < 2 || !c.s.leaderRunsScripts() {
 		return false
 	}
-	ok, _ := c.s.cluster.HasLevel(feature.Level5)
-	return ok
+	return c.s.cluster.Reached(feature.Level5)
 }
 
 // execPart is the source of one element of the EXEC reply: an error, a command to run on this node, or a formatter for an engine result.

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -72,13 +71,10 @@ func (c *Cache) HasLevel(level uint32) (bool, error) {
 		// This node's copy of the feature level may be out of date, so probe the leader: send it a command that this level adds, without
 		// arguments. A leader at that level rejects the missing arguments. A leader below it replies "unsupported" or, if its release has
 		// no QueryCall, "topic not found".
-		commands := kv.Commands()
-		i := slices.IndexFunc(commands, func(cmd kv.Command) bool { return cmd.MinLevel() == level && !cmd.Accepts(1) })
-		// The leader cannot be tested for a feature level that adds only settings and no command.
-		if i < 0 {
+		probe := kv.Probe(level)
+		if probe == "" {
 			return false, nil
 		}
-		probe := commands[i].Name
 		ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
 		defer cancel()
 		_, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{probe}}})
