@@ -128,13 +128,13 @@ func inspectCall(r Reader) (CommandInfo, error) {
 	return CommandInfo{}, r.Err()
 }
 
-// callStores reports whether an encoded Call is a command that adds data.
+// callStores reports whether an encoded Call is a command that adds data. A rename counts, as KeyRename does.
 func callStores(body []byte) bool {
 	r := NewReader(body)
 	r.Byte()
 	r.Count(1)
 	cmd := kv.Lookup(r.Bytes())
-	return cmd != nil && cmd.Stores()
+	return cmd != nil && (cmd.Stores() || cmd.Name == "rename" || cmd.Name == "renamenx")
 }
 
 // CmdUploaded is the kind of a command that is too large for a log entry.

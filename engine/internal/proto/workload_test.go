@@ -49,3 +49,14 @@ func TestConsumes(t *testing.T) {
 		}
 	}
 }
+
+func TestCallsStoreLikeTheCommandsOfLevelOne(t *testing.T) {
+	for line, old := range map[string]Command{
+		"rename a b": &KeyRename{}, "renamenx a b": &KeyRename{}, "copy a b": &KeyCopy{}, "set a b": &StringSet{},
+		"del a": &KeyDelete{}, "getdel a": &StringGetDel{}, "expire a 1": &KeyExpire{},
+	} {
+		if got, want := Stores(callOf(line).AppendTo(nil)), Stores(old.AppendTo(nil)); got != want {
+			t.Errorf("%s stores: %v, want %v", line, got, want)
+		}
+	}
+}
