@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 
-	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
@@ -21,7 +20,7 @@ const (
 // eachKey calls visit for each key of the selected database that matches a glob pattern and that the client's user may read, until visit
 // returns false. It runs a series of SCAN queries, so that it does not block other commands.
 func (c *conn) eachKey(pattern string, visit func(name string) bool) error {
-	q := engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax}}
+	q := engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax, Match: pattern}}
 	for {
 		a, err := c.read(&q)
 		if err != nil {
@@ -29,7 +28,7 @@ func (c *conn) eachKey(pattern string, visit func(name string) bool) error {
 		}
 		for i := range a.Stream.Keys {
 			name := a.Stream.Keys[i].Name
-			if (pattern == "*" || acl.Match(pattern, name)) && c.user.MayRead(name) && !visit(name) {
+			if (pattern != "" || name == "") && c.user.MayRead(name) && !visit(name) { // an empty Match is no filter
 				return nil
 			}
 		}
