@@ -2,7 +2,6 @@ package kv
 
 import (
 	"encoding/binary"
-	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
@@ -87,7 +86,11 @@ type Keyspace struct {
 // A client's mistake is an error reply. With the errors errs.InvalidName, errs.Moved and errs.ReplyTooLarge nothing has changed either.
 // errs.Internal means that a row is unreadable, and the command may have been applied in part.
 func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
-	if cmd.Stores() || strings.Contains(cmd.KeyFlags, "insert") {
+	longest := 0
+	for _, arg := range args {
+		longest = max(longest, len(arg))
+	}
+	if longest > limits.KeyBytesMax && (cmd.Stores() || strings.Contains(cmd.KeyFlags, "insert")) {
 		cmd.EachKey(args, func(i int, _ string) {
 			if len(args[i]) > limits.KeyBytesMax {
 				err = errs.Of(errs.InvalidName)
@@ -102,7 +105,7 @@ func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 			return Null, err
 		}
 	}
-	if cmd.Stores() && slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > ValueBytesMax(k.Level) }) {
+	if longest > ValueBytesMax(k.Level) && cmd.Stores() {
 		return Error(k.errTooLong()), nil // an element that no reply can hold could never be popped
 	}
 	return k.guard(func() Value {
