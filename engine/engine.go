@@ -82,7 +82,9 @@ func (e *Engine) Intake(id IntakeID) bool {
 // NeedsCheckpoint reports whether enough log or dirty state has accumulated since the last checkpoint. The caller is responsible for
 // time-based checkpoints.
 func (e *Engine) NeedsCheckpoint() bool {
-	return e.shard.Store.LogBytes.Load() >= e.shard.Store.Config.CheckpointLogBytes || e.shard.Store.DirtyBytes.Load()+e.shard.Keyspace.Buffered.Load() >= e.shard.Store.Config.CheckpointDirtyBytes
+	st := e.shard.Store
+	return st.LogBytes.Load() >= st.Config.CheckpointLogBytes || st.DirtyBytes.Load() >= st.Config.CheckpointDirtyBytes ||
+		e.shard.Keyspace.Buffered.Load() >= st.Config.CheckpointRowBytes
 }
 
 // Metrics returns Pebble's metrics, or nil after Close.

@@ -28,7 +28,8 @@ type Options struct {
 	// exist while a flush lags). RecentBytes limits the cache of recent entries, from which new messages are delivered without a disk
 	// read (64 MiB; negative disables it).
 	CacheBytes, MemTableBytes, RecentBytes int64
-	// CheckpointLogBytes and CheckpointDirtyBytes are the thresholds of NeedsCheckpoint (default 128 MiB and 32 MiB).
+	// CheckpointLogBytes and CheckpointDirtyBytes are the thresholds of NeedsCheckpoint (default 128 MiB and 32 MiB). For changes of
+	// Valkey keys, the latter's default grows with CacheBytes from 16 to 64 MiB.
 	CheckpointLogBytes, CheckpointDirtyBytes int64
 	Logger                                   hclog.Logger
 	// OnFatal, if set, is called with the first fatal error, such as corruption or a failed background write. From then on Apply,
@@ -53,7 +54,7 @@ type Options struct {
 	lookAhead                int // overrides limits.KeyLookAheadMax
 	entryRowBytes            int // overrides limits.RowBytesPerEntryMax
 
-	bufferBytes int64  // overrides store.BufferBytes, for tests
+	bufferBytes int64  // overrides store.Config.BufferBytes, for tests
 	packBytes   int64  // the maximum size of a pack; for tests
 	fatal       func() // for tests: called instead of exiting or panicking on a fatal Pebble error; must not return
 }
@@ -68,10 +69,13 @@ func (o Options) config() store.Config {
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
 	}
+	o.CacheBytes = cmp.Or(o.CacheBytes, 64<<20)
+	due, full := store.WriteBufferBytes(o.CacheBytes)
 	return store.Config{Dir: o.Dir, FS: o.FS, Shard: o.Shard, Logger: o.Logger, OnFatal: o.OnFatal, Spawn: o.Spawn, Log: o.Log, Peers: o.Peers,
-		CacheBytes: cmp.Or(o.CacheBytes, 64<<20), MemTableBytes: cmp.Or(o.MemTableBytes, 32<<20), RecentBytes: cmp.Or(o.RecentBytes, 64<<20),
+		CacheBytes: o.CacheBytes, MemTableBytes: cmp.Or(o.MemTableBytes, 32<<20), RecentBytes: cmp.Or(o.RecentBytes, 64<<20),
 		CheckpointLogBytes: cmp.Or(o.CheckpointLogBytes, 128<<20), CheckpointDirtyBytes: cmp.Or(o.CheckpointDirtyBytes, 32<<20),
-		InLogBytes: cmp.Or(o.InLogBytes, topic.InLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes), BufferBytes: cmp.Or(o.bufferBytes, store.BufferBytes),
+		InLogBytes: cmp.Or(o.InLogBytes, topic.InLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes),
+		CheckpointRowBytes: cmp.Or(o.CheckpointDirtyBytes, due), BufferBytes: cmp.Or(o.bufferBytes, full),
 		ResidentSlots: cmp.Or(o.residentSlots, store.ResidentSlots), PageShift: cmp.Or(o.pageShift, store.PageShift),
 		ScanLimit: cmp.Or(o.scanLimit, limits.ScannedPerCommandMax), LookAhead: cmp.Or(o.lookAhead, limits.KeyLookAheadMax),
 		EntryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), Fatal: o.fatal}

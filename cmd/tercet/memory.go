@@ -25,7 +25,7 @@ func prepareMemory(log hclog.Logger, budget int64) {
 }
 
 // budgetMax is the highest default of --memory. Below budgetMin, the garbage collector is given the room of that budget.
-const budgetMax, budgetMin = 1 << 30, 256 << 20
+const budgetMax, budgetMin = 1 << 30, 128 << 20
 
 // limitMemory makes the garbage collector work harder as the process nears 1.4 times its budget or the limit of its cgroup.
 // GOMEMLIMIT, when set, is left alone.

@@ -219,5 +219,10 @@ func (o *Overlay) Mark() { o.marks, o.sinceMark = o.marks+1, 0 }
 // SinceMark returns the approximate memory of the rows that were written since Mark. It does not depend on earlier changes.
 func (o *Overlay) SinceMark() int { return o.sinceMark }
 
+// EncodedBytes returns the size of the changed keys and values, plus overhead for each row.
+func (o *Overlay) EncodedBytes(overhead int) int {
+	return o.bytes + o.changes.len*(overhead-changeOverhead)
+}
+
 // Bytes returns the approximate memory that the changes take.
 func (o *Overlay) Bytes() int { return o.bytes }

@@ -39,6 +39,7 @@ type layer interface {
 	Changes(visit func(key string, value []byte) bool)
 	Dropped() []string
 	Bytes() int
+	EncodedBytes(overhead int) int
 	View(base kv.RowReader) kv.RowReader
 	SetBase(base kv.RowReader)
 }
@@ -222,6 +223,9 @@ type Frozen struct {
 // pointDeletesMax is the size up to which a dropped prefix is deleted row by row. Many range deletions slow all reads down.
 const pointDeletesMax = 64
 
+// batchRowOverhead covers what a Pebble batch adds to a row, and leaves room for the checkpoint's later rows.
+const batchRowOverhead = 16
+
 // WriteTo adds the changes to a batch, which is not indexed, and to the cache.
 func (f *Frozen) WriteTo(batch lsm.Batch) error {
 	if err := f.store.load(min(f.store.misses.Swap(0)*loadBytesPerMiss, loadBytesMax)); err != nil {
@@ -230,7 +234,7 @@ func (f *Frozen) WriteTo(batch lsm.Batch) error {
 	// Pebble would grow the batch by doubling it, with copies that cannot be preempted.
 	size := 0
 	for _, layer := range f.layers {
-		size += layer.Bytes()
+		size += layer.EncodedBytes(batchRowOverhead)
 	}
 	if err := batch.SetRepr(codec.Grow(batch.Repr(), size)); err != nil {
 		return err

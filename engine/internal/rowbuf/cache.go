@@ -25,9 +25,9 @@ type bucket struct {
 	data []byte
 	// index uses linear probing. A slot has a byte of the key's hash, never 0, above a record's offset.
 	index []uint32
-	// slots counts the slots in use, and dead is the size of the removed records.
-	slots, dead int
-	coverage    coverage
+	// slots counts the slots in use and rows the live records. dead is the size of the removed records.
+	slots, rows, dead int
+	coverage          coverage
 	// offered has fingerprints of rows that were read once while the cache was full.
 	offered *[256]uint16
 }
@@ -121,7 +121,7 @@ func (b *bucket) records(visit func(record) bool) {
 
 func (b *bucket) remove(r record) {
 	r[0] |= removed
-	b.dead += r.size()
+	b.rows, b.dead = b.rows-1, b.dead+r.size()
 }
 
 func (b *bucket) live() int   { return len(b.data) - b.dead }
@@ -205,6 +205,7 @@ func (c *cache) insert(b *bucket, key []byte, hash uint32, value []byte, flags b
 			return
 		}
 	}
+	b.rows++
 	b.link(key, hash)
 	b.data = binary.LittleEndian.AppendUint16(append(b.data, flags), uint16(len(key)))
 	b.data = binary.LittleEndian.AppendUint16(b.data, uint16(len(value)))
@@ -231,12 +232,8 @@ func (c *cache) rebuild(b *bucket, extra int) {
 	if needed+needed/8 > size {
 		b.evict(max(size/4*3-extra, size/4))
 	}
-	rows := 0
-	for range b.records {
-		rows++
-	}
 	old := bucket{data: b.data, index: b.index}
-	b.data, b.index, b.slots, b.dead = make([]byte, 0, size), make([]uint32, 2<<bits.Len(uint(rows+2))), 0, 0
+	b.data, b.index, b.slots, b.dead = make([]byte, 0, size), make([]uint32, 2<<bits.Len(uint(b.rows+2))), 0, 0
 	for r := range old.records {
 		b.link(r.key(), uint32(maphash.Bytes(c.seed, r.key())))
 		b.data = append(b.data, r[:r.size()]...)

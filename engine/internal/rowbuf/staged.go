@@ -193,5 +193,6 @@ func (s *spliced) Changes(visit func(key string, value []byte) bool) {
 
 func (s *spliced) Dropped() []string                   { return s.delta.dropped }
 func (s *spliced) Bytes() int                          { return s.delta.bytes }
+func (s *spliced) EncodedBytes(int) int                { return s.delta.bytes }
 func (s *spliced) View(base kv.RowReader) kv.RowReader { return &spliced{s.delta, base} }
 func (s *spliced) SetBase(base kv.RowReader)           { s.base = base }

@@ -57,7 +57,7 @@ func ReaderOptions(st *Store) sstable.ReaderOptions {
 // pebble.Options: see package lsm.
 func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          &blobFS{FS: FS{&reportingFS{FS: st.Config.FS, st: st}}},
+		FS:                          &blobFS{FS: FS{&reportingFS{FS: bufferedFS{st.Config.FS}, st: st}}},
 		ReadOnly:                    mode&ReadOnly != 0,
 		ErrorIfNotExists:            mode&MustExist != 0,
 		DisableAutomaticCompactions: mode&NoCompactions != 0,
@@ -67,9 +67,9 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 		MaxOpenFiles:                descriptors.OfProcess().Tables(),
 		MemTableSize:                uint64(st.Config.MemTableBytes),
 		MemTableStopWritesThreshold: memTablesMax,
-		L0CompactionThreshold:       4,
+		L0CompactionThreshold:       8,             // four sublevels: random keys make each compaction rewrite the whole base level
 		L0StopWritesThreshold:       math.MaxInt32, // see AwaitCompactions
-		LBaseMaxBytes:               64 << 20,
+		LBaseMaxBytes:               256 << 20,
 		BytesPerSync:                256 << 10,
 		FlushDelayDeleteRange:       10 * time.Second,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },

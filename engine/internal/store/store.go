@@ -27,6 +27,8 @@ type Config struct {
 
 	CacheBytes, MemTableBytes, RecentBytes, InLogBytes int64
 	CheckpointLogBytes, CheckpointDirtyBytes           int64
+	// CheckpointRowBytes is the size of the keyspace's write buffer at which a checkpoint is due.
+	CheckpointRowBytes int64
 
 	// The remaining fields are constants, except in tests.
 
@@ -145,8 +147,11 @@ func (f *ForkReads) DependOn(at int64) {
 	}
 }
 
-// BufferBytes is the size of the write buffer at which Apply waits for a checkpoint. NeedsCheckpoint asks for one much earlier.
-const BufferBytes = 96 << 20
+// WriteBufferBytes returns the sizes of the keyspace's write buffer at which a checkpoint is due, and at
+// which Apply waits for one. A larger buffer needs fewer compactions.
+func WriteBufferBytes(cacheBytes int64) (due, full int64) {
+	return min(16<<20+cacheBytes/4, 64<<20), min(16<<20+cacheBytes*5/4, 96<<20)
+}
 
 const (
 	// ResidentSlots is the default number of unacknowledged messages kept in memory, plus one for each live lease: about 65 MiB with their
