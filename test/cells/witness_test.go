@@ -7,36 +7,39 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/server/wire"
-	"tercet.dev/tercet/test/harness"
 )
 
 func TestCellThatAnotherReachesIsNotGivenUp(t *testing.T) {
 	in := start(t, 1, 1, 1)
-	root, dir := in.at(0), in.save()
+	root := in.at(0)
 	in.cut(0, 1)
 	root.awaitUp(2)
 	contains(t, root.do("POST /v1/cells/1/remove?force=true", "").body, "still running")
-
-	for cell := range 2 {
-		clone := node{in.newCluster(cell, 1).Nodes[0], in}
-		in.Partition(func(a, b *harness.Node) bool {
-			return a == clone.Node && b == in.at(cell).Node || a == root.Node && b == in.at(1).Node || b == root.Node && a == in.at(1).Node
-		})
-		clone.cli("", fmt.Sprintf("backup restore %s --cell %d --data %s --node-id %s", dir, cell, clone.Data, clone.ID))
-		in.Start(clone.Node)
-		in.until("a leader", func() error { return differs(parse[wire.Cluster](clone.do("GET /v1/cluster", "")).Leader, clone.ID) })
-		out, _ := []node{clone, root}[cell].run("", "cell add "+clone.URL())
-		contains(t, out, "still running")
-	}
 }
 
-func TestCellThatSendsHeartbeatsIsNotGivenUp(t *testing.T) {
+func TestCellThatRefusesConnectionsIsNotGivenUp(t *testing.T) {
 	in := start(t, 1, 1)
-	in.Kill(in.at(1).Node)
-	in.at(1).Start() // without its proxy, so that only its own connections work
-	in.at(1).awaitUp(2)
-	in.at(0).awaitUp(1)
-	contains(t, in.at(0).do("POST /v1/cells/1/remove?force=true", "").body, "still running")
+	root, other, dir := in.at(0), in.at(1), in.save()
+	clone := func(cell int) node {
+		n := node{in.newCluster(cell, 1).Nodes[0], in}
+		n.cli("", fmt.Sprintf("backup restore %s --cell %d --data %s --node-id %s", dir, cell, n.Data, n.ID))
+		in.Start(n.Node)
+		in.until("a leader", func() error { return differs(parse[wire.Cluster](n.do("GET /v1/cluster", "")).Leader, n.ID) })
+		return n
+	}
+	first, second := clone(0), clone(1)
+	in.Refuse(root.Node) // the other cell keeps its connection
+	out, _ := first.run("", "cell add "+first.URL())
+	contains(t, out, "still running")
+
+	in.Refuse(other.Node) // after the restart, only its own heartbeats show that it runs
+	in.Kill(root.Node)
+	in.Start(root.Node)
+	root.awaitUp(1)
+	other.awaitUp(2)
+	out, _ = root.run("", "cell add "+second.URL())
+	contains(t, out, "still running")
+	contains(t, root.do("POST /v1/cells/1/remove?force=true", "").body, "still running")
 }
 
 func TestReplyShowsItsChangeAcrossACut(t *testing.T) {

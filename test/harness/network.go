@@ -106,6 +106,9 @@ func (w *Network) Kill(n *Node) {
 	n.Kill()
 }
 
+// Refuse refuses new connections to a node, and keeps the open ones.
+func (w *Network) Refuse(n *Node) { w.listeners[n].Close() }
+
 // Partition separates the pairs of nodes for which cut is true in either order. nil heals the network.
 func (w *Network) Partition(cut func(a, b *Node) bool) {
 	if cut != nil {

@@ -187,7 +187,9 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 	var former []string
 	statuses, _ := network.Each(v.Cells[1:], func(m *network.Member) ([]*network.Status, error) { return c.net.Probe(ctx, m), nil })
 	for _, s := range slices.Concat(statuses...) {
-		former = append(former, s.Caller...)
+		if former = append(former, s.Caller...); v.Is(network.Detached) && len(s.Caller) > 0 && slices.Contains(s.Reaches, s.Caller[0]) {
+			return nil, errStillRunning(route.Root)
+		}
 		if err := checkLevel(request.Level, network.Installation{Versioned: s.Versioned, MinLevel: s.MinLevel}); err != nil {
 			return nil, err
 		}

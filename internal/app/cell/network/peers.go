@@ -393,10 +393,7 @@ func (n *Network) Runs(ctx context.Context, m *Member) bool {
 		}
 		return n.AllStatuses(ctx, cell), nil
 	})
-	return ctx.Err() != nil || slices.ContainsFunc(slices.Concat(witnesses...), func(s *Status) bool {
-		// A restored root's record of itself may be older than the witness's.
-		return slices.Contains(s.Reaches, m.ClusterID) || m.ID == v.Self && len(s.Caller) > 0 && slices.Contains(s.Reaches, s.Caller[0])
-	})
+	return ctx.Err() != nil || slices.ContainsFunc(slices.Concat(witnesses...), func(s *Status) bool { return slices.Contains(s.Reaches, m.ClusterID) })
 }
 
 // Probe returns the statuses of the nodes that answer at a cell's recorded addresses.
