@@ -3,12 +3,10 @@
 package cellhttp
 
 import (
-	"context"
 	"crypto/rand"
 	"net/http"
 	"strings"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access/need"
 )
 
@@ -45,6 +43,4 @@ type Backend interface {
 	Forwards() bool
 	// NoteUnavailable sets HeaderUnavailable if a cell of the topic is down.
 	NoteUnavailable(response http.Header, topic string)
-	// QueryOpen reads one of the cells that take the topic's new messages.
-	QueryOpen(ctx context.Context, q engine.Query) (engine.Answer, error)
 }

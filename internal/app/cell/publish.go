@@ -328,7 +328,7 @@ func (x *publish) anyOpen(rt *route.Route) route.Cell {
 	return rt.Open[first]
 }
 
-// QueryOpen implements cellhttp.Backend.
+// QueryOpen reads one of the cells that take the topic's new messages.
 func (r *Router) QueryOpen(ctx context.Context, q engine.Query) (engine.Answer, error) {
 	rt := r.net.View().Route(q.Topic)
 	if !rt.Managed {

@@ -98,13 +98,18 @@ func (x *Context) ResultError(r *engine.Result) *errs.Error {
 	return e
 }
 
+// openCellReader is a backend that can read a topic without its draining cells.
+type openCellReader interface {
+	QueryOpen(ctx context.Context, q engine.Query) (engine.Answer, error)
+}
+
 // Query reads the engine's state. A GET with ?stale=true reads this node's copy, which needs no quorum and may lack recent changes.
 func (x *Context) Query(ctx context.Context, q engine.Query) (answer engine.Answer, e *errs.Error) {
 	var err error
 	if b, ok := x.Backend.(StaleReader); ok && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true" {
 		answer, err = b.StaleQuery(q)
-	} else if x.cells != nil && x.Op.Publishes() && q.Kind == engine.QueryTopic { // it needs the settings, not the counts
-		answer, err = x.cells.QueryOpen(ctx, q)
+	} else if b, ok := x.cells.(openCellReader); ok && x.Op.Publishes() && q.Kind == engine.QueryTopic { // it needs the settings, not the counts
+		answer, err = b.QueryOpen(ctx, q)
 	} else {
 		answer, err = x.Backend.Query(ctx, q)
 	}
