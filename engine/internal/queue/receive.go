@@ -211,7 +211,7 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 
 // appendRetries appends redeliveries to ds, in the order that next returns them.
 func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget, next func() (uint64, *group.Lease)) ([]proto.Delivery, error) {
-	for oneLast, fits := false, true; fits && len(ds) < room && gs.HasRoomForRetry(g); {
+	for oneLast, fits, b := false, true, g.BlockHint(); fits && len(ds) < room && gs.HasRoomForRetry(g); {
 		off, l := next()
 		if l == nil {
 			break
@@ -220,8 +220,8 @@ func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []pro
 			g.RemoveAsLost(off, l, proto.LostRemoved)
 			continue
 		}
-		b, _, err := gs.Topics.BlockAt(g.Topic, g.BlockHint(), off)
-		if err != nil {
+		var err error
+		if b, _, err = gs.Topics.BlockAt(g.Topic, b, off); err != nil {
 			return ds, err
 		}
 		ds, fits = gs.DeliverAgain(ds, g, v, b, off, l, bytes, &oneLast)
