@@ -259,6 +259,23 @@ func TestMarksTakeNoMemory(t *testing.T) {
 	}
 }
 
+func TestLookupInsideABlockDoesNotReadAhead(t *testing.T) {
+	l := openTest(t, Options{RecentBytes: -1})
+	defer func() { l.close() }()
+	for range topic.ReadAhead {
+		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "a", "b")})
+	}
+	l.checkpoint()
+	ts := l.e.shard.Topics
+	for off, headers := range []int{topic.ReadAhead, 1} {
+		ts.Headers.Reset(1 << 20)
+		if _, _, err := ts.BlockAt(ts.ByName["s"], nil, uint64(off)); err != nil {
+			t.Fatal(err)
+		}
+		want(t, "headers read", len(ts.Headers.M), headers)
+	}
+}
+
 // TestReadLooksAtWhatItGives: a read of a group does not look at the whole stream, also where entries do not expire in order.
 func TestReadLooksAtWhatItGives(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})

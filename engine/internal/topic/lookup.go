@@ -66,6 +66,9 @@ func (ts *Set) storedBlock(t *Topic, off, bound uint64) (found *block.Block, err
 			found, n = cmp.Or(found, b), n+1
 			ts.Headers.put(b.Topic, b.Base, b, block.HeaderBytes(b))
 		}
+		if found != nil && found.Base < off {
+			break // a retry or a claim: a scan asks for the start of a block
+		}
 	}
 	return found, c.Err()
 }
