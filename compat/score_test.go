@@ -14,7 +14,7 @@ func TestScoresHaveValkeysDigits(t *testing.T) {
 	testenv.Integration(t)
 	path, err := exec.LookPath("valkey-server")
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	random := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	add := step{"ZADD", "z"}
