@@ -110,6 +110,21 @@ func TestLaterMessagesOfAnOlderDeploymentAreSetAside(t *testing.T) {
 	}
 }
 
+func TestRetiringSubscriptionsPassTheMessagesThatNobodyTakes(t *testing.T) {
+	l := openBacklog(t, feature.Level6, Options{}, GroupSettings{Ordered: true})
+	l.subscribe(GroupSettings{}, "a", "b")
+	for _, deployment := range []string{"new", "a", "", "b", "a", "new", "a"} {
+		l.sendFor(deployment, 0)
+	}
+	want(t, "before retiring", fmt.Sprint(l.finish("a", 9)), "[]")
+	l.do(&GroupOverride{Topic: "t", Group: "g", Revision: l.next(), Settings: new(settings.WithRetiring(l.info().Layers.Override, true))})
+	want(t, "retiring", fmt.Sprint(l.finish("a", 9)), "[1]")
+	l.restart()
+	want(t, "after a restart", fmt.Sprint(l.finish("b", 9), l.finish("a", 1)), "[3] [4]")
+	l.subscribe(GroupSettings{}, "a", "b")
+	want(t, "after a rollback", fmt.Sprint(l.finish("a", 9), l.finish("", 9)), "[] [0 2 5 6]")
+}
+
 // Whoever joins a pinned group later, and however, each message is delivered exactly once.
 func TestMessagesSetAsideAreRestoredForLaterConsumers(t *testing.T) {
 	for seed := range uint64(60) {

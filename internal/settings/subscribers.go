@@ -42,6 +42,22 @@ func Subscribers(override *Group) (subscribers []Subscriber, ok bool) {
 	return subscribers, true
 }
 
+// retiringEntry marks an override whose subscribers are all pinned and retiring, from feature level 6.
+const retiringEntry = "retiring"
+
+// WithRetiring returns an override with or without the mark that Retiring reads.
+func WithRetiring(override Group, retiring bool) Group {
+	var v Value
+	if retiring {
+		v.N = 1
+	}
+	override.Extra = override.Extra.with(retiringEntry, v)
+	return override
+}
+
+// Retiring reports whether an override's subscribers are all pinned and retiring.
+func Retiring(override *Group) bool { return override.Extra.Get(retiringEntry).N > 0 }
+
 // tokenBuckets names the pairs of settings that make up one limit.
 var tokenBuckets = [...]struct{ rate, burst string }{{"rate", "burst"}, {"keyRate", "keyBurst"}}
 

@@ -48,8 +48,9 @@ func (c groupChange) apply(ctx context.Context, b Backend) error {
 // wanted returns the group's new override, in the form of the cluster's feature level.
 func (c groupChange) wanted(b Backend) *engine.GroupSettings {
 	s := c.after.override()
-	if s != nil && b.Status().Level >= feature.Level5 {
+	if level := b.Status().Level; s != nil && level >= feature.Level5 {
 		s.Extra = c.after.listed
+		*s = settings.WithRetiring(*s, c.after.retiring && level >= feature.Level6)
 	}
 	return s
 }

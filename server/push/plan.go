@@ -28,6 +28,8 @@ type groupSettings struct {
 	// deployment, which receives the messages of all other deployments.
 	claimed []string
 	rest    bool
+	// retiring is set if every subscription has a deployment and is retiring.
+	retiring bool
 	// revision is a log index that was already applied when the subscriptions were read, so that the engine can ignore outdated settings.
 	revision uint64
 }
@@ -44,7 +46,7 @@ func (g *groupSettings) excluded() []string {
 func (g *groupSettings) shared() bool { return len(g.claimed) > 1 || g.rest && len(g.claimed) > 0 }
 
 func (g *groupSettings) equal(h *groupSettings) bool {
-	return g.listed == h.listed && len(settings.Groups.Changed(g.override(), h.override())) == 0
+	return g.listed == h.listed && g.retiring == h.retiring && len(settings.Groups.Changed(g.override(), h.override())) == 0
 }
 
 // makePlan assigns topics to subscriptions. If several match one topic, group and deployment, an exact name wins, then the longest prefix.
@@ -72,12 +74,13 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 		p.topics[s.ID] = append(p.topics[s.ID], at.topic)
 		g := p.settings[at.groupKey]
 		if g == nil {
-			g = new(groupSettings)
+			g = &groupSettings{retiring: true}
 			p.settings[at.groupKey] = g
 		}
 		one := settings.Subscriber{Group: settings.Group{Deployment: s.Deployment}, BatchSize: uint64(s.BatchSize)}
 		table.Copy(&one.Group, s)
 		subscribers[at.groupKey] = append(subscribers[at.groupKey], one)
+		g.retiring = g.retiring && s.Retiring && at.deployment != ""
 		if at.deployment == "" {
 			g.rest = true
 		} else {

@@ -146,7 +146,7 @@ func (l *topicWorker) step() error {
 			l.ensured = nil
 		}
 		// The feature level may also have risen during the long poll. On failure, the next iteration retries.
-		if l.ensured == nil || l.level < feature.Level5 && l.level != l.d.backend.Status().Level {
+		if l.ensured == nil || l.level < feature.Level6 && l.level != l.d.backend.Status().Level {
 			_ = l.ensure()
 		}
 		l.group = ds[0].Receipt.Group
@@ -241,7 +241,7 @@ func (l *topicWorker) exists() bool {
 
 // ensure gives the group the settings that its subscriptions request.
 func (l *topicWorker) ensure() error {
-	if l.level < feature.Level5 {
+	if l.level < feature.Level6 {
 		if level := l.d.backend.Status().Level; level != l.level {
 			l.level, l.ensured = level, nil
 		}

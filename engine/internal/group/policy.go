@@ -28,6 +28,8 @@ type retryPolicies struct {
 	others       retryPolicy
 	// unpinned is set if a subscription without a deployment takes the other messages.
 	unpinned bool
+	// retiring is set if the group's route was removed, so that no other deployment will subscribe.
+	retiring bool
 	// fewest is the lowest limit on deliveries among them, or 0 if none has one.
 	fewest uint32
 }
@@ -38,7 +40,7 @@ func (g *Group) derive() {
 	var subscribers []settings.Subscriber
 	if l := g.Override.Layers; l != nil {
 		if subscribers = settings.Resolve(&l.Own, &l.Override); len(subscribers) > 0 {
-			p = retryPolicies{byDeployment: make(map[uint64]retryPolicy), others: policyOf(&l.Own)}
+			p = retryPolicies{byDeployment: make(map[uint64]retryPolicy), others: policyOf(&l.Own), retiring: settings.Retiring(&l.Override)}
 		}
 	}
 	var fewest uint64
@@ -51,6 +53,9 @@ func (g *Group) derive() {
 		}
 	}
 	p.fewest = uint32(settings.Strictest(fewest, uint64(p.others.maxDeliveries)))
+	if p.retiring || g.policies.retiring {
+		g.keyIndex = nil // see Yields
+	}
 	g.policies = p
 	g.setRates()
 	g.limit = g.limit.InBatches(settings.RateBatch(subscribers))
@@ -104,6 +109,10 @@ func (g *Group) pinned(dep uint64) bool {
 	_, ok := g.policies.byDeployment[dep]
 	return ok
 }
+
+// Yields reports whether a deployment's undelivered messages go last among those of an ordered key.
+// They would otherwise block a retiring subscription until its own messages expire.
+func (g *Group) Yields(dep uint64) bool { return g.policies.retiring && !g.pinned(dep) }
 
 // HasPinned reports whether some deployment has a subscription of its own.
 func (g *Group) HasPinned() bool { return len(g.policies.byDeployment) > 0 }

@@ -43,6 +43,9 @@ func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 	if level < feature.Level5 {
 		return settings.ValidGroup(level, s, "")
 	}
+	if level >= feature.Level6 {
+		s = new(settings.WithRetiring(*s, false))
+	}
 	subscribers, ok := settings.Subscribers(s)
 	invalid := func(s settings.Subscriber) bool { return !settings.ValidGroup(level, &s.Group, "") }
 	return ok && !slices.ContainsFunc(subscribers, invalid) && settings.ValidGroup(level, new(settings.WithSubscribers(*s, nil)), "")

@@ -465,8 +465,16 @@ func (x *Index) oldest(first *keyQueue) (only *keyQueue) {
 		return only
 	}
 	for q := first; q != nil; q = q.Sibling {
-		if b, i := x.firstQueued(q); b != nil && b.Base+uint64(i) < lowest {
-			only, lowest, expiry = q, b.Base+uint64(i), b.Expiry(i)
+		b, i := x.firstQueued(q)
+		if b == nil {
+			continue
+		}
+		place := b.Base + uint64(i)
+		if x.g.Yields(q.Dep) {
+			place += x.g.Topic.Next()
+		}
+		if place < lowest {
+			only, lowest, expiry = q, place, b.Expiry(i)
 		}
 	}
 	if only == nil {

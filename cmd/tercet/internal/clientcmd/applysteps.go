@@ -10,7 +10,6 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -145,7 +144,6 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 	change, remove := "deleted", p.cl.DeleteSubscription
 	if retire {
 		change, remove = "retiring", p.cl.RetireSubscription
-		p.warnOfBlockedKeys(ctx, s)
 	}
 	if dryRun || retire && s.Retiring {
 		return change, nil
@@ -161,16 +159,6 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 		return change, nil
 	default:
 		return change, err
-	}
-}
-
-// warnOfBlockedKeys warns if nobody will take later deployments' messages in the ordered group of a
-// retiring subscription. Order spans deployments, so they block its own.
-func (p *planner) warnOfBlockedKeys(ctx context.Context, s *wire.Subscription) {
-	ordered := func(own settings.Group) bool { return effective(s, &own).Ordered }
-	if s.DeploymentID != "" && p.dropsGroup(s) && slices.ContainsFunc(p.groupsOf(ctx, s), ordered) {
-		p.warn("WARNING: %s is ordered, so messages of newer deployments may block those of %s until they expire; keep its route until %[2]s has retired",
-			groupLabel(s.Topic, s.ConsumerGroup), s.DeploymentID)
 	}
 }
 
