@@ -89,7 +89,7 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 	case q.lost():
 		return NoQuorum, q.String() + "; " + noQuorumRemedy
 	case q.leader == "":
-		return Electing, "a leader election is in progress; it usually takes one to two seconds"
+		return Electing, "a leader election is in progress; it usually takes up to two seconds"
 	case len(q.lostVoters) > 0:
 		return Degraded, "unreachable: " + strings.Join(q.lostVoters, ", ") +
 			"; start the node, or if its data is lost run: tercet cluster replace NODE"

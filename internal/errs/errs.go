@@ -139,7 +139,7 @@ var catalogue = [codeCount]Info{
 	UnsettledLimit:      {"unsettled_limit", 429, None, "the consumer group has reached its limit of unacknowledged messages", "acknowledge messages"},
 	ExtendPastExpiry:    {"extend_past_expiry", 400, None, "the lease would outlive the message", "extend no further than messageExpiresAt"},
 	NotLeader:           {"not_leader", 503, None, "this node is not the leader and could not forward the request", "try again"},
-	NoLeader:            {"no_leader", 503, None, "the cluster has no leader at the moment", "try again; an election takes one to two seconds"},
+	NoLeader:            {"no_leader", 503, None, "the cluster has no leader at the moment", "try again; an election takes up to two seconds"},
 	Overloaded:          {"overloaded", 429, None, "the node is overloaded", "slow down and try again after Retry-After seconds"},
 	DiskFull:            {"disk_full", 429, None, "a node's free disk space has fallen to its reserve", "free space on the node named in the message, or shorten retention"},
 	ZonesUnavailable:    {"zones_unavailable", 429, None, "durability all was requested and a zone is unavailable", "wait for the zone, or publish with durability in-sync"},

@@ -186,7 +186,7 @@ func clusterHealth(members []member, needsAllZones bool) health {
 		return health{levelCritical, fmt.Sprintf("No quorum: %s unreachable.", are(down)),
 			fmt.Sprintf("Publishes and deliveries are refused until %d of the %d nodes can reach each other. Start the nodes or repair the network. Any data shown is this node's copy.", voters/2+1, voters)}
 	case len(leader) == 0:
-		return health{levelCritical, "The cluster is electing a leader.", "Requests wait for the election, which normally takes one to two seconds."}
+		return health{levelCritical, "The cluster is electing a leader.", "Requests wait for the election, which normally takes up to two seconds."}
 	case len(full) > 0:
 		return health{levelCritical, fmt.Sprintf("%s out of disk space.", are(full)), "Publishes are refused while a node that is in sync is below its disk reserve. Free space or purge a topic."}
 	case len(down) > 0:
