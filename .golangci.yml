@@ -168,7 +168,7 @@ linters:
         # A program that only publishes and consumes links nothing of the server.
         go-client:
           files: ["**/server/client/**", "**/internal/app/client/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/cellhttp, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/server/wire]
+          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/cellhttp, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/internal/syncutil, tercet.dev/tercet/server/wire]
         cli:
           files: ["**/cmd/tercet/internal/cli/**"]
           deny:

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // This file has the long-running benchmarks: memory and restart time with a backlog, receive latency after many messages were
@@ -106,7 +107,7 @@ func restart(ctx context.Context, s *Subject, n SubjectNode) (time.Duration, err
 		return 0, err
 	}
 	var started time.Time
-	for ; ctx.Err() == nil; pause(ctx, 2*time.Millisecond) {
+	for ; ctx.Err() == nil; syncutil.Sleep(ctx, 2*time.Millisecond) {
 		if pid := s.Pids()[n.ID]; started.IsZero() && pid != 0 && pid != old {
 			started = time.Now()
 		}
@@ -333,7 +334,7 @@ func Expiry(ctx context.Context, s *Subject, w Workload, wait time.Duration, pro
 	if err := sizes(r.Filled); err != nil {
 		return nil, err
 	}
-	for end := time.Now().Add(w.Retention + wait); time.Now().Before(end) && ctx.Err() == nil; pause(ctx, time.Second) {
+	for end := time.Now().Add(w.Retention + wait); time.Now().Before(end) && ctx.Err() == nil; syncutil.Sleep(ctx, time.Second) {
 		if err := sizes(r.End); err != nil {
 			return nil, err
 		}

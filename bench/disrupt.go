@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -151,7 +152,7 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 }
 
 func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption, victim string, watch *gapWatch) error {
-	if pause(ctx, delay); ctx.Err() != nil {
+	if syncutil.Sleep(ctx, delay); ctx.Err() != nil {
 		return ctx.Err()
 	}
 	pids := s.Pids()
@@ -327,7 +328,7 @@ func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, eq
 		if len(hashes) == len(s.Nodes) && len(indexes) == 1 {
 			return hashes, len(values) == 1
 		}
-		pause(ctx, 100*time.Millisecond)
+		syncutil.Sleep(ctx, 100*time.Millisecond)
 	}
 	return hashes, false
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // FaultKind is a kind of fault that Durability injects repeatedly.
@@ -189,7 +191,7 @@ func (p *DurabilityPlan) alone(ctx context.Context, node string, w Workload, led
 func (p *DurabilityPlan) injectAll(ctx context.Context, s *Subject, began time.Time, r *DurabilityReport) error {
 	choose := rand.New(rand.NewPCG(p.Seed, 0))
 	for {
-		pause(ctx, p.Every)
+		syncutil.Sleep(ctx, p.Every)
 		if ctx.Err() != nil {
 			return nil
 		}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"syscall"
+
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // faultTerminate is the fault that sends SIGTERM. Only the TermLeader disruption uses it.
@@ -36,7 +38,7 @@ func inject(ctx context.Context, f FaultDone, pids map[string]int, volumes map[s
 		send(syscall.SIGTERM)
 	case FaultPause:
 		send(syscall.SIGSTOP)
-		pause(ctx, f.For)
+		syncutil.Sleep(ctx, f.For)
 		send(syscall.SIGCONT)
 	case FaultPower:
 		// Stop the nodes first, so that none acknowledges a write that its disk has just lost.

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -108,7 +109,7 @@ func (r *QueueReport) watchMemory(ctx context.Context, s *Subject) (stop func())
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
+		for ; ctx.Err() == nil; syncutil.Sleep(ctx, 100*time.Millisecond) {
 			for id, pid := range s.Pids() {
 				if u, err := ReadProcess(pid); err == nil {
 					r.Peak, r.Added = max(r.Peak, u.RSS), max(r.Added, u.RSS-idle[id])
@@ -475,7 +476,7 @@ func Beside(ctx context.Context, s *Subject, w Workload, size int64, atOnce int,
 				}
 				if err != nil && background.Err() == nil {
 					refused[i] = err
-					pause(background, time.Second) // back off: the disk may be overloaded
+					syncutil.Sleep(background, time.Second) // back off: the disk may be overloaded
 				}
 			}
 		})

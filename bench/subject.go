@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -114,7 +115,7 @@ func (s *Subject) waitLeader(ctx context.Context) (wire.Cluster, error) {
 		if err == nil {
 			return c, nil
 		}
-		pause(ctx, 50*time.Millisecond)
+		syncutil.Sleep(ctx, 50*time.Millisecond)
 		if ctx.Err() != nil {
 			return c, err
 		}
@@ -136,7 +137,7 @@ func (s *Subject) waitInSync(ctx context.Context) (wire.Cluster, error) {
 		if ctx.Err() != nil {
 			return c, fmt.Errorf("the zones are not in sync (%v): %w", c.InSync, errors.Join(err, ctx.Err()))
 		}
-		pause(ctx, 50*time.Millisecond)
+		syncutil.Sleep(ctx, 50*time.Millisecond)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/problems"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // Workload describes the load to put on a cluster. It is sent as JSON to the process that runs it.
@@ -454,7 +455,7 @@ func (r *run) publish(ctx context.Context, i int, p Publisher) {
 		}
 		if err != nil {
 			local.Failed[codeName(err)]++
-			pause(ctx, failurePause)
+			syncutil.Sleep(ctx, failurePause)
 			continue
 		}
 		r.published.Add(int64(ack.Messages))
@@ -522,7 +523,7 @@ func (r *run) pipeline(ctx context.Context, p Pipeline) {
 			done(Ack{}, err)
 		}
 		if bad.Swap(false) {
-			pause(ctx, failurePause)
+			syncutil.Sleep(ctx, failurePause)
 		}
 	}
 	for range r.w.window() { // wait for the requests in flight, unless the run is over
@@ -554,7 +555,7 @@ func (r *run) consume(ctx context.Context, c Consumer) {
 		s := <-under
 		if s.err != nil && ctx.Err() == nil {
 			local.Failed[codeName(s.err)]++
-			pause(ctx, failurePause)
+			syncutil.Sleep(ctx, failurePause)
 		}
 		if s.n > 0 && r.phase.Load() == counting {
 			acknowledge.record(s.took)
@@ -582,7 +583,7 @@ func (r *run) consume(ctx context.Context, c Consumer) {
 		if err != nil || n == 0 {
 			if err != nil && ctx.Err() == nil {
 				local.Failed[codeName(err)]++
-				pause(ctx, failurePause)
+				syncutil.Sleep(ctx, failurePause)
 			}
 			continue
 		}
@@ -620,14 +621,6 @@ func (r *run) add(local *Result) {
 }
 
 func codeName(err error) string { return errs.CodeOf(err).String() }
-
-// pause sleeps for d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
 
 // schedule holds the due times of one publisher's requests. At a fixed rate they do not depend on the responses.
 type schedule struct {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // fakeDriver makes publishers and consumers out of functions.
@@ -49,7 +50,7 @@ func (w *fakeWorker) Close() error { w.d.closed.Add(1); return nil }
 
 // sleep is a request that takes a time; the run's end interrupts it.
 func sleep(ctx context.Context, d time.Duration) error {
-	pause(ctx, d)
+	syncutil.Sleep(ctx, d)
 	return ctx.Err()
 }
 

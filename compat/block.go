@@ -11,19 +11,13 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
 // Blocking reads wait on the leader, whichever node the client is connected to. XREADGROUP joins its groups' long-poll waiters and is
 // proposed in the same log entry as the messages it waits for. XREAD is a query that runs again when the leader applies new entries. After
 // a change of leader the wait moves to the new one, unnoticed by the client.
-
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
 
 type ending uint8
 
@@ -202,7 +196,7 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 			go func() {
 				out = <-done
 				close(received)
-				signal(b.wake)
+				syncutil.Signal(b.wake)
 			}()
 			if ended = b.next(); ended != woken {
 				stop()

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 )
@@ -82,7 +83,7 @@ func (f *fakeBackend) document(d *engine.Document) (r raft.Reply) {
 		f.docs[d.Key] = engine.StoredDocument{Table: d.Table, Key: d.Key, Value: bytes.Clone(d.Value), Revision: f.revision}
 	}
 	for _, ch := range f.watches[usersTable] {
-		signal(ch)
+		syncutil.Signal(ch)
 	}
 	return r
 }

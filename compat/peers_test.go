@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 func TestClientsOfAllNodes(t *testing.T) {
@@ -120,7 +121,7 @@ func TestSentinel(t *testing.T) {
 	psub.do("PING")
 	f.mu.Lock()
 	f.status.Leader = "n3"
-	signal(f.watches[""][0])
+	syncutil.Signal(f.watches[""][0])
 	f.mu.Unlock()
 	for _, name := range []string{"any", "one", "two"} {
 		message := "|$14|+switch-master|$33|" + name + " 127.0.0.1 6379 127.0.0.1 6381"

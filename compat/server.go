@@ -30,6 +30,7 @@ import (
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -285,9 +286,7 @@ func (s *Server) serve(l net.Listener, sentinelOnly bool) error {
 		// For example, out of file descriptors: wait for some to be closed.
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		s.log.Warn("cannot accept connections", "error", err)
-		select {
-		case <-time.After(pause):
-		case <-s.ctx.Done():
+		if !syncutil.Sleep(s.ctx, pause) {
 			return nil
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -73,7 +74,7 @@ func (c *conn) replicas(n int64, timeout []byte) (held int64, ok bool) {
 	b := c.block(most)
 	defer b.end()
 	for held < n {
-		look := time.AfterFunc(zonesEvery, func() { signal(b.wake) })
+		look := time.AfterFunc(zonesEvery, func() { syncutil.Signal(b.wake) })
 		ended := b.next()
 		look.Stop()
 		switch ended {

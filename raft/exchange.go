@@ -8,10 +8,10 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/raft/peer"
 )
 
@@ -68,7 +68,7 @@ func (n *Node) recordStatus(c directory.Status) {
 	}
 }
 
-func (n *Node) exchangeNow() { tasks.Signal(n.exchangeKick) }
+func (n *Node) exchangeNow() { syncutil.Signal(n.exchangeKick) }
 
 func (n *Node) serveStatus(from engine.NodeID, body []byte) ([]byte, error) {
 	var c directory.Status

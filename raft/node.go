@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -416,10 +417,7 @@ func (n *Node) observe(e peer.Event) {
 	default:
 		return
 	}
-	select {
-	case n.peerEvents <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(n.peerEvents)
 }
 
 func (n *Node) now() time.Time { return time.Now() }

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 const (
@@ -71,7 +72,7 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 				a.Note("%v; the subscriptions stay as they are until the file changes", err)
 			}
 		}
-		if !cli.Pause(ctx, vercelEvery) {
+		if !syncutil.Sleep(ctx, vercelEvery) {
 			return
 		}
 	}

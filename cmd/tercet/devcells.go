@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"time"
 
-	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -116,7 +116,7 @@ func awaitMembers(ctx context.Context, cl *client.Client) (wire.Cluster, error) 
 		if err != nil || s.Leader != "" && len(s.InSync) >= 3 {
 			return s, err
 		}
-		if !cli.Pause(ctx, 50*time.Millisecond) {
+		if !syncutil.Sleep(ctx, 50*time.Millisecond) {
 			return s, context.Cause(ctx)
 		}
 	}
@@ -133,7 +133,7 @@ func awaitCells(ctx context.Context, cl *client.Client, cluster *local.Cluster, 
 			if err == nil && (view.Detached || slices.Max(numbers) == 0 || !slices.ContainsFunc(numbers, pending)) {
 				break
 			}
-			if !cli.Pause(ctx, 50*time.Millisecond) {
+			if !syncutil.Sleep(ctx, 50*time.Millisecond) {
 				return context.Cause(ctx)
 			}
 		}

@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -176,7 +176,7 @@ func awaitNeighbours(ctx context.Context, url, token string) error {
 		if regions, err := cl.Regions(ctx); err == nil && !slices.ContainsFunc(regions.Neighbours, pending) {
 			return nil
 		}
-		if !cli.Pause(ctx, 50*time.Millisecond) {
+		if !syncutil.Sleep(ctx, 50*time.Millisecond) {
 			return context.Cause(ctx)
 		}
 	}

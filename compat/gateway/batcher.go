@@ -12,6 +12,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // batcherIdle is the idle time after which a topic's publish batcher stops.
@@ -101,7 +102,7 @@ func (l *publishBatchers) enqueue(j *batchJob) error {
 		default:
 		}
 		l.mu.Unlock()
-		if !sleep(j.ctx, time.Millisecond) {
+		if !syncutil.Sleep(j.ctx, time.Millisecond) {
 			return errs.New(errs.Overloaded, "too many publishes to topic %s wait for replicas", j.topic)
 		}
 	}

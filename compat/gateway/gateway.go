@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -156,7 +157,7 @@ func connect(ctx context.Context, o Options) (*Upstream, error) {
 			o.Logger.Warn("waiting for the upstream", "upstream", o.Target.String(), "patience", o.Patience, "error", err)
 		}
 		// When only the time for retries is over, one last attempt to connect follows.
-		if !sleep(limited, redialEvery) && ctx.Err() != nil {
+		if !syncutil.Sleep(limited, redialEvery) && ctx.Err() != nil {
 			return nil, err
 		}
 	}
@@ -179,16 +180,6 @@ func (g *Gateway) every(interval time.Duration, work func(context.Context) error
 			logged = err.Error()
 			g.log.Warn(message, "key", key, "error", err)
 		}
-	}
-}
-
-// sleep waits for d, and returns false at once if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -100,7 +101,7 @@ var rehearsalSteps = []struct {
 	{"expire", func(r *rehearsal) {
 		r.propose(&engine.Receive{Topic: r.topic, Group: scratchName, Max: 1, Visibility: time.Minute}, errs.OK, 0)
 		id := r.publish(engine.NewMessage{Key: scratchName, Retention: briefly})
-		sleep(r.ctx, 2*briefly)
+		syncutil.Sleep(r.ctx, 2*briefly)
 		r.byID(id, errs.MessageNotFound)
 		r.do(func() error { _, err := r.g.expire(r.ctx, task{-sweepSlack, r.topic}); return err })
 		r.check(r.length() == 0, "the expired message was not deleted")

@@ -21,6 +21,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/userfile"
 )
 
@@ -483,7 +484,7 @@ func (u *Upstream) call(ctx context.Context, repeatable bool, f func(valkey.Clie
 				return errs.Of(errs.Draining)
 			}
 		}
-		if !sleep(ctx, delay) {
+		if !syncutil.Sleep(ctx, delay) {
 			return errs.New(errs.NoLeader, "the upstream is not accepting requests: %v", err)
 		}
 		delay = min(2*delay, time.Second)

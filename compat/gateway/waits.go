@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/valkey-io/valkey-go"
+
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 const (
@@ -131,14 +133,7 @@ func (w *waits) wake(topic string) {
 
 func (w *waits) wakeAll(a *watcher) {
 	for m := range a.waiting {
-		m.wake()
-	}
-}
-
-func (m *waiter) wake() {
-	select {
-	case m.woken <- struct{}{}:
-	default:
+		syncutil.Signal(m.woken)
 	}
 }
 
@@ -150,7 +145,7 @@ func (w *waits) freed(topic string) {
 	if a := w.byTopic[topic]; a != nil {
 		for m := range a.waiting {
 			if m.full.Load() {
-				m.wake()
+				syncutil.Signal(m.woken)
 			}
 		}
 	}
@@ -195,7 +190,7 @@ func (w *waits) watch(ctx context.Context, topic string, a *watcher) {
 		}
 		w.mu.Unlock()
 		if err != nil && !idle {
-			sleep(ctx, pollEvery)
+			syncutil.Sleep(ctx, pollEvery)
 		}
 	}
 	if !armed {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 const (
@@ -116,7 +117,7 @@ func (t *Table) set(next Rules, force bool) {
 	old := t.rules.Credentials
 	if t.rules = next; force || old == nil || !next.Credentials.Equal(old) {
 		t.Install(next.Credentials, !t.loadedAt.IsZero())
-		signal(t.changed)
+		syncutil.Signal(t.changed)
 	}
 }
 
@@ -131,7 +132,7 @@ func (t *Table) Follow(ctx context.Context, applied <-chan struct{}) {
 	for {
 		select {
 		case <-applied:
-			signal(reload)
+			syncutil.Signal(reload)
 		case <-again:
 		case <-ctx.Done():
 			return
@@ -173,11 +174,4 @@ func (t *Table) readReplica() <-chan time.Time {
 	}
 	t.set(all, false)
 	return nil
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

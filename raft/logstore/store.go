@@ -9,7 +9,7 @@ import (
 	hclog "github.com/hashicorp/go-hclog"
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/wal"
 )
 
@@ -238,7 +238,7 @@ func (s *Store) latest() configuration {
 // pushLocked records an append that is not yet durable. s.mu is held.
 func (s *Store) pushLocked(index uint64, lsn wal.LSN) {
 	s.mu.pending = append(s.mu.pending, mark{index, lsn})
-	tasks.Signal(s.mu.grown)
+	syncutil.Signal(s.mu.grown)
 }
 
 // DeleteRange implements hraft.LogStore. Raft deletes a suffix that conflicts with the leader, a prefix that a snapshot covers, or

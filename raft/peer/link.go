@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // EventKind is the type of a connection event on a Link.
@@ -157,7 +157,7 @@ func (l *Link) set(change func()) {
 }
 
 // wake cuts the link's backoff short, because the other node is known to be up.
-func (l *Link) wake() { tasks.Signal(l.kick) }
+func (l *Link) wake() { syncutil.Signal(l.kick) }
 
 // run dials and redials until the link ends.
 func (l *Link) run(ctx context.Context) {

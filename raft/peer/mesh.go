@@ -17,6 +17,8 @@ import (
 	"time"
 
 	hclog "github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // Options configure a Mesh. A zero duration or limit selects the default given in its comment.
@@ -629,9 +631,7 @@ func (m *Mesh) accept() {
 				return
 			}
 			m.log.Error("cannot accept connections", "error", err)
-			select {
-			case <-time.After(pause):
-			case <-m.ctx.Done():
+			if !syncutil.Sleep(m.ctx, pause) {
 				return
 			}
 			pause = min(pause*2, m.o.RedialMax)

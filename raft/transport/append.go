@@ -9,6 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/wal"
 )
@@ -81,9 +82,7 @@ func (t *Transport) appendPart(n *tenure, link *peer.Link, id hraft.ServerID, te
 			return hraft.AppendEntriesResponse{}, err
 		case errors.As(err, &remote):
 			// The follower is starting or busy, so back off before resending.
-			select {
-			case <-time.After(pause):
-			case <-n.ctx.Done():
+			if !syncutil.Sleep(n.ctx, pause) {
 				return hraft.AppendEntriesResponse{}, context.Cause(n.ctx)
 			}
 			pause = min(pause*2, retryMax)

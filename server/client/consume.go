@@ -16,6 +16,7 @@ import (
 	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -144,7 +145,7 @@ func (k *consumer) receive(ctx, handlers context.Context) error {
 		default:
 			return err
 		}
-		sleep(ctx, time.Until(next))
+		syncutil.Sleep(ctx, time.Until(next))
 	}
 }
 
@@ -218,7 +219,7 @@ func (k *consumer) call(ctx context.Context, d *Delivery) (err error) {
 // renew extends a lease after each third of it until ctx ends. It returns an error when the lease is lost.
 func (k *consumer) renew(ctx context.Context, m *api.Delivery) error {
 	expires := time.Now().Add(k.opts.Lease)
-	for sleep(ctx, min(k.opts.Lease/3, time.Until(expires))) {
+	for syncutil.Sleep(ctx, min(k.opts.Lease/3, time.Until(expires))) {
 		began := time.Now()
 		attempt, cancel := context.WithDeadline(ctx, expires)
 		err := convert(attempt, withinExpiry(m, k.opts.Lease, func(lease time.Duration) error {
@@ -253,14 +254,4 @@ func withinExpiry(m *api.Delivery, d time.Duration, change func(time.Duration) e
 func hasCode(err error, codes ...errs.Code) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && slices.ContainsFunc(codes, func(c errs.Code) bool { return c.String() == e.Code })
-}
-
-// sleep waits for d, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -25,6 +25,7 @@ import (
 
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/internal/tuple"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // Options configure a Bridge. From, To and Stream are required.
@@ -793,10 +794,8 @@ func (b *Bridge) retry(ctx context.Context, what string, f func() error) error {
 			return fmt.Errorf("%s: %w%s", what, err, b.hint(what, err))
 		}
 		b.log.Warn("waiting", "side", what, "error", err, "retry", delay)
-		select {
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, delay) {
 			return ctx.Err()
-		case <-time.After(delay):
 		}
 		delay = min(2*delay, retryMax)
 	}

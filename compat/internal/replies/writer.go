@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // output is bytes to send. A message is shared with other clients, and accounted for by pubsub.Relay.
@@ -120,10 +121,7 @@ func (q *Queue) linger(reason string) {
 
 // Flush wakes the goroutine that writes the client's replies.
 func (q *Queue) Flush() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(q.wake)
 }
 
 // flushDelay is how long a finished reply may be held back to share a write with later replies of its pipeline.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -78,10 +79,7 @@ func (s *Sentinel) usedNames() []string {
 }
 
 func (s *Sentinel) requestExchange() {
-	select {
-	case s.share <- struct{}{}:
-	default:
-	}
+	syncutil.Signal(s.share)
 }
 
 // ServeNames handles another node's exchange of master names: it remembers theirs and returns ours.

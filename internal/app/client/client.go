@@ -31,6 +31,7 @@ import (
 
 	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -305,9 +306,7 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 		if time.Since(failing) > c.quiet {
 			c.told.Do(func() { c.waiting(e) })
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, pause) {
 			return nil, unknown, final(e, unknown)
 		}
 	}

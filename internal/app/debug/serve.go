@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server"
 )
 
@@ -61,10 +62,7 @@ func profileCPU(c *server.Call) (int, any, error) {
 		return 0, nil, errs.New(errs.Overloaded, "this node is already taking a CPU profile")
 	}
 	return http.StatusOK, server.Stream(func(ctx context.Context, w io.Writer) error {
-		select {
-		case <-time.After(time.Duration(seconds) * time.Second):
-		case <-ctx.Done():
-		}
+		syncutil.Sleep(ctx, time.Duration(seconds)*time.Second)
 		pprof.StopCPUProfile()
 		_, err := samples.WriteTo(w)
 		return err

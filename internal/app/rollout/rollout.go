@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // Run evicts each pod that does not have the StatefulSet's latest revision, and returns when all have it and are ready. It keeps
@@ -30,10 +32,8 @@ func Run(ctx context.Context, api *API, name string, interval time.Duration, rep
 			report(status)
 			last = status
 		}
-		select {
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, interval) {
 			return fmt.Errorf("%w; %s", context.Cause(ctx), status)
-		case <-time.After(interval):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // The subjects of the requests that any node sends to the leader's scheduler.
@@ -68,10 +69,8 @@ func (s *Scheduler) askStatus(ctx context.Context, names ...string) (answer stat
 			err = json.Unmarshal(raw, &answer)
 			return answer, err
 		}
-		select {
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, askPause) {
 			return answer, errs.Of(errs.NoLeader).With(err)
-		case <-time.After(askPause):
 		}
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 	"tercet.dev/tercet/raft/internal/proposal/scripting"
-	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // entriesInFlight is the maximum number of log entries that are proposed but not yet applied. Below it, commands are proposed as soon as
@@ -164,7 +164,7 @@ func (c *batcher) Requeue(ops []*command.Op) { c.queue, c.head = append(ops, c.q
 
 func (c *batcher) Charge(bytes int) { c.bytes += int64(bytes) }
 
-func (c *batcher) Wake() { tasks.Signal(c.wake) }
+func (c *batcher) Wake() { syncutil.Signal(c.wake) }
 
 // enqueue queues a command for the next log entry, or ends it if the batcher is closed or full or the command is out of order.
 func (c *batcher) enqueue(o *command.Op) {

@@ -11,9 +11,9 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/origin"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
-	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // A session carries this process's commands into the replicated log. Every command gets a sequence number and keeps it until its
@@ -502,7 +502,7 @@ func (s *Session) holdLocked(c *Call) {
 	c.sentTo = ""
 	s.held = append(s.held, c)
 	if !s.mustHoldLocked(c) {
-		tasks.Signal(s.kick)
+		syncutil.Signal(s.kick)
 	}
 }
 
@@ -740,7 +740,7 @@ func (s *Session) SetRoute(r Route) {
 		s.holdLocked(c)
 		c.heldAt = time.Time{} // a new leader needs no retry delay
 	}
-	tasks.Signal(s.kick)
+	syncutil.Signal(s.kick)
 }
 
 func (s *Session) opened(id engine.IntakeID) {
@@ -748,7 +748,7 @@ func (s *Session) opened(id engine.IntakeID) {
 	defer s.mu.Unlock()
 	s.id = id
 	s.numberedAt = s.now() // opening the session counts as activity, so no keep-alive command is due yet
-	tasks.Signal(s.kick)
+	syncutil.Signal(s.kick)
 }
 
 // A withdrawal is a command to take back from the node it was sent to, once the session's mutex is released.

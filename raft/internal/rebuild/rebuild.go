@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/replica"
@@ -182,10 +183,8 @@ func (r *repair) prepare(ctx context.Context) error {
 			logged = err.Error()
 			r.Logger.Warn("the repair is waiting", "reason", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, retryEvery) {
 			return err
-		case <-time.After(retryEvery):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // FetchSubject is the subject of requests for a payload. Numbers are varints unless a width is given.
@@ -77,7 +78,7 @@ func (s *Service) Fetch(id integrity.PayloadID, accept func([]byte) bool) (integ
 	}
 	for {
 		c, retry, err := s.fetchOnce(id, accept)
-		if !retry || time.Since(s.startedAt) > connectGrace || sleep(s.ctx, connectGrace/30) != nil {
+		if !retry || time.Since(s.startedAt) > connectGrace || !syncutil.Sleep(s.ctx, connectGrace/30) {
 			return c, err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // ExamineSubject is the subject of requests for the condition of payloads: see
@@ -121,8 +122,8 @@ func (s *Service) loseProven(p integrity.DamagedPack, ids []integrity.PayloadID)
 	if s.Node.Level() < feature.Level4 {
 		return errLevel
 	}
-	if err := sleep(s.ctx, confirmAfter); err != nil || !s.Node.Complete() {
-		return err
+	if !syncutil.Sleep(s.ctx, confirmAfter) || !s.Node.Complete() {
+		return s.ctx.Err()
 	}
 	if ids, err = s.examine(ids, true, copies.corrupt); err != nil {
 		return err

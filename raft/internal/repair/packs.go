@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 const (
@@ -46,7 +47,7 @@ func (s *Service) runRepairs() {
 func (s *Service) settle(ctx context.Context) []error {
 	for round, delay := 1, retryMin; ; round, delay = round+1, 2*delay {
 		problems := s.repairPacks()
-		if len(problems) == 0 || !s.Repair || round == settleRounds || sleep(ctx, delay) != nil {
+		if len(problems) == 0 || !s.Repair || round == settleRounds || !syncutil.Sleep(ctx, delay) {
 			return problems
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/wal"
 )
 
@@ -30,7 +31,7 @@ func (s *Service) corrupt(ctx context.Context, part string, err error) error {
 			return errStopping
 		}
 		err = fmt.Errorf("its rebuild is postponed (%.250s): %w", obstacle.Error(), err)
-		wake(s.rebuildDue)
+		syncutil.Signal(s.rebuildDue)
 	}
 	s.Logger.Error("the scrub found damage", "error", err)
 	s.unrepaired(fmt.Errorf("node %s: %w", s.Name, err))
@@ -43,7 +44,7 @@ func (s *Service) canRebuild() bool { return s.Repair && len(s.Node.Members()) >
 var _ integrity.TableWatcher = (*Service)(nil)
 
 // TableDamaged implements integrity.TableWatcher.
-func (s *Service) TableDamaged() { wake(s.rebuildDue) }
+func (s *Service) TableDamaged() { syncutil.Signal(s.rebuildDue) }
 
 // runRebuilds retries the rebuild of a damaged store until the node stops or the damage is gone.
 func (s *Service) runRebuilds() {
@@ -66,7 +67,7 @@ func (s *Service) runRebuilds() {
 
 // awaitInSyncChange waits up to d, and reports whether the in-sync set has changed.
 func (s *Service) awaitInSyncChange(d time.Duration) bool {
-	for epoch := s.Node.InSyncEpoch(); d > 0 && sleep(s.ctx, min(d, rebuildRetry)) == nil; d -= rebuildRetry {
+	for epoch := s.Node.InSyncEpoch(); d > 0 && syncutil.Sleep(s.ctx, min(d, rebuildRetry)); d -= rebuildRetry {
 		if s.Node.InSyncEpoch() != epoch {
 			return true
 		}
@@ -83,7 +84,7 @@ func (s *Service) retryRebuild() bool {
 	if obstacle := s.Node.Rebuild(s.ctx, fmt.Errorf("store: %w", err)); obstacle != nil {
 		s.Logger.Warn("the rebuild of the damaged store is postponed", "reason", obstacle, "damage", err)
 		if r := s.Journal.Record(); r.LastScrub.Damaged == 0 && r.Current.Started.IsZero() {
-			wake(s.requested) // only a pass reports the damage to the operator
+			syncutil.Signal(s.requested) // only a pass reports the damage to the operator
 		}
 		return true
 	}

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/wal"
 )
 
@@ -162,9 +163,9 @@ func (s *Service) pacer(ctx context.Context) integrity.Pace {
 		if owed += bytes; owed < paceBytes {
 			return nil
 		}
-		err := sleep(ctx, time.Duration(owed)*time.Second/bytesPerSecond-time.Since(since))
+		syncutil.Sleep(ctx, time.Duration(owed)*time.Second/bytesPerSecond-time.Since(since))
 		owed, since = 0, time.Now()
-		return errors.Join(err, ctx.Err())
+		return ctx.Err()
 	}
 }
 

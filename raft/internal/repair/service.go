@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // Node is what a Service needs from its node.
@@ -115,15 +116,8 @@ func (s *Service) running() bool {
 	}
 }
 
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // Damaged implements integrity.Peers.
-func (s *Service) Damaged() { wake(s.damaged) }
+func (s *Service) Damaged() { syncutil.Signal(s.damaged) }
 
 // ServeStatus answers a request with the subject repairlog.Subject.
 func (s *Service) ServeStatus(question []byte) ([]byte, error) {
@@ -133,7 +127,7 @@ func (s *Service) ServeStatus(question []byte) ([]byte, error) {
 	status := repairlog.Status{Now: time.Now().UTC(), Enabled: s.Repair, StoredBytes: s.Node.StoredBytes()}
 	s.mu.Lock()
 	if string(question) == repairlog.Start {
-		wake(s.requested)
+		syncutil.Signal(s.requested)
 		if s.cancelPass != nil {
 			s.cancelPass() // it may be past the damage that the operator suspects
 		}
@@ -184,17 +178,5 @@ func (s *Service) count(change func(pass *repairlog.Scrub)) {
 func (s *Service) saved(err error) {
 	if err != nil {
 		s.Logger.Warn("cannot save the record of scrubs and repairs", "error", err)
-	}
-}
-
-// sleep waits for d, and returns an error if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

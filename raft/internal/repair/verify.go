@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
 
@@ -58,7 +59,7 @@ func (s *Service) VerifySnapshot(payloads bool) error {
 // rebuild if a table is damaged.
 func (s *Service) verifyError(err error) error {
 	if c, damaged := errors.AsType[*engine.CorruptError](err); damaged {
-		wake(s.rebuildDue)
+		syncutil.Signal(s.rebuildDue)
 		return damageError{fmt.Errorf("node %s: %s: %s", s.Name, c.File, c.Detail)}
 	}
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/divergence"
-	"tercet.dev/tercet/raft/internal/tasks"
 	"tercet.dev/tercet/raft/logstore"
 )
 
@@ -87,7 +87,7 @@ func (m *machine) applyAndRecord(l *hraft.Log) error {
 
 func (r *Replica) addBoundaries(points ...divergence.Point) {
 	r.History.AddBoundaries(points...)
-	tasks.Signal(r.boundariesChanged)
+	syncutil.Signal(r.boundariesChanged)
 }
 
 // saveBoundaries keeps the term boundaries in the stable store, off the apply goroutine.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/readcheck"
-	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // readTimeout limits one quorum check for reads. A leader without a majority loses its lease well before that.
@@ -58,7 +58,7 @@ func (r *readRounds) confirm(done func(error)) {
 	first := len(r.waiting) == 1
 	r.mu.Unlock()
 	if first {
-		tasks.Signal(r.wake)
+		syncutil.Signal(r.wake)
 	}
 }
 
@@ -80,7 +80,7 @@ func (r *readRounds) await(ctx context.Context, term uint64) error {
 			next.err = err
 			close(next.done)
 		})
-		tasks.Signal(r.wake)
+		syncutil.Signal(r.wake)
 	}
 	r.arrivals.Add(1)
 	round := r.next

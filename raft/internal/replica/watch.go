@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/internal/origin"
-	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // WatchKind selects the kind of change that a watch reports.
@@ -86,7 +86,7 @@ func (w *Watches) signal(kind WatchKind, name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for ch := range w.by[watchKey{kind, name}] {
-		tasks.Signal(ch)
+		syncutil.Signal(ch)
 	}
 }
 
@@ -97,7 +97,7 @@ func (w *Watches) signalAll() {
 	defer w.mu.Unlock()
 	for _, set := range w.by {
 		for ch := range set {
-			tasks.Signal(ch)
+			syncutil.Signal(ch)
 		}
 	}
 }

@@ -63,11 +63,3 @@ func (g *Group) Sleep(ctx context.Context, d time.Duration) error {
 		return ErrClosed
 	}
 }
-
-// Signal wakes the goroutine that receives from c, which has capacity 1. It never blocks: a full channel means that a signal is pending.
-func Signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -120,7 +121,7 @@ func (c cluster) transfer(x *request.Context) (any, *errs.Error) {
 		if leader := x.Backend.Status().Leader; leader != "" && (leader == m.ID || m.ID == "" && leader != before) {
 			break
 		}
-		pause(ctx, pollInterval)
+		syncutil.Sleep(ctx, pollInterval)
 	}
 	return showCluster(x)
 }
@@ -131,14 +132,6 @@ const (
 	// pollInterval is the interval for polling a node's state.
 	pollInterval = 20 * time.Millisecond
 )
-
-// pause sleeps for d or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
 
 // finalize handles POST /v1/cluster/finalize. It raises the feature level to the highest that all members support.
 func finalize(x *request.Context) (any, *errs.Error) {

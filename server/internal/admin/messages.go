@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -195,7 +196,7 @@ func verifyCopies(ctx context.Context, x *request.Context, members memberReader,
 			answer, err := members.QueryMember(ctx, n.ID, query)
 			// A follower may have the entry on disk but not have applied it yet.
 			for behind := time.Now().Add(verifyTimeout / 2); notApplied(err) && time.Now().Before(behind); {
-				pause(ctx, pollInterval)
+				syncutil.Sleep(ctx, pollInterval)
 				answer, err = members.QueryMember(ctx, n.ID, query)
 			}
 			switch {

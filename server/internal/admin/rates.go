@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -85,7 +86,7 @@ func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.Gro
 		now := sampleOf(t, g, time.Now())
 		base, ok := r.compare(key, now)
 		if !ok {
-			if pause(ctx, rateWindowMin); ctx.Err() != nil {
+			if syncutil.Sleep(ctx, rateWindowMin); ctx.Err() != nil {
 				return nil, nil, errs.Of(errs.Overloaded).With(ctx.Err())
 			}
 			continue

@@ -208,13 +208,3 @@ func WholeSeconds(flag string, d time.Duration) error {
 	}
 	return nil
 }
-
-// Pause waits; it reports false when the context ends first.
-func Pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

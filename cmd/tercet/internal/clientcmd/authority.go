@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -54,7 +55,7 @@ Unused join tokens become invalid.`, `
 			func(ctx context.Context, cl *client.Client, _ []string) error {
 				now, err := cl.RotateNodeAuthority(ctx)
 				for end := time.Now().Add(wait); err == nil && now.Rotating && time.Now().Before(end); {
-					if !cli.Pause(ctx, authorityLook) {
+					if !syncutil.Sleep(ctx, authorityLook) {
 						return context.Cause(ctx)
 					}
 					now, err = cl.NodeAuthority(ctx)

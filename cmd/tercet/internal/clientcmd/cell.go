@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -128,7 +129,7 @@ The new cluster gets the same credentials as --server, except for those given wi
 			defer cluster.Close()
 			for deadline := time.Now().Add(wait); ; {
 				cell, err := addCell(ctx, cl, cluster)
-				if !temporary(err) || time.Now().After(deadline) || !cli.Pause(ctx, cellPollInterval) {
+				if !temporary(err) || time.Now().After(deadline) || !syncutil.Sleep(ctx, cellPollInterval) {
 					return a.printCell(cell, err)
 				}
 			}
@@ -270,7 +271,7 @@ func (a *app) awaitDrained(ctx context.Context, cl *client.Client, id int) (wire
 				a.Note("%s", line)
 			}
 		}
-		if reported = lines; !cli.Pause(ctx, cellPollInterval) {
+		if reported = lines; !syncutil.Sleep(ctx, cellPollInterval) {
 			return wire.Cell{}, fmt.Errorf("%w; the drain continues", context.Cause(ctx))
 		}
 	}

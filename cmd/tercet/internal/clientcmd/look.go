@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -178,7 +179,7 @@ func (a *app) tail(ctx context.Context, cl *client.Client, topic string, last ui
 				return err
 			}
 		}
-		if !cli.Pause(ctx, tailEvery) {
+		if !syncutil.Sleep(ctx, tailEvery) {
 			return context.Cause(ctx)
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/problems"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -277,7 +278,7 @@ func (r *receiver) work(ctx context.Context) error {
 			}
 			r.left.Add(int64(n))
 			wait = max(wait, time.Second)
-			cli.Pause(ctx, fullPause)
+			syncutil.Sleep(ctx, fullPause)
 			continue
 		}
 		got, err := r.handle(ctx, ds)
@@ -296,7 +297,7 @@ func (r *receiver) work(ctx context.Context) error {
 		r.left.Add(int64(n - got))
 		if got == 0 && err == nil {
 			if (heldBefore || r.held.Load() > 0) && r.limitsKeys() { // further messages may wait behind this run's own leases
-				cli.Pause(ctx, r.keyPause())
+				syncutil.Sleep(ctx, r.keyPause())
 				continue
 			}
 			if wait == 0 && r.rateLimited(ctx) {

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -84,7 +85,7 @@ func (a *app) runScrubs(ctx context.Context, cl *client.Client) (wire.Scrubs, er
 	result := wire.Scrubs{Nodes: slices.Clone(started.Nodes)}
 	seen := slices.Repeat([]time.Time{time.Now()}, len(started.Nodes))
 	for shown := time.Now(); ; {
-		if !cli.Pause(ctx, scrubPoll) {
+		if !syncutil.Sleep(ctx, scrubPoll) {
 			return result, context.Cause(ctx)
 		}
 		now, pollErr := cl.Scrubs(ctx)

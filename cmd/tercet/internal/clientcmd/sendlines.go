@@ -24,6 +24,7 @@ import (
 	"tercet.dev/tercet/internal/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/userfile"
 )
 
@@ -384,7 +385,7 @@ func (s *lineSender) send(ctx context.Context, batch []line) {
 		if len(again) < len(batch) {
 			begun = time.Now()
 		}
-		if len(again) > 0 && (time.Since(begun)+linesAgainAfter > s.patience || !cli.Pause(ctx, linesAgainAfter)) {
+		if len(again) > 0 && (time.Since(begun)+linesAgainAfter > s.patience || !syncutil.Sleep(ctx, linesAgainAfter)) {
 			s.giveUp(ctx, again, err)
 			return
 		}
@@ -452,7 +453,7 @@ func (s *lineSender) progress(start time.Time) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var showing sync.WaitGroup
 	showing.Go(func() {
-		for cli.Pause(ctx, every) {
+		for syncutil.Sleep(ctx, every) {
 			s.mu.Lock()
 			n := s.sum.Sent
 			s.mu.Unlock()

@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
@@ -390,7 +391,7 @@ once nothing publishes to it and none remain. --wait ends early if only dead let
 			until := time.Now().Add(wait)
 			d, err := cl.DrainDeployment(ctx, args[0])
 			for err == nil && !d.Drained && !onlyParked(&d) && time.Now().Before(until) {
-				if !cli.Pause(ctx, time.Second) {
+				if !syncutil.Sleep(ctx, time.Second) {
 					return context.Cause(ctx)
 				}
 				before := d

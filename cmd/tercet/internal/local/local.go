@@ -24,6 +24,7 @@ import (
 
 	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server"
 )
 
@@ -299,9 +300,7 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 			c.notice("to fix it here, run: tercet cluster replace %s && mv %[2]s %[2]s.old", n.ID, filepath.Join(c.opts.Data, n.ID))
 		}
 	}
-	select {
-	case <-time.After(c.opts.RestartAfter):
-	case <-c.stopping.Done():
+	if !syncutil.Sleep(c.stopping, c.opts.RestartAfter) {
 		return
 	}
 	if err := c.startNode(i); err != nil {

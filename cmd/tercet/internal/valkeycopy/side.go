@@ -12,6 +12,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // side is one database of the source or the destination.
@@ -171,10 +172,8 @@ func retry(ctx context.Context, f func() error) error {
 		} else if time.Now().After(deadline) {
 			return exhausted{err}
 		}
-		select {
-		case <-ctx.Done():
+		if !syncutil.Sleep(ctx, delay) {
 			return ctx.Err()
-		case <-time.After(delay):
 		}
 	}
 }

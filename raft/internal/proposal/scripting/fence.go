@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -120,7 +121,7 @@ func (f *Fence) BeginPops() bool {
 // EndPops ends what BeginPops has allowed.
 func (f *Fence) EndPops() {
 	f.pops = false
-	f.signal()
+	syncutil.Signal(f.progress)
 }
 
 func (f *Fence) covers(o *command.Op) bool {
@@ -167,15 +168,8 @@ func (f *Fence) Close(inFlightToo bool) []*command.Op {
 	if inFlightToo {
 		f.settled = f.gathered
 	}
-	f.signal()
+	syncutil.Signal(f.progress)
 	return ops
-}
-
-func (f *Fence) signal() {
-	select {
-	case f.progress <- struct{}{}:
-	default:
-	}
 }
 
 // EntryDone records that a log entry that the batcher began to build was applied, or was not proposed after all.
@@ -183,7 +177,7 @@ func (f *Fence) EntryDone() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.settled = min(f.settled+1, f.gathered)
-	f.signal()
+	syncutil.Signal(f.progress)
 }
 
 // Idle reports whether the leader is open, and all entries that it began to build are done.

@@ -9,10 +9,10 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
-	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // Func runs the request of an engine.Script command against a speculation, a private overlay of the applied state, and returns its
@@ -153,7 +153,7 @@ func (s *Runner) TakeOver(o *command.Op) {
 	s.signal()
 }
 
-func (s *Runner) signal() { tasks.Signal(s.wake) }
+func (s *Runner) signal() { syncutil.Signal(s.wake) }
 
 // scriptLingerMax bounds how long a batch waits for more requests.
 const scriptLingerMax = 2 * time.Millisecond
