@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -32,20 +33,6 @@ const (
 	loadUsersAlone   = time.Second
 )
 
-// storedUsers reads the ACL users' rules, a page at a time.
-func storedUsers(query func(engine.Query) (engine.Answer, error)) (access.Credentials, error) {
-	all, q := access.Credentials{}, engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Max: 1000}
-	for {
-		a, err := query(q)
-		for _, d := range a.Documents {
-			all[d.Key], q.After = access.Credential{Value: d.Value, Revision: d.Revision}, d.Key
-		}
-		if err != nil || !a.More || len(a.Documents) == 0 {
-			return all, err
-		}
-	}
-}
-
 func (s *Server) parseUsers(stored access.Credentials) (users []*acl.User) {
 	for name, rules := range stored {
 		u, err := acl.NewUser(name).Set(strings.Fields(string(rules.Value))...)
@@ -63,13 +50,9 @@ func (s *Server) newUsersTable() *access.Table {
 	return access.NewTable(access.Source{
 		Name: usersTable,
 		Leader: func(ctx context.Context) (access.Credentials, error) {
-			return storedUsers(func(q engine.Query) (engine.Answer, error) { return s.backend.Query(ctx, q) })
+			return documents.Credentials(documents.Linearizable(ctx, s.backend), usersTable)
 		},
-		Replica: func() (access.Replica, error) {
-			status := s.backend.Status()
-			own, err := storedUsers(s.backend.StaleQuery)
-			return access.Replica{Applied: status.AppliedIndex, Credentials: own, Joining: status.Role == raft.NonVoter || status.Role == raft.Outsider}, err
-		},
+		Replica: func() (access.Replica, error) { return documents.LocalCredentials(s.backend, usersTable) },
 		Install: func(stored access.Credentials, _ bool) { s.setUsers(s.parseUsers(stored)) },
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access/need"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -46,13 +47,13 @@ func UsersExtension(b UserDocuments, from string) server.Extension {
 }
 
 func (u usersAPI) list(c *server.Call) (int, any, error) {
-	documents, err := storedUsers(func(q engine.Query) (engine.Answer, error) { return u.b.Query(c.Context(), q) })
+	stored, err := documents.Credentials(documents.Linearizable(c.Context(), u.b), usersTable)
 	if err != nil {
 		return 0, nil, err
 	}
 	out := wire.ACLUsers{Users: []wire.ACLUser{}}
-	for _, name := range slices.Sorted(maps.Keys(documents)) {
-		out.Users = append(out.Users, storedUser(name, documents[name].Value))
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		out.Users = append(out.Users, storedUser(name, stored[name].Value))
 	}
 	return http.StatusOK, out, nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/replica"
@@ -40,13 +41,13 @@ func (n *Node) recordDivergence() error {
 	if !diverged {
 		return nil
 	}
-	err := datadir.WriteFile(n.dir.FS, n.dir.Join(datadir.DivergedName), []byte(reason.Error()+"\n"))
+	err := smallfile.Write(n.dir.FS, n.dir.Join(datadir.DivergedName), []byte(reason.Error()+"\n"))
 	n.askMembers(context.Background(), introduction{Want: "membership", Diverged: reason.Error()})
 	return err
 }
 
 func (n *Node) checkNotDiverged() error {
-	switch reason, err := datadir.ReadFile(n.dir.FS, n.dir.Join(datadir.DivergedName)); {
+	switch reason, err := smallfile.Read(n.dir.FS, n.dir.Join(datadir.DivergedName)); {
 	case err == nil:
 		return n.divergedError(errors.New(strings.TrimSpace(string(reason))))
 	case errors.Is(err, disk.ErrNotExist):

@@ -11,6 +11,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -57,7 +58,7 @@ func (n *Node) watchRemoval() {
 			leaderless = 0
 		}
 		if leaderless > 1 && (applied || n.othersReportRemoval(ctx)) {
-			if err := datadir.WriteFile(n.dir.FS, n.dir.Join(datadir.RemovedName), nil); err != nil {
+			if err := smallfile.Write(n.dir.FS, n.dir.Join(datadir.RemovedName), nil); err != nil {
 				n.log.Warn("cannot record the removal", "error", err)
 			}
 			n.fatal(n.removedError())
@@ -90,7 +91,7 @@ func (n *Node) othersReportRemoval(ctx context.Context) bool {
 }
 
 func (n *Node) checkNotRemoved() error {
-	_, err := datadir.ReadFile(n.dir.FS, n.dir.Join(datadir.RemovedName))
+	_, err := smallfile.Read(n.dir.FS, n.dir.Join(datadir.RemovedName))
 	switch {
 	case err == nil:
 		return n.removedError()

@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -29,24 +30,12 @@ type Backend interface {
 // Stored reads the replicated token table through query. A document that cannot be parsed is returned as a token with only a name, and
 // reported in unreadable.
 func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, unreadable, err error) {
-	documents, err := readTable(query)
+	stored, err := documents.Credentials(query, Table)
 	if err != nil {
 		return nil, nil, err
 	}
-	tokens, unreadable = parseStored(documents)
+	tokens, unreadable = parseStored(stored)
 	return tokens, unreadable, nil
-}
-
-func readTable(query func(engine.Query) (engine.Answer, error)) (access.Credentials, error) {
-	for all, q := (access.Credentials{}), (engine.Query{Kind: engine.QueryDocuments, Table: Table, Max: 1000}); ; {
-		a, err := query(q)
-		for _, d := range a.Documents {
-			all[d.Key], q.After = access.Credential{Value: d.Value, Revision: d.Revision}, d.Key
-		}
-		if err != nil || !a.More || len(a.Documents) == 0 {
-			return all, err
-		}
-	}
 }
 
 func parseStored(stored access.Credentials) (tokens []Token, unreadable error) {
@@ -61,12 +50,6 @@ func parseStored(stored access.Credentials) (tokens []Token, unreadable error) {
 	return tokens, unreadable
 }
 
-// localState is a Backend whose own replica can be read without a quorum.
-type localState interface {
-	Status() raft.Status
-	StaleQuery(q engine.Query) (engine.Answer, error)
-}
-
 // Follow keeps the stored tokens in sync with the replicated table until ctx ends. Without a quorum,
 // the last known tokens stay in use.
 func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger) {
@@ -75,20 +58,18 @@ func (a *Authenticator) Follow(ctx context.Context, b Backend, log hclog.Logger)
 	t := access.NewTable(access.Source{
 		Name: Table,
 		Leader: func(ctx context.Context) (access.Credentials, error) {
-			current, err := readTable(func(q engine.Query) (engine.Answer, error) { return b.Query(ctx, q) })
+			current, err := documents.Credentials(documents.Linearizable(ctx, b), Table)
 			if c := errs.CodeOf(err); err != nil && ctx.Err() == nil && c != errs.NoLeader && c != errs.NotLeader && c != errs.Draining {
 				log.Warn("the cluster's tokens cannot be read", "error", err)
 			}
 			return current, err
 		},
 		Replica: func() (access.Replica, error) {
-			local, ok := b.(localState)
+			local, ok := b.(documents.Replica)
 			if !ok {
 				return access.Replica{}, errors.ErrUnsupported
 			}
-			status := local.Status()
-			own, err := readTable(local.StaleQuery)
-			return access.Replica{Applied: status.AppliedIndex, Credentials: own, Joining: status.Role == raft.NonVoter || status.Role == raft.Outsider}, err
+			return documents.LocalCredentials(local, Table)
 		},
 		Install: func(c access.Credentials, loaded bool) {
 			tokens, problem := parseStored(c)

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"tercet.dev/tercet/wal/disk"
 )
 
 // Dir is a Store in a directory. Only its owner can read what it writes, because backups contain secrets.
@@ -22,7 +24,7 @@ func (d Dir) Put(_ context.Context, name string, data []byte) error {
 	folder := filepath.Dir(path)
 	f, err := os.CreateTemp(folder, filepath.Base(path)+".*"+tempSuffix)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = errors.Join(os.MkdirAll(folder, 0o700), syncDir(string(d)), syncDir(filepath.Join(string(d), ".."))); err == nil {
+		if err = errors.Join(os.MkdirAll(folder, 0o700), disk.OS().SyncDir(string(d)), disk.OS().SyncDir(filepath.Join(string(d), ".."))); err == nil {
 			f, err = os.CreateTemp(folder, filepath.Base(path)+".*"+tempSuffix)
 		}
 	}
@@ -38,7 +40,7 @@ func (d Dir) Put(_ context.Context, name string, data []byte) error {
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return syncDir(folder)
+	return disk.OS().SyncDir(folder)
 }
 
 // tempSuffix ends the name of a file that is being written.
@@ -69,7 +71,7 @@ func (d Dir) Delete(_ context.Context, name string) error {
 	if err := os.Remove(d.Path(name)); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(d.Path(name)))
+	return disk.OS().SyncDir(filepath.Dir(d.Path(name)))
 }
 
 // Lock implements Store. It creates the directory.
@@ -100,11 +102,3 @@ type fileLock struct{ file *os.File }
 
 func (fileLock) Check(context.Context) error { return nil }
 func (l fileLock) Release()                  { l.file.Close() }
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}

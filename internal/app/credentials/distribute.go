@@ -11,7 +11,9 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -40,7 +42,7 @@ func (s *Store) Distribute(_ context.Context, table string, revokes bool) (pendi
 			return false, nil
 		}
 		for !s.has(ctx, m.ID, table) {
-			if !network.Sleep(ctx, pollEvery) {
+			if !syncutil.Sleep(ctx, pollEvery) {
 				s.record(m, table)
 				return true, nil
 			}
@@ -92,11 +94,11 @@ func (s *Store) has(ctx context.Context, member, table string) bool {
 	if err := s.load(ctx, member, table); errs.CodeOf(err) != errs.Precondition {
 		return err == nil
 	}
-	want, err := network.Documents(func(q engine.Query) (engine.Answer, error) { return s.node.Query(ctx, q) }, table, "")
+	want, err := documents.Read(documents.Linearizable(ctx, s.node), table, "")
 	if err != nil {
 		return false
 	}
-	got, err := network.Documents(func(q engine.Query) (engine.Answer, error) { return s.node.QueryMember(ctx, member, q) }, table, "")
+	got, err := documents.Read(func(q engine.Query) (engine.Answer, error) { return s.node.QueryMember(ctx, member, q) }, table, "")
 	return err == nil && reflect.DeepEqual(got, want)
 }
 

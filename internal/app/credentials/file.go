@@ -7,11 +7,12 @@ import (
 	"hash/crc32"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"sync"
 
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/smallfile"
+	"tercet.dev/tercet/wal/disk"
 )
 
 // A savedTable is a table with its file. One that has always been empty has none.
@@ -76,20 +77,5 @@ func writeRules(path string, rules access.Rules) error {
 	for name, c := range rules.Credentials {
 		raw = binary.AppendUvarint(codec.AppendBytes(codec.AppendBytes(raw, name), c.Value), c.Revision)
 	}
-	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(binary.BigEndian.AppendUint32(raw, crc32.ChecksumIEEE(raw)))
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return smallfile.Write(disk.OS(), path, binary.BigEndian.AppendUint32(raw, crc32.ChecksumIEEE(raw)))
 }

@@ -8,7 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/raft"
 )
 
@@ -31,7 +31,7 @@ func (s *Store) write(d *engine.Document) {
 }
 
 func (s *Store) records() []engine.StoredDocument {
-	all, _ := network.Documents(s.node.StaleQuery, pendingTable, "") // fails only on a node that has stopped
+	all, _ := documents.Read(s.node.StaleQuery, pendingTable, "") // fails only on a node that has stopped
 	return all
 }
 

@@ -1,7 +1,6 @@
 package nodecert
 
 import (
-	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -11,7 +10,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -20,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/smallfile"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -35,9 +34,6 @@ const (
 	authorityFile = "authority.json"
 	pendingFile   = "pending.pem"
 )
-
-// fileMax bounds the files that are read.
-const fileMax = 64 << 10
 
 // Options are what a Keeper is opened with.
 type Options struct {
@@ -110,14 +106,14 @@ func Open(ctx context.Context, o Options) (*Keeper, error) {
 	if err := o.fs.MkdirAll(k.path("")); err != nil {
 		return nil, err
 	}
-	if raw, err := k.read(authorityFile); err == nil {
+	if raw, err := smallfile.Read(k.o.fs, k.path(authorityFile)); err == nil {
 		if k.founded, err = decodeAuthority(raw); err != nil {
 			return nil, damaged(k.path(authorityFile), err)
 		}
 	} else if !errors.Is(err, disk.ErrNotExist) {
 		return nil, err
 	}
-	raw, err := k.read(nodeFile)
+	raw, err := smallfile.Read(k.o.fs, k.path(nodeFile))
 	switch {
 	case errors.Is(err, disk.ErrNotExist):
 		return k, k.first(ctx)
@@ -165,7 +161,7 @@ func (k *Keeper) first(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := k.write(authorityFile, raw); err != nil {
+		if err := smallfile.Write(k.o.fs, k.path(authorityFile), raw); err != nil {
 			return err
 		}
 		return k.selfIssue(k.founded)
@@ -201,7 +197,7 @@ func (k *Keeper) use(key ed25519.PrivateKey, leaf []byte, authorities ...*x509.C
 	if err != nil {
 		return err
 	}
-	if err := k.write(nodeFile, text); err != nil {
+	if err := smallfile.Write(k.o.fs, k.path(nodeFile), text); err != nil {
 		return err
 	}
 	k.current.Store(c)
@@ -392,7 +388,7 @@ func propose(ctx context.Context, b Backend, d *engine.Document) error {
 // pendingKey is the key that a certificate is asked for with: the same one until it was obtained, so that an answer that
 // was lost can be asked for again.
 func (k *Keeper) pendingKey() (ed25519.PrivateKey, error) {
-	raw, err := k.read(pendingFile)
+	raw, err := smallfile.Read(k.o.fs, k.path(pendingFile))
 	if err == nil {
 		block, _ := pem.Decode(raw)
 		if block != nil {
@@ -415,52 +411,10 @@ func (k *Keeper) pendingKey() (ed25519.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return key, k.write(pendingFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
+	return key, smallfile.Write(k.o.fs, k.path(pendingFile), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
 func (k *Keeper) path(name string) string { return filepath.Join(k.o.Dir, dirName, name) }
-
-func (k *Keeper) read(name string) ([]byte, error) {
-	f, err := k.o.fs.Open(k.path(name), disk.ReadOnly)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	size, err := f.Size()
-	if err != nil {
-		return nil, err
-	}
-	if size > fileMax {
-		return nil, fmt.Errorf("%s is too large (%d bytes)", k.path(name), size)
-	}
-	b := make([]byte, size)
-	if _, err := f.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && size == 0) {
-		return nil, err
-	}
-	return b, nil
-}
-
-// write replaces a file: its new content is on disk before its name leads to it.
-func (k *Keeper) write(name string, content []byte) error {
-	tmp := k.path(name + ".tmp")
-	if err := k.o.fs.Remove(tmp); err != nil && !errors.Is(err, disk.ErrNotExist) {
-		return err
-	}
-	f, err := k.o.fs.Create(tmp, disk.Buffered)
-	if err != nil {
-		return err
-	}
-	if _, err = f.WriteAt(content, 0); err == nil {
-		err = f.Sync()
-	}
-	if err := cmp.Or(err, f.Close()); err != nil {
-		return err
-	}
-	if err := k.o.fs.Rename(tmp, k.path(name)); err != nil {
-		return err
-	}
-	return k.o.fs.SyncDir(k.path(""))
-}
 
 type storedToken struct {
 	Node    string    `json:"node"`

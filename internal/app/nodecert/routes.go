@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access/need"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -58,22 +59,17 @@ type tokens struct {
 
 func (t tokens) all(ctx context.Context) (ids []string, stored map[string]storedToken, err error) {
 	stored = make(map[string]storedToken)
-	for after := ""; ; {
-		answer, err := t.b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: tokenTable, After: after, Max: 1000})
-		if err != nil {
+	all, err := documents.Read(documents.Linearizable(ctx, t.b), tokenTable, "")
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, d := range all {
+		if stored[d.Key], err = decodeToken(d.Value); err != nil {
 			return nil, nil, err
 		}
-		for _, d := range answer.Documents {
-			s, err := decodeToken(d.Value)
-			if err != nil {
-				return nil, nil, err
-			}
-			ids, stored[d.Key], after = append(ids, d.Key), s, d.Key
-		}
-		if !answer.More || len(answer.Documents) == 0 {
-			return ids, stored, nil
-		}
+		ids = append(ids, d.Key)
 	}
+	return ids, stored, nil
 }
 
 func (t tokens) create(c *server.Call) (int, any, error) {

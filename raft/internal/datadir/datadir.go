@@ -3,7 +3,6 @@ package datadir
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -19,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/smallfile"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -121,8 +121,8 @@ func Open(fs disk.FS, path, name string) (*Dir, error) {
 		_ = d.Close()
 		return nil, err
 	}
-	saved, _ := ReadFile(fs, d.Join(RepairsName)) // a missing or unreadable record starts empty
-	d.Repairs = repairlog.Open(saved, func(b []byte) error { return WriteFile(fs, d.Join(RepairsName), b) })
+	saved, _ := smallfile.Read(fs, d.Join(RepairsName)) // a missing or unreadable record starts empty
+	d.Repairs = repairlog.Open(saved, func(b []byte) error { return smallfile.Write(fs, d.Join(RepairsName), b) })
 	return d, nil
 }
 
@@ -143,7 +143,7 @@ func lock(fs disk.FS, path string) (*Dir, error) {
 }
 
 func (d *Dir) load(name string) error {
-	raw, err := ReadFile(d.FS, d.Join(IdentityName))
+	raw, err := smallfile.Read(d.FS, d.Join(IdentityName))
 	if errors.Is(err, disk.ErrNotExist) {
 		return d.initIdentity(name)
 	}
@@ -169,7 +169,7 @@ func (d *Dir) load(name string) error {
 
 // ReadIdentity reads node.json without locking the directory.
 func ReadIdentity(fs disk.FS, dir string) (id Identity, err error) {
-	raw, err := ReadFile(fs, filepath.Join(dir, IdentityName))
+	raw, err := smallfile.Read(fs, filepath.Join(dir, IdentityName))
 	if err == nil {
 		err = parseIdentity(raw, &id)
 	}
@@ -212,7 +212,7 @@ func (d *Dir) SetIdentity(id Identity) error {
 	raw = append(raw, '\n')
 	d.identityMu.Lock()
 	defer d.identityMu.Unlock()
-	if err := WriteFile(d.FS, d.Join(IdentityName), raw); err != nil {
+	if err := smallfile.Write(d.FS, d.Join(IdentityName), raw); err != nil {
 		return err
 	}
 	d.Identity, d.saved = id, raw
@@ -224,11 +224,11 @@ func (d *Dir) SetIdentity(id Identity) error {
 func (d *Dir) CheckIdentity(repair bool) (intact bool, err error) {
 	d.identityMu.Lock()
 	defer d.identityMu.Unlock()
-	raw, err := ReadFile(d.FS, d.Join(IdentityName))
+	raw, err := smallfile.Read(d.FS, d.Join(IdentityName))
 	if intact = err == nil && bytes.Equal(raw, d.saved); intact || !repair {
 		return intact, nil
 	}
-	return false, WriteFile(d.FS, d.Join(IdentityName), d.saved)
+	return false, smallfile.Write(d.FS, d.Join(IdentityName), d.saved)
 }
 
 // Close releases the lock.
@@ -247,52 +247,6 @@ func ReplaceRemedy(name string) string {
 // DivergedRemedy is the operator's instruction for a replica that differs from the others.
 const DivergedRemedy = "keep the data directory, which may have the only copy of acknowledged messages, " +
 	"and follow docs/operating.md#diverged-replicas"
-
-// smallFileMax bounds the files that ReadFile reads.
-const smallFileMax = 1 << 20
-
-// ReadFile reads a small file.
-func ReadFile(fs disk.FS, name string) ([]byte, error) {
-	f, err := fs.Open(name, disk.ReadOnly)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	size, err := f.Size()
-	if err != nil {
-		return nil, err
-	}
-	if size > smallFileMax {
-		return nil, fmt.Errorf("%s is too large (%d bytes)", name, size)
-	}
-	b := make([]byte, size)
-	if _, err := f.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && size == 0) {
-		return nil, err
-	}
-	return b, nil
-}
-
-// WriteFile atomically and durably replaces a small file.
-func WriteFile(fs disk.FS, name string, content []byte) error {
-	tmp := name + ".tmp"
-	if err := fs.Remove(tmp); err != nil && !errors.Is(err, disk.ErrNotExist) {
-		return err
-	}
-	f, err := fs.Create(tmp, disk.Buffered)
-	if err != nil {
-		return err
-	}
-	if _, err = f.WriteAt(content, 0); err == nil {
-		err = f.Sync()
-	}
-	if err = cmp.Or(err, f.Close()); err != nil {
-		return err
-	}
-	if err := fs.Rename(tmp, name); err != nil {
-		return err
-	}
-	return fs.SyncDir(filepath.Dir(name))
-}
 
 // RestoreOwner changes the owner of the log, store and identity files to the owner of the WAL directory. Opening them creates files, so a
 // command run as root could otherwise leave files that the node's user cannot read.

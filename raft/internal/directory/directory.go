@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/wal/disk"
@@ -100,7 +101,7 @@ func Open(d *datadir.Dir) *Directory {
 	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName), reached: make(map[engine.NodeID]string),
 		statuses: make(map[engine.NodeID]statusAt), expected: make(map[string]time.Time)}
 	var f directoryFile
-	if raw, err := datadir.ReadFile(d.FS, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
+	if raw, err := smallfile.Read(d.FS, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
 		maps.Copy(dir.reached, f.Reached)
 		for _, c := range f.Statuses {
 			dir.statuses[c.ID] = statusAt{Status: c}
@@ -259,7 +260,7 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 	if err != nil {
 		return err
 	}
-	return datadir.WriteFile(d.fs, d.path, append(raw, '\n'))
+	return smallfile.Write(d.fs, d.path, append(raw, '\n'))
 }
 
 // SetRefusing records whether a node's port refused the last redial.

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/wal"
@@ -83,13 +84,13 @@ func (p *Plan) Save(d *datadir.Dir) error {
 	if err != nil {
 		return err
 	}
-	return datadir.WriteFile(d.FS, d.Join(planName), append(raw, '\n'))
+	return smallfile.Write(d.FS, d.Join(planName), append(raw, '\n'))
 }
 
 // Resume completes a repair that has passed its commit point, and returns the plan of one that has not, or nil. It must run before the
 // log or the store is opened. An unreadable plan is discarded: the damage is then found again.
 func Resume(d *datadir.Dir) (*Plan, error) {
-	raw, err := datadir.ReadFile(d.FS, d.Join(planName))
+	raw, err := smallfile.Read(d.FS, d.Join(planName))
 	if errors.Is(err, disk.ErrNotExist) {
 		return nil, nil
 	}
