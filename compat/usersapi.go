@@ -31,9 +31,8 @@ func UsersExtension(b UserDocuments, from string) server.Extension {
 	route := func(method, pattern string, handle func(*server.Call) (int, any, error)) server.Route {
 		return server.Route{Method: method, Pattern: pattern, Access: server.Admin, Needs: need.Leader, Handle: func(c *server.Call) (int, any, error) {
 			if u.from != "" {
-				e := errs.New(errs.Precondition, "the users of this node come from the file %s", u.from)
-				e.Hint = "edit the ACL file on every node and run ACL LOAD"
-				return 0, nil, e
+				return 0, nil, errs.New(errs.Precondition, "the users of this node come from the file %s", u.from).
+					WithHint("edit the ACL file on every node and run ACL LOAD")
 			}
 			return handle(c)
 		}}
@@ -103,9 +102,7 @@ func (u usersAPI) set(c *server.Call) (int, any, error) {
 func (u usersAPI) remove(c *server.Call) (int, any, error) {
 	name := c.Param("name")
 	if name == acl.DefaultName {
-		e := errs.New(errs.Precondition, "the user default cannot be removed")
-		e.Hint = "disable it instead: tercet user set default off"
-		return 0, nil, e
+		return 0, nil, errs.New(errs.Precondition, "the user default cannot be removed").WithHint("disable it instead: tercet user set default off")
 	}
 	switch gone, err := deleteUser(c.Context(), u.b, name); {
 	case err != nil:

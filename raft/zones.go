@@ -18,9 +18,8 @@ func (n *Node) SetIntendedZones(ctx context.Context, zones int) error {
 		return errs.New(errs.BadRequest, "the number of zones must be from 1 to %d, not %d", intendedZonesMax, zones)
 	}
 	if voters := len(n.replica.Voters()); zones < voters {
-		e := errs.New(errs.Precondition, "the cluster has %d voters, so it cannot be set to fewer zones", voters)
-		e.Hint = "remove a node first: tercet cluster remove NODE"
-		return e
+		return errs.New(errs.Precondition, "the cluster has %d voters, so it cannot be set to fewer zones", voters).
+			WithHint("remove a node first: tercet cluster remove NODE")
 	}
 	r, err := n.Propose(ctx, Proposal{Command: replica.PutZones(zones).AppendTo(nil)})
 	if err != nil {

@@ -38,9 +38,8 @@ func (l *longTimes) check(m *engine.NewMessage) *errs.Error {
 	if l.raised() || l.failure != nil {
 		return l.failure
 	}
-	e := errs.New(errs.InvalidHeader, "%s must be a whole number from %d to %d in this topic", header, least, retentionMax)
-	e.Hint = "for up to 366 days, raise the topic's retentionMaxSeconds"
-	return e
+	return errs.New(errs.InvalidHeader, "%s must be a whole number from %d to %d in this topic", header, least, retentionMax).
+		WithHint("for up to 366 days, raise the topic's retentionMaxSeconds")
 }
 
 // outlastDelay makes the default retention count from the end of a delay that would use it up, in a

@@ -258,6 +258,12 @@ func (e *Error) Error() string {
 	return text
 }
 
+// WithHint replaces the code's default hint, and returns e.
+func (e *Error) WithHint(hint string) *Error {
+	e.Hint = hint
+	return e
+}
+
 // Text returns what a client is told: the message without the cause.
 func (e *Error) Text() string {
 	if e.Message != "" {

@@ -322,7 +322,6 @@ func (a *Authenticator) Check(ctx context.Context, credential string) (*Principa
 
 // notLoaded returns a retryable error, because the credential may be a stored token that is not loaded yet.
 func notLoaded() error {
-	e := errs.New(errs.NoLeader, "this node has not loaded the cluster's tokens yet, which needs a quorum")
-	e.Hint = "start the nodes that are down, which /readyz names; until then the tokens that this node knew can read its status, and its data with ?stale=true"
-	return e
+	return errs.New(errs.NoLeader, "this node has not loaded the cluster's tokens yet, which needs a quorum").
+		WithHint("start the nodes that are down, which /readyz names; until then the tokens that this node knew can read its status, and its data with ?stale=true")
 }

@@ -186,7 +186,5 @@ func (c *Console) answerKill([]byte) ([]byte, error) {
 }
 
 func errNotKillable() error {
-	e := errs.New(errs.Precondition, "the console can kill a node only under tercet dev")
-	e.Hint = "stop the node with its service manager"
-	return e
+	return errs.New(errs.Precondition, "the console can kill a node only under tercet dev").WithHint("stop the node with its service manager")
 }

@@ -92,9 +92,8 @@ func (t tokens) create(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	if a.rotating() {
-		e := errs.New(errs.Conflict, "join tokens cannot be created during a CA rotation")
-		e.Hint = "wait until `tercet cluster authority rotate` has ended"
-		return 0, nil, e
+		return 0, nil, errs.New(errs.Conflict, "join tokens cannot be created during a CA rotation").
+			WithHint("wait until `tercet cluster authority rotate` has ended")
 	}
 	now := t.now().UTC().Truncate(time.Millisecond)
 	ids, stored, err := t.all(ctx)

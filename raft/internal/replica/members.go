@@ -72,7 +72,6 @@ func (r *Replica) checkRemovable(id engine.NodeID) error {
 	if left-len(away) > left/2 {
 		return nil
 	}
-	e := errs.New(errs.Precondition, "removing %s would lose the quorum: %s is unreachable", datadir.NameOf(id), strings.Join(away, ", "))
-	e.Hint = "start the unreachable node, or remove it first if it is lost"
-	return e
+	return errs.New(errs.Precondition, "removing %s would lose the quorum: %s is unreachable", datadir.NameOf(id), strings.Join(away, ", ")).
+		WithHint("start the unreachable node, or remove it first if it is lost")
 }

@@ -92,9 +92,8 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 	defer cancel()
 	first := !x.Authorizer.Required()
 	if first && (!t.Everything(auth.Admin) || !t.Expires.IsZero()) {
-		e := errs.New(errs.Precondition, "the first token must be a non-expiring admin token for all topics, because it turns authentication on")
-		e.Hint = "create a token with the scope admin first"
-		return nil, e
+		return nil, errs.New(errs.Precondition, "the first token must be a non-expiring admin token for all topics, because it turns authentication on").
+			WithHint("create a token with the scope admin first")
 	}
 	value, err := json.Marshal(&t)
 	if err != nil {
@@ -129,9 +128,8 @@ func checkScopeLevel(x *request.Context, t *auth.Token) *errs.Error {
 	if level >= monitorLevel || i < 0 {
 		return nil
 	}
-	e := errs.New(errs.Precondition, "the %s scope needs feature level %d, and the cluster is at level %d", scopes[i].Access&newer, monitorLevel, level)
-	e.Hint = "upgrade every node, then run tercet cluster finalize"
-	return e
+	return errs.New(errs.Precondition, "the %s scope needs feature level %d, and the cluster is at level %d", scopes[i].Access&newer, monitorLevel, level).
+		WithHint("upgrade every node, then run tercet cluster finalize")
 }
 
 // revokeToken handles DELETE /v1/tokens/{name}.

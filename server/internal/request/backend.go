@@ -45,9 +45,7 @@ func (env *Env) NeedKeys(what string) *errs.Error { return env.NeedLevel(engine.
 func (env *Env) NeedLevel(need uint32, what string) *errs.Error {
 	b, ok := env.Backend.(Leveled)
 	if !ok {
-		e := errs.New(errs.Unsupported, "the gateway does not support %s", what)
-		e.Hint = "omit it, or use a Tercet cluster"
-		return e
+		return errs.New(errs.Unsupported, "the gateway does not support %s", what).WithHint("omit it, or use a Tercet cluster")
 	}
 	switch level := b.FeatureLevel(); {
 	case level == 0:
