@@ -777,3 +777,31 @@ func TestFsyncAlone(t *testing.T) {
 		t.Errorf("%+v, %v", report, err)
 	}
 }
+
+// TestLostReplyToDrop breaks the connection after the upstream has dropped a dead letter. A repeat would drop a second one.
+func TestLostReplyToDrop(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	r := redistest.Start(t)
+	var armed atomic.Bool
+	p := faultproxy.Start(t, faultproxy.Options{Target: r.Addr(), Serve: func(l *faultproxy.Link) {
+		var dropping atomic.Bool
+		l.Forward(func(request []byte) bool {
+			if strings.Contains(string(request), "\r\ndrop\r\n") && armed.Swap(false) {
+				dropping.Store(true)
+			}
+			return true
+		}, func([]byte) bool { return !dropping.Load() })
+	}})
+	a := open(t, Options{Target: Target{Addr: p.Addr(), Mode: Single}, MaxDeliveries: 1, Park: true})
+	for range 3 {
+		a.send("t", "x")
+		a.extend(200, "t", "g", a.one("t", "g", "x").Receipt, 0)
+	}
+	a.status(200, a.call("GET", "/v1/topics/t/groups/g/parked", "")) // loads the script
+	armed.Store(true)
+	got := a.call("POST", "/v1/topics/t/groups/g/parked/drop", `{"all":true,"max":1}`, "Content-Type", "application/json")
+	if left := r.Do("ZCARD", "{t}:tercet:group:g:parked"); left != "2" || !strings.Contains(got.body, "outcome_unknown") {
+		t.Errorf("%s of 3 dead letters are left, and the response is %d %s", left, got.status, got.body)
+	}
+}

@@ -69,7 +69,8 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 			args = append(args, "p"+entryID(id))
 		}
 	}
-	err = g.up.call(ctx, operation != "redrive", func(client valkey.Client) error {
+	// A repeated change would select further dead letters, beyond c.Max.
+	err = g.up.call(ctx, operation == "list" || c.DryRun, func(client valkey.Client) error {
 		result := g.evalGroup(ctx, client, scriptParked, c.Topic, c.Group, args)
 		var list []valkey.ValkeyMessage
 		if err := tuple.Of(result.ToArray()).Scan("the dead letter script", &count, &next, &list); err != nil {
