@@ -125,7 +125,7 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 	}
 }
 
-// tryReceive makes one attempt to lease messages. It also returns the time until one may become due, or -1.
+// tryReceive makes one attempt to lease messages. If there are none, it also returns the time until one may become due, or -1.
 func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply, time.Duration, error) {
 	start := "0"
 	if c.Latest {

@@ -1,14 +1,14 @@
 -- Counts the messages that left the topic before the group reached them.
 
--- advance adds n entries to the group's tally. After a read it takes the IDs, and ends the tally if
--- they do not follow the last read: another client has then moved the group.
-local function advance(n, ids)
+-- advance adds n entries to the group's tally. After a read it takes the first and last ID, and ends the
+-- tally if they do not follow the last read: another client has then moved the group.
+local function advance(n, first, last)
   local tally, known = unpack(redis.call('HMGET', placed, 'tally:' .. group, 'position:' .. group))
   if not tally then return end
-  if ids and (not before(known, ids[1]) or redis.call('XRANGE', stream, '(' .. known, '(' .. ids[1], 'COUNT', 1)[1]) then
+  if first and (not before(known, first) or redis.call('XRANGE', stream, '(' .. known, '(' .. first, 'COUNT', 1)[1]) then
     redis.call('HDEL', placed, 'tally:' .. group)
   else
-    redis.call('HSET', placed, 'tally:' .. group, number(tally + n), 'position:' .. group, ids and ids[#ids] or known)
+    redis.call('HSET', placed, 'tally:' .. group, number(tally + n), 'position:' .. group, last or known)
   end
 end
 

@@ -4,8 +4,13 @@
 -- All of them hash to the stream's slot. DESIGN.md describes their contents.
 local stream, delayed, staged, placed = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 
--- number turns a score or a count into decimal digits; Lua's own form would be 1.7e+12.
-local function number(n) return string.format('%.0f', n) end
+-- number turns a score or a count into decimal digits; Lua's own form would be 1.7e+12. It is
+-- memoised, because formatting is slow and the messages of a response share most of their numbers.
+local digits = { [0] = '0', '1' }
+local function number(n)
+  digits[n] = digits[n] or string.format('%.0f', n)
+  return digits[n]
+end
 
 -- field returns the value of a field in a flat list of pairs.
 local function field(pairs, name)

@@ -22,7 +22,7 @@ end
 local function load(id) return read(redis.call('HGET', held, id)) end
 
 local function packed(h)
-  return number(h.count) .. ' ' .. number(h.granted) .. ' ' .. number(h.expires) .. ' ' .. h.ahead .. ' ' .. number(h.base or 0) .. ' ' .. h.deployment
+  return number(h.count) .. ' ' .. number(h.granted) .. ' ' .. number(h.expires) .. ' ' .. number(h.ahead) .. ' ' .. number(h.base or 0) .. ' ' .. h.deployment
 end
 
 local function save(id, h) redis.call('HSET', held, id, packed(h)) end
@@ -55,7 +55,7 @@ local function grant(id, pairs, h, visibility)
   new.held[n + 1], new.held[n + 2] = id, packed(h)
   new.leases[n + 1], new.leases[n + 2] = deadline, id
   new.nexts[n + 1], new.nexts[n + 2] = math.max(deadline, backoff(h)), id
-  return { id, number(h.count), number(now), number(now + visibility), dated(pairs, h) }
+  return { id, number(h.count), number(now), number(now + visibility), pairs }
 end
 
 local function granted()

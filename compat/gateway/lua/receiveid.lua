@@ -55,6 +55,6 @@ else
   if waiting then redis.call('ZREM', aside, apart(own, id)) end
 end
 redis.call('XCLAIM', stream, group, consumer, 0, id, 'RETRYCOUNT', number(h.count + 1), 'FORCE', 'JUSTID')
-local row = grant(id, pairs, h, visibility)
+local row = grant(id, dated(pairs, h), h, visibility)
 granted()
 return { 'ok', row }
