@@ -169,10 +169,11 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 				if g.Depth == 0 || paused || g.Settings.Paused || !old(g.OldestAt) {
 					continue
 				}
-				if g, err = c.GroupRates(ctx, topic, g.Name); err != nil {
+				if g, err = c.GroupRates(ctx, topic, g.Name); err == nil {
+					note(&f.OldGroups, g)
+				} else if unlessDeleted(err) != nil {
 					return err
 				}
-				note(&f.OldGroups, g)
 			}
 			if after = page.Next; after == "" {
 				return nil
@@ -185,17 +186,19 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 		page, err := c.Topics(ctx, after, 0)
 		for _, t := range page.Topics {
 			if t.Groups > 0 {
-				workers.Go(func() error {
-					err := examine(ctx, t.Name, t.Settings.Paused)
-					if e, ok := errors.AsType[*client.Error](err); ok && e.Status == errs.NotFound.Info().Status {
-						return nil // deleted meanwhile
-					}
-					return err
-				})
+				workers.Go(func() error { return unlessDeleted(examine(ctx, t.Name, t.Settings.Paused)) })
 			}
 		}
 		if after = page.Next; after == "" || err != nil {
 			return cmp.Or(workers.Wait(), err)
 		}
 	}
+}
+
+// unlessDeleted ignores the error for a topic or group that was deleted after it was listed.
+func unlessDeleted(err error) error {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Status == errs.NotFound.Info().Status {
+		return nil
+	}
+	return err
 }
