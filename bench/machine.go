@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"runtime/debug"
 	"strings"
+
+	"tercet.dev/tercet/internal/buildinfo"
 )
 
 // Machine describes the hardware and software of a measurement.
@@ -24,7 +25,8 @@ type Machine struct {
 
 // ThisMachine describes the local machine. dir is the servers' data directory, or empty if they are remote.
 func ThisMachine(dir string) Machine {
-	m := Machine{CPUs: runtime.NumCPU(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Go: runtime.Version()}
+	built := buildinfo.Read("")
+	m := Machine{CPUs: runtime.NumCPU(), Platform: built.Platform, Go: built.Go, Raft: built.Raft, Pebble: built.Pebble}
 	if text, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
 		m.Kernel = strings.TrimSpace(string(text))
 	}
@@ -36,16 +38,6 @@ func ThisMachine(dir string) Machine {
 	}
 	if dir != "" {
 		m.Disks = disksBelow(dir)
-	}
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, d := range info.Deps {
-			switch d.Path {
-			case "github.com/hashicorp/raft":
-				m.Raft = d.Version
-			case "github.com/cockroachdb/pebble/v2":
-				m.Pebble = d.Version
-			}
-		}
 	}
 	return m
 }

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 )
@@ -227,7 +228,7 @@ func (e *endpoint) closedToNewLocked() bool {
 func (e *endpoint) wakeCanariesLocked() {
 	if c := &e.canary; (c.asleep || c.healthy) && e.closedToNewLocked() {
 		c.asleep = false
-		signal(c.wake)
+		syncutil.Signal(c.wake)
 	}
 }
 

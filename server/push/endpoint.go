@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // Concurrency limits. A subscription starts with startLimit slots for requests. The limit rises while its endpoint responds, and falls when
@@ -252,14 +253,6 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, erro
 
 func later(a, b time.Time) time.Time { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
 
-// signal sends on c unless that would block.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // waitUntil waits for a signal, a time (zero: none), or the end of ctx.
 func waitUntil(ctx context.Context, wake <-chan struct{}, until time.Time) error {
 	var timer <-chan time.Time
@@ -291,7 +284,7 @@ func (e *endpoint) cancelProbe() {
 	defer e.mu.Unlock()
 	if e.breaker == breakerProbing {
 		e.breaker = breakerOpen
-		signal(e.turns)
+		syncutil.Signal(e.turns)
 	}
 }
 

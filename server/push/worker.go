@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -223,7 +224,7 @@ func (l *topicWorker) resolve() *settings.Effective {
 
 func (l *topicWorker) count(n int64) {
 	if l.underway.Add(n); n < 0 {
-		signal(l.ended)
+		syncutil.Signal(l.ended)
 	}
 }
 

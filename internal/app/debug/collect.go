@@ -41,10 +41,10 @@ var unsafeInName = regexp.MustCompile(`[^\w-]+`)
 
 // Collect runs doctor's checks, and then profiles all nodes during the same seconds. It fails only if the credential is refused or
 // nothing could be collected.
-func Collect(ctx context.Context, c *client.Client, seconds int, stuckAfter time.Duration) (*Report, error) {
+func Collect(ctx context.Context, c *client.Client, seconds int) (*Report, error) {
 	r := &Report{files: map[string][]byte{}}
 	var wg sync.WaitGroup
-	for name, base := range r.diagnose(ctx, c, stuckAfter) {
+	for name, base := range r.diagnose(ctx, c) {
 		for file, path := range map[string]string{
 			"status.json": "/v1/cluster", "metrics.txt": "/metrics", "settings.json": "/v1/debug/settings",
 			"goroutine.pprof": "/v1/debug/profiles/goroutine", "heap.pprof": "/v1/debug/profiles/heap",
@@ -69,12 +69,12 @@ func Collect(ctx context.Context, c *client.Client, seconds int, stuckAfter time
 }
 
 // diagnose adds doctor's findings, and returns each node's URL by name. If no node reports the members, the client's servers stand in.
-func (r *Report) diagnose(ctx context.Context, c *client.Client, stuckAfter time.Duration) map[string]string {
+func (r *Report) diagnose(ctx context.Context, c *client.Client) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, doctorTimeout)
 	defer cancel()
 	nodes := map[string]string{}
 	var findings []byte
-	facts, err := doctor.Gather(ctx, c, stuckAfter)
+	facts, err := doctor.Gather(ctx, c, doctor.StuckAfter)
 	if facts != nil {
 		for _, n := range facts.Nodes {
 			nodes[n.ID] = n.URL

@@ -44,7 +44,7 @@ It needs the admin scope, and no quorum. What a node does not return is listed o
 				return err
 			}
 			a.Note("profiling every node for %d s", seconds)
-			report, err := debug.Collect(ctx, cl, seconds, stuckAfterDefault)
+			report, err := debug.Collect(ctx, cl, seconds)
 			if err == nil {
 				err = report.WriteZip(file)
 			}

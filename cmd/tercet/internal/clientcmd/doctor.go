@@ -15,8 +15,6 @@ import (
 	"tercet.dev/tercet/internal/app/doctor"
 )
 
-const stuckAfterDefault = doctor.StuckAfter
-
 func (a *app) doctorCommand() *cobra.Command {
 	var conn cli.Connection
 	var stuckAfter time.Duration
@@ -56,7 +54,7 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 		}),
 	}
 	conn.Register(cmd)
-	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", stuckAfterDefault, "report groups whose oldest unacknowledged message is this old")
+	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", doctor.StuckAfter, "report groups whose oldest unacknowledged message is this old")
 	return cmd
 }
 
