@@ -34,6 +34,21 @@ func (n node) awaitNeighbour(what string, ok func(wire.Neighbour) bool) {
 	})
 }
 
+func (n node) createToken(name, scope string) string {
+	return parse[wire.CreatedToken](n.ok("POST /v1/tokens", `{"name":"`+name+`","scopes":["`+scope+`"]}`)).Secret
+}
+
+// regionTokenFlag creates a token for the neighbour.
+func (n node) regionTokenFlag() string {
+	file := filepath.Join(n.in.t.TempDir(), "token")
+	equal(n.in.t, "writing the token", os.WriteFile(file, []byte(n.createToken("cle1", "region")), 0o600), nil)
+	return "--neighbour-token-file=iad1=" + file
+}
+
+func (n node) sendHome(token, topic string) (status int) {
+	return n.do("POST /regions/iad1/api/v3/topic/"+topic, "x", "Authorization", "Bearer "+token).status
+}
+
 func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 	t.Parallel()
 	old := harness.BinaryOfRelease(t, "0.4.0")
@@ -43,16 +58,10 @@ func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 			root := in.at(0)
 			root.ok("PUT /v1/topics/moved", "{}")
 			root.move("moved", 1)
-			create := func(name, scope string) string {
-				return parse[wire.CreatedToken](root.ok("POST /v1/tokens", `{"name":"`+name+`","scopes":["`+scope+`"]}`)).Secret
-			}
-			in.token = create("root", "admin")
-			kept, revoked, file := create("kept", "publish"), create("revoked", "publish"), filepath.Join(t.TempDir(), "token")
-			equal(t, "writing the token", os.WriteFile(file, []byte(create("cle1", "region")), 0o600), nil)
-			away := in.neighbour(binaries[1], "--neighbour-token-file=iad1="+file)
-			send := func(token, topic string) int {
-				return away.do("POST /regions/iad1/api/v3/topic/"+topic, "x", "Authorization", "Bearer "+token).status
-			}
+			in.token = root.createToken("root", "admin")
+			kept, revoked := root.createToken("kept", "publish"), root.createToken("revoked", "publish")
+			away := in.neighbour(binaries[1], root.regionTokenFlag())
+			send := away.sendHome
 			in.until("the policy", func() error { return differs(send(revoked, "moved"), http.StatusCreated) })
 
 			in.cut(1, 0)
@@ -64,7 +73,7 @@ func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 			}
 			root.ok("PUT /v1/topics/private/residency", `{"residency":"strict"}`)
 			root.ok("DELETE /v1/tokens/revoked", "")
-			added := create("added", "publish")
+			added := root.createToken("added", "publish")
 			in.until("the new token", func() error { return differs(send(added, "other"), http.StatusCreated) })
 			equal(t, "the new token in the cell that lacks it", send(added, "moved"), http.StatusAccepted)
 
@@ -85,6 +94,74 @@ func TestNeighbourOfACellThatIsCutOff(t *testing.T) {
 			away.awaitNeighbour("an empty outbox", func(n wire.Neighbour) bool {
 				return n.Deferred == 0 && (n.Parked == 0 || binaries[1] == old)
 			})
+		})
+	}
+}
+
+func TestNeighbourCatchesUpWithoutTheFirstCell(t *testing.T) {
+	t.Parallel()
+	old := harness.BinaryOfRelease(t, "0.4.0")
+	for name, binaries := range map[string][2]string{"current": {}, "unfinalized": {}, "old home": {old, ""}, "half upgraded": {old, ""}, "old neighbour": {"", old}} {
+		t.Run(name, func(t *testing.T) {
+			var in *installation
+			if name == "unfinalized" {
+				in = startUnfinalized(t, 1, 1)
+			} else if in = startWith(t, binaries[0], 1, 1); name == "half upgraded" {
+				in.at(1).Binary = harness.Binary(t)
+				in.restart(1)
+			}
+			root := in.at(0)
+			in.token = root.createToken("root", "admin")
+			revoked, flag := root.createToken("revoked", "publish"), root.regionTokenFlag()
+			away := in.neighbour(binaries[1], flag)
+			in.until("the policy", func() error { return differs(away.sendHome(revoked, "t"), http.StatusCreated) })
+			away.Kill()
+			root.ok("PUT /v1/topics/private/residency", `{"residency":"strict"}`)
+			root.ok("DELETE /v1/tokens/revoked", "")
+			added := root.createToken("added", "publish")
+			in.Kill(root.Node)
+
+			away.Start()
+			for _, n := range []node{away, in.neighbour(binaries[1], flag)} {
+				n.WaitReady()
+				in.until("the new token", func() error { return differs(n.sendHome(added, "t"), http.StatusAccepted) })
+				equal(t, "a strict topic", n.sendHome(added, "private"), http.StatusTooManyRequests)
+				equal(t, "the revoked token", n.sendHome(revoked, "t"), http.StatusUnauthorized)
+			}
+		})
+	}
+}
+
+func TestNeighbourAvoidsARetiredCellThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	for cell, name := range []string{"replaced", "removed"} {
+		t.Run(name, func(t *testing.T) {
+			in := start(t, 1, 1)
+			retired := in.at(cell)
+			in.at(0).ok("PUT /v1/topics/t/groups/g", "{}")
+			away := in.neighbour("")
+			if name == "replaced" {
+				in.backUp(0)()
+			} else {
+				in.at(0).move("t", 1)
+				in.Kill(retired.Node)
+				in.until("the removal", func() error { return differs(in.at(0).do("POST /v1/cells/1/remove?force=true", "").status/100, 2) })
+			}
+			in.Partition(func(a, _ *harness.Node) bool { return a == retired.Node })
+			in.Start(retired.Node)
+			retired.WaitReady()
+			away.Kill()
+			away.Start()
+			in.at(0).ok("PUT /v1/topics/private/residency", `{"residency":"strict"}`)
+			in.until("a refresh", func() error {
+				return differs(away.do("POST /v1/regions/iad1/refresh", "").status, http.StatusNoContent)
+			})
+			away.ok("POST /regions/iad1/api/v3/topic/t", "a")
+			equal(t, "messages", in.at(0).consume("t", "g"), "a")
+
+			in.Kill(in.at(1 - cell).Node)
+			away.awaitNeighbour("the outage", func(n wire.Neighbour) bool { return n.State == wire.NeighbourDown })
+			away.refuses("region_unavailable", "POST /regions/iad1/api/v3/topic/private", "x")
 		})
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -155,6 +158,41 @@ func TestRegionFailoverWithSDK(t *testing.T) {
 		c.WaitInSync(c.Zones()...)
 		c.EqualHashes()
 	}
+}
+
+func TestRegionWhoseLeaderIsCutOffFromTheHome(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	home := harness.Start(t, harness.Options{Nodes: 1, Args: []string{"--region=iad1"}}).Nodes[0]
+	target, _ := url.Parse(home.URL())
+	links := map[string]*httptest.Server{}
+	away := harness.Start(t, harness.Options{Args: []string{"--region=cle1"}, NodeArgs: func(id string) []string {
+		if links[id] == nil {
+			links[id] = httptest.NewServer(httputil.NewSingleHostReverseProxy(target))
+			t.Cleanup(links[id].Close)
+		}
+		return []string{"--neighbour=iad1=" + links[id].URL}
+	}})
+	leader := away.Leader()
+	atLeader, atHome := apiOf(t, "iad1", leader), apiOf(t, "", home)
+	awaitNeighbour(t, atLeader, "the policy", func(n wire.Neighbour) bool { return n.Residency != "" })
+	links[leader.ID].Close()
+
+	want := []string{"a", strings.Repeat("large", 300_000), "b"}
+	for _, body := range want {
+		if _, _, err := atLeader.SendBatch(t.Context(), "t", []api.Message{{Body: []byte(body)}}, api.Default); err != nil {
+			t.Fatal(err)
+		}
+	}
+	awaitNeighbour(t, atLeader, "the relocation", func(n wire.Neighbour) bool { return relocated(n) && n.DeferredBytes == 0 })
+	var got []string
+	if drainTopic(t, atHome, "t", func(body []byte) { got = append(got, string(body)) }); !slices.Equal(got, want) {
+		t.Errorf("the home has %.10q", got)
+	}
+
+	home.Kill()
+	home.StartWith("--residency=strict")
+	awaitNeighbour(t, atLeader, "the new policy", func(n wire.Neighbour) bool { return n.Residency == wire.ResidencyStrict })
 }
 
 // TestDevRegions takes `tercet dev --regions` through a lost quorum and a lost region, with the CLI and the Go client.

@@ -13,17 +13,39 @@ import (
 
 // This file has what a node tells neighbouring regions about the cells.
 
-// Reach returns this node's cell and those that it cannot use. majority is set if it reaches most
-// cells, or half with the root. It fails unless the cell serves messages.
-func (r *Router) Reach(ctx context.Context) (self route.Cell, unavailable []route.Cell, majority bool, _ error) {
+// Probe is the response to a neighbour's probe. Releases up to 0.4.0 send only Leader.
+type Probe struct {
+	// Leader marks the preferred nodes: the leaders that reach most cells, or half with the root.
+	Leader bool `json:"leader"`
+	// Cell is the node's cell, and Unavailable are those that it cannot reach.
+	Cell        route.Cell   `json:"cell"`
+	Unavailable []route.Cell `json:"unavailable,omitempty"`
+	// Cluster and Retired are the results of network.View.Clusters.
+	Cluster string   `json:"cluster,omitempty"`
+	Retired []string `json:"retired,omitempty"`
+}
+
+// Probe fails unless the cell serves messages.
+func (r *Router) Probe(ctx context.Context) (*Probe, error) {
 	v, err := r.view(ctx, 0)
 	if err != nil {
-		return 0, nil, false, err
+		return nil, err
 	}
-	unavailable = slices.DeleteFunc(v.IDs(), r.net.Up)
-	surplus := len(v.Cells) - 2*len(unavailable)
-	majority = surplus > 0 || surplus == 0 && !slices.Contains(unavailable, route.Root)
-	return v.Self, unavailable, majority, r.net.Allows(ctx, network.Serve)
+	p := &Probe{Cell: v.Self, Unavailable: slices.DeleteFunc(v.IDs(), r.net.Up)}
+	if surplus := len(v.Cells) - 2*len(p.Unavailable); surplus > 0 || surplus == 0 && !slices.Contains(p.Unavailable, route.Root) {
+		_, p.Leader = r.node.Leading()
+	}
+	p.Cluster, p.Retired = v.Clusters()
+	return p, r.net.Allows(ctx, network.Serve)
+}
+
+// Distribute runs in the root. It reports whether there are other cells, and all have now copied the tables.
+func (r *Router) Distribute(ctx context.Context, tables []string) bool {
+	if cells := r.net.View().IDs(); len(cells) < 2 || len(slices.DeleteFunc(cells, r.net.Up)) > 0 {
+		return false
+	}
+	pending, _ := network.Each(tables, func(table string) ([]route.Cell, error) { return r.control.Distribute(ctx, table, ""), nil })
+	return len(slices.Concat(pending...)) == 0
 }
 
 // PassToRoot has the root serve a request. It fails at once if the root is known to be down.
@@ -35,7 +57,7 @@ func (r *Router) PassToRoot(c *server.Call) (int, any, error) {
 }
 
 // Version returns the version of this node's copies of shared tables. It is empty if they have no stamps.
-func (r *Router) Version(tables ...string) string {
+func (r *Router) Version(tables []string) string {
 	if !r.net.View().Versioned {
 		return ""
 	}

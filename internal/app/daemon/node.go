@@ -26,7 +26,6 @@ import (
 	"tercet.dev/tercet/internal/app/debug"
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/app/region"
-	regionapi "tercet.dev/tercet/internal/app/region/api"
 	"tercet.dev/tercet/internal/app/schedule"
 	"tercet.dev/tercet/internal/buildinfo"
 	"tercet.dev/tercet/raft"
@@ -280,7 +279,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 		nodecert.Extension(n.Raft),
 		backup.Extension(n.Raft),
 		debug.Extension(n.cfg.Flags),
-		n.cells.AtRoot(regionapi.Extension(n.regions, n.cells), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
+		n.cells.AtRoot(n.regions.Extension(), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 		n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
 		n.cells.Extension(),
 	}

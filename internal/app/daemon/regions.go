@@ -26,7 +26,7 @@ func (o *Config) regionOptions() (region.Options, error) {
 
 func (n *Node) openRegions(o region.Options) (err error) {
 	o.Node, o.Tokens, o.Logger, o.Registerer = n.Raft, n.security.Tokens, n.log.Named("region"), n.registry
-	o.AskOutbox = n.cells.AskRoot
+	o.Cells, o.AskOutbox = n.cells, n.cells.AskRoot
 	if n.regions, err = region.New(o); err != nil {
 		return err
 	}

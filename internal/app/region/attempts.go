@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -34,7 +35,7 @@ type attempts struct {
 
 // loadAttempts reads the record. Without a valid one, all messages of the outbox count as sent.
 func (n *Neighbour) loadAttempts(ctx context.Context) (*attempts, error) {
-	query := n.router.linearizable(ctx)
+	query := documents.Linearizable(ctx, n.router.node)
 	var outbox engine.TopicInfo
 	if answer, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()}); err == nil {
 		outbox = answer.Topics[0]
@@ -70,10 +71,10 @@ func (n *Neighbour) saveAttempts(ctx context.Context, a *attempts, pending map[s
 	for topic, messages := range pending {
 		ahead.sent(topic, messages)
 	}
-	value, _ := json.Marshal(ahead) // plain data
+	value := encode(ahead)
 	if len(value) > limits.DocumentBytesMax {
 		ahead.Floor, ahead.Next = max(a.Floor, slices.Max(slices.Collect(maps.Values(ahead.Next)))), nil
-		value, _ = json.Marshal(ahead)
+		value = encode(ahead)
 	}
 	if len(pending) == 0 && bytes.Equal(value, a.stored.Value) {
 		return nil

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/internal/app/region"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
@@ -179,7 +180,7 @@ func TestStoppedCellNeedsForceOnlyAfterAnotherRegionsMessage(t *testing.T) {
 			cells[0].Start()
 			celltest.AwaitUp(t, cells, 2)
 			celltest.Await(t, func() error {
-				d, err := network.Documents(cells[0].Raft().StaleQuery, network.CellsTable, network.InstallationKey)
+				d, err := documents.Read(cells[0].Raft().StaleQuery, network.CellsTable, network.InstallationKey)
 				var i network.Installation
 				if err != nil || json.Unmarshal(d[0].Value, &i) != nil || !i.Regional {
 					return fmt.Errorf("the first cell has not recorded the message: %w", err)
@@ -203,8 +204,8 @@ func TestRelocationWaitsForACellAfterItsSealIsEvicted(t *testing.T) {
 	home, cells := homeOfCells(t)
 	root := cells[0].Raft()
 	absent := func(table string) error {
-		documents, err := network.Documents(root.StaleQuery, table, "t")
-		if len(documents) > 0 {
+		found, err := documents.Read(root.StaleQuery, table, "t")
+		if len(found) > 0 {
 			return fmt.Errorf("table %q has the topic", table)
 		}
 		return err
@@ -296,7 +297,7 @@ func TestPolicyOnlyAdvancesWhileTheFirstCellIsDown(t *testing.T) {
 	has := func(node *raft.Node, table, key string) {
 		t.Helper()
 		celltest.Await(t, func() error {
-			if d, err := network.Documents(node.StaleQuery, table, key); len(d) == 0 {
+			if d, err := documents.Read(node.StaleQuery, table, key); len(d) == 0 {
 				return fmt.Errorf("table %s lacks %s: %w", table, key, err)
 			}
 			return nil
@@ -313,4 +314,29 @@ func TestPolicyOnlyAdvancesWhileTheFirstCellIsDown(t *testing.T) {
 	away.awaitState(wire.NeighbourUp)
 	away.do("", "POST", "/v1/regions/iad1/refresh", nil).want(http.StatusServiceUnavailable, "")
 	away.send("", "private", "no").want(http.StatusTooManyRequests, "strict residency")
+}
+
+// The requests are those of a neighbour of release 0.4.0.
+func TestCopyReplacesOnlyAPolicyThatEveryCellHad(t *testing.T) {
+	t.Parallel()
+	home, cells := homeOfCells(t)
+	second := newSite(t, "iad1")
+	second.cfg = cells[1].Config
+	const path = "/v1/regions/iad1/policy?known="
+	var copied string
+	celltest.Await(t, func() error {
+		if copied = decode[region.Entries](home.manage("GET", path, "")).Digest(); !strings.HasPrefix(copied, "000") {
+			return fmt.Errorf("the digest is %s", copied)
+		}
+		return nil
+	})
+	home.do("", "GET", path+copied, nil).want(http.StatusNoContent, "")
+	home.manage("PUT", "/v1/topics/missed/residency", `{"residency":"strict"}`)
+	cells[1].Stop()
+	home.manage("PUT", "/v1/topics/later/residency", `{"residency":"strict"}`)
+	later := decode[region.Entries](home.manage("GET", path+copied, "")).Digest()
+	cells[0].Stop()
+	cells[1].Start()
+	second.do("", "GET", path+copied, nil).want(http.StatusOK, "topic/missed")
+	second.do("", "GET", path+later, nil).want(http.StatusServiceUnavailable, "cell_unavailable")
 }

@@ -31,7 +31,7 @@ func (n *Neighbour) send(ctx context.Context, p *forward.Request) (refusal *forw
 	topic, _, _ := strings.Cut(p.Path, "/")
 	refused := map[string]bool{}
 	for _, t := range n.targets(topic) {
-		if len(refused) > 0 && refused[n.partition(t.endpoint)] {
+		if len(refused) > 0 && refused[t.partition()] {
 			continue
 		}
 		if p.Consumed || ctx.Err() != nil {
@@ -41,20 +41,20 @@ func (n *Neighbour) send(ctx context.Context, p *forward.Request) (refusal *forw
 		if err == nil {
 			switch failure := failureOf(res); {
 			case failure.is(errs.CellUnavailable):
-				refusal, from, refused[n.partition(t.endpoint)] = res, t.endpoint, true
+				refusal, from, refused[t.partition()] = res, t.endpoint, true
 				n.demote(t.endpoint, topic)
 			case failure != nil && unavailable(failure, p):
 				err, p.Uncertain = failure, p.Uncertain || failure.status >= http.StatusInternalServerError
-			case t.cell() == 0 || !failure.is(errs.Forbidden) && !failure.is(errs.Unauthorized):
+			case t.cell() == 0 || !failure.is(errs.Forbidden, errs.Unauthorized):
 				return res, t.endpoint
-			case p.Header[forward.HeaderCaller] != nil && t.Probe != nil && slices.Contains(t.Unavailable, 0):
+			case p.Header[forward.HeaderCaller] != nil && t.cell() != unknownCell && slices.Contains(t.probe.Load().Unavailable, 0):
 				// The policy has allowed the publisher, so the message may be deferred.
 			case refusal == nil:
 				refusal, from = res, t.endpoint
 			}
 		}
 		if err != nil && ctx.Err() == nil && p.ReadErr == nil && t.while.Err() == nil {
-			n.setState(t.endpoint, nil, err)
+			n.setState(t.endpoint, err)
 		}
 	}
 	if p.Uncertain && p.Header[forward.HeaderRelocation] == nil {
@@ -65,15 +65,10 @@ func (n *Neighbour) send(ctx context.Context, p *forward.Request) (refusal *forw
 
 // unavailable reports whether an error is about the node that responded rather than about the request.
 func unavailable(e *responseError, p *forward.Request) bool {
-	switch e.code {
-	case errs.NoLeader.String(), errs.NotLeader.String(), errs.Draining.String(), errs.MisdirectedHost.String():
-		return true
-	case errs.Unauthorized.String():
+	if e.is(errs.Unauthorized) {
 		return p.Header["Authorization"] == nil // it is this cluster's token, not the publisher's
-	case errs.Unsupported.String():
-		return false
 	}
-	return e.status >= http.StatusInternalServerError
+	return e.is(errs.NoLeader, errs.NotLeader, errs.Draining, errs.MisdirectedHost) || e.status >= http.StatusInternalServerError && !e.is(errs.Unsupported)
 }
 
 func (n *Neighbour) attempt(ctx context.Context, t target, p *forward.Request) (*forward.Response, error) {
@@ -145,16 +140,9 @@ func (r *restReader) detach() (complete bool) {
 // HandOver sends a publish of the local region to the neighbours in turn. It returns nil if none can serve it.
 func (r *Router) HandOver(ctx context.Context, p *forward.Request) (last *forward.Response) {
 	for _, n := range r.neighbours {
-		res := n.Forward(ctx, p)
-		if res == nil {
-			continue
-		}
-		failure := failureOf(res)
-		switch {
-		case failure == nil:
-			return res
-		case failure.code == errs.UnknownRegion.String(): // it does not list this region
-		case failure.code == errs.DeferredQuota.String(), failure.code == errs.RegionUnavailable.String(), failure.code == errs.DiskFull.String():
+		switch res := n.Forward(ctx, p); {
+		case res == nil, failureOf(res).is(errs.UnknownRegion): // it is down, or does not list this region
+		case failureOf(res).is(errs.DeferredQuota, errs.RegionUnavailable, errs.DiskFull):
 			last = res
 		default:
 			return res

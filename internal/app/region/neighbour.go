@@ -1,7 +1,6 @@
 package region
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,9 +19,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/descriptors"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -44,8 +45,14 @@ type Neighbour struct {
 	token     string
 	client    *http.Client
 	endpoints []*endpoint
-	// mu guards the state of the endpoints.
+	// mu guards the state of the endpoints, retired and recovered.
 	mu sync.Mutex
+	// retired are the clusters that some probe has reported as removed or replaced.
+	retired map[string]bool
+	// recovered is when the state last changed to up.
+	recovered time.Time
+	// delegated takes the leader's requests for a relocation pass while this node follows and runs none.
+	delegated chan chan<- error
 
 	policy atomic.Pointer[Policy]
 	// usage is set while this node leads.
@@ -61,8 +68,9 @@ type endpoint struct {
 	// up is nil while the node is down. It is cancelled when the node goes down, which ends the requests that wait for it.
 	up     context.Context
 	cancel context.CancelFunc
-	// probe is its last response to a probe, or nil.
-	probe *Probe
+	// probe is its last response to a probe, or nil. tried is set once up is more than an assumption.
+	probe atomic.Pointer[cell.Probe]
+	tried bool
 	// demoted has the time of its last demotion for each topic.
 	demoted map[string]time.Time
 	// err is why it is down.
@@ -73,6 +81,7 @@ func newNeighbour(r *Router, remote *Remote, messages *prometheus.CounterVec) *N
 	counter := func(event string) prometheus.Counter { return messages.WithLabelValues(remote.Region, event) }
 	n := &Neighbour{
 		Region: remote.Region, router: r, log: r.o.Logger.With("region", remote.Region), token: remote.Token,
+		retired: map[string]bool{}, delegated: make(chan chan<- error),
 		deferred: counter("deferred"), relocated: counter("relocated"), refused: counter("refused"), expired: counter("expired"),
 		client: &http.Client{
 			Transport: &http.Transport{
@@ -92,59 +101,59 @@ func newNeighbour(r *Router, remote *Remote, messages *prometheus.CounterVec) *N
 	return n
 }
 
-// Probe is the response to a probe.
-type Probe struct {
-	// Leader marks the preferred nodes: the leaders that reach most cells.
-	Leader bool `json:"leader"`
-	// Cell is the node's cell. It is nil up to release 0.4.0. Unavailable are the cells that it cannot reach.
-	Cell        *uint16  `json:"cell"`
-	Unavailable []uint16 `json:"unavailable,omitempty"`
-}
-
+// unknownCell is the cell of a node that has served no probe, or runs a release up to 0.4.0.
 const unknownCell = math.MaxUint16
 
-func (p *Probe) cell() uint16 {
-	if p == nil || p.Cell == nil {
-		return unknownCell
+func (e *endpoint) cell() uint16 {
+	if p := e.probe.Load(); p != nil {
+		return p.Cell
 	}
-	return *p.Cell
+	return unknownCell
 }
 
 // probe keeps the state of one endpoint current.
 func (n *Neighbour) probe(ctx context.Context, e *endpoint) {
-	for {
-		var p *Probe
-		err := n.call(ctx, e.url, http.MethodGet, "/v1/regions/"+n.Region+"/probe", &p)
-		if ctx.Err() != nil {
-			return
-		}
-		if failure, ok := errors.AsType[*responseError](err); ok && failure.status == http.StatusTooManyRequests {
+	for pause := time.Duration(0); syncutil.Sleep(ctx, pause); pause = pollEvery {
+		p := &cell.Probe{Cell: unknownCell}
+		err := n.call(ctx, e.url, http.MethodGet, "/v1/regions/"+n.Region+"/probe", p)
+		if err == nil {
+			e.probe.Store(p)
+		} else if failure, ok := errors.AsType[*responseError](err); ok && failure.status == http.StatusTooManyRequests {
 			err = nil // busy, not down
 		}
-		n.setState(e, p, err)
-		if !sleep(ctx, pollEvery) {
-			return
+		if ctx.Err() == nil {
+			n.setState(e, err, p.Retired...)
 		}
 	}
 }
 
-// setState records that an endpoint is up, or why it is down. p may be nil.
-func (n *Neighbour) setState(e *endpoint, p *Probe, err error) {
+// setState records that an endpoint is up, or why it is down. The nodes of a retired cluster are down even if
+// they serve: one that is cut off from the other cells does not know of its retirement.
+func (n *Neighbour) setState(e *endpoint, err error, retired ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before, _ := n.stateLocked()
-	e.probe, e.err = cmp.Or(p, e.probe), err
+	e.err, e.tried = err, true
 	maps.DeleteFunc(e.demoted, func(_ string, at time.Time) bool { return time.Since(at) > demoteFor })
-	switch {
-	case err == nil && e.up == nil:
-		e.up, e.cancel = context.WithCancel(context.Background())
-	case err != nil && e.up != nil:
-		e.cancel()
-		e.up = nil
+	for _, cluster := range retired {
+		n.retired[cluster] = true
+	}
+	for _, e := range n.endpoints {
+		if p := e.probe.Load(); e.err == nil && p != nil && n.retired[p.Cluster] {
+			e.err = fmt.Errorf("%s was cell %d, and has been removed or replaced", e.url, p.Cell)
+		}
+		switch {
+		case e.err == nil && e.up == nil:
+			e.up, e.cancel = context.WithCancel(context.Background())
+		case e.err != nil && e.up != nil:
+			e.cancel()
+			e.up = nil
+		}
 	}
 	switch state, cause := n.stateLocked(); state {
 	case before:
 	case wire.NeighbourUp:
+		n.recovered = time.Now()
 		n.log.Info("the neighbour is up")
 	case wire.NeighbourDown:
 		n.log.Warn("the neighbour is down", "error", cause)
@@ -182,15 +191,20 @@ func (n *Neighbour) Up() bool {
 	return state == wire.NeighbourUp
 }
 
-// responds is Up without the nodes that are only assumed to be.
-func (n *Neighbour) responds() bool {
-	return slices.ContainsFunc(n.targets(""), func(t target) bool { return t.Probe != nil })
+// responds is Up once every node has been tried: any may know that another's cluster is retired.
+func (n *Neighbour) responds() bool { return n.respondsFor(0) }
+
+// respondsFor also requires that no outage has ended within the last d.
+func (n *Neighbour) respondsFor(d time.Duration) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	state, _ := n.stateLocked()
+	return state == wire.NeighbourUp && time.Since(n.recovered) >= d && !slices.ContainsFunc(n.endpoints, func(e *endpoint) bool { return !e.tried })
 }
 
 // target is an endpoint that was up when a request chose it.
 type target struct {
 	*endpoint
-	*Probe
 	while context.Context
 }
 
@@ -200,12 +214,12 @@ func (n *Neighbour) targets(topic string) []target {
 	defer n.mu.Unlock()
 	var targets []target
 	for _, e := range n.endpoints {
-		switch {
+		switch p := e.probe.Load(); {
 		case e.up == nil:
-		case e.probe != nil && e.probe.Leader:
-			targets = slices.Insert(targets, 0, target{e, e.probe, e.up})
+		case p != nil && p.Leader:
+			targets = slices.Insert(targets, 0, target{e, e.up})
 		default:
-			targets = append(targets, target{e, e.probe, e.up})
+			targets = append(targets, target{e, e.up})
 		}
 	}
 	slices.SortStableFunc(targets, func(a, b target) int { return a.demoted[topic].Compare(b.demoted[topic]) })
@@ -217,7 +231,7 @@ func (n *Neighbour) demote(e *endpoint, topic string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, other := range n.endpoints {
-		if other == e || e.probe.cell() != unknownCell && other.partitionLocked() == e.partitionLocked() {
+		if other == e || e.cell() != unknownCell && other.partition() == e.partition() {
 			other.demoted[topic] = time.Now()
 		}
 	}
@@ -225,20 +239,14 @@ func (n *Neighbour) demote(e *endpoint, topic string) {
 
 // partition is equal for nodes that would refuse the same requests. A refusal takes a second, so a request
 // goes to only one of them.
-func (n *Neighbour) partition(e *endpoint) string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return e.partitionLocked()
-}
-
-func (e *endpoint) partitionLocked() string {
-	switch p := e.probe; {
-	case p == nil, p.Cell == nil && p.Leader:
+func (e *endpoint) partition() string {
+	switch p := e.probe.Load(); {
+	case p == nil, p.Cell == unknownCell && p.Leader:
 		return e.url
 	case p.Unavailable != nil:
 		return fmt.Sprint("without ", p.Unavailable)
 	default:
-		return fmt.Sprint("cell ", p.cell())
+		return fmt.Sprint("cell ", p.Cell)
 	}
 }
 
@@ -250,7 +258,9 @@ type responseError struct {
 
 func (e *responseError) Error() string { return fmt.Sprintf("%d %s: %s", e.status, e.code, e.text) }
 
-func (e *responseError) is(code errs.Code) bool { return e != nil && e.code == code.String() }
+func (e *responseError) is(codes ...errs.Code) bool {
+	return e != nil && slices.ContainsFunc(codes, func(c errs.Code) bool { return e.code == c.String() })
+}
 
 // failureOf returns the error that a response reports, or nil for a 2xx.
 func failureOf(r *forward.Response) *responseError {
@@ -300,7 +310,7 @@ func (n *Neighbour) call(ctx context.Context, base, method, path string, out any
 	if failure := failureOf(res); failure != nil {
 		return failure
 	}
-	if res.Status == http.StatusNoContent {
+	if res.Status == http.StatusNoContent || out == nil {
 		return nil
 	}
 	return json.Unmarshal(res.Body, out)

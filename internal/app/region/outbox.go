@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
@@ -140,9 +141,7 @@ type backlog struct {
 	oldestAt int64
 }
 
-// backlog reads this node's own state.
-func (n *Neighbour) backlog() (backlog, error) {
-	query := n.router.node.StaleQuery
+func (n *Neighbour) backlog(query documents.Query) (backlog, error) {
 	answer, err := query(engine.Query{Kind: engine.QueryGroup, Topic: n.Outbox(), Group: Group})
 	if err == nil {
 		g := &answer.Groups[0]

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash"
 	"maps"
 	"net/http"
 	"net/url"
@@ -17,9 +18,11 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
@@ -43,90 +46,73 @@ type clusterPolicy struct {
 	ClientCA      string        `json:"clientCA,omitempty"`
 	// Version orders the copies that the home's cells have. Only the home interprets it.
 	Version string `json:"version,omitempty"`
+	// Holders is added by the neighbour: the URLs of nodes without versions that have served this policy.
+	Holders []string `json:"holders,omitempty"`
+}
+
+// cluster returns the entry clusterKey, or the zero value.
+func (e Entries) cluster() (c clusterPolicy) {
+	_ = json.Unmarshal(e[clusterKey], &c) // parsePolicy reports it
+	return c
 }
 
 // Digest identifies the contents of a policy.
-func (e Entries) Digest() string {
-	h := sha256.New()
+func (e Entries) Digest() string { return e.digest(sha256.New()) }
+
+func (e Entries) digest(h hash.Hash) string {
 	for _, key := range slices.Sorted(maps.Keys(e)) {
 		fmt.Fprintf(h, "%s\x00%s\x00", key, e[key])
 	}
 	return fmt.Sprintf("%x", h.Sum(nil)[:16])
 }
 
-// readTable also returns the revision of the entry clusterKey, which sorts first.
-func readTable(table string, query func(engine.Query) (engine.Answer, error)) (_ Entries, revision uint64, _ error) {
+// readPolicy returns the stored policy, and the revision of its entry clusterKey, which is read first.
+func (n *Neighbour) readPolicy(query documents.Query) (_ Entries, revision uint64, _ error) {
 	entries := Entries{}
-	for q := (engine.Query{Kind: engine.QueryDocuments, Table: table, Max: 1000}); ; {
-		answer, err := query(q)
-		if err != nil {
-			return nil, 0, err
-		}
-		for _, d := range answer.Documents {
-			entries[d.Key], q.After = d.Value, d.Key
-			if d.Key == clusterKey {
-				revision = d.Revision
-			}
-		}
-		if !answer.More {
-			return entries, revision, nil
+	all, err := documents.Read(query, n.policyTable(), "")
+	for _, d := range all {
+		if entries[d.Key] = d.Value; d.Key == clusterKey {
+			revision = d.Revision
 		}
 	}
+	return entries, revision, err
 }
 
-// linearizable returns a query function for readTable.
-func (r *Router) linearizable(ctx context.Context) func(engine.Query) (engine.Answer, error) {
-	return func(q engine.Query) (engine.Answer, error) { return r.node.Query(ctx, q) }
-}
+// policyTables are the sources of the local policy.
+var policyTables = []string{auth.Table, ResidencyTable}
 
-// Probe responds to a neighbour's probe. It fails unless this node can serve publishes.
-func (r *Router) Probe(ctx context.Context) (Probe, error) {
-	if r.Isolated() {
-		return Probe{}, errs.New(errs.NoLeader, "this node has no quorum")
-	}
-	if _, err := r.node.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: ResidencyTable, Max: 1}); err != nil {
-		return Probe{}, err
-	}
-	if err := r.node.Ready(); err != nil {
-		return Probe{}, errs.New(errs.NoLeader, "%s", errs.From(err).Text())
-	}
-	_, leader := r.node.Leading()
-	return Probe{Leader: leader}, nil
-}
-
-// Policy returns the policy of the local region. version is called last, so that it covers what was read.
-func (r *Router) Policy(ctx context.Context, version func(tables ...string) string) (Entries, error) {
+// localPolicy returns this cell's copy of the policy. Its version is read last, so that it covers the rest.
+func (r *Router) localPolicy(ctx context.Context) (Entries, error) {
 	if err := r.o.Tokens.Reload(ctx); err != nil { // this node may lag behind the one that was asked before
 		return nil, err
 	}
 	if err := r.o.Tokens.Ready(); err != nil { // the policy would lack the stored tokens
 		return nil, err
 	}
-	strict, _, err := readTable(ResidencyTable, r.linearizable(ctx))
+	strict, err := documents.Read(documents.Linearizable(ctx, r.node), ResidencyTable, "")
 	if err != nil {
 		return nil, err
 	}
 	tokens, issuers := r.o.Tokens.Credentials()
-	values := map[string]any{
-		clusterKey: clusterPolicy{Strict: r.o.Strict, Authenticated: r.o.Tokens.Required(), Issuers: issuers, ClientCA: r.o.ClientCA,
-			Version: version(auth.Table, ResidencyTable)},
-	}
-	for topic := range strict {
-		values[topicPrefix+topic] = true
+	entries := Entries{clusterKey: encode(clusterPolicy{
+		Strict: r.o.Strict, Authenticated: r.o.Tokens.Required(), Issuers: issuers, ClientCA: r.o.ClientCA, Version: r.o.Cells.Version(policyTables),
+	})}
+	for _, topic := range strict {
+		entries[topicPrefix+topic.Key] = encode(true)
 	}
 	for _, t := range tokens {
 		scopes, _ := auth.ParseScopes(t.Scopes)
 		if slices.ContainsFunc(scopes, func(s auth.Scope) bool { return s.Access&auth.Publish != 0 }) {
-			values[tokenPrefix+t.SHA256] = t
-		}
-	}
-	entries := make(Entries, len(values))
-	for key, value := range values {
-		if entries[key], err = json.Marshal(value); err != nil {
-			return nil, err
+			entries[tokenPrefix+t.SHA256] = encode(t)
 		}
 	}
 	return entries, nil
+}
+
+// encode returns the JSON of plain data.
+func encode(value any) []byte {
+	data, _ := json.Marshal(value)
+	return data
 }
 
 func (n *Neighbour) policyTable() string { return "region-" + n.Region }
@@ -136,7 +122,7 @@ func (n *Neighbour) followPolicy(ctx context.Context) {
 	changed, cancel := n.router.node.Watch(raft.WatchDocuments, n.policyTable())
 	defer cancel()
 	for {
-		entries, revision, err := readTable(n.policyTable(), n.router.node.StaleQuery)
+		entries, revision, err := n.readPolicy(n.router.node.StaleQuery)
 		if err == nil && entries[clusterKey] != nil {
 			var p *Policy
 			p, err = parsePolicy(entries, revision, n.policy.Load(), n)
@@ -195,9 +181,8 @@ func (n *Neighbour) loadedPolicy() (*Policy, *errs.Error) {
 	if p := n.policy.Load(); p != nil {
 		return p, nil
 	}
-	e := errs.New(errs.RegionUnavailable, "this cluster has not yet fetched the tokens and residency rules of region %s", n.Region)
-	e.Hint = "retry once the regions have reached each other; tercet region status shows why they have not"
-	return nil, e
+	return nil, errs.New(errs.RegionUnavailable, "this cluster has not yet fetched the tokens and residency rules of region %s", n.Region).
+		WithHint("retry once the regions have reached each other; tercet region status shows why they have not")
 }
 
 // currentPolicy is loadedPolicy once this node has caught up with its cluster, which it has not just after a restart.
@@ -210,7 +195,7 @@ func (n *Neighbour) currentPolicy(ctx context.Context) (*Policy, *errs.Error) {
 		if p, e := n.loadedPolicy(); e != nil || len(answer.Documents) == 0 || p.revision >= answer.Documents[0].Revision {
 			return p, e
 		}
-		if !sleep(ctx, healthEvery/5) {
+		if !syncutil.Sleep(ctx, healthEvery/5) {
 			return nil, errs.New(errs.RegionUnavailable, "this node has not yet loaded the latest tokens and residency rules of region %s", n.Region)
 		}
 	}
@@ -277,13 +262,11 @@ func (n *Neighbour) CheckDeferral(ctx context.Context, caller, topic string) *er
 	case p.strictTopics[topic]:
 		return forward.StrictError(n.Region, "the topic")
 	case n.router.node.FeatureLevel() < deferralLevel:
-		e := errs.New(errs.RegionUnavailable, "region %s is unavailable, and deferring its messages needs feature level %d in region %s", n.Region, deferralLevel, n.router.o.Region)
-		e.Hint = "upgrade every node of the neighbouring region, then run tercet cluster finalize there"
-		return e
+		return errs.New(errs.RegionUnavailable, "region %s is unavailable, and deferring its messages needs feature level %d in region %s", n.Region, deferralLevel, n.router.o.Region).
+			WithHint("upgrade every node of the neighbouring region, then run tercet cluster finalize there")
 	case state == wire.NeighbourRejecting: // it is running, and its policy may have changed
-		e := errs.New(errs.RegionUnavailable, "region %s rejects the requests of region %s", n.Region, n.router.o.Region).With(cause)
-		e.Hint = "correct --neighbour or --neighbour-token-file; tercet region status shows the error"
-		return e
+		return errs.New(errs.RegionUnavailable, "region %s rejects the requests of region %s", n.Region, n.router.o.Region).With(cause).
+			WithHint("correct --neighbour or --neighbour-token-file; tercet region status shows the error")
 	}
 	return nil
 }

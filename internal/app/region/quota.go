@@ -3,12 +3,15 @@ package region
 import (
 	"context"
 	"encoding/json"
+	"math"
 	"sync"
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // quotaSubject is the subject of the questions that nodes ask the leader, which counts for the cluster.
@@ -28,13 +31,7 @@ type usage struct {
 	full bool
 }
 
-func (u *usage) add(messages, bytes int64) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.held = forward.Amount{Messages: max(u.held.Messages+messages, 0), Bytes: max(u.held.Bytes+bytes, 0)}
-}
-
-// reserve adds to the count unless that exceeds the quota.
+// reserve adds to the count unless that exceeds the quota. A negative amount frees.
 func (u *usage) reserve(a forward.Amount, quota int64) (held int64, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -42,7 +39,7 @@ func (u *usage) reserve(a forward.Amount, quota int64) (held int64, ok bool) {
 		u.full = true
 		return u.held.Bytes, false
 	}
-	u.held = forward.Amount{Messages: u.held.Messages + a.Messages, Bytes: u.held.Bytes + a.Bytes}
+	u.held = forward.Amount{Messages: max(u.held.Messages+a.Messages, 0), Bytes: max(u.held.Bytes+a.Bytes, 0)}
 	return u.held.Bytes, true
 }
 
@@ -78,7 +75,9 @@ func (r *Router) answerQuota(question []byte) ([]byte, error) {
 	if u == nil {
 		return nil, errs.Of(errs.NotLeader)
 	}
-	await(context.Background(), u.counted, askTimeout/2)
+	if q.Reserve.Messages >= 0 {
+		await(context.Background(), u.counted, askTimeout/2)
+	}
 	held, ok := u.reserve(q.Reserve, r.o.Quota)
 	answer := quotaAnswer{Refused: !ok, Bytes: held}
 	if text := n.relocationError.Load(); text != nil {
@@ -90,10 +89,7 @@ func (r *Router) answerQuota(question []byte) ([]byte, error) {
 func (n *Neighbour) askLeader(ctx context.Context, reserve forward.Amount) (answer quotaAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	data, err := json.Marshal(quotaQuestion{n.Region, reserve})
-	if err == nil {
-		data, err = n.router.o.AskOutbox(ctx, quotaSubject, data)
-	}
+	data, err := n.router.o.AskOutbox(ctx, quotaSubject, encode(quotaQuestion{n.Region, reserve}))
 	if err == nil {
 		err = json.Unmarshal(data, &answer)
 	}
@@ -121,16 +117,16 @@ func (n *Neighbour) account(ctx context.Context) {
 	n.usage.Store(u)
 	defer n.usage.Store(nil)
 	for n.recount(ctx, u) != nil {
-		if !sleep(ctx, pollEvery) {
+		if !syncutil.Sleep(ctx, pollEvery) {
 			return
 		}
 	}
 	close(u.counted)
 	type counts struct{ engine, own int64 }
 	var previous, scanned counts
-	for pause := pollEvery; sleep(ctx, pause); {
+	for pause := pollEvery; syncutil.Sleep(ctx, pause); {
 		pause = pollEvery
-		b, err := n.backlog()
+		b, err := n.backlog(n.router.node.StaleQuery)
 		held, full := u.read()
 		now := counts{b.waiting + b.parked, held.Messages}
 		differs := now.engine != now.own || now.own == 0 && held.Bytes > 0
@@ -150,7 +146,7 @@ func (n *Neighbour) account(ctx context.Context) {
 func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 	before, _ := u.read()
 	var found forward.Amount
-	query := n.router.linearizable(ctx)
+	query := documents.Linearizable(ctx, n.router.node)
 	topic, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()})
 	for from, more := uint64(0), err == nil; more; {
 		end := topic.Topics[0].Next
@@ -164,6 +160,6 @@ func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 	if err != nil && errs.CodeOf(err) != errs.TopicNotFound {
 		return err
 	}
-	u.add(found.Messages-before.Messages, found.Bytes-before.Bytes)
+	u.reserve(forward.Amount{Messages: found.Messages - before.Messages, Bytes: found.Bytes - before.Bytes}, math.MaxInt64)
 	return nil
 }

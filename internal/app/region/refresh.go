@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -12,8 +11,9 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // This file keeps the stored copy of a neighbour's policy current.
@@ -24,112 +24,75 @@ const followerPolls = 10
 
 func (n *Neighbour) keepPolicy(ctx context.Context, leading bool) {
 	var reported string
-	for leading || sleep(ctx, (followerPolls-1)*pollEvery) {
-		err := n.Refresh(ctx)
+	for leading || syncutil.Sleep(ctx, (followerPolls-1)*pollEvery) {
+		err := n.refresh(ctx)
 		if err != nil && leading && n.responds() && ctx.Err() == nil && err.Error() != reported {
 			reported = err.Error()
 			n.log.Warn("cannot update the neighbour's policy", "error", err)
 		}
-		if !sleep(ctx, pollEvery) {
+		if !syncutil.Sleep(ctx, pollEvery) {
 			return
 		}
 	}
 }
 
-// Refresh stores the policy of the neighbour's first cell. If it cannot, it stores the latest copy that
-// another cell has, and still returns an error.
-func (n *Neighbour) Refresh(ctx context.Context) error {
-	targets := slices.DeleteFunc(n.targets(rootTopic), func(t target) bool { return t.Probe == nil })
-	if len(targets) == 0 {
-		return errDown
-	}
-	slices.SortStableFunc(targets, func(a, b target) int { return cmp.Compare(a.cell(), b.cell()) })
-	err := n.update(ctx, func(stored Entries) (Entries, error) { return n.fetchCurrent(ctx, targets, stored) })
-	if err == nil {
-		return nil
-	}
-	for _, t := range slices.CompactFunc(targets, func(a, b target) bool { return a.cell() == b.cell() }) {
-		_ = n.update(ctx, func(stored Entries) (Entries, error) { // a cell refuses if its copy is older
-			var cluster clusterPolicy
-			if json.Unmarshal(stored[clusterKey], &cluster) != nil {
-				return n.fetch(ctx, t, "known="+Entries{}.Digest())
-			} else if t.cell() == unknownCell {
-				return nil, nil
-			}
-			return n.fetch(ctx, t, known(stored)+"&since="+url.QueryEscape(cluster.Version))
-		})
-	}
-	return err
-}
-
-// known returns the query for the current policy. The digest of no entries would accept any copy.
-func known(stored Entries) string {
-	if len(stored) == 0 {
-		return ""
-	}
-	return "known=" + stored.Digest()
-}
-
-// fetch returns nil if the policy is the known one.
-func (n *Neighbour) fetch(ctx context.Context, t target, query string) (fetched Entries, _ error) {
-	err := n.call(ctx, t.url, http.MethodGet, "/v1/regions/"+n.Region+"/policy?"+query, &fetched)
-	return fetched, err
-}
-
-func (n *Neighbour) fetchCurrent(ctx context.Context, targets []target, stored Entries) (fetched Entries, err error) {
-	for i, t := range targets {
-		if t.cell() == unknownCell {
-			return n.fetchFromOlderRelease(ctx, targets[i:], stored)
-		}
-		if fetched, err = n.fetch(ctx, t, known(stored)); err == nil {
-			break
-		}
-	}
-	return fetched, err
-}
-
-// rootTopic is a topic that nobody moves, so it is in the first cell.
-const rootTopic = "tercet-first-cell"
-
-// fetchFromOlderRelease is fetchCurrent for nodes up to 0.4.0, which serve their own cell's copy. If one
-// differs, it asks a node that reaches the first cell: only such a node gets as far as rejecting a
-// relocation without a body.
-func (n *Neighbour) fetchFromOlderRelease(ctx context.Context, targets []target, stored Entries) (Entries, error) {
-	if !slices.ContainsFunc(targets, func(t target) bool {
-		fetched, err := n.fetch(ctx, t, known(stored))
-		return fetched != nil || err != nil
-	}) {
-		return nil, nil
-	}
-	for _, t := range targets {
-		limited, cancel := context.WithTimeout(ctx, probeTimeout)
-		res, err := n.attempt(limited, t, &forward.Request{
-			Home: n.Region, Method: http.MethodPost, Path: rootTopic + "/batch", Header: http.Header{forward.HeaderRelocation: {"true"}},
-		})
-		cancel()
-		if err == nil && (res.Status == http.StatusBadRequest || res.Status == http.StatusUnsupportedMediaType) {
-			return n.fetch(ctx, t, known(stored))
-		}
-		n.demote(t.endpoint, rootTopic)
-	}
-	return nil, errs.New(errs.CellUnavailable, "no node reaches the first cell")
-}
-
-// update stores what fetch returns, unless that is nil. It starts again if another update has intervened.
-func (n *Neighbour) update(ctx context.Context, fetch func(stored Entries) (Entries, error)) error {
-	for {
-		stored, revision, err := readTable(n.policyTable(), n.router.linearizable(ctx))
+// refresh stores the policy of the neighbour's first cell. If it cannot, it stores the latest copy that
+// another cell has, and still returns an error. It starts again if another refresh intervenes.
+func (n *Neighbour) refresh(ctx context.Context) error {
+	for n.responds() {
+		stored, revision, err := n.readPolicy(documents.Linearizable(ctx, n.router.node))
 		if err != nil {
 			return err
 		}
-		fetched, err := fetch(stored)
-		if err != nil || fetched == nil {
-			return err
+		latest, notCurrent := n.fetchLatest(ctx, stored)
+		if latest.Digest() != stored.Digest() {
+			err = n.store(ctx, stored, latest, revision)
 		}
-		if err := n.store(ctx, stored, fetched, revision); errs.CodeOf(err) != errs.Conflict {
-			return err
+		if errs.CodeOf(err) != errs.Conflict {
+			return cmp.Or(err, notCurrent)
 		}
 	}
+	return errDown
+}
+
+// fetchLatest returns a policy that is no older than stored, and an error unless it is the first cell's.
+func (n *Neighbour) fetchLatest(ctx context.Context, stored Entries) (Entries, error) {
+	targets := slices.DeleteFunc(n.targets(""), func(t target) bool { return t.probe.Load() == nil })
+	slices.SortStableFunc(targets, func(a, b target) int { return cmp.Compare(a.cell(), b.cell()) })
+	s, err := n.survey(ctx, targets, stored), errDown
+	for i, t := range targets {
+		var current Entries
+		if t.cell() == unknownCell {
+			current, err = s.fetchCurrent(ctx, targets[i:])
+		} else {
+			current, err = n.fetch(ctx, t, s.known, "current=true")
+		}
+		if err == nil {
+			// A holder may have a change that the first cell has undone since.
+			s.holders = slices.DeleteFunc(slices.Clone(s.holders), s.advanced)
+			return s.withHolders(current), nil
+		} else if t.cell() == unknownCell {
+			break
+		}
+	}
+	latest := s.laterCopy(ctx)
+	for _, t := range slices.CompactFunc(targets, func(a, b target) bool { return a.cell() == b.cell() }) {
+		if version := latest.cluster().Version; version != "" && t.cell() != unknownCell {
+			latest, _ = n.fetch(ctx, t, latest, "since="+url.QueryEscape(version)) // a cell refuses if its copy is older
+		}
+	}
+	return s.withHolders(latest), err
+}
+
+// fetch returns a node's policy, or known with an error.
+func (n *Neighbour) fetch(ctx context.Context, t target, known Entries, query string) (fetched Entries, _ error) {
+	if len(known) > 0 { // the digest of no entries would accept any copy
+		query += "&known=" + known.Digest()
+	}
+	if err := n.call(ctx, t.url, http.MethodGet, "/v1/regions/"+n.Region+"/policy?"+query, &fetched); err != nil || fetched == nil {
+		return known, err
+	}
+	return fetched, nil
 }
 
 // store writes the differences between two writes of the cluster entry, each conditional on its revision.

@@ -20,9 +20,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -47,22 +49,22 @@ func (n *Neighbour) relocate(ctx context.Context) {
 		_ = n.saveAttempts(ctx, a, nil) // without a record, the first messages count as sent
 	}
 	order := newDueOrder()
-	for pause := time.Duration(0); sleep(ctx, pause); {
-		if b, err := n.backlog(); err != nil || !b.exists {
+	for pause := time.Duration(0); syncutil.Sleep(ctx, pause); {
+		if b, err := n.backlog(n.router.node.StaleQuery); err != nil || !b.exists {
 			pause = pollEvery
 			continue
 		}
-		p := &pass{Neighbour: n, order: order, blocked: map[string]error{}}
-		p.batchBytes.Store(batchBytes)
+		p := &pass{Neighbour: n, order: order}
 		err := p.run(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if errors.Is(err, errs.Of(errs.Draining)) { // no delay to report: the next leader goes on
+		if err == nil || errors.Is(err, errs.Of(errs.Draining)) { // a follower has finished, or the next leader goes on
+			n.relocationError.Store(nil)
 			pause = pollEvery
 			continue
 		}
-		if p.progressed || !n.Up() {
+		if p.progressed || errors.Is(err, errDown) && !n.Up() {
 			pause = 0
 		}
 		pause = min(max(2*pause, pollEvery/5), retryMax)
@@ -77,6 +79,8 @@ func (n *Neighbour) relocate(ctx context.Context) {
 type pass struct {
 	*Neighbour
 	order *dueOrder
+	// follower is set if the leader has delegated the pass, which then ends when the outbox is empty.
+	follower bool
 	// batchBytes is lowered when a proxy refuses the size of a request.
 	batchBytes atomic.Int64
 	// receivedAt is when the messages in hand were received, and receivedStamp the cluster time of that in Unix ms.
@@ -98,12 +102,17 @@ type pass struct {
 
 // run returns an error when another pass is needed.
 func (p *pass) run(ctx context.Context) error {
+	p.blocked = map[string]error{}
+	p.batchBytes.Store(batchBytes)
 	if err := p.rewind(ctx); err != nil {
 		return fmt.Errorf("prepare the outbox: %w", err)
 	}
-	for !p.responds() {
+	for !p.follower && !p.responds() {
+		if ran, err := p.delegate(ctx); ran {
+			return err
+		}
 		p.relocationError.Store(nil) // the neighbour's state is the reason
-		if !sleep(ctx, healthEvery) {
+		if !syncutil.Sleep(ctx, healthEvery) {
 			return ctx.Err()
 		}
 	}
@@ -122,6 +131,9 @@ func (p *pass) run(ctx context.Context) error {
 		}
 		if err != nil {
 			return fmt.Errorf("read the outbox: %w", err)
+		}
+		if p.follower {
+			return nil
 		}
 		p.relocationError.Store(nil)
 		if wait == idleWait {
@@ -162,7 +174,7 @@ func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delive
 		p.receivedAt, p.receivedStamp = time.Now(), reply.Deliveries[0].LeaseUntil-lease.Milliseconds()
 	}
 	p.leases += int64(len(reply.Deliveries))
-	if b, err := p.backlog(); err != nil || b.leased > p.leases {
+	if b, err := p.backlog(documents.Linearizable(ctx, p.router.node)); err != nil || b.leased > p.leases {
 		return nil, cmp.Or(err, errors.New("a former leader has leased some messages"))
 	}
 	return reply.Deliveries, nil
@@ -233,12 +245,10 @@ func (p *pass) settle(ctx context.Context) error {
 	var freed forward.Amount
 	for i, code := range reply.Codes {
 		if code == errs.OK { // else it has expired, or a seek has made it deliverable again
-			freed = forward.Amount{Messages: freed.Messages + 1, Bytes: freed.Bytes + sizeOf(p.done[i])}
+			freed = forward.Amount{Messages: freed.Messages - 1, Bytes: freed.Bytes - sizeOf(p.done[i])}
 		}
 	}
-	if u := p.usage.Load(); u != nil {
-		u.add(-freed.Messages, -freed.Bytes)
-	}
+	_, _ = p.askLeader(ctx, freed) // otherwise a scan corrects the count
 	if p.progressed = true; len(p.blocked) == 0 {
 		p.relocationError.Store(nil)
 	}
@@ -257,7 +267,7 @@ func (p *pass) record(d *engine.Delivery, failure *responseError) error {
 	if failure.code == "" && failure.status == http.StatusRequestEntityTooLarge {
 		failure = &responseError{failure.status, errs.MessageTooLarge.String(), "a proxy refused the message with 413: raise its limit on request bodies"}
 	}
-	if failure.code == errs.Forbidden.String() && p.policy.Load().allows(headerOf(d, callerHeader), headerOf(d, topicHeader)) {
+	if failure.is(errs.Forbidden) && p.policy.Load().allows(headerOf(d, callerHeader), headerOf(d, topicHeader)) {
 		return failure // the node's cell lacks a new token, or the policy will soon have the revocation
 	}
 	switch code, _ := errs.ByName(failure.code); code {
@@ -296,7 +306,7 @@ func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.D
 			return cmp.Or(request.ReadErr, errDown)
 		}
 		failure := failureOf(res)
-		if failure != nil && failure.code == errs.TopicFull.String() && n > 1 {
+		if failure.is(errs.TopicFull) && n > 1 {
 			most = n / 2 // a batch is stored whole or not at all, and fewer may fit
 			continue
 		}

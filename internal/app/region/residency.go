@@ -3,63 +3,72 @@ package region
 import (
 	"context"
 	"net/http"
+	"regexp"
 	"slices"
-	"sync"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )
 
 // ResidencyTable has a document for each local topic with strict residency.
 const ResidencyTable = "residency"
 
-// strictTopic reports whether a local topic has strict residency of its own.
-func strictTopic(topic string, query func(engine.Query) (engine.Answer, error)) (bool, error) {
-	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: ResidencyTable, Key: topic})
-	return len(answer.Documents) > 0, err
-}
+// topicName matches the topics that can be published to over HTTP. Only those fail over.
+var topicName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
 
 // CheckHandOver returns an error if messages of a local topic must not be sent to a neighbour. It needs no quorum.
 func (r *Router) CheckHandOver(topic string) *errs.Error {
-	strict, err := strictTopic(topic, r.node.StaleQuery)
+	strict, err := documents.Read(r.node.StaleQuery, ResidencyTable, topic)
 	if err != nil {
 		return errs.Of(errs.NoLeader).With(err)
 	}
-	if strict {
+	if len(strict) > 0 {
 		return forward.StrictError(r.o.Region, "the topic")
 	}
 	return nil
 }
 
-// Residency returns the residency in force for a local topic, which need not exist.
-func (r *Router) Residency(ctx context.Context, topic string) (wire.Residency, error) {
-	strict, err := strictTopic(topic, r.linearizable(ctx))
-	return wire.Residency{Residency: residency(strict || r.o.Strict)}, err
+// serveResidency returns the residency in force for a local topic, which need not exist.
+func (r *Router) serveResidency(c *server.Call) (int, any, error) {
+	strict, err := documents.Read(documents.Linearizable(c.Context(), r.node), ResidencyTable, c.Param("topic"))
+	return http.StatusOK, wire.Residency{Residency: residency(len(strict) > 0 || r.o.Strict)}, err
 }
 
-// SetResidency changes the residency of a local topic and has the neighbours fetch the new policy.
-func (r *Router) SetResidency(ctx context.Context, topic string, strict bool) (wire.Residency, error) {
-	change := &engine.Document{Table: ResidencyTable, Key: topic, Delete: !strict}
+// setResidency changes the residency of a local topic and has the neighbours fetch the new policy.
+func (r *Router) setResidency(c *server.Call) (int, any, error) {
+	var in struct {
+		Residency string `json:"residency"`
+	}
+	if err := c.Decode(&in); err != nil {
+		return 0, nil, err
+	}
+	strict, ok := ParseResidency(in.Residency)
+	if !ok || in.Residency == "" {
+		return 0, nil, errs.New(errs.InvalidBody, "residency must be %s or %s", wire.ResidencyStrict, wire.ResidencyFailover)
+	}
+	ctx, change := c.Context(), &engine.Document{Table: ResidencyTable, Key: c.Param("topic"), Delete: !strict}
+	if !topicName.MatchString(change.Key) {
+		return 0, nil, errs.New(errs.InvalidName, "the topic's name is not valid")
+	}
 	if strict {
 		change.Value = []byte("{}")
 	}
 	if _, err := r.propose(ctx, change); err != nil && errs.CodeOf(err) != errs.NotFound {
-		return wire.Residency{}, err
+		return 0, nil, err
 	}
-	unconfirmed := make([]string, len(r.neighbours))
-	var calls sync.WaitGroup
+	out := wire.Residency{Residency: residency(strict || r.o.Strict)}
+	confirmed, _ := network.Each(r.neighbours, func(n *Neighbour) (bool, error) { return n.announce(ctx), nil })
 	for i, n := range r.neighbours {
-		calls.Go(func() {
-			if !n.announce(ctx) {
-				unconfirmed[i] = n.Region
-			}
-		})
+		if !confirmed[i] {
+			out.Unconfirmed = append(out.Unconfirmed, n.Region)
+		}
 	}
-	calls.Wait()
-	unconfirmed = slices.DeleteFunc(unconfirmed, func(region string) bool { return region == "" })
-	return wire.Residency{Residency: residency(strict || r.o.Strict), Unconfirmed: unconfirmed}, nil
+	return http.StatusOK, out, nil
 }
 
 // announce has each of the neighbour's cells fetch the local policy, and reports whether all did.
@@ -70,9 +79,7 @@ func (n *Neighbour) announce(ctx context.Context) bool {
 			confirmed[t.cell()] = true
 		}
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	return len(confirmed) > 0 && !slices.ContainsFunc(n.endpoints, func(e *endpoint) bool {
-		return e.probe.cell() != unknownCell && !confirmed[e.probe.cell()]
+		return e.cell() != unknownCell && !confirmed[e.cell()]
 	})
 }

@@ -15,8 +15,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 )
@@ -32,8 +34,9 @@ const (
 
 // Options configure a Router.
 type Options struct {
-	Node *raft.Node
-	// AskOutbox sends a request to the leader of the cell that stores the outboxes. The default is Node.AskLeader.
+	Node  *raft.Node
+	Cells *cell.Router
+	// AskOutbox sends a request to the leader of the cell that stores the outboxes.
 	AskOutbox func(ctx context.Context, subject string, question []byte) ([]byte, error)
 	// Region is the local region.
 	Region  string
@@ -70,9 +73,7 @@ func New(o Options) (*Router, error) {
 	for _, remote := range o.Remotes {
 		r.neighbours = append(r.neighbours, newNeighbour(r, remote, messages))
 	}
-	if r.o.AskOutbox == nil {
-		r.o.AskOutbox = r.node.AskLeader
-	}
+	r.node.OnAsk(relocateSubject, r.answerRelocate)
 	r.node.OnAsk(quotaSubject, r.answerQuota)
 	return r, errors.Join(o.Registerer.Register(messages), o.Registerer.Register(collector{r}))
 }
@@ -128,7 +129,7 @@ func (r *Router) Isolated() bool { return r.isolated.Load() }
 // AwaitElection returns when there is a leader, when the quorum is lost, or when ctx ends.
 func (r *Router) AwaitElection(ctx context.Context) {
 	for r.leaderless.Load() && !r.Isolated() {
-		if !sleep(ctx, healthEvery/5) {
+		if !syncutil.Sleep(ctx, healthEvery/5) {
 			return
 		}
 	}
@@ -152,7 +153,8 @@ func (r *Router) runRole(ctx context.Context) {
 	changed, cancel := r.node.Watch(raft.WatchLeader, "")
 	defer cancel()
 	for ctx.Err() == nil {
-		term, leading := r.node.Leading()
+		term := r.node.Status().Term
+		_, leading := r.node.Leading()
 		tenure, end := context.WithCancel(ctx)
 		var tasks sync.WaitGroup
 		for _, n := range r.neighbours {
@@ -160,10 +162,12 @@ func (r *Router) runRole(ctx context.Context) {
 			if leading {
 				tasks.Go(func() { n.account(tenure) })
 				tasks.Go(func() { n.relocate(tenure) })
+			} else {
+				tasks.Go(func() { n.relocateForLeader(tenure) })
 			}
 		}
 		for await(ctx, changed, time.Second) {
-			if t, l := r.node.Leading(); t != term || l != leading {
+			if _, l := r.node.Leading(); r.node.Status().Term != term || l != leading {
 				break
 			}
 		}
@@ -190,5 +194,3 @@ func await(ctx context.Context, signal <-chan struct{}, d time.Duration) bool {
 	}
 	return ctx.Err() == nil
 }
-
-func sleep(ctx context.Context, d time.Duration) bool { return await(ctx, nil, d) }

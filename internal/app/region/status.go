@@ -17,7 +17,7 @@ func (r *Router) Status(ctx context.Context) (wire.Regions, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout) // for all neighbours together
 	defer cancel()
 	for _, n := range r.neighbours {
-		b, err := n.backlog()
+		b, err := n.backlog(n.router.node.StaleQuery)
 		if err != nil {
 			return out, err
 		}
@@ -86,7 +86,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			held, _ := u.reserve(forward.Amount{}, c.r.o.Quota)
 			gauge(bytesDesc, float64(held))
 		}
-		b, err := n.backlog()
+		b, err := n.backlog(n.router.node.StaleQuery)
 		if err != nil {
 			continue
 		}

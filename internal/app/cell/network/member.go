@@ -88,3 +88,17 @@ func (n *Network) recordRetirement(ctx context.Context) {
 		}
 	}
 }
+
+// Clusters names this cluster, and those that were removed or replaced, by cell number and cluster ID.
+func (v *View) Clusters() (own string, retired []string) {
+	name := func(cell route.Cell, id string) string { return MemberKey(cell) + "/" + id }
+	for _, m := range v.byKey {
+		for _, id := range m.Former {
+			retired = append(retired, name(m.ID, id))
+		}
+		if m.State == Removed {
+			retired = append(retired, name(m.ID, m.ClusterID))
+		}
+	}
+	return name(v.Self, v.clusterID), retired
+}

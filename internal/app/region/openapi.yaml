@@ -14,7 +14,7 @@ paths:
       operationId: probeRegion
       summary: Succeeds if this node belongs to the region and can serve publishes. Used by neighbours.
       responses:
-        "200": {description: The node is serving., content: {application/json: {schema: {type: object, properties: {leader: {type: boolean}, cell: {type: integer}, unavailable: {type: array, items: {type: integer}}}}}}}
+        "200": {description: The node is serving., content: {application/json: {schema: {type: object, properties: {leader: {type: boolean}, cell: {type: integer}, unavailable: {type: array, items: {type: integer}}, cluster: {type: string}, retired: {type: array, items: {type: string}}}}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/regions/{region}/policy:
     parameters: [{$ref: "#/components/parameters/region"}]
@@ -24,6 +24,7 @@ paths:
       summary: The local region's publishing tokens (as hashes), issuers and residency rules. Used by neighbours.
       parameters:
         - {name: known, in: query, description: The digest of the policy that the neighbour has., schema: {type: string}}
+        - {name: current, in: query, description: Accept only the first cell's policy., schema: {type: boolean}}
         - {name: since, in: query, description: That policy's version. A cell then serves its own copy unless it is older., schema: {type: string}}
       responses:
         "200": {description: The policy., content: {application/json: {schema: {type: object}}}}
