@@ -36,7 +36,7 @@ GOTEST    = $(GO) test -vet=off $(if $(QUICK),-short -skip '$(SLOW)') $(TESTFLAG
 # With TERCET_TEST_RACE the harness builds its own binary.
 USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
-.PHONY: help run build dist test test-processes test-integration test-all swarm unit unit-engine unit-others e2e race race-core race-compat race-others lint apidiff fuzz \
+.PHONY: help run build dist test test-processes test-integration test-all swarm planted unit unit-engine unit-others e2e race race-core race-compat race-others lint apidiff fuzz \
 	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
@@ -94,6 +94,9 @@ swarm: $(if $(BINARY),,build) ## random scenarios on real nodes (SEED, MINUTES, 
 		$(GO) test -vet=off -tags integration -count=1 -timeout 0 -v ./test/swarm $(if $(REPLAY), \
 		-run TestReplay -replay '$(abspath $(REPLAY))', \
 		-run TestSwarm -minutes $(or $(MINUTES),$(if $(SEED),0,10)) -shape '$(SHAPE)' -out '$(CURDIR)/bin/swarm') $(if $(TRACE),-requests)
+
+planted: ## which suite finds each planted bug (BUGS=a,b for some; MINUTES for each, 10 by default)
+	$(GO) test -vet=off -count=1 -timeout 0 -v ./test/planted -run TestPlanted -bugs '$(BUGS)' -minutes $(or $(MINUTES),10)
 
 race: deps ## unit tests under the race detector
 	@$(MAKE) --no-print-directory -j2 race-others race-compat

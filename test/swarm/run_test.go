@@ -28,11 +28,15 @@ type verdict struct {
 	played, published, delivered int
 }
 
+// halted is set by the first violation under -first.
+var halted atomic.Bool
+
 func (r *verdict) report(rule, topic, format string, args ...any) {
 	v := violation{rule, topic, fmt.Sprintf(format, args...)}
 	listed, _, _ := strings.Cut(strings.Replace(rule, "valkey-", "valkey ", 1), " ")
 	r.checks.add(listed, 0) // so that each negative control proves that its rule is listed
 	r.Logf("VIOLATION %v", v)
+	halted.Store(*firstOnly)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !slices.ContainsFunc(r.violations, func(old violation) bool { return old.rule == rule }) {
@@ -68,8 +72,9 @@ func run(t *testing.T, s scenario, end time.Time) *verdict {
 	r.judge(func() {
 		w := newWorld(r, s)
 		w.play(s.steps, end)
-		w.heal(nil)
-		w.audit()
+		if w.heal(nil); !halted.Load() {
+			w.audit()
+		}
 	})
 	return r
 }
@@ -104,7 +109,7 @@ func (w *world) play(steps []step, end time.Time) {
 		})
 	}
 	for _, s := range steps {
-		if passed(end) {
+		if passed(end) || halted.Load() {
 			break
 		}
 		w.played++

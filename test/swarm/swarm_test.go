@@ -28,6 +28,7 @@ var (
 	onlyShapes = flag.String("shape", "", "use only these shapes, separated by commas")
 	nodesMax   = flag.Int("nodes", 8*runtime.GOMAXPROCS(0), "run scenarios at once until they have this many nodes")
 	shrinkTime = flag.Duration("shrink", 3*time.Minute, "time for shrinking the first violation of each rule")
+	firstOnly  = flag.Bool("first", false, "end all scenarios at the first violation; use it with -shrink 0")
 	outDir     = flag.String("out", "", "directory for the scenarios that fail and their traces; with it, TestReplay shrinks too")
 	replay     = flag.String("replay", "testdata/*.txt", "the scenarios of TestReplay")
 	trace      = flag.Bool("requests", false, "print the trace: every request, and the nodes' logs after a violation")
@@ -63,7 +64,7 @@ func TestSwarm(t *testing.T) {
 		c.end = time.Now().Add(time.Duration(*minutes * float64(time.Minute)))
 	}
 	for seed := harness.Seed(t); ; seed++ {
-		if c.start(seed, allowed[seed%uint64(len(allowed))]); time.Now().After(c.end) {
+		if c.start(seed, allowed[seed%uint64(len(allowed))]); time.Now().After(c.end) || halted.Load() {
 			return
 		}
 	}
@@ -103,7 +104,7 @@ func (c *campaign) start(seed uint64, shape string) {
 	release := reserve(c.t, s)
 	c.running.Go(func() {
 		defer release()
-		if !passed(c.end) {
+		if !passed(c.end) && !halted.Load() {
 			c.run(seed, s)
 		}
 	})
@@ -116,7 +117,7 @@ func (c *campaign) run(seed uint64, s scenario) {
 	r := run(t, s, c.end)
 	t.Logf("seed %d, shape %s: %d steps, %d publishes and %d deliveries in %v", seed, s.shape, r.played,
 		r.published, r.delivered, time.Since(began).Round(time.Second))
-	if r.delivered == 0 && r.played == len(s.steps) && !r.Failed() {
+	if r.delivered == 0 && r.played == len(s.steps) && !r.Failed() && !halted.Load() {
 		t.Errorf("seed %d: nothing was delivered, so the run proves nothing", seed)
 	}
 	s.steps = s.steps[:r.played]
