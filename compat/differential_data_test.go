@@ -64,11 +64,37 @@ func (g *dataGenerator) command() dataStep {
 	return dataStep{append(step{"EVAL", script, "0"}, s...), []step{s}}
 }
 
+// burst repeats a few commands on one key in a random order, as an application's pipeline would.
+func (g *dataGenerator) burst() (out []dataStep) {
+	var few []step
+	for key, n := g.key(), 2+g.r.IntN(3); len(few) < n; {
+		if s := g.data.Command(); len(s) > 1 && s[1] == key && len(strings.Join(s, "")) < 100 {
+			few = append(few, s)
+		}
+	}
+	for range 10 + g.r.IntN(70) {
+		s := few[g.r.IntN(len(few))]
+		out = append(out, dataStep{s, []step{s}})
+	}
+	return out
+}
+
+// withExpiry shows what a command does to the expiry of its first argument.
+func withExpiry(s dataStep) []dataStep {
+	key := s.inner[0][min(1, len(s.inner[0])-1)]
+	return []dataStep{{step: step{"PEXPIREAT", key, "99999999999999"}}, s, {step: step{"TTL", key}}}
+}
+
 func (g *dataGenerator) sequence(n int) (out []dataStep) {
 	for len(out) < n {
 		switch {
 		case g.chance(1) && g.chance(50):
 			out = append(out, dataStep{step: step{"SELECT", g.pick("0", "1")}})
+		case g.chance(1):
+			burst := g.burst()
+			out, n = append(out, burst...), n+len(burst)
+		case g.chance(10):
+			out, n = append(out, withExpiry(g.command())...), n+2
 		case g.chance(3):
 			exec := dataStep{step: step{"EXEC"}}
 			if g.chance(40) {

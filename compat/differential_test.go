@@ -451,6 +451,26 @@ func (g *generator) trimRuns() []step {
 	return out
 }
 
+// mergeable returns adjacent commands that a pipeline may merge into one. Now and then one argument
+// changes, which must end the merged run.
+func (g *generator) mergeable() (out []step) {
+	choices := [][]string{
+		{"XADD", autoStream, "|NOMKSTREAM", "|MAXLEN 1|MAXLEN 3|MAXLEN 20|MINID 0|MINID @0", "*", "f|g", "v|w"},
+		{"XACK", "s1|s2", "g1|g2", "1-0|5-0|9-0|11-0|12-0|13-0|13-1"},
+		{"SET", "str|s3", "v|w", "|NX|GET|KEEPTTL|EX 100000"},
+	}[g.r.IntN(3)]
+	words := make([]string, len(choices))
+	for n := range 2 + g.r.IntN(10) {
+		for i := range words {
+			if n == 0 || g.chance(30) {
+				words[i] = g.pick(strings.Split(choices[i], "|")...)
+			}
+		}
+		out = append(out, strings.Fields(strings.Join(words, " ")))
+	}
+	return append(out, step{"XINFO", "STREAM", words[1], "FULL"}, step{"GET", words[1]}, step{"TTL", words[1]})
+}
+
 // sequence makes n commands, some of them in transactions, behind those of trimRuns now and then.
 func (g *generator) sequence(n int) []step {
 	var out []step
@@ -459,6 +479,9 @@ func (g *generator) sequence(n int) []step {
 		n += len(out)
 	}
 	for len(out) < n {
+		if g.chance(3) {
+			out = append(out, g.mergeable()...)
+		}
 		if g.newer || !g.chance(3) {
 			out = append(out, g.command())
 			continue

@@ -65,7 +65,7 @@ var levelFourTemplates = []string{
 
 	"!HEXPIREAT|HPEXPIREAT hash deadline [NX|XX] [GT|LT] FIELDS counted:{member}", "!HEXPIREAT|HPEXPIREAT hash deadline FIELDS counted:{member}",
 	"!HEXPIRE|HPEXPIRE hash 0|-1|x [NX|XX] FIELDS counted:{member}", "!HEXPIRETIME|HPEXPIRETIME|HPERSIST|HGETDEL hash FIELDS counted:{member}",
-	"!HPEXPIRETIME hash FIELDS counted:{member}", "!HTTL|HPTTL nokey|list FIELDS counted:{member}", "!HGETEX hash [EXAT|PXAT deadline] [PERSIST] FIELDS counted:{member}",
+	"!HPEXPIRETIME hash FIELDS counted:{member}", "!HTTL|HPTTL nokey|hll FIELDS counted:{member}", "!HGETEX hash [EXAT|PXAT deadline] [PERSIST] FIELDS counted:{member}",
 	"!HSETEX hash [NX|XX] [FNX|FXX] [EXAT|PXAT deadline] [KEEPTTL] FIELDS counted:{member text}", "!HSETEX hash EXAT|PXAT deadline FIELDS counted:{member blob|num}",
 }
 
