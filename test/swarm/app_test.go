@@ -31,6 +31,8 @@ type app struct {
 	tokens    []*token
 	jobs      []jobs
 	keys      []*key
+	// failedPush is the last one that awaitRelease has not checked.
+	failedPush *failedPush
 	// watched numbers the key of WATCH, which changes only after an unknown outcome.
 	watched int
 	// deployment is that of the last rollout, which the SDK puts on each message.
@@ -331,6 +333,13 @@ func (a *app) poll(x args) (n int, ok bool) {
 		a.placed(g, messages[i], i, d.Count)
 		a.attempted(g, messages[i])
 	}
+	for i, d := range deliveries {
+		f := g.fate(messages[i])
+		if i == 0 && f.deliveredAs == d.ID && !g.restarted && !a.auditing { // a restored cell can issue a receipt again
+			a.settleLate(g, messages[i], f.receipt)
+		}
+		f.receipt, f.deliveredAs = d.Receipt, d.ID
+	}
 	if x["then"] == "ack-all" && !slices.ContainsFunc(messages, func(m *message) bool { return m.coalesce != "" }) {
 		a.acknowledgeAll(g, messages, deliveries)
 		return len(deliveries), true
@@ -362,8 +371,7 @@ func (a *app) acknowledgeAll(g *group, messages []*message, deliveries []harness
 }
 
 func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.Answer) {
-	f, began := g.fate(m), a.clock.now()
-	path := fmt.Sprintf("/api/v3/topic/%s/consumer/%s/lease/%s", a.topic, g.name, receipt)
+	f, path := g.fate(m), a.leasePath(g, receipt)
 	switch how {
 	case "ack", "ack-all", "sdk":
 		answer = a.call("DELETE "+path, nil)
@@ -381,9 +389,7 @@ func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.
 		f.lease = 0
 		answer = a.call("PATCH "+path, object{"release": true, "visibilityTimeoutSeconds": a.w.span(postponement)})
 	case "extend":
-		if answer = a.call("PATCH "+path+"/visibility", object{"visibilityTimeoutSeconds": a.w.span(600)}); answer.Outcome == harness.OK {
-			f.leased, f.lease = began, seconds(a.w.span(600))
-		}
+		answer = a.extend(g, m, receipt, a.w.span(600))
 	}
 	return answer
 }

@@ -214,12 +214,8 @@ func (a *app) spotCheck() {
 // auditStory checks that an abandoned or lost message is not shown as acknowledged.
 func (a *app) auditStory(g *group) {
 	i := slices.IndexFunc(a.messages, func(m *message) bool { return m.stored() && m.removed == "" && a.owes(g, m) && !a.mayHaveExpired(m) })
-	var story wire.Story
-	if i < 0 || !decode(a.call("GET "+a.path()+"/messages/"+a.messages[i].id, nil), &story) {
-		return
-	}
-	for _, shown := range story.Groups {
-		if a.applies("story", shown.Group == g.name) && shown.State == "acknowledged" && a.owes(g, a.messages[i]) {
+	if i >= 0 {
+		if shown, ok := a.shown(g, a.messages[i]); a.applies("story", ok) && shown.State == "acknowledged" && a.owes(g, a.messages[i]) {
 			a.violate("story", "group %s shows message %d as acknowledged, and no consumer did that", g.name, i)
 		}
 	}

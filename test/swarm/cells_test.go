@@ -113,16 +113,28 @@ func (w *world) drain(x args) {
 
 func (a *app) pin(x args) { a.call("POST "+a.path()+"/"+cmp.Or(x["do"], "pin"), nil) }
 
+// route changes the topic's route once or several times. With under, a group has that limit and
+// unacknowledged messages throughout.
 func (a *app) route(x args) {
 	if x.has("once") {
 		a.publish(x)
 	}
-	defer a.republish()
-	a.routes[x["to"]] = true
-	if x["to"] == "all" {
-		a.call("POST "+a.path()+"/spread", nil)
-	} else {
-		a.call("POST "+a.path()+"/move", object{"cell": x.int("to")})
+	if name, value, ok := strings.Cut(x["under"], ":"); ok {
+		work := func() {
+			a.publish(args{"count": "2"})
+			a.poll(args{"group": "c", "count": "10"})
+		}
+		a.configureGroup(args{"group": "c", name: value})
+		work()
+		defer work()
+	}
+	for to := range strings.SplitSeq(x["to"], ",") {
+		if a.routes[to] = true; to == "all" {
+			a.call("POST "+a.path()+"/spread", nil)
+		} else {
+			a.call("POST "+a.path()+"/move", object{"cell": args{"to": to}.int("to")})
+		}
+		a.republish()
 	}
 }
 

@@ -40,6 +40,14 @@ var controls = []control{
 	{rule: "removed", steps: "publish; purge; !publish; receive"},
 	{rule: "redelivered", steps: "publish; receive then=ack-all; !seek; receive"},
 	{rule: "lease", steps: "publish; receive; !seek; receive"},
+	{rule: "lease", steps: "publish; receive then=extend; !seek; !receive", audit: func(a *app) (string, error) { a.renewLeases(); return "", nil }},
+	{rule: "receipt", steps: "publish; receive then=release; receive; !",
+		lie: func(a *app) { a.settleLate(a.group("a"), a.messages[0], a.group("a").fate(a.messages[0]).receipt) }},
+	{rule: "retry", steps: "publish; receive; !",
+		lie: func(a *app) {
+			a.failedPush = &failedPush{a.group("a"), a.messages[0]}
+			a.awaitRelease(time.Millisecond)
+		}},
 	{rule: "early", steps: "publish delay=3000; !publish; receive"},
 	{rule: "retention", steps: "publish retention=60; !publish; advance seconds=700; receive"},
 	{rule: "deployment", steps: "publish deployment=blue; !publish deployment=green; receive deployment=green"},

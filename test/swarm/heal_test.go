@@ -93,7 +93,9 @@ func (w *world) heal(args) {
 	w.clock.ended.Store(w.clock.begun.Load())
 	w.eachApp(func(a *app) {
 		a.healed()
+		a.failedPush = nil
 		a.spotCheck()
+		a.renewLeases()
 		a.republish()
 		for _, k := range a.keys {
 			k.inDoubt = false

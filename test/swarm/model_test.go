@@ -56,6 +56,8 @@ type fate struct {
 	handled, final bool
 	leased         instant
 	lease          time.Duration
+	// receipt and deliveredAs, the message's ID, are from the last receive that returned it.
+	receipt, deliveredAs string
 }
 
 type group struct {

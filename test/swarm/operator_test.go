@@ -83,6 +83,15 @@ func (w *world) scrub(x args) {
 	w.call(choose(w.cell(x).nodes, 0).client, "POST /v1/cluster/scrub", nil)
 }
 
+// reload restarts nodes from a fresh checkpoint, which a scrub makes. Most other restarts in a short
+// scenario replay the whole log.
+func (w *world) reload(x args) {
+	w.heal(nil)
+	w.cli(w.cell(x), "cluster scrub")
+	w.kill(x)
+	w.heal(nil)
+}
+
 // upgrade restarts the next node with the binary under test, or finalizes if none is left.
 func (w *world) upgrade(args) {
 	for _, n := range w.cells[0].nodes {

@@ -18,6 +18,8 @@ import (
 type endpoint struct {
 	group             *group
 	deployment, reply string
+	// failsEvery is n if a failing handler fails only on every nth message.
+	failsEvery int
 	// rate and burst bound the pushes since the subscription was created.
 	rate, burst uint64
 	created     instant
@@ -58,7 +60,7 @@ func (a *app) subscribe(x args) {
 func (a *app) newEndpoint(x args) (*endpoint, object) {
 	fields, numbers := chosen(settings.Subscriptions(), x)
 	g := a.group(x["group"])
-	e := &endpoint{group: g, deployment: x["deployment"], reply: x["reply"], created: a.clock.now(),
+	e := &endpoint{group: g, deployment: x["deployment"], reply: x["reply"], failsEvery: max(1, x.int("every")), created: a.clock.now(),
 		rate: numbers["rate"], burst: cmp.Or(numbers["burst"], uint64(x.int("batchSize")))}
 	e.slow = x.has("rate") || x.has("keyRate")
 	if !a.w.current() {
@@ -146,6 +148,7 @@ type push struct {
 	ID      string
 	Body    []byte `json:"data_base64"`
 	Data    json.RawMessage
+	Count   int `json:"vqsdeliverycount"`
 	receipt string
 }
 
@@ -163,7 +166,7 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	var pushes []push
 	batched := strings.Contains(r.Header.Get("Content-Type"), "cloudevents-batch")
 	if receipt := r.Header.Get("Ce-Vqsreceipthandle"); receipt != "" {
-		pushes = []push{{Body: body, receipt: receipt}}
+		pushes = []push{{Body: body, receipt: receipt, Count: args{"n": r.Header.Get("Ce-Vqsdeliverycount")}.int("n")}}
 	} else if event := new(struct{ Data struct{ MessageID string } }); !batched && json.Unmarshal(body, event) == nil {
 		pushes = []push{{ID: cmp.Or(event.Data.MessageID, r.Header.Get("Ce-Vqsmessageid"))}}
 	} else if !batched {
@@ -190,11 +193,14 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	var results []object
 	reply := e.reply
 	for _, p := range pushes {
-		result := object{"id": p.ID, "status": "retry", "retryAfterSeconds": postponement}
 		if a.handle(e, p) {
-			result, reply = object{"id": p.ID, "status": "ack"}, "ack"
+			results, reply = append(results, object{"id": p.ID, "status": "ack"}), "ack"
+		} else if e.reply == "ack" || e.reply == "postpone" { // the other handlers give no result for a failure
+			results = append(results, object{"id": p.ID, "status": "retry", "retryAfterSeconds": postponement})
 		}
-		results = append(results, result)
+	}
+	if r.Context().Err() != nil { // the node will not see the response
+		a.failedPush = nil
 	}
 	switch reply {
 	case "ack", "postpone":
@@ -222,14 +228,16 @@ func (a *app) handle(e *endpoint, p push) bool {
 		if len(got) == 0 {
 			return false
 		}
-		p.Body, p.receipt = got[0].Body, got[0].Receipt
+		p.Body, p.receipt, p.Count = got[0].Body, got[0].Receipt, got[0].Count
 	}
 	m := a.delivered(g, p.Body, e.deployment)
 	if m == nil {
 		return false
 	}
-	if e.reply != "ack" && !a.auditing && e.pushes <= failuresMax && g.fate(m).deliveries <= failuresOfMessageMax {
-		a.attempted(g, m)
+	if e.reply != "ack" && m.number%e.failsEvery == 0 && !a.auditing && e.pushes <= failuresMax && g.fate(m).deliveries <= failuresOfMessageMax {
+		if a.attempted(g, m); p.Count == 1 && (e.reply == "500" || e.reply == "503") {
+			a.failedPush = &failedPush{g, m}
+		}
 		return false
 	}
 	a.acknowledged(g, m, harness.Unknown) // not final: a seek may overlap it

@@ -143,6 +143,7 @@ func (w *world) play(steps []step, end time.Time) {
 // playRound runs the topic's waiting steps, and reports whether it did so without stalling.
 func (a *app) playRound() bool {
 	defer a.tryRevoked()
+	defer a.awaitRelease(auditTime)
 	for began := time.Now(); len(a.steps) > 0; {
 		s := a.steps[0]
 		a.steps, a.via = a.steps[1:], s.int("via")
