@@ -53,7 +53,9 @@ func subscriptionSettings(x args) args {
 
 func (a *app) subscribe(x args) {
 	e, fields := a.newEndpoint(subscriptionSettings(x))
-	e.live = a.call("POST /v1/subscriptions", fields).Outcome == harness.OK
+	if e.live = a.call("POST /v1/subscriptions", fields).Outcome == harness.OK; e.live && x.has("every") {
+		a.publish(args{"count": x["every"], "deployment": e.deployment}) // so that the handler both fails and succeeds
+	}
 }
 
 // newEndpoint records a subscription before it is sent, and returns its JSON fields.
@@ -63,7 +65,7 @@ func (a *app) newEndpoint(x args) (*endpoint, object) {
 	e := &endpoint{group: g, deployment: x["deployment"], reply: x["reply"], failsEvery: max(1, x.int("every")), created: a.clock.now(),
 		rate: numbers["rate"], burst: cmp.Or(numbers["burst"], uint64(x.int("batchSize")))}
 	e.slow = x.has("rate") || x.has("keyRate")
-	if !a.w.current() {
+	if !a.w.current() || e.reply == "413" { // the request after a 413 is the same delivery
 		e.rate = 0
 	}
 	fields["topic"], fields["consumerGroup"] = a.topic, g.name
