@@ -58,7 +58,9 @@ func CanCall(spec *command.Spec) bool { return scriptCommands[spec.ID] != nil }
 // findInScript returns the command that a script names, or the error.
 func findInScript(args [][]byte) (*command.Spec, string) {
 	switch spec, badSub := command.Find(args); {
-	case spec == nil || badSub:
+	case badSub:
+		return nil, render.UnknownSubcommand(spec.Name, args[1])
+	case spec == nil:
 		return nil, "ERR Unknown command called from script"
 	case !spec.Arguments(len(args)):
 		return nil, "ERR Wrong number of args calling command from script"
