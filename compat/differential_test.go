@@ -588,11 +588,8 @@ func normalize(s step, v *value, lagKnown, old bool) {
 			g := &list.list[i]
 			if !lagKnown {
 				// Lag and entries-read after deletions are those of later releases.
-				for _, f := range []string{"lag", "entries-read"} {
-					if e := g.field(f); e != nil {
-						*e = value{t: '?'}
-					}
-				}
+				g.without("lag") // a script's map omits a null
+				g.without("entries-read")
 			}
 			if p := g.field("pending"); p != nil {
 				for k := range p.list {

@@ -61,7 +61,7 @@ var levelFourTemplates = []string{
 	"BITFIELD str {OVERFLOW WRAP|SAT|FAIL SET|INCRBY encoding fieldoffset integer}", "BITFIELD str [INCRBY encoding fieldoffset integer] [GET encoding fieldoffset]",
 	"BITFIELD_RO str {GET encoding fieldoffset}", "BITFIELD_RO str SET encoding fieldoffset integer",
 
-	"PFADD hll {member}", "PFADD hll|str [member]", "PFCOUNT hll [hll] [hll|list]", "PFMERGE hll [hll] [hll|list]", "STRLEN hll",
+	"PFADD hll {member}", "PFADD hll|dna1 [member]", "PFCOUNT hll [hll] [hll|list]", "PFMERGE hll [hll] [hll|list]", "STRLEN hll",
 
 	"!HEXPIREAT|HPEXPIREAT hash deadline [NX|XX] [GT|LT] FIELDS counted:{member}", "!HEXPIREAT|HPEXPIREAT hash deadline FIELDS counted:{member}",
 	"!HEXPIRE|HPEXPIRE hash 0|-1|x [NX|XX] FIELDS counted:{member}", "!HEXPIRETIME|HPEXPIRETIME|HPERSIST|HGETDEL hash FIELDS counted:{member}",
