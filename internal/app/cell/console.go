@@ -5,10 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -44,18 +44,7 @@ var askHolder = network.Subject[holderRequest, []byte]{Name: "holder", Repeatabl
 func (r *Router) AskHolders(ctx context.Context, topic, subject string, question []byte) (map[int][]byte, error) {
 	v := r.net.View()
 	cells := reader{net: r.net, view: v, mode: staleRead}.reachable(v.Route(topic).Holders())
-	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) {
-		return askHolder.Ask(ctx, r.net, cell, holderRequest{Subject: subject, Question: question})
-	})
-	byCell := map[int][]byte{}
-	for i, cell := range cells {
-		if failures[i] == nil {
-			byCell[int(cell)] = responses[i]
-		} else if !control.Missing(failures[i]) {
-			return nil, failures[i]
-		}
-	}
-	return byCell, nil
+	return r.askEach(ctx, cells, holderRequest{Subject: subject, Question: question}, errs.TopicNotFound, errs.GroupNotFound)
 }
 
 // AskCells sends a repeatable raft.Node.OnAsk request to one node of each cell that is up and knows the
@@ -65,27 +54,29 @@ func (r *Router) AskCells(ctx context.Context, subject string, question []byte) 
 	if v.Cells == nil {
 		return nil
 	}
-	cells := reader{net: r.net, view: v}.reachable(v.IDs())
-	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) {
-		return askHolder.Ask(ctx, r.net, cell, holderRequest{Subject: subject, Question: question})
-	})
+	byCell, _ := r.askEach(ctx, reader{net: r.net, view: v}.reachable(v.IDs()), holderRequest{Subject: subject, Question: question}, errs.NotFound)
+	return byCell
+}
+
+// askEach returns the responses and the first error of the cells that have not failed with an ignored code.
+func (r *Router) askEach(ctx context.Context, cells []route.Cell, q holderRequest, ignored ...errs.Code) (_ map[int][]byte, err error) {
+	responses, failures := network.Each(cells, func(cell route.Cell) ([]byte, error) { return askHolder.Ask(ctx, r.net, cell, q) })
 	byCell := map[int][]byte{}
 	for i, cell := range cells {
-		if errs.CodeOf(failures[i]) != errs.NotFound {
-			byCell[int(cell)] = responses[i]
+		if !slices.Contains(ignored, errs.CodeOf(failures[i])) {
+			byCell[int(cell)], err = responses[i], cmp.Or(err, failures[i])
 		}
 	}
-	return byCell
+	return byCell, err
 }
 
 func (r *Router) serveHolder(ctx context.Context, q holderRequest) ([]byte, error) {
 	return r.AskMember(ctx, cmp.Or(q.Node, r.Status().ID), q.Subject, q.Question)
 }
 
-const (
-	subjectMonitor = "monitor"
-	monitorTimeout = 10 * time.Second
-)
+var askMonitor = network.Subject[[]byte, *httpResponse]{Name: "monitor"}
+
+const monitorTimeout = 10 * time.Second
 
 // Monitor has a node of a cell serve a GET request with the scope monitor. It uses the peer port, so it needs neither a token nor a
 // client certificate.
@@ -93,11 +84,11 @@ func (r *Router) Monitor(ctx context.Context, cell int, node, uri string) (statu
 	out := new(httpResponse)
 	switch {
 	case route.Cell(cell) != r.net.View().Self:
-		body, err = askHolder.Ask(ctx, r.net, route.Cell(cell), holderRequest{subjectMonitor, []byte(uri), node})
+		body, err = askHolder.Ask(ctx, r.net, route.Cell(cell), holderRequest{askMonitor.Name, []byte(uri), node})
 	case node != r.Status().ID:
-		body, err = r.AskMember(ctx, node, subjectMonitor, []byte(uri))
+		body, err = r.AskMember(ctx, node, askMonitor.Name, []byte(uri))
 	default:
-		out, err = r.serveMonitor(ctx, uri)
+		out, err = r.serveMonitor(ctx, []byte(uri))
 	}
 	if err == nil && body != nil {
 		err = json.Unmarshal(body, out)
@@ -108,16 +99,8 @@ func (r *Router) Monitor(ctx context.Context, cell int, node, uri string) (statu
 	return out.Status, out.Body, nil
 }
 
-func (r *Router) serveMonitor(ctx context.Context, uri string) (*httpResponse, error) {
+func (r *Router) serveMonitor(ctx context.Context, uri []byte) (*httpResponse, error) {
 	ctx, cancel := context.WithTimeout(access.AsMonitor(ctx), monitorTimeout)
 	defer cancel()
-	return r.serveHTTP(ctx, httpRequest{Method: http.MethodGet, URL: uri, Header: http.Header{}})
-}
-
-func (r *Router) answerMonitor(uri []byte) ([]byte, error) {
-	out, err := r.serveMonitor(context.Background(), string(uri))
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(out)
+	return r.serveHTTP(ctx, httpRequest{Method: http.MethodGet, URL: string(uri), Header: http.Header{}})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
@@ -51,7 +52,7 @@ type memberRequest struct {
 	Query []byte
 }
 
-var askMember = network.Subject[memberRequest, []byte]{Name: "member", Repeatable: true}
+var askMember = network.Subject[memberRequest, engine.Answer]{Name: "member", Repeatable: true}
 
 // QueryMember reads the state of the named member of the cell that the query's message ID names.
 func (r *Router) QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error) {
@@ -60,24 +61,19 @@ func (r *Router) QueryMember(ctx context.Context, name string, q engine.Query) (
 	}
 	cell := q.ID.Shard
 	q.ID = network.LocalID(q.ID)
-	raw, err := askMember.Ask(ctx, r.net, cell, memberRequest{name, engine.AppendQuery(nil, &q)})
+	return askMember.Ask(ctx, r.net, cell, memberRequest{name, engine.AppendQuery(nil, &q)})
+}
+
+func (r *Router) serveMember(ctx context.Context, request memberRequest) (engine.Answer, error) {
+	q, err := engine.DecodeQuery(request.Query)
 	if err != nil {
 		return engine.Answer{}, err
 	}
-	return engine.DecodeAnswer(raw)
-}
-
-func (r *Router) serveMember(ctx context.Context, request memberRequest) ([]byte, error) {
-	q, err := engine.DecodeQuery(request.Query)
-	if err != nil {
-		return nil, err
-	}
-	a, err := r.node.QueryMember(ctx, request.Name, q)
-	return engine.AppendAnswer(nil, &a), err
+	return r.node.QueryMember(ctx, request.Name, q)
 }
 
 // askSizes returns the size of each named topic in a cell. Names are bytes, because a Valkey key need not be UTF-8.
-var askSizes = network.Subject[[][]byte, []uint64]{Name: "sizes", Repeatable: true}
+var askSizes = network.Subject[[][]byte, []uint64]{Name: "sizes", Repeatable: true, Timeout: staleTimeout}
 
 // StoredBytes returns the approximate size of each topic in the cells that are up.
 func (r *Router) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
@@ -85,30 +81,23 @@ func (r *Router) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
 	if v.Cells == nil {
 		return r.node.StoredBytes(topics)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), staleTimeout)
-	defer cancel()
-	held := func(cell route.Cell) (indexes []int, names [][]byte) {
+	sizes := make([]uint64, len(topics))
+	network.Each(reader{net: r.net, view: v, mode: staleRead}.reachable(v.IDs()), func(cell route.Cell) (part []uint64, err error) {
+		var sums []*uint64
+		var names [][]byte
 		for i := range topics {
 			if v.Route(topics[i].Name).Holds(cell) {
-				indexes, names = append(indexes, i), append(names, []byte(topics[i].Name))
+				sums, names = append(sums, &sizes[i]), append(names, []byte(topics[i].Name))
 			}
 		}
-		return indexes, names
-	}
-	cells := reader{net: r.net, view: v, mode: staleRead}.reachable(v.IDs())
-	parts, _ := network.Each(cells, func(cell route.Cell) ([]uint64, error) {
-		if _, names := held(cell); names != nil {
-			return askSizes.Ask(ctx, r.net, cell, names)
+		if names != nil {
+			part, err = askSizes.Ask(context.Background(), r.net, cell, names)
 		}
-		return nil, nil
-	})
-	sizes := make([]uint64, len(topics))
-	for n, part := range parts {
-		indexes, _ := held(cells[n])
 		for i, size := range part {
-			sizes[indexes[i]] += size
+			atomic.AddUint64(sums[i], size)
 		}
-	}
+		return part, err
+	})
 	return sizes, nil
 }
 
@@ -123,25 +112,16 @@ func (r *Router) serveSizes(_ context.Context, names [][]byte) ([]uint64, error)
 }
 
 // askStats returns the counters of the named topic, or with no name of all that a cell holds.
-var askStats = network.Subject[[]byte, []byte]{Name: "stats", Repeatable: true}
+// Its Last is a second answer with their groups, since an encoded answer has either topics or the later fields of groups.
+var askStats = network.Subject[[]byte, engine.Answer]{Name: "stats", Repeatable: true, Timeout: staleTimeout}
 
-func (r *Router) serveStats(_ context.Context, name []byte) ([]byte, error) {
+func (r *Router) serveStats(_ context.Context, name []byte) (_ engine.Answer, err error) {
 	var stats []engine.TopicStats
-	var err error
 	if len(name) == 0 {
 		stats, _, err = r.node.Stats()
 	} else if s, _, err := r.node.StatsOf(string(name)); err == nil {
 		stats = append(stats, s)
 	}
-	return cellStats(stats).encode(), err
-}
-
-// cellStats is the response to askStats.
-type cellStats []engine.TopicStats
-
-// encode nests an answer with the groups in one with the topics, since an encoded answer has either
-// topics or the later fields of groups.
-func (stats cellStats) encode() []byte {
 	var topics, groups engine.Answer
 	for _, s := range stats {
 		t := engine.TopicInfo{Name: s.Name, Incarnation: s.Incarnation, Published: s.Published, Delayed: s.Delayed, Groups: len(s.Groups)}
@@ -149,20 +129,7 @@ func (stats cellStats) encode() []byte {
 		topics.Topics, groups.Groups = append(topics.Topics, t), append(groups.Groups, s.Groups...)
 	}
 	topics.Last = string(engine.AppendAnswer(nil, &groups))
-	return engine.AppendAnswer(nil, &topics)
-}
-
-// decodeStats is the inverse of cellStats.encode. A cell that has failed has no topics.
-func decodeStats(raw []byte) (stats cellStats) {
-	topics, _ := engine.DecodeAnswer(raw)
-	groups, _ := engine.DecodeAnswer([]byte(topics.Last))
-	for _, t := range topics.Topics {
-		own := groups.Groups[:min(t.Groups, len(groups.Groups))]
-		groups.Groups = groups.Groups[len(own):]
-		stats = append(stats, engine.TopicStats{Name: t.Name, Incarnation: t.Incarnation, Published: t.Published,
-			Delayed: t.Delayed, Paused: t.Settings.Paused, Groups: own})
-	}
-	return stats
+	return topics, err
 }
 
 // Stats returns the counters of all topics, summed over the cells that are up.
@@ -187,25 +154,28 @@ func (r *Router) StatsOf(topic string) (engine.TopicStats, int64, error) {
 }
 
 func (r *Router) stats(v *network.View, cells []route.Cell, topic string) (all []engine.TopicStats, wall int64, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), staleTimeout)
-	defer cancel()
 	up := reader{net: r.net, view: v, mode: staleRead}.reachable(cells)
 	if len(up) == 0 {
 		return nil, 0, network.Unavailable(cells[0])
 	}
-	encoded, failures := network.Each(up, func(cell route.Cell) ([]byte, error) { return askStats.Ask(ctx, r.net, cell, []byte(topic)) })
+	answers, failures := network.Each(up, func(cell route.Cell) (engine.Answer, error) {
+		return askStats.Ask(context.Background(), r.net, cell, []byte(topic))
+	})
 	index := map[string]int{}
-	for n, raw := range encoded {
-		for _, t := range decodeStats(raw) {
+	for n, a := range answers {
+		rest, _ := engine.DecodeAnswer([]byte(a.Last)) // a cell that has failed has no topics
+		for _, t := range a.Topics {
+			groups := rest.Groups[:min(t.Groups, len(rest.Groups))]
+			rest.Groups = rest.Groups[len(groups):]
 			if !v.Route(t.Name).Holds(up[n]) {
 				continue
 			}
 			if _, known := index[t.Name]; !known {
-				index[t.Name], all = len(all), append(all, engine.TopicStats{Name: t.Name, Paused: t.Paused})
+				index[t.Name], all = len(all), append(all, engine.TopicStats{Name: t.Name, Paused: t.Settings.Paused})
 			}
 			s := &all[index[t.Name]]
 			s.Incarnation, s.Published, s.Delayed = s.Incarnation+incarnation(up[n], t.Incarnation), s.Published+t.Published, s.Delayed+t.Delayed
-			s.Groups = mergeGroups(s.Groups, t.Groups, up[n])
+			s.Groups = mergeGroups(s.Groups, groups, up[n])
 		}
 	}
 	for i := range all {

@@ -119,10 +119,7 @@ func (l Local) IsRoot() bool { return l.r.net.View().Self == route.Root }
 // AskOtherLeaders sends a request to the leader of each other cell. It returns the answers that arrived, and an error if one is missing.
 func (l Local) AskOtherLeaders(ctx context.Context, subject string, question []byte) ([][]byte, error) {
 	v := l.r.net.View()
-	answers, failures := network.Each(route.Without(v.IDs(wire.CellActive, wire.CellDraining), v.Self), func(cell route.Cell) ([]byte, error) {
-		if !l.r.net.Up(cell) {
-			return nil, network.Unavailable(cell)
-		}
+	answers, failures := network.EachUp(l.r.net, route.Without(v.IDs(wire.CellActive, wire.CellDraining), v.Self), func(cell route.Cell) ([]byte, error) {
 		return l.r.net.AskLeader(ctx, cell, subject, question)
 	})
 	return slices.DeleteFunc(answers, func(answer []byte) bool { return len(answer) == 0 }), cmp.Or(failures...)

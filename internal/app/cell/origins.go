@@ -34,10 +34,7 @@ func (x *publish) markStored() error {
 	ctx, cancel := context.WithTimeout(x.ctx, rerouteMax)
 	defer cancel()
 	cells := n.View().IDs()
-	states, failures := network.Each(cells, func(cell route.Cell) (seal.State, error) {
-		if !n.Up(cell) {
-			return seal.State{}, network.Unavailable(cell)
-		}
+	states, failures := network.EachUp(n, cells, func(cell route.Cell) (seal.State, error) {
 		return n.Origins(ctx, cell, x.topic, origins...)
 	})
 	for i, cell := range cells {

@@ -82,7 +82,7 @@ func New(o Options) (*Router, error) {
 	askSizes.Handle(n, r.serveSizes)
 	askStats.Handle(n, r.serveStats)
 	askHolder.Handle(n, r.serveHolder)
-	r.node.OnAsk(subjectMonitor, r.answerMonitor)
+	askMonitor.HandleInCell(n, r.serveMonitor)
 	bucket.Serve(n)
 	return r, o.Registerer.Register(collector{r})
 }
@@ -157,11 +157,8 @@ func (r *Router) view(ctx context.Context, timeout time.Duration) (*network.View
 	if v := r.net.View(); known(v) {
 		return v, nil
 	}
-	if timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
-	}
+	ctx, cancel := network.Within(ctx, timeout)
+	defer cancel()
 	err := r.net.Load(ctx)
 	return r.net.View(), err
 }

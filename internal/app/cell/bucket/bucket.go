@@ -8,7 +8,6 @@ package bucket
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -19,8 +18,8 @@ import (
 	"tercet.dev/tercet/internal/settings"
 )
 
-// subject is the request to the home cell's leader.
-const subject = "cell rate"
+// askTokens goes to the home cell's leader.
+var askTokens = network.Subject[request, Tokens]{Name: "cell rate"}
 
 // Group is a consumer group with its rate.
 type Group struct {
@@ -31,9 +30,8 @@ type Group struct {
 }
 
 type request struct {
-	Topic, Group         string
-	PerDay, Burst, Batch uint64
-	Take                 int
+	Group
+	Take int
 }
 
 // Tokens is the state of a bucket before any were taken.
@@ -48,13 +46,8 @@ func (g Group) perSecond() float64 { return float64(g.PerDay) / (24 * time.Hour)
 func (g Group) burst() uint64 { return cmp.Or(g.Burst, settings.DefaultBurst(g.PerDay)) }
 
 // Take takes up to most tokens from the group's bucket in its home cell.
-func (g Group) Take(ctx context.Context, n *network.Network, home route.Cell, most int) (t Tokens, _ error) {
-	question, _ := json.Marshal(request{g.Topic, g.Group, g.PerDay, g.Burst, g.Batch, most}) // plain data
-	raw, err := n.AskLeader(ctx, home, subject, question)
-	if err == nil {
-		err = json.Unmarshal(raw, &t)
-	}
-	return t, err
+func (g Group) Take(ctx context.Context, n *network.Network, home route.Cell, most int) (Tokens, error) {
+	return askTokens.AskLeader(ctx, n, home, request{g, most})
 }
 
 // Read returns a group's replicated buckets in a cell. Those of a missing group are unused, and so are

@@ -3,7 +3,6 @@ package bucket
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"sync"
 	"time"
 
@@ -25,7 +24,7 @@ const (
 )
 
 // Serve makes a node keep the buckets of its cell's topics while it is the leader.
-func Serve(n *network.Network) { n.Node().OnAsk(subject, (&server{net: n}).serve) }
+func Serve(n *network.Network) { askTokens.HandleInCell(n, (&server{net: n}).serve) }
 
 type server struct {
 	net *network.Network
@@ -57,18 +56,14 @@ func (s *server) bucket(ref engine.GroupRef) *bucket {
 	return s.buckets[ref]
 }
 
-func (s *server) serve(question []byte) ([]byte, error) {
-	var q request
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, err
-	}
-	g, b := Group{q.Topic, q.Group, q.PerDay, q.Burst, q.Batch}, s.bucket(engine.GroupRef{Topic: q.Topic, Group: q.Group})
+func (s *server) serve(_ context.Context, q request) (Tokens, error) {
+	g, b := q.Group, s.bucket(engine.GroupRef{Topic: q.Topic, Group: q.Group.Group})
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r := s.net.View().Route(g.Topic)
 	term, leading := s.net.Node().Leading()
 	if !leading || r.Home != s.net.View().Self {
-		return json.Marshal(Tokens{After: stalePause})
+		return Tokens{After: stalePause}, nil
 	}
 	current := tenure{term, r.Epoch, g.PerDay, g.burst()}
 	rebuild := b.tenure != current || b.version != r.Version
@@ -78,7 +73,7 @@ func (s *server) serve(question []byte) ([]byte, error) {
 	}
 	a, err := s.net.Node().StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: g.Topic})
 	if err != nil {
-		return nil, err
+		return Tokens{}, err
 	}
 	now := time.UnixMilli(a.Seal.Now)
 	if rebuild {
@@ -93,7 +88,7 @@ func (s *server) serve(question []byte) ([]byte, error) {
 	tokens, batch := b.limiter.TokensAt(now), int(max(min(g.Batch, g.burst()), 1))
 	available, missing := int(tokens)/batch*batch, max(float64(batch)-tokens, 0)
 	b.limiter.AllowN(now, min(q.Take, available))
-	return json.Marshal(Tokens{available, time.Duration(missing / g.perSecond() * float64(time.Second))})
+	return Tokens{available, time.Duration(missing / g.perSecond() * float64(time.Second))}, nil
 }
 
 // usage bounds the deliveries under a group's rate, and has the time since the last.

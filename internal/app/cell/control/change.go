@@ -136,10 +136,8 @@ func (e *edit) check(to route.Placement) (s survey, err error) {
 			return s, refuse("choose an active cell", "cell %d is %s", cell, m.State)
 		}
 	}
-	for _, cell := range route.Union(to.Open, e.Holders()) {
-		if !e.c.net.Up(cell) {
-			return s, network.Unavailable(cell)
-		}
+	if err := e.c.checkUp(route.Union(to.Open, e.Holders())); err != nil {
+		return s, err
 	}
 	if s.parts, err = e.c.readParts(e.ctx, e.Holders(), e.Topic); err == nil && len(s.parts) == 0 {
 		if !e.Managed {

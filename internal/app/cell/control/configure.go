@@ -108,8 +108,8 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	}
 	// An engine may have no room for an exclusion, and a late refusal would be silent.
 	needsAll := isGroup && addsExclusion(before.Group(set.Group), trial.Group(set.Group))
-	if down := route.Without(holders, e.c.up(holders)...); needsAll && len(down) > 0 {
-		return out, notDone(network.Unavailable(down[0]))
+	if err := e.c.checkUp(holders); needsAll && err != nil {
+		return out, notDone(err)
 	}
 	destructive := e.Desired.Destructive(command)
 	if destructive {
@@ -259,8 +259,8 @@ func (e *edit) discover(command engine.Command) (exists bool, silent []route.Cel
 // fencePublishes fixes the end of the topic in every holder: each takes no message until it has the next
 // version. After an error nothing has happened.
 func (e *edit) fencePublishes() error {
-	if down := route.Without(e.Holders(), e.c.up(e.Holders())...); len(down) > 0 {
-		return network.Unavailable(down[0])
+	if err := e.c.checkUp(e.Holders()); err != nil {
+		return err
 	}
 	e.Desired.Version, e.Desired.Mode = e.Version+1, seal.Fenced
 	if err := e.publish(); overtaken(err) {

@@ -81,9 +81,9 @@ func New(o Options) *Control {
 	askActivate.HandleFrom(c.net, c.serveActivate)
 	askRegional.Handle(c.net, c.serveRegional)
 	askActivity.Handle(c.net, c.serveActivity)
-	c.node.OnAsk(subjectLoad, c.serveLoad)
-	c.node.OnAsk(subjectNotes, c.notes.serve)
-	c.node.OnAsk(subjectNote, c.serveNote)
+	askLoad.HandleInCell(c.net, c.serveLoad)
+	askNotes.HandleInCell(c.net, c.notes.serve)
+	askNote.HandleInCell(c.net, c.serveNote)
 	return c
 }
 
@@ -193,6 +193,14 @@ func (c *Control) lock(ctx context.Context, topic string) (unlock func(), err er
 // up returns those of the cells that are up.
 func (c *Control) up(cells []route.Cell) []route.Cell {
 	return slices.DeleteFunc(slices.Clone(cells), func(cell route.Cell) bool { return !c.net.Up(cell) })
+}
+
+// checkUp returns an error if one of the cells is down.
+func (c *Control) checkUp(cells []route.Cell) error {
+	if down := route.Without(cells, c.up(cells)...); len(down) > 0 {
+		return network.Unavailable(down[0])
+	}
+	return nil
 }
 
 // deleteWhere deletes the documents of a table in this cell that satisfy a condition.

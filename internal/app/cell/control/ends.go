@@ -37,10 +37,7 @@ type position struct {
 func (c *Control) updateEnds(ctx context.Context, topic string, cells []route.Cell) (desired.Positions, error) {
 	v, stored, now, out := c.net.View(), ends{}, ends{}, desired.Positions{}
 	revision, err := c.net.Get(ctx, route.Root, endsTable, topic, &stored)
-	answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) {
-		if !c.net.Up(cell) {
-			return engine.Answer{}, network.Unavailable(cell)
-		}
+	answers, failures := network.EachUp(c.net, cells, func(cell route.Cell) (engine.Answer, error) {
 		ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 		defer cancel()
 		a, err := c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})

@@ -16,7 +16,7 @@ import (
 
 // free deletes the routes that have been released, once every cell has confirmed that.
 func (c versioned) free(ctx context.Context, v *network.View) error {
-	if len(c.up(v.IDs())) < len(v.Cells) {
+	if c.checkUp(v.IDs()) != nil {
 		return nil
 	}
 	var mu sync.Mutex

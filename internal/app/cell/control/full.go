@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
 )
 
 // divertRetry is for how long a node does not ask again to divert a topic that has stayed in place.
@@ -69,7 +70,7 @@ func (c *Control) serveDivert(ctx context.Context, q divertRequest) (*route.Rout
 		return r.Over(rest, r.Keys), err
 	})
 	if err != nil {
-		c.noteAtLeader(ctx, q.Full, q.Topic, errs.From(err).Text())
+		_, _ = askNote.AskLeader(ctx, c.net, route.Root, wire.CellNote{Cell: int(q.Full), Topic: q.Topic, Reason: errs.From(err).Text()}) // the next refusal notes it again
 	}
 	return r, err
 }

@@ -2,7 +2,6 @@ package control
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -32,8 +31,6 @@ const (
 	tokenLife   = time.Hour
 	// joinPatience is for how long a step of joining is repeated, as during an election.
 	joinPatience = time.Minute
-	// subjectLoad makes a member of this cell bring its view up to date.
-	subjectLoad = "cell load"
 )
 
 // token lets one cluster join. Its text is the prefix and the JSON in base64url.
@@ -126,23 +123,17 @@ func (c *Control) NewToken(ctx context.Context) (out wire.CellToken, err error) 
 	return wire.CellToken{Token: tokenPrefix + base64.RawURLEncoding.EncodeToString(raw), ExpiresAt: string(wire.AppendTime(nil, expires.UnixMilli()))}, err
 }
 
+var askLoad = network.Subject[[]byte, []byte]{Name: "cell load", Timeout: 2 * copyTimeout}
+
 // loadEverywhere returns once every member of this cell has an up-to-date view.
 func (c *Control) loadEverywhere(ctx context.Context) error {
-	nodes, _ := c.net.Members()
-	_, failures := network.Each(nodes, func(node wire.CellNode) ([]byte, error) {
-		ctx, cancel := context.WithTimeout(ctx, 2*copyTimeout)
-		defer cancel()
-		return c.node.AskMember(ctx, node.ID, subjectLoad, nil)
-	})
-	if err := cmp.Or(failures...); err != nil { // AskMember reports a member's timeout as errs.Precondition
+	if _, err := askLoad.AskMembers(ctx, c.net, nil); err != nil { // AskMember reports a member's timeout as errs.Precondition
 		return errs.New(errs.CellUnavailable, "%s", errs.From(err).Text())
 	}
 	return nil
 }
 
-func (c *Control) serveLoad([]byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*copyTimeout)
-	defer cancel()
+func (c *Control) serveLoad(ctx context.Context, _ []byte) ([]byte, error) {
 	if err := c.net.Load(ctx); err != nil || !c.net.View().RestoredRoot() {
 		return nil, err
 	}

@@ -88,7 +88,7 @@ func (c *Control) upgradeRoutes(ctx context.Context, v *network.View) error {
 
 // upgrade gives the route a desired state if all its holders are up and have applied its commands.
 func (e *edit) upgrade() error {
-	if !unversioned(e.Route) || !e.c.net.View().Versioned || e.Change != nil || len(e.c.up(e.Holders())) < len(e.Holders()) {
+	if !unversioned(e.Route) || !e.c.net.View().Versioned || e.Change != nil || e.c.checkUp(e.Holders()) != nil {
 		return nil
 	}
 	if _, err := e.applyCommands(); err != nil {
@@ -222,10 +222,7 @@ func (e *edit) applyCommands() (map[uint64]errs.Code, error) {
 	if err := e.dropDestructive(); err != nil || len(e.Commands) == 0 {
 		return nil, err
 	}
-	results, failures := network.Each(e.Holders(), func(cell route.Cell) (codes []errs.Code, _ error) {
-		if !e.c.net.Up(cell) {
-			return nil, network.Unavailable(cell)
-		}
+	results, failures := network.EachUp(e.c.net, e.Holders(), func(cell route.Cell) (codes []errs.Code, _ error) {
 		for _, c := range e.Commands {
 			command := seal.Command{Op: seal.ManageOnce, Topic: e.Topic, Epoch: e.Epoch, Number: c.Number, Inner: c.For(cell)}
 			reply, err := e.c.net.Propose(e.ctx, cell, raft.Proposal{Command: command.Encode()})

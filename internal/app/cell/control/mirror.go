@@ -36,10 +36,7 @@ func (c *Control) Distribute(ctx context.Context, table, key string) (pending []
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	cells := route.Without(c.net.View().IDs(), route.Root)
-	_, failures := network.Each(cells, func(cell route.Cell) (bool, error) {
-		if !c.net.Up(cell) {
-			return false, network.Unavailable(cell)
-		}
+	_, failures := network.EachUp(c.net, cells, func(cell route.Cell) (bool, error) {
 		return askCopy.Ask(ctx, c.net, cell, copyRequest{table, key})
 	})
 	return failed(cells, failures)

@@ -2,20 +2,22 @@ package control
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"sync"
 	"time"
 
 	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/server/wire"
 )
 
-const (
-	subjectNotes = "cell notes"
-	subjectNote  = "cell note"
-	notesMax     = 100
+const notesMax = 100
+
+var (
+	askNotes = network.Subject[[]byte, []wire.CellNote]{Name: "cell notes"}
+	// askNote is note for a node of the root that may not be its leader.
+	askNote = network.Subject[wire.CellNote, []byte]{Name: "cell note"}
 )
 
 // notes keeps, in the memory of the root's leader, the reasons for which it leaves topics in place.
@@ -47,22 +49,12 @@ func (c *Control) note(cell route.Cell, topic, reason string, life time.Duration
 	}
 }
 
-// noteAtLeader is note for a node of the root that may not be its leader.
-func (c *Control) noteAtLeader(ctx context.Context, cell route.Cell, topic, reason string) {
-	raw, _ := json.Marshal(wire.CellNote{Cell: int(cell), Topic: topic, Reason: reason}) // plain data
-	_, _ = c.node.AskLeader(ctx, subjectNote, raw)                                       // the next refusal notes it again
+func (c *Control) serveNote(_ context.Context, n wire.CellNote) ([]byte, error) {
+	c.note(route.Cell(n.Cell), n.Topic, n.Reason, 10*divertRetry)
+	return nil, nil
 }
 
-func (c *Control) serveNote(raw []byte) ([]byte, error) {
-	var n wire.CellNote
-	err := json.Unmarshal(raw, &n)
-	if err == nil {
-		c.note(route.Cell(n.Cell), n.Topic, n.Reason, 10*divertRetry)
-	}
-	return nil, err
-}
-
-func (n *notes) serve([]byte) ([]byte, error) {
+func (n *notes) serve(context.Context, []byte) ([]wire.CellNote, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	out := []wire.CellNote{}
@@ -71,18 +63,17 @@ func (n *notes) serve([]byte) ([]byte, error) {
 			out = append(out, note.CellNote)
 		}
 	}
-	return json.Marshal(out)
+	return out, nil
 }
 
 // Notes returns the current notes, or none if the root has no leader.
 func (c *Control) Notes(ctx context.Context) []wire.CellNote {
-	out := []wire.CellNote{}
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	if c.net.Up(route.Root) {
-		if raw, err := c.net.AskLeader(ctx, route.Root, subjectNotes, nil); err == nil && access.Check(ctx) == nil {
-			_ = json.Unmarshal(raw, &out) // serve wrote it
+		if notes, err := askNotes.AskLeader(ctx, c.net, route.Root, nil); err == nil && access.Check(ctx) == nil {
+			return notes
 		}
 	}
-	return out
+	return []wire.CellNote{}
 }

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-var askRegional = network.Subject[struct{}, bool]{Name: "regional", Repeatable: true}
+var askRegional = network.Subject[struct{}, bool]{Name: "regional", Repeatable: true, Timeout: copyTimeout}
 
 // RecordRegional sets Installation.Regional, before a cell other than the root stores a message from
 // another region. If the root is down, the cell's leader does it later.
@@ -18,8 +18,6 @@ func (c *Control) RecordRegional(ctx context.Context) { c.controller().recordReg
 
 func (c versioned) recordRegional(ctx context.Context) {
 	if !c.net.View().Regional && c.net.Up(route.Root) {
-		ctx, cancel := context.WithTimeout(ctx, copyTimeout)
-		defer cancel()
 		_, _ = askRegional.Ask(ctx, c.net, route.Root, struct{}{}) // recordOrigins tries again
 	}
 }

@@ -1,8 +1,8 @@
 package control
 
 import (
-	"cmp"
 	"context"
+	"slices"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
@@ -40,14 +40,9 @@ func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (
 }
 
 // readParts returns the topic's parts in those of the cells that have it.
-func (c *Control) readParts(ctx context.Context, cells []route.Cell, topic string) (parts []*part, err error) {
-	all, failures := network.Each(cells, func(cell route.Cell) (*part, error) { return c.readPart(ctx, cell, topic) })
-	for _, p := range all {
-		if p != nil {
-			parts = append(parts, p)
-		}
-	}
-	return parts, cmp.Or(failures...)
+func (c *Control) readParts(ctx context.Context, cells []route.Cell, topic string) ([]*part, error) {
+	parts, err := network.Collect(cells, func(cell route.Cell) (*part, error) { return c.readPart(ctx, cell, topic) })
+	return slices.DeleteFunc(parts, func(p *part) bool { return p == nil }), err
 }
 
 // empty reports whether the part has no message, delayed message or dead letter.

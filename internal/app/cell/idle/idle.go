@@ -102,14 +102,11 @@ func (g Group) finished(ctx context.Context, cell route.Cell) bool {
 func (g Group) Mark(ctx context.Context, cell route.Cell) {
 	witnesses := route.Without(g.Route.Open, cell)
 	if Applies(g.Route) && len(witnesses) > 0 && g.finished(ctx, cell) {
-		network.Each(witnesses, func(witness route.Cell) (any, error) { return nil, g.markAt(ctx, witness, cell) })
+		network.EachUp(g.Net, witnesses, func(witness route.Cell) (any, error) { return nil, g.markAt(ctx, witness, cell) })
 	}
 }
 
 func (g Group) markAt(ctx context.Context, witness, cell route.Cell) error {
-	if !g.Net.Up(witness) {
-		return network.Unavailable(witness)
-	}
 	mark := engine.Document{Key: g.key(cell), Value: []byte{1}}
 	switch marks, err := g.Net.Read(ctx, witness, table, mark.Key); {
 	case err != nil || len(marks) > 0 && len(marks[0].Value) > 0:
@@ -150,7 +147,7 @@ func Sweep(ctx context.Context, n *network.Network) error {
 			}
 			g := Group{n, r, stats.Groups[i].Name}
 			for _, cell := range route.Without(r.Holders(), v.Self) {
-				if len(unwanted[g.key(cell)].Value) == 0 && g.finished(ctx, cell) {
+				if len(unwanted[g.key(cell)].Value) == 0 && n.Up(v.Self) && g.finished(ctx, cell) {
 					_ = g.markAt(ctx, v.Self, cell) // the next sweep tries again
 				}
 				delete(unwanted, g.key(cell))

@@ -60,7 +60,7 @@ func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{
 			}
 			raw, err := p.client.Call(ctx, stop, method, parts...)
 			if err == nil {
-				if raw, err = decodeReply(raw); errs.CodeOf(err) != errs.Draining { // another node will take it
+				if raw, err = decodeReply(raw, nil); errs.CodeOf(err) != errs.Draining { // another node will take it
 					return raw, err
 				}
 			} else if hasEffect && !errors.Is(err, link.ErrNotSent) {
@@ -77,7 +77,10 @@ func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{
 	}
 }
 
-func decodeReply(raw []byte) ([]byte, error) {
+func decodeReply(raw []byte, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
+	}
 	r := codec.Reader{Rest: raw}
 	if code := errs.Code(r.UpTo(1<<16 - 1)); code != errs.OK {
 		return nil, &errs.Error{Code: code, Message: r.Text(), Hint: r.Text(), RetryAfter: time.Duration(r.Varint())}
@@ -137,10 +140,7 @@ func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q engine.Query, 
 	if cell == n.View().Self {
 		a, err = n.queryHere(ctx, q, stale)
 	} else {
-		var raw []byte
-		if raw, err = n.call(ctx, cell, nil, false, methodQuery, engine.AppendQuery(codec.AppendBool(nil, stale), &q)); err == nil {
-			a, err = engine.DecodeAnswer(raw)
-		}
+		a, err = decode[engine.Answer](n.call(ctx, cell, nil, false, methodQuery, engine.AppendQuery(codec.AppendBool(nil, stale), &q)))
 		if err == nil && q.Kind == seal.QueryKind {
 			a.Seal, err = seal.DecodeState(a.Last, a.More, q.Group)
 		}
@@ -183,14 +183,17 @@ func (n *Network) sealState(ctx context.Context, cell route.Cell, q engine.Query
 
 type handler func(ctx context.Context, caller link.Key, request []byte) ([]byte, error)
 
-// A Subject names a kind of request between cells, with the types of its request and response. They travel as JSON, except for []byte.
+// A Subject names a kind of request between nodes, with the types of its request and response. They travel
+// as JSON, except for []byte and engine.Answer.
 type Subject[In, Out any] struct {
 	Name string
 	// Repeatable is set if the request may be sent again after a connection is lost.
 	Repeatable bool
+	// Timeout bounds a request, unless it is 0.
+	Timeout time.Duration
 }
 
-// Handle registers the subject's handler. It must be called before Network.Run.
+// Handle registers the handler for Ask. It must be called before Network.Run.
 func (s Subject[In, Out]) Handle(n *Network, handle func(context.Context, In) (Out, error)) {
 	s.HandleFrom(n, func(ctx context.Context, _ link.Key, in In) (Out, error) { return handle(ctx, in) })
 }
@@ -198,51 +201,80 @@ func (s Subject[In, Out]) Handle(n *Network, handle func(context.Context, In) (O
 // HandleFrom is Handle for a handler that needs the calling cell's key.
 func (s Subject[In, Out]) HandleFrom(n *Network, handle func(context.Context, link.Key, In) (Out, error)) {
 	n.handlers[s.Name] = func(ctx context.Context, caller link.Key, request []byte) ([]byte, error) {
-		in, err := decode[In](request, nil)
-		if err != nil {
-			return nil, errs.Of(errs.BadRequest).With(err)
-		}
-		out, err := handle(ctx, caller, in)
-		if err != nil {
-			return nil, err
-		}
-		return encode(out), nil
+		return s.serve(request, func(in In) (Out, error) { return handle(ctx, caller, in) })
 	}
+}
+
+// HandleInCell registers the handler for AskLeader and AskMembers, which arrive over the cluster's own connections.
+func (s Subject[In, Out]) HandleInCell(n *Network, handle func(context.Context, In) (Out, error)) {
+	n.node.OnAsk(s.Name, func(request []byte) ([]byte, error) {
+		ctx, cancel := Within(context.Background(), s.Timeout)
+		defer cancel()
+		return s.serve(request, func(in In) (Out, error) { return handle(ctx, in) })
+	})
+}
+
+func (Subject[In, Out]) serve(request []byte, handle func(In) (Out, error)) ([]byte, error) {
+	in, err := decode[In](request, nil)
+	if err != nil {
+		return nil, errs.Of(errs.BadRequest).With(err)
+	}
+	out, err := handle(in)
+	return encode(out), err
 }
 
 // Ask sends a request to a node of a cell. If that is this node's cell, it runs here.
 func (s Subject[In, Out]) Ask(ctx context.Context, n *Network, cell route.Cell, in In) (Out, error) {
+	ctx, cancel := Within(ctx, s.Timeout)
+	defer cancel()
 	if v := n.View(); cell == v.Self {
 		return decode[Out](n.handlers[s.Name](ctx, v.identity.Key, encode(in)))
 	}
 	return decode[Out](n.call(ctx, cell, nil, !s.Repeatable, methodAsk, codec.AppendBytes(nil, s.Name), encode(in)))
 }
 
-// AskAt sends a request over a connection that the caller has made.
+// AskAt is Ask over a connection that the caller has made.
 func (s Subject[In, Out]) AskAt(ctx context.Context, client *link.Client, in In) (Out, error) {
-	raw, err := client.Call(ctx, nil, methodAsk, codec.AppendBytes(nil, s.Name), encode(in))
-	if err == nil {
-		raw, err = decodeReply(raw)
-	}
-	return decode[Out](raw, err)
+	return decode[Out](decodeReply(client.Call(ctx, nil, methodAsk, codec.AppendBytes(nil, s.Name), encode(in))))
+}
+
+// AskLeader sends a request to a cell's leader. Timeout bounds only its handler, since it may wait for an election.
+func (s Subject[In, Out]) AskLeader(ctx context.Context, n *Network, cell route.Cell, in In) (Out, error) {
+	return decode[Out](n.AskLeader(ctx, cell, s.Name, encode(in)))
+}
+
+// AskMembers sends a request to every member of this cell. The results are those of Collect.
+func (s Subject[In, Out]) AskMembers(ctx context.Context, n *Network, in In) ([]Out, error) {
+	ctx, cancel := Within(ctx, s.Timeout)
+	defer cancel()
+	return Collect(n.node.Status().Nodes, func(node raft.NodeStatus) (Out, error) {
+		return decode[Out](n.node.AskMember(ctx, node.ID, s.Name, encode(in)))
+	})
 }
 
 func encode(value any) []byte {
-	raw, ok := value.([]byte)
-	if !ok {
-		raw, _ = json.Marshal(value) // the subjects' types are plain data
+	switch v := value.(type) {
+	case []byte:
+		return v
+	case engine.Answer:
+		return engine.AppendAnswer(nil, &v)
 	}
+	raw, _ := json.Marshal(value) // subjects and documents are plain data
 	return raw
 }
 
 func decode[T any](raw []byte, err error) (value T, _ error) {
-	if bytes, ok := any(&value).(*[]byte); ok || err != nil {
-		if ok {
-			*bytes = raw
-		}
+	if err != nil {
 		return value, err
 	}
-	err = json.Unmarshal(raw, &value)
+	switch v := any(&value).(type) {
+	case *[]byte:
+		*v = raw
+	case *engine.Answer:
+		*v, err = engine.DecodeAnswer(raw)
+	default:
+		err = json.Unmarshal(raw, v)
+	}
 	return value, err
 }
 

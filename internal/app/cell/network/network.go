@@ -3,6 +3,7 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"iter"
@@ -75,10 +76,10 @@ func New(o Options) (*Network, error) {
 	v := &View{Routes: map[string]*route.Route{}, Changed: make(chan struct{}), await: o.Await}
 	v.Standing = v.standing()
 	n.view.Store(v)
-	n.node.OnAsk(subjectStatus, func([]byte) ([]byte, error) { return json.Marshal(n.Status()) })
+	askStatus.HandleInCell(n, func(context.Context, []byte) (*Status, error) { return n.Status(), nil })
 	askLeader.Handle(n, n.serveAskLeader)
 	askRoute.Handle(n, n.serveRoute)
-	n.node.OnAsk(subjectIndex, n.serveIndex)
+	askIndex.HandleInCell(n, n.serveIndex)
 	askTable.Handle(n, n.serveTable)
 	n.copies = newCopies(o.Shared, n.readCopy, func(table string) <-chan struct{} {
 		changed, _ := n.node.Watch(raft.WatchDocuments, table) // for the life of the node
@@ -183,11 +184,7 @@ func (n *Network) Serve(ctx context.Context, conn net.Conn) {
 
 // Put stores a value as JSON in this cell, if the document is at that revision, which is 0 for a new one. It returns the new revision.
 func (n *Network) Put(ctx context.Context, table, key string, value any, revision uint64) (uint64, error) {
-	raw, err := json.Marshal(value)
-	if err != nil {
-		return 0, err
-	}
-	reply, err := n.Write(ctx, &engine.Document{Table: table, Key: key, Value: raw, IfRevision: revision, IfAbsent: revision == 0})
+	reply, err := n.Write(ctx, &engine.Document{Table: table, Key: key, Value: encode(value), IfRevision: revision, IfAbsent: revision == 0})
 	return reply.Revision, err
 }
 
@@ -230,14 +227,20 @@ func (n *Network) Get(ctx context.Context, cell route.Cell, table, key string, v
 
 // Sleep waits for d, and reports false if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
-	case <-t.C:
+	case <-time.After(d):
 		return true
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// Within is context.WithTimeout, except that 0 means no timeout.
+func Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout == 0 {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, timeout)
 }
 
 // Each calls do for all items concurrently, and returns the results and errors in their order.
@@ -253,6 +256,27 @@ func Each[T, R any](items []T, do func(T) (R, error)) ([]R, []error) {
 	}
 	others.Wait()
 	return results, failures
+}
+
+// Collect is Each, but returns only the results without an error, and the first error.
+func Collect[T, R any](items []T, do func(T) (R, error)) (good []R, _ error) {
+	results, failures := Each(items, do)
+	for i, err := range failures {
+		if err == nil {
+			good = append(good, results[i])
+		}
+	}
+	return good, cmp.Or(failures...)
+}
+
+// EachUp is Each for cells. One that is down fails at once.
+func EachUp[R any](n *Network, cells []route.Cell, do func(route.Cell) (R, error)) ([]R, []error) {
+	return Each(cells, func(cell route.Cell) (none R, _ error) {
+		if !n.Up(cell) {
+			return none, Unavailable(cell)
+		}
+		return do(cell)
+	})
 }
 
 // Concurrently calls do for each item, up to limit at a time, and returns the first error. Commands that

@@ -2,7 +2,6 @@ package network
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -231,16 +230,10 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 
 // heartbeat exchanges statuses with a node.
 func (n *Network) heartbeat(ctx context.Context, cell route.Cell, p *peer, client *link.Client) error {
-	own, err := json.Marshal(n.Status())
-	if err != nil {
-		return err
-	}
+	own := encode(n.Status())
 	late := time.AfterFunc(heartbeatLate, func() { p.live.Store(nil) })
-	raw, err := client.Call(ctx, nil, methodHeartbeat, own)
-	if late.Stop(); err != nil {
-		return err
-	}
-	s, err := decode[*Status](decodeReply(raw))
+	s, err := decode[*Status](decodeReply(client.Call(ctx, nil, methodHeartbeat, own)))
+	late.Stop()
 	if errs.CodeOf(err) == errs.Forbidden {
 		n.retire(err)
 	}
@@ -279,14 +272,7 @@ func (n *Network) catchUp(ctx context.Context, m *Member, s *Status, client *lin
 		return nil
 	}
 	return n.pullRoutes(m, s.RoutesIndex, func(q engine.Query) (engine.Answer, error) {
-		raw, err := client.Call(ctx, nil, methodQuery, engine.AppendQuery(codec.AppendBool(nil, true), &q))
-		if err == nil {
-			raw, err = decodeReply(raw)
-		}
-		if err != nil {
-			return engine.Answer{}, err
-		}
-		return engine.DecodeAnswer(raw)
+		return decode[engine.Answer](decodeReply(client.Call(ctx, nil, methodQuery, engine.AppendQuery(codec.AppendBool(nil, true), &q))))
 	})
 }
 
@@ -320,21 +306,15 @@ func (n *Network) Statuses(cell route.Cell) (all []*Status) {
 	return all
 }
 
-// subjectStatus asks a member of this cell for its Status.
-const subjectStatus = "cell status"
+var askStatus = Subject[[]byte, *Status]{Name: "cell status", Timeout: heartbeatEvery}
 
 // AllStatuses is Statuses for any cell. The members of this node's own cell are asked.
 func (n *Network) AllStatuses(ctx context.Context, cell route.Cell) []*Status {
 	if cell != n.View().Self {
 		return n.Statuses(cell)
 	}
-	ctx, cancel := context.WithTimeout(ctx, heartbeatEvery)
-	defer cancel()
-	nodes, _ := n.Members()
-	all, _ := Each(nodes, func(node wire.CellNode) (*Status, error) {
-		return decode[*Status](n.node.AskMember(ctx, node.ID, subjectStatus, nil))
-	})
-	return slices.DeleteFunc(all, func(s *Status) bool { return s == nil })
+	all, _ := askStatus.AskMembers(ctx, n, nil)
+	return all
 }
 
 // pick returns the best node of another cell: its leader, or else one that has a leader, or else any. It is nil if none answers.
@@ -398,17 +378,13 @@ func (n *Network) Runs(ctx context.Context, m *Member) bool {
 
 // Probe returns the statuses of the nodes that answer at a cell's recorded addresses.
 func (n *Network) Probe(ctx context.Context, m *Member) []*Status {
-	all, _ := Each(m.Nodes, func(node wire.CellNode) (*Status, error) {
+	all, _ := Collect(m.Nodes, func(node wire.CellNode) (*Status, error) {
 		client, err := n.View().identity.Dial(ctx, node.Peer, link.Key(m.Key))
 		if err != nil {
 			return nil, err
 		}
 		defer client.Close()
-		raw, err := client.Call(ctx, nil, methodHeartbeat, []byte("{}"))
-		if err == nil {
-			raw, err = decodeReply(raw)
-		}
-		return decode[*Status](raw, err)
+		return decode[*Status](decodeReply(client.Call(ctx, nil, methodHeartbeat, []byte("{}"))))
 	})
-	return slices.DeleteFunc(all, func(s *Status) bool { return s == nil })
+	return all
 }

@@ -145,7 +145,7 @@ func (n *Network) pullRoutes(m *Member, index uint64, query reader) error {
 // PullRoutes returns once the view has every route that the root had when it was called.
 func (n *Network) PullRoutes(ctx context.Context) error {
 	root := n.View().Member(route.Root)
-	index, err := n.RootIndex(ctx)
+	index, err := askIndex.AskLeader(ctx, n, route.Root, nil)
 	if err != nil {
 		return err
 	}

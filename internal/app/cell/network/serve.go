@@ -69,8 +69,7 @@ func (n *Network) dispatch(ctx context.Context, from *caller, request link.Reque
 		n.hear(m, from.status.Load())
 		s := n.Status()
 		s.Caller = append([]string{m.ClusterID}, m.Former...)
-		own, err := json.Marshal(s)
-		return append(out, own...), err
+		return append(out, encode(s)...), nil
 	case methodProposeBy:
 		if err := n.admitRouted(ctx, r.Text(), r.Uvarint(), r.Uvarint()); err != nil {
 			return nil, err

@@ -69,7 +69,7 @@ func (v *View) stamp(query func(engine.Query) (engine.Answer, error), table stri
 
 // RootStamp reads the stamp of a table linearizably. It runs on a node of the root.
 func (n *Network) RootStamp(ctx context.Context, table string) (Stamp, error) {
-	index, err := n.RootIndex(ctx)
+	index, err := askIndex.AskLeader(ctx, n, route.Root, nil)
 	if err != nil {
 		return Stamp{}, err
 	}
@@ -108,18 +108,12 @@ func copyBetween(stamp func() (Stamp, error), query func(engine.Query) (engine.A
 	}
 }
 
-const subjectIndex = "cell index"
+// askIndex returns an index of a cell's log that covers every change made before the request.
+var askIndex = Subject[[]byte, uint64]{Name: "cell index", Timeout: refreshTimeout}
 
-// RootIndex returns an index of the root's log that covers every change made before the call.
-func (n *Network) RootIndex(ctx context.Context) (uint64, error) {
-	return decode[uint64](n.AskLeader(ctx, route.Root, subjectIndex, nil))
-}
-
-func (n *Network) serveIndex([]byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
-	defer cancel()
+func (n *Network) serveIndex(ctx context.Context, _ []byte) (uint64, error) {
 	_, err := n.Read(ctx, n.View().Self, CellsTable, InstallationKey) // confirms that this node still leads
-	return encode(n.node.Status().AppliedIndex), err
+	return n.node.Status().AppliedIndex, err
 }
 
 var askTable = Subject[string, *Copy]{Name: "table"}
