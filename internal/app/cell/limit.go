@@ -61,10 +61,8 @@ func (o *overrides) noteChange() { o.changedAt.Store(new(time.Now())) }
 
 // settledAt reports whether settings that were read at that time may be cached.
 func (o *overrides) settledAt(t time.Time) bool {
-	select {
-	case <-o.subscriptions:
+	if network.Signalled(o.subscriptions) {
 		o.noteChange()
-	default:
 	}
 	changed := o.changedAt.Load()
 	return changed == nil || t.Sub(*changed) > limitTTL

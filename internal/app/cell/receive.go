@@ -115,12 +115,10 @@ func (r *Router) admitGroup(ctx context.Context, g engine.GroupRef, latest bool,
 
 // left returns how long the receive may still wait.
 func (x *receive) left() time.Duration {
-	select {
-	case <-x.p.Stop:
+	if network.Signalled(x.p.Stop) {
 		return 0
-	default:
-		return max(time.Until(x.until), 0)
 	}
+	return max(time.Until(x.until), 0)
 }
 
 // pause waits for at most d, and reports whether the receive may go on waiting.

@@ -39,9 +39,8 @@ type Options struct {
 	// Shared names further document tables that every cell copies from the root.
 	Shared []string
 	// Reload puts the stored tokens in force on this node.
-	Reload func(context.Context) error
-	// Scheduled returns the name of a schedule that publishes to the topic, or to any topic if that is empty. It is "" if there is none.
-	Scheduled func(ctx context.Context, topic string) (string, error)
+	Reload    func(context.Context) error
+	Scheduled control.Scheduled
 }
 
 // Router is a node with access to all cells. In a single cluster it adds nothing.
@@ -68,14 +67,7 @@ func New(o Options) (*Router, error) {
 	}
 	r := &Router{ownCell: o.Node, node: o.Node, net: n, log: o.Logger}
 	r.overrides.subscriptions, _ = o.Node.Watch(raft.WatchDocuments, push.Table) // it ends with the node
-	r.control = control.New(control.Options{Network: n, Logger: o.Logger, Scheduled: o.Scheduled, Occupied: func(ctx context.Context) (string, error) {
-		schedule, err := o.Scheduled(ctx, "")
-		subscriptions, err2 := n.Read(ctx, n.View().Self, push.Table, "")
-		if schedule != "" || len(subscriptions) > 0 {
-			return "schedules or subscriptions", nil
-		}
-		return "", cmp.Or(err, err2)
-	}})
+	r.control = control.New(n, o.Logger, o.Scheduled)
 	askHTTP.Handle(n, r.serveHTTP)
 	askPart.Handle(n, r.servePart)
 	askMember.Handle(n, r.serveMember)

@@ -214,15 +214,12 @@ func (c *Control) reattachRoot(ctx context.Context, request joinRequest) (*netwo
 // resumeRoot activates a reattached root, and the cells that wait for it, once it has read the
 // tables of every cell. Any of them may have later ones than the root's backup.
 func (c *Control) resumeRoot(ctx context.Context) error {
-	if c.net.View().Member(route.Root).State != wire.CellJoining {
-		return nil
-	}
 	unlock, err := c.lock(ctx, "") // no topic has this name
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if !c.net.View().RestoredRoot() || !c.adoptTables(ctx) {
+	if !c.net.View().RestoredRoot() || c.net.View().Member(route.Root).State != wire.CellJoining || !c.adoptTables(ctx) {
 		return nil
 	}
 	v := c.net.View()

@@ -99,9 +99,9 @@ type balancer struct {
 	lastPass  time.Time
 }
 
-func (b *balancer) pass(ctx context.Context, v *network.View) {
+func (b *balancer) pass(ctx context.Context, v *network.View) error {
 	if !v.Balancer.Enabled || len(v.Cells) < 2 {
-		return
+		return nil
 	}
 	if time.Since(b.lastPass) > 20*balanceEvery { // this node has not been the leader meanwhile
 		b.busySince = map[route.Cell]time.Time{}
@@ -117,10 +117,11 @@ func (b *balancer) pass(ctx context.Context, v *network.View) {
 		case time.Since(since) >= window:
 			if b.busySince[cell] = time.Now(); b.relieve(ctx, cell, all, window) {
 				clear(b.busySince)
-				return
+				return nil
 			}
 		}
 	}
+	return nil
 }
 
 // relieve spreads one topic of a busy cell, or moves its busiest until the rest fit. It reports whether

@@ -159,7 +159,7 @@ func (e *edit) check(to route.Placement) (s survey, err error) {
 			return s, err
 		}
 	}
-	switch schedule, err := e.c.o.Scheduled(e.ctx, e.Topic); {
+	switch schedule, err := e.c.scheduled(e.ctx, e.Topic); {
 	case err != nil:
 		return s, err
 	case schedule != "" && !to.Equal(route.In(route.Root)):

@@ -37,22 +37,15 @@ const (
 	sweepEvery = time.Second
 )
 
-// Options configure a Control.
-type Options struct {
-	Network *network.Network
-	Logger  hclog.Logger
-	// Scheduled returns the name of a schedule that publishes to the topic, or "".
-	Scheduled func(ctx context.Context, topic string) (string, error)
-	// Occupied returns what a cluster holds, besides topics and keys, that prevents adding it as a cell, or "".
-	Occupied func(ctx context.Context) (string, error)
-}
+// Scheduled returns the name of a schedule that publishes to the topic, or to any topic if that is empty. It is "" if there is none.
+type Scheduled func(ctx context.Context, topic string) (string, error)
 
 // Control is one node's part in administering the installation.
 type Control struct {
-	o    Options
-	net  *network.Network
-	node *raft.Node
-	log  hclog.Logger
+	net       *network.Network
+	node      *raft.Node
+	log       hclog.Logger
+	scheduled Scheduled
 
 	// busy has a channel for each topic that this node is working on. It is closed when the work ends.
 	busy      sync.Map
@@ -68,8 +61,8 @@ type Control struct {
 }
 
 // New returns a Control, and registers its handlers with the network.
-func New(o Options) *Control {
-	c := &Control{o: o, net: o.Network, node: o.Network.Node(), log: o.Logger}
+func New(n *network.Network, log hclog.Logger, scheduled Scheduled) *Control {
+	c := &Control{net: n, node: n.Node(), log: log, scheduled: scheduled}
 	askDivert.Handle(c.net, c.serveDivert)
 	askConverge.Handle(c.net, c.serveConverge)
 	askManage.Handle(c.net, c.serveManage)
@@ -89,60 +82,47 @@ func New(o Options) *Control {
 
 // Run does the work of a cell's leader whenever this node is one, until ctx ends.
 func (c *Control) Run(ctx context.Context) {
-	for v := c.net.View(); v.Cells == nil; v = c.net.View() {
-		select {
-		case <-v.Changed:
-		case <-ctx.Done():
-			return
-		}
+	if !c.net.Await(ctx, network.InInstallation) {
+		return
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	repeat := func(every time.Duration, when func(*network.View) bool, work func(context.Context, *network.View)) {
+	repeat := func(what string, every, timeout time.Duration, where func(*network.View) bool, work func(context.Context, *network.View) error) {
 		running.Go(func() {
 			for pause := every; network.Sleep(ctx, pause); {
 				v, start := c.net.View(), time.Now()
-				if !v.Isolated() && when(v) {
-					work(ctx, v)
+				if !v.Isolated() && where(v) {
+					ctx, cancel := network.Within(ctx, timeout)
+					if err := work(ctx, v); err != nil {
+						c.log.Debug("cannot "+what+" now", "error", err)
+					}
+					cancel()
 				}
 				pause = max(every, min(time.Since(start), 10*every))
 			}
 		})
 	}
-	lead := func(every time.Duration, when func(*network.View) bool, work func(context.Context, *network.View)) {
-		repeat(every, func(v *network.View) bool { _, leading := c.node.Leading(); return leading && when(v) }, work)
-	}
-	logged := func(what string, work func(context.Context, *network.View) error) func(context.Context, *network.View) {
-		return func(ctx context.Context, v *network.View) {
-			if err := work(ctx, v); err != nil {
-				c.log.Debug("cannot "+what+" now", "error", err)
-			}
-		}
-	}
-	always := func(*network.View) bool { return true }
+	anyNode := func(*network.View) bool { return true }
+	leader := func(*network.View) bool { _, leading := c.node.Leading(); return leading }
 	root := func(v *network.View) bool { return v.Self == route.Root && v.Is(network.Serving) }
-	restoredRoot := func(v *network.View) bool { return v.Self == route.Root && !v.Is(network.Serving) }
-	lead(tickEvery, always, (&follower{c: c, differs: map[string]time.Time{}}).pass)
-	lead(tickEvery, root, (&finisher{c: c, seen: map[string]sighting{}, running: &running}).pass)
-	lead(sweepEvery, root, c.sweep)
-	lead(sweepEvery, always, c.recordOrigins)
-	lead(tickEvery, always, logged("apply the topics' configuration", c.converge))
-	lead(renewEvery, always, logged("renew the drop lease", c.renewDropLease))
-	lead(sweepEvery, always, logged("record the idle cells", func(ctx context.Context, _ *network.View) error {
-		ctx, cancel := context.WithTimeout(ctx, workTimeout)
-		defer cancel()
-		return idle.Sweep(ctx, c.net)
-	}))
-	lead(sweepEvery, root, logged("upgrade the routes", c.upgradeRoutes))
-	lead(sweepEvery, root, logged("free the unused routes", func(ctx context.Context, v *network.View) error { return c.controller().free(ctx, v) }))
-	lead(readerRefresh, root, logged("forget the old stream readers", c.expireReaders))
-	lead(tickEvery, always, logged("store another cell's tables", c.storeLater))
-	// Only a follower may have reached that cell.
-	repeat(sweepEvery, always, logged("store another cell's tables", c.storeLater))
-	repeat(endsEvery, root, logged("record the ends of the topics", c.recordEnds))
-	lead(sweepEvery, restoredRoot, logged("resume the first cell", func(ctx context.Context, _ *network.View) error { return c.resumeRoot(ctx) }))
-	lead(sweepEvery, root, (&evacuator{c: c, next: map[string]time.Time{}}).pass)
-	lead(balanceEvery, root, (&balancer{c: c}).pass)
+	rootLeader := func(v *network.View) bool { return root(v) && leader(v) }
+	restoredLeader := func(v *network.View) bool { return v.RestoredRoot() && leader(v) }
+	repeat("update the copy of the cells' configuration", tickEvery, workTimeout, leader, (&follower{c, map[string]time.Time{}}).pass)
+	repeat("store another cell's tables", tickEvery, workTimeout, leader, c.storeLater)
+	repeat("store another cell's tables", sweepEvery, workTimeout, anyNode, c.storeLater) // only a follower may have reached that cell
+	repeat("apply the topics' configuration", tickEvery, 0, leader, c.converge)
+	repeat("renew the drop lease", renewEvery, workTimeout, leader, c.renewDropLease)
+	repeat("record the use by other regions", sweepEvery, 0, leader, c.recordOrigins)
+	repeat("record the idle cells", sweepEvery, workTimeout, leader, func(ctx context.Context, _ *network.View) error { return idle.Sweep(ctx, c.net) })
+	repeat("record the ends of the topics", endsEvery, 0, root, c.recordEnds)
+	repeat("finish the changes of routes", tickEvery, 0, rootLeader, (&finisher{c, map[string]sighting{}, &running}).pass)
+	repeat("check the draining cells", sweepEvery, 0, rootLeader, c.sweep)
+	repeat("upgrade the routes", sweepEvery, 0, rootLeader, c.upgradeRoutes)
+	repeat("free the unused routes", sweepEvery, 0, rootLeader, func(ctx context.Context, v *network.View) error { return c.controller().free(ctx, v) })
+	repeat("forget the old stream readers", readerRefresh, 0, rootLeader, c.expireReaders)
+	repeat("drain the cells", sweepEvery, 0, rootLeader, (&evacuator{c, map[string]time.Time{}}).pass)
+	repeat("balance the cells", balanceEvery, 0, rootLeader, (&balancer{c: c}).pass)
+	repeat("resume the first cell", sweepEvery, 0, restoredLeader, func(ctx context.Context, _ *network.View) error { return c.resumeRoot(ctx) })
 }
 
 // finisher takes over the routes that another node, or an earlier attempt, has left unfinished.
@@ -157,7 +137,7 @@ type sighting struct {
 	since   time.Time
 }
 
-func (f *finisher) pass(ctx context.Context, v *network.View) {
+func (f *finisher) pass(ctx context.Context, v *network.View) error {
 	maps.DeleteFunc(f.seen, func(topic string, _ sighting) bool { return v.Routes[topic] == nil })
 	for topic, r := range v.Routes {
 		switch s := f.seen[topic]; {
@@ -172,6 +152,7 @@ func (f *finisher) pass(ctx context.Context, v *network.View) {
 			}
 		}
 	}
+	return nil
 }
 
 // lock makes this node's work on one topic sequential, so that its attempts do not fence each other.

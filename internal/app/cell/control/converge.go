@@ -50,8 +50,6 @@ func (c *Control) renewDropLease(ctx context.Context, v *network.View) error {
 	if len(dropping) == 0 || !c.net.Up(route.Root) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, workTimeout)
-	defer cancel()
 	term := c.node.Status().Term
 	state, err := c.net.Seal(ctx, v.Self, dropping[0].Topic)
 	if err == nil {

@@ -21,11 +21,8 @@ type follower struct {
 	differs map[string]time.Time
 }
 
-func (f *follower) pass(ctx context.Context, v *network.View) {
+func (f *follower) pass(ctx context.Context, v *network.View) (err error) {
 	c := f.c
-	ctx, cancel := context.WithTimeout(ctx, workTimeout)
-	defer cancel()
-	var err error
 	if v.Self == route.Root {
 		for _, m := range v.Cells {
 			s := c.net.Leader(m.ID)
@@ -54,9 +51,7 @@ func (f *follower) pass(ctx context.Context, v *network.View) {
 			}
 		}
 	}
-	if err != nil {
-		c.log.Debug("cannot update the copy of the cells' configuration", "error", err)
-	}
+	return err
 }
 
 // recordMembers stores the members that a cell's leader reports, if they have changed.

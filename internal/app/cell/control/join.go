@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -21,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -296,16 +298,19 @@ func (c *Control) checkEmpty(ctx context.Context) error {
 	}
 	outboxes := len(a.Topics)
 	topics := slices.DeleteFunc(a.Topics, func(t engine.TopicInfo) bool { return strings.HasPrefix(t.Name, limits.OutboxPrefix) })
-	what, err := c.o.Occupied(ctx)
+	schedule, err := c.scheduled(ctx, "")
+	subscriptions, readErr := c.net.Read(ctx, c.net.View().Self, push.Table, "")
+	var what string
 	if outboxes -= len(topics); len(topics) > 0 {
 		what = "topics"
 	} else if c.node.Keyspace().Keys > outboxes {
 		what = "Valkey keys"
+	} else if schedule != "" || len(subscriptions) > 0 {
+		what = "schedules or subscriptions"
+	} else {
+		return cmp.Or(err, readErr)
 	}
-	if what != "" {
-		return refuse("add a new cluster, started with --await-cell", "the cluster to be added has %s, which would become unreachable", what)
-	}
-	return err
+	return refuse("add a new cluster, started with --await-cell", "the cluster to be added has %s, which would become unreachable", what)
 }
 
 // useToken marks a token as used by a cell. fresh says that the cell has not joined before.

@@ -69,8 +69,6 @@ func (c *Control) copy(ctx context.Context, table, key string) (err error) {
 
 // storeLater stores the copies that this node has fetched from other cells.
 func (c *Control) storeLater(ctx context.Context, _ *network.View) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, workTimeout)
-	defer cancel()
 	for table, later := range c.net.LaterCopies() {
 		err = cmp.Or(err, c.copyStamped(ctx, table, later))
 	}
@@ -143,6 +141,7 @@ func (c *Control) copyStamped(ctx context.Context, table string, later *network.
 }
 
 // store writes the differences between two lists of documents. Deletions come last, so that a table of tokens is never empty in between.
+// It fails with errs.Conflict unless fence is 0 or the revision of the table's stamp.
 func (c *Control) store(ctx context.Context, table string, own, root []engine.StoredDocument, fence uint64) error {
 	left := map[string]engine.StoredDocument{}
 	for _, d := range own {
@@ -151,7 +150,11 @@ func (c *Control) store(ctx context.Context, table string, own, root []engine.St
 	var writes errgroup.Group
 	writes.SetLimit(copyConcurrency)
 	write := func(d engine.Document) {
-		writes.Go(func() error { _, err := c.net.WriteFenced(ctx, &d, fence); return err })
+		command := d.AppendTo(nil)
+		if fence != 0 {
+			command = (&seal.Command{Op: seal.Copy, Topic: table, Number: fence, Inner: command}).Encode()
+		}
+		writes.Go(func() error { _, err := c.net.Apply(ctx, c.net.View().Self, command); return err })
 	}
 	for _, d := range root {
 		old, exists := left[d.Key]

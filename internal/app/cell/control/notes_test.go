@@ -22,7 +22,7 @@ func TestNotesNameNoTopicToARevokedToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := control.New(control.Options{Network: n, Logger: log})
+	c := control.New(n, log, nil)
 	node.OnAsk("cell notes", func([]byte) ([]byte, error) { return []byte(`[{"topic":"orders","reason":"orders"}]`), nil })
 	for want, verdict := range map[string]error{"orders": nil, "": errs.Of(errs.Unauthorized)} {
 		got := c.Notes(access.Defer(t.Context(), func(context.Context) error { return verdict }))

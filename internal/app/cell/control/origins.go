@@ -23,13 +23,14 @@ func (c versioned) recordRegional(ctx context.Context) {
 }
 
 // recordOrigins calls RecordRegional if this cell holds the keys of other regions' messages.
-func (c *Control) recordOrigins(ctx context.Context, v *network.View) {
+func (c *Control) recordOrigins(ctx context.Context, v *network.View) error {
 	if v.Self == route.Root || v.Regional {
-		return
+		return nil
 	}
 	if s, err := c.net.Origins(ctx, v.Self, ""); err == nil && s.IdempotentUntil > s.Now {
 		c.RecordRegional(ctx)
 	}
+	return nil
 }
 
 func (c *Control) serveRegional(ctx context.Context, _ struct{}) (bool, error) {

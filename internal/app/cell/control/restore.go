@@ -71,13 +71,13 @@ func (c *Control) serveStamp(ctx context.Context, caller link.Key, table string)
 
 // cellCopy reads a cell's table and its stamp linearizably.
 func (c *Control) cellCopy(ctx context.Context, cell route.Cell, table string) (*network.Copy, error) {
-	return c.net.CopyOf(ctx, cell, table, func() (s network.Stamp, err error) {
+	return network.CopyBetween(func() (s network.Stamp, err error) {
 		if cell == route.Root {
 			return askStamp.Ask(ctx, c.net, cell, table)
 		}
 		_, err = c.net.Get(ctx, cell, network.StampsTable, table, &s)
 		return s, err
-	})
+	}, c.net.Reader(ctx, cell), table)
 }
 
 // adoptTables adopts the copies of the cells that answer, and reports whether all have.

@@ -16,7 +16,7 @@ import (
 )
 
 // sweep forgets expired keys, and drops the draining cells that hold nothing of their topics.
-func (c *Control) sweep(ctx context.Context, v *network.View) {
+func (c *Control) sweep(ctx context.Context, v *network.View) error {
 	for topic, r := range v.Routes {
 		if r.SettingsLost {
 			c.note(r.Home, topic, "it has lost its settings and groups, and takes no messages; "+
@@ -28,6 +28,7 @@ func (c *Control) sweep(ctx context.Context, v *network.View) {
 			}
 		}
 	}
+	return nil
 }
 
 func (e *edit) sweep() error {
@@ -135,7 +136,7 @@ type evacuator struct {
 	next map[string]time.Time
 }
 
-func (ev *evacuator) pass(ctx context.Context, v *network.View) {
+func (ev *evacuator) pass(ctx context.Context, v *network.View) error {
 	c := ev.c
 	maps.DeleteFunc(ev.next, func(_ string, at time.Time) bool { return time.Now().After(at) })
 	for _, cell := range v.IDs(wire.CellDraining) {
@@ -163,4 +164,5 @@ func (ev *evacuator) pass(ctx context.Context, v *network.View) {
 			}
 		}
 	}
+	return nil
 }

@@ -91,7 +91,7 @@ func (n *Network) ApplyRoute(ctx context.Context, r *route.Route) error {
 
 // RootSeal returns the root's seal of a topic, which is all that remains of a freed route.
 func (n *Network) RootSeal(ctx context.Context, topic string) (seal.Record, error) {
-	s, _, err := sealRecord(n.reader(ctx, route.Root), topic)
+	s, _, err := sealRecord(n.Reader(ctx, route.Root), topic)
 	return s, err
 }
 

@@ -18,7 +18,7 @@ type copies struct {
 	tables        map[string]*copiedTable
 	stampsChanged <-chan struct{}
 	// changes counts the changes of shared tables, and reloaded those that are in force.
-	changes, reloaded uint64
+	changes, reloaded atomic.Uint64
 }
 
 type copiedTable struct {
@@ -41,7 +41,8 @@ func newCopies(shared []string, read func(string) (*Copy, error), watch func(str
 	return c
 }
 
-func signalled(c <-chan struct{}) bool {
+// Signalled receives from a channel without waiting.
+func Signalled(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true
@@ -61,7 +62,7 @@ func signal(c chan<- struct{}) {
 func (c *copies) each(visit func(name string, t *copiedTable)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	restamped, differs := signalled(c.stampsChanged), false
+	restamped, differs := Signalled(c.stampsChanged), false
 	for name, t := range c.tables {
 		t.dirty = t.dirty || restamped
 		if c.refresh(name, t); visit != nil {
@@ -69,13 +70,14 @@ func (c *copies) each(visit func(name string, t *copiedTable)) {
 		}
 		differs = differs || t.shared && t.later != nil && t.laterDigest != t.digest
 	}
-	if c.behind.Store(differs || c.reloaded < c.changes); c.reloaded < c.changes {
+	stale := c.reloaded.Load() < c.changes.Load()
+	if c.behind.Store(differs || stale); stale {
 		signal(c.wake)
 	}
 }
 
 func (c *copies) refresh(name string, t *copiedTable) {
-	changed := signalled(t.changed)
+	changed := Signalled(t.changed)
 	if t.dirty = t.dirty || changed; t.dirty {
 		if own, err := c.read(name); err == nil {
 			hash := digest(own.Documents)
@@ -84,7 +86,7 @@ func (c *copies) refresh(name string, t *copiedTable) {
 		}
 	}
 	if changed && t.shared {
-		c.changes++
+		c.changes.Add(1)
 	}
 	if t.later != nil && !t.later.Supersedes(t.stamp) {
 		t.later = nil
@@ -131,13 +133,6 @@ func (c *copies) current() bool {
 	return !c.behind.Load()
 }
 
-// inForce counts the changes of shared tables that have been reloaded.
-func (c *copies) inForce() uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.reloaded
-}
-
 // enforce calls reload after each change of a shared table, until ctx ends.
 func (c *copies) enforce(ctx context.Context, reload func(context.Context) error) {
 	for {
@@ -146,17 +141,13 @@ func (c *copies) enforce(ctx context.Context, reload func(context.Context) error
 		case <-ctx.Done():
 			return
 		}
-		c.mu.Lock()
-		changes := c.changes
-		c.mu.Unlock()
-		for c.reloaded < changes && reload(ctx) != nil { // only this goroutine writes reloaded
+		changes := c.changes.Load()
+		for c.reloaded.Load() < changes && reload(ctx) != nil {
 			if !Sleep(ctx, retryEvery) {
 				return
 			}
 		}
-		c.mu.Lock()
-		c.reloaded = changes
-		c.mu.Unlock()
+		c.reloaded.Store(changes)
 		c.each(nil)
 	}
 }

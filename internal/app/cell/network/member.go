@@ -70,20 +70,9 @@ func (n *Network) retire(cause error) {
 
 // recordRetirement waits until the cell is retired, and then stores that.
 func (n *Network) recordRetirement(ctx context.Context) {
-	for v := n.View(); !v.Is(Retired); v = n.View() {
-		select {
-		case <-v.Changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-	record := &engine.Document{Table: IdentityTable, Key: retiredKey, Value: []byte(n.View().clusterID)}
-	for {
-		if _, err := n.Write(ctx, record); err == nil {
+	for retry := n.Await(ctx, Retired); retry; retry = Sleep(ctx, retryEvery) {
+		if _, err := n.Write(ctx, &engine.Document{Table: IdentityTable, Key: retiredKey, Value: []byte(n.View().clusterID)}); err == nil {
 			n.log.Info("retirement recorded")
-			return
-		}
-		if !Sleep(ctx, retryEvery) {
 			return
 		}
 	}

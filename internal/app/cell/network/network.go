@@ -21,8 +21,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
 )
 
 // Options configure a Network.
@@ -53,7 +53,6 @@ type Network struct {
 	// converged has, by topic, a version of the route that this cell is known to have applied.
 	converged sync.Map
 	flights   singleflight.Group
-	cursors   routeCursors
 	copies    *copies
 	started   time.Time
 	// informedUntil is the uptime until which requests need not wait for contact with the other cells.
@@ -64,7 +63,7 @@ type Network struct {
 	handlers  map[string]handler
 	strangers chan struct{}
 	peers     peers
-	own       atomic.Pointer[Status]
+	load      atomic.Pointer[wire.CellLoad]
 	meter     meter
 	// Forwarded counts the commands sent to each other cell.
 	Forwarded [limits.CellsMax]atomic.Uint64
@@ -85,11 +84,11 @@ func New(o Options) (*Network, error) {
 		changed, _ := n.node.Watch(raft.WatchDocuments, table) // for the life of the node
 		return changed
 	})
-	n.cursors.seen, n.peers.unchanged, n.peers.tried = map[string]uint64{}, map[copyOf]sighting{}, make(chan struct{}, 1)
-	n.own.Store(new(Status))
+	n.peers.cursors, n.peers.unchanged, n.peers.tried = map[string]uint64{}, map[copyOf]sighting{}, make(chan struct{}, 1)
+	n.load.Store(new(wire.CellLoad))
 	n.peers.byCell.Store(&map[route.Cell][]*peer{})
 	n.peers.heard = map[route.Cell]*Status{}
-	return n, n.reload(n.node.StaleQuery, false, CellsTable, RoutesTable)
+	return n, n.reload(n.node.StaleQuery, false)
 }
 
 // Node returns this node.
@@ -111,20 +110,17 @@ const reloadPause = 4
 func (n *Network) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for _, table := range []string{CellsTable, RoutesTable, IdentityTable} {
-		running.Go(func() { n.follow(ctx, table) })
-	}
+	reload := func(query reader) error { return n.reload(query, false) }
+	running.Go(func() { n.follow(ctx, CellsTable, reload) })
+	running.Go(func() { n.follow(ctx, IdentityTable, reload) })
+	running.Go(func() { n.follow(ctx, RoutesTable, n.loadRoutes) })
 	running.Go(func() {
 		// The stored state may be old or empty, and a node of another cell must not take itself for a single cluster.
 		for n.Load(ctx) != nil && Sleep(ctx, retryEvery) {
 		}
 	})
-	for v := n.View(); v.Cells == nil; v = n.View() {
-		select {
-		case <-v.Changed:
-		case <-ctx.Done():
-			return
-		}
+	if !n.Await(ctx, InInstallation) {
+		return
 	}
 	running.Go(func() { n.copies.enforce(ctx, n.o.Reload) })
 	running.Go(func() { n.forgetFreed(ctx) })
@@ -133,16 +129,12 @@ func (n *Network) Run(ctx context.Context) {
 }
 
 // follow reloads a table whenever this node applies a change to it.
-func (n *Network) follow(ctx context.Context, table string) {
+func (n *Network) follow(ctx context.Context, table string, reload func(reader) error) {
 	changed, stop := n.node.Watch(raft.WatchDocuments, table)
 	defer stop()
-	tables := []string{table}
-	if table == CellsTable || table == IdentityTable {
-		tables = []string{CellsTable, RoutesTable} // the routes are not read before the cluster is a cell
-	}
 	for {
 		start := time.Now()
-		if err := n.reload(n.node.StaleQuery, false, tables...); err != nil && n.node.Err() == nil {
+		if err := reload(n.node.StaleQuery); err != nil && n.node.Err() == nil {
 			n.log.Warn("cannot read the cells' configuration", "error", err)
 		}
 		Sleep(ctx, min(reloadPause*time.Since(start), heartbeatEvery))
@@ -190,16 +182,7 @@ func (n *Network) Put(ctx context.Context, table, key string, value any, revisio
 
 // Write applies a command in this cell, and returns a result code other than OK as an error.
 func (n *Network) Write(ctx context.Context, d *engine.Document) (raft.Reply, error) {
-	return n.WriteFenced(ctx, d, 0)
-}
-
-// WriteFenced is Write, but fails with errs.Conflict unless fence is 0 or the revision of the table's stamp.
-func (n *Network) WriteFenced(ctx context.Context, d *engine.Document, fence uint64) (raft.Reply, error) {
-	command := d.AppendTo(nil)
-	if fence != 0 {
-		command = (&seal.Command{Op: seal.Copy, Topic: d.Table, Number: fence, Inner: command}).Encode()
-	}
-	return n.Apply(ctx, n.View().Self, command)
+	return n.Apply(ctx, n.View().Self, d.AppendTo(nil))
 }
 
 // Apply is Propose, except that a result code other than OK is an error.
@@ -213,12 +196,16 @@ func (n *Network) Apply(ctx context.Context, cell route.Cell, command []byte) (r
 
 // Read returns the documents of a cell's table, or the one with the key, linearizably.
 func (n *Network) Read(ctx context.Context, cell route.Cell, table, key string) ([]engine.StoredDocument, error) {
-	return Documents(func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, cell, q) }, table, key)
+	return Documents(n.Reader(ctx, cell), table, key)
 }
 
 // Get reads a JSON document of a cell into value, and returns its revision. That is 0, and value is unchanged, if there is none.
 func (n *Network) Get(ctx context.Context, cell route.Cell, table, key string, value any) (revision uint64, err error) {
-	documents, err := n.Read(ctx, cell, table, key)
+	return get(n.Reader(ctx, cell), table, key, value)
+}
+
+func get(query reader, table, key string, value any) (revision uint64, err error) {
+	documents, err := Documents(query, table, key)
 	if err != nil || len(documents) == 0 {
 		return 0, err
 	}

@@ -3,6 +3,7 @@ package network
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -59,6 +60,7 @@ type Status struct {
 
 // peer is the connection to one node of another cell.
 type peer struct {
+	cell    route.Cell
 	address string
 	stop    context.CancelFunc
 	// live is nil unless the node answers heartbeats.
@@ -81,26 +83,24 @@ type peers struct {
 	// heard has the last status of each cell's leader. It may come from a node whose address is not known yet.
 	heard     map[route.Cell]*Status
 	unchanged map[copyOf]sighting
+	// cursors has, by cluster ID, the log index up to which this node has seen a cell's routes.
+	cursors map[string]uint64
 }
 
 // Members returns the members of this node's cell.
 func (n *Network) Members() (nodes []wire.CellNode, clusterID string) {
 	s := n.node.Status()
-	return nodesOf(&s), s.ClusterID
-}
-
-func nodesOf(s *raft.Status) (nodes []wire.CellNode) {
 	for _, m := range s.Nodes {
 		nodes = append(nodes, wire.CellNode{ID: m.ID, Zone: m.Zone, HTTP: m.HTTP, Peer: m.Peer})
 	}
-	return nodes
+	return nodes, s.ClusterID
 }
 
 // Status returns this node's current status.
 func (n *Network) Status() *Status {
 	s, v := n.node.Status(), n.View()
 	own := &Status{Node: s.ID, Version: s.Version, ClusterID: s.ClusterID, Level: s.Level, Serving: v.Is(Serving), Detached: v.Isolated(),
-		Ready: n.ready() == nil, Leader: s.Role == raft.Leader, Load: n.own.Load().Load, at: time.Now(),
+		Ready: n.ready() == nil, Leader: s.Role == raft.Leader, Load: *n.load.Load(), at: time.Now(),
 		RoutesIndex: v.routesIndex, Versioned: v.Versioned, MinLevel: v.MinLevel, Reaches: []string{}}
 	for _, m := range v.Cells {
 		if n.pick(m.ID) != nil {
@@ -113,7 +113,7 @@ func (n *Network) Status() *Status {
 		own.Former = m.Former
 	}
 	if own.Leader {
-		own.Nodes = nodesOf(&s)
+		own.Nodes, _ = n.Members()
 	}
 	return own
 }
@@ -128,6 +128,7 @@ func (n *Network) connect(ctx context.Context) {
 	resumed := n.uptime()
 	// settled is set once every node has been tried since then. Those that join later know nothing new.
 	settled := false
+	var all []*peer
 	for lastPass := resumed; ; {
 		v, old := n.View(), *n.peers.byCell.Load()
 		byCell := map[route.Cell][]*peer{}
@@ -141,23 +142,22 @@ func (n *Network) connect(ctx context.Context) {
 					continue
 				}
 				ctx, stop := context.WithCancel(ctx)
-				p := &peer{address: node.Peer, stop: stop}
+				p := &peer{cell: m.ID, address: node.Peer, stop: stop}
 				byCell[m.ID] = append(byCell[m.ID], p)
 				running.Go(func() { n.keep(ctx, v.identity, m, p) })
 			}
 		}
 		n.peers.byCell.Store(&byCell)
-		for id, list := range old {
-			for _, p := range list {
-				if !slices.Contains(byCell[id], p) {
-					p.stop()
-				}
+		for _, p := range all {
+			if !slices.Contains(byCell[p.cell], p) {
+				p.stop()
 			}
 		}
+		all = slices.Concat(slices.Collect(maps.Values(byCell))...)
 		now := n.uptime()
 		if v.Isolated() || now-lastPass > suspendedAfter {
 			resumed, settled = now, false
-		} else if settled || triedSince(byCell, resumed) {
+		} else if settled || !slices.ContainsFunc(all, func(p *peer) bool { return p.tried.Load() < int64(resumed) }) {
 			settled = v.Loaded
 			n.informedUntil.Store(int64(now + suspendedAfter))
 		} else {
@@ -170,20 +170,11 @@ func (n *Network) connect(ctx context.Context) {
 		case <-tick.C:
 			n.watchCopies(v)
 			n.followClusterID()
-			n.own.Store(&Status{Load: n.meter.read(n.node, n.o.Dir)})
+			n.load.Store(new(n.meter.read(n.node, n.o.Dir)))
 		case <-ctx.Done():
 			return
 		}
 	}
-}
-
-func triedSince(byCell map[route.Cell][]*peer, uptime time.Duration) bool {
-	for _, list := range byCell {
-		if slices.ContainsFunc(list, func(p *peer) bool { return p.tried.Load() < int64(uptime) }) {
-			return false
-		}
-	}
-	return true
 }
 
 // noteTried records that an attempt to reach a node, which began at that uptime, has had its result.
@@ -201,7 +192,7 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 		client, err := identity.Dial(ctx, p.address, link.Key(m.Key))
 		for err == nil {
 			began := n.uptime()
-			if err = n.heartbeat(ctx, m.ID, p, client); err == nil {
+			if err = n.heartbeat(ctx, p, client); err == nil {
 				failing = false
 				n.noteTried(p, began)
 				select {
@@ -229,7 +220,7 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 }
 
 // heartbeat exchanges statuses with a node.
-func (n *Network) heartbeat(ctx context.Context, cell route.Cell, p *peer, client *link.Client) error {
+func (n *Network) heartbeat(ctx context.Context, p *peer, client *link.Client) error {
 	own := encode(n.Status())
 	late := time.AfterFunc(heartbeatLate, func() { p.live.Store(nil) })
 	s, err := decode[*Status](decodeReply(client.Call(ctx, nil, methodHeartbeat, own)))
@@ -238,7 +229,7 @@ func (n *Network) heartbeat(ctx context.Context, cell route.Cell, p *peer, clien
 		n.retire(err)
 	}
 	v := n.View()
-	m := v.Member(cell)
+	m := v.Member(p.cell)
 	if err != nil || m == nil {
 		return err
 	}
@@ -268,7 +259,7 @@ func (n *Network) catchUp(ctx context.Context, m *Member, s *Status, client *lin
 		return err
 	}
 	if s.Digests[RoutesTable] == v.routesDigest {
-		n.cursors.advance(m.ClusterID, s.RoutesIndex)
+		n.peers.advance(m.ClusterID, s.RoutesIndex)
 		return nil
 	}
 	return n.pullRoutes(m, s.RoutesIndex, func(q engine.Query) (engine.Answer, error) {
@@ -322,13 +313,8 @@ func (n *Network) pick(cell route.Cell) (best *livePeer) {
 	m, bestRank := n.View().Member(cell), 0
 	for _, p := range (*n.peers.byCell.Load())[cell] {
 		l := p.live.Load()
-		if l == nil || m == nil || l.status.ClusterID != m.ClusterID || l.status.Detached {
+		if l == nil || m == nil || l.status.ClusterID != m.ClusterID || l.status.Detached || Signalled(l.client.Done()) {
 			continue
-		}
-		select {
-		case <-l.client.Done():
-			continue
-		default:
 		}
 		rank := 1
 		if l.status.Ready {

@@ -21,7 +21,7 @@ type Request struct {
 	// Change is the response of a request that changes configuration, and otherwise nil.
 	Change *Response
 
-	// cutOff is set if the node could not reach the root, and tables is then copies.inForce.
+	// cutOff is set if the node could not reach the root, and tables is then copies.reloaded.
 	cutOff bool
 	tables uint64
 }
@@ -41,7 +41,7 @@ func (n *Network) Begin(ctx context.Context, r Request) (context.Context, error)
 		return ctx, err
 	}
 	if r.cutOff {
-		r.tables = n.copies.inForce()
+		r.tables = n.copies.reloaded.Load()
 	}
 	return context.WithValue(ctx, requestKey{}, r), nil
 }
@@ -49,7 +49,7 @@ func (n *Network) Begin(ctx context.Context, r Request) (context.Context, error)
 // checkTokens refuses to forward a request that was authenticated while the root was unreachable, if the
 // shared tables have changed since. Its token may have been revoked before it arrived.
 func (n *Network) checkTokens(r Request) error {
-	if !r.cutOff || n.copies.current() && n.copies.inForce() == r.tables {
+	if !r.cutOff || n.copies.current() && n.copies.reloaded.Load() == r.tables {
 		return nil
 	}
 	return errs.New(errs.CellUnavailable, "cell %d lacked the latest tokens or subscriptions when it took the request", n.View().Self)

@@ -3,7 +3,6 @@ package network
 import (
 	"context"
 	"maps"
-	"sync"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -16,19 +15,31 @@ import (
 // refreshTimeout bounds the read of one route.
 const refreshTimeout = time.Second
 
-// setRoutes keeps the newer of each stored and known route. The caller holds viewMu.
-func (v *View) setRoutes(routes []Stored) {
-	stored := make(map[string]Stored, len(routes))
-	v.Routes = maps.Clone(v.Routes)
-	for _, r := range routes {
-		if stored[r.Topic] = v.stored[r.Topic]; stored[r.Topic].Revision >= r.Revision {
-			continue
-		}
-		if stored[r.Topic] = r; r.Version >= v.Route(r.Topic).Version {
-			v.Routes[r.Topic] = r.Route
-		}
+// loadRoutes reads this cell's routes into the view, which keeps the newer of each stored and known route.
+func (n *Network) loadRoutes(query reader) error {
+	if n.View().Cells == nil {
+		return nil
 	}
-	v.stored = stored
+	index := n.node.Status().AppliedIndex
+	routes, sum, err := n.readRoutes(query, "", false)
+	if err != nil {
+		return err
+	}
+	n.update(func(v *View) bool {
+		stored := make(map[string]Stored, len(routes))
+		v.Routes = maps.Clone(v.Routes)
+		for _, r := range routes {
+			if stored[r.Topic] = v.stored[r.Topic]; stored[r.Topic].Revision >= r.Revision {
+				continue
+			}
+			if stored[r.Topic] = r; r.Version >= v.Route(r.Topic).Version {
+				v.Routes[r.Topic] = r.Route
+			}
+		}
+		v.stored, v.routesDigest, v.routesIndex = stored, sum, index
+		return true
+	})
+	return nil
 }
 
 // Learn adds routes that were read elsewhere to the view, if they are newer.
@@ -73,7 +84,7 @@ func (n *Network) Refresh(ctx context.Context, topic string, stale *route.Route,
 		_, _, _ = n.flights.Do(MemberKey(cell)+topic, func() (any, error) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), refreshTimeout)
 			defer cancel()
-			found, err := n.readRoutes(ctx, cell, topic, true)
+			found, _, err := n.readRoutes(n.Reader(ctx, cell), topic, true)
 			if err == nil && len(found) > 0 {
 				n.Learn(found[0].Route)
 			} else if err == nil && cell == route.Root {
@@ -100,36 +111,31 @@ func (n *Network) forgetFreed(ctx context.Context) {
 	}
 }
 
-// routeCursors has, by cluster ID, the log index up to which this node has seen a cell's routes.
-type routeCursors struct {
-	mu   sync.Mutex
-	seen map[string]uint64
-}
-
 // advance raises a cursor, and returns its previous value.
-func (c *routeCursors) advance(clusterID string, index uint64) uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	old := c.seen[clusterID]
-	c.seen[clusterID] = max(old, index)
+func (p *peers) advance(clusterID string, index uint64) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := p.cursors[clusterID]
+	p.cursors[clusterID] = max(old, index)
 	return old
 }
 
 // pullRoutes learns the routes that have changed in another cell. query reads a state at index or later.
 func (n *Network) pullRoutes(m *Member, index uint64, query reader) error {
-	from := n.cursors.advance(m.ClusterID, 0)
+	from := n.peers.advance(m.ClusterID, 0)
 	if index <= from {
 		return nil
 	}
-	documents, err := Documents(func(q engine.Query) (engine.Answer, error) { q.From = from; return query(q) }, RoutesTable, "")
+	changed, _, err := n.readRoutes(func(q engine.Query) (engine.Answer, error) {
+		if q.Table == RoutesTable {
+			q.From = from
+		}
+		return query(q)
+	}, "", true)
 	if err != nil {
 		return err
 	}
 	v := n.View()
-	changed, err := v.decodeRoutes(query, documents, true)
-	if err != nil {
-		return err
-	}
 	var routes []*route.Route
 	for _, r := range changed {
 		// Another cell may still have a route that the root has freed.
@@ -138,7 +144,7 @@ func (n *Network) pullRoutes(m *Member, index uint64, query reader) error {
 		}
 	}
 	n.Learn(routes...)
-	n.cursors.advance(m.ClusterID, index)
+	n.peers.advance(m.ClusterID, index)
 	return nil
 }
 
@@ -149,5 +155,5 @@ func (n *Network) PullRoutes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return n.pullRoutes(root, index, n.reader(ctx, route.Root))
+	return n.pullRoutes(root, index, n.Reader(ctx, route.Root))
 }

@@ -2,7 +2,6 @@ package network
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 
 	"tercet.dev/tercet/engine"
@@ -46,20 +45,13 @@ func (c *Copy) Supersedes(old Stamp) bool {
 
 // stamp returns the stamp of this cell's table. index is the position of the state that query
 // reads. Until a restored root has resumed, its tables are copies of a former root's.
-func (v *View) stamp(query func(engine.Query) (engine.Answer, error), table string, index uint64) (s Stamp, err error) {
-	get := func(table, key string, value any) error {
-		stored, err := Documents(query, table, key)
-		if len(stored) == 0 {
-			return err
-		}
-		return json.Unmarshal(stored[0].Value, value)
-	}
+func (v *View) stamp(query reader, table string, index uint64) (s Stamp, err error) {
 	var root Member // the view may be ahead of that state
 	if v.Self == route.Root {
-		err = get(CellsTable, MemberKey(route.Root), &root)
+		_, err = get(query, CellsTable, MemberKey(route.Root), &root)
 	}
 	if err == nil {
-		err = get(StampsTable, table, &s)
+		_, err = get(query, StampsTable, table, &s)
 	}
 	if root.ClusterID == v.clusterID && root.State == wire.CellActive {
 		s = Stamp{root.ClusterID, index, index, s.Generation + 1}
@@ -73,7 +65,7 @@ func (n *Network) RootStamp(ctx context.Context, table string) (Stamp, error) {
 	if err != nil {
 		return Stamp{}, err
 	}
-	return n.View().stamp(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, table, index)
+	return n.View().stamp(n.Reader(ctx, route.Root), table, index)
 }
 
 // readCopy reads a copied table from this node's applied state, which needs no quorum.
@@ -83,16 +75,11 @@ func (n *Network) readCopy(table string) (*Copy, error) {
 		return nil, Unavailable(v.Self)
 	}
 	stamp := func() (Stamp, error) { return v.stamp(n.node.StaleQuery, table, n.node.Status().AppliedIndex) }
-	return copyBetween(stamp, n.node.StaleQuery, table)
+	return CopyBetween(stamp, n.node.StaleQuery, table)
 }
 
-// CopyOf reads a cell's table linearizably. stamp must do the same for its stamp.
-func (n *Network) CopyOf(ctx context.Context, cell route.Cell, table string, stamp func() (Stamp, error)) (*Copy, error) {
-	return copyBetween(stamp, func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, cell, q) }, table)
-}
-
-// copyBetween reads a table between two readings of its stamp.
-func copyBetween(stamp func() (Stamp, error), query func(engine.Query) (engine.Answer, error), table string) (*Copy, error) {
+// CopyBetween reads a table between two readings of its stamp.
+func CopyBetween(stamp func() (Stamp, error), query reader, table string) (*Copy, error) {
 	for {
 		before, err := stamp()
 		if err != nil {

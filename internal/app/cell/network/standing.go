@@ -29,6 +29,8 @@ const (
 	Detached = DetachedCell | DetachedRoot
 	Serving  = Unknown | Single | Active
 	linked   = JoiningCell | JoiningRoot | Active // connected to the other cells
+	// InInstallation are the standings in which the view has cells.
+	InInstallation = ^(Unknown | Single | Awaiting)
 )
 
 // standing computes Standing from the rest of the view.

@@ -30,13 +30,15 @@ type Stored struct {
 
 type reader = func(engine.Query) (engine.Answer, error)
 
-func (n *Network) reader(ctx context.Context, cell route.Cell) reader {
+// Reader returns Query for one cell.
+func (n *Network) Reader(ctx context.Context, cell route.Cell) func(engine.Query) (engine.Answer, error) {
 	return func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, cell, q) }
 }
 
 // ReadRoutes reads a cell's route of a topic, or with "" all its routes, linearizably.
 func (n *Network) ReadRoutes(ctx context.Context, cell route.Cell, topic string) ([]Stored, error) {
-	return n.readRoutes(ctx, cell, topic, false)
+	routes, _, err := n.readRoutes(n.Reader(ctx, cell), topic, false)
+	return routes, err
 }
 
 // GetRoute is ReadRoutes for one topic. Without a document, it returns the default route at revision 0.
@@ -45,34 +47,30 @@ func (n *Network) GetRoute(ctx context.Context, cell route.Cell, topic string) (
 	return append(routes, Stored{Route: &route.Route{Topic: topic, Placement: route.In(route.Root)}})[0], err
 }
 
-func (n *Network) readRoutes(ctx context.Context, cell route.Cell, topic string, newest bool) ([]Stored, error) {
-	documents, err := n.Read(ctx, cell, RoutesTable, topic)
+// readRoutes reads routes with their groups, and returns the digest of their documents too. With newest,
+// the view's route stands in for an earlier one.
+func (n *Network) readRoutes(query reader, topic string, newest bool) ([]Stored, uint64, error) {
+	documents, err := Documents(query, RoutesTable, topic)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	return n.View().decodeRoutes(n.reader(ctx, cell), documents, newest)
-}
-
-// decodeRoutes decodes routes, and reads their groups. With newest, the view's route stands in for an
-// earlier one.
-func (v *View) decodeRoutes(query reader, documents []engine.StoredDocument, newest bool) ([]Stored, error) {
-	routes, partial := make([]Stored, len(documents)), []*Stored{}
+	v, routes, partial := n.View(), make([]Stored, len(documents)), []*Stored{}
 	for i, d := range documents {
 		r, own, known := &routes[i], v.stored[d.Key], v.Route(d.Key)
 		if own.Hash == xxhash.Sum64(d.Value) {
 			*r = Stored{own.Route, d.Revision, own.Hash}
 		} else if err := r.decode(d); err != nil {
-			return nil, err
+			return nil, 0, err
 		} else if newest && r.Version < known.Version {
 			r.Route = known
 		} else if !r.Desired.Complete(known.Desired) {
 			partial = append(partial, r)
 		}
 	}
-	err := Concurrently(slices.Values(partial), readConcurrency, func(r *Stored) error {
+	err = Concurrently(slices.Values(partial), readConcurrency, func(r *Stored) error {
 		return r.readGroups(query, cmp.Or(v.stored[r.Topic].Route, route.Default))
 	})
-	return slices.DeleteFunc(routes, func(r Stored) bool { return r.Revision == 0 }), err
+	return slices.DeleteFunc(routes, func(r Stored) bool { return r.Revision == 0 }), digest(documents), err
 }
 
 func (r *Stored) decode(d engine.StoredDocument, groups ...engine.StoredDocument) error {

@@ -150,7 +150,7 @@ func (v *View) IDs(states ...string) (ids []route.Cell) {
 }
 
 // Documents returns the documents of a table, or the one with the key if that is not empty.
-func Documents(query func(engine.Query) (engine.Answer, error), table, key string) (all []engine.StoredDocument, err error) {
+func Documents(query reader, table, key string) (all []engine.StoredDocument, err error) {
 	for q := (engine.Query{Kind: engine.QueryDocuments, Table: table, Key: key, Max: 1000}); ; q.After = all[len(all)-1].Key {
 		a, err := query(q)
 		if all = append(all, a.Documents...); err != nil || !a.More {
@@ -162,16 +162,28 @@ func Documents(query func(engine.Query) (engine.Answer, error), table, key strin
 // View returns the current view.
 func (n *Network) View() *View { return n.view.Load() }
 
+// Await waits until the cluster's standing is in a set, and reports false if ctx ends first.
+func (n *Network) Await(ctx context.Context, set Standing) bool {
+	for v := n.View(); !v.Is(set); v = n.View() {
+		select {
+		case <-v.Changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
 // Load brings the view of the cells and routes up to date with this cell's log.
 func (n *Network) Load(ctx context.Context) error {
-	return n.reload(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, true, CellsTable, RoutesTable)
+	return n.reload(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, true)
 }
 
 // followClusterID derives the cell's membership again if the node has learned its cluster ID since the view was made. A node that joins,
 // or starts after a restore or recovery, learns it from the log.
 func (n *Network) followClusterID() {
 	if n.View().clusterID != n.node.Status().ClusterID {
-		_ = n.reload(n.node.StaleQuery, false, CellsTable, RoutesTable) // the next call tries again
+		_ = n.reload(n.node.StaleQuery, false) // the next call tries again
 	}
 }
 
@@ -191,41 +203,24 @@ func (n *Network) update(change func(*View) bool) {
 	}
 }
 
-// reload reads tables into the view. current says that query is linearizable.
-func (n *Network) reload(query func(engine.Query) (engine.Answer, error), current bool, tables ...string) error {
-	for _, table := range tables {
-		if table != CellsTable && n.View().Cells == nil {
-			continue
-		}
-		status := n.node.Status()
-		documents, err := Documents(query, table, "")
-		if err != nil {
-			return err
-		}
-		var identity []engine.StoredDocument
-		var routes []Stored
-		if table == RoutesTable {
-			routes, err = n.View().decodeRoutes(query, documents, false)
-		} else if len(documents) > 0 {
-			identity, err = Documents(query, IdentityTable, "")
-		}
-		if err != nil {
-			return err
-		}
-		n.update(func(v *View) bool {
-			if table == CellsTable {
-				v.Loaded, err = v.Loaded || current, n.setCells(v, documents, identity)
-			} else {
-				v.routesDigest, v.routesIndex = digest(documents), status.AppliedIndex
-				v.setRoutes(routes)
-			}
-			return err == nil
-		})
-		if err != nil {
-			return fmt.Errorf("table %s: %w", table, err)
-		}
+// reload reads the cells and routes into the view. current says that query is linearizable.
+func (n *Network) reload(query reader, current bool) error {
+	var identity []engine.StoredDocument
+	documents, err := Documents(query, CellsTable, "")
+	if err == nil && len(documents) > 0 {
+		identity, err = Documents(query, IdentityTable, "")
 	}
-	return nil
+	if err != nil {
+		return err
+	}
+	n.update(func(v *View) bool {
+		v.Loaded, err = v.Loaded || current, n.setCells(v, documents, identity)
+		return err == nil
+	})
+	if err != nil {
+		return fmt.Errorf("table %s: %w", CellsTable, err)
+	}
+	return n.loadRoutes(query)
 }
 
 func digest(documents []engine.StoredDocument) uint64 {
@@ -246,7 +241,6 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument)
 		return nil // a concurrent or linearizable read has seen a later state
 	}
 	n.cellsRevision = newest
-	var self *Member
 	var removed []route.Cell
 	cells, byKey := []*Member{}, map[link.Key]*Member{}
 	var retired string
@@ -277,13 +271,11 @@ func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument)
 			removed = append(removed, m.ID)
 		}
 	}
-	if v.identity != nil {
-		self = byKey[v.identity.Key]
-	}
 	// A cell's own record is written after the others, so a cluster without one is still on its own.
-	if self == nil {
+	if v.identity == nil || byKey[v.identity.Key] == nil {
 		return nil
 	}
+	self := byKey[v.identity.Key]
 	v.record, v.Self, v.Cells, v.Removed, v.byKey = self, self.ID, cells, removed, byKey
 	if v.clusterID = n.node.Status().ClusterID; v.clusterID == retired {
 		v.retiredID = retired
