@@ -8,12 +8,11 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/memo"
 	"tercet.dev/tercet/internal/app/cell/route"
 )
 
 const (
-	// consumersMax bounds the groups that a node remembers. Forgetting them costs only a few receives at the wrong cell.
-	consumersMax = 1 << 16
 	// ownLead is by how much another cell's messages must be older before a receive prefers them to those of its own cell.
 	ownLead = 250 * time.Millisecond
 	// sharedLead replaces ownLead for a cell whose messages other nodes' consumers keep up with.
@@ -29,11 +28,11 @@ type consumer struct {
 	gate chan struct{}
 	// confirmed is 1 + the version of the group for which confirmGroup has last succeeded.
 	confirmed atomic.Uint64
+	limit     atomic.Pointer[cachedLimit]
 
 	mu       sync.Mutex
 	receives uint64
 	cells    map[route.Cell]*source
-	limit    cachedLimit
 }
 
 // source is one cell as a source of a group's messages.
@@ -51,24 +50,16 @@ type source struct {
 	scout chan struct{}
 }
 
+// consumers may forget a group, which costs only a few receives at the wrong cell.
 type consumers struct {
-	mu    sync.Mutex
-	byRef map[engine.GroupRef]*consumer
+	byRef memo.Map[engine.GroupRef, consumer]
 }
 
 func (cs *consumers) get(topic, group, deployment string) *consumer {
 	ref := engine.GroupRef{Topic: topic, Group: group, Deployment: deployment}
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	c := cs.byRef[ref]
-	if c == nil {
-		if cs.byRef == nil || len(cs.byRef) >= consumersMax {
-			cs.byRef = map[engine.GroupRef]*consumer{}
-		}
-		c = &consumer{GroupRef: ref, gate: make(chan struct{}, 1), cells: map[route.Cell]*source{}}
-		cs.byRef[ref] = c
-	}
-	return c
+	return cs.byRef.Get(ref, func() *consumer {
+		return &consumer{GroupRef: ref, gate: make(chan struct{}, 1), cells: map[route.Cell]*source{}}
+	})
 }
 
 // source returns a cell's state. The caller holds mu.

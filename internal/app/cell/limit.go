@@ -31,17 +31,13 @@ const (
 )
 
 type limit struct {
-	concurrency          int
-	perDay, burst, batch uint64
+	concurrency int
+	rate        bucket.Group
 	// deliveries is set if the group has maxDeliveries, or a subscription that may give it that.
 	deliveries bool
 }
 
-func (l limit) any() bool { return l.concurrency > 0 || l.perDay > 0 }
-
-func (l limit) bucket(c *consumer) bucket.Group {
-	return bucket.Group{Topic: c.Topic, Group: c.Group, PerDay: l.perDay, Burst: l.burst, Batch: l.batch}
-}
+func (l limit) any() bool { return l.concurrency > 0 || l.rate.PerDay > 0 }
 
 type cachedLimit struct {
 	limit
@@ -68,10 +64,9 @@ func (o *overrides) settledAt(t time.Time) bool {
 	return changed == nil || t.Sub(*changed) > limitTTL
 }
 
-func (c *consumer) cachedLimit(rt *route.Route, o *overrides) (_ cachedLimit, fresh bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.limit, o.settledAt(c.limit.readAt) && c.limit.version == rt.Version && time.Since(c.limit.readAt) < limitTTL
+func (c *consumer) cachedLimit(rt *route.Route, o *overrides) (_ *cachedLimit, fresh bool) {
+	l := c.limit.Load()
+	return l, l != nil && o.settledAt(l.readAt) && l.version == rt.Version && time.Since(l.readAt) < limitTTL
 }
 
 // limitOf returns the limit that a receive must keep over the cells of a route. asked is the receive's own concurrency limit. The error
@@ -95,22 +90,19 @@ func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, aske
 		if err != nil {
 			return limit{}, err
 		}
-		s := &a.Groups[0].Settings
-		l := limit{concurrency: s.MaxConcurrency, perDay: s.Extra.Get("rate").N, burst: s.Extra.Get("burst").N}
-		l.deliveries = s.MaxDeliveries > 0 || a.Groups[0].Layers != nil
-		if layers := a.Groups[0].Layers; layers != nil {
-			l.batch = settings.RateBatch(settings.Resolve(&layers.Own, &layers.Override))
+		s, layers := &a.Groups[0].Settings, a.Groups[0].Layers
+		l := limit{concurrency: s.MaxConcurrency, deliveries: s.MaxDeliveries > 0 || layers != nil}
+		l.rate = bucket.Group{Topic: c.Topic, Group: c.Group, PerDay: s.Extra.Get("rate").N, Burst: s.Extra.Get("burst").N}
+		if layers != nil {
+			l.rate.Batch = settings.RateBatch(settings.Resolve(&layers.Own, &layers.Override))
 		}
-		cached = cachedLimit{l, rt.Version, began}
-		c.mu.Lock()
-		c.limit = cached
-		c.mu.Unlock()
+		cached = &cachedLimit{l, rt.Version, began}
+		c.limit.Store(cached)
 	}
 	if len(rt.Holders()) == 1 {
 		return limit{deliveries: cached.deliveries}, nil
 	}
-	cached.concurrency = int(settings.Strictest(uint64(cached.concurrency), uint64(asked)))
-	return cached.limit, nil
+	return limit{int(settings.Strictest(uint64(cached.concurrency), uint64(asked))), cached.rate, cached.deliveries}, nil
 }
 
 // limitsDeliveries reports whether a lease that no consumer sees may be its message's last. A receive
@@ -145,8 +137,8 @@ func (r *Router) room(ctx context.Context, c *consumer, rt *route.Route, l limit
 			return out, nil
 		}
 	}
-	if l.perDay > 0 {
-		tokens, err := l.bucket(c).Take(ctx, r.net, rt.Home, min(leased, out.n))
+	if l.rate.PerDay > 0 {
+		tokens, err := l.rate.Take(ctx, r.net, rt.Home, min(leased, out.n))
 		if err != nil {
 			return room{}, errLimitUnknown(rt.Home, err)
 		}

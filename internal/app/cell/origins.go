@@ -89,16 +89,7 @@ func (x *publish) mayHavePurged(cell route.Cell) bool {
 
 // originsOf returns the origins of a command's messages, and the header of each.
 func originsOf(command engine.Command) (origins []seal.Origin, headers []*engine.Header) {
-	var messages []engine.NewMessage
-	switch c := command.(type) {
-	case *engine.Hold:
-		return originsOf(c.Publish)
-	case *engine.Publish:
-		messages = c.Messages
-	case *engine.UploadCommit:
-		messages = append(messages, c.Message)
-	}
-	for _, m := range messages {
+	for _, m := range messagesOf(command) {
 		if i := slices.IndexFunc(m.Headers, func(h engine.Header) bool { return h.Name == limits.OriginHeader }); i >= 0 {
 			origins = append(origins, seal.Origin{Deployment: m.Deployment, Key: m.Key, ID: m.Headers[i].Value})
 			headers = append(headers, &m.Headers[i])

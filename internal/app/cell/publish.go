@@ -113,22 +113,28 @@ func (r *Router) tick(ctx context.Context, p raft.Proposal, topic string) (raft.
 	return x.send(target{route.Root, x.route.Epoch}, p.Command)
 }
 
+// messagesOf returns the messages that a command stores. They share their headers with it.
+func messagesOf(command engine.Command) []engine.NewMessage {
+	switch c := command.(type) {
+	case *engine.Hold:
+		return messagesOf(c.Publish)
+	case *engine.Publish:
+		return c.Messages
+	case *engine.UploadCommit:
+		return []engine.NewMessage{c.Message}
+	}
+	return nil
+}
+
 // readKeys decodes the command.
 func (x *publish) readKeys() {
 	x.command = decode[engine.Command](x.p.Command)
-	inner := x.command
-	if hold, ok := inner.(*engine.Hold); ok {
-		inner = hold.Publish
+	messages := messagesOf(x.command)
+	x.keys = make([]keys, len(messages))
+	for i := range messages {
+		x.keys[i] = keysOf(&messages[i])
 	}
-	switch c := inner.(type) {
-	case *engine.Publish:
-		x.keys = make([]keys, len(c.Messages))
-		for i := range c.Messages {
-			x.keys[i] = keysOf(&c.Messages[i])
-		}
-	case *engine.UploadCommit:
-		x.keys = []keys{keysOf(&c.Message)}
-	case *engine.UploadOpen:
+	if c, ok := x.command.(*engine.UploadOpen); ok {
 		_, key := seal.UploadOf(x.ctx)
 		x.keys = []keys{{message: key, idempotency: seal.Key{Deployment: c.Deployment, Key: c.Key}}}
 	}

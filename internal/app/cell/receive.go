@@ -396,8 +396,8 @@ func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, er
 			return raft.Reply{}, err
 		}
 		counted := l.any() && r.pushed(ctx, cell, command)
-		if l.perDay > 0 && !counted { // a bucket that was rebuilt after the lease would be empty
-			_, _ = l.bucket(c).Take(ctx, r.net, rt.Home, 0) // admit reports a failure
+		if l.rate.PerDay > 0 && !counted { // a bucket that was rebuilt after the lease would be empty
+			_, _ = l.rate.Take(ctx, r.net, rt.Home, 0) // admit reports a failure
 		}
 		reply, err := r.net.ProposeBy(ctx, rt, cell, with(p, command))
 		if len(reply.Deliveries) > 0 && !counted {

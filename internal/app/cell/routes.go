@@ -235,30 +235,28 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 	return http.StatusOK, out, nil
 }
 
-// routable returns the topic of a request that gives it a route.
-func routable(c *server.Call) (string, error) {
+// editRoute serves a request that gives its topic a route.
+func editRoute(c *server.Call, edit func(topic string) (*route.Route, error)) (int, any, error) {
 	topic := c.Param("topic")
 	if !route.ValidTopic(topic) {
-		return "", errs.New(errs.InvalidName, "only a topic whose name is valid over HTTP can have a route")
+		return 0, nil, errs.New(errs.InvalidName, "only a topic whose name is valid over HTTP can have a route")
 	}
-	return topic, nil
-}
-
-// change gives a topic the placement that an operator has asked for.
-func (a api) change(c *server.Call, what string, to func(*route.Route) route.Placement) (int, any, error) {
-	topic, err := routable(c)
-	if err != nil {
-		return 0, nil, err
-	}
-	reason := what + " on request"
-	if p := c.Principal(); p != nil {
-		reason += " of " + p.Name
-	}
-	rt, err := a.control.Change(c.Context(), topic, reason, func(rt *route.Route) (route.Placement, error) { return to(rt), nil })
+	rt, err := edit(topic)
 	if err != nil {
 		return 0, nil, err
 	}
 	return http.StatusOK, describeRoute(topic, rt), nil
+}
+
+// change gives a topic the placement that an operator has asked for.
+func (a api) change(c *server.Call, what string, to func(*route.Route) route.Placement) (int, any, error) {
+	reason := what + " on request"
+	if p := c.Principal(); p != nil {
+		reason += " of " + p.Name
+	}
+	return editRoute(c, func(topic string) (*route.Route, error) {
+		return a.control.Change(c.Context(), topic, reason, func(rt *route.Route) (route.Placement, error) { return to(rt), nil })
+	})
 }
 
 func (a api) spread(c *server.Call) (int, any, error) {
@@ -285,14 +283,6 @@ func (a api) move(c *server.Call) (int, any, error) {
 
 func (a api) pin(pinned bool) handler {
 	return func(c *server.Call) (int, any, error) {
-		topic, err := routable(c)
-		if err != nil {
-			return 0, nil, err
-		}
-		rt, err := a.control.Pin(c.Context(), topic, pinned)
-		if err != nil {
-			return 0, nil, err
-		}
-		return http.StatusOK, describeRoute(topic, rt), nil
+		return editRoute(c, func(topic string) (*route.Route, error) { return a.control.Pin(c.Context(), topic, pinned) })
 	}
 }

@@ -9,14 +9,13 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/memo"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/seal"
 )
 
 const (
-	// bucketsMax bounds the buckets in a node's memory. Those that it forgets are rebuilt.
-	bucketsMax = 1 << 16
 	// rebuildTimeout is how long a holder may take to report its bucket.
 	rebuildTimeout = 2 * time.Second
 	// stalePause is the wait of a request that has reached a former leader or home cell.
@@ -28,9 +27,8 @@ func Serve(n *network.Network) { askTokens.HandleInCell(n, (&server{net: n}).ser
 
 type server struct {
 	net *network.Network
-
-	mu      sync.Mutex
-	buckets map[engine.GroupRef]*bucket
+	// Buckets that the node forgets are rebuilt.
+	buckets memo.Map[engine.GroupRef, bucket]
 }
 
 type bucket struct {
@@ -44,20 +42,8 @@ type bucket struct {
 // A bucket has counted every delivery for as long as its tenure is the same.
 type tenure struct{ term, epoch, perDay, burst uint64 }
 
-func (s *server) bucket(ref engine.GroupRef) *bucket {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.buckets[ref] == nil {
-		if s.buckets == nil || len(s.buckets) >= bucketsMax {
-			s.buckets = map[engine.GroupRef]*bucket{}
-		}
-		s.buckets[ref] = new(bucket)
-	}
-	return s.buckets[ref]
-}
-
 func (s *server) serve(_ context.Context, q request) (Tokens, error) {
-	g, b := q.Group, s.bucket(engine.GroupRef{Topic: q.Topic, Group: q.Group.Group})
+	g, b := q.Group, s.buckets.Get(engine.GroupRef{Topic: q.Topic, Group: q.Group.Group}, func() *bucket { return new(bucket) })
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r := s.net.View().Route(g.Topic)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/internal/freeport"
@@ -147,14 +148,7 @@ func Join(t testing.TB, cells []*Cell) {
 
 // Clusters starts n clusters at once.
 func Clusters(t testing.TB, n int, change ...func(*daemon.Config)) []*Cell {
-	started := make(chan *Cell)
-	for range n {
-		go func() { started <- New(t, change...) }()
-	}
-	var cells []*Cell
-	for range n {
-		cells = append(cells, <-started)
-	}
+	cells, _ := network.Each(make([]struct{}, n), func(struct{}) (*Cell, error) { return New(t, change...), nil })
 	if t.Failed() {
 		t.FailNow()
 	}

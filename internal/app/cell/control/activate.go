@@ -1,7 +1,6 @@
 package control
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"slices"
@@ -22,17 +21,8 @@ const versionSkip = 1 << 10
 // activateTimeout bounds the activation of a cell, which goes on when the request for it has ended.
 const activateTimeout = 5 * time.Minute
 
-// memberWith returns the cell that has a key, or nil.
-func (c *Control) memberWith(key link.Key) *network.Member {
-	cells := c.net.View().Cells
-	if i := slices.IndexFunc(cells, func(m *network.Member) bool { return bytes.Equal(m.Key, key[:]) }); i >= 0 {
-		return cells[i]
-	}
-	return nil
-}
-
 func (c *Control) serveActivate(ctx context.Context, caller link.Key, _ bool) (*network.Member, error) {
-	m := c.memberWith(caller)
+	m := c.net.View().MemberWith(caller)
 	if m == nil {
 		return nil, errs.Of(errs.CellUnavailable)
 	}

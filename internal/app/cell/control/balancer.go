@@ -75,12 +75,8 @@ func isConnected(clusterID string, nodes []*network.Status) (led bool) {
 }
 
 // byLoad returns cells from the least to the most loaded.
-func byLoad(all map[route.Cell]pressure, eligible func(pressure) bool) (cells []route.Cell) {
-	for cell, p := range all {
-		if eligible(p) {
-			cells = append(cells, cell)
-		}
-	}
+func byLoad(all map[route.Cell]pressure, eligible func(pressure) bool) []route.Cell {
+	cells := slices.DeleteFunc(slices.Collect(maps.Keys(all)), func(cell route.Cell) bool { return !eligible(all[cell]) })
 	slices.SortFunc(cells, func(a, b route.Cell) int {
 		return cmp.Or(cmp.Compare(oneIf(all[a].disk >= 1), oneIf(all[b].disk >= 1)), cmp.Compare(all[a].work(), all[b].work()), cmp.Compare(a, b))
 	})

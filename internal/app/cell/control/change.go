@@ -248,7 +248,6 @@ func (e *edit) change() error {
 
 // addHolders creates the topic in the new cells, and announces them.
 func (versioned) addHolders(e *edit, s survey, added []route.Cell) error {
-	source := e.Holders()[0]
 	if err := e.importParts(s.parts); err != nil {
 		return err
 	}
@@ -259,7 +258,7 @@ func (versioned) addHolders(e *edit, s survey, added []route.Cell) error {
 	} else if err := e.confirmed(); err != nil {
 		return err
 	}
-	return inEach(added, func(cell route.Cell) error { return e.copyOverrides(cell, s.parts[0], source) })
+	return inEach(added, func(cell route.Cell) error { return e.copyOverrides(cell, s.parts[0]) })
 }
 
 // announce prepares cells, and makes them holders in a new epoch. Consumers thus know them before they get a message.
@@ -289,9 +288,9 @@ func (e *edit) clear(cell route.Cell) error {
 	return err
 }
 
-// copyOverrides gives a cell the settings that subscriptions impose on the groups of a part, which was
-// read from the cell source. They have revision 0, so the cell's own push dispatcher replaces them.
-func (e *edit) copyOverrides(cell route.Cell, p *part, source route.Cell) error {
+// copyOverrides gives a cell the settings that subscriptions impose on the groups of a part.
+// They have revision 0, so the cell's own push dispatcher replaces them.
+func (e *edit) copyOverrides(cell route.Cell, p *part) error {
 	if p == nil {
 		return nil
 	}
@@ -299,7 +298,7 @@ func (e *edit) copyOverrides(cell route.Cell, p *part, source route.Cell) error 
 		if g.Layers == nil {
 			return nil
 		}
-		state, err := e.c.net.Seal(e.ctx, source, e.Topic)
+		state, err := e.c.net.Seal(e.ctx, p.cell, e.Topic)
 		if err != nil {
 			return err
 		}

@@ -19,6 +19,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/idle"
+	"tercet.dev/tercet/internal/app/cell/memo"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
@@ -51,7 +52,8 @@ type Control struct {
 	busy      sync.Map
 	refreshes singleflight.Group
 	notes     notes
-	readers   readers
+	// readers has the Unix time in ms at which this node last recorded a read of each topic.
+	readers memo.Map[string, atomic.Int64]
 	// creating has a *manageRequest for each first receive that waits at this node for its group.
 	creating sync.Map
 	// undiverted has the topics that Divert has just failed to move.

@@ -65,7 +65,7 @@ func (level4) addHolders(e *edit, s survey, added []route.Cell) error {
 		if err := e.clear(cell); err != nil {
 			return err
 		}
-		return e.copySettings(cell, s.parts[0], e.Holders()[0])
+		return e.copySettings(cell, s.parts[0])
 	})
 }
 
@@ -109,10 +109,10 @@ func (e *edit) upgrade() error {
 // record adds a command to the route and applies it.
 func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) {
 	up := e.c.up(e.Holders())
-	if down := route.Without(e.Holders(), up...); len(down) > 0 && (!implicit || len(up) == 0 || len(e.Commands) >= commandsMax) {
-		return 0, network.Unavailable(down[0])
-	}
 	if down := route.Without(e.Holders(), up...); len(down) > 0 {
+		if !implicit || len(up) == 0 || len(e.Commands) >= commandsMax {
+			return 0, network.Unavailable(down[0])
+		}
 		// The cell might drop the new group's messages before it has the group.
 		a, err := e.c.net.Query(e.ctx, up[0], engine.Query{Kind: engine.QueryTopic, Topic: e.Topic})
 		if err != nil && !Missing(err) || err == nil && a.Topics[0].Settings.DropAcknowledged {
@@ -252,9 +252,8 @@ func (e *edit) applyCommands() (map[uint64]errs.Code, error) {
 	return merged, cmp.Or(failures...)
 }
 
-// copySettings gives a cell the settings and groups of a part, which was read from the cell source. New
-// groups start at the beginning.
-func (e *edit) copySettings(cell route.Cell, p *part, source route.Cell) error {
+// copySettings gives a cell the settings and groups of a part. New groups start at the beginning.
+func (e *edit) copySettings(cell route.Cell, p *part) error {
 	if p == nil {
 		return nil
 	}
@@ -269,7 +268,7 @@ func (e *edit) copySettings(cell route.Cell, p *part, source route.Cell) error {
 	if err != nil {
 		return err
 	}
-	return e.copyOverrides(cell, p, source)
+	return e.copyOverrides(cell, p)
 }
 
 // catchUp gives a cell that may have been restored the seals, settings and groups of the routes of level 4.
@@ -291,7 +290,7 @@ func (e *edit) catchUp(cell route.Cell) error {
 			return err
 		}
 	}
-	current, source, err := e.otherPart(cell)
+	current, err := e.otherPart(cell)
 	if err != nil {
 		return err
 	}
@@ -314,21 +313,21 @@ func (e *edit) catchUp(cell route.Cell) error {
 	if err := e.raise([]route.Cell{cell}); err != nil {
 		return err
 	}
-	return e.copySettings(cell, current, source)
+	return e.copySettings(cell, current)
 }
 
 // otherPart returns the part from which a holder can copy the topic's settings, or nil.
-func (e *edit) otherPart(cell route.Cell) (*part, route.Cell, error) {
+func (e *edit) otherPart(cell route.Cell) (*part, error) {
 	for _, source := range route.Without(e.Holders(), cell) {
 		// The read fails if only other nodes reach the source. Its settings must not count as lost then.
 		m := e.c.net.View().Member(source)
 		if e.Holds(cell) && (source == route.Root || e.c.net.Up(source) || m != nil && m.State != wire.CellJoining && e.c.reachedByOthers(m)) {
 			if p, err := e.c.readPart(e.ctx, source, e.Topic); p != nil || err != nil {
-				return p, source, err
+				return p, err
 			}
 		}
 	}
-	return nil, 0, nil
+	return nil, nil
 }
 
 // reachedByOthers reports whether a cell answers another cell's heartbeats, and not this node's.

@@ -226,7 +226,7 @@ func (c *Control) returnRoute(ctx context.Context, r *route.Route, revision uint
 }
 
 func (c *Control) serveAdopt(ctx context.Context, caller link.Key, newer *route.Route) (bool, error) {
-	return c.adopt(ctx, newer, c.memberWith(caller))
+	return c.adopt(ctx, newer, c.net.View().MemberWith(caller))
 }
 
 // adopt stores a cell's copy of a route if it is newer than the root's, and reports false if the root

@@ -20,13 +20,14 @@ func Missing(err error) bool {
 type part struct {
 	engine.TopicInfo
 	groups []engine.GroupInfo
+	cell   route.Cell
 }
 
 func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (*part, error) {
 	a, err := c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})
 	var p *part
 	if err == nil {
-		p = &part{TopicInfo: a.Topics[0]}
+		p = &part{TopicInfo: a.Topics[0], cell: cell}
 	}
 	for after, more := "", err == nil; more; more = err == nil && a.More {
 		if a, err = c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroups, Topic: topic, After: after, Max: 1000}); len(a.Groups) > 0 {
@@ -47,15 +48,8 @@ func (c *Control) readParts(ctx context.Context, cells []route.Cell, topic strin
 
 // empty reports whether the part has no message, delayed message or dead letter.
 func (p *part) empty() bool {
-	if p == nil {
-		return true
-	}
-	for i := range p.groups {
-		if p.groups[i].Parked+p.groups[i].Unsettled > 0 {
-			return false
-		}
-	}
-	return p.Next-p.First-p.Dead+p.Delayed == 0
+	return p == nil || p.Next-p.First-p.Dead+p.Delayed == 0 &&
+		!slices.ContainsFunc(p.groups, func(g engine.GroupInfo) bool { return g.Parked+g.Unsettled > 0 })
 }
 
 // ByKey reports whether a group's guarantees need all messages with the same key in one cell.

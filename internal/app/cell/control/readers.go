@@ -3,13 +3,12 @@ package control
 import (
 	"context"
 	"encoding/json"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
 )
 
@@ -23,19 +22,13 @@ const (
 	readerLife, readerRefresh = 7 * 24 * time.Hour, time.Hour
 )
 
-// readers has the time at which this node last recorded a read of each topic.
-type readers struct {
-	mu    sync.Mutex
-	noted map[string]time.Time
-}
-
 // NoteReader records that a Valkey client reads a topic without a group.
 func (c *Control) NoteReader(ctx context.Context, topic string) {
-	r, now := &c.readers, c.node.WallTime()
-	r.mu.Lock()
-	last := r.noted[topic]
-	r.mu.Unlock()
-	if now.Sub(last) < readerRefresh || !route.ValidTopic(topic) {
+	if !route.ValidTopic(topic) {
+		return
+	}
+	noted, now := c.readers.Get(topic, func() *atomic.Int64 { return new(atomic.Int64) }), c.node.WallTime()
+	if now.Sub(time.UnixMilli(noted.Load())) < readerRefresh {
 		return
 	}
 	a, _ := c.node.StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: topic}) // without an answer, the read is recorded
@@ -48,12 +41,7 @@ func (c *Control) NoteReader(ctx context.Context, topic string) {
 			now = now.Add(time.Second - readerRefresh) // a read in a second tries again
 		}
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.noted == nil || len(r.noted) >= limits.DocumentsPerTableMax {
-		r.noted = map[string]time.Time{}
-	}
-	r.noted[topic] = now
+	noted.Store(now.UnixMilli())
 }
 
 // checkReaders refuses to give a route to a topic that a Valkey client reads.

@@ -57,7 +57,7 @@ func (c versioned) stampBackup(ctx context.Context, v *network.View) error {
 var askStamp = network.Subject[string, network.Stamp]{Name: "stamp", Repeatable: true}
 
 func (c *Control) serveStamp(ctx context.Context, caller link.Key, table string) (network.Stamp, error) {
-	m := c.memberWith(caller)
+	m := c.net.View().MemberWith(caller)
 	if m == nil || !slices.Contains(c.stampedTables(), table) {
 		return network.Stamp{}, errs.Of(errs.BadRequest)
 	}

@@ -35,14 +35,10 @@ func (e *edit) sweep() error {
 	if e.Unfinished() {
 		return nil
 	}
-	watched := e.Draining
-	for _, p := range e.Past {
-		watched = route.Union(watched, p.Open)
-	}
 	var dropped []route.Cell
 	changed := false
-	for _, cell := range watched {
-		if !e.Holds(cell) || !e.c.net.Up(cell) {
+	for _, cell := range e.c.up(e.Holders()) {
+		if !slices.Contains(e.Draining, cell) && !slices.ContainsFunc(e.Past, func(p route.Past) bool { return slices.Contains(p.Open, cell) }) {
 			continue
 		}
 		state, err := e.c.net.Seal(e.ctx, cell, e.Topic)

@@ -49,15 +49,17 @@ type wire struct {
 	in      *bufio.Reader
 	bodyMax uint32
 	wake    chan struct{}
-	done    chan struct{}
+	// life ends with the connection. Its cause is the first error.
+	life context.Context
+	end  context.CancelCauseFunc
 
 	mu  sync.Mutex
 	out []byte
-	err error
 }
 
 func newWire(conn net.Conn, bodyMax uint32) *wire {
-	return &wire{conn: conn, in: bufio.NewReaderSize(deadlineReader{conn}, bufferBytes), bodyMax: bodyMax, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	life, end := context.WithCancelCause(context.Background())
+	return &wire{conn: conn, in: bufio.NewReaderSize(deadlineReader{conn}, bufferBytes), bodyMax: bodyMax, wake: make(chan struct{}, 1), life: life, end: end}
 }
 
 type deadlineReader struct{ net.Conn }
@@ -69,25 +71,16 @@ func (r deadlineReader) Read(p []byte) (int, error) {
 
 // close ends the connection. The first error is kept.
 func (w *wire) close(err error) {
-	w.mu.Lock()
-	first := w.err == nil
-	if first {
-		w.err = err
-	}
-	w.mu.Unlock()
-	if first {
-		close(w.done)
-		_ = socket(w.conn).Close() // not the TLS connection, whose Close may block on a write
-	}
+	w.end(err)
+	_ = socket(w.conn).Close() // not the TLS connection, whose Close may block on a write
 }
 
 // send queues a frame. It reports false if the connection has ended.
 func (w *wire) send(kind byte, number uint64, parts ...[]byte) bool {
-	w.mu.Lock()
-	if w.err != nil {
-		w.mu.Unlock()
+	if w.life.Err() != nil {
 		return false
 	}
+	w.mu.Lock()
 	w.out = binary.LittleEndian.AppendUint32(w.out, uint32(size(parts)))
 	w.out = binary.LittleEndian.AppendUint64(append(w.out, kind), number)
 	for _, p := range parts {
@@ -114,7 +107,7 @@ func (w *wire) write() {
 	for {
 		select {
 		case <-w.wake:
-		case <-w.done:
+		case <-w.life.Done():
 			return
 		}
 		runtime.Gosched() // let runnable goroutines add their frames to this write
@@ -191,7 +184,7 @@ func (c *Client) end(number uint64) chan []byte {
 }
 
 // Done is closed when the connection has ended.
-func (c *Client) Done() <-chan struct{} { return c.wire.done }
+func (c *Client) Done() <-chan struct{} { return c.wire.life.Done() }
 
 // Close ends the connection and fails the calls in progress.
 func (c *Client) Close() {
@@ -227,8 +220,8 @@ func (c *Client) Call(ctx context.Context, stop <-chan struct{}, method byte, pa
 		case <-ctx.Done():
 			err = ctx.Err()
 			c.wire.send(kindCancel, number)
-		case <-c.wire.done:
-			err = c.wire.err
+		case <-c.wire.life.Done():
+			err = context.Cause(c.wire.life)
 		}
 		if c.end(number) == nil {
 			return <-reply, nil // it arrived meanwhile

@@ -159,9 +159,8 @@ func (n *Network) Serve(ctx context.Context, conn net.Conn) {
 	release := func() {}
 	defer func() { release() }()
 	identity.Serve(ctx, conn, func(key link.Key) (link.Handler, bool) {
-		m, from := n.View().byKey[key], &caller{key: key}
+		known, from := n.View().MemberWith(key) != nil, &caller{key: key}
 		from.status.Store(new(Status))
-		known := m != nil && m.State != Removed
 		if !known {
 			select {
 			case n.strangers <- struct{}{}:

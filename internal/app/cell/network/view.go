@@ -139,6 +139,14 @@ func (v *View) Member(id route.Cell) *Member {
 	return nil
 }
 
+// MemberWith returns the record of the cell that has a key, or nil.
+func (v *View) MemberWith(key link.Key) *Member {
+	if m := v.byKey[key]; m != nil && m.State != Removed {
+		return m
+	}
+	return nil
+}
+
 // IDs returns the numbers of the cells, or with states those of the cells in one of them.
 func (v *View) IDs(states ...string) (ids []route.Cell) {
 	for _, m := range v.Cells {
