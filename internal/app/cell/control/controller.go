@@ -13,6 +13,7 @@ import (
 // an installation with a cell of 0.3.0.
 type controller interface {
 	// Steps of an edit.
+	upgrade(e *edit) error
 	manage(request context.Context, e *edit, command engine.Command, implicit bool) (manageResponse, error)
 	addHolders(e *edit, s survey, added []route.Cell) error
 	forgetHolders(e *edit, lost []route.Cell)
@@ -35,10 +36,12 @@ type controller interface {
 // versioned gives routes a desired state, and copied tables a stamp.
 type versioned struct{ *Control }
 
+func (versioned) upgrade(*edit) error { return nil }
+
 // controller returns the installation's controller.
 func (c *Control) controller() controller { return c.controllerOf(route.Default) }
 
-// controllerOf returns a route's controller. A route of level 4 keeps its own until edit.upgrade.
+// controllerOf returns a route's controller. A route of level 4 keeps its own until it is upgraded.
 func (c *Control) controllerOf(r *route.Route) controller {
 	if r.Desired != nil || c.net.View().Versioned && (!r.Managed || r.Change != nil && neverMoved(r)) {
 		return versioned{c}

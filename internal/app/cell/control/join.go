@@ -197,8 +197,8 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 		return nil, err
 	}
 	cells, err := register(ctx, identity, t, request)
-	if err == nil && v.Versioned && request.Root != nil { // only a registered cell may send a large request
-		if request.Cells, err = c.cellCopy(ctx, v.Self, network.CellsTable); err == nil {
+	if err == nil && request.Root != nil { // only a registered cell may send a large request
+		if request.Cells, err = c.cellCopy(ctx, v.Self, network.CellsTable); err == nil && request.Cells.Stamp.Root != "" {
 			cells, err = register(ctx, identity, t, request)
 		}
 	}

@@ -83,11 +83,11 @@ func (c *Control) upgradeRoutes(ctx context.Context, v *network.View) error {
 	if err := c.raiseLevel(ctx); err != nil || !v.Versioned {
 		return err
 	}
-	return c.editAll(ctx, routesWhere(v, unversioned), (*edit).upgrade)
+	return c.editAll(ctx, routesWhere(v, unversioned), level4{c}.upgrade)
 }
 
 // upgrade gives the route a desired state if all its holders are up and have applied its commands.
-func (e *edit) upgrade() error {
+func (level4) upgrade(e *edit) error {
 	if !unversioned(e.Route) || !e.c.net.View().Versioned || e.Change != nil || e.c.checkUp(e.Holders()) != nil {
 		return nil
 	}

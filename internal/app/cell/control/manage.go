@@ -128,7 +128,7 @@ func (e *edit) manageTopic(request context.Context, q manageRequest) (out manage
 			return out, errs.New(errs.CellUnavailable, "the topic's route is being changed").With(err)
 		}
 	}
-	if err = cmp.Or(e.resume(), e.upgrade(), request.Err()); overtaken(err) {
+	if err = cmp.Or(e.resume(), e.controller.upgrade(e), request.Err()); overtaken(err) {
 		return out, err
 	} else if err != nil {
 		return out, notDone(err)

@@ -43,6 +43,11 @@ func (c *Copy) Supersedes(old Stamp) bool {
 	return c.Stamp.Generation > old.Generation
 }
 
+// hasLater reports whether a node's copy of a table supersedes a stamp. Cells store none at feature level 4.
+func (s *Status) hasLater(table string, old Stamp) bool {
+	return s.Versioned && (&Copy{Stamp: s.Stamps[table]}).Supersedes(old)
+}
+
 // stamp returns the stamp of this cell's table. index is the position of the state that query
 // reads. Until a restored root has resumed, its tables are copies of a former root's.
 func (v *View) stamp(query reader, table string, index uint64) (s Stamp, err error) {
@@ -115,15 +120,12 @@ func (n *Network) serveTable(_ context.Context, table string) (*Copy, error) {
 // pullCopies fetches the tables of which another cell's node has a later copy. This cell can then catch
 // up even if that node has no quorum, or fails a moment later.
 func (n *Network) pullCopies(ctx context.Context, cell route.Cell, s *Status, client *link.Client) error {
-	if !s.Versioned {
-		return nil
-	}
 	stamps, _ := n.copies.summary()
 	for table, known := range stamps {
 		if cell == route.Root {
 			known.High = 0 // its heartbeat has the stamp of the last change, and its copy a current one
 		}
-		if theirs := (Copy{Stamp: s.Stamps[table]}); !theirs.Supersedes(known) {
+		if !s.hasLater(table, known) {
 			continue
 		}
 		if later, err := askTable.AskAt(ctx, client, table); err == nil {

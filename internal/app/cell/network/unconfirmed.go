@@ -34,8 +34,7 @@ func mayLack(known map[route.Cell]Status, cell route.Cell, table string) bool {
 	}
 	own := known[cell]
 	for other, s := range known {
-		theirs := Copy{Stamp: s.Stamps[table]}
-		if s.Versioned && table != RoutesTable && theirs.Supersedes(own.Stamps[table]) ||
+		if table != RoutesTable && s.hasLater(table, own.Stamps[table]) ||
 			other == route.Root && s.Digests[table] != own.Digests[table] {
 			return true
 		}
