@@ -3,10 +3,13 @@
 package cells
 
 import (
+	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/test/harness"
 )
 
 func TestJoiningOutlastsAnElection(t *testing.T) {
@@ -32,4 +35,56 @@ func TestJoiningOutlastsAnElection(t *testing.T) {
 	in.Start(victim)
 	r := <-joined
 	equal(t, r.body, parse[wire.Cell](r).State, wire.CellActive)
+}
+
+func TestEveryNodeCanUseACellOnceItIsAdded(t *testing.T) {
+	in := start(t, 3, 1)
+	c := in.newCluster(2, 1)
+	in.Start(c.Nodes[0])
+	c.WaitInSync(c.Zones()...)
+	roots := in.cells[0].Nodes
+	late, joining := node{roots[2], in}, node{c.Nodes[0], in}
+	late.ok("PUT /v1/topics/t", "{}")
+	token := late.ok("POST /v1/cells/tokens", "").body
+	in.Partition(func(a, b *harness.Node) bool { return a == late.Node && b == joining.Node })
+	moved := make(chan response, 1)
+	go func() {
+		joining.do("POST /v1/cells/join", token)
+		moved <- late.do("POST /v1/topics/t/move", `{"cell":2}`)
+	}()
+	in.at(0).awaitUp(3)
+	defer time.AfterFunc(500*time.Millisecond, func() { in.Partition(nil) }).Stop() // the delay of that node's connection
+	r := <-moved
+	equal(t, r.body, r.status, http.StatusOK)
+}
+
+func TestClusterBelowTheInstallationsLevelCannotJoin(t *testing.T) {
+	in := start(t, 1, 1)
+	root := in.at(0)
+	root.ok("PUT /v1/topics/t", "{}")
+	root.move("t", 1) // which records the installation's level, if the join has not
+	for i, release := range []string{"0.3.0", "0.4.0"} {
+		in.binary = harness.BinaryOfRelease(t, release)
+		c := in.newCluster(2+i, 1)
+		in.Start(c.Nodes[0])
+		c.WaitInSync(c.Zones()...)
+		out, _ := root.run("", "cell add "+c.Nodes[0].URL())
+		contains(t, out, "the other cells are at feature level 6")
+		equal(t, "cells", len(parse[wire.Cells](root.ok("GET /v1/cells", "")).Cells), 2)
+	}
+}
+
+func TestFirstCellFromBeforeFinalizationMustBeFinalized(t *testing.T) {
+	in := startUnfinalized(t, 1, 1)
+	dir := in.save()
+	in.at(0).cli("", "cluster finalize")
+	in.until("the first cell to hear of it", func() error {
+		return differs(parse[wire.Cells](in.at(0).ok("GET /v1/cells", "")).Cells[1].Level, 6)
+	})
+	in.at(0).ok("PUT /v1/topics/t", "{}")
+	in.at(0).move("t", 1) // which records the installation's level
+	root := in.restore(0, dir)
+	in.at(1).awaitUp(1)
+	out, _ := root.run("", "cell add "+root.URL())
+	contains(t, out, "the other cells are at feature level 6")
 }

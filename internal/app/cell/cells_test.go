@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/celltest"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/daemon"
@@ -280,4 +281,30 @@ func TestStartAtTheEnd(t *testing.T) {
 	for _, name := range []string{"latest", "created", group, "late"} {
 		sameItems(t, name, consume(t, cells[0], "t", name), sent)
 	}
+}
+
+func TestEndsAreStoredWithoutARequest(t *testing.T) {
+	t.Parallel()
+	ctx, cells := t.Context(), celltest.Start(t, 2)
+	create(t, cells[0], "t", nil)
+	move(t, cells[0], "t", 1)
+	awaitEnds := func(want int) {
+		celltest.Await(t, func() error {
+			if a := get(cells[0].Raft().Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: "cell-ends", Max: 9})).must(t); len(a.Documents) != want {
+				return fmt.Errorf("%d topics have stored ends, want %d", len(a.Documents), want)
+			}
+			return nil
+		})
+	}
+	send(t, cells[1], "t", "old")
+	awaitEnds(1)
+	cells[1].Stop()
+	celltest.AwaitUp(t, cells[:1], 1)
+	get(cells[0].CreateGroup(ctx, "t", "end", wire.Start{At: "end"}, nil)).must(t)
+	cells[1].Start()
+	celltest.AwaitUp(t, cells, 2)
+	send(t, cells[1], "t", "new")
+	sameItems(t, "messages", consume(t, cells[0], "t", "end"), []string{"new"})
+	check(t, cells[0].DeleteTopic(ctx, "t"))
+	awaitEnds(0)
 }

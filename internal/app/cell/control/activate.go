@@ -71,14 +71,21 @@ func (c *Control) activate(ctx context.Context, cell route.Cell) error {
 	if err != nil {
 		return err
 	}
-	_ = c.loadEverywhere(ctx) // the others follow by themselves
+	_ = c.loadEverywhere(ctx)                    // the others follow by themselves
+	_, _ = askReach.AskMembers(ctx, c.net, cell) // any of them may get the first move to the cell
 	c.Distribute(ctx, network.CellsTable, "")
-	for until := time.Now().Add(copyTimeout); !c.net.Up(cell) && time.Now().Before(until); {
-		network.Sleep(ctx, 10*time.Millisecond)
-	}
 	_ = c.raiseLevel(ctx) // the root's leader tries again
 	c.log.Info("cell added", "cell", cell)
 	return nil
+}
+
+// askReach waits until a node counts a cell as up.
+var askReach = network.Subject[route.Cell, bool]{Name: "cell reach", Timeout: holderTimeout}
+
+func (c *Control) serveReach(ctx context.Context, cell route.Cell) (bool, error) {
+	for !c.net.Up(cell) && network.Sleep(ctx, 10*time.Millisecond) {
+	}
+	return true, ctx.Err()
 }
 
 // askConverge has a cell converge on all routes of the root. It returns the topics that the cell has,

@@ -77,6 +77,7 @@ func New(n *network.Network, log hclog.Logger, scheduled Scheduled) *Control {
 	askRegional.Handle(c.net, c.serveRegional)
 	askActivity.Handle(c.net, c.serveActivity)
 	askLoad.HandleInCell(c.net, c.serveLoad)
+	askReach.HandleInCell(c.net, c.serveReach)
 	askNotes.HandleInCell(c.net, c.notes.serve)
 	askNote.HandleInCell(c.net, c.serveNote)
 	return c

@@ -221,8 +221,9 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 
 // heartbeat exchanges statuses with a node.
 func (n *Network) heartbeat(ctx context.Context, p *peer, client *link.Client) error {
-	own := encode(n.Status())
-	late := time.AfterFunc(heartbeatLate, func() { p.live.Store(nil) })
+	own, last := encode(n.Status()), p.live.Load()
+	// On a busy node, the timer may run after the answer has been stored.
+	late := time.AfterFunc(heartbeatLate, func() { p.live.CompareAndSwap(last, nil) })
 	s, err := decode[*Status](decodeReply(client.Call(ctx, nil, methodHeartbeat, own)))
 	late.Stop()
 	if errs.CodeOf(err) == errs.Forbidden {
