@@ -82,17 +82,33 @@ func (b allCells) Query(ctx context.Context, q engine.Query) (engine.Answer, err
 
 // checkGroups refuses a subscription whose order or limits per key cannot hold in one of its topics.
 func (d *Dispatcher) checkGroups(ctx context.Context, s *Subscription) error {
-	var asked engine.GroupSettings
-	if settings.Subscriptions().Copy(&asked, s); !asked.Ordered && asked.KeyConcurrency == 0 && asked.Extra.Get("keyRate").N == 0 {
+	asked, byKey := s.keySettings()
+	if !byKey {
 		return nil
 	}
 	names, err := matches(ctx, allCells{d.backend}, s.Topic)
 	if err != nil {
 		return err
 	}
+	stored, err := list(ctx, d.backend)
+	if err != nil {
+		return err
+	}
+	// A group that delivers by key already needs no check, which would fail while one of its cells is down.
+	for _, other := range stored {
+		if _, byKey := other.keySettings(); byKey && other.Group == s.Group {
+			names = slices.DeleteFunc(names, func(topic string) bool { return Matches(other.Topic, topic) })
+		}
+	}
 	return concurrently(ctx, names, func(ctx context.Context, topic string) error {
 		return d.cells().CheckGroup(ctx, topic, s.Group, &asked)
 	})
+}
+
+// keySettings returns the settings that s asks for, and whether they include order or limits per key.
+func (s *Subscription) keySettings() (asked engine.GroupSettings, byKey bool) {
+	settings.Subscriptions().Copy(&asked, s)
+	return asked, asked.Ordered || asked.KeyConcurrency > 0 || asked.Extra.Get("keyRate").N > 0
 }
 
 // configureSubject names the request with which a node that changes a subscription has another cell's leader configure that cell's groups.

@@ -144,3 +144,28 @@ func TestCutOffNodeAssumesNothingOfAnUnknownCell(t *testing.T) {
 	equal(t, "acknowledgement", far.Ack(t.Context(), "t", "g", ds[0].Receipt).Status, http.StatusServiceUnavailable)
 	contains(t, stale.cli("", "cluster finalize -o json"), parse[wire.Cluster](in.at(2).ok("GET /v1/cluster", "")).ClusterID)
 }
+
+func TestOrderedGroupTakesSubscriptionsWhileItsCellsAreDown(t *testing.T) {
+	in := start(t, 1, 1, 1)
+	root := in.at(0)
+	endpoint := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer endpoint.Close()
+	ordered := func(group, deployment string) string {
+		return `{"topic":"t*","ordered":true,"consumerGroup":"` + group + `","deploymentId":"` + deployment + `","url":"` + endpoint.URL + `"}`
+	}
+	root.ok("PUT /v1/topics/t", "{}")
+	root.move("t", 1)
+	root.awaitDrained("t")
+	root.publish("t", "keyed", wire.HeaderKey, "k")
+	root.move("t", 2)
+	root.ok("PUT /v1/topics/t/groups/own", `{"start":{"at":"end"},"settings":{"ordered":true}}`)
+	root.ok("PUT /v1/topics/t/groups/pushed", `{"start":{"at":"end"}}`)
+	root.ok("POST /v1/subscriptions", ordered("pushed", "d1"))
+	root.refuses("precondition", "POST /v1/subscriptions", ordered("new", "d2"))
+	in.Kill(in.at(1).Node)
+	in.Kill(in.at(2).Node)
+	root.awaitUp(1)
+	root.ok("POST /v1/subscriptions", ordered("own", "d2"))
+	root.ok("POST /v1/subscriptions", ordered("pushed", "d2"))
+	root.refuses("cell_unavailable", "POST /v1/subscriptions", ordered("new", "d2"))
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/idle"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
@@ -170,6 +171,11 @@ func (c *Control) CheckGroup(ctx context.Context, r *route.Route, set *engine.Gr
 	}
 	parts, err := c.readParts(ctx, r.Holders(), r.Topic)
 	if err != nil {
+		// The route may show that no key is in two cells, or that the group delivers by key already.
+		g := cmp.Or(r.Desired, new(desired.Topic)).Group(set.Group)
+		if !set.Seek && (len(r.Holders()) == 1 || g != nil && ByKey(new(g.GroupSettings()))) {
+			return nil
+		}
 		return err
 	}
 	// Until the earlier placement is sealed, its cells may get more messages.
