@@ -285,12 +285,12 @@ func TestPrefixesAndListsShowEffectiveSettings(t *testing.T) {
 func TestRemovedOrderedRouteFinishesBehindANewerDeployment(t *testing.T) {
 	c := wholeNode(t)
 	c.apply("source: shop\nsubscriptions: [{topic: t, consumerGroup: g, ordered: true, deploymentId: old, url: '"+serveApp(t, c.acknowledge)+"'}]", "", true)
-	c.must("send", "t", "m", "--key", "k", "--deployment", "new")
-	c.must("send", "t", "m", "--key", "k", "--deployment", "old")
-	c.must("send", "t", "m", "--key", "k", "--deployment", "old", "--delay", "1h")
+	c.must("send", "t", "m", "--message-key", "k", "--deployment", "new")
+	c.must("send", "t", "m", "--message-key", "k", "--deployment", "old")
+	c.must("send", "t", "m", "--message-key", "k", "--deployment", "old", "--delay", "1h")
 	c.apply("source: shop", "--prune", true, "1 retiring")
 	c.awaitGroup("t", "g", func(g wire.Group) bool { return g.Acknowledged == 1 })
-	c.must("send", "t", "m", "--key", "k", "--deployment", "new")
+	c.must("send", "t", "m", "--message-key", "k", "--deployment", "new")
 	c.request("POST", "/v1/clock/advance", `{"seconds":3600}`)
 	c.awaitGroup("t", "g", func(g wire.Group) bool { return g.Acknowledged == 2 })
 }
