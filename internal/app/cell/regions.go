@@ -39,8 +39,8 @@ func (r *Router) Probe(ctx context.Context) (*Probe, error) {
 	return p, r.net.Allows(ctx, network.Serve)
 }
 
-// Distribute runs in the root. It reports whether there are other cells, and all have now copied the tables.
-func (r *Router) Distribute(ctx context.Context, tables []string) bool {
+// CopyToCells runs in the root. It reports whether there are other cells, and all have now copied the tables.
+func (r *Router) CopyToCells(ctx context.Context, tables []string) bool {
 	if cells := r.net.View().IDs(); len(cells) < 2 || len(slices.DeleteFunc(cells, r.net.Up)) > 0 {
 		return false
 	}

@@ -39,3 +39,9 @@ type httpBackend struct {
 	largeMemory
 	access.Store
 }
+
+// The ports find these by type assertion, which fails silently if two embedded types share a method name.
+var (
+	_, _ access.Store = httpBackend{}, valkeyBackend{}
+	_, _ budget.Owner = httpBackend{}, valkeyBackend{}
+)

@@ -80,7 +80,7 @@ func (r *Router) servePolicy(c *server.Call) (int, any, error) {
 	}
 	if olderRelease {
 		unchanged := marked(known) && entries.withMark(true).Digest() == known
-		entries = entries.withMark(probe.Cell == route.Root && (unchanged || r.o.Cells.Distribute(ctx, policyTables)))
+		entries = entries.withMark(probe.Cell == route.Root && (unchanged || r.o.Cells.CopyToCells(ctx, policyTables)))
 	}
 	if entries.Digest() == known {
 		return http.StatusNoContent, nil, nil
