@@ -177,6 +177,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		if l.reason == wasRedriven && !l.Idle() {
 			state |= redrivenBit
 		}
+		if l.flags&flagEarly != 0 {
+			state |= earlyBit
+		}
 		if l.handoffs == 0 && l.claims == 0 {
 			b = append(b, state)
 		} else {
@@ -225,9 +228,10 @@ func parseTime(r *proto.Reader, from int64) int64 {
 
 // Layout of an unacknowledged message's stored state byte: three bits for the state, three for the dead-letter reason, one that says that
 // handoff and claim counts follow, and one for a lease that a receive by ID may take over. For a released message, the lowest bit of the
-// reason means that it is acknowledged together with another message of its concurrency key (coalesced). For a pending message, the next bit
-// stands for wasRedriven.
+// reason means that it is acknowledged together with another message of its concurrency key (coalesced). For a pending message, the next bits
+// stand for wasRedriven and flagEarly.
 const (
+	earlyBit     = 4 << whyShift
 	redrivenBit  = 2 << whyShift
 	coalescedBit = 1 << whyShift
 	stateMask    = 0x07
@@ -261,9 +265,10 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		if state&countsBit != 0 {
 			handoffs, claims = uint16(r.UpTo(1<<16-1)), uint16(r.UpTo(1<<16-1))
 		}
-		redriven := State(state&stateMask) < AckedAhead && state&redrivenBit != 0
-		if redriven {
-			state &^= redrivenBit
+		var marks byte
+		if State(state&stateMask) < AckedAhead {
+			marks = state & (redrivenBit | earlyBit)
+			state &^= marks
 		}
 		l := Lease{low: prev.low + uint16(d), state: State(state & stateMask), reason: proto.ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
 		l.routed = l.routed && l.state == Leased // only a live lease can be taken over (Routed), but older releases left the flag set after XNACK
@@ -286,8 +291,11 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 			l.reason > proto.ParkReasonLast || l.reason != proto.ParkUnknown && l.state != DeadLetter {
 			return nil, proto.ErrMalformed
 		}
-		if redriven {
+		if marks&redrivenBit != 0 {
 			l.reason = wasRedriven
+		}
+		if marks&earlyBit != 0 {
+			l.flags = flagEarly
 		}
 		c.slots = append(c.slots, l)
 		prev = l

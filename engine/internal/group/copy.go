@@ -156,7 +156,7 @@ func (gs *Set) copyLeases(g, from *Group, p *CopyPlan, now int64) error {
 			return // this deleted entry was copied only for another group's pending list
 		}
 		to := uint64(place)
-		l.flags, l.low = 0, uint16(to%(1<<g.shift))
+		l.flags, l.low = l.flags&flagEarly, uint16(to%(1<<g.shift))
 		if it.Block != nil && !l.retained && it.Expiry != order.Never {
 			l.expiry = now + (it.Expiry-now+999)/1000*1000 // rounded up to seconds, like the copied record's retention
 		}

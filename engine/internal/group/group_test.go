@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/topictest"
+	"tercet.dev/tercet/internal/feature"
 )
 
 const visibility = 30_000
@@ -148,6 +149,32 @@ func TestTransitionsKeepCountsTimersAndDirtyMarks(t *testing.T) {
 				f.Want("reloaded group", f.hash(loaded), f.hash(f.g))
 				f.Want("reloaded counts", f.counts(loaded), c.want)
 			})
+		}
+	}
+}
+
+func TestCursorSkipsWhatAValkeyConsumerTookAheadOfIt(t *testing.T) {
+	const ahead = 3
+	for _, level := range []uint32{feature.Level5, feature.Level6} {
+		for _, noAck := range []bool{false, true} {
+			f := newFixture(t)
+			f.Store.Level = level
+			wantSkipped := func(when string) {
+				l := f.reload().Find(ahead)
+				what := fmt.Sprintf("level %d, NOACK %t: skipped after %s", level, noAck, when)
+				f.Want(what, l != nil && l.SkippedByRead(f.Now()), level == feature.Level6)
+			}
+			b, i := f.At(ahead)
+			f.gs.DeliverNew(nil, f.g, b, i, 1)
+			f.Advance(time.Second)
+			f.gs.Fold(f.g)
+			_, l := f.g.Retry()
+			f.gs.ReadRetry(f.g, f.k, b, i, l, noAck)
+			if wantSkipped("the read"); !noAck {
+				f.gs.ReadAgain(f.g, f.k, ahead, l)
+				f.gs.AcknowledgePending(f.g, ahead, l)
+				wantSkipped("XACK")
+			}
 		}
 	}
 }

@@ -25,7 +25,7 @@ type Lease struct {
 	claims   uint16
 	retained bool // the message is or was a dead letter, and expiry is later than its own retention allows
 	state    State
-	flags    uint8 // flagLapsed and flagReady, set by Group.Fold; local to the node, so not stored or hashed
+	flags    uint8 // of the current delivery
 	// routed is set if a receive by ID may take over this lease as the same delivery (see proto.Route).
 	routed bool
 	reason proto.ParkReason // the dead-letter reason, if state is DeadLetter; see also wasRedriven
@@ -60,9 +60,13 @@ func (l *Lease) Idle() bool { return l.state >= AckedAhead }
 // Running reports whether the entry counts as a live lease: it is leased, and Group.Fold has not yet marked the lease as expired.
 func (l *Lease) Running() bool { return l.state == Leased && l.flags&flagLapsed == 0 }
 
+// Group.Fold sets the first two flags. They are local to the node, so not stored or hashed.
 const (
 	flagLapsed = 1 << iota // the lease has expired and no longer counts as in flight
 	flagReady              // the message is in the heap of retries that are due
+	// flagEarly marks a message that was received ahead of the cursor and is now a Valkey consumer's.
+	// The cursor does not deliver it again. It is set from feature level 6 on.
+	flagEarly
 )
 
 // Forced backoff: from delivery number BackoffFrom, a retry waits at least 2^(count-32) seconds, up to backoffMax.

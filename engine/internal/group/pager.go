@@ -198,7 +198,7 @@ func (p *pager) read(c *Chunk) *Chunk {
 	}
 	for i := range read.slots {
 		if l := &read.slots[i]; l.state == Leased && l.deadline <= c.Summary.at {
-			l.flags = flagLapsed
+			l.flags |= flagLapsed
 		}
 	}
 	return read

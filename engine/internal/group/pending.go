@@ -99,7 +99,13 @@ func (l *Lease) Unowned(now int64) bool { return l.consumer == 0 && !l.HeldByHTT
 // SkippedByRead reports whether XREADGROUP ">" skips this message, instead of delivering it again, when the message is in the
 // unacknowledged set ahead of the group's cursor.
 func (l *Lease) SkippedByRead(now int64) bool {
-	return l.state == AckedAhead || l.state == DeadLetter || l.HeldByHTTP(now)
+	return l.state == AckedAhead || l.state == DeadLetter || l.HeldByHTTP(now) || l.flags&flagEarly != 0
+}
+
+// deliveredEarly reports whether an entry ahead of the cursor has had its delivery. One that a Valkey
+// command left there (XCLAIM FORCE, a backward XGROUP SETID) has not: ">" delivers it, as on Valkey.
+func (g *Group) deliveredEarly(off uint64, l *Lease) bool {
+	return l.state != slotFree && (l.consumer == 0 || l.flags&flagEarly != 0) && !g.Passed(off, l.dep)
 }
 
 // FindID returns the pending entry with that ID, nil if there is none.
@@ -180,12 +186,16 @@ func (g *Group) leaseTo(off uint64, l *Lease, c *Consumer, granted, deadline int
 	if l.state == AckedAhead {
 		g.ackedAhead--
 	}
+	var flags uint8
+	if *g.level >= feature.Level6 && c != nil && g.deliveredEarly(off, l) {
+		flags = flagEarly
+	}
 	g.setOwner(off, l, c)
 	g.epoch++
 	l.epoch = g.epoch
 	l.deliveredAt, l.deadline, l.count = granted, deadline, count
 	l.exempt = min(l.exempt, count) // XCLAIM RETRYCOUNT may set the count back
-	l.state, l.flags, l.routed, l.claims, l.coalesced = Leased, 0, false, 0, false
+	l.state, l.flags, l.routed, l.claims, l.coalesced = Leased, flags, false, 0, false
 	g.countInflight(1)
 	g.touch(off)
 	g.schedule(&g.leaseEnds, order.Timer{At: deadline, Off: off})
@@ -227,11 +237,10 @@ func (g *Group) countAhead() {
 	}
 }
 
-// drop removes an acknowledged or deleted entry from the unacknowledged set. An entry received by ID over HTTP ahead of the cursor stays
-// there, marked as acknowledged. One that a Valkey command left pending ahead of the cursor (XCLAIM FORCE, a backward XGROUP SETID) is
-// delivered again by ">", as on Valkey.
+// drop removes an acknowledged or deleted entry from the unacknowledged set. One that was delivered
+// ahead of the cursor stays there, marked as acknowledged.
 func (g *Group) drop(off uint64, l *Lease) {
-	if !g.Passed(off, l.dep) && l.consumer == 0 {
+	if g.deliveredEarly(off, l) {
 		g.ackAhead(off, l)
 		return
 	}

@@ -31,12 +31,15 @@ func (gs *Set) ReadNew(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease
 // With noAck it leaves the pending list.
 func (gs *Set) ReadRetry(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease, noAck bool) {
 	g.ready.Pop()
-	if noAck {
-		g.remove(b.Base+uint64(i), l)
-		return
+	switch off := b.Base + uint64(i); {
+	case !noAck:
+		gs.deliverTo(g, k, b, i, l, l.NextCount())
+		g.redelivered++
+	case gs.Store.Level < feature.Level6:
+		g.remove(off, l)
+	default:
+		g.drop(off, l)
 	}
-	gs.deliverTo(g, k, b, i, l, l.NextCount())
-	g.redelivered++
 }
 
 func (gs *Set) deliverTo(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease, count uint32) {
