@@ -37,6 +37,7 @@ func (n *Node) Status() Status {
 		c, at := n.directory.Get(id)
 		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.Zone(id), Peer: n.addressOf(server),
 			HTTP: c.HTTP, Valkey: c.Valkey, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
+		node.PortClosed = node.Unreachable && n.directory.Refusing(id)
 		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
 		node.InSync, node.Divergence = node.InSync && c.Diverged == "", n.divergenceOf(id)
 		if n.now().Sub(at) < diskStatusAgeMax {

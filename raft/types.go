@@ -203,6 +203,8 @@ type NodeStatus struct {
 	InSync             bool
 	// Unreachable is set when the member's port is closed or it has been silent for 2 s.
 	Unreachable bool
+	// PortClosed is set in the first of those cases: the member's process has ended.
+	PortClosed bool
 	// MatchIndex is the last entry the member is known to have on disk. Only the leader knows it for other members.
 	MatchIndex uint64
 	// LevelMax is the highest feature level that the member's release supports, or 0 if unknown.

@@ -155,7 +155,11 @@ func (f *failover) survive(fault string) (victim *harness.Node, heal func()) {
 	f.t.Helper()
 	f.awaitJobs()
 	f.WaitInSync(f.Zones()...)
-	switch victim = f.Leader(); fault {
+	followers, victim := f.Followers()
+	events := harness.StartProcess(f.t, filepath.Join(f.t.TempDir(), "log"), "", nil,
+		"redis-cli", "-u", "redis://sentinel:OTHER@"+f.sentinels[followers[0].ID], "--csv", "SUBSCRIBE", "+switch-master")
+	awaitText(f.t, `"subscribe"`, events.Log)
+	switch fault {
 	case "kill":
 		f.network.Kill(victim)
 		heal = func() { f.network.Start(victim) }
@@ -167,6 +171,9 @@ func (f *failover) survive(fault string) (victim *harness.Node, heal func()) {
 		heal = func() { f.network.Partition(nil) }
 	}
 	f.t.Logf("seconds from the %s to a write (and a job run)%s", fault, f.awaitJobs())
+	// Clients that have recovered by themselves must survive the announcement too.
+	awaitText(f.t, `"message"`, events.Log)
+	f.awaitJobs()
 	return victim, heal
 }
 

@@ -3,11 +3,17 @@ package sentinel
 import (
 	"fmt"
 	"net"
+	"time"
 
 	"tercet.dev/tercet/raft"
 )
 
 const switchChannel = "+switch-master"
+
+// crashGrace delays +switch-master after a crash, until the old leader's clients have reconnected.
+// ioredis closes for good if the event arrives while it asks for the master, which it does 50 ms after
+// a disconnect, or 1 s under BullMQ.
+const crashGrace = 2 * time.Second
 
 // Event is a message of a sentinel to its subscribers.
 type Event struct {
@@ -39,13 +45,25 @@ type announced struct {
 	// master is the last known leader.
 	master     raft.NodeStatus
 	masterDown bool
+	// switchAt is the earliest time to announce the next master.
+	switchAt time.Time
 	// down holds the followers that are down.
 	down map[string]bool
 }
 
 // masterEvents returns the events of a failover, or of a master that is lost or back.
-func (a *announced) masterEvents(st *raft.Status) (events []Event) {
+func (a *announced) masterEvents(st *raft.Status, now time.Time) (events []Event) {
 	old, next := a.master, leader(st)
+	lost := st.Health == raft.NoQuorum
+	for _, n := range st.Nodes {
+		lost = lost || n.ID == old.ID && n.Unreachable
+		if n.ID == old.ID && n.PortClosed && !a.masterDown {
+			a.switchAt = now.Add(crashGrace)
+		}
+	}
+	if now.Before(a.switchAt) {
+		next = nil
+	}
 	if next != nil {
 		a.master = *next
 	}
@@ -54,10 +72,6 @@ func (a *announced) masterEvents(st *raft.Status) (events []Event) {
 	}
 	add := func(channel string, node, master raft.NodeStatus) {
 		events = append(events, Event{Channel: channel, node: node, master: master})
-	}
-	lost := st.Health == raft.NoQuorum
-	for _, n := range st.Nodes {
-		lost = lost || n.ID == old.ID && n.Unreachable
 	}
 	if lost && !a.masterDown {
 		a.masterDown = true

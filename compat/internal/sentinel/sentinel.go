@@ -16,7 +16,7 @@ const (
 	NameBytesMax = 256
 	// namesMax limits the Sentinel master names that are remembered. The least recently used one is forgotten.
 	namesMax = 256
-	// pollEvery is how often the status is read while there is no leader, and checkEvery otherwise.
+	// pollEvery is how often the status is read during a failover, and checkEvery otherwise.
 	pollEvery  = 100 * time.Millisecond
 	checkEvery = time.Second
 	// isolatedAfter is how long a node may be without a quorum before it disconnects its clients. With
@@ -160,7 +160,7 @@ func (s *Sentinel) step(f *follower, now time.Time) time.Duration {
 		s.Disconnect()
 	}
 	previous := f.master.ID
-	events := f.masterEvents(&st)
+	events := f.masterEvents(&st, now)
 	if f.master.ID != "" && len(used) > 0 { // otherwise only an application's PSUBSCRIBE * would get them
 		events = append(events, f.followerEvents(&st)...)
 	}
@@ -171,7 +171,7 @@ func (s *Sentinel) step(f *follower, now time.Time) time.Duration {
 	if f.master.ID != previous {
 		s.requestExchange() // fetch the master names: this node may have just started or rejoined
 	}
-	if leader(&st) == nil {
+	if leader(&st) == nil || f.masterDown {
 		return pollEvery
 	}
 	return checkEvery

@@ -84,6 +84,26 @@ func TestEvents(t *testing.T) {
 	}
 }
 
+func TestSwitchAfterACrashWaitsForReconnects(t *testing.T) {
+	st, crash := status("n1", raft.Healthy), time.Now()
+	now, switches := crash, []time.Duration{}
+	s := &Sentinel{Status: func() raft.Status { return st }, Publish: func(e *Event, _ []string, _ string) {
+		if e.Channel == switchChannel && e.node.ID == "n1" && e.master.ID == "n3" {
+			switches = append(switches, now.Sub(crash))
+		}
+	}}
+	var f follower
+	s.step(&f, now)
+	st = status("n3", raft.Degraded, "n1")
+	st.Nodes[0].PortClosed = true
+	for now.Sub(crash) < time.Minute {
+		now = now.Add(s.step(&f, now))
+	}
+	if !slices.Equal(switches, []time.Duration{crashGrace}) {
+		t.Errorf("+switch-master after %v, want once after %v", switches, crashGrace)
+	}
+}
+
 func TestNamesAreBounded(t *testing.T) {
 	var s Sentinel
 	for i := range 2 * namesMax {
