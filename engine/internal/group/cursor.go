@@ -31,11 +31,7 @@ func (g *Group) Advance(next uint64) {
 		if p := g.Parts[l.dep]; p != nil && p.Keeps(off) {
 			return // the message was skipped while its deployment was excluded, so only that deployment's cursor can pass it
 		}
-		if l.state == AckedAhead {
-			g.remove(off, l)
-		} else {
-			g.ahead--
-		}
+		g.passLease(off, l)
 	}
 	if g.ahead > 0 {
 		for c := range g.ChunksIn(g.next, next) {
@@ -44,6 +40,19 @@ func (g *Group) Advance(next uint64) {
 	}
 	g.next = next
 	g.dirty = true
+}
+
+// passLease updates an entry that a cursor is about to pass.
+func (g *Group) passLease(off uint64, l *Lease) {
+	if l.state == AckedAhead {
+		g.remove(off, l)
+		return
+	}
+	g.ahead--
+	if l.flags&flagEarly != 0 {
+		l.flags &^= flagEarly
+		g.touch(off)
+	}
 }
 
 // AdvanceIn moves the group's cursor past the first n messages of b. It also raises the group's

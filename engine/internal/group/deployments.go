@@ -182,11 +182,7 @@ func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 		if l.dep != dep || g.Passed(off, dep) {
 			return
 		}
-		if l.state == AckedAhead {
-			g.remove(off, l)
-		} else {
-			g.ahead--
-		}
+		g.passLease(off, l)
 	}
 	if g.ahead > 0 {
 		for c := range g.ChunksIn(first, next) {

@@ -179,6 +179,25 @@ func TestCursorSkipsWhatAValkeyConsumerTookAheadOfIt(t *testing.T) {
 	}
 }
 
+func TestEarlyDeliveryIsRememberedUntilTheCursorPasses(t *testing.T) {
+	const ahead = 3
+	f := newFixture(t)
+	b, i := f.At(ahead)
+	f.gs.DeliverNew(nil, f.g, b, i, 1)
+	f.Advance(time.Second)
+	f.gs.Fold(f.g)
+	f.g.leaseTo(ahead, f.g.Find(ahead), f.k, f.Now(), f.Now()+1, 1)
+	f.Advance(time.Second)
+	f.gs.Pager.evict(f.g.chunk(ahead))
+	f.Store.Applying = true
+	f.Want("skipped after the lease expired and was paged out", f.g.Find(ahead).SkippedByRead(f.Now()), true)
+
+	f.reload()
+	f.g.PassMessages(b, i+1)
+	f.Must(f.gs.SetPosition(f.g, proto.StreamID{}, false))
+	f.Want("skipped after a backward SETID", f.reload().Find(ahead).SkippedByRead(f.Now()), false)
+}
+
 func TestHashDoesNotShowWhenLeasesWereExpired(t *testing.T) {
 	f := newFixture(t)
 	f.receive()
