@@ -47,7 +47,7 @@ func TestLostQuorumIsReported(t *testing.T) {
 				t.Errorf("status: %+v", s)
 			}
 			for _, m := range s.Nodes {
-				if lost := m.ID != "n1"; m.Unreachable != lost || m.InSync == lost {
+				if lost := m.ID != "n1"; m.Unreachable != lost || m.InSync == lost || m.PortClosed != (lost && how == "killed") {
 					t.Errorf("member: %+v", m)
 				}
 			}

@@ -12,8 +12,8 @@ const switchChannel = "+switch-master"
 
 // crashGrace delays +switch-master after a crash, until the old leader's clients have reconnected.
 // ioredis closes for good if the event arrives while it asks for the master, which it does 50 ms after
-// a disconnect, or 1 s under BullMQ.
-const crashGrace = 2 * time.Second
+// a disconnect, or 1 s under BullMQ. An election that waits for the timeout takes about as long.
+const crashGrace = 1500 * time.Millisecond
 
 // Event is a message of a sentinel to its subscribers.
 type Event struct {
