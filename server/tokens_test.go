@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"net/http"
 	"strings"
 	"sync"
 	"testing"
@@ -29,6 +30,39 @@ func follow(t *testing.T, n *raft.Node) *auth.Authenticator {
 	wg.Go(func() { a.Follow(ctx, n, hclog.NewNullLogger()) })
 	t.Cleanup(func() { cancel(); wg.Wait() })
 	return a
+}
+
+// lateTokens loads its tokens only after it has refused a request.
+type lateTokens struct {
+	*auth.Authenticator
+	refused context.Context
+	refuse  context.CancelFunc
+}
+
+func (a lateTokens) Authenticate(r *http.Request) (*auth.Principal, error) {
+	defer a.refuse()
+	return a.Authenticator.Authenticate(r)
+}
+
+func (a lateTokens) Reload(context.Context) error {
+	<-a.refused.Done()
+	return a.SetStored([]auth.Token{{Name: "n", SHA256: hashOf("n-secret"), Scopes: []string{"publish"}}})
+}
+
+func TestRequestWaitsForTheFirstLoadOnceThereIsALeader(t *testing.T) {
+	n := servertest.Nodes(t, 1)[0]
+	waitFor(t, func() bool { return n.Status().Leader != "" })
+	for secret, want := range map[string]int{"n-secret": 201, "wrong": 401} {
+		a, err := auth.New(auth.Options{Stored: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		refused, refuse := context.WithCancel(t.Context())
+		_, base := start(t, Options{Backend: n, Authorizer: lateTokens{a, refused, refuse}})
+		if r := call(t, "POST", base+"/api/v3/topic/t", []byte("x"), "Authorization", "Bearer "+secret); r.status != want {
+			t.Errorf("token %s: %v, want %d", secret, r, want)
+		}
+	}
 }
 
 // TestTokens makes, uses, rotates and revokes tokens over two nodes.

@@ -50,6 +50,8 @@ func (x *Context) Authorize(scope auth.Access) *errs.Error {
 	if err != nil && notLoaded != nil && x.Needs.Alone() {
 		x.R = x.R.WithContext(access.WithAlone(x.R.Context(), notLoaded))
 		p, err = x.Authorizer.Authenticate(x.R)
+	} else if err != nil && notLoaded != nil && x.tokens.awaitLoad(x.R.Context(), x.Start) {
+		p, err = x.Authorizer.Authenticate(x.R)
 	}
 	if err != nil {
 		return errs.From(err)

@@ -39,6 +39,14 @@ func (t *storedTokens) notLoaded() error {
 	return t.source.Ready()
 }
 
+// awaitLoad waits briefly for the first load if the node has a leader, and reports whether the lease
+// now covers the request.
+func (t *storedTokens) awaitLoad(ctx context.Context, arrived time.Time) bool {
+	ctx, cancel := context.WithTimeout(ctx, access.MaxAge)
+	defer cancel()
+	return t.env.Backend.Status().Leader != "" && t.lease.Await(ctx, arrived) == nil
+}
+
 // deferCheck returns a request that is authenticated again before it takes effect.
 func (t *storedTokens) deferCheck(r *http.Request, arrived time.Time, admitted *auth.Principal) *http.Request {
 	saved := r.Clone(r.Context()) // the check may run after the connection has reused r
