@@ -2,7 +2,7 @@
 version: "2"
 run:
   allow-parallel-runners: true
-  build-tags: [integration, invariants] # code that is compiled for tests alone
+  build-tags: [integration] # code that is compiled for tests alone
 linters:
   default: none
   enable:
