@@ -32,9 +32,8 @@ func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
 	if s.BatchSize == 0 || level >= batchLevel {
 		return nil
 	}
-	e := errs.New(errs.Precondition, "batchSize needs feature level %d, and the cluster is at level %d", batchLevel, level)
-	e.Hint = "upgrade every node, then run tercet cluster finalize"
-	return e
+	return errs.New(errs.Precondition, "batchSize needs feature level %d, and the cluster is at level %d", batchLevel, level).
+		WithHint("upgrade every node, then run tercet cluster finalize")
 }
 
 // startBatches divides the messages of a receive into requests and starts them.

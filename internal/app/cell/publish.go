@@ -285,9 +285,8 @@ func (x *publish) place(indexes []int) ([]target, error) {
 }
 
 func errSettingsLost(topic string) error {
-	e := errs.New(errs.CellUnavailable, "the topic's settings and groups were lost with its cell")
-	e.Hint = "create its groups again, then run tercet topic create " + topic + " with its settings"
-	return e
+	return errs.New(errs.CellUnavailable, "the topic's settings and groups were lost with its cell").
+		WithHint("create its groups again, then run tercet topic create " + topic + " with its settings")
 }
 
 func (x *publish) placeKeyed(rt *route.Route, all []keys) ([]target, error) {

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -152,7 +153,7 @@ func (x *receive) withinLimit() (raft.Reply, error) {
 		if len(reply.Deliveries) > 0 || err != nil {
 			return reply, err
 		}
-		if x.left() == 0 && contended >= contendedMax || !network.Sleep(x.ctx, rand.N(limitPoll)) {
+		if x.left() == 0 && contended >= contendedMax || !syncutil.Sleep(x.ctx, rand.N(limitPoll)) {
 			if code == errs.DeliveryRateLimit {
 				code = errs.OK // a receive at the rate limit is empty
 			}
@@ -351,7 +352,7 @@ func (r *Router) scout(ctx context.Context, c *consumer, cell route.Cell, poll f
 				return got
 			}
 		}
-		network.Sleep(ctx, downPause)
+		syncutil.Sleep(ctx, downPause)
 	}
 	return polled{cell: cell}
 }

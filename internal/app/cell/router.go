@@ -121,9 +121,8 @@ func (r *Router) NoteStreamRead(ctx context.Context, q *engine.Query) {
 // CheckSchedule returns an error unless a schedule can publish to the topic exactly once.
 func (r *Router) CheckSchedule(topic string) error {
 	if rt := r.net.View().Route(topic); !rt.Equal(route.In(route.Root)) || rt.Change != nil {
-		e := errs.New(errs.Precondition, "the topic has been moved or spread, and a schedule's ticks are exactly once only in the first cell")
-		e.Hint = "give the schedule a topic of its own, or move this one to cell 0"
-		return e
+		return errs.New(errs.Precondition, "the topic has been moved or spread, and a schedule's ticks are exactly once only in the first cell").
+			WithHint("give the schedule a topic of its own, or move this one to cell 0")
 	}
 	return nil
 }

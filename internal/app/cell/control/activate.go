@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -83,7 +84,7 @@ func (c *Control) activate(ctx context.Context, cell route.Cell) error {
 var askReach = network.Subject[route.Cell, bool]{Name: "cell reach", Timeout: holderTimeout}
 
 func (c *Control) serveReach(ctx context.Context, cell route.Cell) (bool, error) {
-	for !c.net.Up(cell) && network.Sleep(ctx, 10*time.Millisecond) {
+	for !c.net.Up(cell) && syncutil.Sleep(ctx, 10*time.Millisecond) {
 	}
 	return true, ctx.Err()
 }

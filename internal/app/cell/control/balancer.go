@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -247,7 +248,7 @@ func (c *Control) serveActivity(ctx context.Context, byBytes bool) ([]activity, 
 	for i := range stats {
 		before[stats[i].Name] = count(&stats[i])
 	}
-	if err == nil && network.Sleep(ctx, activityTime) {
+	if err == nil && syncutil.Sleep(ctx, activityTime) {
 		stats, _, err = c.node.Stats()
 	}
 	var topics []activity

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -323,7 +324,7 @@ func (e *edit) fence() error {
 			return err
 		case backlog == 0:
 			return e.awaitKeyRates(s, until)
-		case time.Now().After(until) || !network.Sleep(e.ctx, 10*time.Millisecond):
+		case time.Now().After(until) || !syncutil.Sleep(e.ctx, 10*time.Millisecond):
 			return errUndrained(group)
 		}
 	}
@@ -343,7 +344,7 @@ func (e *edit) awaitKeyRates(s survey, until time.Time) error {
 				return err
 			}
 			wait := time.Duration(rates.KeysFullIn) * time.Millisecond
-			if wait > max(time.Until(until), 0) || !network.Sleep(e.ctx, wait) {
+			if wait > max(time.Until(until), 0) || !syncutil.Sleep(e.ctx, wait) {
 				return refuse("stop publishing for that long, or remove the key rate for the change",
 					"the key rate of group %s would start anew in another cell, and needs %s to refill", g.Name, wait)
 			}
@@ -380,9 +381,8 @@ func (e *edit) abandon(cause error) error {
 
 // undecided returns the error for a recorded change that this node could neither complete nor give up.
 func undecided(err error) error {
-	e := errs.New(errs.OutcomeUnknown, "the change is recorded, and the first cell's leader will complete or abandon it").With(err)
-	e.Hint = "tercet topic show says where the topic is"
-	return e
+	return errs.New(errs.OutcomeUnknown, "the change is recorded, and the first cell's leader will complete or abandon it").With(err).
+		WithHint("tercet topic show says where the topic is")
 }
 
 // sealPast makes the holders refuse the previous placement, and records until when its keys matter.

@@ -22,7 +22,9 @@ import (
 	"tercet.dev/tercet/internal/app/cell/memo"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -92,7 +94,7 @@ func (c *Control) Run(ctx context.Context) {
 	defer running.Wait()
 	repeat := func(what string, every, timeout time.Duration, where func(*network.View) bool, work func(context.Context, *network.View) error) {
 		running.Go(func() {
-			for pause := every; network.Sleep(ctx, pause); {
+			for pause := every; syncutil.Sleep(ctx, pause); {
 				v, start := c.net.View(), time.Now()
 				if !v.Isolated() && where(v) {
 					ctx, cancel := network.Within(ctx, timeout)
@@ -189,8 +191,8 @@ func (c *Control) checkUp(cells []route.Cell) error {
 
 // deleteWhere deletes the documents of a table in this cell that satisfy a condition.
 func (c *Control) deleteWhere(ctx context.Context, table string, unwanted func(engine.StoredDocument) bool) error {
-	documents, err := network.Documents(c.node.StaleQuery, table, "")
-	return cmp.Or(err, network.Concurrently(slices.Values(documents), copyConcurrency, func(d engine.StoredDocument) (err error) {
+	rows, err := documents.Read(c.node.StaleQuery, table, "")
+	return cmp.Or(err, network.Concurrently(slices.Values(rows), copyConcurrency, func(d engine.StoredDocument) (err error) {
 		if unwanted(d) {
 			_, err = c.net.Write(ctx, &engine.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
 		}
@@ -205,7 +207,5 @@ func inEach(cells []route.Cell, do func(route.Cell) error) error {
 
 // refuse returns the error for a change that would break a guarantee or cannot be made now.
 func refuse(hint, format string, args ...any) *errs.Error {
-	e := errs.New(errs.Precondition, format, args...)
-	e.Hint = hint
-	return e
+	return errs.New(errs.Precondition, format, args...).WithHint(hint)
 }

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // An edit is one node's work on one route, which it has read from the root's log.
@@ -78,7 +79,7 @@ func (c *Control) editAfter(ctx context.Context, topic string, seen sighting, wo
 			seen = sighting{e.Version, time.Now()}
 		}
 		if (e.Change != nil || e.Desired.Fenced()) && time.Since(seen.since) < abandonedAfter {
-			network.Sleep(ctx, 20*time.Millisecond) // the next read fails if ctx has ended
+			syncutil.Sleep(ctx, 20*time.Millisecond) // the next read fails if ctx has ended
 			continue
 		}
 		if err = work(e); !overtaken(err) || e.stored != stored {

@@ -11,6 +11,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/documents"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 const (
@@ -64,7 +66,7 @@ func (c *Control) updateEnds(ctx context.Context, topic string, cells []route.Ce
 
 // recordEnds updates the ends of all topics, and deletes those of freed routes.
 func (c *Control) recordEnds(ctx context.Context, v *network.View) error {
-	defer network.Sleep(ctx, time.Duration(len(v.Routes))*endsPausePerRoute)
+	defer syncutil.Sleep(ctx, time.Duration(len(v.Routes))*endsPausePerRoute)
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	_ = network.Concurrently(maps.Values(v.Routes), copyConcurrency, func(r *route.Route) error {
@@ -78,7 +80,7 @@ func (c *Control) recordEnds(ctx context.Context, v *network.View) error {
 // that what expires until then counts as lost. It reports whether it has added any.
 func (e *edit) recordMissed(created []*engine.GroupSet, cells []route.Cell) (added bool) {
 	var known ends
-	if stored, _ := network.Documents(e.c.node.StaleQuery, endsTable, e.Topic); len(stored) > 0 {
+	if stored, _ := documents.Read(e.c.node.StaleQuery, endsTable, e.Topic); len(stored) > 0 {
 		_ = json.Unmarshal(stored[0].Value, &known) // without them, the count is still an upper bound
 	}
 	for _, cell := range route.Without(cells, route.Root) {

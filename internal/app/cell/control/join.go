@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
@@ -207,9 +208,8 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 	}
 	m, err := c.enter(ctx, identity, cells)
 	if err != nil && errs.CodeOf(err) != errs.Precondition {
-		e := errs.New(errs.OutcomeUnknown, "the cell is registered, and has not finished joining: %s", errs.From(err).Text())
-		e.Hint = "add it again"
-		return nil, e
+		return nil, errs.New(errs.OutcomeUnknown, "the cell is registered, and has not finished joining: %s", errs.From(err).Text()).
+			WithHint("add it again")
 	}
 	return m, err
 }
@@ -228,9 +228,8 @@ func register(ctx context.Context, identity *link.Identity, t token, request joi
 		}
 		last = err
 	}
-	e := errs.New(errs.CellUnavailable, "cannot join through the first cell's peer addresses %s: %v", strings.Join(t.Peers, ", "), last)
-	e.Hint = "the nodes of all cells must be able to reach each other's peer ports"
-	return nil, e
+	return nil, errs.New(errs.CellUnavailable, "cannot join through the first cell's peer addresses %s: %v", strings.Join(t.Peers, ", "), last).
+		WithHint("the nodes of all cells must be able to reach each other's peer ports")
 }
 
 // enter stores the root's table of cells, copies the other tables, and asks to be made active.
@@ -284,7 +283,7 @@ func (c *Control) repeatStep(ctx context.Context, step func(context.Context) err
 		if code := errs.CodeOf(err); err == nil || code == errs.Precondition || code == errs.Draining {
 			return err
 		}
-		if c.log.Info("cannot finish joining yet", "error", err); !network.Sleep(ctx, tickEvery) {
+		if c.log.Info("cannot finish joining yet", "error", err); !syncutil.Sleep(ctx, tickEvery) {
 			return err
 		}
 	}

@@ -176,9 +176,8 @@ func (e *edit) applyOnce(command route.Command) (errs.Code, error) {
 	})
 	e.c.Distribute(e.ctx, network.RoutesTable, e.Topic)
 	if i := slices.IndexFunc(failures, func(err error) bool { return err != nil && !Missing(err) }); i >= 0 {
-		failure := errs.New(errs.OutcomeUnknown, "cell %d may not have applied the command: %s", e.Holders()[i], errs.From(failures[i]).Text())
-		failure.Hint = "repeat it when all cells are up"
-		return 0, failure
+		return 0, errs.New(errs.OutcomeUnknown, "cell %d may not have applied the command: %s", e.Holders()[i], errs.From(failures[i]).Text()).
+			WithHint("repeat it when all cells are up")
 	}
 	if slices.Contains(failures, nil) {
 		return errs.OK, nil

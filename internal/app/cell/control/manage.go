@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -65,7 +66,7 @@ func (c *Control) CreateGroup(ctx context.Context, topic, group string, latest b
 // ConfirmGroup returns once no holder can drop a message for lack of a group that has been created.
 func (c *Control) ConfirmGroup(ctx context.Context, topic, group string, latest bool) error {
 	lapsed := time.Now().Add(dropLease)
-	if c.net.Up(route.Root) && c.CreateGroup(ctx, topic, group, latest) == nil || network.Sleep(ctx, time.Until(lapsed)) {
+	if c.net.Up(route.Root) && c.CreateGroup(ctx, topic, group, latest) == nil || syncutil.Sleep(ctx, time.Until(lapsed)) {
 		return nil
 	}
 	return errs.New(errs.CellUnavailable, "not every cell has confirmed the consumer group yet").With(ctx.Err())
@@ -113,7 +114,7 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 		}
 		return nil
 	})
-	if out.Route = c.net.View().Route(request.Topic).Since(request.Known); out.mayDrop && !network.Sleep(ctx, dropLease) {
+	if out.Route = c.net.View().Route(request.Topic).Since(request.Known); out.mayDrop && !syncutil.Sleep(ctx, dropLease) {
 		err = errs.Of(errs.OutcomeUnknown).With(ctx.Err())
 	}
 	return out, err

@@ -57,9 +57,7 @@ func (c *Control) editMember(ctx context.Context, cell route.Cell, change func(*
 }
 
 func errNoCell(cell route.Cell) error {
-	e := errs.New(errs.NotFound, "there is no cell %d", cell)
-	e.Hint = "tercet cell list shows the cells"
-	return e
+	return errs.New(errs.NotFound, "there is no cell %d", cell).WithHint("tercet cell list shows the cells")
 }
 
 // SetDraining starts or stops moving all topics away from a cell. It runs on a node of the root.

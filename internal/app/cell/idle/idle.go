@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -128,7 +129,7 @@ func (g Group) markAt(ctx context.Context, witness, cell route.Cell) error {
 
 // Sweep writes the marks that this cell lacks as a witness, and deletes those that are out of date.
 func Sweep(ctx context.Context, n *network.Network) error {
-	marks, err := network.Documents(n.Node().StaleQuery, table, "")
+	marks, err := documents.Read(n.Node().StaleQuery, table, "")
 	if err != nil {
 		return err
 	}

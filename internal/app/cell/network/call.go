@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
 
@@ -71,7 +72,7 @@ func (n *Network) call(ctx context.Context, cell route.Cell, stop <-chan struct{
 		if until.IsZero() {
 			until = time.Now().Add(connectWait)
 		}
-		if n.View().Member(cell) == nil || time.Now().After(until) || !Sleep(ctx, 20*time.Millisecond) {
+		if n.View().Member(cell) == nil || time.Now().After(until) || !syncutil.Sleep(ctx, 20*time.Millisecond) {
 			return nil, failure
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
@@ -96,11 +97,11 @@ func (n *Network) RootSeal(ctx context.Context, topic string) (seal.Record, erro
 }
 
 func sealRecord(query reader, topic string) (_ seal.Record, found bool, _ error) {
-	documents, err := Documents(query, seal.Table, topic)
-	if len(documents) == 0 {
+	rows, err := documents.Read(query, seal.Table, topic)
+	if len(rows) == 0 {
 		return seal.Record{}, false, err
 	}
-	return seal.DecodeRecord(documents[0].Value), true, nil
+	return seal.DecodeRecord(rows[0].Value), true, nil
 }
 
 var askRoute = Subject[*route.Route, errs.Code]{Name: "route", Repeatable: true}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // copies tracks whether a node obeys the latest copies of the root's tables that it knows of. Each method
@@ -51,13 +53,6 @@ func Signalled(c <-chan struct{}) bool {
 	}
 }
 
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // each brings every table up to date and passes it to visit, which may be nil.
 func (c *copies) each(visit func(name string, t *copiedTable)) {
 	c.mu.Lock()
@@ -72,7 +67,7 @@ func (c *copies) each(visit func(name string, t *copiedTable)) {
 	}
 	stale := c.reloaded.Load() < c.changes.Load()
 	if c.behind.Store(differs || stale); stale {
-		signal(c.wake)
+		syncutil.Signal(c.wake)
 	}
 }
 
@@ -143,7 +138,7 @@ func (c *copies) enforce(ctx context.Context, reload func(context.Context) error
 		}
 		changes := c.changes.Load()
 		for c.reloaded.Load() < changes && reload(ctx) != nil {
-			if !Sleep(ctx, retryEvery) {
+			if !syncutil.Sleep(ctx, retryEvery) {
 				return
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // tokenNode is the applied state of a node with one shared table.
@@ -52,7 +53,7 @@ func TestNodeIsBehindUntilItHasReloadedALaterCopy(t *testing.T) {
 		n.offer("tokens", tokensAt(2, "admin"))
 		expect("after a heartbeat", true)
 		n.stored.Store(n.unstored()["tokens"])
-		signal(n.watches["tokens"])
+		syncutil.Signal(n.watches["tokens"])
 		if stamps, _ := n.summary(); stamps["tokens"].Low != 2 || len(n.unstored()) > 0 {
 			t.Fatalf("the next heartbeat has %v", stamps)
 		}

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -70,7 +71,7 @@ func (n *Network) retire(cause error) {
 
 // recordRetirement waits until the cell is retired, and then stores that.
 func (n *Network) recordRetirement(ctx context.Context) {
-	for retry := n.Await(ctx, Retired); retry; retry = Sleep(ctx, retryEvery) {
+	for retry := n.Await(ctx, Retired); retry; retry = syncutil.Sleep(ctx, retryEvery) {
 		if _, err := n.Write(ctx, &engine.Document{Table: IdentityTable, Key: retiredKey, Value: []byte(n.View().clusterID)}); err == nil {
 			n.log.Info("retirement recorded")
 			return

@@ -19,8 +19,10 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -116,7 +118,7 @@ func (n *Network) Run(ctx context.Context) {
 	running.Go(func() { n.follow(ctx, RoutesTable, n.loadRoutes) })
 	running.Go(func() {
 		// The stored state may be old or empty, and a node of another cell must not take itself for a single cluster.
-		for n.Load(ctx) != nil && Sleep(ctx, retryEvery) {
+		for n.Load(ctx) != nil && syncutil.Sleep(ctx, retryEvery) {
 		}
 	})
 	if !n.Await(ctx, InInstallation) {
@@ -137,7 +139,7 @@ func (n *Network) follow(ctx context.Context, table string, reload func(reader) 
 		if err := reload(n.node.StaleQuery); err != nil && n.node.Err() == nil {
 			n.log.Warn("cannot read the cells' configuration", "error", err)
 		}
-		Sleep(ctx, min(reloadPause*time.Since(start), heartbeatEvery))
+		syncutil.Sleep(ctx, min(reloadPause*time.Since(start), heartbeatEvery))
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -195,7 +197,7 @@ func (n *Network) Apply(ctx context.Context, cell route.Cell, command []byte) (r
 
 // Read returns the documents of a cell's table, or the one with the key, linearizably.
 func (n *Network) Read(ctx context.Context, cell route.Cell, table, key string) ([]engine.StoredDocument, error) {
-	return Documents(n.Reader(ctx, cell), table, key)
+	return documents.Read(n.Reader(ctx, cell), table, key)
 }
 
 // Get reads a JSON document of a cell into value, and returns its revision. That is 0, and value is unchanged, if there is none.
@@ -204,21 +206,11 @@ func (n *Network) Get(ctx context.Context, cell route.Cell, table, key string, v
 }
 
 func get(query reader, table, key string, value any) (revision uint64, err error) {
-	documents, err := Documents(query, table, key)
-	if err != nil || len(documents) == 0 {
+	rows, err := documents.Read(query, table, key)
+	if err != nil || len(rows) == 0 {
 		return 0, err
 	}
-	return documents[0].Revision, json.Unmarshal(documents[0].Value, value)
-}
-
-// Sleep waits for d, and reports false if ctx ends first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return rows[0].Revision, json.Unmarshal(rows[0].Value, value)
 }
 
 // Within is context.WithTimeout, except that 0 means no timeout.

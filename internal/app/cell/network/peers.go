@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -180,7 +181,7 @@ func (n *Network) connect(ctx context.Context) {
 // noteTried records that an attempt to reach a node, which began at that uptime, has had its result.
 func (n *Network) noteTried(p *peer, began time.Duration) {
 	if p.tried.Store(max(p.tried.Load(), int64(began))); int64(n.uptime()) > n.informedUntil.Load() {
-		signal(n.peers.tried)
+		syncutil.Signal(n.peers.tried)
 	}
 }
 
@@ -213,7 +214,7 @@ func (n *Network) keep(ctx context.Context, identity *link.Identity, m *Member, 
 			failing = true
 			n.log.Info("no connection to a node of another cell", "cell", m.ID, "address", p.address, "error", err)
 		}
-		if !Sleep(ctx, redialEvery) {
+		if !syncutil.Sleep(ctx, redialEvery) {
 			return
 		}
 	}
@@ -347,7 +348,7 @@ func (n *Network) Runs(ctx context.Context, m *Member) bool {
 	if slices.ContainsFunc(n.Probe(ctx, m), func(s *Status) bool { return s.ClusterID == m.ClusterID }) {
 		return true
 	}
-	for s := n.Leader(m.ID); s != nil && s.ClusterID == m.ClusterID && Sleep(ctx, retryEvery); s = n.Leader(m.ID) {
+	for s := n.Leader(m.ID); s != nil && s.ClusterID == m.ClusterID && syncutil.Sleep(ctx, retryEvery); s = n.Leader(m.ID) {
 		if s.at.Sub(began) > retryEvery { // an earlier one may have been in transit when the cell stopped
 			return true
 		}

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // This file keeps the routes of the view. They come from this cell's table and from other cells, and
@@ -98,7 +99,7 @@ func (n *Network) Refresh(ctx context.Context, topic string, stale *route.Route,
 
 // forgetFreed asks the root about each route that is in the view and not in this cell's table.
 func (n *Network) forgetFreed(ctx context.Context) {
-	for Sleep(ctx, heartbeatEvery) {
+	for syncutil.Sleep(ctx, heartbeatEvery) {
 		v := n.View()
 		if v.Freed.Version == 0 {
 			continue

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
@@ -90,12 +91,12 @@ func CopyBetween(stamp func() (Stamp, error), query reader, table string) (*Copy
 		if err != nil {
 			return nil, err
 		}
-		documents, err := Documents(query, table, "")
+		rows, err := documents.Read(query, table, "")
 		if err != nil {
 			return nil, err
 		}
 		if after, err := stamp(); err != nil || after.Root == before.Root {
-			return &Copy{Stamp{before.Root, before.Low, after.High, before.Generation}, documents}, err
+			return &Copy{Stamp{before.Root, before.Low, after.High, before.Generation}, rows}, err
 		}
 	}
 }

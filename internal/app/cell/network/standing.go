@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -163,7 +164,7 @@ func (n *Network) Allows(ctx context.Context, need Need) error {
 			if err == nil {
 				break
 			}
-			if waited >= timeout || !Sleep(ctx, conditionPoll) {
+			if waited >= timeout || !syncutil.Sleep(ctx, conditionPoll) {
 				return err
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/seal"
 )
@@ -28,7 +29,7 @@ type Stored struct {
 	Revision, Hash uint64
 }
 
-type reader = func(engine.Query) (engine.Answer, error)
+type reader = documents.Query
 
 // Reader returns Query for one cell.
 func (n *Network) Reader(ctx context.Context, cell route.Cell) func(engine.Query) (engine.Answer, error) {
@@ -50,12 +51,12 @@ func (n *Network) GetRoute(ctx context.Context, cell route.Cell, topic string) (
 // readRoutes reads routes with their groups, and returns the digest of their documents too. With newest,
 // the view's route stands in for an earlier one.
 func (n *Network) readRoutes(query reader, topic string, newest bool) ([]Stored, uint64, error) {
-	documents, err := Documents(query, RoutesTable, topic)
+	rows, err := documents.Read(query, RoutesTable, topic)
 	if err != nil {
 		return nil, 0, err
 	}
-	v, routes, partial := n.View(), make([]Stored, len(documents)), []*Stored{}
-	for i, d := range documents {
+	v, routes, partial := n.View(), make([]Stored, len(rows)), []*Stored{}
+	for i, d := range rows {
 		r, own, known := &routes[i], v.stored[d.Key], v.Route(d.Key)
 		if own.Hash == xxhash.Sum64(d.Value) {
 			*r = Stored{own.Route, d.Revision, own.Hash}
@@ -70,7 +71,7 @@ func (n *Network) readRoutes(query reader, topic string, newest bool) ([]Stored,
 	err = Concurrently(slices.Values(partial), readConcurrency, func(r *Stored) error {
 		return r.readGroups(query, cmp.Or(v.stored[r.Topic].Route, route.Default))
 	})
-	return slices.DeleteFunc(routes, func(r Stored) bool { return r.Revision == 0 }), digest(documents), err
+	return slices.DeleteFunc(routes, func(r Stored) bool { return r.Revision == 0 }), digest(rows), err
 }
 
 func (r *Stored) decode(d engine.StoredDocument, groups ...engine.StoredDocument) error {

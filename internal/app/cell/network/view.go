@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
@@ -157,16 +158,6 @@ func (v *View) IDs(states ...string) (ids []route.Cell) {
 	return ids
 }
 
-// Documents returns the documents of a table, or the one with the key if that is not empty.
-func Documents(query reader, table, key string) (all []engine.StoredDocument, err error) {
-	for q := (engine.Query{Kind: engine.QueryDocuments, Table: table, Key: key, Max: 1000}); ; q.After = all[len(all)-1].Key {
-		a, err := query(q)
-		if all = append(all, a.Documents...); err != nil || !a.More {
-			return all, err
-		}
-	}
-}
-
 // View returns the current view.
 func (n *Network) View() *View { return n.view.Load() }
 
@@ -214,15 +205,15 @@ func (n *Network) update(change func(*View) bool) {
 // reload reads the cells and routes into the view. current says that query is linearizable.
 func (n *Network) reload(query reader, current bool) error {
 	var identity []engine.StoredDocument
-	documents, err := Documents(query, CellsTable, "")
-	if err == nil && len(documents) > 0 {
-		identity, err = Documents(query, IdentityTable, "")
+	rows, err := documents.Read(query, CellsTable, "")
+	if err == nil && len(rows) > 0 {
+		identity, err = documents.Read(query, IdentityTable, "")
 	}
 	if err != nil {
 		return err
 	}
 	n.update(func(v *View) bool {
-		v.Loaded, err = v.Loaded || current, n.setCells(v, documents, identity)
+		v.Loaded, err = v.Loaded || current, n.setCells(v, rows, identity)
 		return err == nil
 	})
 	if err != nil {
