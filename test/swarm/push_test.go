@@ -68,6 +68,9 @@ func (a *app) newEndpoint(x args) (*endpoint, object) {
 	if !a.w.current() || e.reply == "413" { // the request after a 413 is the same delivery
 		e.rate = 0
 	}
+	if !a.w.current() && e.reply == "204" { // the release takes it to acknowledge payloads that it never sent
+		e.reply = "ack"
+	}
 	fields["topic"], fields["consumerGroup"] = a.topic, g.name
 	fields["url"] = fmt.Sprint(a.w.endpoints.URL, "/", a.topic, "/", len(a.endpoints))
 	if e.deployment != "" {
@@ -179,7 +182,12 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	for _, burst := range e.group.config.values("burst") {
 		e.burst = max(e.burst, burst)
 	}
-	if e.pushes += len(pushes); a.applies("push-rate", e.rate > 0) && a.exceeds(e.pushes, e.created, e.rate, e.burst) {
+	e.pushes += len(pushes)
+	deliveries := e.pushes
+	if e.reply == "close" { // a node repeats a request once if a reused connection closes at once
+		deliveries = (deliveries + 1) / 2
+	}
+	if a.applies("push-rate", e.rate > 0) && a.exceeds(deliveries, e.created, e.rate, e.burst) {
 		a.violate("push-rate", "a subscription of group %s with %d a day got %d messages within %v",
 			e.group.name, e.rate, e.pushes, a.clock.atMost(e.created))
 	}
