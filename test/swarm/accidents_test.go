@@ -92,6 +92,44 @@ func (w *world) partition(x args) {
 	})
 }
 
+// flap takes a node away until the others serve without it. Clients write, and read at every node, as it
+// leaves and while it catches up. It may then crash, and so must read what it has stored meanwhile.
+func (w *world) flap(x args) {
+	w.heal(nil)
+	c, n := w.cells[0], w.victims(x)[0]
+	i := slices.Index(c.nodes, n)
+	victim := args{"node": strconv.Itoa(i)}
+	writeAt := func(via int) {
+		w.eachApp(func(a *app) {
+			a.via = via
+			a.overwrite(args{"count": "5"})
+		})
+	}
+	comeBack := func() { w.net.Partition(nil) }
+	switch w.disturbed.Store(true); x["by"] {
+	case "kill":
+		w.stop(n, false)
+		comeBack = func() { w.start(n) }
+	case "pause":
+		n.Pause()
+		comeBack = n.Resume
+	default:
+		w.partition(victim)
+	}
+	writeAt(i)
+	w.expectService(&cell{Cluster: c.Cluster, nodes: slices.Delete(slices.Clone(c.nodes), i, i+1)}, "beside-an-absent-node", healTime)
+	writeAt(i + 1)
+	comeBack()
+	w.awaitHealth(func() error {
+		writeAt(i + 1)
+		return w.revive(c)
+	})
+	if x.has("restart") {
+		w.stop(n, false)
+	}
+	w.heal(nil)
+}
+
 // delay slows what a node sends or receives, or holds it until the next heal. It affects one peer or
 // all, and one of their connections or all.
 func (w *world) delay(x args) {
@@ -133,7 +171,7 @@ func (w *world) hide(x args) {
 	for _, n := range w.victims(x) {
 		w.stop(n, true)
 		if file, aside := n.file(x), n.Data+".hidden"; file != "" {
-			n.hidden = true
+			n.hidden, w.tampered = true, true
 			w.check(os.Rename(file, aside))
 			if x.has("unreadable") {
 				w.check(os.Symlink(file, file)) // unlike a file mode, the loop also stops root
@@ -183,6 +221,7 @@ func (w *world) damage(x args) {
 		if data, _ := os.ReadFile(file); len(data) > 0 {
 			at := len(bytes.TrimRight(data, "\x00")) * (x.int("at") % 100) / 100
 			data[at] ^= 1
+			w.tampered = true
 			w.Logf("  byte %d of %s", at, file)
 			w.check(os.WriteFile(file, data, 0o600))
 		}
@@ -236,7 +275,10 @@ func (w *world) copy(from, to string) {
 // then lack acknowledged messages.
 func (w *world) rollBack(x args) {
 	c := w.cell(x)
-	revert := func(_ int, n *node) { w.copy(n.Log+".snapshot", n.Data) }
+	revert := func(_ int, n *node) {
+		w.tampered = true
+		w.copy(n.Log+".snapshot", n.Data)
+	}
 	if c.snapshot == nil {
 		return
 	}

@@ -76,7 +76,7 @@ var actions = []*action{
 	{name: "overwrite", app: (*app).overwrite, weight: 2, params: "count=1|5" + anyKey + anyRead},
 	{name: "expire", app: (*app).expire, params: "ms=5|40|300" + anyKey + anyRead},
 	{name: "pipeline", app: (*app).pipeline, weight: 2,
-		params: anyKey + "count=4|12|40 mix=SET,GET|SET,EVAL|SET,PUBLISH|EVAL,GET|EVAL,PUBLISH|SET,INCR,GET,EVAL,PUBLISH|" +
+		params: anyKey + "count=4|12|40|100 repeat=|5|40 mix=SET,GET|INCR,GET|SET,EVAL|SET,PUBLISH|EVAL,GET|EVAL,PUBLISH|SET,INCR,GET,EVAL,PUBLISH|" +
 			"SET|SET-EX|SET,SET,SET-EX,TTL|SET,EXPIRE,EVAL,TTL|SET,SET-EX,SET-KEEPTTL,EXPIRE,PERSIST,DEL,INCR,GET,TTL"},
 
 	// Operators of a topic.
@@ -131,6 +131,8 @@ var actions = []*action{
 	{name: "pause", world: (*world).pause, sudden: true, params: anyNode, shapes: "three cells upgrade"},
 	{name: "partition", world: (*world).partition, sudden: true, weight: 3, params: anyNode + "|all [from=own|others]",
 		shapes: "three upgrade " + routed},
+	{name: "flap", world: (*world).flap, weight: 4, always: true, alone: true, shapes: "three",
+		params: "node=leader|leader|leader|0|1 by=kill|pause|partition|partition restart=|1|1"},
 	{name: "delay", world: (*world).delay, sudden: true, weight: 3, shapes: "three " + routed,
 		params: anyNode + " direction=in|out ms=|20|300|1500 peer=||0|1|5 connection=|||0|1|2|3|4|5|6|7"},
 	{name: "interrupt-upstream", world: (*world).interruptUpstream, weight: 4, always: true, shapes: "gateway",

@@ -57,6 +57,7 @@ func (w *world) audit() {
 	if w.current() && !w.isGateway() {
 		w.auditDoctor()
 	}
+	w.checkIntact()
 	for _, c := range w.cells {
 		if w.checks.add("nodes", len(c.nodes)); !w.isGateway() {
 			c.EqualHashes()

@@ -104,6 +104,13 @@ var sabotages = []struct {
 		a.configureTopic(args{"paused": "1"})
 		a.w.stop(a.w.reachable(0), false)
 	}},
+	{"intact", func(a *app) { a.w.cli(a.w.cells[0], "cluster scrub"); a.w.checkIntact() }, func(a *app, _ *node) {
+		a.publish(args{"size": "1000"})
+		a.w.must(a.w.cells[0], "cluster scrub") // its checkpoint writes the pack
+		a.unlocked(func() { a.w.damage(args{"at": "50"}) })
+		a.w.reachable(0).WaitReady()
+		a.w.tampered = false
+	}},
 	{"nodes", func(*app) {}, func(a *app, _ *node) {
 		a.w.stop(a.w.reachable(0), false)
 		os.WriteFile(a.w.reachable(0).Log, []byte("\npanic: control"), 0o600)

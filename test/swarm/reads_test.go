@@ -150,8 +150,11 @@ func (a *app) pipeline(x args) {
 		now, announced := k.content, 0
 		// A channel of its own keeps a late message of an earlier step from the subscriber.
 		channel := fmt.Sprint(key, ":", a.clock.now().real)
+		name, repeats := "", 0
 		for range count(x) {
-			name := pick(rng, strings.Split(x["mix"], ","))
+			if repeats--; repeats < 0 {
+				name, repeats = pick(rng, strings.Split(x["mix"], ",")), rng.IntN(max(1, x.int("repeat")))
+			}
 			commands = append(commands, now.command(name, key, channel))
 			if wanted = append(wanted, now); name == "EVAL" || name == "PUBLISH" {
 				announced++

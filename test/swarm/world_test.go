@@ -42,6 +42,9 @@ type world struct {
 	mounts, filled bool
 	// hangs says that the first node has a file system that can be frozen instead.
 	hangs bool
+	// tampered is set once the scenario has damaged, hidden or rolled back a file. Snapshots and backups
+	// can carry that to any node.
+	tampered bool
 	// rerouted is set once a drain or the balancer may have moved any topic.
 	rerouted bool
 	// steered is set once an operator has drained a cell or changed the balancer.
