@@ -751,6 +751,19 @@ func excuseRemoved(s step, us, them *value) {
 	}
 }
 
+// excuseLag accepts a lower lag than Valkey's, which includes the unread entries that have left the head of the stream.
+func excuseLag(us, them *value) {
+	if a, b := us.field("lag"), them.field("lag"); a != nil && b != nil && a.t == ':' && b.t == ':' {
+		ours, _ := strconv.Atoi(a.text)
+		if theirs, _ := strconv.Atoi(b.text); ours < theirs {
+			*b = *a
+		}
+	}
+	for i := range min(len(us.list), len(them.list)) {
+		excuseLag(&us.list[i], &them.list[i])
+	}
+}
+
 // consumersOf asks for the consumers that a command names, behind it.
 func consumersOf(s step) (behind []step) {
 	add := func(key, group, consumer string) {
@@ -865,7 +878,7 @@ func compare(t testing.TB, ours, theirs *peer, steps []step, pipeline int) (at i
 	}
 	ours.all(t, reset)
 	theirs.all(t, reset)
-	unsure := map[string]bool{}
+	unsure, shortened := map[string]bool{}, map[string]bool{}
 	var queued []sent
 	inMulti := false
 	var ourIDs, theirIDs autoIDs
@@ -886,10 +899,15 @@ func compare(t testing.TB, ours, theirs *peer, steps []step, pipeline int) (at i
 			expectConsumers(part, a, b)
 		}
 		for i, s := range part {
-			if theirs.old || !removes(s.step) {
-				for _, k := range touches(s.step) {
+			for _, k := range touches(s.step) {
+				if theirs.old || !removes(s.step) {
 					unsure[k] = true
+				} else if !theirs.newer {
+					shortened[k] = true
 				}
+			}
+			if s.step[0] == "EXEC" && len(shortened) > 0 || len(s.step) > 2 && shortened[s.step[2]] {
+				excuseLag(&a[i], &b[i])
 			}
 			known := true
 			for k := range unsure {

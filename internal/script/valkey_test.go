@@ -78,9 +78,11 @@ var grammar = map[byte][]string{
 	'K': {"1", "2", "3", "70", "'x'", "0"},
 	'C': {"nil", "true", "false", "1", "2.5", "'s'", "V", "V", "V"},
 	'E': {
-		"C", "C", "(E)", "E and E", "E or E", "(E and E or E)", "not E", "(E == E)", "(E ~= E)", "(n(E) < n(E))", "(n(E) + n(E))", "-n(E)", "(s(E) .. s(E) .. n(E))",
+		"C", "C", "(E)", "E and E", "E or E", "(E and E or E)", "not E", "(n(E) < n(E))", "(n(E) + n(E))", "-n(E)", "(s(E) .. s(E) .. n(E))",
 		"t[K]", "t.x", "id(E)", "id(E, E)", "id()", "(id(E, E))", "o:m(E)", "({E, E})[K]", "({E, x = E, [70] = E, id(E, E)})[K]", "select('#', E, E)", "f()",
 		"(function(p, ...) B return E, ... end)(E, E)",
+		// The order of operands is unspecified, so the left one is no variable if the right one can assign.
+		"(E == C)", "(E ~= C)", "(id(E) == E)", "(id(E) ~= E)",
 	},
 	'B': {"S", "S S", "S S S"},
 	'S': {

@@ -52,7 +52,7 @@ var templates = []string{
 
 // levelFourTemplates are the commands of feature level 4. In counted:{a b}, the number of repetitions comes first.
 var levelFourTemplates = []string{
-	"!DELIFEQ str text", "!MSETEX counted:{str text} [NX|XX] [EX|PX|EXAT|PXAT ttl] [KEEPTTL]",
+	"!DELIFEQ str text", "!MSETEX counted:{str text} [NX|XX] [EX|PX|EXAT|PXAT ttl] [KEEPTTL]", "MSET {sortable0|sortable1|sortable2 num|float|text}",
 	"SET|APPEND str blob", "SETRANGE str byteoffset blob|text", "GETRANGE str byteoffset byteoffset", "HSET hash {member blob}", "LPUSH|RPUSH list {blob}",
 	"LSET list index blob", "LREM list index blob", "LINSERT list BEFORE|AFTER blob blob|member", "LPOS list blob",
 
@@ -91,6 +91,9 @@ func (g *Generator) Command() []string {
 		return g.Command()
 	}
 	args := g.expand(template)
+	if !g.LevelThree {
+		g.avoidQuirks(args)
+	}
 	if g.chance(4) && !g.Old && !slices.Contains(exact, args[0]) {
 		// Break the syntax.
 		switch at := 1 + g.Rand.IntN(len(args)); {
@@ -104,6 +107,20 @@ func (g *Generator) Command() []string {
 		args[0] = strings.ToLower(args[0])
 	}
 	return args
+}
+
+// avoidQuirks replaces the arguments that can reach two differences in docs/valkey-differences.md.
+func (g *Generator) avoidQuirks(args []string) {
+	for i := 1; i < len(args); i++ {
+		switch {
+		// SORT in Valkey reads a value only up to a NUL byte, with which SETRANGE and SETBIT pad str. A stored result may be sorted later.
+		case args[i] == "str*" && (args[i-1] == "BY" || slices.Contains(args, "STORE")):
+			args[i] = "sortable*"
+		// Valkey 9.1 counts a negative offset from the end, but only in a skip list.
+		case args[i] == "-1" && args[i-1] == "LIMIT" && strings.Contains(args[0], "RANGE") && g.Large && !g.Old:
+			args[i] = "0"
+		}
+	}
 }
 
 // exact are the commands that would give an undetermined reply without some of their arguments.
