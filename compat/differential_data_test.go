@@ -64,7 +64,7 @@ func (g *dataGenerator) command() dataStep {
 	return dataStep{append(step{"EVAL", script, "0"}, s...), []step{s}}
 }
 
-// burst repeats a few commands on one key in a random order, as an application's pipeline would.
+// burst repeats a few commands on one key in a random order, singly or in runs, as an application's pipeline would.
 func (g *dataGenerator) burst() (out []dataStep) {
 	var few []step
 	for key, n := g.key(), 2+g.r.IntN(3); len(few) < n; {
@@ -72,9 +72,9 @@ func (g *dataGenerator) burst() (out []dataStep) {
 			few = append(few, s)
 		}
 	}
-	for range 10 + g.r.IntN(70) {
+	for n, longest := 10+g.r.IntN(70), []int{1, 5, 40}[g.r.IntN(3)]; len(out) < n; {
 		s := few[g.r.IntN(len(few))]
-		out = append(out, dataStep{s, []step{s}})
+		out = append(out, slices.Repeat([]dataStep{{s, []step{s}}}, 1+g.r.IntN(longest))...)
 	}
 	return out
 }

@@ -456,9 +456,10 @@ func (g *generator) trimRuns() []step {
 func (g *generator) mergeable() (out []step) {
 	choices := [][]string{
 		{"XADD", autoStream, "|NOMKSTREAM", "|MAXLEN 1|MAXLEN 3|MAXLEN 20|MINID 0|MINID @0", "*", "f|g", "v|w"},
+		{"XADD", autoStream, "MAXLEN", "0|1|2|5|20", "*", "f", "v|w"},
 		{"XACK", "s1|s2", "g1|g2", "1-0|5-0|9-0|11-0|12-0|13-0|13-1"},
 		{"SET", "str|s3", "v|w", "|NX|GET|KEEPTTL|EX 100000"},
-	}[g.r.IntN(3)]
+	}[g.r.IntN(4)]
 	words := make([]string, len(choices))
 	for n := range 2 + g.r.IntN(10) {
 		for i := range words {
