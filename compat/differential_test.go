@@ -753,8 +753,16 @@ func excuseRemoved(s step, us, them *value) {
 }
 
 // excuseLag accepts a lower lag than Valkey's, which includes the unread entries that have left the head of the stream.
+// It also accepts 0 for null, which Valkey gives to a group that is ahead of an emptied stream.
 func excuseLag(us, them *value) {
-	if a, b := us.field("lag"), them.field("lag"); a != nil && b != nil && a.t == ':' && b.t == ':' {
+	switch a, b := us.field("lag"), them.field("lag"); {
+	case a == nil || a.t != ':':
+	case b == nil || b.t != ':': // a script's map omits a null
+		if a.text == "0" {
+			us.without("lag")
+			them.without("lag")
+		}
+	default:
 		ours, _ := strconv.Atoi(a.text)
 		if theirs, _ := strconv.Atoi(b.text); ours < theirs {
 			*b = *a
