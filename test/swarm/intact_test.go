@@ -5,7 +5,8 @@ import (
 	"regexp"
 )
 
-var damageReport = regexp.MustCompile(`(?:repairing|repaired|skipped|found|has met|is|needs a) damage.*`)
+// damageReport matches the message of a log line and not its fields, which can quote another node's error.
+var damageReport = regexp.MustCompile(`(?m)^[^=\n]*(?:repairing|repaired|skipped|found|has met|is|needs a) damage.*`)
 
 // checkIntact checks that no node has logged damage that the scenario did not cause. A repair from the
 // other nodes would hide from clients that a node has corrupted its own files.
