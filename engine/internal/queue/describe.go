@@ -94,6 +94,8 @@ func (r groupRequest) run(sh *shard.Shard, now int64) (groupPage, error) {
 type groupsRequest struct {
 	topic, after string
 	limit        int
+	// everyDeployment counts past a group's default deployment.
+	everyDeployment bool
 }
 
 func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) {
@@ -103,7 +105,12 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 	}
 	groups := group.Of(t).ByName
 	p.groups, p.more, err = page(order.SortedKeys(groups), r.after, r.limit, func(name string) (proto.GroupInfo, error) {
-		return groupInfo(sh.Groups, groups[name], "", now)
+		g := groups[name]
+		info, err := groupInfo(sh.Groups, g, "", now)
+		if err == nil && r.everyDeployment && g.Settings.Deployment != "" {
+			info.Ready, _, err = backlog.ReadyOfAll(sh.Groups, g, now)
+		}
+		return info, err
 	})
 	return p, err
 }

@@ -26,10 +26,12 @@ func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error) {
 // queries maps each query kind to a handler that extracts its typed request from a Query. Query and Answer are the public and wire form, in
 // which the kinds share fields.
 var queries = map[proto.QueryKind]handler{
-	proto.QueryTopic:     handle(func(q *proto.Query) topicRequest { return topicRequest{q.Topic} }),
-	proto.QueryTopics:    handle(func(q *proto.Query) topicsRequest { return topicsRequest{q.After, limitOf(q)} }),
-	proto.QueryGroup:     handle(func(q *proto.Query) groupRequest { return groupRequest{targetOf(q), q.DrainRate} }),
-	proto.QueryGroups:    handle(func(q *proto.Query) groupsRequest { return groupsRequest{q.Topic, q.After, limitOf(q)} }),
+	proto.QueryTopic:  handle(func(q *proto.Query) topicRequest { return topicRequest{q.Topic} }),
+	proto.QueryTopics: handle(func(q *proto.Query) topicsRequest { return topicsRequest{q.After, limitOf(q)} }),
+	proto.QueryGroup:  handle(func(q *proto.Query) groupRequest { return groupRequest{targetOf(q), q.DrainRate} }),
+	proto.QueryGroups: handle(func(q *proto.Query) groupsRequest {
+		return groupsRequest{q.Topic, q.After, limitOf(q), q.Deployment != ""}
+	}),
 	proto.QueryGroupKeys: handle(func(q *proto.Query) keysRequest { return keysRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryOverriddenGroups: handle(func(q *proto.Query) overriddenRequest {
 		return overriddenRequest{q.From, limitOf(q), q.Deployment != ""}

@@ -30,7 +30,9 @@ func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (
 		p = &part{TopicInfo: a.Topics[0], cell: cell}
 	}
 	for after, more := "", err == nil; more; more = err == nil && a.More {
-		if a, err = c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroups, Topic: topic, After: after, Max: 1000}); len(a.Groups) > 0 {
+		// A receive can name any deployment, so the backlog must include all of them.
+		q := engine.Query{Kind: engine.QueryGroups, Topic: topic, Deployment: "*", After: after, Max: 1000}
+		if a, err = c.net.Query(ctx, cell, q); len(a.Groups) > 0 {
 			p.groups, after = append(p.groups, a.Groups...), a.Groups[len(a.Groups)-1].Name
 		}
 	}
