@@ -93,7 +93,7 @@ func (w *world) partition(x args) {
 }
 
 // flap takes a node away until the others serve without it. Clients write, and read at every node, as it
-// leaves and while it catches up. It may then crash, and so must read what it has stored meanwhile.
+// leaves and while it catches up. It then crashes, and so must read what it has stored meanwhile.
 func (w *world) flap(x args) {
 	w.heal(nil)
 	c, n := w.cells[0], w.victims(x)[0]
@@ -105,6 +105,7 @@ func (w *world) flap(x args) {
 			a.overwrite(args{"count": "5"})
 		})
 	}
+	writeAt(i) // so that the next write need not read its key first
 	comeBack := func() { w.net.Partition(nil) }
 	switch w.disturbed.Store(true); x["by"] {
 	case "kill":
@@ -124,9 +125,7 @@ func (w *world) flap(x args) {
 		writeAt(i + 1)
 		return w.revive(c)
 	})
-	if x.has("restart") {
-		w.stop(n, false)
-	}
+	w.stop(n, false)
 	w.heal(nil)
 }
 
