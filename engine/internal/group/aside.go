@@ -74,6 +74,16 @@ func (gs *Set) otherDeployments(g *Group) []uint64 {
 // mayRestore reports whether Admit would make the message at off undelivered.
 func (g *Group) mayRestore(off, dep uint64) bool { return g.SetsAside(dep) && off >= g.aside.from }
 
+// HasAside reports whether Admit could restore a live message. It is also true if there are too many
+// messages to examine.
+func (a Auditor) HasAside() bool {
+	s, left := a.G.aside, findsLiveMax
+	return s != nil && a.findsLive(s.from, func(b *block.Block, i uint32) bool {
+		left--
+		return b.Base+uint64(i) < s.to && (left == 0 || a.G.SetsAside(b.Dep(i)))
+	})
+}
+
 // subscribedDeployments returns the deployments of an override's subscribers, sorted. It includes 0
 // if one has none.
 func subscribedDeployments(override *proto.GroupSettings) (deps []uint64) {

@@ -23,8 +23,8 @@ const (
 	QueryGroup QueryKind = 4
 	// QueryTopics lists topics by name after After.
 	QueryTopics QueryKind = 5
-	// QueryGroups lists the groups of Topic by name after After. If Deployment is set, Ready counts all deployments, even in a group
-	// that has a default one.
+	// QueryGroups lists the groups of Topic by name after After. If Deployment is "*", Ready counts all deployments, even in a group
+	// that has a default one, and is at least 1 while the group has messages set aside.
 	QueryGroups QueryKind = 6
 	// QueryMessage returns what a ReceiveID with the same Topic, Group, Deployment and ID would, without leasing the message.
 	// Answer.Refusal holds the error, if any. Limits on leases are ignored.

@@ -110,6 +110,9 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 		if err == nil && r.everyDeployment && g.Settings.Deployment != "" {
 			info.Ready, _, err = backlog.ReadyOfAll(sh.Groups, g, now)
 		}
+		if r.everyDeployment && info.Ready == 0 && (group.Auditor{Gs: sh.Groups, G: g, Now: now}).HasAside() {
+			info.Ready = 1
+		}
 		return info, err
 	})
 	return p, err

@@ -30,7 +30,7 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryTopics: handle(func(q *proto.Query) topicsRequest { return topicsRequest{q.After, limitOf(q)} }),
 	proto.QueryGroup:  handle(func(q *proto.Query) groupRequest { return groupRequest{targetOf(q), q.DrainRate} }),
 	proto.QueryGroups: handle(func(q *proto.Query) groupsRequest {
-		return groupsRequest{q.Topic, q.After, limitOf(q), q.Deployment != ""}
+		return groupsRequest{q.Topic, q.After, limitOf(q), q.Deployment == "*"}
 	}),
 	proto.QueryGroupKeys: handle(func(q *proto.Query) keysRequest { return keysRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryOverriddenGroups: handle(func(q *proto.Query) overriddenRequest {

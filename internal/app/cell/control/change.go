@@ -186,7 +186,7 @@ func errStreamed() error {
 }
 
 func errUndrained(group string) error {
-	return refuse("try again when the group has no backlog, delayed messages or dead letters",
+	return refuse("try again when the group has no backlog, delayed messages or dead letters, in any deployment",
 		"group %s has unacknowledged messages, and its order or limits per key would not hold across two cells", group)
 }
 
