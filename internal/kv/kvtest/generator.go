@@ -116,8 +116,8 @@ func (g *Generator) avoidQuirks(args []string) {
 		// SORT in Valkey reads a value only up to a NUL byte, with which SETRANGE and SETBIT pad str. A stored result may be sorted later.
 		case args[i] == "str*" && (args[i-1] == "BY" || slices.Contains(args, "STORE")):
 			args[i] = "sortable*"
-		// Valkey 9.1 counts a negative offset from the end, but only in a skip list.
-		case args[i] == "-1" && args[i-1] == "LIMIT" && strings.Contains(args[0], "RANGE") && g.Large && !g.Old:
+		// Valkey 9.1 counts a negative offset from the end in a skip list, which even a small sorted set can be.
+		case args[i] == "-1" && args[i-1] == "LIMIT" && strings.Contains(args[0], "RANGE") && !g.Old:
 			args[i] = "0"
 		}
 	}
