@@ -160,9 +160,8 @@ func BenchmarkRetries(b *testing.B) {
 				n.settle(engine.Release, 2*time.Hour, ds)
 			}
 		})
-		retried := min(third, 100_000) / 1000 * 1000
-		n.timed("park-expired", func() { n.set(parking) })
-		counts(third+retried, 2*third-retried)
+		n.timed("park-waiting", func() { n.set(parking) })
+		counts(0, 3*third)
 		n.timed("purge", func() { n.do(&engine.Purge{Topic: "t"}) })
 		counts(0, 0)
 		b.ReportMetric(peakMemory(b), "peak-MiB")
