@@ -27,7 +27,13 @@ func prepareMemory(log hclog.Logger, budget int64) {
 // budgetMax is the highest default of --memory. Below budgetMin, the garbage collector is given the room of that budget.
 const budgetMax, budgetMin = 1 << 30, 128 << 20
 
-// limitMemory makes the garbage collector work harder as the process nears 1.4 times its budget or the limit of its cgroup.
+// collectorTarget is the budget. A small one gets up to 40 % more, because the memory that does not
+// scale with it would leave too little room for garbage.
+func collectorTarget(budget int64) int64 {
+	return max(budget, min(max(budget, budgetMin)/10*14, 512<<20))
+}
+
+// limitMemory makes the garbage collector work harder as the process nears its budget or the limit of its cgroup.
 // GOMEMLIMIT, when set, is left alone.
 func limitMemory(log hclog.Logger, budget, cgroup int64) {
 	if os.Getenv("GOMEMLIMIT") != "" {
@@ -38,5 +44,5 @@ func limitMemory(log hclog.Logger, budget, cgroup int64) {
 		soft = cgroup / 10 * 9
 		log.Info("memory limit", "cgroup", cgroup, "soft", soft)
 	}
-	memory.Limit(max(budget, budgetMin)/10*14, soft)
+	memory.Limit(collectorTarget(budget), soft)
 }
