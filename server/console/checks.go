@@ -14,10 +14,12 @@ import (
 )
 
 const (
-	// The pause between runs of the checks is checksPauseFactor times the length of the last, within these bounds.
+	// The pause between runs of the checks is at least checksPauseFactor times the length of the last, within these bounds.
 	checksPauseMin, checksPauseMax = 2 * time.Second, time.Minute
 	checksPauseFactor              = 10
 	checksTimeout                  = 2 * time.Minute
+	// checksPausePerTopic bounds the load: a run makes a request for each topic, and many at once.
+	checksPausePerTopic = 6 * time.Millisecond
 	// checksOverdue is how long after that pause a request still gets the old findings while new ones are made.
 	checksOverdue = 15 * time.Second
 )
@@ -54,6 +56,7 @@ func (h health) withFindings(findings []finding.Finding, known bool) health {
 // checks runs the health checks in the background while somebody asks for them. All requests share one run.
 type checks struct {
 	diagnose func(context.Context) ([]finding.Finding, error)
+	topics   func() int64
 	running  sync.WaitGroup
 
 	mu       sync.Mutex
@@ -98,7 +101,8 @@ func (c *checks) run(ctx context.Context) {
 	if ctx.Err() == nil {
 		c.abandon()
 		c.findings, c.known = findings, true
-		c.due = time.Now().Add(min(max(checksPauseFactor*time.Since(start), checksPauseMin), checksPauseMax))
+		pause := max(checksPauseFactor*time.Since(start), checksPausePerTopic*time.Duration(c.topics()), checksPauseMin)
+		c.due = time.Now().Add(min(pause, checksPauseMax))
 	}
 }
 

@@ -13,6 +13,8 @@ const backlog = 10_000_000;
 const pairs = 7;
 // A multiple of the sampling interval, so that every window holds as many samples.
 const windowSeconds = 10;
+// With this many topics, the health checks run once a minute.
+const idleWindows = 60 / windowSeconds;
 
 async function repeat(times, action) {
   let next = 0;
@@ -88,7 +90,9 @@ async function measureCost(browser) {
   const measure = async (counter, open) => (await Promise.all([perSecond(counter, windowSeconds), replay(open)]))[0];
 
   for (const open of [false, true]) {
-    console.log(`no traffic, console ${open ? "open" : "closed"}: the nodes use ${(await measure(cpuTicks, open)).toFixed(1)} % of a core`);
+    let sum = 0;
+    for (let i = 0; i < idleWindows; i++) sum += await measure(cpuTicks, open);
+    console.log(`no traffic, console ${open ? "open" : "closed"}: the nodes use ${(sum / idleWindows).toFixed(1)} % of a core`);
   }
 
   const load = publish("load", "--publishers", "64", "--size", "256");
