@@ -77,7 +77,11 @@ func TestIdleEngineReclaims(t *testing.T) {
 				if stored := packTotal(t, l); stored > 2*live+slack {
 					t.Errorf("%d bytes are stored for %d live", stored, live)
 				}
-				if got := int64(l.e.DiskUsage(l.now.Cluster).Live); got < live || got > live+live/2+16<<10 {
+				// Pebble's estimate includes a block of each table in level 0, and its compactions do not follow the simulated clock.
+				if err := l.e.shard.Store.DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+					t.Fatal(err)
+				}
+				if got := int64(l.e.DiskUsage(l.now.Cluster).Live); got < live || got > live+live/2+4<<10 {
 					t.Errorf("DiskUsage reports %d live bytes, want about %d", got, live)
 				}
 				if n := l.idle(10 * time.Minute); n > 0 {
