@@ -14,9 +14,11 @@ const (
 	Level4 = 4
 	// Level5 is the highest level of release 0.4.0.
 	Level5 = 5
-	// Level6 is not released. New replicated behaviour goes here.
+	// Level6 is the highest level of release 0.5.0.
 	Level6 = 6
+	// Level7 is not released. New replicated behaviour goes here.
+	Level7 = 7
 
 	// Max is the highest level that this build supports.
-	Max = Level6
+	Max = Level7
 )
