@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/readcheck"
+	"tercet.dev/tercet/internal/keyread"
 )
 
 // checkingBackend counts the quorum checks that a leader would make for stream lengths.
@@ -16,7 +16,7 @@ type checkingBackend struct {
 }
 
 func (b *checkingBackend) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if shared := readcheck.From(ctx); q.Kind == engine.QueryStreamLen && !shared.Covers(1) {
+	if shared := keyread.CheckFrom(ctx); q.Kind == engine.QueryStreamLen && !shared.Covers(1) {
 		b.checks.Add(1)
 		shared.Record(1)
 	}

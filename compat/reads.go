@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/readcheck"
 )
 
 const (
@@ -37,7 +36,7 @@ type readRun struct {
 	next, limit int
 
 	// check is the read index that reads share if they have arrived together, with no write between them.
-	check readcheck.Shared
+	check keyread.Check
 	// ctx carries check and the timeout, and is reused until renewAt.
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -169,7 +168,7 @@ func (r *readRun) context() context.Context {
 	if now, timeout := time.Now(), r.c.s.limits.RequestTimeout; !now.Before(r.renewAt) {
 		r.release()
 		r.renewAt = now.Add(timeout / 100)
-		r.ctx, r.cancel = context.WithDeadline(readcheck.With(context.Background(), &r.check), now.Add(timeout))
+		r.ctx, r.cancel = context.WithDeadline(keyread.WithCheck(context.Background(), &r.check), now.Add(timeout))
 	}
 	return r.ctx
 }

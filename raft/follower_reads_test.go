@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/readcheck"
+	"tercet.dev/tercet/internal/keyread"
 )
 
 var getK = engine.Query{Kind: engine.QueryString, Topic: "k"}
@@ -53,8 +53,8 @@ func TestFollowerReadsItsOwnStateAfterAReadIndex(t *testing.T) {
 			t.Fatalf("read %q after write %d", got, i)
 		}
 	}
-	var shared readcheck.Shared
-	pipeline, term := readcheck.With(testContext(t), &shared), leader.replica.OpenTerm()
+	var shared keyread.Check
+	pipeline, term := keyread.WithCheck(testContext(t), &shared), leader.replica.OpenTerm()
 	c.eventually("a read index", func() bool { return valueAt(pipeline, follower, getK) == "19" && shared.Covers(term) })
 
 	w.hold(around("n3")...)
@@ -97,8 +97,8 @@ func TestKeyThatWasReadAsExpiredDoesNotReturn(t *testing.T) {
 	if _, served, _ := c.node("n3").replica.ReadAsFollower(testContext(t), &afterExpiry); served {
 		t.Error("a follower has decided that the key is expired")
 	}
-	var shared readcheck.Shared
-	if got := valueAt(readcheck.With(testContext(t), &shared), leader, getK); got != "v" {
+	var shared keyread.Check
+	if got := valueAt(keyread.WithCheck(testContext(t), &shared), leader, getK); got != "v" {
 		t.Fatal(got)
 	}
 
@@ -106,7 +106,7 @@ func TestKeyThatWasReadAsExpiredDoesNotReturn(t *testing.T) {
 	last := leader.replica.Log.Last()
 	persisted := propose(t, leader, Proposal{Command: (&engine.KeyExpire{Key: "k"}).AppendTo(nil)})
 	c.eventually("PERSIST in the log", func() bool { return leader.replica.Log.Last() > last })
-	if a, err := leader.Query(readcheck.With(briefly(t), &shared), afterExpiry); err == nil {
+	if a, err := leader.Query(keyread.WithCheck(briefly(t), &shared), afterExpiry); err == nil {
 		t.Errorf("read %q while PERSIST was in flight", a.Stream.Value)
 	}
 	w.hold()

@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/keyread"
-	"tercet.dev/tercet/internal/readcheck"
 	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
@@ -118,7 +117,7 @@ func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, er
 	if answer, served, err := n.replica.ReadAsFollower(ctx, q); served {
 		return answer, err
 	}
-	readcheck.From(ctx).Reset() // the other node may return a newer state than this one has
+	keyread.CheckFrom(ctx).Reset() // the other node may return a newer state than this one has
 	reply, err := n.askLeader(ctx, leader, kindQuery, engine.AppendQuery(nil, q))
 	if err != nil {
 		return engine.Answer{}, errs.Of(errs.NotLeader).With(err)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/readcheck"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
@@ -27,10 +27,10 @@ func TestSharedQuorumCheck(t *testing.T) {
 	})
 	n1 := c.node("n1")
 	must(t, n1, Proposal{Command: publishCommand("t", "one")})
-	read := func(what string, shared *readcheck.Shared, wantCheck bool) {
+	read := func(what string, shared *keyread.Check, wantCheck bool) {
 		t.Helper()
 		before := checks.Load()
-		a, err := n1.Query(readcheck.With(testContext(t), shared), engine.Query{Kind: engine.QueryTopic, Topic: "t"})
+		a, err := n1.Query(keyread.WithCheck(testContext(t), shared), engine.Query{Kind: engine.QueryTopic, Topic: "t"})
 		if err != nil || len(a.Topics) != 1 {
 			t.Fatalf("%s: %+v, %v", what, a, err)
 		}
@@ -39,7 +39,7 @@ func TestSharedQuorumCheck(t *testing.T) {
 			t.Errorf("%s: %d quorum checks", what, got)
 		}
 	}
-	var first, second readcheck.Shared
+	var first, second keyread.Check
 	read("the first read", &first, true)
 	read("the next read", &first, false)
 	read("a read that shares nothing", nil, true)

@@ -48,7 +48,7 @@ type Store interface {
 type Replica interface {
 	// ReadKeys answers the first n commands of a run, linearizably unless it is stale. It stops before
 	// a command that needs a query: one that is large, fails or meets an expired key, and any while the
-	// node lags or has no leader. ctx may carry a readcheck.Shared.
+	// node lags or has no leader. ctx may carry a Check.
 	ReadKeys(ctx context.Context, run *Run) (n int)
 	// FollowCommits makes a follower apply each entry as soon as it is committed, until ctx ends.
 	FollowCommits(ctx context.Context)

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/readcheck"
+	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/syncutil"
 )
 
@@ -65,7 +65,7 @@ func (r *readRounds) confirm(done func(error)) {
 // await waits for a check that starts after the call, unless ctx carries one of this term that the
 // read may share.
 func (r *readRounds) await(ctx context.Context, term uint64) error {
-	shared := readcheck.From(ctx)
+	shared := keyread.CheckFrom(ctx)
 	if shared.Covers(term) {
 		return nil
 	}
