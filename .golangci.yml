@@ -95,7 +95,7 @@ linters:
           files: ["**/engine/internal/pack/**", "!$test"]
           allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
         forward:
-          files: ["**/internal/forward/**"]
+          files: ["**/internal/contract/forward/**"]
           allow: [$gostd, tercet.dev/tercet/internal/errs]
         server-admin:
           files: ["**/server/internal/admin/**"]
@@ -168,7 +168,7 @@ linters:
         # A program that only publishes and consumes links nothing of the server.
         go-client:
           files: ["**/server/client/**", "**/internal/app/client/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/cellhttp, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/internal/syncutil, tercet.dev/tercet/server/wire]
+          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/contract/cellhttp, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/internal/syncutil, tercet.dev/tercet/server/wire]
         cli:
           files: ["**/cmd/tercet/internal/cli/**"]
           deny:

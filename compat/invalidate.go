@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft"
 )
 

@@ -10,9 +10,9 @@ import (
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft"
 )
 

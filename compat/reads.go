@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/replies"
-	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/kv"
 )
 

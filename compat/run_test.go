@@ -9,11 +9,11 @@ import (
 
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )

@@ -29,7 +29,7 @@ import (
 	"tercet.dev/tercet/compat/internal/sentinel"
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/budget"
-	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )

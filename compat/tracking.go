@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/origin"
+	"tercet.dev/tercet/internal/contract/origin"
 )
 
 // Client-side caching. A client receives an invalidation when a log entry changes a key, whichever node proposed it. With BCAST it covers

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/tracking"
-	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/testenv"

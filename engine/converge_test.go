@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/internal/testenv"
 )
 

@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/scrub"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/speculation"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.

@@ -10,10 +10,10 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // sealLog is an engine whose tests work on the topic "t".

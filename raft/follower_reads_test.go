@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/contract/keyread"
 )
 
 var getK = engine.Query{Kind: engine.QueryString, Topic: "k"}

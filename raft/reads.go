@@ -8,10 +8,10 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/integrity"
-	"tercet.dev/tercet/internal/keyread"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )

@@ -12,8 +12,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/integrity"
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/raft/logstore"

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/repair"

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"

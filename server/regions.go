@@ -14,10 +14,10 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"

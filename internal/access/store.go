@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 )
 
 // Store is implemented by a backend that keeps credentials across restarts, and knows the other nodes.

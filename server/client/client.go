@@ -20,7 +20,7 @@ import (
 	"time"
 
 	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 )
 

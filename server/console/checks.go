@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/finding"
+	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )

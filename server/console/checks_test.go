@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/finding"
+	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 )

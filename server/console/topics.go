@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/finding"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/server/wire"
 )
 

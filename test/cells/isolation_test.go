@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/server/wire"
 )
 

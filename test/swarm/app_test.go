@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

@@ -14,9 +14,9 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/engine/internal/waiter"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/origin"
 )
 
 // Entry applies the commands of one log entry and appends their results to results. The caller holds Mu exclusively. An error leaves the

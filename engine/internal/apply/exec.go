@@ -11,9 +11,9 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/rowsync"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // sideStore returns a store, without a database yet, whose failure does not stop the engine.

@@ -19,8 +19,8 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/integrity"
 )
 
 const (

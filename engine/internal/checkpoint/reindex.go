@@ -13,7 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // A donor whose database is damaged gets a temporary index of its payloads, made of the rows in its

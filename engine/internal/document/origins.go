@@ -3,7 +3,7 @@ package document
 import (
 	"encoding/binary"
 
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 const originsKey = "until"

@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // groupsOf names the table with the groups of a topic's route.

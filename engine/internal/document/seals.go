@@ -6,8 +6,8 @@ import (
 	"maps"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // leaseTable and leaseKey name the document with the cell's drop lease: a term and a cluster time.

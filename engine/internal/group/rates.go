@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/rate"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 type rateLimits struct {

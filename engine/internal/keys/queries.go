@@ -8,8 +8,8 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/keyread"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )

@@ -16,9 +16,9 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/origin"
 )
 
 // State is the store.StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,

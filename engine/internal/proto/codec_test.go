@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/golden"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/seal"
 )
 
 func sampleCommands() map[string]Command {

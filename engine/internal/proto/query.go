@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 // QueryKind says what a Query asks for.

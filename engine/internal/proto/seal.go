@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 // CmdSeal is the kind of Seal. It equals seal.CommandKind.

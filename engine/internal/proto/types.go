@@ -3,8 +3,8 @@ package proto
 import (
 	"time"
 
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/origin"
 )
 
 // Stamp holds the two timestamps of a Raft entry, in milliseconds, set by the leader that proposed it. Neither decreases from one entry to

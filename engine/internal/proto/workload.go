@@ -1,8 +1,8 @@
 package proto
 
 import (
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // Consumes classifies an encoded command that adds data (CommandInfo.Stores), so that a node with a nearly full disk can reject

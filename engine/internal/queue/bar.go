@@ -5,8 +5,8 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // barWindow is how long a first attempt stays barred. No request is in flight for that long.

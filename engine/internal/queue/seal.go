@@ -3,9 +3,9 @@ package queue
 import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // admit checks the pending publish against the topic's seal. A publish with a stale epoch is admitted if it has only duplicates.

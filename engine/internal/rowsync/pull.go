@@ -10,7 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 const (

@@ -1,6 +1,6 @@
 package scrub
 
-import "tercet.dev/tercet/internal/integrity"
+import "tercet.dev/tercet/internal/contract/integrity"
 
 var _ integrity.Chained = (*Store)(nil)
 

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/upload"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // lossMessagesMax limits the messages of one Loss, and so the work of its command.

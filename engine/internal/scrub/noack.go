@@ -2,7 +2,7 @@ package scrub
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 var _ integrity.ReadGuard = (*Store)(nil)

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/upload"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // A batch of payloads is read in the order of their locations, so larger batches need fewer disk reads. A pass resumes at a batch.

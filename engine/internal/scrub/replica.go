@@ -3,7 +3,7 @@ package scrub
 import (
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/contract/keyread"
 )
 
 // Package raft reaches these methods through Engine.Integrity, which keeps them out of the public API.

@@ -3,7 +3,7 @@ package scrub
 import (
 	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // Package raft reaches these methods through Engine.Integrity, which keeps them out of the public

@@ -16,7 +16,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // tableScrub checks a copy of the database that is made of hard links. The copy has a fixed set of complete files, and its reads bypass

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // cursor returns a group's cursor, and whether the topic has messages from there on.

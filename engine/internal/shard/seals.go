@@ -3,8 +3,8 @@ package shard
 import (
 	"bytes"
 
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // Route describes the seal command that wraps the running command. It is zero for a command that is not wrapped.

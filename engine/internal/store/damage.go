@@ -6,7 +6,7 @@ import (
 	"syscall"
 
 	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // readPatchBytes limits the memory of the intact payloads that reads fetched from other nodes, which are kept until their damaged payload

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // KeepPack hard-links a pack into integrity.LostDir, as GENERATION-PACK. For a missing pack it

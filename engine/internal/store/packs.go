@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // PackBytes is the size at which a new pack file is started.

@@ -11,10 +11,10 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/origin"
 )
 
 // goneSlots is the number of hash buckets in State.Gone, which holds the WATCH versions of missing keys.

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/integrity"
-	"tercet.dev/tercet/internal/origin"
+	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/contract/origin"
 )
 
 // Config is engine.Options with the defaults filled in.

@@ -9,7 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/origin"
+	"tercet.dev/tercet/internal/contract/origin"
 )
 
 // AddDelayed publishes a delayed message. It gets no offset until it is due.

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/integrity"
 )
 
 // LoadDeliveries reads the payloads of ds. It takes the locks itself. A message that has been deleted is marked Gone and gives

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/origin"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/settings"
 )
 

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/origin"
+	"tercet.dev/tercet/internal/contract/origin"
 )
 
 // PutBlocks adds the headers and index rows of the entry's blocks to batch, and stores their payloads.

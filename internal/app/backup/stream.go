@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/raft"
 )
 

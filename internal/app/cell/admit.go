@@ -11,8 +11,8 @@ import (
 	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/cellhttp"
-	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 )

@@ -9,10 +9,10 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // markStored turns the messages of another region's retry into duplicates if any cell has stored them.

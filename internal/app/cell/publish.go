@@ -10,9 +10,9 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"

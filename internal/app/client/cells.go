@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -29,7 +29,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/app/credentials"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/app/schedule"
-	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/raft"
 )
 

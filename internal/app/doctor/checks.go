@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/finding"
+	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -15,10 +15,10 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/internal/app/region"
+	"tercet.dev/tercet/internal/contract/forward"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/documents"
-	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/forward"
 )
 
 // Forward sends a request to the neighbour's nodes in turn. It returns the first response that is about the request, be it an

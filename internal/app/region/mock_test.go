@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/cellhttp"
-	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

@@ -20,9 +20,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/internal/app/cell"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/descriptors"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )

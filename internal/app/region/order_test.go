@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/contract/forward"
 )
 
 // Requests of any size and latency keep a series in order, and make no message due early or later than the relocation lasted.

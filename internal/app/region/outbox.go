@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/contract/forward"
 )
 
 func TestAgeIncludesForwarding(t *testing.T) {

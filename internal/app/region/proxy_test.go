@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -20,9 +20,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"

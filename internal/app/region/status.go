@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/forward"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/server/wire"
 )
 

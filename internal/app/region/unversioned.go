@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/app/cell/network"
+	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/forward"
 	"tercet.dev/tercet/internal/limits"
 )
 

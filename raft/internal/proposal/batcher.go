@@ -8,8 +8,8 @@ import (
 	"unsafe"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/proposal/command"

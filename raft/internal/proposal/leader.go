@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/integrity"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"

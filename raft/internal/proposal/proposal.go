@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/origin"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 

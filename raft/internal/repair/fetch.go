@@ -11,7 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

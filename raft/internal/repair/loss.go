@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 )

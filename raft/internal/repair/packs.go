@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 )

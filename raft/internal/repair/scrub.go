@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/wal"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 )

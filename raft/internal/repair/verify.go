@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"

@@ -13,8 +13,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/integrity"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/pin"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/internal/keyread"
+	"tercet.dev/tercet/internal/contract/keyread"
 )
 
 // ReadKeys implements keyread.Replica.

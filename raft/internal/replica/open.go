@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/integrity"
+	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"

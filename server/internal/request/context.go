@@ -19,7 +19,7 @@ import (
 
 	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/access/need"
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"

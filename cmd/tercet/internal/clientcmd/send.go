@@ -17,7 +17,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/cellhttp"
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/problems"

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/memo"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 const (

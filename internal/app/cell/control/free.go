@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/server/wire"
 )
 

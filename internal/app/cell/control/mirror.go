@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 // XREAD changes nothing in the engine, so the root records it here. A move would break such a reader.

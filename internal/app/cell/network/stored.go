@@ -13,9 +13,9 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // This file reads and writes the documents of routes. It transfers only the groups that have changed.

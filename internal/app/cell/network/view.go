@@ -12,9 +12,9 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/seal"
 )
 
 // BytesMax is the size of the largest command that fits in one entry.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/internal/seal"
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 func FuzzOrigins(f *testing.F) {

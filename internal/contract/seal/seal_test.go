@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/seal"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
