@@ -109,7 +109,7 @@ linters:
             - {pkg: tercet.dev/tercet/server/internal, desc: imports point down}
         httpconn:
           files: ["**/server/internal/httpconn/**"]
-          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/descriptors, tercet.dev/tercet/server/wire]
+          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/server/wire]
         feature:
           files: ["**/internal/feature/**"]
           allow: [$gostd]
@@ -118,7 +118,7 @@ linters:
           files: ["**/internal/settings/**"]
           allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/limits]
         launch:
-          files: ["**/internal/launch/**", "**/internal/volume/**"]
+          files: ["**/internal/sys/launch/**", "**/internal/sys/volume/**"]
           allow: [$gostd, golang.org/x/sys/unix]
         glob:
           files: ["**/internal/glob/**"]

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 // This file has the long-running benchmarks: memory and restart time with a backlog, receive latency after many messages were

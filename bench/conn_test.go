@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 )
 
 // scripted answers each request on a connection with the next text, and then closes it.

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/server/wire"
 )
 

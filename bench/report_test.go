@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 func TestParseMetrics(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/server/wire"
 )
 

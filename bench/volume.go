@@ -8,7 +8,7 @@ import (
 	"runtime"
 	"sync"
 
-	"tercet.dev/tercet/internal/volume"
+	"tercet.dev/tercet/internal/sys/volume"
 )
 
 // Volume is an ext4 file system in an image file, on which power loss can be simulated.

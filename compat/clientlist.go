@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/descriptors"
+	"tercet.dev/tercet/internal/sys/descriptors"
 )
 
 // description is the connection state that other goroutines may read, for CLIENT LIST and ACL LOG.

@@ -11,8 +11,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/raft"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"tercet.dev/tercet/internal/memory"
+	"tercet.dev/tercet/internal/sys/memory"
 )
 
 // memoryBudgetMax bounds the default memory budget.

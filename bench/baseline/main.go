@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/bench"
-	"tercet.dev/tercet/internal/timerslack"
+	"tercet.dev/tercet/internal/sys/timerslack"
 )
 
 func main() {

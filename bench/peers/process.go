@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"tercet.dev/tercet/internal/freeport"
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/freeport"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 // host runs the servers of all systems as child processes.

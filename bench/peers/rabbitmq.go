@@ -17,7 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"tercet.dev/tercet/bench"
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 // rabbitMQ is RabbitMQ with quorum queues on three nodes and publisher confirms. The Erlang VM's busy-waiting is turned off.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/bench"
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 // tercet describes how to start a cluster of Tercet, or of the reference server in bench/baseline, which takes the same flags.

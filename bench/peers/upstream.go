@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/bench"
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 // upstream is a redis-server without persistence, like a default ElastiCache, and what clients reach

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/bridge"
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 )
 
 // Where progress goes to a file it is shown now and then, and at the end in any case: the last line is where it ended.

@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/region"
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/server/wire"
 )
 

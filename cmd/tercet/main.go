@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"tercet.dev/tercet/internal/buildinfo"
-	"tercet.dev/tercet/internal/timerslack"
+	"tercet.dev/tercet/internal/sys/timerslack"
 )
 
 // version is set by the linker (see Makefile). Without that, main takes the version of the module.

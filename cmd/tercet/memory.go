@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/memory"
+	"tercet.dev/tercet/internal/sys/memory"
 )
 
 // hugeHeap is how much of the heap is to use huge pages, which round up what a process takes: not where memory is scarce.

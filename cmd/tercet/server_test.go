@@ -19,7 +19,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/internal/app/nodecert"
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/wal"
 )

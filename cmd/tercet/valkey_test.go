@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 )
 
 func TestValkeyCopyRefusals(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/descriptors"
+	"tercet.dev/tercet/internal/sys/descriptors"
 )
 
 // A Target is the upstream to which a node's Valkey port forwards commands.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/testcert"
 	"tercet.dev/tercet/internal/testenv"
 )

@@ -11,7 +11,7 @@ import (
 	hclog "github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -19,7 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/node"
 	"tercet.dev/tercet/server/wire"

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"tercet.dev/tercet/internal/descriptors"
+	"tercet.dev/tercet/internal/sys/descriptors"
 )
 
 // A Guard decides which addresses may be pushed to. It checks the resolved address at dial time, so DNS rebinding cannot bypass it.

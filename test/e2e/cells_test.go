@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 // Options configure a cluster. The zero value is three nodes with default settings.

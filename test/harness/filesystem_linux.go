@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"tercet.dev/tercet/internal/sys/volume"
 	"tercet.dev/tercet/internal/testenv"
-	"tercet.dev/tercet/internal/volume"
 )
 
 // A Filesystem is a small mounted file system that a test can fill, freeze or cut the power of.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 )
 
 // Network puts a TCP proxy in front of each node's peer port, so that a test can partition nodes without privileges. A partition holds

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 )
 
 // FreePorts returns the first of n consecutive free loopback ports. They stay reserved until the test binary exits, so a

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 // A Process is one run of a node or another program. Its output goes to a file.

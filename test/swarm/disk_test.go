@@ -11,7 +11,7 @@ import (
 	"sync"
 	"syscall"
 
-	"tercet.dev/tercet/internal/volume"
+	"tercet.dev/tercet/internal/sys/volume"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"
 )

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"tercet.dev/tercet/internal/aio"
+	"tercet.dev/tercet/internal/sys/aio"
 )
 
 // OS returns the operating system's file system.

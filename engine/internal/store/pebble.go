@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine/internal/lsm"
-	"tercet.dev/tercet/internal/descriptors"
+	"tercet.dev/tercet/internal/sys/descriptors"
 )
 
 // storeFormat is the Pebble format that every release so far writes. Pebble upgrades a store irreversibly when it opens it with

@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"tercet.dev/tercet/internal/app/backup/s3store"
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/test/harness"
 )

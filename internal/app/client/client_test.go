@@ -20,7 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/freeport"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/server/wire"
 )
 

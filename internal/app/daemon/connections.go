@@ -1,7 +1,7 @@
 package daemon
 
 import (
-	"tercet.dev/tercet/internal/descriptors"
+	"tercet.dev/tercet/internal/sys/descriptors"
 	"tercet.dev/tercet/server"
 )
 

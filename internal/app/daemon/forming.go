@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/descriptors"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/sys/descriptors"
 	"tercet.dev/tercet/server/wire"
 )
 

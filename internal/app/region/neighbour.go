@@ -21,9 +21,9 @@ import (
 
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/contract/forward"
-	"tercet.dev/tercet/internal/descriptors"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/descriptors"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/descriptors"
+	"tercet.dev/tercet/internal/sys/descriptors"
 )
 
 type connections struct {

@@ -22,10 +22,10 @@ import (
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
-	"tercet.dev/tercet/internal/freeport"
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/problems"
+	"tercet.dev/tercet/internal/sys/freeport"
+	"tercet.dev/tercet/internal/sys/launch"
 )
 
 type app struct{ *cli.App }

@@ -15,9 +15,9 @@ import (
 
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/freeport"
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/freeport"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/raft"
 )
 

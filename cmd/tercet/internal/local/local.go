@@ -22,9 +22,9 @@ import (
 	"syscall"
 	"time"
 
-	"tercet.dev/tercet/internal/freeport"
-	"tercet.dev/tercet/internal/launch"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/freeport"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/server"
 )
 

@@ -20,7 +20,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/internal/launch"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/internal/testenv"
 )
 

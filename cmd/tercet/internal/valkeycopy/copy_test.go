@@ -16,8 +16,8 @@ import (
 
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/testenv"
 	"tercet.dev/tercet/server/servertest"
 )

@@ -17,8 +17,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/daemon"
-	"tercet.dev/tercet/internal/freeport"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/raft"
 )
 
