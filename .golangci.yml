@@ -127,7 +127,7 @@ linters:
         kv:
           files: ["**/internal/kv/**"]
           allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
-            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/redistest, tercet.dev/tercet/internal/resptest, tercet.dev/tercet/internal/testenv]
+            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing/redistest, tercet.dev/tercet/internal/testing/resptest, tercet.dev/tercet/internal/testing/testenv]
         script:
           files: ["**/internal/script/**", "!$test"]
           allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits]

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestParseFaults(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/kv/kvtest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
 

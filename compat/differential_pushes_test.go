@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/kv/kvtest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // A sending is a way to send a sequence of commands.

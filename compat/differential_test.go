@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/resptest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/resptest"
 	"tercet.dev/tercet/internal/syncutil"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestCommandTable: what COMMAND says about the commands that Redis 7.0 has too is what it says there, keys and what is done

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/streamcmd"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )

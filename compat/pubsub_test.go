@@ -3,7 +3,7 @@ package compat
 import (
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestLargeMessagesReachTheSubscribersOfAllNodes(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestScoresHaveValkeysDigits(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )

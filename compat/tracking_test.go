@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // spread returns a key for each shard, and one that is in the slot of the first.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/hashslot"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // twoShards is an upstream of two shards whose answers a test gives: first the one called a:1 has all slots.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/proxy"
-	"tercet.dev/tercet/internal/faultproxy"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/faultproxy"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // oneServer is an upstream that is one server, whose answers a test gives.

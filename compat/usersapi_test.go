@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/internal/testcert"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testcert"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/servertest"

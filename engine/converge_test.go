@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func converged(version uint64, plan seal.Plan, steps ...seal.Step) Command {

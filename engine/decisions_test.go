@@ -13,8 +13,8 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/memfs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/memfs"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // Tests that the project's decisions name and that belong to no other file: test/DESIGN.md lists them.

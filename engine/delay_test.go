@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestDelaysWithoutCheckpoints: which delayed messages mature with which entry does not depend on whether checkpoints have taken the cancelled

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testing/memfs"
 )
 
 // deployed returns n messages of a deployment.

@@ -16,8 +16,8 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/memfs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/memfs"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // childEnv marks the process in which faults are injected: where Pebble gives up for good it leaves goroutines

@@ -12,7 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestFoldingDoesNotShow: replicas come to the same whenever they note what time has brought. Random commands of both protocols go to

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/dedup"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testing/memfs"
 )
 
 // publishKeys publishes a message for each key and returns the IDs of those that hold them.

@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/memfs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/memfs"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // makeKeyWorkload builds n entries that are dense in commands on keys of all types. The level rises after the first tenth.

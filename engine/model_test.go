@@ -18,8 +18,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/memfs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/memfs"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // campaign reports that the large counts were asked for.

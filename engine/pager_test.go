@@ -19,7 +19,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestPagingDoesNotShow gives random commands and queries of both protocols to two engines, of which one evicts chunks. Half of the runs

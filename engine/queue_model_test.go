@@ -18,7 +18,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testing/memfs"
 )
 
 // The queue model says in the plainest way what every feature of the queue does: it keeps each message for ever and

@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testing/memfs"
 )
 
 // TestScenarios runs the files of testdata/scenarios: commands and everything they give.

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestMixedLength: where entries do not expire in order, what is kept of earlier counts is what counting anew finds, also for a

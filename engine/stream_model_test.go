@@ -12,7 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 var streamSeed = flag.Uint64("streamseed", 0, "run the stream model, and TestFoldingDoesNotShow, with this seed alone")

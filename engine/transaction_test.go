@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // leaderLog is a testLog at feature level 4 that does the leader's part for the commands of one intake.

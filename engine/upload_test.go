@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/memfs"
+	"tercet.dev/tercet/internal/testing/memfs"
 )
 
 // largeBody is a body of n bytes that differs from place to place.

@@ -19,7 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/rafttest"
 	"tercet.dev/tercet/raft/internal/replica"
 )

@@ -13,7 +13,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/internal/repairlog"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"

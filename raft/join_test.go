@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestLaggingMemberDoesNotTurnAwayAReplacement(t *testing.T) {

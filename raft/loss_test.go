@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/repairlog"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func (c *scrubbed) declareLost(node, file string) (r repairlog.LoseResult) {

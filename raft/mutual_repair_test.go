@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // n1 is down, n2's store does not open, and only n2's packs have a payload that n3 has lost.

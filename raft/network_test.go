@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/testing/faultproxy"
 )
 
 // network carries the connections between the nodes of a cluster. Each direction of each link can be held, as by a cable

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func callOf(line string) *engine.Call {

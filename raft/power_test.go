@@ -16,8 +16,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/memfs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/memfs"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk/sim"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/internal/admin"
 	"tercet.dev/tercet/server/wire"
 )

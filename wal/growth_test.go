@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/wal/disk/sim"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/wal/disk"
 	"tercet.dev/tercet/wal/disk/sim"
 )

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/faultproxy"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/faultproxy"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestClusterAccessString: the recommended access string reaches every shard, and one that cannot read the slot map is refused.

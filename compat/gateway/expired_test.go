@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // withoutNode is a client that has dropped a node, as valkey-go does when Valkey 8 marks it as failed.

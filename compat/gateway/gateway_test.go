@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 )

@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server"
 )
 

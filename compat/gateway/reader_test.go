@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/internal/faultproxy"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/resptest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/faultproxy"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // zoned is a server as a service with availability zones runs it: INFO tells the zone. It counts the looks it is asked for.

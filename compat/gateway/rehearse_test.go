@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // serverless is a mock of ElastiCache Serverless: it lacks WAIT and XSETID, and has TIME only outside scripts.

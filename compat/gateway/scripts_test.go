@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestParkedAmongMany looks for one of many dead letters: no script reads the entries of the others, and the answer is there at once all the same.

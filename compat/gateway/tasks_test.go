@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // expire ends the lives of a topic's messages, which stay where they are.

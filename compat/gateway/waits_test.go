@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestManyTopics has more topics waited for, and published to with a wait for replicas, than the gateway has connections for.

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestOnlyOneAccountExceedsThePoolAndAllFinish(t *testing.T) {

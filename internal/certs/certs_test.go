@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testcert"
+	"tercet.dev/tercet/internal/testing/testcert"
 )
 
 // issue returns a certificate for 127.0.0.1 and its key, in PEM.

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/kv/kvtest"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/resptest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // reference is a connection to a real server.

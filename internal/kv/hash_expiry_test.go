@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestFieldExpiry(t *testing.T) {

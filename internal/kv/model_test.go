@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/kv/kvtest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // checkRows checks the trees and blobs of a collection, and that its object has no other rows.

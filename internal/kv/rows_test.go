@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestOverlayAgainstMap covers several pages and runs, keys with equal heads, views and rollbacks.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/resptest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 var update = flag.Bool("update", false, "rewrite the replies in "+casesFile)

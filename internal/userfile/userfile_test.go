@@ -13,7 +13,7 @@ import (
 	"time"
 	"unicode/utf16"
 
-	"tercet.dev/tercet/internal/testcert"
+	"tercet.dev/tercet/internal/testing/testcert"
 )
 
 func inUTF16(order binary.AppendByteOrder, text string) string {

@@ -12,7 +12,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk/sim"
 )

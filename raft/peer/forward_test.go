@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"tercet.dev/tercet/internal/testcert"
+	"tercet.dev/tercet/internal/testing/testcert"
 )
 
 type tlsState = *tls.ConnectionState

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func encodeFrame(t testing.TB, kind Kind, flags uint8, shard uint16, request uint64, body ...[]byte) []byte {

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // pair starts two nodes that know each other; b serves shard 7 with h.

@@ -15,7 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/node"
 )
 

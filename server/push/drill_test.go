@@ -18,7 +18,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/freeport"
-	"tercet.dev/tercet/internal/testcert"
+	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/resptest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // conn is a client that does nothing of its own accord: what a test sends is what goes out.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/history"
 	"tercet.dev/tercet/test/workload"

@@ -14,7 +14,7 @@ import (
 
 	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/sys/launch"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -3,7 +3,7 @@ package e2e
 import (
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	goclient "tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

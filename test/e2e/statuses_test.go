@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"

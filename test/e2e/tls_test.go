@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testcert"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testcert"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 

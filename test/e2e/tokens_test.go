@@ -22,8 +22,8 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"tercet.dev/tercet/internal/testcert"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testcert"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 

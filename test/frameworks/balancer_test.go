@@ -12,7 +12,7 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/faultproxy"
+	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testcert"
+	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // Campaign reports whether the full counts of faults, lines and bytes are asked for (TERCET_CAMPAIGN=1, or

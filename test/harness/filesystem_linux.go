@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/sys/volume"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // A Filesystem is a small mounted file system that a test can fill, freeze or cut the power of.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestPowerCut shows that the fault is what it says: synced bytes are there afterwards, others are not.

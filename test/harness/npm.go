@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // installing is held by the test that looks after a folder's packages: others need the same ones.

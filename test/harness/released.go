@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func buildRelease(version string) (string, error) {

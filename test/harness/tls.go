@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"tercet.dev/tercet/internal/testcert"
+	"tercet.dev/tercet/internal/testing/testcert"
 )
 
 // Certificates holds the files of a test CA and of a server and a client certificate.

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/resptest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/resptest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

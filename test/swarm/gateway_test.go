@@ -5,8 +5,8 @@ import (
 	"net"
 	"strings"
 
-	"tercet.dev/tercet/internal/faultproxy"
-	"tercet.dev/tercet/internal/redistest"
+	"tercet.dev/tercet/internal/testing/faultproxy"
+	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/test/harness"
 )
 

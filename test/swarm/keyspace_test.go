@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/testing/resptest"
 )
 
 // scan checks that a full SCAN returns the application's keys that match a pattern, and nothing that does not match.

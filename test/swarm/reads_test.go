@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -3,7 +3,7 @@ package upgrade
 import (
 	"testing"
 
-	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/test/harness"
 )
 

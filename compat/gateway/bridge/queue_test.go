@@ -13,8 +13,8 @@ import (
 
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/redistest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // TestCacheIsNeverStale interleaves the planning, running and replying of a client's commands with

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/engine/internal/topictest"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestIndexesAreSparseFromLevel5(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/backup/s3store"
 	"tercet.dev/tercet/internal/sys/freeport"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )

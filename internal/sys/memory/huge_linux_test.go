@@ -8,7 +8,7 @@ import (
 	"testing"
 	"unsafe"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // What is allocated after the advice lies where the kernel was told to use huge pages, and the advice itself takes no memory.

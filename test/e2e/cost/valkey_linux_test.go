@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"tercet.dev/tercet/internal/resptest"
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/test/harness"
 )
 

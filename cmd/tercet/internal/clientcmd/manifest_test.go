@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // apply applies a manifest, and checks whether that succeeds and what it prints.

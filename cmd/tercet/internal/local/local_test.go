@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/internal/sys/launch"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // childMode makes the test binary play a `tercet server`: "serve" answers as a node in sync until SIGTERM,

@@ -16,9 +16,9 @@ import (
 
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/internal/redistest"
 	"tercet.dev/tercet/internal/sys/freeport"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/redistest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/servertest"
 )
 

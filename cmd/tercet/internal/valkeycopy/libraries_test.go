@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func (s *server) load(library, function string) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestCommandsFitElastiCacheServerless(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestCopyFailsUnlessItReadsAllSlots(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/faultproxy"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/faultproxy"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // Replica starts a replica of a server and waits until it is connected.

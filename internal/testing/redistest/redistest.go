@@ -14,8 +14,8 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/sys/freeport"
-	"tercet.dev/tercet/internal/testcert"
-	"tercet.dev/tercet/internal/testenv"
+	"tercet.dev/tercet/internal/testing/testcert"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // Server is a real redis-server.
