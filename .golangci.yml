@@ -121,12 +121,12 @@ linters:
           files: ["**/internal/sys/launch/**", "**/internal/sys/volume/**"]
           allow: [$gostd, golang.org/x/sys/unix]
         glob:
-          files: ["**/internal/glob/**"]
+          files: ["**/internal/input/glob/**"]
           allow: [$gostd]
         # The engine and the Valkey port both read this table, so it knows neither.
         kv:
           files: ["**/internal/kv/**"]
-          allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/glob,
+          allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/input/glob,
             tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing/redistest, tercet.dev/tercet/internal/testing/resptest, tercet.dev/tercet/internal/testing/testenv]
         script:
           files: ["**/internal/script/**", "!$test"]
@@ -136,7 +136,7 @@ linters:
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
         pubsub:
           files: ["**/compat/internal/pubsub/**"]
-          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/glob, tercet.dev/tercet/internal/limits]
+          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]
@@ -157,7 +157,7 @@ linters:
           deny:
             - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
         userfile:
-          files: ["**/internal/userfile/**", "!$test"]
+          files: ["**/internal/input/userfile/**", "!$test"]
           allow: [$gostd, go.yaml.in/yaml/v3]
         # A node is assembled without the command line, so that programs can embed it.
         daemon:

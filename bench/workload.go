@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/raft/peer"
 )
 

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/latin1"
+	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"

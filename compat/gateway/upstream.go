@@ -21,8 +21,8 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/syncutil"
-	"tercet.dev/tercet/internal/userfile"
 )
 
 // Mode says how the upstream is addressed.

@@ -3,7 +3,7 @@ package kv
 import (
 	"strconv"
 
-	"tercet.dev/tercet/internal/glob"
+	"tercet.dev/tercet/internal/input/glob"
 )
 
 // elementScan is one step of HSCAN, SSCAN or ZSCAN. A paged collection is visited in the order of its names' hashes, and the cursor

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/glob"
+	"tercet.dev/tercet/internal/input/glob"
 )
 
 // One step of SCAN examines at most scanKeysMax keys, and ends after about scanStepsMax steps of its pattern: writes wait meanwhile.

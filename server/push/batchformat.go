@@ -17,7 +17,7 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/latin1"
+	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"

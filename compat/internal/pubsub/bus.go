@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/glob"
+	"tercet.dev/tercet/internal/input/glob"
 )
 
 // Client is a subscriber. It must be comparable, and its methods are called from any goroutine and must not block.

@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/glob"
+	"tercet.dev/tercet/internal/input/glob"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/script"
 )

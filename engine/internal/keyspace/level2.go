@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/glob"
+	"tercet.dev/tercet/internal/input/glob"
 	"tercet.dev/tercet/internal/kv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"tercet.dev/tercet/internal/app/region"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 )
 
 func (o *Config) regionOptions() (region.Options, error) {

@@ -10,8 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/certs"
-	"tercet.dev/tercet/internal/problems"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )

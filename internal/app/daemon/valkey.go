@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat"
-	"tercet.dev/tercet/internal/problems"
+	"tercet.dev/tercet/internal/input/problems"
 )
 
 // ValkeyConfig holds the settings of the Valkey port. Without Addr there is none.

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/certs"
-	"tercet.dev/tercet/internal/problems"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/certs"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 )
 
 // ServiceAccountDir is where Kubernetes mounts a pod's credentials.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/wire"
 )
 

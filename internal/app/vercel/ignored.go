@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 )
 
 // triggerKeys are the keys of a queue trigger: the fields of trigger.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 )
 
 // layout is what json.Unmarshal forgets of a vercel.json.

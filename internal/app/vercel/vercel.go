@@ -15,7 +15,7 @@ import (
 	"strings"
 	"unicode/utf16"
 
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 )
 
 // Trigger types.

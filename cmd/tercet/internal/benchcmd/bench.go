@@ -22,8 +22,8 @@ import (
 	"tercet.dev/tercet/bench"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
+	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/sys/launch"
 )

@@ -15,7 +15,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/certs"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 )
 
 // localServers are the nodes of `tercet dev`: what the client commands talk to unless told otherwise.

@@ -14,7 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/app/nodecert"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 )
 
 // A setting's value comes from the first of: the command line, the environment, the configuration file,

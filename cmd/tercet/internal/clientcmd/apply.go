@@ -17,9 +17,9 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/vercel"
-	"tercet.dev/tercet/internal/problems"
+	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/settings"
-	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
 

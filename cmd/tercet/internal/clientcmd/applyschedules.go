@@ -9,8 +9,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/problems"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/wire"
 )
 

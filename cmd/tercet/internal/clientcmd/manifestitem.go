@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/problems"
+	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/settings"
 )
 

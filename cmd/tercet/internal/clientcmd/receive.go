@@ -20,8 +20,8 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )

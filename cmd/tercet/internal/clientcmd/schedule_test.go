@@ -10,7 +10,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/userfile"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/server/node"
 	"tercet.dev/tercet/server/wire"
 )

@@ -19,10 +19,10 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/problems"
 	"tercet.dev/tercet/internal/settings"
-	"tercet.dev/tercet/internal/userfile"
 	"tercet.dev/tercet/server/wire"
 )
 

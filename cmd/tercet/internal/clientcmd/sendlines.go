@@ -23,9 +23,9 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
-	"tercet.dev/tercet/internal/userfile"
 )
 
 // batchBytesTarget is where a batch of lines is closed: well below what a server takes.
