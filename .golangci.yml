@@ -42,7 +42,7 @@ linters:
           files: ["${config-path}/server/**", "!${config-path}/server/node/**", "!${config-path}/server/client/**", "!$test"]
           deny: [*bench, *node, *client, *app, &compat {pkg: tercet.dev/tercet/compat, desc: imports point down}]
         layer-raft:
-          files: ["${config-path}/raft/**", "${config-path}/internal/documents/**", "!$test"]
+          files: ["${config-path}/raft/**", "${config-path}/internal/node/documents/**", "!$test"]
           deny: [*bench, *app, *compat, &server {pkg: tercet.dev/tercet/server, desc: imports point down}]
         layer-engine:
           files: ["${config-path}/engine/**"]
@@ -54,10 +54,10 @@ linters:
             - &raft {pkg: tercet.dev/tercet/raft, desc: imports point down}
             - &wal {pkg: tercet.dev/tercet/wal, desc: "only raft and the layers above it use wal"}
         layer-wal:
-          files: ["${config-path}/wal/**", "${config-path}/internal/smallfile/**"]
+          files: ["${config-path}/wal/**", "${config-path}/internal/node/smallfile/**"]
           deny: [*bench, *app, *compat, *server, *raft, &engine {pkg: tercet.dev/tercet/engine, desc: imports point down}]
         layer-leaves:
-          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!${config-path}/internal/documents/**", "!${config-path}/internal/smallfile/**", "!$test"]
+          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!${config-path}/internal/node/documents/**", "!${config-path}/internal/node/smallfile/**", "!$test"]
           deny: [*bench, *app, *compat, *server, *raft, *engine, *wal, {pkg: tercet.dev/tercet/internal/script, desc: imports point down}]
         # The engine's packages, lowest first. Each rule keeps one of them from being imported by those before it.
         engine-proto: {files: ["**/engine/internal/order/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/proto$}]}
@@ -136,7 +136,7 @@ linters:
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
         pubsub:
           files: ["**/compat/internal/pubsub/**"]
-          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits]
+          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]
@@ -144,7 +144,7 @@ linters:
         raft-datadir:
           files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "**/raft/internal/divergence/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/codec, tercet.dev/tercet/raft/internal/divergence,
-            tercet.dev/tercet/internal/repairlog, tercet.dev/tercet/internal/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
+            tercet.dev/tercet/internal/node/repairlog, tercet.dev/tercet/internal/node/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/proposal, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/peer]

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/internal/access/need"
+	"tercet.dev/tercet/internal/node/access/need"
 )
 
 func TestEveryCommandSaysWhetherItNeedsTheLeader(t *testing.T) {

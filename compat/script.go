@@ -16,8 +16,8 @@ import (
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/raft"
 )
 

@@ -27,9 +27,9 @@ import (
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/sentinel"
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )

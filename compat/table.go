@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/sentinel"
 	"tercet.dev/tercet/compat/internal/streamcmd"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/node/access/need"
 )
 
 // handler executes a command. A command that has both local and build uses build inside a transaction.

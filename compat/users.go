@@ -13,13 +13,13 @@ import (
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
 )
 

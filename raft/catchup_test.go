@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/directory"
 )

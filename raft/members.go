@@ -11,8 +11,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/proposal"

@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/server/internal/request"
 )
 

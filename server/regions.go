@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"
 	"tercet.dev/tercet/server/internal/request"

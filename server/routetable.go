@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server/internal/request"
 )
 

@@ -4,8 +4,8 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
 )
 
 func TestLastKnownTokensAdmitOnlyWhatANodeServesAlone(t *testing.T) {

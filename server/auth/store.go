@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
 )
 

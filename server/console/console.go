@@ -16,8 +16,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/contract/finding"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/internal/request"

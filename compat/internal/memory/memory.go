@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // LargeBytes is the size above which a command, a transaction or a reply counts against Limits.LargeBytes.

@@ -11,9 +11,9 @@ import (
 	"time"
 	"unsafe"
 
-	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Transport sends a payload to the other nodes and returns the responses that arrive before ctx ends.

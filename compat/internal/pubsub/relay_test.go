@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 type discarding struct{}

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/raft"
 )
 

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 )

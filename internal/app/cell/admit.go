@@ -7,12 +7,12 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/contract/forward"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 )

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/server/wire"
 )
 

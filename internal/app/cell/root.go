@@ -8,12 +8,12 @@ import (
 	"net/http"
 	"slices"
 
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )

@@ -10,12 +10,12 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )

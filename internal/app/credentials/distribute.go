@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/network"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )

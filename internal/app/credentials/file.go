@@ -9,9 +9,9 @@ import (
 	"os"
 	"sync"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/smallfile"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/wal/disk"
 )
 

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"testing"
 
-	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/node/access"
 )
 
 func TestDamagedFileGivesNoOtherRules(t *testing.T) {

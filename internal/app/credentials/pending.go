@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/documents"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
 )
 

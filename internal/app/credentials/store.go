@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft"
 )
 

@@ -5,12 +5,12 @@ import (
 	"net"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/app/credentials"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/app/schedule"
 	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft"
 )
 

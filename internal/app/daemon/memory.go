@@ -6,9 +6,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell"
-	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // largeMemory is the budget for large requests and replies, which both ports share.

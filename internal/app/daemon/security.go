@@ -9,9 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/internal/node/certs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"time"
 
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server"
 )

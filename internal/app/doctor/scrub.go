@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/node/repairlog"
 )
 
 const (

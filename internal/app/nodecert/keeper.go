@@ -18,7 +18,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/smallfile"
+	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/wal/disk"
 )

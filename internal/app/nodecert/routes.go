@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access/need"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )

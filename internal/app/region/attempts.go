@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/documents"
 )
 
 // attemptsTable has the attempts of each neighbour.

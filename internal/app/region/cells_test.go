@@ -17,8 +17,8 @@ import (
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/contract/seal"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

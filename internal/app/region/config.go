@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/internal/node/certs"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/region"
-	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/certs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

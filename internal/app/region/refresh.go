@@ -11,8 +11,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -5,10 +5,10 @@ import (
 	"net/http"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )

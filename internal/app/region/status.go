@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/contract/forward"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/server/wire"
 )
 

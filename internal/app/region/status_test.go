@@ -6,9 +6,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
 )
 
 func TestStatusNamesNoTopicToARevokedToken(t *testing.T) {

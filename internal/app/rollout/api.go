@@ -14,8 +14,8 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/internal/node/certs"
 )
 
 // ServiceAccountDir is where Kubernetes mounts a pod's credentials.

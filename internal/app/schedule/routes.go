@@ -6,10 +6,10 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )

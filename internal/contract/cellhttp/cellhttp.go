@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"strings"
 
-	"tercet.dev/tercet/internal/access/need"
+	"tercet.dev/tercet/internal/node/access/need"
 )
 
 const (

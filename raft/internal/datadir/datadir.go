@@ -17,8 +17,8 @@ import (
 	"syscall"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/repairlog"
-	"tercet.dev/tercet/internal/smallfile"
+	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/wal/disk"
 )
 

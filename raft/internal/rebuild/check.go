@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
 

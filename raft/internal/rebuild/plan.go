@@ -16,8 +16,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/repairlog"
-	"tercet.dev/tercet/internal/smallfile"
+	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/wal"

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/wal"
 )

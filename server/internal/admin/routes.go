@@ -10,8 +10,8 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 )

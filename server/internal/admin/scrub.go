@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/repairlog"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"

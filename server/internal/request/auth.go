@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server/auth"
 )
 

@@ -17,10 +17,10 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/access"
-	"tercet.dev/tercet/internal/access/need"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 )

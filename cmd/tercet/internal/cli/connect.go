@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/certs"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/internal/node/certs"
 )
 
 // localServers are the nodes of `tercet dev`: what the client commands talk to unless told otherwise.

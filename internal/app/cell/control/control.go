@@ -22,8 +22,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/memo"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )

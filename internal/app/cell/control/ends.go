@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/documents"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -6,11 +6,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/access"
 	"tercet.dev/tercet/internal/app/cell/celltest"
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/access"
 )
 
 func TestNotesNameNoTopicToARevokedToken(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
 )
 

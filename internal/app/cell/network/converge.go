@@ -8,8 +8,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/contract/seal"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

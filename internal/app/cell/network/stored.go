@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/desired"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/contract/seal"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/documents"
 )
 
 // This file reads and writes the documents of routes. It transfers only the groups that have changed.

@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/seal"
-	"tercet.dev/tercet/internal/documents"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/server/wire"
 )
 

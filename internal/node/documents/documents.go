@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/access"
+	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft"
 )
 
