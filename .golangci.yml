@@ -42,7 +42,7 @@ linters:
           files: ["${config-path}/server/**", "!${config-path}/server/node/**", "!${config-path}/server/client/**", "!$test"]
           deny: [*bench, *node, *client, *app, &compat {pkg: tercet.dev/tercet/compat, desc: imports point down}]
         layer-raft:
-          files: ["${config-path}/raft/**", "${config-path}/internal/node/documents/**", "!$test"]
+          files: ["${config-path}/raft/**", "${config-path}/internal/node/{documents,handle}/**", "!$test"]
           deny: [*bench, *app, *compat, &server {pkg: tercet.dev/tercet/server, desc: imports point down}]
         layer-engine:
           files: ["${config-path}/engine/**"]
@@ -57,7 +57,7 @@ linters:
           files: ["${config-path}/wal/**", "${config-path}/internal/node/smallfile/**"]
           deny: [*bench, *app, *compat, *server, *raft, &engine {pkg: tercet.dev/tercet/engine, desc: imports point down}]
         layer-leaves:
-          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!${config-path}/internal/node/documents/**", "!${config-path}/internal/node/smallfile/**", "!$test"]
+          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!${config-path}/internal/node/{documents,handle}/**", "!${config-path}/internal/node/smallfile/**", "!$test"]
           deny: [*bench, *app, *compat, *server, *raft, *engine, *wal, {pkg: tercet.dev/tercet/internal/script, desc: imports point down}]
         # The engine's packages, lowest first. Each rule keeps one of them from being imported by those before it.
         engine-proto: {files: ["**/engine/internal/order/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/proto$}]}
@@ -74,17 +74,17 @@ linters:
         engine-keyed: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyed$}]}
         engine-waiter: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog,keyed}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/waiter$}]}
         engine-delay: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog,keyed,waiter}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/delay$}]}
-        engine-upload: {files: ["**/engine/internal/*/*", "!**/engine/internal/{upload,keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/upload$}]}
-        engine-keyspace: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyspace$}]}
-        engine-publish: {files: ["**/engine/internal/*/*", "!**/engine/internal/{publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/publish$}]}
-        engine-shard: {files: ["**/engine/internal/*/*", "!**/engine/internal/{shard,queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/shard$}]}
-        engine-queue: {files: ["**/engine/internal/*/*", "!**/engine/internal/{queue,keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/queue$}]}
-        engine-keys: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keys,stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keys$}]}
-        engine-stream: {files: ["**/engine/internal/*/*", "!**/engine/internal/{stream,apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/stream$}]}
-        engine-apply: {files: ["**/engine/internal/*/*", "!**/engine/internal/{apply,checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/apply$}]}
-        engine-checkpoint: {files: ["**/engine/internal/*/*", "!**/engine/internal/{checkpoint,speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/checkpoint$}]}
-        engine-speculation: {files: ["**/engine/internal/*/*", "!**/engine/internal/{speculation,scrub}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/speculation$}]}
-        engine-scrub: {files: ["**/engine/internal/*/*", "!**/engine/internal/scrub/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/scrub$}]}
+        engine-upload: {files: ["**/engine/internal/*/*", "!**/engine/internal/{upload,keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/upload$}]}
+        engine-keyspace: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyspace$}]}
+        engine-publish: {files: ["**/engine/internal/*/*", "!**/engine/internal/{publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/publish$}]}
+        engine-shard: {files: ["**/engine/internal/*/*", "!**/engine/internal/{shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/shard$}]}
+        engine-queue: {files: ["**/engine/internal/*/*", "!**/engine/internal/{queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/queue$}]}
+        engine-keys: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keys$}]}
+        engine-stream: {files: ["**/engine/internal/*/*", "!**/engine/internal/{stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/stream$}]}
+        engine-apply: {files: ["**/engine/internal/*/*", "!**/engine/internal/{apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/apply$}]}
+        engine-checkpoint: {files: ["**/engine/internal/*/*", "!**/engine/internal/{checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/checkpoint$}]}
+        engine-speculation: {files: ["**/engine/internal/*/*", "!**/engine/internal/{speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/speculation$}]}
+        engine-scrub: {files: ["**/engine/internal/*/*", "!**/engine/internal/{scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/scrub$}]}
         codec:
           files: ["**/internal/codec/**"]
           allow: [$gostd]
@@ -94,9 +94,11 @@ linters:
         pack:
           files: ["**/engine/internal/pack/**", "!$test"]
           allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
-        forward:
-          files: ["**/internal/contract/forward/**"]
-          allow: [$gostd, tercet.dev/tercet/internal/errs]
+        # Types between layers know neither side.
+        contract:
+          files: ["${config-path}/internal/contract/**", "!$test"]
+          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/contract, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/feature,
+            tercet.dev/tercet/internal/kv$, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/node/access/need]
         server-admin:
           files: ["**/server/internal/admin/**"]
           deny:
@@ -117,17 +119,14 @@ linters:
         settings:
           files: ["**/internal/settings/**"]
           allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/limits]
-        launch:
-          files: ["**/internal/sys/launch/**", "**/internal/sys/volume/**"]
-          allow: [$gostd, golang.org/x/sys/unix]
-        glob:
-          files: ["**/internal/input/glob/**"]
-          allow: [$gostd]
+        sys:
+          files: ["${config-path}/internal/sys/**", "!$test"]
+          allow: [$gostd, github.com/KimMachineGun/automemlimit, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys]
         # The engine and the Valkey port both read this table, so it knows neither.
         kv:
           files: ["**/internal/kv/**"]
           allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/input/glob,
-            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing/redistest, tercet.dev/tercet/internal/testing/resptest, tercet.dev/tercet/internal/testing/testenv]
+            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing]
         script:
           files: ["**/internal/script/**", "!$test"]
           allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits]
@@ -156,8 +155,8 @@ linters:
           files: ["!**/raft/**", "!**/bench/baseline/**"]
           deny:
             - {pkg: github.com/hashicorp/raft, desc: only the raft package may}
-        userfile:
-          files: ["**/internal/input/userfile/**", "!$test"]
+        input:
+          files: ["${config-path}/internal/input/**", "!$test"]
           allow: [$gostd, go.yaml.in/yaml/v3]
         # A node is assembled without the command line, so that programs can embed it.
         daemon:

@@ -5,7 +5,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/scrub"
+	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/internal/contract/integrity"
@@ -15,12 +15,12 @@ import (
 type Engine struct {
 	shard        *shard.Shard
 	speculations speculation.Host
-	scrub        scrub.Store
+	handle       handle.Handle
 }
 
 // Integrity returns the operations with which package raft scrubs and repairs the store.
 // It is not for applications.
-func (e *Engine) Integrity() integrity.Store { return &e.scrub }
+func (e *Engine) Integrity() integrity.Store { return &e.handle }
 
 // Applied returns the index and term of the last applied entry.
 func (e *Engine) Applied() (index, term uint64) {

@@ -115,7 +115,7 @@ func (e *Engine) Reopen() error {
 func Open(o Options) (*Engine, error) {
 	e := &Engine{shard: shard.New(o.config())}
 	e.shard.Keyspace.Streams, e.speculations.Sh = (*keys.Mirror)(e.shard), e.shard
-	e.scrub.Shard = e.shard
+	e.handle.Shard = e.shard
 	if err := checkpoint.OpenStore(e.shard); err != nil {
 		return nil, err
 	}

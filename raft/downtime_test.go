@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/node/handle"
 )
 
 // dated is a cluster whose nodes' dates a test moves.
@@ -140,7 +141,7 @@ func TestOneWrongClockErasesNoKeys(t *testing.T) {
 func TestClockStepIsNoDowntime(t *testing.T) {
 	c := newDated(t)
 	c.write("setex k 600 1")
-	offset := c.node("n1").replica.Engine.Integrity().(interface{ DateOffset() int64 }).DateOffset
+	offset := handle.Of(c.node("n1").replica.Engine).DateOffset
 	c.agree()
 	before := offset()
 	c.eventually("every clock to follow the leader's", func() bool {

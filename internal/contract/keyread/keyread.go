@@ -38,12 +38,6 @@ func IsDirect(backend any) bool {
 	return ok
 }
 
-// Store is the part of Engine.Integrity that reads keys.
-type Store interface {
-	// ReadKeys answers the first n commands of a run at a cluster time, under one lock.
-	ReadKeys(run *Run, now int64) (n int)
-}
-
 // Replica is a node's copy of the keys.
 type Replica interface {
 	// ReadKeys answers the first n commands of a run, linearizably unless it is stale. It stops before

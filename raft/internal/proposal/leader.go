@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
@@ -67,7 +67,7 @@ func NewLeader(env Env) *Leader {
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
 	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
-	l.batcher.env.guard = env.Engine.Integrity().(integrity.ReadGuard)
+	l.batcher.env.guard = handle.Of(env.Engine)
 	l.scripts = scripting.NewRunner(scripting.Env{Engine: env.Engine, Clock: env.Clock, Fence: l.batcher.fence,
 		Pops: &l.batcher.pops, Refuse: env.Refuse, Confirm: env.Confirm, BytesMax: env.BytesMax, Urge: l.Urge, Wait: l.wait,
 		Local: func(o *command.Op) bool {

@@ -42,14 +42,6 @@ const (
 	shortagePoll  = 250 * time.Millisecond
 )
 
-// rowStore is the part of Engine.Integrity that sends and installs snapshots without their packs.
-type rowStore interface {
-	ExportRows() (*engine.Export, error)
-	SupplyPayloads(request []byte) ([]byte, error)
-	SupplyRows(request []byte) ([]byte, error)
-	CommitRows(in *engine.Install, m engine.Meta, sources integrity.Sources) (integrity.Transfer, error)
-}
-
 // Origin says where a received snapshot gets its payloads.
 type Origin struct {
 	// Supply calls Replica.SupplyPayloads on the snapshot's sender.

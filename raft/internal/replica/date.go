@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 )
 
@@ -27,17 +28,11 @@ const (
 	dateRetry   = 50 * time.Millisecond
 )
 
-// dateStore is the part of Engine.Integrity that holds the agreed date.
-type dateStore interface {
-	DateOffset() int64
-	SetDate(offset int64, outage bool) engine.Command
-}
-
 // dateKeeper replicates the date on which the voters agree, from which keys learn of downtime. See
 // "Key time" in raft/DESIGN.md.
 type dateKeeper struct {
 	r     *Replica
-	store dateStore
+	store handle.Date
 	busy  atomic.Bool
 	// askedAt is used only by Tick.
 	askedAt time.Time

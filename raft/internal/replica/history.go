@@ -6,7 +6,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/logstore"
@@ -28,7 +28,7 @@ func HashState() engine.Command {
 
 // Head returns an engine's last applied entry.
 func Head(e *engine.Engine) (p divergence.Point) {
-	p.Index, p.Term, p.Chain = e.Integrity().(integrity.Chained).Chain()
+	p.Index, p.Term, p.Chain = handle.Of(e).Chain()
 	return p
 }
 

@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/internal/node/handle"
 )
 
 // ReadKeys implements keyread.Replica.
 func (r *Replica) ReadKeys(ctx context.Context, run *keyread.Run) int {
-	store := r.Engine.Integrity().(keyread.Store)
+	store := handle.Of(r.Engine)
 	switch leader := r.LeaderNow(); {
 	case run.Stale:
 		return store.ReadKeys(run, r.Clock.Cluster()+r.date.uncounted())

@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
@@ -77,7 +78,7 @@ func open(cfg Config, limit uint64) (*Replica, error) {
 		return nil, errors.Join(damaged(datadir.NameOf(cfg.ID), err), r.Close())
 	}
 	r.Clock = r.recoveredClock()
-	r.date.r, r.date.store = r, eng.Integrity().(dateStore)
+	r.date.r, r.date.store = r, handle.Of(eng)
 	r.buildService()
 	replaying.Store(true)
 	defer replaying.Store(false)

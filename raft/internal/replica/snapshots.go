@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/pin"
 )
@@ -73,7 +74,7 @@ const verifiedFor = time.Hour
 // (decision 2). Nothing is stored here.
 type snapshots struct {
 	store *engine.Engine
-	rows  rowStore
+	rows  handle.Snapshots
 	// room returns how many bytes a received snapshot may take.
 	room func() int64
 	// releaseSpares is wal.WAL.ReleaseSpares.
@@ -112,7 +113,7 @@ type snapshots struct {
 }
 
 func newSnapshots(e *engine.Engine, room func() int64, log hclog.Logger) *snapshots {
-	return &snapshots{store: e, rows: e.Integrity().(rowStore), room: room, log: log, grace: installGrace,
+	return &snapshots{store: e, rows: handle.Of(e), room: room, log: log, grace: installGrace,
 		releaseSpares: func(bool) {},
 		exports:       make(map[*export]struct{}), sending: make(chan struct{}, 1), verify: func(bool) error { return nil },
 		origin: func() Origin { return Origin{} }, sender: func() string { return "the leader" }}

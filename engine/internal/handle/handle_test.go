@@ -1,0 +1,8 @@
+package handle_test
+
+import (
+	"tercet.dev/tercet/engine/internal/handle"
+	declared "tercet.dev/tercet/internal/node/handle"
+)
+
+var _ declared.Engine = (*handle.Handle)(nil)
