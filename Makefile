@@ -12,7 +12,8 @@ VERSION   ?= $(patsubst %-dev,%-dev$(COMMIT),$(shell cat internal/buildinfo/VERS
 LDFLAGS   := -s -w -X main.version=$(VERSION)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 # The same flag for builds and tests, so that they share compiled packages.
-export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+# PORTABLE=1 builds the files that macOS gets in place of Linux's own.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath$(if $(PORTABLE), -tags=portable)
 # Where .ci/deps puts programs from conda-forge, and where Debian puts nginx, ip and mkfs.
 export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/usr/sbin:/sbin
 
@@ -72,7 +73,7 @@ unit-engine: export GOGC = 400
 # A campaign runs the models at full length without the invariant checks, and the usual sample with them.
 unit-engine:
 	@$(GOTEST) $(if $(TERCET_TEST_ALL),,-skip '$(MODELS)|$(SLOW)') ./engine
-	@TERCET_SEED=$(or $(TERCET_SEED),$(if $(TERCET_TEST_ALL),random)) TERCET_TEST_ALL= $(GOTEST) -tags invariants -run '$(MODELS)' ./engine
+	@TERCET_SEED=$(or $(TERCET_SEED),$(if $(TERCET_TEST_ALL),random)) TERCET_TEST_ALL= $(GOTEST) -tags 'invariants$(if $(PORTABLE), portable)' -run '$(MODELS)' ./engine
 
 e2e: build ## the end-to-end tests of `make test`: real processes, real clients
 	@$(USE_BUILD) $(GOTEST) -count=1 $(E2E)

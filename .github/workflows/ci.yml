@@ -40,3 +40,13 @@ jobs:
             /go/pkg/mod
           key: ${{ hashFiles('**/go.sum', '.ci/*') }}
       - run: .ci/run ${{ github.event_name == 'schedule' && 'full' || '' }}
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: make --keep-going test bench
