@@ -7,7 +7,6 @@ import (
 	"math"
 	"net"
 	"os"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,16 +17,6 @@ import (
 func refuseHandshakes(l net.Listener) bool {
 	var err error
 	return control(l, func(fd int) { err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, math.MaxInt32) }) && err == nil
-}
-
-// control calls f with the descriptor of a socket, and reports false if there is none or it is closed.
-func control(socket any, f func(fd int)) bool {
-	raw, ok := socket.(syscall.Conn)
-	if !ok {
-		return false
-	}
-	conn, err := raw.SyscallConn()
-	return err == nil && conn.Control(func(fd uintptr) { f(int(fd)) }) == nil
 }
 
 // acceptBacklog accepts every connection in the kernel's accept queue and immediately stops listening. Just closing the socket would
@@ -55,16 +44,4 @@ func acceptBacklog(l net.Listener) (rest []net.Conn, ended bool) {
 		file.Close() // FileConn duplicated the descriptor
 	}
 	return rest, ended
-}
-
-// hungUp reports whether the peer has closed the connection. It consumes no data.
-func hungUp(c net.Conn) bool {
-	_, socket := c.(syscall.Conn)
-	gone := false
-	open := control(c, func(fd int) {
-		var one [1]byte
-		n, _, err := unix.Recvfrom(fd, one[:], unix.MSG_PEEK|unix.MSG_DONTWAIT)
-		gone = err == nil && n == 0 || errors.Is(err, unix.ECONNRESET)
-	})
-	return gone || socket && !open
 }

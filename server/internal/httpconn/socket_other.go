@@ -11,6 +11,3 @@ func refuseHandshakes(net.Listener) bool { return false }
 
 // acceptBacklog does nothing outside Linux, so closing the listener resets the connections in its accept queue.
 func acceptBacklog(net.Listener) (rest []net.Conn, ended bool) { return nil, false }
-
-// hungUp reports false: outside Linux, a client's disconnect is noticed only by a read or write.
-func hungUp(net.Conn) bool { return false }
