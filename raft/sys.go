@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tercet.dev/tercet/internal/sys/diskspace"
 	"tercet.dev/tercet/internal/sys/memory"
 )
 
@@ -40,11 +41,8 @@ const diskReserveMax = 1 << 30
 
 // defaultDiskReserve is 5 % of the file system, at most 1 GiB.
 func defaultDiskReserve(dir string) int64 {
-	var s unix.Statfs_t
-	if err := unix.Statfs(dir, &s); err != nil {
-		return 0
-	}
-	return min(int64(s.Blocks)*int64(s.Bsize)/20, diskReserveMax) //nolint:unconvert // Bsize differs between systems
+	usage, _ := diskspace.Of(dir) // an error leaves the size at 0
+	return min(usage.Total/20, diskReserveMax)
 }
 
 // closeAll closes listeners that will not be used.

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tercet.dev/tercet/internal/sys/aio"
+	"tercet.dev/tercet/internal/sys/diskspace"
 )
 
 // OS returns the operating system's file system.
@@ -124,11 +125,8 @@ func (osFS) Lock(name string) (io.Closer, error) {
 }
 
 func (osFS) Free(dir string) (int64, error) {
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
-	}
-	return int64(st.Bavail) * int64(st.Bsize), nil //nolint:unconvert // the type of Bsize differs between systems
+	usage, err := diskspace.Of(dir)
+	return usage.Available, err
 }
 
 // probeName is the file that DirectWorks writes. A leftover one is replaced.

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tercet.dev/tercet/internal/sys/diskspace"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -38,10 +39,9 @@ func (m *meter) read(node *raft.Node, dir string) (load wire.CellLoad) {
 		load.LogBytesPerSecond = float64(now.logBytes-min(first.logBytes, now.logBytes)) / seconds
 	}
 	m.samples = append(m.samples[max(len(m.samples)+1-loadSamples, 0):], now)
-	var fs unix.Statfs_t
-	if unix.Statfs(dir, &fs) == nil && fs.Blocks > fs.Bfree {
+	if space, err := diskspace.Of(dir); err == nil && space.Used > 0 {
 		// As df counts, except that the reserve is not available.
-		used := float64(fs.Blocks-fs.Bfree) * float64(fs.Bsize)
+		used := float64(space.Used)
 		load.Disk = used / (used + float64(max(disk.Free-disk.Reserve, 0)))
 	}
 	return load
