@@ -44,8 +44,8 @@ USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## /{printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-run: build ## build, then start three nodes on this machine (Ctrl-C stops them)
-	@bin/tercet dev
+run: build ## build, then start three nodes on this machine (Ctrl-C stops them; DEVFLAGS go to `tercet dev`)
+	@bin/tercet dev $(DEVFLAGS)
 
 # The compiler is faster when it collects garbage less often.
 build: ## build bin/tercet

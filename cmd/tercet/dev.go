@@ -165,7 +165,9 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 		Token:  token,
 		Notice: func(line string) { a.Note("%s", line) },
 	}, args, valkeyArgs)
-	if err != nil {
+	if errors.As(err, new(*local.PortError)) {
+		return cli.WithExit(cli.ExitPrecondition, o.explainTakenPort(err, os.Args))
+	} else if err != nil {
 		return cli.FromLocal(err)
 	}
 	defer clusters.each((*local.Cluster).Stop)

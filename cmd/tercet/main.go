@@ -27,6 +27,10 @@ func main() {
 	if command != "wal" { // reads a log, which may take minutes, and can be ended anywhere
 		signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	}
+	// Closing the terminal stops a local cluster as Ctrl-C does, except under nohup.
+	if (command == "dev" || command == "bench") && !signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(signals, syscall.SIGHUP)
+	}
 	os.Exit(newApp(os.Stdin, os.Stdout, os.Stderr, signals).run(os.Args[1:]))
 }
 

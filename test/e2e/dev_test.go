@@ -82,7 +82,9 @@ func children(t *testing.T, p *harness.Process, data string) []int {
 			if err != nil {
 				t.Fatal(err)
 			}
-			pids = append(pids, pid)
+			if group, _ := syscall.Getpgid(pid); group == pid { // not a watchdog of package launch
+				pids = append(pids, pid)
+			}
 		}
 	}
 	slices.Sort(pids)

@@ -21,7 +21,7 @@ import (
 const PollInterval = 50 * time.Millisecond
 
 // Process is a child process. It has its own process group, so Ctrl-C reaches only the parent, which can then stop its
-// children in order. On Linux it is killed if the parent dies.
+// children in order. It is killed if the parent dies.
 type Process struct {
 	PID int
 	// Log is the file that receives the output.
@@ -42,17 +42,17 @@ func Start(cmd *exec.Cmd, log string) (*Process, error) {
 		defer file.Close()
 		cmd.Stdout, cmd.Stderr = file, file
 	}
-	cmd.SysProcAttr = attributes()
 	p := &Process{Log: log, cmd: cmd, done: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// The kernel sends the parent-death signal when the forking thread exits, so keep it until the child has exited.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		err := cmd.Start()
+		release, err := start(cmd)
 		started <- err
 		if err == nil {
 			p.err = cmd.Wait()
+			release()
 			close(p.done)
 		}
 	}()

@@ -2,9 +2,13 @@
 
 package launch
 
-import "syscall"
+import (
+	"os/exec"
+	"syscall"
+)
 
-// attributes puts a child in its own process group and has the kernel kill it if the parent dies.
-func attributes() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+// start starts a child in its own process group, and has the kernel kill it if the parent dies.
+func start(cmd *exec.Cmd) (release func(), err error) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	return func() {}, cmd.Start()
 }

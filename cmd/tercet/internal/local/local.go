@@ -25,7 +25,6 @@ import (
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/sys/launch"
-	"tercet.dev/tercet/server"
 )
 
 const (
@@ -181,10 +180,7 @@ func (c *Cluster) choosePorts() (err error) {
 			}
 		}
 		addr = ":" + strconv.Itoa(port)
-		if err := checkUnanswered(port); err != nil {
-			return "", &PortError{flag, first, port, id, err}
-		}
-		ls, err := server.Listen(context.Background(), addr)
+		ls, err := reserve(port)
 		if err != nil {
 			return "", &PortError{flag, first, port, id, err}
 		}
