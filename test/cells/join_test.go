@@ -3,11 +3,13 @@
 package cells
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
@@ -69,7 +71,7 @@ func TestClusterBelowTheInstallationsLevelCannotJoin(t *testing.T) {
 		in.Start(c.Nodes[0])
 		c.WaitInSync(c.Zones()...)
 		out, _ := root.run("", "cell add "+c.Nodes[0].URL())
-		contains(t, out, "the other cells are at feature level 6")
+		contains(t, out, fmt.Sprint("the other cells are at feature level ", feature.Max))
 		equal(t, "cells", len(parse[wire.Cells](root.ok("GET /v1/cells", "")).Cells), 2)
 	}
 }
@@ -79,12 +81,12 @@ func TestFirstCellFromBeforeFinalizationMustBeFinalized(t *testing.T) {
 	dir := in.save()
 	in.at(0).cli("", "cluster finalize")
 	in.until("the first cell to hear of it", func() error {
-		return differs(parse[wire.Cells](in.at(0).ok("GET /v1/cells", "")).Cells[1].Level, 6)
+		return differs(parse[wire.Cells](in.at(0).ok("GET /v1/cells", "")).Cells[1].Level, feature.Max)
 	})
 	in.at(0).ok("PUT /v1/topics/t", "{}")
 	in.at(0).move("t", 1) // which records the installation's level
 	root := in.restore(0, dir)
 	in.at(1).awaitUp(1)
 	out, _ := root.run("", "cell add "+root.URL())
-	contains(t, out, "the other cells are at feature level 6")
+	contains(t, out, fmt.Sprint("the other cells are at feature level ", feature.Max))
 }

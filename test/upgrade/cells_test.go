@@ -117,11 +117,16 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 }
 
 // TestReleasedDesiredStateUpgrades upgrades two cells whose route has the counters of a cell that left it, and a setting that one cell has
-// not applied.
+// not applied. Release 0.4.0 stores the groups in the route, and later ones in documents of their own.
 func TestReleasedDesiredStateUpgrades(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	first, second := harness.Start(t, options(1, harness.ReleasedBinary(t))).Nodes[0], harness.Start(t, options(1, harness.ReleasedBinary(t))).Nodes[0]
+	forEachRelease(t, releases[3:], testDesiredStateUpgrades)
+}
+
+func testDesiredStateUpgrades(t *testing.T, r release) {
+	released := options(1, harness.BinaryOfRelease(t, r.version))
+	first, second := harness.Start(t, released).Nodes[0], harness.Start(t, released).Nodes[0]
 	s := connect(t, first)
 	s.cli("cell add " + second.URL())
 	s.publish("moved", "early")

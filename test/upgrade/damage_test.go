@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"os"
@@ -31,6 +32,10 @@ func TestDamagedStoreExitsWith4(t *testing.T) {
 			return errors.Join(err, os.WriteFile(file, data, 0o600))
 		}
 	}
+	changeOrder := func(file string) error {
+		data, err := os.ReadFile(file)
+		return errors.Join(err, os.WriteFile(file, bytes.ReplaceAll(data, []byte(orders[7]), bytes.ToUpper([]byte(orders[7]))), 0o600))
+	}
 	for name, k := range map[string]struct {
 		pattern string // the largest file that matches is damaged
 		damage  func(file string) error
@@ -41,7 +46,7 @@ func TestDamagedStoreExitsWith4(t *testing.T) {
 		"table rows":       {"*.sst", flip(0, 1)},
 		"missing manifest": {"MANIFEST-*", os.Remove},
 		"manifest":         {"MANIFEST-*", flip(0, 1)},
-		"payload":          {"pack-000001", flip(1, 9)},
+		"payload":          {"pack-000001", changeOrder},
 	} {
 		t.Run(name, func(t *testing.T) {
 			// With repair, a damaged payload does not stop the node.

@@ -16,7 +16,8 @@ import (
 var write = flag.Bool("write", false, "write testdata with the binary of the latest release")
 
 // TestReleasedDataOpens starts the binary under test on a data directory that a release wrote. One dataset is in the
-// checkpoint and one only in the WAL. The directory does not age, because cluster time stands still while no node runs.
+// checkpoint and one only in the WAL. The directory does not age: cluster time stands still while no node runs, and for
+// key time see setKeyTime.
 func TestReleasedDataOpens(t *testing.T) {
 	t.Parallel()
 	forEachRelease(t, releases, testDataOpens)
@@ -59,6 +60,7 @@ func TestWriteTestdata(t *testing.T) {
 	home := startHome(t, latest)
 	c := latest.start(t, 1, home.flag())
 	n := c.Nodes[0]
+	setKeyTime(t, n)
 	s := connect(t, n)
 	waitForMetric := func(line string) {
 		harness.Until(t, time.Minute, line, func() error {

@@ -134,6 +134,9 @@ func populate(s *session, name string) *dataset {
 	if d.Level >= feature.Level5 {
 		d.populateLevel5(s)
 	}
+	if d.Level >= feature.Level6 {
+		d.populateLevel6(s)
+	}
 	s.call("POST /v1/clock/advance", `{"seconds":120,"waitSeconds":0}`)
 	return d
 }
@@ -289,6 +292,9 @@ func use(s *session, datasets ...*dataset) {
 		if d.Level >= feature.Level5 {
 			d.useLevel5(s)
 		}
+		if d.Level >= feature.Level6 {
+			d.useLevel6(s)
+		}
 	}
 	s.call("POST /v1/clock/advance", `{"seconds":7200,"waitSeconds":0}`)
 	for _, d := range datasets {
@@ -303,6 +309,9 @@ func use(s *session, datasets ...*dataset) {
 		}
 		if d.Level >= feature.Level4 {
 			d.useLevel4Later(s)
+		}
+		if d.Level >= feature.Level6 {
+			d.useLevel6Later(s)
 		}
 	}
 }
