@@ -2,8 +2,9 @@
 //
 //	apidiff OLD-DIRECTORY NEW-DIRECTORY
 //
-// It differs from golang.org/x/exp/cmd/apidiff in two respects. A type may move to another package if it leaves an alias: the stock
-// command reports every use of such a type as a break, and stops comparing its fields and methods. And it accepts the changes in harmless.
+// It differs from golang.org/x/exp/cmd/apidiff in three respects. A type may move to another package if it leaves an alias: the stock
+// command reports every use of such a type as a break, and stops comparing its fields and methods. An internal package may move,
+// since no program can name its path. And it accepts the changes in harmless.
 package main
 
 import (
@@ -65,6 +66,7 @@ func compare(released, current api) []string {
 			undoMoves(released[path], current[path])
 		}
 	}
+	followPackages(released.internal(), current.internal())
 	var breaks []string
 	for _, path := range paths {
 		if current[path] == nil {
@@ -101,5 +103,34 @@ func undoMoves(released, current *types.Package) {
 			*old.Obj() = *types.NewTypeName(before.Pos(), released, name, old)
 		}
 		*moved.Obj() = *types.NewTypeName(alias.Pos(), current, name, moved)
+	}
+}
+
+// internal returns the internal packages that the API refers to, by path.
+func (a api) internal() map[string]*types.Package {
+	found := map[string]*types.Package{}
+	for _, public := range a {
+		for _, p := range public.Imports() {
+			if strings.Contains(p.Path(), "/internal/") {
+				found[p.Path()] = p
+			}
+		}
+	}
+	return found
+}
+
+// followPackages gives the types of each internal package that is gone the path of the new package with the same name.
+func followPackages(released, current map[string]*types.Package) {
+	for _, from := range released {
+		for _, to := range current {
+			if from.Name() != to.Name() || current[from.Path()] != nil || released[to.Path()] != nil {
+				continue
+			}
+			for _, name := range from.Scope().Names() {
+				if t, ok := from.Scope().Lookup(name).(*types.TypeName); ok && t.Pkg() == from && to.Scope().Lookup(name) != nil {
+					*t = *types.NewTypeName(t.Pos(), to, name, t.Type())
+				}
+			}
+		}
 	}
 }

@@ -44,3 +44,17 @@ func TestMovedType(t *testing.T) {
 		}
 	}
 }
+
+func TestMovedInternalPackage(t *testing.T) {
+	build := func(dir, result string) api {
+		return module(t, map[string]string{
+			"a/a.go":      `package a; import "example.com/m/` + dir + `"; func F() *c.` + result + ` { return nil }`,
+			dir + "/c.go": "package c; type T int; type U string",
+		})
+	}
+	for result, want := range map[string]int{"T": 0, "U": 1} {
+		if got := compare(build("internal/c", "T"), build("internal/group/c", result)); len(got) != want {
+			t.Errorf("with the result %s: %q, want %d breaks", result, got, want)
+		}
+	}
+}
