@@ -26,18 +26,22 @@ func outputPattern(shown string) *regexp.Regexp {
 	return regexp.MustCompile(`^` + strings.ReplaceAll(pattern, "…", `\S+`) + `$`)
 }
 
-// TestTutorial runs the tutorial's commands in one shell and compares their output with the page's. It starts the cluster of `make run`
+func TestTutorial(t *testing.T) { followPage(t, "tutorial.md") }
+
+func TestRecipes(t *testing.T) { followPage(t, "recipes.md") }
+
+// followPage runs a page's commands in one shell and compares their output with the page's. It starts the cluster of `make run`
 // itself, on free ports.
-func TestTutorial(t *testing.T) {
+func followPage(t *testing.T, name string) {
 	testenv.Integration(t)
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/tutorial.md")
+	page, err := os.ReadFile("../../docs/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	steps := tutorialStep.FindAllStringSubmatch(string(page), -1)
 	if len(steps) < 2 || steps[0][1] != "make run\n" {
-		t.Fatalf("the tutorial does not begin with make run: %q", steps)
+		t.Fatalf("the page does not begin with make run: %q", steps)
 	}
 	steps = steps[1:]
 
@@ -73,7 +77,7 @@ func TestTutorial(t *testing.T) {
 		commands, shown, got, status := step[1], step[2], strings.TrimSpace(results[i][1]), results[i][2]
 		// A step may fail only if the page shows its error.
 		if !outputPattern(shown).MatchString(got) || (status != "0") != strings.Contains(shown, "tercet: ") {
-			t.Errorf("%sexited with %s and printed:\n%s\nthe tutorial shows:\n%s", commands, status, got, shown)
+			t.Errorf("%sexited with %s and printed:\n%s\nthe page shows:\n%s", commands, status, got, shown)
 		}
 	}
 }
