@@ -24,7 +24,7 @@ func BenchmarkPublish(b *testing.B) {
 }
 
 // startBenchNodes starts three nodes, and returns them and their leader.
-func startBenchNodes(b *testing.B) (nodes []*Node, lead *Node) {
+func startBenchNodes(b *testing.B, tweaks ...func(*Config)) (nodes []*Node, lead *Node) {
 	dir := b.TempDir()
 	names := []string{"n1", "n2", "n3"}
 	var peers []Peer
@@ -37,6 +37,9 @@ func startBenchNodes(b *testing.B) (nodes []*Node, lead *Node) {
 		cfg := Config{Name: p.Name, Dir: filepath.Join(dir, p.Name), PeerAddr: p.Addr, Peers: peers, DiskReserve: 1 << 20}
 		if d, err := time.ParseDuration(os.Getenv("TERCET_BENCH_SYNC")); err == nil {
 			cfg.SyncDelay = d
+		}
+		for _, tweak := range tweaks {
+			tweak(&cfg)
 		}
 		wg.Go(func() {
 			n, err := Start(context.Background(), cfg)
