@@ -98,7 +98,7 @@ func TestPagesOfAnyNames(t *testing.T) {
 		m.do(200, "PUT", "/v1/topics/"+url.PathEscape(name), "{}", nil)
 		m.do(200, "PUT", "/v1/topics/a/groups/"+url.PathEscape(name), "{}", nil)
 	}
-	for _, path := range []string{"/v1/topics", "/v1/topics/a/groups"} {
+	for _, path := range []string{"/v1/topics", "/v1/topics/a/groups", "/v1/groups"} {
 		var got []string
 		for after := ""; len(got) <= len(names); {
 			var page struct {

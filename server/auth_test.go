@@ -58,6 +58,7 @@ func TestScopes(t *testing.T) {
 		{"DELETE", "/api/v3/topic/orders-1/consumer/g/lease/" + receipt, "", "all rec one"},
 		{"PATCH", "/api/v3/topic/orders-2/consumer/g/lease/" + receipt, `{"visibilityTimeoutSeconds":1}`, "all rec"},
 		{"GET", "/v1/topics", "", "all rec one adm mon few"},
+		{"GET", "/v1/groups", "", "all rec one adm mon few"},
 		{"GET", "/v1/topics/orders-2/groups", "", "all rec adm mon few"},
 		{"GET", "/v1/topics/orders-2/messages", "", "all rec"},
 		{"GET", "/v1/cluster", "", "all mon"},
@@ -114,6 +115,14 @@ func TestTopicsOfAToken(t *testing.T) {
 	_, base := start(t, Options{Backend: newNode(t), Authorizer: a})
 	for _, topic := range []string{"a", "b1", "b2", "c"} {
 		expect(t, call(t, "POST", base+"/api/v3/topic/"+topic, []byte("x"), "Authorization", "Bearer all-secret"), 201, "")
+		expect(t, call(t, "PUT", base+"/v1/topics/"+topic+"/groups/g", []byte("{}"), "Authorization", "Bearer all-secret"), 200, "")
+	}
+	for after, want := range map[string]string{"": "b1/g", "b1/g": "b2/g", "b2/g": ""} {
+		r := call(t, "GET", base+"/v1/groups?limit=1&after="+after, nil, "Authorization", "Bearer rec-secret")
+		var page wire.Groups
+		if err := json.Unmarshal(r.body, &page); err != nil || page.Next != want || len(page.Groups) != min(len(want), 1) {
+			t.Errorf("groups after %q: %s", after, r.body)
+		}
 	}
 	list := func(token string) (names []string) {
 		for after, more := "", true; more; {

@@ -266,6 +266,18 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Topic"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/groups:
+    get:
+      tags: [groups]
+      operationId: listAllGroups
+      summary: The consumer groups of all topics, by topic and name.
+      description: Lists only the groups of topics in the token's scopes.
+      parameters:
+        - {$ref: "#/components/parameters/after"}
+        - {$ref: "#/components/parameters/limit"}
+      responses:
+        "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Groups"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/groups:
     parameters: [{$ref: "#/components/parameters/topic"}]
     get:

@@ -18,8 +18,6 @@ const (
 	checksPauseMin, checksPauseMax = 2 * time.Second, time.Minute
 	checksPauseFactor              = 10
 	checksTimeout                  = 2 * time.Minute
-	// checksPausePerTopic bounds the load: a run makes a request for each topic, and many at once.
-	checksPausePerTopic = 6 * time.Millisecond
 	// checksOverdue is how long after that pause a request still gets the old findings while new ones are made.
 	checksOverdue = 15 * time.Second
 )
@@ -56,7 +54,6 @@ func (h health) withFindings(findings []finding.Finding, known bool) health {
 // checks runs the health checks in the background while somebody asks for them. All requests share one run.
 type checks struct {
 	diagnose func(context.Context) ([]finding.Finding, error)
-	topics   func() int64
 	running  sync.WaitGroup
 
 	mu       sync.Mutex
@@ -101,7 +98,7 @@ func (c *checks) run(ctx context.Context) {
 	if ctx.Err() == nil {
 		c.abandon()
 		c.findings, c.known = findings, true
-		pause := max(checksPauseFactor*time.Since(start), checksPausePerTopic*time.Duration(c.topics()), checksPauseMin)
+		pause := max(checksPauseFactor*time.Since(start), checksPauseMin)
 		c.due = time.Now().Add(min(pause, checksPauseMax))
 	}
 }

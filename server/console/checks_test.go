@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/servertest"
@@ -18,7 +17,7 @@ import (
 func TestChecksAreSharedAndFresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int64
-		c := checks{topics: func() int64 { return 1 }, diagnose: func(context.Context) ([]finding.Finding, error) {
+		c := checks{diagnose: func(context.Context) ([]finding.Finding, error) {
 			run := runs.Add(1)
 			time.Sleep(3 * time.Second)
 			return []finding.Finding{{Status: finding.OK}, {Status: finding.Failure, Message: fmt.Sprint("run ", run)}}, nil
@@ -39,30 +38,6 @@ func TestChecksAreSharedAndFresh(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestChecksOfManyTopicsRunLessOften(t *testing.T) {
-	for topics, want := range map[int]int64{10: 60, 1000: 20, 10_000: 2, 50_000: 2} {
-		synctest.Test(t, func(t *testing.T) {
-			scans := tracker{scan: func() ([]engine.TopicStats, int64, error) { return make([]engine.TopicStats, topics), 0, nil }}
-			if _, err := scans.current(); err != nil {
-				t.Fatal(err)
-			}
-			var runs atomic.Int64
-			c := checks{topics: scans.topics.Load, diagnose: func(context.Context) ([]finding.Finding, error) {
-				runs.Add(1)
-				return nil, nil
-			}}
-			defer c.close()
-			for range 120 {
-				c.latest("a")
-				time.Sleep(time.Second)
-			}
-			if runs.Load() != want {
-				t.Errorf("%d topics: %d runs in two minutes, want %d", topics, runs.Load(), want)
-			}
-		})
-	}
 }
 
 func TestFindingsNeedTheMonitorScope(t *testing.T) {

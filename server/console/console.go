@@ -75,7 +75,7 @@ func New(o Options) *Console {
 		o.Logger = hclog.NewNullLogger()
 	}
 	c := &Console{node: o.Node, topics: o.Node, cells: o.Cells, log: o.Logger, kill: o.Kill, started: time.Now()}
-	c.checks.diagnose, c.checks.topics, c.failingSchedules = o.Diagnose, c.tracker.topics.Load, o.FailingSchedules
+	c.checks.diagnose, c.failingSchedules = o.Diagnose, o.FailingSchedules
 	if o.Cells != nil {
 		c.topics = o.Cells
 	}

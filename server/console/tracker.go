@@ -3,7 +3,6 @@ package console
 import (
 	"math"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -165,8 +164,6 @@ type tracker struct {
 	scan func() ([]engine.TopicStats, int64, error)
 	// hasCells may be nil for a single cluster.
 	hasCells func() bool
-	// topics is how many the last scan found. Reading it does not wait for a scan.
-	topics atomic.Int64
 
 	mu     sync.Mutex
 	trends map[trendKey]*trend
@@ -200,7 +197,6 @@ func (t *tracker) rescan(remember bool) (*snapshot, error) {
 	}
 	t.last = t.snapshotOf(stats, start, wall, remember)
 	t.cost = time.Since(start)
-	t.topics.Store(int64(len(stats)))
 	return t.last, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/contract/allgroups"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -32,6 +33,7 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryGroups: handle(func(q *proto.Query) groupsRequest {
 		return groupsRequest{q.Topic, q.After, limitOf(q), q.Deployment == "*"}
 	}),
+	allgroups.QueryKind:  handle(func(q *proto.Query) allGroupsRequest { return allGroupsRequest{q.Topic, q.After, limitOf(q)} }),
 	proto.QueryGroupKeys: handle(func(q *proto.Query) keysRequest { return keysRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryOverriddenGroups: handle(func(q *proto.Query) overriddenRequest {
 		return overriddenRequest{q.From, limitOf(q), q.Deployment != ""}

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/contract/allgroups"
 )
 
 // rangeCount is the number and size of the live entries in a range of offsets. It is valid for times in [from, until).
@@ -215,7 +216,7 @@ func (ts *Set) SlowToCount(q *proto.Query) (topics []*Topic) {
 	switch q.Kind {
 	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups:
 		add(ts.ByName[q.Topic])
-	case proto.QueryTopics:
+	case proto.QueryTopics, allgroups.QueryKind:
 		for _, t := range ts.ByName {
 			add(t)
 		}

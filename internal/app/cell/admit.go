@@ -72,7 +72,7 @@ func (s tokenSource) Query(ctx context.Context, q engine.Query) (engine.Answer, 
 }
 
 // mergedPaths begin the paths whose responses are merged from all cells.
-var mergedPaths = []string{"/v1/topics", "/v1/subscriptions", "/metrics/topics"}
+var mergedPaths = []string{"/v1/topics", "/v1/groups", "/v1/subscriptions", "/metrics/topics"}
 
 // NoteUnavailable implements cellhttp.Backend.
 func (r *Router) NoteUnavailable(response http.Header, topic string) {

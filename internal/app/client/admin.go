@@ -103,6 +103,11 @@ func (c *Client) Groups(ctx context.Context, topic, after string, limit int) (wi
 	return get[wire.Groups](ctx, c, page(adminTopic(topic)+"/groups", after, limit))
 }
 
+// AllGroups lists the groups of all topics, after the previous page's Next.
+func (c *Client) AllGroups(ctx context.Context, after string, limit int) (wire.Groups, error) {
+	return get[wire.Groups](ctx, c, page("/v1/groups", after, limit))
+}
+
 // Group describes one group.
 func (c *Client) Group(ctx context.Context, topic, group string) (wire.Group, error) {
 	return get[wire.Group](ctx, c, adminGroup(topic, group)+"?rates=false")

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
@@ -142,57 +140,6 @@ func scrapeMember(ctx context.Context, c *client.Client, member wire.ClusterNode
 		}
 	}
 	return Node{ClusterNode: member, URL: scheme + "://" + member.HTTP, Err: first}
-}
-
-// gatherGroups finds the groups that have lost messages, and the active ones with an unacknowledged message from before the cutoff.
-func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.Time) error {
-	old := func(stamp string) bool {
-		at, err := time.Parse(time.RFC3339, stamp)
-		return err == nil && at.Before(cutoff)
-	}
-	var mu sync.Mutex
-	note := func(list *[]wire.Group, g wire.Group) {
-		mu.Lock()
-		defer mu.Unlock()
-		*list = append(*list, g)
-	}
-	examine := func(ctx context.Context, topic string, paused bool) error {
-		for after := ""; ; {
-			page, err := c.Groups(ctx, topic, after, 0)
-			if err != nil {
-				return err
-			}
-			for _, g := range page.Groups {
-				if g.Lost > 0 {
-					note(&f.LossyGroups, g)
-				}
-				if g.Depth == 0 || paused || g.Settings.Paused || !old(g.OldestAt) {
-					continue
-				}
-				if g, err = c.GroupRates(ctx, topic, g.Name); err == nil {
-					note(&f.OldGroups, g)
-				} else if unlessDeleted(err) != nil {
-					return err
-				}
-			}
-			if after = page.Next; after == "" {
-				return nil
-			}
-		}
-	}
-	workers, ctx := errgroup.WithContext(ctx)
-	workers.SetLimit(32)
-	for after := ""; ; {
-		page, err := c.Topics(ctx, after, 0)
-		for _, t := range page.Topics {
-			if t.Groups > 0 {
-				workers.Go(func() error { return unlessDeleted(examine(ctx, t.Name, t.Settings.Paused)) })
-			}
-		}
-		if after = page.Next; after == "" || err != nil {
-			return cmp.Or(workers.Wait(), err)
-		}
-	}
 }
 
 // unlessDeleted ignores the error for a topic or group that was deleted after it was listed.

@@ -35,3 +35,31 @@ func TestDeletedGroupHidesNoOther(t *testing.T) {
 		t.Errorf("found %+v, %v", f.OldGroups, err)
 	}
 }
+
+func TestGroupsAreReadInPages(t *testing.T) {
+	stuck := wire.Group{Topic: "t", Name: "g", Depth: 1, OldestAt: "2020-01-01T00:00:00Z"}
+	paused := stuck
+	paused.Topic, paused.Lost = "paused", 1
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		document, ok := map[string]any{
+			"/v1/groups":            wire.Groups{Groups: []wire.Group{paused}, Next: "+2"},
+			"/v1/groups+2":          wire.Groups{Groups: []wire.Group{stuck}},
+			"/v1/topics":            json.RawMessage(`{"topics": [{"name": "paused", "groups": 1, "settings": {"paused": true}}, {"name": "t", "groups": 1}]}`),
+			"/v1/topics/t/groups/g": stuck,
+		}[r.URL.Path+r.URL.Query().Get("after")]
+		if !ok {
+			t.Errorf("unexpected request for %s", r.URL)
+		}
+		json.NewEncoder(w).Encode(document)
+	}))
+	defer web.Close()
+	c, err := client.New(client.Options{Servers: []string{web.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var f Facts
+	if err := f.gatherGroups(t.Context(), c, time.Now()); err != nil || len(f.OldGroups) != 1 || len(f.LossyGroups) != 1 {
+		t.Errorf("found the old groups %+v and the lossy groups %+v, %v", f.OldGroups, f.LossyGroups, err)
+	}
+}

@@ -69,6 +69,7 @@ func Routes(o Options) []Route {
 		{"POST", "/v1/topics/{topic}/resume", auth.Admin, need.Leader, resumeTopic},
 		{"POST", "/v1/topics/{topic}/purge", auth.Admin, need.Leader, purgeTopic},
 
+		{"GET", "/v1/groups", auth.Observe | request.SomeTopics, need.Read, listAllGroups},
 		{"GET", "/v1/topics/{topic}/groups", auth.Observe, need.Read, listGroups},
 		{"GET", "/v1/topics/{topic}/groups/{group}", auth.Observe, need.Read, rates.showGroup},
 		{"PUT", "/v1/topics/{topic}/groups/{group}", auth.Admin, need.Leader, createGroup},
