@@ -2,6 +2,7 @@ package raft
 
 import (
 	"cmp"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -57,12 +58,22 @@ func (n *Node) syncPeers(c hraft.Configuration) {
 func (n *Node) reached(id peer.ID, addr string) {
 	n.peersMu.Lock()
 	defer n.peersMu.Unlock()
+	if status, _ := n.directory.Get(engine.NodeID(id)); bypassesDNS(addr, cmp.Or(status.Peer, n.mesh.Peers()[id])) {
+		return // the name stays valid for longer
+	}
 	n.directory.SetReachedAt(engine.NodeID(id), addr)
 	if peers := n.mesh.Peers(); peers[id] != "" && peers[id] != addr {
 		n.log.Info("member has moved", "member", id, "address", addr)
 		peers[id] = addr
 		n.mesh.SetPeers(peers)
 	}
+}
+
+// bypassesDNS reports whether addr has an IP address in place of the host name that a node advertises.
+func bypassesDNS(addr, advertised string) bool {
+	ip, port, _ := net.SplitHostPort(addr)
+	name, advertisedPort, _ := net.SplitHostPort(advertised)
+	return port == advertisedPort && net.ParseIP(ip) != nil && net.ParseIP(name) == nil
 }
 
 // connectedPeers returns the addresses of the members that this node is connected to.

@@ -23,8 +23,8 @@ const (
 	Up EventKind = 1 + iota
 	// Lost: an established connection ended. The link redials at once and reports the result as the next event.
 	Lost
-	// PortRefused: the dial got "connection refused", so the node's process is down. If the node was connected before, its zone leaves the
-	// in-sync set at once.
+	// PortRefused: the dial got "connection refused", or a proxy keeps closing new connections, so the node's process is down. If the node
+	// was connected before, its zone leaves the in-sync set at once.
 	PortRefused
 	// TimedOut: dialling or the handshake got no answer: the machine, the network or the process hangs.
 	TimedOut
@@ -165,6 +165,7 @@ func (l *Link) run(ctx context.Context) {
 	log := m.log.With("peer", string(l.peer), "purpose", l.purpose.String())
 	backoff := m.o.RedialMin
 	redial := false
+	closedBefore := false   // the other end closed the previous attempt during its handshake
 	quietly := EventKind(0) // the kind of the last dial failure that was logged, so that repeats are not logged
 	for ctx.Err() == nil {
 		l.mu.Lock()
@@ -175,27 +176,28 @@ func (l *Link) run(ctx context.Context) {
 			if ctx.Err() != nil {
 				break
 			}
-			kind := classify(err)
+			kind, closed := classify(err), isOrdinaryClose(err)
+			// A TCP proxy accepts a connection for a dead process, and then closes it. A live node closes a slow handshake too, but not
+			// twice in a row while it has no other connection.
+			if closed && closedBefore && !m.HasConnection(l.peer) {
+				kind = PortRefused
+			}
+			closedBefore = closed
 			l.set(func() { l.mu.lastErr = err })
 			if kind != quietly {
 				quietly = kind
 				log.Log(m.outageLevel(l.peer, err), "cannot connect", "address", address, "evidence", kind.String(), "error", err)
 			}
 			m.observe(Event{Peer: l.peer, Address: address, Purpose: l.purpose, Kind: kind, Err: err, Redial: redial})
-			told := m.o.Told(l.peer)
-			if told != "" && told != address {
-				conn, err = m.dial(ctx, l.peer, told, l.purpose)
-			}
-			if err != nil {
+			if conn, address = l.dialElsewhere(ctx, address); conn == nil {
 				if l.pause(ctx, backoff) { // do not grow the backoff if the pause was cut short, which means that the other node is up
 					backoff = min(backoff*2, m.o.RedialMax)
 				}
 				continue
 			}
-			address = told
 		}
 		established := time.Now()
-		quietly = 0
+		quietly, closedBefore = 0, false
 		m.outageOver(l.peer)
 		l.set(func() { l.mu.conn, l.mu.at, l.mu.lastErr = conn, address, nil })
 		log.Info("connected", "address", address)
