@@ -23,6 +23,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/internal/buildinfo"
+	"tercet.dev/tercet/internal/node/logging"
 	"tercet.dev/tercet/server"
 )
 
@@ -41,7 +42,7 @@ type Config struct {
 	VirtualClock bool
 	// NoRepair makes damaged data stop the node, like --repair=false. By default it is repaired from the other members.
 	NoRepair bool
-	// Log receives the node's log. The default discards it.
+	// Log receives the node's log. The default discards it. If Log blocks, lines are buffered and then dropped.
 	Log io.Writer
 }
 
@@ -73,8 +74,15 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		}
 		settings.Data = temporary
 	}
+	var log *logging.Queue
+	if cfg.Log != nil {
+		log = logging.NewQueue(cfg.Log)
+		settings.Logger, settings.LogMetrics = hclog.New(&hclog.LoggerOptions{Name: "tercet", Output: log}), log
+		log.ReportTo(settings.Logger)
+	}
 	running, err := start(ctx, settings)
 	if err != nil {
+		log.Close()
 		return nil, errors.Join(fmt.Errorf("tercet: start node %s: %w", settings.NodeID, err), os.RemoveAll(temporary))
 	}
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -83,6 +91,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	return &Node{
 		url: "http://" + running.HTTPAddr, valkeyAddr: running.ValkeyAddr,
 		close: sync.OnceValue(func() error {
+			defer log.Close()
 			stop()
 			return errors.Join(<-stopped, os.RemoveAll(temporary))
 		}),
@@ -97,9 +106,6 @@ func (cfg *Config) settings() (daemon.Config, error) {
 	s.Valkey.FlushAllowed, s.PushAllow = true, []string{"127.0.0.0/8", "::1/128"}
 	s.Memory, s.WALSegmentSize, s.DrainGrace = memoryBudget, segmentSize, 0
 	s.Version, s.Repair = buildinfo.Version(), !cfg.NoRepair
-	if cfg.Log != nil {
-		s.Logger = hclog.New(&hclog.LoggerOptions{Name: "tercet", Output: cfg.Log})
-	}
 	for id, addr := range cfg.Peers {
 		s.Peers = append(s.Peers, id+"="+addr)
 	}

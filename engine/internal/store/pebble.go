@@ -130,6 +130,7 @@ func (st *Store) exit(err error) {
 	if st.Config.Fatal != nil {
 		st.Config.Fatal()
 	}
+	time.AfterFunc(5*time.Second, func() { os.Exit(1) }) // nobody may be reading stderr
 	fmt.Fprintln(os.Stderr, err)
 	os.Exit(1)
 }

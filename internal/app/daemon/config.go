@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/input/problems"
@@ -21,6 +23,7 @@ import (
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/push"
+	"tercet.dev/tercet/server/wire"
 )
 
 // DefaultHTTP is the default HTTP address of nodes and gateways.
@@ -52,6 +55,8 @@ type Config struct {
 	Contact            server.ContactOptions
 	Failover           region.Config
 
+	// FullGrace keeps a stopping node serving for all of DrainGrace, even with no connection open.
+	FullGrace bool
 	// SyncDelay and Majority are for benchmarks: a slower disk, and acknowledgements that do not wait for the third zone.
 	SyncDelay time.Duration
 	Majority  bool
@@ -63,6 +68,8 @@ type Config struct {
 
 	Version string
 	Logger  hclog.Logger
+	// LogMetrics counts the lines that Logger drops. It may be nil.
+	LogMetrics prometheus.Collector
 	// Hangups makes the node read its certificates and tokens again. It may be nil.
 	Hangups <-chan os.Signal
 }
@@ -145,6 +152,7 @@ func (o *Config) Raft() (raft.Config, error) {
 			cfg.PeerAddr = p.Addr
 		}
 	}
+	cfg.HTTPAddr = client.NodeAddress(wire.CellNode{HTTP: cfg.HTTPAddr, Peer: cfg.PeerAddr})
 	if len(o.Join) > 0 || !own && raft.Belongs(o.Data) {
 		cfg.Peers = nil
 	}

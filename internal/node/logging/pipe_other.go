@@ -1,0 +1,7 @@
+//go:build !linux || portable
+
+package logging
+
+import "io"
+
+func growPipe(io.Writer) {}
