@@ -23,7 +23,7 @@ func (s *Server) checkHostName(r *http.Request) *errs.Error {
 		return nil
 	}
 	host := normalHost(r.Host)
-	if _, err := netip.ParseAddr(host); err != nil && !s.hosts[host] {
+	if _, err := netip.ParseAddr(host); err != nil && !s.hosts[host] && !s.hosts["*"] {
 		return errs.New(errs.MisdirectedHost, "the Host header is not an address or name of this node")
 	}
 	h := strings.Clone(r.Host)

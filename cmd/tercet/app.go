@@ -10,22 +10,34 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/benchcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
+	"tercet.dev/tercet/internal/node/logging"
 )
 
-type app struct{ *cli.App }
+type app struct {
+	*cli.App
+	// log is nil until openLog.
+	log *logging.Queue
+}
 
 func newApp(in io.Reader, out, err io.Writer, signals <-chan os.Signal) *app {
 	a := cli.New(in, out, err, signals)
 	a.Version = version
-	return &app{a}
+	return &app{App: a}
 }
 
-func (a *app) run(args []string) int { return a.Run(a.root(), args) }
+func (a *app) run(args []string) int {
+	defer func() { a.log.Close() }()
+	return a.Run(a.root(), args)
+}
 
 func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 
 func (a *app) commands() []*cobra.Command {
-	return append(clientcmd.Commands(a.App, a.clusterRecoverCommand()),
+	commands := clientcmd.Commands(a.App, a.clusterRecoverCommand())
+	if a.InImage() {
+		commands = append(commands, a.standaloneCommand())
+	}
+	return append(commands,
 		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(), a.valkeyCommand(),
 		backupcmd.Command(a.App), benchcmd.Command(a.App), a.walCommand(), a.rolloutCommand(), a.versionCommand(), a.CompletionCommand(),
 	)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -77,7 +78,7 @@ func (a *app) bridge(ctx context.Context, o *bridgeOptions, run func(context.Con
 	if o.from == "" || o.stream == "" {
 		return cli.Usage(errors.New("--from and --stream are required"))
 	}
-	log, err := o.log.newLogger()
+	log, err := o.log.newLogger(os.Stderr)
 	if err != nil {
 		return cli.Usage(err)
 	}

@@ -36,6 +36,8 @@ type devOptions struct {
 	cells              int
 	// addCells is set if --cells was given. Without it, no cluster is added as a cell, so a removed one stays removed.
 	addCells bool
+	// exposed is --insecure, which only the container image has.
+	exposed bool
 }
 
 // The ports of the local cluster's first node.
@@ -94,6 +96,9 @@ cell uses the previous one's ports + 10 and a subdirectory of --data. Only the f
 	f.StringSliceVar(&o.regions, "regions", nil, "region `codes`, such as iad1,cle1: runs a cluster for each")
 	f.IntVar(&o.cells, "cells", 0, "`number` of cells, with three nodes each (default: as many as --data holds, or 1)")
 	f.BoolVar(&o.virtualClock, "virtual-clock", false, "let POST /v1/clock/advance move the cluster's time, for tests")
+	if a.InImage() {
+		a.adaptDevToImage(cmd, &o)
+	}
 	return cmd
 }
 
@@ -300,6 +305,9 @@ func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Sta
 			pids := fmt.Sprint(doc.Nodes[0].Pid, doc.Nodes[1].Pid, doc.Nodes[2].Pid)
 			fault = fmt.Sprintf("kill -STOP %s      # an outage of %s; send again meanwhile\n  kill -CONT %[1]s", pids, doc.Region)
 			all = "nodes"
+		}
+		if a.InImage() { // on the host, the nodes' PIDs belong to other processes
+			self, fault = dockerExec(), dockerExec()+" cluster status"
 		}
 		_, err := fmt.Fprintf(w, `
 Zones %s are in sync, node %s leads. Try, in another terminal:

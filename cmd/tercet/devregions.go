@@ -59,7 +59,7 @@ func (o *devOptions) startClusters(base local.Options, args, valkeyArgs []string
 		if len(o.regions) > 0 {
 			own = append(own, o.regionArgs(min(i, len(o.regions)-1), tokenFile)...)
 		}
-		options.Args = func(int) []string { return own }
+		options.Args = func(node int) []string { return slices.Concat(own, o.exposedArgs(&options, node)) }
 		if name := o.nameOf(i); name != "" {
 			options.Notice = func(line string) { base.Notice(name + ": " + line) }
 		}

@@ -102,7 +102,7 @@ const upstreamPatience = 15 * time.Second
 // registerServing registers what says whom the gateway serves, and how.
 func (o *gatewayOptions) registerServing(f *pflag.FlagSet) {
 	f.StringVar(&o.http, "http", daemon.DefaultHTTP, "HTTP `address`; without a host 127.0.0.1 and ::1")
-	f.StringSliceVar(&o.publicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost")
+	f.StringSliceVar(&o.publicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost; * for any")
 	f.StringVar(&o.consumer, "consumer", "tercet", "consumer `name` of leased messages in XPENDING")
 	f.IntVar(&o.maxDeliveries, "max-deliveries", 0, "maximum number of deliveries per message and group; 0 for no limit")
 	f.BoolVar(&o.park, "park", false, "keep messages that reach --max-deliveries as dead letters instead of dropping them")
@@ -181,7 +181,7 @@ refuses to start below a level. "tercet gateway test" checks an upstream.`,
 
 // gateway runs a gateway until a signal.
 func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
-	log, err := o.log.newLogger()
+	log, err := a.openLog(o.log, "")
 	if err != nil {
 		return cli.Usage(err)
 	}
@@ -212,7 +212,7 @@ func (a *app) gateway(ctx context.Context, o *gatewayOptions) error {
 	}
 	defer daemon.CloseAll(listeners)
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), a.log)
 	hangups, ignore := notifyHangup()
 	defer ignore()
 	secured, err := o.security.Open(log, registry, hangups)

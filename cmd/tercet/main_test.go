@@ -36,7 +36,7 @@ func TestCommandOf(t *testing.T) {
 
 // invoke runs one command line in process.
 func invoke(stdin string, args ...string) (code int, stdout, stderr string) {
-	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return (&app{a}).commands() }, stdin, args...)
+	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return (&app{App: a}).commands() }, stdin, args...)
 }
 
 func TestVersionFlag(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/signal"
@@ -17,6 +18,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/internal/node/logging"
 	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -32,7 +34,25 @@ func (o *logOptions) register(f *pflag.FlagSet, level string) {
 	f.StringVar(&o.level, "log-level", level, "lowest `level` that is logged: trace, debug, info, warn or error")
 }
 
-func (o *logOptions) newLogger() (hclog.Logger, error) {
+// openLog returns the logger of a node or gateway, which keeps serving if the reader of stderr hangs or exits.
+func (a *app) openLog(o logOptions, node string) (hclog.Logger, error) {
+	signal.Ignore(syscall.SIGPIPE)
+	a.log = logging.NewQueue(os.Stderr)
+	if a.Err == os.Stderr {
+		a.Err = a.log // for the error at exit
+	}
+	log, err := o.newLogger(a.log)
+	if err != nil {
+		return nil, err
+	}
+	if o.format == "json" && node != "" {
+		log = log.With("node", node)
+	}
+	a.log.ReportTo(log)
+	return log, nil
+}
+
+func (o *logOptions) newLogger(out io.Writer) (hclog.Logger, error) {
 	level := hclog.LevelFromString(o.level)
 	if level == hclog.NoLevel {
 		return nil, fmt.Errorf("--log-level %q: want trace, debug, info, warn or error", o.level)
@@ -40,8 +60,8 @@ func (o *logOptions) newLogger() (hclog.Logger, error) {
 	if o.format != "text" && o.format != "json" {
 		return nil, fmt.Errorf("--log-format %q: want text or json", o.format)
 	}
-	return hclog.New(&hclog.LoggerOptions{
-		Name: "tercet", Level: level, Output: os.Stderr, JSONFormat: o.format == "json",
+	return logging.New(&hclog.LoggerOptions{
+		Name: "tercet", Level: level, Output: out, JSONFormat: o.format == "json",
 		TimeFormat: "2006-01-02T15:04:05.000Z07:00", TimeFn: func() time.Time { return time.Now().UTC() },
 	}), nil
 }

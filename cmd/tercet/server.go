@@ -37,13 +37,13 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	o.registerValkey(f)
 	f.StringSliceVar(&o.Peers, "peers", nil, "initial members as `n1=H:P,n2=H:P,…`, the same on every node; used for bootstrap and to find members whose address has changed")
 	f.StringSliceVar(&o.Join, "join", nil, "peer `addresses` of an existing cluster to join with an empty data directory, instead of --peers")
-	f.StringSliceVar(&o.PublicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost")
+	f.StringSliceVar(&o.PublicHosts, "public-host", nil, "host `names` to accept in the Host header, besides IP addresses and localhost; * for any")
 	f.StringVar(&o.Region, "region", o.Region, "`code` of this cluster's region, in /regions/CODE/… and in pushed messages")
 	o.registerFailover(f)
 	f.StringSliceVar(&o.PushAllow, "push-allow", nil, "private `networks` (10.1.0.0/16, …) that pushes may go to, with or without TLS")
 	f.StringVar(&o.Durability, "durability", o.Durability, "what a publish waits for: the disks of the in-sync zones, or of `all` zones")
 	f.DurationVar(&o.ZoneTimeout, "zone-timeout", o.ZoneTimeout, "how long an unresponsive zone stays in the in-sync set")
-	f.DurationVar(&o.DrainGrace, "drain-grace", o.DrainGrace, "how long to keep serving open connections at shutdown, with /readyz at 503")
+	f.DurationVar(&o.DrainGrace, "drain-grace", o.DrainGrace, "how long to keep serving at shutdown, with /readyz at 503; unless set, it ends when the last HTTP connection closes")
 	f.Var((*cli.ByteSize)(&o.DiskReserve), "disk-reserve", "free space that publishes must leave, beyond what the log needs (default: 5 % of the disk, at most 1 GiB)")
 	f.Var((*cli.ByteSize)(&o.WALSegmentSize), "wal-segment-size", "size of a log segment (default 64 MiB)")
 	f.Var((*cli.ByteSize)(&o.Memory), "memory", "budget for caches, buffers and queues (default: a quarter of the memory, at most 1 GiB)")
@@ -98,8 +98,8 @@ Every setting is also an environment variable (--zone-timeout is TERCET_ZONE_TIM
 TERCET_ZONE_TIMEOUT_FILE for a file that holds the value) and a key of the --config file. Flags override
 the environment, which overrides the file.
 
-SIGTERM drains the node: /readyz returns 503, long polls end, leadership is transferred, and open
-connections are served for --drain-grace. A second signal exits at once. SIGHUP reloads certificates and
+SIGTERM drains the node: /readyz returns 503, long polls end, leadership is transferred, and both
+ports are served for --drain-grace. A second signal exits at once. SIGHUP reloads certificates and
 the tokens of the --config file.`,
 		Example: cli.Examples(`
 			tercet server --node-id n1 --data /var/lib/tercet
@@ -110,7 +110,7 @@ the tokens of the --config file.`,
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			o.Flags = withoutSecrets(cmd.Flags())
+			o.Flags, o.FullGrace = withoutSecrets(cmd.Flags()), cmd.Flags().Changed("drain-grace")
 			return a.server(cmd.Context(), &o)
 		},
 	}
@@ -149,7 +149,7 @@ func (o *serverOptions) checkUpstream() error {
 // server runs one node until a signal or a fatal error.
 func (a *app) server(ctx context.Context, o *serverOptions) error {
 	_, problem := o.Raft()
-	log, err := o.log.newLogger()
+	log, err := a.openLog(o.log, o.NodeID)
 	if err := errors.Join(problem, o.checkUpstream(), err); err != nil {
 		return cli.Usage(err)
 	}
@@ -168,7 +168,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	defer stop()
 	hangups, ignore := notifyHangup()
 	defer ignore()
-	o.Version, o.Logger, o.Hangups = a.Version, log, hangups
+	o.Version, o.Logger, o.LogMetrics, o.Hangups = a.Version, log, a.log, hangups
 	o.SyncDelay, o.Majority = o.bench.Delay, o.bench.Majority
 
 	prepareMemory(log, o.Memory)

@@ -5,14 +5,12 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
@@ -179,6 +177,9 @@ func newRegistry(c *Config) *prometheus.Registry {
 	info.Set(1)
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), insecure, info)
+	if c.LogMetrics != nil {
+		registry.MustRegister(c.LogMetrics)
+	}
 	return registry
 }
 
@@ -315,7 +316,7 @@ func (n *Node) Wait(ctx context.Context) error {
 // Shutdown drains the node and closes it.
 func (n *Node) Shutdown() error {
 	defer n.Close()
-	return drain(n.log, n.http, n.pusher, n.valkey, n.Raft, n.cfg.DrainGrace)
+	return n.drain()
 }
 
 // Close stops the node without draining it. It does nothing after Shutdown or Close.
@@ -333,58 +334,6 @@ func Listen(ctx context.Context, flag, addr string) ([]net.Listener, error) {
 		return nil, SetupError{fmt.Errorf("%s %s: %w", flag, addr, err)}
 	}
 	return ls, nil
-}
-
-// ShutdownPatience bounds each step of an orderly stop; what is not done by then is cut off, which loses nothing
-// that was acknowledged.
-const ShutdownPatience = 10 * time.Second
-
-// pushPatience is how long a stopping node waits for the answers to its pushes.
-const pushPatience = time.Second
-
-// drain stops a serving node without consequences for its clients. Requests are served, by passing them on, until
-// nobody has a connection open or the grace is over: a client that finds out from an answer goes elsewhere, one that
-// finds its connection closed under a request knows nothing.
-func drain(log hclog.Logger, srv *server.Server, pusher *push.Dispatcher, valkey *valkeyPort, node *raft.Node, grace time.Duration) error {
-	start := time.Now()
-	srv.Drain()
-	lingering, stop := context.WithTimeout(context.Background(), grace)
-	defer stop()
-	ctx, cancel := context.WithTimeout(context.Background(), ShutdownPatience)
-	defer cancel()
-	switch err := node.Leave(ctx); {
-	case errors.Is(err, raft.ErrNoMajority):
-		// What waits here, or comes now, is decided by nobody: it is answered as that.
-		_ = node.Drain(ctx) // says the same again
-	case err != nil:
-		log.Warn("the node is still needed", "error", err)
-	}
-	go func() {
-		select {
-		case <-node.Done():
-			stop()
-		case <-lingering.Done():
-		}
-	}()
-	srv.Linger(lingering)
-	// Another node pushes by now. What this one has begun goes on without it: the leases say what becomes of it.
-	pushed, cut := context.WithTimeout(context.Background(), pushPatience)
-	pusher.Drain(pushed)
-	cut()
-	// The node passes requests on to the leader until it is drained, so HTTP ends first.
-	ctx, cancel = context.WithTimeout(context.Background(), ShutdownPatience)
-	defer cancel()
-	if err := errors.Join(valkey.shutdown(ctx), srv.Shutdown(ctx)); err != nil {
-		log.Warn("some requests were cut off", "error", err)
-	}
-	if err := node.Drain(ctx); err != nil {
-		log.Warn("the node was not drained in full", "error", err)
-	}
-	if err := node.Close(); err != nil {
-		return fmt.Errorf("close the node: %w", err)
-	}
-	log.Info("stopped", "after", time.Since(start).Round(time.Millisecond))
-	return nil
 }
 
 // CloseAll closes listeners.

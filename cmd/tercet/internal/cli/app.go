@@ -35,6 +35,12 @@ func New(in io.Reader, out, err io.Writer, signals <-chan os.Signal) *App {
 	return &App{In: in, Out: out, Err: err, Signals: signals, Getenv: os.LookupEnv, Output: OutputText}
 }
 
+// InImage reports whether the program runs in its container image.
+func (a *App) InImage() bool {
+	_, set := a.Getenv("TERCET_IN_IMAGE")
+	return set
+}
+
 // Run executes one command line and returns the exit code.
 func (a *App) Run(root *cobra.Command, args []string) int {
 	ctx, cancel := context.WithCancel(context.Background())

@@ -21,6 +21,9 @@ import (
 // localServers are the nodes of `tercet dev`: what the client commands talk to unless told otherwise.
 var localServers = []string{"http://127.0.0.1:7301", "http://127.0.0.1:7302", "http://127.0.0.1:7303"}
 
+// imageServer is a further default in the container image, whose nodes have the default port.
+const imageServer = "http://127.0.0.1:7300"
+
 // localNeighbours are the nodes of the second region of `tercet dev --regions`.
 var localNeighbours = []string{"http://127.0.0.1:7311", "http://127.0.0.1:7312", "http://127.0.0.1:7313"}
 
@@ -141,6 +144,9 @@ func (c *Connection) newClient(a *App, serversName string) (*client.Client, erro
 	}
 	if len(c.failover) == 0 && c.region == "" && slices.Equal(c.servers, localServers) {
 		c.failover = localNeighbours // used only if they list localServers as a neighbour
+	}
+	if a.InImage() && slices.Equal(c.servers, localServers) {
+		c.servers = append([]string{imageServer}, localServers...)
 	}
 	cl, err := client.New(client.Options{
 		Servers: c.servers, Region: c.region, Failover: c.failover, UserAgent: "tercet/" + a.Version, Patience: patience, Token: token, TLS: secured,

@@ -1,0 +1,90 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/local"
+	"tercet.dev/tercet/internal/app/daemon"
+)
+
+// This file holds the defaults of the container image. As ENV or CMD of the Dockerfile, they would
+// override the user's configuration file.
+
+const (
+	imageVolume = "/var/lib/tercet"
+	// containerNetworks are the networks of other containers and of the host.
+	containerNetworks = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,127.0.0.0/8,::1/128"
+	insecureHint      = "for development or CI, allow use without authentication: docker run -e TERCET_INSECURE=true"
+)
+
+// standaloneCommand returns the image's default command, which is `tercet server` with other defaults.
+func (a *app) standaloneCommand() *cobra.Command {
+	cmd := a.serverCommand()
+	cmd.Use, cmd.Short = "standalone", "Run one node on the container's volume (the image's default)"
+	cmd.Long = `Runs "tercet server" as a cluster of one, with HTTP on port 7300, Valkey on port 6379, and the data in
+/var/lib/tercet/data. It needs tokens in a --config file, or TERCET_INSECURE=true, which also allows any
+host name, FLUSHALL, and pushes to private networks.`
+	cmd.Example = cli.Examples("docker run -e TERCET_INSECURE=true -p 127.0.0.1:6379:6379 -p 127.0.0.1:7301:7300 tercet")
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		flags := cmd.Flags()
+		value := func(name string) string { return flags.Lookup(name).Value.String() }
+		insecure := value("insecure") == "true"
+		defaults := map[string]string{"node-id": "n1", "data": imageVolume + "/data", "http": "0.0.0.0:7300", "valkey": "0.0.0.0:6379"}
+		if insecure {
+			defaults["public-host"], defaults["flush-allowed"], defaults["push-allow"] = "*", "true", containerNetworks
+		}
+		security := daemon.SecurityConfig{File: value("config")}
+		if !insecure && !flags.Changed("http") && value("tls-client-ca") == "" && security.Check() == nil && !security.Authenticated() {
+			return cli.Usage(errors.New("no authentication is configured\nhint: " + insecureHint +
+				"\nhint: otherwise mount a configuration file with tokens under auth, and set TERCET_CONFIG to its path"))
+		}
+		var err error
+		for name, value := range defaults {
+			if !flags.Changed(name) {
+				err = errors.Join(err, flags.Set(name, value))
+			}
+		}
+		return err
+	}
+	return cmd
+}
+
+// adaptDevToImage moves the data of `tercet dev` to the volume, and adds --insecure, which opens its ports.
+func (a *app) adaptDevToImage(cmd *cobra.Command, o *devOptions) {
+	o.data = imageVolume + "/dev"
+	cmd.Flag("data").DefValue = o.data
+	cmd.Flags().BoolVar(&o.exposed, "insecure", false, "listen on all of the container's addresses, without authentication")
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		switch {
+		case o.exposed:
+		case cmd.Flags().Changed("data"): // loopback is of use on the host's network, or in a pod
+			a.Note("warning: the nodes listen on loopback, which no published port reaches\nhint: %s", insecureHint)
+		default:
+			return cli.Usage(errors.New("the development cluster has no authentication\nhint: " + insecureHint))
+		}
+		return nil
+	}
+}
+
+// exposedArgs returns the arguments that open a node of `tercet dev` to published ports and other containers.
+func (o *devOptions) exposedArgs(cluster *local.Options, node int) []string {
+	if !o.exposed {
+		return nil
+	}
+	args := []string{"--insecure", "--public-host", "*", "--push-allow", containerNetworks, "--http", fmt.Sprint("0.0.0.0:", cluster.HTTPPort+node)}
+	if cluster.ValkeyPort != 0 {
+		args = append(args, "--valkey", fmt.Sprint("0.0.0.0:", cluster.ValkeyPort+node))
+	}
+	return args
+}
+
+// dockerExec returns the command that runs this program in this container.
+func dockerExec() string {
+	id, _ := os.Hostname() // by default, the container's ID
+	return "docker exec " + id + " tercet"
+}
