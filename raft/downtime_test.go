@@ -19,17 +19,24 @@ import (
 type dated struct {
 	*cluster
 	ahead map[string]*atomic.Int64
+	// slept is how long the machine of all nodes has slept.
+	slept *atomic.Int64
 }
 
 func newDated(t *testing.T) dated {
-	ahead := map[string]*atomic.Int64{"n1": {}, "n2": {}, "n3": {}}
-	c := dated{newCluster(t, func(cfg *Config) {
-		by := ahead[cfg.Name]
-		cfg.test.wall = func() time.Time { return time.Now().Add(time.Duration(by.Load())) }
-	}), ahead}
+	c := unstartedDated(t)
 	c.start(founders...)
 	c.inSync(3)
 	return c
+}
+
+func unstartedDated(t *testing.T) dated {
+	ahead, slept := map[string]*atomic.Int64{"n1": {}, "n2": {}, "n3": {}}, new(atomic.Int64)
+	return dated{newCluster(t, func(cfg *Config) {
+		by := ahead[cfg.Name]
+		cfg.test.monotonic = func() time.Time { return time.Now().Add(time.Duration(slept.Load())) }
+		cfg.test.wall = func() time.Time { return time.Now().Add(time.Duration(by.Load() + slept.Load())) }
+	}), ahead, slept}
 }
 
 func (c dated) step(by time.Duration, names ...string) {
@@ -141,7 +148,7 @@ func TestOneWrongClockErasesNoKeys(t *testing.T) {
 func TestClockStepIsNoDowntime(t *testing.T) {
 	c := newDated(t)
 	c.write("setex k 600 1")
-	offset := handle.Of(c.node("n1").replica.Engine).DateOffset
+	offset := func() int64 { return handle.Of(c.node("n1").replica.Engine).Date().Offset }
 	c.agree()
 	before := offset()
 	c.eventually("every clock to follow the leader's", func() bool {
@@ -154,4 +161,39 @@ func TestClockStepIsNoDowntime(t *testing.T) {
 	c.outage(0)
 	c.start(founders...)
 	c.expect("ttl k", 400, 600)
+}
+
+func TestSlowClocksEraseNoKeys(t *testing.T) {
+	c := newDated(t)
+	c.write("setex session 7200 1")
+	for _, step := range []time.Duration{-2 * day, day, day} {
+		c.outage(0)
+		c.step(step, "n1", "n2")
+		c.start("n1", "n2")
+		c.write("incr n")
+		c.expect("ttl session", 7000, 7200)
+	}
+	c.outage(time.Hour)
+	c.start(founders...)
+	c.expect("ttl session", 3400, 3600)
+	c.agree()
+}
+
+func TestSleepCountsAsAPause(t *testing.T) {
+	c := newDated(t)
+	n := c.node(c.follower())
+	c.write("setex short 600 1", "setex long 36000 1")
+	delayed := &engine.Publish{Topic: "t", Messages: []engine.NewMessage{{Retention: day, Delay: 10 * time.Minute, Body: []byte("x")}}}
+	must(t, n, Proposal{Command: delayed.AppendTo(nil)})
+	c.agree()
+
+	c.slept.Add(int64(8 * time.Hour))
+	c.expect("exists short", 0, 0)
+	if r := must(t, n, Proposal{Command: receiveCommand("t", "g", 1)}); len(r.Deliveries) != 1 {
+		t.Error("the delayed message is not due")
+	}
+	c.expectDate("after", 8*time.Hour)
+	c.outage(0)
+	c.start(founders...)
+	c.expect("ttl long", 7000, 7200)
 }

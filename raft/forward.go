@@ -72,7 +72,9 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 		if err := json.Unmarshal(body, &a); err != nil {
 			return nil, codec.ErrMalformed
 		}
-		return json.Marshal(adminReplyOf(n.administer(ctx, a)))
+		reply := adminReplyOf(n.administer(ctx, a))
+		reply.Index = n.replica.Raft.CommitIndex()
+		return json.Marshal(reply)
 	default:
 		return nil, fmt.Errorf("kind %d is not served", kind)
 	}

@@ -137,7 +137,7 @@ func (n *Node) pendingJoiners(now time.Time) []joiner {
 
 // adminRequest is an operator's membership request, as forwarded to the leader.
 type adminRequest struct {
-	// Do is "add", "remove", "replace", "transfer" or "finalize".
+	// Do is "add", "remove", "replace", "transfer", "finalize" or "reset-date".
 	Do   string `json:"do"`
 	Name string `json:"name"`
 }
@@ -146,6 +146,8 @@ type adminReply struct {
 	Code    errs.Code `json:"code"`
 	Message string    `json:"message,omitempty"`
 	Hint    string    `json:"hint,omitempty"`
+	// Index is the leader's commit index after the request. Releases up to 0.5.0 omit it.
+	Index uint64 `json:"index,omitempty"`
 }
 
 func adminReplyOf(err error) adminReply {
@@ -212,6 +214,9 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 				if err = json.Unmarshal(raw, &r); err == nil {
 					err = r.err()
 				}
+				if err == nil {
+					return n.awaitChange(ctx, a, r.Index)
+				}
 			} else if proposal.ReachedPeer(err) {
 				return errs.Of(errs.OutcomeUnknown).With(err)
 			} else {
@@ -231,12 +236,29 @@ func (n *Node) admin(ctx context.Context, a adminRequest) error {
 	}
 }
 
+// changeWait bounds how long a follower waits to apply a change that the leader has confirmed.
+const changeWait = 5 * time.Second
+
+// awaitChange waits until this follower has applied a request's entry, so that its Status shows the change.
+func (n *Node) awaitChange(ctx context.Context, a adminRequest, index uint64) error {
+	if a.Do == "add" || a.Do == "transfer" || a.Name == n.cfg.Name {
+		return nil // there is no entry, or this node has been removed and may not get it
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeWait)
+	defer cancel()
+	// The change is committed even if the wait ends early. Only ResetDate reads its result from the applied state.
+	if err := n.replica.WaitApplied(ctx, index); err != nil && a.Do == "reset-date" {
+		return errs.Of(errs.OutcomeUnknown).With(err)
+	}
+	return nil
+}
+
 // administer runs a membership request. This node must be the leader.
 func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	if n.replica.OpenTerm() == 0 {
 		return errs.Of(errs.NotLeader)
 	}
-	if !validName(a.Name) && !((a.Do == "transfer" || a.Do == "finalize") && a.Name == "") {
+	if !validName(a.Name) && !((a.Do == "transfer" || a.Do == "finalize" || a.Do == "reset-date") && a.Name == "") {
 		return errs.New(errs.InvalidName, "%q is not a node id", a.Name)
 	}
 	now := n.now()
@@ -263,6 +285,8 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 		return n.replica.Transfer(ctx, a.Name)
 	case "finalize":
 		return n.finalize(ctx)
+	case "reset-date":
+		return n.replica.ResetDate(ctx)
 	default:
 		return errs.New(errs.BadRequest, "unknown membership operation %q: the leader may run an older release", a.Do)
 	}

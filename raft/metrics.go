@@ -85,6 +85,10 @@ func newMetrics(n *Node) *metrics {
 		gauge("tercet_receives_parked", "Long polls waiting on this node as the leader.", func() float64 { return float64(n.replica.Service.Parked()) }),
 		gauge("tercet_unsettled_full", "1 while the cluster-wide limit on unacknowledged messages is reached, so that groups with many of them receive no new ones.", func() float64 { return oneIf(n.replica.Engine.Full()) }),
 		gauge("tercet_publishes_awaiting_zones", "Applied publishes that wait for the disks of the zones they require.", func() float64 { return float64(n.replica.Service.AwaitingZones()) }),
+		gauge("tercet_date_ahead_seconds", "How far the cluster's timestamps are ahead of the nodes' clocks. Timestamps and schedules stand still for that long.",
+			func() float64 { return n.replica.Clock.Ahead().Seconds() }),
+		gauge("tercet_date_set_back_seconds", "How far the nodes' clocks have gone back. That much downtime does not count for the expiry of keys.",
+			func() float64 { return n.replica.Clock.SetBack().Seconds() }),
 		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.replica.Stalled()) }),
 	)
 	return m

@@ -13,7 +13,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
-	"tercet.dev/tercet/raft/internal/replica"
 )
 
 // everyCommand returns a sample of each command of the engine, of which the golden vectors hold at least one, by name.
@@ -111,7 +110,7 @@ func TestMixedReleases(t *testing.T) {
 					}
 				}
 				kind := engine.Kind(commands[name][0])
-				if kind == engine.CmdScriptEffects || kind == engine.CmdTransaction || kind == replica.CmdSetDate { // only a leader proposes these
+				if kind == engine.CmdScriptEffects || kind == engine.CmdTransaction || kind == c.all()[0].replica.SetDateKind() { // only a leader proposes these
 					if code != errs.BadRequest {
 						t.Errorf("mixture %d: a client's %s through %s: %v", mixtures, name, via, code)
 					}

@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/hostclock"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -38,7 +39,8 @@ type testHooks struct {
 	disk disk.FS
 	fs   vfs.FS
 	dial func(ctx context.Context, address string) (net.Conn, error)
-	wall func() time.Time
+	// monotonic and wall replace the machine's clocks.
+	monotonic, wall func() time.Time
 	// oneDisk is set if the WAL's and the store's file systems (disk and fs) show the same files. inLogBytes overrides the engine's option
 	// InLogBytes.
 	oneDisk    bool
@@ -206,7 +208,10 @@ func (c *Config) fill() error {
 		c.test.keepAlive = keepAliveEvery
 	}
 	if c.test.wall == nil {
-		c.test.wall = time.Now
+		c.test.wall = hostclock.Wall
+	}
+	if c.test.monotonic == nil {
+		c.test.monotonic = hostclock.Monotonic
 	}
 	return nil
 }
@@ -371,7 +376,7 @@ func (n *Node) openStorage() error {
 	n.replica, err = replica.Open(replica.Config{
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
 		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
-		Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
+		Monotonic: cfg.test.monotonic, Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
 		Diverged: n.stopDiverged, AskHistory: n.askHistory, AskReadIndex: n.askReadIndex,
 		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.sessions.Tick() }, FirstLevel: n.bootstrapLevel,
 		VerifyStore: n.scrubber.VerifySnapshot, Ask: n.askPeer, Donors: func() []string { return rebuild.Donors(n.dir) },

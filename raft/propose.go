@@ -7,7 +7,6 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft/internal/proposal"
-	"tercet.dev/tercet/raft/internal/replica"
 )
 
 // Propose applies a command and returns its result. It works on any node; a follower forwards the command to the leader. During an
@@ -89,7 +88,7 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 	}
 	switch c.Kind() {
 	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel, engine.CmdScriptEffects, engine.CmdTransaction,
-		replica.CmdSetDate:
+		n.replica.SetDateKind():
 		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
 	case engine.CmdAdvance:
 		if !n.cfg.VirtualClock {

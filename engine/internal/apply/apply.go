@@ -227,15 +227,14 @@ func applyAdvance(sh *shard.Shard, c *proto.Advance, _ *proto.Result) {
 }
 
 func applySetDate(sh *shard.Shard, c *proto.SetDate, res *proto.Result) {
-	if sh.Store.Level < feature.Level6 {
+	if sh.Store.Level < feature.Level6 || c.Reset && sh.Store.Level < feature.Level7 {
 		res.Code = errs.BadRequest
 		return
 	}
+	sh.Store.SetDate(c)
 	if c.Outage {
-		sh.Store.Downtime += max(c.Offset-sh.Store.DateOffset, 0)
 		sh.Keyspace.ExpireKeys(sh.DropTopic)
 	}
-	sh.Store.DateOffset = c.Offset
 }
 
 func applyLevel(sh *shard.Shard, c *proto.Level, _ *proto.Result) error {

@@ -45,6 +45,7 @@ type State struct {
 	// DateOffset is the date on which the voters last agreed, minus cluster time. Downtime is how long
 	// cluster time has stood still. Both are in milliseconds, and zero below feature level 6.
 	DateOffset, Downtime int64
+	corrections          dateCorrections
 }
 
 // AppendRow appends the state row, which ParseState decodes.
@@ -87,6 +88,9 @@ func (s *State) AppendReplicated(b []byte) []byte {
 	if s.Level >= feature.Level6 {
 		b = codec.AppendVarint(codec.AppendVarint(b, s.DateOffset), s.Downtime)
 	}
+	if s.Level >= feature.Level7 {
+		b = s.corrections.append(b)
+	}
 	for i, index := range s.Gone {
 		if index > 0 {
 			b = binary.AppendUvarint(b, uint64(i))
@@ -122,6 +126,9 @@ func ParseState(row []byte) (State, error) {
 	}
 	if s.Level >= feature.Level6 {
 		s.DateOffset, s.Downtime = r.Varint(), r.Varint()
+	}
+	if s.Level >= feature.Level7 {
+		s.corrections = parseDateCorrections(&r.Reader)
 	}
 	for len(r.Rest) > 0 && !r.Failed {
 		i := r.UpTo(goneSlots - 1)

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/date"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -48,6 +49,26 @@ func (h wallHistory) with(s wallStep) wallHistory {
 		h = slices.Delete(h, least, least+1)
 	}
 	return append(h, s)
+}
+
+// firstReached returns the earliest wall time from wall on that the history has passed through. last is the latest stamp.
+func (h wallHistory) firstReached(wall int64, last proto.Stamp) int64 {
+	first, end := last.Wall, last.Cluster
+	for _, s := range slices.Backward(h) {
+		if end+s.offset > wall+date.SkewMax {
+			first = min(first, max(s.from+s.offset, wall))
+		}
+		end = s.from
+	}
+	return first
+}
+
+// capped returns the history with no offset above limit.
+func (h wallHistory) capped(limit int64) (out wallHistory) {
+	for _, s := range h {
+		out = out.with(wallStep{s.from, min(s.offset, limit)})
+	}
+	return out
 }
 
 func (h wallHistory) append(b []byte) []byte {

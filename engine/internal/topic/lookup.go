@@ -389,7 +389,7 @@ func (ts *Set) ResolveStart(t *Topic, s *proto.Start) (uint64, proto.StreamID, e
 		if err != nil {
 			return 0, proto.StreamID{}, err
 		}
-		if b == nil || b.Wall >= s.Time {
+		if b == nil || ts.Store.CorrectedWall(proto.Stamp{Cluster: b.Cluster, Wall: b.Wall}) >= s.Time {
 			hi = mid
 		} else {
 			lo = max(mid+1, b.End())

@@ -1,9 +1,13 @@
 package handle
 
-import "tercet.dev/tercet/engine"
+import (
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/date"
+)
 
 // Date holds the date on which the voters agree.
 type Date interface {
-	DateOffset() int64
-	SetDate(offset int64, outage bool) engine.Command
+	Date() date.State
+	SetDate(offset int64, cause date.Cause) engine.Command
+	SetDateKind() engine.Kind
 }

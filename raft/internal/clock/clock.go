@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/date"
 )
 
 // Clock estimates the cluster time and the wall time for an entry's timestamp (R9).
@@ -17,18 +18,21 @@ import (
 // first timestamp of a new term replaces the estimate even if it is lower; otherwise a node that ran longer than its leader would be ahead,
 // and would end leases early once elected. This node's own timestamps never replace the estimate, which would lose each entry's latency.
 //
-// Wall time is this machine's clock, but never lower than a timestamp already used. A virtual clock also keeps the last timestamp's
-// lead over real time. Leases, delays and retention never read it.
+// Wall time is this machine's clock while that is close to the agreed date, and otherwise the agreed date. A virtual clock also keeps the
+// applied state's lead over real time. Leases, delays and retention never read it.
 type Clock struct {
-	// mono and wall are time.Now unless a test replaces them.
+	// mono and wall are the machine's clocks unless a test replaces them.
 	mono func() time.Time
 	wall func() time.Time
 	// virtual is set if wall time keeps its lead over real time after an engine.Advance command.
 	virtual bool
 
-	mu   sync.Mutex
-	base engine.Stamp
+	mu sync.Mutex
+	// base is the cluster time at the monotonic time at.
+	base int64
 	at   time.Time
+	// applied is the time of the applied state.
+	applied date.State
 	// term is the newest Raft term whose leader's timestamp this clock has seen.
 	term uint64
 	// stamped is the highest cluster time this node has given to an entry.
@@ -41,7 +45,8 @@ type Clock struct {
 
 // New returns a clock that continues from the recovered timestamp and its term.
 func New(mono, wall func() time.Time, virtual bool, term uint64, recovered engine.Stamp) *Clock {
-	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, adopted: term, base: recovered, at: mono()}
+	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, adopted: term, base: recovered.Cluster, at: mono(),
+		applied: date.State{Cluster: recovered.Cluster, Wall: recovered.Wall}}
 }
 
 // SeeTerm records a term found in the log at start, so that its timestamps are not mistaken for a new leader's.
@@ -51,34 +56,38 @@ func (c *Clock) SeeTerm(term uint64) {
 	c.term = max(c.term, term)
 }
 
-// Follow updates the clock from the timestamp of an entry of the given term.
+// Follow updates cluster time from the timestamp of an entry of the given term.
 func (c *Clock) Follow(term uint64, s engine.Stamp) {
 	now := c.mono()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.followLocked(term, s.Cluster, now)
+}
+
+// Applied is Follow for an applied entry or snapshot. It also updates the date.
+func (c *Clock) Applied(term uint64, s date.State) {
+	now := c.mono()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.followLocked(term, s.Cluster, now)
+	c.applied = s
+}
+
+func (c *Clock) followLocked(term uint64, cluster int64, now time.Time) {
 	if term > c.term {
 		c.term = term
-		if s.Cluster > c.stamped {
-			if s.Cluster < c.base.Cluster+now.Sub(c.at).Milliseconds()-DateTolerance {
+		if cluster > c.stamped {
+			if cluster < c.clusterLocked(now)-DateTolerance {
 				c.continuous.Store(false) // the leader has restarted, and may fail before it counts the downtime
 			}
-			c.setLocked(s.Cluster, now)
-			if c.virtual {
-				c.base.Wall = s.Wall
-			}
+			c.setLocked(cluster, now)
 		}
 	}
-	lead := now.Sub(c.at).Milliseconds()
 	// Keep the higher of the entry's timestamp and the current estimate of cluster time, so that the clock runs at the monotonic rate.
 	// Resetting to every timestamp would lose each entry's commit latency.
-	if s.Cluster > c.base.Cluster+lead {
-		c.base.Cluster, c.at = s.Cluster, now
-		if s.Wall > c.base.Wall || !c.virtual {
-			c.base.Wall = max(c.base.Wall, s.Wall)
-		}
-		return
+	if cluster > c.clusterLocked(now) {
+		c.base, c.at = cluster, now
 	}
-	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
 }
 
 // Hear updates the clock from the cluster time in a serving leader's status message.
@@ -93,45 +102,48 @@ func (c *Clock) Hear(term uint64, cluster int64) {
 	newer := term > c.adopted && (cluster > c.stamped || term == c.term)
 	c.term = term
 	c.continuous.Store(true)
-	if newer || cluster > c.base.Cluster+now.Sub(c.at).Milliseconds() {
+	if newer || cluster > c.clusterLocked(now) {
 		c.setLocked(cluster, now)
 	}
 }
 
-// setLocked sets the cluster time at now, without changing the wall time.
+// setLocked sets the cluster time at now.
 func (c *Clock) setLocked(cluster int64, now time.Time) {
-	c.base.Wall += c.virtualLead(now.Sub(c.at).Milliseconds())
-	c.base.Cluster, c.at, c.adopted = cluster, now, c.term
+	c.base, c.at, c.adopted = cluster, now, c.term
 }
 
-// virtualLead returns how many milliseconds to add to the last known wall time, given that lead milliseconds have passed since. That is
-// lead for a virtual clock, and 0 for a real one, which reads the machine's clock.
-func (c *Clock) virtualLead(lead int64) int64 {
-	if c.virtual {
-		return lead
+func (c *Clock) clusterLocked(now time.Time) int64 { return c.base + now.Sub(c.at).Milliseconds() }
+
+// stampLocked converts readings of the machine's clocks to an entry's timestamps.
+func (c *Clock) stampLocked(mono time.Time, wall int64) engine.Stamp {
+	cluster := c.clusterLocked(mono)
+	if agreed := cluster + c.applied.Offset; c.applied.Agreed && max(wall-agreed, agreed-wall) > date.SkewMax {
+		wall = agreed
 	}
-	return 0
+	if c.virtual {
+		wall = max(wall, cluster+c.applied.Wall-c.applied.Cluster)
+	}
+	return engine.Stamp{Cluster: cluster, Wall: wall}
 }
 
-// Stamp returns the cluster time and wall time for a log entry that is proposed now.
+// Stamp returns the timestamps for a log entry that is proposed now. The engine keeps wall time from decreasing. If the entry did so
+// itself, one in flight would undo a reset of the date.
 func (c *Clock) Stamp() engine.Stamp {
-	s := c.Now()
+	mono, wall := c.mono(), c.Date()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	s := c.stampLocked(mono, wall)
 	c.stamped = max(c.stamped, s.Cluster)
 	return s
 }
 
-// Now returns the timestamps that a log entry proposed now would get.
+// Now returns the times at which a log entry proposed now would be applied.
 func (c *Clock) Now() engine.Stamp {
-	mono, wall := c.mono(), c.wall().UnixMilli()
+	mono, wall := c.mono(), c.Date()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	lead := mono.Sub(c.at).Milliseconds()
-	s := engine.Stamp{Cluster: c.base.Cluster + lead, Wall: max(c.base.Wall+c.virtualLead(lead), wall)}
-	// Remember the wall time as a lower bound, so that it never goes backwards: a leader can timestamp a second entry before the first is
-	// applied.
-	c.base.Wall = max(c.base.Wall, s.Wall-c.virtualLead(lead))
+	s := c.stampLocked(mono, wall)
+	s.Wall = max(s.Wall, c.applied.Wall)
 	return s
 }
 
@@ -140,5 +152,5 @@ func (c *Clock) Cluster() int64 {
 	mono := c.mono()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.base.Cluster + mono.Sub(c.at).Milliseconds()
+	return c.clusterLocked(mono)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/date"
 )
 
 // testClock is a pair of clocks that a test moves.
@@ -82,7 +83,7 @@ func TestClusterClockFollower(t *testing.T) {
 	tc := newTestClock()
 	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{})
 	tc.pass(time.Minute)
-	c.Follow(1, engine.Stamp{Cluster: 500_000, Wall: tc.wall.UnixMilli() + 9_000})
+	c.Applied(1, date.State{Cluster: 500_000, Wall: tc.wall.UnixMilli() + 9_000})
 	tc.pass(2 * time.Second)
 	s := c.Now()
 	if s.Cluster != 502_000 {
@@ -103,7 +104,7 @@ func TestClusterClockVirtual(t *testing.T) {
 	c := New(tc.monoNow, tc.wallNow, true, 1, engine.Stamp{})
 	s := c.Now()
 	hour := time.Hour.Milliseconds()
-	c.Follow(1, engine.Stamp{Cluster: s.Cluster + hour, Wall: s.Wall + hour})
+	c.Applied(1, date.State{Cluster: s.Cluster + hour, Wall: s.Wall + hour})
 	tc.pass(time.Second)
 	got := c.Now()
 	if got.Cluster != s.Cluster+hour+1000 || got.Wall != s.Wall+hour+1000 {
@@ -111,7 +112,7 @@ func TestClusterClockVirtual(t *testing.T) {
 	}
 }
 
-// Whatever happens, neither clock falls between two stamps of one node.
+// Whatever happens, neither clock falls below the last applied entry.
 func TestClusterClockNeverFalls(t *testing.T) {
 	for _, virtual := range []bool{false, true} {
 		tc := newTestClock()
@@ -126,9 +127,7 @@ func TestClusterClockNeverFalls(t *testing.T) {
 				t.Fatalf("virtual %v, step %d: %+v after %+v", virtual, i, s, last)
 			}
 			last = s
-			if i%3 == 0 {
-				c.Follow(1, s)
-			}
+			c.Applied(1, date.State{Cluster: s.Cluster, Wall: s.Wall})
 		}
 	}
 }
@@ -216,7 +215,7 @@ func TestAgreedDate(t *testing.T) {
 		"one slow of two":  {[]int64{5e3, -9e9}, 3, 0},
 		"all stepped back": {[]int64{-5e3, -5e3}, 3, -5e3},
 		"single":           {[]int64{5e3}, 1, 5e3},
-		"single and slow":  {[]int64{-9e9}, 1, 0},
+		"single and slow":  {[]int64{-9e9}, 1, -9e9},
 	} {
 		var readings []Bounds
 		for _, at := range c.clocks {

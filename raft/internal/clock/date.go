@@ -1,8 +1,8 @@
 package clock
 
 import (
-	"math"
 	"slices"
+	"time"
 )
 
 // DateTolerance is the difference, in milliseconds, up to which two dates count as equal.
@@ -14,12 +14,31 @@ func (c *Clock) Continuous() bool { return c.continuous.Load() }
 // Resume records that any gap in cluster time has been counted as downtime.
 func (c *Clock) Resume() { c.continuous.Store(true) }
 
-// Date returns this node's own Unix time in milliseconds. Unlike Now, it ignores other nodes' stamps.
-func (c *Clock) Date() int64 {
-	if c.virtual {
-		return c.Now().Wall
+// Date returns this machine's Unix time in milliseconds.
+func (c *Clock) Date() int64 { return c.wall().UnixMilli() }
+
+// Bootstrap sets the agreed date for a cluster's first entry. It does nothing once an entry has been applied.
+func (c *Clock) Bootstrap(offset int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.applied.Wall == 0 {
+		c.applied.Offset, c.applied.Agreed = offset, true
 	}
-	return c.wall().UnixMilli()
+}
+
+// Ahead returns how far the applied wall time is ahead of the date. Wall time stands still for that long.
+func (c *Clock) Ahead() time.Duration {
+	mono, wall := c.mono(), c.Date()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Duration(max(c.applied.Wall-c.stampLocked(mono, wall).Wall, 0)) * time.Millisecond
+}
+
+// SetBack returns date.State.SetBack.
+func (c *Clock) SetBack() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Duration(c.applied.SetBack) * time.Millisecond
 }
 
 // Bounds enclose a date's offset from cluster time, in milliseconds.
@@ -27,9 +46,6 @@ type Bounds struct{ Low, High int64 }
 
 // Agree returns the latest date that a majority of the voters' clocks has reached, and the earliest
 // that a majority has not passed. ok is false without readings from a majority.
-//
-// A single voter gives no upper bound. If it could lower the date by starting with a slow clock, its
-// next start would take the correction for downtime.
 func Agree(readings []Bounds, voters int) (agreed Bounds, ok bool) {
 	majority := voters/2 + 1
 	if len(readings) < majority {
@@ -41,10 +57,7 @@ func Agree(readings []Bounds, voters int) (agreed Bounds, ok bool) {
 	}
 	slices.Sort(lows)
 	slices.Sort(highs)
-	if agreed = (Bounds{lows[len(lows)-majority], highs[majority-1]}); voters == 1 {
-		agreed.High = math.MaxInt64
-	}
-	return agreed, true
+	return Bounds{lows[len(lows)-majority], highs[majority-1]}, true
 }
 
 // Correct returns the offset within b that is nearest to recorded, and whether it differs by more than

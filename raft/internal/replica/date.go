@@ -3,10 +3,13 @@ package replica
 import (
 	"context"
 	"encoding/binary"
+	"math"
 	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/date"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/clock"
@@ -15,12 +18,11 @@ import (
 // DateSubject is the subject of requests for a node's Unix time. The response is a varint of milliseconds.
 const DateSubject = "date"
 
-// CmdSetDate is the kind of the command that records the date, which package engine does not export.
-const CmdSetDate engine.Kind = 60
-
 const (
 	// dateEvery is how often a leader asks the voters while its own clock differs from the agreed date.
 	dateEvery = time.Second
+	// dateIdleEvery is how often it asks otherwise, since the others may have been corrected.
+	dateIdleEvery = 5 * time.Second
 	// dateWait is how long it waits for the remaining voters if the first majority disagrees.
 	dateWait = 500 * time.Millisecond
 	// dateTimeout limits one attempt, and dateRetry is the pause after a failed request.
@@ -28,8 +30,7 @@ const (
 	dateRetry   = 50 * time.Millisecond
 )
 
-// dateKeeper replicates the date on which the voters agree, from which keys learn of downtime. See
-// "Key time" in raft/DESIGN.md.
+// dateKeeper replicates the date on which the voters agree. See "The date" in raft/DESIGN.md.
 type dateKeeper struct {
 	r     *Replica
 	store handle.Date
@@ -43,6 +44,42 @@ func (r *Replica) ServeDate([]byte) ([]byte, error) {
 	return binary.AppendVarint(nil, r.Clock.Date()), nil
 }
 
+// SetDateKind returns the kind of the command that records the date, which package engine does not export.
+func (r *Replica) SetDateKind() engine.Kind { return r.date.store.SetDateKind() }
+
+// ResetDate lowers the replicated wall time to the agreed date. This replica must be serving as leader.
+func (r *Replica) ResetDate(ctx context.Context) error {
+	d := &r.date
+	if r.Engine.Level() < feature.Level7 {
+		return errs.New(errs.Unsupported, "resetting the date needs feature level %d", feature.Level7).
+			WithHint("upgrade every node, then run tercet cluster finalize")
+	}
+	agreed, ok := d.survey(ctx)
+	if !ok || agreed.High-agreed.Low > 2*date.SkewMax {
+		return errs.New(errs.Precondition, "no majority of the nodes agrees on the date").
+			WithHint("start all nodes and correct their clocks; tercet doctor compares them")
+	}
+	// Entries that carry the old date must precede the reset.
+	if err := d.correct(ctx, agreed, date.Step); err != nil {
+		return err
+	}
+	return r.Urgently(ctx, d.store.SetDate(d.store.Date().Offset, date.Reset))
+}
+
+// bootstrap proposes a cluster's first command, whose timestamp becomes the agreed date. It does not block.
+func (d *dateKeeper) bootstrap(first *engine.Init) {
+	if first.Level < feature.Level6 { // older releases do not report their clocks
+		d.r.Service.Urge(first, nil)
+		return
+	}
+	d.r.tasks.Go(func() {
+		if agreed, ok := d.survey(context.Background()); ok { // otherwise watchOpening starts over
+			d.r.Clock.Bootstrap(agreed.Low)
+			d.r.Service.Urge(first, nil)
+		}
+	})
+}
+
 // resumed reports whether the leader of a term may serve. Otherwise it begins to count the downtime,
 // and opens the service afterwards. It does not block.
 func (d *dateKeeper) resumed(term uint64) bool {
@@ -53,7 +90,7 @@ func (d *dateKeeper) resumed(term uint64) bool {
 		return true
 	}
 	d.start(func() {
-		if d.record(term, true) { // otherwise watchOpening starts over
+		if d.record(term, date.Outage) { // otherwise watchOpening starts over
 			d.r.Clock.Resume()
 			d.r.opened(term)
 		}
@@ -61,15 +98,15 @@ func (d *dateKeeper) resumed(term uint64) bool {
 	return false
 }
 
-// step records a step of the voters' clocks, so that the next outage does not count it as downtime.
+// step records a step of the voters' clocks, so that timestamps follow it and the next outage does not count it as downtime.
 func (d *dateKeeper) step() {
 	term := d.r.OpenTerm()
 	if term == 0 || d.r.Engine.Level() < feature.Level6 || time.Since(d.askedAt) < dateEvery {
 		return
 	}
-	if _, differs := d.own().Correct(d.store.DateOffset()); differs {
+	if _, differs := d.nearest(d.own()); differs || !d.r.cfg.VirtualClock && time.Since(d.askedAt) >= dateIdleEvery {
 		d.askedAt = time.Now()
-		d.start(func() { d.record(term, false) })
+		d.start(func() { d.record(term, date.Step) })
 	}
 }
 
@@ -78,7 +115,8 @@ func (d *dateKeeper) uncounted() int64 {
 	if d.r.Clock.Continuous() || d.r.Engine.Level() < feature.Level6 {
 		return 0
 	}
-	return max(d.own().Low-d.store.DateOffset(), 0)
+	s := d.store.Date()
+	return max(d.own().Low-s.Offset-s.SetBack, 0)
 }
 
 func (d *dateKeeper) start(attempt func()) {
@@ -91,19 +129,40 @@ func (d *dateKeeper) start(attempt func()) {
 }
 
 // record reports whether the replicated date agrees with the voters, after correcting it if necessary.
-func (d *dateKeeper) record(term uint64, outage bool) bool {
+func (d *dateKeeper) record(term uint64, cause date.Cause) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), dateTimeout)
 	defer cancel()
 	agreed, ok := d.survey(ctx)
-	if !ok || d.r.Raft.CurrentTerm() != term {
-		return false
+	return ok && d.r.Raft.CurrentTerm() == term && d.correct(ctx, agreed, cause) == nil
+}
+
+// correct moves the replicated date into the bounds.
+func (d *dateKeeper) correct(ctx context.Context, agreed clock.Bounds, cause date.Cause) error {
+	offset, differs := d.nearest(agreed)
+	if !differs {
+		return nil
 	}
-	offset, differs := agreed.Correct(d.store.DateOffset())
-	return !differs || d.r.Urgently(ctx, d.store.SetDate(offset, outage)) == nil
+	if err := d.r.Urgently(ctx, d.store.SetDate(offset, cause)); err != nil {
+		return err
+	}
+	return d.r.Urgently(ctx, &engine.Tick{}) // reads take the date from the last entry's timestamp
+}
+
+// nearest returns the offset within the bounds that is nearest to the replicated one, and whether they differ.
+//
+// A virtual clock is never lowered, since it is ahead on purpose. Nor is a single voter's date below feature level 7, where the next
+// start would count the correction of a slow clock as downtime.
+func (d *dateKeeper) nearest(b clock.Bounds) (offset int64, differs bool) {
+	if d.r.cfg.VirtualClock || d.r.Engine.Level() < feature.Level7 && len(d.r.Voters()) == 1 {
+		b.High = math.MaxInt64
+	}
+	return b.Correct(d.store.Date().Offset)
 }
 
 // survey reads the voters' clocks.
 func (d *dateKeeper) survey(ctx context.Context) (clock.Bounds, bool) {
+	ctx, cancel := context.WithTimeout(ctx, dateTimeout)
+	defer cancel()
 	voters := d.r.Voters()
 	responses := make(chan clock.Bounds, len(voters))
 	for _, id := range voters {
@@ -140,8 +199,8 @@ func (d *dateKeeper) read(ctx context.Context, id engine.NodeID) (clock.Bounds, 
 	for {
 		sent := d.r.Clock.Cluster()
 		response, err := d.r.cfg.Ask(ctx, id, DateSubject, nil)
-		if date, n := binary.Varint(response); err == nil && n > 0 {
-			return clock.Bounds{Low: date - d.r.Clock.Cluster(), High: date - sent}, true
+		if wall, n := binary.Varint(response); err == nil && n > 0 {
+			return clock.Bounds{Low: wall - d.r.Clock.Cluster(), High: wall - sent}, true
 		}
 		if d.r.tasks.Sleep(ctx, dateRetry) != nil {
 			return clock.Bounds{}, false
@@ -150,6 +209,6 @@ func (d *dateKeeper) read(ctx context.Context, id engine.NodeID) (clock.Bounds, 
 }
 
 func (d *dateKeeper) own() clock.Bounds {
-	before, date, after := d.r.Clock.Cluster(), d.r.Clock.Date(), d.r.Clock.Cluster()
-	return clock.Bounds{Low: date - after, High: date - before}
+	before, wall, after := d.r.Clock.Cluster(), d.r.Clock.Date(), d.r.Clock.Cluster()
+	return clock.Bounds{Low: wall - after, High: wall - before}
 }

@@ -78,7 +78,7 @@ func (m *machine) apply(l *hraft.Log) error {
 			return err
 		}
 		m.results, m.hashDue = results, slices.Contains(m.fx.Documents, hashTable)
-		m.r.Clock.Follow(l.Term, eng.Stamp())
+		m.r.Clock.Applied(l.Term, m.r.date.store.Date())
 		m.r.noteEffects(&m.fx)
 		m.r.appliedIndex.Store(l.Index)
 		if b != nil {
@@ -145,7 +145,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	durable := m.r.Engine.Durable()
 	m.r.Log.SetBase(durable.ConfigurationIndex, hraft.DecodeConfiguration(durable.Configuration))
 	_, term := m.r.Engine.Applied()
-	m.r.Clock.Follow(term, m.r.Engine.Stamp())
+	m.r.Clock.Applied(term, m.r.date.store.Date())
 	m.r.noteEffects(&engine.Effects{InSync: true, Configuration: true})
 	m.r.loadZones()
 	m.r.Watches.signalAll()

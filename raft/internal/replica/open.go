@@ -189,7 +189,8 @@ func (r *Replica) replay(limit uint64) error {
 // recoveredClock returns a clock that continues from the latest timestamp in the state or the log, as if that had arrived just now.
 func (r *Replica) recoveredClock() *clock.Clock {
 	_, term := r.Engine.Applied()
-	c := clock.New(time.Now, r.cfg.Wall, r.cfg.VirtualClock, term, r.Engine.Stamp())
+	c := clock.New(r.cfg.Monotonic, r.cfg.Wall, r.cfg.VirtualClock, term, r.Engine.Stamp())
+	c.Applied(term, handle.Of(r.Engine).Date())
 	applied, _ := r.Engine.Applied()
 	var l hraft.Log
 	for index := r.Log.Last(); index > applied; index-- {

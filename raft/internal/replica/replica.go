@@ -44,10 +44,10 @@ type Config struct {
 	// Publishes is the durability of a publish that specifies none. QueueBytes limits the leader's queue.
 	Publishes  proposal.Require
 	QueueBytes int64
-	// Wall returns the wall-clock time. With VirtualClock, an engine.Advance command moves the cluster's wall time ahead of that clock for
-	// good.
-	Wall         func() time.Time
-	VirtualClock bool
+	// Monotonic and Wall read the machine's clocks. With VirtualClock, an engine.Advance command moves the cluster's wall time ahead of
+	// the machine's for good.
+	Monotonic, Wall func() time.Time
+	VirtualClock    bool
 
 	// OnConfiguration is told the latest configuration whenever it changes, committed or not, from Open on.
 	OnConfiguration func(hraft.Configuration)

@@ -117,13 +117,13 @@ func (r *Replica) lead() {
 	r.cfg.Metrics.IsLeader.Set(1)
 	r.log.Info("leading", "term", term)
 
-	var cmd engine.Command = &engine.Tick{}
-	if r.Engine.ClusterID() == "" {
-		var b [48]byte
-		_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
-		cmd = &engine.Init{ClusterID: hex.EncodeToString(b[:16]), Secret: b[16:], Level: r.cfg.FirstLevel()}
+	if r.Engine.ClusterID() != "" {
+		r.Service.Urge(&engine.Tick{}, nil)
+		return
 	}
-	r.Service.Urge(cmd, nil)
+	var b [48]byte
+	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
+	r.date.bootstrap(&engine.Init{ClusterID: hex.EncodeToString(b[:16]), Secret: b[16:], Level: r.cfg.FirstLevel()})
 }
 
 // opened starts serving as leader, once an entry of the term has been applied.

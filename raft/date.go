@@ -1,0 +1,21 @@
+package raft
+
+import (
+	"context"
+	"time"
+
+	"tercet.dev/tercet/internal/node/handle"
+)
+
+// ResetDate declares that the voters' clocks are right, and lowers WallTime to their date if wrong clocks have left it ahead. No stream's
+// ID decreases. It needs feature level 7, and is safe to repeat.
+//
+// reached is the date to which the cluster had jumped: WallTime has never been between the new date and that one. It describes the last
+// call that lowered WallTime, and is the Unix epoch if none has.
+// It is not for applications: POST /v1/cluster/reset-date also resumes the schedules.
+func (n *Node) ResetDate(ctx context.Context) (reached time.Time, err error) {
+	if err := n.admin(ctx, adminRequest{Do: "reset-date"}); err != nil {
+		return time.Time{}, err
+	}
+	return time.UnixMilli(handle.Of(n.replica.Engine).Date().Reached), nil
+}
