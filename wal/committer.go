@@ -32,8 +32,8 @@ func (w *WAL) commitLoop() {
 			continue
 		}
 		var marker <-chan time.Time
-		if w.opts.MarkerDelay > 0 && w.markerPending() {
-			idle.Reset(w.opts.MarkerDelay)
+		if delay := w.markerDelay(); delay > 0 && w.markerPending() {
+			idle.Reset(delay)
 			marker = idle.C
 		}
 		select {
@@ -63,7 +63,7 @@ func (w *WAL) flush() {
 			break
 		}
 	}
-	if w.opts.MarkerDelay > 0 {
+	if w.markerDelay() > 0 {
 		_, _ = w.commitOnce(true)
 	}
 }
@@ -134,13 +134,15 @@ func (w *WAL) write(b *batch) error {
 	if err := b.seg.file.Sync(); err != nil {
 		return fmt.Errorf("sync %s: %w", b.seg.path, err)
 	}
+	took := time.Since(start)
+	w.syncTime.observe(took, n)
 	w.syncs.Add(1)
 	w.syncedBytes.Add(n)
 	if b.flags&flagMarker != 0 {
 		w.markers.Add(1)
 	}
 	if w.opts.ObserveSync != nil {
-		w.opts.ObserveSync(time.Since(start), int(n))
+		w.opts.ObserveSync(took, int(n))
 	}
 	return w.advanceHead(b.seg.id)
 }

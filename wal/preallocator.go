@@ -13,11 +13,12 @@ import (
 )
 
 const (
-	// Where the file system has no fallocate, a new segment file is zero-filled in synced chunks of fillChunk bytes, so that the log's own
-	// syncs never queue behind a whole segment. While the log is active, the preallocator pauses for fillPause after each chunk (50 MB/s),
-	// unless the committer goroutine is waiting for the segment.
-	fillChunk = 1 << 20
-	fillPause = 20 * time.Millisecond
+	// Where the file system cannot allocate, a new segment file is zero-filled in synced chunks, so that the log's own syncs never queue
+	// behind a whole segment. A chunk has fillChunk bytes for each millisecond that a sync takes, from one to fillChunksMax times. While the
+	// log is active, the preallocator pauses for fillPause after each chunk, unless the committer goroutine is waiting for the segment.
+	fillChunk     = 1 << 20
+	fillChunksMax = 16
+	fillPause     = 20 * time.Millisecond
 	// busyRate is the log's write rate, in bytes per second, above which the pool gets no new files. That leaves room for the segments that
 	// the next checkpoint frees.
 	busyRate = 8 << 20
@@ -593,8 +594,12 @@ func (k *preallocator) allocate(size, room int64) error {
 // fill writes and syncs the next chunk of zeros in a new segment file.
 func (k *preallocator) fill() error {
 	f := k.filling
-	n := min(fillChunk, f.size-f.off)
-	if k.zeros == nil {
+	chunks := int64(fillChunksMax)
+	if k.started { // during Open, a large chunk delays no sync
+		chunks = min(max(k.w.SyncTime().Milliseconds(), 1), chunks)
+	}
+	n := min(chunks*fillChunk, f.size-f.off)
+	if int64(len(k.zeros)) < n {
 		k.zeros = disk.Aligned(int(n))
 	}
 	_, err := f.file.WriteAt(k.zeros[:n], f.off)

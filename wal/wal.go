@@ -49,7 +49,7 @@ const (
 	PrefillDefault = 2
 	// RingBytesDefault is large enough that replication and apply read entries from memory, unless a follower lags.
 	RingBytesDefault = 64 << 20
-	// MarkerDelayDefault is the idle time after which an empty marker batch is written, to prove that the last batch was synced.
+	// MarkerDelayDefault is the shortest idle time after which an empty marker batch is written, to prove that the last batch was synced.
 	MarkerDelayDefault = 5 * time.Millisecond
 )
 
@@ -80,8 +80,8 @@ type Options struct {
 	Covered func(shard uint16) uint64
 	// ObserveSync, if not nil, is called after each batch with the duration of its write and sync, and its size.
 	ObserveSync func(d time.Duration, bytes int)
-	// MarkerDelay is the idle time after which an empty batch is written to prove that the last one was synced. 0 means MarkerDelayDefault;
-	// negative means never.
+	// MarkerDelay is the idle time after which an empty batch is written to prove that the last one was synced. 0 means MarkerDelayDefault,
+	// or on a slow disk four times SyncTime, up to 200 ms; negative means never.
 	MarkerDelay time.Duration
 
 	// stepped disables the background goroutines, so that crash tests are deterministic. WaitDurable then writes the batches and prepares
@@ -119,9 +119,6 @@ func (o *Options) withDefaults() error {
 	}
 	if o.Logger == nil {
 		o.Logger = hclog.NewNullLogger()
-	}
-	if o.MarkerDelay == 0 {
-		o.MarkerDelay = MarkerDelayDefault
 	}
 	if o.stream == 0 {
 		var b [8]byte
@@ -192,6 +189,7 @@ type WAL struct {
 	commitMu sync.Mutex
 	// smallBatches counts the batches since the last one above zeroBatchMax. Guarded by commitMu.
 	smallBatches uint64
+	syncTime     syncTimer
 	kick         chan struct{}
 	stop         chan struct{}
 	done         sync.WaitGroup

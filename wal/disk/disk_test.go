@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"syscall"
 	"testing"
 	"time"
 
@@ -197,5 +198,21 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestAllocateReservesSpace(t *testing.T) {
+	const size = 4 << 20
+	name := filepath.Join(t.TempDir(), "file")
+	f, err := disk.OS().Create(name, disk.Buffered)
+	must(t, err)
+	defer f.Close()
+	if err = f.Allocate(size); errors.Is(err, errors.ErrUnsupported) {
+		t.Skip(err)
+	}
+	must(t, errors.Join(err, f.Sync()))
+	var st syscall.Stat_t
+	if must(t, syscall.Stat(name, &st)); st.Size != size || st.Blocks*512 < size {
+		t.Errorf("%d bytes in %d sectors, want %d bytes", st.Size, st.Blocks, size)
 	}
 }

@@ -44,7 +44,7 @@ func openOS(name string, mode Mode, flag int) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if mode != ReadOnly {
+	if mode != ReadOnly && flag&os.O_EXCL == 0 {
 		// A crashed process may have left unsynced writes in the kernel's or the drive's cache. Sync them, then drop the cached pages, so
 		// that reads return what the disk really holds.
 		if err := syncData(f); err != nil {

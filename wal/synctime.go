@@ -1,0 +1,45 @@
+package wal
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// latencyBatchMax is the largest batch whose duration shows the disk's latency and not its bandwidth.
+	latencyBatchMax = 64 << 10
+	// A log that is idle for less than markerSyncs sync times may only be waiting for the other nodes, which can share its disk. A marker
+	// would delay them and the next batch. markerDelayMax bounds the time for which the last batch has no proof.
+	markerSyncs    = 4
+	markerDelayMax = 200 * time.Millisecond
+)
+
+// syncTimer estimates the disk's latency as the shortest of the last syncs, which ignores stalls.
+type syncTimer struct {
+	recent   [4]time.Duration // guarded by WAL.commitMu
+	estimate atomic.Int64
+}
+
+func (s *syncTimer) observe(d time.Duration, bytes int64) {
+	if bytes > latencyBatchMax && int64(d) >= s.estimate.Load() {
+		return
+	}
+	if s.recent[0] == 0 {
+		s.recent = [...]time.Duration{d, d, d, d}
+	}
+	copy(s.recent[1:], s.recent[:])
+	s.recent[0] = d
+	s.estimate.Store(int64(slices.Min(s.recent[:])))
+}
+
+// SyncTime estimates how long the disk takes to write and sync a small batch.
+func (w *WAL) SyncTime() time.Duration { return time.Duration(w.syncTime.estimate.Load()) }
+
+// markerDelay returns the idle time after which a marker is written. It is negative if none is.
+func (w *WAL) markerDelay() time.Duration {
+	if w.opts.MarkerDelay != 0 {
+		return w.opts.MarkerDelay
+	}
+	return min(max(markerSyncs*w.SyncTime(), MarkerDelayDefault), markerDelayMax)
+}
