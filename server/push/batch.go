@@ -99,9 +99,12 @@ func (b *batch) run(granted time.Time) {
 		b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(b.messages))
 		return
 	}
+	if b.ticket.waited() {
+		b.keepHeld(engine.Settle{Op: engine.Extend, Visibility: time.Duration(b.runner.sub.Lease) * time.Second}, b.messages)
+	}
 	budget := &push{d: b.d, runner: b.runner}
 	defer budget.releaseBudget()
-	if loaded := b.load(budget); !loaded || len(b.messages) == 0 || !valid() {
+	if loaded := b.load(budget); !loaded || !valid() || !b.route() {
 		takeBack := engine.Settle{Op: engine.TakeBack}
 		if !loaded && b.worker.ctx.Err() == nil {
 			takeBack = b.d.afterFailedLoad()
@@ -120,7 +123,6 @@ func (b *batch) deliver(stop func(), valid func() bool) {
 	for parts := []*batch{b}; len(parts) > 0; {
 		part := parts[0]
 		parts = parts[1:]
-		part.route()
 		a, results := part.send()
 		b.d.metrics.observe(a)
 		if smaller := part.shrink(a); smaller != nil && valid() {
@@ -160,6 +162,9 @@ func (b *batch) shrink(a outcome) []*batch {
 	}
 	first, second := *b, *b
 	if first.byID = half == 0; first.byID {
+		if !first.route() {
+			return nil
+		}
 		return []*batch{&first}
 	}
 	first.messages, second.messages = b.messages[:half], b.messages[half:]
@@ -268,12 +273,22 @@ func (b *batch) load(budget *push) bool {
 }
 
 // route marks the leases of the messages that are pushed without a body as open to takeover, so that the endpoint can fetch those messages
-// with a receive by ID.
-func (b *batch) route() {
+// with a receive by ID. It reports whether the batch has any message left.
+func (b *batch) route() bool {
 	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return b.inline(&d) })
 	b.runner.claiming.RLock()
 	defer b.runner.claiming.RUnlock()
-	b.settle(engine.Settle{Op: engine.Route}, receiptsOf(routed))
+	b.keepHeld(engine.Settle{Op: engine.Route}, routed)
+	return len(b.messages) > 0
+}
+
+// keepHeld applies s to some of the batch's leases, and removes the messages whose leases have ended.
+func (b *batch) keepHeld(s engine.Settle, ds []engine.Delivery) {
+	ended := map[engine.Receipt]bool{}
+	for i, code := range b.settle(s, receiptsOf(ds)) {
+		ended[ds[i].Receipt] = code != errs.OK && code != errs.ExtendPastExpiry
+	}
+	b.messages = slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return ended[d.Receipt] })
 }
 
 // send makes the request. results is nil unless the response has per-message results.

@@ -335,6 +335,9 @@ func (t *ticket) wait(ctx context.Context) error {
 	}
 }
 
+// waited reports whether the request was queued. A seek, an expiry or the virtual clock may have ended its leases meanwhile.
+func (t *ticket) waited() bool { return t.ready != nil }
+
 // leave removes the request from the endpoint's queue, or returns its concurrency slot if it has just been admitted.
 func (t *ticket) leave() {
 	t.e.mu.Lock()

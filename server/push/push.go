@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -48,7 +49,7 @@ func (p *push) run() {
 	}
 	defer p.releaseBudget()
 	sub := p.runner.sub
-	if !p.load() {
+	if p.ticket.waited() && p.leaseEnded() || !p.load() {
 		p.ticket.cancel()
 		return
 	}
@@ -82,7 +83,7 @@ func (p *push) run() {
 		}
 	}
 	if a.sdkSucceeded {
-		p.releaseIfPostponed()
+		p.releaseIfPostponed(a.handlerError)
 	}
 }
 
@@ -90,14 +91,14 @@ func (p *push) run() {
 const notReceived = "responded without receiving the message by ID"
 
 // releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
-// would occupy a concurrency slot while no handler is running.
-func (p *push) releaseIfPostponed() {
-	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 {
+// would occupy a concurrency slot while no handler is running. The release also records the handler's error.
+func (p *push) releaseIfPostponed(handlerError string) {
+	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 && handlerError == "" {
 		return
 	}
 	if r, left, ok := p.currentLease(); ok {
 		// Commands take whole seconds. Round up, so that the message is not delivered early.
-		p.release(r, left+time.Second-time.Millisecond, "the handler asked for a later delivery")
+		p.release(r, left+time.Second-time.Millisecond, cmp.Or(handlerError, "the handler asked for a later delivery"))
 	}
 }
 
@@ -134,6 +135,12 @@ func (p *push) handlerRunning() bool {
 	l := a.Story.Groups[0]
 	extended := time.Duration(l.LeasedUntil-l.LeasedAt)*time.Millisecond - p.until.Sub(p.begun)
 	return extended.Abs() > extensionSlack
+}
+
+// leaseEnded reports whether the push is known to have lost its lease.
+func (p *push) leaseEnded() bool {
+	a, err := p.queryLease()
+	return missing(err) || err == nil && a.Next != p.delivery.Receipt.Epoch
 }
 
 // queryLease queries the message's current lease.

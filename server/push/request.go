@@ -2,6 +2,7 @@ package push
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -91,11 +92,7 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 		set("ce-vqsregion", e.region)
 		if e.receipt != "" {
 			body = e.delivery.Body
-			receipt := e.receipt
-			if e.sub.Deployment == "" {
-				receipt += wire.HandedOver
-			}
-			set("ce-vqsreceipthandle", receipt)
+			set("ce-vqsreceipthandle", e.receipt+wire.HandedOver) // any deployment may be behind the URL
 			set("ce-vqsdeliverycount", strconv.FormatUint(uint64(e.delivery.Count), 10))
 			if n := e.delivery.Handoffs; n > 0 {
 				set("ce-vqsexperimentalhandoffcount", strconv.Itoa(int(n)))
@@ -174,7 +171,12 @@ type outcome struct {
 	// sdkSucceeded is set if the SDK sent its success response. It has then either acknowledged the message, or extended the lease to delay the
 	// next delivery.
 	sdkSucceeded bool
+	// handlerError is the text of the response's errorHeader.
+	handlerError string
 }
+
+// errorHeader carries a handler's error, percent-encoded. The SDK's own responses do not include it.
+const errorHeader = "Tercet-Error"
 
 // sdkSuccessBody is the SDK's response body when the handler did not fail.
 const sdkSuccessBody = `{"status":"success"}`
@@ -206,6 +208,11 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 		}
 	}
 	a := outcome{kind: strconv.Itoa(res.StatusCode/100) + "xx", tooLarge: res.StatusCode == http.StatusRequestEntityTooLarge}
+	reported := res.Header.Get(errorHeader)
+	if decoded, err := url.PathUnescape(reported); err == nil {
+		reported = decoded
+	}
+	a.handlerError = clean([]byte(reported))
 	switch code := res.StatusCode; {
 	case code >= 200 && code < 300:
 		// A read error does not matter here: the status has arrived, and the lease decides the outcome.
@@ -222,7 +229,7 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 		a.pause = retryAfter(res.Header.Get("Retry-After"), now)
 	}
 	a.reason = fmt.Sprintf("HTTP %d", res.StatusCode)
-	switch text := clean(head); {
+	switch text := cmp.Or(a.handlerError, clean(head)); {
 	case res.StatusCode >= 300 && res.StatusCode < 400:
 		a.reason += ": redirects are not followed"
 	case text != "":

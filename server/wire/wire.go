@@ -38,7 +38,7 @@ const (
 	HeaderRequestID = "X-Request-Id"
 )
 
-// HandedOver is the suffix of a receipt handle that was pushed by a subscription without a deployment. A consumer of any deployment may
+// HandedOver is the suffix of a receipt handle that was pushed. A consumer of any deployment may
 // acknowledge, extend or release a message with such a handle.
 const HandedOver = "~"
 
@@ -465,7 +465,7 @@ type Move struct {
 type Story struct {
 	MessageID string `json:"messageId"`
 	Topic     string `json:"topic"`
-	// State is "delayed", or "visible" once the message is in the log.
+	// State is "delayed", or "visible" once the message is in the log. It is "gone" for a duplicate whose original the topic no longer has.
 	State string `json:"state"`
 	// DuplicateOf is set if the message was deduplicated by its idempotency key. The other fields then describe the original.
 	DuplicateOf  string            `json:"duplicateOf,omitempty"`

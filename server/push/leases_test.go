@@ -1,0 +1,100 @@
+package push
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server/wire"
+)
+
+// A request whose lease ends while it waits for a slot would run the handler twice, or fail as a probe and
+// keep the circuit breaker open.
+func TestQueuedPushWithoutALeaseIsNotSent(t *testing.T) {
+	t.Parallel()
+	for name, s := range map[string]wire.Subscription{
+		"inline": {}, "batch": {BatchSize: n64(10)}, "batch by ID": {BatchSize: n64(10), InlineBytesMax: n64(0)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, app := newRig(t), newEndpointServer(t)
+			s.Topic, s.ConsumerGroup, s.URL = "t", "g", app.URL
+			id := r.create(s).ID
+			testenv.Eventually(t, "the long poll", func() bool { return r.d.begun(t.Context()) })
+			e := r.d.runnerOf(id).ep
+			occupy := func(slots int) (queued int) {
+				e.mu.Lock()
+				defer e.mu.Unlock()
+				e.inflight += slots
+				e.canary.unreachable = true // no canaries
+				e.admitWaitersLocked()
+				e.notifyLocked()
+				return len(e.waiters)
+			}
+			occupy(startLimit)
+			skipped := r.publish("t", "skipped")
+			testenv.Eventually(t, "the push to queue", func() bool { return occupy(0) == 1 })
+			if _, err := apply(t.Context(), r.node, &engine.GroupSet{Topic: "t", Group: "g", Seek: true, Start: engine.Start{Kind: engine.StartEnd}}); err != nil {
+				t.Fatal(err)
+			}
+			occupy(-startLimit)
+			testenv.Eventually(t, "the push to end", func() bool { return r.d.underway.Load() == 0 || len(app.requests) > 0 })
+			next := r.publish("t", "next")
+			if p := app.next(); !strings.Contains(p.id()+string(p.body), next) {
+				t.Errorf("pushed %s%s after a seek past %s", p.id(), p.body, skipped)
+			}
+		})
+	}
+}
+
+func TestAnotherDeploymentFinishesAPush(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, DeploymentID: "dpl_1", InlineBytesMax: n64(6)})
+	asNext := func(method, path, body string) (receipt string) {
+		req, _ := http.NewRequestWithContext(t.Context(), method, r.url+"/api/v3/topic/t/consumer/g/"+path, strings.NewReader(body))
+		req.Header = http.Header{"Vqs-Deployment-Id": {"dpl_2"}, "Accept": {"application/x-ndjson"}}
+		res, err := http.DefaultClient.Do(req)
+		if err != nil || res.StatusCode >= 300 {
+			t.Fatalf("%s %s: %v, %v", method, path, res, err)
+		}
+		defer res.Body.Close()
+		var m struct{ ReceiptHandle string }
+		json.NewDecoder(res.Body).Decode(&m)
+		return m.ReceiptHandle
+	}
+	for i, body := range []string{"inline", "received by ID"} {
+		r.publish("t", body, "Vqs-Deployment-Id", "dpl_1")
+		p := app.next()
+		receipt := p.receipt()
+		if receipt == "" {
+			receipt = asNext("POST", "id/"+p.id(), "")
+		}
+		asNext("PATCH", "lease/"+receipt, `{"visibilityTimeoutSeconds":300}`)
+		asNext("DELETE", "lease/"+receipt, "")
+		p.reply(http.StatusOK)
+		r.acknowledged("t", "g", uint64(i+1))
+	}
+}
+
+func TestHandlerErrorReachesTheDeadLetter(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1), Park: true})
+	for i, c := range []struct {
+		status             int
+		header, body, want string
+	}{
+		{500, "Error%3A%20caf%C3%A9%0Aclosed%1B", `{"error":"Failed to process queue message"}`, "HTTP 500: Error: café closed"},
+		{500, "100% full", "", "HTTP 500: 100% full"},
+		{200, "postponed", sdkSuccessBody, "postponed"},
+	} {
+		r.publish("t", "x")
+		app.next().reply(c.status, errorHeader, c.header, "", c.body)
+		testenv.Eventually(t, "the dead letter", func() bool { return r.group("t", "g").Parked > i })
+		a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryParked, Topic: "t", Group: "g", Max: 10})
+		if err != nil || a.Parked[i].Error != c.want {
+			t.Errorf("%+v, %v; want %q", a.Parked, err, c.want)
+		}
+	}
+}
