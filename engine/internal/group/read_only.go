@@ -111,3 +111,6 @@ func (g *Group) HasWaiters() bool { return g.hasWaiters }
 
 // Pending counts the entries that the consumer owns.
 func (c *Consumer) Pending() int { return c.pending }
+
+// FewestDeliveries returns the lowest limit on deliveries that applies to some of the group's messages, or 0 for none.
+func (g *Group) FewestDeliveries() uint32 { return g.policies.fewest }

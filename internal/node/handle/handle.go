@@ -16,6 +16,8 @@ type Engine interface {
 
 	// ReadKeys answers the first n commands of a run at a cluster time, under one lock.
 	ReadKeys(run *keyread.Run, now int64) (n int)
+	// DeliveryLimit returns how often a message that an encoded receive on these groups takes may be delivered, or 0 for no limit.
+	DeliveryLimit(receive []byte, groups []engine.GroupRef) uint64
 	// Chain returns the last applied entry and the rolling hash of all entries up to it, or zeros if the engine has stopped.
 	Chain() (index, term, chain uint64)
 }

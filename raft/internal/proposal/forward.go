@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -269,9 +270,7 @@ func (b *outbox) withdraw(to engine.NodeID, o *command.Op) {
 		return
 	}
 	if conn := link.Current(); conn != nil {
-		body := binary.LittleEndian.AppendUint64(nil, uint64(o.Session))
-		body = binary.AppendUvarint(body, o.Number)
-		conn.Go(KindWithdraw, 0, [][]byte{body}, func([]byte, error) {})
+		conn.Go(KindWithdraw, 0, [][]byte{withdrawBody(o.Session, o.Number)}, func([]byte, error) {})
 	}
 }
 
@@ -348,7 +347,9 @@ func (l *Leader) Take(r *peer.Request) bool {
 		l.accept(o)
 		return true
 	}
+	node := engine.NodeID(r.Session.Remote().ID)
 	if !o.WaitUntil.IsZero() {
+		l.liveness.Heard(node)
 		r.Rest() // long polls must not use up the forwarding limit and crowd out publishes
 	}
 	l.inbox.mu.Lock()
@@ -360,10 +361,30 @@ func (l *Leader) Take(r *peer.Request) bool {
 		if earlier != nil {
 			l.dropOp(earlier) // cancel the pop's earlier attempt: its connection is broken, so an element that it popped would be lost
 		}
+		o.Node = node
 		l.accept(o)
 		return true
 	}
-	return l.env.Spawn(func() { l.accept(o) })
+	return l.env.Spawn(func() {
+		if !o.WaitUntil.IsZero() {
+			if limit := handle.Of(l.env.Engine).DeliveryLimit(o.Bytes, o.Groups); limit > 0 {
+				o.Node, o.LastOnly = node, limit > 1
+			}
+		}
+		l.accept(o)
+	})
+}
+
+// pinger implements longpoll.Liveness.Ping. It withdraws a command that does not exist, which every release answers.
+func pinger(mesh *peer.Mesh) func(context.Context, engine.NodeID) error {
+	return func(ctx context.Context, node engine.NodeID) error {
+		_, err := mesh.Call(ctx, peer.ID(node), KindWithdraw, withdrawBody(0, 0))
+		return err
+	}
+}
+
+func withdrawBody(session engine.IntakeID, number uint64) []byte {
+	return binary.AppendUvarint(binary.LittleEndian.AppendUint64(nil, uint64(session)), number)
 }
 
 // dropOp cancels a command whose caller no longer waits for it.

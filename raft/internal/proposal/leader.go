@@ -55,7 +55,8 @@ type Leader struct {
 	// searching keeps two searches from leasing for the same run of unreadable messages.
 	searching sync.Mutex
 
-	scripts *scripting.Runner
+	liveness longpoll.Liveness
+	scripts  *scripting.Runner
 	// routeFunc is the method value of route, which is allocated once.
 	routeFunc func(*command.Op)
 }
@@ -74,6 +75,11 @@ func NewLeader(env Env) *Leader {
 			_, local := o.From.(*Session)
 			return local
 		}})
+	l.liveness = longpoll.Liveness{Spawn: env.Spawn, Changed: func() {
+		l.batcher.polls.Resume()
+		l.batcher.pops.Resume()
+	}}
+	l.batcher.polls.Liveness, l.batcher.pops.Liveness = &l.liveness, &l.liveness
 	l.batcher.polls.Expired = l.foundNothing
 	l.batcher.pops.Empty = l.foundNothing
 	l.batcher.pops.Length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }

@@ -20,9 +20,11 @@ type Sessions struct {
 // keysSuffix distinguishes a node's second session from its first in the replicated state.
 const keysSuffix = "/keys"
 
-// NewSessions returns client sessions that queue their commands until they are open and know the leader.
+// NewSessions returns client sessions that queue their commands until they are open and know the leader. It also connects o.Leader to the
+// mesh, so it precedes Leader.Take.
 func NewSessions(o SessionOptions) *Sessions {
 	s := &Sessions{Session: NewSession(o), keys: NewSession(o)}
+	o.Leader.liveness.Ping = pinger(o.Mesh)
 	s.keys.name += keysSuffix
 	s.keys.busyMarks = o.Leader.env.Engine.BusyMarks
 	return s

@@ -28,6 +28,10 @@ type Op struct {
 	Urgent bool
 
 	From Origin
+	// Node is the node that forwarded a waiting command, if what the command takes may never be delivered again. LastOnly is set if that
+	// is so only for a retry. See longpoll.Liveness.
+	Node     engine.NodeID
+	LastOnly bool
 	// Attempt distinguishes the retries of one sequence number.
 	Attempt uint32
 

@@ -40,12 +40,16 @@ type Polls struct {
 	// Held reports whether the long polls of a topic are held back while a script runs. Their queues stay marked as ready, so they are
 	// served afterwards.
 	Held func(topic string) bool
+	// Liveness decides whether a long poll from another node may get a message's last delivery.
+	Liveness *Liveness
 
 	mu     sync.Mutex
 	closed bool
 	groups map[engine.GroupRef][]*waitQueue
 	topics map[string][]*waitQueue
 	ready  []*waitQueue
+	// paused lists the queues that wait for the end of a ping.
+	paused []*waitQueue
 	// stale lists the wait queues for which the time at which the next message becomes deliverable must be read again from the engine. dues
 	// is a heap of the queues that have such a time.
 	stale []*waitQueue
@@ -58,9 +62,12 @@ type waitQueue struct {
 	ref   engine.GroupRef
 	bound int
 	// ops holds the long polls, sorted by the start of each wait.
-	ops     []*command.Op
-	isReady bool
-	isStale bool
+	ops      []*command.Op
+	isReady  bool
+	isStale  bool
+	isPaused bool
+	// seen is when the group was found to have a message that no poll has been given yet, or zero.
+	seen time.Time
 	// due is the cluster time at which a message next becomes deliverable, or 0 for never. at is the queue's index in the dues heap, or
 	// -1.
 	due int64
@@ -285,33 +292,85 @@ func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*comm
 	queues := l.topics[topic]
 	for i := len(queues) - 1; i >= 0; i-- { // backwards, because takeLocked may remove the queue
 		w := queues[i]
-		served, n := 0, 0
-		for n < len(w.ops) && served < messages && len(w.ops[n].Bytes) <= budget {
-			served += max(1, w.ops[n].BatchSize)
-			budget -= len(w.ops[n].Bytes)
-			n++
-		}
-		woken = l.takeLocked(w, n, woken)
+		served := 0
+		woken = l.takeLocked(w, woken, func(o *command.Op) (v verdict) {
+			if served >= messages || len(o.Bytes) > budget {
+				return await
+			}
+			if !o.LastOnly || !w.seen.IsZero() { // otherwise the poll gets only new messages, which have further deliveries
+				v = l.Liveness.check(o.Node, time.Time{})
+			}
+			if v == serve {
+				served, budget = served+max(1, o.BatchSize), budget-len(o.Bytes)
+			}
+			return v
+		})
 	}
 	return woken, budget
 }
 
-// takeLocked moves the first n long polls of wait queue w to woken.
-func (l *Polls) takeLocked(w *waitQueue, n int, woken []*command.Op) []*command.Op {
-	if n == 0 {
-		return woken
+// takeBatchLocked moves up to WakeBatch long polls of a group that has a message to woken.
+func (l *Polls) takeBatchLocked(w *waitQueue, woken []*command.Op) []*command.Op {
+	if w.seen.IsZero() {
+		w.seen = time.Now()
 	}
-	for _, o := range w.ops[:n] {
+	n := 0
+	woken = l.takeLocked(w, woken, func(o *command.Op) verdict {
+		if n == WakeBatch {
+			return await
+		}
+		v := l.Liveness.check(o.Node, w.seen)
+		if v == serve {
+			n++
+		} else if !w.isPaused {
+			w.isPaused, l.paused = true, append(l.paused, w)
+		}
+		return v
+	})
+	if n > 0 {
+		w.seen = time.Time{}
+	}
+	return woken
+}
+
+// takeLocked moves the long polls that decide serves from wait queue w to woken, up to the first that must wait.
+func (l *Polls) takeLocked(w *waitQueue, woken []*command.Op, decide func(*command.Op) verdict) []*command.Op {
+	skipped, n := 0, 0
+	for _, o := range w.ops {
+		v := decide(o)
+		if v == await {
+			break
+		}
+		if v == skip {
+			w.ops[skipped] = o
+			skipped++
+			continue
+		}
 		o.Wait.Position = command.InEntry
 		if len(o.Groups) > 1 {
 			l.leaveLocked(o, w)
 		}
+		woken = append(woken, o)
+		n++
 	}
-	woken = append(woken, w.ops[:n]...)
-	w.ops = slices.Delete(w.ops, 0, n)
-	l.size -= n
-	l.removedLocked(w)
+	if n > 0 {
+		w.ops = slices.Delete(w.ops, skipped, skipped+n)
+		l.size -= n
+		l.removedLocked(w)
+	}
 	return woken
+}
+
+// Resume is Wake for the groups whose long polls have waited for a ping.
+func (l *Polls) Resume() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, w := range l.paused {
+		w.isPaused = false
+		l.readyLocked(w)
+		l.signal()
+	}
+	l.paused = nil
 }
 
 // Engine is the part of the engine that is needed to decide when a long poll can be served.
@@ -354,7 +413,7 @@ func (l *Polls) TakeReady(eng Engine, now engine.Stamp, woken []*command.Op) ([]
 		}
 		if empty {
 			l.mu.Lock()
-			if len(w.ops) > 0 && w.due == 0 {
+			if w.seen = (time.Time{}); len(w.ops) > 0 && w.due == 0 {
 				l.staleLocked(w)
 			}
 			l.mu.Unlock()
@@ -364,7 +423,7 @@ func (l *Polls) TakeReady(eng Engine, now engine.Stamp, woken []*command.Op) ([]
 		// whose Bound is negative, creates no topic and is exempt. So is a receive on a sealed topic, which the engine refuses.
 		if head.Receive.Bound() >= 0 && !eng.HasTopic(w.ref.Topic) && !l.Sealed(w.ref.Topic) {
 			l.mu.Lock()
-			ops := l.takeLocked(w, len(w.ops), nil)
+			ops := l.takeLocked(w, nil, func(*command.Op) verdict { return serve })
 			l.mu.Unlock()
 			for _, o := range ops {
 				l.Done(o)
@@ -374,7 +433,7 @@ func (l *Polls) TakeReady(eng Engine, now engine.Stamp, woken []*command.Op) ([]
 		}
 		l.mu.Lock()
 		w.notBefore = 0 // the wake-up found a message; a rate-limited group may have its next one within a millisecond
-		woken = l.takeLocked(w, min(WakeBatch, len(w.ops)), woken)
+		woken = l.takeBatchLocked(w, woken)
 		l.mu.Unlock()
 	}
 }
@@ -450,7 +509,7 @@ func (l *Polls) Close() []*command.Op {
 	}
 	clear(l.groups)
 	clear(l.topics)
-	l.ready, l.stale, l.dues, l.size = nil, nil, nil, 0
+	l.ready, l.paused, l.stale, l.dues, l.size = nil, nil, nil, nil, 0
 	return out
 }
 

@@ -28,6 +28,8 @@ type Pops struct {
 	Length func(engine.PopKey) (int, error)
 	// Empty ends a blocking pop with an empty result.
 	Empty func(*command.Op)
+	// Liveness decides whether a pop from another node may be served.
+	Liveness *Liveness
 
 	// size counts the queued blocking pops. pending counts those that arrived since the batcher last collected the pops that can be served,
 	// and is at least 1 whenever there may be any to collect.
@@ -37,6 +39,8 @@ type Pops struct {
 	opened bool
 	queues map[engine.PopKey]*popQueue
 	ready  []*popQueue
+	// paused lists the queues that wait for the end of a ping.
+	paused []*popQueue
 	// arrived lists the new blocking pops whose keys have not been checked for the right type yet. overdue lists the pops that have timed
 	// out.
 	arrived, overdue []*command.Op
@@ -52,6 +56,11 @@ type popQueue struct {
 	// ready is set if the queue must be checked for pops that can be served. wrongType is set if the key held another type at the last
 	// check.
 	ready, wrongType bool
+	paused           bool
+	// The key has at least old elements that were there at the time seen. Under steady pushes no answer would be later than the last
+	// one, so seen advances only when those elements are gone.
+	old  int
+	seen time.Time
 }
 
 // SliceMax is how long a command waits under one sequence number, before its session renews it.
@@ -200,6 +209,18 @@ func (p *Pops) WakeAll() {
 	}
 }
 
+// Resume is Wake for the keys whose pops have waited for a ping.
+func (p *Pops) Resume() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, queue := range p.paused {
+		queue.paused = false
+		p.readyLocked(queue)
+		p.Signal()
+	}
+	p.paused = nil
+}
+
 // Take appends the blocking pops that the applied state can serve to woken, and ends those that have timed out.
 func (p *Pops) Take(woken []*command.Op) ([]*command.Op, error) {
 	p.mu.Lock()
@@ -215,8 +236,8 @@ func (p *Pops) Take(woken []*command.Op) ([]*command.Op, error) {
 		if err != nil {
 			return woken, err
 		}
-		queue.wrongType = n < 0
-		woken = p.takeLocked(queue, n, woken)
+		queue.wrongType, queue.old = n < 0, min(queue.old, n)
+		woken = p.takeLocked(queue, n, true, woken)
 	}
 	for _, o := range arrived {
 		wrongType := func(key engine.PopKey) bool { return p.queues[key].wrongType }
@@ -248,7 +269,7 @@ func (p *Pops) lengthUnlocking(key engine.PopKey) (int, error) {
 	return p.Length(key)
 }
 
-// expireLocked ends a timed-out blocking pop if all its keys are empty. Otherwise the pop is about to be served or its keys are about to
+// expireLocked ends a timed-out blocking pop if its keys are empty or its node is silent. Otherwise the pop is about to be served or its keys are about to
 // change, so it is checked again when the batcher next collects pops.
 func (p *Pops) expireLocked(o *command.Op) error {
 	empty := true
@@ -261,7 +282,7 @@ func (p *Pops) expireLocked(o *command.Op) error {
 	}
 	switch {
 	case o.Wait.Position == command.Idle:
-	case o.Wait.Position == command.InQueue && empty:
+	case o.Wait.Position == command.InQueue && (empty || p.Liveness.check(o.Node, time.Time{}) == skip):
 		p.removeLocked(o)
 		p.mu.Unlock()
 		p.Empty(o)
@@ -283,7 +304,7 @@ func (p *Pops) TakeForPushes(ops, woken []*command.Op) []*command.Op {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			if queue := p.queues[key]; queue != nil {
-				woken = p.takeLocked(queue, elements, woken)
+				woken = p.takeLocked(queue, elements, false, woken)
 			}
 		})
 	}
@@ -291,22 +312,48 @@ func (p *Pops) TakeForPushes(ops, woken []*command.Op) []*command.Op {
 }
 
 // takeLocked appends the first n waiting pops of a queue to woken. To keep their order, it stops at a pop that was proposed in an earlier
-// log entry and has no result yet.
-func (p *Pops) takeLocked(queue *popQueue, n int, woken []*command.Op) []*command.Op {
+// log entry and has no result yet, or whose node has yet to answer. applied is false for elements of the entry that is being built.
+func (p *Pops) takeLocked(queue *popQueue, n int, applied bool, woken []*command.Op) []*command.Op {
 	for _, o := range queue.ops {
-		switch {
-		case n <= 0, o.Wait.Position == command.InEntry && o.Wait.Entry != p.entry:
+		if n <= 0 || o.Wait.Position == command.InEntry && o.Wait.Entry != p.entry {
+			break
+		}
+		if o.Wait.Position == command.InEntry {
+			continue
+		}
+		var since time.Time
+		if applied {
+			if queue.old <= 0 {
+				queue.old, queue.seen = n, time.Now()
+			}
+			since = queue.seen
+		}
+		switch v := p.verdictLocked(queue, o, since); {
+		case v == skip:
+		case v == await:
 			return woken
-		case o.Wait.Position == command.InEntry:
 		case p.attachLocked(o):
 			woken = append(woken, o)
 			n--
+			queue.old--
 		default:
 			p.readyLocked(queue)
 			return woken
 		}
 	}
 	return woken
+}
+
+// verdictLocked is Liveness.check for a pop. One that has only just arrived is its node's answer.
+func (p *Pops) verdictLocked(queue *popQueue, o *command.Op, since time.Time) verdict {
+	if !o.Wait.Blocked {
+		return serve
+	}
+	v := p.Liveness.check(o.Node, since)
+	if v != serve && !since.IsZero() && !queue.paused {
+		queue.paused, p.paused = true, append(p.paused, queue)
+	}
+	return v
 }
 
 // attachLocked adds a blocking pop to the log entry that is being built, if it fits.
@@ -350,7 +397,7 @@ func (p *Pops) Close() (out []*command.Op) {
 		}
 		queue.ops = nil
 	}
-	p.opened, p.queues, p.ready, p.arrived, p.overdue = false, nil, nil, nil, nil
+	p.opened, p.queues, p.ready, p.paused, p.arrived, p.overdue = false, nil, nil, nil, nil, nil
 	p.size.Store(0)
 	p.pending.Store(0)
 	return out
