@@ -77,7 +77,7 @@ var levelSix = Command{Name: "level6", Level: feature.Level6}
 // Probe returns the name of a command that a feature level adds and that cannot run without arguments,
 // or "". The error for it tells whether a leader has that level.
 func Probe(level uint32) string {
-	for _, commands := range [][]Command{{setEach, levelSix}, table} {
+	for _, commands := range [][]Command{{setEach, levelSix, *byName[HoldScan]}, table} {
 		if i := slices.IndexFunc(commands, func(c Command) bool { return c.MinLevel() == level && !c.Accepts(1) }); i >= 0 {
 			return commands[i].Name
 		}

@@ -21,7 +21,7 @@ func (o *object) key() Key { return Key{o.db, o.name} }
 
 func (k *Keyspace) del(key Key) bool {
 	o := k.openIn(key.DB, key.Name)
-	if o.stored.kind == KindNone {
+	if k.cancelHolds(key); o.stored.kind == KindNone {
 		return false
 	}
 	existed := o.kind != KindNone
@@ -200,7 +200,9 @@ func expireCommand(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 			return Int(0)
 		}
 		o.expiry = expiry
-		k.save(o)
+		if k.save(o); o.kind == KindNone {
+			k.cancelHolds(o.key())
+		}
 		return Int(1)
 	}
 }

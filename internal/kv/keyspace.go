@@ -77,6 +77,8 @@ type Keyspace struct {
 	writing, changed bool
 	// editing is set if the command works on a part of a string.
 	editing bool
+	// lastExpiry is the expiry that the key saved last had before. A pop that empties its key leaves no other trace of it.
+	lastExpiry Expiry
 	// workspace is set while a command runs.
 	*workspace
 }

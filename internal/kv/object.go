@@ -220,6 +220,7 @@ func (k *Keyspace) remove(o *object) {
 // KindNone or the expiry has passed. If the ID has changed, the rows under the old one are dropped.
 func (k *Keyspace) save(o *object) {
 	old := o.stored
+	k.lastExpiry = old.expiry
 	if at := old.sweepAt(); at != 0 && at <= k.Now && k.OnExpired != nil {
 		k.OnExpired()
 	}

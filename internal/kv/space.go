@@ -57,7 +57,7 @@ func (k *Keyspace) expiring(db int) uint64 { return k.counter(k.rowIn(k.spaceOf(
 
 // flush empties a database, in constant time apart from its streams.
 func (k *Keyspace) flush(db int) {
-	if k.size(db) == 0 {
+	if k.size(db) == 0 && !k.anyHolds() {
 		return
 	}
 	if db == 0 && k.Seals != nil && k.Seals.AnySealed() {

@@ -26,11 +26,12 @@ func BlockingCall(sh *shard.Shard, c *proto.BlockingCall, res *proto.Result) err
 
 // onlyWrongTypes reports whether some key of a pop holds another type, and none has elements for it.
 func onlyWrongTypes(ks *keyspace.State, c *proto.BlockingCall) (wrong bool) {
-	row := kv.Lookup(c.Args[0])
-	if row.Awaits == kv.KindNone {
+	args := kv.WithoutHold(c.Args)
+	row := kv.Lookup(args[0])
+	if row == nil || row.Awaits == kv.KindNone || !row.Accepts(len(args)) {
 		return false
 	}
-	names, _ := row.Wait(c.Args)
+	names, _ := row.Wait(args)
 	for _, name := range names {
 		kind := ks.Stat(kv.Qualify(int(c.DB), name), ks.Store.Stamp.Cluster).Kind
 		if kind == row.Awaits {

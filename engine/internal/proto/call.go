@@ -43,11 +43,12 @@ func PopKeys(cmd []byte) []PopKey {
 	if !ok {
 		return nil
 	}
-	row := kv.Lookup(c.Args[0])
-	if row == nil || row.Awaits == kv.KindNone || !row.Accepts(len(c.Args)) {
+	args := kv.WithoutHold(c.Args)
+	row := kv.Lookup(args[0])
+	if row == nil || row.Awaits == kv.KindNone || !row.Accepts(len(args)) {
 		return nil
 	}
-	names, _ := row.Wait(c.Args)
+	names, _ := row.Wait(args)
 	slices.SortFunc(names, slices.Compare)
 	var keys []PopKey
 	for _, name := range slices.CompactFunc(names, slices.Equal) {

@@ -290,6 +290,8 @@ func dependsOnAllKeys(command string) bool {
 	switch command {
 	case "dbsize", "keys", "randomkey", "scan", "flushdb", "flushall":
 		return true
+	case kv.HoldPop, kv.HoldConfirm, kv.HoldReturn, kv.HoldForget: // their rows belong to no key, so only the hash of all rows guards them
+		return true
 	}
 	return false
 }

@@ -190,6 +190,9 @@ func listsKeys(op proto.ExecOp) bool {
 	switch q := op.Query; {
 	case q == nil:
 		call, ok := op.Command.(*proto.Call)
+		if blocking, blocks := op.Command.(*proto.BlockingCall); blocks {
+			call, ok = &blocking.Call, true
+		}
 		return op.Command.Kind() == proto.CmdFlush || ok && dependsOnAllKeys(string(call.Args[0]))
 	case q.Kind == proto.QueryCall:
 		return q.Stream != nil && len(q.Stream.Keys) > 0 && dependsOnAllKeys(q.Stream.Keys[0])
