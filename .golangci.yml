@@ -90,7 +90,10 @@ linters:
           allow: [$gostd]
         dedup:
           files: ["**/engine/internal/dedup/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/codec]
+          allow: [$gostd, tercet.dev/tercet/engine/internal/spill, tercet.dev/tercet/internal/codec]
+        spill:
+          files: ["**/engine/internal/spill/**", "!$test"]
+          allow: [$gostd, github.com/cespare/xxhash/v2]
         pack:
           files: ["**/engine/internal/pack/**", "!$test"]
           allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]

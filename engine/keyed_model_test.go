@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/keyed"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -31,23 +29,16 @@ func eachKeyedSeed(t *testing.T, run func(t *testing.T, r *rand.Rand)) {
 	}
 }
 
-// describeKeyed shows the groups of an engine with their indexes.
+// describeKeyed shows the groups of an engine.
 func describeKeyed(e *Engine) (text string) {
 	for _, g := range e.shard.Groups.All {
 		if g == nil {
 			continue
 		}
-		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d turns %v holders %v\n", g.Topic.Name, g.Settings, g.Next(), g.LookAheadEnd(), g.Topic.Next(), g.Turns.Of, g.Claims)
+		text += fmt.Sprintf("%s %+v\n next %d horizon %d end %d\n", g.Topic.Name, g.Settings, g.Next(), g.LookAheadEnd(), g.Topic.Next())
 		g.Each(func(off uint64, l *group.Lease) {
 			text += fmt.Sprintf(" %d:%d/%d/%d", off, l.Kind(), l.Count(), l.Claims())
 		})
-		if g.KeyIndex() != nil {
-			for _, key := range order.SortedKeys(g.KeyIndex().(*keyed.Index).Queues) {
-				for q := g.KeyIndex().(*keyed.Index).Queues[key]; q != nil; q = q.Sibling {
-					text += fmt.Sprintf("\n key %d of %d: %x %v %d %v", key%1000, q.Dep%1000, q.Backlog, q.Retries, q.Leases, q.Next)
-				}
-			}
-		}
 		text += "\n"
 	}
 	return text
@@ -166,7 +157,7 @@ func (m *keyedModel) takeTurn(key string, now int64) {
 // of settings, seeks, purges and restarts.
 func TestKeyedModel(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
-		l := openTest(t, Options{residentSlots: oneOf(r, -1, 0), pageShift: 2, RecentBytes: oneOf[int64](r, -1, 0)})
+		l := openTest(t, Options{residentSlots: oneOf(r, -1, 0), pageShift: 2, RecentBytes: oneOf[int64](r, -1, 0), indexBytes: oneOf[int64](r, -1, 0), segmentMessages: oneOf(r, 2, 8, 0)})
 		defer func() { l.close() }()
 		l.do(&Init{ClusterID: "c", Level: KeyLevel})
 		m := &keyedModel{turns: make(map[string]group.Turn)}
@@ -294,9 +285,10 @@ func TestKeyedModel(t *testing.T) {
 // restarts, installs snapshots and loses its caches at random. No result and no hash may differ.
 func TestKeyedReplicasAgree(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
-		o := Options{pageShift: 2, scanLimit: oneOf(r, 3, 1000), lookAhead: oneOf(r, 6, 1000)}
+		o := Options{pageShift: 2, scanLimit: oneOf(r, 3, 1000), lookAhead: oneOf(r, 6, 100, 1000)}
 		a := openTest(t, o)
-		o.residentSlots, o.RecentBytes = -1, -1
+		o.segmentMessages = oneOf(r, 2, 8)
+		o.residentSlots, o.RecentBytes, o.indexBytes = -1, -1, -1
 		b := openTest(t, o)
 		defer func() { a.close(); b.close() }()
 		var seen []Delivery
@@ -394,6 +386,10 @@ func TestKeyedReplicasAgree(t *testing.T) {
 		}
 		if a.fullHash() != b.fullHash() {
 			t.Error("the stored rows differ")
+		}
+		do(&KeyDelete{Keys: []string{"t", "copy"}})
+		if memory, file := b.e.shard.Store.Spill.Usage(); memory+file != 0 {
+			t.Errorf("deleted topics leave %d bytes of indexes", memory+file)
 		}
 	})
 }

@@ -736,7 +736,7 @@ func checkUntil(t *testing.T, run func(*rapid.T, map[string]int), wants ...strin
 // drawPaging draws the size of chunks at level 3, and whether they are evicted.
 func drawPaging(rt *rapid.T, o *Options) {
 	o.pageShift = rapid.SampledFrom([]uint8{1, 2, store.PageShift}).Draw(rt, "page")
-	o.residentSlots = rapid.SampledFrom([]int{-1, 20, store.ResidentSlots}).Draw(rt, "resident")
+	o.residentSlots = rapid.SampledFrom([]int{-1, 20, 0}).Draw(rt, "resident")
 }
 
 func modelRun(rt *rapid.T, hits map[string]int) {

@@ -50,10 +50,12 @@ type Options struct {
 
 	// Overrides for tests: see the fields of the same names in store.Config.
 	residentSlots, scanLimit int
+	segmentMessages          int
 	pageShift                uint8
 	lookAhead                int // overrides limits.KeyLookAheadMax
 	entryRowBytes            int // overrides limits.RowBytesPerEntryMax
 
+	indexBytes  int64  // overrides store.Config.IndexBytes, for tests
 	bufferBytes int64  // overrides store.Config.BufferBytes, for tests
 	packBytes   int64  // the maximum size of a pack; for tests
 	fatal       func() // for tests: called instead of exiting or panicking on a fatal Pebble error; must not return
@@ -76,7 +78,8 @@ func (o Options) config() store.Config {
 		CheckpointLogBytes: cmp.Or(o.CheckpointLogBytes, 128<<20), CheckpointDirtyBytes: cmp.Or(o.CheckpointDirtyBytes, 32<<20),
 		InLogBytes: cmp.Or(o.InLogBytes, topic.InLogBytes), PackBytes: cmp.Or(o.packBytes, store.PackBytes),
 		CheckpointRowBytes: cmp.Or(o.CheckpointDirtyBytes, due), BufferBytes: cmp.Or(o.bufferBytes, full),
-		ResidentSlots: cmp.Or(o.residentSlots, store.ResidentSlots), PageShift: cmp.Or(o.pageShift, store.PageShift),
+		ResidentSlots: cmp.Or(o.residentSlots, store.ResidentSlots(o.CacheBytes)), IndexBytes: cmp.Or(o.indexBytes, max(o.CacheBytes/2, 4<<20)),
+		PageShift: cmp.Or(o.pageShift, store.PageShift), SegmentMessages: cmp.Or(o.segmentMessages, 1<<17),
 		ScanLimit: cmp.Or(o.scanLimit, limits.ScannedPerCommandMax), LookAhead: cmp.Or(o.lookAhead, limits.KeyLookAheadMax),
 		EntryRowBytes: cmp.Or(o.entryRowBytes, limits.RowBytesPerEntryMax), Fatal: o.fatal}
 }

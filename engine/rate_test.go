@@ -162,7 +162,7 @@ func TestCoalescedMessagesTakeNoToken(t *testing.T) {
 // or long poll withholds a message that the limits allow. A second replica restarts and installs snapshots, and must agree.
 func TestRateModel(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
-		a, b := openTest(t, Options{}), openTest(t, Options{residentSlots: -1, RecentBytes: -1})
+		a, b := openTest(t, Options{}), openTest(t, Options{residentSlots: -1, RecentBytes: -1, indexBytes: -1, segmentMessages: 4})
 		defer func() { a.close(); b.close() }()
 		do := func(c Command) Result {
 			t.Helper()

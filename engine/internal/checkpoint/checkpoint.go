@@ -91,9 +91,12 @@ func write(sh *shard.Shard) error {
 		return err
 	}
 	sh.Store.Mu.Lock()
-	releaseKeys()
+	err = releaseKeys()
 	sh.Uploads.DropLarge(batch, gone)
 	sh.Store.Mu.Unlock()
+	if err != nil {
+		return err
+	}
 	if err := sh.Delays.RemoveCancelledRows(batch, &s); err != nil {
 		return err
 	}
@@ -142,7 +145,8 @@ func write(sh *shard.Shard) error {
 
 // EncodeDirty adds every changed row to the batch, in sorted order, so that equal histories write equal batches. It blocks Apply, so
 // it sorts only the topics and strings that changed, not all of them.
-func EncodeDirty(sh *shard.Shard, batch lsm.Batch) error {
+func EncodeDirty(sh *shard.Shard, batch lsm.Batch) (err error) {
+	defer sh.Store.RecoverPageFault(&err)
 	deleted := sh.Topics.SaveRemoved(batch)
 	sh.Groups.SaveRemoved(batch)
 	if len(sh.Uploads.DeadParts) > 0 {

@@ -18,6 +18,7 @@ import (
 // sideStore returns a store, without a database yet, whose failure does not stop the engine.
 func sideStore(config store.Config) *store.Store {
 	config.OnFatal, config.Peers, config.CacheBytes = nil, nil, 8<<20
+	config.IndexBytes, config.ResidentSlots = min(config.IndexBytes, 8<<20), min(config.ResidentSlots, store.ResidentSlots(0))
 	return store.New(config)
 }
 

@@ -77,8 +77,8 @@ type gathering struct {
 // gather fills the install's directory with packs, and points its rows to them. The caller holds
 // CheckpointMu, so the open store's packs stay as they are.
 func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering, err error) {
-	v := shard.New(in.sh.Store.Config)
-	v.Store.Config.OnFatal, v.Store.Config.Peers, v.Store.Gen = nil, integrity.Alone{}, in.gen
+	v := shard.On(sideStore(in.sh.Store.Config))
+	v.Store.Config.Peers, v.Store.Gen = integrity.Alone{}, in.gen
 	// Compactions wait until the old generation is gone, because they need room too.
 	if v.Store.DB, err = v.Store.OpenDB(in.dir, store.NoCompactions|store.MustExist); err != nil {
 		return nil, v.Store.AsCorruption(in.gen, err)

@@ -149,8 +149,8 @@ func loadReceived(v *shard.Shard, m proto.Meta) (err error) {
 // verify opens the checkpoint in dir read-only and reads every row and payload. gathered, if not
 // nil, selects the locations that gather has already read or knows to be unreadable.
 func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered func(pack.Place) bool) (*store.State, error) {
-	v := shard.New(config)
-	if v.Store.Config.OnFatal, v.Store.Config.Peers = nil, nil; gathered != nil {
+	v := shard.On(sideStore(config))
+	if gathered != nil {
 		v.Store.Config.Peers = integrity.Alone{}
 	}
 	db, err := v.Store.OpenDB(dir, store.ReadOnly)

@@ -113,6 +113,9 @@ func OpenGeneration(sh *shard.Shard, gen uint64) error {
 		err = sh.Store.CheckDurable() // before RemoveUnlisted: if Pebble opened an older checkpoint, newer payload files are unlisted
 	}
 	if err == nil {
+		err = sh.BuildIndexes()
+	}
+	if err == nil {
 		err = sh.Store.KeepReturnedPacks()
 	}
 	if err == nil {
@@ -135,6 +138,7 @@ func CloseStore(ks *keyspace.State) (err error) {
 	}
 	ks.Compactor.Stop()
 	ks.Store.Packs.Close()
+	ks.Store.Spill.Close()
 	ks.Rows.Close()
 	return ks.Store.DB.Close()
 }

@@ -46,6 +46,9 @@ type Entry struct {
 // successful lookup reads 1.6 KB.
 const rowBits = 14
 
+// RowsPerBucket bounds Hash.Row.
+const RowsPerBucket = 1 << rowBits
+
 // Row returns the number of the row that holds the key within its bucket.
 func (h Hash) Row() uint64 { return h.Hi >> (64 - rowBits) }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"tercet.dev/tercet/engine/internal/spill"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -63,7 +64,7 @@ func TestKeyFilterMemory(t *testing.T) {
 		n = 10_000_000
 	}
 	rng := rand.New(rand.NewPCG(1, 2))
-	filters := map[Bucket]*Filter{}
+	filters, pool := map[Bucket]*Filter{}, spill.NewPool(spill.Config{Bytes: 1 << 30})
 	now := int64(1_000_000_000)
 	for range n {
 		// As many of each order of magnitude.
@@ -72,16 +73,14 @@ func TestKeyFilterMemory(t *testing.T) {
 		b := bucketOf(Class(window), now+window)
 		f := filters[b]
 		if f == nil {
-			f = NewFilter(0)
+			f = NewFilter(pool, 0)
 			filters[b] = f
 		}
 		f.Expect(1)
 		f.Add(Hash{rng.Uint64(), rng.Uint64()})
 	}
-	total, wrong, looks := 0, 0, 100_000
-	for _, f := range filters {
-		total += f.bytes()
-	}
+	memory, _ := pool.Usage()
+	total, wrong, looks := int(memory), 0, 100_000
 	for range looks {
 		h := Hash{rng.Uint64(), rng.Uint64()}
 		for _, f := range filters {
@@ -101,7 +100,7 @@ func TestKeyFilterMemory(t *testing.T) {
 
 // TestKeyFilter: what was added is found, whatever the layers, and hardly anything else, though keys come in their order.
 func TestKeyFilter(t *testing.T) {
-	f := NewFilter(0)
+	f := NewFilter(spill.NewPool(spill.Config{Bytes: 1 << 30}), 0)
 	rng := rand.New(rand.NewPCG(3, 4))
 	var list []Hash
 	for range 20 {

@@ -1,10 +1,10 @@
 package group
 
 import (
-	"maps"
 	"math"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/spill"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -27,20 +27,19 @@ const coveredMax = math.MaxUint16
 
 // keyClaims indexes a group's messages by concurrency key. It is not replicated, and may list messages whose state has changed since.
 type keyClaims struct {
-	holders   map[uint64]uint64              // by concurrency key, the offset of the message whose lease holds it
-	coalesced map[uint64]map[uint64]struct{} // the offsets of each key's coalesced messages
-	listed    int                            // the total number of offsets in coalesced
+	holders   spill.Tree[uint64, uint64] // by concurrency key, the offset of the message whose lease holds it
+	coalesced spill.Set[keyOffset]
+	kept      int // the holders that the last clean-up left
 }
 
-func (x *keyClaims) coalesce(key, off uint64) {
-	offs := x.coalesced[key]
-	if offs == nil {
-		offs = make(map[uint64]struct{})
-		x.coalesced[key] = offs
+type keyOffset struct{ key, off uint64 }
+
+func (g *Group) dropClaims() {
+	if x := g.Claims; x != nil {
+		x.holders.Clear()
+		x.coalesced.Clear()
+		g.Claims = nil
 	}
-	x.listed -= len(offs)
-	offs[off] = struct{}{}
-	x.listed += len(offs)
 }
 
 // ClaimKey must be called after a message with a concurrency key is leased. It returns errs.OK if the lease now holds the key. If another
@@ -50,7 +49,8 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 	x := gs.claimsOf(g)
 	at, holder := x.holderOf(g, key)
 	if holder == nil {
-		l.claims, l.coalesced, x.holders[key] = 1, false, off
+		l.claims, l.coalesced = 1, false
+		x.holders.Put(key, off)
 		return errs.OK
 	}
 	if g.delivered--; l.count > 1 {
@@ -72,7 +72,7 @@ func (gs *Set) ClaimKey(g *Group, off uint64, l *Lease, key uint64) errs.Code {
 		return errs.Coalesced
 	}
 	l.coalesced = true
-	x.coalesce(key, off)
+	x.coalesced.Add(keyOffset{key, off})
 	// Make the message due just after the lease that holds its concurrency key ends, so that the retry of that lease's message comes first.
 	g.TakeBack(off, l, min(holder.deadline+1, holder.expiry))
 	return errs.Coalesced
@@ -85,20 +85,17 @@ func (gs *Set) Cover(g *Group, holder uint64) {
 		return
 	}
 	x := gs.claimsOf(g)
-	if x.listed == 0 {
+	if x.coalesced.Len() == 0 {
 		return
 	}
-	key := gs.keyAt(g, holder)
-	offs, left := x.coalesced[key], coveredMax
-	x.listed -= len(offs)
-	delete(x.coalesced, key)
-	for _, off := range order.SortedKeys(offs) {
+	key, left := gs.keyAt(g, holder), coveredMax
+	for m := range x.coalesced.From(keyOffset{key: key}) {
+		if m.key != key || left == 0 {
+			break
+		}
+		x.coalesced.Delete(m)
 		gs.Pager.Trim()
-		switch l := g.Find(off); {
-		case !g.awaitsCover(off, l):
-		case left == 0:
-			x.coalesce(key, off)
-		default:
+		if off, l := m.off, g.Find(m.off); g.awaitsCover(off, l) {
 			left--
 			g.Acknowledge(off, l)
 			gs.NoteAcknowledged(g, off)
@@ -120,13 +117,15 @@ func (g *Group) awaitsCover(off uint64, l *Lease) bool {
 
 // holderOf returns the lease that holds a concurrency key, or nil. Group.Fold must have run.
 func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
-	if len(x.holders) > 2*g.inflight+64 {
-		maps.DeleteFunc(x.holders, func(_, off uint64) bool {
-			l, evicted := g.Locate(off)
-			return !g.HoldsKey(off, l) && (evicted == nil || evicted.Summary.leaseEnd == order.Never)
-		})
+	if x.holders.Len() > 2*max(g.inflight, x.kept)+64 {
+		for key, off := range x.holders.From(0) {
+			if l, evicted := g.Locate(off); !g.HoldsKey(off, l) && (evicted == nil || evicted.Summary.leaseEnd == order.Never) {
+				x.holders.Delete(key)
+			}
+		}
+		x.kept = x.holders.Len()
 	}
-	if off, ok := x.holders[key]; ok {
+	if off, ok := x.holders.Get(key); ok {
 		if l := g.Find(off); g.HoldsKey(off, l) {
 			return off, l
 		}
@@ -136,19 +135,24 @@ func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
 
 // claimsOf returns a group's concurrency key index, rebuilding it if it is missing or mostly stale. Group.Fold must have run.
 func (gs *Set) claimsOf(g *Group) *keyClaims {
-	if x := g.Claims; x != nil && x.listed <= 2*g.tracked+64 {
+	if x := g.Claims; x != nil && x.coalesced.Len() <= 2*g.tracked+64 {
 		return x
 	}
-	x := &keyClaims{holders: make(map[uint64]uint64), coalesced: make(map[uint64]map[uint64]struct{})}
+	g.dropClaims()
+	x, pool := &keyClaims{}, gs.Store.Spill
+	if pool == nil { // a fork frees nothing, so it has pages of its own
+		pool = spill.NewPool(spill.Config{Bytes: math.MaxInt64})
+	}
+	x.holders.Pool, x.coalesced.Pool = pool, pool
 	for c := range g.ChunksIn(0, order.Endless) {
 		if c.Evicted() && c.Summary.leaseEnd == order.Never && !c.Summary.coalesced {
 			continue
 		}
 		g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
 			if g.HoldsKey(off, l) {
-				x.holders[gs.keyAt(g, off)] = off
+				x.holders.Put(gs.keyAt(g, off), off)
 			} else if g.awaitsCover(off, l) {
-				x.coalesce(gs.keyAt(g, off), off)
+				x.coalesced.Add(keyOffset{gs.keyAt(g, off), off})
 			}
 		})
 	}

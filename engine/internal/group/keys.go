@@ -17,7 +17,7 @@ import (
 
 type keyedGroup struct {
 	// lookAheadEnd is the end of the look-ahead window: messages at or above this offset are not yet considered for delivery. It bounds the
-	// index's memory and the work of one command.
+	// index's size and the work of one command.
 	lookAheadEnd uint64
 	Turns        turns
 
@@ -25,6 +25,8 @@ type keyedGroup struct {
 	// nil until they are needed.
 	keyIndex KeyIndex
 	Claims   *keyClaims
+	// builtIndex is the last value of keyIndex. It keeps its pages until it is replaced, because a command may still be using it.
+	builtIndex KeyIndex
 }
 
 // A KeyIndex is a group's index by message key, which package keyed implements. The group reports
@@ -36,13 +38,23 @@ type KeyIndex interface {
 	BucketChanged(key uint64)
 	// MessagesRemoved reports that XDEL or XTRIM has removed messages.
 	MessagesRemoved()
+	// Release frees the pages of an index that is no longer used.
+	Release()
 }
 
 // UseKeyIndex makes x the index to which the group reports its changes.
-func (g *Group) UseKeyIndex(x KeyIndex) { g.keyIndex = x }
+func (g *Group) UseKeyIndex(x KeyIndex) {
+	if g.builtIndex != nil {
+		g.builtIndex.Release()
+	}
+	g.keyIndex, g.builtIndex = x, x
+}
 
 // DropIndexes drops the indexes by message key and concurrency key. They are rebuilt on demand.
-func (g *Group) DropIndexes() { g.keyIndex, g.Claims = nil, nil }
+func (g *Group) DropIndexes() {
+	g.UseKeyIndex(nil)
+	g.dropClaims()
+}
 
 // ExtendLookAhead moves the end of the look-ahead window. index is given the range of offsets beyond
 // the window, and returns the offset up to which it has indexed them.
@@ -97,7 +109,8 @@ func (g *Group) unkey() {
 
 // resetKeyed discards the look-ahead window, key index and round-robin state, so that delivery by key restarts at the cursor.
 func (g *Group) resetKeyed() {
-	g.lookAheadEnd, g.keyIndex = 0, nil
+	g.lookAheadEnd = 0
+	g.UseKeyIndex(nil)
 	g.Turns.clear()
 }
 

@@ -104,7 +104,8 @@ func (p *pager) over() bool {
 	if p.gs == nil || p.oldest == nil || p.gs.Store.Level < feature.Level3 {
 		return false
 	}
-	return p.gs.Store.Config.ResidentSlots < 0 || p.Slots > p.gs.Store.Config.ResidentSlots+p.gs.Limit.leases
+	budget := p.gs.Store.Config.ResidentSlots
+	return budget < 0 || p.Slots > budget+min(p.gs.Limit.leases, budget)
 }
 
 // Trim evicts chunks until memory is within the budget. It invalidates every *Lease.

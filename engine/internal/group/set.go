@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/rate"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
@@ -102,6 +103,8 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	Of(t).ByInc[g.Inc] = g
 	g.pool, g.shard, g.past, g.level = &gs.slots, &gs.Limit, &gs.Past, &gs.Store.Level
 	g.pager, g.shift, g.fork = &gs.Pager, gs.chunkShift(), gs.Store.Fork
+	g.Turns.of.Pool, g.Turns.unsaved.Pool = gs.Store.Spill, gs.Store.Spill
+	g.keyRates.UsePool(gs.Store.Spill)
 	gs.Limit.Held += g.Unacked()
 	g.rekey(&proto.GroupSettings{})
 	g.listAside()
@@ -186,6 +189,8 @@ func (gs *Set) Drop(g *Group) {
 	delete(Of(g.Topic).ByInc, g.Inc)
 	g.unkeepAll()
 	g.unkey()
+	g.dropClaims()
+	g.keyRates.SetLimit(rate.Limit{})
 	gs.listKeyRated(g, false)
 	gs.Pager.forget(g)
 	gs.Topics.MarkMetadataChanged(g.Topic)

@@ -7,8 +7,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/engine/internal/lsm"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/spill"
 	"tercet.dev/tercet/engine/internal/store"
 )
 
@@ -31,50 +31,41 @@ func (t Turn) hash(key uint64) uint64 {
 // turns holds a fair group's round-robin positions by message key, and is replicated. A key has a position only if more of its messages
 // were waiting at its last delivery.
 type turns struct {
-	Of map[uint64]Turn
+	of spill.Tree[uint64, Turn]
 	// sum is a checksum of all round-robin positions. It is stored in the group's row, so that the state hash covers them.
 	sum uint64
 	// unsaved holds the message keys whose rows are out of date. cleared is set if all the stored rows must be deleted.
-	unsaved map[uint64]struct{}
+	unsaved spill.Set[uint64]
 	cleared bool
 }
 
 // AfterTurn returns rank r, moved back if necessary so that the message comes after everything that was deliverable at its key's last delivery.
 func (g *Group) AfterTurn(key uint64, r Rank) Rank {
-	if t, ok := g.Turns.Of[key]; ok && t.At >= r.At {
+	if t, ok := g.Turns.of.Get(key); ok && t.At >= r.At {
 		r.At, r.Turn = t.At, t.Epoch
 	}
 	return r
 }
 
-// set replaces the round-robin position of a message key. The zero turn deletes it.
-func (s *turns) set(key uint64, t Turn) {
-	old, had := s.Of[key]
-	if !had && t == (Turn{}) {
-		return
-	}
-	if s.Of == nil {
-		s.Of = make(map[uint64]Turn)
-	}
-	if s.unsaved == nil {
-		s.unsaved = make(map[uint64]struct{})
-	}
-	s.unsaved[key] = struct{}{}
+// set replaces the round-robin position of a message key, and reports whether it has changed. The zero turn deletes it.
+func (s *turns) set(key uint64, t Turn) bool {
+	old, had := s.of.Get(key)
 	if had {
 		s.sum -= old.hash(key)
 	}
 	if t == (Turn{}) {
-		delete(s.Of, key)
-		return
+		s.of.Delete(key)
+	} else {
+		s.of.Put(key, t)
+		s.sum += t.hash(key)
 	}
-	s.Of[key] = t
-	s.sum += t.hash(key)
+	return t != old
 }
 
 func (s *turns) clear() {
-	if s.Of != nil {
-		*s = turns{cleared: true}
-	}
+	s.sum, s.cleared = 0, s.cleared || s.of.Len()+s.unsaved.Len() > 0
+	s.of.Clear()
+	s.unsaved.Clear()
 }
 
 // encodeTurns puts the changed round-robin positions of a fair group's keys into a checkpoint.
@@ -83,19 +74,20 @@ func (gs *Set) encodeTurns(batch lsm.Batch, g *Group) {
 	if s.cleared {
 		_ = batch.DeleteRange(gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc), gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc+1), nil)
 	}
-	for _, key := range order.SortedKeys(s.unsaved) {
-		if t, ok := s.Of[key]; ok {
+	for key := range s.unsaved.From(0) {
+		if t, ok := s.of.Get(key); ok {
 			gs.Store.Put(batch, t.appendRow(gs.Store.RowBuf[:0]), store.RowTurn, g.Topic.Inc, g.Inc, key)
 		} else {
 			_ = batch.Delete(gs.Store.Key(store.RowTurn, g.Topic.Inc, g.Inc, key), nil)
 		}
 	}
-	s.unsaved, s.cleared = nil, false
+	s.unsaved.Clear()
+	s.cleared = false
 }
 
 // LoadTurns reads the round-robin positions of the message keys in fair groups.
 func (gs *Set) LoadTurns() error {
-	err := gs.Store.Scan(store.RowTurn, func(rowKey, row []byte) error {
+	return gs.Store.Scan(store.RowTurn, func(rowKey, row []byte) error {
 		topic, _ := store.KeyPart(rowKey, 0)
 		group, _ := store.KeyPart(rowKey, 1)
 		key, ok := store.KeyPart(rowKey, 2)
@@ -110,14 +102,10 @@ func (gs *Set) LoadTurns() error {
 		Of(t).ByInc[group].Turns.set(key, Turn{int64(r.UpTo(1 << 61)), r.Uvarint()})
 		return r.Err()
 	})
-	if err != nil {
-		return err
-	}
-	for _, g := range gs.All {
-		g.Turns.unsaved = nil
-	}
-	return nil
 }
+
+// turnBytes is the approximate size of a round-robin position in a checkpoint.
+const turnBytes = 48
 
 // spareTurns is the slack in the limit on a fair group's stored round-robin positions: there may be
 // twice as many positions as messages, plus spareTurns.
@@ -133,8 +121,12 @@ func (gs *Set) TakeTurn(g *Group, key uint64, more bool) (newRound bool) {
 	if more {
 		t = Turn{At: gs.Store.Stamp.Cluster, Epoch: g.epoch}
 	}
-	g.Turns.set(key, t)
-	n := len(g.Turns.Of) - spareTurns
+	if g.Turns.set(key, t) {
+		n := g.Turns.unsaved.Len()
+		g.Turns.unsaved.Add(key)
+		gs.Store.DirtyBytes.Add(int64(g.Turns.unsaved.Len()-n) * turnBytes)
+	}
+	n := g.Turns.of.Len() - spareTurns
 	if n <= 0 || n <= 2*min(int(g.Topic.Next()-g.NearestCursor())+g.tracked, gs.Store.Config.LookAhead) {
 		return false
 	}

@@ -163,16 +163,18 @@ func KeyWindow(retention uint32) int64 {
 
 // SaveKeys writes the idempotency keys that the running checkpoint has taken over. It runs concurrently with Apply, which finds them in
 // memory until they are written. The caller then calls release, with Mu held.
-func (ik *Keys) SaveKeys(now int64) (release func(), err error) {
+func (ik *Keys) SaveKeys(now int64) (release func() error, err error) {
 	t := ik.LeavingKeys
 	ik.KeysTaken = t.Len()
 	rows := t.Rows(now)
 	if err := ik.putKeys(t.Keys, rows); err != nil {
 		return nil, err
 	}
-	return func() {
+	return func() (err error) {
+		defer ik.Store.RecoverPageFault(&err)
 		ik.filterKeys(t.Keys, rows)
 		ik.LeavingKeys = nil
+		return nil
 	}, nil
 }
 
@@ -218,7 +220,7 @@ func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 		f := ik.keyFilters[b]
 		if f == nil {
 			// Size the new Bloom filter from the key count of the previous expiry bucket, if there is one.
-			f = dedup.NewFilter(max(4*len(places), ik.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
+			f = dedup.NewFilter(ik.Store.Spill, max(4*len(places), ik.keyFilters[dedup.Bucket{Class: b.Class, Epoch: b.Epoch - 1}].Count()))
 			ik.keyFilters[b] = f
 		}
 		f.Expect(len(places))
@@ -230,8 +232,9 @@ func (ik *Keys) filterKeys(keys []dedup.Entry, rows map[dedup.Bucket][]uint32) {
 
 // Save deletes the buckets of idempotency keys that have expired as of the checkpoint. New keys are written by SaveKeys, outside the lock.
 func (ik *Keys) Save(w *store.CheckpointWriter) {
-	for b := range ik.keyFilters {
+	for b, f := range ik.keyFilters {
 		if b.Over(w.State.Stamp.Cluster) {
+			f.Release()
 			delete(ik.keyFilters, b)
 			_ = w.Batch.DeleteRange(w.Keys.Key(store.RowKey, b.Class, b.Epoch), w.Keys.Key(store.RowKey, b.Class, b.Epoch+1), nil)
 		}
@@ -243,11 +246,15 @@ func (ik *Keys) Save(w *store.CheckpointWriter) {
 func (ik *Keys) Load(scan store.ScanFunc) error {
 	var at dedup.Bucket
 	var hashes []dedup.Hash
-	flush := func() {
+	// A bucket's keys come in the order of their hashes, so the size of a large one follows from its first keys.
+	flush := func(share float64) {
 		if len(hashes) == 0 {
 			return
 		}
-		f := dedup.NewFilter(len(hashes))
+		f := ik.keyFilters[at]
+		if f == nil {
+			f = dedup.NewFilter(ik.Store.Spill, int(float64(len(hashes))/share))
+		}
 		for _, h := range hashes {
 			f.Add(h)
 		}
@@ -256,13 +263,15 @@ func (ik *Keys) Load(scan store.ScanFunc) error {
 	}
 	err := StoredKeys(scan, func(b dedup.Bucket, k *dedup.Entry) error {
 		if b != at {
-			flush()
+			flush(1)
 			at = b
 		}
-		hashes = append(hashes, k.Hash)
+		if hashes = append(hashes, k.Hash); len(hashes) == NewKeysMax {
+			flush(float64(k.Hash.Row()+1) / dedup.RowsPerBucket)
+		}
 		return nil
 	})
-	flush()
+	flush(1)
 	return err
 }
 

@@ -5,7 +5,6 @@ import (
 
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -23,27 +22,19 @@ func UsesKeyIndex(gs *group.Set, q *proto.Query) bool {
 	}
 }
 
-// upcoming returns up to limit per-key queues that have a message due at now for a deployment, in delivery order.
+// copyOf returns a copy of a ranked queue.
+func (x *Index) copyOf(id queueID) *keyQueue {
+	x.load(id.key)
+	return new(*x.current.queue(id.dep))
+}
+
+// upcoming returns copies of up to limit per-key queues that have a message due at now for a deployment, in delivery order.
 func (x *Index) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
 	if x.first(dep) == nil {
 		return nil
 	}
-	ranked := x.ranked(dep)
-	for frontier := []int{0}; len(frontier) > 0 && len(found) < limit; {
-		best := 0
-		for k, at := range frontier {
-			if ranked[at].Next.Before(ranked[frontier[best]].Next) {
-				best = k
-			}
-		}
-		at := frontier[best]
-		if frontier = slices.Delete(frontier, best, best+1); ranked[at].Next.At > now {
-			break
-		}
-		found = append(found, ranked[at])
-		for child := 2*at + 1; child < min(2*at+3, len(ranked)); child++ {
-			frontier = append(frontier, child)
-		}
+	for r, ok := x.rankAfter(rankID{scope: dep}); ok && len(found) < limit && r.at.Int() <= now; r, ok = x.rankAfter(r) {
+		found = append(found, x.copyOf(r.queueID))
 	}
 	return found
 }
@@ -79,50 +70,64 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 	queues := x.upcoming(dep, limit, now)
 	for _, q := range queues {
 		if q.retry && shown[q.key] < spare(q.key) {
-			retry(q.Next.Off)
+			retry(q.next.Off)
 		}
 	}
 	for round := 0; len(queues) > 0 && round < proto.BrowseScanMax; round++ {
 		queues = slices.DeleteFunc(queues, func(q *keyQueue) bool {
-			if len(messages) == limit || round >= len(q.Backlog) || shown[q.key] >= spare(q.key) {
+			if len(messages) == limit || q.head == none || shown[q.key] >= spare(q.key) {
 				return true
 			}
-			if b, i := x.queuedBlock(q.Backlog[round]); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b) <= now {
+			if b, i := x.queuedBlock(q.head); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b) <= now {
 				add(b, i, gs.DeliveryAt(g.Topic, g, b, i))
 			}
+			q.head = x.backlog.after(q.queueID, q.head)
 			return false
 		})
 	}
 	return messages, sizes
 }
 
-// Newest returns the last undelivered message that a keyed group could receive now. It looks at the end of the heap, where the messages
-// that come last in delivery order are.
+// Newest returns the last undelivered message that a keyed group could receive now. It looks only at the keys that come last in
+// delivery order.
 func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto.Story) {
 	x := indexOf(gs, g)
-	ranked := x.ranked(dep)
-	for _, q := range ranked[max(len(ranked)-group.SkipsMax, 0):] {
-		m := len(q.Backlog) - 1
-		if m < 0 || q.retry && g.Orders(q.key) || g.NextKeyToken(q.key) > now {
-			continue
+	x.rankAfter(rankID{scope: dep})
+	for range max(group.SkipsMax-x.queues.Len(), 1) {
+		key, ok := x.backlog.takeNewest(dep)
+		if !ok {
+			break
 		}
-		if g.Orders(q.key) {
-			m = 0
+		x.open(key)
+	}
+	x.flush()
+	r, _, ok := x.ranks.Before(endOf(dep))
+	for n := 0; n < group.SkipsMax && ok && r.scope == dep; n++ {
+		if b, i := x.newestOf(x.copyOf(r.queueID), newest, now); b != nil {
+			newest = &proto.Story{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
 		}
-		if newest != nil && q.Backlog[m].offset() < newest.Message.Receipt.Offset {
-			continue
-		}
-		// Search backwards, because the newest messages may already have been received by ID.
-		for least := max(m-group.SkipsMax, 0); m >= least; m-- {
-			if b, i := x.queuedBlock(q.Backlog[m]); b != nil && g.DeliverableFrom(b) <= now {
-				if newest == nil || b.Base+uint64(i) > newest.Message.Receipt.Offset {
-					newest = &proto.Story{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
-				}
-				break
-			}
-		}
+		r, _, ok = x.ranks.Before(r)
 	}
 	return newest
+}
+
+// newestOf returns a queue's last undelivered message that could be received now, unless it precedes that of other.
+func (x *Index) newestOf(q *keyQueue, other *proto.Story, now int64) (*block.Block, uint32) {
+	if q.retry && x.g.Orders(q.key) || x.g.NextKeyToken(q.key) > now {
+		return nil, 0
+	}
+	m := q.head
+	if !x.g.Orders(q.key) {
+		m = x.backlog.before(q.queueID, none)
+	}
+	// Search backwards, because the newest messages may already have been received by ID.
+	for n := 0; n <= group.SkipsMax && m != none && (other == nil || m.offset() > other.Message.Receipt.Offset); n++ {
+		if b, i := x.queuedBlock(m); b != nil && x.g.DeliverableFrom(b) <= now {
+			return b, i
+		}
+		m = x.backlog.before(q.queueID, m)
+	}
+	return nil, 0
 }
 
 // NextToken returns the time from which the key rate allows the group's next message, or 0 if it has not delayed that message. It reads
@@ -131,127 +136,8 @@ func NextToken(g *group.Group) int64 {
 	if g.KeyIndex() == nil {
 		return 0
 	}
-	if ranked := g.KeyIndex().(*Index).ranked(0); len(ranked) > 0 {
-		return g.NextKeyToken(ranked[0].key)
+	if r, _, ok := g.KeyIndex().(*Index).ranks.First(); ok && r.scope == 0 {
+		return g.NextKeyToken(r.key)
 	}
 	return 0
-}
-
-type keyTally struct {
-	proto.GroupKey
-	key, pending uint64
-}
-
-func (k *keyTally) messages() uint64 { return k.Ready + k.Inflight + k.Waiting }
-
-// A Summary describes the busiest and the blocked keys of a group.
-type Summary struct {
-	Keys []proto.GroupKey
-	// Messages holds one message of each key. The index knows only a key's hash, so the caller reads the name from that message's headers.
-	Messages []proto.Delivery
-	Total    uint64 // number of keys in the index
-}
-
-// Summarize returns up to limit of the busiest keys, and up to limit blocked ones.
-func Summarize(gs *group.Set, g *group.Group, limit int, now int64) (a Summary) {
-	if !g.Keyed() {
-		return a
-	}
-	x := indexOf(gs, g)
-	pending := x.tallyPending()
-	busier := func(a, b *keyTally) bool {
-		return a.messages() > b.messages() || a.messages() == b.messages() && a.key < b.key
-	}
-	stucker := func(a, b *keyTally) bool { return a.State > b.State || a.State == b.State && busier(a, b) }
-	var busiest, blocked []keyTally
-	var k keyTally
-	for key, first := range x.Queues {
-		if key == 0 {
-			continue
-		}
-		k = keyTally{key: key, pending: order.Endless}
-		if p := pending[key]; p != nil {
-			k = *p
-		}
-		for q := first; q != nil; q = q.Sibling {
-			k.Ready += uint64(len(q.Backlog))
-		}
-		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && (k.Inflight >= uint64(g.KeyLimit(key)) || g.NextKeyToken(key) > now) {
-			k.State = proto.KeyLimited
-		}
-		a.Total++
-		if busiest = keepFirst(busiest, &k, limit, busier); k.State != proto.KeyActive {
-			blocked = keepFirst(blocked, &k, limit, stucker)
-		}
-	}
-	for _, k := range blocked {
-		if !slices.Contains(busiest, k) {
-			busiest = append(busiest, k)
-		}
-	}
-	for i := range busiest {
-		if d, ok := x.describe(&busiest[i], now); ok {
-			a.Keys, a.Messages = append(a.Keys, busiest[i].GroupKey), append(a.Messages, d)
-		}
-	}
-	return a
-}
-
-// keepFirst inserts k into a sorted list of at most limit items.
-func keepFirst(list []keyTally, k *keyTally, limit int, before func(a, b *keyTally) bool) []keyTally {
-	at := len(list)
-	for at > 0 && before(k, &list[at-1]) {
-		at--
-	}
-	if at == limit {
-		return list
-	}
-	return slices.Insert(list[:min(len(list), limit-1)], at, *k)
-}
-
-// tallyPending counts the leases and retries of each key that has any.
-func (x *Index) tallyPending() map[uint64]*keyTally {
-	found := make(map[uint64]*keyTally)
-	for off, p := range x.pending {
-		k := found[p.queue.key]
-		if k == nil {
-			k = &keyTally{key: p.queue.key, pending: off}
-			found[k.key] = k
-		}
-		failed := p.kind == group.KindWaiting
-		if k.pending = min(k.pending, off); failed {
-			k.Waiting++
-		} else {
-			k.Inflight++
-			l, _ := x.g.Locate(off)
-			failed = l != nil && l.Attempts() > 1
-		}
-		if failed && x.g.Orders(k.key) {
-			k.State = proto.KeyFailing
-		}
-	}
-	return found
-}
-
-// describe fills in the oldest message of a key, and returns it. It reports false if the key has no message left.
-func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
-	gs, g := x.gs, x.g
-	if k.pending != order.Endless {
-		b, l := x.pendingBlock(k.pending), g.Find(k.pending)
-		d, ok = gs.RedeliveryIn(b, uint32(k.pending-b.Base), g, l), true
-		if k.Count, k.Error = l.Count(), g.RecordedError(k.pending, l); !l.Running() && l.Due() != order.Never {
-			k.NextAt = gs.Store.WallAt(l.Due())
-		}
-	}
-	for q := x.Queues[k.key]; q != nil && k.pending == order.Endless; q = q.Sibling {
-		x.touch(q) // firstQueued may drop the queue's first message, so its delivery order must be recomputed
-		if b, i := x.firstQueued(q); b != nil && (!ok || b.Base+uint64(i) < d.Receipt.Offset) {
-			d, ok = gs.DeliveryAt(g.Topic, g, b, i), true
-		}
-	}
-	if at := g.NextKeyToken(k.key); at > now && k.Ready+k.Waiting > 0 {
-		k.NextAt = max(k.NextAt, gs.Store.WallAt(at))
-	}
-	k.ID, k.PublishedAt = d.ID, d.PublishedAt
-	return d, ok
 }

@@ -1,6 +1,8 @@
 package keyed
 
 import (
+	"slices"
+
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
@@ -70,18 +72,17 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 	}
 	for oneLast := false; len(ds) < room && gs.HasRoom(g); {
 		q := x.first(dep)
-		if q == nil || q.Next.At > now {
+		if q == nil || q.next.At > now {
 			break
 		}
-		off, before := q.Next.Off, len(ds)
+		key, off, before := q.key, q.next.Off, len(ds)
+		x.touch(key)
 		if !q.retry {
 			b, i := x.firstQueued(q)
 			if !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty) {
 				break
 			}
-			q.Backlog = q.Backlog[1:]
-			// Record the message's per-key queue now, so that the next update of the index need not look it up.
-			x.pending[off] = pendingEntry{queue: q, kind: group.KindAcked}
+			x.pop(q)
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 		} else if l := g.Find(off); g.Topic.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
@@ -93,13 +94,13 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 			}
 		}
 		if len(ds) > before { // a coalesced message is no delivery
-			gs.TakeKeyToken(g, q.key)
+			gs.TakeKeyToken(g, key)
 		}
 		if g.Settings.Fair {
-			x.takeTurn(q.key)
+			x.takeTurn(key)
 		}
 	}
-	if len(x.buckets) > 0 {
+	if g.HasKeyRate() {
 		x.update() // for NextToken
 	}
 	return ds, Pass(gs, g)
@@ -145,15 +146,9 @@ func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	if !g.Orders(key) {
 		return true
 	}
-	if x.Queues[key] != nil {
-		x.refresh(key)
-	}
-	for q := x.Queues[key]; q != nil; q = q.Sibling {
-		if q.Next.Off == b.Base+uint64(i) {
-			return true
-		}
-	}
-	return false
+	k := x.open(key)
+	x.flush()
+	return slices.ContainsFunc(k.queues, func(q keyQueue) bool { return q.next.Off == b.Base+uint64(i) })
 }
 
 // Deliverable reports whether a receive from a keyed group that is not paused would get a message at now.
@@ -162,7 +157,7 @@ func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 	if g.NextRoom() <= now {
 		return true
 	}
-	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.expiries.Due(now) || g.LookAheadEnd() < g.Topic.Next() && lookAheadRoom(gs.Topics, g, true) > 0)
+	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.nextExpiry() <= now || g.LookAheadEnd() < g.Topic.Next() && lookAheadRoom(gs.Topics, g, true) > 0)
 }
 
 // Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or order.Never.
@@ -173,8 +168,5 @@ func Next(gs *group.Set, g *group.Group, now int64) int64 {
 			at = min(at, next)
 		}
 	}
-	if len(x.expiries) > 0 {
-		at = min(at, x.expiries[0].At)
-	}
-	return at
+	return min(at, x.nextExpiry())
 }

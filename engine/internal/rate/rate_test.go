@@ -4,6 +4,8 @@ import (
 	"maps"
 	"math/rand/v2"
 	"testing"
+
+	"tercet.dev/tercet/engine/internal/spill"
 )
 
 const perSecond = 24 * 60 * 60
@@ -47,6 +49,9 @@ func TestLoweredBurstLeavesNoDebt(t *testing.T) {
 func TestKeysReload(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var k, reloaded Keys
+	pool := spill.NewPool(spill.Config{Bytes: 1 << 30})
+	k.UsePool(pool)
+	reloaded.UsePool(pool)
 	rows := map[uint64]Bucket{}
 	save := func() {
 		k.Save(func() { clear(rows) }, func(key uint64, b Bucket) { rows[key] = b })
@@ -78,7 +83,9 @@ func TestKeysReload(t *testing.T) {
 			t.Fatalf("expired key %d with sum %x, and after reloading %d with %x", got, sum, want, reloadedSum)
 		}
 	}
-	if save(); len(rows) != 0 || k.Sum() != 0 || cap(k.buckets.items) > 1024 {
-		t.Errorf("%d rows, sum %x and room for %d buckets are left", len(rows), k.Sum(), cap(k.buckets.items))
+	save()
+	reloaded.SetLimit(Limit{})
+	if memory, _ := pool.Usage(); len(rows) != 0 || k.Sum() != 0 || memory != 0 {
+		t.Errorf("%d rows, sum %x and %d bytes are left", len(rows), k.Sum(), memory)
 	}
 }

@@ -76,6 +76,7 @@ func (sh *Shard) resetMemory() {
 	sh.Store.State = store.State{}
 	sh.Store.LogBytes.Store(0)
 	sh.Store.DirtyBytes.Store(0)
+	sh.Store.ResetSpill()
 	sh.Topics.Reset()
 	sh.Groups.Reset()
 	for _, p := range sh.Parts() {
@@ -131,10 +132,16 @@ func (sh *Shard) Load() (err error) {
 	if err := sh.Groups.LoadTurns(); err != nil {
 		return err
 	}
-	keyed.BuildIndexes(sh.Groups)
 	sh.Groups.Recount()
 	s := sh.Store.CloneState()
 	sh.Store.Durable.Store(&s)
+	return nil
+}
+
+// BuildIndexes follows Load in a shard that will serve.
+func (sh *Shard) BuildIndexes() (err error) {
+	defer sh.Store.RecoverPageFault(&err)
+	keyed.BuildIndexes(sh.Groups)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/spill"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/contract/origin"
 )
@@ -29,17 +30,20 @@ type Config struct {
 	CheckpointLogBytes, CheckpointDirtyBytes           int64
 	// CheckpointRowBytes is the size of the keyspace's write buffer at which a checkpoint is due.
 	CheckpointRowBytes int64
+	IndexBytes         int64 // memory budget of Store.Spill
+	// ResidentSlots is the number of unacknowledged messages kept in memory, plus up to as many live leases. Negative evicts all.
+	ResidentSlots int
 
 	// The remaining fields are constants, except in tests.
 
-	PackBytes     int64  // size at which a pack file is closed
-	BufferBytes   int64  // size of the keyspace's write buffer at which Apply waits for a checkpoint
-	ResidentSlots int    // unacknowledged messages kept in memory; negative evicts all
-	PageShift     uint8  // log2 of the offsets in a chunk of unacknowledged messages
-	ScanLimit     int    // entries that one command may skip: limits.ScannedPerCommandMax
-	LookAhead     int    // look-ahead of a keyed group: limits.KeyLookAheadMax
-	EntryRowBytes int    // write budget of a log entry: limits.RowBytesPerEntryMax
-	Fatal         func() // replaces the exit or panic when Pebble cannot continue; must not return
+	PackBytes       int64  // size at which a pack file is closed
+	BufferBytes     int64  // size of the keyspace's write buffer at which Apply waits for a checkpoint
+	PageShift       uint8  // log2 of the offsets in a chunk of unacknowledged messages
+	ScanLimit       int    // entries that one command may skip: limits.ScannedPerCommandMax
+	LookAhead       int    // look-ahead of a keyed group: limits.KeyLookAheadMax
+	SegmentMessages int    // size of a segment of a keyed group's index
+	EntryRowBytes   int    // write budget of a log entry: limits.RowBytesPerEntryMax
+	Fatal           func() // replaces the exit or panic when Pebble cannot continue; must not return
 }
 
 // Store is a shard's Pebble database and payload files, its locks, and the state that belongs to no topic. The other state
@@ -66,6 +70,8 @@ type Store struct {
 	Mu    sync.RWMutex
 	DB    lsm.DB
 	Packs *pack.Set
+	// Spill holds the indexes that grow with a backlog. It is nil in a fork.
+	Spill *spill.Pool
 
 	State
 	// levelSeen and SecretSeen are copies of the feature level and cluster secret as of the last entry, for readers that do not hold Mu.
@@ -107,9 +113,13 @@ type Store struct {
 }
 
 // New returns a store with no database open.
-func New(c Config) *Store { return new(Store).Init(c) }
+func New(c Config) *Store {
+	st := new(Store).Init(c)
+	st.ResetSpill()
+	return st
+}
 
-// Init is New in the memory of a store that is no longer used.
+// Init is New for a fork, in the memory of a store that is no longer used.
 func (st *Store) Init(c Config) *Store {
 	*st = Store{Config: c, Layout: keyLayout{c.Shard}, failure: make(chan struct{}), flushed: make(chan struct{}, 1)}
 	return st
@@ -153,13 +163,11 @@ func WriteBufferBytes(cacheBytes int64) (due, full int64) {
 	return min(16<<20+cacheBytes/4, 64<<20), min(16<<20+cacheBytes*5/4, 96<<20)
 }
 
-const (
-	// ResidentSlots is the default number of unacknowledged messages kept in memory, plus one for each live lease: about 65 MiB with their
-	// timers.
-	ResidentSlots = 1 << 19
-	// ChunkOverhead is the fixed memory cost of an in-memory chunk of unacknowledged messages, expressed as a number of messages.
-	ChunkOverhead = 4
-)
+// ResidentSlots returns Config.ResidentSlots for a cache size. With their timers, that many messages take a quarter of it.
+func ResidentSlots(cacheBytes int64) int { return int(max(cacheBytes/512, 1<<15)) }
+
+// ChunkOverhead is the fixed memory cost of an in-memory chunk of unacknowledged messages, expressed as a number of messages.
+const ChunkOverhead = 4
 
 // A chunk of unacknowledged messages covers 1<<ChunkShift consecutive offsets, like a chunk of removal marks. From feature level 3 it
 // covers only 1<<PageShift, because chunks are the unit of paging and each retry that comes due out of order reads and writes one.

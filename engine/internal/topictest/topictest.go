@@ -31,7 +31,7 @@ type Log struct {
 func New(t *testing.T) *Log {
 	st := store.New(store.Config{Dir: "db", FS: vfs.NewMem(), Logger: hclog.NewNullLogger(),
 		Spawn: func(f func()) { f() }, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, PackBytes: store.PackBytes,
-		ResidentSlots: store.ResidentSlots, PageShift: 2, ScanLimit: 1000, LookAhead: 1000})
+		ResidentSlots: store.ResidentSlots(0), PageShift: 2, ScanLimit: 1000, LookAhead: 1000, SegmentMessages: 2})
 	l := &Log{T: t, Store: st, Topics: &topic.Set{Store: st}}
 	db, err := st.OpenDB("db", store.ReadWrite)
 	l.Must(err)

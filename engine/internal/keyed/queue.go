@@ -1,0 +1,156 @@
+package keyed
+
+import (
+	"math"
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/group"
+)
+
+// queueID names the messages of one key and deployment. Messages without a key share key 0.
+type queueID struct{ key, dep uint64 }
+
+// noKey sorts after every key.
+const noKey = math.MaxUint64
+
+func queueOf(b *block.Block, i uint32) queueID { return queueID{b.Key(i).ID(), b.Dep(i)} }
+
+type queueState struct {
+	head queuedMessage // the first posting
+	next group.Rank
+	// expiry is the key's time in Index.spanning if this queue blocks the others, and otherwise 0.
+	expiry int64
+	// redeliveries counts the leases that follow a failed delivery, and waiting the retries.
+	leases, redeliveries, waiting int32
+	retry                         bool // the next message to deliver is a retry
+}
+
+var emptyQueue = queueState{head: none, next: group.NoMessage}
+
+type keyQueue struct {
+	queueID
+	queueState
+	saved queueState // as in Index.queues, which omits emptyQueue
+}
+
+// currentKey is the working copy of one key's queues. Loading another key or adding a queue invalidates every *keyQueue.
+type currentKey struct {
+	key    uint64
+	queues []keyQueue
+	loaded bool
+	dirty  bool // the ranks must be recomputed, and the queues saved
+}
+
+// queue returns the queue of a deployment, and creates it if need be.
+func (k *currentKey) queue(dep uint64) *keyQueue {
+	for i := range k.queues {
+		if k.queues[i].dep == dep {
+			return &k.queues[i]
+		}
+	}
+	k.queues = append(k.queues, keyQueue{queueID{k.key, dep}, emptyQueue, emptyQueue})
+	return &k.queues[len(k.queues)-1]
+}
+
+// load makes a key the current one, and reports whether it is active.
+func (x *Index) load(key uint64) bool {
+	k := &x.current
+	if !k.loaded || k.key != key {
+		x.flush()
+		k.key, k.queues, k.loaded = key, k.queues[:0], true
+		x.queues.Scan(queueID{key: key}, func(id queueID, s queueState) bool {
+			if id.key == key {
+				k.queues = append(k.queues, keyQueue{id, s, s})
+			}
+			return id.key == key
+		})
+	}
+	return len(k.queues) > 0
+}
+
+// open loads a key in order to change it, and activates it.
+func (x *Index) open(key uint64) *currentKey {
+	if !x.load(key) {
+		x.backlog.takeCandidates(key, func(p posting) {
+			q := x.current.queue(p.dep)
+			q.head = min(q.head, p.message)
+		})
+	}
+	x.current.dirty = true
+	return &x.current
+}
+
+// touch has the ranks of a key recomputed, if it is active.
+func (x *Index) touch(key uint64) {
+	if x.load(key) {
+		x.current.dirty = true
+	}
+}
+
+// flush recomputes the ranks of the current key, saves its queues and deletes the empty ones.
+func (x *Index) flush() {
+	k := &x.current
+	if !k.dirty {
+		return
+	}
+	k.dirty = false
+	x.refresh()
+	for i := range k.queues {
+		q := &k.queues[i]
+		switch q.queueState {
+		case q.saved:
+		case emptyQueue:
+			x.queues.Delete(q.queueID)
+		default:
+			x.queues.Put(q.queueID, q.queueState)
+		}
+		q.saved = q.queueState
+	}
+	k.queues = slices.DeleteFunc(k.queues, func(q keyQueue) bool { return q.queueState == emptyQueue })
+}
+
+// firstRetry returns the place in the delivery order of a per-key queue's first retry.
+func (x *Index) firstRetry(q *keyQueue) group.Rank {
+	if q.waiting == 0 {
+		return group.NoMessage
+	}
+	id, due, _ := x.retries.Ceiling(retryID{queueID: q.queueID})
+	return group.Rank{At: due, Off: id.off}
+}
+
+// firstQueued returns the first undelivered message of a queue of the open key, or a nil block if there is none.
+func (x *Index) firstQueued(q *keyQueue) (*block.Block, uint32) {
+	for ; q.head != none; x.pop(q) {
+		if b, i := x.queuedBlock(q.head); b != nil {
+			return b, i
+		}
+	}
+	return nil, 0
+}
+
+// pop removes the first posting of a queue of the open key.
+func (x *Index) pop(q *keyQueue) {
+	x.backlog.remove(q.queueID, q.head)
+	q.head = x.backlog.after(q.queueID, q.head)
+}
+
+// queuedBlock returns the block of a queued message, or nil if the message has since been delivered or is gone.
+func (x *Index) queuedBlock(m queuedMessage) (*block.Block, uint32) {
+	if b := x.liveBlockFrom(m.base(), m.offset()); b != nil {
+		if i := uint32(m.offset() - b.Base); x.undelivered(b, i) {
+			return b, i
+		}
+	}
+	return nil, 0
+}
+
+// spare loads a key, and returns how many more leases the group allows for it.
+func (x *Index) spare(key uint64) int {
+	x.load(key)
+	n := x.g.KeyLimit(key)
+	for i := range x.current.queues {
+		n -= int(x.current.queues[i].leases)
+	}
+	return n
+}

@@ -1,0 +1,35 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/internal/spill"
+)
+
+// ResetSpill replaces Spill by an empty pool. The containers of the old one must not be used again.
+func (st *Store) ResetSpill() {
+	if st.Spill != nil {
+		st.Spill.Close()
+	}
+	st.Spill = spill.NewPool(spill.Config{Bytes: st.Config.IndexBytes, Create: st.createSpillFile,
+		WriteFailed: func(err error) {
+			st.Config.Logger.Warn("cannot write the spill file; indexes stay in memory", "error", err)
+		},
+		ReadFailed: func(err error) { MustRead(fmt.Errorf("engine: %w; a restart rebuilds it", err)) }})
+}
+
+func (st *Store) createSpillFile() (spill.File, error) {
+	fs := st.Config.FS
+	path := fs.PathJoin(st.Config.Dir, "spill")
+	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, err
+	}
+	if err := fs.Remove(path); err != nil && !isNotExist(err) {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}

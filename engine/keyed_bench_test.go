@@ -1,0 +1,56 @@
+package engine
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/internal/feature"
+)
+
+// BenchmarkKeyedBacklog publishes b.N messages and then drains them, with the index in memory and with 16 MiB for it.
+func BenchmarkKeyedBacklog(b *testing.B) {
+	for _, fair := range []bool{false, true} {
+		for _, keys := range []int{1000, 1 << 30} {
+			for _, mib := range []int64{4096, 16} {
+				b.Run(fmt.Sprintf("fair=%t/keys=%d/MiB=%d", fair, keys, mib), func(b *testing.B) {
+					l := openTest(b, Options{Dir: b.TempDir(), FS: vfs.Default, indexBytes: mib << 20})
+					defer l.close()
+					l.apply(&Init{ClusterID: "c", Level: feature.Max},
+						&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{Ordered: true, Fair: fair}})
+					drainKeyed(b, l, keys)
+				})
+			}
+		}
+	}
+}
+
+func drainKeyed(b *testing.B, l *testLog, keys int) {
+	began := time.Now()
+	for n := 0; n < b.N; {
+		p := &Publish{Topic: "t"}
+		for ; n < b.N && len(p.Messages) < 100; n++ {
+			p.Messages = append(p.Messages, keyedMessage(HeaderKey, strconv.Itoa(n%keys)))
+		}
+		l.apply(p)
+	}
+	published := time.Since(began)
+	_, file := l.e.shard.Store.Spill.Usage()
+	b.ResetTimer()
+	for n := 0; n < b.N; {
+		s := &Settle{Topic: "t", Group: "g", Op: Acknowledge}
+		for _, d := range l.apply(&Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute})[0].Deliveries {
+			s.Receipts = append(s.Receipts, d.Receipt)
+		}
+		if n += len(s.Receipts); len(s.Receipts) == 0 {
+			b.Fatalf("received %d of %d messages", n, b.N)
+		}
+		l.apply(s)
+	}
+	b.StopTimer()
+	b.ReportMetric(float64(published)/float64(b.N), "ns/publish")
+	b.ReportMetric(float64(file)/float64(b.N), "spilled-B/op")
+}
