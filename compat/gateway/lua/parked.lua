@@ -7,18 +7,15 @@
 local operation, max, cursor = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[3])
 local dry, part, since, till, deployment = ARGV[4] == '1', ARGV[5], tonumber(ARGV[6]), tonumber(ARGV[7]), ARGV[8]
 local function length(set) return redis.call('ZCOUNT', set, '-inf', '+inf') end
--- Park messages that have expired or whose last lease has, even if no receive has run since.
+-- A call ends when looked reaches most. Changing a message takes several more commands than reading it.
+local most, changeCost = 1000, 4
+local count, rows, looked, size = 0, {}, 0, 0
+
+-- review parks a message that has expired or whose last lease has, even if no receive has run since.
 local function review(id)
   local h = load(id)
-  if h then retire(id, h) end
+  looked = looked + (h and retire(id, h) and changeCost or 1)
 end
-if (park or deliveries > 0) and cursor == 0 then
-  for _, set in ipairs({ leases, nexts }) do
-    for _, id in ipairs(redis.call('ZRANGE', set, 0, 999)) do review(id) end
-  end
-  for _, member in ipairs(redis.call('ZRANGE', late, 0, 999)) do review(unpadded(string.match(member, '\1(.*)$'))) end
-end
-local count, rows, looked, size = 0, {}, 0, 0
 
 -- work applies the operation to a dead letter if it matches, and reports whether it is still
 -- parked.
@@ -54,6 +51,7 @@ local function work(id, at)
   elseif dry then
     return true
   end
+  looked = looked + changeCost - 1
   if operation == 'redrive' then
     unpark(id)
     if failure == '' then redis.call('HDEL', why, id) end
@@ -70,10 +68,30 @@ if ARGV[9] then
   for i = 9, #ARGV do
     local id = string.sub(ARGV[i], 2)
     if string.sub(ARGV[i], 1, 1) == 'd' then id = redis.call('HGET', placed, id) end
+    if id then review(id) end
     local at = id and redis.call('ZSCORE', parked, id)
     if at then work(id, tonumber(at)) end
   end
   return { count, 0, rows }
+end
+
+-- A scan first reviews next and late, each from its last rank down, so that removals make it skip
+-- nothing. Meanwhile the cursor is the set's base plus the number of ranks left.
+local span = 2 ^ 30
+if cursor == 0 and (park or deliveries > 0) then cursor = 3 * span - 1 end
+for i, set in ipairs({ nexts, late }) do
+  local base = (i + 1) * span
+  if cursor >= base and cursor < base + span then
+    local left = math.min(cursor - base, length(set))
+    local members = left > 0 and redis.call('ZRANGE', set, math.max(left - most, 0), left - 1) or {}
+    while left > 0 do
+      if looked >= most then return { 0, number(base + left), rows } end
+      local member = table.remove(members)
+      review(set == late and unpadded(string.match(member, '\1(.*)$')) or member)
+      left = left - 1
+    end
+    cursor = set == late and 0 or 4 * span - 1
+  end
 end
 
 -- Gateways up to 0.4.0 do not update the index. Repair it, 1000 ranks per call.
@@ -105,7 +123,7 @@ while true do
   local member = redis.call('ZRANGE', parkedOrder, rank, rank)[1]
   if not member then return { count, 0, rows } end
   local id = unpadded(member)
-  if count >= max or looked >= 1000 or size >= 2 ^ 20 then
+  if count >= max or looked >= most or size >= 2 ^ 20 then
     local ms, seq = string.match(id, '^(%d+)-(%d+)$')
     cursor = ms * 2048 + seq
     return { count, number(tonumber(seq) < 2048 and cursor >= 2 ^ 32 and cursor < 2 ^ 53 and cursor or rank + 1), rows }
