@@ -807,7 +807,7 @@ components:
       properties:
         messageId: {type: string}
         topic: {type: string}
-        state: {type: string, enum: [delayed, visible]}
+        state: {type: string, enum: [delayed, visible, gone], description: "gone: a duplicate whose original the topic no longer has. Only the IDs are then meaningful."}
         duplicateOf: {type: string}
         offset: {type: integer, format: int64}
         publishedAt: {type: string, format: date-time}

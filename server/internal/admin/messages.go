@@ -125,6 +125,10 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 		if e == nil && answer.Story == nil {
 			e = errs.Of(errs.MessageNotFound)
 		}
+		if e != nil && e.Code == errs.MessageNotFound && id.Kind == engine.KindDuplicate && verify != "true" {
+			// An idempotency key outlasts a message that was cancelled or removed.
+			return wire.Story{MessageID: sealer.MessageID(id), Topic: x.Topic, State: "gone", DuplicateOf: sealer.MessageID(id.Original()), Groups: []wire.GroupStory{}}, nil
+		}
 		if e != nil {
 			return nil, e
 		}

@@ -98,6 +98,7 @@ unknown (the request may have been carried out).`,
 			return cmd.Help()
 		},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			a.warnOfEmptyFlags(cmd)
 			return a.prepare(cmd)
 		},
 	}

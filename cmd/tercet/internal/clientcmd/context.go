@@ -148,6 +148,7 @@ stored by absolute path and read on each use; the token itself is not copied.`
 	f.StringVar(&given.Key, "key", "", "PEM `file` with its private key")
 	f.StringVar(&given.Region, "region", "", "home region `code` of published messages")
 	f.StringSliceVar(&given.Failover, "failover", nil, "base `URLs` of neighbouring regions' nodes, for publishes while the cluster is unavailable")
+	cli.HandlesEmpty(f, "token-file", "ca", "cert", "key", "region", "failover")
 	return cmd
 }
 

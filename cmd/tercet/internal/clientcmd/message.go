@@ -163,6 +163,9 @@ func printStory(w io.Writer, s *wire.Story) error {
 		}
 	}
 	add("duplicate of", s.DuplicateOf)
+	if s.State == "gone" {
+		return cli.Table(w, append(rows, []string{"state", "gone: the original was cancelled, removed or has expired"}))
+	}
 	add("state", s.State)
 	add("published", s.PublishedAt)
 	add("visible", s.VisibleAt)

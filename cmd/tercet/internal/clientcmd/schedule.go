@@ -103,6 +103,7 @@ given, but a paused one stays paused.
 	f.Var(&o.retention, "retention", "`time` for which the messages are kept (default: the topic's)")
 	f.BoolVar(&o.paused, "paused", false, "create the schedule paused")
 	f.BoolVar(&o.dryRun, "dry-run", false, "check the schedule and print its next times without storing it")
+	cli.HandlesEmpty(f, "body")
 	_ = cmd.MarkFlagRequired("topic") // the flags exist
 	_ = cmd.MarkFlagRequired("cron")
 	cmd.MarkFlagsMutuallyExclusive("body", "body-file")

@@ -59,6 +59,8 @@ type sent struct {
 
 func (a *app) sendCommand() *cobra.Command {
 	var o sendOptions
+	// An unset shell variable must not silently turn ordering, deduplication or pinning off.
+	neverEmpty := []string{"message-key", "message-key-field", "idempotency-key", "key-field", "run", "deployment"}
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
 		Use:     "send TOPIC [MESSAGE]",
@@ -86,8 +88,7 @@ are added. A line whose number has changed is stored again.`,
 			tercet send orders '{"id": 2}' --durability all -o json`),
 		Args: cobra.RangeArgs(1, 2),
 		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
-			// An unset shell variable must not silently turn ordering, deduplication or pinning off.
-			for _, name := range []string{"message-key", "message-key-field", "idempotency-key", "key-field", "run", "deployment"} {
+			for _, name := range neverEmpty {
 				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
 					return cli.Usage(fmt.Errorf("--%s is empty: give it a value, or leave it out", name))
 				}
@@ -122,6 +123,7 @@ are added. A line whose number has changed is stored again.`,
 	f.BoolVar(&o.jsonl, "jsonl", false, "send each line of stdin as a message")
 	f.IntVar(&o.batch, "batch", limits.BatchMessagesMax, "with --jsonl: messages per `request`, up to 100")
 	f.IntVar(&o.inflight, "inflight", 4, "with --jsonl: number of concurrent `requests`")
+	cli.HandlesEmpty(cmd.Flags(), neverEmpty...)
 	return cmd
 }
 

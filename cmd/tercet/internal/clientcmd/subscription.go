@@ -147,6 +147,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 	flags.StringVar(&s.ConsumerGroup, "group", "", "consumer `group` (required)")
 	flags.StringVar(&s.URL, "url", "", "`URL` that messages are sent to (required)")
 	flags.StringVar(&s.DeploymentID, "deployment", "", "only messages of this deployment `ID`")
+	cli.HandlesEmpty(flags, "deployment")
 	flags.StringVar(&s.Type, "type", wire.PushV2Beta, "request format: queue/v2beta, or queue/v1beta, which never includes the payload")
 	flags.Var(&retry, "retry-after", "`time` to wait before retrying a failed delivery")
 	flags.Var(&retryMax, "retry-after-max", "double the retry delay with each delivery, up to this `time` (default: a fixed delay)")
