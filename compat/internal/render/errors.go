@@ -3,10 +3,12 @@ package render
 import (
 	"errors"
 	"net"
+	"strconv"
 	"strings"
 
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // Valkey's error texts for a key that is missing or of another type.
@@ -77,6 +79,10 @@ func DetailText(code errs.Code, text string) string {
 		return "ERR " + code.Info().Text + ": " + code.Info().Hint
 	case errs.TooManyConsumers:
 		return "ERR " + text + ": delete unused consumers with XGROUP DELCONSUMER, and reuse consumer names"
+	case errs.InvalidName:
+		if text == code.Info().Text {
+			text += ": a key, group or consumer has at most " + strconv.Itoa(limits.KeyBytesMax) + " bytes, and a stream or group at least 1"
+		}
 	case errs.MessageTooLarge:
 		if text == code.Info().Text {
 			text = "Elements are too large to be stored"
