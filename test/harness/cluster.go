@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/sys/hostclock"
 	"tercet.dev/tercet/internal/sys/launch"
 )
 
@@ -64,6 +65,8 @@ type Node struct {
 	HTTP, Peer, Valkey string
 	// Binary is the program that the next Start runs. Change it to upgrade or downgrade the node.
 	Binary string
+	// ClockOffset is how wrong the date of the next process is. Releases up to 0.5.0 ignore it.
+	ClockOffset time.Duration
 
 	c  *Cluster
 	mu sync.Mutex
@@ -257,7 +260,8 @@ func (n *Node) StartWith(args ...string) {
 		argv = append(argv, n.c.opts.Wrap(n.ID)...)
 	}
 	argv = append(append(argv, n.Binary), n.Arguments()...)
-	n.proc = StartProcess(n.c.TB, n.Log, n.c.Dir, nil, append(argv, args...)...)
+	env := []string{hostclock.OffsetVariable + "=" + n.ClockOffset.String()}
+	n.proc = StartProcess(n.c.TB, n.Log, n.c.Dir, env, append(argv, args...)...)
 	n.paused = false
 }
 

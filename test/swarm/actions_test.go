@@ -147,6 +147,8 @@ var actions = []*action{
 		params: anyNode + "|majority|all file=pack|table|log second=pack|table|log at=0|13|37|71|99"},
 	{name: "fill", world: (*world).fill, weight: 2, params: anyNode + "|all free=0|1|20|70", shapes: "regional-cells " + unmixed},
 	{name: "hang", world: (*world).hang, sudden: true, weight: 2, alone: true, params: "while=||leading|leading|installing", shapes: "three"},
+	{name: "wrong-date", world: (*world).wrongDate, weight: 2, alone: true, shapes: "three cells",
+		params: anyNode + "|majority|all hours=1|24|9000 slow=||1 reset=|1", covers: "POST /v1/cluster/reset-date, cluster reset date"},
 	{name: "wipe", world: (*world).wipe, alone: true, params: anyNode, shapes: "three cells",
 		covers: "POST /v1/cluster/members/{id}/replace, cluster replace"},
 	{name: "exchange", world: (*world).exchange, weight: 2, alone: true, params: anyNode + " wipe=|1", shapes: "three cells"},

@@ -111,6 +111,7 @@ var sabotages = []struct {
 		a.w.reachable(0).WaitReady()
 		a.w.tampered = false
 	}},
+	{"date", func(a *app) { a.w.checkDate() }, func(a *app, _ *node) { a.call("POST /v1/clock/advance", object{"seconds": 4000}) }},
 	{"nodes", func(*app) {}, func(a *app, _ *node) {
 		a.w.stop(a.w.reachable(0), false)
 		os.WriteFile(a.w.reachable(0).Log, []byte("\npanic: control"), 0o600)

@@ -81,6 +81,7 @@ func (w *world) heal(args) {
 		return w.followDoctor()
 	})
 	w.checkIntact()
+	w.checkDate()
 	for _, c := range w.cells {
 		for _, n := range c.nodes {
 			n.harmed, n.hidden, n.outvoted = false, false, nil

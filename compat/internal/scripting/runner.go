@@ -59,7 +59,7 @@ type Runner struct {
 	request script.Request
 	result  engine.Result
 	answer  engine.Answer
-	// micros is the Unix time in microseconds that TIME returns to the running script. It strictly increases from one script to the next.
+	// micros is the Unix time in microseconds that TIME returns to the running script. See nextMicros.
 	micros int64
 
 	// spec holds the uncommitted writes of the running script or transaction.
@@ -283,6 +283,15 @@ func (r *Runner) runScript(step *Step, s *script.Script, tracked bool) (kv.Value
 	return r.runLua(s, "", step.args[:step.keys], step.args[step.keys:], tracked)
 }
 
+// nextMicros returns a script's time. It is after the last script's, unless the cluster's date has been set back.
+func nextMicros(last, now int64) int64 {
+	const leadMax = 5e6 // more than the skew that the date tolerates
+	if last-now > leadMax {
+		return now
+	}
+	return max(last+1, now)
+}
+
 // runLua runs a script, or a function of a library.
 func (r *Runner) runLua(s *script.Script, function string, keys, args [][]byte, tracked bool) (kv.Value, error) {
 	if tracked {
@@ -291,7 +300,7 @@ func (r *Runner) runLua(s *script.Script, function string, keys, args [][]byte, 
 			r.tracked[string(key)] = true
 		}
 	}
-	r.micros = max(r.micros+1, r.spec.Now().Wall*1000)
+	r.micros = nextMicros(r.micros, r.spec.Now().Wall*1000)
 	r.request.Function, r.request.Keys, r.request.Args = function, keys, args
 	r.started.Store(sinceStart())
 	reply, err := r.vm.Run(s, &r.request)

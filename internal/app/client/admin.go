@@ -57,6 +57,11 @@ func (c *Client) Finalize(ctx context.Context) (wire.Cluster, error) {
 	return call[wire.Cluster](ctx, c, request{method: http.MethodPost, path: "/v1/cluster/finalize"})
 }
 
+// ResetDate lowers the cluster's date to that of the nodes' clocks.
+func (c *Client) ResetDate(ctx context.Context) error {
+	return c.json(ctx, request{method: http.MethodPost, path: "/v1/cluster/reset-date"}, nil)
+}
+
 // Scrubs returns each member's scrubs and repairs.
 func (c *Client) Scrubs(ctx context.Context) (wire.Scrubs, error) {
 	return get[wire.Scrubs](ctx, c, "/v1/cluster/scrub")

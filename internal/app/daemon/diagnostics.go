@@ -1,10 +1,9 @@
 package daemon
 
 import (
-	"time"
-
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/internal/sys/hostclock"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 )
@@ -17,7 +16,7 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 	gauge("tercet_node_info", "1, labelled with the node's ID and zone.", prometheus.Labels{"node": cfg.Name, "zone": n.Raft.Status().Zone},
 		func() float64 { return 1 })
 	gauge("tercet_clock_timestamp_seconds", "The node's wall clock at the time of the scrape.", nil,
-		func() float64 { return float64(time.Now().UnixMicro()) / 1e6 })
+		func() float64 { return float64(hostclock.Wall().UnixMicro()) / 1e6 })
 
 	port := func(name, addr string, open func() bool) {
 		bind := "loopback"

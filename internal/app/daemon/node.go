@@ -276,6 +276,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 	return []server.Extension{
 		n.cells.AtRoot(n.pusher.Extension(), ""),
 		n.cells.AtRoot(scheduler.Extension(), ""),
+		scheduler.ResetExtension(n.Raft.ResetDate),
 		n.console.Extension(),
 		nodecert.Extension(n.Raft),
 		backup.Extension(n.Raft),

@@ -56,6 +56,7 @@ var checks = []check{
 	{"fsync", checkFsync, true},
 	{"scrub", checkScrubs, true},
 	{"clock", checkClock, false},
+	{"date", checkDate, true},
 	{"certificates", checkCertificates, true},
 	{"versions", checkVersions, true},
 	{"authentication", checkAuthentication, true},
@@ -126,6 +127,11 @@ func checkQuorum(f *Facts, report report) string {
 }
 
 func checkNodes(f *Facts, report report) string {
+	for n, stuck := range f.gauges("tercet_raft_stuck") {
+		if stuck != 0 {
+			report(Failure, n.ID+" got stuck as the leader", "run `tercet debug` to record the cause, then restart the node")
+		}
+	}
 	checkMemory(f, report)
 	for _, n := range f.Nodes {
 		switch {
@@ -205,7 +211,7 @@ func checkClock(f *Facts, report report) string {
 			status = Failure
 		}
 		report(status, fmt.Sprintf("the clock of %s is %v ahead of %s", ahead, skew.Round(time.Millisecond), behind),
-			"run NTP or chrony on every node: timestamps and absolute expiry times follow the leader's clock")
+			"run NTP or chrony on every node: the cluster's date needs a majority of right clocks, and each node checks tokens and certificates by its own")
 	}
 	return fmt.Sprintf("skew is below %v", skewWarning)
 }

@@ -54,6 +54,8 @@ const (
 type calendar struct {
 	spec *cron.SpecSchedule
 	zone *time.Location
+	// except lists spans that have no ticks.
+	except []span
 }
 
 // parseCalendar returns an error that names the wrong field.
@@ -66,7 +68,7 @@ func parseCalendar(expression, timezone string) (*calendar, error) {
 	if err != nil {
 		return nil, fmt.Errorf("timezone: %w", err)
 	}
-	return &calendar{spec, zone}, nil
+	return &calendar{spec: spec, zone: zone}, nil
 }
 
 func parseCron(expression string) (*cron.SpecSchedule, error) {
@@ -129,6 +131,17 @@ func loadZone(name string) (*time.Location, error) {
 
 // next returns the first tick after t, or the zero time if there is none.
 func (c *calendar) next(t time.Time) time.Time {
+	t = c.nextMatch(t)
+	for _, s := range c.except {
+		if !t.Before(s.First) && !t.After(s.Last) {
+			return c.next(s.Last)
+		}
+	}
+	return t
+}
+
+// nextMatch is next without the exceptions.
+func (c *calendar) nextMatch(t time.Time) time.Time {
 	t = t.Truncate(time.Second).UTC()
 	if c.spec.Hour&everyHour == everyHour {
 		return c.nextByOffset(t)

@@ -26,8 +26,10 @@ const (
 type record struct {
 	definition
 	Paused bool `json:"paused,omitempty"`
-	// Cursor is the time up to which all ticks have been published or passed over. It never decreases.
+	// Cursor is the time up to which all ticks have been published or passed over. Only a reset of the date lowers it.
 	Cursor time.Time `json:"cursor"`
+	// Early has the ticks after the cursor that may have been published while the date was ahead, from feature level 7.
+	Early []span `json:"early,omitempty"`
 	// LastDue is the due time of the last tick that was published.
 	LastDue   time.Time `json:"lastDue,omitzero"`
 	CreatedAt time.Time `json:"createdAt"`
@@ -73,6 +75,15 @@ func (r *record) encode() ([]byte, error) {
 }
 
 func (d *definition) calendar() (*calendar, error) { return parseCalendar(d.Cron, d.Timezone) }
+
+// calendar returns the definition's calendar without the ticks that were published early.
+func (r *record) calendar() (*calendar, error) {
+	c, err := r.definition.calendar()
+	if err == nil {
+		c.except = r.Early
+	}
+	return c, err
+}
 
 // wakeAt returns the first tick after the cursor, or the zero time if the schedule is paused.
 func (r *record) wakeAt(c *calendar) time.Time {

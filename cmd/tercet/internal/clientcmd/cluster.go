@@ -67,6 +67,7 @@ NODE a snapshot. Publishes with durability all are refused until it is in sync.`
 		a.authorityCommand(),
 		a.clusterTransferCommand(),
 		a.clusterFinalizeCommand(),
+		a.clusterResetDateCommand(),
 		a.clusterScrubCommand(),
 		a.clusterDeclareLostCommand(),
 	)
