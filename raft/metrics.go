@@ -89,7 +89,8 @@ func newMetrics(n *Node) *metrics {
 			func() float64 { return n.replica.Clock.Ahead().Seconds() }),
 		gauge("tercet_date_set_back_seconds", "How far the nodes' clocks have gone back. That much downtime does not count for the expiry of keys.",
 			func() float64 { return n.replica.Clock.SetBack().Seconds() }),
-		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.replica.Stalled()) }),
+		gauge("tercet_raft_stalled", "1 while this node's disk is stalled.", func() float64 { return oneIf(n.replica.Stalled() && n.stuck() == nil) }),
+		gauge("tercet_raft_stuck", "1 while a loop that got stuck as this node was leading has not recovered.", func() float64 { return oneIf(n.stuck() != nil) }),
 	)
 	return m
 }

@@ -23,7 +23,10 @@ func (n *Node) Status() Status {
 	}
 	s.Level = n.replica.Engine.Level()
 	s.Term = n.replica.Raft.CurrentTerm()
-	leader := n.replica.RaftLeader()
+	leader, stuck := n.replica.RaftLeader(), n.stuck()
+	if stuck != nil {
+		leader = n.replica.LeaderNow() // Raft may not know that it has been replaced
+	}
 	q := n.quorum()
 	if !q.lost() {
 		s.Leader = datadir.NameOf(leader)
@@ -85,6 +88,9 @@ func (n *Node) Status() Status {
 		case Electing, NoQuorum:
 		}
 	}
+	if stuck != nil {
+		s.Health, s.Hint = Degraded, stuck.Message+"; "+stuck.Hint
+	}
 	if found := divergences(s.Nodes); len(found) > 0 {
 		if s.Health == Healthy {
 			s.Health = Degraded
@@ -130,7 +136,19 @@ func (n *Node) Ready() error {
 	return nil
 }
 
+// stuck returns an error while one of the loops that a leader needs is stuck.
+func (n *Node) stuck() *errs.Error {
+	loop := n.replica.Stuck()
+	if loop == "" {
+		return nil
+	}
+	return errs.New(errs.Overloaded, "the %s of %s is stuck", loop, n.cfg.Name).WithHint("restart the node")
+}
+
 func (n *Node) notReady() *errs.Error {
+	if err := n.stuck(); err != nil {
+		return err
+	}
 	switch {
 	case n.tasks.Stopping(), n.draining.Load():
 		return errs.Of(errs.Draining)
@@ -171,6 +189,9 @@ func (n *Node) notReady() *errs.Error {
 // Live returns nil unless the process should be restarted. It does not depend on other nodes.
 func (n *Node) Live() error {
 	if err := n.Err(); err != nil {
+		return err
+	}
+	if err := n.stuck(); err != nil {
 		return err
 	}
 	if err := n.wal.Err(); err != nil {

@@ -20,7 +20,7 @@ import (
 // Errors that the transport returns to Raft.
 var (
 	// ErrStalled means that this node's disk has not synced for too long, so it neither leads nor campaigns.
-	ErrStalled = errors.New("transport: request not sent: this node's disk is stalled")
+	ErrStalled = errors.New("transport: request not sent: this node is stalled")
 	// ErrPipelineAborted means that a pipeline ended because the follower rejected a request or was busy. Raft continues without
 	// pipelining.
 	ErrPipelineAborted = errors.New("transport: append pipeline aborted")
@@ -292,7 +292,7 @@ func (t *Transport) waitUnstalled(ctx context.Context) error {
 	if !t.stalled() {
 		return nil
 	}
-	t.log.Warn("disk is stalled: appends and heartbeats are withheld")
+	t.log.Warn("this node is stalled: appends and heartbeats are withheld")
 	tick := time.NewTicker(stallPoll)
 	defer tick.Stop()
 	for t.stalled() {
@@ -302,7 +302,7 @@ func (t *Transport) waitUnstalled(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
-	t.log.Info("disk is no longer stalled")
+	t.log.Info("this node is no longer stalled")
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 	"tercet.dev/tercet/raft/internal/proposal/scripting"
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // Env is what a Leader needs of its Raft group.
@@ -50,6 +51,7 @@ type Env struct {
 type Leader struct {
 	env     Env
 	batcher *batcher
+	loop    tasks.Loop
 	acks    *acks
 	inbox   inbox
 	// searching keeps two searches from leasing for the same run of unreadable messages.
@@ -66,7 +68,7 @@ func NewLeader(env Env) *Leader {
 	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*command.Op)}}
 	l.routeFunc = l.route
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
-	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
+	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: l.propose,
 		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
 	l.batcher.env.guard = handle.Of(env.Engine)
 	l.scripts = scripting.NewRunner(scripting.Env{Engine: env.Engine, Clock: env.Clock, Fence: l.batcher.fence,
@@ -98,6 +100,15 @@ func NewLeader(env Env) *Leader {
 
 // Run builds and proposes entries until stop is closed.
 func (l *Leader) Run(stop <-chan struct{}) { l.batcher.run(stop) }
+
+func (l *Leader) propose(entry []byte) {
+	l.loop.Begin()
+	defer l.loop.End()
+	l.env.Propose(entry)
+}
+
+// Loop returns the progress of Run.
+func (l *Leader) Loop() *tasks.Loop { return &l.loop }
 
 // OnScript sets the function that runs scripts.
 func (l *Leader) OnScript(fn scripting.Func) { l.scripts.OnScript(fn) }

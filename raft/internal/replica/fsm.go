@@ -48,13 +48,19 @@ func (m *machine) ApplyBatch(logs []*hraft.Log) []any {
 		m.die(err)
 		return responses
 	}
+	w := &m.r.watchdog
 	for _, l := range logs {
-		if err := m.applyAndRecord(l); err != nil {
+		w.applying.Store(l.Index)
+		w.apply.Begin()
+		err := m.applyAndRecord(l)
+		if w.apply.End(); err != nil {
 			m.die(fmt.Errorf("applying entry %d of term %d: %w", l.Index, l.Term, err))
 			break
 		}
 	}
+	w.apply.Begin()
 	m.r.applied()
+	w.apply.End()
 	return responses
 }
 

@@ -53,7 +53,7 @@ type Config struct {
 	OnConfiguration func(hraft.Configuration)
 	// OnApplied runs on the apply goroutine after each batch of entries, from Start on.
 	OnApplied func()
-	// OnStall is called when the disk stalls and when it recovers.
+	// OnStall is called when the replica stalls and when it recovers.
 	OnStall func()
 	// Tick proposes an empty command through the leader, without waiting for it.
 	Tick func()
@@ -119,6 +119,8 @@ type Replica struct {
 	date    dateKeeper
 	early   earlyElection
 
+	watchdog watchdog
+
 	following followerReads
 
 	boundariesChanged chan struct{}
@@ -183,6 +185,9 @@ func (r *Replica) Start() error {
 		r.campaign()
 	}
 	r.started.Store(true)
+	r.watchdog.init(r.Service.Loop())
+	r.tasks.Go(r.watchLoops)
+	r.tasks.Go(r.pingRaft)
 	r.tasks.Go(r.leadership)
 	r.tasks.Go(r.checkpoints)
 	r.tasks.Go(r.saveBoundaries)
@@ -225,8 +230,8 @@ func (r *Replica) Close() error {
 // OpenTerm returns the term in which this replica is serving as leader, or 0 if it is not.
 func (r *Replica) OpenTerm() uint64 { return r.openTerm.Load() }
 
-// Stalled reports whether the disk has not synced for limits.StallMax.
-func (r *Replica) Stalled() bool { return r.stalled.Load() }
+// Stalled reports whether the disk has not synced for limits.StallMax, or a loop is stuck.
+func (r *Replica) Stalled() bool { return r.stalled.Load() || r.Stuck() != "" }
 
 // InSync returns the applied in-sync set. The caller must not change it.
 func (r *Replica) InSync() *engine.InSync { return r.inSync.Load() }
@@ -291,7 +296,7 @@ func (r *Replica) Voters() []engine.NodeID {
 // LeaderNow returns the current leader according to Raft or, if Raft cannot tell, according to the nodes' status messages.
 func (r *Replica) LeaderNow() engine.NodeID {
 	node := r.RaftLeader()
-	if node == "" || node == r.cfg.ID && r.stalled.Load() {
+	if node == "" || node == r.cfg.ID && r.Stalled() {
 		if other, _ := r.cfg.Directory.Leader(time.Now()); other != r.cfg.ID {
 			return other
 		}

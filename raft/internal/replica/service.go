@@ -76,12 +76,14 @@ func (r *Replica) leadership() {
 	for {
 		select {
 		case leads := <-r.notify:
+			r.watchdog.leadership.Begin()
 			r.cfg.Metrics.LeaderChanges.Inc()
 			if leads {
 				r.lead()
 			} else {
 				r.follow()
 			}
+			r.watchdog.leadership.End()
 		case <-r.tasks.Done():
 			return
 		}

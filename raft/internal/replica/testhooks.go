@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	hraft "github.com/hashicorp/raft"
+
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/insync"
@@ -62,6 +64,9 @@ func (p Probe) LeadAt(set time.Time) time.Time {
 	}
 	return p.r.leadAt
 }
+
+// Deliver passes a request to the replica's Raft, as if a peer had sent it.
+func (p Probe) Deliver(request hraft.WithRPCHeader) { p.r.trans.Load().Deliver(request) }
 
 // Policy calls f with the in-sync policy, under its lock.
 func (p Probe) Policy(f func(*insync.Policy)) {

@@ -13,7 +13,9 @@ import (
 
 // Tick runs the replica's periodic checks. One goroutine calls it. draining is set if the node is about to stop.
 func (r *Replica) Tick(draining bool) {
-	r.watchDisk()
+	r.watchdog.tick.Begin()
+	defer r.watchdog.tick.End()
+	r.watchStall()
 	r.watchOpening()
 	r.watchReplication()
 	r.stepElections()
@@ -55,23 +57,25 @@ func (r *Replica) formerLeader() engine.NodeID {
 	return r.former
 }
 
-// watchDisk stops serving as leader while the disk is stalled (decision 5). The transport stops heartbeats after the same stall time.
-func (r *Replica) watchDisk() {
+// watchStall stops serving as leader while the disk is stalled (decision 5) or a loop is stuck. The transport stops heartbeats by itself.
+func (r *Replica) watchStall() {
 	_, since := r.synced.Unsynced()
-	stalled := since > limits.StallMax
+	stalled := since > limits.StallMax || r.Stuck() != ""
 	if stalled == r.stalled.Load() {
 		return
 	}
 	r.serviceMu.Lock()
 	r.stalled.Store(stalled)
-	if stalled {
+	if since > limits.StallMax {
 		r.log.Error("the disk is stalled: no longer serving as leader", "unsynced_for", since)
+	}
+	if stalled {
 		r.closeService()
 	}
 	r.serviceMu.Unlock()
 	r.cfg.OnStall() // report the stall at once, so that the next leader need not wait for this zone to time out
 	if !stalled {
-		r.log.Warn("the disk responds again")
+		r.log.Warn("the stall has ended")
 		if r.Raft.State() == hraft.Leader {
 			r.lead()
 		}

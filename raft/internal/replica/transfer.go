@@ -132,7 +132,7 @@ func (r *Replica) unfit(id engine.NodeID) string {
 	case !r.cfg.Directory.Stays(id):
 		return "is stopping"
 	case r.cfg.Directory.Stalled(id, time.Now()):
-		return "has a stalled disk"
+		return "has a stalled disk or is stuck"
 	case set == nil || !slices.Contains(set.Nodes, id):
 		return "is not in sync"
 	}
