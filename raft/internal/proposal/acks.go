@@ -16,6 +16,8 @@ type acks struct {
 	zones func(index uint64) int
 	// intended returns the minimum number of zones that durability AllZones requires, even if there are fewer voters.
 	intended func() int
+	// replied, if set, is called after publishes were acknowledged.
+	replied func()
 
 	mu     sync.Mutex
 	closed bool
@@ -71,7 +73,9 @@ func (a *acks) advance() {
 		o.Reply.Zones = zones
 		reply = append(reply, o)
 	}
-	repliedTo(reply)
+	if repliedTo(reply); len(reply) > 0 && a.replied != nil {
+		a.replied()
+	}
 }
 
 // giveUp fails the publishes that wait for every voter, because one is unavailable. Otherwise they would stay outstanding until their

@@ -35,7 +35,8 @@ const (
 
 // Callers that just got a response usually send their next command at once. If the last entry in flight had at least lingerOpsMin commands,
 // the next entry therefore waits for three quarters of those callers, for up to twice that entry's latency and at most lingerMax. If they
-// do not return, the wait is skipped for a growing number of entries, up to lingerBackoffMax.
+// do not return, the wait is skipped for a growing number of entries, up to lingerBackoffMax. On a slow disk (see pace), it waits longer and
+// for nearly all of them.
 //
 // Two or three publishes often share an entry by chance, and waiting for more would only delay the next. Consumers work in a loop of receive
 // and acknowledge, so lingerConsumersMin of their commands are enough. Woken long polls do not count, since their consumers have no backlog.
@@ -62,6 +63,8 @@ type batcherEnv struct {
 	propose func(entry []byte)
 	// pressed reports whether the log has too much unsynced data.
 	pressed func() bool
+	// syncTime, if set, returns the log's sync time.
+	syncTime func() time.Duration
 	// refuse returns the error with which a command must be rejected now, or nil if it may be proposed.
 	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng is the engine, which is asked whether a waiting long poll can be served.
@@ -111,6 +114,9 @@ type batcher struct {
 	// acknowledgements.
 	last         int
 	consumerLoop bool
+	// overflowed is set if the last log entry had no room for all queued commands.
+	overflowed bool
+	pace       pace
 	// While no log entry is in flight, the next one is delayed until lingerOps commands are queued or the time lingerUntil has come. After
 	// such a delay times out, the next lingerBackoff entries are not delayed; lingerSkips is how many of those remain.
 	lingerOps                  int
@@ -230,12 +236,16 @@ func (c *batcher) addPop(o *command.Op) longpoll.Placement {
 }
 
 // enoughLocked reports whether enough commands are waiting to start a log entry. An entry costs about the same whatever its size, and the
-// log writes entries sequentially. So while others are in flight, a new entry needs half the target size in bytes, or twice as many
+// log writes entries sequentially. So while others are in flight, a new entry needs to be nearly full, or have twice as many
 // commands as the last entry. It does not wait if the last entry was too small to linger for.
 func (c *batcher) enoughLocked() bool {
 	n := len(c.queue) - c.head + len(c.parts) + c.pops.Pending()
+	size := c.pace.entryBytes()
+	if c.overflowed { // one entry cannot serve all callers
+		size = limits.EntryBytesTarget
+	}
 	switch {
-	case len(c.urgent) > 0 || c.fence.Due() || c.mode != Open || c.bytes >= limits.EntryBytesTarget/2:
+	case len(c.urgent) > 0 || c.fence.Due() || c.mode != Open || c.bytes >= int64(size-limits.EntryBytesTarget/2):
 		return true
 	case len(c.inFlight) == 0:
 		return n >= c.lingerOps
@@ -256,11 +266,13 @@ func (c *batcher) startLingerLocked(b *Batch) {
 	default:
 		now := time.Now()
 		callers := len(b.ops) * 3 / 4
-		if c.consumerLoop {
+		if c.pace.slow() {
+			callers = len(b.ops) - len(b.ops)/16
+		} else if c.consumerLoop {
 			callers = max(callers, min(len(b.ops), lingerOpsMin)) // one of a few that is left behind would cost an entry of its own
 		}
 		c.lingerOps = len(c.queue) - c.head + c.pops.Pending() + callers
-		c.lingerUntil = now.Add(min(2*now.Sub(b.since), lingerMax))
+		c.lingerUntil = now.Add(min(2*now.Sub(b.since), c.pace.lingerMax()) + c.pace.replyDelay(b))
 	}
 }
 
@@ -482,13 +494,16 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 	ops := c.urgent
 	c.urgent = nil
 	if c.mode == Open && !c.pressed {
-		var size int
-		ops, size = c.fence.TakeEffects(ops)
-		small := size > 0
+		if c.env.syncTime != nil {
+			c.pace = pace(c.env.syncTime())
+		}
+		var size entrySize
+		ops, size.otherBytes = c.fence.TakeEffects(ops)
+		small := size.otherBytes > 0
 		for c.head < len(c.queue) {
 			o := c.queue[c.head]
-			n := len(o.Bytes) + engine.EntryOverhead
-			if size > 0 && size+n > limits.EntryBytesTarget {
+			grown := size
+			if c.overflowed = !grown.add(o, c.pace); c.overflowed {
 				break
 			}
 			c.queue[c.head] = nil
@@ -496,7 +511,7 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 			if c.fence.Hold(o) {
 				continue
 			}
-			size += n
+			size = grown
 			ops = append(ops, o)
 			small = small || !o.Is(command.UploadStep)
 			c.bytes -= int64(len(o.Bytes))

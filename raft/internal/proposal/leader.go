@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/seal"
@@ -24,6 +25,8 @@ type Env struct {
 	Propose func(entry []byte)
 	// Pressed reports whether the log has too much unsynced data.
 	Pressed func() bool
+	// SyncTime, if set, returns the log's sync time, with which entries grow up to half of limits.EntryBytesMax.
+	SyncTime func() time.Duration
 	// Refuse returns why a command must not be proposed now, or nil.
 	Refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
 	// Watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
@@ -69,7 +72,8 @@ func NewLeader(env Env) *Leader {
 	l.routeFunc = l.route
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
 	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: l.propose,
-		pressed: env.Pressed, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
+		pressed: env.Pressed, syncTime: env.SyncTime, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
+	l.acks.replied = l.batcher.callersReplied
 	l.batcher.env.guard = handle.Of(env.Engine)
 	l.scripts = scripting.NewRunner(scripting.Env{Engine: env.Engine, Clock: env.Clock, Fence: l.batcher.fence,
 		Pops: &l.batcher.pops, Refuse: env.Refuse, Confirm: env.Confirm, BytesMax: env.BytesMax, Urge: l.Urge, Wait: l.wait,

@@ -151,7 +151,7 @@ func (r *Replica) buildService() {
 	r.following.r, r.following.rounds = r, newReadRounds(time.Now, r.following.catchUp)
 	r.Service = proposal.NewLeader(proposal.Env{Engine: r.Engine, Clock: r.Clock,
 		Propose: func(entry []byte) { r.Raft.ApplyLog(hraft.Log{Data: entry}, 0) },
-		Pressed: r.pressed, Refuse: r.refuse, Watermark: watermark, Holding: r.holding, Intended: r.RecordedZones,
+		Pressed: r.pressed, SyncTime: r.cfg.SyncTime, Refuse: r.refuse, Watermark: watermark, Holding: r.holding, Intended: r.RecordedZones,
 		Confirm: r.reads.confirm, WhenCurrent: r.whenCurrent,
 		Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
 	r.machine.fx.Waits = r.Service.Waits

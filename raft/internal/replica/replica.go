@@ -44,6 +44,8 @@ type Config struct {
 	// Publishes is the durability of a publish that specifies none. QueueBytes limits the leader's queue.
 	Publishes  proposal.Require
 	QueueBytes int64
+	// SyncTime is proposal.Env.SyncTime.
+	SyncTime func() time.Duration
 	// Monotonic and Wall read the machine's clocks. With VirtualClock, an engine.Advance command moves the cluster's wall time ahead of
 	// the machine's for good.
 	Monotonic, Wall func() time.Time
