@@ -94,6 +94,9 @@ type marker struct {
 func (m *machine) mark() int {
 	h := &m.heap
 	m.recycled.forgetTables()
+	if h.allocated > instanceBytesMax {
+		m.entryPoints = nil // they will not be kept, and are not counted
+	}
 	slices.SortFunc(h.blocks, func(a, b block) int { return cmp.Compare(address(a.bytes), address(b.bytes)) })
 	k := marker{machine: m, seen: map[unsafe.Pointer]struct{}{}}
 	for _, L := range m.states[:m.pcalls+1] {

@@ -86,7 +86,9 @@ func (c call) body() *lua.LFunction {
 		c.spent = 0
 		f = c.invoke(f).(*lua.LFunction)
 		c.spent = spent
-		detach(f, map[*lua.LFunction]bool{})
+		for inner := range reachable(f) {
+			detach(inner.(*lua.LFunction))
+		}
 	}
 	c.script.body.Store(f)
 	return f
@@ -94,13 +96,10 @@ func (c call) body() *lua.LFunction {
 
 // detach unlinks closed upvalues from the stack that they were on, which a cached script would
 // otherwise keep alive after the VM has dropped it.
-func detach(f *lua.LFunction, seen map[*lua.LFunction]bool) {
-	seen[f] = true
+func detach(f *lua.LFunction) {
 	for _, upvalue := range f.Upvalues {
-		inner := upvalue.Value().(*lua.LFunction)
+		value := upvalue.Value()
 		*upvalue = lua.Upvalue{}
-		if upvalue.SetValue(inner); !seen[inner] {
-			detach(inner, seen)
-		}
+		upvalue.SetValue(value)
 	}
 }

@@ -98,6 +98,9 @@ func baseSetMetatable(c call) int {
 	if c.GetMetaField(t, "__metatable") != lua.LNil {
 		c.fail("cannot change a protected metatable")
 	}
+	if old := t.Metatable; c.kept(t) {
+		c.record(func() { t.Metatable = old })
+	}
 	t.Metatable = meta
 	return c.result(t)
 }

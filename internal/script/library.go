@@ -8,14 +8,14 @@ import (
 	"sync"
 
 	lua "github.com/yuin/gopher-lua"
+	"github.com/yuin/gopher-lua/ast"
 
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// A library's top level runs before each call of one of its functions, so that no call sees what
-// another has left in its variables. It has no access to data, time or randomness, and therefore
-// always registers the same functions.
+// A library's top level has no access to data, time or randomness, and therefore always registers the
+// same functions. It runs again whenever the VM has no instance of the library.
 
 // Function describes a function of a library.
 type Function struct {
@@ -46,8 +46,12 @@ func CompileLibrary(source []byte) (*Script, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Script{SHA: SHA(source), Library: name}
-	if s.main, err = compile(string(source[end:]), "user_function", s.hoist); err != nil {
+	s := &Script{SHA: SHA(source), Library: name, sourceBytes: len(source)}
+	arrange := func(chunk []ast.Stmt, u *usage) []ast.Stmt {
+		s.unstable = u.unstable
+		return s.hoist(chunk, u)
+	}
+	if s.main, err = compile(string(source[end:]), "user_function", arrange); err != nil {
 		return nil, fmt.Errorf("ERR Error compiling function: %s", oneLine(err.Error()))
 	}
 	return s, nil
@@ -114,13 +118,32 @@ var libraryGlobals = sync.OnceValues(func() (topLevel, inFunctions *lua.LTable) 
 func (c call) runLibrary() {
 	topLevel, inFunctions := libraryGlobals()
 	defer func(own lua.LTable) { *c.globals = own }(*c.globals)
-	*c.globals, c.loading, c.callback = *topLevel, true, lua.LNil
-	c.invoke(c.body())
-	*c.globals, c.loading = *inFunctions, false
+	c.callback = lua.LNil
+	if in := c.instances.byName[c.script.Library]; in != nil && in.sha == c.script.SHA && c.req.Function != "" {
+		c.enter(in)
+	} else {
+		*c.globals = *topLevel
+		c.load()
+	}
+	*c.globals = *inFunctions
 	if c.Push(c.callback); c.req.Function != "" {
 		c.heap.beginCall()
 		c.Call(c.result(c.stringList(c.req.Keys), c.stringList(c.req.Args)), 1)
 	}
+}
+
+// load runs the library's top level. For a call, it keeps the result unless that is too large.
+func (c call) load() {
+	if c.loading = true; c.req.Function != "" {
+		c.entryPoints = map[string]*entryPoint{}
+	}
+	c.invoke(c.body())
+	if c.entryPoints != nil && c.heap.allocated <= instanceBytesMax {
+		in := &instance{sha: c.script.SHA, functions: c.entryPoints}
+		c.keep(in)
+		c.enter(in)
+	}
+	c.loading, c.loadedBytes, c.entryPoints = false, c.heap.allocated, nil
 }
 
 // logOnce is redis.log at the top level, which logs only for FUNCTION LOAD.
@@ -151,6 +174,9 @@ func registerFunction(c call) int {
 	}
 	if c.registeredBytes += len(f.Name) + len(f.Description) + functionOverhead; c.registeredBytes > limits.ScriptBytesMax {
 		c.abort(fmt.Errorf("%w of %d MiB of function names and descriptions", ErrLimit, limits.ScriptBytesMax>>20))
+	}
+	if c.entryPoints != nil {
+		c.entryPoints[f.Name] = &entryPoint{callback: callback}
 	}
 	switch c.req.Function {
 	case "":

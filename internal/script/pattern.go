@@ -351,10 +351,14 @@ func stringMatch(c call) int {
 func stringGMatch(c call) int {
 	subject, pattern, from := c.stringArg(1), c.stringArg(2), 0
 	c.charge(2 * closureCost)
+	topLevel := c.loading
 	iterator := function("gmatch", func(c call) int {
 		m := matcher{call: c, subject: subject, pattern: pattern}
 		if !m.search(from) {
 			return 0
+		}
+		if old := from; topLevel && c.instance != nil {
+			c.record(func() { from = old })
 		}
 		from = m.resume()
 		return m.pushCaptures(1)

@@ -13,8 +13,8 @@ const (
 	recycledSlotsMax = 64
 )
 
-// recycler holds the first tables and string headers of a run. No value outlives its run, so the
-// next one reuses them.
+// recycler holds the first tables and string headers of a run. Only the values of a library's top
+// level outlive their run, so the next one reuses all others.
 type recycler struct {
 	tables  []*lua.LTable
 	used    int
@@ -22,7 +22,7 @@ type recycler struct {
 	items   []kv.Value
 }
 
-func (m *machine) recycles() bool { return m.heap.allocated <= recycledBytesMax }
+func (m *machine) recycles() bool { return m.heap.allocated <= recycledBytesMax && !m.loading }
 
 // emptyTable returns a table with room for slots elements.
 func (m *machine) emptyTable(slots int) (t *lua.LTable) {

@@ -59,6 +59,9 @@ type Script struct {
 	main    *lua.FunctionProto
 	hoisted bool
 	body    atomic.Pointer[lua.LFunction]
+	// Only a library has these: the length of its source, and usage.unstable.
+	sourceBytes int
+	unstable    map[string]bool
 }
 
 // SHA returns the name of a script in EVALSHA.

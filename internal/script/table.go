@@ -92,11 +92,17 @@ func (c call) setIndex(t *lua.LTable, i int, value lua.LValue) {
 	case i < 1:
 		c.setHashed(t, lua.LNumber(i), value)
 	case i <= size:
+		if c.kept(t) {
+			c.recordSlot(t, i)
+		}
 		t.RawSetInt(i, value)
 	case i > size+1 || value == lua.LNil || getSparse(t, i) != lua.LNil:
 		// An existing key stays where it is, because a traversal may assign to it.
 		c.setHashed(t, sparseKey(i), value)
 	default:
+		if c.kept(t) {
+			c.recordSlot(t, i)
+		}
 		for value != lua.LNil {
 			c.push(fieldsOf(t), value)
 			i++
@@ -140,9 +146,16 @@ func (c call) setHashed(table *lua.LTable, key, value lua.LValue) {
 	t := fieldsOf(table)
 	c.hashing(key)
 	c.work(2)
+	if c.kept(table) {
+		c.recordEntry(table, key)
+	}
 	if value != lua.LNil && t.position(key) < 0 {
 		c.addKey(t, key)
 	}
+	t.store(key, value)
+}
+
+func (t *tableFields) store(key, value lua.LValue) {
 	if s, ok := key.(lua.LString); ok {
 		store(&t.strdict, string(s), value)
 	} else {

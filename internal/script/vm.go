@@ -53,6 +53,7 @@ func NewVM() *VM {
 	m := &vm.m
 	m.limit = allowance{work: limits.ScriptWorkMax, memory: limits.ScriptMemoryBytesMax, reply: limits.ScriptReplyBytesMax}
 	m.globals = newGlobals()
+	m.instances.byName = map[string]*instance{}
 	return vm
 }
 
@@ -78,6 +79,7 @@ func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 		reply = m.errorReply(failure)
 	}
 	err := m.aborted
+	m.leave()
 	m.globals.RawSetString("KEYS", lua.LFalse)
 	m.globals.RawSetString("ARGV", lua.LFalse)
 	// An abort leaves upvalues open, and the unused part of a stack may keep a large run's values alive.
@@ -117,9 +119,10 @@ type machine struct {
 	run
 	globals *lua.LTable
 	// states[0] runs the script, and states[n] what is called under n nested pcalls.
-	states   []*lua.LState
-	argv     [][]byte
-	recycled recycler
+	states    []*lua.LState
+	argv      [][]byte
+	recycled  recycler
+	instances instances
 	// impure is the opposite of VM.Repeatable.
 	impure bool
 	// registered collects the result of VM.Functions.
@@ -152,6 +155,12 @@ type run struct {
 	loading         bool
 	callback        lua.LValue
 	registeredBytes int
+	// entryPoints collects the functions that the top level registers, and loadedBytes is what it has allocated.
+	entryPoints map[string]*entryPoint
+	loadedBytes int
+	// instance is set while the run's changes to it are recorded. entry is the requested function.
+	instance *instance
+	entry    *entryPoint
 }
 
 func (m *machine) state(n int) *lua.LState {

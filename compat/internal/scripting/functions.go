@@ -125,10 +125,15 @@ func (f *functionRunner) load(options [][]byte, source []byte) kv.Value {
 		}
 	}
 	if exists {
-		f.store.remove(old)
+		f.remove(old)
 	}
 	f.store.add(l, source, compiled.SHA)
 	return bulk(l.name)
+}
+
+func (f *functionRunner) remove(l library) {
+	f.store.remove(l)
+	f.r.vm.Forget(l.name)
 }
 
 func (f *functionRunner) delete(name string) kv.Value {
@@ -136,7 +141,7 @@ func (f *functionRunner) delete(name string) kv.Value {
 	if !found {
 		return kv.Error("ERR Library not found")
 	}
-	f.store.remove(l)
+	f.remove(l)
 	return kv.OK
 }
 
@@ -148,7 +153,7 @@ func (f *functionRunner) flush(args [][]byte) kv.Value {
 		return kv.Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
 	}
 	for _, l := range f.store.all() {
-		f.store.remove(l)
+		f.remove(l)
 	}
 	f.compiled.flush()
 	return kv.OK
