@@ -33,7 +33,7 @@ func (e *Engine) queryTopics(q Query) (Answer, error) {
 		return Answer{}, err
 	}
 	if q.Kind >= proto.QueryStreamFirst {
-		return queryStream(e.shard, &q)
+		return stream.Query(e.shard, &q)
 	}
 	warmCounts(e.shard.Topics, &q)
 	a, sizes, err := answerQueue(e.shard, &q)
@@ -98,6 +98,10 @@ func readSmall(sh *shard.Shard, q *Query, out *StreamAnswer) (lapsed int64, err 
 	return keys.ReadSmall(sh, q, out)
 }
 
+// keysWorkMax lets KEYS examine about 100 million keys. It keeps only those that match, so its work does not
+// stand for memory.
+const keysWorkMax = 64 * limits.CommandWorkMax
+
 // readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their
 // memory.
 func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, err error) {
@@ -121,6 +125,9 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 		return snapshot, nil
 	}})
 	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
+	if q.Kind == QueryCall && q.Stream != nil && len(q.Stream.Keys) > 0 && q.Stream.Keys[0] == "keys" {
+		k.Budget.Command = keysWorkMax
+	}
 	if q.Max != 0 {
 		k.Room = min(k.Room, q.Max)
 	}
@@ -140,24 +147,4 @@ func answerQueue(sh *shard.Shard, q *Query) (a Answer, sizes []uint64, err error
 	}
 	defer sh.Store.RecoverPageFault(&err)
 	return queue.Query(sh, q)
-}
-
-// queryStream answers a stream or key query and loads the entries' fields. DBMu must be held.
-func queryStream(sh *shard.Shard, q *Query) (Answer, error) {
-	a, err := answerStream(sh, q)
-	if err != nil {
-		return Answer{}, err
-	}
-	if err := sh.Topics.LoadEntries(proto.AnswerEntries(a.Stream)); err != nil {
-		return Answer{}, err
-	}
-	a.Stream.DropGone()
-	return a, nil
-}
-
-func answerStream(sh *shard.Shard, q *Query) (a Answer, err error) {
-	sh.Store.Mu.RLock()
-	defer sh.Store.Mu.RUnlock()
-	defer sh.Store.RecoverPageFault(&err)
-	return stream.AnswerStream(sh, q, &proto.ReplyBudget{Left: proto.AnswerBytes})
 }

@@ -297,6 +297,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.OnAsk(rebuild.Subject, n.source.Serve)
 	n.sessions = proposal.NewSessions(proposal.SessionOptions{Self: n.id, Leader: n.replica.Service, Mesh: n.mesh, Release: n.release,
 		BytesMax: n.queueBytes(), ParkSlice: cfg.test.parkSlice})
+	n.replica.KeepAnswers(n.sessions.KeepAnswer)
 	n.mesh.Start()
 	if err := n.enterCluster(ctx); err != nil {
 		return err

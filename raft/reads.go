@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
@@ -116,6 +117,9 @@ func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, er
 	}
 	if answer, served, err := n.replica.ReadAsFollower(ctx, q); served {
 		return answer, err
+	}
+	if q.Max > limits.StepWorkMax && (q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead || q.Kind == engine.QueryPendingRange) {
+		return n.readHere(ctx, q)
 	}
 	keyread.CheckFrom(ctx).Reset() // the other node may return a newer state than this one has
 	reply, err := n.askLeader(ctx, leader, kindQuery, engine.AppendQuery(nil, q))

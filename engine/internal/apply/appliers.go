@@ -85,6 +85,7 @@ func init() {
 		proto.CmdScript:        refuseScript,
 		proto.CmdScriptEffects: applyScriptEffects,
 		proto.CmdTransaction:   applyTransaction,
+		proto.CmdNotify:        proto.Decoded(infallible(applyNotify)),
 	}
 	for kind, c := range stream.Commands {
 		Appliers[kind] = c.Apply
@@ -145,6 +146,15 @@ func applyConditionalPublish(sh *shard.Shard, r proto.Reader, end uint32, res *p
 	}
 	sh.Documents.Swap(table, key, value)
 	return nil
+}
+
+func applyNotify(sh *shard.Shard, c *proto.Notify, res *proto.Result) {
+	if sh.Store.Level < feature.Level7 {
+		res.Code = errs.BadRequest
+	} else if sh.Store.Effects != nil {
+		fx := proto.LocalOf(sh.Store.Effects)
+		fx.Messages = append(fx.Messages, c.Message)
+	}
 }
 
 func refuseScript(_ *shard.Shard, _ proto.Reader, _ uint32, res *proto.Result) error {

@@ -62,6 +62,11 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 	for last >= 0 && items[last].Read {
 		last--
 	}
+	var keep func(proto.Result)
+	if fx := sh.Store.Effects; fx != nil && !answers && !recorded && last < 0 && proto.LocalOf(fx).KeepAnswer != nil {
+		keep = proto.LocalOf(fx).KeepAnswer(sh.Store.Origin)
+		answers = keep != nil
+	}
 	// Reads before the transaction's last write use two reply size budgets. before is for reads that must not be truncated (see readFits),
 	// and every node computes it identically. others is for the remaining reads.
 	others := proto.ReplyBudget{Left: proto.AnswerBytes / 8}
@@ -113,7 +118,9 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 	if answers {
 		proto.LimitLargeEntries(out)
 	}
-	res.Stream = out
+	if res.Stream = out; keep != nil {
+		keep(*res)
+	}
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/golden"
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -75,6 +76,7 @@ func sampleQueueCommands() map[string]Command {
 		"upload commit":         &UploadCommit{Upload: 7, Message: NewMessage{ContentType: "video/mp4", Retention: time.Hour, Key: "k"}, Parts: 4, Bytes: 1 << 20, CRC: 0xdeadbeef},
 		"upload abort":          &UploadAbort{Upload: 7},
 		"conditional publish":   &ConditionalPublish{Table: "s", Key: "k", IfRevision: 9, Value: []byte("v"), Publish: Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}}},
+		"notify":                &Notify{notify.Message{Shard: true, Channel: []byte("c"), Payload: []byte("m"), Receipt: 300}},
 		"set date":              &SetDate{Offset: 1_700_000_000_000, Outage: true},
 		"lose":                  &Lose{Topic: 7, IDs: []MessageID{{Index: 9, Pos: 2}}},
 		"group override":        &GroupOverride{Topic: "t", Group: "g", Revision: 9, Settings: &GroupSettings{MaxDeliveries: 3, ExcludeDeployments: []string{"x"}}, Merged: &GroupSettings{Park: true}},

@@ -100,6 +100,7 @@ func init() {
 		CmdScript:        {Decode: decodeLayout[Script], level: feature.Level3, Stores: always, writesKeys: true},
 		CmdScriptEffects: {Decode: DecodeScriptEffects, level: feature.Level3, Stores: always, writesKeys: true},
 		CmdTransaction:   {Decode: DecodeTransaction, level: feature.Level4},
+		CmdNotify:        {Decode: decodeNotify, level: feature.Level7, InExec: true},
 	}
 }
 

@@ -69,7 +69,8 @@ type Query struct {
 	Kind         QueryKind
 	Topic, Group string
 	// Max limits the number of items in the answer; 0 means one. In a query about Valkey keys, a nonzero Max instead makes a read that
-	// needs too much work fail with errs.ReplyTooLarge.
+	// needs too much work fail with errs.ReplyTooLarge. In QueryStreamRange, QueryStreamRead and QueryPendingRange, a Max above 4 Mi
+	// replaces 4 MiB as the size at which the answer is cut.
 	Max int
 	// From is the first offset for QueryBrowse. For QueryDelayedOf it is Answer.Next of the previous page.
 	From uint64

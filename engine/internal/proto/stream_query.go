@@ -27,6 +27,7 @@ const (
 	// QueryPending is XPENDING's summary: Answer.Stream.Pending.
 	QueryPending QueryKind = 70
 	// QueryPendingRange is XPENDING with a range: Start to End, Count, MinIdle, Consumer; Answer.Stream.Pending.Entries.
+	// If Query.Max allows a long list, Answer.Stream.Count is its length unless it was cut.
 	QueryPendingRange QueryKind = 71
 	// QueryKeys answers about Keys, one element of Answer.Stream.Keys each: EXISTS, TYPE, the TTL family, WATCH.
 	QueryKeys QueryKind = 72

@@ -236,6 +236,9 @@ func (s *Speculation) onFork(run func(f *fork) error) error {
 
 // Apply runs a stream command of a transaction. An error is an ordinary command error, unless Ended reports true.
 func (s *Speculation) Apply(c proto.Command) (proto.Result, error) {
+	if c.Kind() == proto.CmdNotify && s.overlay.Level >= c.Kind().Level() {
+		return proto.Result{}, s.run(func() error { s.format.recordCommand(c); return nil })
+	}
 	u, err := commandUse(c)
 	if err != nil {
 		return proto.Result{}, err

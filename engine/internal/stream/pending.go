@@ -61,9 +61,12 @@ func (q pendingRangeRequest) run(r reader) (p pendingResult, err error) {
 			return p, nil
 		}
 	}
-	r.room = &proto.ReplyBudget{Left: proto.AnswerBytes}
+	r.room = &proto.ReplyBudget{Left: max(r.room.Left, proto.AnswerBytes)}
 	return pendingResult{Entries: q.list(r, g, c)}, nil
 }
+
+// pendingEntryBytes is what a pending entry counts against a reply budget.
+const pendingEntryBytes = proto.AnswerBytes / limits.PendingPerReadMax
 
 // list lists the requested pending entries of g. If c is not nil, it lists only that consumer's.
 func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (out []proto.PendingEntry) {
@@ -81,7 +84,7 @@ func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (
 		} else if r.now-l.DeliveredAt() < q.minIdle {
 			return true
 		}
-		if !r.room.Charge(proto.AnswerBytes/limits.PendingPerReadMax, len(out) == 0) {
+		if !r.room.Charge(pendingEntryBytes, len(out) == 0) {
 			return false
 		}
 		p := proto.PendingEntry{ID: l.StreamID(), Idle: -1, Count: uint64(l.Count())}

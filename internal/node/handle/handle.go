@@ -11,6 +11,7 @@ import (
 type Engine interface {
 	integrity.Store
 	integrity.ReadGuard
+	Effects
 	Snapshots
 	Date
 

@@ -142,6 +142,7 @@ type Call struct {
 	// leader.
 	current *command.Op
 	isLocal bool
+	kept    keptAnswer
 
 	// ordered is set while the call is in the session's list of outstanding pipelined calls.
 	ordered      bool
@@ -566,6 +567,9 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out comm
 			s.unlock()
 			return
 		}
+		if reply.Code == errs.OutcomeUnknown && !c.restoreLocked(reply) {
+			break
+		}
 		abandoned := !c.abandoned.IsZero()
 		s.endLocked(c, reply, nil)
 		s.unlock()
@@ -627,7 +631,7 @@ func (s *Session) finishAll(ops []*command.Op) {
 		c := s.findLocked(o.Number)
 		switch {
 		case c == nil:
-		case !c.abandoned.IsZero() || o.Reply.Code == errs.IntakeClosed:
+		case !c.abandoned.IsZero() || o.Reply.Code == errs.IntakeClosed || o.Reply.Code == errs.OutcomeUnknown:
 			// Fall back to the general method complete for these rare cases. It takes the lock itself.
 			s.unlock()
 			s.complete(o.Number, o.Attempt, &o.Reply, command.Outcome{Kind: command.Replied, Zones: o.Reply.Zones})

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/node/handle"
 )
 
@@ -73,4 +75,9 @@ func (r *Replica) AwaitReported(index uint64) bool {
 		}
 	}
 	return true
+}
+
+// KeepAnswers sets the function of handle.Effects.KeepAnswers. It must be called before Start.
+func (r *Replica) KeepAnswers(keep func(origin.Command) func(engine.Result)) {
+	handle.Of(r.Engine).KeepAnswers(&r.machine.fx, keep)
 }
