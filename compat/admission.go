@@ -76,11 +76,10 @@ func (a *admission) alone(spec *command.Spec) bool {
 
 // await waits for the lease, and returns the error reply if that fails.
 func (a *admission) await() (refusal string) {
-	if a.refusal != "" {
+	c := a.c
+	if c.beforeSlowWork(); a.refusal != "" {
 		return a.refusal
 	}
-	c := a.c
-	c.passOn()
 	c.replies.Flush()
 	ctx, cancel := c.requestContext()
 	defer cancel()

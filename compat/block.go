@@ -28,6 +28,8 @@ const (
 	unblockedError
 	revoked
 	clientGone
+	// stopped ends a wait without a timeout because the server stops.
+	stopped
 )
 
 // wait blocks a client until it is woken, times out or is unblocked. It keeps reading the connection to detect a disconnect, so that
@@ -48,13 +50,11 @@ type wait struct {
 // aheadMax limits the input read from a blocked client. A disconnect after more than this is not detected.
 const aheadMax = 64 << 10
 
-// block marks the client as blocked and starts watching for its disconnect. The caller must first call settle, which waits for the client's
-// earlier commands.
+// block marks the client as blocked and starts watching for its disconnect. The client's earlier commands must have
+// completed.
 func (c *conn) block(timeout time.Duration) *wait {
 	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan ending, 1), gone: make(chan struct{}), watched: make(chan struct{})}
-	// Submit the client's buffered commands first: they alias the read buffer, which moves when input is read during the wait.
-	c.passOn()
-	if timeout > 0 {
+	if timeout > 0 && timeout < forever {
 		b.time = time.After(timeout)
 	}
 	c.s.blocked.Add(1)
@@ -120,6 +120,9 @@ func (b *wait) next() ending {
 	case <-b.c.replies.Done():
 		return clientGone
 	case <-b.c.s.draining:
+		if b.time == nil {
+			return stopped
+		}
 		return timedOut
 	}
 }
@@ -135,7 +138,8 @@ func (c *conn) finishWait(e ending) {
 	case revoked:
 		c.w.Error(c.deny(c.grant.spec.Name, c.grant.verdict, c.grant.object))
 	case clientGone:
-		return
+	case stopped: // the command has no null reply, so clients do not expect one
+		c.replies.Finish("shutdown")
 	default:
 		c.w.NullArray()
 	}
@@ -264,11 +268,11 @@ func (c *conn) readBlocking(op *operation.Op) {
 		}
 		return o
 	}, func(o *outcome) bool {
+		if o.err == nil && o.answer.Stream.HasEntries() && (streamcmd.IsTruncated(&q, &o.answer) || len(o.answer.InParts()) > 0) {
+			o.answer, o.err = c.readWhole(&q, c.query)
+		}
 		if o.err == nil && !o.answer.Stream.HasEntries() {
 			return false
-		}
-		if o.err == nil && streamcmd.IsTruncated(&q, &o.answer) {
-			o.err = pager{c.memory, c.replies.Held(), c.query}.finish(&q, &o.answer)
 		}
 		c.formatAnswer(&o.answer, o.err, op)
 		return true

@@ -13,6 +13,8 @@ import (
 
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -61,7 +63,7 @@ func TestReplyToTheDead(t *testing.T) {
 }
 
 // TestRepliesBehindWrite: what is answered at once behind a write without an outcome counts as output that is not taken, and of
-// commands that may give entries a client has a few under way.
+// commands that may give values a client has a few under way.
 func TestRepliesBehindWrite(t *testing.T) {
 	f := newFake()
 	held := make(chan func(raft.Reply, error), 1000)
@@ -82,7 +84,7 @@ func TestRepliesBehindWrite(t *testing.T) {
 	c = dial(t, addr)
 	c.send("XADD", "k", "*", "f", "v")
 	for range 100 {
-		c.send("XRANGE", "k", "-", "+")
+		c.send("GET", "k")
 	}
 	k := c.connOf(s)
 	waitFor(t, "the reader to wait", func() bool {
@@ -93,7 +95,7 @@ func TestRepliesBehindWrite(t *testing.T) {
 	}
 	// Results that are there before their turn count too.
 	write := <-held
-	x := entryOf(300 << 10)
+	x := engine.Answer{Stream: &engine.StreamAnswer{Value: new(kv.Bulk(make([]byte, 300<<10))).AppendTo(nil)}}
 	for range 5 {
 		(<-held)(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &x}}}}}, nil)
 	}
@@ -147,10 +149,11 @@ func TestRememberedNames(t *testing.T) {
 // TestKeysOfLargeStore: KEYS answers what fits, and otherwise says what to use.
 func TestKeysOfLargeStore(t *testing.T) {
 	f := newFake()
+	f.status.Level = feature.Level2
 	f.query = func(q engine.Query) (engine.Answer, error) {
 		a := &engine.StreamAnswer{Next: q.Stream.Cursor + 1}
 		for range 1000 {
-			a.Keys = append(a.Keys, engine.KeyInfo{Name: "a key of a large store", Type: engine.KeyString})
+			a.Keys = append(a.Keys, engine.KeyInfo{Name: strings.Repeat("k", 1000), Type: engine.KeyString})
 		}
 		return engine.Answer{Stream: a}, nil
 	}

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/oldkeys"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/permit"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/setrun"
 	"tercet.dev/tercet/compat/resp"
@@ -30,18 +31,36 @@ func bindRow(row *kv.Command) {
 		if !strings.HasSuffix(spec.Name, "|help") {
 			h := &handlers[spec.ID]
 			h.call, h.name, h.build, h.audit = row, []byte(row.Name), rowBuilder(spec, row), auditingOf(row)
+			h.effects |= effectsOf(row)
 		}
 	}
 }
 
-func isFlush(name string) bool { return name == "flushall" || name == "flushdb" }
+// effectsOf translates the row of a data command for the planner.
+func effectsOf(row *kv.Command) pipeline.Effects {
+	e := pipeline.Reads
+	switch {
+	case row.Writes() && row.Deletes():
+		e = pipeline.Writes | pipeline.RemovesEntries | pipeline.RemovesValues
+	case row.Writes():
+		e = pipeline.Writes | pipeline.RemovesEntries
+	case row.Unbounded:
+		e |= pipeline.Unbounded
+	case row.LargeReply:
+		e |= pipeline.ReadsValues
+	}
+	if !row.NoRunner && !row.Flushes {
+		e |= pipeline.Scriptable
+	}
+	return e
+}
 
 // rowBuilder returns the builder of a data command. The engine parses the arguments, so the operation
 // has no command or query before bind: one that joins a batch never needs them.
 func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (operation.Op, bool) {
-	flushes, listsKeys, reads := isFlush(row.Name), permit.ListsKeys(row), !row.Writes()
+	reads := !row.Writes()
 	return func(c *conn, a [][]byte) (operation.Op, bool) {
-		if flushes && !c.s.opts.FlushAllowed {
+		if row.Flushes && !c.s.opts.FlushAllowed {
 			return c.fail("ERR " + row.Name + " is not allowed on this node: it was not started with --flush-allowed")
 		}
 		if text := permit.RefuseKeys(row, a, c.s.databases()); text != "" {
@@ -61,7 +80,7 @@ func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (oper
 			op.Size += len(arg) + 4
 		}
 		switch {
-		case listsKeys && !c.user.AllKeys():
+		case row.ListsKeys && !c.user.AllKeys():
 			op.Format = formatKeysFor(c.user)
 		case reads:
 			op.Runs = len(a) <= runArgumentsMax

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -168,7 +169,8 @@ func TestTableCommandsPassThrough(t *testing.T) {
 }
 
 func TestEmptyPatternMatchesOnlyTheEmptyKey(t *testing.T) {
-	old := newFake() // below feature level 3
+	old := newFake()
+	old.status.Level = feature.Level2
 	old.query = func(engine.Query) (engine.Answer, error) {
 		return engine.Answer{Stream: &engine.StreamAnswer{Keys: []engine.KeyInfo{{Name: "k"}, {Name: ""}}}}, nil
 	}

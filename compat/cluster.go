@@ -243,11 +243,6 @@ func cmdClusterMyShardID(c *conn, _ [][]byte) { c.w.String(hexID(c.s.backend.Sta
 
 func cmdClusterKeySlot(c *conn, a [][]byte) { c.w.Int(int64(hashslot.Of(a[2]))) }
 
-// slotKeys calls f for each key of a slot that the client's user may read, until f returns false.
-func (c *conn) slotKeys(slot int, f func(key string) bool) error {
-	return c.eachKey("*", func(key string) bool { return hashslot.Of([]byte(key)) != slot || f(key) })
-}
-
 func (c *conn) slotArgument(b []byte) (int, bool) {
 	n, ok := resp.ParseInt(b)
 	if !ok || n < 0 || n >= hashslot.Count {
@@ -262,8 +257,8 @@ func cmdClusterCountKeys(c *conn, a [][]byte) {
 	if !ok {
 		return
 	}
-	n := int64(0)
-	if err := c.slotKeys(slot, func(string) bool { n++; return true }); err != nil {
+	_, n, err := c.slotKeys(slot, 0)
+	if err != nil {
 		c.w.Error(render.ErrorText(err))
 		return
 	}
@@ -280,12 +275,10 @@ func cmdClusterGetKeys(c *conn, a [][]byte) {
 		c.w.Error("ERR Invalid number of keys")
 		return
 	}
-	var keys []string
-	if limit > 0 {
-		if err := c.slotKeys(slot, func(k string) bool { keys = append(keys, k); return int64(len(keys)) < limit }); err != nil {
-			c.w.Error(render.ErrorText(err))
-			return
-		}
+	keys, _, err := c.slotKeys(slot, limit)
+	if err != nil {
+		c.w.Error(render.ErrorText(err))
+		return
 	}
 	render.Strings(&c.w, keys)
 }

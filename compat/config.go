@@ -100,9 +100,6 @@ func sameSetting(current, value string) bool {
 }
 
 func cmdConfigResetStat(c *conn, _ [][]byte) {
-	if !c.inExec {
-		c.settle() // errors of earlier commands in the pipeline are counted when their replies are written
-	}
 	c.s.stats.Reset()
 	c.s.counts.reset(time.Now(), c.s.backend.Keyspace().Expired)
 	c.w.OK()

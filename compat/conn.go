@@ -69,9 +69,8 @@ type conn struct {
 	runs      commandRun
 	scripts   scripting.Pipeline
 	publishes publishing.Pipeline
-	// writes counts the writes that this client has submitted. A read that must be retried compares it to detect that a later write may
-	// already have been applied.
-	writes atomic.Uint64
+	// repeats is safe for concurrent use.
+	repeats pipeline.Repeats
 
 	desc description
 	// names holds the total bytes of the client's subscribed channels, watched keys and tracked keys, one element for each.
@@ -104,7 +103,10 @@ func newConn(s *Server, nc net.Conn) *conn {
 		return ok
 	})
 	c.reads.c, c.reads.run.Reply = c, c.reads.reply
-	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: c.read}
+	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: func(q *engine.Query) (engine.Answer, error) {
+		c.planLocal(pipeline.Ordered)
+		return c.read(q)
+	}}
 	c.scripts = scripting.Pipeline{
 		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
 		Publishing: c.publishes.Busy,
@@ -133,12 +135,9 @@ func (c *conn) serve() {
 	for {
 		args, err := c.r.Buffer()
 		if args == nil {
-			c.reads.answerLast()
+			c.endInput()
 		}
 		if err == nil && args == nil {
-			c.replies.EndPipeline()
-			c.passOn()
-			c.order.EndInput()
 			if !c.beforeRead() {
 				return
 			}
@@ -269,8 +268,7 @@ func (c *conn) ended(err error) {
 
 // leave releases the resources of the connection's reader goroutine when it exits.
 func (c *conn) leave() {
-	c.reads.answerLast()
-	c.sendRun()
+	c.endInput()
 	c.unsubscribeAll()
 	c.endMonitor()
 	c.dropQueued()

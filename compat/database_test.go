@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -95,6 +96,7 @@ func TestQualifiedNamesAreOrdinaryKeys(t *testing.T) {
 
 func TestSelectBeforeFinalize(t *testing.T) {
 	f := newFake()
+	f.status.Level = feature.Level2
 	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{

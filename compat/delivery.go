@@ -45,12 +45,11 @@ func (c *conn) deliver(cmd engine.Command, r *engine.Result, held *int64) (unkno
 	return unknown
 }
 
-// submitPoll submits a pipelined XREADGROUP, and completes its delivery when its reply is next.
+// submitPoll submits a pipelined delivery, and completes it when its reply is next.
 func (c *conn) submitPoll(op *operation.Op) {
-	read, cmd := op.Command.(*engine.StreamReadGroup), op.Encode()
-	c.passOn()
+	read, cmd := op.Command, op.Encode()
 	s := c.replies.Enqueue(op.Format, len(cmd)+c.replyRoom(op))
-	c.polls.Begin(read)
+	c.polls.Begin(read, op.Paged)
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout}, func(r raft.Reply, err error) {
 		if err != nil || !streamcmd.DeliveryCut(read, &r.Result) {
 			c.polls.End(read, false)

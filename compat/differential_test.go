@@ -730,47 +730,42 @@ func removes(s step) bool {
 	return name == "XDEL" || name == "XTRIM" || name == "XADD"
 }
 
-// excuseRemoved lets pass that a read gives an entry without its fields: when a command that follows in the pipeline removes
-// the entry before the reply is made, the fields are gone (docs/valkey-differences.md).
-func excuseRemoved(s step, us, them *value) {
-	switch strings.ToUpper(s[0]) {
-	case "XREADGROUP", "XCLAIM", "XAUTOCLAIM", "EXEC":
-	default:
-		return
-	}
-	var walk func(a, b *value)
-	walk = func(a, b *value) {
-		if (a.t == '_' || a.t == '*' && a.text == "-1") && b.t == '*' && b.text != "-1" {
-			*a = *b
+// showsLag reports whether a command may describe groups. compare reads the stream right behind it.
+func showsLag(s step) bool {
+	return len(s) > 2 && s[0] == "XINFO" && (s[1] == "GROUPS" || s[1] == "STREAM" && len(s) > 3)
+}
+
+// expectLags corrects Valkey's lags, which include the unread entries that have left the head of the stream.
+// A group that is before all entries lags by their number.
+func expectLags(cmds []sent, us, them []value) {
+	var correct func(us, them *value, entries []value)
+	correct = func(us, them *value, entries []value) {
+		last, lag := them.field("last-delivered-id"), them.field("lag")
+		right := value{t: ':', text: strconv.Itoa(len(entries))}
+		switch {
+		case last == nil:
+			for i := range min(len(us.list), len(them.list)) {
+				correct(&us.list[i], &them.list[i], entries)
+			}
+		case lag == nil: // a script's map omits a null
+			if ours := us.field("lag"); len(entries) == 0 && ours != nil && ours.text == "0" {
+				us.without("lag")
+			}
+		case len(entries) == 0, lag.t == ':' && idBefore(last.text, entries[0].list[0].text):
+			*lag = right
 		}
-		for i := range min(len(a.list), len(b.list)) {
-			walk(&a.list[i], &b.list[i])
-		}
 	}
-	for i := range min(len(us.list), len(them.list)) {
-		walk(&us.list[i], &them.list[i])
+	for i := range min(len(cmds), len(us), len(them)) - 1 {
+		if showsLag(cmds[i].step) {
+			correct(&us[i], &them[i], them[i+1].list)
+		}
 	}
 }
 
-// excuseLag accepts a lower lag than Valkey's, which includes the unread entries that have left the head of the stream.
-// It also accepts 0 for null, which Valkey gives to a group that is ahead of an emptied stream.
-func excuseLag(us, them *value) {
-	switch a, b := us.field("lag"), them.field("lag"); {
-	case a == nil || a.t != ':':
-	case b == nil || b.t != ':': // a script's map omits a null
-		if a.text == "0" {
-			us.without("lag")
-			them.without("lag")
-		}
-	default:
-		ours, _ := strconv.Atoi(a.text)
-		if theirs, _ := strconv.Atoi(b.text); ours < theirs {
-			*b = *a
-		}
-	}
-	for i := range min(len(us.list), len(them.list)) {
-		excuseLag(&us.list[i], &them.list[i])
-	}
+func idBefore(a, b string) bool {
+	var x, y [2]uint64
+	_, _ = fmt.Sscanf(a+" "+b, "%d-%d %d-%d", &x[0], &x[1], &y[0], &y[1])
+	return slices.Compare(x[:], y[:]) < 0
 }
 
 // consumersOf asks for the consumers that a command names, behind it.
@@ -798,7 +793,7 @@ func consumersOf(s step) (behind []step) {
 type sent struct {
 	step
 	at     int  // its index in the sequence
-	behind bool // it is one that consumersOf has put behind that command
+	behind bool // it is one that compare has put behind that command
 }
 
 // expectConsumers sets what is expected of the commands that consumersOf has put in: Valkey has made the consumer by then if
@@ -887,7 +882,7 @@ func compare(t testing.TB, ours, theirs *peer, steps []step, pipeline int) (at i
 	}
 	ours.all(t, reset)
 	theirs.all(t, reset)
-	unsure, shortened := map[string]bool{}, map[string]bool{}
+	unsure := map[string]bool{}
 	var queued []sent
 	inMulti := false
 	var ourIDs, theirIDs autoIDs
@@ -895,6 +890,9 @@ func compare(t testing.TB, ours, theirs *peer, steps []step, pipeline int) (at i
 		var part []sent
 		for i, s := range steps[from:min(from+pipeline, len(steps))] {
 			part = append(part, sent{s, from + i, false})
+			if showsLag(s) {
+				part = append(part, sent{step{"XRANGE", s[2], "-", "+"}, from + i, true})
+			}
 			for _, behind := range consumersOf(s) {
 				part = append(part, sent{behind, from + i, true})
 			}
@@ -906,17 +904,14 @@ func compare(t testing.TB, ours, theirs *peer, steps []step, pipeline int) (at i
 		a, b := ours.all(t, forUs), theirs.all(t, forThem)
 		if theirs.old {
 			expectConsumers(part, a, b)
+		} else if !theirs.newer {
+			expectLags(part, a, b)
 		}
 		for i, s := range part {
 			for _, k := range touches(s.step) {
 				if theirs.old || !removes(s.step) {
 					unsure[k] = true
-				} else if !theirs.newer {
-					shortened[k] = true
 				}
-			}
-			if s.step[0] == "EXEC" && len(shortened) > 0 || len(s.step) > 2 && shortened[s.step[2]] {
-				excuseLag(&a[i], &b[i])
 			}
 			known := true
 			for k := range unsure {
@@ -928,6 +923,8 @@ func compare(t testing.TB, ours, theirs *peer, steps []step, pipeline int) (at i
 			case "EXEC":
 				if theirs.old {
 					expectConsumers(queued, a[i].list, b[i].list)
+				} else if !theirs.newer {
+					expectLags(queued, a[i].list, b[i].list)
 				}
 				for _, side := range []struct {
 					ids  *autoIDs
@@ -955,9 +952,6 @@ func compare(t testing.TB, ours, theirs *peer, steps []step, pipeline int) (at i
 			}
 			ourIDs.name(&a[i])
 			theirIDs.name(&b[i])
-			if pipeline > 1 {
-				excuseRemoved(s.step, &a[i], &b[i])
-			}
 			if us, them := a[i].String(), b[i].String(); us != them {
 				if s.behind {
 					us = fmt.Sprintf("%s to %q behind it", us, s.step)

@@ -14,9 +14,6 @@ func (c *conn) dispatch(args [][]byte) {
 	s := c.s
 	s.counts.commands.Add(1)
 	proxied := s.opts.Upstream != nil && !c.sentinelOnly
-	if proxied {
-		c.reads.answer()
-	}
 	if proxied && c.authenticated && c.usersRev == s.usersRev.Load() {
 		if spec, shared := c.upstream.Share(c.upstreamRequest(args)); shared {
 			c.desc.lastCommand.Store(spec)
@@ -24,9 +21,7 @@ func (c *conn) dispatch(args [][]byte) {
 		}
 	}
 	spec, badSub := command.Find(args)
-	if c.desc.lastCommand.Store(spec); spec == nil || handlers[spec.ID].call == nil || handlers[spec.ID].local != nil || !spec.Is(command.ReadOnly) {
-		c.reads.answer()
-	}
+	c.desc.lastCommand.Store(spec)
 	if proxied && !isCrossProtocol(args[0]) {
 		if rev := s.usersRev.Load(); rev != c.usersRev && !c.refreshUser(rev) {
 			return
@@ -117,6 +112,9 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 	stats := c.s.ran(spec)
 	c.replies.Command().Stats = stats
 	if h.local != nil {
+		if !c.planLocal(h.effects) {
+			return
+		}
 		began := time.Since(c.since)
 		defer c.spent(stats, began)
 		if h.admitsItself || c.admission.admit(spec, args) {
@@ -126,9 +124,6 @@ func (c *conn) run(spec *command.Spec, args [][]byte) {
 		return
 	}
 	stale := h.effects.Has(pipeline.Reads) && c.readsStale()
-	if stale != c.reads.run.Stale {
-		c.reads.answer()
-	}
 	op, ok := c.build(spec, args)
 	if ok && !takes(&op) { // a blocking command that takes entries is admitted while it waits
 		if user := c.user; !c.admission.admit(spec, args) {
@@ -156,7 +151,6 @@ func (c *conn) spent(stats *cmdstats.Command, began time.Duration) {
 
 // reject replies with an error to a command that has not run. An open transaction will then fail at EXEC.
 func (c *conn) reject(spec *command.Spec, text string) {
-	c.reads.answer()
 	c.failTransaction()
 	if spec != nil {
 		c.s.stats.Of(spec).Rejected.Add(1)
@@ -165,7 +159,8 @@ func (c *conn) reject(spec *command.Spec, text string) {
 		c.endTransaction()
 		text = execAbort(text)
 	}
-	c.replies.Fail(text)
+	c.fail(text)
+	c.replies.Emit()
 }
 
 func wrongArguments(spec *command.Spec) string {

@@ -15,6 +15,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -37,7 +39,7 @@ type fakeBackend struct {
 func newFake() *fakeBackend {
 	return &fakeBackend{
 		leading: true, docs: map[string]engine.StoredDocument{}, watches: map[string][]chan struct{}{},
-		status: raft.Status{ID: "n1", Zone: "a", Incarnation: "i1", ClusterID: "c", Term: 3, Leader: "n1", InSync: []string{"a", "b", "c"}, Nodes: []raft.NodeStatus{
+		status: raft.Status{ID: "n1", Zone: "a", Incarnation: "i1", ClusterID: "c", Level: feature.Max, Term: 3, Leader: "n1", InSync: []string{"a", "b", "c"}, Nodes: []raft.NodeStatus{
 			{ID: "n1", Zone: "a", Incarnation: "i1", Valkey: "127.0.0.1:6379", InSync: true, Role: raft.Leader},
 			{ID: "n2", Zone: "b", Incarnation: "i2", Valkey: "127.0.0.1:6380", InSync: true, Role: raft.Follower},
 			{ID: "n3", Zone: "c", Incarnation: "i3", Valkey: "127.0.0.1:6381", InSync: true, Role: raft.Follower},
@@ -60,7 +62,11 @@ func (f *fakeBackend) Submit(p raft.Proposal, done func(raft.Reply, error)) {
 		return
 	}
 	if submit == nil {
-		done(raft.Reply{Zones: 3}, nil)
+		r := raft.Reply{Zones: 3}
+		if cmd.Kind() == engine.CmdCall {
+			r.Stream = &engine.StreamResult{Value: kv.OK.AppendTo(nil)}
+		}
+		done(r, nil)
 		return
 	}
 	submit(cmd, done)
@@ -124,7 +130,9 @@ func (f *fakeBackend) Query(ctx context.Context, q engine.Query) (engine.Answer,
 	f.mu.Lock()
 	query := f.query
 	f.mu.Unlock()
-	if query == nil {
+	if query == nil && q.Kind == engine.QueryCall {
+		return engine.Answer{Stream: &engine.StreamAnswer{Value: kv.Null.AppendTo(nil)}}, nil
+	} else if query == nil {
 		return engine.Answer{Stream: &engine.StreamAnswer{}}, nil
 	}
 	return query(q)

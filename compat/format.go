@@ -7,17 +7,11 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// formatAnswer writes the reply to a query into c.w, first loading any large entries.
+// formatAnswer writes the reply to a query into c.w.
 func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
 	if c.marksStale() && c.readsStale() {
 		// A RESP3 attribute before the reply: stale = true.
 		c.w.Raw([]byte("|1\r\n+stale\r\n#t\r\n"))
-	}
-	if err == nil {
-		if entries := a.InParts(); len(entries) > 0 {
-			err = c.replies.LoadParts(entries)
-			a.Stream.DropGone()
-		}
 	}
 	if err != nil {
 		render.Outcome(&c.w, op.Format, nil, err)

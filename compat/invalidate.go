@@ -217,7 +217,7 @@ func (c *conn) track(commands ...queued) {
 		if q.spec.Name == "client|caching" && (t.optIn && is(q.args[2], "yes") || t.optOut && is(q.args[2], "no")) {
 			caches = t.optIn
 		}
-		access := tracking.Write
+		access, h := tracking.Write, &handlers[q.spec.ID]
 		if caches && (q.spec.Is(command.ReadOnly) || isEval(q.spec)) {
 			if access = tracking.Read; !reported || q.spec.Group == "stream" && !t.bcast {
 				access = tracking.Volatile // expiry and XREADGROUP change a stream unreported
@@ -229,8 +229,8 @@ func (c *conn) track(commands ...queued) {
 		c.keyUses = q.spec.Keys(c.keyUses[:0], q.args)
 		switch pinned += len(c.keyUses); {
 		case t.tracker == nil:
-		case access == tracking.Write && (t.redirect != 0 || pinned > pinnedWritesMax || !handlers[q.spec.ID].effects.Has(pipeline.Writes)):
-		case isFlush(q.spec.Name), access != tracking.Write && !c.reserveTracked(len(c.keyUses)):
+		case access == tracking.Write && (t.redirect != 0 || pinned > pinnedWritesMax || !h.effects.Has(pipeline.Writes)):
+		case h.call != nil && h.call.Flushes, access != tracking.Write && !c.reserveTracked(len(c.keyUses)):
 			t.tracker.keys.Use(t.commands, "", tracking.All)
 		default:
 			for _, u := range c.keyUses {

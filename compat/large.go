@@ -52,7 +52,6 @@ func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 
 // stageWith uploads n large values in parts. It calls write to produce the contents of upload i.
 func (c *conn) stageWith(n int, write func(p *partWriter, i int) error) (*staging, error) {
-	c.passOn() // earlier commands must not wait for the upload
 	st := &staging{s: c.s, places: int64(n)}
 	ctx, cancel := c.requestContext()
 	err := c.s.staged.Acquire(ctx, st.places)

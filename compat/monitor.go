@@ -15,7 +15,7 @@ func cmdMonitor(c *conn, _ [][]byte) {
 		c.w.Error("ERR MONITOR isn't allowed for DENY BLOCKING client")
 		return
 	}
-	if c.monitor != nil || !c.settle() {
+	if c.monitor != nil {
 		return
 	}
 	c.monitor = monitor.Open(&c.s.peers)

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/kv"
 )
 
 // check sends lines and compares the replies; a reply that ends with … is only a beginning.
@@ -116,7 +117,8 @@ func TestPatternSubscriptions(t *testing.T) {
 func TestClusterCommands(t *testing.T) {
 	f := newFake()
 	f.query = func(engine.Query) (engine.Answer, error) {
-		return engine.Answer{Stream: &engine.StreamAnswer{Keys: []engine.KeyInfo{{Name: "k"}, {Name: "other"}, {Name: "{k}2"}}}}, nil
+		keys := kv.Array([]kv.Value{kv.Bulk([]byte("k")), kv.Bulk([]byte("other")), kv.Bulk([]byte("{k}2"))})
+		return engine.Answer{Stream: &engine.StreamAnswer{Value: keys.AppendTo(nil)}}, nil
 	}
 	_, addr := start(t, Options{Backend: f, Cluster: true})
 	c := dial(t, addr)

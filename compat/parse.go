@@ -11,6 +11,7 @@ import (
 
 // fail writes an error reply and returns the result with which a command builder reports invalid arguments.
 func (c *conn) fail(text string) (operation.Op, bool) {
+	c.planLocal(0)
 	c.w.Error(text)
 	return operation.Op{}, false
 }

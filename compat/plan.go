@@ -1,53 +1,18 @@
 package compat
 
 import (
-	"strings"
-
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
-	"tercet.dev/tercet/compat/internal/scripting"
+	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// effectsOf derives a command's effects from its rows.
-func effectsOf(spec *command.Spec, h *handler) (e pipeline.Effects) {
-	switch row := h.call; {
-	case isEval(spec):
-		return pipeline.Script | pipeline.Writes
-	case spec.Name == "publish" || spec.Name == "spublish":
-		return pipeline.Publishes | pipeline.Scriptable
-	case h.build == nil: // in a transaction, it runs on the connection once the others have their results
-		return pipeline.Exclusive
-	case spec.Is(command.Write):
-		if e = pipeline.Writes | pipeline.RemovesEntries; row != nil && (row.Deletes() || isFlush(row.Name)) {
-			e |= pipeline.RemovesValues
-		}
-	case row != nil && row.LargeReply:
-		if e = pipeline.Reads | pipeline.ReadsValues; strings.Contains(row.Categories, "slow") {
-			e |= pipeline.Unbounded
-		}
-	case spec.Name == "xrange" || spec.Name == "xrevrange" || spec.Name == "xread":
-		e = pipeline.Reads | pipeline.ReadsEntries
-	default:
-		e = pipeline.Reads
-	}
-	switch spec.Name {
-	case "sort", "sort_ro": // a script gets another order
-	case "keys", "scan", "randomkey", "dbsize": // they would conflict with every write
-	case "copy", "move", "rename", "renamenx": // a script has limits of its own for streams
-	case "xadd", "xack", "xackdel", "xnack", "xdel", "xdelex", "xtrim", "xlen", "xrange", "xrevrange":
-		e |= pipeline.Scriptable
-	default:
-		if h.call != nil && scripting.CanCall(spec) {
-			e |= pipeline.Scriptable
-		}
-	}
-	return e
-}
+// loggedPendingMax is the COUNT up to which the reply to XPENDING fits the log, with consumer names of any length.
+const loggedPendingMax = 200
 
 // blocks reports whether an operation may wait for another client's write.
 func blocks(op *operation.Op) bool { return takes(op) || op.Query != nil && op.Block >= 0 }
@@ -65,15 +30,15 @@ func refine(e pipeline.Effects, op *operation.Op) pipeline.Effects {
 		e |= pipeline.Exclusive
 	case q != nil && e.Has(pipeline.Writes): // it only decides between two errors
 		e = pipeline.Reads
-	case q != nil && q.Kind == engine.QueryPendingRange && q.Stream.Count > limits.PendingPerReadMax:
-		e |= pipeline.ReadsEntries
+	case q != nil && q.Kind == engine.QueryPendingRange && q.Stream.Count > loggedPendingMax:
+		e |= pipeline.Unbounded
 	case op.Polls:
 		e |= pipeline.Polls
 	case op.Paged && add != nil && op.Runs:
 		e = e&^pipeline.Scriptable | pipeline.Heavy
 	case op.Paged:
 		e |= pipeline.Exclusive
-	case add != nil && op.Runs && add.Trim.By == engine.TrimNone:
+	case add != nil && add.Trim.By == engine.TrimNone:
 		e &^= pipeline.RemovesEntries
 	}
 	if op.Size > pipeline.SmallBytes || add != nil && add.Delay > 0 {
@@ -82,7 +47,7 @@ func refine(e pipeline.Effects, op *operation.Op) pipeline.Effects {
 	return e
 }
 
-// plan asks the planner for the current command's step, and waits if the step says so. conflict is
+// plan asks the planner for the current command's step, and passes its barrier. conflict is
 // pipeline.State.Conflict. It returns false if the connection was closed meanwhile.
 func (c *conn) plan(e pipeline.Effects, conflict bool) (pipeline.Step, bool) {
 	// A subscriber's own messages must follow the reply, and an upstream's replies arrive only on demand.
@@ -92,13 +57,43 @@ func (c *conn) plan(e pipeline.Effects, conflict bool) (pipeline.Step, bool) {
 	step := c.order.Plan(e, pipeline.State{
 		InFlight: c.replies.InFlight(), More: c.r.Buffered() > 0, Open: c.scripts.Continues(c.user), Conflict: conflict, Runner: c.mayUseRunner,
 	})
-	if step.Wait && !c.settle() {
+	if !c.pass(step.Before) {
 		return step, false
 	}
 	if e.Has(pipeline.Writes) {
-		c.writes.Add(1)
+		c.repeats.Write()
 	}
 	return step, true
+}
+
+// planLocal is plan for work that needs only the connection, such as a local command or an error reply.
+func (c *conn) planLocal(e pipeline.Effects) bool { return c.pass(pipeline.PlanLocal(e).Before) }
+
+// beforeSlowWork keeps the earlier commands from waiting for the current one.
+func (c *conn) beforeSlowWork() { c.planLocal(pipeline.Slow) }
+
+// pass is the one place where a command ends the open batches or waits for earlier commands. It
+// returns false if the connection is closed during the wait.
+func (c *conn) pass(b pipeline.Barrier) bool {
+	if b >= pipeline.Answer {
+		c.reads.answer()
+	}
+	if b >= pipeline.Send {
+		c.reads.check.Reset()
+		c.sendRun()
+		if c.upstream != nil {
+			c.upstream.Flush()
+		}
+	}
+	return b < pipeline.Wait || c.replies.Settle()
+}
+
+// endInput ends the batches, which refer to the input, and sends the finished replies.
+func (c *conn) endInput() {
+	c.reads.answerLast()
+	c.replies.EndPipeline()
+	c.pass(pipeline.Send)
+	c.order.EndInput()
 }
 
 // mayUseRunner implements pipeline.State.Runner. NOLOOP cannot tell whose writes a commit has.
@@ -109,23 +104,24 @@ func (c *conn) mayUseRunner() bool {
 
 // execute takes a command on keys or streams along its route.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stale bool) {
-	e, conflict := refine(handlers[spec.ID].effects, op), c.polls.Delay(spec, args)
+	e := refine(handlers[spec.ID].effects, op)
+	conflict := c.polls.Delay(spec, args, e)
 	if !blocks(op) {
 		c.track(queued{spec, args})
 	}
-	if op.Runs && !conflict && e.Has(pipeline.Writes) && c.extendRun(op, args) {
+	if op.Runs && !conflict && e.Has(pipeline.Writes) && c.reads.empty() && c.extendRun(op, args) {
 		return
 	}
 	if stale {
 		e |= pipeline.Stale
 	}
-	step, ok := c.plan(e, conflict)
-	if ok && step.Route == pipeline.Read && op.Runs && !c.replies.Muted() && !(stale && c.marksStale()) {
-		c.reads.add(spec, args, stale)
-		return
+	if op.Runs && e.Has(pipeline.Reads) && !c.replies.Muted() && !(stale && c.marksStale()) {
+		e |= pipeline.Collects
 	}
-	switch c.reads.answer(); {
+	switch step, ok := c.plan(e, conflict); {
 	case !ok:
+	case step.Route == pipeline.Read && e.Has(pipeline.Collects):
+		c.reads.add(spec, args, stale)
 	case step.Route == pipeline.Transact:
 		c.joinScripts(args, e)
 	case op.Runs && e.Has(pipeline.Writes) && op.Size <= limits.FieldsBytesMax:
@@ -160,7 +156,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		reply, err := c.propose(op.Encode(), nil)
 		c.formatDelivery(op, &reply.Result, err)
 		c.replies.Emit()
-	case op.Paged:
+	case streamcmd.Delivers(op.Command):
 		c.submitPoll(op)
 	default:
 		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op))

@@ -161,7 +161,7 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 // emitConfirmation queues a subscribe or unsubscribe confirmation, unless it is part of a transaction's reply. CLIENT REPLY does not
 // suppress it.
 func (c *conn) emitConfirmation() {
-	if c.settle(); c.inExec {
+	if c.inExec {
 		c.replies.PostponePushes()
 		return
 	}
@@ -238,12 +238,15 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 			return
 		}
 		if !c.inExec {
-			step, _ := c.plan(pipeline.Publishes, false)
-			if !step.Sync && c.publishes.Add(pubsub.Message{Shard: shard, Channel: a[1], Payload: a[2]}) {
+			m, e := pubsub.Message{Shard: shard, Channel: a[1], Payload: a[2]}, pipeline.Publishes
+			if !c.publishes.Fits(m) {
+				e |= pipeline.Exclusive
+			}
+			if step, _ := c.plan(e, false); !step.Sync {
+				c.publishes.Add(m)
 				return
 			}
 		}
-		c.settle() // a message that does not fit the batch is sent from here
 		if !c.awaitSubscribers(shard, a[1], a[2]) {
 			c.w.Error(render.ErrorText(memory.ErrExhausted))
 			return

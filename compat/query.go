@@ -4,15 +4,16 @@ import (
 	"context"
 	"math"
 	"net"
+	"slices"
 
-	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/oldkeys"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/replies"
-	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 )
 
@@ -27,31 +28,52 @@ func (c *conn) readsStale() bool {
 	return !leads
 }
 
-// read runs a query outside the plan, for a command such as WATCH or KEYS. It first waits for the
-// client's earlier commands, unless the client has asked for stale reads.
+// read runs a query for a command that has waited for the earlier ones, such as WATCH.
 func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 	if c.readsStale() {
-		return c.readPages(q, c.s.backend.StaleQuery)
+		return c.readWhole(q, c.s.backend.StaleQuery)
 	}
-	if !c.settle() {
-		return engine.Answer{}, net.ErrClosed
-	}
-	return c.readPages(q, c.query)
+	return c.readWhole(q, c.query)
 }
 
-func (c *conn) readPages(q *engine.Query, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
+// readAttempts is how often a read starts again because a large entry was removed before its parts were loaded.
+const readAttempts = 8
+
+// readWhole runs a query of any size, and loads its large entries.
+func (c *conn) readWhole(q *engine.Query, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
 	c.replies.AwaitLarge()
-	return pager{c.memory, c.replies.Held(), ask}.read(q)
+	for range readAttempts {
+		a, err := pager{c.memory, c.replies.Held(), ask}.read(*q)
+		entries := render.Unloaded(a.InParts())
+		if err == nil {
+			err = c.replies.LoadParts(entries)
+		}
+		if errs.CodeOf(err) == errs.RequestTimeout {
+			err = errs.New(errs.Overloaded, "this node is behind the leader")
+		}
+		if err != nil || !slices.ContainsFunc(entries, func(e *engine.StreamEntry) bool { return e.Deleted }) {
+			return a, err
+		}
+		c.memory.Release(c.replies.Held())
+	}
+	return engine.Answer{}, errs.New(errs.Overloaded, "large entries kept being removed during the read")
 }
 
 // answerQuery answers a read that a readRun cannot, under the same read index.
 func (c *conn) answerQuery(op *operation.Op, stale bool) {
-	answer, err := c.readPages(op.Query, func(q engine.Query) (engine.Answer, error) {
+	ask := func(q engine.Query) (engine.Answer, error) {
 		if stale {
 			return c.s.backend.StaleQuery(q)
 		}
 		return c.s.backend.Query(c.reads.context(), q)
-	})
+	}
+	var answer engine.Answer
+	var err error
+	if op.Keeps != nil {
+		answer, err = oldkeys.ScanAll(op.Keeps, ask)
+	} else {
+		answer, err = c.readWhole(op.Query, ask)
+	}
 	c.formatAnswer(&answer, err, op)
 	c.order.Replied(len(c.w.B))
 	c.replies.Emit()
@@ -68,59 +90,43 @@ func (c *conn) query(q engine.Query) (engine.Answer, error) {
 // wait for those before it parses more commands.
 func (c *conn) submitRead(op *operation.Op) {
 	q, format := *op.Query, op.Format
-	writes := c.writes.Load()
+	number := c.repeats.Read()
 	unwrap := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 		if r.Stream == nil {
 			format(w, r, nil) // the result is an error, which the formatter writes
 			return
 		}
 		x := &r.Stream.Exec[0]
-		if x.Answer != nil && x.Answer.Stream != nil {
-			x.Answer.Stream.DropGone()
-		}
 		format(w, &x.Result, x.Answer)
 	}
 	exec := engine.Exec{Ops: []engine.ExecOp{{Query: &q}}}
 	cmd := exec.AppendTo(make([]byte, 0, op.Size+64))
-	c.passOn()
 	s := c.replies.Enqueue(unwrap, len(cmd)+c.replyRoom(op))
 	reserve, _ := s.Callbacks()
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: c.s.limits.RequestTimeout, Reserve: reserve}, func(r raft.Reply, err error) {
 		r.Zones = 0 // a read wrote nothing, so WAIT must not count it
 		if err == nil && r.Code == errs.OK && r.Stream != nil && len(r.Stream.Exec) == 1 {
-			switch x := &r.Stream.Exec[0]; {
-			case x.Answer != nil && streamcmd.IsTruncated(&q, x.Answer):
-				go c.continueRangeLater(s, &q, r)
-				return
-			case x.Answer != nil, x.Result.Code != errs.OK && render.IsCommandResult(x.Result.Code):
+			x := &r.Stream.Exec[0]
+			if (x.Answer != nil || x.Result.Code != errs.OK && render.IsCommandResult(x.Result.Code)) && c.repeats.Answered(number) {
 				s.Complete(r, nil)
 				return
 			}
 		}
-		// The read could not be served through the Raft log, or its result was lost in a change of leader. Retry it as a query.
-		go c.retryRead(s, q, writes)
+		go c.repeatRead(s, q, number)
 	})
 }
 
-// continueRangeLater continues a truncated pipelined read once all earlier commands have completed.
-func (c *conn) continueRangeLater(s *replies.Slot, q *engine.Query, r raft.Reply) {
-	err := net.ErrClosed
-	if s.AwaitTurn(context.Background(), memory.LargeBytes) {
-		err = pager{c.memory, s.Held(), c.query}.finish(q, r.Stream.Exec[0].Answer)
-	}
-	s.Complete(r, err)
-}
-
-// retryRead repeats a failed pipelined read as a query, once all earlier commands have completed. writes is the client's write count when
-// the read was first submitted. If the client has written since, a read of a data type fails, because it could see that later write.
-func (c *conn) retryRead(s *replies.Slot, q engine.Query, writes uint64) {
+// repeatRead runs a read that the log has not answered as a query, once all earlier commands have
+// completed. The read fails if that would put it behind a later command.
+func (c *conn) repeatRead(s *replies.Slot, q engine.Query, number uint64) {
 	if !s.AwaitTurn(context.Background(), math.MaxInt) {
 		s.Complete(raft.Reply{}, net.ErrClosed)
 		return
 	}
-	a, err := pager{c.memory, s.Held(), c.query}.read(&q)
-	if err == nil && q.Kind == engine.QueryCall && c.writes.Load() != writes {
-		err = errs.New(errs.Overloaded, "the read could not be served ahead of later writes in the pipeline")
+	a, err := pager{c.memory, s.Held(), c.query}.read(q)
+	// Below feature level 4 the log answers no large read, so those may pass other reads.
+	if render.IsCommandResult(errs.CodeOf(err)) && !c.repeats.Repeated(number) && (c.repeats.Overwritten(number) || c.s.cluster.Reached(feature.Level4)) {
+		err = errs.New(errs.Overloaded, "the read could not be served ahead of later commands in the pipeline")
 	}
 	s.Complete(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &a}}}}}, err)
 }

@@ -45,12 +45,17 @@ type readRun struct {
 
 // add adds the current command to the run.
 func (r *readRun) add(spec *command.Spec, args [][]byte, stale bool) {
-	if len(r.commands) == runReadsMax || len(r.args)+len(args) > runArgumentsMax {
+	if len(r.commands) == runReadsMax || len(r.args)+len(args) > runArgumentsMax || stale != r.run.Stale {
 		r.answer()
 	}
 	r.run.Stale = stale
 	r.append(spec, args, *r.c.replies.Command())
+	if r.c.upstream != nil { // the next command may bypass the planner
+		r.answer()
+	}
 }
+
+func (r *readRun) empty() bool { return len(r.commands) == 0 }
 
 func (r *readRun) append(spec *command.Spec, args [][]byte, described replies.Command) {
 	h, from := &handlers[spec.ID], len(r.args)

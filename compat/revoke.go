@@ -35,9 +35,6 @@ func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation.Op, 
 		c.mu.Unlock()
 		close(g.released)
 	}()
-	if !c.settle() {
-		return
-	}
 	// An ACL change since the permission check may have missed this blocking command, so check again.
 	if c.stillPermitted(spec, args) {
 		run(op)

@@ -58,9 +58,8 @@ func (c *conn) extendRun(op *operation.Op, args [][]byte) bool {
 	return true
 }
 
-// beginRun ends the open batch, and opens a run with a write.
+// beginRun opens a run with a write.
 func (c *conn) beginRun(op *operation.Op, args [][]byte) {
-	c.passOn()
 	switch r := &c.runs; cmd := op.Command.(type) {
 	case *engine.StreamAdd:
 		r.slot = c.replies.EnqueueRun(streamcmd.FormatAdd, streamcmd.FormatAdds, op.Size)

@@ -118,36 +118,39 @@ func TestGetThenDelete(t *testing.T) {
 	}
 }
 
+func replyOf(v kv.Value) raft.Reply {
+	return raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Value: v.AppendTo(nil)}}}
+}
+
 func testGetThen(t *testing.T, line, reply string) {
 	b := newFake()
 	var deleted atomic.Bool
 	held := make(chan func(raft.Reply, error), 2)
 	b.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
-		switch cmd.(type) {
-		case *engine.KeyDelete, *engine.KeyRename:
+		if call, ok := cmd.(*engine.Call); ok && kv.Lookup(call.Args[0]).Deletes() {
 			deleted.Store(true)
-			done(raft.Reply{Result: engine.Result{Count: 1}}, nil)
+			done(replyOf(map[string]kv.Value{":1": kv.Int(1), "+OK": kv.OK}[reply]), nil)
 			return
 		}
 		held <- done
 	}
 	b.query = func(engine.Query) (engine.Answer, error) {
-		a := engine.Answer{Stream: &engine.StreamAnswer{}}
+		a := engine.Answer{Stream: &engine.StreamAnswer{Value: kv.Null.AppendTo(nil)}}
 		if !deleted.Load() {
-			a.Stream.Value = []byte("v")
+			a.Stream.Value = new(kv.Bulk([]byte("v"))).AppendTo(nil)
 		}
 		return a, nil
 	}
 	s, addr := start(t, Options{Backend: b})
 	c := dial(t, addr)
 	id, _ := strconv.ParseUint(strings.TrimPrefix(c.do("CLIENT", "ID"), ":"), 10, 64)
-	c.raw("SET other 1\r\nGET k\r\n" + line + "\r\n")
+	c.raw("SET other 1 NX\r\nGET k\r\n" + line + "\r\n")
 	set, get := <-held, <-held
 	waitFor(t, line, func() bool {
 		conn := s.clients.get(id)
 		return conn.replies.Status().Waiting || deleted.Load()
 	})
-	set(raft.Reply{Result: engine.Result{Count: 1}}, nil)
+	set(replyOf(kv.OK), nil)
 	get(raft.Reply{}, errs.Of(errs.OutcomeUnknown))
 	for _, want := range []string{"+OK", "$1|v", reply} {
 		if got := c.reply(); got != want {

@@ -2,62 +2,48 @@ package compat
 
 import (
 	"bytes"
-	"cmp"
+	"strings"
 
 	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/memory"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/hashslot"
+	"tercet.dev/tercet/compat/internal/oldkeys"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 )
 
-// scanCountMax limits the keys that one page of KEYS examines, and keysMax the keys that KEYS returns.
-const (
-	scanCountMax = 10000
-	keysMax      = 1000000
-)
-
-// eachKey calls visit for each key of the selected database that matches a glob pattern and that the client's user may read, until visit
-// returns false. It runs a series of SCAN queries, so that it does not block other commands.
-func (c *conn) eachKey(pattern string, visit func(name string) bool) error {
-	q := engine.Query{Kind: engine.QueryScan, DB: c.db, Stream: &engine.StreamQuery{Count: scanCountMax, Match: pattern}}
-	for {
-		a, err := c.read(&q)
-		if err != nil {
-			return err
-		}
-		for i := range a.Stream.Keys {
-			name := a.Stream.Keys[i].Name
-			if (pattern != "" || name == "") && c.user.MayRead(name) && !visit(name) { // an empty Match is no filter
-				return nil
+// slotKeys counts the keys of a slot that the client's user may read, and returns up to limit. They are those of one
+// instant, unless the names of all keys exceed a reply.
+func (c *conn) slotKeys(slot int, limit int64) (keys []string, count int64, err error) {
+	collect := func(key string) bool {
+		if hashslot.Of([]byte(key)) == slot && c.user.MayRead(key) {
+			if count++; count <= limit {
+				keys = append(keys, strings.Clone(key))
 			}
 		}
-		if q.Stream.Cursor = a.Stream.Next; a.Stream.Next == 0 {
-			return nil
+		return false
+	}
+	if c.s.cluster.Reached(kv.FirstLevel) {
+		switch a, err := c.read(callQuery(0, [][]byte{[]byte("keys"), []byte("*")})); errs.CodeOf(err) {
+		case errs.OK:
+			r := codec.Reader{Rest: a.Stream.Value}
+			if head, n := kv.ReadHead(&r); head.Type == kv.TypeArray {
+				for range n {
+					name, _ := kv.ReadHead(&r)
+					collect(argv.View(name.Bytes))
+				}
+				return keys, count, r.Err()
+			}
+		case errs.ReplyTooLarge, errs.MemoryLimit:
+		default:
+			return nil, 0, err
 		}
 	}
-}
-
-func cmdKeys(c *conn, a [][]byte) {
-	var keys []string
-	var noMemory error
-	size, reserved, fits := 0, memory.LargeBytes, true
-	err := c.eachKey(string(a[1]), func(name string) bool {
-		keys, size = append(keys, name), size+len(name)+16
-		fits = len(keys) <= keysMax && size <= c.s.limits.OutputBytes/2
-		if fits && size > reserved { // the names are held twice while the reply is written
-			reserved, noMemory = reserved+memory.LargeBytes, c.memory.Reserve(c.replies.Held(), 2*memory.LargeBytes)
-		}
-		return fits && noMemory == nil
-	})
-	switch err = cmp.Or(err, noMemory); {
-	case err != nil:
-		c.w.Error(render.ErrorText(err))
-	case !fits:
-		c.w.Error("ERR too many keys: use SCAN")
-	default:
-		render.Strings(&c.w, keys)
-	}
+	_, err = oldkeys.ScanAll(collect, func(q engine.Query) (engine.Answer, error) { return c.read(&q) })
+	return keys, count, err
 }
 
 // randomKeyTries is how many keys RANDOMKEY tries to find one that the user may read.

@@ -14,9 +14,7 @@ import (
 func isScripting(spec *command.Spec) bool { return spec.Group == "scripting" }
 
 // isEval reports whether only the script runner can execute a command.
-func isEval(spec *command.Spec) bool {
-	return isScripting(spec) && (spec.NumKeys != 0 || scripting.IsFunctionStep(spec))
-}
+func isEval(spec *command.Spec) bool { return handlers[spec.ID].effects.Has(pipeline.Script) }
 
 func evalCommand(name string) func(*conn, [][]byte) {
 	spec := command.Lookup(name)
@@ -27,7 +25,7 @@ func evalCommand(name string) func(*conn, [][]byte) {
 			c.w.Error(text)
 			return
 		}
-		if reply, ok := c.s.scripts.RunKeyless(c.memory.Context(), p, &step, c.passOn); ok {
+		if reply, ok := c.s.scripts.RunKeyless(c.memory.Context(), p, &step, c.beforeSlowWork); ok {
 			writeReply(&c.w, reply)
 			return
 		}
@@ -154,7 +152,6 @@ func cmdScriptFlush(c *conn, a [][]byte) {
 		c.w.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 		return
 	}
-	c.settle() // an earlier pipelined script could otherwise be cached again after the flush
 	c.s.scripts.Flush()
 	c.w.OK()
 }

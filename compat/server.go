@@ -359,7 +359,7 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		c.mu.Lock() // for exceedsUpstream
 		c.upstream = s.upstream.NewClient(passthrough.Conn{
 			Replies: c.replies, Memory: c.memory, Local: localTransaction{c},
-			PassOn: c.passOn, User: c.currentUser, Deny: c.deny, Tracked: c.tracking.tracked,
+			PassOn: c.beforeSlowWork, User: c.currentUser, Deny: c.deny, Tracked: c.tracking.tracked,
 		}, c.id)
 		c.mu.Unlock()
 	}
@@ -390,7 +390,7 @@ func (s *Server) protected(nc net.Conn) bool {
 	return !ok || !addr.IP.IsLoopback()
 }
 
-// Drain ends blocked reads as if they had timed out.
+// Drain ends blocked commands as if they had timed out. It disconnects the clients that wait without a timeout.
 func (s *Server) Drain() { s.drainOnce.Do(func() { close(s.draining) }) }
 
 // Shutdown calls Drain, stops accepting connections, and closes each connection once its running commands have replied. When ctx ends it

@@ -14,7 +14,6 @@ import (
 // submit proposes a command asynchronously and reserves the next position in the reply queue. staged holds the command's uploads, if any.
 // room is the number of bytes of the pipeline limit to reserve for a large reply.
 func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int) {
-	c.passOn() // Enqueue may wait for the replies of the open batch
 	s := c.replies.Enqueue(format, len(cmd)+room)
 	reserve, complete := s.Callbacks()
 	if staged != nil {
@@ -24,24 +23,6 @@ func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int)
 		}
 	}
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}, c.afterInvalidations(complete))
-}
-
-// passOn ends the open batch: it answers a run of reads, sends merged commands or scripts to the leader,
-// and forwarded commands to the upstream. It precedes every write and all further input, so later
-// reads need a new read index.
-func (c *conn) passOn() {
-	c.reads.answer()
-	c.reads.check.Reset()
-	c.sendRun()
-	if c.upstream != nil {
-		c.upstream.Flush()
-	}
-}
-
-// settle waits until the client's earlier commands have completed. It returns false if the connection is closed.
-func (c *conn) settle() bool {
-	c.passOn()
-	return c.replies.Settle()
 }
 
 // replyRoom returns how many bytes of the client's pipeline limit (Limits.PipelineBytes) to reserve for an operation's reply: 0 unless the

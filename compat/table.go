@@ -42,6 +42,7 @@ const refusedClusterCommands = "addslots addslotsrange bumpepoch count-failure-r
 
 // init binds a handler to every command of the catalog, and panics on a gap. The commands of internal/kv and streamcmd need no line here.
 func init() {
+	const script, message = pipeline.Script | pipeline.Writes, pipeline.Publishes | pipeline.Scriptable
 	handlers = make([]handler, command.Count())
 	for name, h := range map[string]handler{
 		"acl|cat":                           {needs: need.Local, local: cmdACLCat},
@@ -74,12 +75,12 @@ func init() {
 		"client|reply":                      {needs: need.Local, local: cmdClientReply},
 		"client|setinfo":                    {needs: need.Local, local: cmdClientSetInfo},
 		"client|setname":                    {needs: need.Local, local: cmdClientSetName},
-		"client|tracking":                   {needs: need.Local, local: cmdClientTracking},
+		"client|tracking":                   {needs: need.Local, local: cmdClientTracking, effects: pipeline.Ordered},
 		"client|trackinginfo":               {needs: need.Local, local: cmdClientTrackingInfo},
 		"client|unblock":                    {needs: need.Local, local: cmdClientUnblock},
 		"client|unpause":                    {needs: need.Local, local: cmdOK},
-		"cluster|countkeysinslot":           {needs: need.Read, local: clustered(cmdClusterCountKeys)},
-		"cluster|getkeysinslot":             {needs: need.Read, local: clustered(cmdClusterGetKeys)},
+		"cluster|countkeysinslot":           {needs: need.Read, local: clustered(cmdClusterCountKeys), effects: pipeline.Ordered},
+		"cluster|getkeysinslot":             {needs: need.Read, local: clustered(cmdClusterGetKeys), effects: pipeline.Ordered},
 		"cluster|help":                      {needs: need.Local, local: clustered(help(clusterHelp...))},
 		"cluster|info":                      {needs: need.Local, local: clustered(cmdClusterInfo)},
 		"cluster|keyslot":                   {needs: need.Local, local: clustered(cmdClusterKeySlot)},
@@ -102,28 +103,27 @@ func init() {
 		"command|list":                      {needs: need.Local, local: cmdCommandList},
 		"config|get":                        {needs: need.Local, local: cmdConfigGet},
 		"config|help":                       {needs: need.Local, local: help(configHelp...)},
-		"config|resetstat":                  {needs: need.Local, local: cmdConfigResetStat},
+		"config|resetstat":                  {needs: need.Local, local: cmdConfigResetStat, effects: pipeline.Ordered},
 		"config|rewrite":                    {needs: need.Local, local: cmdConfigRewrite},
 		"config|set":                        {needs: need.Local, local: cmdConfigSet},
 		"discard":                           {needs: need.Local, local: cmdDiscard},
 		"echo":                              {needs: need.Local, local: cmdEcho},
-		"eval":                              {needs: need.Leader, admitsItself: true, local: evalCommand("eval")},
-		"eval_ro":                           {needs: need.Leader, admitsItself: true, local: evalCommand("eval_ro")},
-		"evalsha":                           {needs: need.Leader, admitsItself: true, local: evalCommand("evalsha")},
-		"evalsha_ro":                        {needs: need.Leader, admitsItself: true, local: evalCommand("evalsha_ro")},
+		"eval":                              {needs: need.Leader, admitsItself: true, local: evalCommand("eval"), effects: script},
+		"eval_ro":                           {needs: need.Leader, admitsItself: true, local: evalCommand("eval_ro"), effects: script},
+		"evalsha":                           {needs: need.Leader, admitsItself: true, local: evalCommand("evalsha"), effects: script},
+		"evalsha_ro":                        {needs: need.Leader, admitsItself: true, local: evalCommand("evalsha_ro"), effects: script},
 		"exec":                              {needs: need.Leader, local: cmdExec},
-		"fcall":                             {needs: need.Leader, admitsItself: true, local: evalCommand("fcall")},
-		"fcall_ro":                          {needs: need.Leader, admitsItself: true, local: evalCommand("fcall_ro")},
-		"function|delete":                   {needs: need.Leader, admitsItself: true, local: evalCommand("function|delete")},
-		"function|flush":                    {needs: need.Leader, admitsItself: true, local: evalCommand("function|flush")},
+		"fcall":                             {needs: need.Leader, admitsItself: true, local: evalCommand("fcall"), effects: script},
+		"fcall_ro":                          {needs: need.Leader, admitsItself: true, local: evalCommand("fcall_ro"), effects: script},
+		"function|delete":                   {needs: need.Leader, admitsItself: true, local: evalCommand("function|delete"), effects: script},
+		"function|flush":                    {needs: need.Leader, admitsItself: true, local: evalCommand("function|flush"), effects: script},
 		"function|help":                     {needs: need.Local, local: help(functionHelp...)},
 		"function|kill":                     {needs: need.Local, local: cmdScriptKill},
-		"function|list":                     {needs: need.Leader, admitsItself: true, local: evalCommand("function|list")},
-		"function|load":                     {needs: need.Leader, admitsItself: true, local: evalCommand("function|load")},
-		"function|stats":                    {needs: need.Leader, local: cmdFunctionStats},
+		"function|list":                     {needs: need.Leader, admitsItself: true, local: evalCommand("function|list"), effects: script},
+		"function|load":                     {needs: need.Leader, admitsItself: true, local: evalCommand("function|load"), effects: script},
+		"function|stats":                    {needs: need.Leader, local: cmdFunctionStats, effects: script},
 		"hello":                             {needs: need.Local, local: cmdHello},
-		"info":                              {needs: need.Local, local: cmdInfo},
-		"keys":                              {needs: need.Read, local: cmdKeys},
+		"info":                              {needs: need.Local, local: cmdInfo, effects: pipeline.Ordered},
 		"lastsave":                          {needs: need.Local, local: cmdLastSave},
 		"latency|doctor":                    {needs: need.Local, local: cmdLatencyDoctor},
 		"latency|graph":                     {needs: need.Local, local: cmdLatencyGraph},
@@ -134,27 +134,27 @@ func init() {
 		"latency|reset":                     {needs: need.Local, local: cmdZero},
 		"lolwut":                            {needs: need.Local, local: cmdLolwut},
 		"memory|help":                       {needs: need.Local, local: help(memoryHelp...)},
-		"monitor":                           {needs: need.Local, local: cmdMonitor},
+		"monitor":                           {needs: need.Local, local: cmdMonitor, effects: pipeline.Ordered},
 		"multi":                             {needs: need.Local, local: cmdMulti},
 		"object|help":                       {needs: need.Local, local: help(objectHelp...)},
 		"ping":                              {needs: need.Local, local: cmdPing},
-		"psubscribe":                        {needs: need.Local, local: subscribe(pubsub.Pattern)},
-		"publish":                           {needs: need.Local, local: publishCommand(false)},
+		"psubscribe":                        {needs: need.Local, local: subscribe(pubsub.Pattern), effects: pipeline.Ordered},
+		"publish":                           {needs: need.Local, local: publishCommand(false), effects: message},
 		"pubsub|channels":                   {needs: need.Local, local: pubsubChannels(pubsub.Channel)},
 		"pubsub|help":                       {needs: need.Local, local: help(pubsubHelp...)},
 		"pubsub|numpat":                     {needs: need.Local, local: cmdPubsubNumPat},
 		"pubsub|numsub":                     {needs: need.Local, local: pubsubNumSub(pubsub.Channel)},
 		"pubsub|shardchannels":              {needs: need.Local, local: pubsubChannels(pubsub.Shard)},
 		"pubsub|shardnumsub":                {needs: need.Local, local: pubsubNumSub(pubsub.Shard)},
-		"punsubscribe":                      {needs: need.Local, local: unsubscribe(pubsub.Pattern)},
+		"punsubscribe":                      {needs: need.Local, local: unsubscribe(pubsub.Pattern), effects: pipeline.Ordered},
 		"quit":                              {needs: need.Local, local: cmdQuit},
-		"randomkey":                         {needs: need.Read, local: cmdRandomKey},
+		"randomkey":                         {needs: need.Read, local: cmdRandomKey, effects: pipeline.Ordered},
 		"readonly":                          {needs: need.Local, local: cmdReadOnly},
 		"readwrite":                         {needs: need.Local, local: cmdReadWrite},
 		"reset":                             {needs: need.Local, local: cmdReset},
 		"role":                              {needs: need.Local, local: cmdRole},
 		"script|exists":                     {needs: need.Local, local: cmdScriptExists},
-		"script|flush":                      {needs: need.Local, local: cmdScriptFlush},
+		"script|flush":                      {needs: need.Local, local: cmdScriptFlush, effects: pipeline.Ordered},
 		"script|help":                       {needs: need.Local, local: help(scriptHelp...)},
 		"script|kill":                       {needs: need.Local, local: cmdScriptKill},
 		"script|load":                       {needs: need.Local, local: cmdScriptLoad},
@@ -176,16 +176,16 @@ func init() {
 		"slowlog|help":                      {needs: need.Local, local: help(slowlogHelp...)},
 		"slowlog|len":                       {needs: need.Local, local: cmdZero},
 		"slowlog|reset":                     {needs: need.Local, local: cmdOK},
-		"spublish":                          {needs: need.Local, local: publishCommand(true)},
-		"ssubscribe":                        {needs: need.Local, local: subscribe(pubsub.Shard)},
-		"subscribe":                         {needs: need.Local, local: subscribe(pubsub.Channel)},
-		"sunsubscribe":                      {needs: need.Local, local: unsubscribe(pubsub.Shard)},
+		"spublish":                          {needs: need.Local, local: publishCommand(true), effects: message},
+		"ssubscribe":                        {needs: need.Local, local: subscribe(pubsub.Shard), effects: pipeline.Ordered},
+		"subscribe":                         {needs: need.Local, local: subscribe(pubsub.Channel), effects: pipeline.Ordered},
+		"sunsubscribe":                      {needs: need.Local, local: unsubscribe(pubsub.Shard), effects: pipeline.Ordered},
 		"time":                              {needs: need.Local, local: cmdTime},
-		"unsubscribe":                       {needs: need.Local, local: unsubscribe(pubsub.Channel)},
+		"unsubscribe":                       {needs: need.Local, local: unsubscribe(pubsub.Channel), effects: pipeline.Ordered},
 		"unwatch":                           {needs: need.Local, local: cmdUnwatch},
-		"wait":                              {needs: need.Local, local: cmdWait},
-		"waitaof":                           {needs: need.Local, local: cmdWaitAOF},
-		"watch":                             {needs: need.Leader, local: cmdWatch},
+		"wait":                              {needs: need.Local, local: cmdWait, effects: pipeline.Ordered},
+		"waitaof":                           {needs: need.Local, local: cmdWaitAOF, effects: pipeline.Ordered},
+		"watch":                             {needs: need.Leader, local: cmdWatch, effects: pipeline.Ordered},
 	} {
 		spec := command.Lookup(name)
 		if spec == nil {
@@ -204,7 +204,6 @@ func init() {
 	}
 	for _, s := range command.Specs() {
 		for _, k := range append([]*command.Spec{s}, s.Subcommands...) {
-			handlers[k.ID].effects = effectsOf(k, &handlers[k.ID])
 			switch h := &handlers[k.ID]; {
 			case h.local != nil || len(k.Subcommands) > 0:
 			case h.build == nil:
@@ -222,7 +221,7 @@ func streamHandler(cmd streamcmd.Command) handler {
 	if cmd.Help != nil {
 		return handler{needs: need.Local, local: func(c *conn, a [][]byte) { render.Help(&c.w, a[0], cmd.Help()) }}
 	}
-	return handler{audit: cmd.Audit, build: func(c *conn, a [][]byte) (operation.Op, bool) {
+	return handler{audit: cmd.Audit, effects: cmd.Effects, build: func(c *conn, a [][]byte) (operation.Op, bool) {
 		op, err := cmd.Parse(&c.streams, a)
 		if err != nil {
 			return c.fail(err.Error())

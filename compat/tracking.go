@@ -30,7 +30,6 @@ type trackingOptions struct {
 }
 
 func cmdClientTracking(c *conn, a [][]byte) {
-	c.settle() // earlier commands keep the options that they were sent with
 	old := &c.tracking
 	var t trackingOptions
 	redirected := false

@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/compat/internal/cmdstats"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
@@ -152,15 +151,18 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 	t.effects = c.transactionEffects(t, len(watches) > 0, len(refused) > 0)
 	c.track(t.commands...)
-	step, ok := pipeline.Step{Route: pipeline.Submit}, true
-	if t.effects.Has(pipeline.Reads | pipeline.Writes) {
-		step, ok = c.plan(t.effects, c.polls.Any())
+	step, ok := c.plan(t.effects, c.polls.Any())
+	if ok && step.Route == pipeline.Read {
+		if c.reads.answerAtomically(t.commands) {
+			return
+		}
+		step, ok = c.plan(t.effects|pipeline.Writes, false)
 	}
 	switch {
 	case !ok:
 	case step.Route == pipeline.Transact:
 		c.execScripts(t, watches, refused, step)
-	case step.Route != pipeline.Read || !c.reads.answerAtomically(t.commands):
+	default:
 		c.execLogged(t, watches, refused, step.Sync)
 	}
 }
@@ -172,7 +174,10 @@ func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipelin
 	for _, q := range t.commands {
 		h := &handlers[q.spec.ID]
 		e, arguments = e.Union(h.effects), arguments+len(q.args)
-		logged = logged || h.call == nil || permit.ListsKeys(h.call)
+		logged = logged || h.call == nil || h.call.ListsKeys
+		if !h.effects.Has(pipeline.Routed) { // it runs on the connection once the others have their results
+			e |= pipeline.Exclusive
+		}
 		if q.spec.Name == "xadd" || q.spec.Name == "xtrim" {
 			if delayed, scans := streamcmd.InspectAddOrTrim(q.spec.Name, q.args); delayed || scans {
 				e &^= pipeline.Scriptable
@@ -181,6 +186,9 @@ func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipelin
 	}
 	if watches || e.Has(pipeline.Reads) && (logged || arguments > runArgumentsMax) {
 		e |= pipeline.Writes
+	}
+	if !e.Has(pipeline.Reads | pipeline.Writes) {
+		return e | pipeline.Exclusive
 	}
 	if !e.Has(pipeline.Script) && c.runsOnLeader(t) {
 		e |= pipeline.Script

@@ -56,9 +56,6 @@ func (c *conn) replicas(n int64, timeout []byte) (held int64, ok bool) {
 		c.w.Error(text)
 		return 0, false
 	}
-	if !c.settle() {
-		return 0, false
-	}
 	held = int64(c.replies.Zones()) - 1
 	if held < 0 { // the client has not written
 		held = int64(len(c.s.backend.Status().InSync)) - 1
@@ -80,10 +77,8 @@ func (c *conn) replicas(n int64, timeout []byte) (held int64, ok bool) {
 		switch ended {
 		case woken:
 			held = max(held, c.zonesHoldingAll(n, most))
-		case clientGone:
-			return 0, false
-		case unblockedError:
-			c.w.Error(errUnblocked)
+		case clientGone, stopped, unblockedError:
+			c.finishWait(ended)
 			return 0, false
 		default:
 			return held, true

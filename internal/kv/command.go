@@ -38,6 +38,13 @@ type Command struct {
 
 	// LargeReply marks a command whose reply contains stored values. Few of them are in flight per connection.
 	LargeReply bool
+	// Unbounded marks a read that may return a whole collection. It is never sent through the log.
+	Unbounded bool
+	// NoRunner keeps a pipelined command out of the script runner, where its reply or its limits would differ, or where it
+	// would conflict with every write.
+	NoRunner bool
+	// ListsKeys marks a reply of key names, which access rules filter. Flushes marks a command that empties databases.
+	ListsKeys, Flushes bool
 	// Overwrites marks a command that replaces keys of any type. It is written to the audit log when it replaces a stream.
 	Overwrites bool
 	// Level is the feature level that introduces the command, if that is above FirstLevel.
@@ -61,7 +68,7 @@ func (c *Command) Writes() bool { return strings.HasPrefix(c.Flags, "write") }
 func (c *Command) Stores() bool { return strings.Contains(c.Flags, "denyoom") }
 
 // Deletes reports whether the command removes data that an earlier read in the same pipeline may still need.
-func (c *Command) Deletes() bool { return strings.Contains(c.KeyFlags, "delete") }
+func (c *Command) Deletes() bool { return c.Flushes || strings.Contains(c.KeyFlags, "delete") }
 
 var table = slices.Concat(dataCommands, levelFourCommands, keyCommands)
 

@@ -81,15 +81,39 @@ func visibleKeys(keys []engine.KeyInfo, user *acl.User, pattern string) (names [
 	return names
 }
 
-// buildKeys builds KEYS inside a transaction, as a single SCAN query. It fails if that does not cover all keys.
+// scanBytesMax bounds the result of ScanAll.
+const scanBytesMax = 32 << 20
+
+// ScanAll lists the keys of database 0 that keep selects, page by page. Next is nonzero if they are too many.
+func ScanAll(keep func(key string) bool, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
+	all := &engine.StreamAnswer{}
+	for size := 0; size <= scanBytesMax; {
+		page, err := ask(engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax, Cursor: all.Next}})
+		if err != nil {
+			return page, err
+		}
+		for _, key := range page.Stream.Keys {
+			if keep(key.Name) {
+				all.Keys, size = append(all.Keys, key), size+len(key.Name)+16
+			}
+		}
+		if all.Next = page.Stream.Next; all.Next == 0 {
+			break
+		}
+	}
+	return engine.Answer{Stream: all}, nil
+}
+
+// buildKeys builds KEYS. In a transaction it is a single SCAN query, and fails if that does not cover all keys.
 func buildKeys(user *acl.User, a [][]byte) (operation.Op, error) {
 	pattern := string(a[1])
 	return operation.Op{Query: &engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}, Block: operation.NoBlock,
+		Keeps: func(key string) bool { return acl.Match(pattern, key) && user.MayRead(key) },
 		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 			switch {
 			case render.Failed(w, r):
 			case a.Stream.Next != 0:
-				w.Error("ERR too many keys for KEYS in a transaction: use SCAN")
+				w.Error("ERR too many keys: use SCAN")
 			default:
 				render.Strings(w, visibleKeys(a.Stream.Keys, user, pattern))
 			}

@@ -32,11 +32,6 @@ func RefuseKeys(cmd *kv.Command, args [][]byte, databases int64) string {
 	return ""
 }
 
-// ListsKeys reports whether a command's reply needs HideKeys.
-func ListsKeys(cmd *kv.Command) bool {
-	return cmd.Name == "keys" || cmd.Name == "scan" || cmd.Name == "randomkey"
-}
-
 // HideKeys removes the keys that a user may not read from a reply of KEYS, SCAN or RANDOMKEY.
 func HideKeys(reply *kv.Value, u *acl.User) {
 	hidden := func(v kv.Value) bool { return v.Type == kv.TypeBulk && !u.MayRead(argv.View(v.Bytes)) }

@@ -4,20 +4,22 @@
 package pipeline
 
 // Effects says what a command does. A transaction has the Union of its commands' effects.
-type Effects uint16
+type Effects uint32
 
 const (
 	// Reads and Writes are set for commands on keys or streams.
 	Reads Effects = 1 << iota
 	Writes
-	// ReadsValues and ReadsEntries mark reads that may be repeated or continued after their place in
-	// the log. RemovesValues and RemovesEntries mark the writes that must wait for them.
+	// ReadsValues marks a read that may be repeated after its place in the log, and RemovesValues a
+	// write that must wait for it.
 	ReadsValues
-	ReadsEntries
 	RemovesValues
+	// RemovesEntries marks a write that must wait for the deliveries from its stream.
 	RemovesEntries
-	// Unbounded marks a read that may return a whole collection, too much for the log.
+	// Unbounded marks a read that may return too much for the log, such as a whole collection.
 	Unbounded
+	// Collects marks a read that can join a batch of reads.
+	Collects
 	// Stale marks a read that need not see the earlier writes.
 	Stale
 	// Publishes marks a command whose message must follow the earlier writes.
@@ -32,6 +34,9 @@ const (
 	// has the same reply there.
 	Script
 	Scriptable
+	// Ordered marks local work that needs the earlier commands complete, and Slow local work that must not delay them.
+	Ordered
+	Slow
 )
 
 // Has reports whether e has any of the given effects.
@@ -52,14 +57,38 @@ const (
 	Transact
 	// Publish sends a message once the earlier commands have completed.
 	Publish
+	// Local needs only the connection and its node.
+	Local
 )
+
+// Barrier is what must become of the earlier commands before a command begins. Each includes the one before.
+type Barrier uint8
+
+const (
+	// None leaves them in their batch.
+	None Barrier = iota
+	// Answer ends the batch of reads, which has no place in the reply queue.
+	Answer
+	// Send ends every batch, and later reads need a new read index.
+	Send
+	// Wait waits until they have completed.
+	Wait
+)
+
+// orWait returns b, or Wait if wait is set.
+func (b Barrier) orWait(wait bool) Barrier {
+	if wait {
+		return Wait
+	}
+	return b
+}
 
 // Step is the plan for one command.
 type Step struct {
-	Route Route
-	// Wait says that the earlier commands must complete first, and Sync that this one must complete
-	// before the next begins.
-	Wait, Sync bool
+	Route  Route
+	Before Barrier
+	// Sync says that the command must complete before the next begins.
+	Sync bool
 }
 
 // State describes the connection when a command is planned.
@@ -103,6 +132,18 @@ func (o *Order) Replied(bytes int) {
 	o.small, o.sampling = (o.small || o.sampling) && bytes <= SmallBytes, false
 }
 
+// Routed are the effects of a command that does not take the route Local.
+const Routed = Reads | Writes | Publishes
+
+// PlanLocal returns the step for the part of a command that runs on the connection.
+func PlanLocal(e Effects) Step {
+	before := Answer
+	if e.Has(Slow) {
+		before = Send
+	}
+	return Step{Route: Local, Before: before.orWait(e.Has(Ordered)), Sync: true}
+}
+
 // Plan returns the step for the next command.
 func (o *Order) Plan(e Effects, s State) Step {
 	if !s.InFlight {
@@ -112,59 +153,59 @@ func (o *Order) Plan(e Effects, s State) Step {
 		}
 	}
 	step := o.choose(e, s)
-	if step.Wait {
+	if step.Before == Wait {
 		o.barred, o.logged = 0, 0
 	}
-	if step.Route == Submit && !e.Has(Writes) {
-		if e.Has(ReadsValues) {
-			o.barred, o.logged = o.barred|RemovesValues, o.logged+1
-		}
-		if e.Has(ReadsEntries) {
-			o.barred |= RemovesEntries
-		}
+	if step.Route == Submit && e&(Writes|ReadsValues) == ReadsValues {
+		o.barred, o.logged = o.barred|RemovesValues, o.logged+1
 	}
 	return step
 }
 
 func (o *Order) choose(e Effects, s State) Step {
-	alone := e.Has(Exclusive)
+	alone, read := e.Has(Exclusive), Answer
+	if e.Has(Collects) {
+		read = None
+	}
 	switch {
+	case !e.Has(Routed):
+		return PlanLocal(e)
 	case e.Has(Script):
-		return Step{Route: Transact, Wait: alone || !s.Open, Sync: alone}
+		return Step{Route: Transact, Before: Answer.orWait(alone || !s.Open), Sync: alone}
 	case !e.Has(Reads | Writes):
-		return Step{Route: Publish, Wait: alone, Sync: alone}
+		return Step{Route: Publish, Before: Answer.orWait(alone), Sync: alone}
 	case alone:
-		return Step{Route: Submit, Wait: true, Sync: true}
+		return Step{Route: Submit, Before: Wait, Sync: true}
 	case e.Has(Stale):
-		return Step{Route: Read, Wait: s.Conflict}
+		return Step{Route: Read, Before: read.orWait(s.Conflict)}
 	case o.sparesCommit(e, s) && s.Runner():
-		return Step{Route: Transact, Wait: !s.Open}
+		return Step{Route: Transact, Before: Answer.orWait(!s.Open)}
 	case e.Has(Writes | Publishes):
 		o.stalled = o.stalled || o.stalls(e)
-		return Step{Route: Submit, Wait: s.Conflict || e.Has(o.barred|Heavy|Publishes), Sync: e.Has(Publishes)}
+		return Step{Route: Submit, Before: Send.orWait(s.Conflict || e.Has(o.barred|Heavy|Publishes)), Sync: e.Has(Publishes)}
 	case !s.InFlight:
-		return Step{Route: Read}
+		return Step{Route: Read, Before: read}
 	case s.Open || s.Conflict || e.Has(Unbounded) || e.Has(ReadsValues) && o.logged >= LargeRepliesMax:
-		o.sampling = e.Has(ReadsValues | ReadsEntries)
-		return Step{Route: Read, Wait: true}
+		o.sampling = e.Has(ReadsValues | Unbounded)
+		return Step{Route: Read, Before: Wait}
 	}
-	return Step{Route: Submit}
+	return Step{Route: Submit, Before: Send}
 }
 
 // stalls reports whether a write would wait for a commit that the script runner could spare it.
-func (o *Order) stalls(e Effects) bool { return e.Has(o.barred&RemovesValues | Publishes) }
+func (o *Order) stalls(e Effects) bool { return e.Has(o.barred | Publishes) }
 
 // sparesCommit reports whether a command should join or start a request for the script runner. The
 // runner's replies travel through the log, and its transactions can hold up other clients. So a
 // request starts only when this input has waited for the same reason before.
 func (o *Order) sparesCommit(e Effects, s State) bool {
 	switch {
-	case !e.Has(Scriptable) || e.Has(Unbounded|ReadsEntries) && !o.small:
+	case !e.Has(Scriptable) || e.Has(Unbounded) && !o.small:
 		return false
 	case s.Open:
 		return true
 	case e.Has(Writes | Publishes):
 		return s.More && o.stalled && o.stalls(e)
 	}
-	return s.More && s.InFlight && o.small && e.Has(ReadsValues)
+	return s.More && s.InFlight && o.small && e.Has(ReadsValues|Unbounded)
 }

@@ -11,7 +11,7 @@ var commands = map[string]Effects{
 	"stale":    Reads | ReadsValues | Scriptable | Stale,
 	"hgetall":  Reads | ReadsValues | Unbounded | Scriptable,
 	"huge":     Reads | ReadsValues | Unbounded | Scriptable,
-	"xrange":   Reads | ReadsEntries | Scriptable,
+	"xrange":   Reads | Unbounded | Scriptable,
 	"set":      Writes | RemovesEntries | Scriptable,
 	"del":      Writes | RemovesEntries | RemovesValues | Scriptable,
 	"xadd":     Writes | Scriptable,
@@ -36,13 +36,13 @@ func planAll(input string, runner bool) (plan string) {
 		}
 		s.More, s.Conflict = i < len(names)-1, name == "conflict"
 		step := o.Plan(e, s)
-		if step.Wait && s.InFlight {
+		if step.Before == Wait && s.InFlight {
 			plan += "|"
 		}
 		if plan += string("RSTP"[step.Route]); step.Sync {
 			plan += "!"
 		}
-		s.InFlight = !step.Sync && (step.Route != Read || s.InFlight && !step.Wait)
+		s.InFlight = !step.Sync && (step.Route != Read || s.InFlight && step.Before != Wait)
 		s.Open = s.InFlight && (step.Route == Transact || step.Route == Publish && s.Open)
 		if step.Route == Read && name == "huge" {
 			o.Replied(SmallBytes + 1)
@@ -58,7 +58,7 @@ func TestPlan(t *testing.T) {
 	for _, row := range []struct{ input, want, withoutRunner string }{
 		{"get hgetall xrange get+get", "RRRR", ""},
 		{"get set get xadd stale", "RSSSR", ""},
-		{"xadd xrange xadd set", "SSS|S", ""},
+		{"xadd xrange xadd set", "S|RSS", ""},
 		{"poll conflict trim", "S|S|S", ""},
 		{"poll", "S!", ""},
 		{"set blpop get", "S|S!R", ""},
@@ -79,5 +79,32 @@ func TestPlan(t *testing.T) {
 		if got, want := planAll(row.input, false), cmp.Or(row.withoutRunner, row.want); got != want {
 			t.Errorf("%s without a runner: %s, want %s", row.input, got, want)
 		}
+	}
+}
+
+func TestBarriers(t *testing.T) {
+	for e, want := range map[Effects]Barrier{
+		Reads | Collects: None, Reads: Answer, 0: Answer, Publishes: Answer, Writes: Send, Slow: Send, Ordered: Wait, Writes | Script: Wait,
+	} {
+		if got := new(Order).Plan(e, State{More: true}).Before; got != want {
+			t.Errorf("effects %b: barrier %d, want %d", e, got, want)
+		}
+	}
+}
+
+func TestRepeats(t *testing.T) {
+	var r Repeats
+	r.Write()
+	first, second := r.Read(), r.Read()
+	if !r.Repeated(first) || r.Answered(second) || !r.Repeated(second) {
+		t.Error("a read behind a repeated one must be repeated too")
+	}
+	first, second = r.Read(), r.Read()
+	if !r.Answered(second) || r.Repeated(first) {
+		t.Error("a read was repeated although a later one has its answer")
+	}
+	first = r.Read()
+	if r.Write(); r.Repeated(first) {
+		t.Error("a read was repeated behind a later write")
 	}
 }

@@ -31,19 +31,22 @@ type Pipeline struct {
 
 func sizeOf(m pubsub.Message) int { return len(m.Channel) + len(m.Payload) + messageOverhead }
 
-// Add queues a copy of the current command's message, or returns false if it does not fit.
-func (p *Pipeline) Add(m pubsub.Message) bool {
+// Fits reports whether the queue has room for a message.
+func (p *Pipeline) Fits(m pubsub.Message) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.bytes+sizeOf(m) > queueBytes {
-		return false
-	}
+	return p.bytes+sizeOf(m) <= queueBytes
+}
+
+// Add queues a copy of the current command's message.
+func (p *Pipeline) Add(m pubsub.Message) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	m.Channel, m.Payload = bytes.Clone(m.Channel), bytes.Clone(m.Payload)
 	p.messages, p.slots = append(p.messages, m), append(p.slots, p.Replies.Reserve(nil))
 	if p.bytes += sizeOf(m); len(p.messages) == 1 {
 		go p.run()
 	}
-	return true
 }
 
 // Busy reports whether messages are queued.

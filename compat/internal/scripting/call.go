@@ -30,7 +30,7 @@ var scriptCommands = make([]scriptCommand, command.Count())
 func init() {
 	for i := range kv.Commands() {
 		cmd := &kv.Commands()[i]
-		if strings.HasPrefix(cmd.Name, "flush") {
+		if cmd.Flushes {
 			continue
 		}
 		spec := command.Lookup(cmd.Name)
@@ -162,7 +162,6 @@ func (r *Runner) refusal(err error) (kv.Value, error) {
 
 func dataCommand(cmd *kv.Command) scriptCommand {
 	name := []byte(cmd.Name)
-	listsKeys := permit.ListsKeys(cmd)
 	return func(r *Runner, _ *command.Spec, args [][]byte) (kv.Value, error) {
 		if text := permit.RefuseKeys(cmd, args, r.databases); text != "" {
 			return kv.Error(text), nil
@@ -172,7 +171,7 @@ func dataCommand(cmd *kv.Command) scriptCommand {
 		if err != nil {
 			return r.refusal(err)
 		}
-		if listsKeys && !r.caller.AllKeys() {
+		if cmd.ListsKeys && !r.caller.AllKeys() {
 			permit.HideKeys(&reply, r.caller)
 		}
 		return reply, nil

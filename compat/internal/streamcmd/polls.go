@@ -7,11 +7,12 @@ import (
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/engine"
 )
 
-// Polls tracks a connection's pipelined XREADGROUP commands whose delivery may need further steps.
-// A later command that uses one of their streams waits for them.
+// Polls tracks a connection's pipelined deliveries. Their entries are loaded after the apply, so a later
+// command that may remove those waits. If a delivery may need further steps, every command on its streams waits.
 //
 // Consumers and producers that share a connection would then take a commit each. They do not wait
 // once a delivery has fit in one step, for as long as all do.
@@ -19,32 +20,56 @@ type Polls struct {
 	// count is len(inFlight), so that other connections take no lock.
 	count    atomic.Int32
 	mu       sync.Mutex
-	inFlight []*engine.StreamReadGroup
+	inFlight []poll
 	fit, cut bool
 }
 
-// Begin adds a read that is about to be submitted.
-func (p *Polls) Begin(read *engine.StreamReadGroup) {
+// poll is a command for which Delivers holds. Only an XREADGROUP is paged.
+type poll struct {
+	cmd   engine.Command
+	paged bool
+}
+
+// Delivers reports whether a command is XREADGROUP, XCLAIM or XAUTOCLAIM.
+func Delivers(cmd engine.Command) bool {
+	kind := cmd.Kind()
+	return kind == engine.CmdStreamReadGroup || kind == engine.CmdStreamClaim || kind == engine.CmdStreamAutoClaim
+}
+
+func (p poll) uses(key []byte) bool {
+	is := func(name string) bool { return string(key) == argv.PlainKey(name) }
+	switch cmd := p.cmd.(type) {
+	case *engine.StreamClaim:
+		return is(cmd.Key)
+	case *engine.StreamAutoClaim:
+		return is(cmd.Key)
+	}
+	return slices.ContainsFunc(p.cmd.(*engine.StreamReadGroup).Streams, func(s engine.StreamPosition) bool { return is(s.Key) })
+}
+
+// Begin adds a delivery that is about to be submitted. paged says that it may need further steps.
+func (p *Polls) Begin(cmd engine.Command, paged bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.inFlight = append(p.inFlight, read)
+	p.inFlight = append(p.inFlight, poll{cmd, paged})
 	p.count.Add(1)
 }
 
-// End removes a read whose delivery is complete. cut says that it took several steps.
-func (p *Polls) End(read *engine.StreamReadGroup, cut bool) {
+// End removes a delivery that is complete. cut says that it took several steps.
+func (p *Polls) End(cmd engine.Command, cut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	i := slices.Index(p.inFlight, read)
-	p.inFlight, p.fit, p.cut = slices.Delete(p.inFlight, i, i+1), p.fit || !cut, p.cut || cut
+	i := slices.IndexFunc(p.inFlight, func(x poll) bool { return x.cmd == cmd })
+	p.fit, p.cut = p.fit || !cut && p.inFlight[i].paged, p.cut || cut
+	p.inFlight = slices.Delete(p.inFlight, i, i+1)
 	p.count.Add(-1)
 }
 
-// Any reports whether a read is in flight.
+// Any reports whether a delivery is in flight.
 func (p *Polls) Any() bool { return p.count.Load() > 0 }
 
-// Delay reports whether a command must wait for the reads in flight.
-func (p *Polls) Delay(spec *command.Spec, args [][]byte) bool {
+// Delay reports whether a command with the effects e must wait for the deliveries in flight.
+func (p *Polls) Delay(spec *command.Spec, args [][]byte, e pipeline.Effects) bool {
 	if !p.Any() {
 		return false
 	}
@@ -52,13 +77,16 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte) bool {
 	if len(keys) == 0 && spec.Is(command.Write) {
 		return true // it may use any key
 	}
-	used := func(s engine.StreamPosition) bool {
-		return slices.ContainsFunc(keys, func(key []byte) bool { return string(key) == argv.PlainKey(s.Key) })
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.inFlight, func(read *engine.StreamReadGroup) bool {
-		return slices.ContainsFunc(read.Streams, used) && !(p.fit && !p.cut && mayPass(read, spec, args))
+	return slices.ContainsFunc(p.inFlight, func(x poll) bool {
+		switch {
+		case !slices.ContainsFunc(keys, x.uses):
+			return false
+		case x.paged:
+			return !p.fit || p.cut || !mayPass(x.cmd.(*engine.StreamReadGroup), spec, args)
+		}
+		return e.Has(pipeline.RemovesEntries)
 	})
 }
 

@@ -130,29 +130,10 @@ func IsTruncated(q *engine.Query, a *engine.Answer) bool {
 	switch q.Kind {
 	case engine.QueryPendingRange:
 		n := uint64(len(a.Stream.Pending.Entries))
-		return n == limits.PendingPerReadMax && n < q.Stream.Count && a.Stream.Count == 0
+		return n >= limits.PendingPerReadMax && n < q.Stream.Count && a.Stream.Count == 0
 	case engine.QueryStreamRange, engine.QueryStreamRead:
 		return q.Stream.Size == 0 && q.Stream.Total == 0 &&
 			slices.ContainsFunc(a.Stream.Reads, func(r engine.StreamRead) bool { return r.Cut })
 	}
 	return false
-}
-
-// RestOf returns the query for the entries that a truncated XRANGE, XREVRANGE or XREAD lacks.
-func RestOf(q *engine.Query, read *engine.StreamRead) engine.Query {
-	rest := engine.StreamQuery{Start: q.Stream.Start, End: q.Stream.End, Reverse: q.Stream.Reverse}
-	if q.Kind == engine.QueryStreamRead {
-		rest.Start, _ = read.From.Next()
-		rest.End = engine.StreamIDMax
-	}
-	n := len(read.Entries)
-	if q.Stream.Count > 0 {
-		rest.Count = q.Stream.Count - uint64(n)
-	}
-	if n > 0 && rest.Reverse {
-		rest.End, _ = read.Entries[n-1].ID.Prev()
-	} else if n > 0 {
-		rest.Start, _ = read.Entries[n-1].ID.Next()
-	}
-	return engine.Query{Kind: engine.QueryStreamRange, Topic: read.Key, Stream: &rest}
 }

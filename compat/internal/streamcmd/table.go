@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/engine"
 )
 
@@ -28,45 +29,53 @@ type Command struct {
 	Parse func(p *Parser, args [][]byte) (operation.Op, error)
 	Help  func() []string
 	Audit operation.Auditing
+	// Effects is what the planner knows before it has seen the arguments.
+	Effects pipeline.Effects
 }
+
+const (
+	reads, lists    = pipeline.Reads, pipeline.Reads | pipeline.Unbounded
+	writes, removes = pipeline.Writes, pipeline.Writes | pipeline.RemovesEntries
+	scriptable      = pipeline.Scriptable
+)
 
 // Commands has the stream commands by their name in the catalog.
 var Commands = map[string]Command{
-	"tercet|cancel":         {Parse: buildCancel, Audit: operation.Audited},
-	"tercet|drop":           {Parse: buildParkedOp(engine.Drop), Audit: operation.Audited},
-	"tercet|getgroup":       {Parse: buildGetGroup},
-	"tercet|getstream":      {Parse: buildGetStream},
+	"tercet|cancel":         {Parse: buildCancel, Effects: writes, Audit: operation.Audited},
+	"tercet|drop":           {Parse: buildParkedOp(engine.Drop), Effects: removes, Audit: operation.Audited},
+	"tercet|getgroup":       {Parse: buildGetGroup, Effects: reads},
+	"tercet|getstream":      {Parse: buildGetStream, Effects: reads},
 	"tercet|help":           {Help: tercetHelp},
-	"tercet|parked":         {Parse: buildParked},
-	"tercet|redrive":        {Parse: buildParkedOp(engine.Redrive), Audit: operation.Audited},
-	"tercet|setgroup":       {Parse: buildSetGroup, Audit: operation.Audited},
-	"tercet|setstream":      {Parse: buildSetStream, Audit: operation.Audited},
-	"xack":                  {Parse: buildXAck},
-	"xackdel":               {Parse: buildXAckDel, Audit: operation.AuditedRateLimited},
-	"xadd":                  {Parse: buildXAdd, Audit: operation.AuditedRateLimited},
-	"xautoclaim":            {Parse: buildXAutoClaim},
-	"xclaim":                {Parse: buildXClaim},
-	"xdel":                  {Parse: buildXDel, Audit: operation.AuditedRateLimited},
-	"xdelex":                {Parse: buildXDelEx, Audit: operation.AuditedRateLimited},
-	"xgroup|create":         {Parse: buildXGroupPosition(engine.GroupCreate), Audit: operation.Audited},
-	"xgroup|createconsumer": {Parse: buildXGroup(engine.GroupAddConsumer)},
-	"xgroup|delconsumer":    {Parse: buildXGroup(engine.GroupDelConsumer), Audit: operation.Audited},
-	"xgroup|destroy":        {Parse: buildXGroup(engine.GroupDestroy), Audit: operation.Audited},
+	"tercet|parked":         {Parse: buildParked, Effects: lists},
+	"tercet|redrive":        {Parse: buildParkedOp(engine.Redrive), Effects: writes, Audit: operation.Audited},
+	"tercet|setgroup":       {Parse: buildSetGroup, Effects: writes, Audit: operation.Audited},
+	"tercet|setstream":      {Parse: buildSetStream, Effects: removes, Audit: operation.Audited},
+	"xack":                  {Parse: buildXAck, Effects: writes | scriptable},
+	"xackdel":               {Parse: buildXAckDel, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
+	"xadd":                  {Parse: buildXAdd, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
+	"xautoclaim":            {Parse: buildXAutoClaim, Effects: writes},
+	"xclaim":                {Parse: buildXClaim, Effects: writes},
+	"xdel":                  {Parse: buildXDel, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
+	"xdelex":                {Parse: buildXDelEx, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
+	"xgroup|create":         {Parse: buildXGroupPosition(engine.GroupCreate), Effects: writes, Audit: operation.Audited},
+	"xgroup|createconsumer": {Parse: buildXGroup(engine.GroupAddConsumer), Effects: writes},
+	"xgroup|delconsumer":    {Parse: buildXGroup(engine.GroupDelConsumer), Effects: writes, Audit: operation.Audited},
+	"xgroup|destroy":        {Parse: buildXGroup(engine.GroupDestroy), Effects: writes, Audit: operation.Audited},
 	"xgroup|help":           {Help: func() []string { return xgroupHelp }},
-	"xgroup|setid":          {Parse: buildXGroupPosition(engine.GroupSetID), Audit: operation.Audited},
-	"xinfo|consumers":       {Parse: buildXInfoConsumers},
-	"xinfo|groups":          {Parse: buildXInfoGroups},
+	"xgroup|setid":          {Parse: buildXGroupPosition(engine.GroupSetID), Effects: writes, Audit: operation.Audited},
+	"xinfo|consumers":       {Parse: buildXInfoConsumers, Effects: lists},
+	"xinfo|groups":          {Parse: buildXInfoGroups, Effects: reads},
 	"xinfo|help":            {Help: func() []string { return xinfoHelp }},
-	"xinfo|stream":          {Parse: buildXInfoStream},
-	"xlen":                  {Parse: buildXLen},
-	"xnack":                 {Parse: buildXNack},
-	"xpending":              {Parse: buildXPending},
-	"xrange":                {Parse: buildRange(false)},
-	"xread":                 {Parse: buildXRead},
-	"xreadgroup":            {Parse: buildXReadGroup},
-	"xrevrange":             {Parse: buildRange(true)},
-	"xsetid":                {Parse: buildXSetID},
-	"xtrim":                 {Parse: buildXTrim, Audit: operation.AuditedRateLimited},
+	"xinfo|stream":          {Parse: buildXInfoStream, Effects: lists | scriptable},
+	"xlen":                  {Parse: buildXLen, Effects: reads | scriptable},
+	"xnack":                 {Parse: buildXNack, Effects: writes | scriptable},
+	"xpending":              {Parse: buildXPending, Effects: reads},
+	"xrange":                {Parse: buildRange(false), Effects: lists | scriptable},
+	"xread":                 {Parse: buildXRead, Effects: lists | scriptable},
+	"xreadgroup":            {Parse: buildXReadGroup, Effects: writes},
+	"xrevrange":             {Parse: buildRange(true), Effects: lists | scriptable},
+	"xsetid":                {Parse: buildXSetID, Effects: writes},
+	"xtrim":                 {Parse: buildXTrim, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
 }
 
 func fail(text string) (operation.Op, error) { return operation.Op{}, errors.New(text) }
