@@ -96,6 +96,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	if sh.Store.Level >= feature.Level4 && !sh.Fenced {
 		sh.Keyspace.SweepKeys()
 	}
+	sh.Groups.Sweep()
 	if err := sh.Groups.DropAcknowledged(); err != nil {
 		return results, err
 	}

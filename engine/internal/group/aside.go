@@ -2,6 +2,7 @@ package group
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
@@ -17,7 +18,7 @@ import (
 // From feature level 6, a group that begins with pinned subscriptions sets aside the earlier messages
 // of other deployments, and the later ones of deployments that predate it. Its cursor passes them, so
 // they block no key and are not counted. Nothing is discarded: the first subscription or receive that
-// covers their deployment restores them.
+// covers their deployment restores them. A group with a roster (roster.go) does not need this.
 
 // aside describes the messages that a group has set aside.
 type aside struct {
@@ -34,8 +35,8 @@ type aside struct {
 	older []uint64
 }
 
-// SetsAside reports whether the group may have set aside messages of a deployment (0: none).
-func (g *Group) SetsAside(dep uint64) bool {
+// awaitsConsumer reports whether the group may have set aside messages of a deployment (0: none).
+func (g *Group) awaitsConsumer(dep uint64) bool {
 	if g.aside == nil {
 		return false
 	}
@@ -44,11 +45,13 @@ func (g *Group) SetsAside(dep uint64) bool {
 }
 
 // SetsAsideDelayed reports whether the group will set aside a run of delayed messages.
-func (g *Group) SetsAsideDelayed(r *block.RefRun) bool { return g.setsAsideAt(r.Dep, r.Index) }
+func (g *Group) SetsAsideDelayed(r *block.RefRun) bool {
+	return !g.Owes(r.Dep) || g.setsAsideAt(r.Dep, r.Index)
+}
 
 // setsAsideAt reports whether the group sets aside what a deployment publishes in a log entry.
 func (g *Group) setsAsideAt(dep, index uint64) bool {
-	if !g.SetsAside(dep) {
+	if !g.awaitsConsumer(dep) {
 		return false
 	}
 	_, older := slices.BinarySearch(g.aside.older, dep)
@@ -68,19 +71,21 @@ func (gs *Set) otherDeployments(g *Group) []uint64 {
 		deps[b.Dep(i)] = true
 		return false
 	})
-	return slices.DeleteFunc(order.SortedKeys(deps), func(dep uint64) bool { return dep == 0 || !g.SetsAside(dep) })
+	return slices.DeleteFunc(order.SortedKeys(deps), func(dep uint64) bool { return dep == 0 || !g.awaitsConsumer(dep) })
 }
 
 // mayRestore reports whether Admit would make the message at off undelivered.
-func (g *Group) mayRestore(off, dep uint64) bool { return g.SetsAside(dep) && off >= g.aside.from }
+func (g *Group) mayRestore(off, dep uint64) bool {
+	return g.foreignAt(off, dep) || g.awaitsConsumer(dep) && off >= g.aside.from
+}
 
 // HasAside reports whether Admit could restore a live message. It is also true if there are too many
-// messages to examine.
+// messages to examine, and is false for a group with a roster.
 func (a Auditor) HasAside() bool {
 	s, left := a.G.aside, findsLiveMax
-	return s != nil && a.findsLive(s.from, func(b *block.Block, i uint32) bool {
+	return s != nil && a.G.roster.standings == nil && a.findsLive(s.from, func(b *block.Block, i uint32) bool {
 		left--
-		return b.Base+uint64(i) < s.to && (left == 0 || a.G.SetsAside(b.Dep(i)))
+		return b.Base+uint64(i) < s.to && (left == 0 || a.G.awaitsConsumer(b.Dep(i)))
 	})
 }
 
@@ -106,10 +111,16 @@ func (gs *Set) startPinned(g *Group, override *proto.GroupSettings) {
 	if gs.Store.Level < feature.Level6 || !unread || len(deps) == 0 || deps[0] == 0 || len(deps) >= limits.DeploymentsPerGroupMax {
 		return
 	}
+	roster := settings.RosterOf(override)
+	if roster != nil && !roster.Partial {
+		return
+	}
 	a := gs.Audit(g)
 	g.aside = &aside{index: gs.Store.Index, span: span{g.next, g.next, g.lastID}, admitted: deps}
-	g.aside.older = gs.otherDeployments(g)
-	if a.findsLive(g.next, func(b *block.Block, i uint32) bool { return g.SetsAside(b.Dep(i)) }) {
+	if roster == nil {
+		g.aside.older = gs.otherDeployments(g)
+	}
+	if a.findsLive(g.next, func(b *block.Block, i uint32) bool { return g.awaitsConsumer(b.Dep(i)) }) {
 		a.abandon(0, proto.NotLost)
 		g.aside.to = g.Topic.Next()
 		gs.passAside(g)
@@ -120,10 +131,11 @@ func (gs *Set) startPinned(g *Group, override *proto.GroupSettings) {
 	g.listAside()
 }
 
-// listAside has NoticeAppended visit the group's topic.
+// listAside has NoticeAppended visit the group.
 func (g *Group) listAside() {
-	if g.aside != nil {
-		Of(g.Topic).setsAside = true
+	list := Of(g.Topic)
+	if i, listed := slices.BinarySearchFunc(list.settingAside, g, byInc); !listed && (g.aside != nil || len(g.roster.foreign) > 0) {
+		list.settingAside = slices.Insert(list.settingAside, i, g)
 	}
 }
 
@@ -167,10 +179,9 @@ func (g *Group) recountCursors() {
 	g.blockHint = nil
 }
 
-// Admit restores the messages of a deployment (0: all) that the group has set aside. Call it before
-// the group delivers to that deployment.
-func (gs *Set) Admit(g *Group, dep uint64) {
-	if !g.SetsAside(dep) {
+// admitConsumer is the part of Admit for Group.aside.
+func (gs *Set) admitConsumer(g *Group, dep uint64) {
+	if !g.awaitsConsumer(dep) {
 		return
 	}
 	s := g.aside
@@ -193,7 +204,7 @@ func (gs *Set) restore(g *Group, dep uint64) {
 	gs.Audit(g).abandon(0, proto.NotLost)
 	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost,
 		Wanted: func(kind EntryKind, _ uint32) bool { return kind == KindAcked },
-		except: func(_ uint64, l *Lease) bool { return !g.SetsAside(l.dep) || dep != 0 && l.dep != dep }})
+		except: func(_ uint64, l *Lease) bool { return !g.awaitsConsumer(l.dep) || dep != 0 && l.dep != dep }})
 	if dep != 0 {
 		gs.reopen(g, dep)
 	} else {
@@ -210,22 +221,29 @@ func (gs *Set) restore(g *Group, dep uint64) {
 // NoticeAppended lets a topic's groups set aside the messages that it has just appended, from an
 // offset on.
 func (gs *Set) NoticeAppended(t *topic.Topic, from uint64) {
-	if !Of(t).setsAside || gs.Store.Fork != nil { // a script's entries have no deployment
+	if gs.Store.Fork != nil { // a script's entries have no deployment
 		return
 	}
-	for _, g := range Of(t).ByInc { // the groups are independent, so map order does not matter
-		if g.aside == nil {
-			continue
+	for _, g := range Of(t).settingAside {
+		if g.aside != nil {
+			gs.setAsideOlder(g, from)
 		}
-		a := gs.Audit(g)
-		for b, off := a.firstLive(nil, from); b != nil; b, off = a.firstLive(b, off+1) {
-			i, index := uint32(off-b.Base), uint64(order.Endless)
-			if b.Refs != nil {
-				index = b.Ref(i).Index
-			}
-			if g.setsAsideAt(b.Dep(i), index) {
-				gs.setAside(g, b, i)
-			}
+		if unbounded := math.MaxInt; len(g.roster.foreign) > 0 {
+			gs.sweep(g, from, &unbounded)
+		}
+	}
+}
+
+func (gs *Set) setAsideOlder(g *Group, from uint64) {
+	a := gs.Audit(g)
+	for b, off := a.firstLive(nil, from); b != nil; b, off = a.firstLive(b, off+1) {
+		i, index := uint32(off-b.Base), uint64(order.Endless)
+		if b.Refs != nil {
+			index = b.Ref(i).Index
+		}
+		if g.setsAsideAt(b.Dep(i), index) {
+			gs.setAside(g, b, i)
+			g.aside.to = off + 1
 		}
 	}
 }
@@ -237,7 +255,7 @@ func (gs *Set) setAside(g *Group, b *block.Block, i uint32) {
 	gs.Fold(g)
 	gs.Audit(g).CatchUp()
 	g.received(off)
-	if g.aside.to = off + 1; g.next == off {
+	if g.next == off {
 		g.Advance(off + 1)
 		return
 	}

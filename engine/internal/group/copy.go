@@ -106,6 +106,7 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // copy the push subscriptions' settings too; the leader removes them if no subscription matches the new topic
 	}
 	g.derive()
+	g.roster.standings = standingsOf(g.Override.Layers)
 	for _, r := range from.losses {
 		g.losses.Record(p.newCursor(r.From), p.newCursor(r.To), r.Why)
 	}

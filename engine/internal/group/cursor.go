@@ -150,6 +150,7 @@ func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
 			}
 		}
 	}
+	gs.restartForeign(g)
 	gs.Audit(g).resetLedger()
 	g.dirty = true
 	return nil
@@ -210,6 +211,7 @@ func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 	if g.resetCursors(next); g.aside != nil {
 		gs.passAside(g)
 	}
+	gs.restartForeign(g)
 	gs.Audit(g).resetLedger()
 	gs.Topics.ScheduleDrop(g.Topic)
 	return nil

@@ -120,9 +120,14 @@ func (gs *Set) dropHead(t *topic.Topic, left *int) error {
 // Needed reports whether some group has yet to receive or acknowledge a message.
 func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 	off, dep := b.Base+uint64(i), b.Dep(i)
+	aside := 0
 	for _, g := range Of(t).ByInc { // map order does not matter
+		// A group with a roster holds what it has set aside only if it also has a polling consumer, or if
+		// no other group takes the message.
 		if g.mayRestore(off, dep) {
-			return true
+			if aside++; g.roster.standings == nil || g.roster.asked > 0 || aside == len(Of(t).ByInc) {
+				return true
+			}
 		}
 		l := g.Find(off)
 		if l == nil {

@@ -111,15 +111,17 @@ func (g *Group) pinned(dep uint64) bool {
 }
 
 // Yields reports whether a deployment's undelivered messages go last among those of an ordered key.
-// They would otherwise block a retiring subscription until its own messages expire.
-func (g *Group) Yields(dep uint64) bool { return g.policies.retiring && !g.pinned(dep) }
+// They would otherwise block a subscription until its own messages expire.
+func (g *Group) Yields(dep uint64) bool {
+	return g.Stranded(dep) || g.policies.retiring && !g.pinned(dep)
+}
 
 // HasPinned reports whether some deployment has a subscription of its own.
 func (g *Group) HasPinned() bool { return len(g.policies.byDeployment) > 0 }
 
 // Unpushed reports whether the group has, or had, subscriptions, and none takes a deployment's messages.
 func (g *Group) Unpushed(dep uint64) bool {
-	if g.Override.Layers == nil {
+	if !g.Subscribed() {
 		return g.Override.Revision > 0
 	}
 	return g.HasPinned() && !g.pinned(dep) && !g.policies.unpinned
@@ -131,13 +133,13 @@ func (g *Group) NoteReceive(by []byte) { g.polled = !bytes.HasPrefix(by, []byte(
 // Abandoned reports whether the group's last subscription was deleted, and this node has seen no other
 // consumer since.
 func (g *Group) Abandoned() bool {
-	return g.Override.Layers == nil && g.Override.Revision > 0 && !g.polled && len(g.Consumers) == 0
+	return !g.Subscribed() && g.Override.Revision > 0 && !g.polled && len(g.Consumers) == 0
 }
 
 // Selects returns the filter for a query's deployment: one ID, settings.Unpinned, or "" for all.
 func (g *Group) Selects(deployment string) func(dep uint64) bool {
 	if deployment == settings.Unpinned {
-		return func(dep uint64) bool { return !g.pinned(dep) }
+		return func(dep uint64) bool { return !g.pinned(dep) && !g.Stranded(dep) }
 	}
 	only := proto.Deployment(deployment)
 	return func(dep uint64) bool { return only == 0 || dep == only }

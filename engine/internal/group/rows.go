@@ -59,7 +59,7 @@ func (g *Group) AppendRow(b []byte) []byte { return g.appendRowWith(b, g.Lost, g
 func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) []byte {
 	more := !DefaultSettings(&g.Settings)
 	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
-	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil))
+	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil, len(g.roster.foreign) > 0))
 	b = codec.AppendBytes(b, g.Name)
 	b = proto.AppendStreamID(b, g.lastID)
 	b = binary.AppendUvarint(b, g.next)
@@ -85,6 +85,9 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) [
 	if g.aside != nil {
 		b = g.aside.append(b)
 	}
+	if len(g.roster.foreign) > 0 {
+		b = g.roster.append(b)
+	}
 	return g.streamGroup.append(b)
 }
 
@@ -94,7 +97,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowGroup, v)
 	}
-	f := r.Flags(5)
+	f := r.Flags(6)
 	g := New(t, r.Text(), inc)
 	g.lastID, g.next, g.epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
 	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
@@ -119,6 +122,10 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	if f&16 != 0 {
 		g.aside = parseAside(&r)
 	}
+	if f&32 != 0 {
+		g.roster = parseRoster(&r)
+	}
+	g.roster.standings = standingsOf(g.Override.Layers)
 	g.derive()
 	g.streamGroup = parseStreamGroup(&r)
 	return g, r.Err()

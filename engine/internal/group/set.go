@@ -25,6 +25,7 @@ type Set struct {
 	// removedGroups lists the deleted groups, as (topic, group) numbers, whose rows the next checkpoint deletes.
 	removedGroups [][2]uint64
 	keyRated      []*Group // the groups with a key rate, sorted by Inc
+	sweeping      []*Group // includes the groups with a scheduled sweep, sorted by Inc
 	slots         slotPool
 	Pager         pager
 	Limit         shardLimit
@@ -50,6 +51,7 @@ func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
 
 // Reset forgets all groups.
 func (gs *Set) Reset() {
+	gs.sweeping = nil
 	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
 	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
@@ -66,8 +68,8 @@ type List struct {
 	ByInc   map[uint64]*Group
 	Waiting []*Group // the groups with long polls
 	Keyed   []*Group // the groups that deliver by key
-	// setsAside is set once some group has set messages aside. It only saves work.
-	setsAside bool
+	// settingAside includes the groups that set messages aside, sorted by Inc.
+	settingAside []*Group
 }
 
 // noGroups is the shared, read-only List of every topic that has never had a group.
@@ -108,6 +110,7 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	gs.Limit.Held += g.Unacked()
 	g.rekey(&proto.GroupSettings{})
 	g.listAside()
+	gs.listSweeping(g)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]
@@ -187,6 +190,8 @@ func (gs *Set) Drop(g *Group) {
 	Of(g.Topic).Waiting = slices.DeleteFunc(Of(g.Topic).Waiting, func(o *Group) bool { return o == g })
 	delete(Of(g.Topic).ByName, g.Name)
 	delete(Of(g.Topic).ByInc, g.Inc)
+	Of(g.Topic).settingAside = slices.DeleteFunc(Of(g.Topic).settingAside, func(o *Group) bool { return o == g })
+	g.roster.unswept = 0
 	g.unkeepAll()
 	g.unkey()
 	g.dropClaims()

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -46,6 +47,9 @@ func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 	if level >= feature.Level6 {
 		s = new(settings.WithRetiring(*s, false))
 	}
+	if r := settings.RosterOf(s); level >= feature.Level7 && r != nil && len(r.Standings) <= limits.DeploymentsPerGroupMax {
+		s = new(settings.WithRoster(*s, nil))
+	}
 	subscribers, ok := settings.Subscribers(s)
 	invalid := func(s settings.Subscriber) bool { return !settings.ValidGroup(level, &s.Group, "") }
 	return ok && !slices.ContainsFunc(subscribers, invalid) && settings.ValidGroup(level, new(settings.WithSubscribers(*s, nil)), "")
@@ -63,12 +67,14 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 		}
 	}
 	if len(s.ExcludeDeployments) > 0 {
-		gs.Admit(g, 0)
+		gs.admitConsumer(g, 0)
 	}
 	for _, dep := range subscribedDeployments(override) {
-		gs.Admit(g, dep)
+		gs.admitConsumer(g, dep)
 	}
+	gs.setStandings(g, standingsOf(layers))
 	if code, err := gs.exclude(g, s); code != errs.OK || err != nil {
+		gs.setStandings(g, standingsOf(g.Override.Layers))
 		return code, err
 	}
 	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
@@ -140,17 +146,17 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 	}
 	var override *proto.GroupSettings
 	if s := c.Settings; s != nil {
-		if s.NotBefore = 0; created || g.Override.Layers == nil && !g.Override.Merged {
+		if s.NotBefore = 0; created || !g.Subscribed() && !g.Override.Merged {
 			s.StartDelay = s.InitialDelay
 		} else if s.InitialDelay == old.Override.InitialDelay {
 			s.NotBefore = old.Override.NotBefore
 		}
 		override = proto.ResolveSettings(s, gs.Store.Stamp.Cluster)
 	}
-	first := g.Override == OverrideState{}
+	first, polled := g.Override == OverrideState{}, g.polled && !g.Subscribed()
 	code, err := gs.Configure(g, &old.Own, override)
 	if code == errs.OK && err == nil {
-		g.Override.Revision, g.Override.Merged, g.polled = c.Revision, false, false
+		g.Override.Revision, g.Override.Merged, g.polled = c.Revision, false, polled && !g.Subscribed()
 		if first {
 			gs.startPinned(g, override)
 		}

@@ -74,16 +74,22 @@ func (x *Index) throttle(key uint64, r group.Rank) group.Rank {
 }
 
 // oldest returns the queue with the next message of an ordered key: its first retry, or else its first undelivered message.
+// The retry of a stranded deployment comes after the messages that do not yield.
 func (x *Index) oldest(queues []keyQueue) (only *keyQueue) {
 	lowest, expiry := uint64(order.Endless), int64(order.Never)
 	for n := range queues {
-		if r := x.firstRetry(&queues[n]); r.Off < lowest {
-			only, lowest = &queues[n], r.Off
+		place := x.firstRetry(&queues[n]).Off
+		if place != order.Endless && x.g.Stranded(queues[n].dep) {
+			place += x.g.Topic.Next()
+		}
+		if place < lowest {
+			only, lowest = &queues[n], place
 		}
 	}
-	if only != nil {
+	if lowest < x.g.Topic.Next() {
 		return only
 	}
+	stranded := only
 	for n := range queues {
 		q := &queues[n]
 		b, i := x.firstQueued(q)
@@ -92,13 +98,13 @@ func (x *Index) oldest(queues []keyQueue) (only *keyQueue) {
 		}
 		place := b.Base + uint64(i)
 		if x.g.Yields(q.dep) {
-			place += x.g.Topic.Next()
+			place += 2 * x.g.Topic.Next()
 		}
 		if place < lowest {
 			only, lowest, expiry = q, place, b.Expiry(i)
 		}
 	}
-	if only != nil {
+	if only != stranded {
 		only.expiry = expiry
 		x.spanning.Add(keyExpiry{spill.TimeOf(expiry), only.key})
 	}

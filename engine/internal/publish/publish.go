@@ -135,6 +135,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 			Retention: h.Retention, Key: h.key}
 		if len(pb.options) > 0 {
 			m.Dep = pb.Topics.DeploymentOf(pb.options[i].deployment)
+			pb.Topics.NotePublisher(m.Dep)
 		}
 		switch {
 		case p.Kinds == nil || p.Kinds[i] == proto.KindPlain:

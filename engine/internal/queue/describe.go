@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
@@ -68,10 +69,11 @@ type groupPage struct {
 	groups []proto.GroupInfo
 	more   bool
 	next   uint64 // the group number at which an overriddenRequest continues
+	marks  []byte // see census.QueryBacklogs
 }
 
 func (p groupPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Groups: p.groups, More: p.more, Next: p.next}, nil
+	return proto.Answer{Groups: p.groups, More: p.more, Next: p.next, Last: string(p.marks)}, nil
 }
 
 type groupRequest struct {
@@ -110,8 +112,10 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 		if err == nil && r.everyDeployment && g.Settings.Deployment != "" {
 			info.Ready, _, err = backlog.ReadyOfAll(sh.Groups, g, now)
 		}
-		if r.everyDeployment && info.Ready == 0 && (group.Auditor{Gs: sh.Groups, G: g, Now: now}).HasAside() {
-			info.Ready = 1
+		if r.everyDeployment && (group.Auditor{Gs: sh.Groups, G: g, Now: now}).HasAside() {
+			p.marks = append(p.marks, census.Restorable)
+		} else if r.everyDeployment {
+			p.marks = append(p.marks, 0)
 		}
 		return info, err
 	})
@@ -119,10 +123,11 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 }
 
 // overriddenRequest lists the names of the groups that have settings imposed by push subscriptions, in order of creation.
+// A group with a roster also has its Layers.
 type overriddenRequest struct {
 	from  uint64
 	limit int
-	// abandoned lists those that have lost their subscriptions instead. Query.Deployment is then settings.Unpinned.
+	// abandoned lists those that have lost their subscriptions instead.
 	abandoned bool
 }
 
@@ -135,7 +140,11 @@ func (r overriddenRequest) run(sh *shard.Shard, _ int64) (p groupPage, _ error) 
 		groups, p.next = groups[:r.limit], groups[r.limit].Inc
 	}
 	for _, g := range groups {
-		p.groups = append(p.groups, proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name})
+		info := proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name}
+		if g.HasRoster() {
+			info.Layers = proto.CloneLayers(g.Override.Layers)
+		}
+		p.groups = append(p.groups, info)
 	}
 	return p, nil
 }
@@ -210,7 +219,7 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 	if info.Layers, info.Lost = proto.CloneLayers(g.Override.Layers), lost; last > 0 {
 		info.LostAt = gs.Store.WallWhen(last)
 	}
-	if deployed == settings.Unpinned && !g.HasPinned() {
+	if deployed == settings.Unpinned && !g.HasPinned() && !g.HasRoster() {
 		deployed = ""
 	}
 	oldest := g.Tally(&info, deployed, now)

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/contract/allgroups"
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -17,7 +18,10 @@ const browseMax = 1000
 
 // Query answers a query without loading payloads. The caller holds the shard's lock.
 func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, []uint64, error) {
-	handle := queries[q.Kind]
+	handle := level6Handler(q)
+	if handle == nil {
+		handle = queries[q.Kind]
+	}
 	if handle == nil {
 		return proto.Answer{}, nil, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
 	}
@@ -31,17 +35,21 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryTopics: handle(func(q *proto.Query) topicsRequest { return topicsRequest{q.After, limitOf(q)} }),
 	proto.QueryGroup:  handle(func(q *proto.Query) groupRequest { return groupRequest{targetOf(q), q.DrainRate} }),
 	proto.QueryGroups: handle(func(q *proto.Query) groupsRequest {
-		return groupsRequest{q.Topic, q.After, limitOf(q), q.Deployment == "*"}
+		return groupsRequest{q.Topic, q.After, limitOf(q), false}
 	}),
 	allgroups.QueryKind:  handle(func(q *proto.Query) allGroupsRequest { return allGroupsRequest{q.Topic, q.After, limitOf(q)} }),
 	proto.QueryGroupKeys: handle(func(q *proto.Query) keysRequest { return keysRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryOverriddenGroups: handle(func(q *proto.Query) overriddenRequest {
-		return overriddenRequest{q.From, limitOf(q), q.Deployment != ""}
+		return overriddenRequest{q.From, limitOf(q), false}
 	}),
 	proto.QueryDocuments: handle(func(q *proto.Query) documentsRequest {
 		return documentsRequest{q.Table, q.Key, q.After, q.From, limitOf(q)}
 	}),
 	proto.QuerySeal: handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Group, q.Table, q.Key} }),
+
+	census.QueryDeployments: handle(func(q *proto.Query) censusRequest { return censusRequest(q.Key) }),
+	census.QueryAbandoned:   handle(func(q *proto.Query) overriddenRequest { return overriddenRequest{q.From, limitOf(q), true} }),
+	census.QueryBacklogs:    handle(func(q *proto.Query) groupsRequest { return groupsRequest{q.Topic, q.After, limitOf(q), true} }),
 
 	proto.QueryPeek:   handle(func(q *proto.Query) peekRequest { return peekRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryBrowse: handle(func(q *proto.Query) browseRequest { return browseRequest{targetOf(q), &q.Filter, q.From, limitOf(q)} }),

@@ -133,7 +133,7 @@ func OverrideGroup(sh *shard.Shard, c *proto.GroupOverride, res *proto.Result) e
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Settings != nil)
+	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Settings != nil && !settings.OnlyRoster(c.Settings))
 	if res.Code = code; code != errs.OK || c.Revision < g.Override.Revision {
 		return nil
 	}

@@ -241,7 +241,7 @@ func (sh *Shard) End() {
 // messages to drop, or a key's expiry.
 func (sh *Shard) NextTick() (cluster int64, ok bool) {
 	at := sh.Delays.DelayNext
-	if len(sh.Topics.Dropping) > 0 {
+	if len(sh.Topics.Dropping) > 0 || sh.Groups.Sweeping() {
 		at = sh.Store.Stamp.Cluster
 	}
 	for _, u := range sh.Uploads.ByID {

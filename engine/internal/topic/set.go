@@ -33,6 +33,7 @@ type Set struct {
 	Headers         *blockCache[*block.Block]
 	Payloads        payloadCache
 	deploymentNames map[string]uint64 // caches the hashes of deployment names
+	publishers      publishers
 
 	// countMu guards Topic.counts, which queries fill too.
 	countMu sync.Mutex
@@ -54,6 +55,7 @@ func (ts *Set) Begin() { ts.Open, ts.Delaying = ts.Open[:0], ts.Delaying[:0] }
 
 // Load reads the topics of the last checkpoint.
 func (ts *Set) Load() error {
+	ts.publishers = publishers{since: ts.Store.Stamp.Cluster}
 	err := ts.Store.Scan(store.RowTopic, func(key, v []byte) error {
 		inc, _ := store.KeyPart(key, 0)
 		t, err := Parse(inc, v)

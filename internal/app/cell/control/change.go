@@ -196,7 +196,7 @@ func (s survey) undrained() (group string, backlog uint64) {
 	for _, p := range s.parts {
 		for i := 0; p != nil && i < len(p.groups); i++ {
 			g := &p.groups[i]
-			n := g.Ready + uint64(g.Unsettled) + (p.Delayed+uint64(g.Parked))*(drainBacklogMax+1)
+			n := p.unfinished(g) + (p.Delayed+uint64(g.Parked))*(drainBacklogMax+1)
 			if (s.coalesces || ByKey(&g.Settings)) && n >= backlog {
 				group, backlog = g.Name, n
 			}
@@ -306,7 +306,10 @@ func (e *edit) copyOverrides(cell route.Cell, p *part) error {
 		// Cluster times of two cells are unrelated, so a start time is copied as the remaining delay.
 		s := g.Layers.Override
 		s.StartDelay, s.NotBefore = time.Duration(max(s.NotBefore-state.Now, 0))*time.Millisecond, 0
-		return e.manage(cell, &engine.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: &s})
+		if err := e.manage(cell, &engine.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: &s}); !Missing(err) {
+			return err
+		}
+		return nil // the override of a removed route does not create its group
 	})
 }
 

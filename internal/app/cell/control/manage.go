@@ -185,7 +185,7 @@ func (c *Control) CheckGroup(ctx context.Context, r *route.Route, set *engine.Gr
 		older = older || p.Delayed > 0
 		if i := slices.IndexFunc(p.groups, func(g engine.GroupInfo) bool { return g.Name == set.Group }); i >= 0 {
 			g := &p.groups[i]
-			exists, was, older = true, ByKey(&g.Settings), older || g.Parked > 0 || !set.Seek && g.Ready+uint64(g.Unsettled) > 0
+			exists, was, older = true, ByKey(&g.Settings), older || g.Parked > 0 || !set.Seek && p.unfinished(g) > 0
 		}
 	}
 	replays := (set.Seek || !exists) && set.Start.Kind != engine.StartEnd

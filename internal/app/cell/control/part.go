@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -21,18 +22,27 @@ type part struct {
 	engine.TopicInfo
 	groups []engine.GroupInfo
 	cell   route.Cell
+	// restorable names the groups that a new consumer would give a backlog.
+	restorable map[string]bool
 }
 
 func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (*part, error) {
 	a, err := c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})
 	var p *part
 	if err == nil {
-		p = &part{TopicInfo: a.Topics[0], cell: cell}
+		p = &part{TopicInfo: a.Topics[0], cell: cell, restorable: map[string]bool{}}
 	}
 	for after, more := "", err == nil; more; more = err == nil && a.More {
 		// A receive can name any deployment, so the backlog must include all of them.
-		q := engine.Query{Kind: engine.QueryGroups, Topic: topic, Deployment: "*", After: after, Max: 1000}
-		if a, err = c.net.Query(ctx, cell, q); len(a.Groups) > 0 {
+		q := engine.Query{Kind: census.QueryBacklogs, Topic: topic, After: after, Max: 1000}
+		if a, err = c.net.Query(ctx, cell, q); errs.CodeOf(err) == errs.BadRequest { // from release 0.5.0 or earlier
+			q.Kind, q.Deployment = engine.QueryGroups, "*"
+			a, err = c.net.Query(ctx, cell, q)
+		}
+		for i := range min(len(a.Last), len(a.Groups)) {
+			p.restorable[a.Groups[i].Name] = a.Last[i] == census.Restorable
+		}
+		if len(a.Groups) > 0 {
 			p.groups, after = append(p.groups, a.Groups...), a.Groups[len(a.Groups)-1].Name
 		}
 	}
@@ -46,6 +56,15 @@ func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (
 func (c *Control) readParts(ctx context.Context, cells []route.Cell, topic string) ([]*part, error) {
 	parts, err := network.Collect(cells, func(cell route.Cell) (*part, error) { return c.readPart(ctx, cell, topic) })
 	return slices.DeleteFunc(parts, func(p *part) bool { return p == nil }), err
+}
+
+// unfinished returns a lower bound on the visible messages that one of the part's groups can still deliver.
+func (p *part) unfinished(g *engine.GroupInfo) uint64 {
+	n := g.Ready + uint64(g.Unsettled)
+	if p.restorable[g.Name] {
+		return max(n, 1)
+	}
+	return n
 }
 
 // empty reports whether the part has no message, delayed message or dead letter.

@@ -1,0 +1,140 @@
+package engine
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
+)
+
+type standings = map[string]settings.Standing
+
+// route gives a group a roster, and a subscription for each of some deployments.
+func (l backlogLog) route(group string, roster standings, deployments ...string) {
+	var subscribers []settings.Subscriber
+	for _, d := range deployments {
+		subscribers = append(subscribers, settings.Subscriber{Group: GroupSettings{Deployment: d}})
+	}
+	override := settings.WithRoster(settings.WithSubscribers(GroupSettings{}, subscribers), &settings.Roster{Standings: roster})
+	l.do(&GroupOverride{Topic: "t", Group: group, Revision: l.next(), Settings: &override})
+}
+
+func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
+	for standing, expected := range map[settings.Standing]string{
+		0:                  "[] 6 ready, expired=6",
+		settings.Pruned:    "[1 3 5] 3 ready, expired=3",
+		settings.Elsewhere: "[1 3 5] 0 ready, ",
+		settings.Unrouted:  "[1 3 5] 3 ready, expired=3",
+	} {
+		for _, slots := range []int{0, -1} {
+			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, GroupSettings{Ordered: true})
+			l.route("g", nil, "own")
+			l.sendFor("other", 0)
+			l.sendFor("own", 0)
+			l.route("g", standings{"other": standing}, "own")
+			for _, delay := range []time.Duration{0, time.Second} {
+				l.sendFor("other", delay)
+				l.restart()
+				l.pass(time.Second)
+				l.do(&Tick{})
+				l.sendFor("own", 0)
+			}
+			got, ready := l.finish("own", 9), l.info().Ready
+			l.pass(2 * time.Hour)
+			want(t, fmt.Sprint("standing ", standing), fmt.Sprint(got, " ", ready, " ready, ", l.lost()), expected)
+		}
+	}
+}
+
+func TestRedrivenMessageOfARetiredDeploymentBlocksNoKey(t *testing.T) {
+	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true})
+	l.sendFor("old", 0)
+	ds, _ := l.take(1)
+	l.settle(Settle{Op: Release}, ds...)
+	l.route("g", standings{"old": settings.Pruned}, "new")
+	l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1})
+	l.sendFor("new", 0)
+	l.sendFor("old", 0)
+	want(t, "deliveries", fmt.Sprint(l.finish("new", 9), l.finish("old", 9)), "[1] [0 2]")
+}
+
+func TestRemovedRouteHoldsNoSpace(t *testing.T) {
+	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{})
+	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true, DepthMax: 3}})
+	l.route("removed", nil, "old")
+	l.route("removed", standings{"old": settings.Pruned, "new": settings.Elsewhere})
+	l.route("g", standings{"old": settings.Elsewhere}, "new")
+	l.sendFor("old", 0)
+	for range 10 {
+		l.sendFor("new", 0)
+		want(t, "deliveries", len(l.finish("new", 9)), 1)
+	}
+}
+
+func TestLongSweepSpansEntriesAndRestarts(t *testing.T) {
+	l := openBacklog(t, feature.Level7, Options{scanLimit: 20}, GroupSettings{Ordered: true})
+	for range 40 {
+		l.sendFor("old", 0)
+	}
+	l.sendFor("new", 0)
+	l.route("g", standings{"old": settings.Elsewhere}, "new")
+	l.restart()
+	ticks := 0
+	for _, more := l.e.NextTick(); more; _, more = l.e.NextTick() {
+		l.do(&Tick{})
+		ticks++
+	}
+	want(t, "several entries", ticks > 1, true)
+	want(t, "the backlog", fmt.Sprint(l.info().Ready, l.finish("new", 9), len(l.finish("old", 99))), "1 [40] 40")
+}
+
+// However the roster changes, and whoever asks, each message is delivered once. Half of the groups begin
+// with messages that level 6 would set aside.
+func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
+	for seed := range uint64(150) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		l := openBacklog(t, feature.Level7, Options{residentSlots: -r.IntN(2)}, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
+		l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
+		var ids []MessageID
+		send := func() {
+			ids = append(ids, l.sendFor(oneOf(r, "a", "b", "b", "c", "c", ""), oneOf(r, 0, 0, 3*time.Second)))
+		}
+		for range 1 + r.IntN(8) {
+			send()
+		}
+		if seed%2 == 0 {
+			l.subscribe(GroupSettings{}, "a")
+		}
+		standing := func() settings.Standing {
+			return oneOf(r, 0, settings.Pruned, settings.Elsewhere, settings.Elsewhere, settings.Unrouted)
+		}
+		for range 50 {
+			switch l.pass(time.Second); r.IntN(24) {
+			case 0, 1, 2, 3:
+				l.route("g", standings{"a": standing(), "b": standing(), "c": standing()}, oneOf(r, nil, []string{"a"}, []string{"a", "b"})...)
+			case 4:
+				l.subscribe(GroupSettings{}, "b", "")
+			case 5, 6:
+				l.finish(oneOf(r, "b", "c", ""), 2)
+			case 7:
+				if ds := l.do(&ReceiveID{Topic: "t", Group: "g", ID: oneOf(r, ids...), Visibility: time.Minute}).Deliveries; len(ds) > 0 {
+					l.settle(Settle{Op: Acknowledge}, ds...)
+				}
+			case 8:
+				l.restart()
+			case 9, 10, 11:
+				l.finish("a", 1)
+			default:
+				send()
+			}
+		}
+		l.pass(time.Minute)
+		l.subscribe(GroupSettings{}, "")
+		l.finish("", 99)
+		l.pass(2 * time.Hour)
+		want(t, fmt.Sprint("seed ", seed), fmt.Sprint(l.info().Acknowledged, l.lost()), fmt.Sprint(len(ids)))
+	}
+}

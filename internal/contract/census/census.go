@@ -1,0 +1,63 @@
+// Package census declares the engine's unexported queries, with which push and cells find the messages
+// that deployments have left.
+package census
+
+// The query kinds. Release 0.5.0 refuses them as bad requests.
+const (
+	// QueryDeployments takes a Request as JSON in Query.Key, and returns a Page as JSON in Answer.Last.
+	QueryDeployments = 53
+	// QueryAbandoned is QueryOverriddenGroups for the groups that have had no consumer since their last
+	// subscription was deleted.
+	QueryAbandoned = 54
+	// QueryBacklogs is QueryGroups, except that Ready counts past a group's default deployment.
+	// Answer.Last has a byte for each group, which is Restorable or 0.
+	QueryBacklogs = 55
+)
+
+// Restorable marks a group without an application that has set messages aside.
+const Restorable = 1
+
+// A Request asks about some deployments.
+type Request struct {
+	Deployments []string
+	// Search asks for Stored and Groups, in the topics after After.
+	Search bool
+	After  string
+}
+
+// A Page is the response to a Request.
+type Page struct {
+	// Now is the cluster time.
+	Now int64
+	// Usages has an element for each deployment of the request.
+	Usages []Usage
+	// Next is the After of the next page, or empty at the end.
+	Next string
+}
+
+// A Usage describes one deployment's messages.
+type Usage struct {
+	// Idle is a lower bound on the milliseconds since its last publish.
+	Idle int64
+	// Stored is set if a topic has one of its messages, finished or not.
+	Stored bool
+	// Groups are those that may have yet to finish one.
+	Groups []Group
+}
+
+// A Group names a consumer group. The name is empty for a topic that has none.
+type Group struct {
+	Topic, Name string
+	// Polled is set if the group is read by consumers other than subscriptions.
+	Polled bool
+	// Unrouted counts the messages that wait here because no group is owed them.
+	Unrouted uint64
+}
+
+// Add merges the usages of another page or cell into p.
+func (p *Page) Add(other *Page) {
+	for i := range min(len(p.Usages), len(other.Usages)) {
+		u, o := &p.Usages[i], &other.Usages[i]
+		u.Idle, u.Stored, u.Groups = min(u.Idle, o.Idle), u.Stored || o.Stored, append(u.Groups, o.Groups...)
+	}
+}

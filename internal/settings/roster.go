@@ -1,0 +1,74 @@
+package settings
+
+import (
+	"maps"
+	"slices"
+)
+
+// A Standing is how a deployment of an application relates to the group of one route. Zero means that
+// it has the route and is not pruned, or is unknown. The values are stored.
+type Standing byte
+
+const (
+	// Pruned is a pruned deployment that has the route.
+	Pruned Standing = 1 + iota
+	// Elsewhere is a deployment that has only other routes for the topic.
+	Elsewhere
+	// Unrouted is a deployment that has no route for the topic.
+	Unrouted
+)
+
+// A Roster is what a route's group knows of its application's deployments.
+type Roster struct {
+	// Standings has no zero values.
+	Standings map[string]Standing
+	// Partial is set while the topic may have messages of deployments that predate the application's record.
+	Partial bool
+}
+
+// rosterEntry is the entry of an override's Extra that holds its Roster, from feature level 7. Its number
+// is 1, or 2 if the roster is partial, and each name is a Standing followed by a deployment.
+const rosterEntry = "roster"
+
+// WithRoster returns an override with another roster, or with nil without one.
+func WithRoster(override Group, r *Roster) Group {
+	var v Value
+	if r != nil {
+		if v.N = 1; r.Partial {
+			v.N = 2
+		}
+		for _, name := range slices.Sorted(maps.Keys(r.Standings)) {
+			v.Names = append(v.Names, string([]byte{byte(r.Standings[name])})+name)
+		}
+	}
+	override.Extra = override.Extra.with(rosterEntry, v)
+	return override
+}
+
+// RosterOf returns an override's roster, or nil. It skips malformed names.
+func RosterOf(override *Group) *Roster {
+	v := override.Extra.Get(rosterEntry)
+	if v.N == 0 {
+		return nil
+	}
+	r := &Roster{Standings: make(map[string]Standing, len(v.Names)), Partial: v.N == 2}
+	for _, name := range v.Names {
+		if len(name) > 1 && name[0] != 0 && Standing(name[0]) <= Unrouted {
+			r.Standings[name[1:]] = Standing(name[0])
+		}
+	}
+	return r
+}
+
+// OnlyRoster reports whether an override belongs to a route without subscriptions.
+func OnlyRoster(override *Group) bool {
+	return override.Extra.Get(rosterEntry).N > 0 && len(override.Extra.Get(subscribersEntry).Names) == 0
+}
+
+// Equal reports whether two rosters, which may be nil, are the same.
+func (r *Roster) Equal(other *Roster) bool {
+	if r == nil || other == nil {
+		return r == other
+	}
+	return r.Partial == other.Partial && maps.Equal(r.Standings, other.Standings)
+}
