@@ -88,6 +88,7 @@ type Dispatcher struct {
 	// canaryGap, except in tests.
 	stuckAfter time.Duration
 	sealer     atomic.Pointer[engine.Sealer]
+	retirer    retirer
 
 	// life is canceled by Close, which aborts the requests in progress.
 	life   context.Context
@@ -156,6 +157,10 @@ func New(o Options) (*Dispatcher, error) {
 	d.backend.OnAsk(abandonedSubject, d.answerAbandoned)
 	d.backend.OnAsk(workSubject, d.answerWork)
 	d.backend.OnAsk(configureSubject, d.answerConfigure)
+	d.backend.OnAsk(reconcileSubject, d.answerReconcile)
+	d.backend.OnAsk(censusSubject, d.answerCensus)
+	d.retirer.d = d
+	d.backend.OnAsk(retireSubject, d.retirer.answer)
 	return d, nil
 }
 
@@ -267,20 +272,22 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	d.planning.Lock() // serialised, so that an older assignment of topics to subscriptions never overwrites a newer one
 	defer d.planning.Unlock()
 	revision := d.backend.Status().AppliedIndex
-	subs, err := list(ctx, d.backend)
+	c, err := load(ctx, d.backend)
 	if err != nil {
 		return err
 	}
+	subs := c.subs
+	d.retirer.needed.Store(slices.ContainsFunc(c.records, needsRetirer))
 	known, err := matchingTopics(ctx, d.backend, subs)
 	if err != nil {
 		return err
 	}
-	p := makePlan(subs, known).at(revision)
+	p := makePlan(subs, known).withRosters(c.records).at(revision)
 	for id, names := range p.topics {
 		p.topics[id] = slices.DeleteFunc(names, func(topic string) bool { return !d.cells().Holds(topic) })
 	}
 	d.setRunners(subs, p, term)
-	return removeOrphans(ctx, d.backend, p)
+	return syncOverrides(ctx, d.backend, p)
 }
 
 // setRunners starts and stops subscriptions and their per-topic workers to match plan, unless this node no longer leads in term.

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
@@ -26,11 +27,14 @@ type survey struct {
 }
 
 func (d *Dispatcher) survey(ctx context.Context, wanted func(*Subscription) bool) (*survey, error) {
-	subs, err := list(ctx, d.backend)
+	c, err := load(ctx, d.backend)
 	if err != nil {
 		return nil, err
 	}
-	subs = slices.DeleteFunc(subs, func(s *Subscription) bool { return !wanted(s) })
+	return d.surveyOf(ctx, c.where(wanted))
+}
+
+func (d *Dispatcher) surveyOf(ctx context.Context, subs []*Subscription) (*survey, error) {
 	known, err := matchingTopics(ctx, allCells{d.backend}, subs)
 	return &survey{d, subs, makePlan(subs, known)}, err
 }
@@ -94,12 +98,11 @@ func countGroup(ctx context.Context, b Backend, deployment string, g *wire.Drain
 // drain is count for subscriptions of one deployment, with a Drained that can be relied on. Groups are
 // counted at different moments, so a handler can publish to one that was counted and acknowledge in
 // one that was not. Two empty counts, between which no push began, rule that out.
-func (v *survey) drain(ctx context.Context, subs []*Subscription) (out wire.DeploymentDrain, err error) {
-	groups := v.groupsOf(subs...)
+func (v *survey) drain(ctx context.Context, deployment string, subs []*Subscription, groups []wire.DrainGroup) (out wire.DeploymentDrain, err error) {
 	for range drainAttempts {
 		before := v.d.pushesBegun(ctx, subs)
 		for range 2 {
-			if out, err = v.count(ctx, subs[0].Deployment, groups); !out.Drained {
+			if out, err = v.count(ctx, deployment, groups); !out.Drained {
 				return out, err
 			}
 		}
@@ -131,19 +134,33 @@ func (d *Dispatcher) pushesBegun(ctx context.Context, subs []*Subscription) (n u
 }
 
 // Drained reports how many of a deployment's messages its subscriptions have not finished, by group.
-// If it has none, it reports what the deployment has left that no subscription takes.
+// If it has none, it reports what the deployment has left that no subscription takes. A deployment of an
+// application also has those of polling groups.
 func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.DeploymentDrain, _ error) {
 	if !request.ValidName(deployment) {
 		return out, errs.New(errs.InvalidName, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
 	}
-	v, err := d.survey(ctx, func(s *Subscription) bool { return s.Deployment == deployment })
+	c, err := load(ctx, d.backend)
 	if err != nil {
 		return out, err
 	}
-	if len(v.subs) > 0 {
-		return v.drain(ctx, v.subs)
+	v, err := d.surveyOf(ctx, c.where(func(s *Subscription) bool { return s.Deployment == deployment }))
+	if err != nil {
+		return out, err
 	}
-	if v, err = d.survey(ctx, func(*Subscription) bool { return true }); err != nil {
+	if members := c.membersWith(deployment); len(members) > 0 {
+		page, err := d.census(ctx, true, deployment)
+		if page == nil { // a cell that is down fails the count only if it has one of the subscriptions' topics
+			return out, err
+		}
+		out, err = v.drain(ctx, deployment, v.subs, withOwed(v.groupsOf(v.subs...), &page.Usages[0], members...))
+		members[0].describe(&out, &page.Usages[0], func(string) bool { return true })
+		return out, err
+	}
+	if len(v.subs) > 0 {
+		return v.drain(ctx, deployment, v.subs, v.groupsOf(v.subs...))
+	}
+	if v, err = d.surveyOf(ctx, c.subs); err != nil {
 		return out, err
 	}
 	groups, err := v.uncovered(ctx, true)
@@ -163,9 +180,13 @@ const abandonedSubject = "push abandoned"
 func (d *Dispatcher) answerAbandoned([]byte) (answer []byte, _ error) {
 	ctx, cancel := context.WithTimeout(d.life, askTimeout)
 	defer cancel()
-	keys, err := listOverridden(ctx, d.backend, settings.Unpinned)
-	for _, key := range keys {
-		answer = fmt.Appendf(answer, "%s/%s ", key.topic, key.group)
+	q := engine.Query{Kind: census.QueryAbandoned}
+	if d.backend.Status().Level < feature.Level7 { // the leader may run release 0.5.0
+		q = engine.Query{Kind: engine.QueryOverriddenGroups, Deployment: "*"}
+	}
+	groups, err := listGroups(ctx, d.backend, q)
+	for i := range groups {
+		answer = fmt.Appendf(answer, "%s/%s ", groups[i].Topic, groups[i].Name)
 	}
 	return answer, err
 }
@@ -194,10 +215,15 @@ func (v *survey) uncovered(ctx context.Context, complete bool) (groups []wire.Dr
 }
 
 // deployments counts the remaining messages of each deployment that has a subscription, and those
-// that no subscription takes in groups that have or had one.
+// that no subscription takes in groups that have or had one. A deployment of an application is also listed
+// while it leaves something.
 func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string) bool) (wire.Deployments, error) {
 	out := wire.Deployments{Deployments: []wire.DeploymentDrain{}}
-	v, err := d.survey(ctx, func(*Subscription) bool { return true })
+	c, err := load(ctx, d.backend)
+	if err != nil {
+		return out, err
+	}
+	v, err := d.surveyOf(ctx, c.subs)
 	if err != nil {
 		return out, err
 	}
@@ -214,12 +240,24 @@ func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string
 		}
 		groups[""] = slices.DeleteFunc(uncovered, func(g wire.DrainGroup) bool { return !readable(g.Topic) })
 	}
-	for _, deployment := range slices.Sorted(maps.Keys(groups)) {
-		left, err := v.count(ctx, deployment, groups[deployment])
+	usages, err := d.usages(ctx, c)
+	if err != nil {
+		return out, err
+	}
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(groups)), maps.Keys(usages))
+	slices.Sort(ids)
+	for _, deployment := range slices.Compact(ids) {
+		own, subscribed := groups[deployment]
+		u := cmp.Or(usages[deployment], new(census.Usage))
+		members := c.membersWith(deployment)
+		left, err := v.count(ctx, deployment, slices.DeleteFunc(withOwed(own, u, members...), func(g wire.DrainGroup) bool { return !readable(g.Topic) }))
 		if err != nil {
 			return out, err
 		}
-		if deployment != "" || !left.Drained {
+		if len(members) > 0 {
+			members[0].describe(&left, u, readable)
+		}
+		if deployment != "" && subscribed || !left.Drained || len(left.Unrouted) > 0 {
 			out.Deployments = append(out.Deployments, left)
 		}
 	}

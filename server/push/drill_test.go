@@ -715,7 +715,7 @@ func (l losing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error
 		// The leader may take the settings for those of no subscription, and remove them.
 		now, err := apply(ctx, l.Backend, &engine.Tick{})
 		if err == nil {
-			err = removeOrphans(ctx, l.Backend, &plan{revision: now.Index})
+			err = syncOverrides(ctx, l.Backend, &plan{revision: now.Index})
 		}
 		if err != nil {
 			return raft.Reply{}, err

@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"context"
 
 	"golang.org/x/sync/errgroup"
@@ -15,7 +16,7 @@ import (
 // group's own settings. merged.go has the fallback below feature level 4.
 type groupChange struct {
 	groupKey
-	// before and after are nil for a group without subscriptions.
+	// before and after are nil for a group with neither subscriptions nor a roster.
 	before, after *groupSettings
 	// revision is a log index that was already applied when the subscriptions behind this change were read. The engine ignores a change
 	// with a lower revision than the group's last change, so writers need no coordination.
@@ -36,7 +37,7 @@ func (c groupChange) apply(ctx context.Context, b Backend) error {
 		return c.merge(ctx, b)
 	}
 	override := &engine.GroupOverride{Topic: c.topic, Group: c.group, Revision: c.revision, Settings: c.wanted(b), Merged: c.before.override()}
-	if c.after != nil && c.restartDelay && !c.after.shared() {
+	if override.Settings != nil && c.restartDelay && !c.after.shared() {
 		override.Settings.StartDelay = override.Settings.InitialDelay
 	}
 	if _, err := apply(ctx, b, override); !missing(err) {
@@ -51,6 +52,11 @@ func (c groupChange) wanted(b Backend) *engine.GroupSettings {
 	if level := b.Status().Level; s != nil && level >= feature.Level5 {
 		s.Extra = c.after.listed
 		*s = settings.WithRetiring(*s, c.after.retiring && level >= feature.Level6)
+		if level >= feature.Level7 {
+			*s = settings.WithRoster(*s, c.after.roster)
+		} else if len(c.after.claimed) == 0 && !c.after.rest {
+			return nil
+		}
 	}
 	return s
 }
@@ -98,36 +104,36 @@ func groupOf(ctx context.Context, b Backend, key groupKey) (*engine.GroupInfo, e
 	return nil, err
 }
 
-// removeOrphans removes the subscription-requested settings from groups that have no subscription in the plan p, which must cover all
-// subscriptions. An interrupted subscription change can leave such settings behind.
-func removeOrphans(ctx context.Context, b Backend, p *plan) error {
-	keys, err := listOverridden(ctx, b, "")
+// syncOverrides updates the groups' rosters, and removes the settings of subscriptions that are gone, which
+// an interrupted change can leave behind. The plan must cover all subscriptions.
+func syncOverrides(ctx context.Context, b Backend, p *plan) error {
+	groups, err := listGroups(ctx, b, engine.Query{Kind: engine.QueryOverriddenGroups})
 	if err != nil {
 		return err
 	}
-	var orphans []groupChange
-	for _, key := range keys {
-		if p.settings[key] == nil {
-			orphans = append(orphans, groupChange{groupKey: key, revision: p.revision})
+	var changes []groupChange
+	rosters := b.Status().Level >= feature.Level7
+	for i := range groups {
+		key, have := groupKey{groups[i].Topic, groups[i].Name}, &cmp.Or(groups[i].Layers, new(engine.SettingsLayers)).Override
+		want := p.of(key)
+		if want == nil || (p.settings[key] == nil) != settings.OnlyRoster(have) || rosters && !want.roster.Equal(settings.RosterOf(have)) {
+			changes = append(changes, groupChange{groupKey: key, after: want, revision: p.revision})
 		}
 	}
-	return applyAll(ctx, b, orphans)
+	return applyAll(ctx, b, changes)
 }
 
-// listOverridden returns this cell's groups that have an override. With settings.Unpinned it returns
-// those that have had no consumer since theirs was removed.
-func listOverridden(ctx context.Context, b Backend, deployment string) (keys []groupKey, _ error) {
-	for q, more := (engine.Query{Kind: engine.QueryOverriddenGroups, Deployment: deployment, Max: pageMax}), hasOverrides(b); more; {
+// listGroups returns all pages of a query for this cell's groups that have or had an override.
+func listGroups(ctx context.Context, b Backend, q engine.Query) (groups []engine.GroupInfo, _ error) {
+	q.Max = pageMax
+	for more := hasOverrides(b); more; {
 		a, err := b.Query(ctx, q)
 		if err != nil {
 			return nil, err
 		}
-		for i := range a.Groups {
-			keys = append(keys, groupKey{a.Groups[i].Topic, a.Groups[i].Name})
-		}
-		q.From, more = a.Next, a.More
+		groups, q.From, more = append(groups, a.Groups...), a.Next, a.More
 	}
-	return keys, nil
+	return groups, nil
 }
 
 func applyAll(ctx context.Context, b Backend, changes []groupChange) error {

@@ -78,7 +78,7 @@ paths:
     get:
       tags: [subscriptions]
       operationId: listDeployments
-      summary: The remaining messages of each deployment that has a subscription.
+      summary: The remaining messages of each deployment that has a subscription, or belongs to an application and leaves something.
       description: Covers only topics in the token's scopes. An entry with an empty deploymentId has the messages that no subscription of their group takes.
       responses:
         "200": {description: The deployments by ID., content: {application/json: {schema: {$ref: "#/components/schemas/Deployments"}}}}
@@ -92,6 +92,33 @@ paths:
       summary: The messages that a deployment's subscriptions have not finished.
       responses:
         "200": {description: The remaining messages per group., content: {application/json: {schema: {$ref: "#/components/schemas/DeploymentDrain"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/deployments/{deployment}/hand-over:
+    parameters:
+      - {name: deployment, in: path, required: true, schema: {type: string}}
+    post:
+      tags: [subscriptions]
+      operationId: handOverDeployment
+      summary: Pushes a pruned deployment's unfinished messages and dead letters to the current deployment.
+      description: A token needs the scopes admin and receive for every topic of the application.
+      responses:
+        "200": {description: What was handed over., content: {application/json: {schema: {$ref: "#/components/schemas/HandOverResult"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/applications:
+    post:
+      tags: [subscriptions]
+      operationId: recordApplication
+      summary: Records the deployments and routes of a manifest.
+      description: >-
+        tercet apply calls it before it creates subscriptions, and again with prune before it retires any.
+        A token needs the scopes admin and receive for every topic of the application.
+      parameters:
+        - {name: dryRun, in: query, schema: {type: boolean}, description: Check the request without recording it.}
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/Application"}}}
+      responses:
+        "204": {description: Recorded.}
         default: {$ref: "#/components/responses/Error"}
 components:
   parameters:
@@ -119,7 +146,8 @@ components:
         timeoutSeconds: {type: integer, minimum: 1, maximum: 3600, default: 1800}
         paused: {type: boolean, default: false}
         source: {type: string, maxLength: 256, description: The owner that tercet apply --prune matches.}
-        secret: {type: string, description: "whsec_ and base64 of 24 to 64 bytes. Returned only when it is new."}
+        secret: {type: string, description: "whsec_ and base64 of 24 to 64 bytes. Returned only to the request that assigns it."}
+        secretReused: {type: boolean, readOnly: true, description: An earlier subscription of the application had the same secret.}
         bearerToken: {type: string, writeOnly: true}
         clientCertificate: {type: string, description: PEM}
         clientKey: {type: string, writeOnly: true, description: PEM}
@@ -183,6 +211,9 @@ components:
         deploymentId: {type: string}
         drained: {type: boolean}
         retiring: {type: boolean}
+        application: {type: string, description: The source of its manifest.}
+        state: {type: string, enum: [active, retiring, retired]}
+        unrouted: {type: array, description: The messages that no group is owed., items: {$ref: "#/components/schemas/DrainGroup"}}
         groups: {type: array, items: {$ref: "#/components/schemas/DrainGroup"}}
     DrainGroup:
       type: object
@@ -195,3 +226,32 @@ components:
         ready: {type: integer}
         unsettled: {type: integer}
         parked: {type: integer}
+    HandOverResult:
+      type: object
+      required: [redriven, skipped]
+      properties:
+        redriven: {type: integer}
+        skipped: {type: array, description: The messages whose route no current deployment has., items: {$ref: "#/components/schemas/DrainGroup"}}
+        more: {type: boolean, description: Time ran out; repeat the request for the remaining dead letters.}
+    Application:
+      type: object
+      required: [source, deployments]
+      properties:
+        source: {type: string, maxLength: 256}
+        deployments: {type: array, items: {$ref: "#/components/schemas/ApplicationDeployment"}}
+        handOver: {type: boolean, description: Push the unfinished messages of pruned deployments to the current one.}
+        prune: {type: boolean, description: "Mark the other deployments as pruned, and remove the other routes of these."}
+    ApplicationDeployment:
+      type: object
+      required: [deploymentId, routes]
+      properties:
+        deploymentId: {type: string, description: Empty for the routes that are not pinned.}
+        routes: {type: array, items: {$ref: "#/components/schemas/ApplicationRoute"}}
+    ApplicationRoute:
+      type: object
+      required: [topic, consumerGroup, endpoint]
+      properties:
+        topic: {type: string}
+        consumerGroup: {type: string}
+        endpoint: {type: string, description: "The base URL of a route from a vercel.json, and otherwise the subscription's URL."}
+        vercel: {type: boolean, description: The route shares the application's signing secret.}

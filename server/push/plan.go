@@ -6,12 +6,14 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/internal/application"
 )
 
 // plan assigns topics to subscriptions, and holds the resulting settings of each group.
 type plan struct {
 	topics   map[string][]string
 	settings map[groupKey]*groupSettings
+	records  []*application.Record
 	// revision is a log index that was already applied when the subscriptions were read. The engine uses it to ignore group settings from
 	// an older plan.
 	revision uint64
@@ -30,6 +32,8 @@ type groupSettings struct {
 	rest    bool
 	// retiring is set if every subscription has a deployment and is retiring.
 	retiring bool
+	// roster is nil unless the group is a route of an application with pinned deployments.
+	roster *settings.Roster
 	// revision is a log index that was already applied when the subscriptions were read, so that the engine can ignore outdated settings.
 	revision uint64
 }
@@ -46,7 +50,7 @@ func (g *groupSettings) excluded() []string {
 func (g *groupSettings) shared() bool { return len(g.claimed) > 1 || g.rest && len(g.claimed) > 0 }
 
 func (g *groupSettings) equal(h *groupSettings) bool {
-	return g.listed == h.listed && g.retiring == h.retiring && len(settings.Groups.Changed(g.override(), h.override())) == 0
+	return g.listed == h.listed && g.retiring == h.retiring && g.roster.Equal(h.roster) && len(settings.Groups.Changed(g.override(), h.override())) == 0
 }
 
 // makePlan assigns topics to subscriptions. If several match one topic, group and deployment, an exact name wins, then the longest prefix.
@@ -98,6 +102,26 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 		slices.Sort(t)
 	}
 	return p
+}
+
+// withRosters gives the plan's groups their rosters, and returns the plan.
+func (p *plan) withRosters(records []*application.Record) *plan {
+	p.records = records
+	for key, g := range p.settings {
+		g.roster = application.Roster(records, key.topic, key.group)
+	}
+	return p
+}
+
+// of returns the settings of any group, or nil. A group without subscriptions can still have a roster.
+func (p *plan) of(key groupKey) *groupSettings {
+	if g := p.settings[key]; g != nil {
+		return g
+	}
+	if roster := application.Roster(p.records, key.topic, key.group); roster != nil {
+		return &groupSettings{roster: roster}
+	}
+	return nil
 }
 
 // at sets the plan's revision, a log index that was already applied when its subscriptions were read, and returns the plan.

@@ -35,6 +35,9 @@ func (d *Dispatcher) deleteRetired(ctx context.Context) {
 				d.log.Debug("cannot check a retiring deployment", "deployment", deployment, "error", err)
 			}
 		}
+		if _, err := d.retirer.pass(ctx); err != nil {
+			d.log.Debug("cannot check the pruned deployments", "error", err)
+		}
 		pause = min(max(retirePoll, retireShare*time.Since(begun)), time.Minute)
 	}
 }
@@ -56,21 +59,34 @@ func (d *Dispatcher) retiringDeployments() map[string]bool {
 }
 
 // deleteIfDrained waits for all subscriptions of a deployment, because the handlers of one may publish
-// for another. Of the subscriptions without a deployment it waits only for the retiring ones.
+// for another. Of the subscriptions without a deployment it waits only for the retiring ones. It leaves
+// the pruned deployments of applications to the retirer.
 func (d *Dispatcher) deleteIfDrained(ctx context.Context, deployment string) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	v, err := d.survey(ctx, func(s *Subscription) bool { return s.Deployment == deployment })
+	c, err := load(ctx, d.backend)
+	if err != nil {
+		return err
+	}
+	v, err := d.surveyOf(ctx, c.where(func(s *Subscription) bool {
+		r := c.record(s.Source)
+		return s.Deployment == deployment && (r == nil || r.Deployment(deployment) == nil || r.Deployment(deployment).PrunedAt == 0)
+	}))
 	if err != nil {
 		return err
 	}
 	subs := slices.DeleteFunc(slices.Clone(v.subs), func(s *Subscription) bool { return deployment == "" && !s.Retiring })
-	if len(subs) == 0 {
+	if !slices.ContainsFunc(subs, func(s *Subscription) bool { return s.Retiring }) {
 		return nil
 	}
-	if left, err := v.drain(ctx, subs); !left.Drained {
+	if left, err := v.drain(ctx, deployment, subs, v.groupsOf(subs...)); !left.Drained {
 		return err
 	}
+	return d.deleteRetiring(ctx, subs)
+}
+
+// deleteRetiring deletes those of some subscriptions that are retiring, unless they have changed.
+func (d *Dispatcher) deleteRetiring(ctx context.Context, subs []*Subscription) error {
 	for _, s := range subs {
 		if !s.Retiring {
 			continue
@@ -78,7 +94,7 @@ func (d *Dispatcher) deleteIfDrained(ctx context.Context, deployment string) err
 		if err := d.delete(ctx, s, s.Revision); err != nil {
 			return err
 		}
-		d.log.Info("deleted a retired subscription", "subscription", s.ID, "deployment", deployment)
+		d.log.Info("deleted a retired subscription", "subscription", s.ID, "deployment", s.Deployment)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (d *Dispatcher) Extension() server.Extension {
 		}
 		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Needs: need.Leader, Handle: handle}
 	}
-	return server.Extension{OpenAPI: openAPI, Busy: d.busy, CheckHold: newHoldCheck(d.life, d.backend).check, Routes: []server.Route{
+	return server.Extension{OpenAPI: openAPI, Busy: d.busy, Due: d.retirer.due, CheckHold: newHoldCheck(d.life, d.backend).check, Routes: []server.Route{
 		route("POST", "/v1/subscriptions", d.serveCreate),
 		route("GET", "/v1/subscriptions", d.serveList),
 		route("GET", "/v1/subscriptions/{id}", d.serveGet),
@@ -70,6 +70,8 @@ func (d *Dispatcher) Extension() server.Extension {
 		route("GET", "/v1/subscriptions/{id}/drain", d.serveSubscriptionDrain),
 		route("GET", "/v1/deployments", d.serveDeployments),
 		route("GET", "/v1/deployments/{deployment}/drain", d.serveDrain),
+		route("POST", "/v1/deployments/{deployment}/hand-over", d.serveHandOver),
+		route("POST", "/v1/applications", d.serveApplication),
 	}}
 }
 
@@ -93,6 +95,7 @@ func (d *Dispatcher) serveCreate(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+	d.hideSharedSecret(c, &out)
 	switch {
 	case created:
 		out.Change = "created"
@@ -204,6 +207,7 @@ func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+	out.Unrouted = slices.DeleteFunc(out.Unrouted, func(g wire.DrainGroup) bool { return c.Allows(readAccess, g.Topic) != nil })
 	for _, g := range out.Groups {
 		if c.Allows(readAccess, g.Topic) != nil {
 			return 0, nil, errs.New(errs.Forbidden, "the token needs the scope admin or monitor for every topic of the deployment") // do not reveal the topics' names

@@ -41,7 +41,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 		next := *s
 		next.CreatedAt = time.Now().UnixMilli()
 		next.ChangedAt = next.CreatedAt
-		secret, revision := "", uint64(0)
+		secret, reused, revision := "", false, uint64(0)
 		if old != nil {
 			next.CreatedAt, revision = old.CreatedAt, old.Revision
 			if len(next.Secrets) == 0 || next.Secrets[0].Text == old.Secrets[0].Text {
@@ -50,10 +50,6 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			if next.same(old) {
 				return old.toWire(), false, false, nil
 			}
-		}
-		if len(next.Secrets) == 0 {
-			secret = newSecret()
-			next.Secrets = []Secret{{Text: secret}}
 		}
 		for _, setting := range settings.Subscriptions().Nonzero(s) {
 			if err := d.needLevel(setting.Level, setting.Name); err != nil {
@@ -66,6 +62,14 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 		if dryRun {
 			return next.toWire(), old == nil, true, nil
 		}
+		if len(next.Secrets) == 0 {
+			c, err := load(ctx, d.backend)
+			if err != nil {
+				return out, false, false, err
+			}
+			next.Secrets, reused = c.secretsFor(&next)
+			secret = next.Secrets[0].Text
+		}
 		if w.Start == "end" && old == nil {
 			if err := createGroupsAtEnd(ctx, allCells{d.backend}, s); err != nil {
 				return out, false, false, err
@@ -74,7 +78,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 		switch err := d.store(ctx, &next, revision); errs.CodeOf(err) {
 		case errs.OK:
 			out = next.toWire()
-			out.Secret = secret
+			out.Secret, out.SecretReused = secret, reused
 			return out, old == nil, true, nil
 		case errs.Conflict, errs.Precondition, errs.NotFound:
 			continue
@@ -185,7 +189,7 @@ func (d *Dispatcher) configureHere(ctx context.Context, sub *Subscription, at st
 	if err != nil {
 		return err
 	}
-	stored, err := list(ctx, d.backend)
+	c, err := load(ctx, d.backend)
 	if err != nil {
 		return err
 	}
@@ -193,15 +197,16 @@ func (d *Dispatcher) configureHere(ctx context.Context, sub *Subscription, at st
 	if err != nil {
 		return err
 	}
-	with := planFor(append(slices.DeleteFunc(slices.Clone(stored), func(s *Subscription) bool { return s.ID == sub.ID }), sub), names)
-	before, after := with, planFor(stored, names)
+	with := planFor(append(c.where(func(s *Subscription) bool { return s.ID != sub.ID }), sub), names)
+	before, after := with, planFor(c.subs, names)
 	if at == adding {
 		before, after = after, before
 	}
+	after.withRosters(c.records)
 	var changes []groupChange
 	for _, topic := range with.topics[sub.ID] {
 		key := groupKey{topic, sub.Group}
-		changes = append(changes, groupChange{groupKey: key, before: before.settings[key], after: after.settings[key], revision: now.Index,
+		changes = append(changes, groupChange{groupKey: key, before: before.settings[key], after: after.of(key), revision: now.Index,
 			restartDelay: at != removed && sub.InitialDelay > 0})
 	}
 	return applyAll(ctx, d.backend, changes)
@@ -253,7 +258,7 @@ func (d *Dispatcher) List(ctx context.Context, after string, limit int) (wire.Su
 		w.State = d.State(s.ID, s.Revision)
 		out.Subscriptions = append(out.Subscriptions, w)
 	}
-	if n := len(a.Documents); a.More && n > 0 {
+	if n := len(a.Documents); a.More && n > 0 && !strings.HasPrefix(a.Documents[n-1].Key, recordPrefix) {
 		out.Next = a.Documents[n-1].Key
 	}
 	return out, nil
@@ -316,6 +321,9 @@ func (d *Dispatcher) Delete(ctx context.Context, id string) error {
 
 // delete deletes a subscription if it has the given revision (0: any).
 func (d *Dispatcher) delete(ctx context.Context, gone *Subscription, revision uint64) error {
+	if err := d.keepSecret(ctx, gone); err != nil {
+		return err
+	}
 	if _, err := apply(ctx, d.backend, &engine.Document{Table: Table, Key: gone.ID, Delete: true, IfRevision: revision}); err != nil {
 		return err
 	}

@@ -9,17 +9,28 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/application"
 )
 
-// Table names the replicated key-value table that holds the subscriptions, each under its ID.
+// Table names the replicated key-value table that holds the subscriptions, each under its ID, and the records of
+// their applications.
 const Table = "subscriptions"
 
 // pageMax is how many items one paged query for subscriptions or topics asks for.
 const pageMax = 500
 
-// list returns all subscriptions, sorted by ID. It skips those that it cannot decode, which a newer release may have written.
+// list returns all subscriptions, sorted by ID.
 func list(ctx context.Context, b Backend) ([]*Subscription, error) {
-	var out []*Subscription
+	c, err := load(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	return c.subs, nil
+}
+
+// load reads Table. It skips the documents that it cannot decode, which a newer release may have written.
+func load(ctx context.Context, b Backend) (*catalog, error) {
+	out := new(catalog)
 	after := ""
 	for {
 		a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, After: after, Max: pageMax})
@@ -27,10 +38,15 @@ func list(ctx context.Context, b Backend) ([]*Subscription, error) {
 			return nil, err
 		}
 		for i := range a.Documents {
-			if s, err := decode(&a.Documents[i]); err == nil {
-				out = append(out, s)
+			doc := &a.Documents[i]
+			if name, isRecord := strings.CutPrefix(doc.Key, recordPrefix); isRecord {
+				if r, err := application.Decode(name, doc.Revision, doc.Value); err == nil {
+					out.records = append(out.records, r)
+				}
+			} else if s, err := decode(doc); err == nil {
+				out.subs = append(out.subs, s)
 			}
-			after = a.Documents[i].Key
+			after = doc.Key
 		}
 		if !a.More || len(a.Documents) == 0 {
 			return out, nil
@@ -50,7 +66,7 @@ func decode(doc *engine.StoredDocument) (*Subscription, error) {
 // find returns the subscription of this ID, nil for none.
 func find(ctx context.Context, b Backend, id string) (*Subscription, error) {
 	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, Key: id, Max: 1})
-	if err != nil || len(a.Documents) == 0 {
+	if err != nil || len(a.Documents) == 0 || strings.HasPrefix(id, recordPrefix) {
 		return nil, err
 	}
 	return decode(&a.Documents[0])

@@ -63,9 +63,11 @@ type Subscription struct {
 	// Source names the configuration that manages the subscription. `tercet apply --prune` deletes only subscriptions with its own source.
 	Source string `json:"source,omitempty"`
 
-	// Secret signs the pushes ("whsec_…"). If it is omitted, a new subscription gets a random secret and an existing one keeps its own. A
-	// generated secret is returned only once.
+	// Secret signs the pushes ("whsec_…"). If it is omitted, an existing subscription keeps its own, and a new one gets its route's, its
+	// application's or a random one, which only that response has.
 	Secret string `json:"secret,omitempty"`
+	// SecretReused is set in that response if an earlier subscription of the application had the same secret.
+	SecretReused bool `json:"secretReused,omitempty"`
 	// BearerToken is sent in the Authorization header. Never shown.
 	BearerToken string `json:"bearerToken,omitempty"`
 	// ClientCertificate and ClientKey (PEM) are presented to the endpoint. The key is never shown.
@@ -157,6 +159,11 @@ type DeploymentDrain struct {
 	Groups  []DrainGroup `json:"groups"`
 	// Retiring is set if one of the deployment's subscriptions is.
 	Retiring bool `json:"retiring,omitempty"`
+	// Application is the source of the manifest that applied the deployment, and State is then active, retiring or retired.
+	Application string `json:"application,omitempty"`
+	State       string `json:"state,omitempty"`
+	// Unrouted counts the messages that no group is owed, by topic. The named group counts their expiry as a loss.
+	Unrouted []DrainGroup `json:"unrouted,omitempty"`
 }
 
 // Deployments is the response to GET /v1/deployments. An entry without an ID has the messages that no subscription of their group takes.

@@ -93,6 +93,16 @@ func (c *Client) RetireSubscription(ctx context.Context, id string) error {
 	return c.json(ctx, request{method: http.MethodPost, path: "/v1/subscriptions/" + url.PathEscape(id) + "/retire", repeatable: true}, nil)
 }
 
+// RecordApplication records the deployments and routes of a manifest, or with dryRun checks them.
+func (c *Client) RecordApplication(ctx context.Context, a wire.Application, dryRun bool) error {
+	return c.change(ctx, http.MethodPost, fmt.Sprint("/v1/applications?dryRun=", dryRun), a, nil)
+}
+
+// HandOver gives a pruned deployment's unfinished messages and dead letters to the current one.
+func (c *Client) HandOver(ctx context.Context, deployment string) (wire.HandOverResult, error) {
+	return call[wire.HandOverResult](ctx, c, request{method: http.MethodPost, path: "/v1/deployments/" + url.PathEscape(deployment) + "/hand-over"})
+}
+
 // DescribeDrain lists the remaining messages of the first few groups in one line.
 func DescribeDrain(d *wire.DeploymentDrain) string {
 	const shown = 5

@@ -27,6 +27,7 @@ import (
 type manifest struct {
 	// Source names the manifest: --prune deletes subscriptions and schedules of this source that the manifest does not have.
 	Source        string                 `yaml:"source"`
+	HandOver      bool                   `yaml:"handOver"`
 	Topics        []manifestTopic        `yaml:"topics"`
 	Groups        []manifestGroup        `yaml:"groups"`
 	Subscriptions []manifestSubscription `yaml:"subscriptions"`
@@ -35,7 +36,10 @@ type manifest struct {
 }
 
 // manifestNodes holds the YAML of a manifest's entries.
-type manifestNodes struct{ Topics, Groups, Subscriptions, Vercel, Schedules []yaml.Node }
+type manifestNodes struct {
+	Topics, Groups, Subscriptions, Vercel, Schedules []yaml.Node
+	HandOver                                         yaml.Node `yaml:"handOver"`
+}
 
 // desired is the state that a manifest asks for.
 type desired struct {
@@ -46,6 +50,8 @@ type desired struct {
 	// subscriptionItems has the entry that each subscription comes from.
 	subscriptionItems []manifestItem
 	schedules         []scheduleChange
+	// application has no source unless the file names one and the cluster can record it.
+	application wire.Application
 }
 
 // manifestSubscription is wire.Subscription as it stands in YAML. Secrets stand in files beside it, or in variables.
@@ -121,6 +127,7 @@ func relativeTo(dir, file string) string {
 type manifestVercel struct {
 	File                 string                  `yaml:"file"`
 	App                  string                  `yaml:"app"`
+	KeepGroups           map[string]string       `yaml:"keepGroups"`
 	DeploymentID         string                  `yaml:"deploymentId"`
 	RetryAfterMaxSeconds *int64                  `yaml:"retryAfterMaxSeconds"`
 	Start                string                  `yaml:"start"`
@@ -188,6 +195,8 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	}
 	source := cmp.Or(m.Source, want.defaultSource)
 	var invalid problems.List
+	want.application = wire.Application{Source: m.Source, HandOver: m.HandOver}
+	invalid.AddIf(m.HandOver && m.Source == "", "%s:%d: handOver needs \"source: NAME\", which names the application", file, nodes.HandOver.Line)
 	want.settings, err = readSettings(file, &m, &nodes)
 	invalid.Add(err)
 	var subs []wire.Subscription
@@ -215,6 +224,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 				invalid.Addf("%s:%d: %s: %w", file, v.from.line, v.name, err)
 			}
 		}
+		want.addRoutes(w.DeploymentID, "", w)
 		subs, want.subscriptionItems = append(subs, w), append(want.subscriptionItems, item)
 	}
 	for i := range m.Vercel {
@@ -223,6 +233,8 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		more, err := ReadVercel(relativeTo(dir, userfile.ExpandHome(v.File, getenv)), v.App, v.DeploymentID, source, warn)
 		item := newManifestItem(file, &nodes.Vercel[i], v.File)
 		invalid.AddIf(err != nil, "%s:%d: %w", file, item.line, err)
+		invalid.Add(keepGroups(more, v.KeepGroups, item, warn))
+		want.addRoutes(v.DeploymentID, v.App, more...)
 		invalid.Add(completeTriggers(more, item, warn))
 		token, err := v.BearerToken.read(dir, getenv, userfile.Secret)
 		invalid.AddIf(err != nil, "%s:%d: bearerToken: %w", file, v.BearerToken.line, err)
@@ -296,6 +308,8 @@ type Applied struct {
 	// Fields are the settings that differ.
 	Fields []string `json:"fields,omitempty"`
 	Secret string   `json:"secret,omitempty"`
+	// SecretReused is set if the application has had the secret before.
+	SecretReused bool `json:"secretReused,omitempty"`
 }
 
 // ApplySubscriptions makes the cluster's subscriptions fit: those given are created or changed, and those of
@@ -317,7 +331,7 @@ func ApplySubscriptions(ctx context.Context, cl *client.Client, source string, s
 }
 
 func appliedOf(s *wire.Subscription, change string) Applied {
-	return Applied{Change: change, ID: s.ID, Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL, Secret: s.Secret}
+	return Applied{Change: change, ID: s.ID, Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL, Secret: s.Secret, SecretReused: s.SecretReused}
 }
 
 // differences names what differs between two subscriptions, with both values where they are shown at all.
@@ -422,7 +436,9 @@ func (s Applied) text() string {
 	if s.Change == "retiring" {
 		lines = append(lines, "retiring: deleted once no messages are left")
 	}
-	if s.Secret != "" {
+	if s.SecretReused {
+		lines = append(lines, "signed with the same secret as before")
+	} else if s.Secret != "" {
 		lines = append(lines, "secret "+s.Secret+" (shown only now)")
 	}
 	return strings.Join(lines, "\n    ") + "\n"

@@ -41,6 +41,9 @@ func (p *planner) plan(ctx context.Context) ([]scheduleChange, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := p.checkApplication(ctx); err != nil {
+		return nil, err
+	}
 	for i := range p.settings {
 		c := &p.settings[i]
 		warnings := groupWarnings(&c.group)
@@ -134,8 +137,13 @@ func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item 
 		}
 	}
 	if repeated > 0 {
+		keep := "consumerGroup: " + renamed
+		if _, trigger := item.values["app"]; trigger {
+			keep = fmt.Sprintf("keepGroups: {%s: %s}", s.ConsumerGroup, renamed)
+		}
+		item.values = nil // the entry's line, not that of a key in the advice
 		item.warn(p.warn, fmt.Sprintf("this new group runs up to %d stored messages again, including those that group %s has finished; "+
-			"if the route was renamed, add start: end", repeated, renamed))
+			"if the route was renamed, write `%s` in this entry; to skip those messages, add start: end", repeated, renamed, keep))
 	}
 }
 

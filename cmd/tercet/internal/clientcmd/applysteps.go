@@ -26,7 +26,7 @@ func (s Applied) kind() string         { return s.Change }
 // execute makes the planned changes, in an order in which none harms a later one:
 //
 //  1. topics and groups, except the settings that deferSettings holds back;
-//  2. subscriptions;
+//  2. the application's record, and subscriptions;
 //  3. the remaining settings;
 //  4. schedules, whose ticks now have their subscriptions;
 //  5. pruning, once no schedule publishes for the old deployment.
@@ -49,6 +49,9 @@ func (p *planner) execute(ctx context.Context, schedules []scheduleChange, dryRu
 			return err
 		}
 	}
+	if err := p.record(ctx, false, dryRun); err != nil {
+		return err
+	}
 	obsolete, err := storeSubscriptions(ctx, p.cl, p.source, p.subscriptions, dryRun, func(s Applied) error { return tell(s) })
 	if err != nil {
 		return err
@@ -64,6 +67,9 @@ func (p *planner) execute(ctx context.Context, schedules []scheduleChange, dryRu
 		if err := perform(&schedules[i], schedules[i].apply); err != nil {
 			return err
 		}
+	}
+	if err := p.record(ctx, true, dryRun || !p.prune); err != nil {
+		return err
 	}
 	busy := map[string]bool{}
 	for i := 0; i < len(obsolete) && p.prune; i++ {
@@ -135,9 +141,11 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 	case slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.DeploymentID == s.DeploymentID }):
 		retire = leftBehind(ctx, p.cl, s.ID) != "" // the deployment goes on, and may never be idle
 	case !known:
-		left, err := p.cl.DrainDeployment(ctx, s.DeploymentID)
-		retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
-		if busy[s.DeploymentID] = retire; retire {
+		if retire = p.application.Source != ""; !retire { // a recorded deployment always waits for late publishes
+			left, err := p.cl.DrainDeployment(ctx, s.DeploymentID)
+			retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
+		}
+		if busy[s.DeploymentID] = retire; retire && !p.takesOver(s) {
 			p.warn("keep %s running until its subscriptions are gone. `tercet subscription drain %[1]s` shows what is left; `tercet subscription delete` does not wait", s.DeploymentID)
 		}
 	}

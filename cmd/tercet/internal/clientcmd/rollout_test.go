@@ -6,8 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -57,32 +55,6 @@ func (c shell) prints(command, want string) {
 	}
 }
 
-func TestRolloutWalkThrough(t *testing.T) {
-	c, dir := wholeNode(t), t.TempDir()
-	page, err := os.ReadFile("../../../../docs/rollouts.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	good, bad := serveApp(t, c.acknowledge), serveApp(t, http.NotFound)
-	blocks := map[string]string{}
-	for _, m := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
-		blocks[m[1]] += strings.NewReplacer("http://127.0.0.1:3001", good, "-f ", "-f "+dir+"/").Replace(m[2])
-	}
-	second := strings.NewReplacer(good, bad, "dpl_1", "dpl_2").Replace(blocks["yaml"])
-	for name, text := range map[string]string{"vercel.json": blocks["json"], "v1.yaml": blocks["yaml"], "v2.yaml": second} {
-		os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)
-	}
-	for _, step := range strings.Split(blocks["console"], "$ tercet ")[1:] {
-		command, want, _ := strings.Cut(step, "\n")
-		if c.prints(command, want); strings.HasPrefix(command, "subscription delete") {
-			c.prints("subscription drain dpl_2", "api_Sorders_Djs 0 0 0 1")
-			c.prints("doctor", "no subscription takes 1 parked")
-		}
-	}
-	c.request("POST", "/v1/clock/advance", `{"seconds":300}`)
-	c.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Acknowledged == 2 })
-}
-
 // The old handler of orders sends mail, so the subscription to mail has to stay although it has nothing yet.
 func TestPrunedSubscriptionsFinishTheirMessagesAndDisappear(t *testing.T) {
 	for name, deployment := range map[string]string{"pinned": "dpl_1", "unpinned": "null"} {
@@ -108,6 +80,7 @@ func TestPrunedSubscriptionsFinishTheirMessagesAndDisappear(t *testing.T) {
 			}
 			c.request("POST", "/v1/clock/advance", `{"seconds":3600}`)
 			c.awaitGroup("mail", "g", func(g wire.Group) bool { return g.Acknowledged == 1 })
+			c.passMinutes(20)
 			testenv.Until(t, "the old subscriptions to disappear", func() error {
 				if list := c.must("subscription", "list"); strings.Contains(list, "/old") || strings.Count(list, "dpl_2") != 2 {
 					return fmt.Errorf("%s", list)

@@ -36,7 +36,7 @@ consumer group. See docs/push.md.`,
 			tercet subscription list
 			tercet subscription show sub_abc`),
 	}
-	cmd.AddCommand(a.subscriptionCreate(), a.subscriptionList(), a.subscriptionShow(), a.subscriptionDelete(), a.subscriptionRotate(), a.subscriptionDrain())
+	cmd.AddCommand(a.subscriptionCreate(), a.subscriptionList(), a.subscriptionShow(), a.subscriptionDelete(), a.subscriptionRotate(), a.subscriptionDrain(), a.subscriptionHandOver())
 	return cmd
 }
 
@@ -382,7 +382,10 @@ func (a *app) subscriptionDrain() *cobra.Command {
 		Short: "Show the messages that a deployment has yet to process",
 		Long: `For each group that the deployment subscribes to, prints how many of its messages are delayed,
 undelivered, unacknowledged and parked. The exit code is 4 while any remain. It is safe to stop a deployment
-once nothing publishes to it and none remain. --wait ends early if only dead letters remain.`,
+once nothing publishes to it and none remain. --wait ends early if only dead letters remain.
+
+For a deployment from a manifest with a source, polling groups count too, and the exit code is 0 once it has
+retired.`,
 		Example: cli.Examples(`
 			tercet subscription drain dpl_1
 			tercet subscription drain dpl_1 -o json | jq .groups
@@ -391,7 +394,7 @@ once nothing publishes to it and none remain. --wait ends early if only dead let
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			until := time.Now().Add(wait)
 			d, err := cl.DrainDeployment(ctx, args[0])
-			for err == nil && !d.Drained && !onlyParked(&d) && time.Now().Before(until) {
+			for err == nil && !d.Drained && !onlyParked(&d) && d.State != wire.DeploymentRetired && time.Now().Before(until) {
 				if !syncutil.Sleep(ctx, time.Second) {
 					return context.Cause(ctx)
 				}
@@ -414,7 +417,9 @@ once nothing publishes to it and none remain. --wait ends early if only dead let
 				}
 				return cli.Table(w, rows)
 			})
-			if err == nil && !d.Drained {
+			if d.State == wire.DeploymentRetired {
+				a.Note("%s has retired", args[0])
+			} else if err == nil && !d.Drained {
 				err = cli.WithExit(cli.ExitPrecondition, errNotDrained)
 			}
 			return err
@@ -428,7 +433,7 @@ once nothing publishes to it and none remain. --wait ends early if only dead let
 // retired reports whether a deployment's subscriptions have finished and gone between two counts. The
 // second then has only groups that it never subscribed to, such as that of a route which it removed.
 func retired(before, after *wire.DeploymentDrain) bool {
-	return before.Retiring && !after.Retiring && !slices.ContainsFunc(after.Groups, func(g wire.DrainGroup) bool {
+	return after.State == "" && before.Retiring && !after.Retiring && !slices.ContainsFunc(after.Groups, func(g wire.DrainGroup) bool {
 		same := func(o wire.DrainGroup) bool { return o.Topic == g.Topic && o.ConsumerGroup == g.ConsumerGroup }
 		return g.SubscriptionID != "" || slices.ContainsFunc(before.Groups, same)
 	})

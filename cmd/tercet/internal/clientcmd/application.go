@@ -1,0 +1,114 @@
+package clientcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+// addRoutes adds a deployment to the application, even without subscriptions. app is set for a vercel entry.
+func (d *desired) addRoutes(deployment, app string, subs ...wire.Subscription) {
+	a := &d.application
+	i := slices.IndexFunc(a.Deployments, func(o wire.ApplicationDeployment) bool { return o.ID == deployment })
+	if i < 0 {
+		i, a.Deployments = len(a.Deployments), append(a.Deployments, wire.ApplicationDeployment{ID: deployment})
+	}
+	for _, s := range subs {
+		route := wire.ApplicationRoute{Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, Endpoint: cmp.Or(app, s.URL), Vercel: app != ""}
+		a.Deployments[i].Routes = append(a.Deployments[i].Routes, route)
+	}
+}
+
+// keepGroups gives renamed routes their former groups. kept maps each derived name to the former one.
+func keepGroups(subs []wire.Subscription, kept map[string]string, item manifestItem, warn warnFunc) error {
+	var derived []string
+	for i := range subs {
+		s := &subs[i]
+		derived, s.ConsumerGroup = append(derived, s.ConsumerGroup), cmp.Or(kept[s.ConsumerGroup], s.ConsumerGroup)
+	}
+	for _, name := range slices.Sorted(maps.Keys(kept)) {
+		switch {
+		case kept[name] == "":
+			return item.errorf("keepGroups: %s needs the route's former group, as in {api_Snew_Djs: api_Sold_Djs}", name)
+		case !slices.Contains(derived, name): // no error, because a rollback may bring the former vercel.json
+			item.warn(warn, fmt.Sprintf("keepGroups: no trigger has the group %s; write {NEW: FORMER}, where NEW is one of %v", name, derived))
+		}
+	}
+	return nil
+}
+
+// checkApplication finds out whether the cluster can record the application. A manifest that does not
+// depend on that is applied without it.
+func (p *planner) checkApplication(ctx context.Context) error {
+	if p.application.Source == "" {
+		return nil
+	}
+	err := p.cl.RecordApplication(ctx, p.application, true)
+	refusal, refused := errors.AsType[*client.Error](err)
+	switch {
+	case err == nil:
+		return nil
+	case p.application.HandOver:
+		return fmt.Errorf("handOver needs the application's record: %w", err)
+	case isNotFound(err), errors.Is(err, errs.Of(errs.Unsupported)): // the cluster's upgrade is not finalized
+	case refused && (refusal.Status == http.StatusForbidden || refusal.Status == http.StatusRequestEntityTooLarge):
+		p.warn("WARNING: the deployments of %q are not recorded, so the rules of docs/rollouts.md do not apply: %v", p.source, err)
+	default:
+		return err
+	}
+	p.application.Source = ""
+	return nil
+}
+
+// record stores the application's deployments and routes, unless skip is set.
+func (p *planner) record(ctx context.Context, prune, skip bool) error {
+	a := p.application
+	if a.Prune = prune; skip || a.Source == "" {
+		return nil
+	}
+	return p.cl.RecordApplication(ctx, a, false)
+}
+
+// takesOver reports whether the manifest's code gets the messages of a subscription that it prunes.
+func (p *planner) takesOver(old *wire.Subscription) bool {
+	return p.application.HandOver && !p.dropsGroup(old) ||
+		slices.ContainsFunc(p.subscriptions, func(s wire.Subscription) bool { return s.URL == old.URL })
+}
+
+func (a *app) subscriptionHandOver() *cobra.Command {
+	return a.verb("hand-over DEPLOYMENT", "Give a pruned deployment's messages and dead letters to the current one",
+		`Pushes the unfinished messages of a pruned deployment to its application's current deployment, and redrives
+its dead letters. Messages that it publishes later go there too. The exit code is 4 if some belong to a route
+that no current deployment has. See docs/rollouts.md.`, `
+			tercet subscription hand-over dpl_1
+			tercet subscription hand-over dpl_1 -o json | jq .redriven
+			tercet subscription hand-over dpl_1 && stop-old-deployment`, cobra.ExactArgs(1), nil,
+		func(ctx context.Context, cl *client.Client, args []string) error {
+			out, err := cl.HandOver(ctx, args[0])
+			if err == nil {
+				err = a.Printf(out, "%d redriven\n", out.Redriven)
+			}
+			switch {
+			case err != nil:
+				return err
+			case out.More:
+				return cli.WithExit(cli.ExitPrecondition, errors.New("more dead letters are left; run the command again"))
+			case len(out.Skipped) > 0:
+				return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("no current deployment has the route of %s; choose its handler with "+
+					"`tercet subscription create %s --group %s --deployment %s --url URL`, and then redrive its dead letters",
+					client.DescribeDrain(&wire.DeploymentDrain{Groups: out.Skipped}), out.Skipped[0].Topic, out.Skipped[0].ConsumerGroup, args[0]))
+			}
+			return nil
+		})
+}

@@ -1,0 +1,98 @@
+package application
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/wire"
+)
+
+// Add gives a deployment a route, and creates the deployment if need be.
+func (r *Record) Add(id string, route Route, endpoint string) {
+	if r.Deployment(id) == nil {
+		r.Deployments = append(r.Deployments, &Deployment{ID: id, Routes: map[Route]string{}})
+	}
+	if r.Deployment(id).Routes[route] = endpoint; r.Known(route) == nil {
+		r.Routes = append(r.Routes, &KnownRoute{Route: route})
+	}
+}
+
+// Apply records a manifest at a cluster time.
+func (r *Record) Apply(m *wire.Application, now int64) {
+	r.HandOver = m.HandOver
+	for _, d := range r.Deployments {
+		if m.Prune && d.PrunedAt == 0 {
+			d.PrunedAt = max(now, 1)
+		}
+	}
+	for _, given := range m.Deployments {
+		d := &Deployment{ID: given.ID, Routes: map[Route]string{}}
+		if old := r.Deployment(d.ID); old != nil && !m.Prune {
+			maps.Copy(d.Routes, old.Routes)
+		}
+		r.Forget(d.ID)
+		r.Deployments = append(r.Deployments, d)
+		for _, w := range given.Routes {
+			route := RouteOf(w.Topic, w.ConsumerGroup)
+			r.Add(d.ID, route, strings.TrimRight(w.Endpoint, "/"))
+			r.Known(route).Vercel = w.Vercel
+		}
+	}
+	if unpinned := r.Deployment(""); unpinned != nil && unpinned.PrunedAt > 0 {
+		r.Forget("")
+	}
+}
+
+// Successor returns the deployment that gets a pruned one's messages of a route, or nil: the newest that
+// has the route at the same endpoint or, after a hand-over, at any.
+func (r *Record) Successor(old *Deployment, route Route) (next *Deployment) {
+	for _, d := range slices.Backward(r.Deployments) {
+		switch endpoint, has := d.Routes[route]; {
+		case !has || d.PrunedAt > 0:
+		case endpoint == old.Routes[route]:
+			return d
+		case next == nil && (r.HandOver || old.HandOver):
+			next = d
+		}
+	}
+	return next
+}
+
+// Roster returns the roster of a group, or nil if it is no route of an application with pinned
+// deployments. If applications share the group and a deployment's ID, the one that owes it most decides.
+func Roster(records []*Record, topic, group string) (roster *settings.Roster) {
+	for _, r := range records {
+		if !slices.ContainsFunc(r.Deployments, func(d *Deployment) bool { return d.ID != "" }) ||
+			!slices.ContainsFunc(r.Routes, func(k *KnownRoute) bool { return k.Route.Takes(topic, group) }) {
+			continue
+		}
+		if roster == nil {
+			roster = &settings.Roster{Standings: map[string]settings.Standing{}}
+		}
+		roster.Partial = roster.Partial || r.PartialUntil > 0
+		for _, d := range r.Deployments {
+			s := d.standing(topic, group)
+			if other, known := roster.Standings[d.ID]; !known || s < other {
+				roster.Standings[d.ID] = s
+			}
+		}
+	}
+	if roster != nil {
+		maps.DeleteFunc(roster.Standings, func(id string, s settings.Standing) bool { return id == "" || s == 0 })
+	}
+	return roster
+}
+
+func (d *Deployment) standing(topic, group string) settings.Standing {
+	switch {
+	case !d.Takes(topic, ""):
+		return settings.Unrouted
+	case !d.Takes(topic, group):
+		return settings.Elsewhere
+	case d.PrunedAt > 0:
+		return settings.Pruned
+	}
+	return 0
+}

@@ -1,0 +1,146 @@
+package push
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/internal/application"
+	"tercet.dev/tercet/server/wire"
+)
+
+// New code gets a pruned deployment's messages through a retiring subscription that is pinned to that
+// deployment, and is otherwise a copy of its successor's. The group stays, so nothing finished is repeated.
+
+// successors returns the subscriptions that take over a pruned deployment's routes.
+func (c *catalog) successors(m member) (subs []*Subscription) {
+	for _, s := range c.subs {
+		if s.Source != m.app.Name || s.Retiring || m.Routes[s.route()] == "" {
+			continue
+		}
+		if next := m.app.Successor(m.Deployment, s.route()); next != nil && next.ID == s.Deployment {
+			subs = append(subs, s)
+		}
+	}
+	return subs
+}
+
+// follow points a pruned deployment's subscriptions at its successors, and creates those that are
+// missing for the messages left.
+func (d *Dispatcher) follow(ctx context.Context, c *catalog, m member, left []wire.DrainGroup) error {
+	changed := false
+	for _, successor := range c.successors(m) {
+		next := *successor
+		next.ID, next.Deployment, next.Retiring = SubscriptionID(next.Topic, next.Group, m.ID), m.ID, true
+		next.ChangedAt, next.Revision = time.Now().UnixMilli(), 0
+		unpushed := func(g wire.DrainGroup) bool {
+			return g.SubscriptionID == "" && next.route().Takes(g.Topic, g.ConsumerGroup)
+		}
+		i := slices.IndexFunc(m.subs, func(s *Subscription) bool { return s.ID == next.ID })
+		switch {
+		case i >= 0 && !next.same(m.subs[i]):
+			next.CreatedAt, next.Revision = m.subs[i].CreatedAt, m.subs[i].Revision
+		case i < 0 && slices.ContainsFunc(left, unpushed):
+			next.CreatedAt = next.ChangedAt
+		default:
+			continue
+		}
+		if err := d.store(ctx, &next, next.Revision); err != nil {
+			d.confirmSettings(ctx, &next) // a rollback may have stored it first
+			return err
+		}
+		changed = true
+		d.log.Info("handed a route over", "subscription", next.ID, "deployment", m.ID, "successor", successor.Deployment)
+	}
+	if changed {
+		d.reconcileEverywhere(ctx)
+	}
+	return nil
+}
+
+// serveHandOver gives a pruned deployment's unfinished messages and dead letters to the current one.
+func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
+	ctx, id := call.Context(), call.Param("deployment")
+	c, err := load(ctx, d.backend)
+	if err != nil {
+		return 0, nil, err
+	}
+	out, done := wire.HandOverResult{Skipped: []wire.DrainGroup{}}, false
+	var refusal error = errs.New(errs.NotFound, "no application has the deployment %.300q; only a manifest with a source records its deployments", id)
+	for _, m := range c.membersWith(id) {
+		if refusal = allowsApplication(call, m.app); refusal == nil && m.state() == wire.DeploymentActive {
+			refusal = errs.New(errs.Precondition, "deployment %s is still active; apply its successor's manifest with --prune first", id)
+		}
+		if refusal == nil {
+			if err := d.handOver(ctx, c, m, &out); err != nil {
+				return 0, nil, errs.New(errs.OutcomeUnknown, "the hand-over ended early, after %d dead letters; repeat it: %s", out.Redriven, errs.From(err).Text()).With(err)
+			}
+			done = true
+		}
+	}
+	if !done {
+		return 0, nil, refusal
+	}
+	return http.StatusOK, out, nil
+}
+
+func (d *Dispatcher) handOver(ctx context.Context, c *catalog, m member, out *wire.HandOverResult) error {
+	// Subscriptions first: the leader then finds nothing to do, and cannot conflict with this request.
+	m.HandOver = true
+	left, _, err := d.workOf(ctx, c, m)
+	if err != nil {
+		return err
+	}
+	if err := d.follow(ctx, c, m, left.Groups); err != nil {
+		return err
+	}
+	if err := d.editMember(ctx, m, func(_ *application.Record, stored *application.Deployment) { stored.HandOver = true }); err != nil {
+		return err
+	}
+	successors := c.successors(m)
+	for _, g := range left.Groups {
+		if !slices.ContainsFunc(successors, func(s *Subscription) bool { return s.route().Takes(g.Topic, g.ConsumerGroup) }) {
+			if m.Takes(g.Topic, g.ConsumerGroup) {
+				out.Skipped = append(out.Skipped, g)
+			}
+		} else if err := d.redrive(ctx, g, m.ID, out); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// redriveReserve is the part of a request's time in which a hand-over starts no further step.
+const redriveReserve = 2 * time.Second
+
+// redrive redrives one deployment's dead letters in a group.
+func (d *Dispatcher) redrive(ctx context.Context, g wire.DrainGroup, deployment string, out *wire.HandOverResult) error {
+	b, q := allCells{d.backend}, engine.Query{Kind: engine.QueryParked, Topic: g.Topic, Group: g.ConsumerGroup, Max: pageMax}
+	for more := g.Parked > 0; more; more = q.From != 0 {
+		if until, limited := ctx.Deadline(); limited && time.Until(until) < redriveReserve && out.Redriven > 0 {
+			out.More = true
+			return nil
+		}
+		a, err := b.Query(ctx, q)
+		if err != nil {
+			return err
+		}
+		command := engine.Parked{Topic: g.Topic, Group: g.ConsumerGroup, Op: engine.Redrive, Max: pageMax}
+		for i := range a.Parked {
+			if message := &a.Parked[i].Delivery; message.Deployment == deployment {
+				command.Filter.IDs = append(command.Filter.IDs, message.ID)
+			}
+		}
+		if q.From = a.Next; len(command.Filter.IDs) > 0 {
+			reply, err := apply(ctx, b, &command)
+			if out.Redriven += reply.Count; err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
