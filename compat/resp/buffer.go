@@ -80,6 +80,15 @@ func (b *Buffer) Bool(v bool) {
 
 // Bulk writes a bulk string.
 func (b *Buffer) Bulk(p []byte) {
+	// The elements of a collection are mostly short, and formatting their lengths would take longer than copying them.
+	if n, out := len(p), b.B; n < 100 && n+len("$99\r\n\r\n") <= cap(out)-len(out) {
+		if out = append(out, '$'); n >= 10 {
+			out = append(out, '0'+byte(n/10))
+		}
+		out = append(out, '0'+byte(n%10), '\r', '\n')
+		b.B = append(append(out, p...), '\r', '\n')
+		return
+	}
 	b.head('$', int64(len(p)))
 	b.B = codec.Append(b.B, p)
 	b.B = append(b.B, '\r', '\n')

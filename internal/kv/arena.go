@@ -6,6 +6,8 @@ type Arena struct {
 	bytes   slab[byte]
 	values  slab[Value]
 	overlay *Overlay
+	// share is the inverse of the part of a slab that one slice may take.
+	share int
 }
 
 // arenaRows is the number of changed rows up to which an Arena keeps its overlay.
@@ -13,8 +15,11 @@ const arenaRows = 2048
 
 // NewArena returns an Arena of about 1 MiB.
 func NewArena() *Arena {
-	return &Arena{bytes: make([]byte, 0, 512<<10), values: make([]Value, 0, 4096)}
+	return &Arena{bytes: make([]byte, 0, 512<<10), values: make([]Value, 0, 4096), share: 64}
 }
+
+// NewReplyArena returns an Arena for the reply of one read at a time.
+func NewReplyArena() *Arena { return &Arena{values: make([]Value, 0, 1024), share: 1} }
 
 // Reset invalidates the Transaction, with its rows and the replies of its commands.
 func (a *Arena) Reset() {
@@ -45,7 +50,7 @@ func (a *Arena) newBytes(n int) []byte {
 	if a == nil {
 		return make([]byte, 0, n)
 	}
-	return a.bytes.take(n)
+	return a.bytes.take(n, a.share)
 }
 
 // newValues returns an empty slice with room for n values.
@@ -53,15 +58,15 @@ func (a *Arena) newValues(n int) []Value {
 	if a == nil {
 		return make([]Value, 0, n)
 	}
-	return a.values.take(n)
+	return a.values.take(n, a.share)
 }
 
 // slab hands out its spare capacity.
 type slab[T any] []T
 
-func (s *slab[T]) take(n int) []T {
+func (s *slab[T]) take(n, share int) []T {
 	at := len(*s)
-	if n > min(cap(*s)-at, cap(*s)/64) {
+	if n > min(cap(*s)-at, cap(*s)/share) {
 		return make([]T, 0, n)
 	}
 	*s = (*s)[:at+n]

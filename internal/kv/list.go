@@ -124,9 +124,15 @@ func (l *list) save() {
 }
 
 func (l *list) replies(from, to int, reverse bool) []Value {
-	values := make([]Value, 0, l.head.k.capacity(to-from))
+	values := l.head.k.Arena.newValues(l.head.k.capacity(to - from))
 	l.walk(from, to, reverse, func(e entry) bool {
-		values = append(values, l.reply(e))
+		if n := len(values); n < cap(values) && !e.tagged { // filling the zero value in place spares copying it
+			l.head.k.reserve(len(e.value))
+			values = values[:n+1]
+			values[n].Type, values[n].Bytes = TypeBulk, e.value
+		} else {
+			values = append(values, l.reply(e))
+		}
 		return true
 	})
 	return values

@@ -22,7 +22,7 @@ func cmdSIsMember(k *Keyspace, args [][]byte) Value {
 
 func cmdSMembers(k *Keyspace, args [][]byte) Value {
 	s := k.openSet(args[1])
-	members := make([]Value, 0, k.capacity(s.count))
+	members := k.Arena.newValues(k.capacity(s.count))
 	s.each(func(e entry) bool {
 		members = append(members, k.bulk(e.key))
 		return true

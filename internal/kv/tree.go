@@ -180,6 +180,9 @@ func (t *tree) walk(from, to int, reverse bool, visit visitor) bool {
 }
 
 func (t *tree) walkNode(node []byte, height, from, to int, reverse bool, visit visitor) bool {
+	if height == 0 && !reverse {
+		return t.walkLeaf(node, from, to, visit)
+	}
 	// part visits the entry at the beginning of rest, whose first element has the given rank.
 	part := func(rest []byte, rank int) bool {
 		if height > 0 {
@@ -212,6 +215,20 @@ func (t *tree) walkNode(node []byte, height, from, to int, reverse bool, visit v
 		if !part(node[p.offset:], p.rank) {
 			return false
 		}
+	}
+	return true
+}
+
+// walkLeaf is walkNode for the usual case, and decodes each element once.
+func (t *tree) walkLeaf(node []byte, from, to int, visit visitor) bool {
+	for rank := 0; rank < to && len(node) > 0; rank++ {
+		key, value, rest := cutEntry(node)
+		if rank >= from {
+			if t.k.spend(elementWork); !visit(entry{key, value, isTagged(node)}) {
+				return false
+			}
+		}
+		node = rest
 	}
 	return true
 }

@@ -228,7 +228,7 @@ func cmdZRange(fixed zrange) func(*Keyspace, [][]byte) Value {
 		if from, to = r.narrow(from, to, z.count); r.store {
 			return k.storeZSet(args[1], z.slice(from, to))
 		}
-		values := make([]Value, 0, k.capacity(max(to-from, 0)*(1+btoi(r.withScores))))
+		values := k.Arena.newValues(k.capacity(max(to-from, 0) * (1 + btoi(r.withScores))))
 		z.each(from, to, r.reverse, func(m scored) { values = k.appendScored(values, m, r.withScores) })
 		return scoredReply(values, r.withScores)
 	}

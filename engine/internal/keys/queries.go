@@ -3,6 +3,7 @@ package keys
 import (
 	"cmp"
 	"math"
+	"sync"
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -110,6 +111,9 @@ func ReadRun(sh *shard.Shard, run *keyread.Run, now int64) (n int) {
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(now, sh.Store.Stamp.Cluster))
 	k.Budget, v.budget = &v.budget, kv.Budget{}
+	k.Arena = replyArenas.Get().(*kv.Arena)
+	defer replyArenas.Put(k.Arena)
+	defer k.Arena.Reset()
 	for more := true; more && n < len(run.Commands); n++ {
 		c := &run.Commands[n]
 		if c.Row.MinLevel() > k.Level || len(c.Args) > StepArgumentsMax {
@@ -123,9 +127,12 @@ func ReadRun(sh *shard.Shard, run *keyread.Run, now int64) (n int) {
 		}
 		run.Hits, run.Misses = run.Hits+k.Hits, run.Misses+k.Misses
 		more = run.Reply(reply)
+		k.Arena.Reset()
 	}
 	return n
 }
+
+var replyArenas = sync.Pool{New: func() any { return kv.NewReplyArena() }}
 
 // seedStep, 2^64 divided by the golden ratio, gives the random reads of a run distant seeds.
 const seedStep = 0x9e3779b97f4a7c15
