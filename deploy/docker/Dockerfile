@@ -19,8 +19,11 @@ COPY --from=build /out/tercet /usr/local/bin/tercet
 # A new named volume inherits this owner.
 COPY --from=build --chown=65532:65532 /out/empty /var/lib/tercet
 COPY --from=build --chown=65532:65532 /out/empty /tmp
+VOLUME /var/lib/tercet
+# Selects the defaults of cmd/tercet/image.go.
+ENV TERCET_IN_IMAGE=true
 USER 65532:65532
 # HTTP, peers, Valkey.
 EXPOSE 7300 7400 6379
 ENTRYPOINT ["/usr/local/bin/tercet"]
-CMD ["help"]
+CMD ["standalone"]

@@ -26,6 +26,9 @@ x-settings: &settings
   TERCET_PEERS: n1=n1:7400,n2=n2:7400,n3=n3:7400
   TERCET_PUBLIC_HOST: n1,n2,n3
   TERCET_INSECURE: "true"
+  TERCET_FLUSH_ALLOWED: "true"
+  # Other containers and the host.
+  TERCET_PUSH_ALLOW: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
 
 services:
   n1:
