@@ -37,7 +37,7 @@ GOTEST    = $(GO) test -vet=off $(if $(QUICK),-short -skip '$(SLOW)') $(TESTFLAG
 # With TERCET_TEST_RACE the harness builds its own binary.
 USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
-.PHONY: help run build dist test test-processes test-integration test-all swarm planted unit unit-engine unit-others e2e race race-core race-compat race-others lint apidiff fuzz \
+.PHONY: help run build dist test test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-others e2e race race-core race-compat race-others lint apidiff fuzz \
 	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
@@ -83,6 +83,11 @@ test-processes: deps build ## the integration tests of every CI run: power loss,
 
 test-integration: deps build ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
 	$(USE_BUILD) .ci/integration -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
+
+test-containers: build ## the image, Compose and the Helm chart on a private Docker and Kubernetes (5 minutes)
+	.ci/deps containers
+	PATH="$${XDG_CACHE_HOME:-$$HOME/.cache}/tercet/kubernetes/bin:$$PATH" $(USE_BUILD) \
+		$(GOTEST) -count=1 -tags integration -run '^TestContainersOn' ./test/deploy -containers
 
 # One package after the other and with -v, so that progress and seeds are seen while a campaign runs.
 test-all: export TERCET_TEST_ALL = 1

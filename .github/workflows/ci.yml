@@ -13,10 +13,10 @@ jobs:
   ci:
     runs-on: ubuntu-latest
     timeout-minutes: 150
-    # The script installs Debian packages, and the tests mount file systems on loop devices.
+    # The script installs Debian packages, and the tests mount file systems on loop devices. Their Docker needs cgroups, and a /tmp that is no overlay.
     container:
       image: golang:1.26-bookworm
-      options: --privileged --init --volume /dev:/dev
+      options: --privileged --init --volume /dev:/dev --volume /tmp --cgroupns host
     env:
       # The checkout belongs to another user than the container's.
       GIT_CONFIG_COUNT: 1

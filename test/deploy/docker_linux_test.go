@@ -23,11 +23,6 @@ func TestDockerfile(t *testing.T) {
 		t.Errorf("lint: %s", out)
 	}
 	dockerfile := readDeployFile(t, "docker/Dockerfile")
-	for _, line := range []string{"USER " + imageUser + ":" + imageUser, `ENTRYPOINT ["` + entryPoint + `"]`} {
-		if !strings.Contains(dockerfile, "\n"+line+"\n") {
-			t.Errorf("the Dockerfile has no line %s", line)
-		}
-	}
 
 	out := t.TempDir()
 	build := regexp.MustCompile(`(?m)^RUN (.* go build .*)$`).FindStringSubmatch(dockerfile)[1]
@@ -71,45 +66,4 @@ func TestComposeAnnouncesAddressesThatClientsReach(t *testing.T) {
 			}
 		}
 	}
-}
-
-// TestCompose starts the services that Compose renders, and restarts them on their volumes.
-func TestCompose(t *testing.T) {
-	testenv.Integration(t)
-	t.Parallel()
-	noEngine := []string{"DOCKER_HOST=unix://" + filepath.Join(t.TempDir(), "none")}
-	var project struct {
-		Services map[string]struct {
-			Command     []string
-			Environment map[string]string
-			Healthcheck struct{ Test []string }
-		}
-	}
-	if err := json.Unmarshal([]byte(run(t, noEngine, "docker-compose", "-f", "deploy/docker/compose.yaml", "config", "--format", "json")), &project); err != nil {
-		t.Fatal(err)
-	}
-	containers := newContainers(t, "n1", "n2", "n3")
-	environment := func(c *container) (env []string) {
-		for name, value := range project.Services[c.host].Environment {
-			env = append(env, name+"="+value)
-		}
-		return env
-	}
-	via := func(host string) []string { return []string{"TERCET_SERVER=http://" + host + ":7300"} }
-	restart := func() {
-		for _, c := range containers {
-			c.kill()
-		}
-		for _, c := range containers {
-			c.start(environment(c), project.Services[c.host].Command)
-		}
-		for _, c := range containers {
-			c.waitInSync(via(c.host))
-			c.exec(environment(c), project.Services[c.host].Healthcheck.Test[2:]...) // after CMD and the program
-		}
-	}
-	restart()
-	containers[0].exec(via("n2"), "send", "orders", "from compose")
-	restart()
-	containers[0].wantMessage(via("n3"), "billing", "from compose")
 }

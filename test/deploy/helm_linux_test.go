@@ -3,17 +3,13 @@
 package deploy
 
 import (
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"filippo.io/age"
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -33,7 +29,6 @@ type manifest struct {
 		PodManagementPolicy      string                `yaml:"podManagementPolicy"`
 		ServiceName              string                `yaml:"serviceName"`
 		UpdateStrategy           struct{ Type string } `yaml:"updateStrategy"`
-		Replicas                 int
 		JobTemplate              struct {
 			Spec struct {
 				Deadline int `yaml:"activeDeadlineSeconds"`
@@ -56,7 +51,6 @@ type manifest struct {
 				Containers []struct {
 					Args           []string
 					Ports          []struct{ Name string }
-					Env            []struct{ Name, Value string }
 					ReadinessProbe struct {
 						HTTPGet struct{ Path string } `yaml:"httpGet"`
 					} `yaml:"readinessProbe"`
@@ -64,29 +58,6 @@ type manifest struct {
 			}
 		}
 	}
-}
-
-// hosts returns the DNS names of a StatefulSet's pods.
-func (m *manifest) hosts() (hosts []string) {
-	for i := range m.Spec.Replicas {
-		hosts = append(hosts, fmt.Sprintf("%s-%d.%s.queue.svc.cluster.local", m.Metadata.Name, i, m.Spec.ServiceName))
-	}
-	return hosts
-}
-
-// start runs a pod of a StatefulSet.
-func (m *manifest) start(pod *container) {
-	name, _, _ := strings.Cut(pod.host, ".")
-	spec := m.Spec.Template.Spec.Containers[0]
-	var env []string
-	for _, v := range spec.Env {
-		env = append(env, v.Name+"="+v.Value)
-	}
-	args := slices.Clone(spec.Args)
-	for i := range args {
-		args[i] = strings.ReplaceAll(args[i], "$(POD_NAME)", name)
-	}
-	pod.start(env, args)
 }
 
 const backupJob = "CronJob/prod-tercet-backup"
@@ -161,76 +132,15 @@ func TestHelmJobsRunWhenPodsAreNotReadyAndEnd(t *testing.T) {
 	}
 }
 
-// TestHelmChart runs the pods that the chart renders through the procedures of docs/deploying.md: install, back up, switch from
-// bootstrap to join, and replace a pod's volume.
-func TestHelmChart(t *testing.T) {
+func TestHelmOptionsRender(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	const token = "helm-test-admin-token-0123456789"
-	set := render(t, "valkey=true")
-	hosts := set.hosts()
-	pods := newContainers(t, hosts...)
-	secret := func(key, value string) {
-		for _, pod := range pods {
-			writeFile(t, pod.root+"/etc/tercet/"+key, value)
-		}
+	set := render(t, "bootstrap=false,tls=true,extraArgs={--durability=all}")
+	if args := set.Spec.Template.Spec.Containers[0].Args; !slices.Contains(args, "--durability=all") {
+		t.Errorf("extraArgs are not in %v", args)
 	}
-	client := []string{"TERCET_TOKEN=" + token, "TERCET_SERVER=http://" + hosts[0] + ":7300"}
-	startAll := func() {
-		for _, pod := range pods {
-			pod.kill()
-		}
-		for _, pod := range pods {
-			set.start(pod)
-		}
-		for _, pod := range pods {
-			pod.waitInSync(client)
-		}
+	all := renderAll(t, "backup.schedule=@daily,backup.existingSecret=backup,backup.destination=s3://bucket/tercet,backup.serviceAccountName=backup")
+	if args := all[backupJob].Spec.JobTemplate.Spec.Template.Spec.InitContainers[0].Args; !slices.Contains(args, "s3://bucket/tercet") {
+		t.Errorf("the destination is not in %v", args)
 	}
-
-	secret("tercet.yaml", fmt.Sprintf("auth:\n  tokens:\n    - {name: root, sha256: %x, scopes: [admin, publish, receive]}\n", sha256.Sum256([]byte(token))))
-	secret("peer-token", run(t, nil, harness.Binary(t), "cluster", "token", "create", "--founding"))
-	startAll()
-	pods[1].exec(client, "send", "orders", "from helm")
-
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		t.Fatal(err)
-	}
-	const scheduled = "backup.schedule=@daily,backup.existingSecret=backup,"
-	renderAll(t, scheduled+"backup.destination=s3://bucket/tercet,tls=true,backup.caKey=ca.crt,backup.serviceAccountName=backup")
-	job := renderAll(t, scheduled+"backup.existingClaim=backup,backup.keep=1,backup.encryptTo={"+identity.Recipient().String()+"}")[backupJob].Spec.JobTemplate.Spec.Template.Spec
-	const claim = "/var/lib/tercet/backup" // stands in for the mounted claim
-	for _, c := range slices.Concat(job.InitContainers, job.InitContainers, job.Containers) {
-		args := slices.Clone(c.Args)
-		args[slices.Index(args, "/backup/tercet")] = claim
-		pods[0].exec(client[:1], args...)
-	}
-	if out := pods[0].exec(nil, "backup", "list", claim, "-o", "json"); strings.Count(out, identity.Recipient().String()) != 1 {
-		t.Errorf("want one encrypted backup after two runs: %s", out)
-	}
-
-	// The test certificates are valid for localhost, so from here on each client talks to its own pod.
-	certs := harness.NewCertificates(t, t.TempDir())
-	for key, path := range map[string]string{"tls.crt": certs.ServerCert, "tls.key": certs.ServerKey, "ca.crt": certs.CA} {
-		content, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		secret(key, string(content))
-	}
-	client = []string{"TERCET_TOKEN=" + token, "TERCET_SERVER=https://localhost:7300", "TERCET_CA=/etc/tercet/ca.crt"}
-	set = render(t, "bootstrap=false,tls=true,extraArgs={--durability=all}")
-	for _, pod := range pods {
-		os.Remove(pod.root + "/etc/tercet/peer-token")
-	}
-	startAll()
-
-	pods[2].kill()
-	pods[0].exec(client, "cluster", "replace", "prod-tercet-2")
-	secret("peer-token", pods[0].exec(client, "cluster", "token", "create", "prod-tercet-2"))
-	pods[2].newVolume()
-	set.start(pods[2])
-	pods[2].waitInSync(client)
-	pods[2].wantMessage(client, "billing", "from helm")
 }

@@ -3,6 +3,7 @@ package deploy
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,14 +18,23 @@ func TestMain(m *testing.M) { harness.Main(m) }
 // run runs a program in the repository root and returns its standard output.
 func run(t *testing.T, env []string, argv ...string) string {
 	t.Helper()
+	out, err := try(env, argv...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+// try is run for a program that may fail. The error includes its output.
+func try(env []string, argv ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.Command(argv[0], argv[1:]...) // not t.Context: clean-ups use it too
 	cmd.Dir, cmd.Env, cmd.Stderr = "../..", append(harness.Environment(), env...), &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", strings.Join(argv, " "), err, out, &stderr)
+		err = fmt.Errorf("%s: %w\n%s%s", strings.Join(argv, " "), err, out, &stderr)
 	}
-	return string(out)
+	return string(out), err
 }
 
 // readDeployFile returns a file below deploy.
