@@ -243,7 +243,7 @@ func TestAPI(t *testing.T) {
 		nodes[0].Close()
 		nodes[2].Close()
 		harness.Until(t, time.Minute, "the status to name the problem", func() error {
-			if status := call[statusResponse](second, "root", "GET", "/v1/console/status", ""); status.Serving || !strings.HasPrefix(status.Health.Summary, "No quorum") {
+			if status := call[statusResponse](second, "root", "GET", "/v1/console/status", ""); status.Serving || status.Health.Level != levelCritical {
 				return io.ErrNoProgress
 			}
 			return nil

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"tercet.dev/tercet/engine"
@@ -75,52 +73,6 @@ func cellsStatusOf(outline wire.Cells) *cellsStatus {
 		}
 	}
 	return s
-}
-
-// withCells turns the health of this node's cluster into that of its installation. refusal is why the cluster serves no messages, or nil.
-func (h health) withCells(outline wire.Cells, refusal error) health {
-	var down, joining []string
-	for _, cell := range outline.Cells {
-		switch {
-		case cell.Up || cell.ID == outline.Self:
-		case cell.State == wire.CellJoining:
-			joining = append(joining, strconv.Itoa(cell.ID))
-		default:
-			down = append(down, strconv.Itoa(cell.ID))
-		}
-	}
-	own := fmt.Sprintf("Cell %d: %s", outline.Self, h.Summary)
-	switch {
-	case outline.Detached:
-		return health{levelCritical, fmt.Sprintf("Cell %d is detached.", outline.Self),
-			"It was restored or recovered, and serves no messages until it is added again. Run tercet cell add with the URL of one of its nodes."}
-	case refusal != nil:
-		return health{levelCritical, "This cluster serves no messages.", errs.From(refusal).Text()}
-	case len(outline.Cells) == 0:
-		return h
-	case h.Level == levelCritical:
-		return health{h.Level, own, h.Detail}
-	case len(down) > 0:
-		detail := "The messages stored there wait, and counts and charts may omit them."
-		if down[0] == "0" {
-			detail += " Without the first cell, routes, tokens, subscriptions and schedules cannot change."
-		}
-		return health{levelCritical, cellsAre(down) + " down.", detail}
-	case h.Level != levelOK:
-		return health{h.Level, own, h.Detail}
-	case len(joining) > 0:
-		return health{levelWarning, cellsAre(joining) + " being added.", "If tercet cell add has failed, run it again."}
-	case len(outline.Cells) == 1:
-		return health{levelOK, own, h.Detail}
-	}
-	return health{levelOK, fmt.Sprintf("All %d cells are up.", len(outline.Cells)), own}
-}
-
-func cellsAre(ids []string) string {
-	if len(ids) == 1 {
-		return "Cell " + are(ids)
-	}
-	return "Cells " + are(ids)
 }
 
 // cellOffsetBits is the width of an offset within a cell. The offsets of /v1 have the cell's number above it.

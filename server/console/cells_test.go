@@ -2,46 +2,11 @@ package console
 
 import (
 	"reflect"
-	"strings"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/server/wire"
 )
-
-func TestHealthWithCells(t *testing.T) {
-	// Each letter is a cell: up, down or joining. This node is in cell 1.
-	outline := func(cells string) wire.Cells {
-		o := wire.Cells{Self: 1}
-		for id, letter := range cells {
-			o.Cells = append(o.Cells, wire.Cell{ID: id, Up: letter == 'u', State: map[rune]string{'u': wire.CellActive, 'd': wire.CellActive, 'j': wire.CellJoining}[letter]})
-		}
-		return o
-	}
-	detached, refusal := outline("ddd"), errs.Of(errs.Overloaded)
-	detached.Detached = true
-	for _, c := range []struct {
-		own            string
-		outline        wire.Cells
-		refusal        error
-		level, summary string
-	}{
-		{levelWarning, wire.Cells{}, nil, levelWarning, "own"},
-		{levelOK, wire.Cells{}, refusal, levelCritical, "This cluster"},
-		{levelOK, outline("uuu"), nil, levelOK, "All 3 cells"},
-		{levelOK, outline("uuj"), nil, levelWarning, "Cell 2 is"},
-		{levelWarning, outline("uuu"), nil, levelWarning, "Cell 1: own"},
-		{levelWarning, outline("dud"), nil, levelCritical, "Cells 0 and 2 are down"},
-		{levelCritical, outline("udd"), nil, levelCritical, "Cell 1: own"},
-		{levelOK, detached, refusal, levelCritical, "Cell 1 is detached"},
-	} {
-		if got := (health{Level: c.own, Summary: "own"}).withCells(c.outline, c.refusal); got.Level != c.level || !strings.HasPrefix(got.Summary, c.summary) {
-			t.Errorf("%+v gives %+v", c, got)
-		}
-	}
-}
 
 func TestMergeParts(t *testing.T) {
 	got, err := mergeParts(map[int][]byte{

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -22,33 +23,58 @@ const (
 	checksOverdue = 15 * time.Second
 )
 
-// findings returns the results of the checks that p may see, worst first, or false while there are none for the present leader, members
-// and cells.
-func (c *Console) findings(p *auth.Principal) ([]finding.Finding, bool) {
-	const access = server.Admin | server.Monitor
-	if !p.AllowsSome(access) {
-		return nil, true
-	}
+// findings returns the results of the checks, worst first, or false while there are none for the present leader, members and cells.
+func (c *Console) findings() ([]finding.Finding, bool) {
 	status := c.node.Status()
 	topology := fmt.Sprint(status.Leader, status.Health, status.InSync, cellsStatusOf(c.outline()))
 	for _, n := range status.Nodes {
 		topology += fmt.Sprint(n.ID, n.Unreachable)
 	}
-	all, known := c.checks.latest(topology)
-	return slices.DeleteFunc(slices.Clone(all), func(f finding.Finding) bool { return !p.AllowsPattern(access, f.Topic) }), known
+	return c.checks.latest(topology)
 }
 
-// withFindings replaces h by the worst finding, unless h is more serious.
-func (h health) withFindings(findings []finding.Finding, known bool) health {
-	switch worst := cmp.Or(findings...); {
-	case worst.Status == finding.Failure:
-		return health{levelCritical, worst.Message, worst.Fix}
-	case worst.Status == finding.Warning && h.Level != levelCritical:
-		return health{levelWarning, worst.Message, worst.Fix}
-	case !known && h.Level == levelOK:
-		h.Detail = "The other checks are running."
+// A linkedFinding has the address of the page that shows its subject.
+type linkedFinding struct {
+	finding.Finding
+	Link string `json:"link"`
+}
+
+// visibleTo returns the findings that p may see.
+func visibleTo(p *auth.Principal, findings []finding.Finding) (visible []linkedFinding) {
+	for _, f := range findings {
+		if p.AllowsPattern(server.Admin|server.Monitor, f.Topic) {
+			visible = append(visible, linkedFinding{f, linkTo(f)})
+		}
 	}
-	return h
+	return visible
+}
+
+// checkPages has the page of each check that does not concern the cluster's nodes.
+var checkPages = map[string]string{
+	"groups": "topics", "losses": "topics", "endpoints": "subscriptions", "deployments": "subscriptions", "schedules": "schedules",
+	"cells": "cells", "balancer": "cells", "routes": "cells",
+}
+
+func linkTo(f finding.Finding) string {
+	switch {
+	case f.Group != "":
+		return "#/topics/" + escape(f.Topic) + "/groups/" + escape(f.Group)
+	case f.Cell != nil:
+		return "#/cells"
+	}
+	return "#/" + cmp.Or(checkPages[f.Check], "cluster")
+}
+
+// diagnoseSchedules is the only check of a console that has Options.FailingSchedules but no Options.Diagnose.
+func diagnoseSchedules(failing func(context.Context) (map[string]int, error)) func(context.Context) ([]finding.Finding, error) {
+	return func(ctx context.Context) (findings []finding.Finding, _ error) {
+		counts, err := failing(ctx)
+		for _, topic := range slices.Sorted(maps.Keys(counts)) {
+			findings = append(findings, finding.Finding{Check: "schedules", Status: finding.Warning, Topic: topic,
+				Message: fmt.Sprintf("failing schedules of topic %q: %d", topic, counts[topic]), Fix: "see `tercet schedule list`"})
+		}
+		return findings, err
+	}
 }
 
 // checks runs the health checks in the background while somebody asks for them. All requests share one run.

@@ -70,10 +70,33 @@ func TestHealthOfATopicScopedToken(t *testing.T) {
 
 func TestFailingSchedulesWithoutDiagnose(t *testing.T) {
 	s := newSite(t, servertest.Nodes(t, 1)[0])
-	s.console.failingSchedules = func(context.Context) (map[string]int, error) { return map[string]int{"orders": 1, "secrets": 2}, nil }
-	for token, want := range map[string]string{"monitor": "3 schedules", "team": "1 schedule", "shop": "healthy."} {
+	s.console.checks.diagnose = diagnoseSchedules(func(context.Context) (map[string]int, error) { return map[string]int{"orders": 1, "audit": 2}, nil })
+	for token, want := range map[string]string{"monitor": `"audit": 2`, "team": `"orders": 1`, "shop": "healthy."} {
 		testenv.Eventually(t, want, func() bool { return strings.Contains(s.health(token).Summary, want) })
 	}
+}
+
+func TestFindingsLinkToTheirPages(t *testing.T) {
+	for want, f := range map[string]finding.Finding{
+		"#/topics/a%2Fb%26c/groups/g%20h": {Check: "losses", Topic: "a/b&c", Group: "g h"},
+		"#/subscriptions":                 {Check: "endpoints", Topic: "a*"},
+		"#/cells":                         {Check: "disk", Cell: new(1)},
+		"#/cluster":                       {Check: "disk"},
+	} {
+		if got := linkTo(f); got != want {
+			t.Errorf("%+v: %s, want %s", f, got, want)
+		}
+	}
+}
+
+func TestScopedTokenSeesThatTheClusterIsImpaired(t *testing.T) {
+	s := newSite(t, servertest.Nodes(t, 1)[0])
+	s.console.checks.diagnose = func(context.Context) ([]finding.Finding, error) {
+		return []finding.Finding{{Check: "disk", Status: finding.Failure, Message: "n1 is full"}}, nil
+	}
+	testenv.Eventually(t, "the warning", func() bool {
+		return s.health("shop") == health{Level: levelWarning, Summary: "The cluster is degraded."}
+	})
 }
 
 func (s *site) health(token string) health {

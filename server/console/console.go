@@ -36,7 +36,7 @@ type Options struct {
 	Cells installation
 	// Diagnose, if set, runs the checks of tercet doctor.
 	Diagnose func(context.Context) ([]finding.Finding, error)
-	// FailingSchedules, if set, counts the failing schedules by topic.
+	// FailingSchedules, if set, counts the failing schedules by topic. It is not used with Diagnose, which covers them.
 	FailingSchedules func(context.Context) (map[string]int, error)
 }
 
@@ -54,8 +54,6 @@ type Console struct {
 	kill    func()
 	valkey  atomic.Pointer[Valkey]
 	started time.Time
-
-	failingSchedules func(context.Context) (map[string]int, error)
 
 	checks    checks
 	tracker   tracker
@@ -75,7 +73,9 @@ func New(o Options) *Console {
 		o.Logger = hclog.NewNullLogger()
 	}
 	c := &Console{node: o.Node, topics: o.Node, cells: o.Cells, log: o.Logger, kill: o.Kill, started: time.Now()}
-	c.checks.diagnose, c.failingSchedules = o.Diagnose, o.FailingSchedules
+	if c.checks.diagnose = o.Diagnose; o.Diagnose == nil && o.FailingSchedules != nil {
+		c.checks.diagnose = diagnoseSchedules(o.FailingSchedules)
+	}
 	if o.Cells != nil {
 		c.topics = o.Cells
 	}

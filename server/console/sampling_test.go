@@ -160,31 +160,3 @@ func TestFsyncLatency(t *testing.T) {
 		t.Errorf("2 %% slow fsyncs: %+v", got)
 	}
 }
-
-func TestHealth(t *testing.T) {
-	down := func(m *member) { m.Reachable, m.Report = false, nil }
-	for _, c := range []struct {
-		change         func(m []member)
-		allZones       bool
-		level, summary string
-	}{
-		{func([]member) {}, false, levelOK, "All 3 nodes are in sync and n1 is the leader."},
-		{func(m []member) { down(&m[2]) }, false, levelWarning, "n3 is unreachable; n1 leads the remaining 2 of 3 nodes."},
-		{func(m []member) { down(&m[2]) }, true, levelCritical, "n3 is unreachable; n1 leads the remaining 2 of 3 nodes."},
-		{func(m []member) { down(&m[0]) }, false, levelCritical, "The cluster is electing a leader."},
-		{func(m []member) { down(&m[1]); down(&m[2]) }, false, levelCritical, "No quorum: n2 and n3 are unreachable."},
-		{func(m []member) { m[1].InSync = false }, false, levelWarning, "n2 is catching up; n1 is the leader."},
-		{func(m []member) { m[1].Report.DiskFree = 15 }, false, levelWarning, "n2 is low on disk space."},
-		{func(m []member) { m[1].Report.DiskFree = 5 }, false, levelCritical, "n2 is out of disk space."},
-		{func(m []member) { m[1].Report.Version = "v2" }, false, levelWarning, "The nodes run different versions: v1, v2."},
-	} {
-		var members []member
-		for i, role := range []raft.Role{raft.Leader, raft.Follower, raft.Follower} {
-			members = append(members, member{ID: fmt.Sprint("n", i+1), Role: string(role), InSync: true, Reachable: true, Report: &report{Version: "v1", DiskFree: 100, DiskReserve: 10}})
-		}
-		c.change(members)
-		if got := clusterHealth(members, c.allZones); got.Level != c.level || got.Summary != c.summary {
-			t.Errorf("got %+v, want %s: %s", got, c.level, c.summary)
-		}
-	}
-}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -215,8 +214,8 @@ type overview struct {
 	Attention list `json:"attention"`
 	Busiest   list `json:"busiest"`
 	// Findings are the worst of FindingsTotal.
-	Findings      []finding.Finding `json:"findings,omitempty"`
-	FindingsTotal int               `json:"findingsTotal"`
+	Findings      []linkedFinding `json:"findings,omitempty"`
+	FindingsTotal int             `json:"findingsTotal"`
 }
 
 const (
@@ -230,7 +229,8 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 		return nil, err
 	}
 	out := overview{Totals: figures{State: stateNoGroups}}
-	all, _ := c.findings(call.Principal())
+	findings, _ := c.findings()
+	all := visibleTo(call.Principal(), findings)
 	out.Findings, out.FindingsTotal = all[:min(len(all), overviewFindings)], len(all)
 	var attention, busy, idle []entry
 	for t := range s.visible(call.Principal()) {

@@ -129,6 +129,7 @@ interface Finding {
   status: "ok" | "warn" | "fail";
   message: string;
   fix?: string;
+  link: string;
 }
 
 interface Status {
@@ -143,7 +144,7 @@ interface Status {
   serving: boolean;
   /** Absent in a single cluster. */
   cells?: { self: number; active: number[]; allUp: boolean };
-  health: { level: "ok" | "warning" | "critical"; summary: string; detail: string };
+  health: { level: "ok" | "warning" | "critical"; summary: string; detail: string; link?: string };
 }
 
 interface ScheduleSpec {
@@ -247,6 +248,7 @@ interface Message {
   contentType: string;
   bytes: number;
   body?: string;
+  deploymentId?: string;
 }
 
 interface DeadLetter extends Message {
@@ -291,6 +293,25 @@ interface Story {
   bytes: number;
   crc32c: string;
   groups: GroupStory[];
+}
+
+interface Remainder {
+  subscriptionId: string;
+  topic: string;
+  consumerGroup: string;
+  delayed: number;
+  ready: number;
+  unsettled: number;
+  parked: number;
+}
+
+interface Deployment {
+  deploymentId: string;
+  application?: string;
+  state?: "active" | "retiring" | "retired";
+  retiring?: boolean;
+  groups: Remainder[];
+  unrouted?: Remainder[];
 }
 
 interface Subscription {

@@ -5,13 +5,11 @@ import (
 	"os"
 
 	"tercet.dev/tercet/internal/app/doctor"
-	"tercet.dev/tercet/internal/app/schedule"
 	"tercet.dev/tercet/server/console"
 )
 
 func (n *Node) openConsole() {
 	o := console.Options{Node: n.Raft, Cells: n.cells, Logger: n.log.Named("console")}
-	o.FailingSchedules = func(ctx context.Context) (map[string]int, error) { return schedule.Failing(ctx, n.cells.AskRoot) }
 	o.Diagnose = func(ctx context.Context) ([]doctor.Finding, error) {
 		return doctor.FromNode(ctx, n.cells.Outline().Self, n.Raft.Status().ID, n.cells.Monitor)
 	}

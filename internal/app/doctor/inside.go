@@ -56,14 +56,26 @@ func FromNode(ctx context.Context, cell int, node string, get Get) ([]Finding, e
 	return slices.DeleteFunc(withTopics(facts, Diagnose(facts)), func(f Finding) bool { return f.Check == "cluster" }), nil
 }
 
-// withTopics sets the topic of each problem with a subscription's endpoint.
+// withTopics sets the topic and group of each problem that concerns only one. It finds them by repeating
+// the checks on each subject alone.
 func withTopics(f *Facts, findings []Finding) []Finding {
-	topics := map[string]string{}
+	subjects := map[string][2]string{}
+	about := func(topic, group string) report {
+		return func(_ Status, message, _ string) { subjects[message] = [2]string{topic, group} }
+	}
 	for i, s := range f.Subscriptions {
-		checkEndpoints(&Facts{Subscriptions: f.Subscriptions[i : i+1]}, func(_ Status, message, _ string) { topics[message] = s.Topic })
+		checkEndpoints(&Facts{Subscriptions: f.Subscriptions[i : i+1]}, about(s.Topic, ""))
+	}
+	for i, g := range f.OldGroups {
+		checkGroups(&Facts{OldGroups: f.OldGroups[i : i+1]}, about(g.Topic, g.Name))
+	}
+	for i, g := range f.LossyGroups {
+		checkLosses(&Facts{Time: f.Time, Cluster: f.Cluster, LossyGroups: f.LossyGroups[i : i+1]}, about(g.Topic, g.Name))
 	}
 	for i := range findings {
-		findings[i].Topic = topics[findings[i].Message]
+		if s, ok := subjects[findings[i].Message]; ok {
+			findings[i].Topic, findings[i].Group = s[0], s[1]
+		}
 	}
 	return findings
 }

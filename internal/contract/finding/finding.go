@@ -21,4 +21,6 @@ type Finding struct {
 	Cell *int `json:"cell,omitempty"`
 	// Topic, if set, is the only topic or pattern that the finding concerns.
 	Topic string `json:"-"`
+	// Group, if set, is the only group of that topic that it concerns.
+	Group string `json:"-"`
 }

@@ -311,6 +311,8 @@ test("a failing subscription says why", async (t) => {
   await region("Checks").getByRole("row", { name: /^(Warning|Failure) endpoints .*topic "hooks"/ }).waitFor();
   await see("3 of 3 respond", region("Checks")); // with tokens required
   assert.equal(await page.locator("main .notice.good").count(), 0);
+  assert.equal(await page.getByText(/topic "hooks"/).count(), 1);
+  assert.equal(await page.locator("main .notice").count(), 0);
   await screenshot("checks");
   assert.equal(await page.locator("main img, main b").count(), 0);
 });
@@ -325,10 +327,31 @@ test("the overview shows what a deployment has left, and a redrive to nobody war
   await send("builds", "new", { "Vqs-Deployment-Id": "dpl_2", "Vqs-Delay-Seconds": 3600 });
   await open("");
   await see(/dpl_2 has .*1 delayed/, region("Checks"));
-  await open("topics/builds/groups/web/dead-letters");
+  await region("Checks").getByRole("link", { name: /^dpl_2 has/ }).click();
+  await region("Deployments").getByRole("row", { name: "dpl_2 Active 1 0 0 0" }).waitFor();
+  await see("Idle", region("builds / web · dpl_2")); // the dead letter is dpl_1's
+  await screenshot("deployments");
+  await follow("1", region("Deployments"));
+  await region("Messages").getByRole("row", { name: /dpl_1 old no$/ }).waitFor();
+  await screenshot("dead-letters");
   await click("Redrive all");
   await confirm("Redrive");
   await see(/no subscription/i, page.locator(".toast .notice"));
+});
+
+test("run one delayed message and cancel another", async () => {
+  const once = { "Vqs-Delay-Seconds": 3600, "Vqs-Idempotency-Key": "k" };
+  const [early, cancelled] = [await send("reminders", "a", { "Vqs-Delay-Seconds": 3600 }), await send("reminders", "b", once)];
+  await open(`topics/reminders/messages/${cancelled}`);
+  await click("Cancel message");
+  await confirm("Cancel message");
+  await see(early, region("Delayed"));
+  await screenshot("delayed");
+  await click("Run now", region("Delayed"));
+  await confirm("Run");
+  assert.deepEqual((await receive("reminders", "g")).map((m) => m.messageId), [early]);
+  await open(`topics/reminders/messages/${await send("reminders", "b", once)}`);
+  await see(`The original, ${cancelled}, was cancelled`);
 });
 
 test("create, run, pause, edit and delete a schedule", async () => {

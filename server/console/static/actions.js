@@ -82,6 +82,38 @@ export const seekButton = (group) => button("Seek", () => ask({
   },
 }));
 
+/**
+ * The buttons that end the delay of a message, or cancel it.
+ * @param {Row} topic
+ * @param {string} id
+ * @param {string} [kind]
+ */
+export function delayedButtons(topic, id, kind) {
+  const path = `v1/${pathOf(topic)}/messages/${encodeURIComponent(id)}`;
+  return [
+    button("Run now", () => ask({
+      title: `Run message ${id} now?`,
+      content: h("p", {}, "Its delay ends, and the topic's groups receive it."),
+      action: "Run",
+      submit: async () => {
+        await change("PATCH", path, { delaySeconds: 0 });
+        return "The message is due.";
+      },
+    }), kind),
+    button("Cancel message", () => ask({
+      title: `Cancel message ${id}?`,
+      content: h("p", {}, "No group will receive it. This cannot be undone, and its idempotency key stays in use."),
+      action: "Cancel message",
+      danger: true,
+      submit: async () => {
+        await change("DELETE", path);
+        go(`#/${pathOf(topic)}/messages?state=delayed`);
+        return "Cancelled the message.";
+      },
+    }), kind),
+  ];
+}
+
 /** @param {string} text lines of "Name: value" */
 export function parseHeaders(text) {
   return Object.fromEntries(text.split("\n").filter((line) => line.trim()).map((line) => {

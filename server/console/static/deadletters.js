@@ -1,6 +1,7 @@
 // The groups that have dead letters, and one group's dead letters by reason.
 
 import { get, getGroup, pathOf, read } from "./api.js";
+import { preview } from "./body.js";
 import { h } from "./dom.js";
 import { columns, deadLettersLink, nameLink } from "./figures.js";
 import { count, plural, relative, shellWord } from "./format.js";
@@ -63,6 +64,33 @@ async function loadSample(route, group, parts, wanted) {
   return sample;
 }
 
+/** No request for bodies starts after this time; the next refresh continues. */
+const bodiesMs = 1500;
+/** @type {Map<string, string | undefined>} the beginnings of the bodies on the current page, by message ID */
+let bodies = new Map();
+
+/**
+ * Loads the bodies of some dead letters of a sample, with one request for each run of neighbours.
+ * @param {Route} route
+ * @param {GroupDetail} group
+ * @param {DeadLetter[]} sample
+ * @param {DeadLetter[]} shown
+ */
+async function loadBodies(route, group, sample, shown) {
+  const known = new Map([...bodies].filter(([id]) => shown.some((letter) => letter.messageId === id)));
+  const deadline = performance.now() + bodiesMs;
+  for (const [i, letter] of shown.entries()) {
+    if (known.has(letter.messageId) || performance.now() > deadline) continue;
+    const first = sample.indexOf(letter);
+    const limit = shown.slice(i).filter((other, k) => sample[first + k] === other).length;
+    /** @type {MessagePage<DeadLetter>} */
+    const page = await read(route, `v1/${pathOf(group)}/parked`, { from: letter.offset, limit });
+    for (const m of page.messages) known.set(m.messageId, m.body?.slice(0, 200));
+  }
+  bodies = known;
+  return known;
+}
+
 /** @param {DeadLetter} letter */
 const causeLabel = (letter) => [badge("bad", reasonLabel(letter.reason)), " ", h("code", {}, errorPattern(letter))];
 
@@ -85,6 +113,8 @@ export async function deadLettersPage(route) {
   const chosen = route.query.get("cause");
   const matching = letters.filter((letter) => chosen === null || causeOf(letter) === chosen);
   const offset = Number(route.query.get("offset"));
+  const shown = matching.slice(offset, offset + pageSize);
+  const loaded = await loadBodies(route, group, letters, shown);
   /** @param {(typeof causes)[number]} c */
   const causeActions = (c) => {
     const selection = { cause: c.cause, label: causeLabel(c.first), amount: `${partial ? "at least " : ""}${plural(c.count, "dead letter")}` };
@@ -114,8 +144,10 @@ export async function deadLettersPage(route) {
         idColumn(topicPath),
         { title: "Failed", class: "wide", cell: (letter) => moment(letter.parkedAt) },
         { title: "Deliveries", class: "num wide", cell: (letter) => (letter.reason === "rejected" ? "–" : count(letter.deliveries)) },
-        { title: "Last error", class: "grow", cell: (letter) => h("code", { class: "preview", title: letter.lastError }, letter.lastError) },
-      ], matching.slice(offset, offset + pageSize)),
+        { title: "Deployment", cell: (letter) => letter.deploymentId ?? "–" },
+        { title: "Body", class: "grow half", cell: (letter) => (loaded.has(letter.messageId) ? preview({ ...letter, body: loaded.get(letter.messageId) }) : "…") },
+        { title: "Last error", class: "grow half", cell: (letter) => h("code", { class: "preview", title: letter.lastError }, letter.lastError) },
+      ], shown),
       pager(offset, matching.length)),
   ];
 }

@@ -4,7 +4,7 @@ import { pathOf, read } from "./api.js";
 import { h } from "./dom.js";
 import { figure } from "./figures.js";
 import { plural, relative } from "./format.js";
-import { messageLink } from "./messages.js";
+import { messageLink } from "./location.js";
 import { badge, card, empty, muted, table } from "./ui.js";
 
 /**

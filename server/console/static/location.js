@@ -26,3 +26,9 @@ export function go(link) {
   if (location.hash === link) refresh();
   else location.hash = link;
 }
+
+/**
+ * @param {string} topicPath
+ * @param {string} id
+ */
+export const messageLink = (topicPath, id) => `#/topics/${topicPath}/messages/${encodeURIComponent(id)}`;

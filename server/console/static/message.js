@@ -1,5 +1,6 @@
 // One message: its body, headers and timeline in each group.
 
+import { delayedButtons } from "./actions.js";
 import { get, read } from "./api.js";
 import { asText, decode, hexView, isJSON, jsonView } from "./body.js";
 import { h } from "./dom.js";
@@ -78,8 +79,14 @@ const groupsShownMax = 100;
 export async function messagePage(route) {
   const [topicPath = "", id = ""] = route.args;
   const path = `topics/${topicPath}/messages/${id}`;
-  /** @type {[TopicDetail, Story, Uint8Array]} */
-  const [{ topic, may }, story, data] = await Promise.all([get(`v1/console/topics/${topicPath}`, { limit: 1 }), read(route, `v1/${path}`), loadBody(path)]);
+  /** @type {[TopicDetail, Story]} */
+  const [{ topic, may }, story] = await Promise.all([get(`v1/console/topics/${topicPath}`, { limit: 1 }), read(route, `v1/${path}`)]);
+  const top = heading(story.messageId, {
+    crumbs: [...crumbsOf(topic), ["Messages", `#/topics/${topicPath}/messages`]],
+    actions: story.state === "delayed" && may.admin && delayedButtons(topic, story.messageId),
+  });
+  if (story.state === "gone") return [top, notice("warn", "This send was a duplicate.", `The original, ${story.duplicateOf}, was cancelled, removed or has expired.`)];
+  const data = await loadBody(path);
   const headers = Object.entries(story.headers ?? {});
   /** @param {GroupStory} g */
   const groupSection = (g) => {
@@ -91,7 +98,7 @@ export async function messagePage(route) {
       timeline(story, g));
   };
   return [
-    heading(story.messageId, { crumbs: [...crumbsOf(topic), ["Messages", `#/topics/${topicPath}/messages`]] }),
+    top,
     story.duplicateOf && notice("info", "This send was a duplicate.", `Its idempotency key was already in use. The page shows the original, ${story.duplicateOf}.`),
     h("div", { class: "card" }, facts([
       ["Published", moment(story.publishedAt)],

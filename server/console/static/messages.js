@@ -1,12 +1,12 @@
 // Browses a topic's messages. Reading takes no lease and counts no delivery.
 
-import { sendButton } from "./actions.js";
+import { delayedButtons, sendButton } from "./actions.js";
 import { get, getGroup, pathOf, read } from "./api.js";
 import { preview } from "./body.js";
 import { h } from "./dom.js";
 import { columns, figure, nameLink } from "./figures.js";
 import { bytes, count, plural, shellWord } from "./format.js";
-import { go, refresh, withQuery } from "./location.js";
+import { go, messageLink, refresh, withQuery } from "./location.js";
 import { cellOf, continueAt, offsetInCell } from "./placement.js";
 import { crumbsOf, topicTable } from "./topics.js";
 import { button, card, empty, footer, heading, linkButton, moment, table, tabs } from "./ui.js";
@@ -18,12 +18,6 @@ const searchMs = 3000;
 
 /** @type {Record<string, string>} the API's states and their labels */
 export const stateLabels = { ready: "Ready", delayed: "Delayed", leased: "In flight", waiting: "Retrying", parked: "Dead", acknowledged: "Acknowledged", lost: "Lost" };
-
-/**
- * @param {string} topicPath
- * @param {string} id
- */
-export const messageLink = (topicPath, id) => `#/topics/${topicPath}/messages/${encodeURIComponent(id)}`;
 
 /**
  * @param {string} topicPath
@@ -204,6 +198,8 @@ export async function messagesPage(route) {
   /** @type {Column<Message>[]} */
   const position = [{ title: "Offset", class: "num wide", cell: (m) => (state === "delayed" ? "–" : count(offsetInCell(m.offset))) }];
   if (route.status.cells && state !== "delayed") position.unshift({ title: "Cell", class: "num wide", cell: (m) => String(cellOf(m.offset)) });
+  /** @type {Column<Message>[]} */
+  const actions = state === "delayed" && may.admin ? [{ title: "", cell: (m) => h("div", { class: "actions" }, delayedButtons(topic, m.messageId, "small")) }] : [];
 
   const states = [["", "All"], ...Object.entries(stateLabels)].filter(([value]) => group || value === "" || value === "delayed");
   const stateTabs = tabs("State", states.map(([value = "", label = ""]) => ({ label, href: withQuery({ ...firstPage, state: value }), current: value === state })));
@@ -227,6 +223,7 @@ export async function messagesPage(route) {
         { title: "Published", class: "wide", cell: (m) => moment(m.timestamp) },
         { title: "Size", class: "num wide", cell: (m) => bytes(m.bytes) },
         { title: "Body", class: "grow", cell: preview },
+        ...actions,
       ], page.messages),
       footer(page.note, page.links)),
   ];

@@ -11,7 +11,8 @@ import { badge, card, empty, footer, heading, notice, table, tiles } from "./ui.
 
 /** @param {Status} status */
 export const healthNotice = ({ health }) =>
-  notice(/** @type {const} */ ({ ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary, health.detail);
+  notice(/** @type {const} */ ({ ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary,
+    health.link && health.link !== location.hash ? [health.detail, " ", h("a", { href: health.link }, "Details")] : health.detail);
 
 /** @type {Record<Finding["status"], [Tone, string]>} */
 const results = { ok: ["good", "OK"], warn: ["warn", "Warning"], fail: ["bad", "Failure"] };
@@ -27,7 +28,7 @@ function checksCard({ findings = [], findingsTotal }, all) {
     shown.length > 0 && table([
       { title: "Result", cell: (f) => badge(...results[f.status]) },
       { title: "Check", class: "wide", cell: (f) => f.check },
-      { title: "Finding", class: "wrap", cell: (f) => [f.message, f.fix && h("div", { class: "muted" }, `Fix: ${f.fix}`)] },
+      { title: "Finding", class: "wrap", cell: (f) => [h("a", { href: f.link }, f.message), f.fix && h("div", { class: "muted" }, `Fix: ${f.fix}`)] },
     ], shown),
     shown.length === findings.length && findingsTotal > shown.length && footer(`The first ${shown.length} of ${count(findingsTotal)}. Run tercet doctor for all.`));
 }
@@ -41,7 +42,8 @@ export async function overviewPage(route) {
   }
   /** @type {[Overview, Series]} */
   const [o, series] = await Promise.all([get("v1/console/overview"), loadSeries(route)]);
-  const top = [heading("Overview", { note: `${plural(o.topics, "topic")}, ${plural(o.groups, "consumer group")}` }), healthNotice(status),
+  const top = [heading("Overview", { note: `${plural(o.topics, "topic")}, ${plural(o.groups, "consumer group")}` }),
+    !status.health.link && healthNotice(status), // the card lists every finding
     checksCard(o, route.query.has("checks"))];
   if (o.topics === 0) return [top, h("div", { class: "card" }, noTopics())];
   const { attention, busiest } = o;

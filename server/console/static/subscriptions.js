@@ -1,6 +1,7 @@
 // Push subscriptions: each endpoint's state, and why it is not delivering.
 
 import { get } from "./api.js";
+import { deploymentsCard, shareOf } from "./deployments.js";
 import { h } from "./dom.js";
 import { backlog, columns } from "./figures.js";
 import { count, duration, plural, relative, sentence } from "./format.js";
@@ -41,26 +42,29 @@ function diagnose(s, groups) {
   }
   if (groups.some((g) => g.rateLimited)) return ["info", "Rate limited", "Messages wait for the group's delivery rate limit."];
   if (sum((g) => g.retrying) > 0) return ["warn", "Retrying", `${plural(sum((g) => g.retrying), "message")} failed and will be pushed again after the retry delay.`];
-  if (state.inflight > 0 || sum((g) => g.ackRate) > 0) return ["good", "Delivering", ""];
+  const pushedLately = Date.now() - Date.parse(state.lastPushAt ?? "") < 20_000; // the rate is that of all deployments
+  if (state.inflight > 0 || (pushedLately && sum((g) => g.ackRate) > 0)) return ["good", "Delivering", ""];
   if (sum((g) => g.ready) > 0) {
     const delay = groups.find((g) => g.ready > 0 && g.initialDelaySeconds)?.initialDelaySeconds;
     if (delay) return ["info", "Waiting", `Messages wait for the initial delay of ${duration(delay)}.`];
     return ["info", "Waiting", "The group has ready messages and no push is in flight."];
   }
-  if (sum((g) => g.dead) > 0) return ["warn", "Dead letters", `Nothing is ready, and ${plural(sum((g) => g.dead), "message")} failed the maximum number of deliveries.`];
+  if (sum((g) => g.dead) > 0) return ["warn", "Dead letters", `Nothing is ready, and it has ${plural(sum((g) => g.dead), "dead letter")}.`];
   return ["muted", "Idle", sum((g) => g.delayed) > 0 ? "The topic has only delayed messages." : "There is nothing to deliver."];
 }
 
 /**
  * @param {Subscription} s
  * @param {Row[]} all
+ * @param {Deployment[] | undefined} deployments
  */
-function subscriptionCard(s, all) {
-  const groups = all.filter((g) => g.group === s.consumerGroup && (s.topic.endsWith("*") ? g.topic.startsWith(s.topic.slice(0, -1)) : g.topic === s.topic));
+function subscriptionCard(s, all, deployments) {
+  const groups = all.filter((g) => g.group === s.consumerGroup && (s.topic.endsWith("*") ? g.topic.startsWith(s.topic.slice(0, -1)) : g.topic === s.topic))
+    .map((g) => (deployments ? shareOf(s, g, deployments) : g));
   const [tone, label, why] = diagnose(s, groups);
   const { state } = s;
   const errors = state?.recentErrors ?? (state?.lastError && state.lastErrorAt ? [{ error: state.lastError, at: state.lastErrorAt, count: 0 }] : []);
-  const name = `${s.topic} / ${s.consumerGroup}`;
+  const name = `${s.topic} / ${s.consumerGroup}${s.deploymentId ? ` · ${s.deploymentId}` : ""}`;
   return h("section", { class: "card", "aria-label": name },
     h("header", {}, h("div", {}, h("h2", {}, name), h("code", { class: "muted" }, s.url)), badge(tone, label)),
     why && h("div", { class: "inset" }, notice(tone, why)),
@@ -70,14 +74,13 @@ function subscriptionCard(s, all) {
       state ? ["Succeeded", count(state.succeeded)] : false,
       state ? ["Failed", count(state.failed)] : false,
       ["Last push", state?.lastPushAt ? relative(state.lastPushAt) : "–"],
-      s.deploymentId !== undefined && ["Deployment", s.deploymentId],
     ]),
     errors.length > 0 && table([
       { title: "Last errors", class: "wrap", cell: (e) => h("code", {}, e.error) },
       { title: "Times", class: "num", cell: (e) => (e.count ? count(e.count) : "–") },
       { title: "Latest", class: "num", cell: (e) => moment(e.at) },
     ], errors),
-    groups.length > 0 && table([columns.topicAndGroup, columns.ready, columns.inflight, columns.retrying, columns.dead, columns.oldest], groups.slice(0, groupsShownMax)),
+    groups.length > 0 && table([columns.topicAndGroup, columns.ready, columns.inflight, columns.retrying, columns.dead, ...s.deploymentId ? [] : [columns.oldest]], groups.slice(0, groupsShownMax)),
     groups.length > groupsShownMax && footer(`The ${groupsShownMax} largest backlogs of ${plural(groups.length, "topic")}`));
 }
 
@@ -90,8 +93,11 @@ export async function subscriptionsPage(route) {
   const after = route.query.get("after");
   /** @type {{subscriptions: Subscription[], next?: string}} */
   const { subscriptions, next } = await get("v1/subscriptions", { after, limit });
+  /** @type {{deployments?: Deployment[], failure?: string}} */
+  const { deployments, failure } = await get("v1/deployments").catch((error) => ({ failure: String(error.message) }));
+  const summary = deployments ? deploymentsCard(deployments, route.status) : notice("warn", "The counts below cover all deployments of a group.", sentence(failure ?? ""));
   if (subscriptions.length === 0 && !after && !next) {
-    return [top, h("div", { class: "card" }, empty("No subscriptions", "A subscription pushes a topic's messages to an HTTP endpoint.",
+    return [top, summary, h("div", { class: "card" }, empty("No subscriptions", "A subscription pushes a topic's messages to an HTTP endpoint.",
       "tercet subscription create orders --group billing --url https://example.com/hooks/orders"))];
   }
   const names = new URLSearchParams(subscriptions.map((s) => ["name", s.consumerGroup]));
@@ -99,7 +105,8 @@ export async function subscriptionsPage(route) {
   const groups = await get(`v1/console/groups?${names}`, { sort: "backlog", order: "desc", limit: 1000 });
   return [
     top,
-    subscriptions.map((s) => subscriptionCard(s, groups.rows)),
+    summary,
+    subscriptions.map((s) => subscriptionCard(s, groups.rows, deployments)),
     Boolean(after || next) && h("div", { class: "actions" }, linkButton("First", after !== null && withQuery({ after: null })), linkButton("Next", next ? withQuery({ after: next }) : false)),
   ];
 }
