@@ -1,6 +1,6 @@
 import express from "express";
 import { QueueClient } from "@vercel/queue";
-import { signed } from "./signed.js";
+import { reported, signed } from "./signed.js";
 
 // The one change against Vercel: where the queue is.
 const queue = new QueueClient({
@@ -13,9 +13,9 @@ const queue = new QueueClient({
 const app = express();
 
 // When the handler returns, the message is acknowledged; when it throws, the message comes again.
-app.post("/api/queues/process-order", signed(queue.handleNodeCallback(async (order, metadata) => {
+app.post("/api/queues/process-order", signed(queue.handleNodeCallback(reported(async (order, metadata) => {
   console.log(`order ${order.id}, message ${metadata.messageId}, delivery ${metadata.deliveryCount}`);
-})));
+}))));
 
 const server = app.listen(process.env.PORT ?? 3000, "127.0.0.1", (error) => {
   if (error) throw error; // the port is taken, for instance

@@ -1,5 +1,8 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { createHmac, timingSafeEqual } from "node:crypto";
 import express from "express";
+
+const responses = new AsyncLocalStorage();
 
 // signed lets nobody in but the queue: it checks the signature (Standard Webhooks) over the body as it came, and then
 // parses JSON, as handleNodeCallback expects it to be.
@@ -16,6 +19,20 @@ export function signed(handler, secret = process.env.WEBHOOK_SECRET ?? "") {
     });
     if (!key.length || !fresh || !good) return res.status(401).json({ error: "not signed by the queue" });
     req.body = req.is("json", "+json") ? JSON.parse(body) : body;
-    return handler(req, res);
+    return responses.run(res, handler, req, res);
   }];
+}
+
+// reported wraps a message handler inside signed, so that its error appears with the dead letter. The SDK alone responds
+// "Failed to process queue message" to every error.
+export function reported(handler) {
+  return async (...args) => {
+    try {
+      return await handler(...args);
+    } catch (error) {
+      const text = Buffer.from(String(error)).toString("utf8", 0, 300);
+      responses.getStore()?.setHeader("Tercet-Error", encodeURIComponent(text));
+      throw error;
+    }
+  };
 }

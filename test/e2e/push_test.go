@@ -792,6 +792,10 @@ func pushRoute(t *testing.T, leader, other *harness.Node, topic, url string, got
 				}
 				return nil
 			})
+			story := lead.Do(t.Context(), http.MethodGet, "/v1/topics/"+topic+"/messages/"+id, nil, nil)
+			if !strings.Contains(string(story.Body), `"HTTP 500: Error: the order says so"`) {
+				t.Errorf("the handler's error is not recorded: %s", story.Body)
+			}
 			advance(t, lead, 301*time.Second)
 		}
 		done()

@@ -1,6 +1,9 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { createHmac, timingSafeEqual } from "node:crypto";
 
 type Handler = (request: Request) => Promise<Response>;
+
+const pushes = new AsyncLocalStorage<{ error?: string }>();
 
 // signed lets nobody in but the queue: it checks the signature (Standard Webhooks) and hands the request on as it was.
 export function signed(handler: Handler, secret = process.env.WEBHOOK_SECRET): Handler {
@@ -15,6 +18,23 @@ export function signed(handler: Handler, secret = process.env.WEBHOOK_SECRET): H
       return got.length === want.length && timingSafeEqual(got, want);
     });
     if (!key.length || !fresh || !good) return Response.json({ error: "not signed by the queue" }, { status: 401 });
-    return handler(new Request(request.url, { method: "POST", headers: request.headers, body: body.length ? body : undefined }));
+    const push: { error?: string } = {};
+    const response = await pushes.run(push, handler, new Request(request.url, { method: "POST", headers: request.headers, body: body.length ? body : undefined }));
+    if (push.error) response.headers.set("Tercet-Error", encodeURIComponent(push.error));
+    return response;
+  };
+}
+
+// reported wraps a message handler inside signed, so that its error appears with the dead letter. The SDK alone responds
+// "Failed to process queue message" to every error.
+export function reported<Args extends unknown[], Result>(handler: (...args: Args) => Result | Promise<Result>): (...args: Args) => Promise<Result> {
+  return async (...args) => {
+    try {
+      return await handler(...args);
+    } catch (error) {
+      const push = pushes.getStore();
+      if (push) push.error = Buffer.from(String(error)).toString("utf8", 0, 300);
+      throw error;
+    }
   };
 }

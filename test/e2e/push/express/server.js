@@ -4,7 +4,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import express from "express";
 import { QueueClient } from "@vercel/queue";
 import { QueueClient as OldestClient } from "queue-oldest";
-import { signed } from "./signed.js";
+import { reported, signed } from "./signed.js";
 
 const options = { region: "iad1", resolveBaseUrl: () => new URL(process.env.TERCET_URL), token: process.env.TERCET_TOKEN, deploymentId: null };
 const newest = new QueueClient(options);
@@ -27,7 +27,7 @@ app.post("/send/:topic", express.json(), async (req, res) => {
   res.json(await newest.send(req.params.topic, req.body, { headers: { traceparent: req.get("traceparent") } }));
 });
 for (const [route, Client] of [["process-order", QueueClient], ["oldest", OldestClient]]) {
-  app.post(`/api/queues/${route}`, signed(new Client(options).handleNodeCallback(processOrder)));
+  app.post(`/api/queues/${route}`, signed(new Client(options).handleNodeCallback(reported(processOrder))));
   app.post(`/api/queues/${route}/dpl_1`, signed(new Client({ ...options, deploymentId: "dpl_1" }).handleNodeCallback(processOrder)));
 }
 app.post("/api/queues/retry", signed(newest.handleNodeCallback(processOrder, { retry: () => ({ afterSeconds: 600 }) })));

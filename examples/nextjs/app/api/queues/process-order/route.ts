@@ -1,5 +1,5 @@
 import { processOrder } from "@/lib/orders";
 import { queue } from "@/lib/queue";
-import { signed } from "@/lib/signed";
+import { reported, signed } from "@/lib/signed";
 
-export const POST = signed(queue.handleCallback(processOrder));
+export const POST = signed(queue.handleCallback(reported(processOrder)));

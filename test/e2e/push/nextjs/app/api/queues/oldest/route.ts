@@ -1,7 +1,7 @@
 // The same with the oldest release of the client.
 import { QueueClient } from "queue-oldest";
 import { processOrder } from "@/lib/orders";
-import { signed } from "@/lib/signed";
+import { reported, signed } from "@/lib/signed";
 
 const queue = new QueueClient({
   region: "iad1",
@@ -10,4 +10,4 @@ const queue = new QueueClient({
   deploymentId: null,
 });
 
-export const POST = signed(queue.handleCallback(processOrder));
+export const POST = signed(queue.handleCallback(reported(processOrder)));
