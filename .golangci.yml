@@ -138,7 +138,7 @@ linters:
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
         pubsub:
           files: ["**/compat/internal/pubsub/**"]
-          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits]
+          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/contract/notify, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]

@@ -25,7 +25,7 @@ func (c *conn) submitBulk(op *operation.Op) {
 		c.replies.Fail(render.ErrorText(err))
 		return
 	}
-	c.submit(cmd, op.Format, st, c.replyRoom(op))
+	c.submit(cmd, op.Format, st, c.replyRoom(op), nil)
 }
 
 // stageBulk uploads an oversized encoded command in parts, and returns the small command that makes the engine apply the upload. After an

@@ -109,7 +109,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	}}
 	c.scripts = scripting.Pipeline{
 		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
-		Publishing: c.publishes.Busy,
+		Publishing: c.publishes.Busy, Feed: s.messages,
 	}
 	c.publishes.Replies, c.publishes.Publish = c.replies, s.publishAll
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1

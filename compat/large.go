@@ -160,7 +160,7 @@ func (c *conn) submitLarge(op *operation.Op) {
 		c.replies.Fail(render.ErrorText(err))
 		return
 	}
-	c.submit(op.Command.AppendTo(nil), op.Format, st, 0)
+	c.submit(op.Command.AppendTo(nil), op.Format, st, 0, nil)
 }
 
 // execRoom is the most bytes that a transaction's commands may take in one log entry. Entries that are uploaded separately do not count.

@@ -159,6 +159,6 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 	case streamcmd.Delivers(op.Command):
 		c.submitPoll(op)
 	default:
-		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op))
+		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op), nil)
 	}
 }

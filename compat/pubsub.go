@@ -222,9 +222,10 @@ func (c *conn) describeSubscriptions() {
 
 // awaitSubscribers waits until the nodes have room for a message, and reports whether they do.
 func (c *conn) awaitSubscribers(shard bool, channel, message []byte) bool {
-	if len(message) <= memory.LargeBytes {
-		return true
-	}
+	return !pubsub.IsLarge(message) || c.awaitRoom(shard, channel)
+}
+
+func (c *conn) awaitRoom(shard bool, channel []byte) bool {
 	ctx, cancel := context.WithTimeout(c.memory.Context(), memory.WaitMax)
 	defer cancel()
 	return c.s.relay.AwaitRoom(ctx, shard, channel)
@@ -244,6 +245,7 @@ func publishCommand(shard bool) func(c *conn, a [][]byte) {
 			}
 			if step, _ := c.plan(e, false); !step.Sync {
 				c.publishes.Add(m)
+				c.scripts.NotePublish()
 				return
 			}
 		}
@@ -342,8 +344,13 @@ func (s *Server) publishAll(messages []pubsub.Message) []int {
 
 // publish sends a message now, and returns the number of recipients.
 func (c *conn) publish(shard bool, channel, message []byte) int {
+	c.postponeOwnMessages()
+	return c.s.relay.Publish(shard, channel, message)
+}
+
+// postponeOwnMessages makes the messages that the current command sends to its own client follow its reply.
+func (c *conn) postponeOwnMessages() {
 	if c.subs != nil {
 		c.replies.PostponePushes()
 	}
-	return c.s.relay.Publish(shard, channel, message)
 }

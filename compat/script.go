@@ -75,6 +75,9 @@ func (c *conn) addUnit(p *scripting.Pending, u *scripting.Unit, step pipeline.St
 			format(w, o)
 		}
 	}
+	if u.Logged {
+		c.postponeOwnMessages()
+	}
 	c.scripts.Add(c.user, p, u, step.Sync)
 }
 
@@ -122,6 +125,8 @@ func (c *conn) performNote(user string, note scripting.Note) {
 		shard := note.Kind == scripting.NoteShardPublish
 		c.awaitSubscribers(shard, a[0], a[1]) // the script has committed, so publish in any case
 		c.publish(shard, a[0], a[1])
+	case scripting.NoteLoggedLarge: // its subscribers get time to read it before the client can send another
+		c.awaitRoom(is(a[0], "spublish"), a[1])
 	case scripting.NoteDenied:
 		c.s.metrics.refused.WithLabelValues("permission").Inc()
 		c.s.aclLog.add(string(a[0]), "lua", string(a[1]), user, c)

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
@@ -34,7 +35,7 @@ func evalCommand(name string) func(*conn, [][]byte) {
 		}
 		c.track(queued{spec, a})
 		if planned, ok := c.plan(handlers[spec.ID].effects, false); ok {
-			c.addUnit(p, &scripting.Unit{Steps: []scripting.Step{step}}, planned)
+			c.addUnit(p, &scripting.Unit{Logged: c.s.messages.Available(), Steps: []scripting.Step{step}}, planned)
 		}
 	}
 }
@@ -54,13 +55,17 @@ func formatScript(w *resp.Buffer, o *scripting.Outcome) {
 // execScripts has the leader's script runner execute a transaction.
 // refused holds, by index, the errors for commands that the ACL no longer allows.
 func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string, planned pipeline.Step) {
-	u := scripting.Unit{Transaction: true, V3: c.w.V3, Watches: watches}
-	p, parts := &scripting.Pending{}, make([]execPart, len(t.commands))
+	u := scripting.Unit{Transaction: true, V3: c.w.V3, Watches: watches, Logged: t.logged}
+	p, parts := &scripting.Pending{Tally: t.tally}, make([]execPart, len(t.commands))
 	db := c.db
 	for i, q := range t.commands {
 		step, text := scripting.CommandStep(c.db, q.args), refused[i]
+		op := operation.Op{Format: formatCall}
 		switch {
 		case text != "":
+		case t.logs(q):
+			op, text = c.buildMessage(t.tally, q)
+			u.Receipts = t.tally.Receipts
 		case isEval(q.spec):
 			step, text = c.s.scripts.ParseEval(q.spec, q.args, c.db, p)
 		case handlers[q.spec.ID].build == nil && planned.Sync: // otherwise it is a PUBLISH
@@ -85,7 +90,7 @@ func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[i
 			parts[i].text = w.B
 			continue
 		}
-		parts[i].format, u.Steps = formatCall, append(u.Steps, step)
+		parts[i].format, u.Steps = op.Format, append(u.Steps, step)
 	}
 	c.db = db
 	for i, q := range t.commands {

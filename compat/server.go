@@ -163,6 +163,7 @@ type Server struct {
 	// staged limits the number of uploads in progress.
 	staged   *semaphore.Weighted
 	relay    *pubsub.Relay
+	messages *pubsub.Feed // nil if the backend has no log of messages
 	policy   permit.Policy
 	stats    *cmdstats.Table
 	clients  clients
@@ -228,6 +229,7 @@ func New(o Options) (*Server, error) {
 		_, unwrapped := node.(*raft.Node)
 		s.keys, s.readsDirectly = node.LocalKeys(), unwrapped || keyread.IsDirect(node)
 	}
+	s.messages = s.newFeed()
 	s.cell, _ = o.Backend.(cellBackend)
 	s.peers.Transport, _ = o.Backend.(peers.Transport)
 	s.clients.init(s.peers.Transport != nil)
@@ -300,6 +302,9 @@ func (s *Server) begin() {
 		b.OnKeyOrigins(s.keysChanged)
 	} else if b, ok := s.backend.(KeyFollower); ok {
 		b.OnKeys(func(keys []string) { s.keysChanged(keys, nil) })
+	}
+	if s.messages != nil {
+		s.messages.Start()
 	}
 	s.followUsers()
 	s.mu.Lock()

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -12,8 +13,8 @@ import (
 )
 
 // submit proposes a command asynchronously and reserves the next position in the reply queue. staged holds the command's uploads, if any.
-// room is the number of bytes of the pipeline limit to reserve for a large reply.
-func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int) {
+// room is the number of bytes of the pipeline limit to reserve for a large reply, and tally is non-nil if the command publishes.
+func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int, tally *pubsub.Tally) {
 	s := c.replies.Enqueue(format, len(cmd)+room)
 	reserve, complete := s.Callbacks()
 	if staged != nil {
@@ -21,6 +22,9 @@ func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int)
 			staged.end(err != nil || r.Code != errs.OK)
 			s.Complete(r, err)
 		}
+	}
+	if tally != nil {
+		complete = c.s.afterDelivery(tally, complete)
 	}
 	c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}, c.afterInvalidations(complete))
 }

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -30,8 +31,11 @@ type transaction struct {
 	taken memory.Share
 	// dirty is set if a command was rejected while queueing, which makes EXEC fail.
 	dirty bool
-	// effects is set by EXEC.
+	// EXEC sets the other fields. logged says that messages go through the log, and tally is non-nil if
+	// that applies to a PUBLISH.
 	effects pipeline.Effects
+	logged  bool
+	tally   *pubsub.Tally
 }
 
 // queued is one command of a transaction, with a copy of its arguments.
@@ -151,7 +155,7 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 	t.effects = c.transactionEffects(t, len(watches) > 0, len(refused) > 0)
 	c.track(t.commands...)
-	step, ok := c.plan(t.effects, c.polls.Any())
+	step, ok := c.plan(t.effects, c.polls.Any() || t.tally != nil && c.publishes.Busy())
 	if ok && step.Route == pipeline.Read {
 		if c.reads.answerAtomically(t.commands) {
 			return
@@ -167,8 +171,8 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 }
 
-// transactionEffects returns the effects of a transaction. One that a readRun cannot answer counts as
-// a write.
+// transactionEffects returns the effects of a transaction, and decides how its messages travel. One that a
+// readRun cannot answer counts as a write.
 func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipeline.Effects {
 	e, arguments, logged := pipeline.Scriptable, 0, refused || len(t.commands) > runReadsMax
 	for _, q := range t.commands {
@@ -190,13 +194,18 @@ func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipelin
 	if !e.Has(pipeline.Reads | pipeline.Writes) {
 		return e | pipeline.Exclusive
 	}
+	if t.logged = c.logsMessages(t, e); t.logged && e.Has(pipeline.Publishes) {
+		if t.tally = new(pubsub.Tally); c.subs == nil { // a subscriber still waits: see plan
+			e &^= pipeline.Publishes
+		}
+	}
 	if !e.Has(pipeline.Script) && c.runsOnLeader(t) {
 		e |= pipeline.Script
 	}
 	if t.bytes > pipeline.SmallBytes {
 		e &^= pipeline.Scriptable
 	}
-	// A large transaction keeps its memory until it has a result, and a large message stays out of the log.
+	// A large transaction keeps its memory until it has a result, and a large message that is not logged stays out of the runner.
 	if t.taken.Large() || t.bytes > pipeline.SmallBytes && e.Has(pipeline.Publishes) {
 		e |= pipeline.Exclusive
 	}
@@ -220,12 +229,12 @@ func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[in
 		}
 		h := &handlers[q.spec.ID]
 		p.stats = c.s.ran(q.spec)
-		if h.build == nil {
+		if h.build == nil && !t.logs(q) {
 			p.local = q
 			c.applyEarly(q)
 			continue
 		}
-		op, ok := c.build(q.spec, q.args)
+		op, ok := c.buildQueued(t, q)
 		if !ok {
 			p.text = append([]byte(nil), c.w.B...)
 			c.w.B = c.w.B[:0]
@@ -279,11 +288,26 @@ func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[in
 	if !sync {
 		// Reserve pipeline space for two large replies, because the engine limits the reply sizes of a transaction's writes and of its
 		// reads separately.
-		c.submit(cmd, format, staged, 2*room)
+		c.submit(cmd, format, staged, 2*room, t.tally)
 		return
 	}
 	reply, err := c.propose(cmd, staged)
+	if t.tally != nil {
+		c.s.messages.Await(reply.Index, t.tally)
+	}
 	c.formatResult(format, &reply.Result, err)
+}
+
+// buildQueued is build for a command of a transaction.
+func (c *conn) buildQueued(t *transaction, q queued) (operation.Op, bool) {
+	if !t.logs(q) {
+		return c.build(q.spec, q.args)
+	}
+	op, text := c.buildMessage(t.tally, q)
+	if text != "" {
+		return c.fail(text)
+	}
+	return op, true
 }
 
 // runsOnLeader reports whether a transaction runs like a script because of its stream commands. One

@@ -118,10 +118,16 @@ type pendingAppend struct {
 	bytes  int64
 }
 
+// commitObserver is a Log that wants the leader's commit index, also where that is beyond its entries.
+type commitObserver interface{ LeaderCommitted(index uint64) }
+
 func (t *Transport) takeAppend(r *peer.Request) error {
 	req, err := decodeAppend(r.Session.Remote().ID, r.Body)
 	if err != nil {
 		return err
+	}
+	if l, ok := t.o.Log.(commitObserver); ok {
+		l.LeaderCommitted(req.LeaderCommitIndex)
 	}
 	if !t.faults.skipClamp {
 		clampCommit(req)

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -73,3 +74,9 @@ const (
 
 // AuditArguments is the number of arguments that an audit line shows.
 const AuditArguments = 32
+
+// Notify is the engine command of a PUBLISH in a script or transaction.
+type Notify struct{ notify.Message }
+
+// Kind implements engine.Command.
+func (*Notify) Kind() engine.Kind { return notify.Kind }

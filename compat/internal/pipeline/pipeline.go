@@ -22,7 +22,7 @@ const (
 	Collects
 	// Stale marks a read that need not see the earlier writes.
 	Stale
-	// Publishes marks a command whose message must follow the earlier writes.
+	// Publishes marks a command whose connection sends its message, after the earlier writes.
 	Publishes
 	// Polls marks a write that often finds nothing to do. Alone, it then needs no log entry.
 	Polls
@@ -97,7 +97,8 @@ type State struct {
 	InFlight, More bool
 	// Open is set if a request for the script runner is being collected.
 	Open bool
-	// Conflict is set if the command uses a stream whose delivery is in flight.
+	// Conflict is set if the command uses a stream whose delivery is in flight, or logs a message while a
+	// plain PUBLISH is queued.
 	Conflict bool
 	// Runner reports whether commands that are not scripts may go to the script runner.
 	Runner func() bool

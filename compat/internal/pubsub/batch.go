@@ -6,13 +6,11 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/notify"
 )
 
 // Message is the arguments of PUBLISH, or of SPUBLISH if Shard is set.
-type Message struct {
-	Shard            bool
-	Channel, Payload []byte
-}
+type Message = notify.Message
 
 // PublishAll delivers small messages in order and returns the number of recipients of each. With
 // batched, which needs feature level 5, they share a broadcast.

@@ -3,8 +3,10 @@ package pubsub
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/input/glob"
@@ -33,19 +35,27 @@ var Words = [Kinds][3]string{
 	Shard:   {"ssubscribe", "sunsubscribe", "smessage"},
 }
 
+// subscribers has the horizon of each subscription to one name.
+type subscribers map[Client]*atomic.Uint64
+
 // Bus holds this node's subscriptions.
 type Bus struct {
+	// horizon is notify.Log.Horizon, or nil if there is no Feed.
+	horizon func() *atomic.Uint64
+
 	mu   sync.RWMutex
-	subs [Kinds]map[string]map[Client]struct{}
+	subs [Kinds]map[string]subscribers
 	// members are the connections with any subscription.
 	members map[Client]struct{}
+	// occupied is set while there are any. It needs no lock, which a long delivery may hold.
+	occupied atomic.Bool
 }
 
 // NewBus returns a bus without subscriptions.
 func NewBus() *Bus {
 	b := &Bus{members: map[Client]struct{}{}}
 	for i := range b.subs {
-		b.subs[i] = map[string]map[Client]struct{}{}
+		b.subs[i] = map[string]subscribers{}
 	}
 	return b
 }
@@ -54,12 +64,17 @@ func NewBus() *Bus {
 func (b *Bus) Add(c Client, kind int, name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.occupied.Store(true)
 	set := b.subs[kind][name]
 	if set == nil {
-		set = map[Client]struct{}{}
+		set = subscribers{}
 		b.subs[kind][name] = set
 	}
-	set[c] = struct{}{}
+	if b.horizon == nil {
+		set[c] = nil
+	} else if set[c] == nil {
+		set[c] = b.horizon()
+	}
 	b.members[c] = struct{}{}
 }
 
@@ -87,6 +102,7 @@ func (b *Bus) Leave(c Client, names *[Kinds]map[string]struct{}) {
 		}
 	}
 	delete(b.members, c)
+	b.occupied.Store(len(b.members) > 0)
 }
 
 // Each calls f for every subscription, with the bus locked.
@@ -141,6 +157,11 @@ func (b *Bus) Matching(kind int, matches func(name string) bool) []string {
 
 // Deliver hands a message to the subscribers of this node and returns their number.
 func (b *Bus) Deliver(shard bool, channel, message string) int {
+	return b.deliver(math.MaxUint64, shard, channel, message)
+}
+
+// deliver is Deliver for the subscriptions that began before the log entry index was committed.
+func (b *Bus) deliver(index uint64, shard bool, channel, message string) int {
 	var patterns []string
 	if !shard {
 		patterns = b.Matching(Pattern, func(pattern string) bool { return glob.Match(pattern, channel) })
@@ -152,9 +173,12 @@ func (b *Bus) Deliver(shard bool, channel, message string) int {
 	if shard {
 		kind = Shard
 	}
-	send := func(set map[Client]struct{}, words ...string) {
+	send := func(set subscribers, words ...string) {
 		var forms [2][]byte
-		for c := range set {
+		for c, horizon := range set {
+			if horizon != nil && index <= horizon.Load() {
+				continue
+			}
 			v3 := 0
 			if c.V3() {
 				v3 = 1

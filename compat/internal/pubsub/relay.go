@@ -27,13 +27,14 @@ type Transport interface {
 //	count    magic | 0 | kind u8 | channel; the response ends with full u8
 //	part     magic | 1 | kind u8 | channel, in the first part | ID u64le | size | offset | bytes
 //	batch    magic | 2 | (kind u8 | channel | length | message)*; the response has a number for each
+//	confirm  magic | 3 | log index | difference to the previous receipt*; the response has a number for each
 //
 // Releases that know only the first ignore the others.
 const (
 	magic = "\x81\xff\xff\xff\xff\x0f"
 
-	opCount, opPart, opBatch = 0, 1, 2
-	partBytes                = 2 << 20
+	opCount, opPart, opBatch, opConfirm = 0, 1, 2, 3
+	partBytes                           = 2 << 20
 )
 
 const (
@@ -49,6 +50,7 @@ type Relay struct {
 	others  Transport
 	account *budget.Account
 	limit   int64
+	feed    *Feed // nil without a log
 
 	mu       sync.Mutex
 	arriving map[uint64]*arrival
@@ -160,6 +162,9 @@ func (r *Relay) Serve(payload []byte) []byte {
 	rest, extended := bytes.CutPrefix(payload, []byte(magic))
 	if extended && len(rest) > 0 && rest[0] == opBatch {
 		return r.serveBatch(rest[1:])
+	}
+	if extended && len(rest) > 0 && rest[0] == opConfirm && r.feed != nil {
+		return r.feed.serveConfirm(rest[1:])
 	}
 	in := codec.Reader{Rest: rest}
 	counts := extended && in.UpTo(opPart) == opCount

@@ -215,30 +215,6 @@ func parseReply(b []byte) (v kv.Value, rest []byte) {
 	return v, rest
 }
 
-// publish implements PUBLISH for scripts. It only records the message, which the client's node publishes after the script commits. The
-// nodes are asked for their subscribers only if the script uses the reply.
-func (r *Runner) publish(spec *command.Spec, args [][]byte) (kv.Value, error) {
-	if text := r.Cluster.RefuseMessage(args[1], args[2]); text != "" {
-		return kv.Error(text), nil
-	}
-	note := NotePublish
-	if spec.Name == "spublish" {
-		note = NoteShardPublish
-	}
-	if r.vm.DiscardsReply() {
-		return kv.Null, r.note(note, args[1], args[2])
-	}
-	name := spec.Name + " " + string(args[1])
-	if _, known := r.subscribers[name]; !known {
-		r.subscribers[name], _ = r.Relay.Count(note == NoteShardPublish, args[1])
-		r.vm.Spend(roundTripWork)
-	}
-	return kv.Int(r.subscribers[name]), r.note(note, args[1], args[2])
-}
-
-// roundTripWork is what a script is charged for a request to the other nodes.
-const roundTripWork = 2000
-
 func (r *Runner) selectDB(_ *command.Spec, args [][]byte) (kv.Value, error) {
 	switch n, ok := resp.ParseInt(args[1]); {
 	case !ok:

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/resp"
@@ -29,8 +30,12 @@ type Pipeline struct {
 	Perform func(user string, note Note)
 	// Publishing reports whether the connection has queued PUBLISH commands.
 	Publishing func() bool
+	// Feed confirms logged messages.
+	Feed *pubsub.Feed
 
 	units []*Pending
+	// afterPublish is set from a plain PUBLISH to the next unit that is Logged.
+	afterPublish bool
 	// encoded holds the queued scripts and transactions, encoded back to back, in buffer while they fit.
 	encoded []byte
 	buffer  *buffer
@@ -47,6 +52,8 @@ type Pending struct {
 	size      int
 	// Format writes the reply.
 	Format func(w *resp.Buffer, o *Outcome)
+	// Tally is nil unless a transaction has logged PUBLISH commands.
+	Tally *pubsub.Tally
 	// slot is the reply's position in the reply queue. If it is nil, the reply is the current one.
 	slot *replies.Slot
 }
@@ -60,6 +67,9 @@ var buffers = sync.Pool{New: func() any { return new(buffer) }}
 // must complete before Add.
 func (q *Pipeline) Continues(user *acl.User) bool { return len(q.units) > 0 && q.user == user }
 
+// NotePublish is called when the connection queues a plain PUBLISH.
+func (q *Pipeline) NotePublish() { q.afterPublish = len(q.units) > 0 }
+
 // Add queues a script, or a transaction with scripts, for the leader. If alone is set, Add runs it at once, unbatched, and writes
 // the current reply.
 func (q *Pipeline) Add(user *acl.User, p *Pending, u *Unit, alone bool) {
@@ -70,6 +80,9 @@ func (q *Pipeline) Add(user *acl.User, p *Pending, u *Unit, alone bool) {
 	if q.encoded == nil {
 		q.buffer = buffers.Get().(*buffer)
 		q.encoded = q.buffer[:0]
+	}
+	if u.Logged {
+		u.afterPublish, q.afterPublish = q.afterPublish, false
 	}
 	before := len(q.encoded)
 	q.encoded = u.appendTo(q.encoded)
@@ -88,8 +101,9 @@ func (q *Pipeline) Run() {
 	if q.buffer != nil {
 		defer buffers.Put(q.buffer)
 	}
-	q.units, q.encoded, q.buffer = nil, nil, nil
+	q.units, q.encoded, q.buffer, q.afterPublish = nil, nil, nil, false
 	for withSources, most := false, len(units); len(units) > 0; {
+		q.awaitPublishes(units[0])
 		request, n := q.encode(units[:min(most, len(units))], encoded, withSources)
 		reply, err := q.Propose(request)
 		if err == nil && reply.Code != errs.OK {
@@ -104,13 +118,18 @@ func (q *Pipeline) Run() {
 			response.Rest = reply.Stream.Value
 		}
 		withSources = response.Bool()
-		for _, p := range units[:n] {
+		sent, confirmed := units[:n], false
+		for _, p := range sent {
 			if err == nil && !response.Failed && len(response.Rest) == 0 {
 				break // the remaining scripts have not run
 			}
 			o := readUnitOutcome(&response)
 			if err == nil && response.Failed {
 				err = errs.Of(errs.OutcomeUnknown)
+			}
+			if large := o.has(NoteLoggedLarge); large || !confirmed && o.has(NoteLogged) {
+				q.confirm(reply.Index, sent, large)
+				confirmed = true
 			}
 			q.completeUnit(p, &o, err)
 			units, encoded = units[1:], encoded[p.size:]
@@ -120,6 +139,28 @@ func (q *Pipeline) Run() {
 		}
 		q.Replies.Flush()
 	}
+}
+
+// awaitPublishes waits for the plain PUBLISH commands before a unit, which its messages must not overtake.
+func (q *Pipeline) awaitPublishes(p *Pending) {
+	if p.slot != nil && q.Publishing() {
+		q.Replies.AwaitEarlier(p.slot)
+	}
+}
+
+// confirm waits for the delivery of the messages that a request has logged.
+func (q *Pipeline) confirm(index uint64, units []*Pending, large bool) {
+	tallies := []*pubsub.Tally{{Large: large}}
+	for _, p := range units {
+		if p.Tally != nil {
+			tallies = append(tallies, p.Tally)
+		}
+	}
+	q.Feed.Await(index, tallies...)
+}
+
+func (o *Outcome) has(kind NoteKind) bool {
+	return slices.ContainsFunc(o.Notes, func(n Note) bool { return n.Kind == kind })
 }
 
 // encode encodes a request to the leader for the first n queued scripts or transactions.
@@ -160,8 +201,8 @@ func (q *Pipeline) completeUnit(p *Pending, o *Outcome, err error) {
 	if err != nil {
 		w.Error(render.ErrorText(err))
 	} else {
-		if s != nil && len(o.Notes) > 0 && q.Publishing() {
-			q.Replies.AwaitEarlier(s) // a script's message must not overtake a pipelined PUBLISH
+		if len(o.Notes) > 0 {
+			q.awaitPublishes(p)
 		}
 		for _, note := range o.Notes {
 			q.Perform(q.user.Name, note)

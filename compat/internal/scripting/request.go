@@ -16,7 +16,7 @@ import (
 // scripts; a step is one script or command in it; n is a count.
 //
 //	request   version=1 | databases | user | rules | n | source × n | unit*
-//	unit      flags (1 transaction, 2 RESP3, 4 tracked) | n | (key, version) × n | n | step × n
+//	unit      flags (1 transaction, 2 RESP3, 4 tracked, 8 logged, 16 after PUBLISH) | if logged: n, receipt × n | n | (key, version) × n | n | step × n
 //	step      database u8 | read-only u8 | SHA-1, empty for a command | number of keys | n | argument × n
 //	response  sources needed u8 | outcome*
 //	outcome   state u8 | n | encoded kv.Value × n | n | (kind u8, n, argument × n) × n
@@ -40,8 +40,12 @@ type Unit struct {
 	Transaction, V3 bool
 	// Tracked asks for NoteUntracked. It needs feature level 5.
 	Tracked bool
-	Watches []engine.Watch
-	Steps   []Step
+	// Logged sends the unit's messages through the log, and Receipts has one for each step that is a
+	// PUBLISH. afterPublish is set if a plain PUBLISH lies between the previous unit and this one. They need notify.Level.
+	Logged, afterPublish bool
+	Receipts             []uint64
+	Watches              []engine.Watch
+	Steps                []Step
 }
 
 // Step is a script, or another command of a transaction.
@@ -83,7 +87,7 @@ type Note struct {
 type NoteKind uint8
 
 const (
-	// NotePublish and NoteShardPublish record a script's PUBLISH or SPUBLISH, with a channel and a message.
+	// NotePublish and NoteShardPublish record a PUBLISH or SPUBLISH of a unit that is not Logged, with a channel and a message.
 	NotePublish NoteKind = iota
 	NoteShardPublish
 	// NoteDenied records a denied command for ACL LOG, with the reason and the denied object.
@@ -92,6 +96,10 @@ const (
 	NoteAudit
 	// NoteUntracked records a command and a key that it read, which the script has not declared.
 	NoteUntracked
+	// NoteLogged says that the unit has logged messages, and has two empty arguments. NoteLoggedLarge is added for each
+	// large one, with its command and channel.
+	NoteLogged
+	NoteLoggedLarge
 )
 
 func appendList(b []byte, list [][]byte) []byte {
@@ -143,7 +151,19 @@ func (u *Unit) appendTo(b []byte) []byte {
 	if u.Tracked {
 		flags |= 4
 	}
-	b = binary.AppendUvarint(append(b, flags), uint64(len(u.Watches)))
+	if u.Logged {
+		flags |= 8
+	}
+	if u.afterPublish {
+		flags |= 16
+	}
+	if b = append(b, flags); u.Logged {
+		b = binary.AppendUvarint(b, uint64(len(u.Receipts)))
+		for _, receipt := range u.Receipts {
+			b = binary.AppendUvarint(b, receipt)
+		}
+	}
+	b = binary.AppendUvarint(b, uint64(len(u.Watches)))
 	for _, w := range u.Watches {
 		b = binary.AppendUvarint(codec.AppendBytes(b, w.Key), w.Version)
 	}
@@ -164,8 +184,13 @@ type unitBuffer struct {
 }
 
 func readScriptUnit(r *codec.Reader, b *unitBuffer) Unit {
-	flags := r.Flags(3)
-	u := Unit{Transaction: flags&1 != 0, V3: flags&2 != 0, Tracked: flags&4 != 0}
+	flags := r.Flags(5)
+	u := Unit{Transaction: flags&1 != 0, V3: flags&2 != 0, Tracked: flags&4 != 0, Logged: flags&8 != 0, afterPublish: flags&16 != 0}
+	if u.Logged {
+		for range r.Count(1) {
+			u.Receipts = append(u.Receipts, r.Uvarint())
+		}
+	}
 	for range r.Count(2) {
 		u.Watches = append(u.Watches, engine.Watch{Key: r.Text(), Version: r.Uvarint()})
 	}

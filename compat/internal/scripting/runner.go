@@ -73,6 +73,7 @@ type Runner struct {
 	noted int
 	// subscribers caches the results of PUBLISH during a request.
 	subscribers map[string]int
+	published   published
 	// tracked holds the keys that need no NoteUntracked. It is nil unless a tracked script runs.
 	tracked map[string]bool
 
@@ -164,7 +165,7 @@ func (r *Runner) runUnits(spec *engine.Speculation, request, response []byte) []
 	if ok {
 		r.caller = r.user(q.user, q.rules)
 	}
-	r.spec, r.databases = spec, q.databases
+	r.spec, r.databases, r.published = spec, q.databases, published{}
 	defer func() { r.spec, r.notes = nil, nil }()
 	defer clear(r.subscribers)
 	sent := map[string]*cachedScript{}
@@ -186,6 +187,7 @@ func (r *Runner) runUnits(spec *engine.Speculation, request, response []byte) []
 			response[0] = 1
 			return response
 		}
+		r.published = published{logged: u.Logged, barred: r.published.barred || !first && u.afterPublish, bytes: r.published.bytes}
 		spec.Begin()
 		extended, err := r.runUnit(response, &u, scripts)
 		if err == nil {
@@ -193,15 +195,15 @@ func (r *Runner) runUnits(spec *engine.Speculation, request, response []byte) []
 		}
 		if err != nil {
 			spec.Rollback()
-			// Report the failure, unless it is a size limit that earlier scripts of the same request have partly used up. In that case omit
+			// Report the failure, unless it comes from the script's place in the request, as with a size limit that is partly used up. In that case omit
 			// the result: the connection then resends the script as the first of a new request.
-			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) {
+			if first || !errors.Is(err, errScriptTooLarge) && !errors.Is(err, errReplyTooLarge) && !errors.Is(err, errBarred) {
 				o := abortedUnit(err.Error())
 				response = o.appendTo(response)
 			}
 			return response
 		}
-		if response = extended; len(units.Rest) == 0 || spec.Size()+len(response) >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
+		if response = extended; len(units.Rest) == 0 || spec.Size()+len(response)+r.published.bytes >= limits.EntryBytesTarget || time.Since(began) >= limits.ScriptBatchTime {
 			return response
 		}
 	}
@@ -257,7 +259,11 @@ func (r *Runner) runUnit(response []byte, u *Unit, scripts []*cachedScript) (_ [
 		} else if spec, _ := findInScript(step.args); spec != nil && IsFunctionStep(spec) {
 			reply, err = r.functions.run(spec, step.args, u.Tracked)
 		} else {
+			if spec != nil && spec.Is(command.PubSub) && len(u.Receipts) > 0 {
+				r.published.receipt, u.Receipts = u.Receipts[0], u.Receipts[1:]
+			}
 			reply, err = r.call(step.args, u.V3)
+			r.published.receipt = 0
 		}
 		if err != nil {
 			return nil, err

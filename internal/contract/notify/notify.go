@@ -4,6 +4,8 @@ package notify
 
 import (
 	"encoding/binary"
+	"math"
+	"sync/atomic"
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/feature"
@@ -35,3 +37,21 @@ func (m *Message) AppendTo(b []byte) []byte {
 func Read(r *codec.Reader) Message {
 	return Message{Shard: r.Bool(), Receipt: r.Uvarint(), Channel: r.Bytes(), Payload: r.Bytes()}
 }
+
+// Log is a node's copy of the log, as a source of messages.
+type Log interface {
+	// LogsMessages reports whether the cluster has reached Level.
+	LogsMessages() bool
+	// OnMessages sets the function that gets the messages of each applied entry. It must not block, or keep them.
+	OnMessages(applied func(index uint64, messages []Message))
+	// Horizon returns the index up to which entries are known to be committed. A subscription that begins now
+	// gets no message of those. Without a leader the value is Unknown, until the node hears of a commit.
+	Horizon() *atomic.Uint64
+	// NoteCommitted tells the node that an entry is committed.
+	NoteCommitted(index uint64)
+	// AwaitApplied waits until the node has applied a committed entry. The wait is short if the node lags.
+	AwaitApplied(index uint64)
+}
+
+// Unknown is above the index of every entry.
+const Unknown = math.MaxInt64

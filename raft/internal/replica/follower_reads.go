@@ -117,7 +117,8 @@ func (f *followerReads) askCommit(ctx context.Context, after uint64) (index uint
 		return 0, 0, err
 	}
 	in := codec.Reader{Rest: response}
-	switch index, now = in.Uvarint(), in.Varint(); {
+	index, now = in.Uvarint(), in.Varint()
+	switch r.horizon.LeaderCommitted(index); {
 	case in.Failed:
 		return 0, 0, hraft.ErrNotLeader
 	case index <= r.appliedIndex.Load():

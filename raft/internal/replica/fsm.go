@@ -9,12 +9,14 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/divergence"
 )
 
 // machine adapts the engine to hraft.FSM. Its methods run one at a time on hraft's apply goroutine, or in replay before that starts.
 type machine struct {
-	r *Replica
+	r     *Replica
+	store handle.Effects
 
 	fx      engine.Effects
 	results []engine.Result
@@ -86,6 +88,7 @@ func (m *machine) apply(l *hraft.Log) error {
 		m.results, m.hashDue = results, slices.Contains(m.fx.Documents, hashTable)
 		m.r.Clock.Applied(l.Term, m.r.date.store.Date())
 		m.r.noteEffects(&m.fx)
+		m.r.reportMessages(l.Index, &m.fx)
 		m.r.appliedIndex.Store(l.Index)
 		if b != nil {
 			if err := m.r.Service.Settle(b, l.Index, l.Term, results); err != nil {

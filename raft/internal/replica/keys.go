@@ -79,5 +79,5 @@ func (r *Replica) AwaitReported(index uint64) bool {
 
 // KeepAnswers sets the function of handle.Effects.KeepAnswers. It must be called before Start.
 func (r *Replica) KeepAnswers(keep func(origin.Command) func(engine.Result)) {
-	handle.Of(r.Engine).KeepAnswers(&r.machine.fx, keep)
+	r.machine.store.KeepAnswers(&r.machine.fx, keep)
 }

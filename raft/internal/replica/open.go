@@ -66,7 +66,7 @@ func open(cfg Config, limit uint64) (*Replica, error) {
 	}
 	r := &Replica{Engine: eng, cfg: cfg, log: cfg.Logger, tasks: tasks.New(), notify: make(chan bool, 64),
 		policy: insync.New(cfg.ZoneTimeout), synced: &syncedLog{log: cfg.WAL, now: time.Now}, warnRetain: rate.Sometimes{Interval: 10 * time.Second}}
-	r.machine = &machine{r: r, last: Head(eng)}
+	r.machine = &machine{r: r, store: handle.Of(eng), last: Head(eng)}
 	r.boundariesChanged = make(chan struct{}, 1)
 	r.appliedSignal.init()
 	r.config.Store(&hraft.Configuration{})
@@ -131,7 +131,7 @@ func (r *Replica) openLog() error {
 		compacted = durable.Index
 	}
 	r.trans.Store(transport.New(transport.Options{Compacted: compacted, Mesh: r.cfg.Mesh, Shard: r.cfg.Store.Shard, Address: hraft.ServerAddress(r.cfg.Addr),
-		Log: store, WAL: watchedLog{r.synced, &r.watchdog}, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
+		Log: reportedLog{store, &r.horizon}, WAL: watchedLog{r.synced, &r.watchdog}, OnAdvance: func(transport.Advance) { r.Service.Advance() }, Logger: r.log, CallTimeout: r.cfg.Test.RaftTimeout}))
 	// The log store reported the cluster configuration before the transport existed. Report it again, because the transport tracks the
 	// voters' durable log indexes.
 	r.configured(store.Configuration())

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -124,6 +125,9 @@ type Replica struct {
 	watchdog watchdog
 
 	following followerReads
+
+	horizon    horizon
+	onMessages atomic.Pointer[func(uint64, []notify.Message)]
 
 	boundariesChanged chan struct{}
 	// bootstrapped is set if this process wrote the first configuration.

@@ -143,6 +143,7 @@ func (r *Replica) opened(term uint64) {
 	r.opensIn.Store(0)
 	r.trans.Load().Watermark().Lead(term)
 	r.openTerm.Store(term)
+	r.horizon.LeaderCommitted(r.appliedIndex.Load())
 	r.Service.SetMode(proposal.Open)
 	r.Watches.signal(WatchLeader, "")
 	r.log.Info("open for service", "term", term)

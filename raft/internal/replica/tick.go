@@ -42,7 +42,9 @@ func (r *Replica) watchLeader() {
 		r.policyMu.Unlock()
 	}
 	if leader != r.shownLeader {
-		r.shownLeader = leader
+		if r.shownLeader = leader; leader == "" {
+			r.horizon.leaderLost()
+		}
 		r.Watches.signal(WatchLeader, "")
 	}
 }

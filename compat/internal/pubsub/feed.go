@@ -1,0 +1,130 @@
+package pubsub
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/internal/limits"
+)
+
+const (
+	// feedBytesMax is the backlog above which a Feed drops messages, each counted with messageOverhead.
+	feedBytesMax, messageOverhead = 2 * limits.LargeValueBytesMax, 128
+	// countsKept is the number of counts of recipients that a Feed remembers at least.
+	countsKept = 1 << 16
+)
+
+// Feed delivers the messages of scripts and transactions to this node's subscribers, in log order. It
+// has a goroutine of its own, so that many subscribers or slow patterns do not delay the log.
+type Feed struct {
+	relay   *Relay
+	log     notify.Log
+	dropped func(messages int)
+	receipt atomic.Uint64
+	rounds  rounds
+
+	mu sync.Mutex
+	// queue has the entries that are not completely delivered. A goroutine runs while there are any.
+	queue    []feedEntry
+	bytes    int64
+	advanced sync.Cond
+	// young and old have the nonzero counts of recipients by receipt. young replaces old when it is full.
+	young, old map[uint64]int
+}
+
+type feedEntry struct {
+	index    uint64
+	messages []Message
+	bytes    int64
+}
+
+// NewFeed connects a relay and its bus to a log, before either is used.
+func NewFeed(r *Relay, log notify.Log, dropped func(messages int)) *Feed {
+	f := &Feed{relay: r, log: log, dropped: dropped, young: map[uint64]int{}}
+	f.advanced.L, r.feed, r.bus.horizon = &f.mu, f, log.Horizon
+	f.receipt.Store(rand.Uint64() >> 2) // the nodes' ranges do not meet
+	return f
+}
+
+// Start begins the deliveries.
+func (f *Feed) Start() { f.log.OnMessages(f.applied) }
+
+// Available reports whether messages can go through the log. f may be nil.
+func (f *Feed) Available() bool { return f != nil && f.log.LogsMessages() }
+
+func (f *Feed) applied(index uint64, messages []Message) {
+	if !f.relay.bus.occupied.Load() {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.bytes > feedBytesMax {
+		f.dropped(len(messages))
+		return
+	}
+	e := feedEntry{index: index, messages: slices.Clone(messages)}
+	for i := range e.messages {
+		m := &e.messages[i]
+		m.Channel, m.Payload = codec.Clone(m.Channel), codec.Clone(m.Payload)
+		e.bytes += int64(len(m.Channel) + len(m.Payload) + messageOverhead)
+	}
+	f.relay.account.Charge(e.bytes)
+	if f.queue, f.bytes = append(f.queue, e), f.bytes+e.bytes; len(f.queue) == 1 {
+		go f.run(e)
+	}
+}
+
+func (f *Feed) run(e feedEntry) {
+	var counts []int
+	for more := true; more; e, more = f.advance(counts) {
+		counts = counts[:0]
+		for _, m := range e.messages {
+			counts = append(counts, f.relay.bus.deliver(e.index, m.Shard, view(m.Channel), view(m.Payload)))
+		}
+		f.relay.account.Release(e.bytes)
+	}
+}
+
+// advance records the counts of the first entry's recipients, and returns the next entry.
+func (f *Feed) advance(counts []int) (next feedEntry, more bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.young) >= countsKept {
+		f.old, f.young = f.young, map[uint64]int{}
+	}
+	for i, m := range f.queue[0].messages {
+		if m.Receipt != 0 && counts[i] > 0 {
+			f.young[m.Receipt] = counts[i]
+		}
+	}
+	f.bytes, f.queue[0] = f.bytes-f.queue[0].bytes, feedEntry{}
+	f.advanced.Broadcast()
+	if f.queue = f.queue[1:]; len(f.queue) == 0 {
+		return next, false
+	}
+	return f.queue[0], true
+}
+
+// serveConfirm waits until this node has delivered the messages up to an index, and returns the counts of some.
+func (f *Feed) serveConfirm(request []byte) (response []byte) {
+	in := codec.Reader{Rest: request}
+	index := in.Uvarint()
+	if f.log.NoteCommitted(index); f.relay.bus.occupied.Load() {
+		f.log.AwaitApplied(index)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for len(f.queue) > 0 && f.queue[0].index <= index {
+		f.advanced.Wait()
+	}
+	for receipt := uint64(0); len(in.Rest) > 0 && !in.Failed; {
+		receipt += uint64(in.Varint())
+		response = binary.AppendUvarint(response, uint64(f.young[receipt]+f.old[receipt]))
+	}
+	return response
+}

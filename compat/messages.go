@@ -1,0 +1,82 @@
+package compat
+
+import (
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/raft"
+)
+
+// The messages of scripts and transactions are part of their log entries; see DESIGN.md.
+
+func (s *Server) newFeed() *pubsub.Feed {
+	log, ok := s.keys.(notify.Log)
+	if !ok {
+		return nil
+	}
+	warn, total := &rate.Sometimes{Interval: time.Minute}, 0
+	return pubsub.NewFeed(s.relay, log, func(messages int) {
+		total += messages
+		warn.Do(func() {
+			s.log.Warn("dropped pub/sub messages: this node cannot deliver them as fast as they are committed", "total", total)
+		})
+	})
+}
+
+// logsMessages reports whether the messages of a transaction with the effects e go through the log. If
+// not, its connection sends them after the commit.
+func (c *conn) logsMessages(t *transaction, e pipeline.Effects) bool {
+	if !e.Has(pipeline.Publishes|pipeline.Script) || !c.s.messages.Available() {
+		return false
+	}
+	return !slices.ContainsFunc(t.commands, func(q queued) bool {
+		// A subscription changes only after the commit. And messages could make a transaction one for the
+		// script runner, which has no delayed entries.
+		delayed := q.spec.Name == "tercet|cancel"
+		if q.spec.Name == "xadd" {
+			delayed, _ = streamcmd.InspectAddOrTrim(q.spec.Name, q.args)
+		}
+		return q.spec.Is(command.PubSub) && handlers[q.spec.ID].effects.Has(pipeline.Ordered) || delayed && t.bytes > execRoom
+	})
+}
+
+// logs reports whether a queued command is a PUBLISH that goes through the log.
+func (t *transaction) logs(q queued) bool {
+	return t.tally != nil && handlers[q.spec.ID].effects.Has(pipeline.Publishes)
+}
+
+// buildMessage returns the operation of such a command, or the error text.
+func (c *conn) buildMessage(tally *pubsub.Tally, q queued) (operation.Op, string) {
+	m := pubsub.Message{Shard: q.spec.Name == "spublish", Channel: q.args[1], Payload: q.args[2]}
+	if text := c.s.cluster.RefuseMessage(m.Channel, m.Payload); text != "" {
+		return operation.Op{}, text
+	}
+	if !c.awaitSubscribers(m.Shard, m.Channel, m.Payload) {
+		return operation.Op{}, render.ErrorText(memory.ErrExhausted)
+	}
+	c.postponeOwnMessages()
+	at := c.s.messages.Add(tally, &m)
+	return operation.Op{Command: &operation.Notify{Message: m}, Size: len(m.Channel) + len(m.Payload) + 24,
+		Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+			if !render.Failed(w, r) {
+				w.Int(int64(tally.Counts[at]))
+			}
+		}}, ""
+}
+
+// afterDelivery delays the completion of a transaction until its messages are delivered.
+func (s *Server) afterDelivery(tally *pubsub.Tally, complete func(raft.Reply, error)) func(raft.Reply, error) {
+	return func(r raft.Reply, err error) { s.messages.Confirm(r.Index, func() { complete(r, err) }, tally) }
+}

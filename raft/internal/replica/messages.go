@@ -1,0 +1,93 @@
+package replica
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/raft/transport"
+)
+
+var _ notify.Log = (*Replica)(nil)
+
+// horizon is what a node knows of the cluster's commit index, which can be far beyond its own log.
+type horizon struct {
+	mu    sync.Mutex
+	known uint64
+	// current is set from a leader's commit index until the node has no leader. Meanwhile subscriptions
+	// share pending.
+	current bool
+	pending *atomic.Uint64
+}
+
+// LeaderCommitted takes a leader's commit index, before this node can apply it.
+func (h *horizon) LeaderCommitted(index uint64) {
+	if index == 0 {
+		return // the leader has just started, and does not know it yet
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.known, h.current = max(h.known, index), true; h.pending != nil {
+		h.pending.Store(h.known)
+		h.pending = nil
+	}
+}
+
+func (h *horizon) leaderLost() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.current = false
+}
+
+// reportedLog is the log as the transport sees it.
+type reportedLog struct {
+	transport.Log
+	*horizon
+}
+
+// Horizon implements notify.Log.
+func (r *Replica) Horizon() *atomic.Uint64 {
+	h, index := &r.horizon, new(atomic.Uint64)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.current || r.openTerm.Load() != 0 {
+		index.Store(max(h.known, r.Raft.CommitIndex()))
+		return index
+	}
+	if h.pending == nil {
+		h.pending = index
+		index.Store(notify.Unknown)
+	}
+	return h.pending
+}
+
+// NoteCommitted implements notify.Log.
+func (r *Replica) NoteCommitted(index uint64) {
+	r.horizon.mu.Lock()
+	defer r.horizon.mu.Unlock()
+	r.horizon.known = max(r.horizon.known, index)
+}
+
+// LogsMessages implements notify.Log.
+func (r *Replica) LogsMessages() bool { return r.Engine.Level() >= notify.Level }
+
+// OnMessages implements notify.Log.
+func (r *Replica) OnMessages(applied func(uint64, []notify.Message)) { r.onMessages.Store(&applied) }
+
+func (r *Replica) reportMessages(index uint64, fx *engine.Effects) {
+	if messages, f := r.machine.store.Messages(fx), r.onMessages.Load(); len(messages) > 0 && f != nil {
+		(*f)(index, messages)
+	}
+}
+
+// AwaitApplied implements notify.Log.
+func (r *Replica) AwaitApplied(index uint64) {
+	if !r.Reported(index) && r.Raft.CommitIndex() < index { // the leader would announce the commit late
+		ctx, cancel := context.WithTimeout(context.Background(), commitTimeout)
+		r.following.awaitReadIndex(ctx)
+		cancel()
+	}
+	r.AwaitReported(index)
+}
