@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/hostclock"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -376,7 +377,7 @@ func (n *Node) openStorage() error {
 	store.Peers = n.payloadPeers()
 	n.replica, err = replica.Open(replica.Config{
 		ID: n.id, Addr: cfg.PeerAddr, Store: store, WAL: n.wal, Mesh: n.mesh, Directory: n.directory,
-		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(),
+		ZoneTimeout: cfg.ZoneTimeout, Publishes: cfg.Durability.require(), QueueBytes: n.queueBytes(), SyncTime: n.syncTime,
 		Monotonic: cfg.test.monotonic, Wall: cfg.test.wall, VirtualClock: cfg.VirtualClock, Logger: n.log, Metrics: n.metrics.replica, Fatal: n.fatal,
 		Diverged: n.stopDiverged, AskHistory: n.askHistory, AskReadIndex: n.askReadIndex,
 		OnConfiguration: n.syncPeers, OnApplied: n.applied, OnStall: n.exchangeNow, Tick: func() { n.sessions.Tick() }, FirstLevel: n.bootstrapLevel,
@@ -404,6 +405,14 @@ func (n *Node) openStorage() error {
 // queueBytes returns the size limit of each of the two command queues, the session's and the leader's.
 func (n *Node) queueBytes() int64 {
 	return max(n.cfg.MemoryBudget/8, 16<<20)
+}
+
+// syncTime returns the log's sync time, or 0 if its segments are too small for the larger entries that suit a slow disk.
+func (n *Node) syncTime() time.Duration {
+	if n.cfg.WALSegmentSize < 2*limits.EntryBytesMax {
+		return 0
+	}
+	return n.wal.SyncTime()
 }
 
 // observe handles a connection event from the mesh.
