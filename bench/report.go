@@ -229,7 +229,7 @@ func (r *Report) cpuRows(row func(name, format string, args ...any)) {
 	if r.CPU.LostCores() > crowded {
 		note = ": too much for reliable figures, repeat the run"
 	}
-	row("lost", "%.2f CPUs to other programs, %.2f to the hypervisor%s", r.CPU.Others.Seconds()/r.CPU.Elapsed.Seconds(),
+	row("other work", "%.2f CPUs for other programs, %.2f for the hypervisor%s", r.CPU.Others.Seconds()/r.CPU.Elapsed.Seconds(),
 		r.CPU.Stolen.Seconds()/r.CPU.Elapsed.Seconds(), note)
 }
 

@@ -82,7 +82,7 @@ func (v *view) measured(m *measurement, took time.Duration) {
 	v.mu.Unlock()
 	text := m.Error
 	if text == "" {
-		text = fmt.Sprintf("%9s/s  p50 %7.2f p99 %7.2f ms  CPU µs/msg: servers %6.1f client %5.1f  lost %.2f",
+		text = fmt.Sprintf("%9s/s  p50 %7.2f p99 %7.2f ms  CPU µs/msg: servers %6.1f client %5.1f  other work %.2f CPUs",
 			rateText(m.Rate), millis(m.P50), millis(m.P99), m.ServerMicros, m.ClientMicros, m.LostCores)
 	}
 	if len(m.Failed) > 0 {

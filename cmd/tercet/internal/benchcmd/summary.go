@@ -25,6 +25,8 @@ const (
 	summaryDuration = 3 * time.Second
 	// summaryLogBytes is the space of three nodes' logs, which a longer run does not raise.
 	summaryLogBytes = 2 << 30
+	// summaryProbe is the duration of each measurement of the disk.
+	summaryProbe = 500 * time.Millisecond
 )
 
 // summaryLoads run in order on one cluster. Batches come first, because they fill a new node's log
@@ -59,6 +61,9 @@ type summary struct {
 	Version string                 `json:"version"`
 	Loads   []*bench.Report        `json:"loads"`
 	Faults  []*bench.DisruptReport `json:"faults"`
+	// Flush measures the disk with one writer, and SharedFlush with one for each node.
+	Flush       bench.ProbeResult `json:"flush"`
+	SharedFlush bench.ProbeResult `json:"sharedFlush"`
 }
 
 func (a *app) benchSummaryCommand() *cobra.Command {
@@ -134,7 +139,30 @@ func (r *summary) announce(progress io.Writer, step string) {
 	fmt.Fprintf(progress, "[%d/%d] %s\n", len(r.Loads)+len(r.Faults)+1, len(summaryLoads)+len(summaryFaults), step)
 }
 
+func (r *summary) probe(ctx context.Context, s *bench.Subject) (err error) {
+	o := bench.ProbeOptions{Dir: s.Dir, Direct: bench.DirectWorks(s.Dir), Prefilled: true, Duration: summaryProbe, Delay: s.Delay}
+	if r.Flush, err = bench.Probe(ctx, o); err == nil {
+		o.Streams = len(s.Nodes)
+		r.SharedFlush, err = bench.Probe(ctx, o)
+	}
+	return err
+}
+
+// requestLimit returns how many requests a second the disk allows a client that waits for each response.
+func (r *summary) requestLimit() float64 {
+	return 1 / max(r.SharedFlush.Median(), time.Microsecond).Seconds()
+}
+
+// warmUpMessages returns a tenth of load i's limit, or what the disk allows in a third of the duration if that is less.
+func (r *summary) warmUpMessages(i int, duration time.Duration) int64 {
+	requests := 1 + int64(r.requestLimit()*duration.Seconds()/3)
+	return min(messageLimit(i, duration)/10, requests*int64(summaryLoads[i].Publishers*max(1, summaryLoads[i].Batch)))
+}
+
 func (r *summary) measure(ctx context.Context, s *bench.Subject, duration time.Duration, progress io.Writer) error {
+	if err := r.probe(ctx, s); err != nil {
+		return fmt.Errorf("measure the disk: %w", err)
+	}
 	// With a directory, Measure would ask for room for the logs again before each load.
 	nodes := *s
 	nodes.Dir = ""
@@ -151,7 +179,7 @@ func (r *summary) measure(ctx context.Context, s *bench.Subject, duration time.D
 		var err error
 		if limit := messageLimit(i, duration); load.Consumers > 0 {
 			report, err = run(r.Loads[0].Result.Messages)
-		} else if report, err = run(limit / 10); err == nil { // the warm-up's rate tells how many messages take the duration
+		} else if report, err = run(r.warmUpMessages(i, duration)); err == nil { // the warm-up's rate tells how many messages take the duration
 			report, err = run(min(limit, 1+int64(report.MessagesPerSecond*duration.Seconds())))
 		}
 		if err != nil {
@@ -192,8 +220,11 @@ func (r *summary) check() (err error) {
 func (r *summary) text(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	m := r.Loads[0].Machine
-	fmt.Fprintf(t, "\nTercet %s on %s. Three nodes and the clients share %d CPUs and one disk.\n\n",
+	fmt.Fprintf(t, "\nTercet %s on %s. Three nodes and the clients share %d CPUs and one disk.\n",
 		r.Version, m.Platform, m.CPUs)
+	fmt.Fprintf(t, "A flush takes %.2f ms, and %.2f ms when all three nodes flush. Each publish waits for that,\n"+
+		"so this disk limits one client to about %s requests a second.\n\n",
+		float64(r.Flush.Sync.P50)/1000, float64(r.SharedFlush.Sync.P50)/1000, bench.FormatCount(r.requestLimit()))
 	const label = "%-42s\t"
 	fmt.Fprintf(t, label+"messages/s\tp50 ms\tp99 ms\terrors\t\n", "messages of "+bench.FormatBytes(summaryMessageBytes))
 	for i, l := range r.Loads {

@@ -40,3 +40,19 @@ func TestSummaryChecksTheFreeSpace(t *testing.T) {
 		t.Errorf("a run that needs a petabyte: %v", err)
 	}
 }
+
+func TestSummaryOnASlowDisk(t *testing.T) {
+	r := summary{Loads: []*bench.Report{{Result: &bench.Result{}}}}
+	const loneClient = 2
+	if n := r.warmUpMessages(loneClient, summaryDuration); n != 500 {
+		t.Errorf("a warm-up of %d messages on a fast disk", n)
+	}
+	r.Flush.Sync.P50, r.SharedFlush.Sync.P50 = 20_000, 62_500
+	if n := r.warmUpMessages(loneClient, summaryDuration); n != 17 {
+		t.Errorf("a warm-up of %d messages, want those of a second", n)
+	}
+	var out strings.Builder
+	if err := r.text(&out); err != nil || !strings.Contains(out.String(), "20.00 ms") || !strings.Contains(out.String(), "about 16 requests") {
+		t.Errorf("%v\n%s", err, &out)
+	}
+}
