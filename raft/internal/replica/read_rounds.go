@@ -55,6 +55,7 @@ func (r *readRounds) confirm(done func(error)) {
 		return
 	}
 	r.waiting = append(r.waiting, done)
+	r.arrivals.Add(1)
 	first := len(r.waiting) == 1
 	r.mu.Unlock()
 	if first {

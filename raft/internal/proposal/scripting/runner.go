@@ -1,6 +1,7 @@
 package scripting
 
 import (
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,6 +63,8 @@ type Runner struct {
 	// scripts uses these two fields.
 	expected    int
 	lingerUntil time.Time
+	// committed is set if the last batch had a commit. It belongs to the same goroutine.
+	committed bool
 
 	mu sync.Mutex
 	// retries holds the script requests that conflicted with a concurrent write. They run before the new requests in queue.
@@ -99,6 +102,7 @@ func (s *Runner) Run(stop <-chan struct{}) {
 		// Wait for further scripts first, and only then check for commands that the engine left unapplied, because the wait may consume the
 		// signal that announces those.
 		s.linger(stop)
+		s.gather()
 		if s.env.Fence.hasHalted() && !s.runHalted(stop) {
 			return
 		}
@@ -114,6 +118,7 @@ func (s *Runner) Run(stop <-chan struct{}) {
 		if fenced && !s.env.Fence.Raise(stop, streams) {
 			return
 		}
+		s.committed = false
 		if s.env.Engine.Level() >= feature.Level4 {
 			s.runTransaction(stop, calls)
 		} else {
@@ -163,6 +168,7 @@ const scriptLingerMax = 2 * time.Millisecond
 func (s *Runner) expect(callers int, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.committed = true
 	s.expected, s.lingerUntil = len(s.queue)+callers-callers/4, time.Now().Add(min(took/2, scriptLingerMax))
 }
 
@@ -182,6 +188,24 @@ func (s *Runner) linger(stop <-chan struct{}) {
 		case <-stop:
 			return
 		}
+	}
+}
+
+// gatherYields bounds how often a batch gives way to other goroutines before it starts.
+const gatherYields = 16
+
+// gather yields for as long as requests arrive. Scripts that write nothing have no commit during which a batch could form, and each would
+// pay for a transaction and a quorum check of its own.
+func (s *Runner) gather() {
+	for yields, seen := 0, 0; yields < gatherYields && !s.committed; yields++ {
+		s.mu.Lock()
+		queued := len(s.queue)
+		s.mu.Unlock()
+		if queued == seen {
+			return
+		}
+		seen = queued
+		runtime.Gosched()
 	}
 }
 
