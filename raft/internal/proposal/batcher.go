@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 	"tercet.dev/tercet/raft/internal/proposal/scripting"
+	"tercet.dev/tercet/raft/internal/tasks"
 )
 
 // entriesInFlight is the maximum number of log entries that are proposed but not yet applied. Below it, commands are proposed as soon as
@@ -84,6 +85,7 @@ type batcher struct {
 	pops     longpoll.Pops
 	fence    *scripting.Fence
 	bytesMax int64
+	loop     tasks.Loop
 	// published counts the messages per topic within takeForPublishes.
 	published map[string]int
 
@@ -378,10 +380,13 @@ func (c *batcher) run(stop <-chan struct{}) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
+		c.loop.Begin()
 		c.yieldToCallers()
 		b, wait := c.next()
 		if b != nil {
 			c.env.propose(b.entry)
+		}
+		if c.loop.End(); b != nil {
 			continue
 		}
 		if wait <= 0 {

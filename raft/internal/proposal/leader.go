@@ -54,7 +54,6 @@ type Env struct {
 type Leader struct {
 	env     Env
 	batcher *batcher
-	loop    tasks.Loop
 	acks    *acks
 	inbox   inbox
 	// searching keeps two searches from leasing for the same run of unreadable messages.
@@ -71,7 +70,7 @@ func NewLeader(env Env) *Leader {
 	l := &Leader{env: env, inbox: inbox{ops: make(map[forwardKey]*command.Op)}}
 	l.routeFunc = l.route
 	l.acks = &acks{watermark: env.Watermark, zones: env.Holding, intended: env.Intended, closed: true}
-	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: l.propose,
+	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, syncTime: env.SyncTime, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
 	l.acks.replied = l.batcher.callersReplied
 	l.batcher.env.guard = handle.Of(env.Engine)
@@ -105,14 +104,8 @@ func NewLeader(env Env) *Leader {
 // Run builds and proposes entries until stop is closed.
 func (l *Leader) Run(stop <-chan struct{}) { l.batcher.run(stop) }
 
-func (l *Leader) propose(entry []byte) {
-	l.loop.Begin()
-	defer l.loop.End()
-	l.env.Propose(entry)
-}
-
 // Loop returns the progress of Run.
-func (l *Leader) Loop() *tasks.Loop { return &l.loop }
+func (l *Leader) Loop() *tasks.Loop { return &l.batcher.loop }
 
 // OnScript sets the function that runs scripts.
 func (l *Leader) OnScript(fn scripting.Func) { l.scripts.OnScript(fn) }
