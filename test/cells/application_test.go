@@ -1,0 +1,64 @@
+//go:build integration
+
+package cells
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+func TestApplicationFollowsItsTopicToAnotherCell(t *testing.T) {
+	in := start(t, 1, 1)
+	root, other := in.at(0), in.at(1)
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/dpl_2" {
+			w.WriteHeader(http.StatusInternalServerError)
+		} else {
+			root.do("DELETE /api/v3"+r.Header.Get("ce-source")+"/lease/"+r.Header.Get("ce-vqsreceipthandle"), "")
+		}
+	}))
+	defer endpoint.Close()
+	deploy := func(deployment, group string) {
+		other.cli(fmt.Sprintf("source: shop\nsubscriptions: [{topic: t, consumerGroup: %s, deploymentId: %s, url: '%s/%[2]s', "+
+			"ordered: true, park: true, maxDeliveries: 1}]", group, deployment, endpoint.URL), "apply -f - --prune")
+	}
+	send := func(deployment string) {
+		root.publish("t", "x", wire.HeaderKey, "k", wire.HeaderDeployment, deployment)
+	}
+	expect := func(group, counts string) {
+		t.Helper()
+		in.until("group "+group, func() error {
+			g := root.group("t", group)
+			return differs(fmt.Sprintf("%d ready, %d parked, %d acknowledged, %d lost", g.Ready, g.Parked, g.Acknowledged, g.Lost), counts)
+		})
+	}
+	subscriptionsAfterAnHour := func() int {
+		root.advance(1)
+		other.advance(1)
+		root.advance(0)
+		return strings.Count(root.cli("", "subscription list"), "sub_")
+	}
+	deploy("dpl_1", "old")
+	deploy("dpl_2", "new")
+	equal(t, "subscriptions", subscriptionsAfterAnHour(), 1)
+	root.move("t", 1)
+	send("dpl_2")
+	expect("new", "0 ready, 1 parked, 0 acknowledged, 0 lost")
+	deploy("dpl_3", "new")
+	send("dpl_1")
+	send("dpl_3")
+	expect("new", "0 ready, 1 parked, 1 acknowledged, 0 lost")
+	expect("old", "1 ready, 0 parked, 0 acknowledged, 0 lost")
+	contains(t, other.cli("", "subscription drain dpl_1"), "old")
+	equal(t, "subscriptions with a dead letter", subscriptionsAfterAnHour(), 2)
+	contains(t, other.cli("", "subscription hand-over dpl_2"), "1 redriven")
+	expect("new", "0 ready, 0 parked, 2 acknowledged, 0 lost")
+	equal(t, "subscriptions at the end", subscriptionsAfterAnHour(), 1)
+	deploy("dpl_1", "old")
+	expect("old", "0 ready, 0 parked, 1 acknowledged, 0 lost")
+}
