@@ -59,8 +59,10 @@ var actions = []*action{
 		covers: "POST /v1/subscriptions, subscription create"},
 	{name: "unsubscribe", app: (*app).unsubscribe, params: anyGroup,
 		covers: "DELETE /v1/subscriptions/{id}, subscription delete"},
-	{name: "deploy", app: (*app).deploy, weight: 6, shapes: "regional-cells " + unmixed, covers: "POST /v1/subscriptions/{id}/retire, apply",
+	{name: "deploy", app: (*app).deploy, weight: 6, shapes: "regional-cells " + unmixed,
+		covers: "POST /v1/subscriptions/{id}/retire, POST /v1/applications, POST /v1/deployments/{deployment}/hand-over, apply, subscription hand over",
 		params: "reply=ack|ack|500 groups=a|a|a,b|b|a," + routeGroup + " vercel=|1 prune=|1|1|1 same=|||1 redrive=|1 backlog=|30|3000|3000 " +
+			"late=|1 twice=|||1 handOver=|||url|manifest|command " +
 			"in=entry|trigger|groups|api,entry|groups,entry|trigger,groups,entry @subscription"},
 	{name: "schedule", app: (*app).schedule, params: "[full=1]", covers: "PUT /v1/schedules/{name}, schedule create"},
 	{name: "xadd", app: (*app).xadd, weight: 2, params: "count=1|3|3|20|300 in=pipeline|multi|script [size=@size]"},

@@ -37,6 +37,8 @@ type app struct {
 	watched int
 	// deployment is that of the last rollout, which the SDK puts on each message.
 	deployment string
+	// handsOver is set once a deployment may get the messages of the other.
+	handsOver bool
 	// spotChecked is the number of messages at the last spotCheck.
 	spotChecked int
 	// scheduled is when it got its schedule, and streamed when it was last read with XREAD.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/internal/settings"
@@ -29,6 +30,9 @@ type endpoint struct {
 	// applied is set if a manifest made it. Once pruned, it must still deliver its part of the first owed messages.
 	applied, pruned bool
 	owed            int
+	// url is where it is pushed to, and successor the endpoint that has since taken that URL.
+	url       string
+	successor *endpoint
 }
 
 // An endpoint recovers after this many pushes, and for a message after this many deliveries.
@@ -72,7 +76,14 @@ func (a *app) newEndpoint(x args) (*endpoint, object) {
 		e.reply = "ack"
 	}
 	fields["topic"], fields["consumerGroup"] = a.topic, g.name
-	fields["url"] = fmt.Sprint(a.w.endpoints.URL, "/", a.topic, "/", len(a.endpoints))
+	e.url = fmt.Sprint(a.w.endpoints.URL, "/", a.topic, "/", len(a.endpoints))
+	for _, old := range slices.Backward(a.endpoints) {
+		if x["handOver"] == "url" && old.applied && old.group == g {
+			old.successor, e.url = e, old.url
+			break
+		}
+	}
+	fields["url"] = e.url
 	if e.deployment != "" {
 		fields["deploymentId"], g.pins, g.inCells = e.deployment, append(g.pins, e.deployment), a.w.hasCells()
 	}
@@ -168,6 +179,9 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	e := a.endpoints[args{"n": path[2]}.int("n")]
+	for e.successor != nil {
+		e = e.successor
+	}
 	var pushes []push
 	batched := strings.Contains(r.Header.Get("Content-Type"), "cloudevents-batch")
 	if receipt := r.Header.Get("Ce-Vqsreceipthandle"); receipt != "" {
@@ -187,14 +201,14 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	if e.reply == "close" { // a node repeats a request once if a reused connection closes at once
 		deliveries = (deliveries + 1) / 2
 	}
-	if a.applies("push-rate", e.rate > 0) && a.exceeds(deliveries, e.created, e.rate, e.burst) {
+	if a.applies("push-rate", e.rate > 0 && !a.handsOver) && a.exceeds(deliveries, e.created, e.rate, e.burst) {
 		a.violate("push-rate", "a subscription of group %s with %d a day got %d messages within %v",
 			e.group.name, e.rate, e.pushes, a.clock.atMost(e.created))
 	}
 	if e.reply == "204" && batched && !a.auditing && e.pushes <= failuresMax { // a handler that never receives by ID
 		for _, p := range pushes {
 			if p.Body != nil || p.Data != nil {
-				a.handle(&endpoint{group: e.group, deployment: e.deployment, reply: "ack"}, p)
+				a.handle(&endpoint{group: e.group, deployment: e.deployment, applied: e.applied, reply: "ack"}, p)
 			}
 		}
 		out.WriteHeader(http.StatusNoContent)
@@ -240,7 +254,11 @@ func (a *app) handle(e *endpoint, p push) bool {
 		}
 		p.Body, p.receipt, p.Count = got[0].Body, got[0].Receipt, got[0].Count
 	}
-	m := a.delivered(g, p.Body, e.deployment)
+	pin := e.deployment
+	if a.handsOver && e.applied {
+		pin = ""
+	}
+	m := a.delivered(g, p.Body, pin)
 	if m == nil {
 		return false
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
@@ -38,15 +39,20 @@ func distribute(x args) map[string]args {
 }
 
 // deploy ships the application with `tercet apply`. Its deployments are blue and green in turn, so every
-// second one is also a rollback. The previous one publishes until the last moment.
+// second one is also a rollback. The previous one publishes until the last moment, or with late beyond it.
 func (a *app) deploy(x args) {
 	a.discoverGroups()
 	a.publish(args{"count": "2", "delay": x["backlog"]})
+	previous, began := a.deployment, a.clock.now()
+	if x = maps.Clone(x); !a.w.current() {
+		delete(x, "handOver")
+	}
+	a.handsOver = a.handsOver || x.has("handOver")
 	if !x.has("same") || a.deployment == "" {
 		a.deployment = map[string]string{"": "blue", "blue": "green", "green": "blue"}[a.deployment]
 	}
 	dir, at, first := filepath.Join(a.w.cells[0].Dir, a.topic), distribute(x), len(a.endpoints)
-	own := args{"deployment": a.deployment, "reply": x["reply"]}
+	own := args{"deployment": a.deployment, "reply": x["reply"], "handOver": x["handOver"]}
 	maps.Copy(own, at["entry"])
 	maps.Copy(own, at["trigger"])
 	groupFields, groupNumbers := chosen(settings.Groups, at["groups"])
@@ -62,29 +68,58 @@ func (a *app) deploy(x args) {
 			a.group(name).configure(groupNumbers, harness.Unknown) // pushes may overtake the command's exit
 		}
 		own["group"] = name
-		if _, fields := a.newEndpoint(own); x.has("vercel") {
+		e, fields := a.newEndpoint(own)
+		if e.applied = true; x.has("vercel") {
 			lists["vercel"] = append(lists["vercel"], a.writeProject(filepath.Join(dir, name), fields, at["trigger"]))
 		} else {
 			lists["subscriptions"] = append(lists["subscriptions"], fields)
 		}
 	}
+	var pruned []*endpoint
 	for _, e := range a.endpoints[:first] {
 		if e.applied && x.has("prune") && !e.pruned {
+			pruned = append(pruned, e)
 			e.pruned, e.owed, e.rate = true, len(a.messages), 0
 			e.live = e.live && !a.unanswered && !a.resetting
 		}
 	}
 	contested := a.lagging // a request of an earlier apply may still arrive
-	o := a.apply(dir, lists, x.has("prune"))
+	o := a.apply(dir, lists, x)
+	if x.has("twice") && o == harness.OK {
+		o = a.apply(dir, lists, x)
+	}
 	for _, e := range a.endpoints[first:] {
 		e.group.configure(groupNumbers, o)
-		if e.applied, e.live = true, o != harness.Unknown && !contested; e.live && o == harness.OK {
+		if e.live = o != harness.Unknown && !contested; e.live && o == harness.OK {
 			a.inspectSubscription(e, own)
 		}
 		if x.has("redrive") {
 			a.deadLetters(args{"group": e.group.name})
 		}
 	}
+	if previous == "" || previous == a.deployment {
+		return
+	}
+	if x.has("late") {
+		a.publish(args{"count": "2", "deployment": previous})
+		for _, e := range pruned {
+			if a.w.current() && e.deployment == previous && !contested && a.clock.atMost(began) < 15*time.Minute {
+				e.owed = len(a.messages)
+			}
+		}
+	}
+	if x["handOver"] == "command" {
+		a.handOver(previous)
+	}
+}
+
+// handOver gives a deployment's messages and dead letters to the current one. The applications share their
+// deployments' IDs, so the request names its own.
+func (a *app) handOver(deployment string) {
+	for _, g := range a.groups {
+		g.redriven = g.redriven || g.parks
+	}
+	a.call("POST /v1/deployments/"+deployment+"/hand-over?application="+a.topic, nil)
 }
 
 // discoverGroups records the groups that subscriptions have created.
@@ -122,10 +157,13 @@ func (w *world) writeJSON(path string, value any) {
 }
 
 // apply applies a manifest. A failure may leave some of its changes.
-func (a *app) apply(dir string, lists map[string][]object, prune bool) harness.Outcome {
+func (a *app) apply(dir string, lists map[string][]object, x args) harness.Outcome {
 	manifest, file, server := object{"source": a.topic}, filepath.Join(dir, "tercet.yaml"), a.client().Base
 	for name, list := range lists {
 		manifest[name] = list
+	}
+	if x["handOver"] == "manifest" {
+		manifest["handOver"] = true
 	}
 	a.w.writeJSON(file, manifest)
 	var (
@@ -133,7 +171,7 @@ func (a *app) apply(dir string, lists map[string][]object, prune bool) harness.O
 		err error
 	)
 	a.unlocked(func() {
-		out, err = a.w.cli(a.w.cells[0], fmt.Sprintf("apply -f %s --prune=%t --timeout 2s --server %s", file, prune, server))
+		out, err = a.w.cli(a.w.cells[0], fmt.Sprintf("apply -f %s --prune=%t --timeout 2s --server %s", file, x.has("prune"), server))
 	})
 	if err == nil && !(a.w.hasCells() && (a.w.disturbed.Load() || strings.Contains(out, " cell"))) {
 		return harness.OK
