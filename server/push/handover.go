@@ -51,7 +51,9 @@ func (d *Dispatcher) follow(ctx context.Context, c *catalog, m member, left []wi
 		}
 		if err := d.store(ctx, &next, next.Revision); err != nil {
 			d.confirmSettings(ctx, &next) // a rollback may have stored it first
-			return err
+			if stored, _ := find(ctx, d.backend, next.ID); stored == nil || !stored.same(&next) {
+				return err
+			}
 		}
 		changed = true
 		d.log.Info("handed a route over", "subscription", next.ID, "deployment", m.ID, "successor", successor.Deployment)
@@ -69,40 +71,41 @@ func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	out, done := wire.HandOverResult{Skipped: []wire.DrainGroup{}}, false
-	var refusal error = errs.New(errs.NotFound, "no application has the deployment %.300q; only a manifest with a source records its deployments", id)
-	for _, m := range c.membersWith(id) {
-		if refusal = allowsApplication(call, m.app); refusal == nil && m.state() == wire.DeploymentActive {
-			refusal = errs.New(errs.Precondition, "deployment %s is still active; apply its successor's manifest with --prune first", id)
-		}
-		if refusal == nil {
-			if err := d.handOver(ctx, c, m, &out); err != nil {
-				return 0, nil, errs.New(errs.OutcomeUnknown, "the hand-over ended early, after %d dead letters; repeat it: %s", out.Redriven, errs.From(err).Text()).With(err)
-			}
-			done = true
-		}
+	name := call.Query().Get("application")
+	members := slices.DeleteFunc(c.membersWith(id), func(m member) bool { return name != "" && m.app.Name != name })
+	switch {
+	case len(members) == 0:
+		return 0, nil, errs.New(errs.NotFound, "no application has the deployment %.300q; only a manifest with a source records its deployments", id)
+	case len(members) > 1:
+		return 0, nil, errs.New(errs.Precondition, "%d applications have the deployment %s; name yours with --application or ?application=", len(members), id)
 	}
-	if !done {
-		return 0, nil, refusal
+	m, out := members[0], wire.HandOverResult{Skipped: []wire.DrainGroup{}}
+	if err := allowsApplication(call, m.app); err != nil {
+		return 0, nil, err
+	}
+	if m.state() == wire.DeploymentActive {
+		return 0, nil, errs.New(errs.Precondition, "deployment %s is still active; apply its successor's manifest with --prune first", id)
+	}
+	left, _, err := d.workOf(ctx, c, m)
+	if err != nil {
+		return 0, nil, err
+	}
+	if err := d.handOver(ctx, c, m, left.Groups, &out); err != nil {
+		return 0, nil, errs.New(errs.OutcomeUnknown, "the hand-over ended early, after %d dead letters; repeat it: %s", out.Redriven, errs.From(err).Text()).With(err)
 	}
 	return http.StatusOK, out, nil
 }
 
-func (d *Dispatcher) handOver(ctx context.Context, c *catalog, m member, out *wire.HandOverResult) error {
-	// Subscriptions first: the leader then finds nothing to do, and cannot conflict with this request.
+func (d *Dispatcher) handOver(ctx context.Context, c *catalog, m member, left []wire.DrainGroup, out *wire.HandOverResult) error {
 	m.HandOver = true
-	left, _, err := d.workOf(ctx, c, m)
-	if err != nil {
-		return err
-	}
-	if err := d.follow(ctx, c, m, left.Groups); err != nil {
+	if err := d.follow(ctx, c, m, left); err != nil {
 		return err
 	}
 	if err := d.editMember(ctx, m, func(_ *application.Record, stored *application.Deployment) { stored.HandOver = true }); err != nil {
 		return err
 	}
 	successors := c.successors(m)
-	for _, g := range left.Groups {
+	for _, g := range left {
 		if !slices.ContainsFunc(successors, func(s *Subscription) bool { return s.route().Takes(g.Topic, g.ConsumerGroup) }) {
 			if m.Takes(g.Topic, g.ConsumerGroup) {
 				out.Skipped = append(out.Skipped, g)

@@ -101,6 +101,8 @@ paths:
       operationId: handOverDeployment
       summary: Pushes a pruned deployment's unfinished messages and dead letters to the current deployment.
       description: A token needs the scopes admin and receive for every topic of the application.
+      parameters:
+        - {name: application, in: query, schema: {type: string}, description: "The manifest's source, needed if several applications have this deployment ID."}
       responses:
         "200": {description: What was handed over., content: {application/json: {schema: {$ref: "#/components/schemas/HandOverResult"}}}}
         default: {$ref: "#/components/responses/Error"}

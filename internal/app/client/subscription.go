@@ -98,9 +98,11 @@ func (c *Client) RecordApplication(ctx context.Context, a wire.Application, dryR
 	return c.change(ctx, http.MethodPost, fmt.Sprint("/v1/applications?dryRun=", dryRun), a, nil)
 }
 
-// HandOver gives a pruned deployment's unfinished messages and dead letters to the current one.
-func (c *Client) HandOver(ctx context.Context, deployment string) (wire.HandOverResult, error) {
-	return call[wire.HandOverResult](ctx, c, request{method: http.MethodPost, path: "/v1/deployments/" + url.PathEscape(deployment) + "/hand-over"})
+// HandOver gives a pruned deployment's unfinished messages and dead letters to the current one. The
+// application may be empty.
+func (c *Client) HandOver(ctx context.Context, application, deployment string) (wire.HandOverResult, error) {
+	path := "/v1/deployments/" + url.PathEscape(deployment) + "/hand-over?application=" + url.QueryEscape(application)
+	return call[wire.HandOverResult](ctx, c, request{method: http.MethodPost, path: path})
 }
 
 // DescribeDrain lists the remaining messages of the first few groups in one line.

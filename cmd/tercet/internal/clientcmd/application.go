@@ -87,7 +87,8 @@ func (p *planner) takesOver(old *wire.Subscription) bool {
 }
 
 func (a *app) subscriptionHandOver() *cobra.Command {
-	return a.verb("hand-over DEPLOYMENT", "Give a pruned deployment's messages and dead letters to the current one",
+	var application string
+	cmd := a.verb("hand-over DEPLOYMENT", "Give a pruned deployment's messages and dead letters to the current one",
 		`Pushes the unfinished messages of a pruned deployment to its application's current deployment, and redrives
 its dead letters. Messages that it publishes later go there too. The exit code is 4 if some belong to a route
 that no current deployment has. See docs/rollouts.md.`, `
@@ -95,7 +96,7 @@ that no current deployment has. See docs/rollouts.md.`, `
 			tercet subscription hand-over dpl_1 -o json | jq .redriven
 			tercet subscription hand-over dpl_1 && stop-old-deployment`, cobra.ExactArgs(1), nil,
 		func(ctx context.Context, cl *client.Client, args []string) error {
-			out, err := cl.HandOver(ctx, args[0])
+			out, err := cl.HandOver(ctx, application, args[0])
 			if err == nil {
 				err = a.Printf(out, "%d redriven\n", out.Redriven)
 			}
@@ -111,4 +112,6 @@ that no current deployment has. See docs/rollouts.md.`, `
 			}
 			return nil
 		})
+	cmd.Flags().StringVar(&application, "application", "", "`source` of the manifest, if several applications have this deployment ID")
+	return cmd
 }

@@ -126,3 +126,18 @@ func TestApplicationRequestsAreChecked(t *testing.T) {
 	c.apply(c.shop(serveApp(t, c.acknowledge), "dpl_1", "orders"), "--dry-run", true)
 	c.prints("subscription hand-over dpl_1", "no application has the deployment")
 }
+
+func TestApplicationsThatShareADeploymentIDRetireApart(t *testing.T) {
+	c := wholeNode(t)
+	app := serveApp(t, c.acknowledge)
+	c.apply("source: other\nsubscriptions: [{topic: audit, consumerGroup: g, deploymentId: v1, paused: true, url: '"+app+"'}]", "", true)
+	c.apply(c.shop(app, "v1", "orders"), "", true)
+	c.apply(c.shop(app, "v2", "orders"), "--prune", true)
+	for range 2 {
+		c.must("send", "audit", "m", "--deployment", "v1")
+		c.passMinutes(10)
+	}
+	c.prints("subscription show "+push.SubscriptionID("orders", "api_Sorders_Djs", "v1"), "there is no subscription")
+	c.prints("subscription hand-over v1", "2 applications have")
+	c.prints("subscription hand-over v1 --application shop", "0 redriven")
+}
