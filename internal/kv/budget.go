@@ -3,6 +3,7 @@ package kv
 import (
 	"fmt"
 
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -21,9 +22,12 @@ const SmallWork = 16 << 10
 type Budget struct {
 	// Command bounds the work of each command.
 	Command int
+	// Elements, unless it is 0, fails a read as soon as it expects more elements. Applied commands have
+	// no such bound, because their work is part of the log format.
+	Elements int
 	// Spent sums the work of each command beyond SmallWork, and Total all of it.
 	Spent, Total int
-	// Exceeded is set when a command has failed on Command or on Keyspace.Room, and so has changed nothing.
+	// Exceeded is set when a command has failed on Command, Elements or Keyspace.Room, and so has changed nothing.
 	Exceeded bool
 }
 
@@ -44,6 +48,10 @@ func (k *Keyspace) spend(n int) {
 // capacity returns the capacity for a slice that will probably get n elements. Growing a large slice takes twice its memory, and a copy that
 // cannot be preempted. A command under the engine's lock starts small, since it may soon exceed its budget.
 func (k *Keyspace) capacity(n int) int {
+	if b := k.Budget; b != nil && b.Elements > 0 && n > b.Elements {
+		b.Exceeded = true
+		panic(abort{err: errs.Of(errs.ReplyTooLarge)})
+	}
 	if k.Budget == nil || k.Budget.Command <= limits.StepWorkMax {
 		return min(n, 1024)
 	}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -157,4 +158,38 @@ func peakKiB(b testing.TB, pid int) int {
 	}
 	n, _ := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
 	return n
+}
+
+// BenchmarkLargeReads sends six HGETALL of 600,000 fields at once, and reports the longest HTTP request meanwhile as
+// the median of its rounds. The replies are not parsed, which would delay the probes.
+func BenchmarkLargeReads(b *testing.B) {
+	c := harness.Start(b, harness.Options{Args: []string{"--memory", "512MiB"}})
+	followers, leader := c.Followers()
+	fill := eval("for i = 0, 599 do local m = {} for j = 1, 2000 do m[j] = 'f' .. (i * 2000 + j) end redis.call('hset', 'big', unpack(m)) end return 1")
+	if reply, err := sendAll(leader.Valkey, []string{fill}); reply != "1" {
+		b.Fatal(reply, err)
+	}
+	for i, n := range []*harness.Node{followers[0], leader} {
+		b.Run([]string{"follower", "leader"}[i], func(b *testing.B) {
+			var rounds []time.Duration
+			for b.Loop() {
+				slowest := probe(b, c)
+				var clients sync.WaitGroup
+				for range 6 {
+					k := resptest.Dial(b, n.Valkey)
+					clients.Go(func() {
+						_, _ = io.WriteString(k.Conn, encode("HGETALL", "big")+encode("QUIT"))
+						if size, err := io.Copy(io.Discard, k.Conn); size < 10<<20 {
+							b.Error(size, err)
+						}
+					})
+				}
+				clients.Wait()
+				rounds = append(rounds, slowest())
+			}
+			slices.Sort(rounds)
+			b.ReportMetric(float64(rounds[len(rounds)/2].Milliseconds()), "slowest-http-ms")
+			b.ReportMetric(float64(rounds[len(rounds)-1].Milliseconds()), "worst-round-ms")
+		})
+	}
 }

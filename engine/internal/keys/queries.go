@@ -75,6 +75,10 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 	return err
 }
 
+// lockedElementsMax sends the read of a large collection to a snapshot at once. Finding out by its work would
+// hold the engine's lock for tens of milliseconds.
+const lockedElementsMax = 1 << 16
+
 // ErrLargeRead says that a read exceeds limits.StepWorkMax.
 var ErrLargeRead = errs.New(errs.ReplyTooLarge, "the read is too large to be forwarded: send it to the leader")
 
@@ -91,7 +95,7 @@ func ReadSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed
 	v := views.Get().(*view)
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(q.Now, sh.Store.Stamp.Cluster))
-	k.Budget, v.budget = &v.budget, kv.Budget{Command: limits.StepWorkMax}
+	k.Budget, v.budget = &v.budget, kv.Budget{Command: limits.StepWorkMax, Elements: lockedElementsMax}
 	if err = (Access{k, sh}).Answer(q, out); k.Budget.Exceeded {
 		err = ErrLargeRead
 	}
@@ -110,7 +114,7 @@ func ReadRun(sh *shard.Shard, run *keyread.Run, now int64) (n int) {
 	v := views.Get().(*view)
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, max(now, sh.Store.Stamp.Cluster))
-	k.Budget, v.budget = &v.budget, kv.Budget{}
+	k.Budget, v.budget = &v.budget, kv.Budget{Elements: lockedElementsMax}
 	k.Arena = replyArenas.Get().(*kv.Arena)
 	defer replyArenas.Put(k.Arena)
 	defer k.Arena.Reset()
