@@ -68,7 +68,7 @@ func oneMore(length string) string {
 
 // TestLinearizable: strings and streams through all nodes, while the leader is killed, stands still through an election, and (in a
 // campaign) has a disk that stalls, are as if one client after the other had used them: also for a read behind a write of its
-// pipeline, a read in a transaction, and one that WATCH guards.
+// pipeline, a read in a transaction, and one that WATCH guards. watchInstants adds long pipelines and large reads.
 func TestLinearizable(t *testing.T) {
 	testenv.Integration(t)
 	c, faults := faultyCluster(t)
@@ -77,6 +77,7 @@ func TestLinearizable(t *testing.T) {
 	var history []porcupine.Operation
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
+	clients.Go(watchInstants(t, c, stop))
 	for client := range 6 {
 		clients.Go(func() {
 			r := rand.New(rand.NewPCG(seed, uint64(client)))
