@@ -28,6 +28,8 @@ const (
 	unblockedError
 	revoked
 	clientGone
+	// reconfigured interrupts a pop, which then waits again under the new held.Patterns.
+	reconfigured
 	// stopped ends a wait without a timeout because the server stops.
 	stopped
 )
@@ -40,6 +42,8 @@ type wait struct {
 	wake chan struct{}
 	time <-chan time.Time
 	from chan ending
+	// replaced, if set, is held.Patterns.Replaced.
+	replaced <-chan struct{}
 	// gone is closed when the client disconnects; goneErr then holds the read error. watched is closed when the goroutine that detects
 	// disconnects has exited.
 	gone    chan struct{}
@@ -112,6 +116,8 @@ func (b *wait) next() ending {
 		return woken
 	case <-b.time:
 		return timedOut
+	case <-b.replaced:
+		return reconfigured
 	case how := <-b.from:
 		return how
 	case <-b.gone:

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 )
@@ -32,6 +33,7 @@ func (s *Server) configuration(c *conn) [][2]string {
 	return [][2]string{
 		{"appendfsync", "always"},
 		{"appendonly", "yes"},
+		{held.Parameter, s.holder.Setting.Current().String()},
 		{"bind", s.bound()},
 		{"cluster-enabled", map[bool]string{true: "yes", false: "no"}[s.opts.Cluster]},
 		{"databases", itoa(s.databases())},
@@ -67,14 +69,19 @@ func cmdConfigGet(c *conn, a [][]byte) {
 	render.Map(&c.w, found...)
 }
 
-// cmdConfigSet accepts only the values that are in force, which clients set to be sure of them.
+// cmdConfigSet changes held.Parameter. For the others it accepts only the values that are in force, which clients set to be sure of them.
 func cmdConfigSet(c *conn, a [][]byte) {
 	if len(a)%2 != 0 {
 		c.w.Error("ERR wrong number of arguments for 'config|set' command")
 		return
 	}
 	parameters := c.s.configuration(c)
+	var patterns [][]byte
 	for pair := range slices.Chunk(a[2:], 2) {
+		if is(pair[0], held.Parameter) {
+			patterns = append(patterns, pair[1])
+			continue
+		}
 		name := argv.Clip(pair[0], 128)
 		i := slices.IndexFunc(parameters, func(p [2]string) bool { return is(pair[0], p[0]) })
 		if i < 0 {
@@ -86,7 +93,14 @@ func cmdConfigSet(c *conn, a [][]byte) {
 			return
 		}
 	}
-	c.w.OK()
+	switch len(patterns) {
+	case 0:
+		c.w.OK()
+	case 1:
+		setHeldPatterns(c, a, patterns[0])
+	default:
+		c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + held.Parameter + "') - duplicate parameter")
+	}
 }
 
 var sizeUnits = map[string]int64{"b": 1, "k": 1e3, "kb": 1 << 10, "m": 1e6, "mb": 1 << 20, "g": 1e9, "gb": 1 << 30}

@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/passthrough"
@@ -55,8 +56,9 @@ type conn struct {
 	monitor       *monitor.Session
 	replies       *replies.Queue
 	capaStale     bool
-	// memory is safe for concurrent use.
+	// memory and holds are safe for concurrent use.
 	memory *memory.Client
+	holds  *held.Client
 	// inExec is set while EXEC runs a queued command that does not go through the engine, such as PING.
 	inExec  bool
 	streams streamcmd.Parser
@@ -94,8 +96,10 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now()}
 	c.memory, c.admission.c = s.memory.NewClient(nc.RemoteAddr().String()), c
 	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
+	c.holds = s.holder.NewClient(nc, c.replies.Input())
+	c.replies.Observe(c.holds)
 	var input memory.Share
-	c.r = resp.NewReader(counted{c.replies.Input(), &s.counts}, func(n int) bool {
+	c.r = resp.NewReader(counted{c.holds, &s.counts}, func(n int) bool {
 		ok := c.memory.ResizeInput(&input, input.Bytes()+n)
 		if n > 0 && input.Large() {
 			c.beforeRead() // waiting for memory is not the client's pause

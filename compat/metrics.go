@@ -48,7 +48,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, v)
 	}
 	for _, c := range []prometheus.Collector{
-		m.unsupported, m.closed, m.refused, m.commands, m.upstream,
+		m.unsupported, m.closed, m.refused, m.commands, m.upstream, s.holder.Returned,
 		gauge("tercet_compat_connections", "Open connections to the Valkey port.", func() float64 { return float64(s.clients.count()) }),
 		gauge("tercet_compat_blocked_clients", "Clients of the Valkey port that wait in a blocking command.", func() float64 { return float64(s.blocked.Load()) }),
 		gauge("tercet_compat_buffer_bytes", "Bytes of input and output in memory for clients of the Valkey port.", func() float64 { return float64(s.bufferBytes()) }),

@@ -6,6 +6,7 @@ import "tercet.dev/tercet/compat/internal/peers"
 func (s *Server) peerHandlers() map[peers.Op]peers.Handler {
 	return map[peers.Op]peers.Handler{
 		peers.ReloadUsers:         s.serveReloadUsers,
+		peers.ReloadConfig:        s.serveReloadConfig,
 		peers.ListClients:         s.serveListClients,
 		peers.KillClients:         s.serveKillClients,
 		peers.UnblockClient:       s.serveUnblockClient,

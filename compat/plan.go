@@ -118,6 +118,12 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 	if op.Runs && e.Has(pipeline.Reads) && !c.replies.Muted() && !(stale && c.marksStale()) {
 		e |= pipeline.Collects
 	}
+	var heldKeys []byte
+	if !blocks(op) { // conn.pop selects them itself, again whenever the setting changes
+		if heldKeys = c.heldKeys(c.s.holder.Setting.Current(), op.Call, args); heldKeys != nil {
+			e &^= pipeline.Scriptable
+		}
+	}
 	switch step, ok := c.plan(e, conflict); {
 	case !ok:
 	case step.Route == pipeline.Read && e.Has(pipeline.Collects):
@@ -128,7 +134,9 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 		c.beginRun(op, args)
 	default:
 		c.bind(op, spec, args)
-		c.executeSingle(spec, args, op, step, stale)
+		if heldKeys == nil || c.hold(op.Command.(*engine.Call), heldKeys) != nil {
+			c.executeSingle(spec, args, op, step, stale)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
@@ -33,7 +34,11 @@ const pushBackTimeout = 30 * time.Second
 var noRows = kv.NewOverlay(nil)
 
 type blockedPop struct {
+	row  *kv.Command
 	call *engine.Call
+	// heldKeys is what patterns has selected, or nil if the pop is not held.
+	patterns *held.Patterns
+	heldKeys []byte
 	// Closing stop tells the leader to stop waiting for elements. Calling cancel stops waiting for the leader's response.
 	stop   chan struct{}
 	cancel context.CancelFunc
@@ -75,12 +80,32 @@ func (c *conn) pop(op *operation.Op) {
 	}
 	c.replies.AwaitLarge()
 	call.Args = cloneArgs(call.Args) // copy the arguments: reading ahead moves the buffer that they refer to
-	p := c.s.startPop(c.grant, call, timeout, c.memory, c.tracking.noLoop)
+	for until := time.Now().Add(timeout); c.tryPop(op.Call, call, timeout) == reconfigured; {
+		if timeout < forever {
+			timeout = max(time.Until(until), time.Millisecond)
+		}
+	}
+}
+
+// tryPop waits once, and writes the reply unless it returns reconfigured.
+func (c *conn) tryPop(row *kv.Command, call *engine.Call, timeout time.Duration) ending {
+	p := &blockedPop{row: row, call: call, memory: c.memory, patterns: c.s.holder.Setting.Current()}
+	proposed := engine.BlockingCall{Call: *call}
+	var hold *held.Pop
+	if p.heldKeys = c.heldKeys(p.patterns, row, call.Args); p.heldKeys != nil {
+		if hold = c.hold(&proposed.Call, p.heldKeys); hold == nil {
+			return woken
+		}
+	}
+	c.s.startPop(p, c.grant, proposed.AppendTo(nil), timeout, c.tracking.noLoop)
 	ended := c.awaitPop(p, timeout)
 	switch done := closed(p.done); {
-	case !done && !p.decided.Swap(true):
+	case !done && !p.decided.Swap(true), done && p.empty():
 		p.cancel()
-		c.finishWait(ended)
+		if hold.Result(errs.OK, nil, nil); ended != reconfigured {
+			c.finishWait(ended)
+		}
+		return ended
 	case done && ended == clientGone:
 		c.s.pushBack(p)
 	case !done:
@@ -88,20 +113,19 @@ func (c *conn) pop(op *operation.Op) {
 		if ended != clientGone {
 			c.w.Error(render.ErrUnknownOutcome)
 		}
-	case p.empty():
-		c.finishWait(ended)
 	default:
 		*c.replies.Held() += p.held
 		c.replies.NoteWrite(&p.reply, p.err)
+		hold.Result(p.reply.Code, p.reply.Stream, p.err)
 		c.tracking.tracker.await(p.reply.Index)
 		render.Outcome(&c.w, formatCall, &p.reply.Result, p.err)
 	}
+	return woken
 }
 
-func (s *Server) startPop(g *grant, call *engine.Call, timeout time.Duration, account *memory.Client, by *origin.Client) *blockedPop {
+func (s *Server) startPop(p *blockedPop, g *grant, cmd []byte, timeout time.Duration, by *origin.Client) {
 	ctx, cancel := context.WithCancel(context.Background())
-	p := &blockedPop{call: call, memory: account, stop: make(chan struct{}), cancel: cancel, done: make(chan struct{})}
-	cmd := (&engine.BlockingCall{Call: *call}).AppendTo(nil)
+	p.stop, p.cancel, p.done = make(chan struct{}), cancel, make(chan struct{})
 	go func() {
 		defer close(p.done)
 		defer cancel()
@@ -116,7 +140,6 @@ func (s *Server) startPop(g *grant, call *engine.Call, timeout time.Duration, ac
 			}
 		}
 	}()
-	return p
 }
 
 // empty reports whether the pop is known to have found nothing.
@@ -133,8 +156,14 @@ func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
 	case <-time.After(blockedAfter):
 	}
 	b := c.block(timeout + leaderGrace)
-	b.wake = p.done
+	b.wake, b.replaced = p.done, p.patterns.Replaced
 	ended := b.next()
+	for ; ended == reconfigured; ended = b.next() {
+		current := c.s.holder.Setting.Current()
+		if b.replaced = current.Replaced; !slices.Equal(c.heldKeys(current, p.row, p.call.Args), p.heldKeys) {
+			break
+		}
+	}
 	if ended != woken {
 		close(p.stop)
 		c.awaitOutcome(b, p.done, ended)
@@ -167,6 +196,7 @@ func closed(ch <-chan struct{}) bool {
 }
 
 // pushBack waits for the result of a pop whose client cannot receive it, and pushes any popped elements back into their list or sorted set.
+// It leaves held elements to package held.
 func (s *Server) pushBack(p *blockedPop) {
 	defer time.AfterFunc(pushBackTimeout, p.cancel).Stop()
 	<-p.done
@@ -176,50 +206,16 @@ func (s *Server) pushBack(p *blockedPop) {
 	err := p.err
 	if err == nil && p.reply.Stream != nil {
 		var reply raft.Reply
-		if args := undoPop(p.call.Args, p.reply.Stream.Value); args != nil {
+		if args := kv.UndoPop(p.call.Args, p.reply.Stream.Value); args != nil && (p.heldKeys == nil || !p.patterns.Covers(args[1])) {
 			reply, err = s.proposeWhole(ctx, (&engine.Call{DB: p.call.DB, Args: args}).AppendTo(nil))
 		}
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)
 		}
-	} else if err != nil && errs.From(err).Outcome() != errs.Unknown {
+	} else if err != nil && errs.From(err).Outcome() != errs.Unknown || p.heldKeys != nil && !slices.Contains(p.heldKeys, 0) {
 		return
 	}
 	if err != nil {
 		s.log.Warn("a blocked client has left, and elements popped for it may be lost", "command", string(p.call.Args[0]), "error", err)
 	}
-}
-
-// undoPop returns the command that reverses a pop with the given reply, or nil if the pop has removed nothing from the keyspace.
-// BLMOVE and BRPOPLPUSH leave their element in the destination.
-func undoPop(args [][]byte, reply []byte) [][]byte {
-	v, err := kv.Decode(reply)
-	if err != nil || v.Type != kv.TypeArray {
-		return nil
-	}
-	popped := appendLeaves(nil, &v)
-	key, elements := popped[0], popped[1:]
-	slices.Reverse(elements) // reversing also puts each score before its member, as ZADD needs
-	undo := [][]byte{[]byte("rpush"), key}
-	switch name := string(args[0]); {
-	case name[1] == 'z':
-		undo = [][]byte{[]byte("zadd"), key, []byte("nx")}
-	case name == "blpop":
-		undo[0] = []byte("lpush")
-	case name == "blmpop":
-		if keys, _ := kv.Lookup(args[0]).Wait(args); is(args[3+len(keys)], "left") {
-			undo[0] = []byte("lpush")
-		}
-	}
-	return append(undo, elements...)
-}
-
-func appendLeaves(dst [][]byte, v *kv.Value) [][]byte {
-	if len(v.Items) == 0 {
-		return append(dst, v.Bytes)
-	}
-	for i := range v.Items {
-		dst = appendLeaves(dst, &v.Items[i])
-	}
-	return dst
 }

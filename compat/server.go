@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/compat/internal/cmdstats"
+	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/passthrough"
@@ -173,6 +174,7 @@ type Server struct {
 	feed     monitor.Feed
 	scripts  *scripting.Runner
 	trackers trackers
+	holder   *held.Holder
 	blocked  atomic.Int64
 	started  time.Time
 	runID    string
@@ -235,6 +237,7 @@ func New(o Options) (*Server, error) {
 	s.clients.init(s.peers.Transport != nil)
 	s.sentinel, s.sentinelBus = newSentinel(s), pubsub.NewBus()
 	s.peers.Handlers = s.peerHandlers()
+	s.holder = held.NewHolder(o.Backend, o.Backend.Status().ID, o.Logger)
 	s.scripts = s.newScriptRunner()
 	if o.UsersFrom != "" {
 		s.users.Replace(o.Users, true)
@@ -312,6 +315,7 @@ func (s *Server) begin() {
 	if s.ctx.Err() != nil {
 		return
 	}
+	s.holder.Start()
 	leaderChanged, endWatch := s.backend.Watch(raft.WatchLeader, "")
 	s.sentinel.Start(&s.wg, leaderChanged, s.ctx.Done())
 	s.wg.Go(func() {
@@ -413,6 +417,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}()
 	select {
 	case <-done:
+		flushing, cancel := context.WithTimeout(ctx, s.limits.RequestTimeout)
+		defer cancel()
+		s.holder.Flush(flushing)
 		return s.Close()
 	case <-ctx.Done():
 		err := s.Close()
@@ -429,6 +436,7 @@ func (s *Server) Close() error {
 		c.replies.Kill("")
 	}
 	s.wg.Wait()
+	s.holder.Close()
 	return nil
 }
 

@@ -105,7 +105,7 @@ func init() {
 		"config|help":                       {needs: need.Local, local: help(configHelp...)},
 		"config|resetstat":                  {needs: need.Local, local: cmdConfigResetStat, effects: pipeline.Ordered},
 		"config|rewrite":                    {needs: need.Local, local: cmdConfigRewrite},
-		"config|set":                        {needs: need.Local, local: cmdConfigSet},
+		"config|set":                        {needs: need.Local, local: cmdConfigSet, effects: pipeline.Ordered},
 		"discard":                           {needs: need.Local, local: cmdDiscard},
 		"echo":                              {needs: need.Local, local: cmdEcho},
 		"eval":                              {needs: need.Leader, admitsItself: true, local: evalCommand("eval"), effects: script},

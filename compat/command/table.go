@@ -162,7 +162,7 @@ var specs = []Spec{
 	{Name: "config|rewrite", Arity: 2, Flags: "admin noscript loading stale", Categories: "admin slow dangerous",
 		Since: "2.8.0", Group: "server", Summary: "Not supported: there is no Valkey configuration file."},
 	{Name: "config|set", Arity: -4, Flags: "admin noscript loading stale", Categories: "admin slow dangerous", Tips: "request_policy:all_nodes response_policy:all_succeeded",
-		Since: "2.0.0", Group: "server", Summary: "Not supported: the node's flags are the configuration.", syntax: "parameter value [parameter value ...]"},
+		Since: "2.0.0", Group: "server", Summary: "Sets at-least-once-pops. Other parameters accept only their current value.", syntax: "parameter value [parameter value ...]"},
 	{Name: "discard", Arity: 1, Flags: "noscript loading stale fast allow_busy", Categories: "fast transaction",
 		Since: "2.0.0", Group: "transactions", Summary: "Discards the transaction."},
 	{Name: "echo", Arity: 2, Flags: "loading stale fast", Categories: "fast connection",

@@ -29,6 +29,7 @@ const (
 	PollMonitor
 	ExchangeMasterNames
 	SentinelPort
+	ReloadConfig
 )
 
 // Item is one element of a result. Keys are unique within one node's result.

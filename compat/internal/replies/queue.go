@@ -35,10 +35,11 @@ type Config struct {
 // Queue holds one client's replies in command order. The reader, the goroutine that reads the
 // client's commands, adds them. Any goroutine may complete a Slot, push a message or close the connection.
 type Queue struct {
-	config *Config
-	nc     net.Conn
-	in     input
-	memory *memory.Client
+	config   *Config
+	nc       net.Conn
+	in       input
+	memory   *memory.Client
+	observer Observer
 	// onBacklog is called when replies from a shared upstream connection pile up.
 	onBacklog func()
 	lastZones atomic.Int32
@@ -66,6 +67,8 @@ type Queue struct {
 	ahead []output
 	// writing is the size of the socket write in progress and of ahead, without the messages.
 	writing int
+	// sent is the position in the output at which that write begins.
+	sent int64
 	// messageBytes is the size of the large pub/sub messages that have not been sent.
 	messageBytes int
 	// behind is the total size of the completed replies that cannot be sent until earlier ones complete.
@@ -101,7 +104,7 @@ type Queue struct {
 
 // New returns the queue of a connection whose commands write their replies into w.
 func New(config *Config, nc net.Conn, account *memory.Client, w *resp.Buffer) *Queue {
-	q := &Queue{config: config, nc: nc, memory: account, w: w, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	q := &Queue{config: config, nc: nc, memory: account, observer: unobserved{}, w: w, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	q.in.src, q.in.memory = nc, account
 	q.changed.L, q.in.changed.L = &q.mu, &q.in.mu
 	q.direct.open(nc)
@@ -115,9 +118,10 @@ func (q *Queue) Current() *resp.Buffer { return q.w }
 // Held returns the memory that is reserved for the current reply until Emit.
 func (q *Queue) Held() *int64 { return &q.held }
 
-// Command is what the queue does with a command's reply beside sending it. Both fields may be nil.
+// Command is what the queue does with a command's reply beside sending it. Each field may be nil.
 type Command struct {
-	Stats *cmdstats.Command
+	Stats   *cmdstats.Command
+	Receipt Receipt
 	// After appends the pushes that follow the reply in the same write. It runs under the queue's lock,
 	// in reply order. Of merged commands, only the last one's runs.
 	After func(out *resp.Buffer)
@@ -167,6 +171,7 @@ func (q *Queue) Emit() {
 		} else {
 			q.out.B = codec.Append(q.out.B, q.w.B)
 		}
+		q.queuedLocked(q.command.Receipt)
 		if q.out.V3 = q.w.V3; q.command.After != nil {
 			q.command.After(&q.out)
 		}
@@ -278,6 +283,7 @@ func (q *Queue) drainLocked() {
 			}
 		}
 		s.command.Stats.Replied(q.out.B[before:], max(s.run, 1))
+		q.queuedLocked(s.command.Receipt)
 		if s.command.After != nil {
 			s.command.After(&q.out)
 		}

@@ -112,6 +112,9 @@ func (s *Slot) reserveResult(kept context.Context, bytes int64) bool {
 func (s *Slot) done(r raft.Reply, err error) {
 	q := s.q
 	q.NoteWrite(&r, err)
+	if receipt := s.command.Receipt; receipt != nil {
+		receipt.Result(r.Code, r.Stream, err)
+	}
 	// Encode a large reply here, without the connection's lock, so as not to block the Raft apply goroutine on that lock. This code never
 	// runs on the apply goroutine itself: a result this large is stored as an upload, which another goroutine reads back.
 	if s.held > 0 || render.ContentBytes(r.Stream) > 2*memory.LargeBytes {

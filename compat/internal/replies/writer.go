@@ -25,6 +25,7 @@ type output struct {
 func (q *Queue) Serve() {
 	defer func() {
 		q.Kill("")
+		q.observer.Closed()
 		q.mu.Lock()
 		q.memory.Free(&q.taken)
 		for _, o := range q.ahead {
@@ -48,6 +49,7 @@ func (q *Queue) Serve() {
 				q.mu.Unlock()
 				// If the reader goroutine is still running, it will exit soon and wake this goroutine again.
 				if end && q.readEnded.Load() {
+					q.observer.Closing()
 					q.linger(reason)
 					return
 				}
@@ -60,10 +62,11 @@ func (q *Queue) Serve() {
 			} else {
 				q.out.B, q.spare, q.writing = q.spare[:0], nil, len(next.bytes)
 			}
+			buf, at := next.bytes, q.sent
 			q.mu.Unlock()
-			buf := next.bytes
-			err := q.send(buf)
+			err := q.send(buf, at)
 			q.mu.Lock()
+			q.sent += int64(len(buf))
 			switch {
 			case next.message:
 				q.messageBytes -= len(buf)
@@ -90,18 +93,22 @@ func (q *Queue) Serve() {
 // writeChunk is the most that is written under one deadline.
 const writeChunk = 64 << 10
 
-// send writes buf in chunks. To avoid setting a deadline for every reply, it renews the deadline only when less than three quarters of the
+// send writes buf, which begins at that position of the output, in chunks.
+// To avoid setting a deadline for every reply, it renews the deadline only when less than three quarters of the
 // timeout remain.
-func (q *Queue) send(buf []byte) error {
+func (q *Queue) send(buf []byte, at int64) error {
 	for len(buf) > 0 {
 		n := min(len(buf), writeChunk)
 		if now, limit := time.Now(), q.config.WriteTimeout; q.writeUntil.Sub(now) < limit/4*3 {
 			q.writeUntil = now.Add(limit)
 			q.nc.SetWriteDeadline(q.writeUntil)
 		}
+		at += int64(n)
+		q.observer.Writing(at)
 		if _, err := q.nc.Write(buf[:n]); err != nil {
 			return err
 		}
+		q.observer.Written(at)
 		q.config.OnWrite(n)
 		buf = buf[n:]
 	}
@@ -168,7 +175,10 @@ func (q *Queue) EndPipeline() {
 	defer q.mu.Unlock()
 	q.drainLocked()
 	if idle := q.head == len(q.queue) && q.writing+q.messageBytes == 0; idle && len(q.out.B) > 0 && cap(q.out.B) <= memory.FreeBytes {
+		q.observer.Writing(q.sent + int64(len(q.out.B)))
 		if n := q.direct.write(q.out.B); n > 0 {
+			q.sent += int64(n)
+			q.observer.Written(q.sent)
 			q.config.OnWrite(n)
 			q.out.B = append(q.out.B[:0], q.out.B[n:]...)
 		}

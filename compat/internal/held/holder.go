@@ -1,0 +1,222 @@
+// Package held delivers the pops of chosen keys at least once. The cluster holds a popped element (kv.HoldPop) until the Client of its
+// connection confirms or returns it, through the node's Holder. The holders of all nodes return what a dead one has left.
+// See "Held pops" in compat/DESIGN.md.
+package held
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft"
+)
+
+const (
+	// slotsMax bounds the unconfirmed pops of a node.
+	slotsMax = 1 << 18
+	// gatherDelay is how long confirmations and returns wait for others to share their command.
+	gatherDelay = 20 * time.Millisecond
+	retryDelay  = 100 * time.Millisecond
+)
+
+// Backend is the node.
+type Backend interface {
+	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
+	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	StaleQuery(q engine.Query) (engine.Answer, error)
+	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
+}
+
+// Holder issues the tickets of one process, and replicates what becomes of them.
+type Holder struct {
+	Setting Setting
+	// Returned counts the elements that this node has put back.
+	Returned *prometheus.CounterVec
+	// ConfirmAfter is the time after which a written reply is confirmed, and SilenceMax that after which a holder counts as dead.
+	// Tests change them before Start.
+	ConfirmAfter, SilenceMax time.Duration
+
+	backend Backend
+	log     hclog.Logger
+	// name is node followed by nonceBytes that tell this process from the node's earlier ones.
+	node string
+	name []byte
+
+	ctx                   context.Context
+	cancel                context.CancelFunc
+	wg                    sync.WaitGroup
+	confirmDue, returnDue chan struct{}
+
+	mu       sync.Mutex
+	sequence uint64
+	// slots counts those ever used, of which free belong to no client.
+	slots uint32
+	free  []uint32
+	// confirmed has the latest confirmed sequence number of each slot. It and returning have not been proposed yet, and proposing
+	// counts the batches of either that are on their way.
+	confirmed map[uint32]uint64
+	returning []kv.Ticket
+	proposing int
+}
+
+const nonceBytes = 10
+
+// NewHolder returns the holder of the named node.
+func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
+	h := &Holder{
+		Setting: Setting{backend: backend}, Returned: newCounter(), ConfirmAfter: time.Second, SilenceMax: 10 * time.Second,
+		backend: backend, log: log, node: node, name: []byte(node + rand.Text()[:nonceBytes]),
+		confirmDue: make(chan struct{}, 1), returnDue: make(chan struct{}, 1), confirmed: map[uint32]uint64{},
+	}
+	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
+	h.ctx, h.cancel = context.WithCancel(context.Background())
+	return h
+}
+
+// Start starts the goroutines, which run until Close.
+func (h *Holder) Start() {
+	h.Setting.follow(h.ctx, &h.wg)
+	h.wg.Go(func() { h.gather(h.confirmDue, h.proposeConfirmations) })
+	h.wg.Go(func() { h.gather(h.returnDue, h.proposeReturns) })
+	h.wg.Go(h.watchHolders)
+}
+
+// Flush waits until the confirmations and returns so far have committed, the node refuses them, or ctx ends.
+func (h *Holder) Flush(ctx context.Context) {
+	for {
+		h.mu.Lock()
+		done := len(h.confirmed)+len(h.returning)+h.proposing == 0
+		h.mu.Unlock()
+		if done || h.ctx.Err() != nil || !syncutil.Sleep(ctx, time.Millisecond) {
+			return
+		}
+	}
+}
+
+// Close stops the holder. What it still holds returns as after a crash.
+func (h *Holder) Close() {
+	h.cancel()
+	h.wg.Wait()
+}
+
+// issue returns a ticket for one of a client's spare slots, or else for another.
+func (h *Holder) issue(spare *[]uint32) (kv.Ticket, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(*spare) == 0 {
+		spare = &h.free
+	}
+	h.sequence++
+	t := kv.Ticket{Slot: h.slots, Sequence: h.sequence}
+	switch last := len(*spare) - 1; {
+	case last >= 0:
+		t.Slot, *spare = (*spare)[last], (*spare)[:last]
+	case h.slots == slotsMax:
+		return t, errs.New(errs.Overloaded, "this node has %d unconfirmed pops: their clients must read the replies", slotsMax)
+	default:
+		h.slots++
+	}
+	return t, nil
+}
+
+func (h *Holder) release(slots ...uint32) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.free = append(h.free, slots...)
+}
+
+// confirm ends a hold. Its slot may be reused at once.
+func (h *Holder) confirm(t kv.Ticket) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.confirmed[t.Slot] = t.Sequence; len(h.confirmed) == 1 {
+		syncutil.Signal(h.confirmDue)
+	}
+}
+
+// giveBack returns whatever the pops have taken, and then frees their slots.
+func (h *Holder) giveBack(pops ...*Pop) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range pops {
+		h.returning = append(h.returning, p.ticket)
+		syncutil.Signal(h.returnDue)
+	}
+}
+
+func (h *Holder) gather(due <-chan struct{}, propose func()) {
+	count := func(n int) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.proposing += n
+	}
+	for awaitSignal(h.ctx, due) && syncutil.Sleep(h.ctx, gatherDelay) {
+		count(1)
+		propose()
+		count(-1)
+	}
+}
+
+func (h *Holder) proposeConfirmations() {
+	h.mu.Lock()
+	tickets := make([]kv.Ticket, 0, len(h.confirmed))
+	for slot, sequence := range h.confirmed {
+		tickets = append(tickets, kv.Ticket{Slot: slot, Sequence: sequence})
+	}
+	h.confirmed = map[uint32]uint64{}
+	h.mu.Unlock()
+	var wg sync.WaitGroup
+	for some := range slices.Chunk(tickets, kv.TicketsMax) {
+		wg.Go(func() { h.commit([]byte(kv.HoldConfirm), h.name, encodeTickets(some)) })
+	}
+	wg.Wait()
+}
+
+func (h *Holder) proposeReturns() {
+	h.mu.Lock()
+	tickets := h.returning
+	h.returning = nil
+	h.mu.Unlock()
+	slices.SortFunc(tickets, func(a, b kv.Ticket) int { return cmp.Compare(b.Sequence, a.Sequence) })
+	if h.putBack(h.name, 0, tickets, lostConnection) {
+		for _, t := range tickets {
+			h.release(t.Slot)
+		}
+	}
+}
+
+// commit proposes a command until it is applied: all of them can be repeated. It returns null if the node stops first.
+func (h *Holder) commit(args ...[]byte) kv.Value {
+	p := raft.Proposal{Command: (&engine.Call{Args: args}).AppendTo(nil), Require: raft.Majority}
+	for {
+		reply, err := h.backend.Propose(h.ctx, p)
+		if err == nil && reply.Code == errs.OK {
+			if v, err := kv.Decode(reply.Stream.Value); err == nil && v.Type != kv.TypeError {
+				return v
+			}
+		}
+		if errs.CodeOf(err) == errs.Draining || !syncutil.Sleep(h.ctx, retryDelay) {
+			return kv.Null
+		}
+	}
+}
+
+func encodeTickets(tickets []kv.Ticket) (b []byte) {
+	for _, t := range tickets {
+		b = t.AppendTo(b)
+	}
+	return b
+}
+
+func decimal(n int64) []byte { return strconv.AppendInt(nil, n, 10) }

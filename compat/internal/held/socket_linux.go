@@ -1,0 +1,15 @@
+package held
+
+import "golang.org/x/sys/unix"
+
+func stateOf(fd int) tcpState {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return untold
+	}
+	reset := info.State == unix.BPF_TCP_CLOSE
+	return tcpState{
+		received: info.Bytes_received, closed: reset || info.State == unix.BPF_TCP_CLOSE_WAIT, reset: reset,
+		delivered: !reset && info.Unacked == 0 && info.Notsent_bytes == 0,
+	}
+}

@@ -1,0 +1,42 @@
+package replies
+
+import (
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// An Observer follows a connection's output to the socket. A position counts the bytes of output before it. Writing and Written may run
+// under the queue's lock.
+type Observer interface {
+	// Writing precedes a write up to the position end, and Written follows it with the position that it has reached.
+	Writing(end int64)
+	Written(end int64)
+	// Closing precedes an orderly close, once all output is written, and may wait briefly. Closed follows every close.
+	Closing()
+	Closed()
+}
+
+// A Receipt follows one reply into the output.
+type Receipt interface {
+	// Result gets the outcome with which a Slot is completed.
+	Result(code errs.Code, r *engine.StreamResult, err error)
+	// Queued gets the position at which the reply ends. It runs under the queue's lock.
+	Queued(end int64)
+}
+
+// Observe sets the observer, before Serve.
+func (q *Queue) Observe(o Observer) { q.observer = o }
+
+// queuedLocked tells a receipt, which may be nil, that its reply has just been added to the output.
+func (q *Queue) queuedLocked(r Receipt) {
+	if r != nil {
+		r.Queued(q.sent + int64(q.writing+q.messageBytes+len(q.out.B)))
+	}
+}
+
+type unobserved struct{}
+
+func (unobserved) Writing(int64) {}
+func (unobserved) Written(int64) {}
+func (unobserved) Closing()      {}
+func (unobserved) Closed()       {}

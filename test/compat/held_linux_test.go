@@ -1,0 +1,218 @@
+//go:build !portable
+
+package compat
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/test/harness"
+)
+
+// jobTally counts the deliveries of numbered jobs.
+type jobTally struct {
+	// receivers has, for each job, the count of repeats of the connection that got it last.
+	receivers []atomic.Pointer[atomic.Int32]
+	// excess counts the repeats beyond one per connection.
+	distinct, repeats, excess atomic.Int64
+}
+
+func (j *jobTally) record(job int, connection *atomic.Int32) {
+	earlier := j.receivers[job].Swap(connection)
+	if earlier == nil {
+		j.distinct.Add(1)
+	} else if j.repeats.Add(1); earlier.Add(1) > 1 {
+		j.excess.Add(1)
+	}
+}
+
+// work pops at one node until ctx ends. Like a client library, it closes a connection that does not reply in time.
+func (j *jobTally) work(ctx context.Context, addr, pop string, timeout time.Duration) {
+	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		c, err := connect(addr)
+		if err != nil {
+			continue
+		}
+		for repeats := new(atomic.Int32); err == nil && ctx.Err() == nil; {
+			var reply string
+			c.nc.SetDeadline(time.Now().Add(timeout))
+			c.send(pop)
+			reply, err = c.reply()
+			if job, invalid := strconv.Atoi(strings.Trim(reply, "[jobs ]")); err == nil && invalid == nil {
+				j.record(job, repeats)
+			} else {
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+		c.nc.Close()
+	}
+}
+
+// TestHeldPopsThroughFaults kills, freezes and cuts the power of leaders and followers while workers pop at all nodes. No job may be
+// missing, and a fault may repeat one for each worker of its node. A campaign has 100,000 jobs and 50 faults.
+func TestHeldPopsThroughFaults(t *testing.T) {
+	testenv.Integration(t)
+	const workersPerNode, jobsPerFault = 20, 2000
+	faults, rng := harness.Scale(6, 50), harness.Rand(harness.Seed(t), "faults")
+	disks := map[string]*harness.Filesystem{}
+	c := harness.Start(t, harness.Options{Args: []string{"--wal-segment-size", "8MiB", "--disk-reserve", "64MiB"}, DataDir: func(id string) string {
+		disks[id] = harness.MountExt4(t, 1<<30)
+		return filepath.Join(disks[id].Dir, "data")
+	}})
+	settled(t, c.Leader().Valkey, "CONFIG SET at-least-once-pops jobs")
+	tally := jobTally{receivers: make([]atomic.Pointer[atomic.Int32], faults*jobsPerFault)}
+	ctx, stop := context.WithCancel(t.Context())
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	defer stop()
+	for _, n := range c.Nodes {
+		for i := range workersPerNode {
+			pop, timeout := "BRPOP jobs 0.2", time.Minute
+			if i%5 == 0 {
+				pop = "RPOP jobs"
+			}
+			if i%2 == 0 { // these give up during a freeze
+				timeout = 700 * time.Millisecond
+			}
+			workers.Go(func() { tally.work(ctx, n.Valkey, pop, timeout) })
+		}
+	}
+	for fault := range faults {
+		followers, victim := c.Followers()
+		if fault%2 == 1 {
+			victim = followers[rng.IntN(2)]
+		}
+		first := fault * jobsPerFault
+		awaitJobs := func() {
+			harness.Until(t, 5*time.Second, "every job", func() error {
+				if missing := int64(first+jobsPerFault) - tally.distinct.Load(); missing > 0 {
+					return fmt.Errorf("%d jobs are missing after fault %d", missing, fault)
+				}
+				return nil
+			})
+		}
+		pushOnce(t, victim.Valkey, first, first+jobsPerFault)
+		for at, began := int64(first+rng.IntN(jobsPerFault/2)), time.Now(); tally.distinct.Load() <= at && time.Since(began) < patience; {
+			time.Sleep(100 * time.Microsecond)
+		}
+		switch fault % 3 {
+		case 0:
+			if victim.Kill(); fault%24 == 3 {
+				awaitJobs() // the other nodes return them
+			}
+			victim.Start()
+		case 1:
+			victim.Pause()
+			time.Sleep(time.Duration(800+rng.IntN(1500)) * time.Millisecond) // the length of the fault
+			victim.Resume()
+		case 2:
+			victim.Pause()
+			disks[victim.ID].CutPower()
+			victim.Kill()
+			disks[victim.ID].Restore()
+			victim.Start()
+		}
+		c.WaitInSync(c.Zones()...)
+		awaitJobs()
+	}
+	stop()
+	workers.Wait()
+	if excess := tally.excess.Load(); excess > 0 || tally.repeats.Load() > int64(faults*workersPerNode) {
+		t.Errorf("%d repeats, of which %d are not a connection's first", tally.repeats.Load(), excess)
+	}
+	returns := map[string]int{}
+	for _, n := range c.Nodes {
+		for _, reason := range []string{"connection", "restart", "silence"} {
+			returns[reason] += strings.Count(n.Process().Log(), " reason="+reason)
+		}
+	}
+	t.Logf("%d jobs, %d faults, none missing, %d repeats; log lines of returns: %v", tally.distinct.Load(), faults, tally.repeats.Load(), returns)
+	if returns["restart"]+returns["silence"] == 0 {
+		t.Error("no fault has met an unconfirmed pop")
+	}
+	c.EqualHashes()
+}
+
+// TestHeldPopReturnsAfterARestore takes a backup while a worker has not read its job, which is too large for its socket's buffer.
+func TestHeldPopReturnsAfterARestore(t *testing.T) {
+	testenv.Integration(t)
+	n, backups := harness.Start(t, harness.Options{Nodes: 1}).Nodes[0], t.TempDir()
+	c, job := dial(t, n.Valkey), strings.Repeat("j", 2<<20)
+	c.must(t, "CONFIG SET at-least-once-pops jobs")
+	c.must(t, "LPUSH jobs "+job)
+	dial(t, n.Valkey).send("RPOP jobs")
+	testenv.Eventually(t, "the pop", func() bool { return c.must(t, "LLEN jobs") == "0" })
+	run(t, "", nil, harness.Binary(t), "backup", "create", backups, "--server", n.URL())
+	n.Kill()
+	n.Wipe()
+	run(t, "", nil, harness.Binary(t), "backup", "restore", backups, "--data", n.Data)
+	n.StartWith()
+	if got := settled(t, n.Valkey, "BRPOP jobs 60"); got != "[jobs "+job+"]" {
+		t.Errorf("the restored cluster has %.40s", got)
+	}
+}
+
+// pushOnce adds the jobs from first to below end, exactly once even if an outcome is unknown.
+func pushOnce(t *testing.T, addr string, first, end int) {
+	const script = `if redis.call('setnx', ARGV[1], 1) == 1 then for job = ARGV[1] + 0, ARGV[2] - 1 do redis.call('lpush', 'jobs', job) end end`
+	testenv.Until(t, "the jobs to be added", func() error {
+		reply, err := sendAll(addr, []string{encode("EVAL", script, "0", strconv.Itoa(first), strconv.Itoa(end))})
+		if strings.HasPrefix(reply, "-") {
+			return errors.New(reply)
+		}
+		return err
+	})
+}
+
+// BenchmarkHeldPops has 20 BRPOP workers drain 4,000 jobs of 200 bytes from a plain and a held list in turn.
+func BenchmarkHeldPops(b *testing.B) {
+	const workers, jobs = 20, 4000
+	followers, leader := harness.Start(b, harness.Options{}).Followers()
+	do := func(b *testing.B, line string) {
+		if _, err := sendAll(leader.Valkey, []string{encode(strings.Fields(line)...)}); err != nil {
+			b.Fatal(err)
+		}
+	}
+	do(b, "CONFIG SET at-least-once-pops held")
+	drain := func(b *testing.B, addr, key string) time.Duration {
+		do(b, "LPUSH "+key+strings.Repeat(" "+strings.Repeat("j", 200), jobs))
+		var wg sync.WaitGroup
+		began := time.Now()
+		for range workers {
+			c, err := connect(addr)
+			if err != nil {
+				b.Fatal(err)
+			}
+			wg.Go(func() {
+				defer c.nc.Close()
+				for range jobs / workers {
+					if reply, err := c.do("BRPOP " + key + " 0"); !strings.HasPrefix(reply, "[") {
+						b.Error(reply, err)
+					}
+				}
+			})
+		}
+		wg.Wait()
+		return time.Since(began)
+	}
+	for _, at := range []struct{ name, addr string }{{"leader", leader.Valkey}, {"follower", followers[0].Valkey}} {
+		b.Run(at.name, func(b *testing.B) {
+			var plain, held time.Duration
+			for b.Loop() {
+				plain += drain(b, at.addr, "plain")
+				held += drain(b, at.addr, "held")
+			}
+			b.ReportMetric(float64(b.N*jobs)/held.Seconds(), "held-jobs/s")
+			b.ReportMetric(plain.Seconds()/held.Seconds(), "held/plain")
+		})
+	}
+}
