@@ -58,7 +58,8 @@ func (n *Node) syncPeers(c hraft.Configuration) {
 func (n *Node) reached(id peer.ID, addr string) {
 	n.peersMu.Lock()
 	defer n.peersMu.Unlock()
-	if status, _ := n.directory.Get(engine.NodeID(id)); bypassesDNS(addr, cmp.Or(status.Peer, n.mesh.Peers()[id])) {
+	listed := slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Addr == addr })
+	if status, _ := n.directory.Get(engine.NodeID(id)); !listed && bypassesDNS(addr, cmp.Or(status.Peer, n.mesh.Peers()[id])) {
 		return // the name stays valid for longer
 	}
 	n.directory.SetReachedAt(engine.NodeID(id), addr)
