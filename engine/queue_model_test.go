@@ -500,6 +500,9 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []Ne
 		if r == 0 {
 			r = s.RetentionDefault
 		}
+		if n.Retention == 0 && r > 0 {
+			r = max(r, n.Delay+min(r, time.Hour))
+		}
 		if s.RetentionMax > 0 && (r == 0 || r > s.RetentionMax) {
 			r = s.RetentionMax
 		}

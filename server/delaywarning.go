@@ -1,12 +1,12 @@
 package server
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -14,7 +14,7 @@ import (
 // warnOfDelays sets the warning header if a message expires at the moment its delay ends. Retention counts from the publish,
 // and the protocol accepts a delay that equals it.
 func (x *exchange) warnOfDelays(messages ...engine.NewMessage) {
-	var settings *engine.TopicSettings
+	var topic *engine.TopicSettings
 	var lost int
 	var delay time.Duration
 	for i := range messages {
@@ -22,11 +22,14 @@ func (x *exchange) warnOfDelays(messages ...engine.NewMessage) {
 		if m.Delay == 0 {
 			continue
 		}
-		if settings == nil {
-			settings = x.topicSettings()
+		if topic == nil {
+			topic = x.topicSettings()
 		}
-		retention := cmp.Or(m.Retention, settings.RetentionDefault, limits.RetentionDefault)
-		if m.Delay >= min(retention, cmp.Or(settings.RetentionMax, retention)) {
+		outlived := m.Delay
+		if b, cluster := x.s.backend.(request.Leveled); cluster && b.FeatureLevel() < feature.Level7 {
+			outlived = 0
+		}
+		if m.Delay >= settings.Retention(topic, m.Retention, outlived) {
 			lost, delay = lost+1, m.Delay
 		}
 	}

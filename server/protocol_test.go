@@ -43,8 +43,8 @@ func TestDelayWarning(t *testing.T) {
 		topic, delay, retention string
 		warns                   bool
 	}{
-		{"new", "86400", "", true}, {"new", "86399", "", false}, {"new", "86400", "90000", false}, {"new", "60", "60", true},
-		{"long", "86400", "", false}, {"long", "172800", "", true}, {"capped", "600", "3600", true}, {"capped", "599", "", false},
+		{"new", "86400", "", false}, {"capped", "600", "", true}, {"new", "86399", "", false}, {"new", "86400", "90000", false}, {"new", "60", "60", true},
+		{"long", "86400", "", false}, {"long", "172800", "", false}, {"capped", "600", "3600", true}, {"capped", "599", "", false},
 	} {
 		headers := []string{wire.HeaderDelay, c.delay}
 		if c.retention != "" {

@@ -801,8 +801,8 @@ func TestBatch(t *testing.T) {
 func TestBatchAgainstSettings(t *testing.T) {
 	_, base := start(t, Options{Backend: newNode(t)})
 	m := manager{t, base}
-	m.do(200, "PUT", "/v1/topics/short", `{"retentionDefaultSeconds":3600,"messageBytesMax":1500000}`, nil)
-	expect(t, call(t, "POST", base+"/api/v3/topic/short", []byte("x"), wire.HeaderDelay, "3601"), 400, "invalid_header")
+	m.do(200, "PUT", "/v1/topics/short", `{"retentionDefaultSeconds":3600,"retentionMaxSeconds":3601,"messageBytesMax":1500000}`, nil)
+	expect(t, call(t, "POST", base+"/api/v3/topic/short", []byte("x"), wire.HeaderDelay, "3602"), 400, "invalid_header")
 	expect(t, call(t, "POST", base+"/api/v3/topic/short", []byte("x"), wire.HeaderDelay, "3600"), 201, "")
 	expect(t, call(t, "POST", base+"/api/v3/topic/short", []byte("x"), wire.HeaderDelay, "3601", wire.HeaderRetention, "3601"), 201, "")
 	m.do(200, "PUT", "/v1/topics/long", `{"retentionDefaultSeconds":604800}`, nil)
@@ -817,7 +817,7 @@ func TestBatchAgainstSettings(t *testing.T) {
 				head, n := "", size
 				switch refused[i] {
 				case "invalid_header":
-					head = "vqs-delay-seconds: 3601\n"
+					head = "vqs-delay-seconds: 3602\n"
 				case "message_too_large":
 					n = 1_500_001
 				}

@@ -97,6 +97,7 @@ var (
 	groupRedelivered = prometheus.NewDesc("tercet_group_redelivered_total", "Deliveries to the group that were not the first of their message.", []string{"topic", "group"}, nil)
 	groupAcked       = prometheus.NewDesc("tercet_group_acknowledged_total", "Messages the group acknowledged.", []string{"topic", "group"}, nil)
 	groupLost        = prometheus.NewDesc("tercet_group_lost_total", "Messages that left the group without an acknowledgement, counted from feature level 4 on.", []string{"topic", "group", "reason"}, nil)
+	groupParkedUse   = prometheus.NewDesc("tercet_group_parked_undelivered_ratio", "Share of parkedUndeliveredBytesMax that is used, or needed by the backlog that expires within six hours.", []string{"topic", "group"}, nil)
 	groupOldest      = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
 	groupCountMax    = prometheus.NewDesc("tercet_group_deliveries_max", "Highest delivery count of a message that is unacknowledged, or was within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
 	groupAgeMax      = prometheus.NewDesc("tercet_group_receive_age_max_seconds", "Greatest age, since it was published, of a message at its delivery to the group within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
@@ -104,7 +105,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c *topicCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{topicsTruncated, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupRedelivered, groupAcked, groupLost, groupOldest, groupCountMax, groupAgeMax} {
+	for _, d := range []*prometheus.Desc{topicsTruncated, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupRedelivered, groupAcked, groupLost, groupParkedUse, groupOldest, groupCountMax, groupAgeMax} {
 		ch <- d
 	}
 }
@@ -140,6 +141,7 @@ func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 		for why, n := range g.Lost.All() {
 			send(groupLost, prometheus.CounterValue, float64(n), g.Topic, g.Name, why.String())
 		}
+		send(groupParkedUse, prometheus.GaugeValue, float64(g.ParkedUndeliveredPercent)/100, g.Topic, g.Name)
 		send(groupOldest, prometheus.GaugeValue, float64(g.OldestAt)/1000, g.Topic, g.Name)
 		send(groupCountMax, prometheus.GaugeValue, float64(g.CountMax), g.Topic, g.Name)
 		send(groupAgeMax, prometheus.GaugeValue, float64(g.AgeMax)/1000, g.Topic, g.Name)

@@ -15,6 +15,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 )
 
@@ -35,10 +36,7 @@ func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.Require) (raft.Reply, error) {
 	for i := range c.Messages {
 		if c.Messages[i].RetentionDefault { // a gateway has no topic settings
-			c.Messages[i].Retention = limits.RetentionDefault
-			if c.Messages[i].Delay > limits.RetentionDefault {
-				return raft.Reply{}, errs.Of(errs.BadRequest)
-			}
+			c.Messages[i].Retention = settings.OutliveDelay(limits.RetentionDefault, c.Messages[i].Delay)
 		}
 	}
 	for i := range c.Messages {

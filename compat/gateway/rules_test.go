@@ -113,6 +113,12 @@ var deliveryRules = []struct {
 		pass 700
 		receive lease=0 => a#1
 		id a lease=0 => a#1`},
+	{"a message outlives its delay by an hour", policy{}, `
+		send a delay=86400
+		pass 89000
+		receive lease=0 => a#1
+		pass 2000
+		receive`},
 	{"a duplicate names its original", policy{}, `
 		send a b key=k
 		id b => duplicate of a

@@ -173,6 +173,14 @@ groups:
           summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has new dead letters."
           runbook_url: docs/monitoring.md#tercetdeadletters
 
+      - alert: TercetDeadLetterLimit
+        expr: max by (cluster, topic, group) (tercet_group_parked_undelivered_ratio) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} is running out of room for undelivered dead letters."
+          runbook_url: docs/monitoring.md#tercetdeadletterlimit
+
       - alert: TercetMessagesLost
         expr: max by (cluster, topic, group, reason) (increase(tercet_group_lost_total{reason!~"purged|skipped|dropped"}[15m])) > 0
         labels: {severity: warning}

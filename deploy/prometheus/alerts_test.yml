@@ -268,6 +268,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'tercet_group_parked_undelivered_ratio{topic="t",group="g"}', values: 0.7x20 0.8x50}
+    alert_rule_test:
+      - {alertname: TercetDeadLetterLimit, eval_time: 10m}
+      - alertname: TercetDeadLetterLimit
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: g}
+            exp_annotations:
+              summary: "Group g of topic t is running out of room for undelivered dead letters."
+              runbook_url: docs/monitoring.md#tercetdeadletterlimit
+
+  - interval: 1m
+    input_series:
       - {series: 'tercet_push_subscriptions{cluster="c",state="failing"}', values: 0x10 1x60}
       - {series: 'tercet_push_subscriptions{cluster="c",state="active"}', values: 2x70}
     alert_rule_test:

@@ -51,6 +51,8 @@ const (
 	RaisedRetentionMax = 366 * 24 * time.Hour
 	// RetentionDefault is the default retention.
 	RetentionDefault = 24 * time.Hour
+	// RetentionAfterDelay is how long a message without a retention outlives its delay, unless the default retention is shorter.
+	RetentionAfterDelay = time.Hour
 	// DelayMax bounds a message's delay over HTTP, unless its topic's retentionMaxSeconds is higher, and a group's initial delay.
 	DelayMax = 7 * 24 * time.Hour
 	// VisibilityMax bounds a lease or an extension, counted from the request.
@@ -131,6 +133,12 @@ const (
 	ParkedPerGroupMax = 100_000
 	// ParkedRetentionMax bounds how long a dead letter is kept after it was parked, if that outlasts its retention.
 	ParkedRetentionMax = 30 * 24 * time.Hour
+	// ParkedUndeliveredBytesDefault is a group's default limit on the dead letters that were never delivered.
+	ParkedUndeliveredBytesDefault = 1 << 30
+	// ParkedOverheadBytes is what each of them counts beyond its size.
+	ParkedOverheadBytes = 128
+	// ParkedForecast is how far ahead the warning about that limit counts the backlog's expiries.
+	ParkedForecast = 6 * time.Hour
 	// ParkedPerCommandMax bounds the dead letters that one redrive or drop command handles. An HTTP request runs as many commands as it needs.
 	ParkedPerCommandMax = 1000
 	// DeploymentsPerGroupMax bounds the deployments for which one group keeps a position.

@@ -38,6 +38,7 @@ func (e Effective) Warnings() (warnings []string) {
 		{"burst", "rate", "limits nothing without a rate; add one, such as rate: 10/s"},
 		{"keyBurst", "keyRate", "limits nothing without a key rate; add one, such as keyRate: 10/m"},
 		{"parkedRetentionSeconds", "park", "has no effect without park: true"},
+		{parkedUndeliveredName, "park", "has no effect without park: true"},
 		{"park", "maxDeliveries", "keeps a failing message only when it expires; to stop retries sooner, add maxDeliveries: 10"},
 	} {
 		if Groups.Find(rule.needs).Get(&e.Group).IsZero() && !Groups.Find(rule.name).Get(&e.Group).IsZero() {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -96,5 +97,34 @@ func TestHandlerErrorReachesTheDeadLetter(t *testing.T) {
 		if err != nil || a.Parked[i].Error != c.want {
 			t.Errorf("%+v, %v; want %q", a.Parked, err, c.want)
 		}
+	}
+}
+
+func TestOutageLongerThanTheRetention(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	s := wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(5), Park: true, Paused: true, InlineBytesMax: n64(0)}
+	r.create(s)
+	sizes := map[string]int64{}
+	for _, size := range []int{10, 5 << 20} {
+		for _, delay := range []string{"0", "86400"} {
+			sizes[r.publish("t", strings.Repeat("x", size), wire.HeaderDelay, delay)] = int64(size)
+		}
+	}
+	r.advance(72 * time.Hour)
+	testenv.Eventually(t, "the dead letters", func() bool { return r.group("t", "g").Parked == len(sizes) })
+	s.Paused = false
+	r.create(s)
+	if _, err := r.Redrive(t.Context(), "t", "g", wire.ParkedChange{All: true}); err != nil {
+		t.Fatal(err)
+	}
+	for range sizes {
+		p := app.next()
+		if d, code := r.receiveID("t", "g", p.id()); int64(len(d.Body)) != sizes[p.id()] && (d.Large == nil || d.Large.Bytes != sizes[p.id()]) || d.Count != 1 {
+			t.Errorf("message %s: %v, delivery %d", p.id(), code, d.Count)
+		}
+		p.reply(http.StatusOK)
+	}
+	if g := r.group("t", "g"); g.Lost.Total() != 0 || g.ParkedUndeliveredBytes < 10<<20 {
+		t.Errorf("%+v", g)
 	}
 }

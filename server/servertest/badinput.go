@@ -105,7 +105,7 @@ func rows() []row {
 		bad                []string
 	}{
 		{wire.HeaderRetention, sendPath, "x", nil, []string{"0", "59", "604801"}},
-		{wire.HeaderDelay, sendPath, "x", nil, []string{"604801", "86401"}},
+		{wire.HeaderDelay, sendPath, "x", nil, []string{"604801"}},
 		{wire.HeaderMaxMessages, receivePath, "", []string{accept}, []string{"0", "11"}},
 		{wire.HeaderVisibility, receivePath, "", []string{accept}, []string{"3601"}},
 		{wire.HeaderMaxConcurrency, receivePath, "", []string{accept}, []string{"0"}},

@@ -333,6 +333,10 @@ type Group struct {
 	LastLostAt   string            `json:"lastLostAt,omitempty"`
 	// RateLimited is set while messages wait for the group's rate or keyRate.
 	RateLimited bool `json:"rateLimited,omitempty"`
+	// ParkedUndeliveredBytes is the size of the unfinished messages that were parked before their first delivery.
+	ParkedUndeliveredBytes uint64 `json:"parkedUndeliveredBytes,omitempty"`
+	// ParkedUndeliveredPercent is their share of parkedUndeliveredBytesMax, with an estimate of the backlog that expires within six hours.
+	ParkedUndeliveredPercent uint64 `json:"parkedUndeliveredPercent,omitempty"`
 	// OldestAt is when the group's oldest unacknowledged message was published.
 	OldestAt string `json:"oldestAt,omitempty"`
 	// Settings are the effective settings. With push subscriptions, they combine OwnSettings and SubscriptionSettings.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
@@ -119,7 +120,7 @@ func (a *app) liftLimits() (rule string, err error) {
 		}
 		x := args{"group": g.name}
 		for _, s := range settings.Groups {
-			if s.Name != "ordered" && s.Name != "park" {
+			if s.Name != "ordered" && s.Name != "park" && (s.Level < feature.Max || a.w.current()) {
 				x[s.Name] = "0"
 			}
 		}

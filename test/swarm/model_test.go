@@ -153,6 +153,9 @@ func (t *model) add(x args, fallback time.Duration) *message {
 		for _, most := range t.config.values("retentionMaxSeconds") {
 			retention := min(cmp.Or(seconds(x.int("retention")), seconds(usual), fallback), cmp.Or(seconds(most), forever))
 			m.shortest, m.longest = min(m.shortest, retention), max(m.longest, retention)
+			if !x.has("retention") && x.has("delay") { // the current release keeps it beyond its delay
+				m.longest = max(m.longest, min(m.delay+min(retention, time.Hour), cmp.Or(seconds(most), forever)))
+			}
 		}
 	}
 	t.chooseIdempotencyKey(m, x["once"])

@@ -30,6 +30,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	}
 	sh.Begin(index, term, entry, fx)
 	defer sh.End()
+	sh.Groups.ParkExpiring(head.Stamp.Cluster)
 	sh.Store.RaiseStamp(head.Stamp)
 	sh.CloseIdleSessions()
 	if len(sh.Uploads.ByID) > 0 {
@@ -104,6 +105,8 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		return results, err
 	}
 	sh.Store.Chain = ChainHash(sh.Store.Chain, index, entry)
+	sh.Groups.ParkAhead()
+	sh.Groups.ParkExpiring(sh.Store.Stamp.Cluster + sh.Advance)
 	sh.Store.Stamp.Cluster += sh.Advance
 	sh.Store.Stamp.Wall += sh.Advance
 	if sh.Advance > 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/order"
@@ -119,9 +120,12 @@ const EarlyWords = 64
 
 // copyEarly makes the dead-letter copies that are needed now, and returns what the checkpoint may
 // reclaim. It makes a few thousand at a time, because one settings change can dead-letter millions.
-func copyEarly(gs *group.Set) (*Horizon, error) {
+func copyEarly(gs *group.Set, delays *delay.Set) (*Horizon, error) {
 	gs.Store.Mu.Lock()
 	h := NewHorizon(gs.Store)
+	if gs.ParksUndelivered() {
+		h.holdDelayed(delays.DelayNext, gs.Store.Swept)
+	}
 	words, err := wordsToCheck(gs)
 	gs.Store.Mu.Unlock()
 	if err != nil {

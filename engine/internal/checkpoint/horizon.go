@@ -14,14 +14,23 @@ type blockID struct{ topic, base uint64 }
 type Horizon struct {
 	// now is the cluster time, and tick the last tick of the expiry index to sweep.
 	now, tick int64
-	blocks    map[blockID]bool
-	messages  map[proto.MessageID]bool
+	// large is the time as of which the parts of large messages are reclaimed.
+	large    int64
+	blocks   map[blockID]bool
+	messages map[proto.MessageID]bool
 }
 
 // NewHorizon returns the horizon of the applied state. The caller holds Mu.
 func NewHorizon(st *store.Store) *Horizon {
-	return &Horizon{now: st.Stamp.Cluster, tick: max(st.Stamp.Cluster/store.ExpiryUnit, st.Swept),
+	return &Horizon{now: st.Stamp.Cluster, large: st.Stamp.Cluster, tick: max(st.Stamp.Cluster/store.ExpiryUnit, st.Swept),
 		blocks: make(map[blockID]bool), messages: make(map[proto.MessageID]bool)}
+}
+
+// holdDelayed keeps the delayed messages from the due time next on. They have yet to mature, and may then
+// become dead letters even if they have expired.
+func (h *Horizon) holdDelayed(next, swept int64) {
+	h.large = min(h.now, next-1)
+	h.tick = max(h.large/store.ExpiryUnit, swept)
 }
 
 func (h *Horizon) hold(k *keptItem) { h.blocks[k.block()], h.messages[k.d.ID] = true, true }

@@ -34,7 +34,7 @@ func rewritePacks(us *upload.Set, batch lsm.Batch, h *Horizon) (rewritten map[ui
 	if err != nil || scan == nil && damaged == 0 {
 		return nil, nil, err
 	}
-	if gone, err = goneLarge(us, applied, now); err != nil {
+	if gone, err = goneLarge(us, applied, h.large); err != nil {
 		return nil, nil, err
 	}
 	victims := make(map[uint64]bool)

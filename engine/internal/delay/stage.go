@@ -172,16 +172,14 @@ func (dq *Set) PromoteDue() (err error) {
 	return dq.Topics.AppendDue(func(t *topic.Topic, b *block.Block) { keyed.NoticePublish(dq.Groups, t, b.Base) })
 }
 
-// makeDue hands a run of due messages to its topic, or counts them as lost if they have expired.
+// makeDue hands a run of due messages to its topic, or counts them as lost if they have expired and no group parks them.
 func (dq *Set) makeDue(t *topic.Topic, run block.RefRun) {
-	if run.Expiry() > dq.Store.Stamp.Cluster {
+	if run.Expiry() > dq.Store.Stamp.Cluster || group.Of(t).ParksExpired(run) {
 		dq.Topics.AddDue(t, run)
 		return
 	}
 	t.EndDelay(run.Count)
-	for _, g := range group.Of(t).ByInc {
-		g.Lose(proto.LostExpired, uint64(run.Count))
-	}
+	group.Of(t).LoseDelayed(run)
 }
 
 // settleChange drops the reschedule or cancellation record of a delayed message that was cancelled or made deliverable, once the record is

@@ -218,9 +218,10 @@ func (gs *Set) restore(g *Group, dep uint64) {
 	gs.Audit(g).resetLedger()
 }
 
-// NoticeAppended lets a topic's groups set aside the messages that it has just appended, from an
-// offset on.
+// NoticeAppended lets a topic's groups note the expiries of the messages that it has just appended,
+// from an offset on, and set some aside.
 func (gs *Set) NoticeAppended(t *topic.Topic, from uint64) {
+	gs.noteExpiries(t, from)
 	if gs.Store.Fork != nil { // a script's entries have no deployment
 		return
 	}

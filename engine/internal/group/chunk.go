@@ -23,6 +23,7 @@ type Chunk struct {
 	Base         uint64 // the first offset of the range
 	slots        []Lease
 	notes        map[uint16]string // the last error text of each message that was released with one
+	sizes        map[uint16]uint32 // the size of each unfinished message that was parked undelivered
 	live         int
 	consumerBits uint64 // a filter: bit n%64 is set if consumer number n may own messages in this chunk
 	oldest       int64  // lower bound on the last delivery times of the chunk's pending messages; unknown if not positive
@@ -136,6 +137,7 @@ func (c *Chunk) find(low uint16) *Lease {
 func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 	n := 0
 	more := false // whether any message in the chunk needs the row's optional fields
+	sized := false
 	for i := range c.slots {
 		l := &c.slots[i]
 		if l.state == slotFree {
@@ -144,12 +146,13 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		if v, ok := g.View(c.offset(l), l, now); ok {
 			n++
 			more = more || v.retained || l.exempt != 0 || l.dep != 0 || c.noteOf(&v) != ""
+			sized = sized || c.sizeOf(&v) > 0
 		}
 	}
 	if n == 0 {
 		return nil
 	}
-	b = append(b, store.RowVersion, proto.Flags(more))
+	b = append(b, store.RowVersion, proto.Flags(more, sized))
 	b = binary.AppendUvarint(b, uint64(n))
 	var low uint16
 	var granted int64
@@ -202,6 +205,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 			b = binary.AppendUvarint(b, l.dep)
 			b = codec.AppendBytes(b, c.noteOf(l))
 		}
+		if sized {
+			b = binary.AppendUvarint(b, c.sizeOf(l))
+		}
 		low, granted, epoch, ms = l.low, l.deliveredAt, l.epoch, l.streamID.Ms
 	}
 	return b
@@ -247,7 +253,8 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowChunk, v)
 	}
-	more := r.Flags(1) != 0
+	flags := r.Flags(2)
+	more, sized := flags&1 != 0, flags&2 != 0
 	n := r.Count(10)
 	mask := uint64(1)<<g.shift - 1
 	if uint64(n) > mask+1 {
@@ -286,6 +293,9 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 			l.exempt, l.retained = uint32(base>>1), base&1 != 0
 			l.dep = r.Uvarint()
 			c.setNote(l.low, r.Text())
+		}
+		if sized {
+			c.setSize(l.low, uint32(r.UpTo(1<<32-1)))
 		}
 		if r.Failed || state&countsBit != 0 && handoffs|claims == 0 || l.state == slotFree || l.state > DeadLetter ||
 			l.reason > proto.ParkReasonLast || l.reason != proto.ParkUnknown && l.state != DeadLetter {
@@ -346,6 +356,7 @@ func (g *Group) addChunk(key uint64, c *Chunk) error {
 	g.putChunk(key, c)
 	// Do not enforce the group's size limit on error texts here: the stored rows may include those of expired messages.
 	g.noteBytes += c.noteBytes()
+	g.parkedBytes += c.parkedBytes()
 	g.tracked += c.live
 	g.indexed += c.live
 	g.shard.Held += c.live

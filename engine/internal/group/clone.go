@@ -24,7 +24,7 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 	Of(t).Keyed = nil // no stream command reads the index by message key, so XADD on the copy must not build it
 	g.tracked, g.ahead, g.inflight, g.deadLetters, g.ackedAhead = source.tracked, source.ahead, source.inflight, source.deadLetters, source.ackedAhead
 	g.indexed, g.noteBytes, g.Retained, g.blockHint = source.indexed, source.noteBytes, maps.Clone(source.Retained), source.blockHint
-	g.hasRedriven = source.hasRedriven
+	g.hasRedriven, g.parkedBytes = source.hasRedriven, source.parkedBytes
 	g.leaseEnds, g.retries = slices.Clone(source.leaseEnds), slices.Clone(source.retries)
 	g.ready, g.Expiring = slices.Clone(source.ready), slices.Clone(source.Expiring)
 	consumers := make([]Consumer, 0, len(source.byNum))
@@ -83,7 +83,7 @@ func (g *Group) UsedAfterRemoval(now int64) bool { return g.copyEarly > now }
 // before accessing them.
 func (c *Chunk) own() *Chunk {
 	if c.borrowed {
-		c.slots, c.notes, c.borrowed = slices.Clone(c.slots), maps.Clone(c.notes), false
+		c.slots, c.notes, c.sizes, c.borrowed = slices.Clone(c.slots), maps.Clone(c.notes), maps.Clone(c.sizes), false
 	}
 	return c
 }

@@ -24,18 +24,18 @@ func (g *Group) AtCursor(ts *topic.Set, now int64) (*block.Block, uint32, error)
 // Advance moves the cursor to next. The messages passed must be delivered, expired or already
 // acknowledged.
 func (g *Group) Advance(next uint64) {
+	// Only its deployment's cursor passes a message that was skipped while that was excluded.
+	passes := func(dep, off uint64) bool { return g.Parts[dep] == nil || !g.Parts[dep].Keeps(off) }
 	pass := func(off uint64, l *Lease) {
-		if g.Passed(off, l.dep) {
-			return // the cursor of this message's deployment has already passed it
+		if !g.Passed(off, l.dep) && passes(l.dep, off) {
+			g.passLease(off, l)
 		}
-		if p := g.Parts[l.dep]; p != nil && p.Keeps(off) {
-			return // the message was skipped while its deployment was excluded, so only that deployment's cursor can pass it
-		}
-		g.passLease(off, l)
 	}
 	if g.ahead > 0 {
 		for c := range g.ChunksIn(g.next, next) {
-			g.EachIn(c, g.next, next, pass)
+			if !g.passDeadLetters(c, g.next, next, passes) {
+				g.EachIn(c, g.next, next, pass)
+			}
 		}
 	}
 	g.next = next

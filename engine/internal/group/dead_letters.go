@@ -24,10 +24,13 @@ func (g *Group) spent(l *Lease, now int64) bool {
 	return l.state == Leased && l.deadline <= now && l.deadline < l.expiry && g.Exhausted(l)
 }
 
-// outOfTime reports whether a message that was delivered without success expires by the given time,
-// and then becomes a dead letter.
+// outOfTime reports whether a pending message expires by the given time, and then becomes a dead letter.
 func (g *Group) outOfTime(off uint64, l *Lease, at int64) bool {
-	return l.expiry <= at && g.parksOnExpiry() && !l.Idle() && l.Attempts() > 0 && g.keepsDeadLetter(off, l)
+	if l.expiry > at || l.Idle() || !g.parksOnExpiry() {
+		return false
+	}
+	evenUndelivered := g.parking != nil || l.reason == wasRedriven && *g.level >= feature.Level7
+	return (l.Attempts() > 0 || evenUndelivered) && g.keepsDeadLetter(off, l)
 }
 
 // keepsDeadLetter reports whether a message that is out of deliveries becomes a dead letter. A deleted message does not, since it could be neither

@@ -186,6 +186,9 @@ func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 	}
 	if g.ahead > 0 {
 		for c := range g.ChunksIn(first, next) {
+			if g.passDeadLetters(c, first, next, func(other, _ uint64) bool { return other == dep }) {
+				continue
+			}
 			if !c.Evicted() || c.Summary.has(func(k entryClass) bool { return k.dep == dep }) {
 				g.EachIn(c, first, next, visit)
 			}

@@ -43,7 +43,10 @@ type Group struct {
 	Ledger      ledger.Ledger
 	losses      ledger.Losses // stored, but not hashed
 	policies    retryPolicies
-	deadLetters int // number of dead letters
+	deadLetters int      // number of dead letters
+	parking     *parking // nil unless the group parks messages that expire undelivered
+	// parkedBytes is the total of Chunk.sizes.
+	parkedBytes uint64
 	// noteBytes is the total size of the error texts in all chunks.
 	noteBytes int
 	streamGroup
@@ -182,6 +185,7 @@ func (g *Group) insert(off, dep uint64, stream proto.StreamID) *Lease {
 // remove takes the message at an offset out of the group's unacknowledged set.
 func (g *Group) remove(off uint64, l *Lease) {
 	g.recordLastLease(off, l)
+	g.releaseSize(off, l)
 	if l.Running() {
 		g.countInflight(-1)
 	}
@@ -334,6 +338,7 @@ func (g *Group) end(off uint64, l *Lease, why proto.LossReason) {
 // ackAhead marks a message as finished but keeps it in the unacknowledged set, because the cursor has not reached it yet.
 func (g *Group) ackAhead(off uint64, l *Lease) {
 	g.recordLastLease(off, l)
+	g.releaseSize(off, l)
 	if l.Running() {
 		g.countInflight(-1)
 	}

@@ -34,6 +34,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 	assert(g.next <= g.Topic.Next() && g.Inc <= gs.Store.Incarnations, "I5", g.Name, g.next)
 	now := gs.Store.Stamp.Cluster
 	live, ahead, inflight, leasedNow, parkedCount, settled, indexed, noteBytes, kept := 0, 0, 0, 0, 0, 0, 0, 0, 0
+	var parkedBytes uint64
 	epochs, owned := make(map[uint64]bool), make(map[uint32]int)
 	items := func(h order.Timers) map[order.Timer]bool {
 		set := make(map[order.Timer]bool, len(h))
@@ -61,6 +62,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 			}
 		}
 		noteBytes += c.noteBytes()
+		parkedBytes += c.parkedBytes()
 		n := 0
 		for i := range c.slots {
 			l := &c.slots[i]
@@ -92,7 +94,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 			assert(l.state != AckedAhead || !g.Passed(off, l.dep), "I6", g.Name, off)
 			assert(l.epoch > 0 && l.epoch <= g.epoch && !epochs[l.epoch], "I7", g.Name, off, l.epoch)
 			epochs[l.epoch] = true
-			assert((l.count > 0 || l.state == Released || l.state == AckedAhead || g.consumerCount > 0) && l.deliveredAt <= now, "I7", g.Name, off)
+			assert((l.count > 0 || l.state == Released || l.Idle() || g.consumerCount > 0) && l.deliveredAt <= now, "I7", g.Name, off)
 			if s != nil {
 				continue
 			}
@@ -119,6 +121,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 	assert(live == g.tracked && ahead == g.ahead && inflight == g.inflight, "I6", g.Name, live, g.tracked, ahead, g.ahead, inflight, g.inflight)
 	assert(parkedCount == g.deadLetters && settled == g.ackedAhead && kept == 0, "I6", g.Name, parkedCount, g.deadLetters, settled, g.ackedAhead, kept)
 	assert(indexed == g.indexed && noteBytes == g.noteBytes, "I21", g.Name, indexed, g.indexed, noteBytes, g.noteBytes)
+	assert(parkedBytes == g.parkedBytes && g.BeforeParking(now) == now, "I24", g.Name, parkedBytes, g.parkedBytes)
 	if gs.Store.Level < feature.Level3 {
 		assert(g.Unacked()-g.ackedAhead <= gs.groupLimit(g) && g.deadLetters <= limits.ParkedPerGroupMax+gs.groupLimit(g), "I9", g.Name, g.tracked, g.deadLetters)
 	} else {

@@ -22,6 +22,18 @@ func (g *Group) Lose(why proto.LossReason, n uint64) {
 	}
 }
 
+// LoseDelayed counts delayed messages that have expired before they became visible in the groups that are
+// owed them, or else in the newest group.
+func (s *List) LoseDelayed(r block.RefRun) {
+	incs := order.SortedWhere(s.ByInc, func(g *Group) bool { return g.Owes(r.Dep) })
+	if len(incs) == 0 && len(s.ByInc) > 0 {
+		incs = order.SortedKeys(s.ByInc)[len(s.ByInc)-1:]
+	}
+	for _, inc := range incs {
+		s.ByInc[inc].Lose(proto.LostExpired, uint64(r.Count))
+	}
+}
+
 // LoseExpiredFrom counts the messages from off that expired before this cell created the group. For a group
 // that starts at the beginning, off is the number of messages that were gone by then, at any offsets.
 func (g *Group) LoseExpiredFrom(off uint64, beginning bool) {
@@ -270,6 +282,7 @@ func (a Auditor) abandon(to uint64, why proto.LossReason) {
 func (a Auditor) resetLedger() {
 	if g := a.G; g.countsLosses() {
 		g.Ledger, _ = a.buildLedger()
+		a.Gs.rereadExpiries(g)
 		g.dirty = true
 	}
 }

@@ -153,7 +153,7 @@ func (p *pager) evict(c *Chunk) {
 	}
 	p.unlink(c)
 	c.Summary = c.summarize(now, xxhash.Sum64(row))
-	c.slots, c.notes = nil, nil
+	c.slots, c.notes, c.sizes = nil, nil, nil
 	g.indexed += len(c.Summary.classes) - c.live
 	g.indexSummary(c)
 	g.compactHeaps()
@@ -162,7 +162,7 @@ func (p *pager) evict(c *Chunk) {
 // pageIn reads an evicted chunk's messages back into memory. The caller holds the write lock.
 func (p *pager) pageIn(c *Chunk) {
 	g, s, read := c.group, c.Summary, p.read(c)
-	c.slots, c.notes, c.Summary, c.unsaved, c.used = read.slots, read.notes, nil, nil, true
+	c.slots, c.notes, c.sizes, c.Summary, c.unsaved, c.used = read.slots, read.notes, read.sizes, nil, nil, true
 	p.link(c)
 	g.indexed += c.live - len(s.classes)
 	for i := range c.slots {

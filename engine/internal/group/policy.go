@@ -95,7 +95,13 @@ func (g *Group) policy(l *Lease) retryPolicy {
 	if p, ok := g.policies.byDeployment[l.dep]; ok {
 		return p
 	}
-	return g.policies.others
+	p := g.policies.others
+	if g.parking != nil && !g.policies.unpinned {
+		if f, ok := g.parking.formerOf(l.dep); ok && l.deliveredAt <= f.deletedAt {
+			p.park, p.parkedRetention = true, f.retention
+		}
+	}
+	return p
 }
 
 // parks reports whether a message is kept as a dead letter when it is given up. One that nobody has
@@ -148,7 +154,7 @@ func (g *Group) Selects(deployment string) func(dep uint64) bool {
 // parksOnExpiry reports whether some of the group's failed messages may become dead letters when
 // they expire. Settings.Park is set if any policy parks.
 func (g *Group) parksOnExpiry() bool {
-	return g.Settings.Park && *g.level >= feature.Level5 || g.hasRedriven
+	return g.Settings.Park && *g.level >= feature.Level5 || g.hasRedriven || g.parking != nil
 }
 
 // MayKeep reports whether Fold may create dead letters that outlive their messages.

@@ -184,6 +184,9 @@ func (g *Group) LastError(off uint64, l *Lease) string {
 	if text := g.RecordedError(off, l); text != "" || l.state != DeadLetter || l.reason > proto.ParkReasonLast {
 		return text
 	}
+	if l.reason == proto.ParkExpired && l.count == 0 {
+		return "expired before its first delivery"
+	}
 	return proto.ParkReasons[l.reason].Text
 }
 

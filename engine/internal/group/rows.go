@@ -59,7 +59,7 @@ func (g *Group) AppendRow(b []byte) []byte { return g.appendRowWith(b, g.Lost, g
 func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) []byte {
 	more := !DefaultSettings(&g.Settings)
 	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
-	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil, len(g.roster.foreign) > 0))
+	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil, len(g.roster.foreign) > 0, g.parking != nil))
 	b = codec.AppendBytes(b, g.Name)
 	b = proto.AppendStreamID(b, g.lastID)
 	b = binary.AppendUvarint(b, g.next)
@@ -88,6 +88,9 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) [
 	if len(g.roster.foreign) > 0 {
 		b = g.roster.append(b)
 	}
+	if g.parking != nil {
+		b = g.parking.append(b)
+	}
 	return g.streamGroup.append(b)
 }
 
@@ -97,7 +100,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowGroup, v)
 	}
-	f := r.Flags(6)
+	f := r.Flags(7)
 	g := New(t, r.Text(), inc)
 	g.lastID, g.next, g.epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
 	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
@@ -126,6 +129,9 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 		g.roster = parseRoster(&r)
 	}
 	g.roster.standings = standingsOf(g.Override.Layers)
+	if f&64 != 0 {
+		g.parking = parseParking(&r)
+	}
 	g.derive()
 	g.streamGroup = parseStreamGroup(&r)
 	return g, r.Err()

@@ -26,6 +26,7 @@ type Set struct {
 	removedGroups [][2]uint64
 	keyRated      []*Group // the groups with a key rate, sorted by Inc
 	sweeping      []*Group // includes the groups with a scheduled sweep, sorted by Inc
+	parking       parkingSchedule
 	slots         slotPool
 	Pager         pager
 	Limit         shardLimit
@@ -56,7 +57,7 @@ func (gs *Set) Reset() {
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
 	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
 	gs.Past = pastLeases{stamp: &gs.Store.Stamp, Last: make([]PastLease, pastLeasesMax)}
-	gs.due, gs.foldAt, gs.keyRated = nil, 0, nil
+	gs.due, gs.foldAt, gs.keyRated, gs.parking = nil, 0, nil, parkingSchedule{}
 }
 
 // Begin starts a log entry: it clears the lists of acknowledged messages and of groups whose long polls must be rechecked.
@@ -68,6 +69,7 @@ type List struct {
 	ByInc   map[uint64]*Group
 	Waiting []*Group // the groups with long polls
 	Keyed   []*Group // the groups that deliver by key
+	parking []*Group // the groups that park undelivered messages
 	// settingAside includes the groups that set messages aside, sorted by Inc.
 	settingAside []*Group
 }
@@ -112,6 +114,7 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	g.listAside()
 	gs.listSweeping(g)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
+	gs.listParking(g, g.parking != nil)
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]
 		gs.freeGroups = gs.freeGroups[:n-1]
@@ -197,6 +200,7 @@ func (gs *Set) Drop(g *Group) {
 	g.dropClaims()
 	g.keyRates.SetLimit(rate.Limit{})
 	gs.listKeyRated(g, false)
+	gs.listParking(g, false)
 	gs.Pager.forget(g)
 	gs.Topics.MarkMetadataChanged(g.Topic)
 	gs.touched = slices.DeleteFunc(gs.touched, func(o *Group) bool { return o == g })

@@ -79,18 +79,19 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	}
 	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
 	g.Override.Layers = layers
-	g.set(s, gs.Store.Stamp.Cluster)
+	gs.set(g, s)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	return errs.OK, nil
 }
 
 // set replaces the effective settings. Group.Fold must have run, and s must be in the stored form (proto.ResolveSettings).
-func (g *Group) set(s *proto.GroupSettings, now int64) {
-	old := g.Settings
+func (gs *Set) set(g *Group, s *proto.GroupSettings) {
+	old, policies, now := g.Settings, g.policies, gs.Store.Stamp.Cluster
 	g.Settings = *s
 	g.indexExcludes()
 	g.rekey(&old)
 	g.derive()
+	gs.updateParking(g, &policies)
 	// Rewrite the chunks with expiries processed under the old settings, or a restart would process their old rows under the new ones.
 	// Messages that have reached the new MaxDeliveries are dead-lettered or dropped now.
 	for c := range g.ChunksIn(0, order.Endless) {

@@ -17,6 +17,7 @@ type summary struct {
 	leaseEnd, firstExpiry, lastExpiry int64
 	hash                              uint64 // hash of the chunk's stored row
 	classes                           []entryClass
+	parkedBytes                       uint64
 	noteBytes                         int32
 	// deliveries is the highest number of deliveries that count against MaxDeliveries, among the chunk's messages whose lease has expired.
 	// If MaxDeliveries is lowered to this value or less, the chunk must be read to dead-letter them.
@@ -68,7 +69,7 @@ type entryClass struct {
 // summarize returns the summary that stays in memory when the chunk is evicted. Lease ends up to now must have been processed. It also
 // recomputes the chunk's consumerBits, oldest and stream ID bounds.
 func (c *Chunk) summarize(now int64, hash uint64) *summary {
-	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes())}
+	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes()), parkedBytes: c.parkedBytes()}
 	c.consumerBits, c.oldest = 0, now
 	for i := range c.slots {
 		l := &c.slots[i]
@@ -164,17 +165,33 @@ func (c *Chunk) classDue(t order.Timer) *entryClass {
 // AheadIn counts the messages of an evicted chunk that no cursor has passed. ok is false if that cannot be computed from the summary,
 // without reading the chunk.
 func (g *Group) AheadIn(c *Chunk) (n int, ok bool) {
+	return g.aheadWhere(c, func(uint64, uint64) bool { return true })
+}
+
+// aheadWhere is AheadIn for the deployments that match. matches also gets the offset of one of their entries.
+func (g *Group) aheadWhere(c *Chunk, matches func(dep, off uint64) bool) (n int, ok bool) {
 	for _, k := range c.Summary.classes {
 		first := c.Base + uint64(k.low)
-		if from, _, _ := g.Unread(k.dep, first); from >= g.EndOf(c) {
-			continue
-		}
-		if g.Parts[k.dep] != nil || first < g.next {
+		switch from, to, _ := g.Unread(k.dep, first); {
+		case from >= g.EndOf(c):
+		case from > first || to < g.EndOf(c):
 			return 0, false
+		case matches(k.dep, first):
+			n += int(k.n)
 		}
-		n += int(k.n)
 	}
 	return n, true
+}
+
+// passDeadLetters lets a cursor that moves over [from, to) pass an evicted chunk of dead letters without
+// reading it, and reports whether it could. passes selects the cursor's deployments, as in aheadWhere.
+func (g *Group) passDeadLetters(c *Chunk, from, to uint64, passes func(dep, off uint64) bool) bool {
+	if !c.Evicted() || c.Base < from || g.EndOf(c) > to || c.Summary.has(func(k entryClass) bool { return k.kind != KindDeadLetter }) {
+		return false
+	}
+	n, ok := g.aheadWhere(c, passes)
+	g.ahead -= n
+	return ok
 }
 
 // discard removes all messages of an evicted chunk without reading them. It does nothing and returns false if one of the group's cursors
@@ -212,6 +229,7 @@ func (g *Group) discard(c *Chunk, lost func(EntryKind) proto.LossReason) bool {
 	g.shard.Held -= c.live
 	g.indexed -= len(c.Summary.classes)
 	g.noteBytes -= int(c.Summary.noteBytes)
+	g.parkedBytes -= c.Summary.parkedBytes
 	g.unkeep(c.Base, g.EndOf(c))
 	c.live, g.dirty = 0, true
 	g.deleteChunk(c)

@@ -15,6 +15,9 @@ func (gs *Set) Upgrade(from uint32) {
 			gs.Store.DirtyBytes.Add(int64(24 * g.tracked))
 			g.rechunk(gs.chunkShift())
 		}
+		if g != nil && from < feature.Level7 {
+			gs.updateParking(g, &g.policies)
+		}
 		if g != nil && accounts {
 			g.Override.Merged = true
 			gs.Audit(g).resetLedger()

@@ -85,7 +85,18 @@ func (g *GroupInfo) layout(f coder) coder {
 }
 
 func (g *GroupInfo) level4Layout(f coder) coder {
-	return optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited)
+	level7 := hasLevel7Fields(g)
+	f = optional(g.Lost.layout(f).varint(&g.LostAt), &g.Layers, (*SettingsLayers).layout).flags(&g.RateLimited, &level7)
+	if level7 {
+		f = f.uvarint(&g.ParkedUndeliveredBytes, &g.ParkedUndeliveredPercent)
+	}
+	return f.require(level7 == hasLevel7Fields(g))
 }
 
-func hasLevel4Fields(g GroupInfo) bool { return g.Lost != Lost{} || g.Layers != nil || g.RateLimited }
+func hasLevel4Fields(g GroupInfo) bool {
+	return g.Lost != Lost{} || g.Layers != nil || g.RateLimited || hasLevel7Fields(&g)
+}
+
+func hasLevel7Fields(g *GroupInfo) bool {
+	return g.ParkedUndeliveredBytes|g.ParkedUndeliveredPercent != 0
+}

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // Publisher holds the messages of the running publish command between their validation and their addition to a topic.
@@ -199,11 +200,16 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		if s.MessageBytesMax > 0 && int64(h.body) > s.MessageBytesMax {
 			return errs.MessageTooLarge, nil
 		}
+		named := h.Retention > 0
 		switch byDefault := len(pb.options) > 0 && pb.options[i].byDefault; {
 		case s.RetentionDefault > 0 && (byDefault || h.Retention == 0): // an XADD without a retention gets the topic's default too
 			h.Retention = uint32(min(int64(s.RetentionDefault/time.Second), math.MaxUint32))
 		case byDefault:
 			h.Retention = uint32(limits.RetentionDefault / time.Second)
+		}
+		if !named && len(pb.options) > 0 && pb.Store.Level >= feature.Level7 {
+			retention := settings.OutliveDelay(time.Duration(h.Retention)*time.Second, time.Duration(pb.options[i].delay)*time.Second)
+			h.Retention = uint32(min(retention/time.Second, math.MaxUint32))
 		}
 		if longest > 0 && (h.Retention == 0 || h.Retention > longest) {
 			h.Retention = longest

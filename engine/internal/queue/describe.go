@@ -211,7 +211,7 @@ func topicInfo(ts *topic.Set, t *topic.Topic, now int64) (proto.TopicInfo, error
 
 // groupInfo returns a group's statistics, restricted to one deployment if deployed is set.
 func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto.GroupInfo, error) {
-	t := g.Topic
+	t, now := g.Topic, g.BeforeParking(now)
 	info := proto.GroupInfo{Topic: t.Name, Name: g.Name, Incarnation: g.Inc, Position: g.LastID(), Offset: g.Next(),
 		Delivered: g.Delivered(), Redelivered: g.Redelivered(), Acknowledged: g.Acked(), AgeMax: g.Ages.Greatest(now), CountMax: g.Counts.Greatest(now), Settings: g.Settings}
 	info.Settings.ExcludeDeployments = slices.Clone(info.Settings.ExcludeDeployments) // the caller may modify the result
@@ -241,6 +241,7 @@ func groupInfo(gs *group.Set, g *group.Group, deployed string, now int64) (proto
 		info.Ready, first, err = backlog.ReadyOfAll(gs, g, now)
 		oldest = min(oldest, first)
 	}
+	info.ParkedUndeliveredBytes, info.ParkedUndeliveredPercent = g.ParkedUndelivered(info.Ready, now)
 	info.RateLimited = (info.Ready > 0 || info.Unsettled > info.Inflight) && rateLimited(g, now)
 	if err != nil || oldest == order.Never {
 		return info, err

@@ -21,18 +21,20 @@ const dueRecent = 1000
 // it asks only whether a long poll waits, or has waited, on that group.
 type dueRequest struct {
 	target
-	since string // the start time returned by the first of a series of QueryDue calls; empty in that first call
+	since   string // the start time returned by the first of a series of QueryDue calls; empty in that first call
+	stepMin int64  // the milliseconds by which the clock moves even if a timer is closer
 }
 
 type dueResult struct {
 	awaited bool
+	firm    bool // the clock must not move further than wait, whatever stepMin is
 	groups  []proto.GroupInfo
 	wait    uint64 // milliseconds until the next timer plus 1, or 0 if there is none
 	since   string
 }
 
 func (d dueResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{More: d.awaited, Groups: d.groups, Next: d.wait, Last: d.since}, nil
+	return proto.Answer{More: d.awaited || d.firm, Groups: d.groups, Next: d.wait, Last: d.since}, nil
 }
 
 // run returns the time until a message next becomes deliverable to a long poll, and the groups that have a
@@ -67,6 +69,9 @@ func (r dueRequest) run(sh *shard.Shard, now int64) (a dueResult, err error) {
 			a.groups = append(a.groups, info)
 		}
 	}
+	if limit := sh.Groups.JumpLimit(); limit < max(next, now+r.stepMin) {
+		next, a.firm = limit, true
+	}
 	if next != order.Never {
 		a.wait = uint64(max(next-now, 0)) + 1
 	}
@@ -79,7 +84,7 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 	at = order.Never
 	info = proto.GroupInfo{Topic: g.Topic.Name, Name: g.Name, Delivered: g.Delivered(), Acknowledged: g.Acked()}
 	running := 0
-	g.Each(func(off uint64, l *group.Lease) {
+	visit := func(off uint64, l *group.Lease) {
 		v, ok := g.View(off, l, now)
 		if !ok || v.Idle() || !g.Awaited(v.Dep()) {
 			return
@@ -96,7 +101,12 @@ func nextDueOf(gs *group.Set, g *group.Group, since, now int64) (at int64, info 
 		default:
 			info.Ready = 1
 		}
-	})
+	}
+	for c := range g.ChunksIn(0, order.Endless) {
+		if c.MayPend(now) {
+			g.EachIn(c, 0, order.Endless, visit)
+		}
+	}
 	for _, d := range g.AwaitedDeployments() {
 		b, i, err := backlog.FirstUndeliveredFor(gs, g, d, now)
 		if err != nil {

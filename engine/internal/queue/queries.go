@@ -63,7 +63,7 @@ var queries = map[proto.QueryKind]handler{
 
 	proto.QueryDelayedOf:         handle(func(q *proto.Query) delayedCountRequest { return delayedCountRequest{targetOf(q), q.From} }),
 	proto.QueryGrant:             handle(func(q *proto.Query) leaseRequest { return leaseRequest{targetOf(q), q.From, q.Max} }),
-	proto.QueryDue:               handle(func(q *proto.Query) dueRequest { return dueRequest{targetOf(q), q.After} }),
+	proto.QueryDue:               handle(func(q *proto.Query) dueRequest { return dueRequest{targetOf(q), q.After, q.Wait.Milliseconds()} }),
 	proto.QueryGroupLimit:        handle(func(q *proto.Query) undeliveredRequest { return undeliveredRequest{targetOf(q), false} }),
 	proto.QueryNewestUndelivered: handle(func(q *proto.Query) undeliveredRequest { return undeliveredRequest{targetOf(q), true} }),
 }

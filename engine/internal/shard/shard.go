@@ -238,9 +238,9 @@ func (sh *Shard) End() {
 }
 
 // NextTick returns the cluster time at which background work next needs a log entry: a delayed message, an upload's timeout, acknowledged
-// messages to drop, or a key's expiry.
+// messages to drop, undelivered ones to park, or a key's expiry.
 func (sh *Shard) NextTick() (cluster int64, ok bool) {
-	at := sh.Delays.DelayNext
+	at := min(sh.Delays.DelayNext, sh.Groups.NextParking())
 	if len(sh.Topics.Dropping) > 0 || sh.Groups.Sweeping() {
 		at = sh.Store.Stamp.Cluster
 	}

@@ -79,7 +79,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 	}
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
-			findings = append(findings, Finding{Check: "schedules", Status: Failure, Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),
+			findings = append(findings, Finding{Check: "schedules", Status: Failure, Topic: s.Topic, Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),
 				Fix: fmt.Sprintf("remove the cause, and it resumes by itself; see `tercet schedule show %s`", shellWord(s.Name))})
 		}
 	}

@@ -29,7 +29,7 @@ type Facts struct {
 	OtherClusters []OtherCluster
 	// OldGroups are the active groups whose oldest unacknowledged message has reached the age given to Gather, with their rates.
 	OldGroups []wire.Group
-	// LossyGroups are the groups that have ever lost a message.
+	// LossyGroups are the groups that have ever lost a message, or are near their limit on undelivered dead letters.
 	LossyGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription

@@ -20,14 +20,14 @@ const (
 	concurrentRequests = 32
 )
 
-// gatherGroups finds the groups that have lost messages, and the active ones with an unacknowledged message from before the cutoff.
+// gatherGroups finds the groups that have lost messages or are about to, and the active ones with an unacknowledged message from before the cutoff.
 func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.Time) error {
 	var mu sync.Mutex
 	var old []wire.Group
 	examine := func(g wire.Group) {
 		mu.Lock()
 		defer mu.Unlock()
-		if g.Lost > 0 {
+		if g.Lost > 0 || g.ParkedUndeliveredPercent >= parkedWarningPercent {
 			f.LossyGroups = append(f.LossyGroups, g)
 		}
 		if at, err := time.Parse(time.RFC3339, g.OldestAt); err == nil && at.Before(cutoff) && g.Depth > 0 && !g.Settings.Paused {

@@ -15,6 +15,9 @@ import (
 // lossWarning is how long a loss is reported as a problem.
 const lossWarning = 24 * time.Hour
 
+// parkedWarningPercent is the share of parkedUndeliveredBytesMax from which a group is reported.
+const parkedWarningPercent = 80
+
 // lossFixes has the reasons that no management command asks for.
 var lossFixes = map[string]string{
 	"expired":             "add consumers or lengthen the retention",
@@ -35,6 +38,11 @@ func checkLosses(f *Facts, report report) string {
 	slices.SortFunc(f.LossyGroups, func(a, b wire.Group) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name)) })
 	var earlier uint64
 	for _, g := range f.LossyGroups {
+		if g.ParkedUndeliveredPercent >= parkedWarningPercent {
+			report(Warning, fmt.Sprintf("group %q of topic %q needs %d%% of parkedUndeliveredBytesMax for messages that expire before their first push; beyond it they are lost",
+				g.Name, g.Topic, g.ParkedUndeliveredPercent),
+				fmt.Sprintf("repair the endpoint and run `tercet parked redrive %s %s --all`, or raise parkedUndeliveredBytesMax", shellWord(g.Topic), shellWord(g.Name)))
+		}
 		if at, err := time.Parse(time.RFC3339, g.LastLostAt); err != nil || f.Time.Sub(at) >= lossWarning {
 			earlier += g.Lost
 			continue

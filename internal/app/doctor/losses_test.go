@@ -10,13 +10,14 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/servertest"
 )
 
-// The topic has no old message, and the group has no backlog.
-func TestLosses(t *testing.T) {
+// groupsAfter returns the facts about the groups of a node that has applied some commands.
+func groupsAfter(t *testing.T, commands ...engine.Command) *Facts {
 	node := servertest.Nodes(t, 1)[0]
 	handler, err := server.New(server.Options{Backend: node})
 	if err != nil {
@@ -29,12 +30,7 @@ func TestLosses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	for _, command := range []engine.Command{
-		&engine.GroupSet{Topic: "orders", Group: "g", Create: true, Settings: &engine.GroupSettings{MaxDeliveries: 1}},
-		&engine.Publish{Topic: "orders", Messages: []engine.NewMessage{{Retention: time.Hour}}},
-		&engine.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second},
-		&engine.Advance{By: 2 * time.Second},
-	} {
+	for _, command := range commands {
 		if _, err := node.Propose(t.Context(), raft.Proposal{Command: command.AppendTo(nil)}); err != nil {
 			t.Fatal(err)
 		}
@@ -44,6 +40,31 @@ func TestLosses(t *testing.T) {
 	if err := f.gatherGroups(t.Context(), c, f.Time.Add(-time.Hour)); err != nil {
 		t.Fatal(err)
 	}
+	return f
+}
+
+func TestDeadLetterLimitIsReportedBeforeALoss(t *testing.T) {
+	s := engine.GroupSettings{Park: true}
+	settings.Groups.Find("parkedUndeliveredBytesMax").Set(&s, settings.Value{N: 100_000})
+	for _, elapsed := range []time.Duration{0, 2 * time.Hour} {
+		f := groupsAfter(t,
+			&engine.GroupOverride{Topic: "orders", Group: "g", Revision: 1, Settings: new(settings.WithSubscribers(s, []settings.Subscriber{{Group: s}}))},
+			&engine.Publish{Topic: "orders", Messages: []engine.NewMessage{{Retention: time.Hour, Body: make([]byte, 90_000)}}},
+			&engine.Advance{By: elapsed})
+		got := withTopics(f, run(f, check{name: "losses", run: checkLosses}))
+		if len(got) != 1 || !strings.Contains(got[0].Message, "needs 90%") || got[0].Group != "g" {
+			t.Errorf("after %v: %+v", elapsed, got)
+		}
+	}
+}
+
+// The topic has no old message, and the group has no backlog.
+func TestLosses(t *testing.T) {
+	f := groupsAfter(t,
+		&engine.GroupSet{Topic: "orders", Group: "g", Create: true, Settings: &engine.GroupSettings{MaxDeliveries: 1}},
+		&engine.Publish{Topic: "orders", Messages: []engine.NewMessage{{Retention: time.Hour}}},
+		&engine.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second},
+		&engine.Advance{By: 2 * time.Second})
 	for _, want := range []string{`warn: group "g" of topic "orders" has lost messages (1 max_deliveries)`, "none seen in the last day"} {
 		got := ""
 		ok := checkLosses(f, func(status Status, message, _ string) { got += fmt.Sprintf("%s: %s", status, message) })

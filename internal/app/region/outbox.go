@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/documents"
+	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -105,8 +106,7 @@ func unwrap(d *engine.Delivery, age time.Duration, set func(name, value string))
 // Backdate shortens the delay and the retention of a relocated message by its age, so that it is due and expires when it would
 // have. Both are rounded up to whole seconds. The error is message_not_found if it has expired.
 func (*Router) Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error) {
-	retention := cmp.Or(m.Retention, topic.RetentionDefault, limits.RetentionDefault)
-	retention = min(retention, cmp.Or(topic.RetentionMax, retention))
+	retention := settings.Retention(topic, m.Retention, m.Delay)
 	age = age.Truncate(time.Second)
 	switch {
 	case m.Delay > retention:

@@ -129,6 +129,9 @@ func (w *clockWalk) run() *errs.Error {
 		if time.Now().Before(w.deadline) {
 			step = min(step, max(timer, w.stepMin))
 		}
+		if due.More { // many messages are about to become dead letters
+			step = min(step, time.Duration(due.Next-1)*time.Millisecond)
+		}
 		if e := w.propose(&engine.Advance{By: step}); e != nil {
 			return e
 		}
@@ -148,7 +151,7 @@ func (w *clockWalk) propose(c engine.Command) *errs.Error {
 func (w *clockWalk) queryDue() (engine.Answer, *errs.Error) {
 	ctx, cancel := w.x.CommandContext()
 	defer cancel()
-	due, e := w.x.Query(ctx, engine.Query{Kind: engine.QueryDue, After: w.startTime})
+	due, e := w.x.Query(ctx, engine.Query{Kind: engine.QueryDue, After: w.startTime, Wait: w.stepMin})
 	if w.startTime == "" {
 		w.startTime = due.Last
 	}

@@ -111,6 +111,7 @@ func groupOf(g *engine.GroupInfo) wire.Group {
 		Returned: g.Unsettled - g.Inflight, Parked: g.Parked, Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acknowledged,
 		OldestAt: request.FormatTime(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
 		Lost: g.Lost.Total(), LastLostAt: request.FormatTime(g.LostAt), RateLimited: g.RateLimited,
+		ParkedUndeliveredBytes: g.ParkedUndeliveredBytes, ParkedUndeliveredPercent: g.ParkedUndeliveredPercent,
 	}
 	for why, n := range g.Lost.All() {
 		if n == 0 {

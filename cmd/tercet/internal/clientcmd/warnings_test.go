@@ -49,7 +49,7 @@ func TestWarnings(t *testing.T) {
 		return stderr
 	}
 
-	for args, want := range map[string]int{"x --delay 24h": 1, "x --delay 24h --retention 25h": 0, "--jsonl --batch 1 --delay 24h": 1} {
+	for args, want := range map[string]int{"x --delay 24h --retention 24h": 1, "x --delay 24h": 0, "--jsonl --batch 1 --delay 24h --retention 24h": 1} {
 		got := stderr("1\n2\n3\n", append([]string{"send", "later"}, strings.Fields(args)...)...)
 		if strings.Count(got, "will expire undelivered") != want {
 			t.Errorf("send %s: %q", args, got)

@@ -67,10 +67,11 @@ func (p *part) unfinished(g *engine.GroupInfo) uint64 {
 	return n
 }
 
-// empty reports whether the part has no message, delayed message or dead letter.
+// empty reports whether the part has no message, delayed message or dead letter. A message that has
+// just expired counts as ready until its group has parked it.
 func (p *part) empty() bool {
 	return p == nil || p.Next-p.First-p.Dead+p.Delayed == 0 &&
-		!slices.ContainsFunc(p.groups, func(g engine.GroupInfo) bool { return g.Parked+g.Unsettled > 0 })
+		!slices.ContainsFunc(p.groups, func(g engine.GroupInfo) bool { return g.Parked+g.Unsettled > 0 || g.Ready > 0 })
 }
 
 // ByKey reports whether a group's guarantees need all messages with the same key in one cell.
