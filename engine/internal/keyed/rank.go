@@ -176,6 +176,9 @@ func (x *Index) first(dep uint64) *keyQueue {
 			return x.current.queue(r.dep)
 		}
 		checked, x.current.dirty = r, true // its message may be gone
+		if x.flush(); len(x.current.queues) == 1 && x.current.queues[0].next == r.rank() {
+			return &x.current.queues[0]
+		}
 	}
 }
 

@@ -7,6 +7,8 @@ type tree struct {
 	root                 pageID
 	top                  uint8 // the root's level; leaves have level 0
 	keyWords, valueWords uint8
+	// hints holds where the last search ended on each level. The pool's lock guards it.
+	hints [levelsMax]uint16
 }
 
 // levelsMax is enough for all page IDs with keys of up to 8 words.
@@ -59,11 +61,15 @@ func (n node) moveTo(to node, i int) {
 	n.resize(i)
 }
 
-// search returns the first record from low on whose key is at least key, and whether it is equal.
-func (n node) search(low int, key []uint64) (int, bool) {
+// search returns the first record from low on whose key is at least key, and whether it is equal. It tries hint and a neighbour first,
+// because most operations are at an end of the tree or at the previous key.
+func (n node) search(low, hint int, key []uint64) (int, bool) {
 	all := &n.words
-	for high := n.count(); low < high; {
+	for high, probes := n.count(), 0; low < high; probes++ {
 		mid := int(uint(low+high) / 2)
+		if probes < 2 {
+			mid = min(max(hint, low), high-1)
+		}
 		at, i := 1+mid*n.width, 0
 		for i < len(key) && all[at+i] == key[i] {
 			i++
@@ -103,8 +109,8 @@ func (c *cursor) record() []uint64 { return c.node(0).records(c.path[0].at, c.pa
 func (c *cursor) seek(key []uint64) bool {
 	for level, id := int(c.top), c.root; ; level-- {
 		n := c.load(id, level)
-		at, found := n.search(min(level, 1), key)
-		if level > 0 && !found {
+		at, found := n.search(min(level, 1), int(c.hints[level]), key)
+		if c.hints[level] = uint16(at); level > 0 && !found {
 			at--
 		}
 		if c.path[level].frame, c.path[level].at = n.frame, at; level == 0 {

@@ -19,6 +19,8 @@ const (
 	pageBytes = 4096
 	// pageWords is the capacity of a page, without its checksum.
 	pageWords = pageBytes/8 - 1
+	// recentFrames covers a budget of 32 MiB.
+	recentFrames = 1 << 13
 	// spareMax bounds the unused frames that a pool keeps.
 	spareMax = 64
 	// retryAfter is the number of evictions that are skipped after a failed write.
@@ -71,6 +73,8 @@ type Pool struct {
 
 	mu     sync.Mutex
 	frames map[pageID]*frame
+	// recent is a direct-mapped cache of frames.
+	recent [recentFrames]*frame
 	// clock and hand implement second-chance eviction.
 	clock []*frame
 	hand  int
@@ -159,9 +163,17 @@ func (p *Pool) dropFile() {
 }
 
 func (p *Pool) get(id pageID) *frame {
+	slot := &p.recent[id%recentFrames]
+	if *slot == nil || (*slot).id != id {
+		*slot = p.fetch(id)
+	}
+	(*slot).used = true
+	return *slot
+}
+
+func (p *Pool) fetch(id pageID) *frame {
 	f := p.frames[id]
 	if f != nil {
-		f.used = true
 		return f
 	}
 	f = p.attach(id)
@@ -226,6 +238,7 @@ func (p *Pool) detach(f *frame) {
 	p.clock[f.slot], p.clock[n].slot = p.clock[n], f.slot
 	p.clock[n], p.clock = nil, p.clock[:n]
 	delete(p.frames, f.id)
+	p.recent[f.id%recentFrames] = nil
 	if len(p.spare) < spareMax {
 		p.spare = append(p.spare, f)
 	}
