@@ -87,7 +87,7 @@ linters:
         engine-scrub: {files: ["**/engine/internal/*/*", "!**/engine/internal/{scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/scrub$}]}
         codec:
           files: ["**/internal/codec/**"]
-          allow: [$gostd]
+          allow: [$gostd, tercet.dev/tercet/internal/sys/headroom]
         dedup:
           files: ["**/engine/internal/dedup/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine/internal/spill, tercet.dev/tercet/internal/codec]
@@ -129,10 +129,10 @@ linters:
         kv:
           files: ["**/internal/kv/**"]
           allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/input/glob,
-            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing]
+            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing, tercet.dev/tercet/internal/sys/headroom]
         script:
           files: ["**/internal/script/**", "!$test"]
-          allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits]
+          allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/sys/headroom]
         proxy:
           files: ["**/compat/internal/proxy/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
@@ -146,7 +146,7 @@ linters:
         raft-datadir:
           files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "**/raft/internal/divergence/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/codec, tercet.dev/tercet/raft/internal/divergence,
-            tercet.dev/tercet/internal/node/repairlog, tercet.dev/tercet/internal/node/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk]
+            tercet.dev/tercet/internal/node/repairlog, tercet.dev/tercet/internal/node/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk, tercet.dev/tercet/internal/sys/headroom]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/proposal, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/peer]

@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/compat/internal/passthrough"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/publishing"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -149,6 +150,12 @@ func (c *conn) serve() {
 				now := time.Now()
 				c.desc.lastAt.Store(now.UnixNano())
 				c.admission.arrive(now)
+				continue
+			}
+		}
+		if errors.Is(err, resp.ErrMemory) && c.memory.Refusal() != nil { // the reader skips the rest of the command
+			c.reject(nil, render.ErrorText(c.memory.Refusal()))
+			if c.replies.EndCommand(); c.upstream == nil || !c.upstream.InTransaction() { // the upstream would commit without it
 				continue
 			}
 		}

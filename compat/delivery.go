@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft"
 )
 
@@ -29,7 +30,8 @@ func (c *conn) deliver(cmd engine.Command, r *engine.Result, held *int64) (unkno
 	room := limits.TransactionBytesMax - size(r)
 	c.replies.AwaitLarge()
 	streamcmd.FinishDelivery(cmd, r, func(rest engine.Command) engine.Result {
-		if room <= 0 || c.memory.Context().Err() != nil || c.memory.Reserve(held, memory.LargeBytes) != nil {
+		if room <= 0 || c.memory.Context().Err() != nil || c.memory.Reserve(held, memory.LargeBytes) != nil ||
+			!headroom.Fits((limits.TransactionBytesMax-room)*9/4) { // the reply's buffer is copied as it grows
 			return engine.Result{Code: errs.ReplyTooLarge}
 		}
 		step := raft.Proposal{Command: rest.AppendTo(nil), Timeout: c.s.limits.RequestTimeout}

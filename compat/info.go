@@ -11,6 +11,8 @@ import (
 
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/sys/memory"
 	"tercet.dev/tercet/raft"
 )
 
@@ -139,15 +141,15 @@ func infoClients(c *conn, b *strings.Builder) {
 }
 
 func infoMemory(c *conn, b *strings.Builder) {
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	line(b, "used_memory", m.HeapInuse)
-	line(b, "used_memory_human", fmt.Sprintf("%.2fM", float64(m.HeapInuse)/(1<<20)))
-	line(b, "used_memory_rss", m.Sys)
-	line(b, "used_memory_rss_human", fmt.Sprintf("%.2fM", float64(m.Sys)/(1<<20)))
-	line(b, "used_memory_peak", m.Sys)
-	line(b, "used_memory_peak_human", fmt.Sprintf("%.2fM", float64(m.Sys)/(1<<20)))
-	line(b, "used_memory_peak_perc", fmt.Sprintf("%.2f%%", 100*float64(m.HeapInuse)/float64(m.Sys)))
+	size := func(name string, bytes int64) {
+		line(b, name, bytes)
+		line(b, name+"_human", fmt.Sprintf("%.2fM", float64(bytes)/(1<<20)))
+	}
+	used, peak := headroom.Used()
+	size("used_memory", used)
+	size("used_memory_rss", memory.Resident())
+	size("used_memory_peak", peak)
+	line(b, "used_memory_peak_perc", fmt.Sprintf("%.2f%%", 100*float64(used)/float64(peak)))
 	line(b, "used_memory_lua", 0)
 	line(b, "maxmemory", 0)
 	line(b, "maxmemory_human", "0B")

@@ -16,7 +16,7 @@ func (e *Engine) Apply(index, term uint64, entry []byte, results []Result, fx *E
 	if fx != nil {
 		proto.ResetEffects(fx)
 	}
-	if e.shard.Keyspace.Overfull.Load() {
+	if e.shard.Keyspace.Overfull.Load() || e.shard.Store.CheckpointExceeds(6) {
 		if _, err := e.Checkpoint(); err != nil {
 			return results, err
 		}

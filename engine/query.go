@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 
+	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/keys"
 	"tercet.dev/tercet/engine/internal/keyspace"
@@ -78,7 +79,9 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 		lapsed, err := readSmall(e.shard, q, out)
 		if errors.Is(err, keys.ErrLargeRead) && (q.Max == 0 || q.Max > limits.StepWorkMax) {
 			*out = StreamAnswer{}
-			lapsed, err = readLarge(e.shard.Keyspace, q, out)
+			if err = checkpoint.MakeRoom(e.shard); err == nil {
+				lapsed, err = readLarge(e.shard.Keyspace, q, out)
+			}
 		}
 		// A running transaction takes effect as of its start, so it may still extend a key that this read saw as expired. Wait for it and
 		// retry.
@@ -124,7 +127,7 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 		ks.Store.Mu.RLock()
 		return snapshot, nil
 	}})
-	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax}, limits.TransactionBytesMax
+	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax, Memory: ks}, limits.TransactionBytesMax
 	if q.Kind == QueryCall && q.Stream != nil && len(q.Stream.Keys) > 0 && q.Stream.Keys[0] == "keys" {
 		k.Budget.Command = keysWorkMax
 	}

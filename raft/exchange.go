@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/replica"
@@ -31,6 +32,7 @@ func (n *Node) exchange() {
 			}
 		}
 		n.noteDisk()
+		n.noteMemory()
 		select {
 		case <-n.tasks.Done():
 			return
@@ -92,7 +94,7 @@ func (n *Node) ownStatus(theirs uint64) directory.Status {
 		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.replica.Stalled(), Draining: n.draining.Load(),
 		Points:   append(n.replica.History.Digest(theirs), replica.Head(n.replica.Engine)),
 		Expected: n.directory.Invitations(n.now()), SnapshotShort: n.replica.SnapshotShort(),
-		SnapshotDelta: n.replica.WantsDelta(), Connected: n.connectedPeers(), Pinning: n.pinning()}
+		SnapshotDelta: n.replica.WantsDelta(), Connected: n.connectedPeers(), Pinning: n.pinning(), Memory: headroom.Current()}
 }
 
 // space returns the free bytes of the data directory, and the disk reserve: the free space below which publishes are refused.

@@ -4,6 +4,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
@@ -66,6 +68,18 @@ func newMetrics(n *Node) *metrics {
 		gauge("tercet_wal_unsynced_bytes", "Bytes of the log that wait for the disk.", func() float64 {
 			bytes, _ := n.wal.Unsynced()
 			return float64(bytes)
+		}),
+		gauge("tercet_memory_limit_bytes", "Memory limit of the process: that of its cgroup, or the machine's memory.", func() float64 {
+			return float64(headroom.Current().Limit)
+		}),
+		gauge("tercet_memory_held_bytes", "Live heap and stacks, apart from passing large requests.", func() float64 {
+			return float64(headroom.Current().Held)
+		}),
+		gauge("tercet_memory_threshold_bytes", "Held memory from which new topics and groups are refused.", func() float64 {
+			return float64(headroom.Current().Threshold)
+		}),
+		gauge("tercet_spill_bytes", "Disk space of the indexes that exceed their share of memory.", func() float64 {
+			return float64(handle.Of(n.replica.Engine).SpillBytes())
 		}),
 		gauge("tercet_disk_free_bytes", "Free bytes of the data directory's file system.", func() float64 {
 			free, _ := n.space()

@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/hostclock"
+	"tercet.dev/tercet/internal/sys/memory"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -191,7 +192,7 @@ func (c *Config) fill() error {
 		c.WALSegmentSize = wal.SegmentSizeDefault
 	}
 	if c.MemoryBudget <= 0 {
-		c.MemoryBudget = defaultMemoryBudget()
+		c.MemoryBudget = memory.DefaultBudget()
 	}
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()

@@ -4,37 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"strconv"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
 
 	"tercet.dev/tercet/internal/sys/diskspace"
-	"tercet.dev/tercet/internal/sys/memory"
 )
-
-// memoryBudgetMax bounds the default memory budget.
-const memoryBudgetMax = 1 << 30
-
-// defaultMemoryBudget is a quarter of the memory this process may use, at most 1 GiB.
-func defaultMemoryBudget() int64 {
-	limit := int64(memoryBudgetMax * 4)
-	if raw, err := os.ReadFile("/proc/meminfo"); err == nil {
-		for line := range strings.Lines(string(raw)) {
-			if f := strings.Fields(line); len(f) >= 2 && f[0] == "MemTotal:" {
-				if kib, err := strconv.ParseInt(f[1], 10, 64); err == nil {
-					limit = min(limit, kib<<10)
-				}
-			}
-		}
-	}
-	if group := memory.CgroupLimit(); group > 0 {
-		limit = min(limit, group)
-	}
-	return min(limit/4, memoryBudgetMax)
-}
 
 // diskReserveMax bounds the default disk reserve, the free space below which publishes are refused.
 const diskReserveMax = 1 << 30

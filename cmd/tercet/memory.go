@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/sys/memory"
 )
 
@@ -15,34 +16,38 @@ const hugeHeap = 1 << 30
 
 // prepareMemory sets the process's memory up before the node starts. budget is --memory, or 0.
 func prepareMemory(log hclog.Logger, budget int64) {
-	limit := memory.CgroupLimit()
+	limit, target := memory.ProcessLimit(), collectorTarget(cmp.Or(budget, max(memory.DefaultBudget(), smallTarget)))
 	if limit == 0 || limit >= 4*hugeHeap {
-		if err := memory.AdviseHuge(hugeHeap); err != nil {
+		if err := memory.AdviseHuge(int(min(target, hugeHeap))); err != nil {
 			log.Debug("no huge pages", "error", err)
 		}
 	}
-	limitMemory(log, cmp.Or(budget, budgetMax), limit)
+	if limitMemory(log, target, limit); limit != 0 {
+		headroom.Watch(limit, budget)
+	}
 }
 
-// budgetMax is the highest default of --memory. Below budgetMin, the garbage collector is given the room of that budget.
-const budgetMax, budgetMin = 1 << 30, 128 << 20
+// Below budgetMin, the garbage collector is given the room of that budget. smallTarget bounds what it gets beyond a budget.
+const budgetMin, smallTarget = 128 << 20, 280 << 20
 
 // collectorTarget is the budget. A small one gets up to 40 % more, because the memory that does not
 // scale with it would leave too little room for garbage.
 func collectorTarget(budget int64) int64 {
-	return max(budget, min(max(budget, budgetMin)/10*14, 512<<20))
+	return max(budget, min(max(budget, budgetMin)/10*14, smallTarget))
 }
 
-// limitMemory makes the garbage collector work harder as the process nears its budget or the limit of its cgroup.
+// limitMemory makes the garbage collector work harder as the process nears a target or its limit.
 // GOMEMLIMIT, when set, is left alone.
-func limitMemory(log hclog.Logger, budget, cgroup int64) {
+func limitMemory(log hclog.Logger, target, limit int64) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return
 	}
 	soft := int64(math.MaxInt64)
-	if cgroup != 0 {
-		soft = cgroup / 10 * 9
+	if limit != 0 {
+		soft = limit / 10 * 9
+	}
+	if cgroup := memory.CgroupLimit(); cgroup != 0 {
 		log.Info("memory limit", "cgroup", cgroup, "soft", soft)
 	}
-	memory.Limit(collectorTarget(budget), soft)
+	memory.Limit(target, soft)
 }

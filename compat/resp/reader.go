@@ -19,7 +19,7 @@ type ProtocolError struct{ Text string }
 // Error implements error.
 func (e *ProtocolError) Error() string { return e.Text }
 
-// ErrMemory is returned when a command does not fit in the memory budget.
+// ErrMemory is returned when a command does not fit in the memory budget. A caller that reads on skips that command.
 var ErrMemory = errors.New("resp: no memory for the command")
 
 // Limits bound one command. A field of zero means its default.
@@ -87,6 +87,8 @@ type Reader struct {
 	args  [][]byte
 	// listed is the number of bytes reserved in the memory budget for the slices spans and args.
 	listed int
+	// skipping is set from ErrMemory until the end of the command.
+	skipping bool
 }
 
 type span struct{ from, to uint32 }
@@ -204,6 +206,7 @@ func (r *Reader) room() error {
 		return nil
 	}
 	if !r.grow() {
+		r.skipping = r.missing > 0
 		return ErrMemory
 	}
 	return nil
@@ -269,6 +272,9 @@ func (r *Reader) parse() (args [][]byte, done bool, err error) {
 		}
 		r.missing, r.pos, r.spans = int(n), rest, r.spans[:0]
 	}
+	if r.skipping {
+		r.start, in, r.pos = r.start+r.pos, in[r.pos:], 0
+	}
 	for r.missing > 0 {
 		if r.bulk < 0 {
 			if r.pos == len(in) {
@@ -292,6 +298,11 @@ func (r *Reader) parse() (args [][]byte, done bool, err error) {
 			}
 			r.bulk, r.pos = int(n), rest
 		}
+		if r.skipping {
+			n := min(r.bulk, len(in)-r.pos)
+			r.start, in = r.start+r.pos+n, in[r.pos+n:]
+			r.pos, r.bulk, r.spans = 0, r.bulk-n, r.spans[:0]
+		}
 		after := r.pos + r.bulk
 		if len(in) < after+2 {
 			return nil, false, nil
@@ -301,6 +312,7 @@ func (r *Reader) parse() (args [][]byte, done bool, err error) {
 		}
 		if n := len(r.spans); n == cap(r.spans) && n >= argsIdle {
 			if !r.reserve(n * argBytes) {
+				r.skipping = true
 				return nil, false, ErrMemory
 			}
 			r.listed += n * argBytes
@@ -309,6 +321,9 @@ func (r *Reader) parse() (args [][]byte, done bool, err error) {
 		r.spans = append(r.spans, span{uint32(r.pos), uint32(after)})
 		r.pos, r.bulk = after+2, -1
 		r.missing--
+	}
+	if r.skipping {
+		r.spans, r.skipping = r.spans[:0], false
 	}
 	if cap(r.args) < len(r.spans) {
 		r.args = make([][]byte, max(len(r.spans), 16))

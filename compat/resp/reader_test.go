@@ -333,3 +333,26 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+func TestReadingOnSkipsARefusedCommand(t *testing.T) {
+	for _, c := range []struct{ args, size int }{{1, 300_000}, {5, 100_000}, {50_000, 0}, {500, 1013}} {
+		arg := fmt.Sprintf("$%d\r\n%s\r\n", c.size, strings.Repeat("v", c.size))
+		input := strings.Repeat(fmt.Sprintf("*%d\r\n%s*1\r\n$4\r\nPING\r\n", c.args, strings.Repeat(arg, c.args)), 2)
+		for _, src := range []io.Reader{strings.NewReader(input), iotest.OneByteReader(strings.NewReader(input))} {
+			held := 0
+			r := NewReader(src, func(n int) bool {
+				if held+n > 200_000 {
+					return false
+				}
+				held += n
+				return true
+			})
+			for range 2 {
+				_, refusal := r.Next()
+				if args, err := r.Next(); !errors.Is(refusal, ErrMemory) || len(args) != 1 || string(args[0]) != "PING" {
+					t.Fatalf("%+v: %v, then %d arguments and %v", c, refusal, len(args), err)
+				}
+			}
+		}
+	}
+}

@@ -110,6 +110,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} will reach its reserve within six hours at the current rate."
           runbook_url: docs/monitoring.md#tercetdiskfilling
 
+      - alert: TercetMemoryFilling
+        expr: tercet_memory_held_bytes >= 0.85 * tercet_memory_threshold_bytes and tercet_memory_threshold_bytes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The memory of {{ $labels.instance }} is near or above the threshold from which new topics and groups are refused."
+          runbook_url: docs/monitoring.md#tercetmemoryfilling
+
       - alert: TercetSlowDisk
         expr: histogram_quantile(0.99, rate(tercet_wal_fsync_duration_seconds_bucket[5m])) > 0.1 or tercet_raft_stalled == 1
         for: 5m

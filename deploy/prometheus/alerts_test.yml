@@ -197,6 +197,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'tercet_memory_held_bytes{instance="n1"}', values: 80x10 90x60}
+      - {series: 'tercet_memory_threshold_bytes{instance="n1"}', values: 100x70}
+    alert_rule_test:
+      - {alertname: TercetMemoryFilling, eval_time: 10m}
+      - alertname: TercetMemoryFilling
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: "The memory of n1 is near or above the threshold from which new topics and groups are refused."
+              runbook_url: docs/monitoring.md#tercetmemoryfilling
+
+  - interval: 1m
+    input_series:
       - {series: 'tercet_wal_fsync_duration_seconds_bucket{instance="n1",le="0.1"}', values: 0+100x10 1000x60}
       - {series: 'tercet_wal_fsync_duration_seconds_bucket{instance="n1",le="0.4"}', values: 0+100x71}
       - {series: 'tercet_wal_fsync_duration_seconds_bucket{instance="n1",le="+Inf"}', values: 0+100x71}

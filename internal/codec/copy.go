@@ -3,6 +3,8 @@ package codec
 import (
 	"runtime"
 	"slices"
+
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // The runtime cannot preempt a goroutine inside copy or append, and a garbage collection that waits for one stops all others. Copying
@@ -41,7 +43,12 @@ func grow(b []byte, n int) []byte {
 	if size <= pieceBytes {
 		return slices.Grow(b, n)
 	}
-	return appendPieces(make([]byte, 0, max(size+size/16, cap(b)+cap(b)/4)), b)
+	return copyInto(max(size+size/16, cap(b)+cap(b)/4), b)
+}
+
+func copyInto(capacity int, b []byte) []byte {
+	headroom.MakeRoom(capacity)
+	return appendPieces(make([]byte, 0, capacity), b)
 }
 
 // Clone is bytes.Clone that can be preempted.
@@ -49,5 +56,5 @@ func Clone(b []byte) []byte {
 	if len(b) <= pieceBytes {
 		return slices.Clone(b)
 	}
-	return appendPieces(make([]byte, 0, len(b)), b)
+	return copyInto(len(b), b)
 }

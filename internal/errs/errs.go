@@ -172,7 +172,7 @@ var catalogue = [codeCount]Info{
 	StreamCountTooLow:   {"stream_count_too_low", 409, None, "the entries-added count is less than the stream's length", "use a greater number"},
 	KeyChanged:          {"key_changed", 409, None, "a watched key has changed", "read it again and repeat the transaction"},
 	ReservedConsumer:    {"reserved_consumer", 400, None, "this consumer name is reserved for leases taken over HTTP", "use another name"},
-	MemoryLimit:         {"memory_limit", 429, None, "the request would exceed the cluster's memory limit for keys and values", "delete keys, or use smaller values"},
+	MemoryLimit:         {"memory_limit", 429, None, "the request does not fit in a node's memory", "read or write less at a time, delete unused topics and groups, or give the nodes more memory"},
 	CopyTooLarge:        {"copy_too_large", 413, None, "the stream is too large for COPY, whose limit is 100000 entries and 16 MiB", "trim it first, or read it and add its entries elsewhere"},
 	TooManyConsumers:    {"too_many_consumers", 429, None, "the consumer group has reached its limit of consumers", "delete unused consumers with XGROUP DELCONSUMER, and reuse consumer names"},
 	ReplyTooLarge:       {"reply_too_large", 413, None, "this command's reply does not fit into the transaction's reply", "run the command outside the transaction, or request less"},

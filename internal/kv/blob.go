@@ -47,6 +47,7 @@ func (k *Keyspace) joinChunks(from, to int, chunk func(i int) []byte) []byte {
 				return c[skip:end:end]
 			}
 			k.spend((to - from) / 8) // chunks that are missing cost little, but their zeros take memory
+			k.allocate(to - from)
 			out = make([]byte, to-from)
 		}
 		copy(out[at-from:], c[min(skip, len(c)):])

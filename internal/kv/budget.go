@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // A command's work is counted in bytes: what it reads or computes on, plus fixed amounts per row and per element. The count
@@ -29,6 +30,36 @@ type Budget struct {
 	Spent, Total int
 	// Exceeded is set when a command has failed on Command, Elements or Keyspace.Room, and so has changed nothing.
 	Exceeded bool
+	// Memory is set where a command runs on one node only, and its changes can be discarded.
+	Memory Memory
+	// Unchecked is the memory that commands may have allocated since Memory was last asked.
+	Unchecked int
+}
+
+// Memory bounds what commands allocate.
+type Memory interface {
+	// Fit returns an error unless n more bytes fit. The error ends the command, even after its first change.
+	Fit(n int) error
+}
+
+// valueBytes is the size of a Value. Other elements that a command lists are no larger.
+const valueBytes = 64
+
+// allocate announces about n bytes of memory.
+func (k *Keyspace) allocate(n int) {
+	if b := k.Budget; b != nil && b.Memory != nil {
+		b.allocate(n)
+	}
+}
+
+func (b *Budget) allocate(n int) {
+	if b.Unchecked += n; b.Unchecked < headroom.Step {
+		return
+	}
+	b.Unchecked = 0
+	if err := b.Memory.Fit(n); err != nil {
+		panic(abort{err: err})
+	}
 }
 
 // spend counts work. It ends a command that exceeds its budget before its first change. One that has begun to change rows always
@@ -43,6 +74,7 @@ func (k *Keyspace) spend(n int) {
 		b.Exceeded = true
 		fail(fmt.Sprintf("ERR the command would process too much data at once (the limit is %d MiB): use smaller ranges or fewer keys", b.Command>>20))
 	}
+	k.allocate(n / 2) // what is spent in advance is at least twice the first allocation
 }
 
 // capacity returns the capacity for a slice that will probably get n elements. Growing a large slice takes twice its memory, and a copy that
@@ -55,7 +87,9 @@ func (k *Keyspace) capacity(n int) int {
 	if k.Budget == nil || k.Budget.Command <= limits.StepWorkMax {
 		return min(n, 1024)
 	}
-	return min(n, k.Room/replyOverhead)
+	n = min(n, k.Room/replyOverhead)
+	k.allocate(n * valueBytes)
+	return n
 }
 
 // A command such as SETBIT or PFADD counts up to editWorkMax for copying one or two chunks, which is

@@ -84,17 +84,17 @@ func (d *dict) integerRank(member []byte) int {
 }
 
 // pageEntries makes the dict a paged one with the given entries, whose names differ. It changes entries.
-func (d *dict) pageEntries(entries []entry) { d.page(hashedBatch(entries)) }
+func (d *dict) pageEntries(entries []entry) { d.page(d.k.hashedBatch(entries)) }
 
 // hashedBatch returns entries in the form and the order of a paged dict. It changes entries.
-func hashedBatch(entries []entry) batch {
+func (k *Keyspace) hashedBatch(entries []entry) batch {
 	for i := range entries {
 		entries[i].key = appendHashed(nil, entries[i].key)
 	}
 	slices.SortFunc(entries, func(a, b entry) int { return bytes.Compare(a.key, b.key) })
 	var b batch
 	for _, e := range entries {
-		b.add(e)
+		b.add(k, e)
 	}
 	return b
 }

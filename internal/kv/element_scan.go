@@ -115,7 +115,7 @@ func (h *hash) scan(s *elementScan, cursor uint64) {
 	d := h.fields
 	if !d.paged && d.o.blobs > 0 {
 		// Its values may not fit in one reply, so it is scanned like a paged tree of one leaf.
-		d.inline, d.paged = hashedBatch(d.entries()).entries, true
+		d.inline, d.paged = d.k.hashedBatch(d.entries()).entries, true
 	}
 	d.scan(s, cursor, h)
 }

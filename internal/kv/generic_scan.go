@@ -87,6 +87,7 @@ func cmdKeys(k *Keyspace, args [][]byte) Value {
 		return Array(names)
 	}
 	for s := (ScanStep{Count: scanKeysMax, Match: string(args[1])}); ; {
+		k.allocate(len(names) * valueBytes * 5 / 4) // the list may be copied
 		if names, s.Cursor = k.listKeys(s, names); s.Cursor == 0 {
 			return Array(names)
 		}

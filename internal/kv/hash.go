@@ -271,7 +271,7 @@ func (h *hash) copyTo(to *object) {
 		if f := parseField(e); f.blob != 0 {
 			large, chunks = append(large, f), append(chunks, k.readChunks(h.blobOf(f)))
 		}
-		fields.add(e)
+		fields.add(h.fields.k, e)
 		return true
 	})
 	h.deadlines.collect(&deadlines, 0, h.deadlines.count)

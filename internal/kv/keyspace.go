@@ -112,7 +112,10 @@ func (k *Keyspace) Run(cmd *Command, args [][]byte) (reply Value, err error) {
 	}
 	return k.guard(func() Value {
 		k.writing = cmd.Writes()
-		return cmd.Run(k, args)
+		k.allocate(len(args) * valueBytes)
+		reply := cmd.Run(k, args)
+		k.allocate(k.replied * (2 - btoi(k.InScript))) // the reply is encoded, and then converted to RESP
+		return reply
 	})
 }
 
@@ -168,6 +171,7 @@ func (k *Keyspace) reserve(n int) {
 		}
 		panic(abort{err: errs.Of(errs.ReplyTooLarge)})
 	}
+	k.allocate(valueBytes)
 }
 
 // get returns a row, or nil.
@@ -180,11 +184,13 @@ func (k *Keyspace) get(key []byte) []byte {
 
 func (k *Keyspace) set(key, value []byte) {
 	k.changed = true
+	k.allocate(len(key) + len(value) + changeOverhead)
 	k.Rows.Set(key, value)
 }
 
 func (k *Keyspace) delete(key []byte) {
 	k.changed = true
+	k.allocate(len(key) + changeOverhead)
 	k.Rows.Delete(key)
 }
 

@@ -40,7 +40,7 @@ func (l *list) walk(from, to int, reverse bool, visit visitor) {
 // collect appends the elements of a range to b.
 func (l *list) collect(b *batch, from, to int) {
 	l.walk(from, to, false, func(e entry) bool {
-		b.add(e)
+		b.add(l.head.k, e)
 		return true
 	})
 }

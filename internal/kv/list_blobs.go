@@ -128,7 +128,7 @@ func (l *list) copyTo(to *object) {
 	var all batch
 	var chunks [][][]byte
 	l.walk(0, l.len(), false, func(e entry) bool {
-		if all.add(e); e.tagged {
+		if all.add(l.head.k, e); e.tagged {
 			chunks = append(chunks, k.readChunks(k.blobOf(l.head.o.space, parseBlobRef(e.value))))
 		}
 		return true
@@ -143,7 +143,7 @@ func (l *list) copyTo(to *object) {
 				k.writeChunks(k.blobOf(to.space, ref), chunks[0])
 				e, chunks = c.own(ref), chunks[1:]
 			}
-			all.add(e)
+			all.add(l.head.k, e)
 		}
 	}
 	c.middle.page(all)

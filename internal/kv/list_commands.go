@@ -22,9 +22,9 @@ func pushList(k *Keyspace, args [][]byte, right, mustExist bool) Value {
 	b := batch{entries: k.temp(endBytes)}
 	for i := 2; i < len(args); i++ {
 		if right {
-			b.add(l.element(args[i]))
+			b.add(l.head.k, l.element(args[i]))
 		} else {
-			b.add(l.element(args[len(args)+1-i]))
+			b.add(l.head.k, l.element(args[len(args)+1-i]))
 		}
 	}
 	l.push(right, b)
@@ -225,6 +225,7 @@ func cmdLPos(k *Keyspace, args [][]byte) Value {
 		return Int(indexes[0])
 	}
 	k.reserve(len(indexes) * replyOverhead)
+	k.allocate(len(indexes) * valueBytes)
 	values := make([]Value, len(indexes))
 	for i, index := range indexes {
 		values[i] = Int(index)
@@ -252,7 +253,7 @@ func cmdLRem(k *Keyspace, args [][]byte) Value {
 			if len(rest) > 0 && rest[0] == i {
 				rest = rest[1:]
 			} else {
-				kept.add(e)
+				kept.add(l.head.k, e)
 			}
 			i++
 			return true

@@ -79,7 +79,10 @@ type batch struct {
 	count   int
 }
 
-func (b *batch) add(e entry) {
+func (b *batch) add(k *Keyspace, e entry) {
+	if size := len(b.entries) + e.maxSize(); size > cap(b.entries) {
+		k.allocate(size + size/4)
+	}
 	b.entries = e.appendTo(codec.Grow(b.entries, e.maxSize()))
 	b.count++
 }

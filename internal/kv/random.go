@@ -24,6 +24,7 @@ func (t *tree) sample(count int64) []entry {
 	n := k.sampleSize(count, t.count)
 	if n > 1 && n*searchWork > t.count*4*elementWork {
 		k.spend(t.count * elementWork * 2)
+		k.allocate(t.count * valueBytes)
 		all := make([]entry, 0, t.count)
 		t.walk(0, t.count, false, func(e entry) bool {
 			all = append(all, e)
@@ -46,6 +47,7 @@ func (k *Keyspace) sampleSize(count int64, size int) int {
 	k.reserve(n * replyOverhead)
 	k.replied -= n * replyOverhead
 	k.spend(n * holdWork)
+	k.allocate(3 * n * valueBytes) // the entries, and replies that may be pairs
 	return n
 }
 

@@ -98,6 +98,7 @@ func (k *Keyspace) setOperands(keys [][]byte) []operand {
 func cmdSetOperation(op operation) func(*Keyspace, [][]byte) Value {
 	return func(k *Keyspace, args [][]byte) Value {
 		result := op.apply(k.setOperands(args[1:]), sum, math.MaxInt64)
+		k.allocate(len(result) * valueBytes)
 		members := make([]Value, 0, len(result))
 		for _, m := range result {
 			members = append(members, k.bulk(m.member))

@@ -97,7 +97,7 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 		l := k.listOf(k.overwrite(o.destination))
 		var b batch
 		for _, value := range result {
-			b.add(l.element(value))
+			b.add(k, l.element(value))
 		}
 		l.push(true, b)
 		l.save()

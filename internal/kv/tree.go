@@ -245,7 +245,7 @@ func (t *tree) at(rank int) (e entry) {
 // collect appends the elements of a range to b.
 func (t *tree) collect(b *batch, from, to int) {
 	t.walk(from, to, false, func(e entry) bool {
-		b.add(e)
+		b.add(t.k, e)
 		return true
 	})
 }

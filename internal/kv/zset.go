@@ -198,7 +198,7 @@ func (z *zset) removeRange(from, to int, members []scored) {
 func (z *zset) fill(members []scored) {
 	var b batch
 	for _, m := range members {
-		b.add(entry{key: z.key(m)})
+		b.add(z.k, entry{key: z.key(m)})
 	}
 	z.inline, z.count = b.entries, b.count
 	z.pageIfLarge()

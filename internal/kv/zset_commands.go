@@ -158,6 +158,7 @@ func cmdZRank(reverse bool) func(*Keyspace, [][]byte) Value {
 func popZSet(k *Keyspace, o *object, highest bool, count int64) (values []Value) {
 	z := &zset{k.treeOf(o)}
 	from, to := endRange(z.count, highest, atMost(count, z.count))
+	k.allocate(5 * (to - from) * valueBytes) // both lists are copied as they grow
 	members := make([]scored, 0, 4)
 	values = make([]Value, 0, 2*min(to-from, 1024))
 	z.each(from, to, highest, func(m scored) { values, members = k.appendScored(values, m, true), append(members, m) })
@@ -232,6 +233,7 @@ func cmdZSetOperation(op operation, form resultForm) func(*Keyspace, [][]byte) V
 			return Int(len(members))
 		}
 		slices.SortFunc(members, compareScored)
+		k.allocate(3 * len(members) * valueBytes) // scores make the list grow
 		values := make([]Value, 0, len(members))
 		for _, m := range members {
 			values = k.appendScored(values, m, withScores)

@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	lua "github.com/yuin/gopher-lua"
+
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // What a script is charged for an allocation, in bytes. The figures approximate gopher-lua's structures.
@@ -66,8 +68,18 @@ func (m *machine) charge(n int) {
 		live := h.used + n
 		h.markAt = live + max(min(live, m.limit.memory-live), m.markInterval())
 	}
+	if h.allocated%headroom.Step+n >= headroom.Step {
+		m.fit(n)
+	}
 	h.used, h.pending, h.allocated = h.used+n, h.pending+n, h.allocated+n
 	m.work(n / allocateRate)
+}
+
+// fit aborts the run unless the process can allocate n more bytes.
+func (m *machine) fit(n int) {
+	if !headroom.Fits(int64(n)) {
+		m.abort(fmt.Errorf("OOM the script needs more memory than the node has left of its %d MiB", headroom.Current().Limit>>20))
+	}
 }
 
 // markInterval is the least that is allocated between two mark phases, and so the most by which a run can exceed its limit.

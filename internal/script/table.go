@@ -118,6 +118,7 @@ func (c call) push(t *tableFields, value lua.LValue) {
 	c.charge(slotCost)
 	const slots = sliceBytes / 16
 	if n := len(t.array); n == cap(t.array) && n > slots {
+		c.fit(16 * (n + n/2))
 		grown := make([]lua.LValue, 0, n+n/2)
 		for part := range slices.Chunk(t.array, slots) {
 			grown = append(grown, part...)

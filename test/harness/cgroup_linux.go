@@ -65,6 +65,8 @@ func newCgroup(tb testing.TB, controller string) *Cgroup {
 	if g.two {
 		parent = cgroupRoot
 		g.write(filepath.Join(parent, "cgroup.subtree_control"), "+"+controller)
+	} else {
+		parent = ownCgroup(parent, controller)
 	}
 	g.dir = filepath.Join(parent, fmt.Sprintf("tercet-test-%d-%d", os.Getpid(), cgroups.Add(1)))
 	if err := asRoot("mkdir", g.dir); err != nil {
@@ -77,6 +79,18 @@ func newCgroup(tb testing.TB, controller string) *Cgroup {
 		}
 	})
 	return g
+}
+
+// ownCgroup returns the test's group in a version 1 hierarchy, so that the limits on the test also hold for its nodes. In a container
+// that group may be the root.
+func ownCgroup(root, controller string) string {
+	text, _ := os.ReadFile("/proc/self/cgroup")
+	_, rest, _ := strings.Cut(string(text), ":"+controller+":")
+	path, _, _ := strings.Cut(rest, "\n")
+	if _, err := os.Stat(filepath.Join(root, path)); err != nil {
+		return root
+	}
+	return filepath.Join(root, path)
 }
 
 // Wrap returns a command-line prefix that starts a process inside the group.

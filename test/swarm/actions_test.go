@@ -70,6 +70,7 @@ var actions = []*action{
 	{name: "enqueue", app: (*app).enqueue, weight: 2, params: "count=1|3|200 in=multi|script [size=@size]"},
 	{name: "watch", app: (*app).watch, params: "count=1|30|1000 meanwhile=SET|DEL [exists=1] [touch=1]"},
 	{name: "eval", app: (*app).eval, params: "library=bit|cjson|cmsgpack|struct"},
+	{name: "oversize", app: (*app).oversize, params: "by=rows|entries|heap", shapes: "one three"},
 	{name: "load", world: (*world).startLoad, weight: 2, alone: true, shapes: "three upgrade"},
 	{name: "broadcast", app: (*app).broadcast, params: "size=@size"},
 	{name: "xread", app: (*app).xread, shapes: routed},

@@ -73,7 +73,7 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 		s.a.w.Logf("  %s: %s: %v", s.a.topic, name, err)
 		_, replied := valkey.IsValkeyErr(err)
 		limited := name == "XADD" && (s.a.config.may("depthMax") || s.a.config.may("messageBytesMax"))
-		limited = limited || s.a.w.mounts && strings.Contains(err.Error(), "OOM")
+		limited = limited || (s.a.w.mounts || s.a.w.limited) && strings.Contains(err.Error(), "OOM")
 		// An advance of the clock makes an upload time out.
 		limited = limited || s.a.clock.now().begun > began.ended && strings.Contains(err.Error(), "upload")
 		if replied && !limited && !refusal.MatchString(err.Error()) && !strings.Contains(err.Error(), "outcome unknown") && s.a.w.current() {

@@ -56,6 +56,8 @@ type world struct {
 	// disturbed is set from an accident until the next heal, which runs undo.
 	disturbed atomic.Bool
 	undo      []func()
+	// limited is set if the nodes run under memoryLimit.
+	limited bool
 }
 
 // A cell is one cluster, in any shape.
@@ -88,6 +90,7 @@ func newWorld(r *verdict, s scenario) *world {
 	w := &world{verdict: r, shape: s.shape, apps: map[string]*app{}}
 	w.mounts = slices.ContainsFunc(s.steps, func(x step) bool { return x.action == "fill" || x.args["by"] == "fill" }) && canMount()
 	w.hangs = s.uses("hang", "") && findAction("hang").fits(s.shape) && canMount()
+	w.limited = s.uses("oversize", "") && !w.mounts && canLimitMemory() // a tmpfs would count as memory
 	w.clock.origin = time.Now()
 	for _, step := range s.steps {
 		if topic := step.args["topic"]; topic != "" && w.apps[topic] == nil {
@@ -143,6 +146,9 @@ func (w *world) newCell(i int) *cell {
 		for _, home := range w.cells[:i] {
 			opts.Args = append(opts.Args, "--neighbour", "iad1="+home.nodes[0].URL())
 		}
+	}
+	if w.limited {
+		opts.Wrap = w.limitMemory
 	}
 	c := &cell{Cluster: w.net.NewCluster(fmt.Sprint("c", i), opts)}
 	for _, n := range c.Nodes {

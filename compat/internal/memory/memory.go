@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // LargeBytes is the size above which a command, a transaction or a reply counts against Limits.LargeBytes.
@@ -65,6 +66,8 @@ type Client struct {
 	account *budget.Account
 	open    context.Context
 	cancel  context.CancelFunc
+	// refusal is why the last ResizeInput exceeded the process's limit, or nil. It belongs to the reading goroutine.
+	refusal error
 }
 
 // NewClient returns a client that holds nothing.
@@ -93,7 +96,7 @@ func (m *Client) TryReserve(held *int64, n int64) bool {
 // it is also the client's turn to exceed the budget, so that the reply may have any size.
 func (m *Client) ReserveUnknown(held *int64, least int64) (unbounded bool, _ error) {
 	m.Release(held) // others may use it during the wait
-	if err := m.Reserve(held, least); err != nil {
+	if err := m.wait(held, least); err != nil {
 		return false, err
 	}
 	now, cancel := context.WithCancel(m.open)
@@ -111,8 +114,20 @@ func (m *Client) Charge(held *int64, n int64) {
 	*held += n
 }
 
-// Reserve waits for n bytes of the large budget, and adds them to held.
+// Reserve waits for n bytes of the large budget, and adds them to held. It fails if they and a copy exceed the process's limit.
 func (m *Client) Reserve(held *int64, n int64) error {
+	if err := m.wait(held, n); err != nil {
+		return err
+	}
+	err := budget.Fit(2 * int(n))
+	if err != nil {
+		m.account.Release(n)
+		*held -= n
+	}
+	return err
+}
+
+func (m *Client) wait(held *int64, n int64) error {
 	ctx, cancel := context.WithTimeout(m.open, WaitMax)
 	defer cancel()
 	if !m.account.Acquire(ctx, n) {
@@ -165,14 +180,33 @@ func (h Share) Large() bool { return h.large }
 
 // ResizeInput changes the size of a read buffer or a transaction, and may wait.
 func (m *Client) ResizeInput(h *Share, bytes int) bool {
+	m.refusal = nil
 	large := bytes > smallBytes && (h.large || bytes > h.bytes && (bytes > LargeBytes || m.budgets.crowded(bytes-h.bytes)))
-	return m.resize(h, Share{bytes, large, false}, func(n int64) bool { return m.Reserve(new(int64), n) == nil })
+	return m.resize(h, Share{bytes, large, false}, func(n int64) bool { return m.growInput(bytes, n) })
+}
+
+// growInput takes n more bytes for input that will then have a given size. The input is copied once more on its way to the leader.
+func (m *Client) growInput(size int, n int64) bool {
+	if m.wait(new(int64), n) != nil {
+		return false
+	}
+	if size > LargeBytes {
+		if m.refusal = budget.Fit(size + int(n)); m.refusal != nil {
+			m.account.Release(n)
+		}
+	}
+	return m.refusal == nil
+}
+
+// Refusal returns an error if the last ResizeInput failed because the input exceeds the process's limit.
+func (m *Client) Refusal() error {
+	return m.refusal
 }
 
 // ResizeOutput changes the size of the unsent replies. Large ones have waited before they were built.
 func (m *Client) ResizeOutput(h *Share, bytes int, large bool) bool {
 	return m.resize(h, Share{bytes, large && bytes > LargeBytes || h.large && bytes > FreeBytes, true}, func(n int64) bool {
-		if _, overdrawn := m.account.Held(); !overdrawn && m.budgets.large.Excess() > m.budgets.large.Limit()+unreservedBytesMax {
+		if _, overdrawn := m.account.Held(); !overdrawn && (m.budgets.large.Excess() > m.budgets.large.Limit()+unreservedBytesMax || !headroom.Fits(0)) {
 			return false
 		}
 		m.account.Charge(n)

@@ -195,7 +195,7 @@ func (r *Relay) addPart(id uint64, shard bool, channel string, in *codec.Reader)
 		return nil
 	}
 	subscribers := 0
-	if offset == 0 {
+	if offset == 0 && budget.Fit(size) == nil {
 		subscribers, _ = r.countHere(shard, channel)
 	}
 	r.mu.Lock()

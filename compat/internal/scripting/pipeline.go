@@ -109,7 +109,7 @@ func (q *Pipeline) Run() {
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)
 		}
-		if code := errs.CodeOf(err); n > 1 && (code == errs.DiskFull || code == errs.ZonesUnavailable) {
+		if code := errs.CodeOf(err); n > 1 && (code == errs.DiskFull || code == errs.MemoryLimit || code == errs.ZonesUnavailable) {
 			most = 1 // only the commands that add data are to be refused
 			continue
 		}

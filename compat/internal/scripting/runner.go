@@ -26,6 +26,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/script"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Config is what a Runner needs of its node.
@@ -140,13 +141,17 @@ var errScriptTooLarge = fmt.Errorf("ERR script exceeded its limit of %d KiB of w
 
 var errReplyTooLarge = fmt.Errorf("ERR script exceeded its limit of %d MiB of reply and published messages", limits.TransactionBytesMax>>20)
 
+var errNoMemory = errors.New("OOM the script's reply and published messages need more memory than a node has left")
+
 // checkReply returns an error if a script response of size bytes would exceed the reply size limit.
 func (r *Runner) checkReply(size int) error {
 	switch room := r.spec.ReplyRoom(); {
 	case size <= room:
 		return nil
-	case room < limits.TransactionBytesMax:
+	case room <= limits.ScriptEffectsBytesMax:
 		return errScriptTooLarge
+	case size <= limits.TransactionBytesMax:
+		return errNoMemory
 	}
 	return errReplyTooLarge
 }
@@ -273,6 +278,9 @@ func (r *Runner) runUnit(response []byte, u *Unit, scripts []*cachedScript) (_ [
 		if err := r.checkReply(r.noted); err != nil {
 			return nil, err
 		}
+		if r.noted >= headroom.Step && !headroom.Fits(int64(r.noted+size)) {
+			return nil, errNoMemory
+		}
 		response = appendReply(response, &reply, size)
 	}
 	return appendNotes(response, r.notes), nil
@@ -323,6 +331,8 @@ func abortError(err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case errs.CodeOf(err) == errs.MemoryLimit:
+		return errors.New(render.ErrorText(err))
 	case errs.CodeOf(err) == errs.Conflict:
 		return render.ErrWatchTooOld
 	case errs.CodeOf(err) == errs.MessageTooLarge && errs.From(err).Message == "":

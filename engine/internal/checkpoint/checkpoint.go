@@ -115,6 +115,7 @@ func write(sh *shard.Shard) error {
 	sh.Store.Mu.Lock()
 	sh.Keyspace.Rows.Release()
 	sh.Keyspace.Frozen = nil
+	sh.Keyspace.Measure()
 	sh.Store.Mu.Unlock()
 	err = dropCopies(sh.Topics, &copies)
 	if err == nil {

@@ -27,7 +27,7 @@ func StateHash(sh *shard.Shard) (index uint64, hash uint64) {
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
 	defer sh.Store.RecoverPageFault(nil)
-	return sh.Store.Index, xxhash.Sum64(appendCanonical(sh, nil))
+	return sh.Store.Index, hashCanonical(sh).Sum64()
 }
 
 // FullHash is StateHash plus the stored rows that still have a live message. It reads the whole store and blocks Apply.
@@ -42,8 +42,7 @@ func FullHash(sh *shard.Shard) (index uint64, hash uint64, err error) {
 	if err := sh.Dedup.SpillKeys(); err != nil {
 		return sh.Store.Index, 0, err
 	}
-	h := xxhash.New()
-	_, _ = h.Write(appendCanonical(sh, nil))
+	h := hashCanonical(sh)
 	add := func(b []byte) {
 		_, _ = h.Write(binary.AppendUvarint(nil, uint64(len(b))))
 		_, _ = h.Write(b)
@@ -207,18 +206,29 @@ func listed(row []byte, b *block.Block) error {
 	return err
 }
 
-// appendCanonical appends the canonical encoding of the replicated in-memory state, omitting everything that has expired.
-func appendCanonical(sh *shard.Shard, b []byte) []byte {
+// hashCanonical hashes the canonical encoding of the replicated in-memory state, omitting everything that has expired. It does so in
+// pieces, because the encoding can be as large as the state.
+func hashCanonical(sh *shard.Shard) *xxhash.Digest {
+	h := xxhash.New()
+	drain := func(b []byte) []byte {
+		_, _ = h.Write(b)
+		return b[:0]
+	}
 	now := sh.Store.Stamp.Cluster
-	b = sh.Store.State.AppendReplicated(b)
+	b := sh.Store.State.AppendReplicated(nil)
 	for _, p := range sh.Parts() {
-		b = p.AppendHash(b)
+		if p == sh.Documents {
+			b = sh.Documents.DrainHash(b, drain)
+		} else {
+			b = p.AppendHash(b)
+		}
 	}
 	b = sh.Keyspace.AppendStrings(b)
 	b = binary.AppendUvarint(b, uint64(len(sh.Topics.ByInc)))
 	for _, inc := range order.SortedKeys(sh.Topics.ByInc) {
 		t := sh.Topics.ByInc[inc]
-		b = group.Of(t).AppendHash(t.AppendHash(b), now)
+		b = group.Of(t).AppendHash(drain(t.AppendHash(b)), now, drain)
 	}
-	return b
+	drain(b)
+	return h
 }

@@ -36,6 +36,14 @@ type Document struct {
 // documentName identifies a replicated configuration value by table and key.
 type documentName struct{ table, key string }
 
+// Size returns the size of a document's value, or 0.
+func (dt *Tables) Size(table, key string) int {
+	if d := dt.documents[table][key]; d != nil {
+		return len(d.value)
+	}
+	return 0
+}
+
 func validName(name string, limit int) bool {
 	return len(name) > 0 && len(name) <= limit && utf8.ValidString(name) && !strings.ContainsRune(name, 0)
 }
@@ -188,12 +196,17 @@ func (dt *Tables) remove(table, key string) {
 
 // AppendHash appends the canonical form of the configuration tables for the state hash.
 func (dt *Tables) AppendHash(b []byte) []byte {
+	return dt.DrainHash(b, func(b []byte) []byte { return b })
+}
+
+// DrainHash is AppendHash with a function that may empty the buffer after each document.
+func (dt *Tables) DrainHash(b []byte, drain func([]byte) []byte) []byte {
 	for _, table := range order.SortedKeys(dt.documents) {
 		t := dt.documents[table]
 		for _, key := range order.SortedKeys(t) {
 			b = codec.AppendBytes(b, table)
 			b = codec.AppendBytes(b, key)
-			b = codec.AppendBytes(b, t[key].appendRow(nil))
+			b = drain(codec.AppendBytes(b, t[key].appendRow(nil)))
 		}
 	}
 	return append(b, 0)

@@ -92,11 +92,11 @@ func (g *Group) consumerNumbers() []uint32 {
 }
 
 // appendConsumers appends all consumers in their canonical form.
-func (g *Group) appendConsumers(b []byte) []byte {
+func (g *Group) appendConsumers(b []byte, drain func([]byte) []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(g.byNum)))
 	for _, num := range g.consumerNumbers() {
 		b = binary.AppendUvarint(b, uint64(num))
-		b = g.byNum[num].appendRow(b)
+		b = drain(g.byNum[num].appendRow(b))
 	}
 	return b
 }
@@ -108,7 +108,9 @@ func (g *Group) ConsumerNamed(name string, wall int64) (c *Consumer, isNew bool)
 		g.consumerCount++
 		c = &Consumer{name: name, num: g.consumerCount, active: -1}
 		g.addConsumer(c)
-		isNew = true
+		if isNew = true; g.pager.gs != nil {
+			g.pager.gs.Store.DirtyBytes.Add(int64(len(name)) + 64)
+		}
 	}
 	if c.seen != wall || isNew {
 		c.seen, c.dirty, g.dirty = wall, true, true

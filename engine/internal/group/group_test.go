@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
 	"time"
@@ -55,7 +56,7 @@ func (f *fixture) reload() *Group {
 	return gs.All[0]
 }
 
-func (f *fixture) hash(g *Group) []byte { return Of(g.Topic).AppendHash(nil, f.Now()) }
+func (f *fixture) hash(g *Group) []byte { return Of(g.Topic).AppendHash(nil, f.Now(), bytes.Clone) }
 
 type counts struct {
 	inflight, unacknowledged, dead, owned int

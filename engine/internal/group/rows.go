@@ -171,15 +171,15 @@ func (gs *Set) Load() error {
 	return nil
 }
 
-// AppendHash appends the groups as of now, in the canonical encoding that the state hash covers.
-func (s *List) AppendHash(b []byte, now int64) []byte {
+// AppendHash appends the groups as of now, in the canonical encoding that the state hash covers. drain may empty the buffer.
+func (s *List) AppendHash(b []byte, now int64, drain func([]byte) []byte) []byte {
 	var row []byte
 	b = binary.AppendUvarint(b, uint64(len(s.ByInc)))
 	for _, inc := range order.SortedKeys(s.ByInc) {
 		g := s.ByInc[inc]
 		row = g.appendRowWith(row[:0], g.lostAt(now), nil)
 		b = codec.AppendBytes(binary.AppendUvarint(b, inc), row)
-		b = append(g.appendChunks(g.appendConsumers(b), now), 0)
+		b = drain(append(g.appendChunks(g.appendConsumers(b, drain), now), 0))
 	}
 	return b
 }

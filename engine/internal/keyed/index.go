@@ -177,6 +177,10 @@ func (x *Index) undelivered(b *block.Block, i uint32) bool {
 
 // add appends a message that is deliverable from a given time.
 func (x *Index) add(id queueID, m queuedMessage, at int64) {
+	// A key that spans deployments may be blocked. Activating it now keeps one receive from having to pass millions of them.
+	if !x.load(id.key) && x.g.Orders(id.key) && x.backlog.mayHaveSibling(id) {
+		x.open(id.key)
+	}
 	if x.load(id.key) {
 		x.backlog.add(id, m)
 		if q := x.current.queue(id.dep); q.head == none {

@@ -39,6 +39,9 @@ type segment struct {
 	// candidates holds the segment's first message of each deployment of each inactive key, and may hold others.
 	candidates spill.Tree[candidateID, candidate]
 	keys       *spill.Filter // nil until the segment is sealed
+	// dep is the deployment of all its messages, unless mixed is set.
+	dep   uint64
+	mixed bool
 }
 
 type posting struct {
@@ -91,7 +94,7 @@ func (s *segment) absorb(next *segment) {
 	for id, c := range next.candidates.From(candidateID{}) {
 		s.candidates.Put(id, c)
 	}
-	s.last = next.last
+	s.last, s.mixed = next.last, s.mixed || next.mixed || s.dep != next.dep
 	s.seal()
 }
 
@@ -101,7 +104,7 @@ func (ps *postings) add(id queueID, m queuedMessage) *segment {
 		ps.startSegment()
 	}
 	s := ps.segments[len(ps.segments)-1]
-	s.last = m
+	s.last, s.dep, s.mixed = m, id.dep, s.messages.Len() > 0 && (s.mixed || s.dep != id.dep)
 	s.messages.Add(posting{id, m})
 	return s
 }
@@ -172,6 +175,17 @@ func (ps *postings) before(id queueID, m queuedMessage) queuedMessage {
 		}
 	}
 	return none
+}
+
+// mayHaveSibling reports whether a queue's key has messages in a segment that has another deployment's.
+func (ps *postings) mayHaveSibling(id queueID) bool {
+	return slices.ContainsFunc(ps.segments, func(s *segment) bool {
+		if !s.mixed && s.dep == id.dep || !s.mayHave(id.key) {
+			return false
+		}
+		p, _, ok := s.messages.Ceiling(posting{queueID: queueID{key: id.key}})
+		return ok && p.key == id.key
+	})
 }
 
 // takeCandidates removes the candidates of a key and visits them, those of each queue in log order.

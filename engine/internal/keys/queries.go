@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // describe returns the KeyInfo for a key name that includes its database. Version is set only when reading the engine's live keyspace, not
@@ -54,6 +55,11 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 		}
 	case proto.QueryString:
 		out.Value, err = k.String(store.KeyOf(q.Topic))
+		if err == nil && k.Budget != nil && k.Budget.Memory != nil && len(out.Value) >= headroom.Step {
+			if err := k.Budget.Memory.Fit(2 * len(out.Value)); err != nil {
+				return err
+			}
+		}
 		out.Value = codec.Clone(out.Value)
 	case proto.QueryDBSize:
 		out.Count, _, err = k.Count(k.DB)

@@ -30,6 +30,8 @@ type commitFormat interface {
 	checkUse(u stream.Use) error
 	// checkLimits returns an error if the speculation has outgrown a commit.
 	checkLimits() error
+	// checkMemory is the part of checkLimits that does nothing under the engine's lock.
+	checkMemory() error
 	replyRoom() int
 	needsUpload(add *proto.StreamAdd) bool
 	// spend adds to the result of work.

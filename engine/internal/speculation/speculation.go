@@ -179,7 +179,7 @@ func (s *Speculation) Skip() {
 }
 
 // locked runs one command under the engine's lock.
-func (s *Speculation) locked(command func() error) error {
+func (s *Speculation) locked(command func() error) (err error) {
 	if _, err := s.lock(); err != nil {
 		return err
 	}
@@ -187,7 +187,10 @@ func (s *Speculation) locked(command func() error) error {
 	s.holding = true
 	defer func() {
 		s.holding = held
-		s.unlock()
+		if s.unlock(); s.err == nil {
+			s.err = s.format.checkMemory()
+			err = cmp.Or(s.err, err)
+		}
 	}()
 	return s.run(command)
 }

@@ -506,6 +506,9 @@ func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
 		if size > limits.TransactionBytesMax {
 			return errs.New(errs.ReplyTooLarge, "a script can read at most %d MiB of a stream with one command: use COUNT", limits.TransactionBytesMax>>20)
 		}
+		if err := s.sh.Keyspace.Fit(2 * size); err != nil {
+			return err
+		}
 		if n := len(read.Entries); n > 0 && rest.Reverse {
 			rest.End = proto.PrevID(read.Entries[n-1].ID)
 		} else if n > 0 {

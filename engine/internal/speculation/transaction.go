@@ -54,6 +54,8 @@ type transactionPoint struct {
 	large     []largeEntry
 	// streamBytes is what the stream commands count against limits.TransactionRowBytesMax.
 	streamBytes int
+	// checkedBytes is the size of the changes when checkMemory last measured.
+	checkedBytes int
 }
 
 // largeEntry is an XADD whose fields are sent as an upload, with its position among the transaction's stream changes.
@@ -94,12 +96,18 @@ func (t *Transaction) Probe(intake proto.IntakeID, number uint64) []byte {
 // Conflict is true. A BlockingCall that finds nothing is Parked.
 func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) (res proto.Result, err error) {
 	t.upload, t.workload = 0, kv.Workload{Atomic: true}
+	if err := checkpoint.MakeRoom(t.sh); err != nil {
+		return res, err
+	}
 	if proto.Kind(cmd[0]) == proto.CmdUploaded {
 		c, err := proto.DecodeCommand(cmd)
 		if err != nil {
 			return res, errs.Of(errs.BadRequest)
 		}
 		u := c.(*proto.Uploaded)
+		if err := t.sh.Keyspace.Fit(2 * int(u.Bytes)); err != nil {
+			return res, err
+		}
 		if cmd, err = t.sh.Uploads.LoadUpload(u.Upload, u.Bytes); err != nil {
 			return res, err
 		}
@@ -123,7 +131,9 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 		var r proto.ExecResult
 		t.workload.Atomic = false
 		r, err = t.runOp(proto.ExecOp{Command: c})
-		res = r.Result
+		if res = r.Result; err == nil {
+			err = t.checkResult(proto.ValueBytes(&r))
+		}
 	}
 	if err != nil {
 		t.Rollback()
@@ -149,7 +159,7 @@ func (t *Transaction) exec(c *proto.Exec) (proto.Result, error) {
 			return proto.Result{}, errs.New(errs.MessageTooLarge, "the transaction exceeded its limit of %d MiB of reply", limits.TransactionBytesMax>>20)
 		}
 	}
-	return proto.Result{Stream: out}, nil
+	return proto.Result{Stream: out}, t.checkResult(size)
 }
 
 // runOp runs one command or query. An error means that the whole request must be rolled back.

@@ -20,12 +20,13 @@ func (t *Transaction) start(s *Speculation, applied kv.RowReader) {
 	t.delta, s.err = kv.NewTransaction(&cachedRows{applied, s}, s.scratch.arena)
 	t.streamLog, t.results, s.overlay.Arena = s.scratch.changes, s.scratch.results, s.scratch.arena
 	s.rows = t.delta.Overlay
+	t.budget.Memory = (*memoryCheck)(t)
 	k := &s.overlay
 	k.Rows, k.Version, k.Budget, k.Sweeper, k.Room = t.delta, t.delta.Version, &t.budget, &t.sweeper, limits.TransactionBytesMax
 }
 
 func (t *Transaction) save() {
-	t.saved, t.budget.Spent = t.transactionPoint, 0
+	t.saved, t.budget.Spent, t.budget.Unchecked = t.transactionPoint, 0, 0
 	t.delta.Save()
 }
 
@@ -51,7 +52,7 @@ func (t *Transaction) checkLimits() error {
 		return errs.New(errs.MessageTooLarge, "the script or transaction exceeded its limit of %d MiB of stream commands and %d larger entries",
 			limits.TransactionStreamBytesMax>>20, limits.TransactionLargeEntriesMax)
 	}
-	return nil
+	return t.checkMemory()
 }
 
 // changeOverhead is what a stream change counts beside its bytes. It bounds their number.
@@ -63,6 +64,7 @@ func (t *Transaction) recordStreamChange(encoded []byte) {
 }
 
 func (t *Transaction) recordCommand(c proto.Command) {
+	t.checkCreation(c)
 	p := &t.transactionPoint
 	p.wrote = true
 	if add, ok := c.(*proto.StreamAdd); ok && t.needsUpload(add) {
@@ -97,7 +99,6 @@ func (t *Transaction) recordCall(_ int, args [][]byte, _ kv.Value) { t.workload.
 func (t *Transaction) recordKeyChange()        { t.wrote = true }
 func (t *Transaction) hasWrites() bool         { return t.wrote }
 func (*Transaction) checkUse(stream.Use) error { return nil }
-func (*Transaction) replyRoom() int            { return limits.TransactionBytesMax }
 func (t *Transaction) spend(work int)          { t.budget.Spent += work }
 func (t *Transaction) work() int               { return t.budget.Spent }
 func (*Transaction) backdated() bool           { return true }

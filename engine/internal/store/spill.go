@@ -31,5 +31,27 @@ func (st *Store) createSpillFile() (spill.File, error) {
 	if err := fs.Remove(path); err != nil && !isNotExist(err) {
 		return nil, errors.Join(err, f.Close())
 	}
-	return f, nil
+	return &spillFile{File: f, config: &st.Config}, nil
+}
+
+// spillFile stops growing before the store runs out of disk space, which would stop the node.
+type spillFile struct {
+	vfs.File
+	config *Config
+	// allowed is the size for which there was room.
+	allowed int64
+}
+
+var errNoRoom = errors.New("the disk is nearly full")
+
+// WriteAt implements spill.File.
+func (f *spillFile) WriteAt(page []byte, at int64) (int, error) {
+	if c := f.config; at >= f.allowed {
+		size := at + 1<<20
+		if FreeBytes(c.FS, c.Dir) < uint64(size-f.allowed+c.CheckpointDirtyBytes+memTablesMax*c.MemTableBytes) {
+			return 0, errNoRoom
+		}
+		f.allowed = size
+	}
+	return f.File.WriteAt(page, at)
 }

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/spill"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Config is engine.Options with the defaults filled in.
@@ -62,6 +63,9 @@ type Store struct {
 	Installed *State
 	Swept     int64       // expired blocks are removed up to this time, in units of ExpiryUnit
 	Pressure  atomic.Bool // the disk is nearly full
+
+	// tightest is what SetTightest has stored.
+	tightest atomic.Pointer[budget.Voter]
 
 	// DBMu is read-locked to read the database outside Mu, and write-locked while the database is replaced.
 	DBMu sync.RWMutex

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // A query shows the streams as they were when it began, although it releases the engine's lock to load
@@ -53,6 +54,8 @@ type attempt struct {
 	hold locking
 	// size is the memory of the pages after the first.
 	size int64
+	// checked is size when it was last known to fit.
+	checked int64
 }
 
 // list builds the answer, in which fields may be missing.
@@ -108,6 +111,11 @@ func (try *attempt) finish(a *proto.StreamAnswer) error {
 	}
 	for _, c := range cursors {
 		for c.read.Cut && try.size+proto.AnswerBytes < int64(try.q.Max) {
+			if err := try.fit(); err != nil && try.q.Kind == proto.QueryStreamRead {
+				return nil // XREAD returns what fits
+			} else if err != nil {
+				return err
+			}
 			r.room = &proto.ReplyBudget{Left: pageBytes}
 			page, err := c.next(r)
 			if err != nil {
@@ -121,6 +129,20 @@ func (try *attempt) finish(a *proto.StreamAnswer) error {
 		}
 	}
 	return nil
+}
+
+// fit checks that there is memory for the reply, whose buffer is copied as it grows.
+func (try *attempt) fit() (err error) {
+	if try.size < try.checked+headroom.Step {
+		return nil
+	}
+	try.checked = try.size
+	need := try.size * 9 / 4
+	if try.hold != perPage {
+		need += try.size // the fields are not loaded yet
+	}
+	_ = try.pause(&proto.StreamAnswer{}, func() { err = try.sh.Keyspace.Fit(int(need)) }) // there is nothing to load
+	return err
 }
 
 // pause calls then. If the attempt locks per page, it releases the lock meanwhile, and first loads the page.

@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Upload is a large message that is being uploaded.
@@ -89,7 +90,9 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 		return
 	}
 	us.NewParts = append(us.NewParts, Part{u.Topic, u.ID, number, data, end - uint32(len(data))})
-	us.Staged.add(u.ID, data)
+	if us.Staged.add(u.ID, data); u.Topic == 0 {
+		headroom.Passing(u.Bytes)
+	}
 	u.Parts++
 	u.Bytes += int64(len(data))
 	u.CRC = crc32.Update(u.CRC, proto.Castagnoli, data)
@@ -355,6 +358,7 @@ func (us *Set) ReadUpload(id uint64, size int64) ([]byte, error) {
 
 // LoadUpload returns the first size bytes of an upload without a topic, like ReadUpload, but takes the locks itself.
 func (us *Set) LoadUpload(id uint64, size int64) (contents []byte, err error) {
+	headroom.MakeRoom(int(size))
 	us.Store.DBMu.RLock()
 	defer us.Store.DBMu.RUnlock()
 	if err := us.Store.Err(); err != nil {

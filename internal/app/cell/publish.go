@@ -184,7 +184,7 @@ func (x *publish) mayGoElsewhere(cell route.Cell, err error) bool {
 		return false
 	}
 	switch errs.CodeOf(err) {
-	case errs.CellUnavailable, errs.DiskFull, errs.NoLeader, errs.NotLeader, errs.ZonesUnavailable, errs.Draining:
+	case errs.CellUnavailable, errs.DiskFull, errs.MemoryLimit, errs.NoLeader, errs.NotLeader, errs.ZonesUnavailable, errs.Draining:
 		return slices.ContainsFunc(route.Without(x.route.Open, append(x.avoid, cell)...), x.r.net.Up)
 	default:
 		return false

@@ -89,6 +89,7 @@ func TestDiagnose(t *testing.T) {
 		{from: "index 90000", to: "index 10", want: "warn lag", says: "n2 is 89990"},
 		{from: "5e10", to: "1.5e9", want: "warn disk", says: "n2 has 1.4 GiB"},
 		{from: "5e10", to: "9e8", want: "fail disk", says: "refused"},
+		{from: "5e10", to: "5e10\ntercet_memory_held_bytes 3e8\ntercet_memory_threshold_bytes 3.2e8", want: "warn nodes", says: "holds 286 MiB of memory, and from 305 MiB"},
 		{from: "5e10", to: "5e10\n" + `tercet_memory_wait_seconds{holder="Valkey client 10.0.0.7:4000"} 9`, want: "warn nodes", says: "9s for memory held by Valkey client 10.0.0.7:4000"},
 		{from: "995", to: "900", want: "warn fsync", says: "400ms"},
 		{from: "stalled 0", to: "stalled 1", want: "fail fsync", says: "n2"},

@@ -142,7 +142,7 @@ func (r *Router) HandOver(ctx context.Context, p *forward.Request) (last *forwar
 	for _, n := range r.neighbours {
 		switch res := n.Forward(ctx, p); {
 		case res == nil, failureOf(res).is(errs.UnknownRegion): // it is down, or does not list this region
-		case failureOf(res).is(errs.DeferredQuota, errs.RegionUnavailable, errs.DiskFull):
+		case failureOf(res).is(errs.DeferredQuota, errs.RegionUnavailable, errs.DiskFull, errs.MemoryLimit):
 			last = res
 		default:
 			return res

@@ -12,6 +12,7 @@ type Engine interface {
 	integrity.Store
 	integrity.ReadGuard
 	Effects
+	Memory
 	Snapshots
 	Date
 

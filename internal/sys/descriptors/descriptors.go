@@ -12,8 +12,11 @@ import (
 	"math"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 const (
@@ -66,7 +69,19 @@ var (
 )
 
 // Admit counts an accepted client connection until Release, or reports false if there is no room.
-func Admit() bool { return incoming().take() }
+func Admit() bool {
+	open := int64(len(incoming()))
+	if !headroom.Current().Low() {
+		beforeShortage.Store(open)
+	}
+	return open < beforeShortage.Load()+admittedInShortage && incoming().take()
+}
+
+// admittedInShortage is the number of further connections that a process accepts while it is low on memory. Health checks, consumers and
+// the operator need them.
+const admittedInShortage = 1024
+
+var beforeShortage atomic.Int64
 
 // Release undoes one successful Admit.
 func Release() { <-incoming() }

@@ -15,8 +15,15 @@ import (
 // a virtual machine each fault takes microseconds, and there are twelve for an entry of 48 KiB. Distributions differ in
 // whether programs get huge pages unasked; the Go runtime does not ask.
 func AdviseHuge(size int) error {
-	// The advice belongs to the addresses, and the heap uses these again for whatever comes.
-	err := unix.Madvise(make([]byte, size), unix.MADV_HUGEPAGE)
-	debug.FreeOSMemory()
-	return err
+	defer debug.FreeOSMemory()
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // each piece must get new addresses
+	// The runtime zeroes, and so touches, the whole of an allocation that overlaps a page it has used before.
+	const piece = 4 << 20
+	for range size / piece {
+		// The advice belongs to the addresses, and the heap uses these again for whatever comes.
+		if err := unix.Madvise(make([]byte, piece), unix.MADV_HUGEPAGE); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -20,8 +20,14 @@ func TestAdviseHuge(t *testing.T) {
 		t.Skip("a kernel without transparent huge pages")
 	}
 	const size = 256 << 20
+	runtime.KeepAlive(make([]byte, 16<<20)) // leaves used pages at the end of the heap
+	runtime.GC()
+	before := procBytes("/proc/self/status", "VmHWM:")
 	if err := AdviseHuge(size); err != nil {
 		t.Fatal(err)
+	}
+	if touched := procBytes("/proc/self/status", "VmHWM:") - before; touched > size/2 {
+		t.Errorf("the advice touched %d MiB", touched>>20)
 	}
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

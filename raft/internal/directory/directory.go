@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/node/smallfile"
+	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/wal/disk"
@@ -30,6 +31,8 @@ type Status struct {
 	Free    int64  `json:"free,omitempty"`
 	Reserve int64  `json:"reserve,omitempty"`
 	Applied uint64 `json:"applied,omitempty"`
+	// Memory is zero if the node watches no limit.
+	Memory headroom.Status `json:"memory,omitzero"`
 	// SnapshotShort is how many more free bytes the node needs for the snapshot that it has refused.
 	SnapshotShort int64 `json:"snapshotShort,omitempty"`
 	// Pinning names a transfer for which the node keeps files.
@@ -121,7 +124,8 @@ func (d *Directory) Put(c Status, now time.Time) {
 	if old.Diverged != "" && now.Sub(old.at) < statusAgeMax {
 		return // the message was sent before the node stopped
 	}
-	if old.Diverged != c.Diverged || old.Zone != c.Zone || old.HTTP != c.HTTP || old.Peer != c.Peer || old.Valkey != c.Valkey {
+	if old.Diverged != c.Diverged || old.Zone != c.Zone || old.HTTP != c.HTTP || old.Peer != c.Peer || old.Valkey != c.Valkey ||
+		old.Memory.Limit != c.Memory.Limit {
 		d.dirty = true
 	}
 	d.statuses[c.ID] = statusAt{Status: c, at: now}
@@ -249,7 +253,8 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 			delete(d.reached, id)
 			continue
 		}
-		f.Statuses = append(f.Statuses, Status{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey, Diverged: c.Diverged})
+		f.Statuses = append(f.Statuses, Status{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey, Diverged: c.Diverged,
+			Memory: c.Memory})
 	}
 	for name, until := range d.expected {
 		f.Expected[name] = until.Unix()

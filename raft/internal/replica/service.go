@@ -52,14 +52,14 @@ func (r *Replica) incomplete() string {
 	return ""
 }
 
-// refuse says why a command must not be proposed now: the feature level is too low, a required zone is missing or a disk is full
+// refuse says why a command must not be proposed now: the feature level is too low, a required zone is missing, or memory or a disk is full
 // (decisions 10 and 26 in docs/decisions.md).
 func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, require proposal.Require) *errs.Error {
 	if err := r.belowLevel(kind); err != nil {
 		return err
 	}
-	if !stores {
-		return nil
+	if err := r.refuseOnLowMemory(w, stores); err != nil || !stores {
+		return err
 	}
 	if require == proposal.AllZones {
 		if why := r.incomplete(); why != "" {

@@ -1,0 +1,78 @@
+package shard
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/limits"
+)
+
+// smallDocument is the growth up to which a document does not count for Creates. The cluster needs such changes to operate.
+const smallDocument = 1 << 10
+
+// fewConsumers is the number of consumers up to which a new one does not count for Creates, so that new workers can drain a group.
+const fewConsumers = 64
+
+// Creates reports whether an encoded command would add something that stays in memory: a topic, a group, a consumer or a document.
+func (sh *Shard) Creates(cmd []byte) bool {
+	if inner := seal.Inner(cmd); len(inner) > 0 {
+		cmd = inner
+	}
+	c, _ := proto.DecodeCommand(cmd) // a malformed command creates nothing
+	return sh.CommandCreates(c)
+}
+
+// CommandCreates is Creates for a decoded command.
+func (sh *Shard) CommandCreates(c proto.Command) bool {
+	switch c := c.(type) {
+	case *proto.Publish:
+		return sh.lacksTopic(c.Topic)
+	case *proto.StreamAdd:
+		return sh.lacksTopic(c.Key)
+	case *proto.TopicSet:
+		return sh.lacksTopic(c.Topic)
+	case *proto.UploadOpen:
+		return c.Topic != "" && sh.lacksTopic(c.Topic)
+	case *proto.KeyCopy:
+		return !sh.lacksTopic(c.From)
+	case *proto.Call:
+		return len(c.Args) > 1 && string(c.Args[0]) == "copy" && !sh.lacksTopic(kv.Qualify(int(c.DB), c.Args[1]))
+	case *proto.Receive:
+		return sh.lacksGroup(c.Topic, c.Group)
+	case *proto.ReceiveID:
+		return sh.lacksGroup(c.Topic, c.Group)
+	case *proto.Hold:
+		return sh.lacksGroup(c.Topic, c.Group)
+	case *proto.GroupSet:
+		return sh.lacksGroup(c.Topic, c.Group)
+	case *proto.GroupOverride:
+		return sh.lacksGroup(c.Topic, c.Group)
+	case *proto.StreamGroup:
+		return c.Op == proto.GroupCreate && sh.lacksGroup(c.Key, c.Group) || c.Op == proto.GroupAddConsumer && sh.lacksConsumer(c.Key, c.Group, c.Consumer)
+	case *proto.StreamReadGroup:
+		return slices.ContainsFunc(c.Streams, func(s proto.StreamPosition) bool { return sh.lacksConsumer(s.Key, c.Group, c.Consumer) })
+	case *proto.StreamClaim:
+		return sh.lacksConsumer(c.Key, c.Group, c.Consumer)
+	case *proto.StreamAutoClaim:
+		return sh.lacksConsumer(c.Key, c.Group, c.Consumer)
+	case *proto.Document:
+		return len(c.Value) > sh.Documents.Size(c.Table, c.Key)+smallDocument
+	case *proto.Exec:
+		return slices.ContainsFunc(c.Ops, func(op proto.ExecOp) bool { return sh.CommandCreates(op.Command) })
+	}
+	return false
+}
+
+func (sh *Shard) lacksTopic(name string) bool { return sh.Topics.ByName[name] == nil }
+
+func (sh *Shard) lacksGroup(topic, name string) bool {
+	g, _ := sh.Groups.Find(topic, name)
+	return g == nil
+}
+
+func (sh *Shard) lacksConsumer(topic, group, name string) bool {
+	g, _ := sh.Groups.Find(topic, group)
+	return g != nil && g.Consumers[name] == nil && (len(g.Consumers) >= fewConsumers || len(name) > limits.NameBytesMax)
+}

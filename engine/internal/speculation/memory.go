@@ -1,0 +1,71 @@
+package speculation
+
+import (
+	"cmp"
+
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
+)
+
+// A voter cannot refuse a committed entry, so the leader ends a transaction that it, or the voter with the least memory, could not hold.
+
+// memoryCheck is a Transaction as the kv.Memory of its commands.
+type memoryCheck Transaction
+
+// Fit implements kv.Memory. An error ends the transaction, because the command may have run in part.
+func (t *memoryCheck) Fit(n int) error {
+	err := t.sh.Keyspace.Fit(n)
+	t.err = cmp.Or(t.err, err)
+	return err
+}
+
+// stagedRowOverhead is the memory of a changed row beside its bytes, in the delta or in a checkpoint's batch.
+const stagedRowOverhead = 20
+
+// topicBytes is the memory of a new topic with its first block.
+const topicBytes = 1 << 10
+
+// checkMemory follows each command, outside the lock because it may wait.
+// A voter holds the changed rows twice, as the delta and in the checkpoint's batch. It holds stream
+// commands as uploaded, in their blocks, and on their way to a pack.
+func (t *Transaction) checkMemory() error {
+	rows := t.rows.EncodedBytes(stagedRowOverhead)
+	streams := 2*t.streamBytes + t.streamState.created*topicBytes
+	if t.holding || rows+streams < t.checkedBytes+headroom.Step {
+		return nil
+	}
+	t.checkedBytes = rows + streams
+	if err := t.sh.Store.Tightest().Fit(2*rows + t.streamBytes + streams); err != nil {
+		return err
+	}
+	return t.sh.Keyspace.Fit(rows + streams)
+}
+
+// checkCreation ends the transaction if a stream command has created what a voter has no memory for. The caller holds the engine's lock.
+func (t *Transaction) checkCreation(c proto.Command) {
+	if v := t.sh.Store.Tightest(); t.err == nil && v.Low() && t.sh.CommandCreates(c) {
+		t.err = v.Shortage()
+	}
+}
+
+// replyCopies is how often the client's node holds a reply: as a result, and in RESP.
+const replyCopies = 2
+
+// checkResult checks that the result of a command or MULTI fits, wherever its client is.
+func (t *Transaction) checkResult(bytes int) error {
+	if bytes < headroom.Step {
+		return nil
+	}
+	return cmp.Or(t.sh.Store.Tightest().Fit(replyCopies*bytes), t.sh.Keyspace.Fit(replyCopies*bytes))
+}
+
+func (t *Transaction) replyRoom() int {
+	if v := t.sh.Store.Tightest(); v.Limit != 0 {
+		return int(min(max(v.Room()/replyCopies, limits.EntryBytesMax), limits.TransactionBytesMax))
+	}
+	return limits.TransactionBytesMax
+}
+
+// checkMemory has nothing to check, because the writes must fit in a log entry.
+func (*level3) checkMemory() error { return nil }

@@ -1,0 +1,27 @@
+package raft
+
+import (
+	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/raft/internal/datadir"
+)
+
+// noteMemory tells the engine which voter has the least memory to spare.
+func (n *Node) noteMemory() {
+	var tightest budget.Voter
+	for _, id := range n.replica.Voters() {
+		c, at := n.directory.Get(id)
+		v := budget.Voter{Node: datadir.NameOf(id), Status: c.Memory}
+		if n.now().Sub(at) > diskStatusAgeMax {
+			// It must apply large writes when it returns, but a node that is down must not stop the others.
+			v.Held = min(headroom.Current().Held, v.Limit/4)
+		}
+		if v.Limit != 0 && (tightest.Limit == 0 || v.Low() && !tightest.Low() || v.Low() == tightest.Low() && v.Room() < tightest.Room()) {
+			tightest = v
+		}
+	}
+	if handle.Of(n.replica.Engine).SetTightest(tightest); tightest.Low() {
+		n.logEvery("memory", "a node is low on memory: new topics and groups are refused", "node", tightest.Node, "held", tightest.Held, "limit", tightest.Limit)
+	}
+}

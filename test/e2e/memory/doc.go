@@ -1,0 +1,2 @@
+// Package memory tests nodes under a cgroup's memory limit.
+package memory
