@@ -50,7 +50,7 @@ func (j *jobTally) work(ctx context.Context, addr, pop string, timeout time.Dura
 			if job, invalid := strconv.Atoi(strings.Trim(reply, "[jobs ]")); err == nil && invalid == nil {
 				j.record(job, repeats)
 			} else {
-				time.Sleep(10 * time.Millisecond)
+				time.Sleep(50 * time.Millisecond)
 			}
 		}
 		c.nc.Close()
@@ -121,7 +121,7 @@ func TestHeldPopsThroughFaults(t *testing.T) {
 			disks[victim.ID].Restore()
 			victim.Start()
 		}
-		c.WaitInSync(c.Zones()...)
+		settled(t, victim.Valkey, "LLEN jobs") // a node that keeps failing takes up to a minute longer to rejoin the in-sync set
 		awaitJobs()
 	}
 	stop()

@@ -92,6 +92,7 @@ func (p *Pop) Result(code errs.Code, r *engine.StreamResult, err error) {
 	case err != nil && errs.From(err).Outcome() == errs.Unknown, err == nil && code != errs.OK: // Queued returns what it may have taken
 	case err == nil && r != nil && hasElements(r.Value):
 		p.took = true
+		c.h.replaced(p.ticket)
 	case c.endRunningLocked(p):
 		c.keepSlotLocked(p)
 	}

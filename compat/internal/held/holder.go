@@ -27,7 +27,10 @@ const (
 	slotsMax = 1 << 18
 	// gatherDelay is how long confirmations and returns wait for others to share their command.
 	gatherDelay = 20 * time.Millisecond
-	retryDelay  = 100 * time.Millisecond
+	// rideDelay is how long a confirmation waits for the slot's next pop to commit it. A command of its own would split the entries of
+	// busy workers.
+	rideDelay  = 30 * time.Millisecond
+	retryDelay = 100 * time.Millisecond
 )
 
 // Backend is the node.
@@ -63,11 +66,16 @@ type Holder struct {
 	// slots counts those ever used, of which free belong to no client.
 	slots uint32
 	free  []uint32
-	// confirmed has the latest confirmed sequence number of each slot. It and returning have not been proposed yet, and proposing
+	// confirmed has the latest confirmation of each slot. It and returning have not been proposed yet, and proposing
 	// counts the batches of either that are on their way.
-	confirmed map[uint32]uint64
+	confirmed map[uint32]confirmation
 	returning []kv.Ticket
 	proposing int
+}
+
+type confirmation struct {
+	sequence uint64
+	at       time.Time
 }
 
 const nonceBytes = 10
@@ -77,7 +85,7 @@ func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
 	h := &Holder{
 		Setting: Setting{backend: backend}, Returned: newCounter(), ConfirmAfter: time.Second, SilenceMax: 10 * time.Second,
 		backend: backend, log: log, node: node, name: []byte(node + rand.Text()[:nonceBytes]),
-		confirmDue: make(chan struct{}, 1), returnDue: make(chan struct{}, 1), confirmed: map[uint32]uint64{},
+		confirmDue: make(chan struct{}, 1), returnDue: make(chan struct{}, 1), confirmed: map[uint32]confirmation{},
 	}
 	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -140,8 +148,17 @@ func (h *Holder) release(slots ...uint32) {
 func (h *Holder) confirm(t kv.Ticket) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.confirmed[t.Slot] = t.Sequence; len(h.confirmed) == 1 {
+	if h.confirmed[t.Slot] = (confirmation{t.Sequence, time.Now()}); len(h.confirmed) == 1 {
 		syncutil.Signal(h.confirmDue)
+	}
+}
+
+// replaced notes that a pop has taken elements, and so has committed the last confirmation of its slot.
+func (h *Holder) replaced(t kv.Ticket) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.confirmed[t.Slot].sequence < t.Sequence {
+		delete(h.confirmed, t.Slot)
 	}
 }
 
@@ -170,11 +187,16 @@ func (h *Holder) gather(due <-chan struct{}, propose func()) {
 
 func (h *Holder) proposeConfirmations() {
 	h.mu.Lock()
-	tickets := make([]kv.Ticket, 0, len(h.confirmed))
-	for slot, sequence := range h.confirmed {
-		tickets = append(tickets, kv.Ticket{Slot: slot, Sequence: sequence})
+	var tickets []kv.Ticket
+	for slot, c := range h.confirmed {
+		if time.Since(c.at) >= rideDelay {
+			tickets = append(tickets, kv.Ticket{Slot: slot, Sequence: c.sequence})
+			delete(h.confirmed, slot)
+		}
 	}
-	h.confirmed = map[uint32]uint64{}
+	if len(h.confirmed) > 0 {
+		syncutil.Signal(h.confirmDue)
+	}
 	h.mu.Unlock()
 	var wg sync.WaitGroup
 	for some := range slices.Chunk(tickets, kv.TicketsMax) {

@@ -52,7 +52,8 @@ func (h *Holder) report(pages []kv.Value, node, reason string) {
 		elements[outcome{page.Items[0].Int, argv.Clip(page.Items[1].Bytes, 128), page.Items[3].Int != 0}] += page.Items[2].Int
 	}
 	for o, n := range elements {
-		fields := []any{"key", strconv.Quote(o.key), "database", o.db, "elements", n, "popped_at", node, "reason", reason}
+		escaped := strconv.Quote(o.key)
+		fields := []any{"key", escaped[1 : len(escaped)-1], "database", o.db, "elements", n, "popped_at", node, "reason", reason}
 		if !o.restored {
 			h.log.Error("unconfirmed pops are lost: their key was overwritten with another type", fields...)
 			continue
