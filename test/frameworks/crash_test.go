@@ -17,17 +17,23 @@ const (
 	idleAfter = 4 * time.Second
 )
 
-// TestCrashes kills the leader, all nodes, and the leader again while jobs flow through a load balancer. With a framework that
-// moves jobs atomically, every accepted job must run. With one that pops them, every accepted job must reach a worker, except one for
-// each pop without a reply. The verdict does not depend on timing.
+// TestCrashes kills the leader, all nodes, and the leader again while jobs flow. Every accepted job must run. A framework that pops its
+// jobs is set up as in the manual, with Sentinel and held pops. The others need neither, and go through a load balancer.
 func TestCrashes(t *testing.T) {
 	for _, f := range frameworks {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
-			c := harness.Start(t, harness.Options{})
-			b := startBalancer(t, c, f.jobName)
-			address := url(b.address, 0)
-			d := startDrivers(t, f, address, address, crashConcurrency)
+			var c *harness.Cluster
+			var env []string
+			if f.pops {
+				c = harness.Start(t, harness.Options{Args: []string{"--valkey-acl", manualUsers(t)}})
+				env = sentinelEnv(c.Nodes[0].Valkey, c.Nodes[1].Valkey, c.Nodes[2].Valkey)
+				holdPops(t, c)
+			} else {
+				c = harness.Start(t, harness.Options{})
+			}
+			address := url(startBalancer(t, c), 0)
+			d := startDrivers(t, f, address, address, crashConcurrency, env...)
 			d.crashing, d.workers = true, make([]*harness.Process, max(f.processes, 1))
 
 			killLeader := func() {
@@ -46,21 +52,11 @@ func TestCrashes(t *testing.T) {
 			}
 			faults := []func(){killLeader, killAll, killLeader}
 
-			// restartedAt is the number of distinct events when an idle worker was last restarted.
-			restartedAt := -1
-			idle := func() bool {
-				d.superviseWorkers()
-				if !d.ready || time.Since(d.lastEvent) < idleAfter {
-					return false
-				}
-				if f.restart {
-					again := restartedAt == len(d.events)
-					restartedAt = len(d.events)
+			supervise := func() {
+				if f.restart && d.ready && time.Since(d.lastEvent) >= idleAfter {
 					d.killWorkers()
-					d.superviseWorkers()
-					return again
 				}
-				return true
+				d.superviseWorkers()
 			}
 			jobs := harness.Scale(200, 10_000)
 			var added []string
@@ -76,42 +72,23 @@ func TestCrashes(t *testing.T) {
 			for _, fault := range faults {
 				// The fault comes when both the worker and the producer are busy.
 				first := addBatch(batch / 2)
-				d.await("the worker to catch up", func() bool { idle(); return len(d.jobsRun(first, 1)) > 0 })
+				d.await("the worker to catch up", func() bool { supervise(); return len(d.jobsRun(first, 1)) > 0 })
 				second := addBatch(batch - batch/2)
-				d.await("jobs to flow", func() bool { idle(); return d.events["accepted "+second[0]] > 0 })
+				d.await("jobs to flow", func() bool { supervise(); return d.events["accepted "+second[0]] > 0 })
 				fault()
 				c.WaitInSync(c.Zones()...)
 			}
 			addBatch(jobs - len(added))
 
 			d.await("every job", func() bool {
-				finished := idle()
-				return d.events["accepted "+added[jobs-1]] > 0 &&
-					(len(d.jobsRun(added, 1)) == jobs || finished && f.queue != "" && ask(b.address, "LLEN", f.queue) == "0")
+				supervise()
+				return d.events["accepted "+added[jobs-1]] > 0 && len(d.jobsRun(added, 1)) == jobs
 			})
-			ran := d.jobsRun(added, 1)
-			t.Logf("%d jobs accepted, %d did not run, %d ran more than once, %d worker restarts", jobs, jobs-len(ran), len(d.jobsRun(added, 2)), d.starts-len(d.workers))
-			if f.queue != "" {
-				checkPops(t, b, added, ran)
-			}
+			t.Logf("%d jobs ran, %d more than once, %d worker restarts", jobs, len(d.jobsRun(added, 2)), d.starts-len(d.workers))
 			d.killWorkers()
 			killGroup(d.producer)
 			c.EqualHashes()
 		})
-	}
-}
-
-// checkPops checks that unanswered pops account for the accepted jobs that have reached no worker. The queue is empty.
-func checkPops(t *testing.T, b *balancer, accepted, ran []string) {
-	// In this order, a reply that arrives in between counts as unanswered.
-	unanswered, failed := b.unanswered()
-	undelivered := b.undelivered(accepted)
-	t.Logf("%d jobs reached no worker; %d pops had no reply and %d an error", undelivered, unanswered-failed, failed)
-	if undelivered > unanswered {
-		t.Errorf("the cluster has lost at least %d jobs", undelivered-unanswered)
-	}
-	if n := b.undelivered(ran); n > 0 {
-		t.Errorf("the balancer has missed %d jobs that ran", n)
 	}
 }
 

@@ -30,9 +30,8 @@ type framework struct {
 	name string
 	// commands prepares the driver and returns the command lines of its roles.
 	commands func(tb testing.TB, concurrency int) (producer, worker []string)
-	// queue is the list that the workers pop, and jobName finds a job's name in the reply. Both are empty for a framework that
-	// moves a job atomically.
-	queue, jobName string
+	// pops is set if the workers pop their jobs, instead of moving them atomically.
+	pops bool
 	// processes is the number of worker processes in TestCrashes, if one would be too slow.
 	processes int
 	// restart is set if a worker recovers abandoned jobs when it starts, and otherwise only after minutes.
@@ -45,8 +44,24 @@ func roles(argv ...string) (producer, worker []string) {
 	return slices.Concat(argv, []string{"produce"}), slices.Concat(argv, []string{"work"})
 }
 
+// current returns a command line that runs with current releases of Sidekiq, Celery and RQ, which it installs.
+func current(tb testing.TB, argv ...string) []string {
+	const wrapper = "../../.ci/frameworks"
+	if text, err := exec.Command(wrapper, "true").CombinedOutput(); err != nil {
+		tb.Fatalf("%s: %v\n%s", wrapper, err, text)
+	}
+	return append([]string{wrapper}, argv...)
+}
+
 func pythonDriver(file string) func(testing.TB, int) (producer, worker []string) {
-	return func(testing.TB, int) (producer, worker []string) { return roles(python, "-B", "python/"+file) }
+	return func(tb testing.TB, _ int) (producer, worker []string) {
+		return roles(current(tb, "python", "-B", "python/"+file)...)
+	}
+}
+
+func sidekiqDriver(concurrency int, ruby ...string) (producer, worker []string) {
+	options := fmt.Sprintf("-S sidekiq --require ./sidekiq/driver.rb --concurrency %d -q high -q default -q low", concurrency)
+	return slices.Concat(ruby, []string{"sidekiq/driver.rb"}), slices.Concat(ruby, strings.Fields(options))
 }
 
 // goDriver builds the driver of Asynq and of the Go clients.
@@ -57,13 +72,16 @@ func goDriver(tb testing.TB) string {
 }
 
 var frameworks = []framework{
-	{name: "Sidekiq", queue: "queue:default", jobName: `"args":\["(\d+)"`, commands: func(_ testing.TB, concurrency int) (producer, worker []string) {
-		return []string{"ruby", "sidekiq/driver.rb"},
-			strings.Fields(fmt.Sprintf("sidekiq --require ./sidekiq/driver.rb --concurrency %d -q high -q default -q low", concurrency))
+	{name: "Sidekiq8", pops: true, commands: func(tb testing.TB, concurrency int) (producer, worker []string) {
+		return sidekiqDriver(concurrency, current(tb, "ruby")...)
 	}},
-	{name: "Celery", queue: "celery", jobName: `"argsrepr": "\W+(\d+)'`, restart: true, more: []string{"result"}, commands: pythonDriver("celery_driver.py")},
+	// It has another client library, redis-rb 4.
+	{name: "Sidekiq6", pops: true, commands: func(_ testing.TB, concurrency int) (producer, worker []string) {
+		return sidekiqDriver(concurrency, "ruby")
+	}},
+	{name: "Celery", pops: true, restart: true, more: []string{"result"}, commands: pythonDriver("celery_driver.py")},
 	// In the sample, starting more processes would take longer than the jobs.
-	{name: "RQ", queue: "rq:queue:default", jobName: `\njob-(\d+)\r`, processes: harness.Scale(2, crashConcurrency), commands: pythonDriver("rq_driver.py")},
+	{name: "RQ", pops: true, processes: harness.Scale(2, crashConcurrency), commands: pythonDriver("rq_driver.py")},
 	{name: "Asynq", restart: true, commands: func(tb testing.TB, _ int) (producer, worker []string) {
 		return roles(goDriver(tb))
 	}},

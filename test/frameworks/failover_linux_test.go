@@ -4,11 +4,8 @@ package frameworks
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -59,17 +56,8 @@ type sentinelClient struct {
 }
 
 func startFailover(t *testing.T, ownPort bool) *failover {
-	page, err := os.ReadFile("../../docs/sentinel.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	users := strings.Join(regexp.MustCompile(`(?m)^ACL SETUSER .*\n`).FindAllString(string(page), -1), "")
-	acl := filepath.Join(t.TempDir(), "users.acl")
-	if err := os.WriteFile(acl, []byte(strings.ReplaceAll(users, "ACL SETUSER", "user")), 0o600); err != nil {
-		t.Fatal(err)
-	}
 	f := &failover{t: t, network: harness.NewNetwork(t), sentinels: map[string]string{}}
-	o := harness.Options{Args: []string{"--valkey-acl", acl, "--valkey-master-name", "other,mymaster"}}
+	o := harness.Options{Args: []string{"--valkey-acl", manualUsers(t), "--valkey-master-name", "other,mymaster"}}
 	if ownPort {
 		o.NodeArgs = func(id string) []string { return []string{"--valkey-sentinel", f.sentinels[id]} }
 	}
@@ -81,6 +69,7 @@ func startFailover(t *testing.T, ownPort bool) *failover {
 		f.network.Start(n)
 	}
 	f.WaitInSync(f.Zones()...)
+	holdPops(t, f.Cluster)
 	return f
 }
 
@@ -94,7 +83,7 @@ func (f *failover) start(clients []framework, first *harness.Node, workers bool,
 	}
 	unused := url(harness.FreeAddr(f.t), 0)
 	for _, client := range clients {
-		d := startDrivers(f.t, client, unused, unused, 1, "VALKEY_NODES="+nodes, "VALKEY_PASSWORD=SECRET", "SENTINEL_PASSWORD=OTHER")
+		d := startDrivers(f.t, client, unused, unused, 1, sentinelEnv(nodes)...)
 		d.crashing = true
 		_, worker := client.commands(f.t, 1)
 		c := &sentinelClient{drivers: d, name: client.name + suffix, works: workers && worker != nil}

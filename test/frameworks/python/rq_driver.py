@@ -4,20 +4,32 @@ import os
 import sys
 from datetime import timedelta
 
-from redis import Redis
+import redis
 from rq import Queue, Retry, SimpleWorker, get_current_job
 
 import protocol
-import sentinel
+from sentinel import nodes, password, sentinel
+
+
+class FollowLeader(redis.SentinelManagedConnection):
+    def send_packed_command(self, command: list[bytes], check_health: bool = True) -> None:
+        self.connect()
+        super().send_packed_command(command, check_health)
+
 
 JOB = "rq_driver.job"
-connection = sentinel.connection if protocol.NODES else Redis.from_url(os.environ["VALKEY_URL"])
+if nodes:
+    patience = redis.retry.Retry(redis.backoff.ConstantBackoff(0.2), retries=300)
+    connection = sentinel.master_for(
+        "mymaster", password=password, socket_timeout=2, retry=patience, connection_class=FollowLeader)
+else:
+    connection = redis.Redis.from_url(os.environ["VALKEY_URL"])
 queues = {name: Queue(name, connection=connection) for name in ("high", "default", "low")}
 
 
 def job(name):
     protocol.handle(name, get_current_job().retries_left == 1)
-    if name == "periodic":  # RQ 1.13 has no periodic jobs, so the job schedules its next run.
+    if name == "periodic":  # The job schedules its next run.
         add(name)
     return name
 
@@ -34,6 +46,6 @@ def add(name):
 if __name__ == "__main__" and sys.argv[1] == "produce":
     protocol.produce(add)
 elif __name__ == "__main__":
-    worker = SimpleWorker(list(queues.values()), connection=connection, default_worker_ttl=16)
+    worker = SimpleWorker(list(queues.values()), connection=connection, worker_ttl=16)
     protocol.say("ready", "worker")
     worker.work(with_scheduler=True, logging_level="WARNING")

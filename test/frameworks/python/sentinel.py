@@ -6,7 +6,7 @@ import protocol
 
 nodes = protocol.NODES
 password, sentinel_password = protocol.PASSWORDS
-sentinel_kwargs = {"username": "sentinel", "password": sentinel_password, "socket_timeout": 0.5}
+sentinel_kwargs = {"username": "sentinel", "password": sentinel_password, "socket_timeout": 0.5, "retry": None}
 sentinel = Sentinel([node.split(":") for node in nodes], sentinel_kwargs=sentinel_kwargs)
 connection = sentinel.master_for("mymaster", password=password, socket_timeout=2)
 

@@ -13,7 +13,7 @@ queue = Queue(connection=connection)
 payload = os.urandom(5_000_000)  # RQ compresses its jobs.
 job = queue.enqueue("builtins.bytes", payload)
 SimpleWorker([queue], connection=connection).work(burst=True, logging_level="WARNING")
-assert job.result == payload
+assert job.return_value() == payload
 
 # The jobs are stored directly, which is faster than enqueuing them.
 fill = "for i = 1, 50000 do redis.call('hset', 'rq:job:' .. i, 'data', i) redis.call('rpush', KEYS[1], i) end"

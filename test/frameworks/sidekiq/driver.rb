@@ -4,18 +4,23 @@
 
 require 'sidekiq'
 require 'sidekiq/api'
-require 'sidekiq-cron'
+
+VERSION6 = Sidekiq::VERSION.start_with?('6.')
+if VERSION6
+  require 'sidekiq-cron'
+  Redis.silence_deprecations = true
+end
 
 $stdout.sync = true
-Redis.silence_deprecations = true
 Sidekiq.logger.level = Logger::WARN
 nodes = ENV.fetch('VALKEY_NODES', '').split(',')
+password, sentinel_password = ENV.values_at('VALKEY_PASSWORD', 'SENTINEL_PASSWORD')
+sentinels = nodes.map { |node| %i[host port].zip(node.split(':')).to_h }
+valkey = { name: 'mymaster', sentinels:, password:, sentinel_username: 'sentinel', sentinel_password:, timeout: 1 }
 if nodes.empty?
   valkey = { url: ENV.fetch('VALKEY_URL') }
-else
-  password, sentinel_password = ENV.values_at('VALKEY_PASSWORD', 'SENTINEL_PASSWORD')
-  login = { username: 'sentinel', password: sentinel_password }
-  sentinels = nodes.map { |node| %i[host port].zip(node.split(':')).to_h.merge(login) }
+elsif VERSION6
+  sentinels.each { |sentinel| sentinel.merge!(username: 'sentinel', password: sentinel_password) }
   valkey = { url: 'redis://mymaster', sentinels:, role: :master, password:, timeout: 2 }
 end
 Sidekiq.configure_client { |config| config.redis = valkey }
@@ -32,14 +37,22 @@ class Job
       raise 'first attempt'
     end
     $stdout.write("ran #{name}\n")
+    schedule(name) if name == 'periodic' && !VERSION6
   end
+end
+
+# Without sidekiq-cron, a periodic job schedules its next run.
+def schedule(name)
+  return Job.perform_in(1, name) unless VERSION6
+
+  Sidekiq::Cron::Job.create(name:, cron: '* * * * * *', class: 'Job', args: [name])
 end
 
 def add(name)
   case name
   when 'delayed' then Job.perform_in(1, name)
   when 'low', 'high' then Job.set(queue: name).perform_async(name)
-  when 'periodic' then Sidekiq::Cron::Job.create(name:, cron: '* * * * * *', class: 'Job', args: [name])
+  when 'periodic' then schedule(name)
   else Job.perform_async(name)
   end
 rescue StandardError => e
@@ -49,8 +62,10 @@ rescue StandardError => e
 end
 
 if Sidekiq.server?
-  Sidekiq.options.merge!(poll_interval_average: 0.5, cron_poll_interval: 0.5)
-  Sidekiq.on(:startup) { puts 'ready worker' }
+  Sidekiq.configure_server do |config|
+    (VERSION6 ? config.options : config).merge!(poll_interval_average: 0.5, cron_poll_interval: 0.5)
+    config.on(:startup) { puts 'ready worker' }
+  end
 else
   $stdin.each_line(chomp: true) do |name|
     add(name)

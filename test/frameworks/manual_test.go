@@ -1,0 +1,48 @@
+//go:build integration
+
+package frameworks
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/test/harness"
+)
+
+// inManual returns the matches of a pattern in a page of the manual.
+func inManual(t *testing.T, page, pattern string) [][]string {
+	text, err := os.ReadFile("../../docs/" + page)
+	matches := regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1)
+	if matches == nil {
+		t.Fatalf("%s lacks %s: %v", page, pattern, err)
+	}
+	return matches
+}
+
+// manualUsers returns an ACL file with the users of the manual.
+func manualUsers(t *testing.T) string {
+	users, file := "", filepath.Join(t.TempDir(), "users.acl")
+	for _, m := range inManual(t, "sentinel.md", `(?m)^ACL SETUSER( .*\n)`) {
+		users += "user" + m[1]
+	}
+	if err := os.WriteFile(file, []byte(users), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+// sentinelEnv makes a driver log in as those users, through these sentinels.
+func sentinelEnv(sentinels ...string) []string {
+	return []string{"VALKEY_NODES=" + strings.Join(sentinels, ","), "VALKEY_PASSWORD=SECRET", "SENTINEL_PASSWORD=OTHER"}
+}
+
+// holdPops sets the manual's patterns on a cluster that has its users.
+func holdPops(t *testing.T, c *harness.Cluster) {
+	patterns := inManual(t, "job-frameworks.md", `CONFIG SET at-least-once-pops "(.+)"`)[0][1]
+	awaitText(t, "OK", func() string {
+		return ask("default:SECRET@"+c.Leader().Valkey, "CONFIG", "SET", "at-least-once-pops", patterns)
+	})
+}
