@@ -16,10 +16,9 @@ FROM scratch
 # For push endpoints, OIDC issuers and S3.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/tercet /usr/local/bin/tercet
-# A new named volume inherits this owner.
+# A new named volume inherits this owner. There is no VOLUME, which would hide the data of a volume mounted at /var/lib.
 COPY --from=build --chown=65532:65532 /out/empty /var/lib/tercet
 COPY --from=build --chown=65532:65532 /out/empty /tmp
-VOLUME /var/lib/tercet
 # Selects the defaults of cmd/tercet/image.go.
 ENV TERCET_IN_IMAGE=true
 USER 65532:65532
