@@ -152,6 +152,7 @@ var actions = []*action{
 	{name: "hang", world: (*world).hang, sudden: true, weight: 2, alone: true, params: "while=||leading|leading|installing", shapes: "three"},
 	{name: "wrong-date", world: (*world).wrongDate, weight: 2, alone: true, shapes: "three cells",
 		params: anyNode + "|majority|all hours=1|24|9000 slow=||1 reset=|1", covers: "POST /v1/cluster/reset-date, cluster reset date"},
+	{name: "block-log", world: (*world).blockLog, alone: true, params: anyNode + "|all", shapes: "three"},
 	{name: "wipe", world: (*world).wipe, alone: true, params: anyNode, shapes: "three cells",
 		covers: "POST /v1/cluster/members/{id}/replace, cluster replace"},
 	{name: "exchange", world: (*world).exchange, weight: 2, alone: true, params: anyNode + " wipe=|1", shapes: "three cells"},

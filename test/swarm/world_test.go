@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -42,6 +43,8 @@ type world struct {
 	mounts, filled bool
 	// hangs says that the first node has a file system that can be frozen instead.
 	hangs bool
+	// blocksLogs says that the nodes log through pipes.
+	blocksLogs bool
 	// tampered is set once the scenario has damaged, hidden or rolled back a file. Snapshots and backups
 	// can carry that to any node.
 	tampered bool
@@ -64,6 +67,8 @@ type world struct {
 type cell struct {
 	*harness.Cluster
 	nodes []*node
+	// logPipes are by node ID.
+	logPipes map[string]*harness.LogPipe
 	// snapshot is the state of the applications when the nodes' directories were last copied.
 	snapshot mark
 	// out is set while all its nodes stay down until the next heal.
@@ -91,6 +96,7 @@ func newWorld(r *verdict, s scenario) *world {
 	w.mounts = slices.ContainsFunc(s.steps, func(x step) bool { return x.action == "fill" || x.args["by"] == "fill" }) && canMount()
 	w.hangs = s.uses("hang", "") && findAction("hang").fits(s.shape) && canMount()
 	w.limited = s.uses("oversize", "") && !w.mounts && canLimitMemory() // a tmpfs would count as memory
+	w.blocksLogs = s.uses("block-log", "") && findAction("block-log").fits(s.shape) && runtime.GOOS == "linux"
 	w.clock.origin = time.Now()
 	for _, step := range s.steps {
 		if topic := step.args["topic"]; topic != "" && w.apps[topic] == nil {
@@ -150,8 +156,20 @@ func (w *world) newCell(i int) *cell {
 	if w.limited {
 		opts.Wrap = w.limitMemory
 	}
-	c := &cell{Cluster: w.net.NewCluster(fmt.Sprint("c", i), opts)}
+	pipes := map[string]*harness.LogPipe{}
+	if outer := opts.Wrap; w.blocksLogs {
+		opts.Wrap = func(id string) (prefix []string) {
+			if outer != nil {
+				prefix = outer(id)
+			}
+			return append(prefix, pipes[id].Wrap()...)
+		}
+	}
+	c := &cell{logPipes: pipes, Cluster: w.net.NewCluster(fmt.Sprint("c", i), opts)}
 	for _, n := range c.Nodes {
+		if w.blocksLogs {
+			pipes[n.ID] = harness.NewLogPipe(n)
+		}
 		client := n.NewClient()
 		client.Timeout = requestTimeout
 		w.Cleanup(client.Close)
