@@ -28,3 +28,6 @@ func (h *Handle) Chain() (index, term, chain uint64) {
 	}
 	return st.Index, st.Term, st.Chain
 }
+
+// Progress returns store.Store.Progress.
+func (h *Handle) Progress() uint64 { return h.Shard.Store.Progress.Load() }

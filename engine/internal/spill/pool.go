@@ -10,6 +10,7 @@ import (
 	"io"
 	"math/bits"
 	"sync"
+	"sync/atomic"
 	"unsafe"
 
 	"github.com/cespare/xxhash/v2"
@@ -44,7 +45,12 @@ type Config struct {
 	WriteFailed func(error)
 	// ReadFailed reports that a page is lost. It must not return.
 	ReadFailed func(error)
+	// Progress, if not nil, is raised after every progressEvery operations.
+	Progress *atomic.Uint64
 }
+
+// progressEvery is large enough that an occasional query does not look like progress.
+const progressEvery = 256
 
 // pageID is a page's position in the file, from 1.
 type pageID uint32
@@ -83,6 +89,8 @@ type Pool struct {
 	allocated []uint64
 	firstFree int
 	pages     int
+	// operations counts the calls of unlock.
+	operations uint64
 
 	file      File
 	filePages pageID
@@ -120,6 +128,9 @@ func (p *Pool) closeFile() {
 
 // unlock ends an operation. Pages are evicted only here and in trim, so an operation's frames stay valid.
 func (p *Pool) unlock() {
+	if p.operations++; p.operations%progressEvery == 0 && p.config.Progress != nil {
+		p.config.Progress.Add(1)
+	}
 	p.trim()
 	p.mu.Unlock()
 }

@@ -57,7 +57,7 @@ func ReaderOptions(st *Store) sstable.ReaderOptions {
 // pebble.Options: see package lsm.
 func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          &blobFS{FS: FS{&reportingFS{FS: bufferedFS{&writebackFS{FS: st.Config.FS}}, st: st}}},
+		FS:                          &blobFS{FS: FS{&reportingFS{FS: bufferedFS{&writebackFS{FS: st.Config.FS, writes: &st.Progress}}, st: st}}},
 		ReadOnly:                    mode&ReadOnly != 0,
 		ErrorIfNotExists:            mode&MustExist != 0,
 		DisableAutomaticCompactions: mode&NoCompactions != 0,

@@ -76,6 +76,8 @@ type Store struct {
 	Packs *pack.Set
 	// Spill holds the indexes that grow with a backlog. It is nil in a fork.
 	Spill *spill.Pool
+	// Progress rises while the store writes files or works on Spill. It tells slow work from a hang, and needs no lock.
+	Progress atomic.Uint64
 
 	State
 	// levelSeen and SecretSeen are copies of the feature level and cluster secret as of the last entry, for readers that do not hold Mu.

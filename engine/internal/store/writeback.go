@@ -15,6 +15,8 @@ type writebackFS struct {
 	vfs.FS
 	// flushes is set once a SyncTo has turned out to be a full flush.
 	flushes atomic.Bool
+	// writes counts the completed writes.
+	writes *atomic.Uint64
 }
 
 // Create implements vfs.FS.
@@ -30,6 +32,12 @@ type writebackFile struct {
 	vfs.File
 	fs      *writebackFS
 	flushed int64
+}
+
+// Write implements vfs.File.
+func (f *writebackFile) Write(p []byte) (int, error) {
+	defer f.fs.writes.Add(1)
+	return f.File.Write(p)
 }
 
 // SyncTo implements vfs.File. A result of false promises no durability.

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -22,7 +23,7 @@ func (c *syncCounter) SyncTo(int64) (bool, error) { c.early++; return c.full, ni
 
 func TestWritebackIsSpacedWhereItFlushes(t *testing.T) {
 	for full, want := range map[bool]int{false: 39 + 3, true: 3} {
-		fs, counter := &writebackFS{}, &syncCounter{full: full}
+		fs, counter := &writebackFS{writes: new(atomic.Uint64)}, &syncCounter{full: full}
 		for _, mib := range []int{40, 4} {
 			f := vfs.NewSyncingFile(&writebackFile{File: counter, fs: fs}, vfs.SyncingFileOptions{BytesPerSync: 256 << 10})
 			var err error
@@ -32,6 +33,9 @@ func TestWritebackIsSpacedWhereItFlushes(t *testing.T) {
 			if err := errors.Join(err, f.Close()); err != nil {
 				t.Fatal(err)
 			}
+		}
+		if writes := fs.writes.Load(); writes != 44 {
+			t.Errorf("%d writes were counted, want 44", writes)
 		}
 		if counter.early != want || counter.final != 2 {
 			t.Errorf("%+v, want %d early syncs and a final one for each file", counter, want)

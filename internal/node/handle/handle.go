@@ -22,6 +22,8 @@ type Engine interface {
 	DeliveryLimit(receive []byte, groups []engine.GroupRef) uint64
 	// Chain returns the last applied entry and the rolling hash of all entries up to it, or zeros if the engine has stopped.
 	Chain() (index, term, chain uint64)
+	// Progress returns a count that rises while the store writes files or builds an index. It takes no lock.
+	Progress() uint64
 }
 
 // Snapshots sends and installs snapshots without their packs.

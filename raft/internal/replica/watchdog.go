@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 
@@ -48,6 +49,8 @@ type watchSample struct {
 	syncTime time.Duration
 	// overtaken is set if another voter has applied the entry that this node is working on.
 	overtaken bool
+	// storing is set if the store has made progress since the last sample.
+	storing bool
 }
 
 func (w *watchdog) init(batcher *tasks.Loop) {
@@ -63,6 +66,8 @@ func (w *watchdog) observe(s watchSample) {
 		case step == 0 || step != l.step:
 			l.step, l.overdue = step, 0
 			w.stuck.CompareAndSwap(l, nil)
+		case s.storing && l.loop != &w.raft: // the others can wait for a checkpoint, a compaction or an index
+			l.overdue = min(l.overdue, 0)
 		case !s.leading || s.syncing:
 		case l.loop == &w.apply && s.overtaken:
 			l.overdue += watchEvery / 2
@@ -92,14 +97,17 @@ func (r *Replica) sendsHeartbeats() bool {
 
 // watchLoops runs the watchdog. It neither logs nor takes the engine's lock, since either may be the cause.
 func (r *Replica) watchLoops() {
+	var progress uint64
 	for r.tasks.Sleep(context.Background(), watchEvery) == nil {
 		_, waited := r.synced.Unsynced()
 		overtaken := slices.ContainsFunc(r.Voters(), func(id engine.NodeID) bool {
 			status, _ := r.cfg.Directory.Get(id)
 			return id != r.cfg.ID && status.Applied >= r.watchdog.applying.Load()
 		})
-		before := r.Stuck()
-		r.watchdog.observe(watchSample{leading: r.sendsHeartbeats(), syncing: waited > 0, syncTime: r.synced.syncDuration(), overtaken: overtaken})
+		before, earlier := r.Stuck(), progress
+		progress = handle.Of(r.Engine).Progress()
+		r.watchdog.observe(watchSample{leading: r.sendsHeartbeats(), syncing: waited > 0, syncTime: r.synced.syncDuration(), overtaken: overtaken,
+			storing: progress != earlier})
 		if loop := r.Stuck(); loop != "" && before == "" {
 			r.tasks.Go(func() { r.log.Error("a loop is stuck: no longer serving as leader", "loop", loop) })
 		}

@@ -42,4 +42,16 @@ func TestWatchdog(t *testing.T) {
 	expect("replaced", watchSample{}, time.Hour, &batcher)
 	batcher.End()
 	expect("recovered", leading, watchEvery, nil)
+
+	storing := watchSample{leading: true, overtaken: true, storing: true}
+	for _, loop := range []*tasks.Loop{&batcher, &w.apply} {
+		loop.Begin()
+		for range 10 {
+			expect("between two writes of a slow store", overtaken, 3*time.Second, nil)
+			expect("a write", storing, watchEvery, nil)
+		}
+		loop.End()
+	}
+	w.raft.Begin()
+	expect("Raft's loop does not wait for the store", storing, 5*time.Second, &w.raft)
 }
