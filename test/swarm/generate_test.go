@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/test/harness"
@@ -105,6 +106,9 @@ func newProfile(rng *rand.Rand, shape string, app bool) (p profile) {
 		for _, param := range a.parameters() {
 			if _, drawn := enabled[param.name]; !drawn {
 				enabled[param.name] = rng.IntN(3) == 0 && (shape != "gateway" || !slices.Contains(gatewayLacks, param.name))
+				if s := settings.Groups.Find(param.name); s != nil && s.Level == feature.Max && shape == "upgrade" {
+					enabled[param.name] = false // the release does not know it
+				}
 			}
 			if !param.optional || enabled[param.name] {
 				v := param.values

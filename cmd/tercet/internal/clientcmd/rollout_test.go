@@ -154,6 +154,8 @@ func TestSettingActsTheSameWhereverItIsGiven(t *testing.T) {
 		"burst":                  {"2", "rate: 1/h,", 2, 2, 2, 0},
 		"keyRate":                {"1/h", "", 1, 1, 1, 0},
 		"keyBurst":               {"2", "keyRate: 1/h,", 2, 2, 2, 0},
+
+		"parkedUndeliveredBytesMax": {"1", "maxDeliveries: 1, park: true,", 3, 3, 3, 3}, // delivered messages do not count
 	}
 	c := wholeNode(t)
 	app := serveApp(t, func(w http.ResponseWriter, r *http.Request) {
