@@ -740,19 +740,19 @@ func showsLag(s step) bool {
 func expectLags(cmds []sent, us, them []value) {
 	var correct func(us, them *value, entries []value)
 	correct = func(us, them *value, entries []value) {
-		last, lag := them.field("last-delivered-id"), them.field("lag")
+		last, lag, ours := them.field("last-delivered-id"), them.field("lag"), us.field("lag")
 		right := value{t: ':', text: strconv.Itoa(len(entries))}
 		switch {
 		case last == nil:
 			for i := range min(len(us.list), len(them.list)) {
 				correct(&us.list[i], &them.list[i], entries)
 			}
-		case lag == nil: // a script's map omits a null
-			if ours := us.field("lag"); len(entries) == 0 && ours != nil && ours.text == "0" {
-				us.without("lag")
-			}
-		case len(entries) == 0, lag.t == ':' && idBefore(last.text, entries[0].list[0].text):
+		case len(entries) > 0 && !idBefore(last.text, entries[0].list[0].text):
+		case lag != nil && lag.t == ':':
 			*lag = right
+		case ours != nil && ours.text == right.text: // Valkey does not know it, and a script's map omits the null
+			us.without("lag")
+			them.without("lag")
 		}
 	}
 	for i := range min(len(cmds), len(us), len(them)) - 1 {
