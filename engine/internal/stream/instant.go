@@ -36,7 +36,7 @@ var errRemoved = errors.New("entries were removed during the read")
 func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	for hold := perPage; ; hold++ {
 		try := attempt{sh: sh, q: q, hold: hold}
-		a, err := try.list()
+		a, err := try.listEntries()
 		if err == nil && hold != whileLoading {
 			err = try.load(proto.AnswerEntries(a.Stream))
 		}
@@ -58,8 +58,8 @@ type attempt struct {
 	checked int64
 }
 
-// list builds the answer, in which fields may be missing.
-func (try *attempt) list() (a proto.Answer, err error) {
+// listEntries builds the answer, in which fields may be missing.
+func (try *attempt) listEntries() (a proto.Answer, err error) {
 	sh, q := try.sh, try.q
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
