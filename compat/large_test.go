@@ -267,3 +267,25 @@ func TestLargeSlowReader(t *testing.T) {
 	c.want("PING", "+PONG")
 	waitFor(t, "the budget to be given back", func() bool { used, _ := s.large.Usage(); return used == 0 })
 }
+
+// A small delivery comes first, after which the connection lets XADD pass its deliveries.
+func TestLargeDeliveryOmitsLaterEntriesOfItsPipeline(t *testing.T) {
+	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0]})
+	c := dial(t, addr)
+	c.want("XGROUP CREATE k g 0 MKSTREAM", "+OK")
+	read := encodeCommand("XREADGROUP", "GROUP", "g", "c", "COUNT", "100", "STREAMS", "k", ">")
+	readThenAdd := func() string {
+		c.raw(string(read) + string(encodeCommand("XADD", "k", "*", "f", "v")))
+		defer c.reply()
+		return c.reply()
+	}
+	readThenAdd()
+	for range 12 {
+		c.do("XADD", "k", "*", "f", strings.Repeat("x", 512<<10))
+	}
+	for _, want := range []string{"*1|*2|$1|k|*13|", "*1|*2|$1|k|*1|"} {
+		if got := readThenAdd(); !strings.HasPrefix(got, want) {
+			t.Fatalf("got %s, want %s", short(got), want)
+		}
+	}
+}

@@ -48,7 +48,7 @@ func FinishDelivery(cmd engine.Command, r *engine.Result, apply func(engine.Comm
 const claimMargin = 5 * time.Second
 
 func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, apply func(engine.Command) engine.Result) {
-	first, began := r.Stream.Reads, time.Now()
+	first, last, began := r.Stream.Reads, r.Stream.Next, time.Now()
 	total := cmp.Or(cmd.Total, math.MaxUint64) - uint64(r.Given())
 	r.Stream, r.Count = &engine.StreamResult{}, 0
 	for _, p := range cmd.Streams {
@@ -56,6 +56,9 @@ func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, apply func(e
 		if len(first) > 0 && first[0].Key == p.Key {
 			read, first = first[0], first[1:]
 			read.Entries = slices.Clip(read.Entries)
+		}
+		if p.New && last != (engine.StreamID{}) { // leave out what was added after the first step
+			p.ID, p.Tail = last, true
 		}
 		for read.Cut && r.Count == 0 {
 			rest, n := *cmd, len(read.Entries)

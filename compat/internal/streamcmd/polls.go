@@ -91,7 +91,7 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte, e pipeline.Effects) boo
 }
 
 // mayPass reports whether a command is what other consumers and producers send at any time, and
-// removes no entry that the read has yet to deliver.
+// neither removes an entry that the read has yet to deliver nor adds one.
 func mayPass(read *engine.StreamReadGroup, spec *command.Spec, args [][]byte) bool {
 	if read.Count == 0 && read.Total == 0 {
 		return false
@@ -99,9 +99,9 @@ func mayPass(read *engine.StreamReadGroup, spec *command.Spec, args [][]byte) bo
 	switch spec.Name {
 	case "xadd":
 		add, _ := parseTrim(args, true)
-		return add.trim.By == engine.TrimNone
+		return add.trim.By == engine.TrimNone && len(read.Streams) == 1 // finishReadGroup knows where that stream ended
 	case "xack":
-		return !read.NoAck
+		return !read.NoAck && !read.Claim && !slices.ContainsFunc(read.Streams, func(s engine.StreamPosition) bool { return !s.New })
 	case "xreadgroup":
 		other, _ := parseRead(args, spec.Name, ">")
 		return string(other.group) != read.Group || string(other.consumer) != read.Consumer

@@ -240,7 +240,7 @@ type StreamPosition struct {
 	// New stands for the special ID ">" (undelivered entries) in StreamReadGroup, and for "$" (the stream's current last ID) in
 	// QueryStreamRead.
 	New bool
-	// Tail is "+" in QueryStreamRead: the last entry.
+	// Tail is "+" in QueryStreamRead: the last entry. With New in StreamReadGroup, from feature level 7, it makes ID the last entry to deliver.
 	Tail bool
 }
 

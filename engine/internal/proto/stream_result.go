@@ -11,7 +11,8 @@ import (
 type StreamResult struct {
 	// Reads is set by XREADGROUP.
 	Reads []StreamRead
-	// Entries, Deleted and Next are set by XCLAIM and XAUTOCLAIM.
+	// Entries, Deleted and Next are set by XCLAIM and XAUTOCLAIM. From feature level 7, an XREADGROUP of one stream that is cut sets Next
+	// to the stream's last ID.
 	Entries []StreamEntry
 	Deleted []StreamID
 	Next    StreamID
