@@ -1,3 +1,5 @@
+//go:build !portable
+
 package held
 
 import "golang.org/x/sys/unix"
