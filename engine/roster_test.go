@@ -32,6 +32,9 @@ func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
 		for _, slots := range []int{0, -1} {
 			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, GroupSettings{Ordered: true})
 			l.route("g", nil, "own")
+			if standing == settings.Elsewhere {
+				l.route("second", nil, "other")
+			}
 			l.sendFor("other", 0)
 			l.sendFor("own", 0)
 			l.route("g", standings{"other": standing}, "own")
@@ -74,6 +77,19 @@ func TestRemovedRouteHoldsNoSpace(t *testing.T) {
 	}
 }
 
+func TestMessageCountsWhileItsRouteHasNoGroup(t *testing.T) {
+	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{})
+	l.route("g", standings{"other": settings.Elsewhere}, "own")
+	l.sendFor("other", 0)
+	want(t, "before the group exists", l.info().Ready, 1)
+	l.route("second", nil, "other")
+	want(t, "once it does", l.info().Ready, 0)
+	l.do(&GroupDelete{Topic: "t", Group: "second"})
+	l.sendFor("other", 0)
+	l.pass(2 * time.Hour)
+	want(t, "after it was deleted", l.lost(), "expired=1")
+}
+
 func TestLongSweepSpansEntriesAndRestarts(t *testing.T) {
 	l := openBacklog(t, feature.Level7, Options{scanLimit: 20}, GroupSettings{Ordered: true})
 	for range 40 {
@@ -98,6 +114,9 @@ func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		l := openBacklog(t, feature.Level7, Options{residentSlots: -r.IntN(2)}, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
 		l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
+		if seed%5 > 0 {
+			l.route("second", nil, "b", "c")
+		}
 		var ids []MessageID
 		send := func() {
 			ids = append(ids, l.sendFor(oneOf(r, "a", "b", "b", "c", "c", ""), oneOf(r, 0, 0, 3*time.Second)))

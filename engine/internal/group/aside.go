@@ -2,6 +2,7 @@ package group
 
 import (
 	"encoding/binary"
+	"maps"
 	"math"
 	"slices"
 
@@ -211,6 +212,9 @@ func (gs *Set) restore(g *Group, dep uint64) {
 		for _, admitted := range g.aside.admitted {
 			p := g.ensurePartition(admitted)
 			p.next = max(p.next, g.next)
+		}
+		if gs.Store.Level >= feature.Level7 { // the cursor covers again what restoreForeign has reopened
+			maps.DeleteFunc(g.Parts, func(dep uint64, _ *Partition) bool { return g.awaitsConsumer(dep) })
 		}
 		g.next, g.lastID = g.aside.from, g.aside.after
 	}

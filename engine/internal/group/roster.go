@@ -63,11 +63,6 @@ func (g *Group) Owes(dep uint64) bool {
 // Retired reports whether a pruned deployment has the group's route, but no subscription any more.
 func (g *Group) Retired(dep uint64) bool { return g.roster.standings[dep] == settings.Pruned }
 
-// Unrouted reports whether a foreign deployment has no route for the topic at all.
-func (g *Group) Unrouted(dep uint64) bool {
-	return g.roster.standings[dep] == settings.Unrouted && !g.Owes(dep)
-}
-
 // Stranded reports whether a deployment is retired or foreign, so that its messages block no key.
 func (g *Group) Stranded(dep uint64) bool { return g.Retired(dep) || !g.Owes(dep) }
 
@@ -146,10 +141,12 @@ func (gs *Set) setStandings(g *Group, standings map[uint64]settings.Standing) {
 	}
 	owed := func(dep uint64) bool { return standings[dep] < settings.Elsewhere }
 	gs.restoreForeign(g, owed)
+	gained := old == nil
 	for dep := range r.foreign {
 		if owed(dep) {
 			delete(r.foreign, dep)
 			r.asked--
+			gained = gained || gs.firstOf(g, dep, 0) != order.Endless
 		}
 	}
 	for _, dep := range order.SortedKeys(standings) {
@@ -167,7 +164,9 @@ func (gs *Set) setStandings(g *Group, standings map[uint64]settings.Standing) {
 	if len(r.foreign) == 0 {
 		r.unswept = 0
 	}
-	g.listAside()
+	if g.listAside(); gained {
+		gs.relieveOthers(g)
+	}
 }
 
 // neverReceivedFrom returns an offset from which the group has received no message of a deployment.

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // A foreign message is set aside when it is appended. Those that a topic already has when their
@@ -29,6 +30,17 @@ func (gs *Set) scheduleSweep(g *Group, from uint64) {
 	if r := &g.roster; from < g.Topic.Next() && (r.unswept == 0 || from < r.unswept) {
 		r.unswept, g.dirty = from+1, true
 		gs.listSweeping(g)
+	}
+}
+
+// relieveOthers has the topic's other groups set aside what they kept because g was not yet owed it.
+func (gs *Set) relieveOthers(g *Group) {
+	for _, other := range Of(g.Topic).settingAside {
+		for dep, f := range other.roster.foreign { // the lowest offset wins, so map order does not matter
+			if !f.asked && g.Owes(dep) && other.next < g.Topic.Next() {
+				gs.scheduleSweep(other, gs.firstOf(other, dep, max(f.from, other.next)))
+			}
+		}
 	}
 }
 
@@ -63,10 +75,14 @@ func (gs *Set) Sweep() {
 // at which it stopped.
 func (gs *Set) sweep(g *Group, from uint64, left *int) uint64 {
 	a, begun := gs.Audit(g), false
+	// Another route has taken an earlier message even if its group has been deleted since.
+	taken := func(b *block.Block, i uint32) bool {
+		return b.Index < gs.Store.Index && g.roster.standings[b.Dep(i)] == settings.Elsewhere || a.countedElsewhere(b, i)
+	}
 	b, off := a.firstLive(nil, from)
 	for ; b != nil && *left > 0; *left-- {
 		i := uint32(off - b.Base)
-		if dep := b.Dep(i); g.foreignAt(off, dep) && g.Undelivered(b, i, a.Now) && (!g.Unrouted(dep) || a.countedElsewhere(b, i)) {
+		if g.foreignAt(off, b.Dep(i)) && g.Undelivered(b, i, a.Now) && taken(b, i) {
 			if !begun {
 				gs.passReceived(g, off)
 				begun = true

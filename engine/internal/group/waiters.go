@@ -99,13 +99,16 @@ func (gs *Set) AddWaiter(g *Group, deployment string) {
 const WaitsKept = 16
 
 // PruneWaits drops the deployments that no long poll waits for any more. It keeps those added by
-// the current log entry, whose waiters are not registered yet.
+// the current log entry, whose waiters are not registered yet. Those whose subscription is gone go
+// at once, so that the virtual clock does not wait for it.
 func (gs *Set) PruneWaits(g *Group) {
-	if len(g.Waits) <= WaitsKept || gs.Store.Effects.Waits == nil {
+	many, abandoned := len(g.Waits) > WaitsKept, g.Abandoned()
+	if !many && !abandoned && len(g.roster.standings) == 0 || gs.Store.Effects.Waits == nil {
 		return
 	}
 	for d, at := range g.Waits {
-		if d != "" && at < gs.Store.Index && !slices.ContainsFunc(g.AppendRefs(nil, d), gs.Store.Effects.Waits) {
+		stale := abandoned || d != "" && (many || g.Stranded(gs.Topics.DeploymentOf([]byte(d))))
+		if stale && at < gs.Store.Index && !slices.ContainsFunc(g.AppendRefs(nil, d), gs.Store.Effects.Waits) {
 			delete(g.Waits, d)
 		}
 	}

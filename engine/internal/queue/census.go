@@ -86,9 +86,9 @@ func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *census.U
 		unfinished := info.Unsettled+info.Parked > 0 || name != "" && g.Owes(dep) && (delayed > 0 || more > 0)
 		switch {
 		case live == nil:
-		case name == "" || g.Unrouted(dep):
+		case name == "" || !g.Owes(dep):
 			found.Unrouted, err = backlog.ReadyOf(sh.Groups, g, dep, now)
-		case !unfinished && g.Owes(dep):
+		case !unfinished:
 			var b *block.Block
 			b, _, err = backlog.FirstUndeliveredOf(sh.Groups, g, dep, order.Endless, now)
 			unfinished = b != nil
