@@ -45,6 +45,7 @@ func (c *catalog) where(wanted func(*Subscription) bool) []*Subscription {
 func (s *Subscription) route() application.Route { return application.RouteOf(s.Topic, s.Group) }
 
 // editRecord changes an application's record, and stores it if it differs. A new one has no Revision.
+// A record is deleted once its last deployment is forgotten.
 func (d *Dispatcher) editRecord(ctx context.Context, name string, edit func(*catalog, *application.Record) error) error {
 	for range writeAttempts {
 		c, err := load(ctx, d.backend)
@@ -55,6 +56,7 @@ func (d *Dispatcher) editRecord(ctx context.Context, name string, edit func(*cat
 		if r == nil {
 			r = &application.Record{Name: name, Secret: newSecret()}
 		}
+		hadRetired := slices.ContainsFunc(r.Deployments, func(d *application.Deployment) bool { return d.RetiredAt > 0 })
 		before, _ := r.Encode() // it is stored or empty, so it fits
 		if err := edit(c, r); err != nil {
 			return err
@@ -64,7 +66,10 @@ func (d *Dispatcher) editRecord(ctx context.Context, name string, edit func(*cat
 			return err
 		}
 		write := &engine.Document{Table: Table, Key: recordPrefix + name, Value: value, IfRevision: r.Revision, IfAbsent: r.Revision == 0}
-		if _, err := apply(ctx, d.backend, write); errs.CodeOf(err) != errs.Conflict {
+		if hadRetired && len(r.Deployments) == 0 {
+			write.Value, write.Delete = nil, true
+		}
+		if _, err := apply(ctx, d.backend, write); errs.CodeOf(err) != errs.Conflict && errs.CodeOf(err) != errs.NotFound {
 			return err
 		}
 	}
@@ -151,6 +156,8 @@ func (c *catalog) adoptSubscriptions(r *application.Record, m *wire.Application,
 			added.PrunedAt = max(now, 1)
 		}
 		if r.Revision == 0 {
+			// Vercel derives a group's name from a file's path. The manifest corrects this for its own routes.
+			r.Known(s.route()).Vercel = strings.Contains(s.Group, "_S") && strings.Contains(s.Group, "_D")
 			r.PartialUntil = now + limits.RetentionMax.Milliseconds()
 		}
 	}

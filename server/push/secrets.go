@@ -51,11 +51,11 @@ func (c *catalog) signsWith(r *application.Record, secret string) bool {
 }
 
 // adoptSecret makes the secret on which the current vercel routes agree the application's, so that a
-// new route does not get one that was rotated away. A new record cannot tell which routes those are.
+// new route does not get one that was rotated away.
 func (c *catalog) adoptSecret(r *application.Record) {
 	var secrets []string
 	for _, s := range c.where(func(s *Subscription) bool { return s.Source == r.Name && !s.Retiring }) {
-		if known := r.Known(s.route()); known != nil && (known.Vercel || r.Revision == 0) {
+		if known := r.Known(s.route()); known != nil && known.Vercel {
 			secrets = append(secrets, s.Secrets[0].Text)
 		}
 	}

@@ -57,6 +57,8 @@ type Record struct {
 type KnownRoute struct {
 	Route  Route `json:"route"`
 	Vercel bool  `json:"vercel,omitempty"`
+	// Unpinned is set if the route was last applied without a deployment. It is then owed every message.
+	Unpinned bool `json:"unpinned,omitempty"`
 	// Secret is that of the last subscription that left the route without any.
 	Secret string `json:"secret,omitempty"`
 }

@@ -17,6 +17,7 @@ func (r *Record) Add(id string, route Route, endpoint string) {
 	if r.Deployment(id).Routes[route] = endpoint; r.Known(route) == nil {
 		r.Routes = append(r.Routes, &KnownRoute{Route: route})
 	}
+	r.Known(route).Unpinned = id == ""
 }
 
 // Apply records a manifest at a cluster time.
@@ -60,12 +61,12 @@ func (r *Record) Successor(old *Deployment, route Route) (next *Deployment) {
 	return next
 }
 
-// Roster returns the roster of a group, or nil if it is no route of an application with pinned
-// deployments. If applications share the group and a deployment's ID, the one that owes it most decides.
+// Roster returns the roster of a group, or nil if it is no pinned route of an application.
+// If applications share the group and a deployment's ID, the one that owes it most decides.
 func Roster(records []*Record, topic, group string) (roster *settings.Roster) {
 	for _, r := range records {
 		if !slices.ContainsFunc(r.Deployments, func(d *Deployment) bool { return d.ID != "" }) ||
-			!slices.ContainsFunc(r.Routes, func(k *KnownRoute) bool { return k.Route.Takes(topic, group) }) {
+			!slices.ContainsFunc(r.Routes, func(k *KnownRoute) bool { return !k.Unpinned && k.Route.Takes(topic, group) }) {
 			continue
 		}
 		if roster == nil {

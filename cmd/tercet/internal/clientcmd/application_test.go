@@ -141,3 +141,13 @@ func TestApplicationsThatShareADeploymentIDRetireApart(t *testing.T) {
 	c.prints("subscription hand-over v1", "2 applications have")
 	c.prints("subscription hand-over v1 --application shop", "0 redriven")
 }
+
+func TestDeletedUnpinnedSubscriptionOfAnApplicationKeepsItsBacklog(t *testing.T) {
+	c := wholeNode(t)
+	app := serveApp(t, c.acknowledge)
+	c.apply(c.shop(app, "dpl_1", "orders")+"subscriptions: [{topic: orders, consumerGroup: audit, paused: true, url: '"+app+"'}]", "", true)
+	c.must("send", "orders", "m", "--deployment", "dpl_1")
+	c.must("subscription", "delete", push.SubscriptionID("orders", "audit", ""))
+	c.awaitGroup("orders", "audit", func(g wire.Group) bool { return g.Ready == 1 })
+	c.apply(c.shop(app, "dpl_1", "orders")+"  keepGroups: {api_Sorders_Djs: audit}", "--dry-run", true, "runs the stored messages of dpl_1 again")
+}

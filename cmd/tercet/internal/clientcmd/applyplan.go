@@ -132,7 +132,11 @@ func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item 
 		if old < 0 || s.Start != "" || t.Stored == 0 {
 			continue
 		}
-		if _, err := p.cl.Group(ctx, t.Name, s.ConsumerGroup); isMissing(err) {
+		// An existing group has set aside the messages of a deployment that did not have its route.
+		if _, err := p.cl.Group(ctx, t.Name, s.ConsumerGroup); err == nil && s.DeploymentID != "" && s.DeploymentID == existing[old].DeploymentID {
+			item.warn(p.warn, fmt.Sprintf("runs the stored messages of %s again that group %s has finished; change a route's group only with a new deploymentId",
+				s.DeploymentID, existing[old].ConsumerGroup))
+		} else if isMissing(err) {
 			repeated, renamed = repeated+t.Stored, existing[old].ConsumerGroup
 		}
 	}

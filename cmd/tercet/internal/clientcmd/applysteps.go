@@ -140,12 +140,14 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 		}
 	case slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.DeploymentID == s.DeploymentID }):
 		retire = leftBehind(ctx, p.cl, s.ID) != "" // the deployment goes on, and may never be idle
+	case !known && p.application.Source != "" && p.takesOver(s):
+		retire = true
 	case !known:
 		if retire = p.application.Source != ""; !retire { // a recorded deployment always waits for late publishes
 			left, err := p.cl.DrainDeployment(ctx, s.DeploymentID)
 			retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
 		}
-		if busy[s.DeploymentID] = retire; retire && !p.takesOver(s) {
+		if busy[s.DeploymentID] = retire; retire {
 			p.warn("keep %s running until its subscriptions are gone. `tercet subscription drain %[1]s` shows what is left; `tercet subscription delete` does not wait", s.DeploymentID)
 		}
 	}
