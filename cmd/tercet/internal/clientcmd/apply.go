@@ -379,7 +379,7 @@ func (a *app) applyCommand() *cobra.Command {
 		Long: `Creates and updates topics, groups, subscriptions and schedules to match a YAML file, which can also refer
 to a vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
 --prune deletes the subscriptions and schedules that have the file's source and are no longer in it, and
-never a topic or a group. A subscription goes on until its deployment has no messages left.
+never a topic or a group. A deployment keeps its subscriptions until it has been idle for 15 minutes.
 docs/manifests.md describes the format.`,
 		Example: cli.Examples(`
 			tercet apply -f subscriptions.yaml
