@@ -27,10 +27,10 @@ export function signed(handler: Handler, secret = process.env.WEBHOOK_SECRET): H
 
 // reported wraps a message handler inside signed, so that its error appears with the dead letter. The SDK alone responds
 // "Failed to process queue message" to every error.
-export function reported<Args extends unknown[], Result>(handler: (...args: Args) => Result | Promise<Result>): (...args: Args) => Promise<Result> {
-  return async (...args) => {
+export function reported<Message, Metadata>(handler: (message: Message, metadata: Metadata) => unknown): (message: Message, metadata: Metadata) => Promise<void> {
+  return async (message, metadata) => {
     try {
-      return await handler(...args);
+      await handler(message, metadata);
     } catch (error) {
       const push = pushes.getStore();
       if (push) push.error = Buffer.from(String(error)).toString("utf8", 0, 300);
