@@ -339,6 +339,30 @@ test("the overview shows what a deployment has left, and a redrive to nobody war
   await see(/no subscription/i, page.locator(".toast .notice"));
 });
 
+test("hand a pruned deployment's dead letter to the current one", async (t) => {
+  const paths = [];
+  const endpoint = createServer((request, response) => {
+    paths.push(request.url);
+    response.writeHead(request.url === "/new" ? 204 : 500).end();
+  }).listen(0, "127.0.0.1");
+  t.after(() => endpoint.close().closeAllConnections());
+  await send("carts", "x", { "Vqs-Deployment-Id": "old" });
+  let previous;
+  for (const deploymentId of ["old", "new"]) {
+    const [route, url] = [{ topic: "carts", consumerGroup: "web" }, `http://127.0.0.1:${endpoint.address().port}/${deploymentId}`];
+    const { id } = await api("POST", "/v1/subscriptions", { ...route, source: "shop", deploymentId, url, batchSize: 1, maxDeliveries: 1, park: true });
+    await api("POST", "/v1/applications", { source: "shop", prune: true, deployments: [{ deploymentId, routes: [{ ...route, endpoint: url }] }] });
+    if (previous) await api("POST", `/v1/subscriptions/${previous}/retire`);
+    previous = id;
+  }
+  await open("subscriptions");
+  await click("Hand over", region("Deployments").getByRole("row", { name: /^old of shop Retiring 0 0 0 1/ }));
+  await confirm("Hand over");
+  await see("Handed over, with 1 dead letter.");
+  await region("Deployments").getByRole("row", { name: /^old of shop Retiring 0 0 0 0/ }).waitFor();
+  assert.deepEqual(paths, ["/old", "/new"]);
+});
+
 test("run one delayed message and cancel another", async () => {
   const once = { "Vqs-Delay-Seconds": 3600, "Vqs-Idempotency-Key": "k" };
   const [early, cancelled] = [await send("reminders", "a", { "Vqs-Delay-Seconds": 3600 }), await send("reminders", "b", once)];
