@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -173,9 +174,10 @@ func pushOnce(t *testing.T, addr string, first, end int) {
 	})
 }
 
-// BenchmarkHeldPops has 20 BRPOP workers drain 4,000 jobs of 200 bytes from a plain and a held list in turn.
+// BenchmarkHeldPops has 20 BRPOP workers drain 1,000 jobs of 200 bytes from a plain and a held list in turn.
+// It reports the median ratio of their rates.
 func BenchmarkHeldPops(b *testing.B) {
-	const workers, jobs = 20, 4000
+	const workers, jobs = 20, 1000
 	followers, leader := harness.Start(b, harness.Options{}).Followers()
 	do := func(b *testing.B, line string) {
 		if _, err := sendAll(leader.Valkey, []string{encode(strings.Fields(line)...)}); err != nil {
@@ -206,13 +208,12 @@ func BenchmarkHeldPops(b *testing.B) {
 	}
 	for _, at := range []struct{ name, addr string }{{"leader", leader.Valkey}, {"follower", followers[0].Valkey}} {
 		b.Run(at.name, func(b *testing.B) {
-			var plain, held time.Duration
+			var ratios []float64
 			for b.Loop() {
-				plain += drain(b, at.addr, "plain")
-				held += drain(b, at.addr, "held")
+				ratios = append(ratios, drain(b, at.addr, "plain").Seconds()/drain(b, at.addr, "held").Seconds())
 			}
-			b.ReportMetric(float64(b.N*jobs)/held.Seconds(), "held-jobs/s")
-			b.ReportMetric(plain.Seconds()/held.Seconds(), "held/plain")
+			slices.Sort(ratios)
+			b.ReportMetric(ratios[len(ratios)/2], "held/plain")
 		})
 	}
 }
