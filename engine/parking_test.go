@@ -108,6 +108,36 @@ func TestWhichUndeliveredMessagesAreParked(t *testing.T) {
 	}
 }
 
+// One message is released and one abandoned on its last delivery. Their retention is an hour.
+func TestPushedDeadLettersLastAWeek(t *testing.T) {
+	const kept, gone = "2 parked []", "0 parked [dead_letter_expired=2]"
+	for _, c := range []struct {
+		level     uint32
+		pushed    bool
+		retention time.Duration
+		want      string
+	}{
+		{feature.Level7, true, 0, kept}, {feature.Level7, true, time.Hour, gone},
+		{feature.Level7, false, 0, gone}, {feature.Level6, true, 0, gone},
+	} {
+		for _, slots := range []int{0, -1} {
+			l := openBacklog(t, c.level, Options{residentSlots: slots}, GroupSettings{Park: true, MaxDeliveries: 1, ParkedRetention: c.retention})
+			if l.subscribe(GroupSettings{}, ""); !c.pushed {
+				l.unsubscribeAll()
+				l.pass(time.Second)
+			}
+			l.fail(1, time.Hour, 0)
+			l.fail(1, time.Hour, -1)
+			l.restart()
+			l.elapse(6 * 24 * time.Hour)
+			l.restart()
+			want(t, fmt.Sprint(c, " after six days"), l.fates(), c.want)
+			l.elapse(2 * 24 * time.Hour)
+			want(t, fmt.Sprint(c, " after eight days"), l.fates(), gone)
+		}
+	}
+}
+
 func TestUpgradeParksTheBacklog(t *testing.T) {
 	l := openBacklog(t, feature.Level6, Options{}, GroupSettings{})
 	l.subscribe(withPark, "")

@@ -39,7 +39,7 @@ var Groups = Table{
 		Label: "Maximum deliveries", Help: "maximum number of deliveries; then a message is dropped or parked", field: "MaxDeliveries", mask: OnlyMaxDeliveries},
 	{Name: "park", Type: Bool, Flag: "park", Valkey: "park", Combine: Largest,
 		Label: "Keep dead letters", Help: "keep messages that reach the maximum number of deliveries as dead letters instead of dropping them", field: "Park", mask: OnlyPark},
-	{Name: "parkedRetentionSeconds", Type: Seconds, Max: uint64(limits.ParkedRetentionMax / time.Second), Default: "the message's retention", Flag: "parked-retention", Valkey: "parkedretention", Combine: Largest,
+	{Name: "parkedRetentionSeconds", Type: Seconds, Max: uint64(limits.ParkedRetentionMax / time.Second), Default: "7 days with push, else the message's retention", Flag: "parked-retention", Valkey: "parkedretention", Combine: Largest,
 		Label: "Dead-letter retention", Help: "minimum time to keep dead letters", field: "ParkedRetention", mask: OnlyParkedRetention},
 	// Smallest: a trial of one deployment does not delay the others.
 	{Name: "initialDelaySeconds", Type: Seconds, Max: uint64(limits.DelayMax / time.Second), Default: "none", Flag: "initial-delay", Valkey: "initialdelay", Combine: Smallest, ExplicitZero: true,

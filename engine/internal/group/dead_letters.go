@@ -40,7 +40,8 @@ func (g *Group) keepsDeadLetter(off uint64, l *Lease) bool {
 }
 
 // expiredRetention is how long a dead letter with the reason ParkExpired is kept by default. The
-// usual default, the rest of the message's retention, would leave no time to see it.
+// usual default, the rest of the message's retention, would leave no time to see it. From feature
+// level 7 it is the default for all dead letters of a push subscription.
 const expiredRetention = 7 * 24 * time.Hour
 
 func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {

@@ -2,6 +2,7 @@ package group
 
 import (
 	"bytes"
+	"cmp"
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
@@ -92,15 +93,22 @@ func (g *Group) endExhaustedRetries(now int64) {
 }
 
 func (g *Group) policy(l *Lease) retryPolicy {
-	if p, ok := g.policies.byDeployment[l.dep]; ok {
+	p, pushed := g.policies.byDeployment[l.dep]
+	if !pushed {
+		p, pushed = g.policies.others, g.policies.unpinned
+	}
+	if g.parking == nil {
 		return p
 	}
-	p := g.policies.others
-	if g.parking != nil && !g.policies.unpinned {
-		if f, ok := g.parking.formerOf(l.dep); ok && l.deliveredAt <= f.deletedAt {
-			p.park, p.parkedRetention = true, f.retention
+	if !pushed {
+		f, ok := g.parking.formerOf(l.dep)
+		if !ok || l.deliveredAt > f.deletedAt {
+			return p
 		}
+		p.park, p.parkedRetention = true, f.retention
 	}
+	// The messages that probes use up during an outage must last as long as the untried ones.
+	p.parkedRetention = cmp.Or(p.parkedRetention, expiredRetention)
 	return p
 }
 
