@@ -14,17 +14,18 @@ import (
 // hugeHeap is how much of the heap is to use huge pages, which round up what a process takes: not where memory is scarce.
 const hugeHeap = 1 << 30
 
-// prepareMemory sets the process's memory up before the node starts. budget is --memory, or 0.
-func prepareMemory(log hclog.Logger, budget int64) {
+// prepareMemory sets the process's memory up before the node starts, and watches it until stop is called. budget is --memory, or 0.
+func prepareMemory(log hclog.Logger, budget int64) (stop func()) {
 	limit, target := memory.ProcessLimit(), collectorTarget(cmp.Or(budget, max(memory.DefaultBudget(), smallTarget)))
 	if limit == 0 || limit >= 4*hugeHeap {
 		if err := memory.AdviseHuge(int(min(target, hugeHeap))); err != nil {
 			log.Debug("no huge pages", "error", err)
 		}
 	}
-	if limitMemory(log, target, limit); limit != 0 {
-		headroom.Watch(limit, budget)
+	if limitMemory(log, target, limit); limit == 0 {
+		return func() {}
 	}
+	return headroom.Watch(limit, budget)
 }
 
 // Below budgetMin, the garbage collector is given the room of that budget. smallTarget bounds what it gets beyond a budget.

@@ -171,7 +171,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	o.Version, o.Logger, o.LogMetrics, o.Hangups = a.Version, log, a.log, hangups
 	o.SyncDelay, o.Majority = o.bench.Delay, o.bench.Majority
 
-	prepareMemory(log, o.Memory)
+	defer prepareMemory(log, o.Memory)()
 	node, err := daemon.Start(ctx, o.Config)
 	if err != nil {
 		return stopped(ctx, fromDaemon(err))

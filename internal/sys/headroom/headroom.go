@@ -35,16 +35,26 @@ type guard struct {
 
 var process atomic.Pointer[guard]
 
-// Watch sets the process's limit, and samples its memory from then on. budget is what its caches and buffers may take.
-func Watch(limit, budget int64) {
+// Watch sets the process's limit, and samples its memory until stop is called. budget is what its caches and buffers may take.
+func Watch(limit, budget int64) (stop func()) {
 	g := &guard{limit: limit, budget: budget, read: read, collect: runtime.GC}
 	g.sample()
 	process.Store(g)
+	done := make(chan struct{})
 	go func() {
-		for range time.Tick(sampleEvery) {
-			g.sample()
+		for tick := time.Tick(sampleEvery); ; {
+			select {
+			case <-tick:
+				g.sample()
+			case <-done:
+				return
+			}
 		}
 	}()
+	return func() {
+		process.CompareAndSwap(g, nil)
+		close(done)
+	}
 }
 
 // Ceiling returns how much of a limit the Go runtime may use. The rest is for the program's code, the kernel's buffers and small requests.
