@@ -142,7 +142,7 @@ linters:
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine]
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/contract/date]
         raft-datadir:
           files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "**/raft/internal/divergence/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/codec, tercet.dev/tercet/raft/internal/divergence,
