@@ -26,14 +26,19 @@ func outputPattern(shown string) *regexp.Regexp {
 	return regexp.MustCompile(`^` + strings.ReplaceAll(pattern, "…", `\S+`) + `$`)
 }
 
-func TestTutorial(t *testing.T) { followPage(t, "tutorial.md") }
+func TestTutorial(t *testing.T) {
+	testenv.Integration(t)
+	followPage(t, "tutorial.md")
+}
 
-func TestRecipes(t *testing.T) { followPage(t, "recipes.md") }
+func TestRecipes(t *testing.T) {
+	testenv.Integration(t)
+	followPage(t, "recipes.md")
+}
 
 // followPage runs a page's commands in one shell and compares their output with the page's. It starts the cluster of `make run`
 // itself, on free ports.
 func followPage(t *testing.T, name string) {
-	testenv.Integration(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/" + name)
 	if err != nil {
