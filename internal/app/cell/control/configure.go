@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // This file turns management commands into versions of a topic's desired state.
@@ -99,6 +100,10 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 		return out, err
 	}
 	if isGroup {
+		if set.Settings != nil && !settings.ValidGroup(e.c.net.View().Level(), set.Settings, set.Also) {
+			return out, errs.New(errs.Unsupported, "a setting needs a feature level that not every cell has reached").
+				WithHint("upgrade every cell, then run tercet cluster finalize")
+		}
 		if err := checkSize(trial, routeReserve); err != nil && !set.Seek {
 			return out, err
 		}

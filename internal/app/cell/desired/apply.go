@@ -97,7 +97,7 @@ func Patched(s engine.GroupSettings, c *engine.GroupSet) engine.GroupSettings {
 func (t *Topic) setGroup(version uint64, c *engine.GroupSet, ends Positions) errs.Code {
 	_, existed := t.find(c.Group)
 	switch {
-	case c.Settings != nil && !settings.ValidGroup(feature.Level5, c.Settings, c.Also):
+	case c.Settings != nil && !settings.ValidGroup(feature.Max, c.Settings, c.Also): // the caller checks the cells' level
 		return errs.BadRequest
 	case existed:
 	case !c.Create && !t.Exists():
