@@ -72,6 +72,8 @@ type group struct {
 	// each cell starts those by itself.
 	pins    []string
 	inCells bool
+	// unrouted has the deployments that were applied again without this group's route. It is no longer owed their messages.
+	unrouted []string
 	// firstRead is the number of messages at its first delivery, or 0 before that.
 	firstRead int
 	// redriven is set once its delivery limit may count from a redrive.
@@ -362,8 +364,11 @@ func (t *model) reasons(g *group, m *message) []string {
 }
 
 // maySetAside reports whether a subscription of another deployment may have been the group's first
-// consumer. The group then still offers the message, but does not count it as lost.
+// consumer, or the message's deployment has dropped the route. The group then still offers the message, but does not count it as lost.
 func (g *group) maySetAside(m *message) bool {
+	if slices.Contains(g.unrouted, m.deployment) {
+		return true
+	}
 	earlier := m.deployment != "" || g.firstRead == 0 || m.number < g.firstRead || g.restarted || g.inCells
 	return earlier && slices.ContainsFunc(g.pins, func(pin string) bool { return pin != m.deployment })
 }

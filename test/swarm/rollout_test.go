@@ -77,6 +77,10 @@ func (a *app) deploy(x args) {
 	}
 	var pruned []*endpoint
 	for _, e := range a.endpoints[:first] {
+		kept := slices.ContainsFunc(a.endpoints[first:], func(next *endpoint) bool { return next.group == e.group })
+		if e.applied && x.has("prune") && e.deployment == a.deployment && !kept {
+			e.group.unrouted = append(e.group.unrouted, e.deployment)
+		}
 		if e.applied && x.has("prune") && !e.pruned {
 			pruned = append(pruned, e)
 			e.pruned, e.owed, e.rate = true, len(a.messages), 0
@@ -193,9 +197,16 @@ func (a *app) inspectSubscription(e *endpoint, given args) {
 			continue
 		}
 		for name, want := range fields {
-			if a.applies("setting", true); fmt.Sprint(shown[name]) != fmt.Sprint(want) {
+			if a.applies("setting", true); !sameJSON(shown[name], want) {
 				a.violate("setting", "the subscription of group %s shows %s %v, want %v", e.group.name, name, shown[name], want)
 			}
 		}
 	}
+}
+
+// sameJSON reports whether two values have the same encoding, whatever the types of their numbers.
+func sameJSON(a, b any) bool {
+	x, _ := json.Marshal(a)
+	y, _ := json.Marshal(b)
+	return string(x) == string(y)
 }
