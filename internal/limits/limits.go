@@ -1,6 +1,6 @@
-// Package limits declares every bound of Tercet once. A bound is enforced at the edge that meets the
-// input first (server, compat, the transport), asserted in the core (engine, wal), and printed in the
-// reference (docs/limits.md, checked by a test against this file).
+// Package limits declares the bounds that several packages share; a bound of one package is declared there. Each is enforced at the edge
+// that meets the input first (server, compat, the transport) and asserted in the core (engine, wal). A test checks the manual against
+// this package.
 package limits
 
 import "time"
