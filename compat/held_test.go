@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
@@ -220,11 +220,10 @@ func TestHeldPopWithALateOutcome(t *testing.T) {
 	// The client acts before the reply is written, as when its node was frozen.
 	early := []func(w *client, release func()){
 		func(w *client, release func()) { w.nc.Close(); release() },
+		func(w *client, release func()) { w.nc.(*net.TCPConn).CloseWrite(); release() },
 	}
-	if runtime.GOOS == "linux" {
-		early = append(early,
-			func(w *client, release func()) { w.send("PING"); release(); w.reply(); w.reply(); w.reset() },
-			func(w *client, release func()) { w.nc.(*net.TCPConn).CloseWrite(); release() })
+	if held.CountsArrivals {
+		early = append(early, func(w *client, release func()) { w.send("PING"); release(); w.reply(); w.reply(); w.reset() })
 	}
 	for _, act := range early {
 		released := make(chan error)

@@ -4,6 +4,9 @@ package held
 
 import "golang.org/x/sys/unix"
 
+// CountsArrivals says whether the kernel tells how much input has arrived, read or not.
+const CountsArrivals = true
+
 func stateOf(fd int) tcpState {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	if err != nil {

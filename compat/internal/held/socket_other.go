@@ -2,12 +2,17 @@
 
 package held
 
-import "syscall"
+import "golang.org/x/sys/unix"
 
-// stateOf can tell only a reset, after which a socket has no peer.
+// CountsArrivals says whether the kernel tells how much input has arrived, read or not.
+const CountsArrivals = false
+
+// stateOf can tell a reset, after which a socket has no peer, and a close that no unread input precedes.
 func stateOf(fd int) tcpState {
-	if _, err := syscall.Getpeername(fd); err != nil {
+	if _, err := unix.Getpeername(fd); err != nil {
 		return tcpState{closed: true, reset: true}
 	}
-	return untold
+	var b [1]byte
+	n, _, err := unix.Recvfrom(fd, b[:], unix.MSG_PEEK|unix.MSG_DONTWAIT)
+	return tcpState{closed: err == nil && n == 0, delivered: true}
 }
