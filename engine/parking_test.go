@@ -138,6 +138,26 @@ func TestPushedDeadLettersLastAWeek(t *testing.T) {
 	}
 }
 
+// A message with a long retention holds the cursor, so the dead letters stay ahead of it.
+func TestDeadLettersThatOutliveTheirMessagesHideNoBacklog(t *testing.T) {
+	for _, slots := range []int{0, -1} {
+		for _, expiring := range []int{1, 1000} {
+			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, GroupSettings{})
+			l.subscribe(withPark, "")
+			for range 3 {
+				l.do(copiesOf(1, NewMessage{Retention: 5 * time.Hour}))
+				l.do(copiesOf(expiring, NewMessage{Retention: time.Hour}))
+			}
+			l.elapse(2 * time.Hour)
+			for range 2 {
+				want(t, "ready", l.info().Ready, 3)
+				want(t, "the others", l.fates(), fmt.Sprint(3*expiring, " parked []"))
+				l.restart()
+			}
+		}
+	}
+}
+
 func TestUpgradeParksTheBacklog(t *testing.T) {
 	l := openBacklog(t, feature.Level6, Options{}, GroupSettings{})
 	l.subscribe(withPark, "")

@@ -50,7 +50,7 @@ func Count(ts *topic.Set, g *group.Group, blocks int, now int64) (count, first u
 		}
 		off = b.Base + uint64(i)
 	}
-	n, err := UndeliveredFrom(ts, g, off, now)
+	n, err := g.UndeliveredFrom(ts, off, now)
 	if n > 0 {
 		count, first = count+n, min(first, off)
 	}
@@ -157,28 +157,4 @@ func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, 
 	n, at, err := Count(gs.Topics, g, 2*group.SkipsMax, now)
 	note(at, n)
 	return count, first, err
-}
-
-// UndeliveredFrom counts the live messages from offset off on, minus those that the group has already received by ID.
-func UndeliveredFrom(ts *topic.Set, g *group.Group, off uint64, now int64) (uint64, error) {
-	t := g.Topic
-	n, err := ts.LiveFrom(t, off, now)
-	if err != nil || g.Ahead() == 0 {
-		return n, err
-	}
-	ahead := uint64(0)
-	for c := range g.ChunksIn(off, t.Next()) {
-		if c.Evicted() && c.Base >= off && c.Summary.Current(now) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
-			if k, ok := g.AheadIn(c); ok {
-				ahead += uint64(k)
-				continue
-			}
-		}
-		g.EachIn(c, off, t.Next(), func(at uint64, l *group.Lease) {
-			if !g.Passed(at, l.Dep()) && l.Expiry() > now && !t.Removed(at) {
-				ahead++
-			}
-		})
-	}
-	return n - min(ahead, n), nil
 }

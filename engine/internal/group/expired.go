@@ -2,7 +2,6 @@ package group
 
 import (
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -46,47 +45,15 @@ func (a Auditor) scanUndelivered(from, to uint64) (end, live uint64) {
 	return min(off, to), live
 }
 
-// liveWithoutEntry counts the live messages from an offset on, except those that the group has
-// received ahead of its cursors. It uses the topic's cached counts.
+// liveWithoutEntry is Group.UndeliveredFrom for any offset.
 func (a Auditor) liveWithoutEntry(from uint64) uint64 {
-	g, t := a.G, a.G.Topic
-	b, from := a.firstLive(g.blockHint, from)
+	b, from := a.firstLive(a.G.blockHint, from)
 	if b == nil {
 		return 0
 	}
-	live, err := a.Gs.Topics.LiveFrom(t, from, a.Now)
-	if store.MustRead(err); g.ahead == 0 {
-		return live
-	}
-	var ahead uint64
-	for c := range g.ChunksIn(from, t.Next()) {
-		if c.Evicted() && c.Base >= from && c.Summary.Current(a.Now) && !g.keepsIn(c) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
-			if n, ok := g.AheadIn(c); ok {
-				ahead += uint64(n)
-				continue
-			}
-		}
-		g.EachIn(c, from, t.Next(), func(off uint64, l *Lease) {
-			next := off
-			if l.retained { // its expiry is not the message's
-				b, next = a.firstLive(b, off)
-			}
-			if next == off && l.expiry > a.Now && !t.Removed(off) && !g.Passed(off, l.dep) {
-				ahead++
-			}
-		})
-	}
-	return live - min(ahead, live)
-}
-
-// keepsIn reports whether a chunk may have an entry that outlives its message.
-func (g *Group) keepsIn(c *Chunk) bool {
-	for word := c.Base >> topic.WordShift; word<<topic.WordShift < g.EndOf(c); word++ {
-		if g.Retained[word] != 0 {
-			return true
-		}
-	}
-	return false
+	n, err := a.G.UndeliveredFrom(a.Gs.Topics, from, a.Now)
+	store.MustRead(err)
+	return n
 }
 
 type sighting struct {

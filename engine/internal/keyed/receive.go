@@ -25,7 +25,7 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	undelivered := func(from uint64) (n uint64) {
 		b, i, err := ts.FirstLive(g.Topic, nil, from, ts.Store.Stamp.Cluster, false)
 		if b != nil {
-			n, err = backlog.UndeliveredFrom(ts, g, b.Base+uint64(i), ts.Store.Stamp.Cluster)
+			n, err = g.UndeliveredAtLeast(ts, b.Base+uint64(i), ts.Store.Stamp.Cluster)
 		}
 		store.MustRead(err)
 		return n
