@@ -82,7 +82,7 @@ func write(sh *shard.Shard) error {
 	if err := sh.Keyspace.Frozen.WriteTo(batch); err != nil {
 		return fmt.Errorf("engine: writing the keyspace: %w", err)
 	}
-	if err := writeCopies(sh.Topics, &copies, h); err != nil {
+	if err := copyWords(sh.Groups, copies.Missing, copies.indexed, h); err != nil {
 		return err
 	}
 	// Idempotency keys are written first, so that a durable checkpoint implies that they are durable.

@@ -42,7 +42,8 @@ type keptItem struct {
 
 // CopyWork lists the dead-letter copies that a checkpoint must create, delete or index.
 type CopyWork struct {
-	Missing []keptItem
+	// Missing lists the dead letters that have no copy.
+	Missing []copyWord
 	// obsolete lists the dead-letter copies that are no longer needed as of the checkpoint.
 	obsolete []copyWord
 	// indexed is true from feature level 3, where each dead-letter copy has a row that finds it by message ID. migrated lists the topics
@@ -114,12 +115,11 @@ func missingCopies(gs *group.Set, words []copyWord) ([]keptItem, error) {
 	return items, nil
 }
 
-// EarlyWords is how many ranges of 64 offsets copyEarly checks for missing dead-letter copies each time it takes the lock that blocks
+// EarlyWords is how many ranges of 64 offsets copyWords checks for missing dead-letter copies each time it takes the lock that blocks
 // Apply.
 const EarlyWords = 64
 
-// copyEarly makes the dead-letter copies that are needed now, and returns what the checkpoint may
-// reclaim. It makes a few thousand at a time, because one settings change can dead-letter millions.
+// copyEarly makes the dead-letter copies that are needed now, and returns what the checkpoint may reclaim.
 func copyEarly(gs *group.Set, delays *delay.Set) (*Horizon, error) {
 	gs.Store.Mu.Lock()
 	h := NewHorizon(gs.Store)
@@ -127,24 +127,29 @@ func copyEarly(gs *group.Set, delays *delay.Set) (*Horizon, error) {
 		h.holdDelayed(delays.DelayNext, gs.Store.Swept)
 	}
 	words, err := wordsToCheck(gs)
+	indexed := gs.Store.Level >= feature.Level3
 	gs.Store.Mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
+	return h, copyWords(gs, words, indexed, h)
+}
+
+// copyWords makes the copies that some words lack. It makes a few thousand at a time, because a settings
+// change or a shared expiry can dead-letter millions.
+func copyWords(gs *group.Set, words []copyWord, indexed bool, h *Horizon) error {
 	for words := range slices.Chunk(words, EarlyWords) {
-		var work CopyWork
 		gs.Store.Mu.Lock()
-		work.indexed = gs.Store.Level >= feature.Level3
-		work.Missing, err = missingCopies(gs, words)
+		missing, err := missingCopies(gs, words)
 		gs.Store.Mu.Unlock()
 		if err == nil {
-			err = writeCopies(gs.Topics, &work, h)
+			err = writeCopies(gs.Topics, missing, indexed, h)
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return h, nil
+	return nil
 }
 
 // GatherCopies finds the dead-letter copies that are missing or obsolete as of the checkpoint. Mu is held.
@@ -155,6 +160,9 @@ func GatherCopies(gs *group.Set, batch lsm.Batch) (work CopyWork, err error) {
 		return work, err
 	}
 	for _, w := range words {
+		if w.topic.MissingCopies(w.word, w.mask) != 0 {
+			work.Missing = append(work.Missing, w)
+		}
 		if w.mask = gs.Topics.ReleaseCopies(w.topic, w.word, w.mask); w.mask != 0 {
 			work.obsolete = append(work.obsolete, w)
 		}
@@ -162,8 +170,7 @@ func GatherCopies(gs *group.Set, batch lsm.Batch) (work CopyWork, err error) {
 	if work.indexed {
 		work.migrated = gs.Topics.IndexCopies(batch)
 	}
-	work.Missing, err = missingCopies(gs, words)
-	return work, err
+	return work, nil
 }
 
 // keptBatchBytes bounds a batch of dead-letter copies, or of their deletions.
@@ -233,13 +240,13 @@ func (k *keptItem) put(st *store.Store, batch lsm.Batch, indexed bool) {
 
 // writeCopies writes the missing dead-letter copies, without holding Mu. Its batches precede the checkpoint's, so they are durable if the
 // checkpoint is.
-func writeCopies(ts *topic.Set, work *CopyWork, h *Horizon) error {
-	if len(work.Missing) == 0 {
+func writeCopies(ts *topic.Set, missing []keptItem, indexed bool, h *Horizon) error {
+	if len(missing) == 0 {
 		return nil
 	}
 	batch := ts.Store.DB.NewBatch()
 	defer func() { _ = batch.Close() }()
-	for items := range slices.Chunk(work.Missing, 64) {
+	for items := range slices.Chunk(missing, 64) {
 		items, err := loadItems(ts, items, h)
 		if err != nil {
 			return fmt.Errorf("engine: copying parked messages: %w", err)
@@ -249,13 +256,13 @@ func writeCopies(ts *topic.Set, work *CopyWork, h *Horizon) error {
 			if ts.ByInc[k.topic.Inc] != k.topic {
 				continue
 			}
-			if ts.NoteCopy(k.topic, k.d.Receipt.Offset, proto.UploadOf(&k.d)); !work.indexed {
+			if ts.NoteCopy(k.topic, k.d.Receipt.Offset, proto.UploadOf(&k.d)); !indexed {
 				k.topic.NoteUnindexed(k.d.ID, k.d.Receipt.Offset)
 			}
 		}
 		ts.Store.Mu.Unlock()
 		for i := range items {
-			items[i].put(ts.Store, batch, work.indexed)
+			items[i].put(ts.Store, batch, indexed)
 		}
 		if err := commitCopies(batch, false); err != nil {
 			return err
