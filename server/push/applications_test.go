@@ -1,9 +1,12 @@
 package push
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -21,4 +24,47 @@ func TestRecordIsDeletedWithItsLastDeployment(t *testing.T) {
 			t.Fatalf("after %d days: %+v, %v", days+1, c, err)
 		}
 	}
+}
+
+// The first deployment lacks the triggers of two new topics, and the second has one of them.
+func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
+	r := newRig(t)
+	record := func(d wire.ApplicationDeployment) {
+		if err := r.RecordApplication(t.Context(), wire.Application{Source: "shop", Deployments: []wire.ApplicationDeployment{d}}, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check := func(topic, want string) {
+		t.Helper()
+		a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryGroups, Topic: topic, Max: 10})
+		got := ""
+		for _, g := range a.Groups {
+			got += fmt.Sprintf("%s: %d ready, %d lost", g.Name, g.Ready, g.Lost.Total())
+		}
+		if err != nil || got != want {
+			t.Errorf("%s has %q, want %q: %v", topic, got, want, err)
+		}
+	}
+	record(wire.ApplicationDeployment{ID: "first"})
+	r.publish("mail", "m", wire.HeaderDeployment, "first", "Vqs-Retention-Seconds", "60")
+	r.publish("mail", "m", wire.HeaderDeployment, "first")
+	r.publish("later", "m", wire.HeaderDeployment, "first", "Vqs-Retention-Seconds", "600", "Vqs-Delay-Seconds", "60")
+	r.publish("other", "m", wire.HeaderDeployment, "unknown")
+	r.advance(time.Hour)
+	check("mail", census.UnroutedGroup+": 1 ready, 1 lost")
+	check("later", census.UnroutedGroup+": 0 ready, 1 lost")
+	check("other", "")
+	if left, err := r.d.Drained(t.Context(), "first"); err != nil || !left.Drained || len(left.Unrouted) != 1 {
+		t.Errorf("the first deployment has %+v, %v", left, err)
+	}
+
+	url := newEndpointServer(t).URL
+	record(wire.ApplicationDeployment{ID: "second", Routes: []wire.ApplicationRoute{{Topic: "mail", ConsumerGroup: "g", Endpoint: url}}})
+	r.create(wire.Subscription{Topic: "mail", ConsumerGroup: "g", URL: url, DeploymentID: "second", Source: "shop"})
+	if _, err := apply(t.Context(), r.node, &engine.GroupSet{Topic: "mail", Group: census.UnroutedGroup, Create: true}); !missing(err) {
+		t.Errorf("a late creation: %v", err)
+	}
+	check("mail", "g: 1 ready, 0 lost")
+	r.advance(24 * time.Hour)
+	check("mail", "g: 0 ready, 1 lost")
 }

@@ -70,10 +70,7 @@ func (d *Dispatcher) census(ctx context.Context, search bool, deployments ...str
 // usages searches the cells that are up for the applications' deployments, and returns those that some
 // group has yet to finish.
 func (d *Dispatcher) usages(ctx context.Context, c *catalog) (map[string]*census.Usage, error) {
-	var ids []string
-	for _, m := range c.members() {
-		ids = append(ids, m.ID)
-	}
+	ids := idsOf(c.members())
 	found := map[string]*census.Usage{}
 	if len(ids) == 0 {
 		return found, nil
@@ -123,6 +120,13 @@ func (c *catalog) members() (all []member) {
 	return all
 }
 
+func idsOf(members []member) (ids []string) {
+	for _, m := range members {
+		ids = append(ids, m.ID)
+	}
+	return ids
+}
+
 // membersWith returns the deployments that have an ID, the least retired first.
 func (c *catalog) membersWith(id string) []member {
 	found := slices.DeleteFunc(c.members(), func(m member) bool { return m.ID != id })
@@ -162,7 +166,7 @@ func withOwed(groups []wire.DrainGroup, u *census.Usage, members ...member) []wi
 func (m member) describe(out *wire.DeploymentDrain, u *census.Usage, readable func(topic string) bool) {
 	out.Application, out.State = m.app.Name, m.state()
 	for _, g := range u.Groups {
-		if g.Unrouted == 0 || !readable(g.Topic) {
+		if !unrouted(m.Deployment, g) || !readable(g.Topic) {
 			continue
 		}
 		i := slices.IndexFunc(out.Unrouted, func(o wire.DrainGroup) bool { return o.Topic == g.Topic })

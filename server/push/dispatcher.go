@@ -89,6 +89,7 @@ type Dispatcher struct {
 	stuckAfter time.Duration
 	sealer     atomic.Pointer[engine.Sealer]
 	retirer    retirer
+	unrouted   unroutedWatch
 
 	// life is canceled by Close, which aborts the requests in progress.
 	life   context.Context
@@ -159,7 +160,7 @@ func New(o Options) (*Dispatcher, error) {
 	d.backend.OnAsk(configureSubject, d.answerConfigure)
 	d.backend.OnAsk(reconcileSubject, d.answerReconcile)
 	d.backend.OnAsk(censusSubject, d.answerCensus)
-	d.retirer.d = d
+	d.retirer.d, d.unrouted.d = d, d
 	d.backend.OnAsk(retireSubject, d.retirer.answer)
 	return d, nil
 }
@@ -170,6 +171,7 @@ func (d *Dispatcher) Start() {
 	d.stop = cancel
 	d.loop.Go(func() { d.run(ctx) })
 	d.loop.Go(func() { d.deleteRetired(ctx) })
+	d.loop.Go(func() { d.unrouted.run(ctx) })
 }
 
 // Drain stops receiving messages and waits for the requests in progress. When ctx ends it aborts them and leaves their leases to expire.
@@ -278,6 +280,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	}
 	subs := c.subs
 	d.retirer.needed.Store(slices.ContainsFunc(c.records, needsRetirer))
+	d.unrouted.members.Store(new(c.members()))
 	known, err := matchingTopics(ctx, d.backend, subs)
 	if err != nil {
 		return err

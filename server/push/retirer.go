@@ -74,11 +74,7 @@ func (r *retirer) pass(ctx context.Context) (next time.Duration, _ error) {
 		return 0, err
 	}
 	pruned := slices.DeleteFunc(c.members(), func(m member) bool { return m.state() == wire.DeploymentActive })
-	ids := make([]string, len(pruned))
-	for i, m := range pruned {
-		ids[i] = m.ID
-	}
-	page, err := r.d.census(ctx, false, ids...)
+	page, err := r.d.census(ctx, false, idsOf(pruned)...)
 	if err != nil {
 		return 0, err
 	}
@@ -159,11 +155,12 @@ func (d *Dispatcher) editMember(ctx context.Context, m member, edit func(*applic
 	})
 }
 
-// retireSubject names the request with which the virtual clock has the leader make a pass.
+// retireSubject names the request with which the virtual clock has the leader make its passes.
 const retireSubject = "push retire"
 
 func (r *retirer) answer([]byte) ([]byte, error) {
-	next, _ := r.pass(r.d.life) // the periodic pass logs errors
+	_ = r.d.unrouted.pass(r.d.life) // the periodic passes log errors
+	next, _ := r.pass(r.d.life)
 	return json.Marshal(next)
 }
 

@@ -136,6 +136,7 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	if len(Of(t).ByName) >= limits.GroupsPerTopicMax {
 		return nil, errs.TooManyGroups
 	}
+	gs.replaceUnrouted(t)
 	gs.Store.Incarnations++
 	g := New(t, string(name), gs.Store.Incarnations)
 	if latest {
@@ -153,6 +154,7 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 
 // CreateForStream creates the group of an XGROUP CREATE command. Its name must be free.
 func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
+	gs.replaceUnrouted(t)
 	gs.Store.Incarnations++
 	g := New(t, c.Group, gs.Store.Incarnations)
 	g.valkey, g.dirty = true, true

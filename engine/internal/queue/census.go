@@ -41,7 +41,9 @@ func (encoded censusRequest) run(sh *shard.Shard, now int64) (censusPage, error)
 		return p, nil
 	}
 	work := 0
-	for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool { return t.Name > r.After && searchable(sh, t) }) {
+	for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool {
+		return t.Name > r.After && (!r.Groupless || len(group.Of(t).ByName) == 0) && searchable(sh, t)
+	}) {
 		t := sh.Topics.ByName[name]
 		for i, deployment := range r.Deployments {
 			if err := searchTopic(sh, t, deployment, &p.Usages[i], now); err != nil {
@@ -75,7 +77,7 @@ func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *census.U
 	}
 	u.Stored = u.Stored || live != nil || delayed > 0
 	groups := group.Of(t).ByName
-	if len(groups) == 0 {
+	if len(groups) == 0 || sh.Groups.Unrouted(t) != nil {
 		groups = map[string]*group.Group{"": group.New(t, "", 0)}
 	}
 	for _, name := range order.SortedKeys(groups) {
@@ -95,6 +97,9 @@ func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *census.U
 		}
 		if err != nil {
 			return err
+		}
+		if name == "" {
+			found.Unrouted += delayed
 		}
 		found.Polled = unfinished && !g.Subscribed() && !g.Abandoned() && !g.Excluded(dep) && g.Selects(g.Settings.Deployment)(dep)
 		if unfinished || found.Unrouted > 0 {

@@ -5,6 +5,7 @@ import (
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
@@ -90,7 +91,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Create)
+	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Create && (c.Group != census.UnroutedGroup || !sh.Groups.RefusesUnrouted(c.Topic)))
 	if res.Code = code; code != errs.OK {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/server/wire"
 )
@@ -304,7 +305,7 @@ func checkGroups(f *Facts, report report) string {
 	}
 	slices.SortFunc(f.OldGroups, func(a, b wire.Group) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name)) })
 	for _, g := range f.OldGroups {
-		if f.isOutbox(g.Topic) {
+		if f.isOutbox(g.Topic) || g.Name == census.UnroutedGroup { // other checks report these
 			continue
 		}
 		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)

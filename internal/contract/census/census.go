@@ -17,12 +17,18 @@ const (
 // Restorable marks a group without an application that has set messages aside.
 const Restorable = 1
 
+// UnroutedGroup names the group that counts the losses of a topic which has an application's messages and no
+// other group. From feature level 7, the topic's next group replaces it.
+const UnroutedGroup = "tercet-unrouted"
+
 // A Request asks about some deployments.
 type Request struct {
 	Deployments []string
 	// Search asks for Stored and Groups, in the topics after After.
 	Search bool
 	After  string
+	// Groupless restricts the search to the topics that have no group, not even UnroutedGroup.
+	Groupless bool
 }
 
 // A Page is the response to a Request.
@@ -45,7 +51,7 @@ type Usage struct {
 	Groups []Group
 }
 
-// A Group names a consumer group. The name is empty for a topic that has none.
+// A Group names a consumer group. The name is empty for a topic that has none but UnroutedGroup.
 type Group struct {
 	Topic, Name string
 	// Polled is set if the group is read by consumers other than subscriptions.

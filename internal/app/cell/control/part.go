@@ -49,6 +49,9 @@ func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (
 	if Missing(err) {
 		return nil, nil
 	}
+	if p != nil && len(p.groups) == 1 && p.groups[0].Name == census.UnroutedGroup && p.groups[0].Delivered == 0 {
+		p.groups = nil // each cell manages its own
+	}
 	return p, err
 }
 

@@ -1,0 +1,82 @@
+package push
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/server/internal/application"
+)
+
+// unroutedPoll is well below the shortest retention.
+const unroutedPoll = 20 * time.Second
+
+// unrouted reports whether a census has found messages of a deployment that no group is owed. If the group of
+// one of its routes has been deleted, that is not known.
+func unrouted(d *application.Deployment, g census.Group) bool {
+	return g.Unrouted > 0 && (g.Name != "" || !d.Takes(g.Topic, ""))
+}
+
+// An unroutedWatch gives census.UnroutedGroup to the topics that have an application's messages and no group,
+// because only a group counts losses. It runs on each cell's leader.
+type unroutedWatch struct {
+	d       *Dispatcher
+	members atomic.Pointer[[]member]
+
+	mu sync.Mutex
+	// searchedAt has the cluster time of the last search for each deployment.
+	searchedAt map[string]int64
+}
+
+func (w *unroutedWatch) run(ctx context.Context) {
+	for waitUntil(ctx, nil, time.Now().Add(unroutedPoll)) == nil {
+		if err := w.pass(ctx); err != nil {
+			w.d.log.Debug("cannot check the topics without a group", "error", err)
+		}
+	}
+}
+
+// pass searches for the deployments that have published since their last search.
+func (w *unroutedWatch) pass(ctx context.Context) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	members := w.members.Load()
+	if _, leads := w.d.backend.Leading(); !leads || members == nil || len(*members) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	page, err := w.d.censusHere(ctx, census.Request{Deployments: idsOf(*members)})
+	if err != nil {
+		return err
+	}
+	searchedAt := map[string]int64{}
+	for i, m := range *members {
+		if at, searched := w.searchedAt[m.ID]; !searched || page.Now-page.Usages[i].Idle >= at-askTimeout.Milliseconds() {
+			if err := w.search(ctx, m); err != nil {
+				return err
+			}
+		}
+		searchedAt[m.ID] = page.Now
+	}
+	w.searchedAt = searchedAt
+	return nil
+}
+
+func (w *unroutedWatch) search(ctx context.Context, m member) error {
+	page, err := w.d.censusHere(ctx, census.Request{Deployments: []string{m.ID}, Search: true, Groupless: true})
+	if err != nil {
+		return err
+	}
+	found := slices.DeleteFunc(page.Usages[0].Groups, func(g census.Group) bool { return !unrouted(m.Deployment, g) })
+	return concurrently(ctx, found, func(ctx context.Context, g census.Group) error {
+		if _, err := apply(ctx, w.d.backend, &engine.GroupSet{Topic: g.Topic, Group: census.UnroutedGroup, Create: true}); !missing(err) {
+			return err
+		}
+		return nil
+	})
+}
