@@ -50,6 +50,7 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	r.publish("mail", "m", wire.HeaderDeployment, "first")
 	r.publish("later", "m", wire.HeaderDeployment, "first", "Vqs-Retention-Seconds", "600", "Vqs-Delay-Seconds", "60")
 	r.publish("other", "m", wire.HeaderDeployment, "unknown")
+	r.advance(2 * time.Minute)
 	r.advance(time.Hour)
 	check("mail", census.UnroutedGroup+": 1 ready, 1 lost")
 	check("later", census.UnroutedGroup+": 0 ready, 1 lost")

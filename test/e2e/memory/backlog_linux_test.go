@@ -1,4 +1,4 @@
-//go:build !portable
+//go:build integration && !portable
 
 package memory
 
@@ -30,8 +30,8 @@ type queue struct {
 	groups int
 }
 
-func startQueue(t *testing.T, groups int, settings string) queue {
-	l := start(t, slices.Repeat([]int64{512}, *nodes)...)
+func startQueue(t *testing.T, groups int, settings string, args ...string) queue {
+	l := startWith(t, args, slices.Repeat([]int64{512}, *nodes)...)
 	admin := l.cluster.Leader().NewClient()
 	defer admin.Close()
 	for g := range groups {

@@ -1,4 +1,4 @@
-//go:build !portable
+//go:build integration && !portable
 
 package memory
 
@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/internal/testing/resptest"
-	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -31,12 +30,13 @@ type limited struct {
 }
 
 // start starts a node for each limit, given in MiB.
-func start(t *testing.T, limits ...int64) limited {
-	testenv.Integration(t)
+func start(t *testing.T, limits ...int64) limited { return startWith(t, nil, limits...) }
+
+func startWith(t *testing.T, args []string, limits ...int64) limited {
 	groups := map[string]*harness.Cgroup{}
-	opts := harness.Options{Nodes: len(limits), Wrap: func(id string) []string { return groups[id].Wrap() }}
+	opts := harness.Options{Nodes: len(limits), Args: args, Wrap: func(id string) []string { return groups[id].Wrap() }}
 	if *budget != "" {
-		opts.Args = []string{"--memory", *budget}
+		opts.Args = append(opts.Args, "--memory", *budget)
 	}
 	l := limited{t, harness.New(t, opts)}
 	for i, n := range l.cluster.Nodes {
