@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
@@ -234,6 +235,13 @@ func TestMassExpiryIsSpreadOverEntries(t *testing.T) {
 		parked += n
 	})
 	want(t, "in the end", l.fates(), "60000 parked []")
+
+	// A checkpoint that began before them lists them in words of 64, while it blocks Apply.
+	batch := l.e.shard.Store.DB.NewBatch()
+	defer func() { _ = batch.Close() }()
+	if work, err := checkpoint.GatherCopies(l.e.shard.Groups, batch); err != nil || len(work.Missing) != 60_000/64+1 {
+		t.Errorf("%d items to copy: %v", len(work.Missing), err)
+	}
 }
 
 func BenchmarkMillionExpireTogether(b *testing.B) {

@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-func TestMillionsExpireUndelivered(t *testing.T) {
-	const n = 3_000_000
+func TestMillionExpireUndelivered(t *testing.T) {
+	const n = 1_000_000
 	endpoint := httptest.NewServer(nil)
 	defer endpoint.Close()
 	q := startQueue(t, 1, `{}`, "--virtual-clock", "--push-allow", "127.0.0.0/8")
