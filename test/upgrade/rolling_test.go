@@ -1,6 +1,8 @@
 package upgrade
 
 import (
+	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,6 +91,13 @@ func testRollingUpgrade(t *testing.T, r release) {
 	early := connect(t, followers[0])
 	if a := early.http.Do(t.Context(), "POST", "/v1/cluster/finalize", nil, nil); featureLevel(early) != r.level {
 		t.Fatalf("the feature level rose while %s runs the release: %v", leader.ID, a)
+	}
+	if r.level >= feature.Level6 {
+		finalize := exec.CommandContext(t.Context(), current, "cluster", "finalize", "--server", followers[0].URL())
+		finalize.Env = append(harness.Environment(), "TERCET_TOKEN="+adminToken)
+		if out, err := finalize.CombinedOutput(); err != nil || !strings.Contains(string(out), "until you upgrade "+leader.ID) {
+			t.Errorf("finalize does not name the old node: %v\n%s", err, out)
+		}
 	}
 	restart(leader, current)
 	s := connect(t, leader)

@@ -434,7 +434,7 @@ func (s Applied) text() string {
 	}
 	lines := append([]string{fmt.Sprintf("%s %s %s %s", signs[s.Change], s.ID, name, s.URL)}, s.Fields...)
 	if s.Change == "retiring" {
-		lines = append(lines, "retiring: deleted once no messages are left")
+		lines = append(lines, "retiring: deleted once its deployment has retired")
 	}
 	if s.SecretReused {
 		lines = append(lines, "signed with the same secret as before")

@@ -148,7 +148,7 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 			retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
 		}
 		if busy[s.DeploymentID] = retire; retire {
-			p.warn("keep %s running until its subscriptions are gone. `tercet subscription drain %[1]s` shows what is left; `tercet subscription delete` does not wait", s.DeploymentID)
+			p.warn("keep %s running until its requests have ended and `tercet subscription drain %[1]s` succeeds; `tercet subscription delete` does not wait", s.DeploymentID)
 		}
 	}
 	change, remove := "deleted", p.cl.DeleteSubscription

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -41,8 +42,21 @@ With cells, it checks all of them first, and then finalizes each, the first cell
 			if err != nil {
 				return err
 			}
+			if old := olderNodes(s.Nodes); len(old) > 0 {
+				a.Note("warning: the feature level stays at %d until you upgrade %s and finalize again", s.Level, strings.Join(old, ", "))
+			}
 			return a.printCluster(s)
 		})
+}
+
+// olderNodes names the members that support a lower feature level than another.
+func olderNodes(nodes []wire.ClusterNode) (ids []string) {
+	for _, n := range nodes {
+		if n.LevelMax > 0 && slices.ContainsFunc(nodes, func(o wire.ClusterNode) bool { return o.LevelMax > n.LevelMax }) {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
 }
 
 // finalizeCells finalizes the first cell last, because the others copy its configuration and must be able to store it.

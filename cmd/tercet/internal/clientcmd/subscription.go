@@ -256,7 +256,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		add("retry after at most", seconds(s.RetryAfterMaxSeconds))
 	}
 	if s.Retiring {
-		add("retiring", "deleted once no messages are left")
+		add("retiring", "deleted once its deployment has retired")
 	}
 	if t := s.State; t != nil {
 		add("state", t.State)
