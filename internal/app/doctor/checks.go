@@ -321,6 +321,9 @@ func checkGroups(f *Facts, report report) string {
 			report(Warning, fmt.Sprintf("group %q of topic %q keeps retrying or holding %s", g.Name, g.Topic, backlog), "fix the consumer, or set maxDeliveries and park to make such messages dead letters"+show)
 		}
 	}
+	if g := &f.MostParked; f.DeadLetters > 0 {
+		return fmt.Sprintf("none is stuck; %d parked, see `tercet parked list %s %s`", f.DeadLetters, shellWord(g.Topic), shellWord(g.Name))
+	}
 	return "none is stuck"
 }
 
