@@ -127,6 +127,7 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 		ks.Store.Mu.RLock()
 		return snapshot, nil
 	}})
+	k.Streams = nil // they need the lock
 	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax, Memory: ks}, limits.TransactionBytesMax
 	if q.Kind == QueryCall && q.Stream != nil && len(q.Stream.Keys) > 0 && q.Stream.Keys[0] == "keys" {
 		k.Budget.Command = keysWorkMax

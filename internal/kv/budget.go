@@ -34,6 +34,8 @@ type Budget struct {
 	Memory Memory
 	// Unchecked is the memory that commands may have allocated since Memory was last asked.
 	Unchecked int
+	// Removal is set in a Transaction whose voters have a memory limit.
+	Removal *Removal
 }
 
 // Memory bounds what commands allocate.

@@ -18,7 +18,7 @@ func (k *Keyspace) copy(from, to *object) {
 		k.setString(to, k.stringOf(from))
 	case from.kind == KindList:
 		k.listOf(from).copyTo(to)
-	case from.extended:
+	case from.extended && from.kind == KindHash:
 		k.hashOf(from).copyTo(to)
 	default:
 		source, t := k.treeOf(from), tree{k: k, o: to}
@@ -49,7 +49,7 @@ func (k *Keyspace) memoryUsage(o *object) int {
 		return size
 	case o.kind == KindString:
 		return size + stringLen(o)
-	case o.extended:
+	case o.extended && o.kind != KindZSet:
 		return size + k.extendedUsage(o)
 	case o.kind == KindList:
 		t = k.listOf(o).middle

@@ -139,7 +139,7 @@ func (z *zset) scan(s *elementScan, cursor uint64) {
 		z.k.replied = 0
 	}
 	for _, m := range found {
-		if s.add(m.member) {
+		if z.current(m) && s.add(m.member) {
 			s.items = append(s.items, z.k.bulk(z.k.score(m.score).Bytes))
 		}
 	}

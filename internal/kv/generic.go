@@ -278,7 +278,7 @@ func cmdObject(k *Keyspace, args [][]byte) Value {
 	}
 }
 
-// streamMemory is what a stream takes in memory beside its name. Its entries are on disk.
+// streamMemory is what a stream takes beside its name and its entries.
 const streamMemory = 512
 
 func cmdMemory(k *Keyspace, args [][]byte) Value {
@@ -292,7 +292,13 @@ func cmdMemory(k *Keyspace, args [][]byte) Value {
 	case KindNone:
 		return Null
 	case KindStream:
-		return Int(len(o.name) + streamMemory)
+		size := 0
+		if k.Streams != nil && k.Level >= feature.Level7 { // a client session may record the reply
+			var err error
+			size, err = k.Streams.StreamBytes(Key{o.db, o.name}, k.Now)
+			check(err)
+		}
+		return Int(len(o.name) + streamMemory + size)
 	default:
 		return Int(k.memoryUsage(o))
 	}

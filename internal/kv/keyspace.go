@@ -30,6 +30,8 @@ type Streams interface {
 	CopyStream(from, to Key) error
 	// FlushStreams deletes all streams of a database. It is called before the keys are deleted.
 	FlushStreams(db int)
+	// StreamBytes estimates the size of the entries that a stream has at a key time.
+	StreamBytes(key Key, now int64) (int, error)
 }
 
 // Keyspace is what a command runs on. The caller sets the exported fields and may change them between commands. It keeps nothing

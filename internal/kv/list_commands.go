@@ -34,7 +34,7 @@ func pushList(k *Keyspace, args [][]byte, right, mustExist bool) Value {
 
 func popList(k *Keyspace, o *object, right bool, count int64) []Value {
 	l := k.listOf(o)
-	from, to := endRange(l.len(), right, atMost(count, l.len()))
+	from, to := endRange(l.len(), right, k.popSize(count, l.len()))
 	values := l.replies(from, to, right)
 	if len(values) > 0 {
 		l.free(l.blobsIn(nil, from, to))
@@ -164,6 +164,9 @@ func (l *list) find(element []byte, reverse bool, n int, skip, count int64) (ind
 	l.walk(from, to, reverse, func(e entry) bool {
 		if l.equals(e, element) {
 			if skip--; skip < 0 {
+				if len(indexes) == cap(indexes) {
+					l.head.k.allocate(10 * len(indexes))
+				}
 				indexes = append(indexes, i)
 			}
 		}
@@ -236,6 +239,13 @@ func cmdLPos(k *Keyspace, args [][]byte) Value {
 // rebuildFrom is the number of removed elements from which it can be cheaper to write the remaining ones anew.
 const rebuildFrom = 1024
 
+// affordsRebuild reports whether the elements of a range can be written anew.
+func (l *list) affordsRebuild(from, to int) bool {
+	return l.head.k.affordsRebuild(0, func(visit visitor) {
+		l.walk(from, to, false, visit)
+	})
+}
+
 func cmdLRem(k *Keyspace, args [][]byte) Value {
 	count := signedCountArg(args[2])
 	l := k.openList(args[1])
@@ -246,7 +256,9 @@ func cmdLRem(k *Keyspace, args [][]byte) Value {
 	if count < 0 {
 		slices.Reverse(indexes)
 	}
-	if !l.head.o.extended && len(indexes) >= rebuildFrom && len(indexes)*editWork > l.len()*elementWork {
+	// Editing in place saves no memory if it rewrites most leaves.
+	if !l.head.o.extended && len(indexes) >= rebuildFrom && len(indexes)*editWork > l.len()*elementWork &&
+		(len(indexes) > int(l.middle.nodes)/2 || l.affordsRebuild(0, l.len())) {
 		var kept batch
 		i, rest := 0, indexes
 		l.walk(0, l.len(), false, func(e entry) bool {
@@ -283,7 +295,7 @@ func cmdLTrim(k *Keyspace, args [][]byte) Value {
 	switch removed := l.len() - (to - from); {
 	case removed == 0:
 		return OK
-	case from == to, !l.head.o.extended && removed >= rebuildFrom && removed/16 > to-from:
+	case from == to, !l.head.o.extended && removed >= rebuildFrom && removed/16 > to-from && l.affordsRebuild(from, to):
 		var kept batch
 		l.collect(&kept, from, to)
 		l.replace(kept)

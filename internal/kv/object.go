@@ -78,13 +78,14 @@ type header struct {
 
 // extension is what feature level 4 adds to a header. An object that has it also has an ID.
 type extension struct {
-	// extended is set for a string in chunks, a list that owns blobs, and a hash that has ever had a tagged field.
+	// extended is set for a string in chunks, a list that owns blobs, a sorted set with stale rows, and a hash that has ever had a tagged field.
 	extended bool
 	// inlineFields is set while the fields of a hash are in the header.
 	inlineFields bool
 	// blobs counts the blobs of a list. In a hash it is the last number given to one.
 	blobs uint64
 	// firstDeadline is the cluster time at which a hash's first field expires, and lastDeadline that at which all have. 0 is never.
+	// In a sorted set, firstDeadline is when rows became stale.
 	firstDeadline, lastDeadline int64
 }
 

@@ -114,7 +114,7 @@ func (k *Keyspace) Sweep(limit int) (deleted int, err error) {
 	return deleted, err
 }
 
-// sweepRow deletes a key that has expired, or else up to limit fields or blobs, whose number it returns.
+// sweepRow deletes a key that has expired, or else up to limit fields, blobs or stale rows, whose number it returns.
 func (k *Keyspace) sweepRow(db int, row indexed, limit int) (steps int, expired bool) {
 	if row.at == freeNow {
 		space := k.spaceOf(db)
@@ -128,6 +128,9 @@ func (k *Keyspace) sweepRow(db int, row indexed, limit int) (steps int, expired 
 	if o.kind == KindNone {
 		k.remove(o)
 		return 0, true
+	}
+	if o.kind == KindZSet {
+		return (&zset{k.treeOf(o)}).sweepStale(limit), false
 	}
 	return k.hashOf(o).reclaim(limit), false
 }

@@ -14,6 +14,7 @@ const (
 	subOwned    = 'b'
 	subChunk    = 'c'
 	subDeadline = 'd'
+	subStale    = 'g'
 	subMember   = 'm'
 	subNode     = 'n'
 	subString   = 's'
@@ -95,7 +96,7 @@ func (k *Keyspace) saveTrees(o *object, kind Kind, trees ...*tree) {
 		count, size = count+t.count, size+len(t.inline)+16
 	}
 	if count == 0 {
-		if o.id == o.stored.id {
+		if o.id == o.stored.id && !o.hasStaleRows() {
 			o.stored.id = 0 // its rows went with its elements
 		}
 		k.remove(o)

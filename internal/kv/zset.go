@@ -7,6 +7,8 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/internal/feature"
 )
 
 // zset is a sorted set: a tree whose keys are a score followed by a member. Once it is paged, each member also has a row with
@@ -96,7 +98,10 @@ func (z *zset) score(member []byte) (float64, bool) {
 		if row == nil {
 			return 0, false
 		}
-		return parseScored(row).score, true
+		if score := parseScored(row).score; z.current(scored{member, score}) {
+			return score, true
+		}
+		return 0, false
 	}
 	z.k.spend(len(z.inline) / 8)
 	for rest := z.inline; len(rest) > 0; {
@@ -175,14 +180,21 @@ func (z *zset) removeRange(from, to int, members []scored) {
 	switch {
 	case removed == 0:
 		return
-	case kept == 0 && removed > 1, removed >= rebuildFrom && kept < removed:
+	case kept == 0 && removed > 1, removed >= rebuildFrom && kept < removed && z.affordsRebuild(from, to):
 		z.k.spend(kept * writeWork)
 		others := append(z.slice(0, from), z.slice(to, z.count)...)
 		z.reset()
 		z.fill(others)
+	case z.paged && z.k.Level >= feature.Level7 && !z.k.affords(removed*memberRowMemory):
+		z.spendOnLeaves(z.top(), z.height, from, to)
+		z.unindexLater(from, to)
+		z.splice(from, to, batch{})
 	default:
 		if z.paged {
-			if z.k.spend(removed * (writeWork - holdWork)); members == nil {
+			if z.k.spend(removed * (writeWork - holdWork)); members == nil && z.k.removal() != nil {
+				z.k.spend(removed * holdWork)
+				z.each(from, to, false, func(m scored) { z.unindex(m.member) }) // a slice would keep all their leaves in memory
+			} else if members == nil {
 				members = z.slice(from, to)
 			}
 			for _, m := range members {
@@ -192,6 +204,14 @@ func (z *zset) removeRange(from, to int, members []scored) {
 		z.splice(from, to, batch{})
 	}
 	z.save()
+}
+
+// affordsRebuild reports whether the members outside a range can be written anew.
+func (z *zset) affordsRebuild(from, to int) bool {
+	return z.k.affordsRebuild(memberRowMemory, func(visit visitor) {
+		z.walk(0, from, false, visit)
+		z.walk(to, z.count, false, visit)
+	})
 }
 
 // fill gives an empty sorted set its members, which are in order.

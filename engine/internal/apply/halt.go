@@ -129,6 +129,8 @@ func (*trialStreams) ExpireStream(int, []byte, kv.Expiry) {}
 func (*trialStreams) MoveStream(_, _ kv.Key) error        { return nil }
 func (*trialStreams) FlushStreams(int)                    {}
 
+func (*trialStreams) StreamBytes(kv.Key, int64) (int, error) { return 0, nil }
+
 func (s *trialStreams) CopyStream(_, _ kv.Key) error {
 	s.copied = true
 	return nil

@@ -76,3 +76,12 @@ func (m *Mirror) FlushStreams(db int) {
 	})
 	(*shard.Shard)(m).Store.AllKeysChanged(1 << db)
 }
+
+// StreamBytes implements kv.Streams.
+func (m *Mirror) StreamBytes(key kv.Key, now int64) (int, error) {
+	t := m.Topics.ByName[kv.Qualify(key.DB, key.Name)]
+	if t == nil {
+		return 0, nil
+	}
+	return m.Topics.EstimateBytes(t, now-m.Store.Downtime)
+}

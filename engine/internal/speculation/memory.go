@@ -4,6 +4,8 @@ import (
 	"cmp"
 
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
@@ -18,6 +20,31 @@ func (t *memoryCheck) Fit(n int) error {
 	err := t.sh.Keyspace.Fit(n)
 	t.err = cmp.Or(t.err, err)
 	return err
+}
+
+// measureSpare tells the removals of the next request how much memory they have.
+func (t *Transaction) measureSpare() {
+	v := t.sh.Store.Tightest()
+	if t.removal, t.budget.Removal = (kv.Removal{Spare: int(v.Room())}), nil; v.Limit != 0 {
+		t.budget.Removal = &t.removal
+	}
+}
+
+// runAlone runs a command that is a whole request. If it removes elements and runs out of memory, it runs again with less.
+func (t *Transaction) runAlone(c proto.Command) (proto.Result, error) {
+	for {
+		r, err := t.runOp(proto.ExecOp{Command: c})
+		if err == nil {
+			err = t.checkResult(proto.ValueBytes(&r))
+		}
+		if !t.removal.Reducible || errs.CodeOf(err) != errs.MemoryLimit {
+			return r.Result, err
+		}
+		t.Rollback()
+		t.err = nil // a removal changes no stream, so the rollback is complete
+		t.removal.Attempt, t.removal.Reducible = t.removal.Attempt+1, false
+		t.Begin()
+	}
 }
 
 // stagedRowOverhead is the memory of a changed row beside its bytes, in the delta or in a checkpoint's batch.

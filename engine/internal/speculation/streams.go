@@ -113,6 +113,19 @@ func (o *forkStreams) FlushStreams(db int) {
 	}
 }
 
+func (o *forkStreams) StreamBytes(key kv.Key, _ int64) (size int, err error) {
+	err = (*Speculation)(o).onFork(func(f *fork) error {
+		name := kv.Qualify(key.DB, key.Name)
+		o.streamState.use(name)
+		t, err := f.topic(name)
+		if t != nil && err == nil {
+			size, err = f.scratch.Topics.EstimateBytes(t, f.scratch.Store.Stamp.Cluster)
+		}
+		return err
+	})
+	return size, err
+}
+
 func (s *Speculation) streamsFull() bool {
 	return len(s.sh.Topics.ByName)+s.streamState.created >= limits.TopicsMax
 }

@@ -27,6 +27,7 @@ type Transaction struct {
 	*Speculation
 	delta   *kv.Transaction
 	budget  kv.Budget
+	removal kv.Removal
 	sweeper kv.Sweeper
 
 	transactionPoint
@@ -99,6 +100,7 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 	if err := checkpoint.MakeRoom(t.sh); err != nil {
 		return res, err
 	}
+	t.measureSpare()
 	if proto.Kind(cmd[0]) == proto.CmdUploaded {
 		c, err := proto.DecodeCommand(cmd)
 		if err != nil {
@@ -128,12 +130,8 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 	if exec, ok := c.(*proto.Exec); ok {
 		res, err = t.exec(exec)
 	} else {
-		var r proto.ExecResult
 		t.workload.Atomic = false
-		r, err = t.runOp(proto.ExecOp{Command: c})
-		if res = r.Result; err == nil {
-			err = t.checkResult(proto.ValueBytes(&r))
-		}
+		res, err = t.runAlone(c)
 	}
 	if err != nil {
 		t.Rollback()

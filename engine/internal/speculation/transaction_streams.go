@@ -57,6 +57,11 @@ func (r *streamRecorder) FlushStreams(db int) {
 	_ = r.change([]byte{apply.ChangeFlush, byte(db)}, func() error { r.streams.FlushStreams(db); return nil })
 }
 
+// StreamBytes implements kv.Streams.
+func (r *streamRecorder) StreamBytes(key kv.Key, now int64) (int, error) {
+	return r.streams.StreamBytes(key, now)
+}
+
 func appendCommandChange(b, cmd []byte) []byte {
 	b = codec.Grow(b, binary.MaxVarintLen32+1+len(cmd))
 	return append(append(binary.AppendUvarint(b, uint64(len(cmd)+1)), apply.ChangeCommand), cmd...)

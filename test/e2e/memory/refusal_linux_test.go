@@ -32,7 +32,7 @@ func TestCommandsThatCannotFit(t *testing.T) {
 	for _, args := range [][]string{
 		{"COPY", "large", "new"},
 		{"LRANGE", "large", "0", "-1"},
-		{"LPOP", "large", "200000"},
+		{"EVAL", "return redis.call('LPOP', KEYS[1], 200000)", "1", "large"},
 		{"SORT", "large", "BY", "nosort", "STORE", "new"},
 		{"MGET", "string", "string", "string", "string"},
 		{"SRANDMEMBER", "set", "-5000000"},
@@ -68,14 +68,7 @@ func TestCommandsThatCannotFit(t *testing.T) {
 }
 
 func TestWriteMustFitTheSmallestVoter(t *testing.T) {
-	l := start(t, 2048, 2048, 512)
-	small := l.cluster.Nodes[2]
-	if l.cluster.Leader() == small {
-		small.Stop()
-		l.cluster.Leader()
-		small.Start()
-		l.cluster.WaitInSync(l.cluster.Zones()...)
-	}
+	l, small := startSmallFollower(t)
 	v := l.dial(l.cluster.Nodes[0])
 	v.want(":", "EVAL", "return redis.call('SETRANGE', KEYS[1], 0, ('v'):rep(6e7))", "1", "string")
 	v.want("-OOM", "EVAL", "for i = 1, 4 do redis.call('COPY', KEYS[1], i) end", "1", "string")
@@ -94,7 +87,7 @@ func TestStateThatIsNotPaged(t *testing.T) {
 		"groups": func(i int) []string {
 			return []string{"XGROUP", "CREATE", fmt.Sprint(i % 100), name(i), "0", "MKSTREAM"}
 		},
-		"consumers": func(i int) []string { return []string{"XGROUP", "CREATECONSUMER", "s", "g", name(i)} },
+		"consumers": func(i int) []string { return []string{"XGROUP", "CREATECONSUMER", "s", "g", name(i) + name(i)} },
 	} {
 		t.Run(kind, func(t *testing.T) {
 			l := start(t, 512)
