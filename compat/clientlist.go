@@ -24,24 +24,26 @@ import (
 type description struct {
 	lastAt      atomic.Int64 // time of the last read from the client, in Unix nanoseconds
 	lastCommand atomic.Pointer[command.Spec]
+	// input is the size of the read buffer and its argument list, and buffered the bytes of an incomplete command in it.
+	input, buffered atomic.Int64
 
-	mu        sync.Mutex
-	name      string
-	libName   string
-	libVer    string
-	user      string
-	proto     int
-	db        uint8
-	sub, psub int
-	ssub      int
-	multi     int // queued commands, -1 outside of a transaction
-	watch     int
-	qbuf      int
-	flags     string
-	redirect  int64 // ID of the client that receives invalidations; -1 without tracking
-	monitor   bool
-	noEvict   bool
-	noTouch   bool
+	mu         sync.Mutex
+	name       string
+	libName    string
+	libVer     string
+	user       string
+	proto      int
+	db         uint8
+	sub, psub  int
+	ssub       int
+	multi      int // queued commands, -1 outside of a transaction
+	watch      int
+	multiBytes int
+	flags      string
+	redirect   int64 // ID of the client that receives invalidations; -1 without tracking
+	monitor    bool
+	noEvict    bool
+	noTouch    bool
 }
 
 func (d *description) set(f func(d *description)) {
@@ -57,8 +59,9 @@ func (c *conn) line() string {
 	blocked := c.blocked != nil
 	c.mu.Unlock()
 	output := c.replies.Status()
-	obl, oll := output.Unsent, output.Slots
+	obl, oll, omem := output.Unsent, output.Slots, output.Unsent+output.Behind
 	d := &c.desc
+	input, qbuf, queued := int(d.input.Load()), int(d.buffered.Load()), 0
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	flags := ""
@@ -69,7 +72,7 @@ func (c *conn) line() string {
 		flags += "P"
 	}
 	if d.multi >= 0 {
-		flags += "x"
+		flags, queued = flags+"x", d.multiBytes
 	}
 	if blocked {
 		flags += "b"
@@ -88,10 +91,10 @@ func (c *conn) line() string {
 	if spec := d.lastCommand.Load(); spec != nil {
 		last = spec.Name
 	}
-	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=-1 name=%s age=%d idle=%d flags=%s db=%d sub=%d psub=%d ssub=%d multi=%d watch=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=%d omem=%d tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
+	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=-1 name=%s age=%d idle=%d flags=%s db=%d sub=%d psub=%d ssub=%d multi=%d watch=%d qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=%d rbs=0 rbp=0 obl=%d oll=%d omem=%d tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
 		c.id, c.nc.RemoteAddr(), c.nc.LocalAddr(), d.name, int(now.Sub(c.since).Seconds()),
-		int(now.Sub(time.Unix(0, d.lastAt.Load())).Seconds()), flags, d.db, d.sub, d.psub, d.ssub, d.multi, d.watch, d.qbuf,
-		obl, oll, obl, obl+d.qbuf, last, d.user, d.redirect, d.proto, d.libName, d.libVer)
+		int(now.Sub(time.Unix(0, d.lastAt.Load())).Seconds()), flags, d.db, d.sub, d.psub, d.ssub, d.multi, d.watch, qbuf, max(input-qbuf, 0), queued,
+		obl, oll, omem, omem+input+queued, last, d.user, d.redirect, d.proto, d.libName, d.libVer)
 }
 
 type clientFilter struct {

@@ -102,6 +102,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	var input memory.Share
 	c.r = resp.NewReader(counted{c.holds, &s.counts}, func(n int) bool {
 		ok := c.memory.ResizeInput(&input, input.Bytes()+n)
+		c.desc.input.Store(int64(input.Bytes()))
 		if n > 0 && input.Large() {
 			c.beforeRead() // waiting for memory is not the client's pause
 		}
@@ -146,6 +147,7 @@ func (c *conn) serve() {
 			if !c.beforeRead() {
 				return
 			}
+			c.desc.buffered.Store(int64(c.r.Buffered()))
 			if err = c.r.Fill(); err == nil {
 				now := time.Now()
 				c.desc.lastAt.Store(now.UnixNano())

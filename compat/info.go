@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/script"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/sys/memory"
 	"tercet.dev/tercet/raft"
@@ -147,14 +148,15 @@ func infoMemory(c *conn, b *strings.Builder) {
 	}
 	used, peak := headroom.Used()
 	size("used_memory", used)
-	size("used_memory_rss", memory.Resident())
+	resident := memory.Resident()
+	size("used_memory_rss", resident)
 	size("used_memory_peak", peak)
 	line(b, "used_memory_peak_perc", fmt.Sprintf("%.2f%%", 100*float64(used)/float64(peak)))
-	line(b, "used_memory_lua", 0)
+	line(b, "used_memory_lua", script.MemoryInUse())
 	line(b, "maxmemory", 0)
 	line(b, "maxmemory_human", "0B")
 	line(b, "maxmemory_policy", "noeviction")
-	line(b, "mem_fragmentation_ratio", "1.00")
+	line(b, "mem_fragmentation_ratio", fmt.Sprintf("%.2f", float64(resident)/float64(used)))
 	line(b, "mem_clients_normal", c.s.bufferBytes())
 	line(b, "mem_allocator", "go")
 }

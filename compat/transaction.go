@@ -61,7 +61,7 @@ func (c *conn) queueCommand(spec *command.Spec, args [][]byte) {
 		return
 	}
 	t.commands = append(t.commands, queued{spec, cloneArgs(args)})
-	c.desc.set(func(d *description) { d.multi = len(t.commands) })
+	c.desc.set(func(d *description) { d.multi, d.multiBytes = len(t.commands), t.bytes })
 	c.w.Simple("QUEUED")
 	c.replies.Emit()
 }
@@ -83,7 +83,7 @@ func cloneArgs(args [][]byte) [][]byte {
 
 func cmdMulti(c *conn, _ [][]byte) {
 	c.multi = &transaction{user: c.user}
-	c.desc.set(func(d *description) { d.multi = 0 })
+	c.desc.set(func(d *description) { d.multi, d.multiBytes = 0, 0 })
 	c.w.OK()
 }
 

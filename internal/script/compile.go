@@ -64,6 +64,7 @@ func compile(source, name string, arrange func([]ast.Stmt, *usage) []ast.Stmt) (
 		return nil, err
 	}
 	link(main)
+	newGauge(main).set(codeBytes(main))
 	return main, nil
 }
 

@@ -70,6 +70,7 @@ func (m *machine) charge(n int) {
 	}
 	if h.allocated%headroom.Step+n >= headroom.Step {
 		m.fit(n)
+		m.report(n)
 	}
 	h.used, h.pending, h.allocated = h.used+n, h.pending+n, h.allocated+n
 	m.work(n / allocateRate)
@@ -208,12 +209,7 @@ func (k *marker) proto(p *lua.FunctionProto) {
 		return
 	}
 	k.work(8 + len(p.Constants))
-	k.bytes += protoCost + 12*len(p.Code) + slotCost*len(p.Constants)
-	for _, constant := range p.Constants {
-		if s, ok := constant.(lua.LString); ok {
-			k.bytes += len(s)
-		}
-	}
+	k.bytes += protoBytes(p)
 	for _, inner := range p.FunctionPrototypes {
 		k.proto(inner)
 	}

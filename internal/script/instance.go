@@ -67,7 +67,10 @@ func (s *instances) grow(in *instance, n int) {
 }
 
 // Forget frees what the VM keeps of a library.
-func (vm *VM) Forget(library string) { vm.m.instances.drop(library) }
+func (vm *VM) Forget(library string) {
+	vm.m.instances.drop(library)
+	vm.m.report(0)
+}
 
 // keep stores the instance that the running library's top level has just created.
 func (m *machine) keep(in *instance) {

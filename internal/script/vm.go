@@ -52,7 +52,7 @@ func NewVM() *VM {
 	vm := &VM{}
 	m := &vm.m
 	m.limit = allowance{work: limits.ScriptWorkMax, memory: limits.ScriptMemoryBytesMax, reply: limits.ScriptReplyBytesMax}
-	m.globals = newGlobals()
+	m.globals, m.gauge = newGlobals(), newGauge(vm)
 	m.instances.byName = map[string]*instance{}
 	return vm
 }
@@ -87,6 +87,7 @@ func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 		m.states, m.argv, m.recycled = nil, nil, recycler{}
 	}
 	m.run = run{}
+	m.report(0)
 	return reply, err
 }
 
@@ -123,6 +124,7 @@ type machine struct {
 	argv      [][]byte
 	recycled  recycler
 	instances instances
+	gauge     *gauge
 	// impure is the opposite of VM.Repeatable.
 	impure bool
 	// registered collects the result of VM.Functions.
