@@ -323,6 +323,7 @@ func (s *Server) begin() {
 		endWatch()
 	})
 	s.wg.Go(s.invalidateWithoutLeader)
+	s.wg.Go(func() { s.clients.evictOnShortage(s.ctx.Done()) })
 }
 
 // errTooMany and errProtected are the replies to a rejected connection.

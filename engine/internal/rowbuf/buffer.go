@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Buffer implements kv.Rows. Reads may run concurrently with each other and with Frozen.WriteTo; all else needs exclusive access.
@@ -236,6 +237,7 @@ func (f *Frozen) WriteTo(batch lsm.Batch) error {
 	for _, layer := range f.layers {
 		size += layer.EncodedBytes(batchRowOverhead)
 	}
+	headroom.Claim(size)
 	if err := batch.SetRepr(codec.Grow(batch.Repr(), size)); err != nil {
 		return err
 	}

@@ -26,6 +26,9 @@ type guard struct {
 	granted  int64
 	settled  time.Time
 
+	// claimed is the memory that Claim is waiting for.
+	claimed atomic.Int64
+
 	collecting sync.Mutex
 	// burst is set by a large request, until the next sample.
 	burst   atomic.Bool
@@ -73,12 +76,13 @@ func (g *guard) grant(n int64) bool {
 	}
 	g.granting.Lock()
 	defer g.granting.Unlock()
+	claimed := g.claimed.Load()
 	// A request that grows asks for a little more each time, and must not wait for itself.
 	grows := n >= g.granted && n <= g.granted+4*Step
-	if wait := time.Until(g.settled); wait > 0 && !grows && g.read().used+g.granted+n > Ceiling(g.limit) {
+	if wait := time.Until(g.settled); wait > 0 && !grows && g.read().used+g.granted+n+claimed > Ceiling(g.limit) {
 		time.Sleep(wait)
 	}
-	ok := g.fits(n)
+	ok := g.fits(n + claimed)
 	if ok {
 		g.passing(n)
 	}

@@ -83,3 +83,23 @@ func TestReadSeesAnAllocation(t *testing.T) {
 		t.Errorf("%+v, then %d bytes with a peak of %d", with, used, most)
 	}
 }
+
+func TestClaimGoesBeforeRequests(t *testing.T) {
+	h := &heap{reading{used: 300 * mib}, 300 * mib}
+	g, done := h.guard(0), make(chan struct{})
+	go func() {
+		defer close(done)
+		g.claim(200 * mib)
+	}()
+	select {
+	case <-Shortage():
+	case <-done:
+		t.Fatal("the claim did not ask for buffers")
+	}
+	if g.grant(10 * mib) {
+		t.Error("a request got memory that the claim waits for")
+	}
+	if <-done; !g.grant(10 * mib) {
+		t.Error("the claim has outlasted its wait")
+	}
+}
