@@ -15,6 +15,13 @@ func (h *Handle) Creates(cmd []byte) bool {
 	return h.Shard.Creates(cmd)
 }
 
+// IndexGrowth calls shard.Shard.IndexGrowth.
+func (h *Handle) IndexGrowth(cmd []byte) int64 {
+	h.Shard.Store.Mu.RLock()
+	defer h.Shard.Store.Mu.RUnlock()
+	return h.Shard.IndexGrowth(cmd)
+}
+
 // SpillBytes returns the size of the spill file.
 func (h *Handle) SpillBytes() int64 {
 	h.Shard.Store.Mu.RLock()

@@ -9,6 +9,8 @@ type Memory interface {
 	Tightest() budget.Voter
 	// Creates reports whether an encoded command would add state that is not paged, such as a topic.
 	Creates(cmd []byte) bool
+	// IndexGrowth returns the bytes that keyed groups would have yet to index after an encoded command, or 0 if it adds few.
+	IndexGrowth(cmd []byte) int64
 	// SpillBytes returns the disk space of the indexes that exceed their memory.
 	SpillBytes() int64
 }

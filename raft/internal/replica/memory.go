@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -27,4 +29,22 @@ func (r *Replica) refuseOnLowMemory(w proposal.Workload, stores bool) *errs.Erro
 		}
 	}
 	return v.Shortage()
+}
+
+// refuseLargeIndex returns an error if a command would make a group index more than a voter has room for. What its disk cannot take would
+// stay in memory, also after a restart.
+func (r *Replica) refuseLargeIndex(w proposal.Workload) *errs.Error {
+	o, ok := w.(*command.Op)
+	if !ok || o.Kind != engine.CmdGroupSet && o.Kind != engine.CmdGroupOverride {
+		return nil
+	}
+	need := handle.Of(r.Engine).IndexGrowth(o.Bytes)
+	for _, id := range r.Voters() {
+		s, _ := r.cfg.Directory.Get(id)
+		if m := s.Memory; m.Limit != 0 && need > max(s.Free-s.Reserve, 0)+max(m.Threshold-m.Held, 0) {
+			return errs.New(errs.DiskFull, "indexing the backlog by key needs up to %d MiB, and node %s has neither that disk space nor that memory",
+				need>>20+1, datadir.NameOf(id))
+		}
+	}
+	return nil
 }

@@ -58,6 +58,9 @@ func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, req
 	if err := r.belowLevel(kind); err != nil {
 		return err
 	}
+	if err := r.refuseLargeIndex(w); err != nil {
+		return err
+	}
 	if err := r.refuseOnLowMemory(w, stores); err != nil || !stores {
 		return err
 	}
