@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sort"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
@@ -63,6 +64,8 @@ type gathering struct {
 	v       *shard.Shard
 	linked  map[uint64]bool
 	horizon *Horizon
+	// windows divides the topics of v, which has one window in memory at a time.
+	windows []store.Window
 
 	batch         lsm.Batch
 	blocks, parts *pack.Copier
@@ -85,11 +88,12 @@ func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering,
 	}
 	defer func() { err = errors.Join(err, v.Store.Err(), CloseStore(v.Keyspace)) }()
 	v.Store.Packs = v.Store.NewPacks(in.dir)
-	if err := loadReceived(v, m); err != nil {
+	windows, err := loadReceived(v, m)
+	if err != nil {
 		return nil, err
 	}
 	v.Store.Packs = v.Store.NewPacks(in.dir) // without the sender's packs
-	g = &gathering{sources: sources, sender: sources.Ask, donors: openDonors(in.sh, sources.Donors), v: v,
+	g = &gathering{sources: sources, sender: sources.Ask, donors: openDonors(in.sh, sources.Donors), v: v, windows: windows,
 		linked: make(map[uint64]bool), horizon: NewHorizon(v.Store), batch: v.Store.DB.NewBatch(),
 		blocks: v.Store.Packs.NewCopier(&v.Store.Mu), parts: v.Store.Packs.NewCopier(&v.Store.Mu)}
 	err = errors.Join(g.run(), g.blocks.Close(), g.parts.Close())
@@ -103,8 +107,13 @@ func gather(in *Install, m proto.Meta, sources integrity.Sources) (g *gathering,
 }
 
 func (g *gathering) run() error {
-	if err := g.keepDeadLetters(); err != nil {
-		return err
+	for _, w := range g.windows {
+		if err := g.v.LoadWindow(w); err != nil {
+			return err
+		}
+		if err := g.keepDeadLetters(); err != nil {
+			return err
+		}
 	}
 	// The first pass reads no payload on either node, so a snapshot that cannot fit costs little.
 	err := g.eachBatch(func(items []*item) error {
@@ -148,6 +157,19 @@ func (g *gathering) keepDeadLetters() error {
 	return err
 }
 
+// loadTopic loads a topic's window, and finds its dead letters that have no copy.
+func (g *gathering) loadTopic(topic uint64) error {
+	w := g.windows[sort.Search(len(g.windows)-1, func(i int) bool { return topic < g.windows[i].To })]
+	if w == *g.v.Store.Window {
+		return nil
+	}
+	if err := g.v.LoadWindow(w); err != nil {
+		return err
+	}
+	_, err := wordsToCheck(g.v.Groups)
+	return err
+}
+
 // need estimates the bytes to write for the row and, unless this node has it, the payload.
 func (it *item) need() int64 {
 	row := int64(len(it.key) + len(it.header) + 32)
@@ -185,6 +207,9 @@ func (g *gathering) eachBatch(visit func([]*item) error) error {
 		return failed
 	}
 	err := v.Topics.EachStored(func(b *block.Block) error {
+		if failed = g.loadTopic(b.Topic); failed != nil {
+			return failed
+		}
 		it := &item{key: v.Store.Key(store.RowBlock, b.Topic, b.Base), header: b.AppendHeader(nil),
 			expiry: g.horizon.beyond(b.LastExpiry)}
 		live, dead := liveRecords(v.Topics, b, v.Store.Stamp.Cluster)

@@ -134,16 +134,20 @@ func (in *Install) commit(m proto.Meta, gathered func(pack.Place) bool) error {
 	return nil
 }
 
-// loadReceived loads a received checkpoint, which must be m.
-func loadReceived(v *shard.Shard, m proto.Meta) (err error) {
+// loadReceived loads a received checkpoint, which must be m, with the first of its windows.
+func loadReceived(v *shard.Shard, m proto.Meta) (windows []store.Window, err error) {
 	defer v.Store.RecoverCorruption(&err)
+	v.Store.Window = &store.Window{To: 1} // no topic yet
 	if err := v.Load(); err != nil {
-		return err
+		return nil, err
 	}
 	if s := v.Store.Durable.Load(); s == nil || s.Index != m.Index || s.Term != m.Term {
-		return fmt.Errorf("the store is not the checkpoint of entry %d, term %d", m.Index, m.Term)
+		return nil, fmt.Errorf("the store is not the checkpoint of entry %d, term %d", m.Index, m.Term)
 	}
-	return nil
+	if windows, err = v.Store.Windows(int(v.Store.Config.IndexBytes)); err != nil {
+		return nil, err
+	}
+	return windows, v.LoadWindow(windows[0])
 }
 
 // verify opens the checkpoint in dir read-only and reads every row and payload. gathered, if not
@@ -163,7 +167,11 @@ func verify(config store.Config, dir string, gen uint64, m proto.Meta, gathered 
 	v.Store.Packs = v.Store.NewPacks(dir)
 	check := func() (err error) {
 		defer v.Store.RecoverCorruption(&err)
-		if err := loadReceived(v, m); err != nil {
+		windows, err := loadReceived(v, m)
+		for i := 0; i < len(windows) && err == nil; i++ {
+			err = v.LoadWindow(windows[i])
+		}
+		if err != nil {
 			return err
 		}
 		s = v.Store.Durable.Load()

@@ -62,7 +62,13 @@ func (gs *Set) loadConsumer(key, v []byte) error {
 	if err != nil {
 		return err
 	}
-	Of(t).ByInc[ginc].addConsumer(c)
+	if g := Of(t).ByInc[ginc]; gs.Store.Window == nil {
+		g.addConsumer(c)
+	} else if shared := g.Consumers[""]; shared != nil {
+		g.byNum[c.num] = shared
+	} else {
+		g.addConsumer(&Consumer{num: c.num})
+	}
 	return nil
 }
 

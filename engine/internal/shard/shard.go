@@ -106,10 +106,7 @@ func (sh *Shard) Load() (err error) {
 	if err := sh.Store.Scan(store.RowPack, sh.Store.LoadPack); err != nil {
 		return err
 	}
-	if err := sh.Topics.Load(); err != nil {
-		return err
-	}
-	if err := sh.Groups.Load(); err != nil {
+	if err := sh.loadTopics(); err != nil {
 		return err
 	}
 	if err := sh.Store.Scan(store.RowString, sh.Keyspace.LoadString); err != nil {
@@ -119,18 +116,13 @@ func (sh *Shard) Load() (err error) {
 		sh.Keyspace.ScheduleExpiry(t.Inc, t.Name, t.ExpireAt())
 	}
 	for _, p := range sh.Parts() {
-		if err := p.Load(sh.Store.Scan); err != nil {
+		scan := sh.Store.Scan
+		if p == sh.Documents && sh.Store.Window != nil {
+			scan = sh.checkDocuments
+		}
+		if err := p.Load(scan); err != nil {
 			return err
 		}
-	}
-	if err := sh.Topics.LoadCopies(); err != nil {
-		return err
-	}
-	if err := sh.Topics.LoadFloors(); err != nil {
-		return err
-	}
-	if err := sh.Groups.LoadTurns(); err != nil {
-		return err
 	}
 	sh.Groups.Recount()
 	s := sh.Store.CloneState()

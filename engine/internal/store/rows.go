@@ -34,7 +34,8 @@ func rowFailure(key []byte, err error) error {
 // Scan visits all rows of a kind.
 func (st *Store) Scan(kind byte, visit func(key, value []byte) error) (err error) {
 	defer st.RecoverCorruption(&err)
-	return st.ScanRange(st.Key(kind), st.KeyEnd(kind), visit)
+	from, to := st.scanBounds(kind)
+	return st.ScanRange(from, to, visit)
 }
 
 // ScanRange visits the rows with keys in [from, to), until visit returns an error. A nil bound is no bound.

@@ -76,6 +76,9 @@ type Store struct {
 	Packs *pack.Set
 	// Spill holds the indexes that grow with a backlog. It is nil in a fork.
 	Spill *spill.Pool
+	// Window is set in a received snapshot, which must fit in memory beside the state that it replaces. Only these topics are loaded,
+	// and consumers and documents are only checked.
+	Window *Window
 	// Progress rises while the store writes files or works on Spill. It tells slow work from a hang, and needs no lock.
 	Progress atomic.Uint64
 
