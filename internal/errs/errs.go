@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"tercet.dev/tercet/internal/limits"
 )
 
 // Outcome says whether the operation that failed may nevertheless have happened.
@@ -146,8 +148,8 @@ var catalogue = [codeCount]Info{
 	Draining:            {"draining", 503, None, "the node is shutting down", "try another node"},
 	OutcomeUnknown:      {"outcome_unknown", 500, Unknown, "the request was proposed and its outcome is unknown", "retry with an idempotency key, or check the result before retrying"},
 	IntakeClosed:        {"intake_closed", 500, Unknown, "the session of the node that accepted the request expired before the result was known", "check the result before retrying"},
-	TooManyTopics:       {"too_many_topics", 429, None, "the cluster has reached its limit of topics", "delete unused topics"},
-	TooManyGroups:       {"too_many_groups", 429, None, "the topic has reached its limit of consumer groups", "delete unused consumer groups"},
+	TooManyTopics:       {"too_many_topics", 429, None, fmt.Sprintf("the cluster has reached its limit of %d topics", limits.TopicsMax), "delete unused topics"},
+	TooManyGroups:       {"too_many_groups", 429, None, fmt.Sprintf("the topic has reached its limit of %d consumer groups, or the group its limit of %d deployments", limits.GroupsPerTopicMax, limits.DeploymentsPerGroupMax), "delete unused consumer groups"},
 	NotFound:            {"not_found", 404, None, "no such path", "see docs/http.md"},
 	MethodNotAllowed:    {"method_not_allowed", 405, None, "the path does not allow this method", "see the Allow header"},
 	BadRequest:          {"bad_request", 400, None, "the request is not well formed", "see docs/http.md"},
