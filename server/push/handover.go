@@ -36,14 +36,14 @@ func (d *Dispatcher) follow(ctx context.Context, c *catalog, m member, left []wi
 	for _, successor := range c.successors(m) {
 		next := *successor
 		next.ID, next.Deployment, next.Retiring = SubscriptionID(next.Topic, next.Group, m.ID), m.ID, true
-		next.ChangedAt, next.Revision = time.Now().UnixMilli(), 0
+		next.ChangedAt, next.Revision = d.changeTime(nil), 0
 		unpushed := func(g wire.DrainGroup) bool {
 			return g.SubscriptionID == "" && next.route().Takes(g.Topic, g.ConsumerGroup)
 		}
 		i := slices.IndexFunc(m.subs, func(s *Subscription) bool { return s.ID == next.ID })
 		switch {
 		case i >= 0 && !next.same(m.subs[i]):
-			next.CreatedAt, next.Revision = m.subs[i].CreatedAt, m.subs[i].Revision
+			next.CreatedAt, next.ChangedAt, next.Revision = m.subs[i].CreatedAt, d.changeTime(m.subs[i]), m.subs[i].Revision
 		case i < 0 && slices.ContainsFunc(left, unpushed):
 			next.CreatedAt = next.ChangedAt
 		default:

@@ -22,7 +22,7 @@ func (d *Dispatcher) retire(ctx context.Context, s *Subscription) error {
 		return err
 	}
 	next := *s
-	next.Retiring, next.ChangedAt = true, time.Now().UnixMilli()
+	next.Retiring, next.ChangedAt = true, d.changeTime(s)
 	return put(ctx, d.backend, &next, s.Revision)
 }
 

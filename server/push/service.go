@@ -39,7 +39,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			return out, false, false, err
 		}
 		next := *s
-		next.CreatedAt = time.Now().UnixMilli()
+		next.CreatedAt = d.changeTime(old)
 		next.ChangedAt = next.CreatedAt
 		secret, reused, revision := "", false, uint64(0)
 		if old != nil {
@@ -353,7 +353,7 @@ func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret)
 		}
 		now := time.Now().UnixMilli()
 		next := *old
-		next.ChangedAt = now
+		next.ChangedAt = d.changeTime(old)
 		next.Secrets = []Secret{{Text: secret}}
 		for _, s := range old.Secrets {
 			until := now + overlap*1000

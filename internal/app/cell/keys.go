@@ -83,7 +83,7 @@ func (x *publish) questions(rt *route.Route, all []keys, targets []target) (ques
 		q.bar, q.needed = q.bar || to.epoch == rt.Epoch && to != targets[i], q.needed || !x.isNew(all[i])
 	}
 	for i, k := range all {
-		if k.idempotency.Key == "" || x.firstOf(k) && time.Since(rt.ChangedAt) > firstAttemptAge {
+		if k.idempotency.Key == "" || x.firstOf(k) && x.r.node.WallTime().Sub(rt.ChangedAt) > firstAttemptAge {
 			continue
 		}
 		for n := range rt.Past {

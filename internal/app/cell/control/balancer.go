@@ -156,7 +156,7 @@ func (b *balancer) relieve(ctx context.Context, cell route.Cell, all map[route.C
 		_, err := c.Change(ctx, t.Topic, reason, func(r *route.Route) (to route.Placement, err error) {
 			keys, err := c.restraints(ctx, r)
 			if err == nil {
-				to, err = choose(r, keys, t, cell, all, room, window)
+				to, err = choose(r, keys, t, cell, all, room, window, c.node.WallTime())
 			}
 			changed, added = err == nil && !to.Equal(r.Placement), route.Without(to.Open, r.Open...)
 			return to, err
@@ -204,7 +204,7 @@ func (c *Control) restraints(ctx context.Context, r *route.Route) (keys string, 
 }
 
 // choose returns the placement that takes some of a topic's load from a cell. room lists the cells that have room, the emptiest first.
-func choose(r *route.Route, keys string, t activity, cell route.Cell, all map[route.Cell]pressure, room []route.Cell, window time.Duration) (route.Placement, error) {
+func choose(r *route.Route, keys string, t activity, cell route.Cell, all map[route.Cell]pressure, room []route.Cell, window time.Duration, now time.Time) (route.Placement, error) {
 	from, added := all[cell], route.Without(room, r.Open...)
 	rest := route.Without(r.Open, cell)
 	switch {
@@ -216,7 +216,7 @@ func choose(r *route.Route, keys string, t activity, cell route.Cell, all map[ro
 		return r.Placement, refuse("", "it is most of the cell's traffic, and its messages have message keys; spread it yourself")
 	case from.disk < 1 && t.Share > 0.5:
 		return r.Over(route.Union(r.Open, added), keys), nil
-	case time.Since(r.ChangedAt) < restWindows*window:
+	case now.Sub(r.ChangedAt) < restWindows*window:
 		return r.Placement, refuse("", "its route changed less than %s ago", restWindows*window)
 	case len(added) > 0 && all[added[0]].work()+t.Share*from.work() < 1:
 		return r.Over(append(rest, added[0]), r.Keys), nil

@@ -237,7 +237,7 @@ func (e *edit) change() error {
 	}
 	past := route.Past{Placement: e.Placement, Epoch: e.Epoch - uint64(oneIf(e.Frozen))}
 	e.Draining, e.Past = route.Without(e.Holders(), to.Open...), append(e.Past, past)
-	e.Reason, e.ChangedAt = e.Change.Reason, time.Now().UTC().Truncate(time.Millisecond)
+	e.Reason, e.ChangedAt = e.Change.Reason, e.c.node.WallTime().UTC()
 	e.Placement, e.Epoch, e.Frozen, e.Change = to, e.Epoch+1, false, nil
 	if err := e.publish(); err != nil {
 		return undecided(err)

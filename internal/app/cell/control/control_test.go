@@ -45,7 +45,7 @@ func TestChoose(t *testing.T) {
 		for i, p := range c.load {
 			all[route.Cell(i)] = p
 		}
-		to, err := choose(&c.route, c.keys, activity{Share: c.share}, 0, all, byLoad(all, pressure.hasRoom), time.Minute)
+		to, err := choose(&c.route, c.keys, activity{Share: c.share}, 0, all, byLoad(all, pressure.hasRoom), time.Minute, time.Now())
 		got := ""
 		if err == nil {
 			got = fmt.Sprint(to.Open)

@@ -165,7 +165,7 @@ func (e *edit) finish() error {
 	}
 	if removed := e.c.net.View().Removed; e.Uses(removed) {
 		e.controller.forgetHolders(e, removed)
-		e.Reason, e.ChangedAt = "one of its cells was removed by force", time.Now().UTC().Truncate(time.Millisecond)
+		e.Reason, e.ChangedAt = "one of its cells was removed by force", e.c.node.WallTime().UTC()
 		if err := e.publish(); err != nil {
 			return err
 		}
