@@ -48,7 +48,7 @@ type Node struct {
 	cfg      Config
 	peerAddr string // as advertised
 	log      hclog.Logger
-	registry *prometheus.Registry
+	registry boundedRegistry
 	security *Security
 	http     *server.Server
 	pusher   *push.Dispatcher
@@ -73,7 +73,7 @@ type Node struct {
 // Start starts a node and returns when it serves requests, which for a new cluster is after bootstrap. ctx bounds the start
 // only.
 func Start(ctx context.Context, c Config) (*Node, error) {
-	n := &Node{cfg: c, log: c.Logger, registry: newRegistry(&c)}
+	n := &Node{cfg: c, log: c.Logger, registry: boundedRegistry{newRegistry(&c)}}
 	if err := n.start(ctx); err != nil {
 		n.Close()
 		return nil, err
