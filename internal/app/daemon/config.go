@@ -3,6 +3,7 @@ package daemon
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/netip"
 	"os"
@@ -153,7 +154,7 @@ func (o *Config) Raft() (raft.Config, error) {
 		}
 	}
 	cfg.HTTPAddr = client.NodeAddress(wire.CellNode{HTTP: cfg.HTTPAddr, Peer: cfg.PeerAddr})
-	if len(o.Join) > 0 || !own && raft.Belongs(o.Data) {
+	if len(o.Join) > 0 || !own && (raft.Belongs(o.Data) || o.unreadableData() != nil) {
 		cfg.Peers = nil
 	}
 	invalid.AddIf(len(cfg.Peers) > 0 && !own, "--peers names no node %q: the list must include this node", o.NodeID)
@@ -176,6 +177,7 @@ func (o *Config) CheckFiles() error {
 			problems = append(problems, SetupError{fmt.Errorf("%s: %w", flag, err)})
 		}
 	}
+	check("--data", o.unreadableData())
 	if o.Security.Files.Cert != "" {
 		_, err := certs.New(o.Security.Files, nil)
 		check("--tls-cert", err)
@@ -190,6 +192,14 @@ func (o *Config) CheckFiles() error {
 	}
 	_, err := o.regionOptions()
 	return errors.Join(append(problems, err)...)
+}
+
+// unreadableData returns an error if the settings depend on a data directory that this user may not read.
+func (o *Config) unreadableData() error {
+	if err := nodecert.Probe(o.Data); o.PeerToken == "" && o.PeerTLS == (raft.PeerFiles{}) && errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("%w: run this as the user who owns the directory", err)
+	}
+	return nil
 }
 
 // securePeers reports whether the nodes show each other certificates.

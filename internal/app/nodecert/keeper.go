@@ -10,6 +10,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -80,13 +81,19 @@ type credentials struct {
 }
 
 // Has reports whether a data directory holds a certificate of Tercet's own making.
+// If it may not be read, the answer is yes, so that the cause is reported instead of a missing token.
 func Has(dir string) bool {
+	err := Probe(dir)
+	return err == nil || errors.Is(err, fs.ErrPermission)
+}
+
+// Probe returns the error of opening a data directory's certificate.
+func Probe(dir string) error {
 	f, err := disk.OS().Open(filepath.Join(dir, dirName, nodeFile), disk.ReadOnly)
 	if err != nil {
-		return false
+		return err
 	}
-	_ = f.Close()
-	return true
+	return f.Close()
 }
 
 // Open loads the node's certificate. A node without one obtains it with its token: the founding token makes the authority
