@@ -68,6 +68,30 @@ func TestStuckLeaderIsReplaced(t *testing.T) {
 	}
 }
 
+func TestStoreWritesRestartTheWatchdogsTime(t *testing.T) {
+	c := newCluster(t, nil)
+	c.start(founders...)
+	c.inSync(3)
+	leader, _ := c.roles()
+	n, released := c.node(leader), make(chan struct{})
+	defer close(released)
+	wrote := make(chan time.Time, 1)
+	n.OnKeys(func([]string) {
+		time.Sleep(4 * time.Second) // the step's length is the experiment: half of what the apply loop may take
+		wrote <- time.Now()
+		<-released
+	})
+	propose(t, n, setK("v", 0))
+	at := <-wrote
+	if _, err := n.replica.Engine.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	c.eventually("the watchdog", func() bool { return n.replica.Stuck() != "" })
+	if after := time.Since(at); after < 7*time.Second {
+		t.Errorf("stuck %v after the store's last write", after)
+	}
+}
+
 func TestLongScriptOnASlowDiskIsNotStuck(t *testing.T) {
 	c := ruled(t, func(cfg *Config) { cfg.SyncDelay = 50 * time.Millisecond })
 	n := c.node("n1")
