@@ -1,6 +1,7 @@
 # Scrapes the cluster that `make run` starts. For production, replace the targets and the cluster label, and add to both jobs:
 #
 #   scheme: https
+#   tls_config: {ca_file: /etc/prometheus/tercet-ca.pem}              # only for a private CA
 #   authorization: {credentials_file: /etc/prometheus/tercet.token}   # a token with the monitor scope
 #
 # docs/scaling.md#monitoring has the targets and labels for an installation with cells.
