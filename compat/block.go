@@ -302,7 +302,7 @@ func (c *conn) readGroup(op *operation.Op) {
 	}
 	begun, g := time.Now(), c.grant
 	gave := func(r *raft.Reply) bool {
-		return r.Code != errs.OK || r.Stream != nil && streamcmd.HasEntries(r.Stream.Reads)
+		return r.Code != errs.OK || r.Stream != nil && (streamcmd.HasEntries(r.Stream.Reads) || r.Stream.Rest != nil)
 	}
 	c.await(op.Block, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
 		if ok, err := g.confirm(ctx, c.s, waiting.Done()); !ok {

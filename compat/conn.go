@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/delivery"
 	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/monitor"
@@ -64,9 +65,9 @@ type conn struct {
 	inExec  bool
 	streams streamcmd.Parser
 	keyUses []command.KeyUse
-	// order plans the commands, and polls holds the deliveries in flight.
-	order pipeline.Order
-	polls streamcmd.Polls
+	// order plans the commands.
+	order      pipeline.Order
+	deliveries delivery.Client
 	// Each route has a batch.
 	reads     readRun
 	runs      commandRun
@@ -117,6 +118,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
 		Publishing: c.publishes.Busy, Feed: s.messages,
 	}
+	c.deliveries = delivery.Client{Backend: s.backend, Timeout: s.limits.RequestTimeout, Replies: c.replies, Memory: c.memory}
 	c.publishes.Replies, c.publishes.Publish = c.replies, s.publishAll
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1
 	c.desc.lastAt.Store(c.since.UnixNano())

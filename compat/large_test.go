@@ -142,7 +142,7 @@ func TestLongRange(t *testing.T) {
 	c.wantLarge("XRANGE behind a write", c.reply(), want)
 	c.want("MULTI", "+OK")
 	c.want("XRANGE k - +", "+QUEUED")
-	c.want("DEL k", "+QUEUED")
+	c.want("DEL other", "+QUEUED")
 	c.want("EXEC", "-EXECABORT Transaction discarded because of: the replies of the reads before a write would be too large, use COUNT or a narrower range")
 	slices.Reverse(entries)
 	want = "*8|" + strings.Join(entries, "|")

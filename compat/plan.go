@@ -2,6 +2,7 @@ package compat
 
 import (
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/delivery"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/streamcmd"
@@ -105,7 +106,7 @@ func (c *conn) mayUseRunner() bool {
 // execute takes a command on keys or streams along its route.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stale bool) {
 	e := refine(handlers[spec.ID].effects, op)
-	conflict := c.polls.Delay(spec, args, e)
+	conflict := c.deliveries.Polls.Delay(spec, args, e)
 	if !blocks(op) {
 		c.track(queued{spec, args})
 	}
@@ -143,6 +144,9 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 // executeSingle runs an operation that is in no batch. Blocking commands get a copy of op, so that the
 // others can leave it on the stack.
 func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op, step pipeline.Step, stale bool) {
+	if op.Paged && c.s.cluster.Reached(feature.Level7) {
+		delivery.AllowRest(op.Command)
+	}
 	switch {
 	case step.Route == pipeline.Read:
 		c.answerQuery(op, stale)
@@ -165,7 +169,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		c.formatDelivery(op, &reply.Result, err)
 		c.replies.Emit()
 	case streamcmd.Delivers(op.Command):
-		c.submitPoll(op)
+		c.deliveries.Submit(op, c.replyRoom(op))
 	default:
 		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op), nil)
 	}

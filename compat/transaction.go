@@ -155,7 +155,7 @@ func cmdExec(c *conn, _ [][]byte) {
 	}
 	t.effects = c.transactionEffects(t, len(watches) > 0, len(refused) > 0)
 	c.track(t.commands...)
-	step, ok := c.plan(t.effects, c.polls.Any() || t.tally != nil && c.publishes.Busy())
+	step, ok := c.plan(t.effects, c.deliveries.Polls.Any() || t.tally != nil && c.publishes.Busy())
 	if ok && step.Route == pipeline.Read {
 		if c.reads.answerAtomically(t.commands) {
 			return
@@ -332,10 +332,28 @@ func (c *conn) runsOnLeader(t *transaction) bool {
 			}
 		}
 	}
-	if !delivers && scans < 2 || !c.s.leaderRunsScripts() {
+	if !delivers && scans < 2 && !t.removesWhatItReads() || !c.s.leaderRunsScripts() {
 		return false
 	}
 	return c.s.cluster.Reached(feature.Level5)
+}
+
+// removesWhatItReads reports whether a command may remove stream entries that an earlier one returns. After one apply step, a checkpoint
+// could delete the parts of a large entry before they are loaded.
+func (t *transaction) removesWhatItReads() bool {
+	read := map[string]bool{}
+	for _, q := range t.commands {
+		switch e := handlers[q.spec.ID].effects; {
+		case e.Has(pipeline.ReturnsEntries):
+			for _, key := range argv.Keys(q.spec, q.args) {
+				read[string(key)] = true
+			}
+		case len(read) == 0 || !e.Has(pipeline.RemovesEntries) || q.spec.Name == "xadd" && !streamcmd.AddTrims(q.args):
+		case slices.ContainsFunc(argv.Keys(q.spec, q.args), func(key []byte) bool { return read[string(key)] }):
+			return true
+		}
+	}
+	return false
 }
 
 // execPart is the source of one element of the EXEC reply: an error, a command to run on this node, or a formatter for an engine result.

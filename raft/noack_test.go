@@ -126,3 +126,33 @@ func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
 	}
 	pending()
 }
+
+func TestUnreadableHistoryReleasesTheRestOfALargeDelivery(t *testing.T) {
+	testenv.Integration(t)
+	c := newScrubbed(t, true)
+	do := func(cmd engine.Command) Reply {
+		return must(t, c.node(c.leader()), Proposal{Command: cmd.AppendTo(nil)})
+	}
+	read := func(streams ...engine.StreamPosition) *engine.StreamReadGroup {
+		return &engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: streams, RestMiB: 16}
+	}
+	for _, key := range []string{"t", "s"} {
+		do(&engine.StreamGroup{Op: engine.GroupCreate, Key: key, Group: "g", Create: true, EntriesRead: -1})
+	}
+	do(read(engine.StreamPosition{Key: "t", New: true}))
+	c.agree()
+	c.discardLogs()
+	c.restart(func() {
+		for _, name := range founders {
+			c.damage(name, 1, "remove")
+		}
+	})
+	for range 6 {
+		do(&engine.StreamAdd{Key: "s", Fields: [][]byte{[]byte("f"), make([]byte, 1<<20)}})
+	}
+	fresh := engine.StreamPosition{Key: "s", New: true}
+	_, err := c.node(c.leader()).Propose(testContext(t), Proposal{Command: read(engine.StreamPosition{Key: "t"}, fresh).AppendTo(nil)})
+	if next := do(read(fresh)); errs.CodeOf(err) != errs.Unreadable || next.Given() != 6 {
+		t.Errorf("%d entries after %v", next.Given(), err)
+	}
+}

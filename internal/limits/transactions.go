@@ -24,6 +24,8 @@ const (
 	StepWorkMax = 4 << 20
 	// PendingPerReadMax bounds the entries that XPENDING lists in a script or transaction.
 	PendingPerReadMax = 1 << 16
+	// DeliveryEntriesMax bounds the entries that one step of an XREADGROUP or XCLAIM delivers, from feature level 7.
+	DeliveryEntriesMax = 100_000
 	// TrimAckedMax bounds the entries that a trim with ACKED and without ~ examines, from feature level 5.
 	TrimAckedMax = 1_000_000
 	// WatchDeletionsMax bounds the deleted keys that are remembered from feature level 5. After more

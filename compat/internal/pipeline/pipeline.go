@@ -14,7 +14,9 @@ const (
 	// write that must wait for it.
 	ReadsValues
 	RemovesValues
-	// RemovesEntries marks a write that must wait for the deliveries from its stream.
+	// ReturnsEntries marks a command whose reply has stream entries, and RemovesEntries a write that must
+	// wait for the deliveries from its stream.
+	ReturnsEntries
 	RemovesEntries
 	// Unbounded marks a read that may return too much for the log, such as a whole collection.
 	Unbounded

@@ -1,6 +1,8 @@
 package scripting
 
 import (
+	"time"
+
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
@@ -73,7 +75,7 @@ func (r *Runner) apply(cmd engine.Command) (err error) {
 		return err
 	}
 	room := limits.TransactionBytesMax - render.ContentBytes(r.result.Stream)
-	streamcmd.FinishDelivery(cmd, &r.result, func(rest engine.Command) (page engine.Result) {
+	streamcmd.FinishDelivery(cmd, &r.result, time.Now(), func(rest engine.Command) (page engine.Result) {
 		if room <= 0 {
 			return engine.Result{Code: errs.ReplyTooLarge}
 		}

@@ -266,6 +266,12 @@ func InspectAddOrTrim(name string, args [][]byte) (delayed, scanning bool) {
 	return t.delay > 0, Scans(t.trim)
 }
 
+// AddTrims reports whether an XADD has MAXLEN or MINID.
+func AddTrims(args [][]byte) bool {
+	t, _ := parseTrim(args, true)
+	return t.trim.By != engine.TrimNone
+}
+
 var errTrimTooLong = "ERR a trim with ACKED examines at most " + strconv.Itoa(limits.TrimAckedMax) + " entries: trim in steps"
 
 func formatTrim(w *resp.Buffer, r *engine.Result, a *engine.Answer) {

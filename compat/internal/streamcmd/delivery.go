@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// The engine delivers 4 MiB of entries per command. A client that pages with COUNT takes a short
-// reply for the last, so the rest is delivered by further commands.
+// The engine bounds what one command delivers. A client that pages with COUNT takes a short reply for
+// the last, so further commands deliver the remainder.
 
 const errDeliveryTooLarge = "ERR the reply would be too large: the entries stay pending, ask for fewer at a time"
 
@@ -25,13 +25,14 @@ func DeliveryCut(cmd engine.Command, r *engine.Result) bool {
 }
 
 // FinishDelivery adds the rest to a result for which DeliveryCut holds. If apply returns a code other
-// than OK, the result stays cut.
-func FinishDelivery(cmd engine.Command, r *engine.Result, apply func(engine.Command) engine.Result) {
+// than OK, the result stays cut. began is when the caller took the result.
+func FinishDelivery(cmd engine.Command, r *engine.Result, began time.Time, apply func(engine.Command) engine.Result) {
 	if read, ok := cmd.(*engine.StreamReadGroup); ok {
-		finishReadGroup(read, r, apply)
+		finishReadGroup(read, r, began, apply)
 		return
 	}
 	rest := *cmd.(*engine.StreamClaim)
+	rest.RestMiB = 0
 	for r.Stream = (&engine.StreamResult{Entries: slices.Clip(r.Stream.Entries)}); r.Count > 0; {
 		rest.IDs = rest.IDs[len(rest.IDs)-int(r.Count):]
 		page := apply(&rest)
@@ -47,8 +48,8 @@ func FinishDelivery(cmd engine.Command, r *engine.Result, apply func(engine.Comm
 // claimMargin exceeds the time that the first part of a delivery has taken.
 const claimMargin = 5 * time.Second
 
-func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, apply func(engine.Command) engine.Result) {
-	first, last, began := r.Stream.Reads, r.Stream.Next, time.Now()
+func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, began time.Time, apply func(engine.Command) engine.Result) {
+	first := r.Stream.Reads
 	total := cmp.Or(cmd.Total, math.MaxUint64) - uint64(r.Given())
 	r.Stream, r.Count = &engine.StreamResult{}, 0
 	for _, p := range cmd.Streams {
@@ -56,9 +57,6 @@ func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, apply func(e
 		if len(first) > 0 && first[0].Key == p.Key {
 			read, first = first[0], first[1:]
 			read.Entries = slices.Clip(read.Entries)
-		}
-		if p.New && last != (engine.StreamID{}) { // leave out what was added after the first step
-			p.ID, p.Tail = last, true
 		}
 		for read.Cut && r.Count == 0 {
 			rest, n := *cmd, len(read.Entries)
@@ -70,7 +68,7 @@ func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, apply func(e
 			} else if n > 0 && cmd.Claim { // do not claim what this reply already has
 				rest.ClaimIdle = max(cmd.ClaimIdle, (time.Since(began) + claimMargin).Milliseconds())
 			}
-			rest.Streams = []engine.StreamPosition{p}
+			rest.Streams, rest.RestMiB = []engine.StreamPosition{p}, 0
 			page := apply(&rest)
 			if read.Cut = page.Count > 0; page.Code != errs.OK {
 				r.Count = 1

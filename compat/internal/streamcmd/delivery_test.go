@@ -3,6 +3,7 @@ package streamcmd
 import (
 	"bytes"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -21,7 +22,7 @@ func TestHistoryReadThatCannotBeFinishedIsAnError(t *testing.T) {
 	}
 	for failAfter, want := range map[uint64]string{2: errDeliveryTooLarge + "\r\n", 9: "3-0\r\n*0\r\n"} {
 		r := page(0)
-		FinishDelivery(op.Command, &r, func(rest engine.Command) engine.Result {
+		FinishDelivery(op.Command, &r, time.Now(), func(rest engine.Command) engine.Result {
 			if ms := rest.(*engine.StreamReadGroup).Streams[0].ID.Ms; ms < failAfter {
 				return page(ms)
 			}

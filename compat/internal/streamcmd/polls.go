@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // Polls tracks a connection's pipelined deliveries. Their entries are loaded after the apply, so a later
@@ -28,6 +29,8 @@ type Polls struct {
 type poll struct {
 	cmd   engine.Command
 	paged bool
+	// passed is set if a later command on its streams has not waited for it.
+	passed bool
 }
 
 // Delivers reports whether a command is XREADGROUP, XCLAIM or XAUTOCLAIM.
@@ -51,16 +54,25 @@ func (p poll) uses(key []byte) bool {
 func (p *Polls) Begin(cmd engine.Command, paged bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.inFlight = append(p.inFlight, poll{cmd, paged})
+	p.inFlight = append(p.inFlight, poll{cmd: cmd, paged: paged})
 	p.count.Add(1)
 }
 
-// End removes a delivery that is complete. cut says that it took several steps.
-func (p *Polls) End(cmd engine.Command, cut bool) {
+// Cut notes that a delivery needs further steps, so that all later commands on its streams wait. It
+// reports whether one has passed it already.
+func (p *Polls) Cut(cmd engine.Command) (passed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.cut = true
+	return slices.ContainsFunc(p.inFlight, func(x poll) bool { return x.cmd == cmd && x.passed })
+}
+
+// End removes a delivery that is complete.
+func (p *Polls) End(cmd engine.Command) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := slices.IndexFunc(p.inFlight, func(x poll) bool { return x.cmd == cmd })
-	p.fit, p.cut = p.fit || !cut && p.inFlight[i].paged, p.cut || cut
+	p.fit = p.fit || p.inFlight[i].paged
 	p.inFlight = slices.Delete(p.inFlight, i, i+1)
 	p.count.Add(-1)
 }
@@ -79,7 +91,7 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte, e pipeline.Effects) boo
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.inFlight, func(x poll) bool {
+	delay := slices.ContainsFunc(p.inFlight, func(x poll) bool {
 		switch {
 		case !slices.ContainsFunc(keys, x.uses):
 			return false
@@ -88,20 +100,25 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte, e pipeline.Effects) boo
 		}
 		return e.Has(pipeline.RemovesEntries)
 	})
+	for i := 0; i < len(p.inFlight) && !delay; i++ {
+		x := &p.inFlight[i]
+		x.passed = x.passed || slices.ContainsFunc(keys, x.uses)
+	}
+	return delay
 }
 
 // mayPass reports whether a command is what other consumers and producers send at any time, and
-// neither removes an entry that the read has yet to deliver nor adds one.
+// removes no entry that the read has yet to deliver.
 func mayPass(read *engine.StreamReadGroup, spec *command.Spec, args [][]byte) bool {
-	if read.Count == 0 && read.Total == 0 {
+	within := func(n, limit uint64) bool { return n > 0 && n <= limit }
+	if !within(read.Count, limits.DeliveryEntriesMax/uint64(len(read.Streams))) && !within(read.Total, limits.DeliveryEntriesMax) {
 		return false
 	}
 	switch spec.Name {
 	case "xadd":
-		add, _ := parseTrim(args, true)
-		return add.trim.By == engine.TrimNone && len(read.Streams) == 1 // finishReadGroup knows where that stream ended
+		return !AddTrims(args)
 	case "xack":
-		return !read.NoAck && !read.Claim && !slices.ContainsFunc(read.Streams, func(s engine.StreamPosition) bool { return !s.New })
+		return !read.NoAck
 	case "xreadgroup":
 		other, _ := parseRead(args, spec.Name, ">")
 		return string(other.group) != read.Group || string(other.consumer) != read.Consumer

@@ -77,12 +77,26 @@ func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 	switch {
 	case r.Code == errs.TopicNotFound, r.Code == errs.OK && len(a.Stream.Reads) == 0:
 		w.Array(0)
-	case render.Failed(w, r):
+	case render.Failed(w, r), lostParts(w, a):
 	case a.Stream.Reads[0].Cut:
 		w.Error(ErrRangeTooLarge)
 	default:
 		writeEntries(w, a.Stream.Reads[0].Entries, false)
 	}
+}
+
+// lostParts writes an error if a large entry was deleted before its parts were loaded. That is left only to the reads of a transaction,
+// which cannot be repeated.
+func lostParts(w *resp.Buffer, a *engine.Answer) bool {
+	for _, read := range a.Stream.Reads {
+		for i := range read.Entries {
+			if read.Entries[i].Deleted {
+				w.Error("ERR a large entry was removed during the read") // TRYAGAIN could make a client repeat the writes
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // writeEntries writes an array of entries. The buffer grows once: growing it by appends would copy a large reply five times.

@@ -160,7 +160,7 @@ func HasEntries(reads []engine.StreamRead) bool {
 }
 
 func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
-	if !render.Failed(w, r) {
+	if !render.Failed(w, r) && !lostParts(w, a) {
 		writeReads(w, a.Stream.Reads, false, nil)
 	}
 }

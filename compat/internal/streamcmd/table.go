@@ -37,6 +37,7 @@ const (
 	reads, lists    = pipeline.Reads, pipeline.Reads | pipeline.Unbounded
 	writes, removes = pipeline.Writes, pipeline.Writes | pipeline.RemovesEntries
 	scriptable      = pipeline.Scriptable
+	entries         = pipeline.ReturnsEntries
 )
 
 // Commands has the stream commands by their name in the catalog.
@@ -46,15 +47,15 @@ var Commands = map[string]Command{
 	"tercet|getgroup":       {Parse: buildGetGroup, Effects: reads},
 	"tercet|getstream":      {Parse: buildGetStream, Effects: reads},
 	"tercet|help":           {Help: tercetHelp},
-	"tercet|parked":         {Parse: buildParked, Effects: lists},
+	"tercet|parked":         {Parse: buildParked, Effects: lists | entries},
 	"tercet|redrive":        {Parse: buildParkedOp(engine.Redrive), Effects: writes, Audit: operation.Audited},
 	"tercet|setgroup":       {Parse: buildSetGroup, Effects: writes, Audit: operation.Audited},
 	"tercet|setstream":      {Parse: buildSetStream, Effects: removes, Audit: operation.Audited},
 	"xack":                  {Parse: buildXAck, Effects: writes | scriptable},
 	"xackdel":               {Parse: buildXAckDel, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
 	"xadd":                  {Parse: buildXAdd, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
-	"xautoclaim":            {Parse: buildXAutoClaim, Effects: writes},
-	"xclaim":                {Parse: buildXClaim, Effects: writes},
+	"xautoclaim":            {Parse: buildXAutoClaim, Effects: writes | entries},
+	"xclaim":                {Parse: buildXClaim, Effects: writes | entries},
 	"xdel":                  {Parse: buildXDel, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
 	"xdelex":                {Parse: buildXDelEx, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
 	"xgroup|create":         {Parse: buildXGroupPosition(engine.GroupCreate), Effects: writes, Audit: operation.Audited},
@@ -66,14 +67,14 @@ var Commands = map[string]Command{
 	"xinfo|consumers":       {Parse: buildXInfoConsumers, Effects: lists},
 	"xinfo|groups":          {Parse: buildXInfoGroups, Effects: reads},
 	"xinfo|help":            {Help: func() []string { return xinfoHelp }},
-	"xinfo|stream":          {Parse: buildXInfoStream, Effects: lists | scriptable},
+	"xinfo|stream":          {Parse: buildXInfoStream, Effects: lists | entries | scriptable},
 	"xlen":                  {Parse: buildXLen, Effects: reads | scriptable},
 	"xnack":                 {Parse: buildXNack, Effects: writes | scriptable},
 	"xpending":              {Parse: buildXPending, Effects: reads},
-	"xrange":                {Parse: buildRange(false), Effects: lists | scriptable},
-	"xread":                 {Parse: buildXRead, Effects: lists | scriptable},
-	"xreadgroup":            {Parse: buildXReadGroup, Effects: writes},
-	"xrevrange":             {Parse: buildRange(true), Effects: lists | scriptable},
+	"xrange":                {Parse: buildRange(false), Effects: lists | entries | scriptable},
+	"xread":                 {Parse: buildXRead, Effects: lists | entries | scriptable},
+	"xreadgroup":            {Parse: buildXReadGroup, Effects: writes | entries},
+	"xrevrange":             {Parse: buildRange(true), Effects: lists | entries | scriptable},
 	"xsetid":                {Parse: buildXSetID, Effects: writes},
 	"xtrim":                 {Parse: buildXTrim, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
 }

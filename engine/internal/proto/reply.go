@@ -14,6 +14,8 @@ type ReplyBudget struct {
 	// Shared is set if the budget covers a whole transaction. A large stream entry, which is stored in parts, then fits only as the first
 	// entry of the reply, and the size of its parts is not charged.
 	Shared bool
+
+	pages pagination
 }
 
 // ExecReplyBytes is the reply budget of a transaction's writes. Together with 4 MiB for its reads, it fits in one frame.
@@ -40,7 +42,11 @@ func (a *ReplyBudget) Charge(size uint64, first bool) bool {
 
 // ChargeEntry charges a stream entry with a record of that size to the reply budget, and reports whether it fits.
 func (a *ReplyBudget) ChargeEntry(size uint64, first bool) bool {
-	return a.Charge(size+entryOverhead, first)
+	if size += entryOverhead; a.pages.full() || !a.Charge(size, first) {
+		return false
+	}
+	a.Left -= a.pages.add(int64(size))
+	return true
 }
 
 // CanClaim reports whether the reply budget lets another pending entry be claimed. A standalone command continues until the budget is used
@@ -49,7 +55,7 @@ func (a *ReplyBudget) CanClaim(size uint64) bool {
 	if a.Shared {
 		return !a.NonEmpty || a.Left >= int64(size+entryOverhead)
 	}
-	return a.Left > 0
+	return a.Left > 0 && !a.pages.full()
 }
 
 // LimitLargeEntries limits the total size of the multi-part stream entries in a transaction's reply, because the replying node holds them

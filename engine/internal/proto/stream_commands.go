@@ -240,7 +240,7 @@ type StreamPosition struct {
 	// New stands for the special ID ">" (undelivered entries) in StreamReadGroup, and for "$" (the stream's current last ID) in
 	// QueryStreamRead.
 	New bool
-	// Tail is "+" in QueryStreamRead: the last entry. With New in StreamReadGroup, from feature level 7, it makes ID the last entry to deliver.
+	// Tail is "+" in QueryStreamRead: the last entry.
 	Tail bool
 }
 
@@ -264,6 +264,9 @@ type StreamReadGroup struct {
 	// Park makes the read blocking: if it is empty, no result is recorded and it can be proposed again; see Receive.Park. Every position
 	// must be ">".
 	Park bool
+	// RestMiB is for package compat, and needs feature level 7. Outside a transaction, it lets the command deliver that much more, as
+	// StreamResult.Rest.
+	RestMiB uint32
 }
 
 // Kind implements Command.
@@ -274,8 +277,13 @@ func (c *StreamReadGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b,
 
 func (c *StreamReadGroup) layout(f coder) coder {
 	f = list(f.text(&c.Group, &c.Consumer), &c.Streams, 4, (*StreamPosition).layout)
-	f = f.uvarint(&c.Count, &c.Total, &c.Size).varint(&c.ClaimIdle).flags(&c.NoAck, &c.Park, &c.Claim)
-	return f.require(len(c.Streams) > 0 && (!c.Park || c.canWait()))
+	f = f.uvarint(&c.Count, &c.Total, &c.Size).varint(&c.ClaimIdle)
+	rest := c.RestMiB > 0
+	if rest || f.decoding && len(f.b) > 1 { // the flags stay last, where WithPark and NoAckRead find them
+		f = f.restMiB(&c.RestMiB)
+	}
+	f = f.flags(&c.NoAck, &c.Park, &c.Claim, &rest)
+	return f.require(rest == (c.RestMiB > 0) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
 }
 
 // canWait reports whether the read can block as a long-poll waiter: it asks only for new entries, from at most ParkStreamsMax streams,
@@ -345,6 +353,8 @@ type StreamClaim struct {
 	JustID     bool
 	// LastID raises the group's last-delivered ID.
 	LastID StreamID
+	// RestMiB is as in StreamReadGroup.
+	RestMiB uint32
 }
 
 // Kind implements Command.
@@ -354,8 +364,13 @@ func (c *StreamClaim) Kind() Kind { return CmdStreamClaim }
 func (c *StreamClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamClaim) layout(f coder) coder {
-	return f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).ids(&c.IDs).varint(&c.Idle, &c.Time, &c.RetryCount).
-		flags(&c.Force, &c.JustID).id(&c.LastID)
+	rest := c.RestMiB > 0
+	f = f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).ids(&c.IDs).varint(&c.Idle, &c.Time, &c.RetryCount).
+		flags(&c.Force, &c.JustID, &rest).id(&c.LastID)
+	if rest {
+		f = f.restMiB(&c.RestMiB)
+	}
+	return f
 }
 
 // StreamAutoClaim is XAUTOCLAIM: Result.Stream has Entries, Deleted and Next (0-0 at the end).

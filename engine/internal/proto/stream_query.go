@@ -62,10 +62,16 @@ type StreamQuery struct {
 	Cursor uint64
 	Match  string
 	Type   string
+	// Page has entries of a StreamResult.Rest to load. It is for package compat.
+	Page []StreamEntry
 }
 
 func (q *StreamQuery) layout(f coder) coder {
-	f = f.flags(&q.Reverse, &q.Full).text(&q.Consumer).id(&q.Start).id(&q.End).uvarint(&q.Count, &q.Total, &q.Size).varint(&q.MinIdle)
+	page := len(q.Page) > 0
+	if f = f.flags(&q.Reverse, &q.Full, &page); page {
+		f = f.entries(&q.Page)
+	}
+	f = f.require(page == (len(q.Page) > 0)).text(&q.Consumer).id(&q.Start).id(&q.End).uvarint(&q.Count, &q.Total, &q.Size).varint(&q.MinIdle)
 	return list(f, &q.Streams, 4, (*StreamPosition).layout).texts(&q.Keys).uvarint(&q.Cursor).text(&q.Match, &q.Type)
 }
 

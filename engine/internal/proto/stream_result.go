@@ -11,8 +11,7 @@ import (
 type StreamResult struct {
 	// Reads is set by XREADGROUP.
 	Reads []StreamRead
-	// Entries, Deleted and Next are set by XCLAIM and XAUTOCLAIM. From feature level 7, an XREADGROUP of one stream that is cut sets Next
-	// to the stream's last ID.
+	// Entries, Deleted and Next are set by XCLAIM and XAUTOCLAIM.
 	Entries []StreamEntry
 	Deleted []StreamID
 	Next    StreamID
@@ -22,13 +21,15 @@ type StreamResult struct {
 	Value []byte
 	// Exec has the result of each operation of a transaction.
 	Exec []ExecResult
+	// Rest continues Reads or Entries if a command with RestMiB has delivered more than 4 MiB. It is for package compat.
+	Rest *StreamRest
 }
 
 // layout has only the fields that are set. If nested is set, decoding rejects the results of a transaction.
 func (s *StreamResult) layout(f coder, nested bool) coder {
 	reads, entries, deleted, next := len(s.Reads) > 0, len(s.Entries) > 0, len(s.Deleted) > 0, s.Next != StreamID{}
-	statuses, value, exec := len(s.Statuses) > 0, s.Value != nil, len(s.Exec) > 0
-	f = f.flags(&reads, &entries, &deleted, &next, &statuses, &value, &exec)
+	statuses, value, exec, rest := len(s.Statuses) > 0, s.Value != nil, len(s.Exec) > 0, s.Rest != nil
+	f = f.flags(&reads, &entries, &deleted, &next, &statuses, &value, &exec, &rest)
 	if f = f.require(!nested || !exec); reads {
 		f = f.reads(&s.Reads)
 	}
@@ -49,6 +50,9 @@ func (s *StreamResult) layout(f coder, nested bool) coder {
 	}
 	if exec {
 		f = list(f, &s.Exec, 2, (*ExecResult).layout)
+	}
+	if rest {
+		f = allocate(&s.Rest).layout(f)
 	}
 	return f
 }
@@ -222,6 +226,7 @@ func (r *Result) Given() int {
 		for i := range r.Stream.Reads {
 			n += len(r.Stream.Reads[i].Entries)
 		}
+		n += r.Stream.Rest.entries()
 	}
 	return n
 }

@@ -62,11 +62,16 @@ func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *gro
 }
 
 func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
+	if c.RestMiB > 0 && sh.Store.Level < feature.Level7 {
+		res.Code = errs.BadRequest // as in a release that cannot decode it
+		return nil
+	}
 	g, k, code := beginClaim(sh, c.Key, c.Group, c.Consumer)
 	if res.Code = code; code != errs.OK {
 		return nil
 	}
 	room, _ := sh.Store.ReplyBudget()
+	room.AllowRest(c.RestMiB)
 	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime()
 	granted := at.Cluster
 	if c.Idle >= 0 {
@@ -124,6 +129,10 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		if err := claim(sh.Groups, g, k, off, l, minIdle, granted, retry, c.JustID, room, &res.Stream.Entries); err != nil {
 			return err
 		}
+	}
+	if out := res.Stream; out != nil {
+		first, rest := room.SplitRest([]proto.StreamRead{{Key: c.Key, Entries: out.Entries}}, false)
+		out.Entries, out.Rest = first[0].Entries, rest
 	}
 	recheckWaiters(sh.Groups, g)
 	return nil

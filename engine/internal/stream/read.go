@@ -17,6 +17,10 @@ import (
 )
 
 func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
+	if c.RestMiB > 0 && sh.Store.Level < feature.Level7 {
+		res.Code = errs.BadRequest // as in a release that cannot decode it
+		return nil
+	}
 	groups := make([]*group.Group, len(c.Streams))
 	for i := range c.Streams {
 		t, code := sh.Keyspace.FindStream(c.Streams[i].Key)
@@ -58,6 +62,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		consumers[i] = k
 		sh.Topics.MarkStreamed(g.Topic)
 	}
+	room.AllowRest(c.RestMiB)
 	if size := int64(min(c.Size, proto.AnswerBytes)); size > 0 && size < room.Left {
 		aside := room.Left - size
 		room.Left = size
@@ -78,7 +83,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			proto.MarkNew(&read)
 			var limited bool
 			at := sh.Store.CommandTime().Cluster
-			limited, err = readNew(sh.Groups, g, k, c, lastToRead(sh, p), min(count, uint64(g.Tokens(at))), &read, room)
+			limited, err = readNew(sh.Groups, g, k, c, min(count, uint64(g.Tokens(at))), &read, room)
 			g.TakeTokens(len(read.Entries), at)
 			full = full || limited
 		} else {
@@ -97,11 +102,9 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
+		out.Reads, out.Rest = room.SplitRest(out.Reads, c.NoAck)
 		if res.Stream = out; cut && sh.Store.Level >= feature.Level5 {
 			res.Count = 1
-		}
-		if cut && len(groups) == 1 && sh.Store.Level >= feature.Level7 {
-			out.Next = groups[0].Topic.LastID()
 		}
 		return nil
 	}
@@ -118,14 +121,6 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		}
 	}
 	return nil
-}
-
-// lastToRead returns the highest ID that a read of new entries may deliver.
-func lastToRead(sh *shard.Shard, p *proto.StreamPosition) proto.StreamID {
-	if p.Tail && sh.Store.Level >= feature.Level7 {
-		return p.ID
-	}
-	return proto.StreamIDMax
 }
 
 // readSkipped delivers messages that the group's cursor skipped while their deployment was excluded. done means that the read must stop,
@@ -159,10 +154,9 @@ func readSkipped(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.Stre
 // entriesPreallocMax limits how many entries a read preallocates.
 const entriesPreallocMax = 256
 
-// readNew implements XREADGROUP ">": it delivers new entries up to last, then those due for redelivery. It reports whether the group's
-// limit of unacknowledged messages stopped it.
-func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, last proto.StreamID, count uint64,
-	read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
+// readNew implements XREADGROUP ">": it delivers new entries, then those due for redelivery. It reports whether the group's limit of
+// unacknowledged messages stopped it.
+func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
 	t, now, at := g.Topic, gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
 	gs.Admit(g, 0)
 	if c.NoAck {
@@ -200,9 +194,6 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 			break
 		}
 		off, id := b.Base+uint64(i), b.StreamOf(i)
-		if proto.Less(last, id) {
-			break
-		}
 		if n := g.Skips(b, i); n > 0 { // skip messages of an excluded deployment
 			g.PassUnread(b, i+n)
 			if looks--; looks == 0 {

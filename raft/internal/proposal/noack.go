@@ -143,6 +143,9 @@ func (l *Leader) searchPending(c *engine.StreamAutoClaim, r *engine.StreamResult
 func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
 	start := time.Now()
 	failure := l.sendReadable(c, r, pending, start)
+	if failure != nil && !l.takeBackRest(c, r) {
+		return errs.Of(errs.OutcomeUnknown).With(failure)
+	}
 	if failure == nil || !l.canSearch() || slices.ContainsFunc(c.Streams, func(p engine.StreamPosition) bool { return !readsNew(c, p.Key) }) {
 		return failure
 	}
@@ -151,7 +154,7 @@ func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult
 		searches[i] = search{l: l, start: start, delay: integrity.RedeliveryDelay, undone: true,
 			receive: engine.Receive{Topic: p.Key, Group: c.Group, Visibility: time.Minute, Existing: true}}
 	}
-	for c.Park = false; errs.CodeOf(failure) == errs.Unreadable && time.Since(start) < searchTimeout; {
+	for c.Park, c.RestMiB = false, 0; errs.CodeOf(failure) == errs.Unreadable && time.Since(start) < searchTimeout; {
 		for i := range searches {
 			if searches[i].step(); !searches[i].undone {
 				return errs.Of(errs.OutcomeUnknown).With(failure)
@@ -256,6 +259,13 @@ func (l *Leader) takeBackEntries(undo engine.StreamNack, entries []engine.Stream
 	undo.IDs, undo.Mode = idsOf(entries), engine.NackSilent
 	_, applied := l.await(&undo)
 	return applied
+}
+
+// takeBackRest is takeBackEntries for the new entries in the Rest of a result that will not be sent.
+func (l *Leader) takeBackRest(c *engine.StreamReadGroup, r *engine.StreamResult) bool {
+	return r.Rest == nil || !slices.ContainsFunc(r.Rest.Pages, func(s engine.StreamRead) bool {
+		return readsNew(c, s.Key) && !l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1, Force: c.NoAck}, s.Entries)
+	})
 }
 
 // acknowledgeEntries acknowledges the entries that NOACK would not have left pending.

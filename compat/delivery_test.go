@@ -1,0 +1,152 @@
+package compat
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/restpage"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
+)
+
+// interruptedNode lets a test act between the first command of a delivery and its reply. It has lost the parts of large entries, as after
+// their removal and a checkpoint.
+type interruptedNode struct {
+	*raft.Node
+	between   atomic.Pointer[func()]
+	failPages atomic.Bool
+}
+
+func (n *interruptedNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	r, err := n.Node.Propose(ctx, p)
+	if r.Given() > 0 {
+		if between := n.between.Swap(nil); between != nil {
+			(*between)()
+		}
+	}
+	return r, err
+}
+
+func (n *interruptedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	if q.Kind == restpage.QueryKind && n.failPages.Load() {
+		return engine.Answer{}, errs.Of(errs.NoLeader)
+	}
+	q, _ = engine.DecodeQuery(engine.AppendQuery(nil, &q)) // as if forwarded
+	return n.Node.Query(ctx, q)
+}
+
+func (*interruptedNode) LoadPart(context.Context, *engine.Delivery, uint32) ([]byte, error) {
+	return nil, errs.Of(errs.MessageNotFound)
+}
+
+// fillStream makes the stream s with the group g and seven entries, of which three fit in 4 MiB.
+func (c *client) fillStream() {
+	c.together("DEL s", "XGROUP CREATE s g 0 MKSTREAM")
+	for _, ms := range "1234567" {
+		c.do("XADD", "s", string(ms)+"-1", "f", strings.Repeat(string(ms), 1<<20))
+	}
+}
+
+// wantEntries checks which of those entries a command returns. READ stands for XREADGROUP GROUP g.
+func (c *client) wantEntries(line, want string) {
+	c.t.Helper()
+	reply := c.do(strings.Fields(strings.Replace(line, "READ", "XREADGROUP GROUP g", 1))...)
+	times := entryTimes(reply)
+	for _, ms := range times {
+		if ms != "*" && !strings.Contains(reply, ms+"-1|*2|$1|f|$1048576|"+ms+ms) {
+			c.t.Errorf("%s: entry %s lacks its fields", line, ms)
+		}
+	}
+	if got := strings.Join(times, ""); got != want {
+		c.t.Errorf("%s: entries %q, want %q: %s", line, got, want, short(reply))
+	}
+}
+
+func TestLargeDeliveryShowsOneInstant(t *testing.T) {
+	testenv.Bulk(t)
+	nodes, _, addrs := threeServers(t, Limits{})
+	follower, other := &interruptedNode{Node: nodes[1]}, dial(t, addrs[0])
+	_, addr := start(t, Options{Backend: follower})
+	c := dial(t, addr)
+	c.fillStream()
+	const all, take = "XREADGROUP GROUP g c STREAMS s >", "XREADGROUP GROUP g d COUNT 1 STREAMS s >"
+	for _, x := range []struct{ before, read, between, want string }{
+		{"PING", "READ c COUNT 5 STREAMS s >", take, "12345"},
+		{"PING", "READ c BLOCK 0 NOACK STREAMS s >", take, "1234567"},
+		{"PING", "READ c COUNT 3 STREAMS s s > >", take, "123456"},
+		{all, "READ c STREAMS s 0", "XACK s g 1-1 5-1", "1234567"},
+		{all, "READ d CLAIM 0 STREAMS s >", "XACK s g 1-1 5-1", "1234567"},
+		{all, "XCLAIM s g d 0 1-1 2-1 3-1 4-1 5-1 6-1", "XACK s g 1-1 6-1", "123456"},
+		{"PING", "READ c STREAMS s >", "XDEL s 1-1 5-1", "1234567"},
+		{"PING", "READ c STREAMS s >", "DEL s", "23467"},
+	} {
+		c.together("XGROUP DESTROY s g", "XGROUP CREATE s g 0", x.before)
+		done := make(chan []string, 1)
+		follower.between.Store(new(func() { done <- other.together(x.between) }))
+		c.wantEntries(x.read, x.want)
+		<-done
+	}
+}
+
+func TestLargeDeliveryReturnsWhatItCannotLoad(t *testing.T) {
+	testenv.Bulk(t)
+	node := &interruptedNode{Node: servertest.Nodes(t, 1)[0]}
+	_, addr := start(t, Options{Backend: node})
+	c := dial(t, addr)
+	for _, x := range []struct{ drop, option, length, pending string }{{"YES", "NOACK", ":0", ":0"}, {"NO", "NOACK", ":7", ":0"}, {"NO", "", ":7", ":7"}} {
+		c.fillStream()
+		c.want("TERCET SETSTREAM s DROPACKNOWLEDGED "+x.drop, "+OK")
+		node.failPages.Store(true)
+		c.wantEntries("READ c "+x.option+" STREAMS s >", "123")
+		node.failPages.Store(false)
+		c.wantEntries("READ c "+x.option+" STREAMS s >", "4567")
+		c.check([][2]string{{"XLEN s", x.length}, {"XPENDING s g", "*4|" + x.pending + "|…"}})
+	}
+	node.failPages.Store(true)
+	const tooLarge = "-ERR the reply would be too large: the entries stay pending…"
+	c.check([][2]string{{"XREADGROUP GROUP g c STREAMS s 0", tooLarge}, {"XCLAIM s g c 0 1-1 2-1 3-1 4-1", tooLarge}})
+	node.failPages.Store(false)
+	c.want("XDEL s 2-1 6-1", ":2")
+	if got := strings.Join(entryTimes(c.together("XREADGROUP GROUP g c STREAMS s 0")[0]), ""); got != "12*3456*7" {
+		t.Errorf("the history has %s", got)
+	}
+}
+
+func TestDeliveryOfMoreEntriesThanOneStepTakes(t *testing.T) {
+	testenv.Integration(t)
+	testenv.Bulk(t)
+	_, _, addrs := threeServers(t, Limits{})
+	c := dial(t, addrs[1])
+	c.want("XGROUP CREATE s g 0 MKSTREAM", "+OK")
+	const read = "XREADGROUP GROUP g c COUNT 200000 STREAMS s >"
+	c.together(read, "PING")
+	c.wantScript(`for i=1,120000 do redis.call('xadd','s',i..'-1','f',string.rep('v',50)) end`, "$-1")
+	c.raw(read + "\r\nXADD s * f v\r\n")
+	var count string
+	for range 5 {
+		count, _ = c.r.ReadString('\n')
+	}
+	if count != "*120000\r\n" {
+		t.Errorf("the reply has %q entries", count)
+	}
+}
+
+func TestTransactionReadsTheLargeEntryThatItRemoves(t *testing.T) {
+	testenv.Bulk(t)
+	_, addr := start(t, Options{Backend: &interruptedNode{Node: servertest.Nodes(t, 1)[0]}})
+	c, value := dial(t, addr), strings.Repeat("v", 4<<20)
+	for _, x := range [][2]string{{"XRANGE s - +", "DEL s"}, {"XREAD STREAMS s 0", "XTRIM s MAXLEN 0"}, {"XREVRANGE s + -", "XADD s MAXLEN 1 * f v"}} {
+		c.do("XADD", "s", "*", "f", value)
+		if got := c.together("MULTI", x[0], "EXEC")[2]; !strings.HasPrefix(got, "*1|-ERR a large entry") {
+			t.Errorf("%s without the parts: %s", x[0], short(got))
+		}
+		if got := c.together("MULTI", x[0], x[1], "EXEC")[3]; !strings.Contains(got, "|f|$4194304|vvv") {
+			t.Errorf("%s: %s", x, short(got))
+		}
+	}
+}

@@ -1,0 +1,142 @@
+// Package delivery completes the replies to XREADGROUP and XCLAIM that exceed 4 MiB. See "Large deliveries" in compat/DESIGN.md.
+package delivery
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/replies"
+	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/raft"
+)
+
+// Backend is the node.
+type Backend interface {
+	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
+	Submit(p raft.Proposal, done func(raft.Reply, error))
+	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+}
+
+// Client has the deliveries of one connection.
+type Client struct {
+	Backend Backend
+	Timeout time.Duration
+	Replies *replies.Queue
+	Memory  *memory.Client
+	// Polls has those in flight.
+	Polls streamcmd.Polls
+}
+
+// AllowRest lets a command deliver in one step as much as this node can reply with. It needs feature level 7.
+func AllowRest(cmd engine.Command) {
+	bytes := int64(limits.TransactionBytesMax - memory.LargeBytes)
+	if status := headroom.Current(); status.Limit > 0 {
+		bytes = min(bytes, status.Room()/4) // for the fields, and a buffer that is copied as it grows
+	}
+	switch mib := uint32(max(bytes>>20, 1)); cmd := cmd.(type) {
+	case *engine.StreamReadGroup:
+		cmd.RestMiB = mib
+	case *engine.StreamClaim:
+		cmd.RestMiB = mib
+	}
+}
+
+// Submit submits a pipelined delivery, and completes it when its reply is next. room is what it takes of the pipeline's limit.
+func (c *Client) Submit(op *operation.Op, room int) {
+	read, cmd := op.Command, op.Encode()
+	s := c.Replies.Enqueue(op.Format, len(cmd)+room)
+	c.Polls.Begin(read, op.Paged)
+	c.Backend.Submit(raft.Proposal{Command: cmd, Timeout: c.Timeout}, func(r raft.Reply, err error) {
+		if err != nil || complete(read, &r.Result) {
+			c.Polls.End(read)
+			s.Complete(r, err)
+			return
+		}
+		go func(r raft.Reply) {
+			err := net.ErrClosed
+			if s.AwaitTurn(context.Background(), memory.LargeBytes) {
+				err = c.Finish(read, &r.Result, s.Held())
+			}
+			c.Polls.End(read)
+			s.Complete(r, err)
+		}(r)
+	})
+}
+
+func complete(cmd engine.Command, r *engine.Result) bool {
+	return r.Stream == nil || r.Stream.Rest == nil && !streamcmd.DeliveryCut(cmd, r)
+}
+
+// Finish completes a result, up to the limit of a reply. held is the memory that the reply has reserved. The client's earlier commands
+// must have completed. An error is an unknown outcome.
+func (c *Client) Finish(cmd engine.Command, r *engine.Result, held *int64) error {
+	if complete(cmd, r) {
+		return nil
+	}
+	began := time.Now()
+	c.Replies.AwaitLarge()
+	b := builder{Client: c, held: held}
+	if !b.load(cmd, r) || !streamcmd.DeliveryCut(cmd, r) {
+		return b.unknown
+	}
+	// A further step would see the later commands of the pipeline. Without RestMiB that is better than a reply of only 4 MiB.
+	if read, ok := cmd.(*engine.StreamReadGroup); ok && c.Polls.Cut(cmd) && read.RestMiB > 0 {
+		return nil
+	}
+	streamcmd.FinishDelivery(cmd, r, began, func(rest engine.Command) engine.Result {
+		if b.size >= limits.TransactionBytesMax || b.reserve() != nil {
+			return engine.Result{Code: errs.ReplyTooLarge}
+		}
+		page := b.propose(rest)
+		b.count(page.Stream)
+		return page
+	})
+	return b.unknown
+}
+
+// builder builds one reply.
+type builder struct {
+	*Client
+	held *int64
+	// size is the memory of the entries so far, and unknown the error of a command with an unknown outcome.
+	size    int64
+	unknown error
+}
+
+func (b *builder) count(r *engine.StreamResult) {
+	if r != nil {
+		b.size += int64(render.ContentBytes(r)) + render.PartBytes(render.Unloaded(r.InParts()))
+	}
+}
+
+// reserve waits until the reply may grow by a page.
+func (b *builder) reserve() error {
+	if b.Memory.Context().Err() != nil {
+		return net.ErrClosed
+	}
+	if err := b.Memory.Reserve(b.held, min(max(b.size+memory.LargeBytes-*b.held, 1), memory.LargeBytes)); err != nil {
+		return err
+	}
+	if !headroom.Fits(b.size * 9 / 4) { // the reply's buffer is copied as it grows
+		return errs.Of(errs.MemoryLimit)
+	}
+	return nil
+}
+
+func (b *builder) propose(cmd engine.Command) engine.Result {
+	reply, err := b.Backend.Propose(context.Background(), raft.Proposal{Command: cmd.AppendTo(nil), Timeout: b.Timeout})
+	if b.Replies.NoteWrite(&reply, err); err != nil {
+		if reply.Code = errs.CodeOf(err); errs.From(err).Outcome() == errs.Unknown {
+			b.unknown = err
+		}
+	}
+	return reply.Result
+}

@@ -1,0 +1,102 @@
+package delivery
+
+import (
+	"context"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/restpage"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// load moves a result's Rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
+// ends before the page that failed.
+func (b *builder) load(cmd engine.Command, r *engine.Result) bool {
+	b.count(r.Stream)
+	rest := r.Stream.Rest
+	if rest == nil {
+		return true
+	}
+	whole := &engine.StreamResult{Reads: slices.Clone(r.Stream.Reads), Entries: slices.Clip(r.Stream.Entries)}
+	r.Stream = whole
+	for i, page := range rest.Pages {
+		if err := b.loadPage(&page); err != nil {
+			b.takeBack(cmd, r, rest.Pages[i:], err)
+			return false
+		}
+		switch read, ok := cmd.(*engine.StreamReadGroup); {
+		case !ok:
+			whole.Entries = append(whole.Entries, slices.DeleteFunc(page.Entries, deleted)...)
+		case !readsNew(read, &page):
+			whole.Reads = appendPage(whole.Reads, page)
+		default:
+			if read.NoAck && !rest.NoAck { // the leader has logged it without NOACK, so that the stream keeps the entries until now
+				b.propose(&engine.StreamAck{Key: page.Key, Group: read.Group, IDs: ids(slices.DeleteFunc(slices.Clone(page.Entries), claimed))})
+			}
+			if page.Entries = slices.DeleteFunc(page.Entries, deleted); len(page.Entries) > 0 {
+				whole.Reads = appendPage(whole.Reads, page)
+			}
+		}
+	}
+	b.unknown = nil // entries whose acknowledgement is in doubt must still be sent
+	return true
+}
+
+func (b *builder) loadPage(page *engine.StreamRead) error {
+	if err := b.reserve(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), b.Timeout)
+	defer cancel()
+	a, err := b.Backend.Query(ctx, engine.Query{Kind: restpage.QueryKind, Topic: page.Key, Stream: &engine.StreamQuery{Page: page.Entries}})
+	if err == nil {
+		page.Entries = a.Stream.Reads[0].Entries
+		b.count(&engine.StreamResult{Entries: page.Entries})
+	}
+	return err
+}
+
+// takeBack ends a result before the pages that could not be loaded. Their new entries go to the next reader, and the delivery does not
+// count. So do those of an unreadable claim, which then succeeds as it does for its first page. The others stay pending.
+func (b *builder) takeBack(cmd engine.Command, r *engine.Result, pages []engine.StreamRead, cause error) {
+	claim, claims := cmd.(*engine.StreamClaim)
+	if !claims || errs.CodeOf(cause) != errs.Unreadable {
+		if r.Count = 1; claims {
+			return
+		}
+	}
+	for _, page := range pages {
+		undo := engine.StreamNack{Key: page.Key, Mode: engine.NackSilent, IDs: ids(page.Entries)}
+		if read, _ := cmd.(*engine.StreamReadGroup); claims {
+			undo.Group, undo.RetryCount = claim.Group, claim.RetryCount
+		} else if undo.Group, undo.RetryCount, undo.Force = read.Group, -1, read.NoAck; !readsNew(read, &page) {
+			continue
+		}
+		if b.propose(&undo).Code != errs.OK {
+			b.unknown = errs.Of(errs.OutcomeUnknown).With(cause)
+			return
+		}
+	}
+}
+
+func appendPage(reads []engine.StreamRead, page engine.StreamRead) []engine.StreamRead {
+	if n := len(reads) - 1; n >= 0 && reads[n].Cut && reads[n].Key == page.Key && reads[n].From == page.From {
+		page.Entries, reads = append(reads[n].Entries, page.Entries...), reads[:n]
+	}
+	return append(reads, page)
+}
+
+func readsNew(read *engine.StreamReadGroup, page *engine.StreamRead) bool {
+	return slices.Contains(read.Streams, engine.StreamPosition{Key: page.Key, ID: page.From, New: true})
+}
+
+func deleted(e engine.StreamEntry) bool { return e.Deleted }
+func claimed(e engine.StreamEntry) bool { return e.Claimed }
+
+func ids(entries []engine.StreamEntry) []engine.StreamID {
+	list := make([]engine.StreamID, len(entries))
+	for i := range entries {
+		list[i] = entries[i].ID
+	}
+	return list
+}
