@@ -213,7 +213,7 @@ func TestLargeTransaction(t *testing.T) {
 	c.nc.Close()
 	other.nc.Close()
 	waitFor(t, "the budget to be given back", func() bool { return s.bufferBytes() == 0 })
-	if !s.staged.TryAcquire(stagedMax) {
+	if !s.stager.Idle() {
 		t.Error("places for large entries are still taken")
 	}
 }
@@ -238,7 +238,7 @@ func TestLargeMessageOfHTTP(t *testing.T) {
 		part := []byte(body[from:min(len(body), from+limits.PartBytes)])
 		do(&engine.UploadPart{Upload: id, Number: commit.Parts, Data: part})
 		commit.Parts++
-		commit.CRC = crc32.Update(commit.CRC, castagnoli, part)
+		commit.CRC = crc32.Update(commit.CRC, crc32.MakeTable(crc32.Castagnoli), part)
 	}
 	do(commit)
 	got := c.do("XREAD", "STREAMS", "k", "0")

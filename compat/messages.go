@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -48,7 +49,7 @@ func (c *conn) logsMessages(t *transaction, e pipeline.Effects) bool {
 		if q.spec.Name == "xadd" {
 			delayed, _ = streamcmd.InspectAddOrTrim(q.spec.Name, q.args)
 		}
-		return q.spec.Is(command.PubSub) && handlers[q.spec.ID].effects.Has(pipeline.Ordered) || delayed && t.bytes > execRoom
+		return q.spec.Is(command.PubSub) && handlers[q.spec.ID].effects.Has(pipeline.Ordered) || delayed && t.bytes > staging.ExecRoom
 	})
 }
 

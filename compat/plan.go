@@ -5,6 +5,7 @@ import (
 	"tercet.dev/tercet/compat/internal/delivery"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/feature"
@@ -160,7 +161,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		c.submitRead(op)
 	case op.Size > limits.FieldsBytesMax && op.Command.Kind() == engine.CmdStreamAdd:
 		c.submitLarge(op)
-	case op.Size > inlineBytesMax && uploadable(op.Command):
+	case op.Size > staging.InlineBytesMax && staging.Uploadable(op.Command):
 		c.submitBulk(op)
 	case step.Sync && op.Polls:
 		c.poll(op)

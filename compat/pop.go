@@ -207,7 +207,7 @@ func (s *Server) pushBack(p *blockedPop) {
 	if err == nil && p.reply.Stream != nil {
 		var reply raft.Reply
 		if args := kv.UndoPop(p.call.Args, p.reply.Stream.Value); args != nil && (p.heldKeys == nil || !p.patterns.Covers(args[1])) {
-			reply, err = s.proposeWhole(ctx, (&engine.Call{DB: p.call.DB, Args: args}).AppendTo(nil))
+			reply, err = s.stager.Propose(ctx, (&engine.Call{DB: p.call.DB, Args: args}).AppendTo(nil))
 		}
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/scripting"
+	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -95,7 +96,7 @@ func (c *conn) joinScripts(args [][]byte, e pipeline.Effects) {
 
 // proposeScripts sends a request to the leader, as an upload if it is large.
 func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
-	if c.replies.AwaitLarge(); len(request) <= inlineBytesMax {
+	if c.replies.AwaitLarge(); len(request) <= staging.InlineBytesMax {
 		reply, err := c.propose(request, nil)
 		// The leader hands its own clients a reply of any size if the scripts wrote nothing. If it does
 		// not fit the budget, drop it, wait, and run them again.
@@ -111,7 +112,7 @@ func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
 		}
 		return c.propose(request, nil)
 	}
-	uploaded, staged, err := c.stageBulk(request)
+	uploaded, staged, err := c.s.stager.Command(request)
 	if err != nil {
 		return raft.Reply{}, err
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/semaphore"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/internal/clusterstate"
@@ -28,6 +27,7 @@ import (
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/sentinel"
+	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/internal/node/budget"
@@ -158,11 +158,10 @@ type Server struct {
 	audits     audits
 	// memory is the byte budget shared by all clients' buffers (Limits.MemoryBytes). large is the separate budget for commands,
 	// transactions and replies above 4 MiB (Limits.LargeBytes).
-	memory  *memory.Budgets
-	large   *budget.Pool
-	replies replies.Config
-	// staged limits the number of uploads in progress.
-	staged   *semaphore.Weighted
+	memory   *memory.Budgets
+	large    *budget.Pool
+	replies  replies.Config
+	stager   *staging.Stager
 	relay    *pubsub.Relay
 	messages *pubsub.Feed // nil if the backend has no log of messages
 	policy   permit.Policy
@@ -223,7 +222,7 @@ func New(o Options) (*Server, error) {
 		s.large = owner.LargeMemory()
 	}
 	s.memory = memory.New(o.Limits.MemoryBytes, s.large)
-	s.staged, s.stats = semaphore.NewWeighted(stagedMax), cmdstats.New()
+	s.stager, s.stats = staging.New(o.Backend, s.cluster, o.Limits.RequestTimeout, s.log), cmdstats.New()
 	s.bus, s.policy = pubsub.NewBus(), permit.Policy{ReserveOutboxes: o.ReserveOutboxes}
 	others, _ := o.Backend.(pubsub.Transport)
 	s.relay = pubsub.NewRelay(s.bus, others, s.large)

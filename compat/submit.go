@@ -1,12 +1,14 @@
 package compat
 
 import (
+	"context"
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -14,12 +16,12 @@ import (
 
 // submit proposes a command asynchronously and reserves the next position in the reply queue. staged holds the command's uploads, if any.
 // room is the number of bytes of the pipeline limit to reserve for a large reply, and tally is non-nil if the command publishes.
-func (c *conn) submit(cmd []byte, format render.Func, staged *staging, room int, tally *pubsub.Tally) {
+func (c *conn) submit(cmd []byte, format render.Func, staged *staging.Uploads, room int, tally *pubsub.Tally) {
 	s := c.replies.Enqueue(format, len(cmd)+room)
 	reserve, complete := s.Callbacks()
 	if staged != nil {
 		complete = func(r raft.Reply, err error) {
-			staged.end(err != nil || r.Code != errs.OK)
+			staged.End(err != nil || r.Code != errs.OK)
 			s.Complete(r, err)
 		}
 	}
@@ -50,4 +52,38 @@ func (c *conn) replyRoom(op *operation.Op) int {
 		return 0
 	}
 	return c.s.limits.PipelineBytes / (pipeline.LargeRepliesMax + 1)
+}
+
+// submitLarge uploads the entry of an XADD that does not fit in one command, then submits the XADD.
+func (c *conn) submitLarge(op *operation.Op) {
+	st, err := c.s.stager.Entries(op.Command.(*engine.StreamAdd))
+	if err != nil {
+		c.replies.Fail(render.ErrorText(err))
+		return
+	}
+	c.submit(op.Command.AppendTo(nil), op.Format, st, 0, nil)
+}
+
+// submitBulk uploads a key command that does not fit in a log entry, then submits the command that applies it.
+func (c *conn) submitBulk(op *operation.Op) {
+	cmd, st, err := c.s.stager.Command(op.Encode())
+	if err != nil {
+		c.replies.Fail(render.ErrorText(err))
+		return
+	}
+	c.submit(cmd, op.Format, st, c.replyRoom(op), nil)
+}
+
+// propose proposes a write and waits for its result; staged holds the write's uploads, if any. The request timeout does not count time
+// spent waiting for the leader to run scripts, which a context deadline would.
+func (c *conn) propose(cmd []byte, staged *staging.Uploads) (raft.Reply, error) {
+	reserve := func(kept context.Context, bytes int64) bool {
+		return c.memory.ReserveReply(kept, c.replies.Held(), bytes)
+	}
+	p := raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Reserve: reserve, Origin: c.tracking.noLoop}
+	reply, err := c.s.backend.Propose(context.Background(), p)
+	staged.End(err != nil || reply.Code != errs.OK)
+	c.replies.NoteWrite(&reply, err)
+	c.tracking.tracker.await(reply.Index)
+	return reply, err
 }

@@ -218,7 +218,7 @@ func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[in
 	parts := make([]execPart, len(t.commands))
 	exec := engine.Exec{Watches: watches}
 	var ops []operation.Op
-	size, room, db := 0, 0, c.db
+	room, db := 0, c.db
 	for i, q := range t.commands {
 		p := &parts[i]
 		if text := refused[i]; text != "" {
@@ -246,7 +246,6 @@ func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[in
 		op.Command = streamcmd.Detach(op.Command)
 		exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.Command, Query: op.Query})
 		ops = append(ops, op)
-		size += op.Size + 16
 		room = max(room, c.replyRoom(&op))
 	}
 	c.db = db
@@ -268,15 +267,7 @@ func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[in
 			c.formatExec(w, parts, r.Stream.Exec)
 		}
 	}
-	staged, err := c.stageExec(ops)
-	var cmd []byte
-	if err == nil && staged == nil {
-		if cmd = exec.AppendTo(make([]byte, 0, size)); len(cmd) > inlineBytesMax {
-			cmd, staged, err = c.stageBulk(cmd)
-		}
-	} else if err == nil {
-		cmd = exec.AppendTo(nil)
-	}
+	cmd, staged, err := c.s.stager.Exec(&exec, ops)
 	if errs.CodeOf(err) == errs.MessageTooLarge {
 		c.w.Error(execAbort(errs.From(err).Text()))
 		return

@@ -1,18 +1,18 @@
-package compat
+// Package staging uploads in parts what exceeds a log entry, and gives the small command that refers to them.
+package staging
 
 import (
 	"context"
 	"hash/crc32"
-	"slices"
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/render"
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sync/semaphore"
+
+	"tercet.dev/tercet/compat/internal/clusterstate"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
@@ -29,21 +29,50 @@ const stagedMax = limits.UploadsPerNodeMax / 2
 // abortTimeout is the timeout for aborting uploads. One that is not aborted expires by itself.
 const abortTimeout = 5 * time.Second
 
-// staging tracks the multi-part uploads of one oversized command. They count against the server's limit on concurrent uploads until end is
+// Backend is the node.
+type Backend interface {
+	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
+}
+
+// Stager makes the uploads of a server's clients. It is safe for concurrent use.
+type Stager struct {
+	backend Backend
+	cluster *clusterstate.Cache
+	timeout time.Duration
+	log     hclog.Logger
+	// staged limits the number of uploads in progress.
+	staged *semaphore.Weighted
+}
+
+// New returns a stager that allows timeout for each step of an upload.
+func New(backend Backend, cluster *clusterstate.Cache, timeout time.Duration, log hclog.Logger) *Stager {
+	return &Stager{backend, cluster, timeout, log, semaphore.NewWeighted(stagedMax)}
+}
+
+// Idle reports whether all Uploads have ended.
+func (s *Stager) Idle() bool {
+	idle := s.staged.TryAcquire(stagedMax)
+	if idle {
+		s.staged.Release(stagedMax)
+	}
+	return idle
+}
+
+// Uploads tracks the multi-part uploads of one oversized command. They count against the server's limit on concurrent uploads until End is
 // called.
-type staging struct {
-	s       *Server
+type Uploads struct {
+	s       *Stager
 	uploads []uint64
 	places  int64
 	once    sync.Once
 }
 
-// stage uploads the fields of each XADD in parts, and changes the XADD to refer to its upload. After an error no entry has been added.
-func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
+// Entries uploads the fields of each XADD in parts, and changes the XADD to refer to its upload. After an error no entry has been added.
+func (s *Stager) Entries(adds ...*engine.StreamAdd) (*Uploads, error) {
 	if len(adds) > stagedMax {
 		return nil, errs.New(errs.MessageTooLarge, "it has more than %d large entries", stagedMax)
 	}
-	return c.stageWith(len(adds), func(p *partWriter, i int) error {
+	return s.stageWith(len(adds), func(p *partWriter, i int) error {
 		form, err := engine.WriteFields(p, adds[i].Fields)
 		adds[i].Large, adds[i].ContentType, adds[i].Fields = &p.large, form, nil
 		return err
@@ -51,17 +80,17 @@ func (c *conn) stage(adds ...*engine.StreamAdd) (*staging, error) {
 }
 
 // stageWith uploads n large values in parts. It calls write to produce the contents of upload i.
-func (c *conn) stageWith(n int, write func(p *partWriter, i int) error) (*staging, error) {
-	st := &staging{s: c.s, places: int64(n)}
-	ctx, cancel := c.requestContext()
-	err := c.s.staged.Acquire(ctx, st.places)
+func (s *Stager) stageWith(n int, write func(p *partWriter, i int) error) (*Uploads, error) {
+	st := &Uploads{s: s, places: int64(n)}
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
+	err := s.staged.Acquire(ctx, st.places)
 	cancel()
 	if err != nil {
 		return nil, errs.New(errs.Overloaded, "too many large entries are being written")
 	}
 	for i := range n {
-		if err := c.s.stageOne(st, func(p *partWriter) error { return write(p, i) }); err != nil {
-			st.end(true)
+		if err := s.stageOne(st, func(p *partWriter) error { return write(p, i) }); err != nil {
+			st.End(true)
 			if e := errs.From(err); e.Outcome() == errs.Unknown {
 				err = errs.New(errs.Overloaded, "the large entry could not be uploaded").With(err)
 			}
@@ -71,7 +100,7 @@ func (c *conn) stageWith(n int, write func(p *partWriter, i int) error) (*stagin
 	return st, nil
 }
 
-func (s *Server) stageOne(st *staging, write func(*partWriter) error) error {
+func (s *Stager) stageOne(st *Uploads, write func(*partWriter) error) error {
 	r, err := s.step(&engine.UploadOpen{})
 	if err != nil {
 		return err
@@ -85,8 +114,8 @@ func (s *Server) stageOne(st *staging, write func(*partWriter) error) error {
 }
 
 // step proposes one command of a multi-part upload (open or part) and waits for its result.
-func (s *Server) step(cmd engine.Command) (raft.Reply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), s.limits.RequestTimeout)
+func (s *Stager) step(cmd engine.Command) (raft.Reply, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
 	defer cancel()
 	r, err := s.backend.Propose(ctx, raft.Proposal{Command: cmd.AppendTo(nil)})
 	if err == nil && r.Code != errs.OK {
@@ -97,7 +126,7 @@ func (s *Server) step(cmd engine.Command) (raft.Reply, error) {
 
 // partWriter sends what is written to it as parts of an upload.
 type partWriter struct {
-	s     *Server
+	s     *Stager
 	large engine.Large
 	buf   []byte
 }
@@ -128,9 +157,9 @@ func (p *partWriter) send() error {
 	return nil
 }
 
-// end releases the command's uploads from the server's limit on concurrent uploads. Call it when the command has a result or will not be
+// End releases the command's uploads from the server's limit on concurrent uploads. Call it when the command has a result or will not be
 // sent. If drop is set, the uploads are aborted first.
-func (st *staging) end(drop bool) {
+func (st *Uploads) End(drop bool) {
 	if st == nil {
 		return
 	}
@@ -151,60 +180,4 @@ func (st *staging) end(drop bool) {
 			}
 		}()
 	})
-}
-
-// submitLarge uploads the entry of an XADD that does not fit in one command, then submits the XADD.
-func (c *conn) submitLarge(op *operation.Op) {
-	st, err := c.stage(op.Command.(*engine.StreamAdd))
-	if err != nil {
-		c.replies.Fail(render.ErrorText(err))
-		return
-	}
-	c.submit(op.Command.AppendTo(nil), op.Format, st, 0, nil)
-}
-
-// execRoom is the most bytes that a transaction's commands may take in one log entry. Entries that are uploaded separately do not count.
-const execRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
-
-// stageExec uploads the XADD entries of a transaction separately, largest first, until none is oversized and the remaining commands fit in
-// one log entry. It returns nil if no upload is needed, or if the caller should upload the whole transaction with stageBulk instead.
-func (c *conn) stageExec(ops []operation.Op) (*staging, error) {
-	size, added := 0, 0
-	var adds []int
-	for i := range ops {
-		size += ops[i].Size + 64
-		if _, ok := ops[i].Command.(*engine.StreamAdd); ok {
-			adds, added = append(adds, i), added+ops[i].Size
-		}
-	}
-	if size > execRoom && (len(adds) == 0 || size-added > execRoom/2) {
-		level := uint32(kv.FirstLevel)
-		if len(adds) > 0 {
-			level = feature.Level4
-		}
-		if bulk, err := c.s.cluster.HasLevel(level); bulk || err != nil {
-			return nil, err
-		}
-	}
-	slices.SortStableFunc(adds, func(a, b int) int { return ops[b].Size - ops[a].Size })
-	var large []*engine.StreamAdd
-	for _, i := range adds {
-		if size <= execRoom && ops[i].Size <= limits.FieldsBytesMax {
-			break
-		}
-		size -= ops[i].Size
-		large = append(large, ops[i].Command.(*engine.StreamAdd))
-	}
-	if size > execRoom || len(large) > stagedMax {
-		if bulk, err := c.s.cluster.HasLevel(feature.Level5); bulk || err != nil {
-			return nil, err
-		}
-	}
-	if size > execRoom {
-		return nil, errs.New(errs.MessageTooLarge, "it has more than %d bytes, not counting its large entries", execRoom)
-	}
-	if len(large) == 0 {
-		return nil, nil
-	}
-	return c.stage(large...)
 }
