@@ -85,7 +85,7 @@ func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (oper
 		case reads:
 			op.Runs = len(a) <= runArgumentsMax
 		case row.Name == "set":
-			op.Runs = setrun.Accepts(a) && (c.runs.sets != nil || c.r.Buffered() > 0) && c.s.cluster.Reached(feature.Level5)
+			op.Runs = setrun.Accepts(a) && (c.runs.HasSets() || c.r.Buffered() > 0) && c.s.cluster.Reached(feature.Level5)
 		}
 		return op, true
 	}

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/compat/internal/delivery"
 	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/merging"
 	"tercet.dev/tercet/compat/internal/monitor"
 	"tercet.dev/tercet/compat/internal/passthrough"
 	"tercet.dev/tercet/compat/internal/pipeline"
@@ -70,7 +71,7 @@ type conn struct {
 	deliveries delivery.Client
 	// Each route has a batch.
 	reads     readRun
-	runs      commandRun
+	runs      merging.Run
 	scripts   scripting.Pipeline
 	publishes publishing.Pipeline
 	// repeats is safe for concurrent use.
@@ -118,6 +119,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		Replies: c.replies, Memory: c.memory, Databases: s.databases(), Propose: c.proposeScripts, Perform: c.performNote,
 		Publishing: c.publishes.Busy, Feed: s.messages,
 	}
+	c.runs.Replies = c.replies
 	c.deliveries = delivery.Client{Backend: s.backend, Timeout: s.limits.RequestTimeout, Replies: c.replies, Memory: c.memory}
 	c.publishes.Replies, c.publishes.Publish = c.replies, s.publishAll
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1

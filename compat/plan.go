@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
 )
 
 // loggedPendingMax is the COUNT up to which the reply to XPENDING fits the log, with consumer names of any length.
@@ -82,7 +83,10 @@ func (c *conn) pass(b pipeline.Barrier) bool {
 	}
 	if b >= pipeline.Send {
 		c.reads.check.Reset()
-		c.sendRun()
+		c.scripts.Run() // only one of these two batches is open
+		if cmd, complete := c.runs.End(); cmd != nil {
+			c.s.backend.Submit(raft.Proposal{Command: cmd, Timeout: c.s.limits.RequestTimeout, Origin: c.tracking.noLoop}, c.afterInvalidations(complete))
+		}
 		if c.upstream != nil {
 			c.upstream.Flush()
 		}
@@ -111,7 +115,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 	if !blocks(op) {
 		c.track(queued{spec, args})
 	}
-	if op.Runs && !conflict && e.Has(pipeline.Writes) && c.reads.empty() && c.extendRun(op, args) {
+	if op.Runs && !conflict && e.Has(pipeline.Writes) && c.reads.empty() && c.runs.Extend(op, args, c.db, c.r.Buffered()) {
 		return
 	}
 	if stale {
@@ -133,7 +137,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 	case step.Route == pipeline.Transact:
 		c.joinScripts(args, e)
 	case op.Runs && e.Has(pipeline.Writes) && op.Size <= limits.FieldsBytesMax:
-		c.beginRun(op, args)
+		c.runs.Begin(op, args, c.db)
 	default:
 		c.bind(op, spec, args)
 		if heldKeys == nil || c.hold(op.Command.(*engine.Call), heldKeys) != nil {
