@@ -29,13 +29,14 @@ type Client struct {
 	in io.Reader
 	// used is set by the first pop. Until then, reads and writes take no lock.
 	used atomic.Bool
+	// read counts input. Under TLS it is less than the kernel's count.
+	read atomic.Uint64
 
 	mu     sync.Mutex
 	socket socket
 	// A pop is in running until its reply is in the output, then in queued until its last byte is about to be written, and then in sent.
 	running, queued, sent []*Pop
-	// read counts input, and written is the position up to which the output is written.
-	read    uint64
+	// written is the position up to which the output is written.
 	written int64
 	// spare has slots of confirmed pops. The next pop takes one, and so confirms its last hold in the same command. A worker therefore
 	// never has two unconfirmed jobs in the log.
@@ -135,7 +136,7 @@ func (c *Client) keepSlotLocked(p *Pop) {
 
 func (c *Client) stateLocked() tcpState {
 	s := c.socket.state()
-	s.received = max(s.received, c.read)
+	s.received = max(s.received, c.read.Load())
 	return s
 }
 
@@ -177,12 +178,14 @@ func (c *Client) Written(end int64) {
 // Read implements io.Reader. It confirms the replies that the input responds to.
 func (c *Client) Read(b []byte) (int, error) {
 	n, err := c.in.Read(b)
+	read := c.read.Add(uint64(n))
 	if n == 0 || !c.used.Load() {
 		return n, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.read += uint64(n); len(c.sent) > 0 {
+	// This is the usual case, and needs no system call.
+	if c.confirmLocked(func(p *Pop) bool { return read > p.received+1 && p.end <= c.written }); len(c.sent) > 0 {
 		s := c.stateLocked()
 		// A FIN counts as one byte. The response can be quicker than the call of Written.
 		c.confirmLocked(func(p *Pop) bool { return s.received > p.received+1 && (p.end <= c.written || s.delivered) })
