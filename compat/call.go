@@ -184,7 +184,11 @@ func writeValue(w *resp.Buffer, v *kv.Value) {
 		if v.Type == kv.TypePairs && w.V3 && i%2 == 0 {
 			w.Array(2)
 		}
-		writeValue(w, &v.Items[i])
+		if item := &v.Items[i]; item.Type == kv.TypeBulk { // nearly all are, and two calls cost as much as the copy
+			w.Bulk(item.Bytes)
+		} else {
+			writeValue(w, item)
+		}
 	}
 }
 
