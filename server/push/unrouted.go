@@ -15,10 +15,10 @@ import (
 // unroutedPoll is well below the shortest retention.
 const unroutedPoll = 20 * time.Second
 
-// unrouted reports whether a census has found messages of a deployment that no group is owed. If the group of
-// one of its routes has been deleted, that is not known.
+// unrouted reports whether a census has found messages of a deployment that no group is owed. A route's
+// subscription creates its group, until the deployment has retired.
 func unrouted(d *application.Deployment, g census.Group) bool {
-	return g.Unrouted > 0 && (g.Name != "" || !d.Takes(g.Topic, ""))
+	return g.Unrouted > 0 && (g.Name != "" || d.RetiredAt > 0 || !d.Takes(g.Topic, ""))
 }
 
 // An unroutedWatch gives census.UnroutedGroup to the topics that have an application's messages and no group,
@@ -57,14 +57,15 @@ func (w *unroutedWatch) pass(ctx context.Context) error {
 	searchedAt := map[string]int64{}
 	for i, m := range *members {
 		if at, searched := w.searchedAt[m.ID]; !searched || page.Now-page.Usages[i].Idle >= at-askTimeout.Milliseconds() {
-			if err := w.search(ctx, m); err != nil {
-				return err
+			if failed := w.search(ctx, m); failed != nil {
+				err = failed
+				continue
 			}
 		}
 		searchedAt[m.ID] = page.Now
 	}
 	w.searchedAt = searchedAt
-	return nil
+	return err
 }
 
 func (w *unroutedWatch) search(ctx context.Context, m member) error {

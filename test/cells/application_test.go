@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -61,4 +62,21 @@ func TestApplicationFollowsItsTopicToAnotherCell(t *testing.T) {
 	equal(t, "subscriptions at the end", subscriptionsAfterAnHour(), 1)
 	deploy("dpl_1", "old")
 	expect("old", "0 ready, 0 parked, 1 acknowledged, 0 lost")
+}
+
+func TestMovedTopicWithoutAGroupCountsLosses(t *testing.T) {
+	in := start(t, 1, 1)
+	root, other := in.at(0), in.at(1)
+	root.cli("", "topic create t")
+	root.move("t", 1)
+	root.do("POST /v1/applications", `{"source":"shop","deployments":[{"deploymentId":"dpl_1"}]}`)
+	root.publish("t", "x", wire.HeaderDeployment, "dpl_1", "Vqs-Retention-Seconds", "600")
+	in.until("the group that counts", func() error {
+		other.advance(0)
+		return differs(strings.Contains(root.cli("", "group list t"), census.UnroutedGroup), true)
+	})
+	other.advance(1)
+	equal(t, "lost", root.group("t", census.UnroutedGroup).Lost, 1)
+	root.cli("", "group create t g")
+	equal(t, "listed beside a real group", strings.Contains(root.cli("", "group list t"), census.UnroutedGroup), false)
 }

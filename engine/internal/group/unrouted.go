@@ -3,6 +3,7 @@ package group
 import (
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -18,14 +19,20 @@ func (gs *Set) Unrouted(t *topic.Topic) *Group {
 
 // replaceUnrouted makes way for a topic's first real group, which then counts the waiting messages.
 func (gs *Set) replaceUnrouted(t *topic.Topic) {
-	if g := gs.Unrouted(t); g != nil && gs.Store.Fork == nil {
+	if g := gs.Unrouted(t); g != nil {
 		gs.Drop(g)
 	}
 }
 
-// RefusesUnrouted reports whether it is too late to create census.UnroutedGroup, because the topic is gone or
-// has another group.
-func (gs *Set) RefusesUnrouted(topic string) bool {
-	t := gs.Topics.ByName[topic]
-	return gs.Store.Level >= feature.Level7 && (t == nil || len(Of(t).ByName) > 0 && Of(t).ByName[census.UnroutedGroup] == nil)
+// CreateUnrouted gives census.UnroutedGroup to a topic, unless that has a group by now.
+func (gs *Set) CreateUnrouted(name string) errs.Code {
+	t := gs.Topics.ByName[name]
+	switch {
+	case t == nil:
+		return errs.TopicNotFound
+	case len(Of(t).ByName) > 0 && Of(t).ByName[census.UnroutedGroup] == nil:
+		return errs.GroupNotFound
+	}
+	_, code := gs.Ensure(t, []byte(census.UnroutedGroup), false)
+	return code
 }

@@ -82,6 +82,10 @@ func DeleteGroup(sh *shard.Shard, c *proto.GroupDelete, res *proto.Result) {
 
 // SetGroup applies a GroupSet command, which creates a group, moves its cursor or changes its settings. A seek keeps the dead letters.
 func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
+	if sh.Store.Level >= feature.Level7 && *c == (proto.GroupSet{Topic: c.Topic, Group: census.UnroutedGroup, Create: true}) {
+		res.Code = sh.Groups.CreateUnrouted(c.Topic) // each cell has its own, so a seal does not matter
+		return nil
+	}
 	if res.Code = sh.CheckManage(c.Topic); res.Code != errs.OK {
 		return nil
 	}
@@ -91,7 +95,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Create && (c.Group != census.UnroutedGroup || !sh.Groups.RefusesUnrouted(c.Topic)))
+	g, created, code := sh.GroupToSet(c.Topic, c.Group, c.Create)
 	if res.Code = code; code != errs.OK {
 		return nil
 	}

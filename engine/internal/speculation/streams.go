@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -209,6 +210,9 @@ func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *stream.Use) (err er
 	// Copy all groups if the command uses them all, or if it would create a group in a topic at its limit of groups, so that the limit is
 	// enforced.
 	all := u.All || u.Named && len(group.Of(t).ByName)+f.uncopied(t) >= limits.GroupsPerTopicMax && group.Of(t).ByName[u.Group] == nil
+	if o := f.origins[t]; o != nil && u.Named && group.Of(o.source).ByName[census.UnroutedGroup] != nil {
+		all = true // a new group may replace it
+	}
 	if inTime && err == nil && (all || u.Removes) {
 		inTime, err = f.copyGroups(t, all)
 	}
