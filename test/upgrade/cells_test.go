@@ -3,6 +3,7 @@ package upgrade
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -170,6 +171,10 @@ func testDesiredStateUpgrades(t *testing.T, r release) {
 			return nil
 		})
 		if finalize {
+			const path, newest = "/v1/topics/moved/groups/g", `{"parkedUndeliveredBytesMax":4096}`
+			if a := s.http.Do(t.Context(), "PATCH", path, nil, strings.NewReader(newest)); !strings.Contains(string(a.Body), "feature level") {
+				t.Errorf("a setting of the newest level before finalize: %v", a)
+			}
 			s.cli("cluster finalize")
 			s.drain("moved", "finalized", nil, "late")
 		}
