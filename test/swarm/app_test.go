@@ -39,6 +39,8 @@ type app struct {
 	deployment string
 	// handsOver is set once a deployment may get the messages of the other.
 	handsOver bool
+	// secrets are those that apply has printed.
+	secrets []string
 	// spotChecked is the number of messages at the last spotCheck.
 	spotChecked int
 	// scheduled is when it got its schedule, and streamed when it was last read with XREAD.

@@ -59,6 +59,8 @@ var controls = []control{
 	{rule: "rate", steps: "configure-group rate=1/h; publish count=2; !delete-group; receive count=2"},
 	{rule: "push-rate", steps: "subscribe reply=ack; !; publish count=2", audit: (*app).unpushed,
 		lie: func(a *app) { a.endpoints[0].rate = 1 }},
+	{rule: "setting", steps: "deploy reply=ack; !; publish deployment=blue", audit: (*app).unpushed,
+		lie: func(a *app) { a.group("a").secret = "whsec_AAAA" }},
 	{rule: "unpushed", steps: "!configure-topic paused=1; subscribe reply=ack; publish", audit: (*app).unpushed},
 	{rule: "unpushed", steps: "deploy reply=ack; deploy reply=ack prune=1 backlog=30; !unsubscribe; advance seconds=61", audit: (*app).unpushed},
 	{rule: "revoked", steps: "token do=create; !",

@@ -29,7 +29,7 @@ var exemptions = map[string]string{
 	"the model has a fixed number of zones": "DELETE /v1/cluster/members/{id}, PUT /v1/cluster/zones, cluster remove, cluster zones",
 	"the model has only schedules that always run": "DELETE /v1/schedules/{name}, POST /v1/schedules/{name}/pause, " +
 		"POST /v1/schedules/{name}/resume, POST /v1/schedules/{name}/run, schedule delete, schedule pause, schedule resume, schedule run",
-	"the model has no Valkey users, signatures or residency": "PUT /v1/acl/users/{name}, DELETE /v1/acl/users/{name}, user set, " +
+	"the model has no Valkey users, rotations or residency": "PUT /v1/acl/users/{name}, DELETE /v1/acl/users/{name}, user set, " +
 		"user delete, POST /v1/subscriptions/{id}/secret, subscription rotate, PUT T/residency, region residency",
 }
 

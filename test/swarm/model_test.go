@@ -74,6 +74,8 @@ type group struct {
 	inCells bool
 	// unrouted has the deployments that were applied again without this group's route. It is no longer owed their messages.
 	unrouted []string
+	// secret is the first known one that has signed a push.
+	secret string
 	// firstRead is the number of messages at its first delivery, or 0 before that.
 	firstRead int
 	// redriven is set once its delivery limit may count from a redrive.

@@ -182,6 +182,7 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	for e.successor != nil {
 		e = e.successor
 	}
+	a.checkSignature(e.group, r.Header, body)
 	var pushes []push
 	batched := strings.Contains(r.Header.Get("Content-Type"), "cloudevents-batch")
 	if receipt := r.Header.Get("Ce-Vqsreceipthandle"); receipt != "" {

@@ -102,6 +102,7 @@ func (w *world) restore(x args) {
 
 // regrow starts the only node of a restored or recovered cluster, and adds the others.
 func (w *world) regrow(c *cell, first *node) {
+	w.regrown.Store(true)
 	w.start(first)
 	others := slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n == first })
 	for _, n := range others {

@@ -19,7 +19,7 @@ import (
 // triggerSettings are those that a vercel.json can have.
 var triggerSettings = []string{"initialDelaySeconds", "maxConcurrency", "maxDeliveries"}
 
-// routeGroup is the group that Vercel derives from api/v.ts. The others need the older type of trigger, which names its group.
+// routeGroup is the group that Vercel derives from api/v.ts. The others need keepGroups, or the older type of trigger, which names its group.
 const routeGroup = "api_Sv_Dts"
 
 // distribute deals a step's settings out to its places: the group, by the API or in the manifest, the
@@ -138,10 +138,12 @@ func (a *app) discoverGroups() {
 // writeProject moves a subscription's trigger to a vercel.json, and returns the manifest's entry for that.
 func (a *app) writeProject(dir string, subscription object, ofTrigger args) (entry object) {
 	trigger := object{"type": wire.PushV2Beta, "topic": a.topic}
-	if group := subscription["consumerGroup"]; group != routeGroup {
+	entry = object{"file": filepath.Join(dir, "vercel.json"), "app": subscription["url"]}
+	if group := subscription["consumerGroup"]; group == "b" && a.w.current() {
+		entry["keepGroups"] = object{routeGroup: group}
+	} else if group != routeGroup {
 		trigger["type"], trigger["consumer"] = wire.PushV1Beta, group
 	}
-	entry = object{"file": filepath.Join(dir, "vercel.json"), "app": subscription["url"]}
 	for name, value := range subscription {
 		if ofTrigger.has(name) {
 			trigger[name] = value
@@ -177,6 +179,7 @@ func (a *app) apply(dir string, lists map[string][]object, x args) harness.Outco
 	a.unlocked(func() {
 		out, err = a.w.cli(a.w.cells[0], fmt.Sprintf("apply -f %s --prune=%t --timeout 2s --server %s", file, x.has("prune"), server))
 	})
+	a.secrets = append(a.secrets, printedSecret.FindAllString(out, -1)...)
 	if err == nil && !(a.w.hasCells() && (a.w.disturbed.Load() || strings.Contains(out, " cell"))) {
 		return harness.OK
 	}

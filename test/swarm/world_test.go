@@ -58,7 +58,9 @@ type world struct {
 	backups string
 	// disturbed is set from an accident until the next heal, which runs undo.
 	disturbed atomic.Bool
-	undo      []func()
+	// regrown is set once a cluster has been restored or recovered.
+	regrown atomic.Bool
+	undo    []func()
 	// limited is set if the nodes run under memoryLimit.
 	limited bool
 }
