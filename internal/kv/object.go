@@ -173,6 +173,8 @@ type object struct {
 	space []byte
 	// stored is what the key holds now, even if that has expired.
 	stored header
+	// inserted has the members that the command has added to a sorted set with stale rows.
+	inserted map[string]bool
 }
 
 // open looks a key up in the selected database. A missing or expired key has KindNone.
@@ -222,7 +224,11 @@ func (k *Keyspace) remove(o *object) {
 func (k *Keyspace) save(o *object) {
 	old := o.stored
 	k.lastExpiry = old.expiry
-	if at := old.sweepAt(); at != 0 && at <= k.Now && k.OnExpired != nil {
+	at := old.sweepAt()
+	if old.hasStaleRows() {
+		at = old.expiry.At
+	}
+	if at != 0 && at <= k.Now && k.OnExpired != nil {
 		k.OnExpired()
 	}
 	if old.id != 0 && old.id != o.id {

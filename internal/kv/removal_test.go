@@ -110,3 +110,19 @@ func TestPopShrinksWithEachAttempt(t *testing.T) {
 		}
 	}
 }
+
+func TestCounterIsReadAgainAfterARollback(t *testing.T) {
+	base, m := newMemory(t), newMemory(t)
+	base.do("SET", "other", "v")
+	tx, _ := NewTransaction(base.rows, nil)
+	m.Rows = tx
+	tx.Save()
+	m.do("SET", "k", "v")
+	tx.Rollback()
+	base.do("DEL", "other")
+	m.do("SET", "k", "v")
+	if err := tx.CounterChanges(base.rows, func(key string, value []byte) { base.rows.Set([]byte(key), value) }); err != nil {
+		t.Fatal(err)
+	}
+	base.want("DBSIZE", "1")
+}

@@ -45,6 +45,12 @@ func (t *Transaction) counting(key []byte, value uint64) {
 	}
 }
 
+// Rollback is Overlay.Rollback. It also forgets the counters that are unchanged again, whose base may differ when they are next read.
+func (t *Transaction) Rollback() {
+	t.Overlay.Rollback()
+	maps.DeleteFunc(t.counters, func(key string, _ uint64) bool { return t.changes.find([]byte(key)) < 0 })
+}
+
 // KeyChanges is Changes without the counters, so it visits only rows that belong to one key.
 func (t *Transaction) KeyChanges(visit func(key string, value []byte) bool) {
 	t.Changes(func(key string, value []byte) bool {

@@ -125,6 +125,7 @@ func (z *zset) insert(m scored) {
 	if z.paged {
 		z.stage(entry{key: key}, false)
 		z.index(key)
+		z.noteInserted(m.member)
 		return
 	}
 	rank, _, _ := z.seek(key)

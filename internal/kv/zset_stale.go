@@ -42,15 +42,22 @@ func (z *zset) unindexLater(from, to int) {
 
 // current reports whether the row that has m is not stale.
 func (z *zset) current(m scored) bool {
-	if !z.o.hasStaleRows() {
+	if !z.o.hasStaleRows() || z.o.inserted[string(m.member)] {
 		return true
 	}
 	_, _, found := z.seek(z.key(m))
-	if !found && len(z.staged) > 0 { // this command may have added it
-		z.update()
-		return z.current(m)
-	}
 	return found
+}
+
+// noteInserted tells current of a member that is not in the tree until save.
+func (z *zset) noteInserted(member []byte) {
+	if !z.o.hasStaleRows() {
+		return
+	}
+	if z.o.inserted == nil {
+		z.o.inserted = map[string]bool{}
+	}
+	z.o.inserted[string(member)] = true
 }
 
 // sweepStale examines members' rows for up to limit steps, and deletes the stale ones. It returns limit unless it has finished.
@@ -76,7 +83,9 @@ func (z *zset) sweepStale(limit int) (steps int) {
 		z.saveStale(s)
 		return limit
 	}
-	k.delete(z.staleKey())
+	if k.delete(z.staleKey()); k.OnExpired != nil {
+		k.OnExpired() // the change is no client's
+	}
 	version := k.Version
 	z.o.extension, k.Version = extension{}, z.o.version // WATCH must see no change
 	z.save()
