@@ -150,6 +150,7 @@ func (gs *Set) Load() error {
 		if err != nil {
 			return err
 		}
+		g.Name = gs.Store.OldNames.Share(g.Name)
 		gs.add(t, g)
 		return nil
 	})

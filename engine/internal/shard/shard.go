@@ -87,6 +87,8 @@ func (sh *Shard) resetMemory() {
 // Load reads the last checkpoint from the open store into memory.
 func (sh *Shard) Load() (err error) {
 	defer sh.Store.RecoverPageFault(&err)
+	sh.Store.OldNames = sh.names()
+	defer func() { sh.Store.OldNames = nil }()
 	sh.resetMemory()
 	var have bool
 	err = sh.Store.Scan(store.RowState, func(key, v []byte) (err error) {

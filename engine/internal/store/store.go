@@ -79,6 +79,8 @@ type Store struct {
 	// Window is set in a received snapshot, which must fit in memory beside the state that it replaces. Only these topics are loaded,
 	// and consumers and documents are only checked.
 	Window *Window
+	// OldNames is set while a state is loaded in place of another.
+	OldNames Names
 	// Progress rises while the store writes files or works on Spill. It tells slow work from a hang, and needs no lock.
 	Progress atomic.Uint64
 

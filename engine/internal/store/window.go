@@ -16,7 +16,7 @@ func (st *Store) Windows(bytes int) ([]Window, error) {
 	cuts := []uint64{0, math.MaxUint64}
 	for _, kind := range []byte{RowTopic, RowGroup, RowConsumer, RowMarks, RowChange} {
 		size := 0
-		err := st.Scan(kind, func(key, row []byte) error {
+		err := st.ScanRange(st.Key(kind), st.KeyEnd(kind), func(key, row []byte) error {
 			if size += len(row) + loadedRowBytes; size > bytes {
 				topic, _ := KeyPart(key, 0)
 				cuts, size = append(cuts, topic), 0

@@ -62,6 +62,7 @@ func (ts *Set) Load() error {
 		if err != nil {
 			return err
 		}
+		t.Name = ts.Store.OldNames.Share(t.Name)
 		ts.ByName[t.Name], ts.ByInc[inc] = t, t
 		t.stagedFrom = t.firstIndex // delayed messages purged before this index need no deletion: the checkpoint that saved the topic deleted them
 		if t.dropping {

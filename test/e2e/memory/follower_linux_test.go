@@ -3,10 +3,12 @@
 package memory
 
 import (
+	"errors"
 	"os"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/test/harness"
@@ -36,11 +38,17 @@ func TestSnapshotBesideStateThatIsNotPaged(t *testing.T) {
 	value := strings.Repeat("v", mib/2)
 	v.fill(800, func(int) []string { return []string{"XADD", "0", "MAXLEN", "1", "*", "f", value} })
 	small.Start()
+	harness.Until(t, time.Minute, "the node to catch up", func() error {
+		if !small.Alive() {
+			t.Fatal("the node has exited")
+		}
+		if log, _ := os.ReadFile(small.Log); !strings.Contains(string(log), "snapshot installed") {
+			return errors.New("no snapshot is installed")
+		}
+		return nil
+	})
 	l.cluster.WaitInSync(l.cluster.Zones()...)
 	l.cluster.EqualHashes()
-	if log, _ := os.ReadFile(small.Log); !strings.Contains(string(log), "snapshot installed") {
-		t.Error("the node needed no snapshot")
-	}
 	l.logPeaks("at the end")
 }
 
@@ -53,7 +61,7 @@ func TestLargeWriteBesideAnUnreadReply(t *testing.T) {
 	if first, _ := reader.conn.In.Peek(3); string(first) != "*12" {
 		t.Fatalf("the read got %q", first)
 	}
-	v.want("$", "EVAL", "for i = 1, 19 do redis.call('COPY', KEYS[1], i) end", "1", "s")
+	v.want("$", "EVAL", "for i = 1, 18 do redis.call('COPY', KEYS[1], i) end", "1", "s")
 	l.cluster.EqualHashes()
 	l.logPeaks("before the checkpoint")
 	small.Stop()

@@ -2,6 +2,19 @@ package shard
 
 import "tercet.dev/tercet/engine/internal/store"
 
+func (sh *Shard) names() store.Names {
+	names := store.Names{}
+	for name := range sh.Topics.ByName {
+		names.Add(name)
+	}
+	for _, g := range sh.Groups.All {
+		if g != nil {
+			names.Add(g.Name)
+		}
+	}
+	return names
+}
+
 func (sh *Shard) loadTopics() error {
 	for _, load := range []func() error{sh.Topics.Load, sh.Groups.Load, sh.Topics.LoadCopies, sh.Topics.LoadFloors, sh.Groups.LoadTurns} {
 		if err := load(); err != nil {
