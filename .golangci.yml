@@ -114,7 +114,7 @@ linters:
             - {pkg: tercet.dev/tercet/server/internal, desc: imports point down}
         httpconn:
           files: ["**/server/internal/httpconn/**"]
-          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/server/wire]
+          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/sys/headroom, tercet.dev/tercet/server/wire]
         feature:
           files: ["**/internal/feature/**"]
           allow: [$gostd]

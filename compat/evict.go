@@ -1,16 +1,25 @@
 package compat
 
 import (
+	"slices"
+
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 
-// evictOnShortage disconnects the client with the largest unread replies whenever a committed write finds no memory.
+// evictOnShortage disconnects the client with the largest unread replies whenever a committed write finds no memory. After stop, it
+// goes on until such clients have left.
 func (k *clients) evictOnShortage(stop <-chan struct{}) {
 	for {
 		select {
 		case <-stop:
-			return
+			draining := k.list()
+			i := slices.IndexFunc(draining, func(c *conn) bool { return !closed(c.replies.Done()) && c.replies.Status().Unsent > memory.LargeBytes })
+			if i < 0 {
+				return
+			}
+			stop = draining[i].replies.Done()
+			continue
 		case <-headroom.Shortage():
 		}
 		var largest *conn

@@ -40,6 +40,8 @@ type headConn struct {
 	replay []byte
 	// corked collects writes while it is not nil. Only the goroutine of an HTTP/1.1 handler sets it.
 	corked *buffer
+	// headBytes counts what has been read of the current request head.
+	headBytes atomic.Int32
 
 	mu     sync.Mutex
 	inHead bool
@@ -59,11 +61,16 @@ func (c *headConn) Read(p []byte) (int, error) {
 		n = copy(p, c.replay)
 		c.replay = c.replay[n:]
 	} else {
-		n, err = c.Conn.Read(p)
+		n, err = c.readMore(p)
 	}
 	if n > 0 {
 		c.mu.Lock()
 		ok, frames := !c.inHead || c.scanHead(p[:n]), c.http2
+		if c.inHead {
+			c.headBytes.Add(int32(n))
+		} else {
+			c.headBytes.Store(0)
+		}
 		c.mu.Unlock()
 		// Not every HTTP/2 frame starts a request, so for HTTP/2 the connState callback marks the connection busy instead.
 		if !frames && !c.begin() {
@@ -117,6 +124,7 @@ func (c *headConn) CloseWrite() error {
 // expect turns the request smuggling scan of request heads on or off, and resets its state.
 func (c *headConn) expect(head bool) {
 	c.mu.Lock()
+	c.headBytes.Store(0)
 	c.inHead = head && !c.http2
 	c.line, c.sawRequestLine, c.hasLength, c.hasTransferEncoding = c.line[:0], false, false, false
 	c.mu.Unlock()
