@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"regexp"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/valkey-io/valkey-go"
 
@@ -143,6 +146,8 @@ func (a *app) readGroup(g *group, from string, count int) {
 type jobs struct {
 	count   int
 	outcome harness.Outcome
+	// popped is set if the pop that followed may have been confirmed.
+	popped bool
 }
 
 // enqueue stores payloads in a hash and their names in a list, as job frameworks do.
@@ -154,13 +159,36 @@ func (a *app) enqueue(x args) {
 				[]string{"HSET", a.topic + ":payloads", fmt.Sprint(len(a.jobs), ".", i), strings.Repeat("j", x.int("size"))})
 		}
 		_, o := s.do(cmp.Or(x["in"], "multi"), commands...)
-		a.jobs = append(a.jobs, jobs{count(x), o})
+		a.jobs = append(a.jobs, jobs{count: count(x), outcome: o})
 	})
+	if last := len(a.jobs) - 1; last >= 0 && a.w.current() && !a.abandonPop() {
+		a.jobs[last].popped = true
+	}
+}
+
+// abandonPop makes a held pop and resets its connection, so auditJobs must find the jobs again, and once. It returns false if the reset
+// came so late that time may have confirmed the pop.
+func (a *app) abandonPop() bool {
+	const setting, pattern = "at-least-once-pops", "*:jobs"
+	var took time.Duration
+	a.withLines(func(lines []line) {
+		l := lines[0]
+		replies := l.do(readTimeout, []string{"CONFIG", "SET", setting, pattern}, []string{"CONFIG", "GET", setting})
+		if len(replies) < 2 || replies[1].Items[1].Text != pattern {
+			return
+		}
+		_ = l.Conn.Conn.(*net.TCPConn).SetLinger(0)
+		began := time.Now()
+		l.do(200*time.Millisecond, []string{"LPOP", a.topic + ":jobs", "2"})
+		l.Close()
+		took = time.Since(began)
+	})
+	return took < 800*time.Millisecond
 }
 
 // auditJobs checks that each enqueue was applied whole and once, or if it failed not at all.
 func (a *app) auditJobs() (err error) {
-	if a.jobs == nil {
+	if a.jobs == nil || slices.ContainsFunc(a.jobs, func(j jobs) bool { return j.popped }) {
 		return nil
 	}
 	err = fmt.Errorf("the jobs cannot be read")
