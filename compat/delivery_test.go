@@ -77,7 +77,7 @@ func TestLargeDeliveryShowsOneInstant(t *testing.T) {
 	const all, take = "XREADGROUP GROUP g c STREAMS s >", "XREADGROUP GROUP g d COUNT 1 STREAMS s >"
 	for _, x := range []struct{ before, read, between, want string }{
 		{"PING", "READ c COUNT 5 STREAMS s >", take, "12345"},
-		{"PING", "READ c BLOCK 0 NOACK STREAMS s >", take, "1234567"},
+		{"PING", "READ c BLOCK 0 STREAMS s >", take, "1234567"},
 		{"PING", "READ c COUNT 3 STREAMS s s > >", take, "123456"},
 		{all, "READ c STREAMS s 0", "XACK s g 1-1 5-1", "1234567"},
 		{all, "READ d CLAIM 0 STREAMS s >", "XACK s g 1-1 5-1", "1234567"},
@@ -98,15 +98,13 @@ func TestLargeDeliveryReturnsWhatItCannotLoad(t *testing.T) {
 	node := &interruptedNode{Node: servertest.Nodes(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
-	for _, x := range []struct{ drop, option, length, pending string }{{"YES", "NOACK", ":0", ":0"}, {"NO", "NOACK", ":7", ":0"}, {"NO", "", ":7", ":7"}} {
-		c.fillStream()
-		c.want("TERCET SETSTREAM s DROPACKNOWLEDGED "+x.drop, "+OK")
-		node.failPages.Store(true)
-		c.wantEntries("READ c "+x.option+" STREAMS s >", "123")
-		node.failPages.Store(false)
-		c.wantEntries("READ c "+x.option+" STREAMS s >", "4567")
-		c.check([][2]string{{"XLEN s", x.length}, {"XPENDING s g", "*4|" + x.pending + "|…"}})
-	}
+	c.fillStream()
+	node.failPages.Store(true)
+	c.wantEntries("READ c NOACK STREAMS s >", "1234567") // it has no pages
+	c.want("XGROUP SETID s g 0", "+OK")
+	c.wantEntries("READ c STREAMS s >", "123")
+	node.failPages.Store(false)
+	c.wantEntries("READ c STREAMS s >", "4567")
 	node.failPages.Store(true)
 	const tooLarge = "-ERR the reply would be too large: the entries stay pending…"
 	c.check([][2]string{{"XREADGROUP GROUP g c STREAMS s 0", tooLarge}, {"XCLAIM s g c 0 1-1 2-1 3-1 4-1", tooLarge}})

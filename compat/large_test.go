@@ -270,10 +270,15 @@ func TestLargeSlowReader(t *testing.T) {
 
 // A small delivery comes first, after which the connection lets XADD pass its deliveries.
 func TestLargeDeliveryOmitsLaterEntriesOfItsPipeline(t *testing.T) {
+	checkOmitsLaterEntries(t, "XREADGROUP GROUP g c COUNT 100 STREAMS k >")
+	checkOmitsLaterEntries(t, "XREADGROUP GROUP g c COUNT 100 NOACK STREAMS k >")
+}
+
+func checkOmitsLaterEntries(t *testing.T, line string) {
 	_, addr := start(t, Options{Backend: servertest.Nodes(t, 1)[0]})
 	c := dial(t, addr)
 	c.want("XGROUP CREATE k g 0 MKSTREAM", "+OK")
-	read := encodeCommand("XREADGROUP", "GROUP", "g", "c", "COUNT", "100", "STREAMS", "k", ">")
+	read := encodeCommand(strings.Fields(line)...)
 	readThenAdd := func() string {
 		c.raw(string(read) + string(encodeCommand("XADD", "k", "*", "f", "v")))
 		defer c.reply()

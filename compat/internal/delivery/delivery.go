@@ -43,7 +43,9 @@ func AllowRest(cmd engine.Command) {
 	}
 	switch mib := uint32(max(bytes>>20, 1)); cmd := cmd.(type) {
 	case *engine.StreamReadGroup:
-		cmd.RestMiB = mib
+		if !cmd.NoAck {
+			cmd.RestMiB = mib
+		}
 	case *engine.StreamClaim:
 		cmd.RestMiB = mib
 	}

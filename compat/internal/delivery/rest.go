@@ -10,7 +10,7 @@ import (
 )
 
 // load moves a result's Rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
-// ends before the page that failed.
+// is cut before the page that failed.
 func (b *builder) load(cmd engine.Command, r *engine.Result) bool {
 	b.count(r.Stream)
 	rest := r.Stream.Rest
@@ -19,26 +19,25 @@ func (b *builder) load(cmd engine.Command, r *engine.Result) bool {
 	}
 	whole := &engine.StreamResult{Reads: slices.Clone(r.Stream.Reads), Entries: slices.Clip(r.Stream.Entries)}
 	r.Stream = whole
+	read, isRead := cmd.(*engine.StreamReadGroup)
 	for i, page := range rest.Pages {
 		if err := b.loadPage(&page); err != nil {
-			b.takeBack(cmd, r, rest.Pages[i:], err)
+			if r.Count = 1; isRead {
+				b.takeBack(read, rest.Pages[i:], err)
+			}
 			return false
 		}
-		switch read, ok := cmd.(*engine.StreamReadGroup); {
-		case !ok:
+		switch {
+		case !isRead:
 			whole.Entries = append(whole.Entries, slices.DeleteFunc(page.Entries, deleted)...)
 		case !readsNew(read, &page):
 			whole.Reads = appendPage(whole.Reads, page)
 		default:
-			if read.NoAck && !rest.NoAck { // the leader has logged it without NOACK, so that the stream keeps the entries until now
-				b.propose(&engine.StreamAck{Key: page.Key, Group: read.Group, IDs: ids(slices.DeleteFunc(slices.Clone(page.Entries), claimed))})
-			}
 			if page.Entries = slices.DeleteFunc(page.Entries, deleted); len(page.Entries) > 0 {
 				whole.Reads = appendPage(whole.Reads, page)
 			}
 		}
 	}
-	b.unknown = nil // entries whose acknowledgement is in doubt must still be sent
 	return true
 }
 
@@ -56,23 +55,12 @@ func (b *builder) loadPage(page *engine.StreamRead) error {
 	return err
 }
 
-// takeBack ends a result before the pages that could not be loaded. Their new entries go to the next reader, and the delivery does not
-// count. So do those of an unreadable claim, which then succeeds as it does for its first page. The others stay pending.
-func (b *builder) takeBack(cmd engine.Command, r *engine.Result, pages []engine.StreamRead, cause error) {
-	claim, claims := cmd.(*engine.StreamClaim)
-	if !claims || errs.CodeOf(cause) != errs.Unreadable {
-		if r.Count = 1; claims {
-			return
-		}
-	}
+// takeBack gives the new entries of pages that could not be loaded to the next reader, without counting a delivery. If that fails they
+// stay pending, and the client gets an error.
+func (b *builder) takeBack(read *engine.StreamReadGroup, pages []engine.StreamRead, cause error) {
 	for _, page := range pages {
-		undo := engine.StreamNack{Key: page.Key, Mode: engine.NackSilent, IDs: ids(page.Entries)}
-		if read, _ := cmd.(*engine.StreamReadGroup); claims {
-			undo.Group, undo.RetryCount = claim.Group, claim.RetryCount
-		} else if undo.Group, undo.RetryCount, undo.Force = read.Group, -1, read.NoAck; !readsNew(read, &page) {
-			continue
-		}
-		if b.propose(&undo).Code != errs.OK {
+		undo := engine.StreamNack{Key: page.Key, Group: read.Group, Mode: engine.NackSilent, IDs: ids(page.Entries), RetryCount: -1}
+		if readsNew(read, &page) && b.propose(&undo).Code != errs.OK {
 			b.unknown = errs.Of(errs.OutcomeUnknown).With(cause)
 			return
 		}
@@ -91,7 +79,6 @@ func readsNew(read *engine.StreamReadGroup, page *engine.StreamRead) bool {
 }
 
 func deleted(e engine.StreamEntry) bool { return e.Deleted }
-func claimed(e engine.StreamEntry) bool { return e.Claimed }
 
 func ids(entries []engine.StreamEntry) []engine.StreamID {
 	list := make([]engine.StreamID, len(entries))

@@ -265,7 +265,7 @@ type StreamReadGroup struct {
 	// must be ">".
 	Park bool
 	// RestMiB is for package compat, and needs feature level 7. Outside a transaction, it lets the command deliver that much more, as
-	// StreamResult.Rest.
+	// StreamResult.Rest. It excludes NoAck, whose entries would be lost if they could not be loaded.
 	RestMiB uint32
 }
 
@@ -283,7 +283,7 @@ func (c *StreamReadGroup) layout(f coder) coder {
 		f = f.restMiB(&c.RestMiB)
 	}
 	f = f.flags(&c.NoAck, &c.Park, &c.Claim, &rest)
-	return f.require(rest == (c.RestMiB > 0) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
+	return f.require(rest == (c.RestMiB > 0) && (!rest || !c.NoAck) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
 }
 
 // canWait reports whether the read can block as a long-poll waiter: it asks only for new entries, from at most ParkStreamsMax streams,

@@ -131,7 +131,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		}
 	}
 	if out := res.Stream; out != nil {
-		first, rest := room.SplitRest([]proto.StreamRead{{Key: c.Key, Entries: out.Entries}}, false)
+		first, rest := room.SplitRest([]proto.StreamRead{{Key: c.Key, Entries: out.Entries}})
 		out.Entries, out.Rest = first[0].Entries, rest
 	}
 	recheckWaiters(sh.Groups, g)

@@ -102,7 +102,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
-		out.Reads, out.Rest = room.SplitRest(out.Reads, c.NoAck)
+		out.Reads, out.Rest = room.SplitRest(out.Reads)
 		if res.Stream = out; cut && sh.Store.Level >= feature.Level5 {
 			res.Count = 1
 		}

@@ -264,7 +264,7 @@ func (l *Leader) takeBackEntries(undo engine.StreamNack, entries []engine.Stream
 // takeBackRest is takeBackEntries for the new entries in the Rest of a result that will not be sent.
 func (l *Leader) takeBackRest(c *engine.StreamReadGroup, r *engine.StreamResult) bool {
 	return r.Rest == nil || !slices.ContainsFunc(r.Rest.Pages, func(s engine.StreamRead) bool {
-		return readsNew(c, s.Key) && !l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1, Force: c.NoAck}, s.Entries)
+		return readsNew(c, s.Key) && !l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1}, s.Entries)
 	})
 }
 
