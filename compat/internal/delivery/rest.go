@@ -9,11 +9,11 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// load moves a result's Rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
+// load moves a result's rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
 // is cut before the page that failed.
 func (b *builder) load(cmd engine.Command, r *engine.Result) bool {
 	b.count(r.Stream)
-	rest := r.Stream.Rest
+	rest := *restpage.Of(r.Stream)
 	if rest == nil {
 		return true
 	}
@@ -47,7 +47,7 @@ func (b *builder) loadPage(page *engine.StreamRead) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), b.Timeout)
 	defer cancel()
-	a, err := b.Backend.Query(ctx, engine.Query{Kind: restpage.QueryKind, Topic: page.Key, Stream: &engine.StreamQuery{Page: page.Entries}})
+	a, err := b.Backend.Query(ctx, engine.Query{Kind: restpage.QueryKind, Topic: page.Key, Stream: restpage.With(&engine.StreamQuery{}, page.Entries)})
 	if err == nil {
 		page.Entries = a.Stream.Reads[0].Entries
 		b.count(&engine.StreamResult{Entries: page.Entries})

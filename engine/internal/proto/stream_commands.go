@@ -3,6 +3,8 @@ package proto
 import (
 	"encoding/binary"
 	"slices"
+
+	"tercet.dev/tercet/internal/contract/restpage"
 )
 
 // The commands of the Valkey front end, which parses arguments and formats replies. The engine checks a key's existence, type and IDs, and
@@ -264,9 +266,7 @@ type StreamReadGroup struct {
 	// Park makes the read blocking: if it is empty, no result is recorded and it can be proposed again; see Receive.Park. Every position
 	// must be ">".
 	Park bool
-	// RestMiB is for package compat, and needs feature level 7. Outside a transaction, it lets the command deliver that much more, as
-	// StreamResult.Rest. It excludes NoAck, whose entries would be lost if they could not be loaded.
-	RestMiB uint32
+	restMiB
 }
 
 // Kind implements Command.
@@ -278,12 +278,12 @@ func (c *StreamReadGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b,
 func (c *StreamReadGroup) layout(f coder) coder {
 	f = list(f.text(&c.Group, &c.Consumer), &c.Streams, 4, (*StreamPosition).layout)
 	f = f.uvarint(&c.Count, &c.Total, &c.Size).varint(&c.ClaimIdle)
-	rest := c.RestMiB > 0
+	rest := *restpage.Value(&c.restMiB) > 0
 	if rest || f.decoding && len(f.b) > 1 { // the flags stay last, where WithPark and NoAckRead find them
-		f = f.restMiB(&c.RestMiB)
+		f = f.restMiB(restpage.Value(&c.restMiB))
 	}
 	f = f.flags(&c.NoAck, &c.Park, &c.Claim, &rest)
-	return f.require(rest == (c.RestMiB > 0) && (!rest || !c.NoAck) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
+	return f.require(rest == (*restpage.Value(&c.restMiB) > 0) && (!rest || !c.NoAck) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
 }
 
 // canWait reports whether the read can block as a long-poll waiter: it asks only for new entries, from at most ParkStreamsMax streams,
@@ -353,8 +353,7 @@ type StreamClaim struct {
 	JustID     bool
 	// LastID raises the group's last-delivered ID.
 	LastID StreamID
-	// RestMiB is as in StreamReadGroup.
-	RestMiB uint32
+	restMiB
 }
 
 // Kind implements Command.
@@ -364,11 +363,11 @@ func (c *StreamClaim) Kind() Kind { return CmdStreamClaim }
 func (c *StreamClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamClaim) layout(f coder) coder {
-	rest := c.RestMiB > 0
+	rest := *restpage.Value(&c.restMiB) > 0
 	f = f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).ids(&c.IDs).varint(&c.Idle, &c.Time, &c.RetryCount).
 		flags(&c.Force, &c.JustID, &rest).id(&c.LastID)
 	if rest {
-		f = f.restMiB(&c.RestMiB)
+		f = f.restMiB(restpage.Value(&c.restMiB))
 	}
 	return f
 }

@@ -3,6 +3,7 @@ package proto
 import (
 	"slices"
 
+	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -62,16 +63,16 @@ type StreamQuery struct {
 	Cursor uint64
 	Match  string
 	Type   string
-	// Page has entries of a StreamResult.Rest to load. It is for package compat.
-	Page []StreamEntry
+	restPage
 }
 
 func (q *StreamQuery) layout(f coder) coder {
-	page := len(q.Page) > 0
+	entries := restpage.Value(&q.restPage)
+	page := len(*entries) > 0
 	if f = f.flags(&q.Reverse, &q.Full, &page); page {
-		f = f.entries(&q.Page)
+		f = f.entries(entries)
 	}
-	f = f.require(page == (len(q.Page) > 0)).text(&q.Consumer).id(&q.Start).id(&q.End).uvarint(&q.Count, &q.Total, &q.Size).varint(&q.MinIdle)
+	f = f.require(page == (len(*entries) > 0)).text(&q.Consumer).id(&q.Start).id(&q.End).uvarint(&q.Count, &q.Total, &q.Size).varint(&q.MinIdle)
 	return list(f, &q.Streams, 4, (*StreamPosition).layout).texts(&q.Keys).uvarint(&q.Cursor).text(&q.Match, &q.Type)
 }
 

@@ -12,12 +12,13 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/waiter"
+	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
 func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
-	if c.RestMiB > 0 && sh.Store.Level < feature.Level7 {
+	if *restpage.Of(c) > 0 && sh.Store.Level < feature.Level7 {
 		res.Code = errs.BadRequest // as in a release that cannot decode it
 		return nil
 	}
@@ -62,7 +63,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		consumers[i] = k
 		sh.Topics.MarkStreamed(g.Topic)
 	}
-	room.AllowRest(c.RestMiB)
+	room.AllowRest(*restpage.Of(c))
 	if size := int64(min(c.Size, proto.AnswerBytes)); size > 0 && size < room.Left {
 		aside := room.Left - size
 		room.Left = size
@@ -102,7 +103,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
-		out.Reads, out.Rest = room.SplitRest(out.Reads)
+		out.Reads, *restpage.Of(out) = room.SplitRest(out.Reads)
 		if res.Stream = out; cut && sh.Store.Level >= feature.Level5 {
 			res.Count = 1
 		}
