@@ -81,7 +81,7 @@ func TestStoreWritesRestartTheWatchdogsTime(t *testing.T) {
 		wrote <- time.Now()
 		<-released
 	})
-	propose(t, n, setK("v", 0))
+	n.Submit(setK("v", 0), func(Reply, error) {})
 	at := <-wrote
 	if _, err := n.replica.Engine.Checkpoint(); err != nil {
 		t.Fatal(err)
