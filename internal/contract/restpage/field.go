@@ -4,7 +4,7 @@ package restpage
 // under an unexported alias.
 type Field[T any] struct{ value T }
 
-func (f *Field[T]) field() *T { return &f.value }
+func (f *Field[T]) field() *T { return &f.value } //nolint:unused // Of and With call it through a generic interface
 
 // Of returns the value of the Field that x embeds.
 func Of[T any](x interface{ field() *T }) *T { return x.field() }
