@@ -24,9 +24,10 @@ func TestMetricsWhileTheEngineIsStuck(t *testing.T) {
 	}
 	defer n.Close()
 	url, tick := "http://"+n.HTTPAddr+"/metrics", raft.Proposal{Command: (&engine.Tick{}).AppendTo(nil)}
-	if _, err := n.Raft.Propose(t.Context(), tick); err != nil {
-		t.Fatal(err)
-	}
+	testenv.Eventually(t, "the node to load its tokens, which needs the engine", func() bool {
+		response, err := http.Get("http://" + n.HTTPAddr + "/v1/topics")
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+	})
 	blocked, release := make(chan struct{}), make(chan struct{})
 	defer close(release)
 	get := keyread.Command{Row: kv.Lookup([]byte("get")), Args: [][]byte{[]byte("get"), []byte("k")}}
