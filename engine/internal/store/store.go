@@ -169,9 +169,10 @@ func (f *ForkReads) DependOn(at int64) {
 }
 
 // WriteBufferBytes returns the sizes of the keyspace's write buffer at which a checkpoint is due, and at
-// which Apply waits for one. A larger buffer needs fewer compactions.
+// which Apply waits for one. A larger buffer needs fewer compactions, but a checkpoint holds it three times:
+// frozen, as a batch, and as the next buffer.
 func WriteBufferBytes(cacheBytes int64) (due, full int64) {
-	return min(16<<20+cacheBytes/4, 64<<20), min(16<<20+cacheBytes*5/4, 96<<20)
+	return min(max(cacheBytes/4, 16<<20), 64<<20), min(max(cacheBytes/2, 32<<20), 96<<20)
 }
 
 // ResidentSlots returns Config.ResidentSlots for a cache size. With their timers, that many messages take a quarter of it.
