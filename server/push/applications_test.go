@@ -69,3 +69,21 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	r.advance(24 * time.Hour)
 	check("mail", "g: 0 ready, 1 lost")
 }
+
+// Otherwise the clock could pass the whole quiet period before it has begun.
+func TestVirtualClockStopsAfterALateHandOver(t *testing.T) {
+	r := newRig(t)
+	url := newEndpointServer(t).URL
+	for _, id := range []string{"old", "new"} {
+		d := wire.ApplicationDeployment{ID: id, Routes: []wire.ApplicationRoute{{Topic: "t", ConsumerGroup: "g", Endpoint: url}}}
+		if err := r.RecordApplication(t.Context(), wire.Application{Source: "shop", Prune: true, Deployments: []wire.ApplicationDeployment{d}}, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: url, DeploymentID: "new", Source: "shop", Paused: true})
+	r.advance(time.Hour)
+	r.publish("t", "late", wire.HeaderDeployment, "old")
+	if next, err := r.d.retirer.pass(t.Context()); err != nil || next != time.Minute {
+		t.Errorf("the next stop is in %v: %v", next, err)
+	}
+}
