@@ -15,8 +15,9 @@ type listener struct {
 	// next passes connections and errors to Accept.
 	next chan accepted
 	// closed is closed by Close. drained is closed once every connection from the kernel's accept queue has been registered.
-	closed, drained chan struct{}
-	once            sync.Once
+	closed, drained  chan struct{}
+	once, socketOnce sync.Once
+	socketErr        error
 
 	mu sync.Mutex
 	// refusing is set once the socket has stopped listening. backlog holds the connections that were in the kernel's accept queue
@@ -103,14 +104,18 @@ func (l *listener) acceptNext() (*headConn, error) {
 }
 
 // refuse accepts the kernel's backlog and stops listening. Later clients get "connection refused", which tells them that their request
-// had no effect. It reports false if the platform cannot do this.
-func (l *listener) refuse() bool {
+// had no effect.
+func (l *listener) refuse() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.refusing {
-		l.backlog, l.refusing = acceptBacklog(l.Listener)
+	if l.refusing {
+		return
 	}
-	return l.refusing
+	var ended bool
+	if l.backlog, ended = acceptBacklog(l.Listener); !ended {
+		_ = l.closeSocket() // Close returns the error
+	}
+	l.refusing = true
 }
 
 // nextFromBacklog returns the next of the connections that were in the kernel's accept queue at shutdown, or err if shutdown has not begun.
@@ -135,5 +140,10 @@ func (l *listener) nextFromBacklog(err error) (net.Conn, error) {
 // Close implements net.Listener.
 func (l *listener) Close() error {
 	l.once.Do(func() { close(l.closed) })
-	return l.Listener.Close()
+	return l.closeSocket()
+}
+
+func (l *listener) closeSocket() error {
+	l.socketOnce.Do(func() { l.socketErr = l.Listener.Close() })
+	return l.socketErr
 }

@@ -40,9 +40,7 @@ func TestShutdownServesTheQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !l.refuse() {
-		t.Fatal("the listener cannot be ended in this way")
-	}
+	l.refuse()
 	if conn, err := net.Dial("tcp", inner.Addr().String()); err == nil {
 		conn.Close()
 		t.Error("a connection is let in after the refusal began")

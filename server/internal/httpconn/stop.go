@@ -27,11 +27,11 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Unlock()
 	s.finishHandshakes(ctx, listeners)
 	for _, l := range listeners {
-		if l.refuse() {
-			select {
-			case <-l.drained: // the connections from the kernel's accept queue are now registered
-			case <-ctx.Done():
-			}
+		l.refuse()
+		select {
+		case <-l.drained: // the connections from the kernel's accept queue are now registered
+		case <-l.closed:
+		case <-ctx.Done():
 		}
 	}
 	// Wait for busy connections first: net/http drops a request whose head it reads after its own Shutdown has begun.
