@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -78,6 +79,8 @@ func TestLargeDeliveryShowsOneInstant(t *testing.T) {
 	for _, x := range []struct{ before, read, between, want string }{
 		{"PING", "READ c COUNT 5 STREAMS s >", take, "12345"},
 		{"PING", "READ c BLOCK 0 STREAMS s >", take, "1234567"},
+		{"PING", "READ c BLOCK 0 NOACK STREAMS s >", take, "1234567"},
+		{"PING", "READ c COUNT 6 NOACK STREAMS s >", take, "123456"},
 		{"PING", "READ c COUNT 3 STREAMS s s > >", take, "123456"},
 		{all, "READ c STREAMS s 0", "XACK s g 1-1 5-1", "1234567"},
 		{all, "READ d CLAIM 0 STREAMS s >", "XACK s g 1-1 5-1", "1234567"},
@@ -98,13 +101,15 @@ func TestLargeDeliveryReturnsWhatItCannotLoad(t *testing.T) {
 	node := &interruptedNode{Node: servertest.Nodes(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
-	c.fillStream()
-	node.failPages.Store(true)
-	c.wantEntries("READ c NOACK STREAMS s >", "1234567") // it has no pages
-	c.want("XGROUP SETID s g 0", "+OK")
-	c.wantEntries("READ c STREAMS s >", "123")
-	node.failPages.Store(false)
-	c.wantEntries("READ c STREAMS s >", "4567")
+	for _, x := range []struct{ drop, option, length, pending string }{{"YES", "NOACK", ":0", ":0"}, {"NO", "NOACK", ":7", ":0"}, {"NO", "", ":7", ":7"}} {
+		c.fillStream()
+		c.want("TERCET SETSTREAM s DROPACKNOWLEDGED "+x.drop, "+OK")
+		node.failPages.Store(true)
+		c.wantEntries("READ c "+x.option+" STREAMS s >", "123")
+		node.failPages.Store(false)
+		c.wantEntries("READ c "+x.option+" STREAMS s >", "4567")
+		c.check([][2]string{{"XLEN s", x.length}, {"XPENDING s g", "*4|" + x.pending + "|…"}})
+	}
 	node.failPages.Store(true)
 	const tooLarge = "-ERR the reply would be too large: the entries stay pending…"
 	c.check([][2]string{{"XREADGROUP GROUP g c STREAMS s 0", tooLarge}, {"XCLAIM s g c 0 1-1 2-1 3-1 4-1", tooLarge}})
@@ -112,6 +117,50 @@ func TestLargeDeliveryReturnsWhatItCannotLoad(t *testing.T) {
 	c.want("XDEL s 2-1 6-1", ":2")
 	if got := strings.Join(entryTimes(c.together("XREADGROUP GROUP g c STREAMS s 0")[0]), ""); got != "12*3456*7" {
 		t.Errorf("the history has %s", got)
+	}
+}
+
+// damagedNode cannot read the entry 5-1 as part of a rest, nor any entry that is stored in parts.
+type damagedNode struct {
+	*raft.Node
+	damaged atomic.Bool
+}
+
+func (n *damagedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	if q.Kind == restpage.QueryKind && n.damaged.Load() && slices.ContainsFunc(*restpage.Of(q.Stream), func(e engine.StreamEntry) bool { return e.ID.Ms == 5 }) {
+		return engine.Answer{}, errs.Of(errs.Unreadable)
+	}
+	return n.Node.Query(ctx, q)
+}
+
+func (n *damagedNode) LoadPart(ctx context.Context, d *engine.Delivery, part uint32) ([]byte, error) {
+	if n.damaged.Load() {
+		return nil, errs.Of(errs.Unreadable)
+	}
+	return n.Node.LoadPart(ctx, d, part)
+}
+
+func TestLargeDeliveryOmitsOnlyUnreadableEntries(t *testing.T) {
+	testenv.Bulk(t)
+	node := &damagedNode{Node: servertest.Nodes(t, 1)[0]}
+	_, addr := start(t, Options{Backend: node})
+	c := dial(t, addr)
+	for _, x := range []struct{ before, read, pending string }{
+		{"PING", "READ c STREAMS s >", ":6"},
+		{"PING", "READ c NOACK STREAMS s >", ":0"},
+		{"TERCET SETSTREAM s DROPACKNOWLEDGED YES", "READ c NOACK STREAMS s >", ":0"},
+		{"XREADGROUP GROUP g d STREAMS s >", "XCLAIM s g c 0 1-1 2-1 3-1 4-1 5-1 6-1 7-1 8-1", ":6"},
+	} {
+		c.fillStream()
+		c.do("XADD", "s", "8-1", "f", strings.Repeat("8", 5<<20))
+		c.together(x.before)
+		node.damaged.Store(true)
+		c.wantEntries(x.read, "123467")
+		node.damaged.Store(false)
+		if got := c.together("XREADGROUP GROUP g c NOACK STREAMS s >")[0]; !slices.Equal(entryTimes(got), []string{"5", "8"}) || !strings.Contains(got, "$5242880|888") {
+			t.Errorf("after %s, the next read gets %s", x.read, short(got))
+		}
+		c.check([][2]string{{"XPENDING s g", "*4|" + x.pending + "|…"}})
 	}
 }
 

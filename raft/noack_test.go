@@ -152,7 +152,9 @@ func TestUnreadableHistoryReleasesTheRestOfALargeDelivery(t *testing.T) {
 		do(&engine.StreamAdd{Key: "s", Fields: [][]byte{[]byte("f"), make([]byte, 1<<20)}})
 	}
 	fresh := engine.StreamPosition{Key: "s", New: true}
-	_, err := c.node(c.leader()).Propose(testContext(t), Proposal{Command: read(engine.StreamPosition{Key: "t"}, fresh).AppendTo(nil)})
+	both := read(engine.StreamPosition{Key: "t"}, fresh)
+	both.NoAck = true
+	_, err := c.node(c.leader()).Propose(testContext(t), Proposal{Command: both.AppendTo(nil)})
 	if next := do(read(fresh)); errs.CodeOf(err) != errs.Unreadable || next.Given() != 6 {
 		t.Errorf("%d entries after %v", next.Given(), err)
 	}

@@ -44,9 +44,7 @@ func AllowRest(cmd engine.Command) {
 	}
 	switch mib := uint32(max(bytes>>20, 1)); cmd := cmd.(type) {
 	case *engine.StreamReadGroup:
-		if !cmd.NoAck {
-			*restpage.Of(cmd) = mib
-		}
+		*restpage.Of(cmd) = mib
 	case *engine.StreamClaim:
 		*restpage.Of(cmd) = mib
 	}
@@ -112,6 +110,8 @@ type builder struct {
 	// size is the memory of the entries so far, and unknown the error of a command with an unknown outcome.
 	size    int64
 	unknown error
+	// searchEnd is when splitReadable stops bisecting.
+	searchEnd time.Time
 }
 
 func (b *builder) count(r *engine.StreamResult) {
@@ -134,12 +134,19 @@ func (b *builder) reserve() error {
 	return nil
 }
 
-func (b *builder) propose(cmd engine.Command) engine.Result {
+func (b *builder) write(cmd engine.Command) (engine.Result, error) {
 	reply, err := b.Backend.Propose(context.Background(), raft.Proposal{Command: cmd.AppendTo(nil), Timeout: b.Timeout})
-	if b.Replies.NoteWrite(&reply, err); err != nil {
-		if reply.Code = errs.CodeOf(err); errs.From(err).Outcome() == errs.Unknown {
+	b.Replies.NoteWrite(&reply, err)
+	return reply.Result, err
+}
+
+// propose is write for a command on whose outcome the reply depends.
+func (b *builder) propose(cmd engine.Command) engine.Result {
+	r, err := b.write(cmd)
+	if err != nil {
+		if r.Code = errs.CodeOf(err); errs.From(err).Outcome() == errs.Unknown {
 			b.unknown = err
 		}
 	}
-	return reply.Result
+	return r
 }

@@ -23,11 +23,11 @@ func (q *Queue) LoadParts(entries []*engine.StreamEntry) error {
 	q.mu.Lock()
 	q.awaitClientLocked(func() bool { return len(q.out.B)+q.writing > memory.FreeBytes })
 	q.mu.Unlock()
-	return q.assemble(&q.held, entries)
+	return q.Assemble(&q.held, entries)
 }
 
-// assemble loads the bodies of large entries, and adds their memory to held.
-func (q *Queue) assemble(held *int64, entries []*engine.StreamEntry) error {
+// Assemble loads the bodies of large entries, and adds their memory to held.
+func (q *Queue) Assemble(held *int64, entries []*engine.StreamEntry) error {
 	err := q.memory.Reserve(held, render.PartBytes(entries))
 	for i := 0; i < len(entries) && err == nil; i++ {
 		err = q.assembleOne(entries[i])
@@ -66,7 +66,7 @@ var ErrLoadTimeout = errs.New(errs.RequestTimeout, "timed out loading large entr
 // completeLater waits until this reply is first in the client's queue, then loads its large entries and completes it.
 func (s *Slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
 	var err error
-	if !s.AwaitTurn(context.Background(), memory.FreeBytes) || s.q.assemble(&s.held, entries) != nil {
+	if !s.AwaitTurn(context.Background(), memory.FreeBytes) || s.q.Assemble(&s.held, entries) != nil {
 		err = ErrLoadTimeout
 	}
 	s.done(r, err)

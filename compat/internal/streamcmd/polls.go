@@ -110,9 +110,6 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte, e pipeline.Effects) boo
 // mayPass reports whether a command is what other consumers and producers send at any time, and
 // removes no entry that the read has yet to deliver.
 func mayPass(read *engine.StreamReadGroup, spec *command.Spec, args [][]byte) bool {
-	if read.NoAck && (read.Count != 1 || len(read.Streams) > 1) { // it takes a step for each 4 MiB
-		return false
-	}
 	within := func(n, limit uint64) bool { return n > 0 && n <= limit }
 	if !within(read.Count, limits.DeliveryEntriesMax/uint64(len(read.Streams))) && !within(read.Total, limits.DeliveryEntriesMax) {
 		return false

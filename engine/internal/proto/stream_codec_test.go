@@ -71,7 +71,7 @@ func sampleStreamResults() map[string]Result {
 	large := StreamEntry{ID: StreamID{Ms: 1, Seq: 3}, location: EntryLocation{Topic: 7, Offset: 9, loaded: true, index: 10, Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
 	return map[string]Result{
 		"count": {Count: -1},
-		"rest":  {Stream: restpage.With(&StreamResult{}, &StreamRest{Pages: []StreamRead{{Key: "s", Entries: []StreamEntry{{ID: e.ID, location: EntryLocation{Topic: 7, Offset: 8}}}}}})},
+		"rest":  {Stream: restpage.With(&StreamResult{}, &StreamRest{NoAck: true, Pages: []StreamRead{{Key: "s", Entries: []StreamEntry{{ID: e.ID, location: EntryLocation{Topic: 7, Offset: 8}}}}}})},
 		"large": {Stream: &StreamResult{Entries: []StreamEntry{large}}},
 		"stream": {Count: 3, Stream: &StreamResult{Reads: []StreamRead{{Key: "s", From: StreamID{Ms: 3, Seq: 4}, Cut: true, Entries: []StreamEntry{e, {ID: StreamID{Ms: 9, Seq: 9}, Deleted: true}}}},
 			Entries: []StreamEntry{e}, Deleted: []StreamID{{Ms: 5, Seq: 6}}, Next: StreamID{Ms: 7, Seq: 8}, Statuses: []int8{-1, 2}, Value: []byte{}}},

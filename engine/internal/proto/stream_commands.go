@@ -283,7 +283,7 @@ func (c *StreamReadGroup) layout(f coder) coder {
 		f = f.restMiB(restpage.Value(&c.restMiB))
 	}
 	f = f.flags(&c.NoAck, &c.Park, &c.Claim, &rest)
-	return f.require(rest == (*restpage.Value(&c.restMiB) > 0) && (!rest || !c.NoAck) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
+	return f.require(rest == (*restpage.Value(&c.restMiB) > 0) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
 }
 
 // canWait reports whether the read can block as a long-poll waiter: it asks only for new entries, from at most ParkStreamsMax streams,

@@ -9,8 +9,7 @@ import (
 
 // The fields of large deliveries, which need feature level 7.
 type (
-	// restMiB lets a StreamReadGroup or StreamClaim outside a transaction deliver that much beyond 4 MiB. It excludes NoAck, whose entries
-	// would be lost if they could not be loaded.
+	// restMiB lets a StreamReadGroup or StreamClaim outside a transaction deliver that much beyond 4 MiB.
 	restMiB = restpage.Field[uint32]
 	// restResult continues the Reads or Entries of such a command.
 	restResult = restpage.Field[*StreamRest]
@@ -23,9 +22,11 @@ type (
 type StreamRest struct {
 	// Pages have no fields; restpage.QueryKind loads those. A page continues the read before it if that is Cut, and has the same Key and From.
 	Pages []StreamRead
+	// NoAck is that of the command as it was logged.
+	NoAck bool
 }
 
-func (r *StreamRest) layout(f coder) coder { return f.reads(&r.Pages) }
+func (r *StreamRest) layout(f coder) coder { return f.reads(&r.Pages).flags(&r.NoAck) }
 
 func (r *StreamRest) entries() (n int) {
 	for i := 0; r != nil && i < len(r.Pages); i++ {
@@ -76,12 +77,12 @@ func (p *pagination) add(size int64) (memory int64) {
 }
 
 // SplitRest divides the reads whose entries were charged to the budget into the first page and the rest, which may be nil.
-func (a *ReplyBudget) SplitRest(reads []StreamRead) (first []StreamRead, rest *StreamRest) {
+func (a *ReplyBudget) SplitRest(reads []StreamRead, noAck bool) (first []StreamRead, rest *StreamRest) {
 	starts := a.pages.starts
 	if len(starts) == 0 {
 		return reads, nil
 	}
-	rest = &StreamRest{}
+	rest = &StreamRest{NoAck: noAck}
 	to, charged := &first, 0
 	for _, read := range reads {
 		from := 0

@@ -132,7 +132,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		}
 	}
 	if out := res.Stream; out != nil {
-		first, rest := room.SplitRest([]proto.StreamRead{{Key: c.Key, Entries: out.Entries}})
+		first, rest := room.SplitRest([]proto.StreamRead{{Key: c.Key, Entries: out.Entries}}, false)
 		out.Entries, *restpage.Of(out) = first[0].Entries, rest
 	}
 	recheckWaiters(sh.Groups, g)

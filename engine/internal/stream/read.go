@@ -63,7 +63,9 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		consumers[i] = k
 		sh.Topics.MarkStreamed(g.Topic)
 	}
-	room.AllowRest(*restpage.Of(c))
+	if mib := *restpage.Of(c); mib > 0 && (!c.NoAck || canTakeBack(sh.Groups, groups)) {
+		room.AllowRest(mib)
+	}
 	if size := int64(min(c.Size, proto.AnswerBytes)); size > 0 && size < room.Left {
 		aside := room.Left - size
 		room.Left = size
@@ -103,7 +105,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
-		out.Reads, *restpage.Of(out) = room.SplitRest(out.Reads)
+		out.Reads, *restpage.Of(out) = room.SplitRest(out.Reads, c.NoAck)
 		if res.Stream = out; cut && sh.Store.Level >= feature.Level5 {
 			res.Count = 1
 		}
@@ -122,6 +124,16 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		}
 	}
 	return nil
+}
+
+// canTakeBack reports whether XNACK FORCE could return entries to the groups, should the rest of a NOACK read fail to load.
+func canTakeBack(gs *group.Set, groups []*group.Group) bool {
+	for _, g := range groups {
+		if gs.Fold(g); !gs.HasRoomByID(g) {
+			return false
+		}
+	}
+	return true
 }
 
 // readSkipped delivers messages that the group's cursor skipped while their deployment was excluded. done means that the read must stop,

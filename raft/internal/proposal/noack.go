@@ -266,7 +266,7 @@ func (l *Leader) takeBackEntries(undo engine.StreamNack, entries []engine.Stream
 func (l *Leader) takeBackRest(c *engine.StreamReadGroup, r *engine.StreamResult) bool {
 	rest := *restpage.Of(r)
 	return rest == nil || !slices.ContainsFunc(rest.Pages, func(s engine.StreamRead) bool {
-		return readsNew(c, s.Key) && !l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1}, s.Entries)
+		return readsNew(c, s.Key) && !l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1, Force: c.NoAck}, s.Entries)
 	})
 }
 

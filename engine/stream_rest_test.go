@@ -1,0 +1,33 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/internal/contract/restpage"
+	"tercet.dev/tercet/internal/feature"
+)
+
+func TestNoAckDeliversOnlyARestThatItsGroupCanTakeBack(t *testing.T) {
+	for free, want := range []int{3, 6} {
+		l := openTest(t, Options{})
+		l.do(&Init{ClusterID: "c", Level: feature.Level7})
+		l.e.shard.Groups.ValkeyMax = 1 + free
+		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
+		var ids []StreamID
+		for i := range uint64(7) {
+			ids = append(ids, sid(i+1, 0))
+			l.add("s", ids[i], "f", strings.Repeat("v", 1<<20))
+		}
+		l.do(readNewOf("s", "other", 1))
+		read := restpage.With(readNewOf("s", "c", 0), uint32(16))
+		read.NoAck = true
+		if r := l.do(read); r.Given() != want {
+			t.Errorf("with %d free leases: %d entries, want %d: %v", free, r.Given(), want, r.Code)
+		}
+		undo := &StreamNack{Key: "s", Group: "g", IDs: ids[4:], Mode: NackSilent, RetryCount: -1, Force: true}
+		if back := l.do(undo).Count; int(back) != want-3 {
+			t.Errorf("with %d free leases: %d entries were taken back", free, back)
+		}
+	}
+}
