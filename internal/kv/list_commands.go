@@ -34,7 +34,7 @@ func pushList(k *Keyspace, args [][]byte, right, mustExist bool) Value {
 
 func popList(k *Keyspace, o *object, right bool, count int64) []Value {
 	l := k.listOf(o)
-	from, to := endRange(l.len(), right, k.popSize(count, l.len()))
+	from, to := endRange(l.len(), right, atMost(count, l.len()))
 	values := l.replies(from, to, right)
 	if len(values) > 0 {
 		l.free(l.blobsIn(nil, from, to))

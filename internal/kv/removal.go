@@ -7,7 +7,7 @@ import "tercet.dev/tercet/internal/sys/headroom"
 type Removal struct {
 	// Spare is about the memory that every voter has left.
 	Spare int
-	// Attempt counts the earlier runs of the command that ran out of memory. Each divides Spare, and the count of a pop, by four.
+	// Attempt counts the earlier runs of the command that ran out of memory. Each divides Spare by four.
 	Attempt int
 	// Reducible is set by a command that may need less memory in another attempt.
 	Reducible bool
@@ -50,14 +50,4 @@ func (k *Keyspace) affordsRebuild(overhead int, walk func(visitor)) bool {
 	})
 	k.work = work
 	return k.affords(n)
-}
-
-// popSize returns how many of size elements a pop with a count takes.
-func (k *Keyspace) popSize(count int64, size int) int {
-	n := atMost(count, size)
-	if r := k.removal(); r != nil && n > 1 {
-		n = max(n>>(2*r.Attempt), 1)
-		r.Reducible = r.Reducible || n > 1
-	}
-	return n
 }

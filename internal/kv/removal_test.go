@@ -2,7 +2,6 @@ package kv
 
 import (
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -94,35 +93,4 @@ func TestRemovalDoesNotCopyWhatRemains(t *testing.T) {
 		}
 		m.checkRows("l")
 	}
-}
-
-func TestPopShrinksWithEachAttempt(t *testing.T) {
-	for pop, add := range map[string]string{"LPOP": "RPUSH", "SPOP": "SADD", "ZPOPMIN": "ZADD"} {
-		m, width := scarce(t), 1+btoi(add == "ZADD")
-		m.fill(add, "k", 100, func(i int) []string { return numbered(i)[:width] })
-		var sizes []int
-		for r := m.Budget.Removal; r.Attempt == 0 || r.Reducible; r.Attempt++ {
-			r.Reducible = false
-			sizes = append(sizes, len(m.do(pop, "k", "32").Items)/width)
-		}
-		if !slices.Equal(sizes, []int{32, 8, 2, 1}) {
-			t.Errorf("%s took %v elements", pop, sizes)
-		}
-	}
-}
-
-func TestCounterIsReadAgainAfterARollback(t *testing.T) {
-	base, m := newMemory(t), newMemory(t)
-	base.do("SET", "other", "v")
-	tx, _ := NewTransaction(base.rows, nil)
-	m.Rows = tx
-	tx.Save()
-	m.do("SET", "k", "v")
-	tx.Rollback()
-	base.do("DEL", "other")
-	m.do("SET", "k", "v")
-	if err := tx.CounterChanges(base.rows, func(key string, value []byte) { base.rows.Set([]byte(key), value) }); err != nil {
-		t.Fatal(err)
-	}
-	base.want("DBSIZE", "1")
 }

@@ -54,7 +54,7 @@ func cmdSPop(k *Keyspace, args [][]byte) Value {
 	count := popCountArg(args)
 	s := k.openSet(args[1])
 	var members []Value
-	for _, e := range s.sample(int64(k.popSize(count, s.count))) {
+	for _, e := range s.sample(count) {
 		members = append(members, k.bulk(s.name(e.key)))
 	}
 	switch {

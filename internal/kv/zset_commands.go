@@ -157,7 +157,7 @@ func cmdZRank(reverse bool) func(*Keyspace, [][]byte) Value {
 // popZSet removes up to count members from one end of a sorted set. Members and scores alternate in the result.
 func popZSet(k *Keyspace, o *object, highest bool, count int64) (values []Value) {
 	z := &zset{k.treeOf(o)}
-	from, to := endRange(z.count, highest, k.popSize(count, z.count))
+	from, to := endRange(z.count, highest, atMost(count, z.count))
 	k.allocate(5 * (to - from) * valueBytes) // both lists are copied as they grow
 	members := make([]scored, 0, 4)
 	values = make([]Value, 0, 2*min(to-from, 1024))

@@ -32,6 +32,7 @@ func TestCommandsThatCannotFit(t *testing.T) {
 	for _, args := range [][]string{
 		{"COPY", "large", "new"},
 		{"LRANGE", "large", "0", "-1"},
+		{"LPOP", "large", "200000"},
 		{"EVAL", "return redis.call('LPOP', KEYS[1], 200000)", "1", "large"},
 		{"SORT", "large", "BY", "nosort", "STORE", "new"},
 		{"MGET", "string", "string", "string", "string"},

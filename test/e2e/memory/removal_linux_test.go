@@ -23,13 +23,12 @@ func (v valkey) fillMembers(key string, n int, padding string) {
 // drain pops all n elements of a key, each of which has width items in a reply.
 func (v valkey) drain(pop, key string, n, width int) {
 	v.Helper()
-	for n > 0 {
-		r, err := v.conn.Do(pop, key, strconv.Itoa(n))
-		items, _ := strconv.Atoi(r.Text)
-		if v.must(err); items <= 0 {
-			v.Fatalf("%s of %d: %s", pop, n, r.Text)
+	const count = 20_000
+	for ; n > 0; n -= count {
+		r, err := v.conn.Do(pop, key, strconv.Itoa(count))
+		if v.must(err); r.Text != strconv.Itoa(min(n, count)*width) {
+			v.Fatalf("%s with %d elements left: %s", pop, n, r.Text)
 		}
-		n -= items / width
 	}
 	v.want(":0", "EXISTS", key)
 }
