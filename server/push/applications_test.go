@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -68,6 +69,22 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	check("mail", "g: 1 ready, 0 lost")
 	r.advance(24 * time.Hour)
 	check("mail", "g: 0 ready, 1 lost")
+}
+
+func TestTopicWithoutAGroupIsFoundOnTheRealClock(t *testing.T) {
+	testenv.Integration(t)
+	r := newRig(t)
+	if err := r.RecordApplication(t.Context(), wire.Application{Source: "shop", Deployments: []wire.ApplicationDeployment{{ID: "d"}}}, false); err != nil {
+		t.Fatal(err)
+	}
+	r.publish("t", "m", wire.HeaderDeployment, "d")
+	// A minute is the shortest retention.
+	if err := testenv.Poll(time.Minute, func() error {
+		_, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: census.UnroutedGroup, Max: 1})
+		return err
+	}); err != nil {
+		t.Error(err)
+	}
 }
 
 // Otherwise the clock could pass the whole quiet period before it has begun.
