@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Broadcaster carries messages to the front ends of the other nodes. A Backend that is one makes PUBLISH reach the
@@ -123,6 +124,10 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 		}
 		if c.subs.count()+len(a)-1 > subscriptionsMax {
 			c.w.Error("ERR a connection may have at most " + itoa(subscriptionsMax) + " subscriptions")
+			return
+		}
+		if err := budget.FitNames(c.subs.count() + len(a) - 1); err != nil {
+			c.w.Error(render.ErrorText(err))
 			return
 		}
 		bytes, most := c.names[subscribedNames], c.names[subscribedNames]

@@ -6,7 +6,10 @@ import (
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // grant tracks a running blocking command, so that an ACL change which forbids the command can end its wait.
@@ -25,6 +28,12 @@ type grant struct {
 
 // runBlocking calls run to execute a blocking command. It registers the command, so that an ACL change that forbids it ends the wait.
 func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation.Op, run func(*operation.Op)) {
+	if len(args) > budget.FewNames { // so that usual commands do not list their keys
+		if err := budget.FitNames(len(argv.Keys(spec, args))); err != nil {
+			c.replies.Fail(render.ErrorText(err))
+			return
+		}
+	}
 	g := &grant{spec: spec, args: cloneArgs(args), arrived: c.admission.arrived, revoked: make(chan struct{}), released: make(chan struct{})}
 	c.mu.Lock()
 	c.grant = g

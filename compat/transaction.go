@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 type transaction struct {
@@ -393,6 +394,10 @@ func (c *conn) localReply(q queued) []byte {
 func cmdWatch(c *conn, a [][]byte) {
 	if len(c.watches)+len(a)-1 > c.s.limits.Watches {
 		c.w.Error("ERR a transaction may watch at most " + itoa(int64(c.s.limits.Watches)) + " keys")
+		return
+	}
+	if err := budget.FitNames(len(c.watches) + len(a) - 1); err != nil {
+		c.w.Error(render.ErrorText(err))
 		return
 	}
 	keys := c.qualifyAll(a[1:])

@@ -15,7 +15,10 @@ const smallDocument = 1 << 10
 // fewConsumers is the number of consumers up to which a new one does not count for Creates, so that new workers can drain a group.
 const fewConsumers = 64
 
-// Creates reports whether an encoded command would add something that stays in memory: a topic, a group, a consumer or a document.
+// fewDeployments is the same for the deployments of a group.
+const fewDeployments = 256
+
+// Creates reports whether an encoded command would add something that stays in memory: a topic, a group, a consumer, a deployment or a document.
 func (sh *Shard) Creates(cmd []byte) bool {
 	if inner := seal.Inner(cmd); len(inner) > 0 {
 		cmd = inner
@@ -40,9 +43,9 @@ func (sh *Shard) CommandCreates(c proto.Command) bool {
 	case *proto.Call:
 		return len(c.Args) > 1 && string(c.Args[0]) == "copy" && !sh.lacksTopic(kv.Qualify(int(c.DB), c.Args[1]))
 	case *proto.Receive:
-		return sh.lacksGroup(c.Topic, c.Group)
+		return sh.lacksPosition(c.Topic, c.Group, c.Deployment)
 	case *proto.ReceiveID:
-		return sh.lacksGroup(c.Topic, c.Group)
+		return sh.lacksPosition(c.Topic, c.Group, c.Deployment)
 	case *proto.Hold:
 		return sh.lacksGroup(c.Topic, c.Group)
 	case *proto.GroupSet:
@@ -70,6 +73,12 @@ func (sh *Shard) lacksTopic(name string) bool { return sh.Topics.ByName[name] ==
 func (sh *Shard) lacksGroup(topic, name string) bool {
 	g, _ := sh.Groups.Find(topic, name)
 	return g == nil
+}
+
+// lacksPosition reports whether a receive would create its group, or the group's position for a deployment.
+func (sh *Shard) lacksPosition(topic, group, deployment string) bool {
+	g, _ := sh.Groups.Find(topic, group)
+	return g == nil || deployment != "" && len(g.Parts) >= fewDeployments && g.Parts[proto.Deployment(deployment)] == nil
 }
 
 func (sh *Shard) lacksConsumer(topic, group, name string) bool {

@@ -22,6 +22,17 @@ func Current() Status {
 	return Status{}
 }
 
+// Crowded reports whether clients should keep no more memory, so that they cannot make the process Exhausted. It never waits for a
+// collection: Held lags by one, so near the ceiling garbage counts too.
+func Crowded() bool {
+	g := process.Load()
+	if g == nil {
+		return false
+	}
+	s := g.status.Load()
+	return s.Low() && (s.Room() <= s.Limit/8 || g.read().used > exhaustedAt(s.Limit))
+}
+
 // Room returns the memory that is left for a large request.
 func (s Status) Room() int64 { return max(Ceiling(s.Limit)-s.Held, 0) }
 

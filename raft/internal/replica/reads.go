@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -129,6 +130,9 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 // its own node learns of the commit. Those entries are committed, so no further quorum check is needed. If this node loses leadership
 // meanwhile, the caller retries on the next leader.
 func (r *Replica) readWaiting(ctx context.Context, q *engine.Query) (engine.Answer, error) {
+	if err := budget.FitNames(len(q.Stream.Streams)); err != nil {
+		return engine.Answer{}, err
+	}
 	woken := make(chan struct{}, 1)
 	ended, end := r.Watches.addChannel(watchKey{WatchLeader, ""}, make(chan struct{}, 1))
 	defer end()
