@@ -10,6 +10,7 @@ import (
 
 func TestOnlyManyDeploymentsCountAsCreation(t *testing.T) {
 	l := openTest(t, Options{})
+	defer l.close()
 	l.do(&Init{ClusterID: "c", Level: feature.Max})
 	l.do(&Publish{Topic: "t", Messages: []NewMessage{{Retention: time.Hour, Deployment: "unread"}}})
 	receive := func(deployment string) *Receive {

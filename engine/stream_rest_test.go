@@ -11,6 +11,7 @@ import (
 func TestNoAckDeliversOnlyARestThatItsGroupCanTakeBack(t *testing.T) {
 	for free, want := range []int{3, 6} {
 		l := openTest(t, Options{})
+		defer l.close()
 		l.do(&Init{ClusterID: "c", Level: feature.Level7})
 		l.e.shard.Groups.ValkeyMax = 1 + free
 		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
