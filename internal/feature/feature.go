@@ -16,9 +16,11 @@ const (
 	Level5 = 5
 	// Level6 is the highest level of release 0.5.0.
 	Level6 = 6
-	// Level7 is not released. New replicated behaviour goes here.
+	// Level7 is the highest level of release 0.6.0.
 	Level7 = 7
+	// Level8 is not released. New replicated behaviour goes here.
+	Level8 = 8
 
 	// Max is the highest level that this build supports.
-	Max = Level7
+	Max = Level8
 )
