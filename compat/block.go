@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -303,7 +302,7 @@ func (c *conn) readGroup(op *operation.Op) {
 	}
 	begun, g := time.Now(), c.grant
 	gave := func(r *raft.Reply) bool {
-		return r.Code != errs.OK || r.Stream != nil && (streamcmd.HasEntries(r.Stream.Reads) || *restpage.Of(r.Stream) != nil)
+		return r.Code != errs.OK || r.Stream != nil && (streamcmd.HasEntries(r.Stream.Reads) || r.Stream.Rest != nil)
 	}
 	c.await(op.Block, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
 		if ok, err := g.confirm(ctx, c.s, waiting.Done()); !ok {

@@ -127,7 +127,7 @@ type damagedNode struct {
 }
 
 func (n *damagedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == restpage.QueryKind && n.damaged.Load() && slices.ContainsFunc(*restpage.Of(q.Stream), func(e engine.StreamEntry) bool { return e.ID.Ms == 5 }) {
+	if q.Kind == restpage.QueryKind && n.damaged.Load() && slices.ContainsFunc(q.Stream.Entries, func(e engine.StreamEntry) bool { return e.ID.Ms == 5 }) {
 		return engine.Answer{}, errs.Of(errs.Unreadable)
 	}
 	return n.Node.Query(ctx, q)

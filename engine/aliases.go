@@ -141,6 +141,7 @@ type (
 	ExecResult      = proto.ExecResult
 	StreamRead      = proto.StreamRead
 	StreamEntry     = proto.StreamEntry
+	StreamRest      = proto.StreamRest
 	StreamQuery     = proto.StreamQuery
 	StreamAnswer    = proto.StreamAnswer
 	ParkedEntry     = proto.ParkedEntry

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -21,7 +20,8 @@ func TestNoAckDeliversOnlyARestThatItsGroupCanTakeBack(t *testing.T) {
 			l.add("s", ids[i], "f", strings.Repeat("v", 1<<20))
 		}
 		l.do(readNewOf("s", "other", 1))
-		read := restpage.With(readNewOf("s", "c", 0), uint32(16))
+		read := readNewOf("s", "c", 0)
+		read.RestMiB = 16
 		read.NoAck = true
 		if r := l.do(read); r.Given() != want {
 			t.Errorf("with %d free leases: %d entries, want %d: %v", free, r.Given(), want, r.Code)

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -135,7 +134,7 @@ func TestUnreadableHistoryReleasesTheRestOfALargeDelivery(t *testing.T) {
 		return must(t, c.node(c.leader()), Proposal{Command: cmd.AppendTo(nil)})
 	}
 	read := func(streams ...engine.StreamPosition) *engine.StreamReadGroup {
-		return restpage.With(&engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: streams}, uint32(16))
+		return &engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: streams, RestMiB: 16}
 	}
 	for _, key := range []string{"t", "s"} {
 		do(&engine.StreamGroup{Op: engine.GroupCreate, Key: key, Group: "g", Create: true, EntriesRead: -1})

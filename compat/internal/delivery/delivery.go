@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/headroom"
@@ -44,9 +43,9 @@ func AllowRest(cmd engine.Command) {
 	}
 	switch mib := uint32(max(bytes>>20, 1)); cmd := cmd.(type) {
 	case *engine.StreamReadGroup:
-		*restpage.Of(cmd) = mib
+		cmd.RestMiB = mib
 	case *engine.StreamClaim:
-		*restpage.Of(cmd) = mib
+		cmd.RestMiB = mib
 	}
 }
 
@@ -73,7 +72,7 @@ func (c *Client) Submit(op *operation.Op, room int) {
 }
 
 func complete(cmd engine.Command, r *engine.Result) bool {
-	return r.Stream == nil || *restpage.Of(r.Stream) == nil && !streamcmd.DeliveryCut(cmd, r)
+	return r.Stream == nil || r.Stream.Rest == nil && !streamcmd.DeliveryCut(cmd, r)
 }
 
 // Finish completes a result, up to the limit of a reply. held is the memory that the reply has reserved. The client's earlier commands
@@ -89,7 +88,7 @@ func (c *Client) Finish(cmd engine.Command, r *engine.Result, held *int64) error
 		return b.unknown
 	}
 	// A further step would see the later commands of the pipeline. Without AllowRest that is better than a reply of only 4 MiB.
-	if read, ok := cmd.(*engine.StreamReadGroup); ok && c.Polls.Cut(cmd) && *restpage.Of(read) > 0 {
+	if read, ok := cmd.(*engine.StreamReadGroup); ok && c.Polls.Cut(cmd) && read.RestMiB > 0 {
 		return nil
 	}
 	streamcmd.FinishDelivery(cmd, r, began, func(rest engine.Command) engine.Result {

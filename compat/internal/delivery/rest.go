@@ -14,7 +14,7 @@ import (
 // load moves a result's rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
 // is cut before the page that failed.
 func (b *builder) load(cmd engine.Command, r *engine.Result) bool {
-	rest := *restpage.Of(r.Stream)
+	rest := r.Stream.Rest
 	if rest == nil {
 		b.count(r.Stream)
 		return true
@@ -95,7 +95,7 @@ func (b *builder) loadEntries(key string, entries []engine.StreamEntry) ([]engin
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), b.Timeout)
 	defer cancel()
-	a, err := b.Backend.Query(ctx, engine.Query{Kind: restpage.QueryKind, Topic: key, Stream: restpage.With(&engine.StreamQuery{}, entries)})
+	a, err := b.Backend.Query(ctx, engine.Query{Kind: restpage.QueryKind, Topic: key, Stream: &engine.StreamQuery{Entries: entries}})
 	if err != nil {
 		return nil, err
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -33,7 +32,7 @@ func FinishDelivery(cmd engine.Command, r *engine.Result, began time.Time, apply
 		return
 	}
 	rest := *cmd.(*engine.StreamClaim)
-	*restpage.Of(&rest) = 0
+	rest.RestMiB = 0
 	for r.Stream = (&engine.StreamResult{Entries: slices.Clip(r.Stream.Entries)}); r.Count > 0; {
 		rest.IDs = rest.IDs[len(rest.IDs)-int(r.Count):]
 		page := apply(&rest)
@@ -69,7 +68,7 @@ func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, began time.T
 			} else if n > 0 && cmd.Claim { // do not claim what this reply already has
 				rest.ClaimIdle = max(cmd.ClaimIdle, (time.Since(began) + claimMargin).Milliseconds())
 			}
-			rest.Streams, *restpage.Of(&rest) = []engine.StreamPosition{p}, 0
+			rest.Streams, rest.RestMiB = []engine.StreamPosition{p}, 0
 			page := apply(&rest)
 			if read.Cut = page.Count > 0; page.Code != errs.OK {
 				r.Count = 1

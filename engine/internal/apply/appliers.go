@@ -152,7 +152,7 @@ func applyNotify(sh *shard.Shard, c *proto.Notify, res *proto.Result) {
 	if sh.Store.Level < feature.Level7 {
 		res.Code = errs.BadRequest
 	} else if sh.Store.Effects != nil {
-		fx := proto.LocalOf(sh.Store.Effects)
+		fx := sh.Store.Effects
 		fx.Messages = append(fx.Messages, c.Message)
 	}
 }

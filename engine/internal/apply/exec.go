@@ -63,8 +63,8 @@ func applyExec(sh *shard.Shard, x proto.Reader, end uint32, res *proto.Result) e
 		last--
 	}
 	var keep func(proto.Result)
-	if fx := sh.Store.Effects; fx != nil && !answers && !recorded && last < 0 && proto.LocalOf(fx).KeepAnswer != nil {
-		keep = proto.LocalOf(fx).KeepAnswer(sh.Store.Origin)
+	if fx := sh.Store.Effects; fx != nil && !answers && !recorded && last < 0 && fx.KeepAnswer != nil {
+		keep = fx.KeepAnswer(sh.Store.Origin)
 		answers = keep != nil
 	}
 	// Reads before the transaction's last write use two reply size budgets. before is for reads that must not be truncated (see readFits),
@@ -190,7 +190,7 @@ func execRead(sh *shard.Shard, it *proto.ExecItem, r *proto.ExecResult, room *pr
 	}
 	r.Answer = &a
 	if a.Stream != nil && sh.Store.Level >= feature.Level2 {
-		room.Left -= int64(*proto.AnswerWork(a.Stream)) // the keys that the query examined also count against the reply budget
+		room.Left -= int64(a.Stream.Work) // the keys that the query examined also count against the reply budget
 	}
 	return nil
 }

@@ -211,7 +211,7 @@ func (level2) answer(sh *shard.Shard, q *proto.Query, now int64, out *proto.Stre
 	case proto.QueryScan:
 		return ks.ScanKeys(s, now, out)
 	case proto.QueryRandomKey:
-		keys, _ := ks.SortedNames(true, proto.AnswerWork(out))
+		keys, _ := ks.SortedNames(true, &out.Work)
 		for n := 0; n < len(keys); n++ {
 			k := keys[(s.Cursor+uint64(n))%uint64(len(keys))]
 			if info := ks.KeyInfo(k.Name, now); info.Type != proto.KeyNone {

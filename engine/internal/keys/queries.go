@@ -66,7 +66,7 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 	case proto.QueryScan:
 		room := proto.ReplyBudget{Left: proto.AnswerBytes - 2*limits.KeyBytesMax}
 		step := kv.ScanStep{Cursor: s.Cursor, Count: cmp.Or(s.Count, math.MaxUint64), Match: s.Match, Kind: s.Type}
-		out.Next, *proto.AnswerWork(out), err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
+		out.Next, out.Work, err = k.Scan(step, func(key []byte, stat kv.Stat) bool {
 			k.list(key, stat, out)
 			return room.Charge(uint64(len(key))+32, false)
 		})

@@ -240,15 +240,15 @@ const scanWork = 1 << 22
 
 // ScanKeys answers SCAN, or KEYS if s.Count is 0, below feature level 3. The cursor is the creation number of the last key visited.
 func (ks *State) ScanKeys(s *proto.StreamQuery, now int64, out *proto.StreamAnswer) error {
-	keys, whole := ks.SortedNames(s.Count == 0, proto.AnswerWork(out))
+	keys, whole := ks.SortedNames(s.Count == 0, &out.Work)
 	count := cmp.Or(s.Count, math.MaxUint64)
 	room := proto.ReplyBudget{Left: proto.AnswerBytes}
 	last, steps := s.Cursor, 0
-	defer func() { *proto.AnswerWork(out) += steps }()
+	defer func() { out.Work += steps }()
 	behind := func() int { return sort.Search(len(keys), func(i int) bool { return keys[i].inc > last }) }
 	for i := behind(); ; i++ {
 		if i == len(keys) && !whole {
-			keys, whole = ks.SortedNames(true, proto.AnswerWork(out))
+			keys, whole = ks.SortedNames(true, &out.Work)
 			i = behind()
 		}
 		if i == len(keys) {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -38,8 +37,8 @@ func sampleStreamCommands() map[string]Command {
 		"delconsumer":  &StreamGroup{Op: GroupDelConsumer, Key: "s", Group: "g", Consumer: "c", EntriesRead: -1},
 		"xreadgroup":   &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}, {Key: "t", ID: id(5, 6)}}, Count: 10, Total: 20, Size: 1 << 20, NoAck: true, Claim: true, ClaimIdle: 60000},
 		"xreadgroup >": &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}, Park: true},
-		"xread rest":   restpage.With(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}}, uint32(300)),
-		"xclaim rest":  restpage.With(&StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []StreamID{id(1, 1)}}, uint32(300)),
+		"xread rest":   &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}, RestMiB: 300},
+		"xclaim rest":  &StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []StreamID{id(1, 1)}, RestMiB: 300},
 		"xack":         &StreamAck{Key: "s", Group: "g", IDs: []StreamID{id(1, 1)}},
 		"xack each":    &StreamAck{Key: "s", Group: "g", IDs: []StreamID{id(1, 1), id(1, 2)}, Each: true},
 		"xackdel":      &StreamAck{Key: "s", Group: "g", IDs: []StreamID{id(1, 1)}, Delete: true, Refs: Acked},
@@ -71,7 +70,7 @@ func sampleStreamResults() map[string]Result {
 	large := StreamEntry{ID: StreamID{Ms: 1, Seq: 3}, location: EntryLocation{Topic: 7, Offset: 9, loaded: true, index: 10, Large: &Large{Topic: 1, Upload: 2, Parts: 3, Bytes: 4, CRC: 5, Fields: true}}}
 	return map[string]Result{
 		"count": {Count: -1},
-		"rest":  {Stream: restpage.With(&StreamResult{}, &StreamRest{NoAck: true, Pages: []StreamRead{{Key: "s", Entries: []StreamEntry{{ID: e.ID, location: EntryLocation{Topic: 7, Offset: 8}}}}}})},
+		"rest":  {Stream: &StreamResult{Rest: &StreamRest{NoAck: true, Pages: []StreamRead{{Key: "s", Entries: []StreamEntry{{ID: e.ID, location: EntryLocation{Topic: 7, Offset: 8}}}}}}}},
 		"large": {Stream: &StreamResult{Entries: []StreamEntry{large}}},
 		"stream": {Count: 3, Stream: &StreamResult{Reads: []StreamRead{{Key: "s", From: StreamID{Ms: 3, Seq: 4}, Cut: true, Entries: []StreamEntry{e, {ID: StreamID{Ms: 9, Seq: 9}, Deleted: true}}}},
 			Entries: []StreamEntry{e}, Deleted: []StreamID{{Ms: 5, Seq: 6}}, Next: StreamID{Ms: 7, Seq: 8}, Statuses: []int8{-1, 2}, Value: []byte{}}},

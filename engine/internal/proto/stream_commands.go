@@ -3,8 +3,6 @@ package proto
 import (
 	"encoding/binary"
 	"slices"
-
-	"tercet.dev/tercet/internal/contract/restpage"
 )
 
 // The commands of the Valkey front end, which parses arguments and formats replies. The engine checks a key's existence, type and IDs, and
@@ -266,7 +264,8 @@ type StreamReadGroup struct {
 	// Park makes the read blocking: if it is empty, no result is recorded and it can be proposed again; see Receive.Park. Every position
 	// must be ">".
 	Park bool
-	restMiB
+	// RestMiB lets a command outside a transaction deliver that much beyond 4 MiB, in StreamResult.Rest. It needs feature level 7.
+	RestMiB uint32
 }
 
 // Kind implements Command.
@@ -278,12 +277,12 @@ func (c *StreamReadGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b,
 func (c *StreamReadGroup) layout(f coder) coder {
 	f = list(f.text(&c.Group, &c.Consumer), &c.Streams, 4, (*StreamPosition).layout)
 	f = f.uvarint(&c.Count, &c.Total, &c.Size).varint(&c.ClaimIdle)
-	rest := *restpage.Value(&c.restMiB) > 0
+	rest := c.RestMiB > 0
 	if rest || f.decoding && len(f.b) > 1 { // the flags stay last, where WithPark and NoAckRead find them
-		f = f.restMiB(restpage.Value(&c.restMiB))
+		f = f.restMiB(&c.RestMiB)
 	}
 	f = f.flags(&c.NoAck, &c.Park, &c.Claim, &rest)
-	return f.require(rest == (*restpage.Value(&c.restMiB) > 0) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
+	return f.require(rest == (c.RestMiB > 0) && len(c.Streams) > 0 && (!c.Park || c.canWait()))
 }
 
 // canWait reports whether the read can block as a long-poll waiter: it asks only for new entries, from at most ParkStreamsMax streams,
@@ -353,7 +352,8 @@ type StreamClaim struct {
 	JustID     bool
 	// LastID raises the group's last-delivered ID.
 	LastID StreamID
-	restMiB
+	// RestMiB is as in StreamReadGroup.
+	RestMiB uint32
 }
 
 // Kind implements Command.
@@ -363,11 +363,11 @@ func (c *StreamClaim) Kind() Kind { return CmdStreamClaim }
 func (c *StreamClaim) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.Kind())).b }
 
 func (c *StreamClaim) layout(f coder) coder {
-	rest := *restpage.Value(&c.restMiB) > 0
+	rest := c.RestMiB > 0
 	f = f.text(&c.Key, &c.Group, &c.Consumer).varint(&c.MinIdle).ids(&c.IDs).varint(&c.Idle, &c.Time, &c.RetryCount).
 		flags(&c.Force, &c.JustID, &rest).id(&c.LastID)
 	if rest {
-		f = f.restMiB(restpage.Value(&c.restMiB))
+		f = f.restMiB(&c.RestMiB)
 	}
 	return f
 }

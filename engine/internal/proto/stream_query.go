@@ -3,7 +3,6 @@ package proto
 import (
 	"slices"
 
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -63,16 +62,16 @@ type StreamQuery struct {
 	Cursor uint64
 	Match  string
 	Type   string
-	restPage
+	// Entries are those of a page of a StreamRest, for QueryStreamRest.
+	Entries []StreamEntry
 }
 
 func (q *StreamQuery) layout(f coder) coder {
-	entries := restpage.Value(&q.restPage)
-	page := len(*entries) > 0
+	page := len(q.Entries) > 0
 	if f = f.flags(&q.Reverse, &q.Full, &page); page {
-		f = f.entries(entries)
+		f = f.entries(&q.Entries)
 	}
-	f = f.require(page == (len(*entries) > 0)).text(&q.Consumer).id(&q.Start).id(&q.End).uvarint(&q.Count, &q.Total, &q.Size).varint(&q.MinIdle)
+	f = f.require(page == (len(q.Entries) > 0)).text(&q.Consumer).id(&q.Start).id(&q.End).uvarint(&q.Count, &q.Total, &q.Size).varint(&q.MinIdle)
 	return list(f, &q.Streams, 4, (*StreamPosition).layout).texts(&q.Keys).uvarint(&q.Cursor).text(&q.Match, &q.Type)
 }
 
@@ -88,8 +87,8 @@ type StreamAnswer struct {
 	Value  []byte
 	Parked []ParkedEntry
 
-	// work is the query's cost in keys examined and pattern-matching steps, which the reply's size does not show.
-	work int
+	// Work is the query's cost in keys examined and pattern-matching steps, which the reply's size does not show. It is not encoded.
+	Work int
 }
 
 func (a *StreamAnswer) layout(f coder) coder {
@@ -105,9 +104,6 @@ func (a *StreamAnswer) layout(f coder) coder {
 	}
 	return f.parkedEntries(&a.Parked)
 }
-
-// AnswerWork returns the cost of a, in keys examined and pattern-matching steps.
-func AnswerWork(a *StreamAnswer) *int { return &a.work }
 
 // HasEntries reports whether a read returned any entries.
 func (a *StreamAnswer) HasEntries() bool {

@@ -3,18 +3,7 @@ package proto
 import (
 	"slices"
 
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/limits"
-)
-
-// The fields of large deliveries, which need feature level 7.
-type (
-	// restMiB lets a StreamReadGroup or StreamClaim outside a transaction deliver that much beyond 4 MiB.
-	restMiB = restpage.Field[uint32]
-	// restResult continues the Reads or Entries of such a command.
-	restResult = restpage.Field[*StreamRest]
-	// restPage has the entries that restpage.QueryKind loads.
-	restPage = restpage.Field[[]StreamEntry]
 )
 
 // StreamRest lists the entries that a command has delivered beyond those whose fields fit in a frame. The client session's recorded
@@ -52,7 +41,7 @@ type pagination struct {
 // restEntryMemory is the memory of a loaded entry beside its record.
 const restEntryMemory = 192
 
-// AllowRest adds restMiB to the budget of a command outside a transaction.
+// AllowRest adds RestMiB to the budget of a command outside a transaction.
 func (a *ReplyBudget) AllowRest(mib uint32) {
 	if mib > 0 && !a.Shared {
 		a.pages = pagination{on: true, left: a.Left}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/restpage"
 )
 
 // StreamResult holds the results of stream commands other than the code, count and ID.
@@ -22,13 +21,14 @@ type StreamResult struct {
 	Value []byte
 	// Exec has the result of each operation of a transaction.
 	Exec []ExecResult
-	restResult
+	// Rest continues the Reads or Entries of a command with RestMiB. It is nil if they are complete.
+	Rest *StreamRest
 }
 
 // layout has only the fields that are set. If nested is set, decoding rejects the results of a transaction.
 func (s *StreamResult) layout(f coder, nested bool) coder {
 	reads, entries, deleted, next := len(s.Reads) > 0, len(s.Entries) > 0, len(s.Deleted) > 0, s.Next != StreamID{}
-	statuses, value, exec, rest := len(s.Statuses) > 0, s.Value != nil, len(s.Exec) > 0, *restpage.Value(&s.restResult) != nil
+	statuses, value, exec, rest := len(s.Statuses) > 0, s.Value != nil, len(s.Exec) > 0, s.Rest != nil
 	f = f.flags(&reads, &entries, &deleted, &next, &statuses, &value, &exec, &rest)
 	if f = f.require(!nested || !exec); reads {
 		f = f.reads(&s.Reads)
@@ -52,7 +52,7 @@ func (s *StreamResult) layout(f coder, nested bool) coder {
 		f = list(f, &s.Exec, 2, (*ExecResult).layout)
 	}
 	if rest {
-		f = allocate(restpage.Value(&s.restResult)).layout(f)
+		f = allocate(&s.Rest).layout(f)
 	}
 	return f
 }
@@ -226,7 +226,7 @@ func (r *Result) Given() int {
 		for i := range r.Stream.Reads {
 			n += len(r.Stream.Reads[i].Entries)
 		}
-		n += (*restpage.Value(&r.Stream.restResult)).entries()
+		n += r.Stream.Rest.entries()
 	}
 	return n
 }

@@ -382,33 +382,25 @@ type Effects struct {
 	InSync bool
 	// Configuration is set when the membership changed.
 	Configuration bool
+	// Messages lists the pub/sub messages that the entry has published. They refer to the entry. It is for package raft.
+	Messages []notify.Message
 
 	// Answer is an input and is not reset. It means that this node proposed the entry, so Apply must answer the reads of an Exec.
 	Answer bool
 	// Waits is also an input. It reports whether a group, or one of its deployments, has long-poll waiters, so that the engine can forget
 	// deployments that have none. It is called with Apply's lock held.
 	Waits func(GroupRef) bool
-
-	local LocalEffects
-}
-
-// LocalEffects is the part of Effects that is not public API.
-type LocalEffects struct {
-	// Messages lists what the entry has published. They refer to the entry.
-	Messages []notify.Message
-	// KeepAnswer is an input: see handle.Effects.
+	// KeepAnswer is an input for package raft. Apply calls it for each Exec of reads that another node answers and no client session
+	// records. If it returns a function, Apply answers the reads too, and passes it the result. Both run with Apply's lock held.
 	KeepAnswer func(origin.Command) func(Result)
 }
-
-// LocalOf returns the LocalEffects of fx.
-func LocalOf(fx *Effects) *LocalEffects { return &fx.local }
 
 // ResetEffects empties fx and keeps its slices for reuse.
 func ResetEffects(fx *Effects) {
 	fx.Deliverable, fx.Due = fx.Deliverable[:0], fx.Due[:0]
 	fx.Appended, fx.Keys, fx.Documents = fx.Appended[:0], fx.Keys[:0], fx.Documents[:0]
 	fx.Origins = origin.Changes{Keys: fx.Origins.Keys[:0], Appended: fx.Origins.Appended[:0]}
-	fx.Unused, fx.Flushed, fx.local.Messages = fx.Unused[:0], 0, nil
+	fx.Unused, fx.Flushed, fx.Messages = fx.Unused[:0], 0, nil
 	fx.Topics, fx.InSync, fx.Configuration = false, false, false
 }
 

@@ -6,7 +6,6 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -63,7 +62,7 @@ func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *gro
 }
 
 func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
-	if *restpage.Of(c) > 0 && sh.Store.Level < feature.Level7 {
+	if c.RestMiB > 0 && sh.Store.Level < feature.Level7 {
 		res.Code = errs.BadRequest // as in a release that cannot decode it
 		return nil
 	}
@@ -72,7 +71,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 		return nil
 	}
 	room, _ := sh.Store.ReplyBudget()
-	room.AllowRest(*restpage.Of(c))
+	room.AllowRest(c.RestMiB)
 	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime()
 	granted := at.Cluster
 	if c.Idle >= 0 {
@@ -133,7 +132,7 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 	}
 	if out := res.Stream; out != nil {
 		first, rest := room.SplitRest([]proto.StreamRead{{Key: c.Key, Entries: out.Entries}}, false)
-		out.Entries, *restpage.Of(out) = first[0].Entries, rest
+		out.Entries, out.Rest = first[0].Entries, rest
 	}
 	recheckWaiters(sh.Groups, g)
 	return nil

@@ -36,7 +36,7 @@ var errRemoved = errors.New("entries were removed during the read")
 // Query answers a query outside a transaction, and loads the entries' fields. DBMu must be held.
 func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	if q.Kind == restpage.QueryKind && q.Stream != nil {
-		page := &proto.StreamAnswer{Reads: []proto.StreamRead{{Entries: slices.Clone(*restpage.Of(q.Stream))}}}
+		page := &proto.StreamAnswer{Reads: []proto.StreamRead{{Entries: slices.Clone(q.Stream.Entries)}}}
 		return proto.Answer{Stream: page}, sh.Topics.LoadEntries(proto.AnswerEntries(page))
 	}
 	for hold := perPage; ; hold++ {

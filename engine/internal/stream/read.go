@@ -12,13 +12,12 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/waiter"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
 func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result) error {
-	if *restpage.Of(c) > 0 && sh.Store.Level < feature.Level7 {
+	if c.RestMiB > 0 && sh.Store.Level < feature.Level7 {
 		res.Code = errs.BadRequest // as in a release that cannot decode it
 		return nil
 	}
@@ -63,7 +62,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		consumers[i] = k
 		sh.Topics.MarkStreamed(g.Topic)
 	}
-	if mib := *restpage.Of(c); mib > 0 && (!c.NoAck || canTakeBack(sh.Groups, groups)) {
+	if mib := c.RestMiB; mib > 0 && (!c.NoAck || canTakeBack(sh.Groups, groups)) {
 		room.AllowRest(mib)
 	}
 	if size := int64(min(c.Size, proto.AnswerBytes)); size > 0 && size < room.Left {
@@ -105,7 +104,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
-		out.Reads, *restpage.Of(out) = room.SplitRest(out.Reads, c.NoAck)
+		out.Reads, out.Rest = room.SplitRest(out.Reads, c.NoAck)
 		if res.Stream = out; cut && sh.Store.Level >= feature.Level5 {
 			res.Count = 1
 		}

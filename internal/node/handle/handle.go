@@ -11,7 +11,6 @@ import (
 type Engine interface {
 	integrity.Store
 	integrity.ReadGuard
-	Effects
 	Memory
 	Snapshots
 	Date

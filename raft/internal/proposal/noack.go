@@ -8,7 +8,6 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -155,7 +154,7 @@ func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult
 		searches[i] = search{l: l, start: start, delay: integrity.RedeliveryDelay, undone: true,
 			receive: engine.Receive{Topic: p.Key, Group: c.Group, Visibility: time.Minute, Existing: true}}
 	}
-	for c.Park, *restpage.Of(c) = false, 0; errs.CodeOf(failure) == errs.Unreadable && time.Since(start) < searchTimeout; {
+	for c.Park, c.RestMiB = false, 0; errs.CodeOf(failure) == errs.Unreadable && time.Since(start) < searchTimeout; {
 		for i := range searches {
 			if searches[i].step(); !searches[i].undone {
 				return errs.Of(errs.OutcomeUnknown).With(failure)
@@ -264,7 +263,7 @@ func (l *Leader) takeBackEntries(undo engine.StreamNack, entries []engine.Stream
 
 // takeBackRest is takeBackEntries for the new entries in the rest of a result that will not be sent.
 func (l *Leader) takeBackRest(c *engine.StreamReadGroup, r *engine.StreamResult) bool {
-	rest := *restpage.Of(r)
+	rest := r.Rest
 	return rest == nil || !slices.ContainsFunc(rest.Pages, func(s engine.StreamRead) bool {
 		return readsNew(c, s.Key) && !l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1, Force: c.NoAck}, s.Entries)
 	})

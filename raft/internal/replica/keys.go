@@ -77,7 +77,7 @@ func (r *Replica) AwaitReported(index uint64) bool {
 	return true
 }
 
-// KeepAnswers sets the function of handle.Effects.KeepAnswers. It must be called before Start.
+// KeepAnswers sets engine.Effects.KeepAnswer. It must be called before Start.
 func (r *Replica) KeepAnswers(keep func(origin.Command) func(engine.Result)) {
-	r.machine.store.KeepAnswers(&r.machine.fx, keep)
+	r.machine.fx.KeepAnswer = keep
 }

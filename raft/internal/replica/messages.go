@@ -77,7 +77,7 @@ func (r *Replica) LogsMessages() bool { return r.Engine.Level() >= notify.Level 
 func (r *Replica) OnMessages(applied func(uint64, []notify.Message)) { r.onMessages.Store(&applied) }
 
 func (r *Replica) reportMessages(index uint64, fx *engine.Effects) {
-	if messages, f := r.machine.store.Messages(fx), r.onMessages.Load(); len(messages) > 0 && f != nil {
+	if messages, f := fx.Messages, r.onMessages.Load(); len(messages) > 0 && f != nil {
 		(*f)(index, messages)
 	}
 }
