@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -34,7 +33,7 @@ func (n *interruptedNode) Propose(ctx context.Context, p raft.Proposal) (raft.Re
 }
 
 func (n *interruptedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == restpage.QueryKind && n.failPages.Load() {
+	if q.Kind == engine.QueryStreamRest && n.failPages.Load() {
 		return engine.Answer{}, errs.Of(errs.NoLeader)
 	}
 	q, _ = engine.DecodeQuery(engine.AppendQuery(nil, &q)) // as if forwarded
@@ -127,7 +126,7 @@ type damagedNode struct {
 }
 
 func (n *damagedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == restpage.QueryKind && n.damaged.Load() && slices.ContainsFunc(q.Stream.Entries, func(e engine.StreamEntry) bool { return e.ID.Ms == 5 }) {
+	if q.Kind == engine.QueryStreamRest && n.damaged.Load() && slices.ContainsFunc(q.Stream.Entries, func(e engine.StreamEntry) bool { return e.ID.Ms == 5 }) {
 		return engine.Answer{}, errs.Of(errs.Unreadable)
 	}
 	return n.Node.Query(ctx, q)

@@ -205,7 +205,6 @@ const (
 	HeaderKey             = proto.HeaderKey
 	HeaderConcurrencyKey  = proto.HeaderConcurrencyKey
 	CmdGroupOverride      = proto.CmdGroupOverride
-	QueryOverriddenGroups = proto.QueryOverriddenGroups
 	CmdDocument           = proto.CmdDocument
 	CmdTopicSet           = proto.CmdTopicSet
 	CmdTopicDelete        = proto.CmdTopicDelete
@@ -259,18 +258,95 @@ const (
 
 // Queries and statistics.
 const (
-	QueryGroupKeys         = proto.QueryGroupKeys
-	KeyActive              = proto.KeyActive
-	KeyLimited             = proto.KeyLimited
-	KeyFailing             = proto.KeyFailing
-	LostExpired            = proto.LostExpired
-	LostMaxDeliveries      = proto.LostMaxDeliveries
-	LostDeadLetterExpired  = proto.LostDeadLetterExpired
-	LostRemoved            = proto.LostRemoved
-	LostPurged             = proto.LostPurged
-	LostSkipped            = proto.LostSkipped
-	LostDamaged            = proto.LostDamaged
-	LostDropped            = proto.LostDropped
+	KeyActive             = proto.KeyActive
+	KeyLimited            = proto.KeyLimited
+	KeyFailing            = proto.KeyFailing
+	LostExpired           = proto.LostExpired
+	LostMaxDeliveries     = proto.LostMaxDeliveries
+	LostDeadLetterExpired = proto.LostDeadLetterExpired
+	LostRemoved           = proto.LostRemoved
+	LostPurged            = proto.LostPurged
+	LostSkipped           = proto.LostSkipped
+	LostDamaged           = proto.LostDamaged
+	LostDropped           = proto.LostDropped
+	DrainNone             = proto.DrainNone
+)
+
+// Valkey streams and keys.
+const (
+	CmdBlockingCall    = proto.CmdBlockingCall
+	CmdCall            = proto.CmdCall
+	CmdUploaded        = proto.CmdUploaded
+	FieldBodyBytes     = proto.FieldBodyBytes
+	CmdStreamAdd       = proto.CmdStreamAdd
+	CmdStreamDelete    = proto.CmdStreamDelete
+	CmdStreamTrim      = proto.CmdStreamTrim
+	CmdStreamSetID     = proto.CmdStreamSetID
+	CmdStreamGroup     = proto.CmdStreamGroup
+	CmdStreamReadGroup = proto.CmdStreamReadGroup
+	CmdStreamAck       = proto.CmdStreamAck
+	CmdStreamClaim     = proto.CmdStreamClaim
+	CmdStreamAutoClaim = proto.CmdStreamAutoClaim
+	CmdStreamNack      = proto.CmdStreamNack
+	CmdKeyDelete       = proto.CmdKeyDelete
+	CmdKeyRename       = proto.CmdKeyRename
+	CmdKeyCopy         = proto.CmdKeyCopy
+	CmdKeyExpire       = proto.CmdKeyExpire
+	CmdStringSet       = proto.CmdStringSet
+	CmdStringGetDel    = proto.CmdStringGetDel
+	CmdFlush           = proto.CmdFlush
+	CmdExec            = proto.CmdExec
+	HTTPConsumer       = proto.HTTPConsumer
+	AddAuto            = proto.AddAuto
+	AddAutoSeq         = proto.AddAutoSeq
+	AddExplicit        = proto.AddExplicit
+	TrimNone           = proto.TrimNone
+	TrimMaxLen         = proto.TrimMaxLen
+	TrimMinID          = proto.TrimMinID
+	KeepRef            = proto.KeepRef
+	DelRef             = proto.DelRef
+	Acked              = proto.Acked
+	StatusNotFound     = proto.StatusNotFound
+	StatusDeleted      = proto.StatusDeleted
+	StatusKept         = proto.StatusKept
+	GroupCreate        = proto.GroupCreate
+	GroupSetID         = proto.GroupSetID
+	GroupDestroy       = proto.GroupDestroy
+	GroupAddConsumer   = proto.GroupAddConsumer
+	GroupDelConsumer   = proto.GroupDelConsumer
+	NackSilent         = proto.NackSilent
+	NackFail           = proto.NackFail
+	NackFatal          = proto.NackFatal
+	Always             = proto.Always
+	IfAbsent           = proto.IfAbsent
+	IfPresent          = proto.IfPresent
+	IfGreater          = proto.IfGreater
+	IfLess             = proto.IfLess
+	IfSooner           = proto.IfSooner
+	KeyNone            = proto.KeyNone
+	KeyStream          = proto.KeyStream
+	KeyString          = proto.KeyString
+	KeyList            = proto.KeyList
+	KeySet             = proto.KeySet
+	KeySortedSet       = proto.KeySortedSet
+	KeyHash            = proto.KeyHash
+)
+
+// Scripts and transactions.
+const (
+	CmdScript        = proto.CmdScript
+	CmdScriptEffects = proto.CmdScriptEffects
+	CmdTransaction   = proto.CmdTransaction
+)
+
+var (
+	StreamIDMin = proto.StreamIDMin
+	StreamIDMax = proto.StreamIDMax
+	ErrClosed   = store.ErrClosed
+)
+
+// The kinds of Query.
+const (
 	QueryPeek              = proto.QueryPeek
 	QueryBrowse            = proto.QueryBrowse
 	QueryTopic             = proto.QueryTopic
@@ -288,95 +364,29 @@ const (
 	QueryDelayedOf         = proto.QueryDelayedOf
 	QueryGroupLimit        = proto.QueryGroupLimit
 	QueryNewestUndelivered = proto.QueryNewestUndelivered
-	DrainNone              = proto.DrainNone
-)
-
-// Valkey streams and keys.
-const (
-	CmdBlockingCall      = proto.CmdBlockingCall
-	CmdCall              = proto.CmdCall
-	QueryCall            = proto.QueryCall
-	CmdUploaded          = proto.CmdUploaded
-	FieldBodyBytes       = proto.FieldBodyBytes
-	CmdStreamAdd         = proto.CmdStreamAdd
-	CmdStreamDelete      = proto.CmdStreamDelete
-	CmdStreamTrim        = proto.CmdStreamTrim
-	CmdStreamSetID       = proto.CmdStreamSetID
-	CmdStreamGroup       = proto.CmdStreamGroup
-	CmdStreamReadGroup   = proto.CmdStreamReadGroup
-	CmdStreamAck         = proto.CmdStreamAck
-	CmdStreamClaim       = proto.CmdStreamClaim
-	CmdStreamAutoClaim   = proto.CmdStreamAutoClaim
-	CmdStreamNack        = proto.CmdStreamNack
-	CmdKeyDelete         = proto.CmdKeyDelete
-	CmdKeyRename         = proto.CmdKeyRename
-	CmdKeyCopy           = proto.CmdKeyCopy
-	CmdKeyExpire         = proto.CmdKeyExpire
-	CmdStringSet         = proto.CmdStringSet
-	CmdStringGetDel      = proto.CmdStringGetDel
-	CmdFlush             = proto.CmdFlush
-	CmdExec              = proto.CmdExec
-	HTTPConsumer         = proto.HTTPConsumer
-	AddAuto              = proto.AddAuto
-	AddAutoSeq           = proto.AddAutoSeq
-	AddExplicit          = proto.AddExplicit
-	TrimNone             = proto.TrimNone
-	TrimMaxLen           = proto.TrimMaxLen
-	TrimMinID            = proto.TrimMinID
-	KeepRef              = proto.KeepRef
-	DelRef               = proto.DelRef
-	Acked                = proto.Acked
-	StatusNotFound       = proto.StatusNotFound
-	StatusDeleted        = proto.StatusDeleted
-	StatusKept           = proto.StatusKept
-	GroupCreate          = proto.GroupCreate
-	GroupSetID           = proto.GroupSetID
-	GroupDestroy         = proto.GroupDestroy
-	GroupAddConsumer     = proto.GroupAddConsumer
-	GroupDelConsumer     = proto.GroupDelConsumer
-	NackSilent           = proto.NackSilent
-	NackFail             = proto.NackFail
-	NackFatal            = proto.NackFatal
-	Always               = proto.Always
-	IfAbsent             = proto.IfAbsent
-	IfPresent            = proto.IfPresent
-	IfGreater            = proto.IfGreater
-	IfLess               = proto.IfLess
-	IfSooner             = proto.IfSooner
-	QueryStreamRange     = proto.QueryStreamRange
-	QueryStreamRead      = proto.QueryStreamRead
-	QueryStreamLen       = proto.QueryStreamLen
-	QueryStreamInfo      = proto.QueryStreamInfo
-	QueryStreamGroups    = proto.QueryStreamGroups
-	QueryStreamConsumers = proto.QueryStreamConsumers
-	QueryPending         = proto.QueryPending
-	QueryPendingRange    = proto.QueryPendingRange
-	QueryKeys            = proto.QueryKeys
-	QueryScan            = proto.QueryScan
-	QueryString          = proto.QueryString
-	QueryDBSize          = proto.QueryDBSize
-	QueryRandomKey       = proto.QueryRandomKey
-	QueryStreamParked    = proto.QueryStreamParked
-	KeyNone              = proto.KeyNone
-	KeyStream            = proto.KeyStream
-	KeyString            = proto.KeyString
-	KeyList              = proto.KeyList
-	KeySet               = proto.KeySet
-	KeySortedSet         = proto.KeySortedSet
-	KeyHash              = proto.KeyHash
-)
-
-// Scripts and transactions.
-const (
-	CmdScript        = proto.CmdScript
-	CmdScriptEffects = proto.CmdScriptEffects
-	CmdTransaction   = proto.CmdTransaction
-)
-
-var (
-	StreamIDMin = proto.StreamIDMin
-	StreamIDMax = proto.StreamIDMax
-	ErrClosed   = store.ErrClosed
+	QueryOverriddenGroups  = proto.QueryOverriddenGroups
+	QueryGroupKeys         = proto.QueryGroupKeys
+	QuerySeal              = proto.QuerySeal
+	QueryDeployments       = proto.QueryDeployments
+	QueryAbandonedGroups   = proto.QueryAbandonedGroups
+	QueryBacklogs          = proto.QueryBacklogs
+	QueryAllGroups         = proto.QueryAllGroups
+	QueryStreamRange       = proto.QueryStreamRange
+	QueryStreamRead        = proto.QueryStreamRead
+	QueryStreamLen         = proto.QueryStreamLen
+	QueryStreamInfo        = proto.QueryStreamInfo
+	QueryStreamGroups      = proto.QueryStreamGroups
+	QueryStreamConsumers   = proto.QueryStreamConsumers
+	QueryPending           = proto.QueryPending
+	QueryPendingRange      = proto.QueryPendingRange
+	QueryKeys              = proto.QueryKeys
+	QueryScan              = proto.QueryScan
+	QueryString            = proto.QueryString
+	QueryDBSize            = proto.QueryDBSize
+	QueryRandomKey         = proto.QueryRandomKey
+	QueryStreamParked      = proto.QueryStreamParked
+	QueryCall              = proto.QueryCall
+	QueryStreamRest        = proto.QueryStreamRest
 )
 
 // These functions encode, decode and inspect commands, results, queries and stream fields.
@@ -397,6 +407,7 @@ func AppendQuery(b []byte, q *Query) []byte                   { return proto.App
 func DecodeQuery(b []byte) (Query, error)                     { return proto.DecodeQuery(b) }
 func AppendAnswer(b []byte, a *Answer) []byte                 { return proto.AppendAnswer(b, a) }
 func DecodeAnswer(b []byte) (Answer, error)                   { return proto.DecodeAnswer(b) }
+func DecodeAnswerTo(q *Query, b []byte) (Answer, error)       { return proto.DecodeAnswerTo(q, b) }
 func ParseMessageState(name string) (MessageState, bool)      { return proto.ParseMessageState(name) }
 func AppendResult(b []byte, r *Result) []byte                 { return proto.AppendResult(b, r) }
 func DecodeResult(b []byte) (Result, error)                   { return proto.DecodeResult(b) }

@@ -63,16 +63,15 @@ func (l sealLog) sealState(topic string, keys ...string) seal.State {
 	for _, key := range keys {
 		asked = append(asked, seal.Key{Key: key})
 	}
-	a, err := l.e.Query(Query{Kind: seal.QueryKind, Topic: topic, Key: seal.EncodeKeys(asked), Now: l.now.Cluster})
+	a, err := l.e.Query(Query{Kind: QuerySeal, Topic: topic, Seal: &seal.Request{Keys: asked}, Now: l.now.Cluster})
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	sent, _ := DecodeAnswer(AppendAnswer(nil, &a)) // as another node gets it
-	s, err := seal.DecodeState(sent.Last, sent.More, "")
+	sent, err := DecodeAnswerTo(&Query{Kind: QuerySeal}, AppendAnswer(nil, &a)) // as another node gets it
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return *s
+	return *sent.Seal
 }
 
 func (l sealLog) hasTopic() bool {

@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/contract/keyread"
-	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/access"
@@ -176,10 +175,7 @@ func readAnswer(reply []byte, q *engine.Query) (engine.Answer, error) {
 	if code != errs.OK {
 		return engine.Answer{}, &errs.Error{Code: code, Message: string(r.Rest)}
 	}
-	a, err := engine.DecodeAnswer(r.Rest)
-	if err == nil && q.Kind == seal.QueryKind {
-		a.Seal, err = seal.DecodeState(a.Last, a.More, q.Group)
-	}
+	a, err := engine.DecodeAnswerTo(q, r.Rest)
 	if err != nil {
 		return engine.Answer{}, errs.Of(errs.Internal).With(err)
 	}

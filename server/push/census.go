@@ -18,12 +18,11 @@ const censusSubject = "push census"
 // censusHere takes a census of this cell.
 func (d *Dispatcher) censusHere(ctx context.Context, r census.Request) (all *census.Page, _ error) {
 	for {
-		question, _ := json.Marshal(r) // it always encodes
-		a, err := d.backend.Query(ctx, engine.Query{Kind: census.QueryDeployments, Key: string(question)})
-		page := new(census.Page)
-		if err = cmp.Or(err, json.Unmarshal([]byte(a.Last), page)); err != nil {
+		a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryDeployments, Census: &r})
+		if err != nil {
 			return nil, err
 		}
+		page := a.Census
 		if all == nil {
 			all = page
 		} else {

@@ -180,7 +180,7 @@ const abandonedSubject = "push abandoned"
 func (d *Dispatcher) answerAbandoned([]byte) (answer []byte, _ error) {
 	ctx, cancel := context.WithTimeout(d.life, askTimeout)
 	defer cancel()
-	q := engine.Query{Kind: census.QueryAbandoned}
+	q := engine.Query{Kind: engine.QueryAbandonedGroups}
 	if d.backend.Status().Level < feature.Level7 { // the leader may run release 0.5.0
 		q = engine.Query{Kind: engine.QueryOverriddenGroups, Deployment: "*"}
 	}

@@ -7,7 +7,6 @@ import (
 
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -95,7 +94,7 @@ func (b *builder) loadEntries(key string, entries []engine.StreamEntry) ([]engin
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), b.Timeout)
 	defer cancel()
-	a, err := b.Backend.Query(ctx, engine.Query{Kind: restpage.QueryKind, Topic: key, Stream: &engine.StreamQuery{Entries: entries}})
+	a, err := b.Backend.Query(ctx, engine.Query{Kind: engine.QueryStreamRest, Topic: key, Stream: &engine.StreamQuery{Entries: entries}})
 	if err != nil {
 		return nil, err
 	}

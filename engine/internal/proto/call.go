@@ -85,10 +85,6 @@ func Pushes(cmd []byte, visit func(key PopKey, elements int)) {
 // CmdCall is the command kind of all Valkey write commands that internal/kv implements.
 const CmdCall Kind = 82
 
-// QueryCall runs a read-only Valkey command of internal/kv. Query.Stream.Keys is its argument vector, as in Call, and Answer.Stream.Value
-// is its encoded reply.
-const QueryCall QueryKind = 78
-
 // Call runs a Valkey write command of internal/kv. Result.Stream.Value is its encoded reply. A command that the feature level does not have
 // is refused with errs.Unsupported.
 type Call struct {
@@ -173,16 +169,6 @@ func Uploadable(cmd []byte) bool {
 		}
 	}
 	return true
-}
-
-// KeyQuery reports whether a query kind reads Valkey keys and is answered by package keys.
-func KeyQuery(kind QueryKind) bool {
-	switch kind {
-	case QueryCall, QueryKeys, QueryString, QueryDBSize, QueryScan, QueryRandomKey:
-		return true
-	default:
-		return false
-	}
 }
 
 // KeyTypes maps the kinds of internal/kv to the public ones.

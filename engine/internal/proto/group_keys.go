@@ -1,9 +1,5 @@
 package proto
 
-// QueryGroupKeys returns, in Answer.Keys, a group's Max message keys with the most messages and its Max most blocked keys. Answer.Next is
-// the number of keys that have messages.
-const QueryGroupKeys QueryKind = 40
-
 // KeyState says whether the next message with a given message key can be delivered.
 type KeyState uint8
 

@@ -9,10 +9,6 @@ import (
 // CmdGroupOverride is the command kind of GroupOverride, which sets the group settings that push subscriptions impose.
 const CmdGroupOverride Kind = 41
 
-// QueryOverriddenGroups lists the groups of all topics that have settings imposed by push subscriptions, from Query.From on. Only their
-// Topic and Name are set.
-const QueryOverriddenGroups QueryKind = 32
-
 // GroupOverride replaces a group's override: the settings that its push subscriptions ask for. They are kept apart from the group's own,
 // which GroupSet changes. A nonzero setting of the override takes precedence, and exclusions add up. It needs feature level 4.
 type GroupOverride struct {

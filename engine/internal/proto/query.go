@@ -4,61 +4,8 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/contract/seal"
-)
-
-// QueryKind says what a Query asks for.
-type QueryKind uint8
-
-// The kinds of Query.
-const (
-	// QueryPeek returns what a receive of Topic and Group would, without leasing anything.
-	QueryPeek QueryKind = 1
-	// QueryBrowse lists the stored messages of Topic from offset From, whether or not groups have consumed them.
-	QueryBrowse QueryKind = 2
-	// QueryTopic returns one topic's TopicInfo.
-	QueryTopic QueryKind = 3
-	// QueryGroup returns one group's GroupInfo. If Deployment is set or the group is bound to one, Ready counts only that deployment's
-	// messages, in at most 2000 blocks.
-	QueryGroup QueryKind = 4
-	// QueryTopics lists topics by name after After.
-	QueryTopics QueryKind = 5
-	// QueryGroups lists the groups of Topic by name after After. If Deployment is "*", Ready counts all deployments, even in a group
-	// that has a default one, and is at least 1 while the group has messages set aside.
-	QueryGroups QueryKind = 6
-	// QueryMessage returns what a ReceiveID with the same Topic, Group, Deployment and ID would, without leasing the message.
-	// Answer.Refusal holds the error, if any. Limits on leases are ignored.
-	QueryMessage QueryKind = 7
-	// QueryDocuments lists the replicated configuration values in Table in key order, starting after After. If Key is set it returns only
-	// that value, or nothing if it does not exist. A list leaves out the values whose revision is at most From.
-	QueryDocuments QueryKind = 8
-	// QueryParked lists a group's dead letters from offset From that match the Parked filter.
-	QueryParked QueryKind = 9
-	// QueryStory returns the timeline of message ID in all groups of Topic.
-	QueryStory QueryKind = 10
-	// QueryDelayed lists the delayed messages of Topic by due time, which is returned in each message's LeaseUntil. To continue, set After
-	// to Answer.Last.
-	QueryDelayed QueryKind = 11
-	// QueryDue tells a client of the virtual clock how far it may advance time. Answer.Next says when a message next becomes deliverable to
-	// a long poll, and Answer.Groups lists the groups with long polls that have a deliverable or recently leased message. If Group is set,
-	// only Answer.More is returned: whether a long poll waits, or has waited, on that group.
-	QueryDue QueryKind = 12
-	// QueryGrant returns a group's current lease on the message at offset From. Answer.Next is the lease's epoch, or 0 if there is none.
-	// Answer.Story has the delivery count, the lease's times, and the current time in VisibleAt. Answer.More is set if the message was
-	// delivered more than Max times since its last redrive.
-	QueryGrant QueryKind = 13
-	// QueryVerify reads message ID of Topic from disk, bypassing the caches, and returns only its size and checksum in Answer.Story.
-	// Delayed messages are read through Pebble, which may serve them from memory.
-	QueryVerify QueryKind = 14
-	// QueryDelayedOf counts the delayed messages of Deployment in Topic, one page at a time. Answer.Topics holds the topic's name and the
-	// page's count in Delayed. Answer.Next is the From of the next page, or 0 at the end.
-	QueryDelayedOf QueryKind = 15
-	// QueryGroupLimit sets Refusal if a limit keeps Group from receiving new messages.
-	QueryGroupLimit QueryKind = 30
-	// QueryNewestUndelivered finds the newest message of Deployment that Group has never received and could receive now. It returns the
-	// message's metadata in Answer.Story.Message, or a nil Story if there is none. If a limit keeps the group from receiving new messages,
-	// it sets Answer.Refusal instead.
-	QueryNewestUndelivered QueryKind = 31
 )
 
 // DrainNone is the Query.DrainRate of a group that is not consuming at all.
@@ -97,6 +44,9 @@ type Query struct {
 	Stream *StreamQuery
 	// DB is the database of QueryCall, QueryScan, QueryDBSize and QueryRandomKey. It must be 0 below feature level 3.
 	DB uint8
+	// Seal holds the arguments of QuerySeal, and Census those of QueryDeployments. Either may be nil.
+	Seal   *seal.Request
+	Census *census.Request
 }
 
 // Answer is the result of a Query. Which fields are set depends on the query's kind.
@@ -126,8 +76,11 @@ type Answer struct {
 	// Lapsed is the latest expiry, in key time, that a read of keys found to have passed, or 0. An
 	// entry with an earlier timestamp can still extend that key's life. It is not encoded.
 	Lapsed int64
-	// Seal answers the internal query of cells. DecodeAnswer does not know the query, and leaves it nil.
-	Seal *seal.State
+	// Seal answers QuerySeal, and Census QueryDeployments.
+	Seal   *seal.State
+	Census *census.Page
+	// Restorable says, for each group of a QueryBacklogs, whether it has no application and has set messages aside.
+	Restorable []bool
 }
 
 // TopicInfo describes a topic.

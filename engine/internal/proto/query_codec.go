@@ -8,11 +8,17 @@ const (
 )
 
 // AppendQuery appends the encoding of q, which a follower sends to the leader.
-func AppendQuery(b []byte, q *Query) []byte { return q.layout(coder{b: b}).b }
+func AppendQuery(b []byte, q *Query) []byte {
+	if q.Seal != nil || q.Census != nil {
+		packed := packQuery(*q)
+		return packed.layout(coder{b: b}).b
+	}
+	return q.layout(coder{b: b}).b
+}
 
 // DecodeQuery decodes what AppendQuery wrote.
 func DecodeQuery(b []byte) (q Query, err error) {
-	if f := q.layout(decoder(NewReader(b))); !f.done() {
+	if f := q.layout(decoder(NewReader(b))); !f.done() || unpackQuery(&q) != nil {
 		return Query{}, ErrMalformed
 	}
 	return q, nil
@@ -31,14 +37,23 @@ func (q *Query) layout(f coder) coder {
 
 // AppendAnswer appends the encoding of a, which the leader sends back to a follower.
 func AppendAnswer(b []byte, a *Answer) []byte {
-	if a.Seal != nil {
-		last, more := a.Seal.Encode()
-		a = &Answer{Last: last, More: more}
+	if a.Seal != nil || a.Census != nil || a.Restorable != nil {
+		packed := packAnswer(*a)
+		return packed.layout(coder{b: b}).b
 	}
 	return a.layout(coder{b: b}).b
 }
 
-// DecodeAnswer decodes what AppendAnswer wrote. Bodies point into b.
+// DecodeAnswerTo decodes what AppendAnswer wrote in response to q. Bodies point into b.
+func DecodeAnswerTo(q *Query, b []byte) (Answer, error) {
+	a, err := DecodeAnswer(b)
+	if err != nil || unpackAnswer(q, &a) != nil {
+		return Answer{}, ErrMalformed
+	}
+	return a, nil
+}
+
+// DecodeAnswer is DecodeAnswerTo without the fields whose encoding depends on the query: Seal, Census and Restorable.
 func DecodeAnswer(b []byte) (a Answer, err error) {
 	if f := a.layout(decoder(NewReader(b))); !f.done() {
 		return Answer{}, ErrMalformed

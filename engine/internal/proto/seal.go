@@ -10,9 +10,6 @@ import (
 // CmdSeal is the kind of Seal. It equals seal.CommandKind.
 const CmdSeal Kind = 59
 
-// QuerySeal returns a topic's state in Answer.Seal.
-const QuerySeal QueryKind = seal.QueryKind
-
 // Seal is a seal.Command as a Command.
 type Seal seal.Command
 

@@ -6,46 +6,6 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
-// The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are in Query.Stream, which may be nil.
-// Errors are *errs.Error with the codes listed at CmdStreamAdd.
-const (
-	// QueryStreamRange is XRANGE and XREVRANGE, from Start to End inclusive. Answer.Stream.Reads has one element, which is empty for a
-	// missing key.
-	QueryStreamRange QueryKind = 64
-	// QueryStreamRead is XREAD: one element of Answer.Stream.Reads for each of Streams, in their order, those without
-	// entries included, with From.
-	QueryStreamRead QueryKind = 65
-	// QueryStreamLen is XLEN: Answer.Stream.Count.
-	QueryStreamLen QueryKind = 66
-	// QueryStreamInfo is XINFO STREAM: Answer.Stream.Info. Full adds the groups and consumers, and up to Count entries and pending entries
-	// (0: all).
-	QueryStreamInfo QueryKind = 67
-	// QueryStreamGroups is XINFO GROUPS: Answer.Stream.Info.Groups.
-	QueryStreamGroups QueryKind = 68
-	// QueryStreamConsumers is XINFO CONSUMERS: Answer.Stream.Info.Groups has one element with Consumers.
-	QueryStreamConsumers QueryKind = 69
-	// QueryPending is XPENDING's summary: Answer.Stream.Pending.
-	QueryPending QueryKind = 70
-	// QueryPendingRange is XPENDING with a range: Start to End, Count, MinIdle, Consumer; Answer.Stream.Pending.Entries.
-	// If Query.Max allows a long list, Answer.Stream.Count is its length unless it was cut.
-	QueryPendingRange QueryKind = 71
-	// QueryKeys answers about Keys, one element of Answer.Stream.Keys each: EXISTS, TYPE, the TTL family, WATCH.
-	QueryKeys QueryKind = 72
-	// QueryScan is SCAN and KEYS. It examines at most Count keys after Cursor and sets Answer.Stream.Keys and Next.
-	QueryScan QueryKind = 73
-	// QueryString is GET: Answer.Stream.Value, nil without a key.
-	QueryString QueryKind = 74
-	// QueryDBSize is DBSIZE: Answer.Stream.Count.
-	QueryDBSize QueryKind = 75
-	// QueryRandomKey is RANDOMKEY: the key at Cursor modulo their number; Answer.Stream.Keys has at most one.
-	QueryRandomKey QueryKind = 76
-
-	// QueryStreamParked lists a group's dead letters from Cursor on, at most Count: Answer.Stream.Parked and Next.
-	QueryStreamParked QueryKind = 77
-
-	QueryStreamFirst = QueryStreamRange
-)
-
 // StreamQuery is the part of a Query that stream and key queries need.
 type StreamQuery struct {
 	Consumer   string

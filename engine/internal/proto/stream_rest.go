@@ -9,7 +9,7 @@ import (
 // StreamRest lists the entries that a command has delivered beyond those whose fields fit in a frame. The client session's recorded
 // result shares it, so nobody changes it.
 type StreamRest struct {
-	// Pages have no fields; restpage.QueryKind loads those. A page continues the read before it if that is Cut, and has the same Key and From.
+	// Pages have no fields; QueryStreamRest loads those. A page continues the read before it if that is Cut, and has the same Key and From.
 	Pages []StreamRead
 	// NoAck is that of the command as it was logged.
 	NoAck bool

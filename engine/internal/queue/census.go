@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"encoding/json"
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine/internal/backlog"
@@ -12,28 +11,21 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/contract/census"
-	"tercet.dev/tercet/internal/errs"
 )
 
 // censusWork bounds a page of a census. A topic, a group and 16 delayed messages each cost 1 per deployment.
 const censusWork = 2000
 
-// censusRequest is an encoded census.Request.
-type censusRequest string
+type censusRequest census.Request
 
 type censusPage census.Page
 
 func (p censusPage) answer() (proto.Answer, []uint64) {
-	text, _ := json.Marshal(p) // it always encodes
-	return proto.Answer{Last: string(text)}, nil
+	return proto.Answer{Census: (*census.Page)(&p)}, nil
 }
 
-func (encoded censusRequest) run(sh *shard.Shard, now int64) (censusPage, error) {
-	var r census.Request
+func (r censusRequest) run(sh *shard.Shard, now int64) (censusPage, error) {
 	p := censusPage{Now: now}
-	if err := json.Unmarshal([]byte(encoded), &r); err != nil {
-		return p, errs.Of(errs.BadRequest).With(err)
-	}
 	for _, name := range r.Deployments {
 		p.Usages = append(p.Usages, census.Usage{Idle: now - sh.Topics.LastPublish(proto.Deployment(name))})
 	}

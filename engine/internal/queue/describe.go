@@ -13,7 +13,6 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
@@ -66,14 +65,14 @@ func page[T any](names []string, after string, limit int, describe func(name str
 }
 
 type groupPage struct {
-	groups []proto.GroupInfo
-	more   bool
-	next   uint64 // the group number at which an overriddenRequest continues
-	marks  []byte // see census.QueryBacklogs
+	groups     []proto.GroupInfo
+	more       bool
+	next       uint64 // the group number at which an overriddenRequest continues
+	restorable []bool
 }
 
 func (p groupPage) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Groups: p.groups, More: p.more, Next: p.next, Last: string(p.marks)}, nil
+	return proto.Answer{Groups: p.groups, More: p.more, Next: p.next, Restorable: p.restorable}, nil
 }
 
 type groupRequest struct {
@@ -112,10 +111,8 @@ func (r groupsRequest) run(sh *shard.Shard, now int64) (p groupPage, err error) 
 		if err == nil && r.everyDeployment && g.Settings.Deployment != "" {
 			info.Ready, _, err = backlog.ReadyOfAll(sh.Groups, g, now)
 		}
-		if r.everyDeployment && (group.Auditor{Gs: sh.Groups, G: g, Now: now}).HasAside() {
-			p.marks = append(p.marks, census.Restorable)
-		} else if r.everyDeployment {
-			p.marks = append(p.marks, 0)
+		if r.everyDeployment {
+			p.restorable = append(p.restorable, group.Auditor{Gs: sh.Groups, G: g, Now: now}.HasAside())
 		}
 		return info, err
 	})

@@ -8,8 +8,6 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/contract/allgroups"
-	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -37,7 +35,7 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryGroups: handle(func(q *proto.Query) groupsRequest {
 		return groupsRequest{q.Topic, q.After, limitOf(q), false}
 	}),
-	allgroups.QueryKind:  handle(func(q *proto.Query) allGroupsRequest { return allGroupsRequest{q.Topic, q.After, limitOf(q)} }),
+	proto.QueryAllGroups: handle(func(q *proto.Query) allGroupsRequest { return allGroupsRequest{q.Topic, q.After, limitOf(q)} }),
 	proto.QueryGroupKeys: handle(func(q *proto.Query) keysRequest { return keysRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryOverriddenGroups: handle(func(q *proto.Query) overriddenRequest {
 		return overriddenRequest{q.From, limitOf(q), false}
@@ -45,11 +43,11 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryDocuments: handle(func(q *proto.Query) documentsRequest {
 		return documentsRequest{q.Table, q.Key, q.After, q.From, limitOf(q)}
 	}),
-	proto.QuerySeal: handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Group, q.Table, q.Key} }),
+	proto.QuerySeal: handle(func(q *proto.Query) sealRequest { return sealRequest{q.Topic, q.Group, orZero(q.Seal)} }),
 
-	census.QueryDeployments: handle(func(q *proto.Query) censusRequest { return censusRequest(q.Key) }),
-	census.QueryAbandoned:   handle(func(q *proto.Query) overriddenRequest { return overriddenRequest{q.From, limitOf(q), true} }),
-	census.QueryBacklogs:    handle(func(q *proto.Query) groupsRequest { return groupsRequest{q.Topic, q.After, limitOf(q), true} }),
+	proto.QueryDeployments:     handle(func(q *proto.Query) censusRequest { return censusRequest(orZero(q.Census)) }),
+	proto.QueryAbandonedGroups: handle(func(q *proto.Query) overriddenRequest { return overriddenRequest{q.From, limitOf(q), true} }),
+	proto.QueryBacklogs:        handle(func(q *proto.Query) groupsRequest { return groupsRequest{q.Topic, q.After, limitOf(q), true} }),
 
 	proto.QueryPeek:   handle(func(q *proto.Query) peekRequest { return peekRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryBrowse: handle(func(q *proto.Query) browseRequest { return browseRequest{targetOf(q), &q.Filter, q.From, limitOf(q)} }),
@@ -91,6 +89,13 @@ func handle[R result, Q request[R]](parse func(*proto.Query) Q) handler {
 		a, sizes := r.answer()
 		return a, sizes, nil
 	}
+}
+
+func orZero[T any](p *T) (v T) {
+	if p != nil {
+		v = *p
+	}
+	return v
 }
 
 func limitOf(q *proto.Query) int { return min(max(q.Max, 1), browseMax) }

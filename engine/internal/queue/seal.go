@@ -29,16 +29,19 @@ func admit(sh *shard.Shard, name []byte) (errs.Code, error) {
 }
 
 // sealRequest asks for a topic's seal and usage, and which of some idempotency keys it holds.
-// With a group, it asks for that group's token buckets, and with seal.OriginsTable for origins.
-type sealRequest struct{ topic, group, table, keys string }
+// With a group, it asks for that group's token buckets.
+type sealRequest struct {
+	topic, group string
+	seal.Request
+}
 
 type sealResult struct{ seal.State }
 
-func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
+func (q sealRequest) run(sh *shard.Shard, now int64) (_ *sealResult, err error) {
 	if sh.Store.Level < feature.Level4 {
 		return nil, errs.New(errs.Unsupported, "seals need feature level %d", feature.Level4)
 	}
-	if q.table == seal.OriginsTable {
+	if q.ForOrigins {
 		return q.origins(sh, now)
 	}
 	if q.group != "" {
@@ -48,18 +51,14 @@ func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 		}
 		return &sealResult{seal.State{Rates: new(g.Rates(now))}}, nil
 	}
-	keys, err := seal.DecodeKeys(q.keys)
-	if err != nil {
-		return nil, errs.Of(errs.BadRequest).With(err)
-	}
 	s, _ := sh.Documents.Seal([]byte(q.topic))
-	r := &sealResult{State: seal.State{Epoch: s.Epoch, Now: now, Held: make([]bool, len(keys))}}
+	r := &sealResult{State: seal.State{Epoch: s.Epoch, Now: now, Held: make([]bool, len(q.Keys))}}
 	t := sh.Topics.ByName[q.topic]
 	if t == nil {
 		return r, nil
 	}
 	r.Streamed, r.Coalesces, r.IdempotentUntil, r.KeyedUntil = t.Usage().Streamed, t.Usage().Coalesces, t.Usage().IdempotentUntil, t.Usage().KeyedUntil
-	for i, k := range keys {
+	for i, k := range q.Keys {
 		if r.Held[i], err = sh.Dedup.Holds(t, []byte(k.Deployment), []byte(k.Key), now); err != nil {
 			return nil, err
 		}
@@ -67,14 +66,10 @@ func (q sealRequest) run(sh *shard.Shard, now int64) (*sealResult, error) {
 	return r, nil
 }
 
-func (q sealRequest) origins(sh *shard.Shard, now int64) (*sealResult, error) {
-	origins, err := seal.DecodeOrigins(q.keys)
-	if err != nil {
-		return nil, errs.Of(errs.BadRequest).With(err)
-	}
-	s := seal.State{Now: now, IdempotentUntil: sh.Documents.OriginsUntil(), Held: make([]bool, len(origins)),
+func (q sealRequest) origins(sh *shard.Shard, now int64) (_ *sealResult, err error) {
+	s := seal.State{Now: now, IdempotentUntil: sh.Documents.OriginsUntil(), Held: make([]bool, len(q.Origins)),
 		Evicts: sh.Documents.SealsFull()}
-	for i, o := range origins {
+	for i, o := range q.Origins {
 		if s.Held[i], err = sh.Dedup.HoldsOrigin(q.topic, []byte(o.Deployment), []byte(o.Key), []byte(o.ID), now); err != nil {
 			return nil, err
 		}

@@ -7,7 +7,6 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 
@@ -35,7 +34,7 @@ var errRemoved = errors.New("entries were removed during the read")
 
 // Query answers a query outside a transaction, and loads the entries' fields. DBMu must be held.
 func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
-	if q.Kind == restpage.QueryKind && q.Stream != nil {
+	if q.Kind == proto.QueryStreamRest && q.Stream != nil {
 		page := &proto.StreamAnswer{Reads: []proto.StreamRead{{Entries: slices.Clone(q.Stream.Entries)}}}
 		return proto.Answer{Stream: page}, sh.Topics.LoadEntries(proto.AnswerEntries(page))
 	}

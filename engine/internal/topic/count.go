@@ -7,8 +7,6 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/contract/allgroups"
-	"tercet.dev/tercet/internal/contract/census"
 )
 
 // rangeCount is the number and size of the live entries in a range of offsets. It is valid for times in [from, until).
@@ -215,9 +213,9 @@ func (ts *Set) SlowToCount(q *proto.Query) (topics []*Topic) {
 		}
 	}
 	switch q.Kind {
-	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups, census.QueryBacklogs:
+	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups, proto.QueryBacklogs:
 		add(ts.ByName[q.Topic])
-	case proto.QueryTopics, allgroups.QueryKind:
+	case proto.QueryTopics, proto.QueryAllGroups:
 		for _, t := range ts.ByName {
 			add(t)
 		}

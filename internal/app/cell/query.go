@@ -13,7 +13,6 @@ import (
 	"tercet.dev/tercet/internal/app/cell/control"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/contract/allgroups"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -94,7 +93,7 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 		return x.delayed(rt, q)
 	case engine.QueryTopics:
 		return x.topics(q)
-	case allgroups.QueryKind:
+	case engine.QueryAllGroups:
 		return x.allGroups(q)
 	case engine.QueryTopic, engine.QueryGroup, engine.QueryGroups, engine.QueryGroupKeys, engine.QueryPeek, engine.QueryGroupLimit:
 		if !rt.Managed {

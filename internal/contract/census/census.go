@@ -1,21 +1,6 @@
-// Package census declares the engine's unexported queries, with which push and cells find the messages
+// Package census declares the request and the answer of engine.QueryDeployments, with which push finds the messages
 // that deployments have left.
 package census
-
-// The query kinds. Release 0.5.0 refuses them as bad requests.
-const (
-	// QueryDeployments takes a Request as JSON in Query.Key, and returns a Page as JSON in Answer.Last.
-	QueryDeployments = 53
-	// QueryAbandoned is QueryOverriddenGroups for the groups that have had no consumer since their last
-	// subscription was deleted.
-	QueryAbandoned = 54
-	// QueryBacklogs is QueryGroups, except that Ready counts past a group's default deployment.
-	// Answer.Last has a byte for each group, which is Restorable or 0.
-	QueryBacklogs = 55
-)
-
-// Restorable marks a group without an application that has set messages aside.
-const Restorable = 1
 
 // UnroutedGroup names the group that counts the losses of a topic which has an application's messages and no
 // other group. From feature level 7, the topic's next group replaces it.

@@ -3,8 +3,7 @@ package seal
 import "tercet.dev/tercet/internal/codec"
 
 const (
-	// OriginsTable is the Query.Table that asks for Origins in place of idempotency keys. In the State,
-	// IdempotentUntil is then when the cell's last origin of any topic expires. It needs feature level 5.
+	// OriginsTable records when the cell's last origin expires. Between nodes, its name also marks a Request for origins.
 	OriginsTable = "\xfforigins"
 
 	// OriginStored replaces the origin of a message that some cell has stored, and makes it a duplicate.
@@ -18,7 +17,7 @@ const (
 // An Origin identifies a message from another region. ID is the value of limits.OriginHeader.
 type Origin struct{ Deployment, Key, ID string }
 
-// EncodeOrigins returns the Query.Key that asks which of the origins a cell holds.
+// EncodeOrigins returns origins as they travel between nodes.
 func EncodeOrigins(origins []Origin) string {
 	var b []byte
 	for _, o := range origins {

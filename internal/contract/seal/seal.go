@@ -20,9 +20,8 @@ import (
 )
 
 const (
-	// CommandKind is the engine.Kind of a Command, and QueryKind the engine.QueryKind that returns a State.
+	// CommandKind is the engine.Kind of a Command.
 	CommandKind = 59
-	QueryKind   = 41
 
 	commandVersion = 1
 )
@@ -96,7 +95,7 @@ func Inner(cmd []byte) []byte {
 // Key is an idempotency key with the deployment that scopes it.
 type Key struct{ Deployment, Key string }
 
-// EncodeKeys returns the Query.Key of a query that asks which of the idempotency keys the topic holds.
+// EncodeKeys returns idempotency keys as they travel between nodes.
 func EncodeKeys(keys []Key) string {
 	var b []byte
 	for _, k := range keys {
@@ -112,6 +111,15 @@ func DecodeKeys(text string) (keys []Key, err error) {
 		keys = append(keys, Key{r.Text(), r.Text()})
 	}
 	return keys, r.Err()
+}
+
+// Request asks which of some idempotency keys a topic holds in one cell.
+type Request struct {
+	Keys []Key
+	// ForOrigins asks about Origins instead. State.IdempotentUntil is then when the cell's last origin of any topic expires.
+	// It needs feature level 5.
+	ForOrigins bool
+	Origins    []Origin
 }
 
 // State describes Query.Topic in one cell. It is returned in Answer.Seal, also for a topic that does not exist.

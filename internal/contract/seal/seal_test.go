@@ -31,7 +31,7 @@ func TestThroughEveryNode(t *testing.T) {
 		}
 		state := func() seal.State {
 			t.Helper()
-			a, err := node.Query(t.Context(), engine.Query{Kind: seal.QueryKind, Topic: "t", Key: seal.EncodeKeys([]seal.Key{{Key: "a"}, {Deployment: "d", Key: "a"}})})
+			a, err := node.Query(t.Context(), engine.Query{Kind: engine.QuerySeal, Topic: "t", Seal: &seal.Request{Keys: []seal.Key{{Key: "a"}, {Deployment: "d", Key: "a"}}}})
 			if err != nil {
 				t.Fatal(err)
 			}

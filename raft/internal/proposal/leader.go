@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/clock"
@@ -89,7 +88,7 @@ func NewLeader(env Env) *Leader {
 	l.batcher.pops.Empty = l.foundNothing
 	l.batcher.pops.Length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
 	l.batcher.polls.Sealed = func(topic string) bool {
-		a, _ := env.Engine.Query(engine.Query{Kind: seal.QueryKind, Topic: topic}) // it fails below feature level 4, which has no seals
+		a, _ := env.Engine.Query(engine.Query{Kind: engine.QuerySeal, Topic: topic}) // it fails below feature level 4, which has no seals
 		return a.Seal != nil && a.Seal.Epoch > 0
 	}
 	l.batcher.polls.Deleted = func(ops []*command.Op) {

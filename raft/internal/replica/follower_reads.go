@@ -12,7 +12,6 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/restpage"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -48,7 +47,7 @@ func servedByFollowers(q *engine.Query) bool {
 	switch q.Kind {
 	case engine.QueryCall, engine.QueryString, engine.QueryKeys, engine.QueryScan, engine.QueryDBSize,
 		engine.QueryRandomKey, engine.QueryStreamRange, engine.QueryStreamRead, engine.QueryStreamLen,
-		engine.QueryPending, engine.QueryPendingRange, restpage.QueryKind:
+		engine.QueryPending, engine.QueryPendingRange, engine.QueryStreamRest:
 		return q.Wait == 0
 	default:
 		return false

@@ -56,7 +56,7 @@ func Read(ctx context.Context, n *network.Network, cell route.Cell, topic, group
 	if !n.Up(cell) {
 		return seal.Rates{}, network.Unavailable(cell)
 	}
-	a, err := n.Query(ctx, cell, engine.Query{Kind: seal.QueryKind, Topic: topic, Group: group})
+	a, err := n.Query(ctx, cell, engine.Query{Kind: engine.QuerySeal, Topic: topic, Group: group})
 	if err == nil && a.Seal.Rates != nil {
 		return *a.Seal.Rates, nil
 	}

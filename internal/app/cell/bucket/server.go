@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/internal/app/cell/memo"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/contract/seal"
 )
 
 const (
@@ -57,7 +56,7 @@ func (s *server) serve(_ context.Context, q request) (Tokens, error) {
 	if rebuild {
 		used = s.usage(r, g)
 	}
-	a, err := s.net.Node().StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: g.Topic})
+	a, err := s.net.Node().StaleQuery(engine.Query{Kind: engine.QuerySeal, Topic: g.Topic})
 	if err != nil {
 		return Tokens{}, err
 	}

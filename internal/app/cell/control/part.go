@@ -34,13 +34,13 @@ func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (
 	}
 	for after, more := "", err == nil; more; more = err == nil && a.More {
 		// A receive can name any deployment, so the backlog must include all of them.
-		q := engine.Query{Kind: census.QueryBacklogs, Topic: topic, After: after, Max: 1000}
+		q := engine.Query{Kind: engine.QueryBacklogs, Topic: topic, After: after, Max: 1000}
 		if a, err = c.net.Query(ctx, cell, q); errs.CodeOf(err) == errs.BadRequest { // from release 0.5.0 or earlier
 			q.Kind, q.Deployment = engine.QueryGroups, "*"
 			a, err = c.net.Query(ctx, cell, q)
 		}
-		for i := range min(len(a.Last), len(a.Groups)) {
-			p.restorable[a.Groups[i].Name] = a.Last[i] == census.Restorable
+		for i, restorable := range a.Restorable {
+			p.restorable[a.Groups[i].Name] = restorable
 		}
 		if len(a.Groups) > 0 {
 			p.groups, after = append(p.groups, a.Groups...), a.Groups[len(a.Groups)-1].Name

@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
-	"tercet.dev/tercet/internal/contract/seal"
 )
 
 // XREAD changes nothing in the engine, so the root records it here. A move would break such a reader.
@@ -31,7 +30,7 @@ func (c *Control) NoteReader(ctx context.Context, topic string) {
 	if now.Sub(time.UnixMilli(noted.Load())) < readerRefresh {
 		return
 	}
-	a, _ := c.node.StaleQuery(engine.Query{Kind: seal.QueryKind, Topic: topic}) // without an answer, the read is recorded
+	a, _ := c.node.StaleQuery(engine.Query{Kind: engine.QuerySeal, Topic: topic}) // without an answer, the read is recorded
 	if a.Seal == nil || !a.Seal.Streamed && a.Seal.Epoch == 0 {
 		if _, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
 			return // the read of its first message records it

@@ -141,9 +141,10 @@ func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q engine.Query, 
 	if cell == n.View().Self {
 		a, err = n.queryHere(ctx, q, stale)
 	} else {
-		a, err = decode[engine.Answer](n.call(ctx, cell, nil, false, methodQuery, engine.AppendQuery(codec.AppendBool(nil, stale), &q)))
-		if err == nil && q.Kind == seal.QueryKind {
-			a.Seal, err = seal.DecodeState(a.Last, a.More, q.Group)
+		var raw []byte
+		raw, err = n.call(ctx, cell, nil, false, methodQuery, engine.AppendQuery(codec.AppendBool(nil, stale), &q))
+		if err == nil {
+			a, err = engine.DecodeAnswerTo(&q, raw)
 		}
 	}
 	QualifyAnswer(cell, q.Kind, &a)
@@ -162,21 +163,20 @@ func (n *Network) queryHere(ctx context.Context, q engine.Query, stale bool) (en
 
 // Seal returns a topic's state in a cell, and which of the idempotency keys it holds.
 func (n *Network) Seal(ctx context.Context, cell route.Cell, topic string, keys ...seal.Key) (seal.State, error) {
-	return n.sealState(ctx, cell, engine.Query{Topic: topic, Key: seal.EncodeKeys(keys)}, len(keys))
+	return n.sealState(ctx, cell, topic, seal.Request{Keys: keys})
 }
 
-// Origins returns which of the origins a cell holds; see seal.OriginsTable.
+// Origins returns which of the origins a cell holds.
 func (n *Network) Origins(ctx context.Context, cell route.Cell, topic string, origins ...seal.Origin) (seal.State, error) {
-	return n.sealState(ctx, cell, engine.Query{Topic: topic, Table: seal.OriginsTable, Key: seal.EncodeOrigins(origins)}, len(origins))
+	return n.sealState(ctx, cell, topic, seal.Request{ForOrigins: true, Origins: origins})
 }
 
-func (n *Network) sealState(ctx context.Context, cell route.Cell, q engine.Query, keys int) (seal.State, error) {
-	q.Kind = seal.QueryKind
-	a, err := n.Query(ctx, cell, q)
+func (n *Network) sealState(ctx context.Context, cell route.Cell, topic string, r seal.Request) (seal.State, error) {
+	a, err := n.Query(ctx, cell, engine.Query{Kind: engine.QuerySeal, Topic: topic, Seal: &r})
 	if err != nil {
 		return seal.State{}, err
 	}
-	if len(a.Seal.Held) != keys {
+	if len(a.Seal.Held) != len(r.Keys)+len(r.Origins) {
 		err = codec.ErrMalformed
 	}
 	return *a.Seal, err
