@@ -151,8 +151,7 @@ func applyConditionalPublish(sh *shard.Shard, r proto.Reader, end uint32, res *p
 func applyNotify(sh *shard.Shard, c *proto.Notify, res *proto.Result) {
 	if sh.Store.Level < feature.Level7 {
 		res.Code = errs.BadRequest
-	} else if sh.Store.Effects != nil {
-		fx := sh.Store.Effects
+	} else if fx := sh.Store.Effects; fx != nil {
 		fx.Messages = append(fx.Messages, c.Message)
 	}
 }

@@ -9,14 +9,12 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/divergence"
 )
 
 // machine adapts the engine to hraft.FSM. Its methods run one at a time on hraft's apply goroutine, or in replay before that starts.
 type machine struct {
-	r     *Replica
-	store handle.Effects
+	r *Replica
 
 	fx      engine.Effects
 	results []engine.Result
