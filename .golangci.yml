@@ -145,7 +145,7 @@ linters:
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/contract/date]
         raft-datadir:
           files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "**/raft/internal/divergence/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/codec, tercet.dev/tercet/raft/internal/divergence,
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/codec, tercet.dev/tercet/raft/internal/divergence, tercet.dev/tercet/internal/input/shell,
             tercet.dev/tercet/internal/node/repairlog, tercet.dev/tercet/internal/node/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk, tercet.dev/tercet/internal/sys/headroom]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]

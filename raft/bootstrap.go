@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -217,8 +218,9 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 
 // certificateRemedy tells a node without TLS how to enter a cluster that requires it.
 func certificateRemedy(name string) string {
-	return fmt.Sprintf("run: tercet cluster token create %s --server URL, and start this node with that --peer-token and --join; "+
-		"a new cluster needs its founding token on every node, and one with your own CA needs --peer-tls-cert, --peer-tls-key and --peer-tls-ca", name)
+	return fmt.Sprintf("run: %s, and start this node with that --peer-token and --join; "+
+		"a new cluster needs its founding token on every node, and one with your own CA needs --peer-tls-cert, --peer-tls-key and --peer-tls-ca",
+		shell.Command("tercet cluster token create %s --server URL", name))
 }
 
 // enterCluster bootstraps or joins a cluster if the node's log is empty. Otherwise it only completes an interrupted join.
@@ -456,7 +458,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 			if a.Known != "" && a.Known != n.dir.Identity.Replaces && !n.superseded(ctx, a) {
 				return n.wiped(a)
 			}
-			last = fmt.Errorf("this node has not been added yet: run tercet cluster add %s --server URL", n.cfg.Name)
+			last = fmt.Errorf("this node has not been added yet: run %s", shell.Command("tercet cluster add %s --server URL", n.cfg.Name))
 			if a.Taken != "" {
 				last = fmt.Errorf("%s has the address %s: start this node with another --peer address", datadir.NameOf(a.Taken), n.cfg.PeerAddr)
 			}

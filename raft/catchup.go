@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
 
@@ -24,8 +25,8 @@ func (n *Node) catchUpHint() string {
 		if c, at := n.directory.Get(id); c.SnapshotShort > 0 && n.now().Sub(at) < diskStatusAgeMax {
 			hints = append(hints, fmt.Sprintf("%s cannot catch up, because its snapshot needs about %d MiB more free space: "+
 				"grow its volume; or, if the other nodes are undamaged and their data fits that volume, stop it, "+
-				"move its files off the volume and run: tercet cluster replace %[1]s (docs/operating.md#replace-a-node)",
-				datadir.NameOf(id), (c.SnapshotShort+1<<20-1)>>20))
+				"move its files off the volume and run: %s (docs/operating.md#replace-a-node)",
+				datadir.NameOf(id), (c.SnapshotShort+1<<20-1)>>20, shell.Command("tercet cluster replace %s", datadir.NameOf(id))))
 		}
 	}
 	return strings.Join(hints, "; ")

@@ -11,6 +11,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
@@ -105,7 +106,7 @@ func (n *Node) checkNotRemoved() error {
 // A volume that is rolled back to before a replacement has overwritten the successor's data.
 func (n *Node) removedError() error {
 	return &StartError{Kind: ErrRefused, Message: fmt.Sprintf("%s was removed from the cluster", n.cfg.Name),
-		Remedy: fmt.Sprintf("to bring it back, run: tercet cluster add %[1]s --server URL, "+
-			"or, if another %[1]s has taken its place and is gone for good: tercet cluster replace %[1]s --server URL; "+
-			"then move %[2]s aside and start this node with --join", n.cfg.Name, n.cfg.Dir)}
+		Remedy: fmt.Sprintf("to bring it back, run: %s, or, if another %s has taken its place and is gone for good: %s; "+
+			"then move %s aside and start this node with --join", shell.Command("tercet cluster add %s --server URL", n.cfg.Name),
+			n.cfg.Name, shell.Command("tercet cluster replace %s --server URL", n.cfg.Name), n.cfg.Dir)}
 }

@@ -18,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/sys/launch"
 )
 
@@ -281,8 +282,8 @@ func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Sta
 		if err := cli.Table(w, rows); err != nil {
 			return err
 		}
-		self, servers := os.Args[0], ""
-		if filepath.Base(self) == self {
+		self, servers := shell.Word(os.Args[0]), ""
+		if filepath.Base(os.Args[0]) == os.Args[0] {
 			self = "tercet"
 		}
 		// With a context selected, the commands below would go to that cluster.

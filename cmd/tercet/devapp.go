@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
 )
 
@@ -124,8 +125,8 @@ func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions, 
 	for _, s := range subs {
 		s.Secret = secret
 		if planned, err := cl.CreateSubscription(ctx, s, true); err == nil && planned.Change != "unchanged" {
-			a.Note("pushes to %s keep an earlier secret; to use this one, run `tercet subscription rotate %s --secret-file %s`",
-				s.URL, planned.ID, o.secretFile())
+			a.Note("pushes to %s keep an earlier secret; to use this one, run %s",
+				s.URL, shell.Code("tercet subscription rotate %s --secret-file %s", planned.ID, o.secretFile()))
 		}
 	}
 	return nil

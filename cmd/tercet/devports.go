@@ -2,12 +2,12 @@ package main
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"tercet.dev/tercet/cmd/tercet/internal/local"
+	"tercet.dev/tercet/internal/input/shell"
 )
 
 // explainTakenPort adds the remedy to the error of a port that is in use. argv is the command line that failed.
@@ -20,9 +20,9 @@ func (o *devOptions) explainTakenPort(err error, argv []string) error {
 	case len(flags) == 0:
 		return err
 	case strings.Contains(o.upstream+o.app, "@"): // the command line may hold a password
-		return fmt.Errorf("%w\nhint: to use free ports, add: %s", err, shellLine(flags))
+		return fmt.Errorf("%w\nhint: to use free ports, add: %s", err, shell.Line(flags...))
 	}
-	return fmt.Errorf("%w\nhint: to use free ports, run: %s", err, shellLine(slices.Concat(argv, flags)))
+	return fmt.Errorf("%w\nhint: to use free ports, run: %s", err, shell.Line(slices.Concat(argv, flags)...))
 }
 
 // freePortFlags returns the flags that move each range with a taken port to the next free one, or nil if there is none nearby.
@@ -54,16 +54,4 @@ ranges:
 		return nil
 	}
 	return flags
-}
-
-// shellLine joins words into a command line for a POSIX shell.
-func shellLine(words []string) string {
-	plain := regexp.MustCompile(`^[\w./:,=+-]+$`)
-	quoted := slices.Clone(words)
-	for i, word := range words {
-		if !plain.MatchString(word) {
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
 }

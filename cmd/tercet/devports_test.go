@@ -3,6 +3,8 @@ package main
 import (
 	"slices"
 	"testing"
+
+	"tercet.dev/tercet/internal/input/shell"
 )
 
 func TestFreePortFlags(t *testing.T) {
@@ -19,7 +21,7 @@ func TestFreePortFlags(t *testing.T) {
 		{devOptions{cells: 1, valkeyPort: 65530}, []int{7301, 65530}, ""},
 	} {
 		c.o.httpPort, c.o.peerPort = devHTTPPort, devPeerPort
-		if got := shellLine(c.o.freePortFlags(func(port int) bool { return !slices.Contains(c.taken, port) })); got != c.want {
+		if got := shell.Line(c.o.freePortFlags(func(port int) bool { return !slices.Contains(c.taken, port) })...); got != c.want {
 			t.Errorf("with %v taken: %q, want %q", c.taken, got, c.want)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/internal/input/shell"
 )
 
 // This file holds the defaults of the container image. As ENV or CMD of the Dockerfile, they would
@@ -86,5 +87,5 @@ func (o *devOptions) exposedArgs(cluster *local.Options, node int) []string {
 // dockerExec returns the command that runs this program in this container.
 func dockerExec() string {
 	id, _ := os.Hostname() // by default, the container's ID
-	return "docker exec " + id + " tercet"
+	return shell.Line("docker", "exec", id, "tercet")
 }

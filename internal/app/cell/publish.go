@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -286,7 +287,7 @@ func (x *publish) place(indexes []int) ([]target, error) {
 
 func errSettingsLost(topic string) error {
 	return errs.New(errs.CellUnavailable, "the topic's settings and groups were lost with its cell").
-		WithHint("create its groups again, then run tercet topic create " + topic + " with its settings")
+		WithHint("create its groups again, then run " + shell.Command("tercet topic create %s", topic) + " with its settings")
 }
 
 func (x *publish) placeKeyed(rt *route.Route, all []keys) ([]target, error) {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -193,7 +194,7 @@ func diagnoseCells(f *Facts) []Finding {
 			for _, finding := range run(cell.Facts, c) {
 				finding.Cell, finding.Message = &id, fmt.Sprintf("cell %d: %s", id, finding.Message)
 				if strings.Contains(finding.Fix, "`tercet cluster ") {
-					finding.Fix += " (with --server " + cell.URL + ")"
+					finding.Fix += " (with --server " + shell.Word(cell.URL) + ")"
 				}
 				findings = append(findings, finding)
 			}
@@ -215,7 +216,7 @@ func checkCells(f *Facts, report report) string {
 		switch {
 		case own.Detached:
 			report(Failure, fmt.Sprintf("cell %d was restored or recovered, and serves no messages", c.ID),
-				fmt.Sprintf("run `tercet cell add %s`, with a node of the first cell as --server; add the first cell before the others", own.URL))
+				"run "+shell.Code("tercet cell add %s", own.URL)+", with a node of the first cell as --server; add the first cell before the others")
 		case c.State == wire.CellJoining:
 			report(Warning, fmt.Sprintf("cell %d is still being added", c.ID), "if this lasts, start all its nodes and repeat `tercet cell add`; a restored first cell also waits until it reaches every other cell")
 		case broken[id] != nil:
@@ -274,7 +275,7 @@ func checkBalancer(f *Facts, report report) string {
 			report(Warning, fmt.Sprintf("cell %d: %s", n.Cell, n.Reason), "see the load with `tercet cell list`, and add a cell if none has room")
 		} else {
 			report(Warning, fmt.Sprintf("topic %q stays in cell %d: %s", n.Topic, n.Cell, n.Reason),
-				fmt.Sprintf("remove the cause, or move other topics; see `tercet topic show %s`", shellWord(n.Topic)))
+				"remove the cause, or move other topics; see "+shell.Code("tercet topic show %s", n.Topic))
 		}
 	}
 	if !f.Installation.Balancer.Enabled {

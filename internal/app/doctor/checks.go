@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/contract/finding"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -81,7 +82,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
 			findings = append(findings, Finding{Check: "schedules", Status: Failure, Topic: s.Topic, Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),
-				Fix: fmt.Sprintf("remove the cause, and it resumes by itself; see `tercet schedule show %s`", shellWord(s.Name))})
+				Fix: "remove the cause, and it resumes by itself; see " + shell.Code("tercet schedule show %s", s.Name)})
 		}
 	}
 	return findings
@@ -139,7 +140,7 @@ func checkNodes(f *Facts, report report) string {
 		case n.Unreachable && n.Divergence != "":
 			report(Failure, n.ID+" is unreachable", divergedFix)
 		case n.Unreachable:
-			report(Failure, n.ID+" is unreachable", fmt.Sprintf("start it or repair its network; if its disk is lost, run `tercet cluster replace %s`", n.ID))
+			report(Failure, n.ID+" is unreachable", "start it or repair its network; if its disk is lost, run "+shell.Code("tercet cluster replace %s", n.ID))
 		case n.Err != nil:
 			report(Warning, fmt.Sprintf("%s was not checked: %v", n.ID, n.Err), "list a URL for every node in --server, with a token that has the monitor scope")
 		}
@@ -187,7 +188,7 @@ func checkFsync(f *Facts, report report) string {
 		worst = max(worst, p99)
 		switch {
 		case stalled != 0:
-			report(Failure, "the disk of "+n.ID+" is stalled", fmt.Sprintf("check the volume and the kernel log; if it has failed, run `tercet cluster replace %s`", n.ID))
+			report(Failure, "the disk of "+n.ID+" is stalled", "check the volume and the kernel log; if it has failed, run "+shell.Code("tercet cluster replace %s", n.ID))
 		case p99 > fsyncP99Max:
 			report(Warning, fmt.Sprintf("fsync p99 on %s since its start is about %v", n.ID, p99), "every publish waits for the slowest zone: give the node a faster or dedicated volume")
 		}
@@ -309,7 +310,7 @@ func checkGroups(f *Facts, report report) string {
 			continue
 		}
 		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)
-		show := fmt.Sprintf("; see `tercet group show %s %s`", shellWord(g.Topic), shellWord(g.Name))
+		show := "; see " + shell.Code("tercet group show %s %s", g.Topic, g.Name)
 		switch {
 		case g.RateLimited:
 			report(Warning, fmt.Sprintf("group %q of topic %q is behind at its delivery rate limit: %s", g.Name, g.Topic, backlog), "raise the group's rate or keyRate"+show)
@@ -322,20 +323,12 @@ func checkGroups(f *Facts, report report) string {
 		}
 	}
 	if g := &f.MostParked; f.DeadLetters > 0 {
-		return fmt.Sprintf("none is stuck; %d parked, see `tercet parked list %s %s`", f.DeadLetters, shellWord(g.Topic), shellWord(g.Name))
+		return fmt.Sprintf("none is stuck; %d parked, see %s", f.DeadLetters, shell.Code("tercet parked list %s %s", g.Topic, g.Name))
 	}
 	return "none is stuck"
 }
 
 const uncheckedFix = "fix the failures above, and use a token with the monitor scope"
-
-// shellWord quotes a name for a command that the user may paste. Valkey keys and groups can contain any character.
-func shellWord(s string) string {
-	if s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-.:") == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
 
 func checkEndpoints(f *Facts, report report) string {
 	if f.SubscriptionsErr != nil {
@@ -346,7 +339,7 @@ func checkEndpoints(f *Facts, report report) string {
 			continue
 		}
 		name := fmt.Sprintf("subscription %s (topic %q, group %q)", s.ID, s.Topic, s.ConsumerGroup)
-		show := fmt.Sprintf("; see `tercet subscription show %s`", s.ID)
+		show := "; see " + shell.Code("tercet subscription show %s", s.ID)
 		switch state := s.State; {
 		case state.State == "paused":
 		case state.State == "failing":

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -45,14 +46,14 @@ func checkDeployments(f *Facts, report report) string {
 			report(OK, name+" has nothing left", "")
 		case d.DeploymentID == "":
 			report(Warning, "no subscription takes "+left, "unless a consumer polls for them, subscribe their deployment, or hand them to the current one: "+
-				fmt.Sprintf("`tercet subscription create %s --group %s --url URL`; if the route was removed, run `tercet group delete %[1]s %[2]s`",
-					d.Groups[0].Topic, d.Groups[0].ConsumerGroup))
+				shell.Code("tercet subscription create %s --group %s --url URL", d.Groups[0].Topic, d.Groups[0].ConsumerGroup)+
+				"; if the route was removed, run "+shell.Code("tercet group delete %s %s", d.Groups[0].Topic, d.Groups[0].ConsumerGroup))
 		case d.State == wire.DeploymentRetired && polled >= 0, d.Retiring && d.State != wire.DeploymentActive && d.State != "" && parked >= 0 && polled != parked:
-			report(Warning, name+" has "+left, fmt.Sprintf("give them to the current deployment with `tercet subscription hand-over %s`, "+
-				"or drop its dead letters with `tercet parked drop`", d.DeploymentID))
+			report(Warning, name+" has "+left, "give them to the current deployment with "+
+				shell.Code("tercet subscription hand-over %s", d.DeploymentID)+", or drop its dead letters with `tercet parked drop`")
 		case d.Retiring && parked >= 0:
 			report(Warning, name+" has "+left, "redrive or drop its dead letters while it still runs; "+
-				fmt.Sprintf("see `tercet parked list %s %s`", d.Groups[parked].Topic, d.Groups[parked].ConsumerGroup))
+				"see "+shell.Code("tercet parked list %s %s", d.Groups[parked].Topic, d.Groups[parked].ConsumerGroup))
 		case d.Retiring && polled >= 0:
 			report(OK, fmt.Sprintf("%s has %s; it waits for the consumers that poll group %q", name, left, d.Groups[polled].ConsumerGroup), "")
 		default:

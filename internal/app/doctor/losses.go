@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -41,7 +42,7 @@ func checkLosses(f *Facts, report report) string {
 		if g.ParkedUndeliveredPercent >= parkedWarningPercent {
 			report(Warning, fmt.Sprintf("group %q of topic %q needs %d%% of parkedUndeliveredBytesMax for messages that expire before their first push; beyond it they are lost",
 				g.Name, g.Topic, g.ParkedUndeliveredPercent),
-				fmt.Sprintf("repair the endpoint and run `tercet parked redrive %s %s --all`, or raise parkedUndeliveredBytesMax", shellWord(g.Topic), shellWord(g.Name)))
+				"repair the endpoint and run "+shell.Code("tercet parked redrive %s %s --all", g.Topic, g.Name)+", or raise parkedUndeliveredBytesMax")
 		}
 		if at, err := time.Parse(time.RFC3339, g.LastLostAt); err != nil || f.Time.Sub(at) >= lossWarning {
 			earlier += g.Lost
@@ -54,7 +55,7 @@ func checkLosses(f *Facts, report report) string {
 				fixes = append(fixes, fix)
 			}
 		}
-		fixes = append(fixes, fmt.Sprintf("see `tercet group show %s %s`", shellWord(g.Topic), shellWord(g.Name)))
+		fixes = append(fixes, "see "+shell.Code("tercet group show %s %s", g.Topic, g.Name))
 		report(Warning, fmt.Sprintf("group %q of topic %q has lost messages (%s), the last at %s", g.Name, g.Topic, strings.Join(counts, ", "), g.LastLostAt),
 			strings.Join(fixes, "; "))
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -41,7 +42,7 @@ func checkRegions(f *Facts, report report) string {
 			report(Failure, fmt.Sprintf("the messages deferred for region %s use %d%% of their quota", n.Region, n.DeferredBytes*100/max(n.QuotaBytes, 1)), "raise --deferred-quota, or drop its dead letters")
 		}
 		if n.Parked > 0 {
-			report(Warning, fmt.Sprintf("region %s has refused %d deferred messages", n.Region, n.Parked), fmt.Sprintf("see why with `tercet parked list %s relocation`, then redrive or drop them", n.Outbox))
+			report(Warning, fmt.Sprintf("region %s has refused %d deferred messages", n.Region, n.Parked), "see why with "+shell.Code("tercet parked list %s relocation", n.Outbox)+", then redrive or drop them")
 		}
 	}
 	if len(f.Regions.Neighbours) == 0 {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/node/repairlog"
 )
 
@@ -39,10 +40,10 @@ func checkScrubs(f *Facts, report report) string {
 			switch {
 			case !n.RepairEnabled:
 				fix = fmt.Sprintf("restart it without --repair=false; or, if the other nodes are in sync and undamaged, "+
-					"run `tercet cluster replace %s`", n.ID)
+					"run %s", shell.Code("tercet cluster replace %s", n.ID))
 			case len(n.DamagedPacks) > 0:
 				fix = fmt.Sprintf("keep all data directories; put the file back or make it readable, %s; "+
-					"if every copy is gone for good, run `tercet cluster declare-lost %s FILE`", fix, n.ID)
+					"if every copy is gone for good, run %s", fix, shell.Code("tercet cluster declare-lost %s FILE", n.ID))
 			}
 			report(Failure, fmt.Sprintf("node %s has damage that is not repaired: %s", n.ID, damage), fix)
 		}

@@ -20,6 +20,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft"
 )
 
@@ -209,7 +210,7 @@ func (k *Keeper) join(ctx context.Context, token *joining) error {
 				return k.o.fs.Remove(k.path(pendingFile))
 			case errors.As(err, &final):
 				return &raft.StartError{Kind: raft.ErrRefused, Message: fmt.Sprintf("%s: %s", address, final.reason),
-					Remedy: fmt.Sprintf("tercet cluster token create %s --server URL", k.o.Name)}
+					Remedy: shell.Command("tercet cluster token create %s --server URL", k.o.Name)}
 			}
 			last = fmt.Errorf("%s: %w", address, err)
 		}

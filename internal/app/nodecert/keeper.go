@@ -19,6 +19,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/wal/disk"
@@ -144,7 +145,8 @@ func Open(ctx context.Context, o Options) (*Keeper, error) {
 		}
 		return nil, &raft.StartError{Kind: raft.ErrRefused,
 			Message: fmt.Sprintf("the node's certificate expired on %s while the node was down", c.pair.Leaf.NotAfter.UTC().Format(time.DateOnly)),
-			Remedy:  fmt.Sprintf("tercet cluster token create %s --server URL; then start this node once with --peer-token TOKEN --join H:P[,H:P]", o.Name)}
+			Remedy: shell.Command("tercet cluster token create %s --server URL", o.Name) +
+				"; then start this node once with --peer-token TOKEN --join H:P[,H:P]"}
 	}
 	k.current.Store(c)
 	return k, nil

@@ -17,6 +17,7 @@ import (
 	"syscall"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/wal/disk"
@@ -239,9 +240,10 @@ func (d *Dir) Join(name string) string { return filepath.Join(d.path, name) }
 
 // ReplaceRemedy returns the operator's instructions for replacing a node whose data directory is lost or damaged.
 func ReplaceRemedy(name string) string {
-	return fmt.Sprintf("if the other nodes are healthy, run: tercet cluster replace %[1]s --server URL; "+
+	return fmt.Sprintf("if the other nodes are healthy, run: %s; "+
 		"then move the directory's contents aside and start this node with --join H:P[,H:P]; "+
-		"if the cluster issues node certificates, also with a --peer-token from: tercet cluster token create %[1]s --server URL", name)
+		"if the cluster issues node certificates, also with a --peer-token from: %s",
+		shell.Command("tercet cluster replace %s --server URL", name), shell.Command("tercet cluster token create %s --server URL", name))
 }
 
 // DivergedRemedy is the operator's instruction for a replica that differs from the others.

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
@@ -172,8 +173,8 @@ func unpushedWarning(ctx context.Context, x *request.Context, c *engine.Parked) 
 		which = "of deployment " + d
 	}
 	return fmt.Sprintf("no subscription takes the messages %s; unless a consumer polls for them, they become dead letters again when they expire. "+
-		"To hand them to the current deployment, subscribe its URL without a deployment: tercet subscription create %s --group %s --url URL --max-deliveries 5 --park",
-		which, c.Topic, c.Group)
+		"To hand them to the current deployment, subscribe its URL without a deployment: %s",
+		which, shell.Command("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park", c.Topic, c.Group))
 }
 
 // partialError returns the error for an interrupted redrive or drop. If some messages were changed, it reports their count and an

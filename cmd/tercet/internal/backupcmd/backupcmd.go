@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/internal/app/backup/s3store"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft"
 )
 
@@ -343,7 +344,8 @@ Cells are restored one at a time, with --cell. Add each again afterwards with 't
 				out["cell"] = *m.Cell
 				defer a.noteDetached(*m.Cell)
 			}
-			return a.report(out, "restored backup %s as cluster %s\nstart it with: tercet server --node-id %s --data %s", m.ID(), cluster, node, data)
+			return a.report(out, "restored backup %s as cluster %s\nstart it with: %s", m.ID(), cluster,
+				shell.Command("tercet server --node-id %s --data %s", node, data))
 		}),
 	}
 	cmd.Flags().StringVar(&data, "data", "", "new data `directory` (required)")

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -107,8 +108,10 @@ that no current deployment has. See docs/rollouts.md.`, `
 				return cli.WithExit(cli.ExitPrecondition, errors.New("more dead letters are left; run the command again"))
 			case len(out.Skipped) > 0:
 				return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("no current deployment has the route of %s; choose its handler with "+
-					"`tercet subscription create %s --group %s --deployment %s --url URL`, and then redrive its dead letters",
-					client.DescribeDrain(&wire.DeploymentDrain{Groups: out.Skipped}), out.Skipped[0].Topic, out.Skipped[0].ConsumerGroup, args[0]))
+					"%s, and then redrive its dead letters",
+					client.DescribeDrain(&wire.DeploymentDrain{Groups: out.Skipped}),
+					shell.Code("tercet subscription create %s --group %s --deployment %s --url URL",
+						out.Skipped[0].Topic, out.Skipped[0].ConsumerGroup, args[0])))
 			}
 			return nil
 		})

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -148,7 +149,8 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 			retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
 		}
 		if busy[s.DeploymentID] = retire; retire {
-			p.warn("keep %s running until its requests have ended and `tercet subscription drain %[1]s` succeeds; `tercet subscription delete` does not wait", s.DeploymentID)
+			p.warn("keep %s running until its requests have ended and %s succeeds; `tercet subscription delete` does not wait",
+				s.DeploymentID, shell.Code("tercet subscription drain %s", s.DeploymentID))
 		}
 	}
 	change, remove := "deleted", p.cl.DeleteSubscription

@@ -15,6 +15,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
@@ -172,7 +173,8 @@ func (a *app) showCells(ctx context.Context, cl *client.Client, _ []string) erro
 		return err
 	}
 	if all.Detached {
-		a.Note("cell %d, which responded, is detached and serves no messages; attach it with: tercet cell add %s --server FIRST-CELL", all.Self, cl.Server())
+		a.Note("cell %d, which responded, is detached and serves no messages; attach it with: %s", all.Self,
+			shell.Command("tercet cell add %s --server FIRST-CELL", cl.Server()))
 	}
 	return a.Print(all, func(w io.Writer) error {
 		if len(all.Cells) == 0 {

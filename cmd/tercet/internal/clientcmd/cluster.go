@@ -14,6 +14,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -142,8 +143,8 @@ func (a *app) memberCommand(use, short, long, example string, joins bool, change
 				return err
 			}
 			if member := func(n wire.ClusterNode) bool { return n.ID == args[0] }; joins && !slices.ContainsFunc(s.Nodes, member) {
-				a.Note("%[1]s can join now: start it with an empty data directory and --join, and, if the cluster issues node certificates, "+
-					"a --peer-token from: tercet cluster token create %[1]s", args[0])
+				a.Note("%s can join now: start it with an empty data directory and --join, and, if the cluster issues node certificates, "+
+					"a --peer-token from: %s", args[0], shell.Command("tercet cluster token create %s", args[0]))
 			}
 			return a.printCluster(s)
 		})

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/nodecert"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -69,8 +70,8 @@ cluster runs.`,
 				if err != nil {
 					return err
 				}
-				a.Note("valid once, for %s, until %s; also run: tercet cluster add %s (or replace, if it was a member)",
-					created.Node, created.ExpiresAt.Format(time.RFC3339), created.Node)
+				a.Note("valid once, for %s, until %s; also run: %s (or replace, if it was a member)",
+					created.Node, created.ExpiresAt.Format(time.RFC3339), shell.Command("tercet cluster add %s", created.Node))
 				return a.Printf(created, "%s\n", created.Token)
 			})(cmd, args)
 		},

@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
@@ -231,7 +232,7 @@ func printEach[T any](a *app, list []T, rows func(io.Writer, []T) error) error {
 // confirmed checks that whoever destroys something has said its name twice.
 func confirmed(name, again string) error {
 	if name != again {
-		return cli.Usage(fmt.Errorf("this cannot be undone: repeat the name with --confirm %s", printable(name)))
+		return cli.Usage(fmt.Errorf("this cannot be undone: repeat the name with --confirm %s", shell.Word(name)))
 	}
 	return nil
 }

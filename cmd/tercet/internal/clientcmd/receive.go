@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
@@ -208,7 +209,7 @@ func (r *receiver) whyNone(ctx context.Context) string {
 	case err != nil:
 		return ""
 	case t.Settings.Paused:
-		return fmt.Sprintf(": the topic is paused (tercet topic resume %s)", r.topic)
+		return fmt.Sprintf(": the topic is paused (%s)", shell.Command("tercet topic resume %s", r.topic))
 	case t.NextOffset == 0 && t.Delayed == 0:
 		return ": nothing was published to this topic yet"
 	}
@@ -216,7 +217,7 @@ func (r *receiver) whyNone(ctx context.Context) string {
 	switch {
 	case err != nil:
 	case g.Settings.Paused:
-		return fmt.Sprintf(": the group is paused (tercet group resume %s %s)", r.topic, r.o.group)
+		return fmt.Sprintf(": the group is paused (%s)", shell.Command("tercet group resume %s %s", r.topic, r.o.group))
 	case g.RateLimited:
 		return ": the group is at its delivery rate limit (--wait waits for the next delivery)"
 	case g.Inflight+g.Returned > 0 || t.Delayed > 0:
@@ -463,7 +464,8 @@ func (r *receiver) show(d *client.Delivery) error {
 	r.received++
 	return r.app.Print(wireMessage(d), func(w io.Writer) error {
 		if !r.o.ack {
-			r.app.Note("message %s, delivery %d, leased for %s\n  tercet ack %s --group %s %s", d.ID, d.Count, r.o.lease, r.topic, r.o.group, d.Receipt)
+			r.app.Note("message %s, delivery %d, leased for %s\n  %s", d.ID, d.Count, r.o.lease,
+				shell.Command("tercet ack %s --group %s", r.topic, r.o.group)+" "+shell.Word(d.Receipt))
 		}
 		return writeLine(w, d.Body)
 	})

@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
@@ -222,7 +223,7 @@ func (a *app) sendOne(ctx context.Context, cl *client.Client, args []string, o *
 	m.Key, m.Fresh = cmp.Or(o.key, cellhttp.GenerateKey()), o.key == ""
 	id, stored, err := cl.Send(ctx, args[0], m, durability)
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Outcome == errs.Unknown && o.key == "" {
-		a.Note("send it again with --idempotency-key %s to avoid a duplicate", m.Key)
+		a.Note("send it again with --idempotency-key %s to avoid a duplicate", shell.Word(m.Key))
 	}
 	if err != nil {
 		return err

@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -145,14 +146,14 @@ func (a *app) sendLines(ctx context.Context, cl *client.Client, topic string, o 
 			what = fmt.Sprintf("%d lines were not sent, line %d the first of them", s.sum.Unsent, s.sum.FirstUnsent)
 		}
 		if s.run != "" {
-			again = " with --run " + s.run
+			again = " with --run " + shell.Word(s.run)
 		}
 		a.Note("%s; send the same input again%s: lines already stored are not duplicated", what, again)
 		return err
 	}
 	if err := <-readErr; err != nil {
 		if s.sum.Sent > 0 && s.run != "" {
-			a.Note("send the corrected input with --run %s: lines that keep their number and text are not stored twice", s.run)
+			a.Note("send the corrected input with --run %s: lines that keep their number and text are not stored twice", shell.Word(s.run))
 		}
 		return err
 	}

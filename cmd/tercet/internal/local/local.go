@@ -22,6 +22,7 @@ import (
 	"syscall"
 	"time"
 
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/sys/launch"
@@ -293,7 +294,8 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 	} else if c.refusal(i, reason) {
 		c.notice("node %s (zone %s) refuses to start: %s; the other nodes keep running; retrying every %s", n.ID, n.Zone, reason, c.opts.RestartAfter)
 		if strings.Contains(reason, "tercet cluster replace ") {
-			c.notice("to fix it here, run: tercet cluster replace %s && mv %[2]s %[2]s.old", n.ID, filepath.Join(c.opts.Data, n.ID))
+			dir := filepath.Join(c.opts.Data, n.ID)
+			c.notice("to fix it here, run: %s && %s", shell.Command("tercet cluster replace %s", n.ID), shell.Command("mv %s %s", dir, dir+".old"))
 		}
 	}
 	if !syncutil.Sleep(c.stopping, c.opts.RestartAfter) {

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -143,7 +144,7 @@ func (c *Control) checkUnused(cell route.Cell) error {
 			return refuse(hint, "cell %d still holds messages or idempotency keys of topic %s", cell, topic)
 		}
 		if r.Pinned {
-			hint = "a drain leaves pinned topics, so run tercet topic unpin " + topic + "; " + hint
+			hint = "a drain leaves pinned topics, so run " + shell.Command("tercet topic unpin %s", topic) + "; " + hint
 		}
 		return refuse(hint, "cell %d takes the messages of topic %s", cell, topic)
 	}
