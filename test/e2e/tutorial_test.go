@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 )
