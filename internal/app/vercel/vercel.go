@@ -13,8 +13,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"unicode/utf16"
 
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 
@@ -188,30 +188,8 @@ func (t trigger) consumer(file, route string) (c Consumer, key string, err error
 	return c, "", nil
 }
 
-// Group derives the name of a consumer group from a function's path, as Vercel does: letters, digits and - stay, _
-// doubles, / is _S, . is _D, and anything else its code in hexadecimal.
-func Group(file string) string {
-	var b strings.Builder
-	for _, r := range file {
-		switch {
-		case r == '_':
-			b.WriteString("__")
-		case r == '/':
-			b.WriteString("_S")
-		case r == '.':
-			b.WriteString("_D")
-		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == '-':
-			b.WriteRune(r)
-		default:
-			// Characters beyond 16 bits count by the first half of their pair, as in JavaScript.
-			if r > 0xffff {
-				r, _ = utf16.EncodeRune(r)
-			}
-			fmt.Fprintf(&b, "_%02X", r)
-		}
-	}
-	return b.String()
-}
+// Group returns the consumer group of a function's file.
+func Group(file string) string { return routefile.Group(file) }
 
 // extensions are those of files that Next.js and Vercel make routes of.
 var extensions = []string{".ts", ".tsx", ".js", ".jsx", ".mjs", ".mts", ".cjs", ".cts"}
