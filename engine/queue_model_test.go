@@ -78,6 +78,8 @@ type qLease struct {
 	parked bool
 	kept   bool
 	note   string
+	// late is set if the message was parked during a delivery that has no result yet.
+	late bool
 }
 
 type qUpload struct {
@@ -167,7 +169,9 @@ func (m *queueModel) fold(t *qTopic, g *qGroup) {
 		}
 	}
 	for off, l := range g.given {
+		leased := !l.parked && !l.released
 		g.parkIfExpired(l, m.now, l.expiry)
+		l.late = l.parked && (l.late || leased)
 		if l.expiry <= m.now {
 			delete(g.given, off)
 			g.done[off] = true
@@ -442,6 +446,10 @@ func (m *queueModel) settle(c *Settle, of *qGroup, off int, epoch uint64) errs.C
 		return errs.MessageNotFound
 	case l.epoch != epoch:
 		return errs.NotHolder
+	case l.late && c.Op == Acknowledge:
+	case l.late && (c.Op == Release || c.Op == Extend && c.Visibility == 0):
+		l.late, l.note = false, c.Reason
+		return errs.OK
 	case l.released || l.parked:
 		return errs.NotInFlight
 	case l.deadline <= m.now:
@@ -670,7 +678,7 @@ func (m *queueModel) parked(c *Parked) string {
 		switch {
 		case c.DryRun:
 		case c.Op == Redrive:
-			l.parked, l.released, l.deadline, l.base = false, true, m.now, l.count
+			l.late, l.parked, l.released, l.deadline, l.base = false, false, true, m.now, l.count
 		default:
 			delete(g.given, off)
 			g.done[off] = true

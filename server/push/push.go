@@ -140,7 +140,7 @@ func (p *push) handlerRunning() bool {
 // leaseEnded reports whether the push is known to have lost its lease.
 func (p *push) leaseEnded() bool {
 	a, err := p.queryLease()
-	return missing(err) || err == nil && a.Next != p.delivery.Receipt.Epoch
+	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Story.Groups[0].State == engine.StateParked)
 }
 
 // queryLease queries the message's current lease.

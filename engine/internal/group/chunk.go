@@ -172,6 +172,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		if l.routed {
 			state |= routedBit
 		}
+		if l.AwaitsResult() {
+			state |= unsettledBit
+		}
 		if l.state == DeadLetter {
 			state |= byte(l.reason) << whyShift
 		} else if l.coalesced {
@@ -245,6 +248,7 @@ const (
 	whyMask      = 0x38
 	countsBit    = 0x40
 	routedBit    = 0x80
+	unsettledBit = routedBit // of a dead letter with the reason ParkExpired
 )
 
 // ParseChunk decodes the stored row of g's chunk number key.
@@ -306,6 +310,9 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		}
 		if marks&earlyBit != 0 {
 			l.flags = flagEarly
+		}
+		if l.reason == proto.ParkExpired && state&unsettledBit != 0 {
+			l.flags = flagUnsettled
 		}
 		c.slots = append(c.slots, l)
 		prev = l

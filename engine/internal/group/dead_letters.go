@@ -51,6 +51,10 @@ func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 	if why == proto.ParkExpired {
 		keep = cmp.Or(keep, expiredRetention)
 	}
+	// A release dates its dead letter before the expiry.
+	if why == proto.ParkExpired && l.state == Leased && l.deadline == l.expiry && *g.level >= feature.Level8 {
+		p.flags = flagUnsettled
+	}
 	if keep > 0 && p.expiry != order.Never {
 		if until := p.deadline + keep.Milliseconds(); until > p.expiry {
 			p.expiry, p.retained = until, true
@@ -133,6 +137,7 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 func (g *Group) Redrive(off uint64, l *Lease, at int64) {
 	g.countDeadLetters(-1)
 	l.state, l.deadline, l.exempt = Released, at, l.count
+	l.flags &^= flagUnsettled
 	if *g.level >= feature.Level6 {
 		l.reason, g.hasRedriven = wasRedriven, true
 	}

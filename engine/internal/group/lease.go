@@ -67,6 +67,9 @@ const (
 	// flagEarly marks a message that was received ahead of the cursor and is now a Valkey consumer's.
 	// The cursor does not deliver it again. It is set from feature level 6 on.
 	flagEarly
+	// flagUnsettled marks a dead letter whose retention ended during a delivery that has no result yet.
+	// It is set from feature level 8 on.
+	flagUnsettled
 )
 
 // Forced backoff: from delivery number BackoffFrom, a retry waits at least 2^(count-32) seconds, up to backoffMax.

@@ -442,6 +442,8 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		return errs.MessageNotFound, nil
 	case l.Epoch() != rc.Epoch:
 		return errs.NotHolder, nil
+	case l.AwaitsResult():
+		return gs.SettleLate(g, rc.Offset, l, v), nil
 	case l.State() == group.Released || l.State() == group.DeadLetter:
 		return errs.NotInFlight, nil
 	case l.Deadline() <= now:

@@ -22,7 +22,7 @@ type leaseRequest struct {
 }
 
 type leaseResult struct {
-	epoch     uint64 // 0 unless the lease is live
+	epoch     uint64 // 0 unless the delivery can be settled
 	exhausted bool   // the lease is live, and the message was delivered more than maxDeliveries times since its last redrive
 	times     *proto.Story
 }
@@ -38,7 +38,16 @@ func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error)
 	} else if g == nil {
 		return res, nil
 	}
-	if l := g.Find(r.offset); l != nil && l.State() == group.Leased {
+	l := g.Find(r.offset)
+	if l == nil {
+		return res, nil
+	}
+	if v, there := g.View(r.offset, l, now); there && v.AwaitsResult() {
+		parked := proto.GroupStory{Group: g.Name, State: proto.StateParked, Count: v.Count(),
+			LeasedAt: sh.Store.WallAt(v.DeliveredAt()), LeasedUntil: sh.Store.WallAt(now)}
+		return leaseResult{epoch: v.Epoch(), times: &proto.Story{VisibleAt: parked.LeasedUntil, Groups: []proto.GroupStory{parked}}}, nil
+	}
+	if l.State() == group.Leased {
 		if l.Deadline() > now {
 			res.epoch, res.exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.maxDeliveries)
 		}
@@ -108,7 +117,9 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 		if over && (!l.Retained() || l.Expiry() <= now) {
 			continue // the message has expired, and this group does not hold it as a dead letter
 		}
-		until = max(until, l.Expiry())
+		if l.Retained() && (over || l.State() != group.AckedAhead) {
+			until = max(until, l.Expiry())
+		}
 		s := proto.GroupStory{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l)}
 		if l.Count() > 0 {
 			s.LeasedAt = sh.Store.WallWhen(l.DeliveredAt())
@@ -138,10 +149,10 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 		}
 		a.story.Groups = append(a.story.Groups, s)
 	}
-	if over {
-		if len(a.story.Groups) == 0 {
-			return a, errs.Of(errs.MessageNotFound)
-		}
+	if over && len(a.story.Groups) == 0 {
+		return a, errs.Of(errs.MessageNotFound)
+	}
+	if until > now {
 		a.message.ExpiresAt = sh.Store.WallAt(until)
 	}
 	return a, nil

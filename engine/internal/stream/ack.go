@@ -21,7 +21,7 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 	for i, id := range c.IDs {
 		status := proto.StatusNotFound
 		if g != nil {
-			if off, l := g.FindID(id, sh.Store.Stamp.Cluster); l != nil {
+			if off, l := g.FindAcknowledgeable(id, sh.Store.Stamp.Cluster); l != nil {
 				sh.Groups.AcknowledgePending(g, off, l)
 				res.Count++
 				status = proto.StatusDeleted

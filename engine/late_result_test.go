@@ -1,0 +1,69 @@
+package engine
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+)
+
+// takeAtRetention delivers n messages, each with its own key, a second before they expire.
+func (l backlogLog) takeAtRetention(n int) []Delivery {
+	for i := range n {
+		l.send(HeaderKey, fmt.Sprint(i))
+	}
+	l.elapse(time.Hour - time.Second)
+	ds, _ := l.take(n)
+	want(l.t, "deliveries", len(ds), n)
+	return ds
+}
+
+func TestResultAfterTheRetention(t *testing.T) {
+	for _, ordered := range []bool{false, true} {
+		for _, slots := range []int{0, -1} {
+			l := openBacklog(t, feature.Level8, Options{residentSlots: slots}, GroupSettings{Park: true, Ordered: ordered})
+			ds := l.takeAtRetention(7)
+			succeeded, byXack, failed, failedEarly, postponed, redriven := ds[1], ds[2], ds[3], ds[4], ds[5], ds[6]
+			ack := func(d Delivery) errs.Code { return l.settle(Settle{Op: Acknowledge}, d).Codes[0] }
+			xack := func(d Delivery) int64 { return l.do(&StreamAck{Key: "t", Group: "g", IDs: []StreamID{d.Stream}}).Count }
+			l.settle(Settle{Op: Release}, failedEarly)
+			l.settle(Settle{Op: Release, Visibility: time.Minute}, postponed)
+			l.elapse(10 * time.Minute)
+			l.restart()
+			want(t, "while the handlers run", l.fates(), "7 parked []")
+
+			want(t, "extension", l.settle(Settle{Op: Extend, Visibility: time.Minute}, succeeded).Codes[0], errs.NotInFlight)
+			stale := succeeded
+			stale.Receipt.Epoch--
+			want(t, "another delivery", ack(stale), errs.NotHolder)
+			want(t, "success", ack(succeeded), errs.OK)
+			want(t, "XACK", xack(byXack), 1)
+			want(t, "failure", l.settle(Settle{Op: Release, Reason: "declined"}, failed).Codes[0], errs.OK)
+			l.restart()
+			for _, d := range []Delivery{failed, failedEarly, postponed} {
+				want(t, "acknowledgement after a failure", ack(d), errs.NotInFlight)
+				want(t, "XACK after a failure", xack(d), 0)
+			}
+			want(t, "after the results", l.fates(), "5 parked []")
+			want(t, "acknowledged", l.info().Acknowledged, 2)
+			declined := &Parked{Topic: "t", Group: "g", Op: Drop, DryRun: true, Max: 9, Filter: ParkedFilter{Error: "declined"}}
+			want(t, "dead letters with the error", l.do(declined).Count, 1)
+
+			l.redriveAll()
+			l.restart()
+			want(t, "after a redrive", ack(redriven), errs.NotInFlight)
+			_, got := l.take(9)
+			want(t, "redriven", got, "00 33 44 55 66")
+		}
+	}
+}
+
+func TestResultAfterTheRetentionNeedsLevel8(t *testing.T) {
+	l := openBacklog(t, feature.Level7, Options{}, withPark)
+	ds := l.takeAtRetention(1)
+	l.elapse(2 * time.Second)
+	want(t, "acknowledgement", l.settle(Settle{Op: Acknowledge}, ds...).Codes[0], errs.NotInFlight)
+	want(t, "dead letters", l.fates(), "1 parked []")
+}
