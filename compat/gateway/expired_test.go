@@ -63,3 +63,26 @@ func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {
 		t.Error("a retry beyond the expiry is not parked at once")
 	}
 }
+
+func TestResultAfterTheRetention(t *testing.T) {
+	testenv.Integration(t)
+	r := redistest.Start(t)
+	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 5, Park: true})
+	deliver := func(body string) string {
+		a.send("t", body)
+		return a.one("t", "g", body).Receipt
+	}
+	beforeSweep, afterSweep, failed := deliver("a"), deliver("b"), deliver("failed")
+	expireAt(r, "t", time.Now().Add(-time.Second))
+	a.ack(204, "t", "g", beforeSweep)
+	a.sweep("t")
+	a.ack(204, "t", "g", afterSweep)
+	a.extend(200, "t", "g", failed, 0)
+	a.ack(409, "t", "g", failed)
+	a.status(200, a.call("POST", "/v1/topics/t/groups/g/parked/redrive", `{"all":true}`, "Content-Type", "application/json"))
+	a.ack(204, "t", "g", a.one("t", "g", "failed").Receipt)
+	a.none("t", "g")
+	if keys := r.Do("KEYS", "{t}:tercet:group:*"); keys != "" {
+		t.Errorf("left over: %s", keys)
+	}
+}

@@ -172,6 +172,7 @@ end
 local function unpark(id)
   redis.call('ZREM', parked, id)
   redis.call('ZREM', parkedOrder, padded(id))
+  redis.call('HDEL', why, 'unsettled:' .. id)
 end
 
 -- dueRetries returns up to most IDs by due time. The set sorts equal times by text, with 1-10
@@ -258,6 +259,8 @@ local function retire(id, h)
       return false
     elseif not parkExpiring(id, h, now) then
       lose(id, h, 'expired')
+    elseif deadline then -- the handler may still be running, and its result counts
+      redis.call('HSET', why, 'unsettled:' .. id, number(h.granted))
     end
   end
   if h.ahead ~= 2 and ended(h.expires) then lose(id, h, 'dead_letter_expired') end

@@ -26,7 +26,14 @@ for i = 6, #ARGV, 3 do
     code = 'stale'
   else
     local deadline = deadlines[n]
-    if not deadline then
+    local awaited = not deadline and redis.call('HGET', why, 'unsettled:' .. id) == number(h.granted)
+    if awaited and operation == 'ack' then
+      unpark(id)
+      finish(id, h)
+    elseif awaited and operation == 'release' then
+      redis.call('HDEL', why, id, 'unsettled:' .. id)
+      if reason ~= '' then redis.call('HSET', why, id, reason) end
+    elseif not deadline then
       code = 'released'
     elseif tonumber(deadline) <= now then
       code = 'over'
