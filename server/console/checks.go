@@ -52,11 +52,13 @@ func visibleTo(p *auth.Principal, findings []finding.Finding) (visible []linkedF
 // checkPages has the page of each check that does not concern the cluster's nodes.
 var checkPages = map[string]string{
 	"groups": "topics", "losses": "topics", "endpoints": "subscriptions", "deployments": "subscriptions", "schedules": "schedules",
-	"cells": "cells", "balancer": "cells", "routes": "cells",
+	"dead-letters": "dead-letters", "cells": "cells", "balancer": "cells", "routes": "cells",
 }
 
 func linkTo(f finding.Finding) string {
 	switch {
+	case f.Group != "" && f.Check == "dead-letters":
+		return "#/topics/" + escape(f.Topic) + "/groups/" + escape(f.Group) + "/dead-letters"
 	case f.Group != "":
 		return "#/topics/" + escape(f.Topic) + "/groups/" + escape(f.Group)
 	case f.Cell != nil:

@@ -181,8 +181,12 @@ func stuckRoutes(ctx context.Context, c *client.Client) ([]wire.TopicRoute, erro
 // diagnoseCells runs the checks of a cluster on each cell, and the others once.
 func diagnoseCells(f *Facts) []Finding {
 	findings := run(f, check{"cells", checkCells, false}, check{"balancer", checkBalancer, false}, check{"routes", checkRoutes, false})
+	return append(findings, runWithCells(f, checks)...)
+}
+
+func runWithCells(f *Facts, checks []check) (findings []Finding) {
 	for _, c := range checks {
-		if !c.perCell {
+		if !c.perCell || f.Installation == nil {
 			findings = append(findings, run(f, c)...)
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/contract/finding"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
@@ -23,9 +24,10 @@ type Status = finding.Status
 
 // The severities.
 const (
-	OK      = finding.OK
-	Warning = finding.Warning
-	Failure = finding.Failure
+	OK        = finding.OK
+	Warning   = finding.Warning
+	Failure   = finding.Failure
+	Unchecked = finding.Unchecked
 )
 
 // The thresholds. DESIGN.md lists them.
@@ -42,7 +44,7 @@ type report func(status Status, message, fix string)
 
 type check struct {
 	name string
-	// run reports problems, and returns the message for when there are none.
+	// run reports problems, and returns the message for when there are none, or "" if the check does not apply.
 	run func(*Facts, report) (ok string)
 	// perCell checks examine one cluster, and the others the whole installation.
 	perCell bool
@@ -63,6 +65,7 @@ var checks = []check{
 	{"versions", checkVersions, true},
 	{"authentication", checkAuthentication, true},
 	{"groups", checkGroups, false},
+	{"dead-letters", checkDeadLetters, false},
 	{"losses", checkLosses, false},
 	{"endpoints", checkEndpoints, false},
 	{"regions", checkRegions, false},
@@ -94,7 +97,7 @@ func run(f *Facts, checks ...check) (findings []Finding) {
 		ok := c.run(f, func(status Status, message, fix string) {
 			findings = append(findings, Finding{Check: c.name, Status: status, Message: message, Fix: fix})
 		})
-		if len(findings) == before {
+		if len(findings) == before && ok != "" {
 			findings = append(findings, Finding{Check: c.name, Status: OK, Message: ok})
 		}
 	}
@@ -309,6 +312,7 @@ func checkGroups(f *Facts, report report) string {
 		if f.isOutbox(g.Topic) || g.Name == census.UnroutedGroup { // other checks report these
 			continue
 		}
+		g.Name = routefile.Label(g.Name)
 		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)
 		show := "; see " + shell.Code("tercet group show %s %s", g.Topic, g.Name)
 		switch {
@@ -321,9 +325,6 @@ func checkGroups(f *Facts, report report) string {
 		default:
 			report(Warning, fmt.Sprintf("group %q of topic %q keeps retrying or holding %s", g.Name, g.Topic, backlog), "fix the consumer, or set maxDeliveries and park to make such messages dead letters"+show)
 		}
-	}
-	if g := &f.MostParked; f.DeadLetters > 0 {
-		return fmt.Sprintf("none is stuck; %d parked, see %s", f.DeadLetters, shell.Code("tercet parked list %s %s", g.Topic, g.Name))
 	}
 	return "none is stuck"
 }
@@ -338,7 +339,7 @@ func checkEndpoints(f *Facts, report report) string {
 		if s.State == nil {
 			continue
 		}
-		name := fmt.Sprintf("subscription %s (topic %q, group %q)", s.ID, s.Topic, s.ConsumerGroup)
+		name := fmt.Sprintf("subscription %s (topic %q, group %q)", s.ID, s.Topic, routefile.Label(s.ConsumerGroup))
 		show := "; see " + shell.Code("tercet subscription show %s", s.ID)
 		switch state := s.State; {
 		case state.State == "paused":

@@ -31,9 +31,8 @@ type Facts struct {
 	OldGroups []wire.Group
 	// LossyGroups are the groups that have ever lost a message, or are near their limit on undelivered dead letters.
 	LossyGroups []wire.Group
-	// DeadLetters counts those of all groups, and MostParked is the group with the most.
-	DeadLetters int
-	MostParked  wire.Group
+	// ParkedGroups are the groups that have dead letters.
+	ParkedGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
 	// Deployments is empty from an older release.

@@ -30,8 +30,8 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 		if g.Lost > 0 || g.ParkedUndeliveredPercent >= parkedWarningPercent {
 			f.LossyGroups = append(f.LossyGroups, g)
 		}
-		if f.DeadLetters += g.Parked; g.Parked > f.MostParked.Parked {
-			f.MostParked = g
+		if g.Parked > 0 {
+			f.ParkedGroups = append(f.ParkedGroups, g)
 		}
 		if at, err := time.Parse(time.RFC3339, g.OldestAt); err == nil && at.Before(cutoff) && g.Depth > 0 && !g.Settings.Paused {
 			old = append(old, g)
@@ -40,7 +40,7 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 	err := eachGroup(func(after string) (wire.Groups, error) { return c.AllGroups(ctx, after, pageSize) }, examine)
 	// Up to 0.5.0, a node lacks the route and a leader the query.
 	if e, ok := errors.AsType[*client.Error](err); ok && slices.Contains([]int{http.StatusNotFound, http.StatusBadRequest}, e.Status) {
-		f.LossyGroups, f.DeadLetters, old = nil, 0, nil
+		f.LossyGroups, f.ParkedGroups, old = nil, nil, nil
 		err = eachGroupByTopic(ctx, c, examine)
 	}
 	if len(old) == 0 {

@@ -52,8 +52,9 @@ func FromNode(ctx context.Context, cell int, node string, get Get) ([]Finding, e
 	if err != nil {
 		return nil, err
 	}
+	findings := mergeNodes(facts.Nodes, withTopics(facts, Diagnose(facts)))
 	// Peer connections never reach another cluster, so that check would always pass.
-	return slices.DeleteFunc(withTopics(facts, Diagnose(facts)), func(f Finding) bool { return f.Check == "cluster" }), nil
+	return slices.DeleteFunc(findings, func(f Finding) bool { return f.Check == "cluster" }), nil
 }
 
 // withTopics sets the topic and group of each problem that concerns only one. It finds them by repeating
@@ -71,6 +72,9 @@ func withTopics(f *Facts, findings []Finding) []Finding {
 	}
 	for i, g := range f.LossyGroups {
 		checkLosses(&Facts{Time: f.Time, Cluster: f.Cluster, LossyGroups: f.LossyGroups[i : i+1]}, about(g.Topic, g.Name))
+	}
+	for i, g := range f.ParkedGroups {
+		checkDeadLetters(&Facts{Time: f.Time, ParkedGroups: f.ParkedGroups[i : i+1]}, about(g.Topic, g.Name))
 	}
 	for i := range findings {
 		if s, ok := subjects[findings[i].Message]; ok {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
@@ -39,6 +40,7 @@ func checkLosses(f *Facts, report report) string {
 	slices.SortFunc(f.LossyGroups, func(a, b wire.Group) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name)) })
 	var earlier uint64
 	for _, g := range f.LossyGroups {
+		g.Name = routefile.Label(g.Name)
 		if g.ParkedUndeliveredPercent >= parkedWarningPercent {
 			report(Warning, fmt.Sprintf("group %q of topic %q needs %d%% of parkedUndeliveredBytesMax for messages that expire before their first push; beyond it they are lost",
 				g.Name, g.Topic, g.ParkedUndeliveredPercent),

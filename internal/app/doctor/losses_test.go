@@ -55,8 +55,8 @@ func TestDeadLetterLimitIsReportedBeforeALoss(t *testing.T) {
 		if len(got) != 1 || !strings.Contains(got[0].Message, "needs 90%") || got[0].Group != "g" {
 			t.Errorf("after %v: %+v", elapsed, got)
 		}
-		if summary := checkGroups(f, func(Status, string, string) {}); strings.Contains(summary, "1 parked, see `tercet parked list orders g`") != (elapsed > 0) {
-			t.Errorf("after %v: %s", elapsed, summary)
+		if parked := run(f, check{run: checkDeadLetters})[0]; strings.Contains(parked.Fix, "`tercet parked list orders g`") != (elapsed > 0) {
+			t.Errorf("after %v: %+v", elapsed, parked)
 		}
 	}
 }

@@ -9,6 +9,8 @@ const (
 	OK      Status = "ok"
 	Warning Status = "warn"
 	Failure Status = "fail"
+	// Unchecked is an item of the production checklist that the operator has to check.
+	Unchecked Status = "todo"
 )
 
 // Finding is one result of a check. Fix is set unless Status is OK.
