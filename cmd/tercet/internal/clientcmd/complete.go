@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/routefile"
 )
 
 // completionsMax bounds the names offered at once.
@@ -83,7 +84,19 @@ func listGroups(ctx context.Context, cl *client.Client, args []string, prefix st
 	for _, g := range page.Groups {
 		names = append(names, g.Name)
 	}
-	return names
+	if encoded := routefile.Group(prefix); encoded != prefix {
+		page, _ = cl.Groups(ctx, args[0], justBefore(encoded), completionsMax)
+		for _, g := range page.Groups {
+			names = append(names, g.Name)
+		}
+	}
+	for i, name := range names {
+		if file := routefile.Label(name); strings.HasPrefix(file, prefix) && plainName.MatchString(file) {
+			names[i] = file
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func listCells(ctx context.Context, cl *client.Client, _ []string, _ string) (ids []string) {

@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
@@ -75,7 +76,7 @@ func printGroups(w io.Writer, list []wire.Group) error {
 		if g.RateLimited {
 			state = "rate-limited"
 		}
-		rows = append(rows, []string{printable(g.Name), strconv.FormatUint(g.Ready, 10), strconv.Itoa(g.Inflight), strconv.Itoa(g.Returned), strconv.Itoa(g.Parked), g.OldestAt, state})
+		rows = append(rows, []string{printable(routefile.Label(g.Name)), strconv.FormatUint(g.Ready, 10), strconv.Itoa(g.Inflight), strconv.Itoa(g.Returned), strconv.Itoa(g.Parked), g.OldestAt, state})
 	}
 	return cli.Table(w, rows)
 }
@@ -296,7 +297,7 @@ func (a *app) groupCommand() *cobra.Command {
 			tercet group %[1]s orders billing --server http://127.0.0.1:7301
 			tercet group %[1]s orders billing -o json`, use), cobra.ExactArgs(2), nil,
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				return a.printDocument(cl.ChangeGroup(ctx, args[0], args[1], client.Settings{"paused": paused}))
+				return a.printDocument(a.labelled(cl.ChangeGroup(ctx, args[0], args[1], client.Settings{"paused": paused})))
 			})
 	}
 	return a.noun("group", "Inspect and manage consumer groups", `
@@ -368,7 +369,7 @@ Older messages that are in flight or await a retry are kept by a seek backwards,
 				if err != nil {
 					return err
 				}
-				return a.printDocument(cl.SeekGroup(ctx, args[0], args[1], at))
+				return a.printDocument(a.labelled(cl.SeekGroup(ctx, args[0], args[1], at)))
 			}),
 		a.verb("delete TOPIC GROUP", "Delete a group with its leases and dead letters", "", `
 			tercet group delete orders billing --confirm billing

@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -186,7 +187,7 @@ func printStory(w io.Writer, s *wire.Story) error {
 			if slices.Contains([]string{"acknowledged", "lost", "finished"}, g.State) && g.Deliveries == 0 {
 				deliveries = "" // not known any more
 			}
-			rows = append(rows, []string{printable(g.Group), g.State, deliveries, printable(cmp.Or(g.By, g.Consumer)), g.LeasedAt, g.LeasedUntil, g.NextAt, g.ParkedAt, g.Reason, g.LastError})
+			rows = append(rows, []string{printable(routefile.Label(g.Group)), g.State, deliveries, printable(cmp.Or(g.By, g.Consumer)), g.LeasedAt, g.LeasedUntil, g.NextAt, g.ParkedAt, g.Reason, g.LastError})
 		}
 		if err := cli.Table(w, rows); err != nil {
 			return err

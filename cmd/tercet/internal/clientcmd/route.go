@@ -159,7 +159,7 @@ func (a *app) showTopic(ctx context.Context, cl *client.Client, args []string) e
 
 func (a *app) showGroup(ctx context.Context, cl *client.Client, args []string) error {
 	return a.showWithRoute(ctx, cl, args[0], func(route *wire.TopicRoute) (any, error) {
-		g, err := cl.GroupRates(ctx, args[0], args[1])
+		g, err := a.labelled(cl.GroupRates(ctx, args[0], args[1]))
 		return struct {
 			wire.Group
 			Route *wire.TopicRoute `json:"route,omitempty"`

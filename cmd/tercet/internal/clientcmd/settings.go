@@ -108,5 +108,5 @@ func (a *app) warn(warnings []string) {
 // printChangedGroup prints a group, and warns of its settings that have no effect.
 func (a *app) printChangedGroup(g wire.Group, err error) error {
 	a.warn(groupWarnings(&g.Settings))
-	return a.printDocument(g, err)
+	return a.printDocument(a.labelled(g, err))
 }

@@ -1,0 +1,43 @@
+package clientcmd
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestRouteFileNamesItsGroup(t *testing.T) {
+	const file, group = "app/api/orders/route.ts", "app_Sapi_Sorders_Sroute_Dts"
+	c := shell{t, startNode(t)}
+	c.must("group", "create", "t", group, "--max-deliveries", "1", "--park")
+	id := strings.Fields(c.must("send", "t", "one"))[0]
+	c.pipe("", "receive", "t", "--group", file, "--exec", "false")
+	for _, step := range [][2]string{
+		{"group list t", file}, {"group show t " + group, file}, {"group create t " + file, file}, {"group resume t ./" + file, file},
+		{"message show t " + id, file + "  parked"}, {"message list t --state parked --group " + file, id}, {"parked list t " + file, id},
+		{"group set t " + file + " --max-deliveries 2", file}, {"parked redrive t " + file + " --all", "1 redriven"},
+		{"receive t --ack --group " + file, "one"},
+	} {
+		if out := c.must(strings.Fields(step[0])...); !strings.Contains(out, step[1]) || strings.Contains(out, group) {
+			t.Errorf("%s printed %q, want %q", step[0], out, step[1])
+		}
+	}
+	if out := c.must("group", "resume", "t", file, "-o", "json"); !strings.Contains(out, `"name":"`+group) {
+		t.Errorf("JSON lacks the group's name: %s", out)
+	}
+	c.must("group", "delete", "t", file, "--confirm", file)
+	if out := c.must("group", "list", "t", "-o", "json"); out != "" {
+		t.Errorf("left over: %s", out)
+	}
+}
+
+func TestGroupNamedLikeAFileKeepsItsName(t *testing.T) {
+	c := shell{t, startNode(t)}
+	if code, _, stderr := c.pipe("", "group", "create", "t", "worker.js"); code != 0 || !strings.Contains(stderr, "worker_Djs") {
+		t.Errorf("exit %d: %s", code, stderr)
+	}
+	c.must("group", "create", "t", "worker_Djs")
+	c.must("group", "delete", "t", "worker.js", "--confirm", "worker.js")
+	if out := c.must("group", "list", "t", "-o", "json"); !strings.Contains(out, "worker_Djs") || strings.Contains(out, "worker.js") {
+		t.Errorf("left over: %s", out)
+	}
+}
