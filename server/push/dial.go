@@ -17,7 +17,7 @@ import (
 )
 
 // A Guard decides which addresses may be pushed to. It checks the resolved address at dial time, so DNS rebinding cannot bypass it.
-// Redirects are never followed.
+// No redirect to another address is followed.
 type Guard struct {
 	// Allow lists non-public networks that may be pushed to, also without TLS.
 	Allow []netip.Prefix
@@ -191,5 +191,14 @@ func (g *Guard) dialer(tls bool) func(ctx context.Context, network, addr string)
 	return descriptors.Dialer(&d)
 }
 
-// noRedirects is a CheckRedirect function that returns redirects instead of following them.
-func noRedirects(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+// onlyTrailingSlash is a CheckRedirect function. It follows one 307 or 308 that only adds or removes the path's
+// trailing slash, as Next.js sends with trailingSlash, and returns any other redirect.
+func onlyTrailingSlash(next *http.Request, via []*http.Request) error {
+	from, to := via[0].URL, next.URL
+	sameEndpoint := from.Scheme == to.Scheme && from.Host == to.Host && from.RawQuery == to.RawQuery
+	slash := from.EscapedPath()+"/" == to.EscapedPath() || from.EscapedPath() == to.EscapedPath()+"/"
+	if len(via) == 1 && next.Method == http.MethodPost && sameEndpoint && slash {
+		return nil
+	}
+	return http.ErrUseLastResponse
+}

@@ -271,7 +271,7 @@ func (s *Subscription) client(guard *Guard, connections int) (*http.Client, *url
 		MaxResponseHeaderBytes: responseHeaderBytesMax,
 		DisableCompression:     true,
 	}
-	return &http.Client{Transport: t, CheckRedirect: noRedirects}, u, nil
+	return &http.Client{Transport: t, CheckRedirect: onlyTrailingSlash}, u, nil
 }
 
 type groupKey struct{ topic, group string }
