@@ -107,6 +107,16 @@ paths:
         "200": {description: What was handed over., content: {application/json: {schema: {$ref: "#/components/schemas/HandOverResult"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/applications:
+    delete:
+      tags: [subscriptions]
+      operationId: forgetPreview
+      summary: Deletes the application records of a preview.
+      description: tercet preview delete calls it. A token needs the scope admin for the preview's prefix.
+      parameters:
+        - {name: preview, in: query, required: true, schema: {type: string}, description: The preview's name.}
+      responses:
+        "204": {description: The preview has no record left.}
+        default: {$ref: "#/components/responses/Error"}
     post:
       tags: [subscriptions]
       operationId: recordApplication

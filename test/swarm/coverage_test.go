@@ -19,6 +19,7 @@ var exemptions = map[string]string{
 	"starts nodes of its own": "server, dev, bench backlog, bench delayed, bench disk, bench drained, bench durability, " +
 		"bench expiry, bench keys, bench large, bench publish, bench push, bench summary, POST /v1/console/nodes/{id}/kill",
 	"no accident deletes every copy of a file": "POST /v1/cluster/lost, cluster declare lost",
+	"the model has no previews":                "DELETE /v1/applications, preview delete",
 	"needs a Redis server":                     "bridge migrate, gateway test, valkey copy",
 	"sets paused, as configure-topic and configure-group do": "POST T/pause, POST T/resume, POST G/pause, POST G/resume, " +
 		"topic pause, topic resume, group pause, group resume",

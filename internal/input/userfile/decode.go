@@ -20,7 +20,12 @@ import (
 // duplicate key, and every value that is empty, of the wrong kind or an unexpanded variable. Numbers and booleans may be quoted.
 // A field whose value is null keeps its zero value.
 func DecodeYAML(name string, node *yaml.Node, out any) error {
-	c := checker{name: name, seen: map[checked]bool{}}
+	return DecodeYAMLWithEnv(name, node, out, nil)
+}
+
+// DecodeYAMLWithEnv is DecodeYAML for a file in which {env: NAME} can stand for any text, number or boolean.
+func DecodeYAMLWithEnv(name string, node *yaml.Node, out any, getenv func(string) (string, bool)) error {
+	c := checker{name: name, getenv: getenv, seen: map[checked]bool{}}
 	c.check(node, reflect.TypeOf(out), "the file")
 	if len(c.problems) > 0 {
 		return errors.Join(c.problems...)
@@ -46,7 +51,8 @@ func ParseBool(text string) (value, ok bool) {
 // truncates fractions, and ignores unknown keys below a custom unmarshaler.
 type checker struct {
 	name     string
-	seen     map[checked]bool // an alias may refer to a node many times, or to its own parent
+	getenv   func(string) (string, bool) // nil if the file takes no variables
+	seen     map[checked]bool            // an alias may refer to a node many times, or to its own parent
 	problems []error
 }
 
@@ -73,7 +79,7 @@ func (c *checker) check(node *yaml.Node, t reflect.Type, key string) {
 	case IsEmpty(node) || isNull(node):
 		c.problem(node, "%s is empty; %s", key, cmp.Or(insteadOfEmpty[kind], "give it a value, or remove it"))
 	case node.Kind == yaml.ScalarNode && Variable(node.Value) != "" && !IsLiteral(node):
-		c.problem(node, "%s: %s", key, unexpanded(Variable(node.Value), t, key))
+		c.problem(node, "%s: %s", key, c.unexpanded(Variable(node.Value), t, key))
 	case node.Kind == yaml.ScalarNode && reflect.PointerTo(t).Implements(reflect.TypeFor[yaml.Unmarshaler]()):
 	case kind == reflect.Slice:
 		if node.Kind != yaml.SequenceNode {
@@ -90,6 +96,14 @@ func (c *checker) check(node *yaml.Node, t reflect.Type, key string) {
 		}
 		c.checkMapping(node, t)
 	default:
+		variable, err := c.expand(node)
+		if err != nil {
+			c.problem(node, "%s: %v", key, err)
+			return
+		}
+		if variable != "" {
+			key += " (the variable " + variable + ")"
+		}
 		want = normalizeScalar(node, t)
 	}
 	if want != "" {
@@ -110,7 +124,7 @@ func resolve(node *yaml.Node) *yaml.Node {
 }
 
 // unexpanded says what to write instead of a variable in the value of key, which has type t.
-func unexpanded(name string, t reflect.Type, key string) string {
+func (c *checker) unexpanded(name string, t reflect.Type, key string) string {
 	if t.Kind() == reflect.Struct {
 		if fields, _ := fieldsOf(t); fields["env"] != nil {
 			return fmt.Sprintf("variables are not expanded; write %s: {env: %s}", key, name)
@@ -118,6 +132,9 @@ func unexpanded(name string, t reflect.Type, key string) string {
 	}
 	if key == "env" {
 		return "write the name alone, as in {env: " + name + "}"
+	}
+	if c.getenv != nil {
+		return "variables are not expanded; write {env: " + name + "} as the whole value; to keep the text as it is, put !!str before it"
 	}
 	return "variables are not expanded; write the value of " + name + ", or run the file through envsubst; to keep the text as it is, put !!str before it"
 }

@@ -102,14 +102,7 @@ func (s *secret) read(dir string, getenv func(string) (string, bool), readFile f
 	case s.File != "" && s.Env == "" && s.Value == "":
 		return readFile(relativeTo(dir, userfile.ExpandHome(s.File, getenv)))
 	case s.Env != "" && s.File == "" && s.Value == "":
-		v, ok := getenv(s.Env)
-		if !ok {
-			return "", fmt.Errorf("the variable %s is not set", s.Env)
-		}
-		if v = userfile.Trim(v); v == "" {
-			return "", fmt.Errorf("the variable %s is empty", s.Env)
-		}
-		return v, nil
+		return userfile.Env(s.Env, getenv)
 	case s.File != "" || s.Env != "" || s.line > 0 && s.Value == "":
 		return "", errors.New("want a value, {file: PATH} or {env: NAME}")
 	}
@@ -180,7 +173,11 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		return want, fmt.Errorf("%s is empty; for no subscriptions, write \"subscriptions: []\"", file)
 	}
 	var m manifest
-	if err := userfile.DecodeYAML(file, root, &m); err != nil {
+	if err := userfile.DecodeYAMLWithEnv(file, root, &m, getenv); err != nil {
+		return want, err
+	}
+	prefix, err := m.moveToPreview(file, getenv)
+	if err != nil {
 		return want, err
 	}
 	var nodes manifestNodes
@@ -233,6 +230,9 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		more, err := ReadVercel(relativeTo(dir, userfile.ExpandHome(v.File, getenv)), v.App, v.DeploymentID, source, warn)
 		item := newManifestItem(file, &nodes.Vercel[i], v.File)
 		invalid.AddIf(err != nil, "%s:%d: %w", file, item.line, err)
+		for j := range more {
+			more[j].Topic = prefix + more[j].Topic
+		}
 		invalid.Add(keepGroups(more, v.KeepGroups, item, warn))
 		want.addRoutes(v.DeploymentID, v.App, more...)
 		invalid.Add(completeTriggers(more, item, warn))
@@ -380,6 +380,7 @@ func (a *app) applyCommand() *cobra.Command {
 to a vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
 --prune deletes the subscriptions and schedules that have the file's source and are no longer in it, and
 never a topic or a group. A deployment keeps its subscriptions until it has been idle for 15 minutes.
+With TERCET_PREVIEW set, the source, topics and schedules get the prefix of that preview.
 docs/manifests.md describes the format.`,
 		Example: cli.Examples(`
 			tercet apply -f subscriptions.yaml
@@ -390,6 +391,9 @@ docs/manifests.md describes the format.`,
 			want, err := readManifest(file, prune, a.In, a.Getenv, a.Note)
 			if err != nil {
 				return cli.Usage(err)
+			}
+			if err := checkPreview(ctx, cl, want.source); err != nil {
+				return err
 			}
 			p := planner{desired: want, cl: cl, prune: prune, takeOver: takeOver, warn: a.Note}
 			schedules, err := p.plan(ctx)

@@ -89,6 +89,9 @@ are added. A line whose number has changed is stored again.`,
 			tercet send orders '{"id": 2}' --durability all -o json`),
 		Args: cobra.RangeArgs(1, 2),
 		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
+			if err := a.checkPreviewTopic(args[0]); err != nil {
+				return err
+			}
 			for _, name := range neverEmpty {
 				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
 					return cli.Usage(fmt.Errorf("--%s is empty: give it a value, or leave it out", name))

@@ -34,9 +34,10 @@ func (a *app) tokenCommand() *cobra.Command {
 func (a *app) tokenCreateCommand() *cobra.Command {
 	var c cli.Connection
 	var t wire.NewToken
-	var valueFile string
+	var valueFile, previewName string
 	var ttl time.Duration
-	cmd := &cobra.Command{
+	var cmd *cobra.Command
+	cmd = &cobra.Command{
 		Use:   "create NAME --scope SCOPE...",
 		Short: "Create a token",
 		Long: `Creates a token and prints it once; the cluster stores only its hash. A scope is publish, receive,
@@ -54,8 +55,15 @@ the old one.`,
 		Args: cobra.ExactArgs(1),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			t.Name = args[0]
-			if _, err := auth.ParseScopes(t.Scopes); err != nil {
+			scopes, err := auth.ParseScopes(t.Scopes)
+			if err != nil {
 				return cli.Usage(fmt.Errorf("--scope: %w", err))
+			}
+			if cmd.Flags().Changed("preview") {
+				t.Scopes, err = previewScopes(scopes, previewName)
+				if err != nil {
+					return cli.Usage(fmt.Errorf("--preview: %w", err))
+				}
 			}
 			if ttl < 0 {
 				return cli.Usage(fmt.Errorf("--ttl %s: must not be negative", ttl))
@@ -104,6 +112,7 @@ the old one.`,
 	c.Register(cmd)
 	f := cmd.Flags()
 	f.StringArrayVar(&t.Scopes, "scope", nil, "permission as `ACCESS[:TOPIC]`; may be repeated")
+	f.StringVar(&previewName, "preview", "", "restrict the scopes to the topics of the preview with this `name`")
 	f.StringVar(&valueFile, "value-file", "", "`file` with the token to use instead of a new one; - is stdin")
 	f.DurationVar(&ttl, "ttl", 0, "lifetime of the token (default: until it is revoked)")
 	f.Float64Var(&t.Limits.RequestsPerSecond, "requests-per-second", 0, "cluster-wide request `rate` limit (default: none)")

@@ -1,0 +1,162 @@
+package clientcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/contract/preview"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/auth"
+)
+
+func (a *app) previewCommand() *cobra.Command {
+	const examples = `
+			tercet preview delete pr-12
+			tercet preview delete pr-12 --confirm pr-12
+			tercet preview delete fix/cart --confirm fix/cart -o json`
+	var again string
+	return a.noun("preview", "Delete the preview of a closed branch", examples,
+		a.verb("delete NAME", "Delete a preview with its topics",
+			`Lists the tokens, schedules, subscriptions and topics of a preview, and with --confirm deletes them.
+NAME is the value that TERCET_PREVIEW had for 'tercet apply'; this command does not read that variable.
+If it is interrupted, run it again. The exit code is 3 if nothing is left. See docs/nextjs.md.`, examples, cobra.ExactArgs(1),
+			func(f *pflag.FlagSet) {
+				f.StringVar(&again, "confirm", "", "repeat the preview's `name`; this cannot be undone")
+			},
+			func(ctx context.Context, cl *client.Client, args []string) error {
+				return a.deletePreview(ctx, cl, args[0], again)
+			}))
+}
+
+// A previewPart is something that is deleted with a preview.
+type previewPart struct {
+	Kind    string `json:"kind"`
+	Name    string `json:"name"`
+	Detail  string `json:"detail"`
+	Deleted bool   `json:"deleted"`
+
+	source string
+	delete func(ctx context.Context, name string) error
+}
+
+func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again string) error {
+	prefix, err := preview.Prefix(name)
+	if err != nil {
+		return cli.Usage(err)
+	}
+	users, err := a.previewUsers(ctx, cl, prefix)
+	if err != nil {
+		return err
+	}
+	for _, p := range users {
+		if p.source != "" && !strings.HasPrefix(p.source, prefix) {
+			return cli.WithExit(cli.ExitPrecondition,
+				fmt.Errorf("nothing was deleted: %s %s of the source %q uses the preview's topics; delete it first", p.Kind, p.Name, p.source))
+		}
+	}
+	topics, err := previewTopics(ctx, cl, prefix)
+	if err != nil {
+		return err
+	}
+	unconfirmed := confirmed(name, again)
+	for _, parts := range [][]previewPart{users, topics} {
+		// The first call keeps a hand-over from subscribing again, and the second waits for the pushes to stop.
+		if unconfirmed == nil {
+			if err := forgetPreview(ctx, cl, name); err != nil {
+				return err
+			}
+		}
+		if err := a.deleteParts(ctx, parts, unconfirmed != nil); err != nil {
+			return err
+		}
+	}
+	if len(users)+len(topics) == 0 {
+		return cli.WithExit(cli.ExitNotFound, fmt.Errorf("there is no preview %q: nothing that the token shows starts with %s", name, prefix))
+	}
+	return unconfirmed
+}
+
+func forgetPreview(ctx context.Context, cl *client.Client, name string) error {
+	err := cl.ForgetPreview(ctx, name)
+	if e, ok := errors.AsType[*client.Error](err); ok && (e.Status == http.StatusMethodNotAllowed || e.Status == http.StatusNotFound) {
+		return nil // an older release keeps the record, or has none
+	}
+	return err
+}
+
+func (a *app) deleteParts(ctx context.Context, parts []previewPart, dryRun bool) error {
+	for _, p := range parts {
+		verb := "would delete"
+		if !dryRun {
+			if err := p.delete(ctx, p.Name); err != nil && cli.ExitCode(err) != cli.ExitNotFound {
+				return fmt.Errorf("%s %s: %w", p.Kind, printable(p.Name), err)
+			}
+			verb, p.Deleted = "deleted", true
+		}
+		if err := a.Printf(p, "%s %s %s (%s)\n", verb, p.Kind, printable(p.Name), p.Detail); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// previewUsers returns what would create a preview's topics again: its tokens, schedules and subscriptions.
+func (a *app) previewUsers(ctx context.Context, cl *client.Client, prefix string) (parts []previewPart, _ error) {
+	tokens, err := cl.Tokens(ctx)
+	if errors.Is(err, errs.Of(errs.Forbidden)) {
+		a.Note("warning: the preview's tokens stay, because revoking them needs the scope admin without a topic restriction")
+	} else if err != nil {
+		return nil, err
+	}
+	revoke := func(ctx context.Context, name string) error { return cl.RevokeToken(ctx, name, false) }
+	outside := func(s auth.Scope) bool { return !strings.HasPrefix(s.Prefix, prefix) }
+	for _, t := range tokens.Tokens {
+		if scopes, err := auth.ParseScopes(t.Scopes); err == nil && t.Source == "cluster" && !slices.ContainsFunc(scopes, outside) {
+			parts = append(parts, previewPart{Kind: "token", Name: t.Name, Detail: strings.Join(t.Scopes, " "), delete: revoke})
+		}
+	}
+	schedules, err := cl.Schedules(ctx)
+	if err != nil && !isNotFound(err) {
+		return nil, err
+	}
+	for _, s := range schedules {
+		if strings.HasPrefix(s.Topic, prefix) {
+			parts = append(parts, previewPart{Kind: "schedule", Name: s.Name, Detail: s.Cron, source: s.Source, delete: cl.DeleteSchedule})
+		}
+	}
+	subscriptions, err := cl.Subscriptions(ctx)
+	for _, s := range subscriptions {
+		if strings.HasPrefix(s.Topic, prefix) {
+			parts = append(parts, previewPart{Kind: "subscription", Name: s.ID, Detail: s.URL, source: s.Source, delete: cl.DeleteSubscription})
+		}
+	}
+	return parts, err
+}
+
+func previewTopics(ctx context.Context, cl *client.Client, prefix string) (parts []previewPart, _ error) {
+	for after := prefix[:len(prefix)-1]; ; {
+		page, err := cl.Topics(ctx, after, 1000)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range page.Topics {
+			if strings.HasPrefix(t.Name, prefix) {
+				detail := fmt.Sprintf("%d stored, %d delayed", t.Stored, t.Delayed)
+				parts = append(parts, previewPart{Kind: "topic", Name: t.Name, Detail: detail, delete: cl.DeleteTopic})
+			}
+		}
+		after = page.Next
+		if after == "" || after > prefix && !strings.HasPrefix(after, prefix) {
+			return parts, nil
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package push
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/preview"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server"
+)
+
+// checkPreviews refuses a subscription with which two applications would share a preview's topics. A
+// client cannot check that with a preview's token, which does not show a pattern such as *.
+func (d *Dispatcher) checkPreviews(ctx context.Context, s *Subscription) error {
+	use := preview.Use{Source: s.Source, Topic: s.Topic}
+	if !use.MayOverlap() {
+		return nil
+	}
+	others, err := list(ctx, d.backend)
+	for _, other := range others {
+		if other.ID == s.ID {
+			continue // s replaces it
+		}
+		if err := use.CheckOverlap(preview.Use{Source: other.Source, Topic: other.Topic}); err != nil {
+			return errs.New(errs.Precondition, "%v", err)
+		}
+	}
+	return err
+}
+
+// serveForgetPreview deletes the records of a preview. Without pinning they would stay for ever.
+func (d *Dispatcher) serveForgetPreview(call *server.Call) (int, any, error) {
+	prefix, err := preview.Prefix(call.Query().Get("preview"))
+	if err != nil {
+		return 0, nil, errs.New(errs.BadRequest, "%v", err)
+	}
+	if err := call.Allows(server.Admin, prefix+"*"); err != nil {
+		return 0, nil, err
+	}
+	c, err := load(call.Context(), d.backend)
+	if err != nil {
+		return 0, nil, err
+	}
+	for _, r := range c.records {
+		if !strings.HasPrefix(r.Name, prefix) {
+			continue
+		}
+		_, err := apply(call.Context(), d.backend, &engine.Document{Table: Table, Key: recordPrefix + r.Name, Delete: true})
+		if err != nil && errs.CodeOf(err) != errs.NotFound {
+			return 0, nil, err
+		}
+	}
+	d.reconcileEverywhere(call.Context()) // the worker of a deleted subscription could create its topic again
+	return http.StatusNoContent, nil, nil
+}
