@@ -1,17 +1,15 @@
 package compat
 
 import (
+	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft"
 )
 
 // admission keeps a client from reaching the leader by ACL rules that are out of date; see package access.
@@ -25,6 +23,8 @@ type admission struct {
 	refusal string
 	// login is set if the lease did not cover the client's login. It is read by other goroutines.
 	login atomic.Pointer[unconfirmedLogin]
+	// neededLeader is set by the first command that this node cannot serve alone. It is read by other goroutines.
+	neededLeader atomic.Bool
 }
 
 type unconfirmedLogin struct {
@@ -59,6 +59,9 @@ func (a *admission) loginRefuted(u *acl.User) bool {
 // admit must precede a command. If the command goes through the leader and the lease does not cover
 // it, admit waits and checks it again. False means that it has been rejected.
 func (a *admission) admit(spec *command.Spec, args [][]byte) bool {
+	if !a.neededLeader.Load() && !a.alone(spec) {
+		a.neededLeader.Store(true)
+	}
 	return !a.unconfirmed || a.alone(spec) || a.confirm(spec, args)
 }
 
@@ -89,11 +92,7 @@ func (a *admission) await() (refusal string) {
 		a.login.Store(nil)
 		return ""
 	}
-	if status := c.s.backend.Status(); status.Health == raft.NoQuorum {
-		cause, _, _ := strings.Cut(status.Hint, "; ")
-		err = errs.New(errs.NoLeader, "%s", cause)
-	}
-	a.refusal = render.ErrorText(err)
+	a.refusal = render.ErrorText(cmp.Or(lostQuorum(c.s.backend), err))
 	return a.refusal
 }
 

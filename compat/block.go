@@ -1,12 +1,14 @@
 package compat
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
 	"time"
 
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
@@ -32,6 +34,8 @@ const (
 	reconfigured
 	// stopped ends a wait without a timeout because the server stops.
 	stopped
+	// isolated ends a wait so that a Sentinel client leaves a node without a quorum.
+	isolated
 )
 
 // wait blocks a client until it is woken, times out or is unblocked. It keeps reading the connection to detect a disconnect, so that
@@ -62,6 +66,7 @@ func (c *conn) block(timeout time.Duration) *wait {
 		b.time = time.After(timeout)
 	}
 	c.s.blocked.Add(1)
+	c.admission.neededLeader.Store(true)
 	c.setBlocked(b.from)
 	go b.watch()
 	return b
@@ -136,7 +141,7 @@ func (b *wait) next() ending {
 const errUnblocked = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 // finishWait writes the reply to a blocking command that got no result: null after a timeout, an error after CLIENT UNBLOCK ERROR or an ACL
-// change, and nothing if the client has disconnected.
+// change or without a quorum, and nothing if the client has disconnected.
 func (c *conn) finishWait(e ending) {
 	switch e {
 	case unblockedError:
@@ -146,8 +151,20 @@ func (c *conn) finishWait(e ending) {
 	case clientGone:
 	case stopped: // the command has no null reply, so clients do not expect one
 		c.replies.Finish("shutdown")
-	default:
+	case isolated:
+		c.w.Error(render.ErrorText(cmp.Or[error](lostQuorum(c.s.backend), errs.Of(errs.NoLeader))))
+	case unblockedNull:
 		c.w.NullArray()
+	default:
+		// Null says that the queue is empty, which a node without a quorum cannot know.
+		switch err := lostQuorum(c.s.backend); {
+		case err == nil:
+			c.w.NullArray()
+		case c.s.sentinel.WillDisconnect():
+			c.replies.Finish(noQuorum)
+		default:
+			c.w.Error(render.ErrorText(err))
+		}
 	}
 }
 
@@ -227,7 +244,7 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 			tell(&out)
 			return
 		case block > 0 && left() == 0:
-			c.w.NullArray()
+			c.finishWait(timedOut)
 			return
 		}
 	}

@@ -29,9 +29,10 @@ func newSentinel(s *Server) *sentinel.Sentinel {
 		Disconnect: func() {
 			s.log.Warn("no quorum: disconnecting Valkey clients so that they ask Sentinel for another node")
 			for _, c := range s.clients.list() {
-				c.replies.Kill("no quorum")
+				c.replies.Kill(noQuorum)
 			}
 		},
+		Dismiss: s.dismissStranded,
 	}
 }
 

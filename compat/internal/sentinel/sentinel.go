@@ -38,6 +38,11 @@ type Sentinel struct {
 	Publish func(e *Event, names []string, self string)
 	// Disconnect closes all client connections.
 	Disconnect func()
+	// Dismiss closes the connections that have needed the leader, after their replies. It spares those that work without a quorum.
+	Dismiss func()
+
+	// disconnected is set once the clients were disconnected for the present loss of the quorum.
+	disconnected atomic.Bool
 
 	// ports maps the names of nodes to their Sentinel ports. hasPort is set if this node has one.
 	ports   sync.Map
@@ -136,12 +141,15 @@ func (s *Sentinel) Start(wg *sync.WaitGroup, changed, stop <-chan struct{}) {
 	})
 }
 
+// WillDisconnect reports whether a node without a quorum has yet to disconnect its clients. An error reply must not come first:
+// see isolatedAfter.
+func (s *Sentinel) WillDisconnect() bool { return !s.disconnected.Load() && len(s.usedNames()) > 0 }
+
 // follower is the state that the Sentinel keeps between its checks of the cluster's leader.
 type follower struct {
 	announced
-	// isolatedSince is when the quorum was lost, and disconnected is set once the clients were disconnected for that.
-	isolatedSince time.Time
-	disconnected  bool
+	// closeAt is when connections are next closed. It is zero while the node has a quorum.
+	closeAt time.Time
 }
 
 // step checks the cluster's status once: it announces changes to subscribers, and disconnects
@@ -150,14 +158,20 @@ func (s *Sentinel) step(f *follower, now time.Time) time.Duration {
 	st, used := s.Status(), s.usedNames()
 	switch {
 	case st.Health != raft.NoQuorum:
-		f.isolatedSince, f.disconnected = time.Time{}, false
-	case f.isolatedSince.IsZero():
-		f.isolatedSince = now
-	case !f.disconnected && now.Sub(f.isolatedSince) >= isolatedAfter && len(used) > 0:
-		// This node has lost its quorum, so disconnect its clients: those that do not subscribe to failover events look for a new master
-		// only when their connection breaks.
-		f.disconnected = true
-		s.Disconnect()
+		f.closeAt = time.Time{}
+		s.disconnected.Store(false)
+	case f.closeAt.IsZero():
+		f.closeAt = now.Add(isolatedAfter)
+	case !now.Before(f.closeAt) && len(used) > 0:
+		// Clients that do not subscribe to failover events look for a new master only when their connection breaks. Some come
+		// back, because another sentinel still names this node.
+		f.closeAt = now.Add(isolatedAfter)
+		if s.disconnected.Load() {
+			s.Dismiss()
+		} else {
+			s.Disconnect()
+			s.disconnected.Store(true)
+		}
 	}
 	previous := f.master.ID
 	events := f.masterEvents(&st, now)

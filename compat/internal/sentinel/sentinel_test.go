@@ -56,6 +56,7 @@ func TestEvents(t *testing.T) {
 			}
 		},
 		Disconnect: func() { events += "disconnect" },
+		Dismiss:    func() { events += "dismiss" },
 	}
 	var f follower
 	now, isolated := time.Now(), status("", raft.NoQuorum, "n1", "n3")
@@ -72,7 +73,8 @@ func TestEvents(t *testing.T) {
 		{st: status("n3", raft.Healthy), want: "-sdown n1,"},
 		{st: isolated, want: "+sdown n3,+odown n3,+sdown n1,"},
 		{st: isolated, want: "disconnect"},
-		{st: isolated},
+		{st: isolated, want: "dismiss"},
+		{st: isolated, want: "dismiss"},
 		{st: status("n2", raft.Healthy), want: "+switch-master n3,[jobs mymaster]n2,+slave n1,+slave n3,-sdown n1,"},
 	} {
 		if st, events, now = x.st, "", now.Add(isolatedAfter); x.use != "" {
