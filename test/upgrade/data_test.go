@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -48,6 +49,10 @@ func testDataOpens(t *testing.T, r release) {
 	compareAll()
 
 	s := connect(t, n)
+	if r.level >= feature.Level7 {
+		expectHeldPop(s)
+		expectCorrectedDate(s)
+	}
 	use(s, datasets...)
 	s.drain("interrupted", "g", nil)
 }
@@ -60,6 +65,7 @@ func TestWriteTestdata(t *testing.T) {
 	home := startHome(t, latest)
 	c := latest.start(t, 1, home.flag())
 	n := c.Nodes[0]
+	correctDate(t, n)
 	setKeyTime(t, n)
 	s := connect(t, n)
 	waitForMetric := func(line string) {
@@ -91,6 +97,7 @@ func TestWriteTestdata(t *testing.T) {
 	go s.http.Do(t.Context(), "POST", "/api/v3/topic/interrupted", nil, body)
 	sender.Write(make([]byte, 2<<20))
 	waitForMetric("tercet_uploads 1")
+	holdPop(s)
 	n.Kill()
 	if err := os.MkdirAll(latest.file(""), 0o755); err != nil {
 		t.Fatal(err)

@@ -19,8 +19,8 @@ type release struct {
 
 var (
 	first    = release{"0.1.0", feature.Level2}
-	latest   = release{"0.5.0", feature.Level6}
-	releases = []release{first, {"0.2.0", feature.Level3}, {"0.3.0", feature.Level4}, {"0.4.0", feature.Level5}, latest}
+	latest   = release{"0.6.0", feature.Level7}
+	releases = []release{first, {"0.2.0", feature.Level3}, {"0.3.0", feature.Level4}, {"0.4.0", feature.Level5}, {"0.5.0", feature.Level6}, latest}
 )
 
 // The files of a release.

@@ -137,6 +137,9 @@ func populate(s *session, name string) *dataset {
 	if d.Level >= feature.Level6 {
 		d.populateLevel6(s)
 	}
+	if d.Level >= feature.Level7 {
+		d.populateLevel7(s)
+	}
 	s.call("POST /v1/clock/advance", `{"seconds":120,"waitSeconds":0}`)
 	return d
 }
@@ -294,6 +297,9 @@ func use(s *session, datasets ...*dataset) {
 		}
 		if d.Level >= feature.Level6 {
 			d.useLevel6(s)
+		}
+		if d.Level >= feature.Level7 {
+			d.useLevel7(s)
 		}
 	}
 	s.call("POST /v1/clock/advance", `{"seconds":7200,"waitSeconds":0}`)
