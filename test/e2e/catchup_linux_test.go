@@ -56,6 +56,16 @@ func catchUp(t *testing.T, c *harness.Cluster, n *harness.Node) (fetched int64) 
 	return fetched
 }
 
+// deletedLiveBytes returns the size of the live payloads in the packs that a node has deleted to make room for snapshots.
+func deletedLiveBytes(n *harness.Node) (total int64) {
+	log, _ := os.ReadFile(n.Log)
+	for _, m := range regexp.MustCompile(`deleted an outdated pack.*live_bytes\W+(\d+)`).FindAllSubmatch(log, -1) {
+		size, _ := strconv.ParseInt(string(m[1]), 10, 64)
+		total += size
+	}
+	return total
+}
+
 func TestCatchUpAndRepairsOnAnEightyPercentFullDisk(t *testing.T) {
 	testenv.Integration(t)
 	testenv.Bulk(t)
@@ -72,8 +82,9 @@ func TestCatchUpAndRepairsOnAnEightyPercentFullDisk(t *testing.T) {
 	fill(t, c, "stored", 512<<20, nil)
 	leaveBehind(t, c, n)
 	giveBack := disk.Fill(size / 5)
-	if fetched := catchUp(t, c, n); fetched > missedBytes*11/10 {
-		t.Errorf("the node missed %d bytes and fetched %d", missedBytes, fetched)
+	// The log's next segments take a part of that room. If the rest is too little, the node replaces its partly filled packs.
+	if fetched, deleted := catchUp(t, c, n), deletedLiveBytes(n); fetched-deleted > missedBytes*11/10 || deleted > missedBytes/2 {
+		t.Errorf("the node missed %d bytes, deleted %d to make room, and fetched %d", missedBytes, deleted, fetched)
 	}
 
 	for _, lost := range []string{"wal/*.wal", "engine/gen-*/MANIFEST-*"} {

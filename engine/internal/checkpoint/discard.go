@@ -59,7 +59,7 @@ func (g *gathering) makeRoom() error {
 		if err := own.st.Packs.Discard(f.Number); err != nil {
 			return err
 		}
-		log.Info("deleted an outdated pack to make room for a snapshot", "file", own.st.Packs.Path(f.Number))
+		log.Info("deleted an outdated pack to make room for a snapshot", "file", own.st.Packs.Path(f.Number), "live_bytes", live(f))
 	}
 	return nil
 }
