@@ -35,10 +35,10 @@ func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 func (a *app) commands() []*cobra.Command {
 	commands := clientcmd.Commands(a.App, a.clusterRecoverCommand())
 	if a.InImage() {
-		commands = append(commands, a.standaloneCommand())
+		commands = append(commands, a.standaloneCommand(), a.dropInCommand())
 	}
 	return append(commands,
-		a.devCommand(), a.serverCommand(), a.gatewayCommand(), a.bridgeCommand(), a.valkeyCommand(),
+		a.devCommand(), a.serverCommand(new(serverOptions)), a.gatewayCommand(), a.bridgeCommand(), a.valkeyCommand(),
 		backupcmd.Command(a.App), benchcmd.Command(a.App), a.walCommand(), a.rolloutCommand(), a.versionCommand(), a.CompletionCommand(),
 	)
 }

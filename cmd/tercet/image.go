@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
@@ -17,7 +18,8 @@ import (
 // override the user's configuration file.
 
 const (
-	imageVolume = "/var/lib/tercet"
+	imageVolume    = "/var/lib/tercet"
+	standaloneData = imageVolume + "/data"
 	// containerNetworks are the networks of other containers and of the host.
 	containerNetworks = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,127.0.0.0/8,::1/128"
 	insecureHint      = "for development or CI, allow use without authentication: docker run -e TERCET_INSECURE=true"
@@ -25,34 +27,48 @@ const (
 
 // standaloneCommand returns the image's default command, which is `tercet server` with other defaults.
 func (a *app) standaloneCommand() *cobra.Command {
-	cmd := a.serverCommand()
+	var o serverOptions
+	cmd := a.serverCommand(&o)
 	cmd.Use, cmd.Short = "standalone", "Run one node on the container's volume (the image's default)"
 	cmd.Long = `Runs "tercet server" as a cluster of one, with HTTP on port 7300, Valkey on port 6379, and the data in
 /var/lib/tercet/data. It needs tokens in a --config file, or TERCET_INSECURE=true, which also allows any
 host name, FLUSHALL, and pushes to private networks.`
 	cmd.Example = cli.Examples("docker run -e TERCET_INSECURE=true -p 127.0.0.1:6379:6379 -p 127.0.0.1:7301:7300 tercet")
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
-		flags := cmd.Flags()
-		value := func(name string) string { return flags.Lookup(name).Value.String() }
-		insecure := value("insecure") == "true"
-		defaults := map[string]string{"node-id": "n1", "data": imageVolume + "/data", "http": "0.0.0.0:7300", "valkey": "0.0.0.0:6379"}
-		if insecure {
-			defaults["public-host"], defaults["flush-allowed"], defaults["push-allow"] = "*", "true", containerNetworks
-		}
-		security := daemon.SecurityConfig{File: value("config")}
-		if !insecure && !flags.Changed("http") && value("tls-client-ca") == "" && security.Check() == nil && !security.Authenticated() {
+		if !o.Insecure && !cmd.Flags().Changed("http") && o.lacksAuthentication() {
 			return cli.Usage(errors.New("no authentication is configured\nhint: " + insecureHint +
 				"\nhint: otherwise mount a configuration file with tokens under auth, and set TERCET_CONFIG to its path"))
 		}
-		var err error
-		for name, value := range defaults {
-			if !flags.Changed(name) {
-				err = errors.Join(err, flags.Set(name, value))
-			}
+		if _, err := os.Stat(valkeyVolume); err == nil && !cmd.Flags().Changed("data") {
+			a.Note("warning: the volume at %s is not used\nhint: mount it at %s, or build the image with --target valkey", valkeyVolume, imageVolume)
 		}
-		return err
+		return setDefaults(cmd.Flags(), imageDefaults(o.Insecure))
 	}
 	return cmd
+}
+
+// lacksAuthentication reports whether HTTP would be open to anyone. It leaves an invalid configuration to the node's own checks.
+func (o *serverOptions) lacksAuthentication() bool {
+	security := daemon.SecurityConfig{File: o.Security.File}
+	return o.Security.Files.ClientCA == "" && security.Check() == nil && !security.Authenticated()
+}
+
+// imageDefaults returns the flags of a single node in a container.
+func imageDefaults(insecure bool) map[string]string {
+	defaults := map[string]string{"node-id": "n1", "data": standaloneData, "http": "0.0.0.0:7300", "valkey": "0.0.0.0:6379"}
+	if insecure {
+		defaults["public-host"], defaults["flush-allowed"], defaults["push-allow"] = "*", "true", containerNetworks
+	}
+	return defaults
+}
+
+func setDefaults(flags *pflag.FlagSet, defaults map[string]string) (err error) {
+	for name, value := range defaults {
+		if !flags.Changed(name) {
+			err = errors.Join(err, flags.Set(name, value))
+		}
+	}
+	return err
 }
 
 // adaptDevToImage moves the data of `tercet dev` to the volume, and adds --insecure, which opens its ports.

@@ -19,7 +19,7 @@ var version string
 func main() {
 	version = cmp.Or(version, buildinfo.Version())
 	command := commandOf(os.Args[1:])
-	if command == "server" || command == "standalone" {
+	if command == "server" || command == "standalone" || command == "valkey-server" {
 		timerslack.Widen()
 	}
 	// First of all: a signal that arrives while the process is still starting must end it in good order too.

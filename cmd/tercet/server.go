@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -21,6 +22,8 @@ type serverOptions struct {
 	upstream string
 	login    upstreamOptions
 	bench    benchcmd.ServerFlags
+	// ready, if set, is called once the node serves.
+	ready func(hclog.Logger)
 }
 
 func (o *serverOptions) register(f *pflag.FlagSet) {
@@ -85,8 +88,7 @@ func (o *serverOptions) registerValkey(f *pflag.FlagSet) {
 	f.BoolVar(&o.Valkey.FlushAllowed, "flush-allowed", false, "allow FLUSHALL and FLUSHDB")
 }
 
-func (a *app) serverCommand() *cobra.Command {
-	var o serverOptions
+func (a *app) serverCommand(o *serverOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "server",
 		Short:   "Run one node",
@@ -111,7 +113,7 @@ the tokens of the --config file.`,
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			o.Flags, o.FullGrace = withoutSecrets(cmd.Flags()), cmd.Flags().Changed("drain-grace")
-			return a.server(cmd.Context(), &o)
+			return a.server(cmd.Context(), o)
 		},
 	}
 	o.register(cmd.Flags())
@@ -183,5 +185,8 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	}
 	defer closeBench()
 	notifySystemd("READY=1")
+	if o.ready != nil {
+		o.ready(log)
+	}
 	return fromDaemon(node.Run(ctx, func() { notifySystemd("STOPPING=1") }))
 }

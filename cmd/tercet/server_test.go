@@ -320,7 +320,7 @@ func TestOfflineMistakes(t *testing.T) {
 }
 
 func TestReportedFlagsHaveNoSecrets(t *testing.T) {
-	flags := new(app).serverCommand().Flags()
+	flags := new(app).serverCommand(new(serverOptions)).Flags()
 	err := flags.Parse([]string{"--zone=a", "--peer-token=hunter2", "--upstream=rediss://u:hunter2@cache:6379", "--neighbour=cle1=https://h?key=hunter2"})
 	values := withoutSecrets(flags)
 	if err != nil || values["zone"] != "a" {

@@ -1,5 +1,6 @@
 # Build from the repository root:
 #   docker build -f deploy/docker/Dockerfile -t tercet .
+#   docker build -f deploy/docker/Dockerfile --target valkey -t tercet:valkey .
 FROM --platform=$BUILDPLATFORM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
@@ -12,6 +13,28 @@ ARG VERSION
 RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath -ldflags "-s -w -X main.version=$VERSION" -o /out/tercet ./cmd/tercet
 RUN mkdir /out/empty
 
+# In place of Valkey's image, from which it keeps the shell, the client and the user ID.
+FROM valkey/valkey:9.1 AS valkey
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /out/tercet /usr/local/bin/tercet
+COPY deploy/docker/entrypoint.sh /usr/local/bin/docker-entrypoint.sh
+RUN cd /usr/local/bin \
+ && chmod 755 docker-entrypoint.sh \
+ && rm -f valkey-sentinel redis-sentinel valkey-check-* redis-check-* \
+ && ln -sf docker-entrypoint.sh valkey-server \
+ && ln -sf docker-entrypoint.sh redis-server \
+ && ln -sf valkey-cli redis-cli \
+ && mkdir -p /data && chown 999:999 /data
+ENV TERCET_IN_IMAGE=true
+USER 999:999
+WORKDIR /data
+VOLUME /data
+# Not HTTP, which may be on loopback: Testcontainers and GitLab wait for exposed ports.
+EXPOSE 6379
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["valkey-server"]
+
+# The default target.
 FROM scratch
 # For push endpoints, OIDC issuers and S3.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

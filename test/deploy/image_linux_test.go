@@ -33,6 +33,7 @@ func startDocker(t *testing.T) {
 	command(t, "install -D /bin/busybox", inSandbox("root/bin/busybox"))
 	command(t, "chroot", inSandbox("root"), "/bin/busybox", "--install", "/bin")
 	importRoot(t, busybox)
+	importValkeyBase(t)
 	buildImage(t, image, harness.Binary(t))
 }
 
@@ -58,6 +59,7 @@ func TestContainersOnDocker(t *testing.T) {
 		t.Run("standalone", func(t *testing.T) { testImage(t, "", "7300", 1) })
 		t.Run("dev", func(t *testing.T) { testImage(t, "dev", "7301", 3) })
 		t.Run("tokens", testImageWithTokens)
+		t.Run("in place of Valkey", testDropIn)
 		t.Run("compose", testCompose)
 	})
 }

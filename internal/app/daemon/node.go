@@ -147,6 +147,9 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.serveHTTP(httpListeners); err != nil {
 		return err
 	}
+	if err := c.Valkey.storePassword(ctx, n.valkeyBackend()); err != nil {
+		return err
+	}
 	c.Valkey.reserveOutboxes = n.regions.HasNeighbours()
 	n.valkey, err = c.Valkey.open(n.valkeyBackend(), valkeyListeners, sentinelListeners, n.security, c.Security.certified(), c.Insecure, c.Version, n.log, n.registry)
 	n.onClose(n.valkey.close)

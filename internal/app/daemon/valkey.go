@@ -5,14 +5,18 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 // ValkeyConfig holds the settings of the Valkey port. Without Addr there is none.
@@ -26,6 +30,8 @@ type ValkeyConfig struct {
 	ACL          string
 	CertUsers    bool
 	FlushAllowed bool
+	// Password, unless nil, replaces those of the user default before the port serves. An empty one is none.
+	Password *string
 	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
 	Upstream     compat.Upstream
 	UpstreamKeep []string
@@ -70,6 +76,21 @@ func (o *ValkeyConfig) advertised() string {
 // valkeyMemory is what the buffers of Valkey clients may take beside a node's budget: a quarter as much, within bounds. An
 // entry of any size has to fit in.
 func valkeyMemory(budget int64) int64 { return min(max(budget/4, 64<<20), 256<<20) }
+
+// storePassword waits for a leader, and stores Password.
+func (o *ValkeyConfig) storePassword(ctx context.Context, users compat.UserDocuments) error {
+	for o.Password != nil {
+		err := compat.SetDefaultPassword(ctx, users, *o.Password)
+		if err == nil {
+			break
+		}
+		transient := slices.Contains([]errs.Code{errs.NoLeader, errs.NotLeader, errs.OutcomeUnknown}, errs.CodeOf(err))
+		if !transient || !syncutil.Sleep(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("storing the password of the Valkey port: %w", err)
+		}
+	}
+	return nil
+}
 
 // valkeyPort is the running front end; nil when there is none.
 type valkeyPort struct {
