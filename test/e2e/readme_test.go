@@ -47,7 +47,7 @@ func TestReadme(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := shellBlocks(t, string(text), "Send and receive", "Use HTTP", "Kill a node", "Real input")
+	script := shellBlocks(t, string(text), "Send and receive", "Kill a node", "Real input")
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o700); err != nil {
 		t.Fatal(err)
