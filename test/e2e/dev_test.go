@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -149,7 +150,7 @@ func TestDev(t *testing.T) {
 		if strings.HasPrefix(line, "export ") {
 			exported = line + "\n"
 		}
-		if strings.HasPrefix(line, harness.Binary(t)+" ") {
+		if strings.HasPrefix(line, shell.Word(harness.Binary(t))+" ") {
 			cmd := exec.CommandContext(t.Context(), "sh", "-c", exported+line)
 			cmd.Env = harness.Environment()
 			if out, err := cmd.CombinedOutput(); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/wal"
@@ -80,7 +81,7 @@ func TestRolledBackVoterCostsNoMessage(t *testing.T) {
 	rescue.StartWith()
 	rescue.WaitReady()
 	expectCommand(t, 0, "", "receive", "orders", "--group", "billing", "--max", "0", "--server", rescue.URL(),
-		"--exec", harness.Binary(t)+" send orders --server "+a.URL())
+		"--exec", shell.Word(harness.Binary(t))+" send orders --server "+a.URL())
 	got, answer := client.Receive(t.Context(), harness.Receive{Topic: "orders", Group: "billing", Max: 10, Visibility: time.Minute})
 	for i := range 5 {
 		if !slices.ContainsFunc(got, func(d harness.Delivery) bool { return string(d.Body) == fmt.Sprint("order-", i) }) {
