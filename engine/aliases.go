@@ -370,6 +370,7 @@ const (
 	QueryDeployments       = proto.QueryDeployments
 	QueryAbandonedGroups   = proto.QueryAbandonedGroups
 	QueryBacklogs          = proto.QueryBacklogs
+	QueryOverlap           = proto.QueryOverlap
 	QueryAllGroups         = proto.QueryAllGroups
 	QueryStreamRange       = proto.QueryStreamRange
 	QueryStreamRead        = proto.QueryStreamRead

@@ -44,7 +44,7 @@ type Query struct {
 	Stream *StreamQuery
 	// DB is the database of QueryCall, QueryScan, QueryDBSize and QueryRandomKey. It must be 0 below feature level 3.
 	DB uint8
-	// Seal holds the arguments of QuerySeal, and Census those of QueryDeployments. Either may be nil.
+	// Seal holds the arguments of QuerySeal, and Census those of QueryDeployments and QueryOverlap. Either may be nil.
 	Seal   *seal.Request
 	Census *census.Request
 }
@@ -76,7 +76,7 @@ type Answer struct {
 	// Lapsed is the latest expiry, in key time, that a read of keys found to have passed, or 0. An
 	// entry with an earlier timestamp can still extend that key's life. It is not encoded.
 	Lapsed int64
-	// Seal answers QuerySeal, and Census QueryDeployments.
+	// Seal answers QuerySeal, and Census QueryDeployments and QueryOverlap.
 	Seal   *seal.State
 	Census *census.Page
 	// Restorable says, for each group of a QueryBacklogs, whether it has no application and has set messages aside.

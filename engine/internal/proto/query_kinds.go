@@ -71,6 +71,10 @@ const (
 	QueryBacklogs QueryKind = 55
 	// QueryAllGroups lists the groups of all topics, sorted by topic and name, that follow the group After of Topic.
 	QueryAllGroups QueryKind = 59
+
+	// QueryOverlap counts the messages of Deployment that Group would deliver although another group has handled them, one page from
+	// offset From at a time. It takes Query.Census.Overlap and returns Answer.Census.Overlap. Releases up to 0.6.0 refuse it.
+	QueryOverlap QueryKind = 56
 )
 
 // The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are in Query.Stream, which may be nil.

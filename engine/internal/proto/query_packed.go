@@ -24,7 +24,7 @@ func packQuery(q Query) Query {
 
 func unpackQuery(q *Query) (err error) {
 	switch {
-	case q.Kind == QueryDeployments && q.Key != "":
+	case (q.Kind == QueryDeployments || q.Kind == QueryOverlap) && q.Key != "":
 		q.Census, err = fromJSON[census.Request](q.Key)
 	case q.Kind == QuerySeal && q.Table == seal.OriginsTable:
 		q.Seal = &seal.Request{ForOrigins: true}
@@ -62,7 +62,7 @@ func unpackAnswer(q *Query, a *Answer) (err error) {
 	case QuerySeal:
 		a.Seal, err = seal.DecodeState(a.Last, a.More, q.Group)
 		a.More = false
-	case QueryDeployments:
+	case QueryDeployments, QueryOverlap:
 		a.Census, err = fromJSON[census.Page](a.Last)
 	case QueryBacklogs:
 		if len(a.Last) != len(a.Groups) {

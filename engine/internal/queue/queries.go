@@ -48,6 +48,9 @@ var queries = map[proto.QueryKind]handler{
 	proto.QueryDeployments:     handle(func(q *proto.Query) censusRequest { return censusRequest(orZero(q.Census)) }),
 	proto.QueryAbandonedGroups: handle(func(q *proto.Query) overriddenRequest { return overriddenRequest{q.From, limitOf(q), true} }),
 	proto.QueryBacklogs:        handle(func(q *proto.Query) groupsRequest { return groupsRequest{q.Topic, q.After, limitOf(q), true} }),
+	proto.QueryOverlap: handle(func(q *proto.Query) overlapRequest {
+		return overlapRequest{targetOf(q), orZero(orZero(q.Census).Overlap), q.From}
+	}),
 
 	proto.QueryPeek:   handle(func(q *proto.Query) peekRequest { return peekRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryBrowse: handle(func(q *proto.Query) browseRequest { return browseRequest{targetOf(q), &q.Filter, q.From, limitOf(q)} }),

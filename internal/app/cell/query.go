@@ -87,7 +87,7 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 		var cell route.Cell
 		cell, q.From = route.Split(q.From)
 		return x.in(cell, q)
-	case engine.QueryBrowse, engine.QueryParked, engine.QueryDelayedOf:
+	case engine.QueryBrowse, engine.QueryParked, engine.QueryDelayedOf, engine.QueryOverlap:
 		return x.page(rt, q)
 	case engine.QueryDelayed:
 		return x.delayed(rt, q)
@@ -259,7 +259,7 @@ func (x reader) walk(rt *route.Route, first route.Cell, q engine.Query) (a engin
 		}
 		if found = true; err != nil {
 			return a, nil, err
-		} else if a.More || a.Next != 0 || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
+		} else if a.More || a.Next != 0 || a.Census != nil || len(a.Messages)+len(a.Parked)+len(a.Topics) > 0 {
 			return a, cells[i:], nil
 		}
 	}

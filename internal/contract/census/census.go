@@ -14,6 +14,8 @@ type Request struct {
 	After  string
 	// Groupless restricts the search to the topics that have no group, not even UnroutedGroup.
 	Groupless bool
+	// Overlap is the only field of an engine.QueryOverlap.
+	Overlap *Overlap `json:",omitempty"`
 }
 
 // A Page is the response to a Request.
@@ -24,6 +26,8 @@ type Page struct {
 	Usages []Usage
 	// Next is the After of the next page, or empty at the end.
 	Next string
+	// Overlap answers Request.Overlap.
+	Overlap uint64 `json:",omitempty"`
 }
 
 // A Usage describes one deployment's messages.

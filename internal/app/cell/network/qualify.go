@@ -59,7 +59,7 @@ func QualifyAnswer(cell route.Cell, kind engine.QueryKind, a *engine.Answer) {
 	if a.Refusal != nil {
 		qualifyResult(cell, a.Refusal)
 	}
-	if a.Next != 0 && (kind == engine.QueryBrowse || kind == engine.QueryParked || kind == engine.QueryDelayedOf) {
+	if a.Next != 0 && (kind == engine.QueryBrowse || kind == engine.QueryParked || kind == engine.QueryDelayedOf || kind == engine.QueryOverlap) {
 		a.Next = route.Qualify(cell, a.Next)
 	}
 }
