@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -23,7 +24,14 @@ func (d *Dispatcher) retire(ctx context.Context, s *Subscription) error {
 	}
 	next := *s
 	next.Retiring, next.ChangedAt = true, d.changeTime(s)
-	return put(ctx, d.backend, &next, s.Revision)
+	err := put(ctx, d.backend, &next, s.Revision)
+	if code := errs.CodeOf(err); code == errs.Conflict || code == errs.NotFound {
+		// Another apply, or a hand-over, may have got there first.
+		if stored, failed := find(ctx, d.backend, s.ID); failed == nil && (stored == nil || stored.Retiring) {
+			return nil
+		}
+	}
+	return err
 }
 
 // deleteRetired deletes the retiring subscriptions that are drained, until ctx ends.
