@@ -13,7 +13,9 @@ import (
 type plan struct {
 	topics   map[string][]string
 	settings map[groupKey]*groupSettings
-	records  []*application.Record
+	// byTopic has the subscriptions of each topic.
+	byTopic map[string][]*Subscription
+	records []*application.Record
 	// revision is a log index that was already applied when the subscriptions were read. The engine uses it to ignore group settings from
 	// an older plan.
 	revision uint64
@@ -67,15 +69,16 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 		}
 		for _, topic := range names {
 			at := target{groupKey{topic, s.Group}, s.Deployment}
-			if o := owner[at]; o == nil || narrower(s.Topic, o.Topic) {
+			if o := owner[at]; o == nil || application.Narrower(s.Topic, o.Topic) {
 				owner[at] = s
 			}
 		}
 	}
-	p := &plan{topics: make(map[string][]string), settings: make(map[groupKey]*groupSettings)}
+	p := &plan{topics: make(map[string][]string), settings: make(map[groupKey]*groupSettings), byTopic: make(map[string][]*Subscription)}
 	table, subscribers := settings.Subscriptions(), make(map[groupKey][]settings.Subscriber)
 	for at, s := range owner {
 		p.topics[s.ID] = append(p.topics[s.ID], at.topic)
+		p.byTopic[at.topic] = append(p.byTopic[at.topic], s)
 		g := p.settings[at.groupKey]
 		if g == nil {
 			g = &groupSettings{retiring: true}
@@ -109,8 +112,28 @@ func (p *plan) withRosters(records []*application.Record) *plan {
 	p.records = records
 	for key, g := range p.settings {
 		g.roster = application.Roster(records, key.topic, key.group)
+		if g.roster == nil || !p.hasStrangers(key) {
+			continue
+		}
+		// The engine then sets aside what precedes the group and, without a roster, what the topic's recent deployments send later.
+		g.roster.Partial = true
+		if len(g.roster.Standings) == 0 {
+			g.roster = nil
+		}
 	}
 	return p
+}
+
+// hasStrangers reports whether another source takes messages of a group's topic whose deployments no record names.
+func (p *plan) hasStrangers(key groupKey) bool {
+	own := map[string]bool{}
+	for _, s := range p.byTopic[key.topic] {
+		own[s.Source] = own[s.Source] || s.Group == key.group
+	}
+	return slices.ContainsFunc(p.byTopic[key.topic], func(s *Subscription) bool {
+		named := func(r *application.Record) bool { return r.Name == s.Source }
+		return !own[s.Source] && (s.Deployment == "" || !slices.ContainsFunc(p.records, named))
+	})
 }
 
 // of returns the settings of any group, or nil. A group without subscriptions can still have a roster.
@@ -131,13 +154,4 @@ func (p *plan) at(revision uint64) *plan {
 		g.revision = revision
 	}
 	return p
-}
-
-// narrower reports whether pattern a is more specific than b. Both must match the same topic.
-func narrower(a, b string) bool {
-	wildA, wildB := strings.HasSuffix(a, "*"), strings.HasSuffix(b, "*")
-	if wildA != wildB {
-		return wildB
-	}
-	return len(a) > len(b)
 }

@@ -27,6 +27,21 @@ func (r Route) Pattern() string {
 	return pattern
 }
 
+// Group returns the route's consumer group.
+func (r Route) Group() string {
+	_, group, _ := strings.Cut(string(r), "/")
+	return group
+}
+
+// Narrower reports whether pattern a is more specific than b. Both must match the same topic.
+func Narrower(a, b string) bool {
+	wildA, wildB := strings.HasSuffix(a, "*"), strings.HasSuffix(b, "*")
+	if wildA != wildB {
+		return wildB
+	}
+	return len(a) > len(b)
+}
+
 // Takes reports whether the route matches a topic and, unless that is empty, a group.
 func (r Route) Takes(topic, group string) bool {
 	pattern, own, _ := strings.Cut(string(r), "/")
@@ -68,6 +83,8 @@ type Deployment struct {
 	ID string `json:"id"`
 	// Routes maps each route to its endpoint: the app of a vercel entry, or else the URL.
 	Routes map[Route]string `json:"routes"`
+	// Omitted lists the routes that its last manifest lacked, and did not prune.
+	Omitted []Route `json:"omitted,omitempty"`
 	// PrunedAt and RetiredAt are cluster times, or 0.
 	PrunedAt  int64 `json:"prunedAt,omitempty"`
 	RetiredAt int64 `json:"retiredAt,omitempty"`
@@ -99,6 +116,19 @@ func (r *Record) Known(route Route) *KnownRoute {
 		return r.Routes[i]
 	}
 	return nil
+}
+
+// Clone returns a copy that Apply may change.
+func (r *Record) Clone() *Record {
+	c := *r
+	c.Routes, c.Deployments = nil, nil
+	for _, known := range r.Routes {
+		c.Routes = append(c.Routes, new(*known))
+	}
+	for _, d := range r.Deployments {
+		c.Deployments = append(c.Deployments, new(*d))
+	}
+	return &c
 }
 
 // Forget removes a deployment.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
@@ -32,6 +33,7 @@ func (r *Record) Apply(m *wire.Application, now int64) {
 		d := &Deployment{ID: given.ID, Routes: map[Route]string{}}
 		if old := r.Deployment(d.ID); old != nil && !m.Prune {
 			maps.Copy(d.Routes, old.Routes)
+			d.Omitted = slices.Sorted(maps.Keys(old.Routes))
 		}
 		r.Forget(d.ID)
 		r.Deployments = append(r.Deployments, d)
@@ -39,6 +41,7 @@ func (r *Record) Apply(m *wire.Application, now int64) {
 			route := RouteOf(w.Topic, w.ConsumerGroup)
 			r.Add(d.ID, route, strings.TrimRight(w.Endpoint, "/"))
 			r.Known(route).Vercel = w.Vercel
+			d.Omitted = slices.DeleteFunc(d.Omitted, func(o Route) bool { return o == route })
 		}
 	}
 	if unpinned := r.Deployment(""); unpinned != nil && unpinned.PrunedAt > 0 {
@@ -64,9 +67,11 @@ func (r *Record) Successor(old *Deployment, route Route) (next *Deployment) {
 // Roster returns the roster of a group, or nil if it is no pinned route of an application.
 // If applications share the group and a deployment's ID, the one that owes it most decides.
 func Roster(records []*Record, topic, group string) (roster *settings.Roster) {
+	var others []*Record
 	for _, r := range records {
 		if !slices.ContainsFunc(r.Deployments, func(d *Deployment) bool { return d.ID != "" }) ||
 			!slices.ContainsFunc(r.Routes, func(k *KnownRoute) bool { return !k.Unpinned && k.Route.Takes(topic, group) }) {
+			others = append(others, r)
 			continue
 		}
 		if roster == nil {
@@ -81,9 +86,32 @@ func Roster(records []*Record, topic, group string) (roster *settings.Roster) {
 		}
 	}
 	if roster != nil {
+		maps.Copy(roster.Standings, foreigners(others, topic, group, roster.Standings))
 		maps.DeleteFunc(roster.Standings, func(id string, s settings.Standing) bool { return id == "" || s == 0 })
 	}
 	return roster
+}
+
+// foreigners returns the deployments of other applications that have routes of their own for a topic, as far as they fit in a
+// roster. It leaves out an application that has one of the own IDs, because its next ID may be applied to the group later.
+func foreigners(others []*Record, topic, group string, own map[string]settings.Standing) map[string]settings.Standing {
+	found := map[string]settings.Standing{}
+	shared := func(d *Deployment) bool {
+		_, has := own[d.ID]
+		return has && d.ID != ""
+	}
+	for _, r := range others {
+		if !slices.ContainsFunc(r.Routes, func(k *KnownRoute) bool { return k.Route.Takes(topic, "") }) ||
+			slices.ContainsFunc(r.Deployments, shared) {
+			continue
+		}
+		for _, d := range slices.Backward(r.Deployments) {
+			if d.standing(topic, group) == settings.Elsewhere && len(own)+len(found) < limits.DeploymentsPerGroupMax {
+				found[d.ID] = settings.Elsewhere
+			}
+		}
+	}
+	return found
 }
 
 func (d *Deployment) standing(topic, group string) settings.Standing {
