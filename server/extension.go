@@ -31,6 +31,8 @@ type Extension struct {
 	Due func(context.Context) (time.Duration, bool)
 	// CheckHold, if set, may refuse a publish that asks to lease its own message, before anything is stored. deployment may be empty.
 	CheckHold func(ctx context.Context, topic, group, deployment string) error
+	// PlanRedrive, if set, returns the consequences of each step of a redrive, before that step. It is not for applications.
+	PlanRedrive func(ctx context.Context, step *engine.Parked, first bool) []wire.Finding
 	// Pages, if set, serves GET / in place of the status page, and the paths below /console/. They need no token.
 	Pages http.Handler
 }

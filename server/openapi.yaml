@@ -796,7 +796,7 @@ components:
       properties:
         count: {type: integer, format: int64}
         dryRun: {type: boolean}
-        warning: {type: string, description: Set if no subscription takes some of the redriven messages.}
+        warning: {type: string, description: "Set if some of the redriven messages go to pruned code or to nobody, or have run in another group."}
     Move:
       type: object
       additionalProperties: false

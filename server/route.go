@@ -50,6 +50,9 @@ func (s *Server) listRoutes(o Options) []route {
 		if extension.Due != nil {
 			options.Due = append(options.Due, extension.Due)
 		}
+		if extension.PlanRedrive != nil {
+			options.PlanRedrive = extension.PlanRedrive
+		}
 		if extension.Busy != nil {
 			options.Busy = append(options.Busy, extension.Busy)
 		}

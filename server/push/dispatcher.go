@@ -19,6 +19,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
 )
 
 // Backend is the node interface that the dispatcher uses. *raft.Node implements it.
@@ -55,6 +56,8 @@ type Options struct {
 	Registerer prometheus.Registerer
 	// BodyBytes limits the memory for message bodies of requests in progress (default 64 MiB).
 	BodyBytes int64
+	// Schedules, if set, lists the schedules, so that plans can say who gets their ticks.
+	Schedules func(context.Context) ([]wire.PlanSchedule, error)
 }
 
 const (
@@ -90,6 +93,7 @@ type Dispatcher struct {
 	sealer     atomic.Pointer[engine.Sealer]
 	retirer    retirer
 	unrouted   unroutedWatch
+	schedules  func(context.Context) ([]wire.PlanSchedule, error)
 
 	// life is canceled by Close, which aborts the requests in progress.
 	life   context.Context
@@ -144,7 +148,7 @@ func New(o Options) (*Dispatcher, error) {
 	d := &Dispatcher{
 		backend: o.Backend, log: o.Logger, region: cmp.Or(o.Region, regionDefault), agent: "tercet/" + o.Version, pool: pool{free: poolMax},
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
-		runners: make(map[string]*runner), stuckAfter: canaryGap,
+		runners: make(map[string]*runner), stuckAfter: canaryGap, schedules: o.Schedules,
 	}
 	nodes := func() []raft.NodeStatus { return slices.Concat(d.backend.Status().Nodes, d.cells().OtherNodes()) }
 	own := ownAddresses{nodes: nodes, lookup: net.DefaultResolver.LookupNetIP}

@@ -90,6 +90,9 @@ func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
+	m.HandOver = true
+	left.Application, left.State = m.app.Name, m.state()
+	out.Findings = readable(call, d.planHandOver(ctx, c, m, left))
 	if err := d.handOver(ctx, c, m, left.Groups, &out); err != nil {
 		return 0, nil, errs.New(errs.OutcomeUnknown, "the hand-over ended early, after %d dead letters; repeat it: %s", out.Redriven, errs.From(err).Text()).With(err)
 	}
@@ -97,7 +100,6 @@ func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 }
 
 func (d *Dispatcher) handOver(ctx context.Context, c *catalog, m member, left []wire.DrainGroup, out *wire.HandOverResult) error {
-	m.HandOver = true
 	if err := d.follow(ctx, c, m, left); err != nil {
 		return err
 	}
@@ -106,8 +108,8 @@ func (d *Dispatcher) handOver(ctx context.Context, c *catalog, m member, left []
 	}
 	successors := c.successors(m)
 	for _, g := range left {
-		if !slices.ContainsFunc(successors, func(s *Subscription) bool { return s.route().Takes(g.Topic, g.ConsumerGroup) }) {
-			if m.Takes(g.Topic, g.ConsumerGroup) {
+		if !takesGroup(successors, g) {
+			if m.Takes(g.Topic, g.ConsumerGroup) || g.SubscriptionID == "" {
 				out.Skipped = append(out.Skipped, g)
 			}
 		} else if err := d.redrive(ctx, g, m.ID, out); err != nil {
@@ -115,6 +117,10 @@ func (d *Dispatcher) handOver(ctx context.Context, c *catalog, m member, left []
 		}
 	}
 	return nil
+}
+
+func takesGroup(subs []*Subscription, g wire.DrainGroup) bool {
+	return slices.ContainsFunc(subs, func(s *Subscription) bool { return s.route().Takes(g.Topic, g.ConsumerGroup) })
 }
 
 // redriveReserve is the part of a request's time in which a hand-over starts no further step.

@@ -132,6 +132,18 @@ paths:
       responses:
         "204": {description: Recorded.}
         default: {$ref: "#/components/responses/Error"}
+  /v1/plan:
+    post:
+      tags: [subscriptions]
+      operationId: planManifest
+      summary: What a manifest would run again or leave to nobody, and which deployments must keep running.
+      description: It changes nothing. A token needs the scopes admin and receive for the subscriptions' topics.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: "#/components/schemas/PlanRequest"}}}
+      responses:
+        "200": {description: The findings., content: {application/json: {schema: {$ref: "#/components/schemas/Plan"}}}}
+        default: {$ref: "#/components/responses/Error"}
 components:
   parameters:
     subscription: {name: id, in: path, required: true, schema: {type: string}, description: "As in the list: sub_…"}
@@ -216,6 +228,7 @@ components:
       required: [deployments]
       properties:
         deployments: {type: array, items: {$ref: "#/components/schemas/DeploymentDrain"}}
+        findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
     DeploymentDrain:
       type: object
       required: [deploymentId, drained, groups]
@@ -227,6 +240,7 @@ components:
         state: {type: string, enum: [active, retiring, retired]}
         unrouted: {type: array, description: The messages that no group is owed., items: {$ref: "#/components/schemas/DrainGroup"}}
         groups: {type: array, items: {$ref: "#/components/schemas/DrainGroup"}}
+        findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
     DrainGroup:
       type: object
       required: [subscriptionId, topic, consumerGroup, delayed, ready, unsettled]
@@ -243,8 +257,9 @@ components:
       required: [redriven, skipped]
       properties:
         redriven: {type: integer}
-        skipped: {type: array, description: The messages whose route no current deployment has., items: {$ref: "#/components/schemas/DrainGroup"}}
+        skipped: {type: array, description: "The messages whose route no current deployment has, and those of polling groups.", items: {$ref: "#/components/schemas/DrainGroup"}}
         more: {type: boolean, description: Time ran out; repeat the request for the remaining dead letters.}
+        findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
     Application:
       type: object
       required: [source, deployments]
@@ -267,3 +282,51 @@ components:
         consumerGroup: {type: string}
         endpoint: {type: string, description: "The base URL of a route from a vercel.json, and otherwise the subscription's URL."}
         vercel: {type: boolean, description: The route shares the application's signing secret.}
+    PlanRequest:
+      type: object
+      required: [source]
+      properties:
+        source: {type: string, maxLength: 256}
+        prune: {type: boolean}
+        application: {$ref: "#/components/schemas/Application"}
+        apps: {type: object, additionalProperties: {type: string}, description: "The deployment of each vercel entry, by its app."}
+        subscriptions: {type: array, items: {$ref: "#/components/schemas/PlanSubscription"}}
+        schedules: {type: array, items: {$ref: "#/components/schemas/PlanSchedule"}}
+    PlanSubscription:
+      type: object
+      required: [topic, consumerGroup, url]
+      properties:
+        topic: {type: string}
+        consumerGroup: {type: string}
+        deploymentId: {type: string}
+        url: {type: string}
+        start: {type: string, enum: [beginning, end]}
+        secret: {type: string}
+        fileGroup: {type: string, description: "The group that a vercel.json gives the route, before keepGroups."}
+        dropsAfter: {type: integer, description: "The effective maxDeliveries, if park is neither in effect nor explicitly off."}
+    PlanSchedule:
+      type: object
+      required: [name, topic]
+      properties:
+        name: {type: string}
+        topic: {type: string}
+        deploymentId: {type: string}
+        source: {type: string}
+        paused: {type: boolean}
+    Plan:
+      type: object
+      required: [findings]
+      properties:
+        findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
+    Finding:
+      type: object
+      required: [kind, severity, message, fix]
+      properties:
+        kind: {type: string, enum: [repeat, unhandled, keep_running, shared, secret, incomplete]}
+        severity: {type: string, enum: [info, warning, error], description: A strict manifest is refused for an error.}
+        message: {type: string}
+        fix: {type: string}
+        topic: {type: string, description: A name or a pattern.}
+        consumerGroup: {type: string}
+        deploymentId: {type: string}
+        schedule: {type: string}

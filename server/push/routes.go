@@ -60,7 +60,7 @@ func (d *Dispatcher) Extension() server.Extension {
 		}
 		return server.Route{Method: method, Pattern: pattern, Access: access, Scoped: true, Needs: need.Leader, Handle: handle}
 	}
-	return server.Extension{OpenAPI: openAPI, Busy: d.busy, Due: d.retirer.due, CheckHold: newHoldCheck(d.life, d.backend).check, Routes: []server.Route{
+	routes := []server.Route{
 		route("POST", "/v1/subscriptions", d.serveCreate),
 		route("GET", "/v1/subscriptions", d.serveList),
 		route("GET", "/v1/subscriptions/{id}", d.serveGet),
@@ -73,7 +73,10 @@ func (d *Dispatcher) Extension() server.Extension {
 		route("POST", "/v1/deployments/{deployment}/hand-over", d.serveHandOver),
 		route("DELETE", "/v1/applications", d.serveForgetPreview),
 		route("POST", "/v1/applications", d.serveApplication),
-	}}
+		route("POST", "/v1/plan", d.servePlan),
+	}
+	return server.Extension{Routes: routes, OpenAPI: openAPI, Busy: d.busy, Due: d.retirer.due,
+		CheckHold: newHoldCheck(d.life, d.backend).check, PlanRedrive: d.planRedrive}
 }
 
 func (d *Dispatcher) serveCreate(c *server.Call) (int, any, error) {
@@ -214,6 +217,9 @@ func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {
 			return 0, nil, errs.New(errs.Forbidden, "the token needs the scope admin or monitor for every topic of the deployment") // do not reveal the topics' names
 		}
 	}
+	read := d.newPlanReader(c.Context())
+	findings := read.catalog().routing(read.schedules()).Deployment(&out)
+	out.Findings = readable(c, append(findings, read.incomplete()...))
 	return http.StatusOK, out, nil
 }
 
@@ -232,7 +238,16 @@ func (d *Dispatcher) serveSubscriptionDrain(c *server.Call) (int, any, error) {
 
 func (d *Dispatcher) serveDeployments(c *server.Call) (int, any, error) {
 	out, err := d.deployments(c.Context(), func(topic string) bool { return c.Allows(readAccess, topic) == nil })
-	return http.StatusOK, out, err
+	if err != nil {
+		return 0, nil, err
+	}
+	read := d.newPlanReader(c.Context())
+	routing := read.catalog().routing(read.schedules())
+	for i := range out.Deployments {
+		out.Deployments[i].Findings = readable(c, routing.Deployment(&out.Deployments[i]))
+	}
+	out.Findings = readable(c, append(routing.Configuration(), read.incomplete()...))
+	return http.StatusOK, out, nil
 }
 
 // stateSubject names the request with which other nodes ask the leader for subscription states.

@@ -3,6 +3,7 @@ package push
 import (
 	"context"
 	"slices"
+	"time"
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
@@ -95,4 +96,19 @@ func (d *Dispatcher) hideSharedSecret(call *server.Call, created *wire.Subscript
 	if r := c.record(created.Source); r != nil && (created.SecretReused || created.Secret == r.Secret) && allowsApplication(call, r) != nil {
 		created.Secret = ""
 	}
+}
+
+// rotated returns a new secret, followed by the old ones for at most overlap seconds.
+func rotated(old []Secret, secret string, overlap int64) []Secret {
+	now, secrets := time.Now().UnixMilli(), []Secret{{Text: secret}}
+	for _, s := range old {
+		until := now + overlap*1000
+		if s.Until != 0 {
+			until = min(until, s.Until)
+		}
+		if s.Text != secret && until > now && len(secrets) < secretsMax {
+			secrets = append(secrets, Secret{Text: s.Text, Until: until})
+		}
+	}
+	return secrets
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // writeAttempts is how often a change is attempted when it conflicts with a concurrent one.
-const writeAttempts = 8
+const writeAttempts = 64
 
 // Create creates or replaces the subscription of a topic, group and deployment; created reports which. When it returns, the groups exist,
 // starting at w.Start, and every later publish will be pushed. With dryRun it only reports what would change.
@@ -46,6 +46,8 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			next.CreatedAt, revision = old.CreatedAt, old.Revision
 			if len(next.Secrets) == 0 || next.Secrets[0].Text == old.Secrets[0].Text {
 				next.Secrets = old.Secrets
+			} else if next.Source != "" && next.Source == old.Source { // a manifest and its application do not change at the same moment
+				next.Secrets = rotated(old.Secrets, next.Secrets[0].Text, overlapDefault)
 			}
 			if next.same(old) {
 				return old.toWire(), false, false, nil
@@ -354,19 +356,9 @@ func (d *Dispatcher) Rotate(ctx context.Context, id string, r wire.RotateSecret)
 		if err != nil {
 			return out, err
 		}
-		now := time.Now().UnixMilli()
 		next := *old
 		next.ChangedAt = d.changeTime(old)
-		next.Secrets = []Secret{{Text: secret}}
-		for _, s := range old.Secrets {
-			until := now + overlap*1000
-			if s.Until != 0 {
-				until = min(until, s.Until)
-			}
-			if s.Text != secret && until > now && len(next.Secrets) < secretsMax {
-				next.Secrets = append(next.Secrets, Secret{Text: s.Text, Until: until})
-			}
-		}
+		next.Secrets = rotated(old.Secrets, secret, overlap)
 		switch err := put(ctx, d.backend, &next, old.Revision); errs.CodeOf(err) {
 		case errs.OK:
 			out = next.toWire()

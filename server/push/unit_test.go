@@ -238,6 +238,8 @@ func TestOpenAPI(t *testing.T) {
 	for name, v := range map[string]any{
 		"Subscription": wire.Subscription{}, "SubscriptionState": wire.SubscriptionState{}, "Subscriptions": wire.Subscriptions{},
 		"RotateSecret": wire.RotateSecret{}, "DeploymentDrain": wire.DeploymentDrain{}, "DrainGroup": wire.DrainGroup{},
+		"PlanRequest": wire.PlanRequest{}, "PlanSubscription": wire.PlanSubscription{}, "PlanSchedule": wire.PlanSchedule{},
+		"Plan": wire.Plan{}, "Finding": wire.Finding{}, "HandOverResult": wire.HandOverResult{}, "Deployments": wire.Deployments{},
 	} {
 		have := doc.Components.Schemas[name].Properties
 		typ := reflect.TypeOf(v)

@@ -38,8 +38,10 @@ const (
 type HandOverResult struct {
 	// Redriven counts the dead letters that were redriven.
 	Redriven int64 `json:"redriven"`
-	// Skipped has the messages whose route no current deployment has.
+	// Skipped has the messages whose route no current deployment has, and those of polling groups.
 	Skipped []DrainGroup `json:"skipped"`
 	// More is set if time ran out. Repeat the request for the remaining dead letters.
 	More bool `json:"more,omitempty"`
+	// Findings say what runs again, and what becomes of the skipped messages.
+	Findings []Finding `json:"findings,omitempty"`
 }

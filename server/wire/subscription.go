@@ -164,11 +164,15 @@ type DeploymentDrain struct {
 	State       string `json:"state,omitempty"`
 	// Unrouted counts the messages that no group is owed, by topic. The named group counts their expiry as a loss.
 	Unrouted []DrainGroup `json:"unrouted,omitempty"`
+	// Findings say what will become of the messages.
+	Findings []Finding `json:"findings,omitempty"`
 }
 
 // Deployments is the response to GET /v1/deployments. An entry without an ID has the messages that no subscription of their group takes.
 type Deployments struct {
 	Deployments []DeploymentDrain `json:"deployments"`
+	// Findings are those that belong to no single deployment. Releases up to 0.6.0 leave it nil.
+	Findings []Finding `json:"findings,omitzero"`
 }
 
 // DrainGroup counts a deployment's unfinished messages in one group.

@@ -456,7 +456,7 @@ type ParkedChange struct {
 type ParkedChanged struct {
 	Count  int64 `json:"count"`
 	DryRun bool  `json:"dryRun"`
-	// Warning is set if no subscription takes some of the redriven messages.
+	// Warning is set if some of the redriven messages go to pruned code or to nobody, or have run in another group.
 	Warning string `json:"warning,omitempty"`
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
 
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
@@ -105,21 +104,8 @@ func (c *Client) HandOver(ctx context.Context, application, deployment string) (
 	return call[wire.HandOverResult](ctx, c, request{method: http.MethodPost, path: path})
 }
 
-// DescribeDrain lists the remaining messages of the first few groups in one line.
-func DescribeDrain(d *wire.DeploymentDrain) string {
-	const shown = 5
-	var groups []string
-	for _, g := range d.Groups[:min(len(d.Groups), shown)] {
-		var counts []string
-		for i, n := range []uint64{g.Delayed, g.Ready, g.Unsettled, g.Parked} {
-			if n > 0 {
-				counts = append(counts, fmt.Sprint(n, " ", []string{"delayed", "undelivered", "unacknowledged", "parked"}[i]))
-			}
-		}
-		groups = append(groups, fmt.Sprintf("%s in group %q of topic %q", strings.Join(counts, ", "), g.ConsumerGroup, g.Topic))
-	}
-	if more := len(d.Groups) - shown; more > 0 {
-		groups = append(groups, fmt.Sprintf("more in %d other groups", more))
-	}
-	return strings.Join(groups, "; ")
+// Plan returns the consequences of a manifest, and changes nothing.
+func (c *Client) Plan(ctx context.Context, r wire.PlanRequest) (plan wire.Plan, err error) {
+	err = c.change(ctx, http.MethodPost, "/v1/plan", r, &plan)
+	return plan, err
 }

@@ -245,12 +245,13 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	if err != nil {
 		return err
 	}
-	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Region: c.Region, Allow: allow, Version: c.Version, Logger: n.log.Named("push"), Registerer: n.registry})
+	scheduler := schedule.New(n.cells, n.log.Named("schedule"))
+	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Region: c.Region, Allow: allow, Version: c.Version,
+		Logger: n.log.Named("push"), Registerer: n.registry, Schedules: scheduler.Targets})
 	if err != nil {
 		return err
 	}
 	n.onClose(func() { n.pusher.Close() })
-	scheduler := schedule.New(n.cells, n.log.Named("schedule"))
 	n.background(scheduler.Run)
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)

@@ -79,7 +79,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 	} else {
 		findings = run(f, checks...)
 	}
-	if len(f.Deployments) > 0 || f.DeploymentsErr != nil {
+	if len(f.Deployments.Deployments)+len(f.Deployments.Findings) > 0 || f.DeploymentsErr != nil {
 		findings = append(findings, run(f, check{name: "deployments", run: checkDeployments})...)
 	}
 	for _, s := range f.Schedules {

@@ -36,7 +36,7 @@ type Facts struct {
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
 	// Deployments is empty from an older release.
-	Deployments    []wire.DeploymentDrain
+	Deployments    wire.Deployments
 	DeploymentsErr error
 	// Scrubs is empty if it could not be read, as from an older release.
 	Scrubs wire.Scrubs

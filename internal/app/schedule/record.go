@@ -161,6 +161,19 @@ func Of(ctx context.Context, b Backend, topic string) (string, error) {
 	return "", nil
 }
 
+// Targets returns the topic and deployment of each schedule.
+func (s *Scheduler) Targets(ctx context.Context) (all []wire.PlanSchedule, _ error) {
+	for doc, err := range documents(ctx, s.backend, "") {
+		if err != nil {
+			return nil, err
+		}
+		if r, err := decode(doc); err == nil {
+			all = append(all, wire.PlanSchedule{Name: r.name, Topic: r.Topic, DeploymentID: r.DeploymentID, Source: r.Source, Paused: r.Paused})
+		}
+	}
+	return all, nil
+}
+
 // propose applies a command, and returns a result code other than OK as an error.
 func propose(ctx context.Context, b Backend, c engine.Command) (raft.Reply, error) {
 	reply, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})

@@ -2,18 +2,15 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -61,9 +58,15 @@ func listParked(x *request.Context) (any, *errs.Error) {
 	return out, nil
 }
 
+// A RedrivePlanner returns the consequences of one step of a redrive.
+type RedrivePlanner func(ctx context.Context, step *engine.Parked, first bool) []wire.Finding
+
 // redriveParked handles POST …/parked/redrive, and dropParked handles POST …/parked/drop.
-func redriveParked(x *request.Context) (any, *errs.Error) { return changeParked(x, engine.Redrive) }
-func dropParked(x *request.Context) (any, *errs.Error)    { return changeParked(x, engine.Drop) }
+func (plan RedrivePlanner) redriveParked(x *request.Context) (any, *errs.Error) {
+	return changeParked(x, engine.Redrive, plan)
+}
+
+func dropParked(x *request.Context) (any, *errs.Error) { return changeParked(x, engine.Drop, nil) }
 
 // parkedIDsMax limits the message IDs in one redrive or drop.
 const parkedIDsMax = 1000
@@ -113,7 +116,7 @@ func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange,
 
 // changeParked redrives or drops parked messages in steps of at most limits.ParkedPerCommandMax. With ratePerSecond it sleeps between
 // steps. If the client disconnects it stops, and the completed steps stay applied.
-func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
+func changeParked(x *request.Context, op engine.ParkedOp, plan RedrivePlanner) (any, *errs.Error) {
 	in, command, e := parkedChange(x, op)
 	if e != nil {
 		return nil, e
@@ -121,7 +124,7 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	out := wire.ParkedChanged{DryRun: in.DryRun}
 	ids := command.Filter.IDs
-	for {
+	for first := true; ; first = false {
 		step := limits.ParkedPerCommandMax
 		if in.RatePerSecond > 0 && !in.DryRun {
 			step = min(step, in.RatePerSecond)
@@ -136,8 +139,8 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 			command.Filter.IDs, ids = ids[:n], ids[n:]
 		}
 		ctx, cancel := x.CommandContext()
-		if op == engine.Redrive && out.Warning == "" {
-			out.Warning = unpushedWarning(ctx, x, &command)
+		if plan != nil {
+			out.Warning = withFindings(out.Warning, plan(ctx, &command, first))
 		}
 		reply, e := x.ProposeContext(ctx, raft.Proposal{Command: command.AppendTo(nil)})
 		cancel()
@@ -159,22 +162,14 @@ func changeParked(x *request.Context, op engine.ParkedOp) (any, *errs.Error) {
 	return out, nil
 }
 
-// unpushedWarning returns a warning if a step of a redrive selects a message that no subscription takes.
-func unpushedWarning(ctx context.Context, x *request.Context, c *engine.Parked) string {
-	if x.Backend.Status().Level < feature.Level6 { // an older leader ignores the query's deployment
-		return ""
+// withFindings adds a line to a warning for each finding that it lacks.
+func withFindings(warning string, findings []wire.Finding) string {
+	for _, f := range findings {
+		if line := f.Message + "; " + f.Fix; !strings.Contains(warning, line) {
+			warning = strings.TrimPrefix(warning+"\n"+line, "\n")
+		}
 	}
-	a, e := x.Query(ctx, engine.Query{Kind: engine.QueryParked, Topic: c.Topic, Group: c.Group, Deployment: settings.Unpinned, Parked: c.Filter, From: c.From, Max: c.Max})
-	if e != nil || len(a.Parked) == 0 {
-		return ""
-	}
-	which := "without a deployment"
-	if d := a.Parked[0].Delivery.Deployment; d != "" {
-		which = "of deployment " + d
-	}
-	return fmt.Sprintf("no subscription takes the messages %s; unless a consumer polls for them, they become dead letters again when they expire. "+
-		"To hand them to the current deployment, subscribe its URL without a deployment: %s",
-		which, shell.Command("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park", c.Topic, c.Group))
+	return warning
 }
 
 // partialError returns the error for an interrupted redrive or drop. If some messages were changed, it reports their count and an

@@ -29,6 +29,8 @@ type Options struct {
 	Busy []func(context.Context) bool
 	// Due holds the Due function of each server.Extension.
 	Due []func(context.Context) (time.Duration, bool)
+	// PlanRedrive is that of a server.Extension, or nil.
+	PlanRedrive RedrivePlanner
 }
 
 // Route is one method of one path.
@@ -80,7 +82,7 @@ func Routes(o Options) []Route {
 		{"POST", "/v1/topics/{topic}/groups/{group}/seek", auth.Admin, need.Leader, seekGroup},
 		{"GET", "/v1/topics/{topic}/groups/{group}/keys", auth.Receive, need.Read, listKeys},
 		{"GET", "/v1/topics/{topic}/groups/{group}/parked", auth.Receive, need.Read, listParked},
-		{"POST", "/v1/topics/{topic}/groups/{group}/parked/redrive", auth.Admin, need.Leader, redriveParked},
+		{"POST", "/v1/topics/{topic}/groups/{group}/parked/redrive", auth.Admin, need.Leader, o.PlanRedrive.redriveParked},
 		{"POST", "/v1/topics/{topic}/groups/{group}/parked/drop", auth.Admin, need.Leader, dropParked},
 
 		{"GET", "/v1/topics/{topic}/messages", auth.Receive, need.Read, listMessages},

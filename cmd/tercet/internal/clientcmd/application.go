@@ -14,12 +14,17 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
 // addRoutes adds a deployment to the application, even without subscriptions. app is set for a vercel entry.
 func (d *desired) addRoutes(deployment, app string, subs ...wire.Subscription) {
+	if d.apps == nil {
+		d.apps = map[string]string{}
+	}
+	if app != "" {
+		d.apps[app] = deployment
+	}
 	a := &d.application
 	i := slices.IndexFunc(a.Deployments, func(o wire.ApplicationDeployment) bool { return o.ID == deployment })
 	if i < 0 {
@@ -47,6 +52,22 @@ func keepGroups(subs []wire.Subscription, kept map[string]string, item manifestI
 		}
 	}
 	return nil
+}
+
+// fileGroup undoes keepGroups. It returns "" unless the entry is a vercel.json.
+func fileGroup(item manifestItem, group string) string {
+	if _, trigger := item.values["app"]; !trigger {
+		return ""
+	}
+	var kept map[string]string
+	node := item.values["keepGroups"]
+	_ = node.Decode(&kept) // readManifest has checked it
+	for _, name := range slices.Sorted(maps.Keys(kept)) {
+		if kept[name] == group {
+			return name
+		}
+	}
+	return group
 }
 
 // checkApplication finds out whether the cluster can record the application. A manifest that does not
@@ -81,18 +102,12 @@ func (p *planner) record(ctx context.Context, prune, skip bool) error {
 	return p.cl.RecordApplication(ctx, a, false)
 }
 
-// takesOver reports whether the manifest's code gets the messages of a subscription that it prunes.
-func (p *planner) takesOver(old *wire.Subscription) bool {
-	return p.application.HandOver && !p.dropsGroup(old) ||
-		slices.ContainsFunc(p.subscriptions, func(s wire.Subscription) bool { return s.URL == old.URL })
-}
-
 func (a *app) subscriptionHandOver() *cobra.Command {
 	var application string
 	cmd := a.verb("hand-over DEPLOYMENT", "Give a pruned deployment's messages and dead letters to the current one",
 		`Pushes the unfinished messages of a pruned deployment to its application's current deployment, and redrives
-its dead letters. Messages that it publishes later go there too. The exit code is 4 if some belong to a route
-that no current deployment has. See docs/rollouts.md.`, `
+its dead letters. Messages that it publishes later go there too. The exit code is 4 if some are in a polling
+group, or belong to a route that no current deployment has. See docs/rollouts.md.`, `
 			tercet subscription hand-over dpl_1
 			tercet subscription hand-over dpl_1 -o json | jq .redriven
 			tercet subscription hand-over dpl_1 && stop-old-deployment`, cobra.ExactArgs(1), nil,
@@ -100,6 +115,7 @@ that no current deployment has. See docs/rollouts.md.`, `
 			out, err := cl.HandOver(ctx, application, args[0])
 			if err == nil {
 				err = a.Printf(out, "%d redriven\n", out.Redriven)
+				a.showFindings(out.Findings)
 			}
 			switch {
 			case err != nil:
@@ -107,11 +123,7 @@ that no current deployment has. See docs/rollouts.md.`, `
 			case out.More:
 				return cli.WithExit(cli.ExitPrecondition, errors.New("more dead letters are left; run the command again"))
 			case len(out.Skipped) > 0:
-				return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("no current deployment has the route of %s; choose its handler with "+
-					"%s, and then redrive its dead letters",
-					client.DescribeDrain(&wire.DeploymentDrain{Groups: out.Skipped}),
-					shell.Code("tercet subscription create %s --group %s --deployment %s --url URL",
-						out.Skipped[0].Topic, out.Skipped[0].ConsumerGroup, args[0])))
+				return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("no current deployment takes %s", wire.DescribeGroups(out.Skipped...)))
 			}
 			return nil
 		})

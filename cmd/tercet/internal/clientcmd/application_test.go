@@ -14,16 +14,16 @@ import (
 )
 
 // shop returns the manifest of a deployment with one route for the topic orders. Its last line is in the vercel entry.
-func (c shell) shop(app, deployment, route string) string {
+func (c terminal) shop(app, deployment, route string) string {
 	file := clitest.File(c.t, `{"functions": {"api/`+route+`.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "orders"}]}}}`)
 	return fmt.Sprintf("source: shop\nvercel:\n- file: %s\n  app: %s/%s\n  deploymentId: %[3]s\n  ordered: true\n  park: true\n", file, app, deployment)
 }
 
-func (c shell) passMinutes(n int) {
+func (c terminal) passMinutes(n int) {
 	c.request("POST", "/v1/clock/advance", fmt.Sprintf(`{"seconds":%d,"waitSeconds":60}`, 60*n))
 }
 
-func (c shell) wantSubscribed(deployment string, want bool) {
+func (c terminal) wantSubscribed(deployment string, want bool) {
 	c.t.Helper()
 	if list := c.must("subscription", "list"); strings.Contains(list, " "+deployment+" ") != want {
 		c.t.Fatalf("want %s subscribed: %t\n%s", deployment, want, list)
@@ -93,7 +93,7 @@ func TestMessageWithoutATriggerIsReportedAndLostOnce(t *testing.T) {
 	c.apply(fmt.Sprintf("source: shop\nvercel: [{file: %q, app: %q, deploymentId: dpl_3}]", clitest.File(t, "{}"), app), "", true)
 	for _, topic := range []string{"orders", "unread"} {
 		c.must("send", topic, "m", "--deployment", "dpl_3")
-		c.prints("doctor", `no group is owed the 1 messages of dpl_3 in topic "`+topic)
+		c.prints("doctor", `no group is owed 1 message of dpl_3 in topic "`+topic)
 	}
 	c.passMinutes(1500)
 	for route, n := range map[string]uint64{"orders": 0, "billing": 1} {
@@ -106,6 +106,7 @@ func TestRenamedRouteKeepsItsGroup(t *testing.T) {
 	app := serveApp(t, c.acknowledge)
 	c.apply(c.shop(app, "null", "orders"), "", true)
 	c.must("send", "orders", "m")
+	c.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Acknowledged == 1 })
 	const line = "keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}"
 	renamed := c.shop(app, "null", "billing")
 	c.apply(renamed, "--dry-run", true, "stdin:3: ", line)
@@ -149,5 +150,5 @@ func TestDeletedUnpinnedSubscriptionOfAnApplicationKeepsItsBacklog(t *testing.T)
 	c.must("send", "orders", "m", "--deployment", "dpl_1")
 	c.must("subscription", "delete", push.SubscriptionID("orders", "audit", ""))
 	c.awaitGroup("orders", "audit", func(g wire.Group) bool { return g.Ready == 1 })
-	c.apply(c.shop(app, "dpl_1", "orders")+"  keepGroups: {api_Sorders_Djs: audit}", "--dry-run", true, "runs the stored messages of dpl_1 again")
+	c.apply(c.shop(app, "dpl_1", "orders")+"  keepGroups: {api_Sorders_Djs: audit}", "--dry-run", true, "runs 1 stored message of dpl_1 again")
 }

@@ -28,6 +28,7 @@ type manifest struct {
 	// Source names the manifest: --prune deletes subscriptions and schedules of this source that the manifest does not have.
 	Source        string                 `yaml:"source"`
 	HandOver      bool                   `yaml:"handOver"`
+	Strict        bool                   `yaml:"strict"`
 	Topics        []manifestTopic        `yaml:"topics"`
 	Groups        []manifestGroup        `yaml:"groups"`
 	Subscriptions []manifestSubscription `yaml:"subscriptions"`
@@ -52,6 +53,10 @@ type desired struct {
 	schedules         []scheduleChange
 	// application has no source unless the file names one and the cluster can record it.
 	application wire.Application
+	// strict refuses a change that would repeat or strand messages.
+	strict bool
+	// apps is wire.PlanRequest.Apps.
+	apps map[string]string
 }
 
 // manifestSubscription is wire.Subscription as it stands in YAML. Secrets stand in files beside it, or in variables.
@@ -255,7 +260,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		}
 		lines[key] = item.line
 	}
-	want.source, want.subscriptions = source, subs
+	want.source, want.subscriptions, want.strict = source, subs, m.Strict
 	want.schedules, err = readSchedules(file, source, &m, &nodes, warn)
 	invalid.Add(err)
 	return want, invalid.Err()
@@ -371,12 +376,15 @@ func differences(a, b *wire.Subscription) []string {
 func (a *app) applyCommand() *cobra.Command {
 	var c cli.Connection
 	var file string
-	var prune, dryRun, takeOver bool
+	var prune, dryRun, takeOver, force bool
 	cmd := &cobra.Command{
 		Use:     "apply",
 		Short:   "Apply a YAML file of topics, groups, subscriptions and schedules",
 		GroupID: cli.GroupEveryday,
-		Long: `Creates and updates topics, groups, subscriptions and schedules to match a YAML file, which can also refer
+		Long: `Says what will run again, what nobody will get, and which old deployment must keep running. With "strict: true"
+in the file, it changes nothing and exits 4 if it would itself repeat or strand messages.
+
+It then creates and updates topics, groups, subscriptions and schedules to match a YAML file, which can also refer
 to a vercel.json. Applying the same file again changes nothing, and neither does a file with an invalid item.
 --prune deletes the subscriptions and schedules that have the file's source and are no longer in it, and
 never a topic or a group. A deployment keeps its subscriptions until it has been idle for 15 minutes.
@@ -398,6 +406,9 @@ docs/manifests.md describes the format.`,
 			p := planner{desired: want, cl: cl, prune: prune, takeOver: takeOver, warn: a.Note}
 			schedules, err := p.plan(ctx)
 			if err != nil {
+				return err
+			}
+			if err := p.announce(ctx, p.strict && !force); err != nil {
 				return err
 			}
 			counts := map[string]int{}
@@ -424,6 +435,7 @@ docs/manifests.md describes the format.`,
 	cmd.Flags().BoolVar(&prune, "prune", false, "delete subscriptions and schedules with the same source that are not in the file")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
 	cmd.Flags().BoolVar(&takeOver, "take-over", false, "replace subscriptions and schedules that belong to another source")
+	cmd.Flags().BoolVar(&force, "force", false, "apply a strict manifest even if messages run again or reach nobody")
 	_ = cmd.MarkFlagRequired("file") // there is such a flag
 	return cmd
 }

@@ -28,6 +28,8 @@ type planner struct {
 	// earlyGroups are created before any subscription. Their topics drop a message as soon as the
 	// existing groups have acknowledged it.
 	earlyGroups []settingsChange
+	// dropsAfter has wire.PlanSubscription.DropsAfter for each subscription.
+	dropsAfter []int64
 }
 
 // plan completes p.settings and returns the changes to schedules.
@@ -55,7 +57,7 @@ func (p *planner) plan(ctx context.Context) ([]scheduleChange, error) {
 		}
 		c.item.warn(p.warn, append(c.nameWarnings(), warnings...)...)
 	}
-	return p.planSchedules(ctx, subscriptions)
+	return p.planSchedules(ctx)
 }
 
 // planned returns the manifest's entry for a topic or group, or nil.
@@ -88,7 +90,6 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 	if err != nil {
 		return nil, err
 	}
-	existing := slices.Clone(others)
 	for i, s := range p.subscriptions {
 		item := p.subscriptionItems[i]
 		out, err := p.cl.CreateSubscription(ctx, s, true)
@@ -108,57 +109,38 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 			others = slices.Delete(others, j, j+1)
 		}
 		if out.Change == "created" {
-			p.planNewGroups(ctx, &s, item, existing)
+			p.planNewGroups(ctx, &s, item)
 		}
 		given, _ := item.settings(settings.Subscriptions()) // readManifest has reported the errors
-		item.warn(p.warn, p.subscriptionWarnings(ctx, &s, given)...)
+		groups := p.groupsOf(ctx, &s)
+		item.warn(p.warn, subscriptionWarnings(&s, groups, given)...)
+		p.dropsAfter = append(p.dropsAfter, dropsAfter(&s, groups, given))
 	}
 	others = slices.DeleteFunc(others, func(s wire.Subscription) bool { return p.prune && s.Source == p.source })
 	return append(others, p.subscriptions...), nil
 }
 
-// planNewGroups prepares the groups that a new subscription will create, and warns if they would repeat
-// the work of a group that the manifest no longer has.
-func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item manifestItem, existing []wire.Subscription) {
-	var repeated uint64
-	var renamed string
+// planNewGroups prepares the groups that a new subscription will create.
+func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item manifestItem) {
 	for _, t := range p.topicsOf(ctx, s.Topic) {
 		if c := p.planned(t.Name, s.ConsumerGroup); c != nil {
 			c.start.At = s.Start
 		} else if t.Settings.DropAcknowledged {
 			p.earlyGroups = append(p.earlyGroups, settingsChange{Topic: t.Name, Group: s.ConsumerGroup, start: wire.Start{At: s.Start}, item: item})
 		}
-		old := slices.IndexFunc(existing, func(o wire.Subscription) bool { return push.Matches(o.Topic, t.Name) && p.replaces(s, &o) })
-		if old < 0 || s.Start != "" || t.Stored == 0 {
-			continue
-		}
-		// An existing group has set aside the messages of a deployment that did not have its route.
-		if _, err := p.cl.Group(ctx, t.Name, s.ConsumerGroup); err == nil && s.DeploymentID != "" && s.DeploymentID == existing[old].DeploymentID {
-			item.warn(p.warn, fmt.Sprintf("runs the stored messages of %s again that group %s has finished; change a route's group only with a new deploymentId",
-				s.DeploymentID, existing[old].ConsumerGroup))
-		} else if isMissing(err) {
-			repeated, renamed = repeated+t.Stored, existing[old].ConsumerGroup
-		}
-	}
-	if repeated > 0 {
-		keep := "consumerGroup: " + renamed
-		if _, trigger := item.values["app"]; trigger {
-			keep = fmt.Sprintf("keepGroups: {%s: %s}", s.ConsumerGroup, renamed)
-		}
-		item.values = nil // the entry's line, not that of a key in the advice
-		item.warn(p.warn, fmt.Sprintf("this new group runs up to %d stored messages again, including those that group %s has finished; "+
-			"if the route was renamed, write `%s` in this entry; to skip those messages, add start: end", repeated, renamed, keep))
 	}
 }
 
-// replaces reports whether s can get the messages of a subscription whose group the manifest has dropped.
-func (p *planner) replaces(s, old *wire.Subscription) bool {
-	return old.Source == p.source && (s.DeploymentID == old.DeploymentID || s.DeploymentID == "" || old.DeploymentID == "") && p.dropsGroup(old)
-}
-
-// dropsGroup reports whether the manifest has no subscription for the group of an existing one.
-func (p *planner) dropsGroup(old *wire.Subscription) bool {
-	return !slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.Topic == old.Topic && o.ConsumerGroup == old.ConsumerGroup })
+// dropsAfter returns the fewest deliveries after which one of a subscription's groups discards a message, or 0. It is also 0
+// if the manifest says park: false.
+func dropsAfter(s *wire.Subscription, groups []settings.Group, given client.Settings) int64 {
+	var fewest uint64
+	for _, own := range groups {
+		if e := effective(s, &own); !e.Park && given["park"] == nil {
+			fewest = settings.Strictest(fewest, uint64(e.MaxDeliveries))
+		}
+	}
+	return int64(fewest)
 }
 
 // topicsOf returns the existing topics that match a pattern. It leaves out those that cannot be read
@@ -213,8 +195,8 @@ func (p *planner) groupsOf(ctx context.Context, s *wire.Subscription) (groups []
 }
 
 // subscriptionWarnings describes the given settings that have no effect in one of a subscription's groups.
-func (p *planner) subscriptionWarnings(ctx context.Context, s *wire.Subscription, given client.Settings) (warnings []string) {
-	for _, own := range p.groupsOf(ctx, s) {
+func subscriptionWarnings(s *wire.Subscription, groups []settings.Group, given client.Settings) (warnings []string) {
+	for _, own := range groups {
 		ofGroup := groupWarnings(&own) // those belong to the group's entry
 		warnings = append(warnings, slices.DeleteFunc(effective(s, &own).Warnings(), func(w string) bool { return slices.Contains(ofGroup, w) })...)
 		for _, setting := range settings.Subscriptions().Nonzero(&own) {
@@ -228,8 +210,8 @@ func (p *planner) subscriptionWarnings(ctx context.Context, s *wire.Subscription
 	return slices.Compact(warnings)
 }
 
-// planSchedules validates the manifest's schedules, given the subscriptions that will exist.
-func (p *planner) planSchedules(ctx context.Context, subscriptions []wire.Subscription) ([]scheduleChange, error) {
+// planSchedules validates the manifest's schedules.
+func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 	if len(p.schedules) == 0 && !p.prune {
 		return nil, nil
 	}
@@ -258,7 +240,7 @@ func (p *planner) planSchedules(ctx context.Context, subscriptions []wire.Subscr
 		if exists && old.RetentionSeconds != c.spec.RetentionSeconds && !slices.Contains(c.Fields, "retentionSeconds") {
 			c.Change, c.Fields = "changed", append(c.Fields, "retentionSeconds") // the trial left it out
 		}
-		c.item.warn(p.warn, append(s.Warnings, unpushedTicks(&c.spec, subscriptions)...)...)
+		c.item.warn(p.warn, s.Warnings...)
 	}
 	for _, s := range existing {
 		if _, ok := unwanted[s.Name]; ok && p.prune && s.Source == p.source {
@@ -280,26 +262,4 @@ func (p *planner) trySchedule(ctx context.Context, c *scheduleChange) (wire.Sche
 		return p.cl.PutSchedule(ctx, c.Schedule, spec, true)
 	}
 	return s, err
-}
-
-// unpushedTicks describes each group that is pushed a schedule's topic, but not the schedule's deployment.
-func unpushedTicks(spec *wire.ScheduleSpec, subscriptions []wire.Subscription) (warnings []string) {
-	pinned, reached := map[string]string{}, map[string]bool{}
-	for i := range subscriptions {
-		switch s := &subscriptions[i]; {
-		case !push.Matches(s.Topic, spec.Topic):
-		case s.DeploymentID == "" || s.DeploymentID == spec.DeploymentID:
-			reached[s.ConsumerGroup] = true
-		default:
-			pinned[s.ConsumerGroup] = s.DeploymentID
-		}
-	}
-	for group, deployment := range pinned {
-		if !reached[group] {
-			warnings = append(warnings, fmt.Sprintf("no subscription of group %s takes its ticks, because each is pinned to "+
-				"a deployment that they lack; give the schedule deploymentId: %s", group, deployment))
-		}
-	}
-	slices.Sort(warnings)
-	return warnings
 }

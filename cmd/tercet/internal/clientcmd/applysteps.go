@@ -10,7 +10,6 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -136,22 +135,14 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 	case s.DeploymentID == "":
 		// Its messages keep coming, unless their senders are moving to pinned subscriptions.
 		retire = slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.DeploymentID != "" && o.Topic == s.Topic })
-		if left := leftBehind(ctx, p.cl, s.ID); left != "" && !retire {
-			p.warn("WARNING: %s", left)
-		}
 	case slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.DeploymentID == s.DeploymentID }):
 		retire = leftBehind(ctx, p.cl, s.ID) != "" // the deployment goes on, and may never be idle
-	case !known && p.application.Source != "" && p.takesOver(s):
-		retire = true
+	case p.application.Source != "":
+		retire = true // a recorded deployment always waits for late publishes
 	case !known:
-		if retire = p.application.Source != ""; !retire { // a recorded deployment always waits for late publishes
-			left, err := p.cl.DrainDeployment(ctx, s.DeploymentID)
-			retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
-		}
-		if busy[s.DeploymentID] = retire; retire {
-			p.warn("keep %s running until its requests have ended and %s succeeds; `tercet subscription delete` does not wait",
-				s.DeploymentID, shell.Code("tercet subscription drain %s", s.DeploymentID))
-		}
+		left, err := p.cl.DrainDeployment(ctx, s.DeploymentID)
+		retire = !left.Drained && !isNotFound(err) // in doubt the cluster decides later
+		busy[s.DeploymentID] = retire
 	}
 	change, remove := "deleted", p.cl.DeleteSubscription
 	if retire {
@@ -162,6 +153,9 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 	}
 	switch err := remove(ctx, s.ID); {
 	case retire && (isNotFound(err) || errors.Is(err, errs.Of(errs.Unsupported))):
+		if _, err := p.cl.Subscription(ctx, s.ID); isNotFound(err) { // it has retired since it was listed
+			return "deleted", nil
+		}
 		if s.DeploymentID == "" && leftBehind(ctx, p.cl, s.ID) == "" {
 			return "deleted", p.cl.DeleteSubscription(ctx, s.ID)
 		}
@@ -187,7 +181,7 @@ func leftBehind(ctx context.Context, cl *client.Client, id string) string {
 		return fmt.Sprintf("%s may leave messages behind, which cannot be counted now: %v", id, err)
 	}
 	return fmt.Sprintf("%s leaves behind %s. They stay until they expire, for a consumer of the group or its subscription without a deployment",
-		id, client.DescribeDrain(&left))
+		id, wire.DescribeGroups(left.Groups...))
 }
 
 const countTimeout = 3 * time.Second

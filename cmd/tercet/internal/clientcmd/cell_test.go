@@ -49,7 +49,7 @@ func TestCellCommands(t *testing.T) {
 }
 
 func TestTailFollowsEveryCell(t *testing.T) {
-	c := shell{t, celltest.Start(t, 2)[0].Server()}
+	c := terminal{t, celltest.Start(t, 2)[0].Server()}
 	var out, stderr clitest.Buffer
 	signals, ended := make(chan os.Signal, 1), make(chan int)
 	go func() { ended <- newApp(nil, &out, &stderr, signals).run([]string{"tail", "news", "--server", c.url}) }()

@@ -84,7 +84,7 @@ func TestContexts(t *testing.T) {
 }
 
 func TestCompletion(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	for _, topic := range []string{"mail", "order", "orders"} {
 		c.must("send", topic, "x")
 	}

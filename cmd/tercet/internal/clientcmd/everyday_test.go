@@ -51,23 +51,23 @@ func startNode(t *testing.T) string {
 	return web.URL
 }
 
-// shell runs commands against one server.
-type shell struct {
+// terminal runs commands against one server.
+type terminal struct {
 	t   *testing.T
 	url string
 }
 
-func (c shell) run(args ...string) (code int, stdout, stderr string) {
+func (c terminal) run(args ...string) (code int, stdout, stderr string) {
 	return c.pipe("", args...)
 }
 
-func (c shell) pipe(stdin string, args ...string) (code int, stdout, stderr string) {
+func (c terminal) pipe(stdin string, args ...string) (code int, stdout, stderr string) {
 	c.t.Helper()
 	return invoke(stdin, append(args, "--server", c.url)...)
 }
 
 // must runs a command that has to succeed and returns its output.
-func (c shell) must(args ...string) string {
+func (c terminal) must(args ...string) string {
 	c.t.Helper()
 	code, out, stderr := c.run(args...)
 	if code != 0 {
@@ -77,7 +77,7 @@ func (c shell) must(args ...string) string {
 }
 
 // fails runs a command that has to end with the exit code and returns what it wrote to stderr.
-func (c shell) fails(code int, args ...string) string {
+func (c terminal) fails(code int, args ...string) string {
 	c.t.Helper()
 	got, out, stderr := c.run(args...)
 	if got != code {
@@ -111,7 +111,7 @@ func TestMessageWithoutEnd(t *testing.T) {
 // TestSendIsStoredOnce: the connection ends under the request although the message was stored. It is sent again, and
 // stored once.
 func TestSendIsStoredOnce(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	target, err := url.Parse(c.url)
 	if err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func TestSendIsStoredOnce(t *testing.T) {
 
 // TestEveryday walks a message through the commands of every day.
 func TestEveryday(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 
 	id := strings.TrimSpace(c.must("send", "orders", `{"id": 1}`))
 	if id == "" {
@@ -222,7 +222,7 @@ func TestEveryday(t *testing.T) {
 }
 
 func TestMistakes(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	for _, x := range []struct {
 		code int
 		want string
@@ -268,7 +268,7 @@ func TestMistakes(t *testing.T) {
 
 // TestDrain receives everything there is with several requests at once: each message is printed once.
 func TestDrain(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	const n = 1000
 	if code, _, stderr := c.pipe(numbered(n), "send", "lines", "--jsonl"); code != 0 {
 		t.Fatal(stderr)
@@ -299,7 +299,7 @@ func TestDrain(t *testing.T) {
 
 // TestDrainAfterLoss: one answer never arrives and another one breaks off. What they leased is waited for.
 func TestDrainAfterLoss(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	const n = 150
 	if code, _, stderr := c.pipe(numbered(n), "send", "lines", "--jsonl"); code != 0 {
 		t.Fatal(stderr)
@@ -360,7 +360,7 @@ func (s *slowReader) Write(p []byte) (int, error) {
 // TestSlowReader: whoever reads the output takes longer for a message than its lease lasts. Each comes once, and what was printed is
 // acknowledged before the rest.
 func TestSlowReader(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	const n = 100
 	if code, _, stderr := c.pipe(numbered(n), "send", "lines", "--jsonl"); code != 0 {
 		t.Fatal(stderr)
@@ -432,7 +432,7 @@ func receiveSlowly(t *testing.T, server string, args ...string) *slowReceive {
 }
 
 func TestExec(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	c.must("send", "jobs", "one")
 	c.must("send", "jobs", "two")
 	dir := t.TempDir()
@@ -461,7 +461,7 @@ func TestExec(t *testing.T) {
 
 // TestReceiveLimited: a run that has as much at work as its group may is not refused for it. It waits for itself.
 func TestReceiveLimited(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	for range 3 {
 		c.must("send", "jobs", "job")
 	}
@@ -484,7 +484,7 @@ func TestReceiveLimited(t *testing.T) {
 
 // TestExecOfOthers: that one message cannot be acknowledged ends the run, and not the command that works on another one.
 func TestExecOfOthers(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	c.must("send", "jobs", "quick")
 	c.must("send", "jobs", "slow")
 	target, err := url.Parse(c.url)
@@ -518,7 +518,7 @@ func TestExecOfOthers(t *testing.T) {
 
 // TestExecProlongs: the lease is extended while the command runs, so that its acknowledgement counts.
 func TestExecProlongs(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	c.must("send", "jobs", "slow")
 	// A machine that stands still lets a short lease run out: then a longer one has to do.
 	for lease := 1; ; lease *= 3 {
@@ -537,7 +537,7 @@ func TestExecProlongs(t *testing.T) {
 
 // TestExecInterrupted: what is at work when the run is interrupted comes to its end, the shell with all that it has begun.
 func TestExecInterrupted(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	c.must("send", "jobs", "begun")
 	dir := t.TempDir()
 	exists := func(name string) bool {
@@ -565,7 +565,7 @@ func TestExecInterrupted(t *testing.T) {
 
 // TestTail follows a topic from before it exists until an interrupt, which is no failure.
 func TestTail(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	var out, stderr clitest.Buffer
 	signals := make(chan os.Signal, 1)
 	a := newApp(strings.NewReader(""), &out, &stderr, signals)
@@ -605,7 +605,7 @@ func TestTail(t *testing.T) {
 }
 
 func TestClusterStatus(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	out := c.must("cluster", "status")
 	for _, want := range []string{"leader n1", "durability in-sync", "in sync: a", "NODE", "n1", "leader", "yes"} {
 		if !strings.Contains(out, want) {

@@ -56,7 +56,7 @@ func TestSendLinesNamesTheCause(t *testing.T) {
 
 // JSON is text and follows the rules for text. Any other body is bytes.
 func TestSendOneEncodings(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	for _, k := range []struct{ input, contentType, wantBody, wantType string }{
 		{userfile.BOM + `"é"`, "", `"é"`, "application/json"},
 		{clitest.UTF16(`"é"`), "application/ld+json", `"é"`, "application/ld+json"},
@@ -143,7 +143,7 @@ func TestSecretFiles(t *testing.T) {
 		io.WriteString(w, "{}")
 	}))
 	defer web.Close()
-	c := shell{t, web.URL}
+	c := terminal{t, web.URL}
 	subscribe := strings.Fields("subscription create t --group g --url https://app.example.com")
 	c.must(append(subscribe, "--token-file", clitest.File(t, userfile.BOM+"one\n"), "--secret-file", clitest.File(t, "two \r\n"), "--bearer-token-file", clitest.File(t, clitest.UTF16("three\r\n")))...)
 	if token != "Bearer one" || sent.Secret != "two" || sent.BearerToken != "three" {

@@ -7,7 +7,7 @@ import (
 
 func TestRouteFileNamesItsGroup(t *testing.T) {
 	const file, group = "app/api/orders/route.ts", "app_Sapi_Sorders_Sroute_Dts"
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	c.must("group", "create", "t", group, "--max-deliveries", "1", "--park")
 	id := strings.Fields(c.must("send", "t", "one"))[0]
 	c.pipe("", "receive", "t", "--group", file, "--exec", "false")
@@ -31,7 +31,7 @@ func TestRouteFileNamesItsGroup(t *testing.T) {
 }
 
 func TestGroupNamedLikeAFileKeepsItsName(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	if code, _, stderr := c.pipe("", "group", "create", "t", "worker.js"); code != 0 || !strings.Contains(stderr, "worker_Djs") {
 		t.Errorf("exit %d: %s", code, stderr)
 	}

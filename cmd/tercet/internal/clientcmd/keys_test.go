@@ -10,7 +10,7 @@ import (
 
 // A delivery into which a message was coalesced is no error: it is repeated at once, and then acknowledged.
 func TestReceiveRepeatsCoalescedDelivery(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	for _, body := range []string{"one", "two"} {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, c.url+"/api/v3/topic/jobs", strings.NewReader(body))
 		req.Header.Set(wire.HeaderConcurrencyKey, "k")
@@ -27,7 +27,7 @@ func TestReceiveRepeatsCoalescedDelivery(t *testing.T) {
 
 // A key's next message is deliverable only after the acknowledgement of the previous one. The run waits for that.
 func TestReceiveDrainsOrderedGroup(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	lines := "1\n2\n3\n4\n5\n6\n7\n8\n"
 	if code, _, stderr := c.pipe(lines, "send", "jobs", "--jsonl", "--message-key", "k"); code != 0 {
 		t.Fatal(stderr)
@@ -44,7 +44,7 @@ func TestReceiveDrainsOrderedGroup(t *testing.T) {
 }
 
 func TestSendRefusesEmptyKeys(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	for _, args := range [][]string{
 		{"--message-key", ""}, {"--idempotency-key", ""}, {"--jsonl", "--message-key-field", ""}, {"--jsonl", "--key-field", ""}, {"--jsonl", "--run", ""},
 	} {

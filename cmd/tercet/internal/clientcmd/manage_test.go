@@ -11,7 +11,7 @@ import (
 )
 
 func TestManageCommands(t *testing.T) {
-	c := shell{t, startNode(t)}
+	c := terminal{t, startNode(t)}
 	expect := func(want int, args ...string) string {
 		t.Helper()
 		code, out, stderr := c.run(args...)

@@ -12,7 +12,7 @@ import (
 )
 
 // apply applies a manifest, and checks whether that succeeds and what it prints.
-func (c shell) apply(manifest, flags string, ok bool, wants ...string) string {
+func (c terminal) apply(manifest, flags string, ok bool, wants ...string) string {
 	c.t.Helper()
 	code, out, stderr := c.pipe(manifest, append([]string{"apply", "-f", "-"}, strings.Fields(flags)...)...)
 	for _, want := range append(wants, "") {
@@ -24,7 +24,7 @@ func (c shell) apply(manifest, flags string, ok bool, wants ...string) string {
 	return out + stderr
 }
 
-func (c shell) request(method, path, body string) (int, string) {
+func (c terminal) request(method, path, body string) (int, string) {
 	c.t.Helper()
 	req, _ := http.NewRequest(method, c.url+path, strings.NewReader(body))
 	req.Close = true

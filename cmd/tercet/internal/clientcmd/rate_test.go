@@ -16,7 +16,7 @@ func TestRateCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	c := shell{t, n.URL()}
+	c := terminal{t, n.URL()}
 	has := func(text string, parts ...string) {
 		t.Helper()
 		for _, part := range parts {

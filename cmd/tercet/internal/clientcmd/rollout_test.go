@@ -29,11 +29,11 @@ func leaseOf(r *http.Request) string {
 	return "/api/v3" + r.Header.Get("ce-source") + "/lease/" + r.Header.Get("ce-vqsreceipthandle")
 }
 
-func (c shell) acknowledge(_ http.ResponseWriter, r *http.Request) {
+func (c terminal) acknowledge(_ http.ResponseWriter, r *http.Request) {
 	c.request("DELETE", leaseOf(r), "")
 }
 
-func (c shell) awaitGroup(topic, group string, done func(g wire.Group) bool) {
+func (c terminal) awaitGroup(topic, group string, done func(g wire.Group) bool) {
 	c.t.Helper()
 	testenv.Until(c.t, "group "+group+" of "+topic, func() error {
 		var g wire.Group
@@ -46,7 +46,7 @@ func (c shell) awaitGroup(topic, group string, done func(g wire.Group) bool) {
 }
 
 // prints checks that a command prints a text, apart from white space.
-func (c shell) prints(command, want string) {
+func (c terminal) prints(command, want string) {
 	c.t.Helper()
 	code, out, stderr := c.run(strings.Fields(command)...)
 	squeeze := func(s string) string { return strings.Join(strings.Fields(s), " ") }
@@ -121,11 +121,13 @@ func TestRenamedRouteWarnsOrStartsAtTheEnd(t *testing.T) {
 	c.apply(manifest+"old", "", true)
 	c.must("send", "t", "m")
 	c.must("send", "t2", "m")
-	c.apply(manifest+"new", "--dry-run", true, "stdin:3: ", "up to 2 stored messages again", "group old", "start: end")
+	c.awaitGroup("t", "old", func(g wire.Group) bool { return g.Ready == 1 })
+	c.awaitGroup("t2", "old", func(g wire.Group) bool { return g.Ready == 1 })
+	c.apply(manifest+"new", "--dry-run", true, "stdin:3: ", "runs 2 stored messages again", "group old", "start: end")
 	c.apply(manifest+"new\n  start: latest", "", false, "stdin:7: ", "beginning or end")
 	c.awaitGroup("t2", "old", func(g wire.Group) bool { return g.Ready == 1 })
 	manifest += "new\n  start: end\ngroups: [{topic: t, name: new, fair: true}]"
-	c.apply(manifest, "--prune", true, "1 deleted", "leaves behind 1 undelivered")
+	c.apply(manifest, "--prune", true, "1 deleted", "their subscription is deleted: 1 undelivered")
 	for _, topic := range []string{"t", "t2"} {
 		c.must("send", topic, "m")
 		c.apply(manifest, "", true, "2 unchanged")
@@ -177,7 +179,7 @@ func TestSettingActsTheSameWhereverItIsGiven(t *testing.T) {
 	varying := regexp.MustCompile(`(?m)^(id|topic|created|changed) .*\n|^state(?s:.*)| +`)
 	afterWait := make(chan func(), 5*len(cases))
 	try := func(t *testing.T, s *settings.Setting) {
-		root, c := c, shell{t, c.url}
+		root, c := c, terminal{t, c.url}
 		k, ok := cases[s.Name]
 		if !ok {
 			t.Fatalf("%s has no case", s.Name)
@@ -197,7 +199,7 @@ func TestSettingActsTheSameWhereverItIsGiven(t *testing.T) {
 			if at.place == "group" {
 				outputs[at.batch] = shown
 			}
-			if shown != outputs[at.batch] || strings.Contains(said, "WARNING") {
+			if shown != outputs[at.batch] || strings.Contains(said, "WARNING") != (s.Name == "maxDeliveries") { // it lacks park
 				t.Errorf("%s in the %s:\n%s%s\nin the group:\n%s", s.Name, at.place, said, shown, outputs[at.batch])
 			}
 			if at.batch != "null" {

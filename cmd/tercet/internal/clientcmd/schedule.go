@@ -81,8 +81,8 @@ given, but a paused one stays paused.
 		if err != nil {
 			return err
 		}
-		subscriptions, _ := cl.Subscriptions(ctx) // only for a warning
-		a.warn(slices.Concat(s.Warnings, unpushedTicks(&o.spec, subscriptions)))
+		a.warn(s.Warnings)
+		a.showTicks(ctx, cl, args[0], &o.spec)
 		if o.dryRun {
 			return a.printNextTimes(&s, "would be "+s.Change)
 		}

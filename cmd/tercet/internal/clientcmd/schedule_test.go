@@ -16,17 +16,17 @@ import (
 )
 
 // wholeNode starts a node as `tercet server` assembles it.
-func wholeNode(t *testing.T) shell {
+func wholeNode(t *testing.T) terminal {
 	t.Helper()
 	n, err := node.Start(t.Context(), node.Config{VirtualClock: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	return shell{t, n.URL()}
+	return terminal{t, n.URL()}
 }
 
-func (c shell) schedule(name string) (s wire.Schedule) {
+func (c terminal) schedule(name string) (s wire.Schedule) {
 	c.t.Helper()
 	if err := json.Unmarshal([]byte(c.must("schedule", "show", name, "-o", "json")), &s); err != nil {
 		c.t.Fatal(err)

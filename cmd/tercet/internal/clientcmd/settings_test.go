@@ -42,7 +42,7 @@ func TestAddedSetting(t *testing.T) {
 	addSettings(t)
 	config := node.Config{Dir: t.TempDir()}
 	var n *node.Node
-	c := shell{t: t}
+	c := terminal{t: t}
 	start := func() {
 		var err error
 		if n, err = node.Start(t.Context(), config); err != nil {
@@ -162,7 +162,7 @@ func TestUnchangedSettingIsNotChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	c := shell{t, n.URL()}
+	c := terminal{t, n.URL()}
 	c.must("topic", "create", "t")
 	if reply := valkeyReply(t, n, "TERCET SETSTREAM t RETENTION 31536000"); reply != "+OK|" {
 		t.Fatal(reply)

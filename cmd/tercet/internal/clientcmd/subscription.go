@@ -130,7 +130,7 @@ only once. Your own secrets are read from files, to keep them out of the shell's
 				return err
 			}
 			if len(given) > 0 {
-				a.warn((&planner{cl: cl}).subscriptionWarnings(ctx, &s, given))
+				a.warn(subscriptionWarnings(&s, (&planner{cl: cl}).groupsOf(ctx, &s), given))
 			}
 			if flags.Changed("deployment") && s.DeploymentID == "" {
 				a.Note("WARNING: --deployment is empty, so the subscription takes the messages of every deployment; if that is meant, leave it out")
@@ -417,6 +417,7 @@ retired.`,
 				}
 				return cli.Table(w, rows)
 			})
+			a.showFindings(d.Findings)
 			if d.State == wire.DeploymentRetired {
 				a.Note("%s has retired", args[0])
 			} else if err == nil && !d.Drained {

@@ -55,7 +55,7 @@ func startSecured(t *testing.T) string {
 }
 
 func TestTokenCommands(t *testing.T) {
-	c := shell{t, startSecured(t)}
+	c := terminal{t, startSecured(t)}
 	file := func(name, content string) string {
 		path := filepath.Join(t.TempDir(), name)
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {

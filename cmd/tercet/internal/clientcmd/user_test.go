@@ -21,7 +21,7 @@ func TestUserCommands(t *testing.T) {
 	}
 	web := httptest.NewServer(srv)
 	t.Cleanup(web.Close)
-	c := shell{t, web.URL}
+	c := terminal{t, web.URL}
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func TestWarnings(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer node.Close()
-	c := shell{t, "http://" + node.HTTPAddr}
+	c := terminal{t, "http://" + node.HTTPAddr}
 	stderr := func(stdin string, args ...string) string {
 		t.Helper()
 		code, _, stderr := c.pipe(stdin, args...)

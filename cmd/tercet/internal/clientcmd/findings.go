@@ -1,0 +1,103 @@
+package clientcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/wire"
+)
+
+// showFinding prints a finding of the cluster's planner. place is empty, or a manifest's "file:line: ".
+func showFinding(warn warnFunc, f wire.Finding, place string, refused bool) {
+	label := "WARNING"
+	switch {
+	case f.Severity == wire.SeverityInfo:
+		label = "note"
+	case f.Severity == wire.SeverityError && refused:
+		label = "REFUSED"
+	}
+	warn("%s: %s%s\n    fix: %s", label, place, f.Message, f.Fix)
+}
+
+func (a *app) showFindings(findings []wire.Finding) {
+	for _, f := range findings {
+		showFinding(a.Note, f, "", false)
+	}
+}
+
+var errStrict = errors.New("nothing was changed: the manifest is strict, and messages would run again or reach nobody; " +
+	"use the fix above, or pass --force to apply it anyway")
+
+// announce prints the manifest's consequences. With strict, it returns an error if they repeat or strand messages.
+func (p *planner) announce(ctx context.Context, strict bool) error {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	plan, err := p.cl.Plan(ctx, p.planRequest())
+	if isNotFound(err) {
+		err = errors.New("the node runs a release without the planner")
+	}
+	if err != nil {
+		p.warn("WARNING: the plan is incomplete, so repeated and unhandled messages are not reported: %v", err)
+		if p.prune {
+			p.warn("keep a retiring deployment running until its requests have ended and `tercet subscription drain DEPLOYMENT` succeeds")
+		}
+	}
+	for _, f := range plan.Findings {
+		showFinding(p.warn, f, p.placeOf(f), strict)
+	}
+	if strict && slices.ContainsFunc(plan.Findings, func(f wire.Finding) bool { return f.Severity == wire.SeverityError }) {
+		return cli.WithExit(cli.ExitPrecondition, errStrict)
+	}
+	return nil
+}
+
+// planTimeout is longer than the node's own limit on a plan.
+const planTimeout = 3 * countTimeout
+
+func (p *planner) planRequest() wire.PlanRequest {
+	r := wire.PlanRequest{Source: p.source, Prune: p.prune, Apps: p.apps}
+	if p.application.Source != "" {
+		r.Application = &p.application
+	}
+	for i, s := range p.subscriptions {
+		r.Subscriptions = append(r.Subscriptions, wire.PlanSubscription{
+			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL, Start: s.Start, Secret: s.Secret,
+			FileGroup: fileGroup(p.subscriptionItems[i], s.ConsumerGroup), DropsAfter: p.dropsAfter[i],
+		})
+	}
+	for _, c := range p.schedules {
+		r.Schedules = append(r.Schedules, planSchedule(c.Schedule, p.source, &c.spec))
+	}
+	return r
+}
+
+func planSchedule(name, source string, s *wire.ScheduleSpec) wire.PlanSchedule {
+	return wire.PlanSchedule{Name: name, Topic: s.Topic, DeploymentID: s.DeploymentID, Source: source, Paused: *cmp.Or(s.Paused, new(false))}
+}
+
+// showTicks says who will not get a schedule's ticks. It plans a manifest that has nothing else.
+func (a *app) showTicks(ctx context.Context, cl *client.Client, name string, spec *wire.ScheduleSpec) {
+	const source = "tercet schedule create"
+	plan, _ := cl.Plan(ctx, wire.PlanRequest{Source: source, Schedules: []wire.PlanSchedule{planSchedule(name, source, spec)}})
+	a.showFindings(plan.Findings)
+}
+
+// placeOf returns the position of the entry that a finding is about, or "".
+func (p *planner) placeOf(f wire.Finding) string {
+	for _, c := range p.schedules {
+		if c.Schedule == f.Schedule {
+			return fmt.Sprintf("%s:%d: ", c.item.file, c.item.line)
+		}
+	}
+	for i, s := range p.subscriptions {
+		if s.Topic == f.Topic && s.ConsumerGroup == f.ConsumerGroup && s.DeploymentID == f.DeploymentID {
+			return fmt.Sprintf("%s:%d: topic %q: ", p.subscriptionItems[i].file, p.subscriptionItems[i].line, s.Topic)
+		}
+	}
+	return ""
+}

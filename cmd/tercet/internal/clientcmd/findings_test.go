@@ -1,0 +1,299 @@
+package clientcmd
+
+import (
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server/wire"
+)
+
+// A site is a node and an application. Its handlers succeed, except under /broken.
+type site struct {
+	terminal
+	app string
+}
+
+func newSite(t *testing.T) site {
+	c := wholeNode(t)
+	return site{c, serveApp(t, func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/broken") {
+			w.WriteHeader(http.StatusInternalServerError)
+		} else {
+			c.acknowledge(w, r)
+		}
+	})}
+}
+
+// entry returns a vercel entry whose routes all take the topic orders.
+func (s site) entry(host, deployment string, routes ...string) string {
+	var functions []string
+	for _, route := range routes {
+		functions = append(functions, `"api/`+route+`.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "orders"}]}`)
+	}
+	file := clitest.File(s.t, `{"functions": {`+strings.Join(functions, ",")+`}}`)
+	return fmt.Sprintf("- file: %s\n  app: %s/%s\n  deploymentId: %s\n  maxDeliveries: 1\n  park: true\n", file, s.app, host, deployment)
+}
+
+func (s site) manifest(host, deployment string, routes ...string) string {
+	return "source: shop\nstrict: true\nvercel:\n" + s.entry(host, deployment, routes...)
+}
+
+func ofBranch(manifest string) string {
+	return strings.Replace(manifest, "source: shop", "source: branch", 1)
+}
+
+// order sends a message, and waits for its pushes.
+func (s site) order(flags string) {
+	s.must(strings.Fields("send orders m " + flags)...)
+	s.passMinutes(0)
+}
+
+// passes applies a manifest that deserves no warning.
+func (s site) passes(manifest string, wants ...string) {
+	s.t.Helper()
+	if said := s.apply(manifest, "--prune", true, wants...); strings.Contains(said, "WARNING") {
+		s.t.Errorf("%s\n%s", manifest, said)
+	}
+	s.passMinutes(0)
+}
+
+// refuses checks that a manifest exits 4 and changes nothing, and that it only warns unless it is strict.
+func (s site) refuses(manifest string, wants ...string) {
+	s.t.Helper()
+	state := func() string {
+		_, deployments := s.request("GET", "/v1/deployments", "")
+		return s.must("subscription", "list") + deployments
+	}
+	before := state()
+	if code, out, stderr := s.pipe(manifest, "apply", "-f", "-", "--prune"); code != cli.ExitPrecondition || state() != before {
+		s.t.Fatalf("%s\nexit %d: %s%s", manifest, code, out, stderr)
+	}
+	s.apply(manifest, "--prune --dry-run", false, append(wants, "REFUSED", "--force")...)
+	s.apply(strings.Replace(manifest, "strict: true", "", 1), "--prune --dry-run", true, append(wants, "WARNING")...)
+}
+
+func TestPlanPassesOrdinaryChanges(t *testing.T) {
+	t.Run("one URL", func(t *testing.T) {
+		s := newSite(t)
+		s.order("")
+		s.passes(s.manifest("a", "null", "orders"))
+		s.passes(s.manifest("a", "null", "orders", "audit"), "starts with 1 stored message")
+		s.passes(s.manifest("a", "null", "orders"))
+		s.passes(s.manifest("b", "null", "orders", "mail"))
+	})
+	t.Run("pinned", func(t *testing.T) {
+		s := newSite(t)
+		for _, release := range []string{"d1 orders", "d2 orders audit", "d3 billing", "d2 orders audit", "d1 orders"} {
+			words := strings.Fields(release)
+			s.passes(s.manifest(words[0], words[0], words[1:]...))
+			s.order("--deployment " + words[0])
+			s.order("--delay 1h --deployment " + words[0])
+		}
+		s.prints("subscription drain d2", "keep d2 running")
+	})
+}
+
+func TestPlanOfARenamedRoute(t *testing.T) {
+	s := newSite(t)
+	original, renamed := s.manifest("a", "null", "orders"), s.manifest("a", "null", "billing")
+	const keep, keepBack = "keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}", "keepGroups: {api_Sorders_Djs: api_Sbilling_Djs}"
+	s.passes(original)
+	s.order("")
+	s.order("")
+	s.refuses(renamed, "stdin:4: ", "runs 2 stored messages again", keep)
+	s.apply(renamed+"  start: end", "--prune --dry-run", true)
+	s.apply(renamed, "--force", true, "runs 2 stored messages again", "apply with --prune")
+	s.prints("doctor", "lacks the route")
+	s.passes(renamed)
+	s.order("")
+	s.refuses(original, "runs 1 stored message again", keepBack, "tercet group seek orders api_Sorders_Djs --at end")
+	s.refuses(renamed+"  "+keep, "runs 1 stored message again", "remove api_Sbilling_Djs from keepGroups")
+	s.passes(original + "  " + keepBack)
+	s.must("group", "seek", "orders", "api_Sorders_Djs", "--at", "end")
+	s.passes(original)
+	s.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Delivered == 2 && g.Ready == 0 })
+}
+
+func TestPlanCountsALargeTopicInPages(t *testing.T) {
+	s := newSite(t)
+	s.pipe(strings.Repeat("1\n", 10_500), "send", "orders", "--jsonl")
+	s.passes(s.manifest("a", "null", "orders") + "  start: end")
+	s.refuses(s.manifest("a", "null", "billing"), "runs 10500 stored messages again")
+}
+
+func TestPlanOfARemovedRoute(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "null", "orders"))
+	s.apply(s.manifest("a", "null"), "--prune --dry-run", true, `no subscription will take new messages in topic "orders"`)
+	s.order("--delay 1h")
+	s.refuses(s.manifest("a", "null"), "their subscription is deleted: 1 delayed")
+}
+
+func TestPlanOfAPollingGroup(t *testing.T) {
+	s := newSite(t)
+	s.must("group", "create", "jobs", "worker")
+	s.passes(s.manifest("a", "d1", "orders"))
+	s.must("send", "jobs", "m", "--deployment", "d1")
+	s.apply(s.manifest("b", "d2", "orders")+"handOver: true", "--prune", true, "WARNING: d1 waits for the consumers", "keep d1 running")
+	s.prints("subscription hand-over d1", "keep d1 running")
+	s.fails(cli.ExitPrecondition, "subscription", "hand-over", "d1")
+	s.must("receive", "jobs", "--group", "worker", "--ack")
+	s.must("subscription", "hand-over", "d1")
+}
+
+func TestPlanOfARedrive(t *testing.T) {
+	s := newSite(t)
+	const redrive = "parked redrive orders api_Sorders_Djs --all --dry-run"
+	s.passes(s.manifest("broken", "d1", "orders"))
+	s.order("--deployment d1")
+	s.passes(s.manifest("b", "d2", "orders"), "keep d1 running")
+	s.prints(redrive, "go to the pruned code of d1")
+	for _, command := range []string{redrive, "doctor", "subscription drain d1"} {
+		s.prints(command, "`tercet subscription hand-over d1`")
+	}
+	s.apply(s.manifest("b", "null", "billing"), "--prune", true)
+	s.passMinutes(0)
+	s.apply(s.manifest("b", "null", "orders"), "--prune", true)
+	s.prints(redrive, "can run 1 dead letter again, after group api/billing.js")
+}
+
+func TestPlanOfTwoApplications(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "null", "orders"))
+	s.apply(ofBranch(s.manifest("b", "b1", "billing")), "--dry-run", true, "WARNING", "both run the messages of b1", "prefix")
+	s.apply(ofBranch(s.manifest("b", "null", "orders")), "--dry-run --take-over", true, `"shop" loses group`)
+	shared := ofBranch(s.manifest("b", "b1", "orders"))
+	s.refuses(shared, "share group api/orders.js", "TERCET_PREVIEW", "keepGroups")
+	s.apply(shared, "--force", true)
+	s.apply(s.manifest("a", "null", "orders"), "", true, "share group")
+	s.prints("doctor", "share group")
+}
+
+func TestPlanOfASchedule(t *testing.T) {
+	s := newSite(t)
+	const schedule = "schedules: [{name: daily, topic: orders, cron: '@daily', deploymentId: %s}]"
+	s.passes(s.manifest("a", "d1", "orders") + fmt.Sprintf(schedule, "d1"))
+	next := s.manifest("b", "d2", "orders")
+	s.refuses(next+fmt.Sprintf(schedule, "d1"), `ticks of schedule "daily"`, "deploymentId: d2")
+	s.passes(next + fmt.Sprintf(schedule, "d2"))
+	s.prints("schedule create own --topic orders --cron @daily", "deploymentId: d2")
+	s.prints("schedule create own --topic orders --cron @daily --deployment d2", "")
+	s.refuses(s.manifest("c", "d3", "orders"), `ticks of schedule "own"`)
+	s.apply(s.manifest("c", "d3", "orders"), "--prune --force", true)
+	s.prints("subscription drain d2", `ticks of schedule "own"`)
+	s.passMinutes(20)
+	s.prints("doctor", `ticks of schedule "own"`)
+}
+
+func TestPlanOfMaxDeliveriesWithoutPark(t *testing.T) {
+	s := newSite(t)
+	manifest := "source: shop\nstrict: true\nsubscriptions:\n- topic: orders\n  consumerGroup: g\n  url: " + s.app + "/broken\n"
+	s.apply(manifest+"  maxDeliveries: 5", "", true, "dropped after 5 failed attempts", "park: true")
+	s.passes(manifest + "  maxDeliveries: 5\n  park: false")
+	s.order("")
+	s.refuses(manifest+"  maxDeliveries: 1", "drops up to 1 failing message")
+	s.passes(manifest + "  maxDeliveries: 1\ngroups: [{topic: orders, name: g, park: true}]")
+}
+
+func TestPlanOfPinning(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "null", "orders"))
+	s.order("")
+	s.apply(s.manifest("b", "d1", "orders"), "--prune", true, "without a subscribed deployment", "keep it running")
+	s.order("--deployment d1")
+	s.apply(s.manifest("b", "null", "orders"), "--prune --dry-run", true)
+	s.apply(s.manifest("c", "d2", "billing"), "--prune", true)
+	s.order("--deployment d2")
+	s.order("--deployment d1 --delay 1h")
+	s.refuses(s.manifest("c", "null", "billing"), "runs 3 stored messages again", "keep the deploymentId")
+}
+
+func TestPlanOfAReusedURL(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "d1", "orders"))
+	s.order("--deployment d1 --delay 1h")
+	const keep = "keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}"
+	s.refuses(s.manifest("a", "d2", "billing"), "lacks the route: 1 delayed", keep)
+	s.refuses(s.manifest("a", "d2"), "lacks the route: 1 delayed")
+	s.passes(s.manifest("a", "d2", "billing") + "  " + keep)
+	s.passes(s.manifest("b", "d3", "orders"), "d2 still gets the messages of d1")
+	s.prints("subscription drain d2", "keep d2 running until its requests have ended and `tercet subscription drain d1` succeeds")
+}
+
+func TestPlanOfSeveralServices(t *testing.T) {
+	s := newSite(t)
+	s.apply(s.manifest("web", "w1")+s.entry("worker", "k1", "orders"), "", true, `of w1 in topic "orders", whose route is pinned to k1`)
+	s.apply(s.manifest("worker2", "k2", "orders")+s.entry("web2", "w2", "orders")+"handOver: true", "--prune", true,
+		"w2 gets the messages of k1")
+}
+
+func TestPlanKeepsAChangedSecretForADay(t *testing.T) {
+	signatures := make(chan string, 1)
+	s := site{wholeNode(t), serveApp(t, func(_ http.ResponseWriter, r *http.Request) { signatures <- r.Header.Get("Webhook-Signature") })}
+	manifest := func(letter string) string {
+		return s.manifest("a", "null", "orders") + "  secret: whsec_" + base64.StdEncoding.EncodeToString([]byte(strings.Repeat(letter, 24)))
+	}
+	s.passes(manifest("a"))
+	s.apply(manifest("b"), "", true, "also signed with the old one")
+	s.passes(manifest("b"), "1 unchanged")
+	s.must("send", "orders", "m")
+	if got := <-signatures; strings.Count(got, "v1,") != 2 {
+		t.Errorf("the signatures are %q", got)
+	}
+}
+
+func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "null", "orders"))
+	s.order("")
+	node, _ := url.Parse(s.url)
+	s.url = serveApp(t, func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Path, r.Close = strings.Replace(r.URL.Path, "/plan", "/unknown", 1), true
+		httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)
+	})
+	s.apply(s.manifest("a", "null", "billing"), "--prune", true, "the plan is incomplete", "1 created")
+}
+
+func TestIdenticalAppliesAllSucceed(t *testing.T) {
+	testenv.Bulk(t)
+	s := newSite(t)
+	for i, release := range []string{"d1 orders mail", "d2 orders mail", "d2 orders", "null orders mail", "null orders", "d3 orders"} {
+		words := strings.Fields(release)
+		manifest := s.manifest(fmt.Sprint(i), words[0], words[1:]...) +
+			"schedules: [{name: daily, topic: orders, cron: '@yearly', deploymentId: " + words[0] + "}]"
+		var all sync.WaitGroup
+		for range 16 {
+			all.Go(func() {
+				if said := s.apply(manifest, "--prune", true); strings.Contains(said, "not finalized") {
+					t.Error(said)
+				}
+			})
+		}
+		all.Wait()
+	}
+}
+
+func TestBranchRouteIsNotOwedProductionsMessages(t *testing.T) {
+	for name, production := range map[string]string{"pinned": "d1", "unpinned": "null"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			s.passes(s.manifest("a", production, "orders"))
+			s.order("--deployment d1")
+			s.apply(ofBranch(s.manifest("b", "b1", "billing")), "--prune", true)
+			s.order("--deployment d1")
+			s.order("--deployment b1")
+			s.passMinutes(3000)
+			s.awaitGroup("orders", "api_Sbilling_Djs", func(g wire.Group) bool { return g.Acknowledged == 1 && g.Lost == 0 && g.Parked == 0 })
+			s.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Lost == 0 && g.Parked == 0 })
+		})
+	}
+}
