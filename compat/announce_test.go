@@ -56,3 +56,14 @@ func TestAddressOfAnotherNode(t *testing.T) {
 		}
 	}
 }
+
+func TestStandaloneNodeListsNoReplicas(t *testing.T) {
+	_, addr := start(t, Options{Backend: newFake()})
+	c := dial(t, addr)
+	if got := c.do("INFO", "replication"); !strings.Contains(got, "role:master") || strings.Contains(got, "slave0:") {
+		t.Error(got)
+	}
+	if got := c.do("ROLE"); !strings.HasSuffix(got, "|*0") {
+		t.Error(got)
+	}
+}

@@ -61,7 +61,7 @@ func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(ho
 // runs as in standalone mode, where it waits for the election.
 func (c *conn) redirect(spec *command.Spec, args [][]byte) bool {
 	c.keyUses = spec.Keys(c.keyUses[:0], args)
-	if len(c.keyUses) == 0 {
+	if len(c.keyUses) == 0 || spec.Is(command.PubSub) { // a replica serves the channels of its shard
 		return false
 	}
 	if _, ok := c.s.backend.Leading(); ok {

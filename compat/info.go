@@ -218,7 +218,11 @@ func (c *conn) leaderAddress(st *raft.Status) (host, port string, known bool) {
 	return host, port, true
 }
 
-func otherNodes(st *raft.Status) []raft.NodeStatus {
+// replicas returns the nodes that a primary lists. A standalone one has none: a client that follows the list would find more primaries.
+func (s *Server) replicas(st *raft.Status) []raft.NodeStatus {
+	if !s.opts.Cluster {
+		return nil
+	}
 	return slices.DeleteFunc(slices.Clone(st.Nodes), func(n raft.NodeStatus) bool { return n.ID == st.ID })
 }
 
@@ -244,7 +248,7 @@ func infoReplication(c *conn, b *strings.Builder) {
 		line(b, "connected_slaves", 0)
 	} else {
 		line(b, "role", "master")
-		others := otherNodes(&st)
+		others := c.s.replicas(&st)
 		line(b, "connected_slaves", len(others))
 		for i, n := range others {
 			host, port := c.addressOf(&n, st.ID)
@@ -340,7 +344,7 @@ func cmdRole(c *conn, _ [][]byte) {
 	c.w.Array(3)
 	c.w.String("master")
 	c.w.Int(int64(st.AppliedIndex))
-	others := otherNodes(&st)
+	others := c.s.replicas(&st)
 	c.w.Array(len(others))
 	for _, n := range others {
 		host, port := c.addressOf(&n, st.ID)
