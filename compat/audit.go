@@ -52,7 +52,7 @@ func auditingOf(row *kv.Command) operation.Auditing {
 	switch row.Name {
 	case "flushall", "flushdb":
 		return operation.Audited
-	case "copy", "del", "unlink", "renamenx", "expire", "expireat", "pexpire", "pexpireat":
+	case "copy", "del", "delex", "unlink", "renamenx", "expire", "expireat", "pexpire", "pexpireat":
 		return operation.AuditedOnStreams
 	}
 	if row.Overwrites {
@@ -83,6 +83,10 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
 			return
 		}
 		args = args[:1] // never log an entry's fields
+	case "delex":
+		if len(args) > 1 { // a condition restricts it to strings
+			return
+		}
 	case "copy":
 		if !slices.ContainsFunc(args[2:], func(a []byte) bool { return is(a, "replace") }) {
 			return

@@ -53,13 +53,13 @@ func TestCommandTable(t *testing.T) {
 // changedSinceRedis7 are the commands whose flags, tips or arity differ between Redis 7.0 and Valkey.
 var changedSinceRedis7 = strings.Fields("blmove blpop brpop brpoplpush bzpopmax bzpopmin msetnx sinterstore zrank zrevrank")
 
-// TestCommandTableOfValkey9 is TestCommandTable for the data commands that Redis 7.0 lacks.
+// TestCommandTableOfValkey9 is TestCommandTable for the data commands that Valkey 9.1 has and Redis 7.0 lacks.
 func TestCommandTableOfValkey9(t *testing.T) {
 	testenv.Integration(t)
 	_, addr := start(t, Options{})
 	info := step{"COMMAND", "INFO"}
 	for _, cmd := range kv.Commands() {
-		if cmd.Since >= "9" && cmd.Name != "hgetex" { // its key flags differ on purpose
+		if cmd.Since >= "9" && cmd.Since < "9.2" && cmd.Name != "hgetex" { // its key flags differ on purpose
 			info = append(info, cmd.Name)
 		}
 	}

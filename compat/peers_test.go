@@ -160,6 +160,7 @@ func TestFirstArgumentRules(t *testing.T) {
 	dial(t, addr).check([][2]string{
 		{"ACL SETUSER u +select +config|get -@admin +monitor ~a|b (+get)", "+OK"},
 		{"ACL SETUSER u (+select|0)", "-ERR the rule '+select|0' needs feature level 4…"},
+		{"ACL SETUSER u +increx", "-ERR the rule '+increx' needs feature level 8…"},
 		{"ACL SETUSER u -sentinel", "-ERR the rule '-sentinel' needs feature level 4…"},
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -251,27 +250,33 @@ func changeUser(ctx context.Context, b UserDocuments, name string, change userCh
 	}
 }
 
-// checkRuleLevel refuses, below feature level 4, the command rules that older releases cannot parse: their nodes would disable the user.
+// checkRuleLevel refuses, before an upgrade is finalized, the command rules that older releases cannot parse: their nodes would disable the user.
 func checkRuleLevel(b UserDocuments, u *acl.User) error {
 	for word := range strings.FieldsSeq(u.Rules()) {
 		rule := strings.TrimRight(word, ")")
-		if node, ok := b.(Backend); ok && isLevel4Rule(rule) && node.Status().Level < feature.Level4 {
-			return errs.New(errs.InvalidBody, "the rule '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", rule, feature.Level4)
+		level := ruleLevel(rule)
+		if node, ok := b.(Backend); ok && level > 0 && node.Status().Level < level {
+			return errs.New(errs.InvalidBody, "the rule '%s' needs feature level %d: upgrade all nodes, then run tercet cluster finalize", rule, level)
 		}
 	}
 	return nil
 }
 
-// isLevel4Rule reports whether a valid ACL rule needs feature level 4: it has the form +command|first-argument, or names a command that
-// releases at level 3 do not know.
-func isLevel4Rule(rule string) bool {
+// ruleLevel returns the feature level that a valid ACL rule needs, or 0. It needs one if it has the form +command|first-argument, or
+// names a command that releases at level 3 do not know.
+func ruleLevel(rule string) uint32 {
 	if len(rule) < 2 || rule[0] != '+' && rule[0] != '-' || rule[1] == '@' {
-		return false
+		return 0
 	}
 	name := rule[1:]
-	_, known := command.AnyID(name)
-	return !known || name == "script|show" || strings.HasPrefix(name, "sentinel") ||
-		slices.ContainsFunc(kv.Commands(), func(c kv.Command) bool { return c.Name == name && strings.HasPrefix(c.Since, "9.") })
+	parent, _, _ := strings.Cut(name, "|")
+	if row := kv.Lookup([]byte(parent)); row != nil && strings.HasPrefix(row.Since, "9.") {
+		return row.MinLevel()
+	}
+	if _, known := command.AnyID(name); !known || name == "script|show" || strings.HasPrefix(name, "sentinel") {
+		return feature.Level4
+	}
+	return 0
 }
 
 // deleteUser reports whether the user existed. The caller must then call announceUsers.

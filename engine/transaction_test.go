@@ -319,6 +319,7 @@ func TestApplyStepIsBounded(t *testing.T) {
 		"pexpire str1 0", "expireat list1 1", "pexpireat zset1 1", "persist set1", "flushdb", "flushall", "keys *", "scan 0 count 1000000", "dbsize",
 		"randomkey", "exists set1", "touch set1", "type set1", "ttl set1", "pttl set1", "expiretime set1", "pexpiretime set1", "object encoding set1",
 		"memory usage hash1", "zremrangebyrank zset1 10000 20000", "ltrim list1 10000 20000", "srandmember set1 -1000000", "setrange str1 3000000 x",
+		"delex str1 ifne x", "delex set1", "increx str1 byfloat 1",
 		manyArguments("del", 100_000, "k#"), manyArguments("zadd zset1", 4000, "#7 #"), manyArguments("sadd set1", 4000, "#")} {
 		args := strings.Fields(line)
 		byName[args[0]] = append(byName[args[0]], args)

@@ -70,7 +70,7 @@ func (c *Command) Stores() bool { return strings.Contains(c.Flags, "denyoom") }
 // Deletes reports whether the command removes data that an earlier read in the same pipeline may still need.
 func (c *Command) Deletes() bool { return c.Flushes || strings.Contains(c.KeyFlags, "delete") }
 
-var table = slices.Concat(dataCommands, levelFourCommands, keyCommands)
+var table = slices.Concat(dataCommands, levelFourCommands, levelEightCommands, keyCommands)
 
 // Commands returns the table. The caller must not change it.
 func Commands() []Command { return table }

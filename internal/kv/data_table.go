@@ -35,7 +35,7 @@ var dataCommands = []Command{
 	{Name: "psetex", Run: cmdSetExpiring("px"), Overwrites: true, Arity: 4, First: 1, Last: 1, Step: 1, Flags: "write denyoom", KeyFlags: "OW update", Categories: "write string slow",
 		Since: "2.6.0", Group: "string", Summary: "Sets a string that expires after a number of milliseconds.", Syntax: "key milliseconds value"},
 	{Name: "set", Run: cmdSet, Overwrites: true, Arity: -3, First: 1, Last: 1, Step: 1, Flags: "write denyoom", KeyFlags: "RW access update variable_flags", Categories: "write string slow",
-		Since: "1.0.0", Group: "string", Summary: "Sets a string, whatever the key holds.", Syntax: "key value [NX|XX|IFEQ comparison-value] [GET] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]"},
+		Since: "1.0.0", Group: "string", Summary: "Sets a string, whatever the key holds.", Syntax: "key value [NX|XX|IFEQ comparison-value|IFNE ifne-value] [GET] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]"},
 	{Name: "setex", Run: cmdSetExpiring("ex"), Overwrites: true, Arity: 4, First: 1, Last: 1, Step: 1, Flags: "write denyoom", KeyFlags: "OW update", Categories: "write string slow",
 		Since: "2.0.0", Group: "string", Summary: "Sets a string that expires after a number of seconds.", Syntax: "key seconds value"},
 	{Name: "setnx", Run: cmdSetNX, Arity: 3, First: 1, Last: 1, Step: 1, Flags: "write denyoom fast", KeyFlags: "OW insert", Categories: "write string fast",

@@ -88,7 +88,11 @@ func addLongDoubles(a, b *big.Float) []byte {
 	if a.IsInf() || b.IsInf() || a.Add(a, b).MantExp(nil) > longDoubleExpMax {
 		fail("ERR increment would produce NaN or Infinity")
 	}
-	text := bytes.TrimSuffix(bytes.TrimRight(a.Append(nil, 'f', longDoubleDecimals), "0"), []byte("."))
+	return formatLongDouble(a)
+}
+
+func formatLongDouble(f *big.Float) []byte {
+	text := bytes.TrimSuffix(bytes.TrimRight(f.Append(nil, 'f', longDoubleDecimals), "0"), []byte("."))
 	if string(text) == "-0" {
 		return text[1:]
 	}

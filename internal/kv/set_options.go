@@ -7,9 +7,9 @@ import (
 
 // setOptions are the options of SET, GETEX, MSETEX, HGETEX and HSETEX.
 type setOptions struct {
-	// condition is nx, xx or ifeq, fieldCondition fnx or fxx, and expiry ex, px, exat, pxat, keepttl or persist.
+	// condition is nx, xx, ifeq or ifne, fieldCondition fnx or fxx, and expiry ex, px, exat, pxat, keepttl or persist.
 	condition, fieldCondition, expiry string
-	// equal is the argument of ifeq, and time that of expiry if timed.
+	// equal is the argument of ifeq or ifne, and time that of expiry if timed.
 	equal, time []byte
 	timed, get  bool
 }
@@ -34,7 +34,7 @@ func parseSetOptions(args [][]byte, others ...string) (o setOptions) {
 			choose(&o.condition, option)
 		case option == "fnx", option == "fxx":
 			choose(&o.fieldCondition, option)
-		case option == "ifeq" && more && o.condition == "":
+		case (option == "ifeq" || option == "ifne") && more && o.condition == "":
 			i++
 			o.condition, o.equal = option, args[i]
 		case option == "get":

@@ -109,10 +109,14 @@ func (k *Keyspace) checkStringLen(offset int64, n int) {
 }
 
 func cmdSet(k *Keyspace, args [][]byte) Value {
-	options := parseSetOptions(args[3:], "nx", "xx", "ifeq", "get", "keepttl")
+	options := parseSetOptions(args[3:], "nx", "xx", "ifeq", "ifne", "get", "keepttl")
+	if options.condition == "ifne" && k.Level < feature.Level8 {
+		fail(errSyntax)
+	}
+	compares := options.condition == "ifeq" || options.condition == "ifne"
 	expiry := k.optionalExpiry(args[0], &options, keyTimeMin)
 	var o *object
-	if options.get || options.condition == "ifeq" {
+	if options.get || compares {
 		o = k.openAs(args[1], KindString)
 	} else {
 		o = k.open(args[1])
@@ -123,7 +127,7 @@ func cmdSet(k *Keyspace, args [][]byte) Value {
 		skipped = done
 	}
 	switch {
-	case !options.allows(o.kind != KindNone), options.condition == "ifeq" && !k.stringEquals(o, options.equal):
+	case !options.allows(o.kind != KindNone), compares && k.stringEquals(o, options.equal) != (options.condition == "ifeq"):
 		return skipped
 	case options.expiry == "keepttl":
 		expiry = o.expiry
@@ -204,6 +208,25 @@ func cmdMSetEx(k *Keyspace, args [][]byte) Value {
 func cmdDelIfEq(k *Keyspace, args [][]byte) Value {
 	o := k.openAs(args[1], KindString)
 	if !k.stringEquals(o, args[2]) {
+		return Int(0)
+	}
+	k.remove(o)
+	return Int(1)
+}
+
+func cmdDelEx(k *Keyspace, args [][]byte) Value {
+	if len(args) == 2 {
+		return cmdDel(k, args)
+	}
+	if len(args) != 4 {
+		failArity(args)
+	}
+	condition := lower(args[2])
+	if condition != "ifeq" && condition != "ifne" {
+		fail(errSyntax)
+	}
+	o := k.openAs(args[1], KindString)
+	if o.kind == KindNone || k.stringEquals(o, args[3]) != (condition == "ifeq") {
 		return Int(0)
 	}
 	k.remove(o)
