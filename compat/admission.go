@@ -72,7 +72,7 @@ func (a *admission) alone(spec *command.Spec) bool {
 	if spec.Name != "exec" {
 		return handlers[spec.ID].needs.For(c.readsStale()).Alone()
 	}
-	return c.multi == nil || len(c.watches) == 0 && !slices.ContainsFunc(c.multi.commands, func(q queued) bool {
+	return c.multi == nil || len(c.watches.list) == 0 && !slices.ContainsFunc(c.multi.commands, func(q queued) bool {
 		return handlers[q.spec.ID].build != nil || !a.alone(q.spec)
 	})
 }

@@ -52,7 +52,7 @@ type conn struct {
 	admission     admission
 	db            uint8
 	multi         *transaction
-	watches       []engine.Watch
+	watches       watchSet
 	readOnly      bool
 	tracking      trackingOptions
 	subs          *subscriber

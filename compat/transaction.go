@@ -147,7 +147,7 @@ func cmdExec(c *conn, _ [][]byte) {
 		c.w.Error("ERR EXEC without MULTI")
 		return
 	}
-	watches, refused := c.watches, c.deniedCommands()
+	watches, refused := c.watches.list, c.deniedCommands()
 	c.endTransaction()
 	defer c.memory.Free(&t.taken)
 	if t.dirty {
@@ -392,21 +392,18 @@ func (c *conn) localReply(q queued) []byte {
 }
 
 func cmdWatch(c *conn, a [][]byte) {
-	if len(c.watches)+len(a)-1 > c.s.limits.Watches {
+	if len(c.watches.list)+len(a)-1 > c.s.limits.Watches {
 		c.w.Error("ERR a transaction may watch at most " + itoa(int64(c.s.limits.Watches)) + " keys")
 		return
 	}
-	if err := budget.FitNames(len(c.watches) + len(a) - 1); err != nil {
+	if err := budget.FitNames(len(c.watches.list) + len(a) - 1); err != nil {
 		c.w.Error(render.ErrorText(err))
 		return
 	}
 	keys := c.qualifyAll(a[1:])
-	bytes := 0
+	bytes := c.watches.bytes
 	for _, k := range keys {
 		bytes += len(k)
-	}
-	for _, w := range c.watches {
-		bytes += len(w.Key)
 	}
 	if !c.reserveNames(watchedNames, bytes) {
 		c.w.Error(errNamesLimit)
@@ -418,11 +415,9 @@ func cmdWatch(c *conn, a [][]byte) {
 		return
 	}
 	for i, k := range answer.Stream.Keys {
-		if !slices.ContainsFunc(c.watches, func(w engine.Watch) bool { return w.Key == keys[i] }) {
-			c.watches = append(c.watches, engine.Watch{Key: keys[i], Version: k.Version})
-		}
+		c.watches.add(engine.Watch{Key: keys[i], Version: k.Version})
 	}
-	c.desc.set(func(d *description) { d.watch = len(c.watches) })
+	c.desc.set(func(d *description) { d.watch = len(c.watches.list) })
 	c.w.OK()
 }
 
@@ -432,7 +427,7 @@ func cmdUnwatch(c *conn, _ [][]byte) {
 }
 
 func (c *conn) unwatch() {
-	c.watches = nil
+	c.watches = watchSet{}
 	c.reserveNames(watchedNames, 0)
 	c.desc.set(func(d *description) { d.watch = 0 })
 }

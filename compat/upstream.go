@@ -66,7 +66,7 @@ func (c *conn) upstreamRequest(args [][]byte) passthrough.Request {
 type localTransaction struct{ c *conn }
 
 func (t localTransaction) Open() bool     { return t.c.multi != nil }
-func (t localTransaction) Watching() bool { return len(t.c.watches) > 0 }
+func (t localTransaction) Watching() bool { return len(t.c.watches.list) > 0 }
 func (t localTransaction) Fail()          { t.c.failTransaction() }
 func (t localTransaction) End()           { t.c.endTransaction() }
 

@@ -1,10 +1,36 @@
 package compat
 
 import (
+	"slices"
+
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
+
+// watchSet has a client's watched keys, each with its version at its first WATCH.
+type watchSet struct {
+	list []engine.Watch
+	// later has the keys after the first watchesScanned, so that a usual transaction needs no map.
+	later map[string]bool
+	bytes int
+}
+
+const watchesScanned = 8
+
+func (s *watchSet) add(w engine.Watch) {
+	first := s.list[:min(len(s.list), watchesScanned)]
+	if s.later[w.Key] || slices.ContainsFunc(first, func(old engine.Watch) bool { return old.Key == w.Key }) {
+		return
+	}
+	if len(s.list) == watchesScanned {
+		s.later = map[string]bool{}
+	}
+	if s.later != nil {
+		s.later[w.Key] = true
+	}
+	s.list, s.bytes = append(s.list, w), s.bytes+len(w.Key)
+}
 
 // watchRounds limits how many times one WATCH deletes its expired keys and rereads their versions.
 const watchRounds = 4

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/engine"
 )
 
 func TestWatchExpiredKey(t *testing.T) {
@@ -57,5 +58,17 @@ func TestOnlyAStreamsContentsAbortItsWatch(t *testing.T) {
 		if got := c.together("MULTI", "EXEC")[1]; got != row[1] {
 			t.Errorf("EXEC after %s: %s, want %s", row[0], got, row[1])
 		}
+	}
+}
+
+func TestWatchSetKeepsTheFirstVersion(t *testing.T) {
+	var s watchSet
+	for version := range uint64(2) {
+		for key := 'a'; key <= 'z'; key++ {
+			s.add(engine.Watch{Key: string(key), Version: version})
+		}
+	}
+	if len(s.list) != 26 || s.bytes != 26 || s.list[25] != (engine.Watch{Key: "z"}) {
+		t.Errorf("%d bytes in %v", s.bytes, s.list)
 	}
 }
