@@ -20,6 +20,8 @@ export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/
 # Packages whose tests run the binary, and all others.
 E2E       = ./test/e2e/... ./test/compat/... ./test/frameworks/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/... ./test/swarm
 UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring|swarm)')
+# Packages that `make test` leaves to `make test-rest`: the test and benchmark tools, and features that one cluster does not need.
+REST     := /tercet/(bench|cmd/tercet/internal/(benchcmd|valkeycopy)|compat/gateway/bridge|internal/app/(backup/s3store|cell|region)|test/)
 # The engine's tests that run with its invariant checks, which scan the whole state after every entry.
 MODELS   := Model|Scenarios
 # The engine's tests that use more than one goroutine. The race detector has nothing to find in the others.
@@ -32,12 +34,14 @@ TIMEOUT  ?= 30m
 PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
 # With QUICK, tests take their short samples, and those in .ci/slow are left out.
 SLOW      = ^($(if $(QUICK),$(shell grep ^Test .ci/slow | paste -sd '|' -)))$$
+# The compiler and the linker are faster when they collect garbage less often.
+TOOLEXEC ?= env GOGC=800 GOMEMLIMIT=1GiB
 # `make lint` runs go vet.
-GOTEST    = $(GO) test -vet=off $(if $(QUICK),-short -skip '$(SLOW)') $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
+GOTEST    = $(GO) test -toolexec '$(TOOLEXEC)' -vet=off $(if $(QUICK),-short -skip '$(SLOW)') $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
 # With TERCET_TEST_RACE the harness builds its own binary.
 USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
-.PHONY: help run build dist test test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-others e2e race race-core race-compat race-others lint apidiff fuzz \
+.PHONY: help run build dist test test-rest test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-models unit-others e2e race race-core race-compat race-others lint apidiff fuzz \
 	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
@@ -47,9 +51,9 @@ help: ## list the targets
 run: build ## build, then start three nodes on this machine (Ctrl-C stops them; DEVFLAGS go to `tercet dev`)
 	@bin/tercet dev $(DEVFLAGS)
 
-# The compiler is faster when it collects garbage less often.
 build: ## build bin/tercet
-	GOGC=400 GOMEMLIMIT=2GiB $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
+	@echo 'building bin/tercet; the first time takes a few minutes'
+	@$(GO) build -toolexec '$(TOOLEXEC)' -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
 
 dist: ## archives, .deb and .rpm packages and checksums, into dist/ (PLATFORMS=linux/amd64 for one)
 	GO='$(GO)' deploy/package/build '$(VERSION)' $(PLATFORMS)
@@ -57,25 +61,33 @@ dist: ## archives, .deb and .rpm packages and checksums, into dist/ (PLATFORMS=l
 deps: ## install what the integration tests need, or print the command that does
 	@.ci/deps
 
-# Two jobs, because the engine's tests compute and most others wait.
-test: export TERCET_TEST_ONLY_GO = 1
-test: ## unit and end-to-end tests that need only Go (FULL=1 adds the slow ones and more seeds)
-	@$(MAKE) --no-print-directory -j2 unit-others unit-engine e2e QUICK=$(if $(FULL),,1)
+# The build comes first, because concurrent go commands would each compile the same packages.
+# Then two jobs, because the engine's tests compute and most others wait.
+test test-rest: export TERCET_TEST_ONLY_GO = 1
+test: build ## each layer's tests and real clusters; needs only Go (FULL=1 adds test-rest, the slow tests and more seeds)
+	@.ci/progress $(MAKE) --no-print-directory -o build -j2 unit-others unit-engine e2e \
+		$(if $(FULL),unit-models,QUICK=1 E2E=./test/e2e SELECT=-v)
 
-unit: unit-others unit-engine ## the unit tests of `make test`
+test-rest: build ## the other tests that need only Go: engine invariants, released data, costs, cells, regions, tools
+	@.ci/progress $(MAKE) --no-print-directory -o build -j2 unit-others unit-models e2e \
+		QUICK=1 E2E="$$($(GO) list $(E2E) | grep -v '/test/e2e$$' | xargs)" SELECT=-e
 
-# The longest packages start first.
+unit: unit-others unit-engine unit-models ## all unit tests
+
+# The longest packages start first. SELECT is -v to leave out the packages of REST, or -e for only those.
 unit-others:
-	@$(GOTEST) -p $(PARALLEL) ./raft ./compat ./server $(filter-out %/engine,$(UNIT))
+	@$(GOTEST) -p $(PARALLEL) $$(printf '%s\n' ./raft ./compat ./server $(filter-out %/engine,$(UNIT)) $(if $(SELECT),| grep -E $(SELECT) '$(REST)'))
 
 # The engine's tests allocate much and keep little.
-unit-engine: export GOGC = 400
-# A campaign runs the models at full length without the invariant checks, and the usual sample with them.
+unit-engine unit-models: export GOGC = 400
 unit-engine:
-	@$(GOTEST) $(if $(TERCET_TEST_ALL),,-skip '$(MODELS)|$(SLOW)') ./engine
+	@$(GOTEST) ./engine
+
+# A campaign runs the models at full length without the invariant checks, and the usual sample with them.
+unit-models:
 	@TERCET_SEED=$(or $(TERCET_SEED),$(if $(TERCET_TEST_ALL),random)) TERCET_TEST_ALL= $(GOTEST) -tags 'invariants$(if $(PORTABLE), portable)' -run '$(MODELS)' ./engine
 
-e2e: build ## the end-to-end tests of `make test`: real processes, real clients
+e2e: build ## the end-to-end tests that need only Go: real processes, real clients
 	@$(USE_BUILD) $(GOTEST) -count=1 $(E2E)
 
 test-processes: deps build ## the integration tests of every CI run: power loss, upgrade, cells, bridge, BullMQ, browser

@@ -49,4 +49,4 @@ jobs:
       - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
-      - run: make --keep-going test bench
+      - run: make --keep-going test test-rest bench

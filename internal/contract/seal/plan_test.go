@@ -1,16 +1,20 @@
-package seal
+package seal_test
 
 import (
 	"reflect"
 	"testing"
+
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 func FuzzDecodePlan(f *testing.F) {
-	f.Add((&Plan{Mode: Fenced, Restored: true, Steps: []Step{{7, true, []byte("purge"), nil}, {300, false, []byte("set"), new(uint64(5))}}}).Encode())
-	f.Add((&Plan{Mode: Released, Deleted: 300}).Encode())
+	f.Add((&seal.Plan{Mode: seal.Fenced, Restored: true, Steps: []seal.Step{
+		{Version: 7, Destructive: true, Command: []byte("purge")}, {Version: 300, Command: []byte("set"), Owed: new(uint64(5))},
+	}}).Encode())
+	f.Add((&seal.Plan{Mode: seal.Released, Deleted: 300}).Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if p, err := DecodePlan(b); err == nil {
-			if again, err := DecodePlan(p.Encode()); err != nil || !reflect.DeepEqual(p, again) {
+		if p, err := seal.DecodePlan(b); err == nil {
+			if again, err := seal.DecodePlan(p.Encode()); err != nil || !reflect.DeepEqual(p, again) {
 				t.Fatalf("%+v became %+v, %v", p, again, err)
 			}
 		}

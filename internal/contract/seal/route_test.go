@@ -1,15 +1,19 @@
-package seal
+package seal_test
 
 import (
 	"reflect"
 	"testing"
+
+	"tercet.dev/tercet/internal/contract/seal"
 )
 
 func FuzzDecodeRouteWrite(f *testing.F) {
-	f.Add((&RouteWrite{[]byte("{}"), []GroupWrite{{[]byte("a"), []byte("{}")}, {[]byte("b"), nil}}}).Encode())
+	f.Add((&seal.RouteWrite{Route: []byte("{}"), Groups: []seal.GroupWrite{
+		{Name: []byte("a"), Value: []byte("{}")}, {Name: []byte("b")},
+	}}).Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if w, err := DecodeRouteWrite(b); err == nil {
-			if again, err := DecodeRouteWrite(w.Encode()); err != nil || !reflect.DeepEqual(w, again) {
+		if w, err := seal.DecodeRouteWrite(b); err == nil {
+			if again, err := seal.DecodeRouteWrite(w.Encode()); err != nil || !reflect.DeepEqual(w, again) {
 				t.Fatalf("%+v became %+v, %v", w, again, err)
 			}
 		}
