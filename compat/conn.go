@@ -99,7 +99,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, since: time.Now()}
 	c.memory, c.admission.c = s.memory.NewClient(nc.RemoteAddr().String()), c
 	c.replies = replies.New(&s.replies, nc, c.memory, &c.w)
-	c.holds = s.holder.NewClient(nc, c.replies.Input())
+	c.holds = s.holder.NewClient(nc, c.replies.Input(), c.replies.Kill)
 	c.replies.Observe(c.holds)
 	var input memory.Share
 	c.r = resp.NewReader(counted{c.holds, &s.counts}, func(n int) bool {

@@ -27,8 +27,11 @@ import (
 // faultyNode loses confirmations, and passes the outcomes of submitted commands through a function.
 type faultyNode struct {
 	*raft.Node
-	mute    atomic.Bool
-	outcome atomic.Pointer[func() error]
+	mute atomic.Bool
+	// noQuorum fails queries, and failedQueries counts them.
+	noQuorum      atomic.Bool
+	failedQueries atomic.Int64
+	outcome       atomic.Pointer[func() error]
 	// heldWaits counts the blocking pops that are held.
 	heldWaits atomic.Int64
 }
@@ -41,6 +44,14 @@ func (n *faultyNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, 
 		n.heldWaits.Add(1)
 	}
 	return n.Node.Propose(ctx, p)
+}
+
+func (n *faultyNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	if n.noQuorum.Load() {
+		n.failedQueries.Add(1)
+		return engine.Answer{}, errs.Of(errs.NoLeader)
+	}
+	return n.Node.Query(ctx, q)
 }
 
 func (n *faultyNode) Submit(p raft.Proposal, done func(raft.Reply, error)) {
@@ -68,7 +79,7 @@ func startHolding(t *testing.T, node *raft.Node, tune ...func(*Server)) *holding
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.holder.ConfirmAfter, s.holder.SilenceMax = time.Hour, time.Hour
+	s.holder.ConfirmAfter, s.holder.SilenceMax, s.holder.OutageMin = time.Hour, time.Hour, time.Hour
 	for _, f := range tune {
 		f(s)
 	}
@@ -196,6 +207,58 @@ func TestWhatConfirmsAHeldPop(t *testing.T) {
 	h.want("RPUSH q a", ":1")
 	h.worker("RPOP q")
 	h.wantSettled("LLEN q", ":0")
+}
+
+func TestHeldPopReturnsIfWritesFail(t *testing.T) {
+	node := servertest.Nodes(t, 1)[0]
+	for _, byTime := range []bool{true, false} {
+		h := startHolding(t, node, func(s *Server) {
+			if byTime {
+				s.holder.ConfirmAfter = time.Millisecond
+			}
+		})
+		h.want("RPUSH q a b", ":2")
+		h.node.mute.Store(true)
+		w := h.worker("LPOP q")
+		if !byTime {
+			w.nc.Close()
+			w = h.worker("PING")
+		}
+		testenv.Eventually(t, "the retry in the log", func() bool {
+			h.log.mu.Lock()
+			defer h.log.mu.Unlock()
+			return strings.Contains(h.log.b.String(), "retrying: command="+kv.HoldReturn)
+		})
+		w.want("LPOP q", "$1|b") // in the first pop's slot, it would confirm that one
+		w.want("PING", "+PONG")
+		h.node.mute.Store(false)
+		h.awaitHolds(0)
+		if got := h.do("LRANGE", "q", "0", "-1"); !strings.Contains(got, "|a") {
+			t.Errorf("the list is %s", got)
+		}
+		h.do("DEL", "q")
+		h.s.Close()
+	}
+}
+
+// The outage is over by the time that the worker shows that it has the reply.
+func TestHeldPopReturnsAfterAnOutage(t *testing.T) {
+	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) { s.holder.OutageMin = 300 * time.Millisecond })
+	h.want("RPUSH q a b", ":2")
+	closes, continues := h.worker("LPOP q"), h.worker("LPOP q")
+	if got := h.s.holder.Unconfirmed(); got != 2 {
+		t.Errorf("the gauge is %d", got)
+	}
+	h.node.noQuorum.Store(true)
+	testenv.Eventually(t, "an outage", func() bool { return h.node.failedQueries.Load() > 4 })
+	h.node.noQuorum.Store(false)
+	closes.nc.Close()
+	continues.want("PING", "+PONG")
+	h.wantSettled("LLEN q", ":2")
+	h.awaitReport("outage", 2)
+	if got := h.s.holder.Unconfirmed(); got != 0 {
+		t.Errorf("the gauge stays at %d", got)
+	}
 }
 
 func TestWhichPopsAreNotHeld(t *testing.T) {

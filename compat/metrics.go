@@ -49,6 +49,8 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	}
 	for _, c := range []prometheus.Collector{
 		m.unsupported, m.closed, m.refused, m.commands, m.upstream, s.holder.Returned,
+		gauge("tercet_compat_pops_held", "Pops of this node's clients that are neither confirmed nor returned yet.",
+			func() float64 { return float64(s.holder.Unconfirmed()) }),
 		gauge("tercet_compat_connections", "Open connections to the Valkey port.", func() float64 { return float64(s.clients.count()) }),
 		gauge("tercet_compat_blocked_clients", "Clients of the Valkey port that wait in a blocking command.", func() float64 { return float64(s.blocked.Load()) }),
 		gauge("tercet_compat_buffer_bytes", "Bytes of input and output in memory for clients of the Valkey port.", func() float64 { return float64(s.bufferBytes()) }),

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -19,11 +20,13 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
+const jobsPerFault = 2000
+
 // jobTally counts the deliveries of numbered jobs.
 type jobTally struct {
-	// receivers has, for each job, the count of repeats of the connection that got it last.
+	// receivers has, for each job, the count of repeats of the connection that got it last, during the job's fault.
 	receivers []atomic.Pointer[atomic.Int32]
-	// excess counts the repeats beyond one per connection.
+	// excess counts the repeats beyond one per connection and fault.
 	distinct, repeats, excess atomic.Int64
 }
 
@@ -43,13 +46,13 @@ func (j *jobTally) work(ctx context.Context, addr, pop string, timeout time.Dura
 		if err != nil {
 			continue
 		}
-		for repeats := new(atomic.Int32); err == nil && ctx.Err() == nil; {
+		for repeats := make([]atomic.Int32, len(j.receivers)/jobsPerFault); err == nil && ctx.Err() == nil; {
 			var reply string
 			c.nc.SetDeadline(time.Now().Add(timeout))
 			c.send(pop)
 			reply, err = c.reply()
 			if job, invalid := strconv.Atoi(strings.Trim(reply, "[jobs ]")); err == nil && invalid == nil {
-				j.record(job, repeats)
+				j.record(job, &repeats[job/jobsPerFault])
 			} else {
 				time.Sleep(50 * time.Millisecond)
 			}
@@ -62,7 +65,7 @@ func (j *jobTally) work(ctx context.Context, addr, pop string, timeout time.Dura
 // missing, and a fault may repeat one for each worker of its node. A campaign has 100,000 jobs and 50 faults.
 func TestHeldPopsThroughFaults(t *testing.T) {
 	testenv.Integration(t)
-	const workersPerNode, jobsPerFault = 20, 2000
+	const workersPerNode = 20
 	faults, rng := harness.Scale(6, 50), harness.Rand(harness.Seed(t), "faults")
 	disks := map[string]*harness.Filesystem{}
 	c := harness.Start(t, harness.Options{Args: []string{"--wal-segment-size", "8MiB", "--disk-reserve", "64MiB"}, DataDir: func(id string) string {
@@ -128,11 +131,11 @@ func TestHeldPopsThroughFaults(t *testing.T) {
 	stop()
 	workers.Wait()
 	if excess := tally.excess.Load(); excess > 0 || tally.repeats.Load() > int64(faults*workersPerNode) {
-		t.Errorf("%d repeats, of which %d are not a connection's first", tally.repeats.Load(), excess)
+		t.Errorf("%d repeats, of which %d are not a connection's first in their fault", tally.repeats.Load(), excess)
 	}
 	returns := map[string]int{}
 	for _, n := range c.Nodes {
-		for _, reason := range []string{"connection", "restart", "silence"} {
+		for _, reason := range []string{"connection", "outage", "restart", "silence"} {
 			returns[reason] += strings.Count(n.Process().Log(), " reason="+reason)
 		}
 	}
@@ -141,6 +144,65 @@ func TestHeldPopsThroughFaults(t *testing.T) {
 		t.Error("no fault has met an unconfirmed pop")
 	}
 	c.EqualHashes()
+}
+
+// TestHeldPopsThroughAPartition has workers that drop their job, as Celery does when it cannot record it. One closes its connection.
+func TestHeldPopsThroughAPartition(t *testing.T) {
+	testenv.Integration(t)
+	network := harness.NewNetwork(t)
+	c := network.NewCluster("", harness.Options{})
+	for _, n := range c.Nodes {
+		network.Start(n)
+	}
+	settled(t, c.Leader().Valkey, "CONFIG SET at-least-once-pops jobs")
+	for round := range 2 {
+		c.WaitInSync(c.Zones()...)
+		followers, victim := c.Followers()
+		if round == 1 {
+			victim = followers[0]
+		}
+		pushOnce(t, victim.Valkey, 2*round, 2*round+2)
+		closes, waits := dial(t, victim.Valkey), dial(t, victim.Valkey)
+		closes.must(t, "BRPOP jobs 0")
+		waits.must(t, "BRPOP jobs 0")
+		network.Partition(func(a, _ *harness.Node) bool { return a == victim })
+		closes.nc.Close()
+		if reply, err := dial(t, victim.Valkey).do("HSET unacked job 1"); err == nil && !strings.HasPrefix(reply, "-") {
+			t.Fatalf("the cut-off node replied %s", reply)
+		}
+		network.Partition(nil)
+		testenv.Eventually(t, "both jobs", func() bool { return settled(t, victim.Valkey, "LLEN jobs") == "2" })
+		settled(t, victim.Valkey, "DEL jobs")
+	}
+}
+
+// TestLeaderTransferRepeatsNoHeldPop leaves a pop at each node to be confirmed by time, and one by a close.
+func TestLeaderTransferRepeatsNoHeldPop(t *testing.T) {
+	testenv.Integration(t)
+	c := harness.Start(t, harness.Options{})
+	settled(t, c.Leader().Valkey, "CONFIG SET at-least-once-pops jobs")
+	for round := range 3 {
+		followers, leader := c.Followers()
+		pushOnce(t, leader.Valkey, 6*round, 6*round+6)
+		var closing []io.Closer
+		for _, n := range c.Nodes {
+			dial(t, n.Valkey).must(t, "RPOP jobs")
+			w := dial(t, n.Valkey)
+			w.must(t, "RPOP jobs")
+			closing = append(closing, w.nc)
+		}
+		run(t, "", nil, harness.Binary(t), "cluster", "transfer", followers[0].ID, "--server", leader.URL())
+		for i, n := range c.Nodes {
+			closing[i].Close()
+			testenv.Eventually(t, "the pops to be settled", func() bool {
+				metrics, _ := n.Metrics()
+				return strings.Contains(metrics, "tercet_compat_pops_held 0")
+			})
+		}
+	}
+	if got := settled(t, c.Leader().Valkey, "BRPOP jobs 0.5"); strings.Contains(got, "jobs") {
+		t.Errorf("%s is repeated", got)
+	}
 }
 
 // TestHeldPopReturnsAfterARestore takes a backup while a worker has not read its job, which is too large for its socket's buffer.

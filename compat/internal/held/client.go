@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,8 @@ const (
 	// A connection that closes in order is checked every closePoll, for up to closeTimeout, until its replies have arrived.
 	closePoll    = 5 * time.Millisecond
 	closeTimeout = time.Second
+	// deliveryPoll is the interval at which an overdue reply is checked.
+	deliveryPoll = 100 * time.Millisecond
 )
 
 // Client decides what becomes of the pops of one connection. It implements replies.Observer. Its methods may be called from any goroutine.
@@ -27,6 +30,8 @@ type Client struct {
 	h  *Holder
 	nc net.Conn
 	in io.Reader
+	// kill closes the connection. It must not be called with mu held.
+	kill func(reason string)
 	// used is set by the first pop. Until then, reads and writes take no lock.
 	used atomic.Bool
 	// read counts input. Under TLS it is less than the kernel's count.
@@ -36,8 +41,8 @@ type Client struct {
 	socket socket
 	// A pop is in running until its reply is in the output, then in queued until its last byte is about to be written, and then in sent.
 	running, queued, sent []*Pop
-	// written is the position up to which the output is written.
-	written int64
+	// written is the position up to which the output is written. The pops up to arrived have reached the client, and await settle.
+	written, arrived int64
 	// spare has slots of confirmed pops. The next pop takes one, and so confirms its last hold in the same command. A worker therefore
 	// never has two unconfirmed jobs in the log.
 	spare         []uint32
@@ -55,10 +60,14 @@ type Pop struct {
 	// received is how much input had arrived before the reply was written, at writtenAt.
 	received  uint64
 	writtenAt time.Time
+	// outages is the node's count when the pop took its elements.
+	outages uint64
 }
 
 // NewClient returns the client of a connection. The commands must be read from it instead of in.
-func (h *Holder) NewClient(nc net.Conn, in io.Reader) *Client { return &Client{h: h, nc: nc, in: in} }
+func (h *Holder) NewClient(nc net.Conn, in io.Reader, kill func(reason string)) *Client {
+	return &Client{h: h, nc: nc, in: in, kill: kill}
+}
 
 // Begin starts a pop, and returns the arguments to propose in its place. keys comes from Patterns.Select.
 func (c *Client) Begin(keys []byte, args [][]byte) (*Pop, [][]byte, error) {
@@ -90,10 +99,11 @@ func (p *Pop) Result(code errs.Code, r *engine.StreamResult, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
+	case c.closed: // Closed has returned it
 	case err != nil && errs.From(err).Outcome() == errs.Unknown, err == nil && code != errs.OK: // Queued returns what it may have taken
 	case err == nil && r != nil && hasElements(r.Value):
-		p.took = true
-		c.h.replaced(p.ticket)
+		p.took, p.outages = true, c.h.outages.contact(c.h.OutageMin)
+		c.h.took(p.ticket)
 	case c.endRunningLocked(p):
 		c.keepSlotLocked(p)
 	}
@@ -113,8 +123,9 @@ func (p *Pop) Queued(end int64) {
 	case !c.endRunningLocked(p):
 	case p.took:
 		p.end, c.queued = end, append(c.queued, p)
+		c.armLocked(c.h.ConfirmAfter)
 	default:
-		c.h.giveBack(p)
+		c.h.giveBack(lostConnection, p)
 	}
 }
 
@@ -127,7 +138,7 @@ func (c *Client) endRunningLocked(p *Pop) bool {
 }
 
 func (c *Client) keepSlotLocked(p *Pop) {
-	if len(c.spare) < spareMax {
+	if len(c.spare) < spareMax && !c.closed {
 		c.spare = append(c.spare, p.ticket.Slot)
 	} else {
 		c.h.release(p.ticket.Slot)
@@ -152,7 +163,7 @@ func (c *Client) Writing(end int64) {
 		return
 	}
 	if s := c.stateLocked(); s.closed {
-		c.h.giveBack(c.queued[:n]...) // the client has given up, although a proxy may still take the reply
+		c.h.giveBack(lostConnection, c.queued[:n]...) // the client has given up, although a proxy may still take the reply
 	} else {
 		for _, p := range c.queued[:n] {
 			p.received, c.sent = s.received, append(c.sent, p)
@@ -172,7 +183,6 @@ func (c *Client) Written(end int64) {
 		c.sent[i].writtenAt = time.Now()
 	}
 	c.written = end
-	c.armLocked(c.h.ConfirmAfter)
 }
 
 // Read implements io.Reader. It confirms the replies that the input responds to.
@@ -185,58 +195,107 @@ func (c *Client) Read(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// This is the usual case, and needs no system call.
-	if c.confirmLocked(func(p *Pop) bool { return read > p.received+1 && p.end <= c.written }); len(c.sent) > 0 {
+	c.answeredLocked(func(p *Pop) bool { return read > p.received+1 && p.end <= c.written })
+	if len(c.sent) > 0 {
 		s := c.stateLocked()
 		// A FIN counts as one byte. The response can be quicker than the call of Written.
-		c.confirmLocked(func(p *Pop) bool { return s.received > p.received+1 && (p.end <= c.written || s.delivered) })
+		c.answeredLocked(func(p *Pop) bool { return s.received > p.received+1 && (p.end <= c.written || s.delivered) })
 	}
 	return n, err
 }
 
-// confirmLocked confirms the sent pops up to the first that has not arrived.
-func (c *Client) confirmLocked(arrived func(*Pop) bool) {
-	n := leading(c.sent, arrived)
+// answeredLocked is arrivedLocked for pops that a further command has followed. A healthy node confirms them at once.
+func (c *Client) answeredLocked(answered func(*Pop) bool) {
+	for len(c.sent) > 0 && answered(c.sent[0]) && c.h.healthySince(c.sent[0]) {
+		c.confirmLocked(c.sent[0])
+		c.sent = dropLeading(c.sent, 1)
+	}
+	c.arrivedLocked(answered)
+}
+
+// arrivedLocked has the sent pops settled, up to the first that has not arrived.
+func (c *Client) arrivedLocked(arrived func(*Pop) bool) {
+	pops := c.inTransitLocked()
+	if n := leading(pops, arrived); n > 0 {
+		c.arrived = pops[n-1].end
+		c.h.verify(arrival{c, c.arrived})
+	}
+}
+
+// inTransitLocked returns the sent pops that are not known to have arrived.
+func (c *Client) inTransitLocked() []*Pop {
+	return c.sent[sort.Search(len(c.sent), func(i int) bool { return c.sent[i].end > c.arrived }):]
+}
+
+// settle ends the pops up to the position end. It confirms those since which the node has served writes, and returns the others.
+func (c *Client) settle(end int64, served func(*Pop) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := leading(c.sent, func(p *Pop) bool { return p.end <= end })
 	for _, p := range c.sent[:n] {
-		c.h.confirm(p.ticket)
-		c.keepSlotLocked(p)
+		if served(p) {
+			c.confirmLocked(p)
+		} else {
+			c.h.giveBack(nodeOutage, p)
+		}
 	}
 	c.sent = dropLeading(c.sent, n)
 }
 
+func (c *Client) confirmLocked(p *Pop) {
+	c.h.confirm(p.ticket)
+	c.keepSlotLocked(p)
+}
+
 func (c *Client) armLocked(after time.Duration) {
 	switch {
-	case c.armed || len(c.sent) == 0:
+	case c.armed:
 		return
 	case c.timer == nil:
-		c.timer = time.AfterFunc(after, c.confirmOld)
+		c.timer = time.AfterFunc(after, c.expire)
 	default:
 		c.timer.Reset(after)
 	}
 	c.armed = true
 }
 
-// confirmOld confirms the replies that were written ConfirmAfter ago. It asks the socket, because after a pause of this process the
-// reader may not have met a reset yet, and because a reply written into a partition has reached nobody.
-func (c *Client) confirmOld() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	left := func(p *Pop) time.Duration { return c.h.ConfirmAfter - time.Since(p.writtenAt) }
-	if c.armed = false; c.stateLocked().delivered {
-		c.confirmLocked(func(p *Pop) bool { return p.end <= c.written && left(p) <= 0 })
-	}
-	if len(c.sent) > 0 {
-		c.armLocked(max(left(c.sent[0]), gatherDelay))
+func (c *Client) expire() {
+	if alive := c.checkOld(); !alive {
+		c.kill("silent")
 	}
 }
 
-// Closing precedes an orderly close by either side, with all output written. It confirms the replies once they have arrived. A close
-// that has crossed a reply looks orderly too, until the reset follows.
+// checkOld takes the replies that were written ConfirmAfter ago as arrived, and reports whether the client's host is alive. It asks the
+// socket, because after a pause of this process the reader may not have met a reset yet, and because a reply written into a partition
+// has reached nobody.
+func (c *Client) checkOld() (alive bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.armed = false
+	s := c.stateLocked()
+	left := func(p *Pop) time.Duration { return c.h.ConfirmAfter - time.Since(p.writtenAt) }
+	c.arrivedLocked(func(p *Pop) bool { return s.delivered && p.end <= c.written && left(p) <= 0 })
+	switch pops := c.inTransitLocked(); {
+	case len(pops)+len(c.queued) == 0:
+	case s.silence >= c.h.HostSilenceMax:
+		c.socket.discardOutput()
+		return false
+	case len(pops) > 0 && left(pops[0]) > 0:
+		c.armLocked(max(left(pops[0]), gatherDelay))
+	default:
+		c.armLocked(deliveryPoll)
+	}
+	return true
+}
+
+// Closing precedes an orderly close by either side, with all output written. It waits until the replies have arrived. A close that has
+// crossed a reply looks orderly too, until the reset follows.
 func (c *Client) Closing() {
 	for waited := time.Duration(0); waited <= closeTimeout && c.used.Load(); waited += closePoll {
 		c.mu.Lock()
 		s := c.stateLocked()
-		c.confirmLocked(func(*Pop) bool { return s.delivered && waited > 0 })
-		done := s.reset || len(c.sent) == 0
+		c.arrivedLocked(func(*Pop) bool { return s.delivered && waited > 0 })
+		done := s.reset || len(c.inTransitLocked()) == 0
 		c.mu.Unlock()
 		if done {
 			return
@@ -245,16 +304,17 @@ func (c *Client) Closing() {
 	}
 }
 
-// Closed returns all pops that are not confirmed, including those without an outcome.
+// Closed returns all pops that have not arrived, including those without an outcome.
 func (c *Client) Closed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed = true; c.timer != nil {
 		c.timer.Stop()
 	}
-	c.h.giveBack(slices.Concat(c.running, c.queued, c.sent)...)
+	lost := c.inTransitLocked()
+	c.h.giveBack(lostConnection, slices.Concat(c.running, c.queued, lost)...)
 	c.h.release(c.spare...)
-	c.running, c.queued, c.sent, c.spare = nil, nil, nil, nil
+	c.running, c.queued, c.sent, c.spare = nil, nil, c.sent[:len(c.sent)-len(lost)], nil
 }
 
 // leading counts the pops before the first for which holds is false.

@@ -7,13 +7,16 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -47,11 +50,13 @@ type Holder struct {
 	// Returned counts the elements that this node has put back.
 	Returned *prometheus.CounterVec
 	// ConfirmAfter is the time after which a written reply is confirmed, and SilenceMax that after which a holder counts as dead.
+	// OutageMin is the time without a quorum that makes an outage, and HostSilenceMax that after which a client's host counts as dead.
 	// Tests change them before Start.
-	ConfirmAfter, SilenceMax time.Duration
+	ConfirmAfter, SilenceMax, OutageMin, HostSilenceMax time.Duration
 
-	backend Backend
-	log     hclog.Logger
+	backend  Backend
+	log      hclog.Logger
+	retryLog rate.Sometimes
 	// name is node followed by nonceBytes that tell this process from the node's earlier ones.
 	node string
 	name []byte
@@ -60,16 +65,21 @@ type Holder struct {
 	cancel                context.CancelFunc
 	wg                    sync.WaitGroup
 	confirmDue, returnDue chan struct{}
+	probeDue, verifyDue   chan struct{}
+
+	outages     outages
+	unconfirmed atomic.Int64
 
 	mu       sync.Mutex
 	sequence uint64
 	// slots counts those ever used, of which free belong to no client.
 	slots uint32
 	free  []uint32
-	// confirmed has the latest confirmation of each slot. It and returning have not been proposed yet, and proposing
-	// counts the batches of either that are on their way.
+	// confirmed has the latest confirmation of each slot. It, returning and arrivals have not been proposed yet, and proposing
+	// counts the batches that are on their way.
 	confirmed map[uint32]confirmation
-	returning []kv.Ticket
+	returning []returning
+	arrivals  []arrival
 	proposing int
 }
 
@@ -78,14 +88,21 @@ type confirmation struct {
 	at       time.Time
 }
 
+type returning struct {
+	kv.Ticket
+	reason string
+}
+
 const nonceBytes = 10
 
 // NewHolder returns the holder of the named node.
 func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
 	h := &Holder{
 		Setting: Setting{backend: backend}, Returned: newCounter(), ConfirmAfter: time.Second, SilenceMax: 10 * time.Second,
+		OutageMin: time.Second, HostSilenceMax: hostSilenceMax, retryLog: rate.Sometimes{Interval: 10 * time.Second},
 		backend: backend, log: log, node: node, name: []byte(node + rand.Text()[:nonceBytes]),
 		confirmDue: make(chan struct{}, 1), returnDue: make(chan struct{}, 1), confirmed: map[uint32]confirmation{},
+		probeDue: make(chan struct{}, 1), verifyDue: make(chan struct{}, 1),
 	}
 	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -97,14 +114,19 @@ func (h *Holder) Start() {
 	h.Setting.follow(h.ctx, &h.wg)
 	h.wg.Go(func() { h.gather(h.confirmDue, h.proposeConfirmations) })
 	h.wg.Go(func() { h.gather(h.returnDue, h.proposeReturns) })
+	h.wg.Go(func() { h.gather(h.verifyDue, h.proposeTestWrite) })
+	h.wg.Go(h.probeQuorum)
 	h.wg.Go(h.watchHolders)
 }
+
+// Unconfirmed counts the pops that have taken elements, and that this node has yet to confirm or return.
+func (h *Holder) Unconfirmed() int64 { return h.unconfirmed.Load() }
 
 // Flush waits until the confirmations and returns so far have committed, the node refuses them, or ctx ends.
 func (h *Holder) Flush(ctx context.Context) {
 	for {
 		h.mu.Lock()
-		done := len(h.confirmed)+len(h.returning)+h.proposing == 0
+		done := len(h.confirmed)+len(h.returning)+len(h.arrivals)+h.proposing == 0
 		h.mu.Unlock()
 		if done || h.ctx.Err() != nil || !syncutil.Sleep(ctx, time.Millisecond) {
 			return
@@ -146,6 +168,7 @@ func (h *Holder) release(slots ...uint32) {
 
 // confirm ends a hold. Its slot may be reused at once.
 func (h *Holder) confirm(t kv.Ticket) {
+	h.unconfirmed.Add(-1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.confirmed[t.Slot] = (confirmation{t.Sequence, time.Now()}); len(h.confirmed) == 1 {
@@ -153,8 +176,11 @@ func (h *Holder) confirm(t kv.Ticket) {
 	}
 }
 
-// replaced notes that a pop has taken elements, and so has committed the last confirmation of its slot.
-func (h *Holder) replaced(t kv.Ticket) {
+// took notes that a pop has taken elements, and so has committed the last confirmation of its slot.
+func (h *Holder) took(t kv.Ticket) {
+	if h.unconfirmed.Add(1) == 1 {
+		syncutil.Signal(h.probeDue)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.confirmed[t.Slot].sequence < t.Sequence {
@@ -163,11 +189,14 @@ func (h *Holder) replaced(t kv.Ticket) {
 }
 
 // giveBack returns whatever the pops have taken, and then frees their slots.
-func (h *Holder) giveBack(pops ...*Pop) {
+func (h *Holder) giveBack(reason string, pops ...*Pop) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, p := range pops {
-		h.returning = append(h.returning, p.ticket)
+		if p.took {
+			h.unconfirmed.Add(-1)
+		}
+		h.returning = append(h.returning, returning{p.ticket, reason})
 		syncutil.Signal(h.returnDue)
 	}
 }
@@ -207,31 +236,56 @@ func (h *Holder) proposeConfirmations() {
 
 func (h *Holder) proposeReturns() {
 	h.mu.Lock()
-	tickets := h.returning
+	due := h.returning
 	h.returning = nil
 	h.mu.Unlock()
-	slices.SortFunc(tickets, func(a, b kv.Ticket) int { return cmp.Compare(b.Sequence, a.Sequence) })
-	if h.putBack(h.name, 0, tickets, lostConnection) {
-		for _, t := range tickets {
-			h.release(t.Slot)
+	slices.SortFunc(due, func(a, b returning) int { return cmp.Compare(b.Sequence, a.Sequence) })
+	for _, reason := range []string{lostConnection, nodeOutage} {
+		var tickets []kv.Ticket
+		for _, r := range due {
+			if r.reason == reason {
+				tickets = append(tickets, r.Ticket)
+			}
+		}
+		if h.putBack(h.name, 0, tickets, reason) {
+			for _, t := range tickets {
+				h.release(t.Slot)
+			}
 		}
 	}
 }
 
 // commit proposes a command until it is applied: all of them can be repeated. It returns null if the node stops first.
 func (h *Holder) commit(args ...[]byte) kv.Value {
-	p := raft.Proposal{Command: (&engine.Call{Args: args}).AppendTo(nil), Require: raft.Majority}
 	for {
-		reply, err := h.backend.Propose(h.ctx, p)
-		if err == nil && reply.Code == errs.OK {
-			if v, err := kv.Decode(reply.Stream.Value); err == nil && v.Type != kv.TypeError {
-				return v
-			}
+		v, err := h.propose(0, args...)
+		if err == nil {
+			return v
 		}
 		if errs.CodeOf(err) == errs.Draining || !syncutil.Sleep(h.ctx, retryDelay) {
 			return kv.Null
 		}
+		h.retryLog.Do(func() {
+			h.log.Warn("cannot confirm or return held pops; retrying", "command", string(args[0]), "error", err)
+		})
 	}
+}
+
+// propose makes one attempt. A timeout of 0 is none.
+func (h *Holder) propose(timeout time.Duration, args ...[]byte) (kv.Value, error) {
+	cmd := (&engine.Call{Args: args}).AppendTo(nil)
+	reply, err := h.backend.Propose(h.ctx, raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: timeout})
+	if err != nil {
+		return kv.Null, err
+	}
+	if reply.Code != errs.OK {
+		return kv.Null, errs.Of(reply.Code)
+	}
+	v, err := kv.Decode(reply.Stream.Value)
+	if err == nil && v.Type == kv.TypeError {
+		err = errors.New(string(v.Bytes))
+	}
+	return v, err
 }
 
 func encodeTickets(tickets []kv.Ticket) (b []byte) {

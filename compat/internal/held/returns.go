@@ -12,6 +12,7 @@ import (
 // The reasons for a return, in the log and the metric.
 const (
 	lostConnection = "connection"
+	nodeOutage     = "outage"
 	nodeRestarted  = "restart"
 	nodeSilent     = "silence"
 )
@@ -20,7 +21,7 @@ func newCounter() *prometheus.CounterVec {
 	c := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "tercet_compat_pops_returned_total", Help: "Popped elements that this node put back because no client confirmed them, by reason.",
 	}, []string{"reason"})
-	for _, reason := range []string{lostConnection, nodeRestarted, nodeSilent} {
+	for _, reason := range []string{lostConnection, nodeOutage, nodeRestarted, nodeSilent} {
 		c.WithLabelValues(reason)
 	}
 	return c

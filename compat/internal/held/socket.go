@@ -4,7 +4,14 @@ import (
 	"crypto/tls"
 	"net"
 	"syscall"
+	"time"
 )
+
+// keepAlive closes the idle connections of a dead host after 10 s. hostSilenceMax is longer, so that a job that returns from one of its
+// connections does not go to the next.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 7}
+
+const hostSilenceMax = 11 * time.Second
 
 // tcpState is what the kernel knows of a connection, and its reader may not have seen yet.
 type tcpState struct {
@@ -14,21 +21,30 @@ type tcpState struct {
 	closed, reset bool
 	// delivered is set if the client's host has acknowledged all that was written, and has not reset the connection.
 	delivered bool
+	// silence is how long the host has owed an acknowledgement. The host of a slow reader owes none: it answers with a closed window.
+	silence time.Duration
 }
 
 // untold stands in for the state of a connection that is not TCP. Only the results of its reads and writes count then.
 var untold = tcpState{delivered: true}
 
 type socket struct {
+	tcp *net.TCPConn
 	raw syscall.RawConn
 	// ask sets last. It is allocated once.
 	ask  func(fd uintptr)
 	last tcpState
+	// owedSince is when the host was first seen to owe an acknowledgement, or zero.
+	owedSince time.Time
 }
 
 func (s *socket) open(nc net.Conn) {
 	if secured, ok := nc.(*tls.Conn); ok {
 		nc = secured.NetConn()
+	}
+	if tcp, ok := nc.(*net.TCPConn); ok {
+		s.tcp = tcp
+		_ = tcp.SetKeepAliveConfig(keepAlive) // the server's slower probes remain
 	}
 	if c, ok := nc.(syscall.Conn); ok {
 		s.raw, _ = c.SyscallConn() // it fails only for a nil connection
@@ -43,5 +59,21 @@ func (s *socket) state() tcpState {
 	case s.raw.Control(s.ask) != nil: // this node has closed it
 		return tcpState{closed: true, reset: true}
 	}
+	// The kernel counts from the last acknowledgement, which includes the time in which none was due.
+	switch {
+	case s.last.silence == 0:
+		s.owedSince = time.Time{}
+	case s.owedSince.IsZero():
+		s.owedSince, s.last.silence = time.Now(), 0
+	default:
+		s.last.silence = min(s.last.silence, time.Since(s.owedSince))
+	}
 	return s.last
+}
+
+// discardOutput keeps the kernel from retransmitting the replies after the close.
+func (s *socket) discardOutput() {
+	if s.tcp != nil {
+		_ = s.tcp.SetLinger(0) // it fails only if the connection is closed
+	}
 }

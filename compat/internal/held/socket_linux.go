@@ -2,7 +2,11 @@
 
 package held
 
-import "golang.org/x/sys/unix"
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+)
 
 // CountsArrivals says whether the kernel tells how much input has arrived, read or not.
 const CountsArrivals = true
@@ -13,8 +17,14 @@ func stateOf(fd int) tcpState {
 		return untold
 	}
 	reset := info.State == unix.BPF_TCP_CLOSE
-	return tcpState{
+	s := tcpState{
 		received: info.Bytes_received, closed: reset || info.State == unix.BPF_TCP_CLOSE_WAIT, reset: reset,
 		delivered: !reset && info.Unacked == 0 && info.Notsent_bytes == 0,
 	}
+	switch {
+	case reset:
+	case info.Unacked > 0 && info.Last_data_sent < info.Last_ack_recv, info.Probes > 1: // window probes are rare, so one may be lost
+		s.silence = time.Duration(info.Last_ack_recv) * time.Millisecond
+	}
+	return s
 }

@@ -1,0 +1,70 @@
+//go:build !portable
+
+package compat
+
+import (
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server/servertest"
+)
+
+// silence makes the client's socket drop all packets, like a host that has died.
+func (c *client) silence() {
+	tcp := c.nc.(*net.TCPConn)
+	tcp.SetKeepAlive(false)
+	raw, _ := tcp.SyscallConn()
+	raw.Control(func(fd uintptr) {
+		testenv.Eventually(c.t, "the commands to be acknowledged", func() bool {
+			unacknowledged, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
+			return err == nil && unacknowledged == 0
+		})
+		drop := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+		if err := unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &drop); err != nil {
+			c.t.Fatal(err)
+		}
+	})
+}
+
+func TestHeldPopOfASilentHostReturns(t *testing.T) {
+	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) {
+		s.holder.ConfirmAfter, s.holder.HostSilenceMax = time.Millisecond, 300*time.Millisecond
+	})
+	large := strings.Repeat("x", 6<<20) // it exceeds the sockets' buffers
+	h.do("RPUSH", "k", large)
+	slow := dial(t, h.addr)
+	slow.send("LPOP", "k")
+	h.awaitHolds(1)
+	for i, job := range []string{"small", large} {
+		dead := dial(t, h.addr)
+		dead.blockOn(h.s, 1, "BRPOP q 0")
+		dead.silence()
+		h.do("RPUSH", "q", job)
+		h.awaitReport("connection", float64(i+1))
+		h.want("DEL q", ":1")
+	}
+	if got := slow.reply(); !strings.HasSuffix(got, large) {
+		t.Errorf("the slow reader got %s", short(got))
+	}
+	h.wantSettled("LLEN k", ":0")
+}
+
+func TestJobPassesTheOtherConnectionsOfASilentHost(t *testing.T) {
+	testenv.Integration(t)
+	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) { s.holder.ConfirmAfter = time.Second })
+	for i := range int64(5) {
+		dead := dial(t, h.addr)
+		dead.blockOn(h.s, i+1, "BRPOP q 0")
+		dead.silence()
+	}
+	began := time.Now()
+	h.want("RPUSH q a", ":1")
+	h.want("BRPOP q 0", "*2|$1|q|$1|a")
+	t.Logf("the job was hidden for %v", time.Since(began))
+	h.awaitReport("connection", 1)
+}
