@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"tercet.dev/tercet/internal/sys/sockbuf"
 )
 
 // listener enforces the connection limits and can stop without resetting the connections in the kernel's accept queue. Its Accept gives
@@ -85,6 +87,7 @@ func (l *listener) acceptNext() (*headConn, error) {
 				return nil, err
 			}
 		}
+		sockbuf.Bound(c)
 		conn := &headConn{Conn: c, s: l.s, accepted: time.Now(), inHead: true}
 		if l.s.config.TLS != nil {
 			// Terminate TLS here, below net/http, so that the request smuggling scan sees clear text.
