@@ -28,6 +28,8 @@ type Env struct {
 	SyncTime func() time.Duration
 	// Refuse returns why a command must not be proposed now, or nil.
 	Refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
+	// RefuseWait, if set, returns why a command must not wait for that many keys or groups now, or nil.
+	RefuseWait func(names int) *errs.Error
 	// Watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
 	Watermark func() (inSync, all uint64)
 	// Holding returns how many zones have a log index on disk. Intended returns the minimum number of zones that the durability AllZones
@@ -193,6 +195,10 @@ func (l *Leader) route(o *command.Op) {
 		l.scripts.Enqueue(o)
 		return
 	}
+	if l.refuseWait(o) != nil { // its entry shows whether it can be served at once
+		l.batcher.enqueue(o)
+		return
+	}
 	// A first attempt of a blocking pop goes straight to the wait queues. A retry is always proposed, because an earlier leader's log entry
 	// may have leased or popped something under its sequence number.
 	if o.PopKeys != nil && !o.Repeat && !o.Ordered && l.env.Refuse(o.Kind, o, o.Stores, o.Require) == nil {
@@ -238,11 +244,28 @@ func (l *Leader) needsTick(o *command.Op) bool {
 func (l *Leader) wait(o *command.Op) {
 	o.Repeat = false
 	o.Phase.Store(command.Queued)
+	if err := l.refuseWait(o); err != nil {
+		if o.PopKeys != nil {
+			l.batcher.pops.Remove(o)
+		} else {
+			l.batcher.polls.Done(o)
+		}
+		o.End(command.Outcome{Kind: command.Refused, Err: err})
+		return
+	}
 	if o.PopKeys != nil {
 		l.placed(o, l.batcher.addPop(o))
 	} else {
 		l.placed(o, l.batcher.polls.Add(o))
 	}
+}
+
+// refuseWait returns an error if a command would wait when it finds nothing, and must not. The leader holds the waits of all nodes.
+func (l *Leader) refuseWait(o *command.Op) *errs.Error {
+	if l.env.RefuseWait == nil || o.WaitUntil.IsZero() {
+		return nil
+	}
+	return l.env.RefuseWait(len(o.PopKeys) + len(o.Groups))
 }
 
 // placed handles the result of adding a long poll or blocking pop to a wait queue, and ends it if it cannot wait.
