@@ -114,7 +114,8 @@ linters:
             - {pkg: tercet.dev/tercet/server/internal, desc: imports point down}
         httpconn:
           files: ["**/server/internal/httpconn/**"]
-          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/sys/headroom, tercet.dev/tercet/server/wire]
+          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/sys/headroom,
+            tercet.dev/tercet/internal/sys/sockbuf, tercet.dev/tercet/server/wire]
         feature:
           files: ["**/internal/feature/**"]
           allow: [$gostd]
@@ -124,7 +125,7 @@ linters:
           allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/limits]
         sys:
           files: ["${config-path}/internal/sys/**", "!$test"]
-          allow: [$gostd, github.com/KimMachineGun/automemlimit, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys]
+          allow: [$gostd, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys]
         # The engine and the Valkey port both read this table, so it knows neither.
         kv:
           files: ["**/internal/kv/**"]
@@ -138,7 +139,8 @@ linters:
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
         pubsub:
           files: ["**/compat/internal/pubsub/**"]
-          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/contract/notify, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits]
+          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/contract/notify, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits,
+            tercet.dev/tercet/internal/sys/headroom]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]

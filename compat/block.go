@@ -62,6 +62,9 @@ const aheadMax = 64 << 10
 // completed.
 func (c *conn) block(timeout time.Duration) *wait {
 	b := &wait{c: c, wake: make(chan struct{}, 1), from: make(chan ending, 1), gone: make(chan struct{}), watched: make(chan struct{})}
+	if c.grant.refusesWait() {
+		timeout = c.s.limits.RequestTimeout // only the leader can tell whether the command would have to wait
+	}
 	if timeout > 0 && timeout < forever {
 		b.time = time.After(timeout)
 	}
@@ -158,6 +161,8 @@ func (c *conn) finishWait(e ending) {
 	default:
 		// Null says that the queue is empty, which a node without a quorum cannot know.
 		switch err := lostQuorum(c.s.backend); {
+		case err == nil && c.grant.refusesWait():
+			c.w.Error(render.ErrorText(c.grant.noWait))
 		case err == nil:
 			c.w.NullArray()
 		case c.s.sentinel.WillDisconnect():

@@ -8,8 +8,10 @@ import (
 )
 
 // evictOnShortage disconnects the client with the largest unread replies whenever a committed write finds no memory. After stop, it
-// goes on until such clients have left.
-func (k *clients) evictOnShortage(stop <-chan struct{}) {
+// goes on until such clients have left. Meanwhile any shortage may evict backlogged subscribers.
+func (k *clients) evictOnShortage(budgets *memory.Budgets, stop <-chan struct{}) {
+	remove := headroom.SetEvictor(budgets.EvictSubscribers)
+	defer remove()
 	for {
 		select {
 		case <-stop:

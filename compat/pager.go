@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // pager runs a read of any size within the memory budget. The whole reply comes from one query, so it
@@ -31,6 +32,7 @@ func (p pager) read(q engine.Query) (engine.Answer, error) {
 		if !tooLarge || q.Max == limits.TransactionBytesMax {
 			if err == nil && q.Max > memory.LargeBytes {
 				cutEntries(a.Stream, limits.TransactionBytesMax)
+				p.memory.TakeOver(encodingBytes(a.Stream))
 			}
 			return a, err
 		}
@@ -42,6 +44,11 @@ func (p pager) read(q engine.Query) (engine.Answer, error) {
 			q.Max = limits.TransactionBytesMax
 		}
 	}
+}
+
+// encodingBytes returns about the memory for turning an answer into RESP.
+func encodingBytes(a *engine.StreamAnswer) int64 {
+	return int64(len(a.Value)) + budget.EncodingBytes(int64(render.ContentBytes(&engine.StreamResult{Reads: a.Reads})))
 }
 
 // cutEntries cuts an answer where its fields exceed room. The engine does not count the parts of large entries.

@@ -75,7 +75,9 @@ func (c *conn) pop(op *operation.Op) {
 		return
 	}
 	_, timeout := op.Call.Wait(call.Args)
-	if timeout == 0 {
+	if c.grant.refusesWait() {
+		timeout = op.Block
+	} else if timeout == 0 {
 		timeout = forever
 	}
 	c.replies.AwaitLarge()

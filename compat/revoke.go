@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/budget"
 )
 
@@ -24,17 +25,27 @@ type grant struct {
 	object  string
 	// released is closed when the blocking command has finished.
 	released chan struct{}
+	// noWait is set if the node has no memory for a wait. The command then times out at once, with this error.
+	noWait *errs.Error
 }
+
+func (g *grant) refusesWait() bool { return g != nil && g.noWait != nil }
 
 // runBlocking calls run to execute a blocking command. It registers the command, so that an ACL change that forbids it ends the wait.
 func (c *conn) runBlocking(spec *command.Spec, args [][]byte, op *operation.Op, run func(*operation.Op)) {
+	var noWait *errs.Error
 	if len(args) > budget.FewNames { // so that usual commands do not list their keys
-		if err := budget.FitNames(len(argv.Keys(spec, args))); err != nil {
+		names := len(argv.Keys(spec, args))
+		if err := budget.RoomForNames(names); err != nil {
 			c.replies.Fail(render.ErrorText(err))
 			return
 		}
+		noWait = budget.RefuseNames(names)
 	}
 	g := &grant{spec: spec, args: cloneArgs(args), arrived: c.admission.arrived, revoked: make(chan struct{}), released: make(chan struct{})}
+	if noWait != nil {
+		g.noWait, op.Block = noWait, time.Millisecond
+	}
 	c.mu.Lock()
 	c.grant = g
 	c.mu.Unlock()

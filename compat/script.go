@@ -107,7 +107,7 @@ func (c *conn) proposeScripts(request []byte) (raft.Reply, error) {
 		if c.memory.TryReserve(c.replies.Held(), size) {
 			return reply, nil
 		}
-		if err := c.memory.Reserve(c.replies.Held(), size); err != nil {
+		if err := c.memory.Await(c.replies.Held(), size); err != nil {
 			return raft.Reply{}, err
 		}
 		return c.propose(request, nil)

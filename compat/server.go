@@ -32,6 +32,7 @@ import (
 	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/sockbuf"
 	"tercet.dev/tercet/raft"
 )
 
@@ -322,7 +323,7 @@ func (s *Server) begin() {
 		endWatch()
 	})
 	s.wg.Go(s.invalidateWithoutLeader)
-	s.wg.Go(func() { s.clients.evictOnShortage(s.ctx.Done()) })
+	s.wg.Go(func() { s.clients.evictOnShortage(s.memory, s.ctx.Done()) })
 }
 
 // errTooMany and errProtected are the replies to a rejected connection.
@@ -339,6 +340,7 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		// Detect a dead client within 90 seconds.
 		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 30 * time.Second, Interval: 15 * time.Second, Count: 4})
 	}
+	sockbuf.Bound(nc)
 	refuse := func(reason, text string) {
 		s.counts.rejected.Add(1)
 		s.metrics.closed.WithLabelValues(reason).Inc()

@@ -77,6 +77,7 @@ func (c *conn) submitBulk(op *operation.Op) {
 // propose proposes a write and waits for its result; staged holds the write's uploads, if any. The request timeout does not count time
 // spent waiting for the leader to run scripts, which a context deadline would.
 func (c *conn) propose(cmd []byte, staged *staging.Uploads) (raft.Reply, error) {
+	c.memory.ReleaseInput()
 	reserve := func(kept context.Context, bytes int64) bool {
 		return c.memory.ReserveReply(kept, c.replies.Held(), bytes)
 	}

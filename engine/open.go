@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Options configures an Engine.
@@ -122,11 +123,13 @@ func Open(o Options) (*Engine, error) {
 	if err := checkpoint.OpenStore(e.shard); err != nil {
 		return nil, err
 	}
+	e.removeCache = headroom.AddCache(e.shard.Keyspace.Cache())
 	return e, nil
 }
 
 // Close closes the store without a checkpoint. Entries applied since the last checkpoint must be replayed from the log.
 func (e *Engine) Close() error {
+	e.removeCache()
 	e.shard.Store.CheckpointMu.Lock()
 	defer e.shard.Store.CheckpointMu.Unlock()
 	e.shard.Store.DBMu.Lock()

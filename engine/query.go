@@ -128,7 +128,9 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 		return snapshot, nil
 	}})
 	k.Streams = nil // they need the lock
-	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax, Memory: ks}, limits.TransactionBytesMax
+	memory := &keyspace.ReadMemory{Keyspace: ks}
+	defer memory.Release()
+	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax, Memory: memory}, limits.TransactionBytesMax
 	if q.Kind == QueryCall && q.Stream != nil && len(q.Stream.Keys) > 0 && q.Stream.Keys[0] == "keys" {
 		k.Budget.Command = keysWorkMax
 	}

@@ -69,10 +69,10 @@ func newMetrics(n *Node) *metrics {
 			bytes, _ := n.wal.Unsynced()
 			return float64(bytes)
 		}),
-		gauge("tercet_memory_limit_bytes", "Memory limit of the process: that of its cgroup, or the machine's memory.", func() float64 {
+		gauge("tercet_memory_limit_bytes", "Memory limit of the process: the lowest of --memory-limit, its cgroup's and the machine's.", func() float64 {
 			return float64(headroom.Current().Limit)
 		}),
-		gauge("tercet_memory_held_bytes", "Live heap and stacks, apart from passing large requests.", func() float64 {
+		gauge("tercet_memory_held_bytes", "Memory in use, apart from garbage, evictable caches and passing large requests.", func() float64 {
 			return float64(headroom.Current().Held)
 		}),
 		gauge("tercet_memory_threshold_bytes", "Held memory from which new topics and groups are refused.", func() float64 {

@@ -192,7 +192,7 @@ func (c *Config) fill() error {
 		c.WALSegmentSize = wal.SegmentSizeDefault
 	}
 	if c.MemoryBudget <= 0 {
-		c.MemoryBudget = memory.DefaultBudget()
+		c.MemoryBudget = memory.DefaultBudget(memory.ProcessLimit())
 	}
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()

@@ -9,3 +9,11 @@ func TestCollectorTargetExceedsOnlySmallBudgets(t *testing.T) {
 		}
 	}
 }
+
+func TestMemoryLimitNeedsAUnit(t *testing.T) {
+	for limit, valid := range map[int64]bool{0: true, 512: false, 512 << 20: true} {
+		if err := (&serverOptions{memoryLimit: limit}).checkMemoryLimit(); (err == nil) != valid {
+			t.Errorf("%d: %v", limit, err)
+		}
+	}
+}

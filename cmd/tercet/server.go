@@ -24,6 +24,8 @@ type serverOptions struct {
 	bench    benchcmd.ServerFlags
 	// ready, if set, is called once the node serves.
 	ready func(hclog.Logger)
+
+	memoryLimit int64
 }
 
 func (o *serverOptions) register(f *pflag.FlagSet) {
@@ -49,7 +51,8 @@ func (o *serverOptions) register(f *pflag.FlagSet) {
 	f.DurationVar(&o.DrainGrace, "drain-grace", o.DrainGrace, "how long to keep serving at shutdown, with /readyz at 503; unless set, it ends when the last HTTP connection closes")
 	f.Var((*cli.ByteSize)(&o.DiskReserve), "disk-reserve", "free space that publishes must leave, beyond what the log needs (default: 5 % of the disk, at most 1 GiB)")
 	f.Var((*cli.ByteSize)(&o.WALSegmentSize), "wal-segment-size", "size of a log segment (default 64 MiB)")
-	f.Var((*cli.ByteSize)(&o.Memory), "memory", "budget for caches, buffers and queues (default: a quarter of the memory, at most 1 GiB)")
+	f.Var((*cli.ByteSize)(&o.Memory), "memory", "budget for caches, buffers and queues (default: a quarter of the memory limit, at most 1 GiB)")
+	f.Var((*cli.ByteSize)(&o.memoryLimit), "memory-limit", "memory that the node may use, if that is less than its cgroup or machine shows")
 	f.BoolVar(&o.Repair, "repair", o.Repair, "repair damaged data from the other nodes; with --repair=false, damage stops the node")
 	f.BoolVar(&o.AwaitCell, "await-cell", false, "serve no messages and fail /readyz until 'tercet cell add' has added this cluster to an installation")
 	f.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without authentication")
@@ -152,7 +155,7 @@ func (o *serverOptions) checkUpstream() error {
 func (a *app) server(ctx context.Context, o *serverOptions) error {
 	_, problem := o.Raft()
 	log, err := a.openLog(o.log, o.NodeID)
-	if err := errors.Join(problem, o.checkUpstream(), err); err != nil {
+	if err := errors.Join(problem, o.checkUpstream(), o.checkMemoryLimit(), err); err != nil {
 		return cli.Usage(err)
 	}
 	if o.upstream != "" {
@@ -173,7 +176,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	o.Version, o.Logger, o.LogMetrics, o.Hangups = a.Version, log, a.log, hangups
 	o.SyncDelay, o.Majority = o.bench.Delay, o.bench.Majority
 
-	defer prepareMemory(log, o.Memory)()
+	defer o.prepareMemory(log)()
 	node, err := daemon.Start(ctx, o.Config)
 	if err != nil {
 		return stopped(ctx, fromDaemon(err))

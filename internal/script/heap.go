@@ -36,6 +36,8 @@ type heap struct {
 	// calls numbers the library calls. pending is what the latest has allocated, which only Go variables may refer to.
 	calls, pending int
 	blocks         []block
+	// grant covers the latest large allocation, until the next call.
+	grant headroom.Grant
 }
 
 // block is the allocation of a long string.
@@ -48,7 +50,10 @@ type block struct {
 func address(s string) uintptr { return uintptr(unsafe.Pointer(unsafe.StringData(s))) }
 
 // beginCall declares that all the script's values are reachable from its stacks.
-func (h *heap) beginCall() { h.calls, h.pending = h.calls+1, 0 }
+func (h *heap) beginCall() {
+	h.calls, h.pending = h.calls+1, 0
+	h.grant.Release()
+}
 
 func (h *heap) track(s string) {
 	if len(s) >= blockBytesMin {
@@ -78,7 +83,7 @@ func (m *machine) charge(n int) {
 
 // fit aborts the run unless the process can allocate n more bytes.
 func (m *machine) fit(n int) {
-	if !headroom.Fits(int64(n)) {
+	if !m.heap.grant.Reserve(int64(n)) {
 		m.abort(fmt.Errorf("OOM the script needs more memory than the node has left of its %d MiB", headroom.Current().Limit>>20))
 	}
 }

@@ -86,6 +86,7 @@ func (vm *VM) Run(s *Script, req *Request) (kv.Value, error) {
 	if err != nil || m.heap.allocated > retainedBytesMax {
 		m.states, m.argv, m.recycled = nil, nil, recycler{}
 	}
+	m.heap.grant.Release()
 	m.run = run{}
 	m.report(0)
 	return reply, err

@@ -36,13 +36,19 @@ var cgroups atomic.Int64
 func MemoryCgroup(tb testing.TB, bytes int64) *Cgroup {
 	tb.Helper()
 	g := newCgroup(tb, "memory")
+	g.LimitMemory(bytes)
+	return g
+}
+
+// LimitMemory changes the limit of a MemoryCgroup.
+func (g *Cgroup) LimitMemory(bytes int64) {
+	g.tb.Helper()
 	if g.two {
 		g.set("memory.max", fmt.Sprint(bytes))
 		g.set("memory.swap.max", "0")
 	} else {
 		g.set("memory.limit_in_bytes", fmt.Sprint(bytes))
 	}
-	return g
 }
 
 // DiskCgroup makes a group whose processes' writes can be slowed down. It needs what MemoryCgroup needs.

@@ -127,10 +127,7 @@ func (b *builder) reserve() error {
 	if err := b.Memory.Reserve(b.held, min(max(b.size+memory.LargeBytes-*b.held, 1), memory.LargeBytes)); err != nil {
 		return err
 	}
-	if !headroom.Fits(b.size * 9 / 4) { // the reply's buffer is copied as it grows
-		return errs.Of(errs.MemoryLimit)
-	}
-	return nil
+	return b.Memory.ReserveEncoding(b.held, b.size)
 }
 
 func (b *builder) write(cmd engine.Command) (engine.Result, error) {

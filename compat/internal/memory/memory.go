@@ -34,9 +34,10 @@ var ErrExhausted = errs.New(errs.MemoryLimit, "other large commands and replies 
 // Budgets are what all clients share. Small buffers come from a budget that never waits, and large
 // ones from one that does.
 type Budgets struct {
-	smallMax int64
-	small    atomic.Int64
-	large    *budget.Pool
+	smallMax    int64
+	small       atomic.Int64
+	large       *budget.Pool
+	subscribers subscribers
 }
 
 // New returns budgets with smallMax bytes for small buffers.
@@ -46,12 +47,25 @@ func New(smallMax int64, large *budget.Pool) *Budgets {
 
 // Take reserves n bytes of the small budget and reports whether they were available. A negative n
 // returns bytes.
-func (b *Budgets) Take(n int) bool {
-	if b.small.Add(int64(n)) > b.smallMax && n > 0 {
-		b.small.Add(int64(-n))
-		return false
+func (b *Budgets) Take(n int) bool { return b.take(int64(n), 0) }
+
+// take is Take for a client with a backlog. Subscribers whose backlog is larger are evicted to make room.
+func (b *Budgets) take(n, backlog int64) bool {
+	excess := b.small.Add(n) - b.smallMax
+	if excess <= 0 || n <= 0 {
+		return true
 	}
-	return true
+	freed := b.subscribers.evict(excess, excess, func(s subscriber) int64 {
+		if bytes := s.client.backlog.Load(); bytes > backlog || s.client.evicted.Load() {
+			return bytes
+		}
+		return 0
+	})
+	if freed > 0 || b.small.Load() <= b.smallMax { // an earlier victim may have closed meanwhile
+		return true
+	}
+	b.small.Add(-n)
+	return false
 }
 
 // Used returns the bytes taken from the small budget.
@@ -68,6 +82,13 @@ type Client struct {
 	cancel  context.CancelFunc
 	// refusal is why the last ResizeInput exceeded the process's limit, or nil. It belongs to the reading goroutine.
 	refusal error
+	// input covers the copy of a large command, until ReleaseInput.
+	input headroom.Grant
+	// reply covers the large reply that is being built, until Release. A client's large replies take turns.
+	reply headroom.Grant
+	// backlog is the size of the unsent replies in the small budget. evicted is set once they are given up.
+	backlog atomic.Int64
+	evicted atomic.Bool
 }
 
 // NewClient returns a client that holds nothing.
@@ -96,7 +117,7 @@ func (m *Client) TryReserve(held *int64, n int64) bool {
 // it is also the client's turn to exceed the budget, so that the reply may have any size.
 func (m *Client) ReserveUnknown(held *int64, least int64) (unbounded bool, _ error) {
 	m.Release(held) // others may use it during the wait
-	if err := m.wait(held, least); err != nil {
+	if err := m.Await(held, least); err != nil {
 		return false, err
 	}
 	now, cancel := context.WithCancel(m.open)
@@ -116,10 +137,10 @@ func (m *Client) Charge(held *int64, n int64) {
 
 // Reserve waits for n bytes of the large budget, and adds them to held. It fails if they and a copy exceed the process's limit.
 func (m *Client) Reserve(held *int64, n int64) error {
-	if err := m.wait(held, n); err != nil {
+	if err := m.Await(held, n); err != nil {
 		return err
 	}
-	err := budget.Fit(2 * int(n))
+	err := m.grow(held, 2*n)
 	if err != nil {
 		m.account.Release(n)
 		*held -= n
@@ -127,7 +148,8 @@ func (m *Client) Reserve(held *int64, n int64) error {
 	return err
 }
 
-func (m *Client) wait(held *int64, n int64) error {
+// Await is Reserve without a grant.
+func (m *Client) Await(held *int64, n int64) error {
 	ctx, cancel := context.WithTimeout(m.open, WaitMax)
 	defer cancel()
 	if !m.account.Acquire(ctx, n) {
@@ -159,9 +181,15 @@ func (m *Client) ReserveReply(kept context.Context, held *int64, n int64) bool {
 // Release returns what was reserved for a reply. Count the reply as output first.
 func (m *Client) Release(held *int64) {
 	if *held != 0 {
-		m.account.Release(*held)
-		*held = 0
+		m.reply.Release()
+		m.Refund(held)
 	}
+}
+
+// Refund returns what Charge or Await has added to held.
+func (m *Client) Refund(held *int64) {
+	m.account.Release(*held)
+	*held = 0
 }
 
 // Share is the memory of one buffer, in one of the two budgets.
@@ -187,11 +215,12 @@ func (m *Client) ResizeInput(h *Share, bytes int) bool {
 
 // growInput takes n more bytes for input that will then have a given size. The input is copied once more on its way to the leader.
 func (m *Client) growInput(size int, n int64) bool {
-	if m.wait(new(int64), n) != nil {
+	if m.Await(new(int64), n) != nil {
 		return false
 	}
 	if size > LargeBytes {
-		if m.refusal = budget.Fit(size + int(n)); m.refusal != nil {
+		m.refusal = budget.Reserve(&m.input, int64(size)+n)
+		if m.refusal != nil {
 			m.account.Release(n)
 		}
 	}
@@ -206,7 +235,7 @@ func (m *Client) Refusal() error {
 // ResizeOutput changes the size of the unsent replies. Large ones have waited before they were built.
 func (m *Client) ResizeOutput(h *Share, bytes int, large bool) bool {
 	return m.resize(h, Share{bytes, large && bytes > LargeBytes || h.large && bytes > FreeBytes, true}, func(n int64) bool {
-		if _, overdrawn := m.account.Held(); !overdrawn && (m.budgets.large.Excess() > m.budgets.large.Limit()+unreservedBytesMax || !headroom.Fits(0)) {
+		if _, overdrawn := m.account.Held(); !overdrawn && (m.budgets.large.Excess() > m.budgets.large.Limit()+unreservedBytesMax || headroom.Full()) {
 			return false
 		}
 		m.account.Charge(n)
@@ -233,10 +262,11 @@ func (m *Client) resize(h *Share, to Share, takeLarge func(n int64) bool) bool {
 		return false
 	case to.bytes < h.bytes:
 		m.budgets.small.Add(int64(small))
-	case !m.budgets.Take(small):
+	case small > 0 && m.evicted.Load(), !m.budgets.take(int64(small), m.backlog.Load()):
 		return false
 	}
 	if h.output || to.output {
+		m.backlog.Add(int64(small))
 		m.account.AddUnread(int64(large))
 	}
 	m.account.Release(int64(max(-large, 0)))

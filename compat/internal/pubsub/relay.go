@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Transport sends a payload to the other nodes and returns the responses that arrive before ctx ends.
@@ -195,7 +196,9 @@ func (r *Relay) addPart(id uint64, shard bool, channel string, in *codec.Reader)
 		return nil
 	}
 	subscribers := 0
-	if offset == 0 && budget.Fit(size) == nil {
+	var grant headroom.Grant
+	defer grant.Release()
+	if offset == 0 && grant.Reserve(int64(size)) {
 		subscribers, _ = r.countHere(shard, channel)
 	}
 	r.mu.Lock()

@@ -51,6 +51,7 @@ func (q *Queue) Done() <-chan struct{} { return q.done }
 // EndReading tells the writer that no more commands follow.
 func (q *Queue) EndReading() {
 	q.memory.Release(&q.held)
+	q.memory.ReleaseInput()
 	q.in.close()
 	q.readEnded.Store(true)
 	q.EndPipeline()

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Some clients write a whole pipeline before they read. While a large reply waits for such a client
@@ -59,7 +60,7 @@ func (in *input) Read(p []byte) (n int, err error) {
 		in.chunks[0], in.chunks = nil, in.chunks[1:]
 	}
 	in.held -= int64(n)
-	in.memory.Release(new(int64(n)))
+	in.memory.Refund(new(int64(n)))
 	return n, nil
 }
 
@@ -115,15 +116,15 @@ func (in *input) bufferChunk(buf []byte) bool {
 	in.mu.Unlock()
 	// Wait for room, but keep none during a read that may never end.
 	var room int64
-	defer in.memory.Release(&room)
-	return err == nil && in.memory.Reserve(&room, readAheadChunk) == nil
+	defer in.memory.Refund(&room)
+	return err == nil && in.memory.Await(&room, readAheadChunk) == nil && !headroom.Full()
 }
 
 func (in *input) close() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.chunks, in.err = nil, net.ErrClosed
-	in.memory.Release(&in.held)
+	in.memory.Refund(&in.held)
 }
 
 // awaitClientLocked waits while blocked holds, which the client can end by reading.

@@ -82,8 +82,10 @@ type Queue struct {
 	postponed      [][]byte
 	postponedBytes int
 	postponing     bool
-	queue          []*Slot
-	head           int
+	// subscriber is set by the first push.
+	subscriber bool
+	queue      []*Slot
+	head       int
 	// pending and pendingBytes count the submitted commands that have no result yet.
 	pending, pendingBytes int
 	// upDue counts the replies that this client awaits from a shared upstream connection. upWhole is the size of an oversized upstream
@@ -229,6 +231,7 @@ func (q *Queue) PostponePushes() {
 
 // EndCommand runs after each command.
 func (q *Queue) EndCommand() {
+	q.memory.ReleaseInput()
 	if q.command = (Command{}); q.postponing {
 		q.mu.Lock()
 		defer q.mu.Unlock()
@@ -245,6 +248,10 @@ func (q *Queue) pushPostponedLocked() {
 }
 
 func (q *Queue) pushLocked(p []byte) {
+	if !q.subscriber && !q.dead {
+		q.subscriber = true
+		q.memory.AddSubscriber(q.nc, func() { q.Kill("memory") })
+	}
 	switch {
 	case q.dead:
 	case len(p) <= memory.LargeBytes:

@@ -28,6 +28,7 @@ func (q *Queue) Serve() {
 		q.observer.Closed()
 		q.mu.Lock()
 		q.memory.Free(&q.taken)
+		q.memory.RemoveSubscriber()
 		for _, o := range q.ahead {
 			if o.message {
 				q.config.Relay.Release(o.bytes)

@@ -278,10 +278,12 @@ func (r *Runner) runUnit(response []byte, u *Unit, scripts []*cachedScript) (_ [
 		if err := r.checkReply(r.noted); err != nil {
 			return nil, err
 		}
-		if r.noted >= headroom.Step && !headroom.Fits(int64(r.noted+size)) {
+		var grant headroom.Grant
+		if r.noted >= headroom.Step && !grant.Reserve(int64(r.noted+size)) {
 			return nil, errNoMemory
 		}
 		response = appendReply(response, &reply, size)
+		grant.Release()
 	}
 	return appendNotes(response, r.notes), nil
 }

@@ -32,7 +32,8 @@ type State struct {
 	// Streams updates a topic after internal/kv has changed its key's header row. engine.Open sets it.
 	Streams kv.Streams
 
-	Rows *rowbuf.Buffer
+	Rows   *rowbuf.Buffer
+	caches caches
 	// Frozen is the write buffer that Save handed to the running checkpoint.
 	Frozen    *rowbuf.Frozen
 	Sweeper   kv.Sweeper
@@ -79,6 +80,7 @@ type State struct {
 // Reset starts an empty write buffer over the open database, and forgets the keys in memory.
 func (ks *State) Reset() {
 	ks.Rows = rowbuf.New(ks.Store.DB, ks.Store.Key(store.RowKeyspace), ks.cacheBytes(), ks.Store.CheckRead)
+	ks.caches.rows.Store(ks.Rows)
 	ks.Frozen, ks.Sweeper, ks.onChange, ks.Halt = nil, kv.Sweeper{}, ks.KeyChanged, Halt{}
 	ks.deletions, ks.onExpired = deletions{}, func() { ks.Store.Origin = origin.Command{} }
 	ks.Measure()
@@ -101,18 +103,6 @@ func (ks *State) Measure() {
 	ks.Buffered.Store(all)
 	ks.Overfull.Store(deltas > splicedMax || counted >= ks.Store.Config.BufferBytes)
 	ks.shareCaches()
-}
-
-// cacheBytes is the memory that the caches of rows and of messages share.
-func (ks *State) cacheBytes() int64 { return ks.Topics.CacheBytesMax() + ks.Store.Config.CacheBytes/8 }
-
-// shareCaches lets rows have what messages do not use, and makes messages give way as the rows grow,
-// down to a quarter of their limit. Rows come first because a miss costs a read per row, where
-// messages are read in order and by the block.
-func (ks *State) shareCaches() {
-	_, wanted := ks.Rows.CacheBytes()
-	most := ks.Topics.CacheBytesMax()
-	ks.Rows.LimitCache(ks.cacheBytes() - ks.Topics.LimitCaches(max(most-wanted, most/4)))
 }
 
 // BeginLongStep notes that the entry being applied takes long. No busy notice can be applied meanwhile.

@@ -5,6 +5,7 @@
 package lsm
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -75,16 +76,26 @@ type Iterator interface {
 	Close() error
 }
 
-// Open is pebble.Open.
+// Open is pebble.Open with a block cache that package headroom knows of.
 func Open(dir string, o *pebble.Options) (DB, error) {
+	o.Cache = pebble.NewCache(cmp.Or(o.CacheSize, cacheBytesMin))
+	defer o.Cache.Unref()
 	db, err := pebble.Open(dir, o)
 	if err != nil {
 		return nil, err
 	}
-	return database{db}, nil
+	return &database{db, register(o.Cache, int64(o.MemTableSize), usesMalloc)}, nil
 }
 
-type database struct{ *pebble.DB }
+type database struct {
+	*pebble.DB
+	unregister func()
+}
+
+func (d database) Close() error {
+	d.unregister()
+	return d.DB.Close()
+}
 
 func (d database) NewBatch() Batch                 { return d.DB.NewBatch() }
 func (d database) NewBatchWithSize(size int) Batch { return d.DB.NewBatchWithSize(size) }

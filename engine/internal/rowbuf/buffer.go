@@ -71,6 +71,12 @@ func (b *Buffer) CacheBytes() (used, wanted int64) {
 // LimitCache changes the cache's limit, up to that of New. The next checkpoint evicts any excess.
 func (b *Buffer) LimitCache(bytes int64) { b.store.cache.limit.Store(bytes) }
 
+// ShrinkCache is LimitCache that evicts at once. It needs no lock.
+func (b *Buffer) ShrinkCache(bytes int64) { b.store.cache.shrink(bytes) }
+
+// CachedBytes returns the memory of the cache. It needs no lock.
+func (b *Buffer) CachedBytes() int64 { return b.store.cache.bytes.Load() }
+
 // Get implements kv.Rows.
 func (b *Buffer) Get(key []byte) ([]byte, bool, error) { return b.active.Get(key) }
 
@@ -237,8 +243,11 @@ func (f *Frozen) WriteTo(batch lsm.Batch) error {
 	for _, layer := range f.layers {
 		size += layer.EncodedBytes(batchRowOverhead)
 	}
-	headroom.Claim(size)
-	if err := batch.SetRepr(codec.Grow(batch.Repr(), size)); err != nil {
+	var grant headroom.Grant
+	grant.Claim(int64(size))
+	repr := codec.Grow(batch.Repr(), size)
+	grant.Release()
+	if err := batch.SetRepr(repr); err != nil {
 		return err
 	}
 	dropped := droppedIn(f.layers)

@@ -309,3 +309,16 @@ func (c *cache) trim(dropped prefixes) {
 		})
 	}
 }
+
+// shrink lowers the limit, and cuts each bucket to its share with one copy. trim takes many small steps, whose garbage a shortage of
+// memory cannot afford.
+func (c *cache) shrink(limit int64) {
+	c.limit.Store(limit)
+	share := int(limit) / len(c.buckets)
+	c.each(func(b *bucket) {
+		if c.bytes.Load() > limit && b.memory() > share {
+			b.evict(min(b.live()*share/b.memory(), share/8*5))
+			c.rebuild(b, 0)
+		}
+	})
+}

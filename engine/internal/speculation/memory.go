@@ -17,7 +17,7 @@ type memoryCheck Transaction
 
 // Fit implements kv.Memory. An error ends the transaction, because the command may have run in part.
 func (t *memoryCheck) Fit(n int) error {
-	err := t.sh.Keyspace.Fit(n)
+	err := t.sh.Keyspace.Reserve(&t.grant, max(n, t.checkedBytes))
 	t.err = cmp.Or(t.err, err)
 	return err
 }
@@ -60,13 +60,14 @@ func (t *Transaction) checkMemory() error {
 	rows := t.rows.EncodedBytes(stagedRowOverhead)
 	streams := 2*t.streamBytes + t.streamState.created*topicBytes
 	if t.holding || rows+streams < t.checkedBytes+headroom.Step {
+		t.grant.Set(int64(t.checkedBytes))
 		return nil
 	}
 	t.checkedBytes = rows + streams
 	if err := t.sh.Store.Tightest().Fit(2*rows + t.streamBytes + streams); err != nil {
 		return err
 	}
-	return t.sh.Keyspace.Fit(rows + streams)
+	return t.sh.Keyspace.Reserve(&t.grant, t.checkedBytes)
 }
 
 // checkCreation ends the transaction if a stream command has created what a voter has no memory for. The caller holds the engine's lock.
@@ -84,7 +85,10 @@ func (t *Transaction) checkResult(bytes int) error {
 	if bytes < headroom.Step {
 		return nil
 	}
-	return cmp.Or(t.sh.Store.Tightest().Fit(replyCopies*bytes), t.sh.Keyspace.Fit(replyCopies*bytes))
+	if err := t.sh.Store.Tightest().Fit(replyCopies * bytes); err != nil {
+		return err
+	}
+	return t.sh.Keyspace.Reserve(&t.grant, max(replyCopies*bytes, t.checkedBytes))
 }
 
 func (t *Transaction) replyRoom() int {

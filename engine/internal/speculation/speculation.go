@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Speculation runs commands against the applied state at a fixed time, keeps their writes private, and records what they read and write. It
@@ -29,6 +30,8 @@ type Speculation struct {
 	rows             *kv.Overlay
 	format           commitFormat
 	scratch          *scratch
+	// grant covers the running command, and between commands the copies that the commit will make.
+	grant headroom.Grant
 	// holding is set while the speculation holds the engine's lock for a whole command.
 	holding bool
 	closed  chan struct{}
@@ -113,6 +116,7 @@ func (s *Speculation) Close() {
 		f.release()
 		s.sh.Store.Mu.RUnlock()
 	}
+	s.grant.Release()
 	close(s.closed)
 	writes := s.effects.Writes
 	s.effects.Writes = nil

@@ -107,12 +107,13 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 			return res, errs.Of(errs.BadRequest)
 		}
 		u := c.(*proto.Uploaded)
-		if err := t.sh.Keyspace.Fit(2 * int(u.Bytes)); err != nil {
+		if err := t.sh.Keyspace.Reserve(&t.grant, 2*int(u.Bytes)); err != nil {
 			return res, err
 		}
 		if cmd, err = t.sh.Uploads.LoadUpload(u.Upload, u.Bytes); err != nil {
 			return res, err
 		}
+		t.grant.Set(int64(t.checkedBytes)) // a script asks for its own copy
 		t.upload = u.Upload
 	}
 	if len(cmd) >= 2 && proto.Kind(cmd[0]) == proto.CmdScript {

@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 
@@ -40,10 +41,7 @@ func Query(sh *shard.Shard, q *proto.Query) (proto.Answer, error) {
 	}
 	for hold := perPage; ; hold++ {
 		try := attempt{sh: sh, q: q, hold: hold}
-		a, err := try.listEntries()
-		if err == nil && hold != whileLoading {
-			err = try.load(proto.AnswerEntries(a.Stream))
-		}
+		a, err := try.run()
 		if err == nil {
 			return a, nil
 		} else if !errors.Is(err, errRemoved) {
@@ -60,6 +58,16 @@ type attempt struct {
 	size int64
 	// checked is size when it was last known to fit.
 	checked int64
+	grant   headroom.Grant
+}
+
+func (try *attempt) run() (proto.Answer, error) {
+	defer try.grant.Release()
+	a, err := try.listEntries()
+	if err == nil && try.hold != whileLoading {
+		err = try.load(proto.AnswerEntries(a.Stream))
+	}
+	return a, err
 }
 
 // listEntries builds the answer, in which fields may be missing.
@@ -141,11 +149,11 @@ func (try *attempt) fit() (err error) {
 		return nil
 	}
 	try.checked = try.size
-	need := try.size * 9 / 4
+	need := budget.EncodingBytes(try.size)
 	if try.hold != perPage {
 		need += try.size // the fields are not loaded yet
 	}
-	_ = try.pause(&proto.StreamAnswer{}, func() { err = try.sh.Keyspace.Fit(int(need)) }) // there is nothing to load
+	_ = try.pause(&proto.StreamAnswer{}, func() { err = try.sh.Keyspace.Reserve(&try.grant, int(need)) }) // there is nothing to load
 	return err
 }
 

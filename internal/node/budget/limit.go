@@ -7,13 +7,16 @@ import (
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 
-// Fit returns errs.MemoryLimit unless n more bytes fit within the process's memory limit. See headroom.Fits.
-func Fit(n int) error {
-	if headroom.Fits(int64(n)) {
+// Reserve is headroom.Grant.Reserve that fails with errs.MemoryLimit.
+func Reserve(grant *headroom.Grant, n int64) error {
+	if grant.Reserve(n) {
 		return nil
 	}
-	return TooLarge("the node", headroom.Current().Limit)
+	return NoRoom()
 }
+
+// NoRoom returns the error for a request that this node has refused a grant.
+func NoRoom() *errs.Error { return TooLarge("the node", headroom.Current().Limit) }
 
 const (
 	// FewNames is how many keys or channels a client may wait for, watch or subscribe to, however little memory is left.
@@ -22,21 +25,31 @@ const (
 	nameBytes = 512
 )
 
-// FitNames returns errs.MemoryLimit unless the process has the memory for a client with n such names.
-func FitNames(n int) error {
-	switch {
-	case n > FewNames && headroom.Crowded():
-		return TooManyNames()
-	case n*nameBytes >= headroom.Step:
-		return Fit(n * nameBytes)
+// RefuseNames returns errs.MemoryLimit if the process is too crowded for a client to keep n such names. It never waits.
+func RefuseNames(n int) *errs.Error {
+	if n <= FewNames || !headroom.Crowded() {
+		return nil
 	}
-	return nil
-}
-
-// TooManyNames returns the error for a client that would exceed FewNames in a crowded process.
-func TooManyNames() *errs.Error {
 	return errs.New(errs.MemoryLimit, "too little of a node's %d MiB of memory is left to wait for, watch or subscribe to more than %d names",
 		headroom.Current().Limit>>20, FewNames)
+}
+
+// FitNames combines RefuseNames and RoomForNames.
+func FitNames(n int) error {
+	if err := RefuseNames(n); err != nil {
+		return err
+	}
+	return RoomForNames(n)
+}
+
+// RoomForNames returns errs.MemoryLimit unless n names fit for the moment. It may wait.
+func RoomForNames(n int) error {
+	if n*nameBytes < headroom.Step {
+		return nil
+	}
+	var grant headroom.Grant
+	defer grant.Release()
+	return Reserve(&grant, int64(n)*nameBytes)
 }
 
 // TooLarge returns the error for a request that does not fit in a node's memory.
@@ -65,3 +78,6 @@ func (v Voter) Shortage() *errs.Error {
 	e.RetryAfter = 5 * time.Second
 	return e
 }
+
+// EncodingBytes returns the memory for encoding stream entries of that size, in a buffer that is copied as it grows.
+func EncodingBytes(size int64) int64 { return size * 9 / 4 }

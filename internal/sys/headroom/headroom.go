@@ -1,10 +1,12 @@
 // Package headroom tells whether the process can allocate more without reaching its memory limit.
 //
-// It measures the Go runtime instead of adding up estimates, so it counts everything: state, caches, requests and connections. Its answers
-// differ between nodes, and must never decide how a committed entry is applied.
+// It measures the Go runtime instead of adding up estimates, and adds the memory outside the runtime and the outstanding grants. In a
+// shortage it collects garbage, then shrinks the caches, then evicts backlogged clients, and only then refuses. Its answers differ between
+// nodes, and must never decide how a committed entry is applied.
 package headroom
 
 import (
+	"math"
 	"runtime"
 	"runtime/metrics"
 	"sync"
@@ -15,32 +17,33 @@ import (
 // Step is how much a request may allocate without asking. The margin above the ceiling covers that.
 const Step = 4 << 20
 
-// guard watches one limit. A nil guard has no limit.
+// guard watches the process's limit. A nil guard has no limit.
 type guard struct {
-	limit, budget int64
-	read          func() reading
-	collect       func()
+	budget      int64
+	readKernel  func() (limit, sockets int64)
+	readRuntime func() reading
+	collect     func()
 
-	// granting guards the last large grant, which a measurement may not show until settled.
-	granting sync.Mutex
-	granted  int64
-	settled  time.Time
+	// limit and sockets are the last results of readKernel. external is the sum of AddExternal.
+	limit, sockets, external atomic.Int64
 
-	// claimed is the memory that Claim is waiting for.
-	claimed atomic.Int64
+	// Lock order: granting, collecting, caches.mu.
+	granting, collecting sync.Mutex
+	caches               caches
+	evictor              atomic.Pointer[Evictor]
 
-	collecting sync.Mutex
-	// burst is set by a large request, until the next sample.
-	burst   atomic.Bool
-	status  atomic.Pointer[Status]
-	history history
+	// burst is set by a large request, and evicted by an eviction, until the next sample.
+	burst, evicted atomic.Bool
+	status         atomic.Pointer[Status]
+	history        history
 }
 
 var process atomic.Pointer[guard]
 
-// Watch sets the process's limit, and samples its memory until stop is called. budget is what its caches and buffers may take.
-func Watch(limit, budget int64) (stop func()) {
-	g := &guard{limit: limit, budget: budget, read: read, collect: runtime.GC}
+// Watch samples the process's memory until stop is called. It polls kernel for the limit, which must be positive, and for the socket
+// buffers that count against it. budget is what the operator has given to caches and buffers, or 0.
+func Watch(kernel func() (limit, sockets int64), budget int64) (stop func()) {
+	g := &guard{budget: budget, readKernel: kernel, readRuntime: read, collect: runtime.GC}
 	g.sample()
 	process.Store(g)
 	done := make(chan struct{})
@@ -60,39 +63,35 @@ func Watch(limit, budget int64) (stop func()) {
 	}
 }
 
-// Ceiling returns how much of a limit the Go runtime may use. The rest is for the program's code, the kernel's buffers and small requests.
+// Ceiling returns how much of a limit may be measured or granted. The rest is for the program's code, the kernel and small requests.
 func Ceiling(limit int64) int64 { return limit - limit/20 - min(limit/10, 48<<20) }
 
-// Fits reports whether n more bytes fit below the ceiling. If memory is scarce, it collects garbage and may wait for settleTime. Ask just
-// before allocating, and include the copies that cannot be refused later.
-func Fits(n int64) bool { return process.Load().grant(n) }
-
-// settleTime is how long a request has to allocate what it was granted, before the same memory is offered to another.
-const settleTime = 300 * time.Millisecond
-
-func (g *guard) grant(n int64) bool {
-	if g == nil || n == 0 {
-		return g.fits(n)
+// RuntimeLimit returns the highest soft memory limit that the Go runtime should have.
+func RuntimeLimit() int64 {
+	g := process.Load()
+	if g == nil {
+		return math.MaxInt64
 	}
-	g.granting.Lock()
-	defer g.granting.Unlock()
-	claimed := g.claimed.Load()
-	// A request that grows asks for a little more each time, and must not wait for itself.
-	grows := n >= g.granted && n <= g.granted+4*Step
-	if wait := time.Until(g.settled); wait > 0 && !grows && g.read().used+g.granted+n+claimed > Ceiling(g.limit) {
-		time.Sleep(wait)
-	}
-	ok := g.fits(n + claimed)
-	if ok {
-		g.passing(n)
-	}
-	if now := time.Now(); ok && g.large(n) && (n >= g.granted || now.After(g.settled)) {
-		g.granted, g.settled = n, now.Add(settleTime)
-	}
-	return ok
+	limit := g.limit.Load()
+	return max(limit/10*9-g.outside(), limit/4)
 }
 
-// Passing says that n bytes belong to a large request, so that Status does not count them as held. Fits implies it.
+// AddExternal counts n bytes that the Go runtime does not know of, until remove is called.
+func AddExternal(n int64) (remove func()) {
+	g := process.Load()
+	if g == nil {
+		return func() {}
+	}
+	g.external.Add(n)
+	return func() { g.external.Add(-n) }
+}
+
+func (g *guard) outside() int64 { return g.sockets.Load() + g.external.Load() }
+
+// used returns the process's memory, garbage included.
+func (g *guard) used() int64 { return g.readRuntime().used + g.outside() }
+
+// Passing says that n bytes belong to a large request, so that Status does not count them as held. Grant.Reserve implies it.
 func Passing(n int64) { process.Load().passing(n) }
 
 func (g *guard) passing(n int64) {
@@ -101,33 +100,46 @@ func (g *guard) passing(n int64) {
 	}
 }
 
-func (g *guard) large(n int64) bool { return n >= g.limit/16 }
+func (g *guard) large(n int64) bool { return n >= g.limit.Load()/16 }
 
 // MakeRoom precedes an allocation that cannot be refused. The runtime would otherwise put it on top of the garbage.
 func MakeRoom(n int) {
 	if n >= Step {
-		process.Load().fits(int64(n))
+		process.Load().makeRoom(int64(n))
 	}
 }
 
-func (g *guard) fits(n int64) bool {
+// Full reports whether the process is above its ceiling even without garbage and caches.
+func Full() bool { return !process.Load().makeRoom(0) }
+
+// makeRoom frees garbage and caches as far as n more bytes need it, and reports whether they fit.
+func (g *guard) makeRoom(n int64) bool {
 	if g == nil {
 		return true
 	}
-	room := Ceiling(g.limit) - n
+	room := Ceiling(g.limit.Load()) - n
 	if room < 0 {
 		return false
 	}
-	if g.read().used <= room {
+	if g.used() <= room {
 		return true
 	}
 	g.collecting.Lock()
 	defer g.collecting.Unlock()
-	if g.read().used <= room {
+	if g.used() <= room {
 		return true
 	}
 	g.collect()
-	return g.read().used <= room-g.limit/64 // without slack, each further step would need a collection
+	if lack := g.lack(n); lack > 0 {
+		g.dropCaches(lack)
+	}
+	return g.lack(n) <= 0
+}
+
+// lack returns how much must be freed for n more bytes. It includes some slack, without which each further step would need a collection.
+func (g *guard) lack(n int64) int64 {
+	limit := g.limit.Load()
+	return g.used() + n + limit/64 - Ceiling(limit)
 }
 
 // reading is the runtime's memory at one moment.

@@ -8,7 +8,7 @@ import (
 // Status describes the memory that a process holds between large requests. Nodes exchange it. The zero value has no limit.
 type Status struct {
 	Limit int64 `json:"limit"`
-	// Held is the live heap and the stacks.
+	// Held is the live heap, the stacks and the memory outside the runtime, without what caches can evict.
 	Held int64 `json:"held"`
 	// Threshold is the value of Held from which the process is Low.
 	Threshold int64 `json:"threshold"`
@@ -30,7 +30,7 @@ func Crowded() bool {
 		return false
 	}
 	s := g.status.Load()
-	return s.Low() && (s.Room() <= s.Limit/8 || g.read().used > exhaustedAt(s.Limit))
+	return s.Low() && (s.Room() <= s.Limit/8 || g.used() > exhaustedAt(s.Limit))
 }
 
 // Room returns the memory that is left for a large request.
@@ -50,6 +50,10 @@ const (
 	burstSamples, historySamples = 50, 300
 	// staleSamples without a collection force one if memory is scarce, so that a deletion shows on an idle node too.
 	staleSamples = 40
+	// kernelSamples is the interval of guard.readKernel.
+	kernelSamples = 5
+	// evictSamples pass after a search for backlogged clients that has found too few.
+	evictSamples = 10
 )
 
 // history belongs to the sampling goroutine.
@@ -57,27 +61,57 @@ type history struct {
 	live                       [historySamples]int64
 	samples                    int
 	burstUntil, lastCollection int
+	nextEviction               int
 	collections                int64
 }
 
 func (g *guard) sample() {
-	h, r := &g.history, g.read()
-	// Caches that the operator has sized must not count as a shortage.
-	s := Status{Limit: g.limit, Threshold: min(max(g.limit/5*3, g.budget), exhaustedAt(g.limit))}
-	if h.samples++; g.burst.Swap(false) {
+	h, old := &g.history, g.status.Load()
+	evicted := g.evicted.Swap(false)
+	if evicted || h.samples%kernelSamples == 0 {
+		limit, sockets := g.readKernel()
+		g.limit.Store(limit)
+		g.sockets.Store(sockets)
+	}
+	h.samples++
+	if g.burst.Swap(false) {
 		h.burstUntil = h.samples + burstSamples
 	}
-	if h.samples == h.burstUntil || r.live >= s.Threshold && h.samples-h.lastCollection >= staleSamples {
-		g.collect()
-		r = g.read()
-	}
+	limit := g.limit.Load()
+	s := Status{Limit: limit, Threshold: min(max(limit/5*3, g.budget), exhaustedAt(limit))}
+
+	r := g.readRuntime()
 	if r.collections != h.collections {
 		h.collections, h.lastCollection = r.collections, h.samples
 	}
-	if h.live[(h.samples-1)%historySamples], s.Held = r.live, r.live; h.samples < h.burstUntil {
+	stale := r.live+g.outside() >= s.Threshold && h.samples-h.lastCollection >= staleSamples
+	resized := old != nil && old.Limit != limit // the runtime's soft limit is set after each collection
+	if stale || resized || evicted || h.samples == h.burstUntil {
+		g.collect()
+		h.collections, h.lastCollection = g.readRuntime().collections, h.samples
+	}
+
+	s.Held = g.balanceCaches(min(s.Threshold, limit/10*7)) // the collector needs room, however large the budget is
+	h.live[(h.samples-1)%historySamples] = s.Held
+	if h.samples < h.burstUntil {
 		s.Held = slices.Min(h.live[:min(h.samples, historySamples)])
 	}
-	if old := g.status.Load(); old == nil || *old != s {
+	if s.Low() && h.samples >= h.nextEviction {
+		s.Held -= g.relieve(s)
+	}
+	if old == nil || *old != s {
 		g.status.Store(new(s))
 	}
+}
+
+// relieve evicts clients if that keeps the process from being Low, or else from being Exhausted.
+func (g *guard) relieve(s Status) (freed int64) {
+	for _, level := range [...]int64{s.Threshold, exhaustedAt(s.Limit)} {
+		freed = g.evict(s.Held - level + 1)
+		if freed > 0 {
+			return min(freed, s.Held)
+		}
+	}
+	g.history.nextEviction = g.history.samples + evictSamples
+	return 0
 }

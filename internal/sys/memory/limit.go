@@ -9,10 +9,10 @@ import (
 // Limit keeps the Go runtime's memory near target, and never lets its soft limit exceed ceiling. The garbage collector normally lets
 // the heap grow to twice what is live, which a large request would take far beyond target. A fixed limit would make it run without pause
 // once more than that is live, so the limit is set again after each collection.
-func Limit(target, ceiling int64) {
+func Limit(target int64, ceiling func() int64) {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
-	debug.SetMemoryLimit(softLimit(int64(live[0].Value.Uint64()), target, ceiling))
+	debug.SetMemoryLimit(softLimit(int64(live[0].Value.Uint64()), target, ceiling()))
 	runtime.AddCleanup(new(*byte), func(struct{}) { Limit(target, ceiling) }, struct{}{})
 }
 

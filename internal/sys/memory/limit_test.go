@@ -21,7 +21,7 @@ func TestLimitFollowsTheLiveHeap(t *testing.T) {
 			}
 		}
 	}
-	Limit(target, ceiling)
+	Limit(target, func() int64 { return ceiling })
 	await("with a small heap", target, target)
 	large := make([]byte, 200<<20)
 	await("with 200 MiB live", 300<<20, 400<<20)

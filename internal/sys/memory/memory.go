@@ -2,34 +2,22 @@
 package memory
 
 import (
+	"bytes"
 	"cmp"
-	"fmt"
 	"math"
 	"os"
 	"runtime/metrics"
-	"strings"
-
-	"github.com/KimMachineGun/automemlimit/memlimit"
+	"strconv"
 )
 
-// CgroupLimit returns the lowest memory limit of the process's control group and those above it, or 0 if there is none or it
-// cannot be read.
-func CgroupLimit() int64 {
-	limit, err := memlimit.FromCgroup()
-	if err != nil || limit > math.MaxInt64 {
-		return 0
-	}
-	return int64(limit)
-}
-
-// ProcessLimit returns the lower of CgroupLimit and the machine's memory, or 0 if neither is known.
+// ProcessLimit returns the current result of Source.Read, or 0 if no limit is known.
 func ProcessLimit() int64 {
-	group, machine := CgroupLimit(), procBytes("/proc/meminfo", "MemTotal:")
-	return min(cmp.Or(group, machine), cmp.Or(machine, group))
+	limit, _ := new(Source).Read()
+	return limit
 }
 
-// DefaultBudget returns the default of --memory: a quarter of ProcessLimit, at most 1 GiB.
-func DefaultBudget() int64 { return min(cmp.Or(ProcessLimit(), math.MaxInt64)/4, 1<<30) }
+// DefaultBudget returns the default of --memory: a quarter of a limit, at most 1 GiB.
+func DefaultBudget(limit int64) int64 { return min(cmp.Or(limit, math.MaxInt64)/4, 1<<30) }
 
 // Resident returns the process's resident size. Without /proc it is what the Go runtime holds of the system's memory.
 func Resident() int64 {
@@ -42,10 +30,19 @@ func Resident() int64 {
 }
 
 // procBytes returns a field that a file gives in KiB, or 0.
-func procBytes(path, field string) int64 {
+func procBytes(path, name string) int64 {
 	text, _ := os.ReadFile(path)
-	_, rest, _ := strings.Cut(string(text), field)
-	var kib int64
-	_, _ = fmt.Sscan(rest, &kib)
-	return kib << 10
+	return field(text, name) << 10
+}
+
+// field returns the number after the first line that begins with name, or 0.
+func field(text []byte, name string) int64 {
+	for line := range bytes.Lines(text) {
+		if rest, ok := bytes.CutPrefix(line, []byte(name)); ok {
+			digits, _, _ := bytes.Cut(bytes.TrimSpace(rest), []byte(" "))
+			n, _ := strconv.ParseInt(string(digits), 10, 64) // "max" is no limit
+			return max(n, 0)
+		}
+	}
+	return 0
 }

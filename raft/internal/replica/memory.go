@@ -3,9 +3,7 @@ package replica
 import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/node/handle"
-	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -19,11 +17,8 @@ func (r *Replica) refuseOnLowMemory(w proposal.Workload, stores bool) *errs.Erro
 	if !v.Low() {
 		return nil
 	}
-	switch o, ok := w.(*command.Op); {
-	case ok && h.Creates(o.Bytes):
+	if o, ok := w.(*command.Op); ok && h.Creates(o.Bytes) {
 		return v.Shortage()
-	case ok && len(o.PopKeys)+len(o.Groups) > budget.FewNames && headroom.Crowded(): // the leader holds the waits of all nodes
-		return budget.TooManyNames()
 	}
 	if !stores || !v.Exhausted() {
 		return nil

@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -152,7 +153,8 @@ func (r *Replica) buildService() {
 	r.Service = proposal.NewLeader(proposal.Env{Engine: r.Engine, Clock: r.Clock,
 		Propose: func(entry []byte) { r.Raft.ApplyLog(hraft.Log{Data: entry}, 0) },
 		Pressed: r.pressed, SyncTime: r.cfg.SyncTime, Refuse: r.refuse, Watermark: watermark, Holding: r.holding, Intended: r.RecordedZones,
-		Confirm: r.reads.confirm, WhenCurrent: r.whenCurrent,
+		RefuseWait: budget.RefuseNames,
+		Confirm:    r.reads.confirm, WhenCurrent: r.whenCurrent,
 		Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
 	r.machine.fx.Waits = r.Service.Waits
 }

@@ -84,6 +84,8 @@ func TestNamesOfManyConnections(t *testing.T) {
 	v.want("+OK", "WATCH", "new-jobs")
 	v.want(":1", "RPUSH", "new-jobs", strings.Repeat("j", mib))
 	v.want("$j", "LPOP", "new-jobs")
+	v.want(":1", "RPUSH", "new-jobs", "j")
+	c.dial(followers[1]).want("*2", strings.Fields("BRPOP A B C D E F G H I J K L M N O P Q new-jobs 0")...)
 	v.want("*3", "SUBSCRIBE", "events")
 }
 

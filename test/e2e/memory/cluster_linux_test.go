@@ -27,6 +27,7 @@ func TestMain(m *testing.M) { harness.Main(m) }
 type limited struct {
 	*testing.T
 	cluster *harness.Cluster
+	cgroups map[string]*harness.Cgroup
 }
 
 // start starts a node for each limit, given in MiB.
@@ -38,7 +39,7 @@ func startWith(t *testing.T, args []string, limits ...int64) limited {
 	if *budget != "" {
 		opts.Args = append(opts.Args, "--memory", *budget)
 	}
-	l := limited{t, harness.New(t, opts)}
+	l := limited{t, harness.New(t, opts), groups}
 	for i, n := range l.cluster.Nodes {
 		groups[n.ID] = harness.MemoryCgroup(t, limits[i]*mib)
 		t.Cleanup(func() {

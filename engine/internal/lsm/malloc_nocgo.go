@@ -1,0 +1,5 @@
+//go:build !cgo
+
+package lsm
+
+const usesMalloc = false
