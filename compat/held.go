@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"slices"
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/held"
@@ -19,7 +20,11 @@ func (c *conn) heldKeys(patterns *held.Patterns, row *kv.Command, args [][]byte)
 	if c.replies.Muted() {
 		return nil
 	}
-	return patterns.Select(row, args)
+	keys := patterns.Select(row, args)
+	if keys == nil || slices.Contains(keys, 0) {
+		c.s.holder.Unheld.Observe(row, args)
+	}
+	return keys
 }
 
 // hold turns the call of a pop into a held one. It returns nil after it has replied with an error.

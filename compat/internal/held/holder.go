@@ -47,6 +47,7 @@ type Backend interface {
 // Holder issues the tickets of one process, and replicates what becomes of them.
 type Holder struct {
 	Setting Setting
+	Unheld  Unheld
 	// Returned counts the elements that this node has put back.
 	Returned *prometheus.CounterVec
 	// ConfirmAfter is the time after which a written reply is confirmed, and SilenceMax that after which a holder counts as dead.
@@ -105,6 +106,7 @@ func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
 		probeDue: make(chan struct{}, 1), verifyDue: make(chan struct{}, 1),
 	}
 	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
+	h.Unheld = Unheld{setting: &h.Setting, byPattern: map[string]*suggestion{}}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
 }

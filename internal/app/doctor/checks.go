@@ -82,6 +82,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 	if len(f.Deployments.Deployments)+len(f.Deployments.Findings) > 0 || f.DeploymentsErr != nil {
 		findings = append(findings, run(f, check{name: "deployments", run: checkDeployments})...)
 	}
+	findings = append(findings, diagnoseValkey(f)...)
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
 			findings = append(findings, Finding{Check: "schedules", Status: Failure, Topic: s.Topic, Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),
