@@ -4,7 +4,24 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+
+	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/server/wire"
 )
+
+// TopicsOfAllCells is Topics, but fails instead of leaving out a cell that is down.
+func (c *Client) TopicsOfAllCells(ctx context.Context, after string, limit int) (topics wire.Topics, _ error) {
+	res, _, err := c.do(ctx, request{method: http.MethodGet, path: page("/v1/topics", after, limit)})
+	if err != nil {
+		return topics, err
+	}
+	defer res.Body.Close()
+	if cells := res.Header.Get(cellhttp.HeaderUnavailable); cells != "" {
+		return topics, &Error{Status: http.StatusServiceUnavailable, Message: "cannot list the topics while cell " + cells + " is down"}
+	}
+	err = decode(res, &topics)
+	return topics, err
+}
 
 // ForgetPreview deletes the application records of a preview.
 func (c *Client) ForgetPreview(ctx context.Context, name string) error {

@@ -144,7 +144,7 @@ func (a *app) previewUsers(ctx context.Context, cl *client.Client, prefix string
 
 func previewTopics(ctx context.Context, cl *client.Client, prefix string) (parts []previewPart, _ error) {
 	for after := prefix[:len(prefix)-1]; ; {
-		page, err := cl.Topics(ctx, after, 1000)
+		page, err := cl.TopicsOfAllCells(ctx, after, 1000)
 		if err != nil {
 			return nil, err
 		}
