@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/benchcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
+	"tercet.dev/tercet/cmd/tercet/internal/initcmd"
 	"tercet.dev/tercet/internal/node/logging"
 )
 
@@ -38,7 +39,7 @@ func (a *app) commands() []*cobra.Command {
 		commands = append(commands, a.standaloneCommand(), a.dropInCommand())
 	}
 	return append(commands,
-		a.devCommand(), a.serverCommand(new(serverOptions)), a.gatewayCommand(), a.bridgeCommand(), a.valkeyCommand(),
+		initcmd.Command(a.App), a.devCommand(), a.serverCommand(new(serverOptions)), a.gatewayCommand(), a.bridgeCommand(), a.valkeyCommand(),
 		backupcmd.Command(a.App), benchcmd.Command(a.App), a.walCommand(), a.rolloutCommand(), a.versionCommand(), a.CompletionCommand(),
 	)
 }

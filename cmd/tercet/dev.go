@@ -35,6 +35,8 @@ type devOptions struct {
 	deployment         string
 	regions            []string
 	cells              int
+	// command runs the application, if it is given.
+	command []string
 	// addCells is set if --cells was given. Without it, no cluster is added as a cell, so a removed one stays removed.
 	addCells bool
 	// exposed is --insecure, which only the container image has.
@@ -52,7 +54,7 @@ const (
 func (a *app) devCommand() *cobra.Command {
 	var o devOptions
 	cmd := &cobra.Command{
-		Use:     "dev",
+		Use:     "dev [flags] [-- COMMAND...]",
 		Short:   "Run three nodes on this machine",
 		GroupID: cli.GroupRun,
 		Long: `Runs a three-node cluster on 127.0.0.1 and ::1, with one child process for each of the zones a, b and c.
@@ -61,7 +63,8 @@ run. If the cluster has tokens, set TERCET_TOKEN.
 
 With --app, messages are pushed to a local application: each function with a queue trigger in vercel.json
 gets the messages of its topic, at the route where Next.js or Vercel serves it. Messages that keep
-failing become dead letters, and the signing secret is printed.
+failing become dead letters. A COMMAND after -- runs the application, with TERCET_URL, WEBHOOK_SECRET
+and PORT set. Without one, the command that starts it is printed.
 
 With --regions, each region gets a cluster, and the clusters fail over to each other. Each further region
 uses the previous one's ports + 10 and a subdirectory of --data. --app applies to the first.
@@ -70,20 +73,26 @@ With --cells, several clusters form one installation, and any node serves any HT
 cell uses the previous one's ports + 10 and a subdirectory of --data. Only the first has Valkey ports.`,
 		Example: cli.Examples(`
 			tercet dev
-			tercet dev --app http://localhost:3000 --vercel-json ./vercel.json
+			tercet dev --app http://localhost:3000 -- npm run dev
 			tercet dev --regions iad1,cle1
 			tercet dev --cells 3
 			tercet dev --data /tmp/second --http-port 7311 --peer-port 7411
 			tercet dev -o json | jq -r '.nodes[].http'`),
-		Args:        cobra.NoArgs,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cmd.ArgsLenAtDash() == 0 {
+				return nil
+			}
+			return cobra.NoArgs(cmd, args)
+		},
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.command = args
 			o.addCells = cmd.Flags().Changed("cells")
 			return a.dev(cmd.Context(), o)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.data, "data", "tercet-data", "`directory` for the nodes' data and logs")
+	f.StringVar(&o.data, "data", devData, "`directory` for the nodes' data and logs")
 	f.IntVar(&o.httpPort, "http-port", devHTTPPort, "HTTP `port` of node 1; nodes 2 and 3 count up")
 	f.IntVar(&o.peerPort, "peer-port", devPeerPort, "node-to-node `port` of node 1; nodes 2 and 3 count up")
 	f.IntVar(&o.valkeyPort, "valkey-port", devValkeyPort, "Valkey `port` of node 1; nodes 2 and 3 count up; 0 for none")
@@ -147,7 +156,7 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(o.checkApp(), o.checkRegions(), o.checkCells()); err != nil {
+	if err := errors.Join(o.checkApp(a.Getenv), o.checkRegions(), o.checkCells()); err != nil {
 		return cli.Usage(err)
 	}
 	args := []string{"--durability", o.durability, "--console-kill", "--push-allow", "127.0.0.0/8,::1/128"}

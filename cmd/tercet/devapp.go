@@ -9,14 +9,17 @@ import (
 	"io/fs"
 	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
 )
@@ -24,16 +27,29 @@ import (
 const (
 	// vercelEvery is how often `tercet dev` looks whether the vercel.json has changed.
 	vercelEvery = 500 * time.Millisecond
+	// devData is the default of --data.
+	devData = "tercet-data"
 	// devSource marks the subscriptions that `tercet dev` made.
 	devSource = clientcmd.DevSource
 )
 
-func (o *devOptions) checkApp() error {
+func (o *devOptions) checkApp(getenv func(string) (string, bool)) error {
 	if o.app == "" {
 		if o.deployment != "" {
 			return errors.New("--deployment-id needs --app")
 		}
+		if len(o.command) > 0 {
+			return errors.New("a command needs --app, the URL at which it listens")
+		}
 		return nil
+	}
+	if _, set := getenv(preview.Variable); set {
+		return fmt.Errorf("--app subscribes no preview's topics; unset %s", preview.Variable)
+	}
+	if len(o.command) > 0 {
+		if _, err := exec.LookPath(o.command[0]); err != nil {
+			return err
+		}
 	}
 	u, err := url.Parse(o.app)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
@@ -46,7 +62,7 @@ func (o *devOptions) checkApp() error {
 	return nil
 }
 
-// followVercel keeps the subscriptions what the vercel.json says, until ctx ends.
+// followVercel runs the application, and keeps the subscriptions what the vercel.json says, until ctx ends.
 func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOptions, token string) {
 	cl, err := client.New(client.Options{Servers: cluster.URLs(), Token: token, UserAgent: "tercet/" + version})
 	if err != nil {
@@ -60,6 +76,14 @@ func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOpt
 		return
 	}
 	a.Note("pushes are signed with WEBHOOK_SECRET=%s", secret)
+	if o.data == devData { // it is in the project, and holds the secret
+		if err := os.WriteFile(filepath.Join(devData, ".gitignore"), []byte("*\n"), 0o666); err != nil {
+			a.Note("--app: %v", err)
+		}
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { a.runApp(ctx, o, o.appVariables(cluster.Nodes[0].HTTP, secret)) })
 	var applied, failed string
 	for {
 		// The whole content is compared: editors replace files, and times are coarse.

@@ -15,6 +15,10 @@ func (o *devOptions) explainTakenPort(err error, argv []string) error {
 	if pids := local.Running(o.data); len(pids) > 0 {
 		return fmt.Errorf("a cluster already runs on %s\nhint: use it, or stop its `tercet dev` with Ctrl-C; if that has ended, run: kill %s", o.data, strings.Join(pids, " "))
 	}
+	end := len(argv) // of the flags
+	if dashes := slices.Index(argv, "--"); dashes >= 0 {
+		end = dashes
+	}
 	flags := o.freePortFlags(local.PortFree)
 	switch {
 	case len(flags) == 0:
@@ -22,7 +26,7 @@ func (o *devOptions) explainTakenPort(err error, argv []string) error {
 	case strings.Contains(o.upstream+o.app, "@"): // the command line may hold a password
 		return fmt.Errorf("%w\nhint: to use free ports, add: %s", err, shell.Line(flags...))
 	}
-	return fmt.Errorf("%w\nhint: to use free ports, run: %s", err, shell.Line(slices.Concat(argv, flags)...))
+	return fmt.Errorf("%w\nhint: to use free ports, run: %s", err, shell.Line(slices.Concat(argv[:end], flags, argv[end:])...))
 }
 
 // freePortFlags returns the flags that move each range with a taken port to the next free one, or nil if there is none nearby.

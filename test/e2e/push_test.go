@@ -158,8 +158,8 @@ func nextReport(t *testing.T, ch <-chan report) report {
 	}
 }
 
-// application copies an example and what the test puts in its place into a folder beside the installed packages.
-func application(t *testing.T, name string) string {
+// applicationDir returns an empty folder beside the installed packages.
+func applicationDir(t *testing.T, name string) string {
 	t.Helper()
 	harness.InstallPackages(t, "push")
 	if err := os.MkdirAll("push/.app", 0o777); err != nil {
@@ -174,6 +174,16 @@ func application(t *testing.T, name string) string {
 			t.Error(err)
 		}
 	})
+	if dir, err = filepath.Abs(dir); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// application copies an example and what the test puts in its place into a folder beside the installed packages.
+func application(t *testing.T, name string) string {
+	t.Helper()
+	dir := applicationDir(t, name)
 	for _, from := range []string{filepath.Join("../../examples", name), filepath.Join("push", name)} {
 		err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 			if err != nil {
@@ -198,9 +208,6 @@ func application(t *testing.T, name string) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	if dir, err = filepath.Abs(dir); err != nil {
-		t.Fatal(err)
 	}
 	return dir
 }
@@ -793,7 +800,7 @@ func pushRoute(t *testing.T, leader, other *harness.Node, topic, url string, got
 				return nil
 			})
 			story := lead.Do(t.Context(), http.MethodGet, "/v1/topics/"+topic+"/messages/"+id, nil, nil)
-			if !strings.Contains(string(story.Body), `"HTTP 500: Error: the order says so"`) {
+			if !strings.Contains(string(story.Body), `"HTTP 500: Error: the order says so`) {
 				t.Errorf("the handler's error is not recorded: %s", story.Body)
 			}
 			advance(t, lead, 301*time.Second)
@@ -832,8 +839,12 @@ func pushRetry(t *testing.T, lead *harness.Client, topic, url string, o order, g
 		return errors.New("not answered")
 	})
 	advanceAndWait(t, lead, 540*time.Second, 0) // nobody is at work, though the lease runs
-	if g := figures(t, lead, topic, "g"); g.Inflight != 1 {
-		t.Errorf("after 540 s: %+v", g)
+	state := "leased"
+	if strings.HasPrefix(topic, "nextjs") { // the helper reports the error, which is recorded by a release
+		state = "waiting"
+	}
+	if s := story(t, lead, topic, p.ID); s.State != state || len(got) > 0 {
+		t.Errorf("after 540 s: %+v, and %d more runs", s, len(got))
 	}
 	advance(t, lead, 61*time.Second)
 	if r := nextReport(t, got); r.Metadata.DeliveryCount != 2 {

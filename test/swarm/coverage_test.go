@@ -15,7 +15,7 @@ var exemptions = map[string]string{
 		"cluster token list, completion, context delete, context list, context set, context unset, context use, debug, doctor, " +
 		"group keys, group list, group show, message list, message show, parked list, peek, region status, schedule list, " +
 		"schedule show, subscription drain, subscription list, subscription show, tail, token list, topic list, topic show, " +
-		"user list, user show, version, wal dump, wal verify, backup prune, POST /v1/plan",
+		"user list, user show, version, wal dump, wal verify, backup prune, init, POST /v1/plan",
 	"starts nodes of its own": "server, dev, bench backlog, bench delayed, bench disk, bench drained, bench durability, " +
 		"bench expiry, bench keys, bench large, bench publish, bench push, bench summary, POST /v1/console/nodes/{id}/kill",
 	"no accident deletes every copy of a file": "POST /v1/cluster/lost, cluster declare lost",

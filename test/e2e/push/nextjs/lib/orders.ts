@@ -1,4 +1,4 @@
-// In place of the example's: it tells the test what arrived, and fails when the order says so.
+// A handler that tells the test what arrived, and fails when the order says so.
 export type Order = { id: number; failOn?: number[]; padding?: string };
 
 type Metadata = { messageId: string; deliveryCount: number };

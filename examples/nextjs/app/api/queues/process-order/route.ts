@@ -1,5 +1,8 @@
-import { processOrder } from "@/lib/orders";
-import { queue } from "@/lib/queue";
-import { reported, signed } from "@/lib/signed";
+import { handleCallback } from "../../../../lib/tercet";
 
-export const POST = signed(queue.handleCallback(reported(processOrder)));
+type Order = { id: number };
+
+// If the handler returns, the message is acknowledged. If it throws, the message is retried.
+export const POST = handleCallback(async (order: Order, metadata) => {
+  console.log(`order ${order.id}, message ${metadata.messageId}, delivery ${metadata.deliveryCount}`);
+});

@@ -1,6 +1,5 @@
 // A handler that says itself when a failed message comes again.
 import { processOrder } from "@/lib/orders";
-import { queue } from "@/lib/queue";
-import { signed } from "@/lib/signed";
+import { handleCallback } from "@/lib/tercet";
 
-export const POST = signed(queue.handleCallback(processOrder, { retry: () => ({ afterSeconds: 600 }) }));
+export const POST = handleCallback(processOrder, { retry: () => ({ afterSeconds: 600 }) });

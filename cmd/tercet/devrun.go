@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"io"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/initcmd"
+	"tercet.dev/tercet/internal/input/shell"
+)
+
+// appStopTimeout is how long the application of `tercet dev` has between SIGTERM and SIGKILL.
+const appStopTimeout = 5 * time.Second
+
+// appVariables returns what the helper of `tercet init` needs to use the local cluster.
+func (o *devOptions) appVariables(server, secret string) []string {
+	variables := []string{"TERCET_URL=" + server, "WEBHOOK_SECRET=" + secret}
+	if u, err := url.Parse(o.app); err == nil && u.Port() != "" {
+		variables = append(variables, "PORT="+u.Port())
+	}
+	if o.deployment != "" { // in development, the SDK sends no ID without its own variable
+		variables = append(variables, "DEPLOYMENT_ID="+o.deployment, "VERCEL_DEPLOYMENT_ID="+o.deployment)
+	}
+	return variables
+}
+
+// runApp runs the application until ctx ends. If it has no command, or that exits, it prints how to start it.
+func (a *app) runApp(ctx context.Context, o devOptions, variables []string) {
+	command := o.command
+	if len(command) == 0 {
+		command = initcmd.StartCommand(filepath.Dir(o.vercelJSON))
+	} else if err := a.runProcessGroup(ctx, command, variables); ctx.Err() != nil {
+		return
+	} else if err != nil {
+		a.Note("%s: %v; the cluster keeps running", shell.Line(command...), err)
+	}
+	var words []string
+	for _, variable := range variables {
+		name, value, _ := strings.Cut(variable, "=")
+		words = append(words, name+"="+shell.Word(value))
+	}
+	a.Note("start the application with:\n  %s %s", strings.Join(words, " "), shell.Line(command...))
+}
+
+// runProcessGroup runs a command, and stops its children with it: npm does not pass a signal on to all of them.
+func (a *app) runProcessGroup(ctx context.Context, command, variables []string) error {
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	cmd.Env, cmd.Stdout = append(os.Environ(), variables...), a.Out
+	if a.Output != cli.OutputText {
+		cmd.Stdout = a.Err
+	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	cmd.WaitDelay = appStopTimeout
+	// With a pipe instead of the terminal, Wait also waits for the children.
+	cmd.Stderr = struct{ io.Writer }{a.Err}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	err := cmd.Wait()
+	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the group is usually gone
+	return err
+}

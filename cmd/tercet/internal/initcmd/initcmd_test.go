@@ -1,0 +1,139 @@
+package initcmd
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+)
+
+var update = flag.Bool("update", false, "rewrite the examples")
+
+type files = map[string]string
+
+func writeFiles(t *testing.T, dir string, all files) string {
+	for name, text := range all {
+		os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o777)
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+func content(dir, name string) string {
+	text, _ := os.ReadFile(filepath.Join(dir, name))
+	return string(text)
+}
+
+func run(args ...string) (code int, stdout, stderr string) {
+	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return []*cobra.Command{Command(a)} }, "", append([]string{"init"}, args...)...)
+}
+
+func TestExamplesAreTheOutputOfInit(t *testing.T) {
+	for name, count := range map[string]int{"nextjs": 4, "express": 5} {
+		example, dir := "../../../../examples/"+name, t.TempDir()
+		for _, input := range []string{"package.json", "tsconfig.json"} {
+			if text := content(example, input); text != "" {
+				writeFiles(t, dir, files{input: text})
+			}
+		}
+		var s scaffold
+		_, out, stderr := run(dir, "-o", "json")
+		if json.Unmarshal([]byte(out), &s) != nil || len(s.Files) != count || len(s.Edits) > 0 || strings.Contains(out, "@vercel/queue") {
+			t.Fatal(out, stderr)
+		}
+		for _, f := range s.Files {
+			if *update {
+				writeFiles(t, example, files{f.Path: content(dir, f.Path)})
+			}
+			if content(dir, f.Path) != content(example, f.Path) {
+				t.Errorf("examples/%s/%s differs from its template; -update rewrites it", name, f.Path)
+			}
+		}
+	}
+}
+
+func TestProjects(t *testing.T) {
+	const next, express = `{"name": "@acme/shop", "dependencies": {"next": "16"}}`, `{"type": "module", "dependencies": {"express": "5"}}`
+	const trigger = `{"functions": {"app/q/route.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "a-*", "retryAfterSeconds": 7200}]}}}`
+	// want has a part of each file, or "" if it must not exist.
+	for name, c := range map[string]struct {
+		given, want files
+		output      string
+	}{
+		"src": {
+			files{"package.json": clitest.UTF16(next), "tsconfig.json": "{}", "src/app/page.tsx": "x", "pnpm-lock.yaml": "x"},
+			files{"src/lib/tercet.ts": "import type", "vercel.json": `"src/app/api/queues/process-order/route.ts"`, "tercet.yaml": `"acme-shop"`},
+			"pnpm add @vercel/queue",
+		},
+		"pages beside src": {
+			files{"package.json": next, "pages/index.js": "x", "src/db.js": "x"},
+			files{"pages/api/queues/process-order.js": "bodyParser: false", "lib/tercet.js": "export function"},
+			"-- npx next dev",
+		},
+		"own port": {
+			files{"package.json": `{"scripts": {"dev": "next dev -p 4000"}, "dependencies": {"next": "16", "@vercel/queue": "^0.6.0"}}`}, nil,
+			"@vercel/queue@0.11\n  tercet dev --app http://localhost:4000 -- npm run dev",
+		},
+		"own trigger": {
+			files{"package.json": next, "vercel.json": trigger, "app/q/route.js": "import {\n handleCallback,\n} from '@vercel/queue'"},
+			files{"app/api/queues/process-order/route.js": "", "tercet.yaml": "retryAfterMaxSeconds: 7200"},
+			"In app/q/route.js, use the functions of lib/tercet.js",
+		},
+		"vercel.json without a trigger": {
+			files{"package.json": next, "vercel.json": `{"cleanUrls": true}`},
+			files{"tercet.triggers.json": "orders", "tercet.yaml": "file: tercet.triggers.json"},
+			"--vercel-json tercet.triggers.json",
+		},
+		"own helper and manifest": {files{"package.json": next, "lib/tercet.js": "x", "tercet.yaml": "x"}, nil, "kept tercet.yaml"},
+		"own server": {
+			files{"package.json": express, "tsconfig.json": `{"allowImportingTsExtensions": true}`, "src/index.ts": "x"},
+			files{"src/server.ts": "", "src/api/queues/process-order.ts": `"../../lib/tercet.ts"`},
+			`app.post("/api/queues/process-order", processOrder);`,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := writeFiles(t, t.TempDir(), c.given)
+			if code, out, stderr := run(dir); code != 0 || !strings.Contains(out, c.output) {
+				t.Errorf("exit %d: %s%swant %s", code, out, stderr, c.output)
+			}
+			if code, out, stderr := run(dir); code != 0 || strings.Contains(out, "created") {
+				t.Errorf("again: exit %d: %s%s", code, out, stderr)
+			}
+			for name, text := range c.given {
+				if content(dir, name) != text {
+					t.Errorf("%s was changed", name)
+				}
+			}
+			for name, part := range c.want {
+				if got := content(dir, name); !strings.Contains(got, part) || part == "" && got != "" {
+					t.Errorf("%s is %q, want %q", name, got, part)
+				}
+			}
+		})
+	}
+}
+
+func TestInvalidProjectGetsNoFile(t *testing.T) {
+	for want, given := range map[string]files{
+		"has no package.json":        {},
+		"neither next nor express":   {"package.json": "{}"},
+		"package.json:2: ":           {"package.json": "{\n,}"},
+		"package.json:1: unexpected": {"package.json": `{"dependencies": []}`},
+		"vercel.json: line 1":        {"package.json": `{"dependencies": {"next": "16"}}`, "vercel.json": "{,"},
+	} {
+		dir := writeFiles(t, t.TempDir(), given)
+		code, _, stderr := run(dir)
+		if entries, _ := os.ReadDir(dir); code != cli.ExitUsage || !strings.Contains(stderr, want) || len(entries) != len(given) {
+			t.Errorf("exit %d, %d files: %swant %s", code, len(entries), stderr, want)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package initcmd
+
+import (
+	"embed"
+	"regexp"
+	"strings"
+	"text/template"
+)
+
+// A template of source code serves TypeScript and JavaScript: what is «quoted so» is for TypeScript
+// alone, and JSDoc comments are for JavaScript alone.
+//
+//go:embed templates
+var templates embed.FS
+
+func readTemplate(name string) string {
+	text, err := templates.ReadFile("templates/" + name + ".tmpl")
+	if err != nil {
+		panic(err)
+	}
+	return string(text)
+}
+
+func render(name string, data any) string {
+	var b strings.Builder
+	if err := template.Must(template.New(name).Parse(readTemplate(name))).Execute(&b, data); err != nil {
+		panic(err)
+	}
+	return b.String()
+}
+
+// translate returns source code in the project's language and module system.
+func (p *project) translate(code string) string {
+	replace := func(pattern, with string) { code = regexp.MustCompile(pattern).ReplaceAllString(code, with) }
+	if p.typeScript {
+		replace(`(?m)^ */\*\* @.*\*/\n|/\*\* @.*?\*/ |[«»]`, "")
+		return code
+	}
+	replace(`«[^»]*»`, "")
+	if p.next || p.Type == "module" {
+		return code
+	}
+	var names []string
+	for _, m := range regexp.MustCompile(`(?m)^export \w+ (\w+)`).FindAllStringSubmatch(code, -1) {
+		names = append(names, m[1])
+	}
+	replace(`(?m)^import (.+) from (".+");`, "const $1 = require($2);")
+	replace(`(?m)^export `, "")
+	if len(names) > 0 {
+		code += "\nmodule.exports = { " + strings.Join(names, ", ") + " };\n"
+	}
+	return code
+}

@@ -1,0 +1,15 @@
+# After each deployment or rollback, run: tercet apply -f tercet.yaml --prune
+# With TERCET_PREVIEW set, that applies a preview instead of production.
+
+# The application's name. No other application of the cluster may have it.
+source: "tercet-example-express"
+# Refuse a change that would run messages again, or leave them without a handler.
+strict: true
+vercel:
+  - file: vercel.json
+    app: {env: APP_URL}
+    secret: {env: WEBHOOK_SECRET}
+    # The delay between retries doubles up to this. After the last one, the message is kept as a dead letter.
+    retryAfterMaxSeconds: 3600
+    maxDeliveries: 16
+    park: true

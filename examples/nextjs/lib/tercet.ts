@@ -1,0 +1,281 @@
+// Connects @vercel/queue to Tercet. Written by `tercet init`: import these functions instead of the SDK's.
+//
+//   TERCET_URL      the cluster; outside of production, `tercet dev` by default
+//   TERCET_TOKEN    a token with the scopes publish and receive
+//   WEBHOOK_SECRET  the signing secret; without it, every push is refused
+//   TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
+//   DEPLOYMENT_ID   only if messages are pinned to the deployment that sent them
+import { AsyncLocalStorage } from "node:async_hooks";
+import { createHmac, timingSafeEqual } from "node:crypto";
+import { readFile } from "node:fs/promises";
+import { SourceMap } from "node:module";
+import { relative } from "node:path";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { inspect } from "node:util";
+import { JsonTransport, parseCallback, PollingQueueClient, QueueClient } from "@vercel/queue";
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { MessageHandler, MessageMetadata, SendOptions } from "@vercel/queue";
+
+type CallbackOptions = Parameters<QueueClient["handleCallback"]>[1];
+type Chunks = AsyncIterable<Uint8Array>;
+type NodeRequest = IncomingMessage & { body?: unknown };
+type TopicSettings = { retentionDefaultSeconds?: number; retentionMaxSeconds?: number };
+
+const HOUR = 3600;
+const DAY = 24 * HOUR;
+const BODY_BYTES_MAX = 1 << 20; // Tercet pushes a larger message by its ID
+const ERROR_BYTES_MAX = 200; // what Tercet records of an error
+
+// These three use the polling client: in development, QueueClient would also run the handlers in this process.
+export const send: PollingQueueClient["send"] = async (topic, payload, options = {}) => {
+  const name = prefix() + topic;
+  return new PollingQueueClient(connection()).send(name, payload, await withRetention(name, options));
+};
+
+export const sendBatch: PollingQueueClient["sendBatch"] = async (topic, messages, options) => {
+  const name = prefix() + topic;
+  const batch = await Promise.all(messages.map((message) => withRetention(name, message)));
+  return new PollingQueueClient(connection()).sendBatch(name, batch, options);
+};
+
+export const receive: PollingQueueClient["receive"] = async (topic, group, handler, options) =>
+  new PollingQueueClient(connection()).receive(prefix() + topic, group, withoutPrefix(handler), {
+    ...options,
+    retry: withoutPrefix((error, metadata) => options?.retry?.(error, metadata)),
+  });
+
+// handleCallback makes a route of the App Router. It verifies each push, and reports errors to Tercet.
+export function handleCallback<T = unknown>(handler: MessageHandler<T>, options?: CallbackOptions) {
+  const handle = pushHandler(handler, options);
+  return async (request: Request): Promise<Response> => handle(request.headers, await readBody((request.body ?? []) as unknown as Chunks));
+}
+
+// handleNodeCallback is handleCallback for Express and the Pages Router.
+export function handleNodeCallback<T = unknown>(handler: MessageHandler<T>, options?: CallbackOptions) {
+  const handle = pushHandler(handler, options);
+  return async (req: NodeRequest, res: ServerResponse): Promise<void> => {
+    let response;
+    try {
+      const headers = new Headers();
+      for (const [name, value] of Object.entries(req.headers)) {
+        if (!name.startsWith(":")) headers.set(name, String(value));
+      }
+      if (Buffer.isBuffer(req.body)) response = await handle(headers, req.body);
+      else if (!req.readableDidRead) response = await handle(headers, await readBody(req));
+      else response = failure(500, "the signature needs the raw body: mount this route before express.json(), or set bodyParser: false");
+    } catch {
+      response = failure(400, "cannot read the request"); // in Express 4, a rejection would end the process
+    }
+    response.headers.forEach((value, name) => res.setHeader(name, value));
+    res.statusCode = response.status;
+    res.end(await response.text());
+  };
+}
+
+// The variables are read on use, so a build needs none.
+function connection() {
+  const url = process.env.TERCET_URL || (process.env.NODE_ENV === "production" ? "" : "http://127.0.0.1:7301");
+  if (!/^https?:\/\/[^,]+$/.test(url)) throw new Error("set TERCET_URL to one URL of the cluster, such as https://queue.example.com");
+  return {
+    region: "iad1",
+    resolveBaseUrl: () => new URL(url),
+    token: process.env.TERCET_TOKEN?.trim() || "none",
+    deploymentId: process.env.DEPLOYMENT_ID || null,
+  };
+}
+
+function callTercet(path: string, body?: object): Promise<Response> {
+  const { resolveBaseUrl, token } = connection();
+  return fetch(resolveBaseUrl().href.replace(/\/*$/, path), {
+    method: body ? "POST" : "GET",
+    headers: { authorization: `Bearer ${token}`, "content-type": "application/json" },
+    body: body ? JSON.stringify(body) : null,
+    signal: AbortSignal.timeout(10_000),
+  });
+}
+
+// prefix returns the start of a preview's topic names, as `tercet apply` derives it.
+function prefix(): string {
+  const name = process.env.TERCET_PREVIEW;
+  if (name === undefined) return "";
+  if (!/^\S+$/.test(name)) throw new Error("TERCET_PREVIEW is empty or has white space: name the preview, or unset it in production");
+  const escaped = name.replace(/[^A-Za-z0-9-]+/g, (text) => Buffer.from(text).toString("hex").toUpperCase().replace(/../g, "_$&"));
+  return `preview__${escaped}__`;
+}
+
+// withoutPrefix gives a callback the same topic names in a preview as in production.
+function withoutPrefix<T, R>(callback: (value: T, metadata: MessageMetadata) => R): typeof callback {
+  return (value, metadata) => callback(value, { ...metadata, topicName: metadata.topicName.slice(prefix().length) });
+}
+
+// withRetention keeps a delayed message for a day after it is due, or as long as the topic allows. It never shortens the topic's default.
+async function withRetention<T extends SendOptions>(topic: string, options: T): Promise<T> {
+  const delay = options.delaySeconds;
+  if (!delay || options.retentionSeconds !== undefined) return options;
+  const settings = await topicSettings(topic);
+  const usual = settings.retentionDefaultSeconds || DAY;
+  const limit = settings.retentionMaxSeconds || 7 * DAY;
+  const afterDelay = limit > 7 * DAY && delay >= Math.max(usual, DAY) ? usual : Math.min(usual, HOUR);
+  const retentionSeconds = Math.min(delay + DAY, limit);
+  return retentionSeconds > Math.max(usual, delay + afterDelay) ? { ...options, retentionSeconds } : options;
+}
+
+const topics = new Map<string, Promise<TopicSettings>>();
+
+// topicSettings caches a topic's settings for a minute. A topic that is new or cannot be read has the defaults.
+function topicSettings(topic: string): Promise<TopicSettings> {
+  let settings = topics.get(topic);
+  if (!settings) {
+    settings = callTercet(`/v1/topics/${encodeURIComponent(topic)}`)
+      .then(async (response) => JSON.parse(await response.text()).settings ?? {})
+      .catch(() => ({}));
+    topics.set(topic, settings);
+    setTimeout(() => topics.delete(topic), 60_000).unref();
+  }
+  return settings;
+}
+
+// The SDK's response hides the errors of a push, so they are collected here.
+const pushErrors = new AsyncLocalStorage<unknown[]>();
+
+class ReportingTransport extends JsonTransport {
+  override deserialize(stream: ReadableStream<Uint8Array>): Promise<unknown> {
+    return super.deserialize(stream).catch((error) => {
+      pushErrors.getStore()?.push(`the message cannot be read as JSON: ${summary(error)}`);
+      throw error;
+    });
+  }
+}
+
+function pushHandler<T>(handler: MessageHandler<T>, options: CallbackOptions) {
+  let sdk: ((request: Request) => Promise<Response>) | undefined;
+  let lastSucceeded = false;
+  return async (headers: Headers, body: Buffer | null): Promise<Response> => {
+    if (!body) return failure(413, "the request is too large");
+    const unsigned = signatureProblem(headers, body);
+    if (unsigned) return failure(401, unsigned);
+    try {
+      const request = () => new Request("http://localhost", { method: "POST", headers, body: new Uint8Array(body) });
+      const { queueName, consumerGroup } = await parseCallback(request());
+      if ((/^preview__.+?__/.exec(queueName)?.[0] ?? "") !== prefix()) {
+        return failure(421, `TERCET_PREVIEW is ${process.env.TERCET_PREVIEW ?? "not set"} here, so ${queueName} is for another deployment`);
+      }
+      const denied = lastSucceeded ? "" : await tokenProblem(queueName, consumerGroup);
+      if (denied) return failure(500, denied);
+      sdk ??= new QueueClient({ ...connection(), transport: new ReportingTransport() }).handleCallback(withoutPrefix(handler), {
+        ...options,
+        retry: withoutPrefix((error, metadata) => {
+          pushErrors.getStore()?.push(error);
+          return options?.retry?.(error, metadata);
+        }),
+      });
+      const errors: unknown[] = [];
+      const response = await pushErrors.run(errors, sdk, request());
+      lastSucceeded = response.ok && errors.length === 0;
+      return errors.length ? withError(response, await describe(errors[0])) : response;
+    } catch (error) {
+      console.error(error);
+      return failure(500, await describe(error));
+    }
+  };
+}
+
+// readBody returns null for a body that is too large.
+async function readBody(stream: Chunks): Promise<Buffer | null> {
+  const chunks = [];
+  let size = 0;
+  for await (const chunk of stream) {
+    size += chunk.length;
+    if (size <= BODY_BYTES_MAX) chunks.push(chunk);
+  }
+  return size <= BODY_BYTES_MAX ? Buffer.concat(chunks) : null;
+}
+
+// signatureProblem verifies a Standard Webhooks signature, and returns "" for a valid one.
+function signatureProblem(headers: Headers, body: Buffer): string {
+  const secret = /^whsec_([\w+/=-]{32,})$/.exec(process.env.WEBHOOK_SECRET?.trim() ?? "")?.[1];
+  if (!secret) return "the application has no valid WEBHOOK_SECRET, so it refuses every push";
+  const time = headers.get("webhook-timestamp");
+  const hmac = createHmac("sha256", Buffer.from(secret, "base64")).update(`${headers.get("webhook-id")}.${time}.`).update(body);
+  const want = Buffer.from(`v1,${hmac.digest("base64")}`);
+  const signatures = (headers.get("webhook-signature") ?? "").split(" ").map((text) => Buffer.from(text));
+  if (!signatures.some((got) => got.length === want.length && timingSafeEqual(got, want))) {
+    return "the push is not signed with the application's WEBHOOK_SECRET";
+  }
+  return Math.abs(Date.now() / 1000 - Number(time)) < 300 ? "" : "the push's timestamp is over 5 minutes from the application's clock";
+}
+
+// tokenProblem acknowledges no message, to test the token. A handler that cannot acknowledge would repeat its work on every retry.
+async function tokenProblem(topic: string, group: string): Promise<string> {
+  const path = `/api/v3/topic/${encodeURIComponent(topic)}/consumer/${encodeURIComponent(group)}/acknowledge`;
+  try {
+    const response = await callTercet(path, { receiptHandles: ["none"] });
+    const text = await response.text();
+    return response.status === 401 || response.status === 403 ? `TERCET_TOKEN: ${JSON.parse(text).error}` : "";
+  } catch (error) {
+    return `TERCET_URL: ${await describe(error)}`;
+  }
+}
+
+function failure(status: number, error: string): Response {
+  return withError(Response.json({ error }, { status }), error);
+}
+
+function withError(response: Response, error: string): Response {
+  response.headers.set("Tercet-Error", encodeURIComponent(shorten(error, ERROR_BYTES_MAX)));
+  return response;
+}
+
+// describe returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others.
+async function describe(error: unknown): Promise<string> {
+  let root = error;
+  for (let depth = 0; depth < 10; depth++) root = Object(root).cause ?? Object(root).errors?.[0] ?? root;
+  const frame = (await applicationFrame(error)) || (await applicationFrame(root));
+  const place = frame && ` (at ${frame.length > 60 ? "…" : ""}${frame.slice(-60)})`;
+  const message = summary(error);
+  const room = ERROR_BYTES_MAX - Buffer.byteLength(place);
+  const cause = root === error ? "" : shorten(`; cause: ${summary(root)}`, Math.max(room >> 1, room - Buffer.byteLength(message)));
+  return shorten(message, room - Buffer.byteLength(cause)) + cause + place;
+}
+
+function summary(error: unknown): string {
+  const { name = "Error", message } = Object(error);
+  const text = typeof message === "string" ? `${name}: ${message}` : error;
+  return (typeof text === "string" ? text : inspect(text)).replace(/\s+/g, " ");
+}
+
+function shorten(text: string, bytes: number): string {
+  const encoded = Buffer.from(text);
+  return encoded.length <= bytes ? encoded.toString() : encoded.toString("utf8", 0, bytes - 3).replace(/\uFFFD$/, "") + "…";
+}
+
+// applicationFrame returns the first file and line of a stack that is not in Node.js, a package or this file.
+async function applicationFrame(error: unknown): Promise<string> {
+  for (const text of String(Object(error).stack).split("\n")) {
+    const [, path, row, column] = /^\s+at (?:async )?(?:.*? \()?(.+):(\d+):(\d+)\)?$/.exec(text) ?? [];
+    if (!path || /^node:|node_modules[\\/]/.test(path)) continue;
+    let url = URL.canParse(path) && path.includes("://") ? new URL(path) : pathToFileURL(path);
+    let line = Number(row);
+    const entry = (await sourceMap(url))?.findEntry(line - 1, Number(column) - 1);
+    if (entry && "originalSource" in entry && entry.originalSource) {
+      url = new URL(entry.originalSource.replace(/^\w+:\/\/\/?\[project\]/, "project:"), url);
+      line = entry.originalLine + 1;
+    }
+    const file = url.protocol === "file:" ? relative(".", fileURLToPath(url)) : url.pathname.slice(1);
+    if (!/node_modules|lib[\\/]tercet\.\w+$/.test(file)) return `${file}:${line}`;
+  }
+  return "";
+}
+
+const sourceMaps = new Map<string, Promise<SourceMap | null>>();
+
+// sourceMap reads the map that a build leaves beside a file. Next.js does not apply it to an error's stack.
+function sourceMap(file: URL): Promise<SourceMap | null> {
+  const map =
+    sourceMaps.get(file.href) ??
+    readFile(/* turbopackIgnore: true */ new URL(`${file.href}.map`), "utf8")
+      .then((text) => new SourceMap(JSON.parse(text)))
+      .catch(() => null);
+  if (process.env.NODE_ENV === "production") sourceMaps.set(file.href, map); // in development, the files change
+  return map;
+}
