@@ -132,6 +132,7 @@ func cmdClientSetInfo(c *conn, a [][]byte) {
 	c.desc.set(func(d *description) {
 		if is(option, "lib-name") {
 			d.libName = string(a[3])
+			c.holds.SetLibrary(d.libName)
 		} else {
 			d.libVer = string(a[3])
 		}

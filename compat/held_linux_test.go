@@ -68,3 +68,30 @@ func TestJobPassesTheOtherConnectionsOfASilentHost(t *testing.T) {
 	t.Logf("the job was hidden for %v", time.Since(began))
 	h.awaitReport("connection", 1)
 }
+
+func TestResetByJedisConfirmsAnAcknowledgedReply(t *testing.T) {
+	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	connect := func(library string) *client {
+		w := h.worker("CLIENT SETINFO LIB-NAME " + library)
+		for range 20 { // after some exchanges, a host delays its acknowledgements
+			w.do("PING")
+		}
+		return w
+	}
+	for library, left := range map[string]string{"jedis": ":0", "jedis(spring-data-redis_v4.0.0)": ":0", "jedi": ":1"} {
+		for _, size := range []int{1, 600, 100_000} {
+			h.do("RPUSH", "q", strings.Repeat("x", size))
+			w := connect(library)
+			w.do("RPOP", "q")
+			w.reset()
+			h.wantSettled("DEL q", left)
+		}
+	}
+	w := connect("jedis")
+	w.blockOn(h.s, 1, "BRPOP q 0")
+	w.silence()
+	h.want("RPUSH q a", ":1")
+	h.awaitHolds(1)
+	w.reset()
+	h.wantSettled("LLEN q", ":1")
+}

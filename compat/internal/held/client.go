@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,6 +33,8 @@ type Client struct {
 	in io.Reader
 	// kill closes the connection. It must not be called with mu held.
 	kill func(reason string)
+	// resets is set if the client's library closes every connection with a reset.
+	resets atomic.Bool
 	// used is set by the first pop. Until then, reads and writes take no lock.
 	used atomic.Bool
 	// read counts input. Under TLS it is less than the kernel's count.
@@ -43,6 +46,8 @@ type Client struct {
 	running, queued, sent []*Pop
 	// written is the position up to which the output is written. The pops up to arrived have reached the client, and await settle.
 	written, arrived int64
+	// resetAfterAck is set if the client's host has acknowledged the output, and then reset the connection.
+	resetAfterAck bool
 	// spare has slots of confirmed pops. The next pop takes one, and so confirms its last hold in the same command. A worker therefore
 	// never has two unconfirmed jobs in the log.
 	spare         []uint32
@@ -67,6 +72,22 @@ type Pop struct {
 // NewClient returns the client of a connection. The commands must be read from it instead of in.
 func (h *Holder) NewClient(nc net.Conn, in io.Reader, kill func(reason string)) *Client {
 	return &Client{h: h, nc: nc, in: in, kill: kill}
+}
+
+// SetLibrary takes the name from CLIENT SETINFO. A framework adds its own in parentheses.
+func (c *Client) SetLibrary(name string) {
+	library, _, _ := strings.Cut(name, "(")
+	c.resets.Store(library == "jedis")
+}
+
+// WantsAck reports whether the client's host should acknowledge the next write without the usual delay.
+func (c *Client) WantsAck() bool {
+	if !c.resets.Load() || !c.used.Load() {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.queued)+len(c.sent) > 0
 }
 
 // Begin starts a pop, and returns the arguments to propose in its place. keys comes from Patterns.Select.
@@ -148,6 +169,7 @@ func (c *Client) keepSlotLocked(p *Pop) {
 func (c *Client) stateLocked() tcpState {
 	s := c.socket.state()
 	s.received = max(s.received, c.read.Load())
+	c.resetAfterAck = c.resetAfterAck || s.resetAfterAck
 	return s
 }
 
@@ -189,11 +211,15 @@ func (c *Client) Written(end int64) {
 func (c *Client) Read(b []byte) (int, error) {
 	n, err := c.in.Read(b)
 	read := c.read.Add(uint64(n))
-	if n == 0 || !c.used.Load() {
+	if !c.used.Load() || n == 0 && !c.resets.Load() {
 		return n, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if n == 0 {
+		c.stateLocked() // notes a reset while the socket is still open
+		return n, err
+	}
 	// This is the usual case, and needs no system call.
 	c.answeredLocked(func(p *Pop) bool { return read > p.received+1 && p.end <= c.written })
 	if len(c.sent) > 0 {
@@ -310,6 +336,9 @@ func (c *Client) Closed() {
 	defer c.mu.Unlock()
 	if c.closed = true; c.timer != nil {
 		c.timer.Stop()
+	}
+	if c.resetAfterAck && c.resets.Load() {
+		c.arrivedLocked(func(p *Pop) bool { return p.end <= c.written })
 	}
 	lost := c.inTransitLocked()
 	c.h.giveBack(lostConnection, slices.Concat(c.running, c.queued, lost)...)

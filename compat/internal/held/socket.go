@@ -21,6 +21,9 @@ type tcpState struct {
 	closed, reset bool
 	// delivered is set if the client's host has acknowledged all that was written, and has not reset the connection.
 	delivered bool
+	// resetAfterAck is set if the host has reset it after acknowledging the output, except perhaps the last byte. That byte is sent
+	// separately to prompt the acknowledgement.
+	resetAfterAck bool
 	// silence is how long the host has owed an acknowledgement. The host of a slow reader owes none: it answers with a closed window.
 	silence time.Duration
 }

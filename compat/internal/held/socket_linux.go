@@ -22,7 +22,9 @@ func stateOf(fd int) tcpState {
 		delivered: !reset && info.Unacked == 0 && info.Notsent_bytes == 0,
 	}
 	switch {
-	case reset:
+	case reset: // it clears Unacked, but not the sequence numbers
+		unacknowledged, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
+		s.resetAfterAck = err == nil && unacknowledged <= 1
 	case info.Unacked > 0 && info.Last_data_sent < info.Last_ack_recv, info.Probes > 1: // window probes are rare, so one may be lost
 		s.silence = time.Duration(info.Last_ack_recv) * time.Millisecond
 	}

@@ -5,12 +5,15 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// An Observer follows a connection's output to the socket. A position counts the bytes of output before it. Writing and Written may run
-// under the queue's lock.
+// An Observer follows a connection's output to the socket. A position counts the bytes of output before it. Writing, Written and
+// WantsAck may run under the queue's lock.
 type Observer interface {
 	// Writing precedes a write up to the position end, and Written follows it with the position that it has reached.
 	Writing(end int64)
 	Written(end int64)
+	// WantsAck asks for the last byte of the next write in a segment of its own. A host delays the acknowledgement of one segment, but
+	// not that of two.
+	WantsAck() bool
 	// Closing precedes an orderly close, once all output is written, and may wait briefly. Closed follows every close.
 	Closing()
 	Closed()
@@ -36,7 +39,8 @@ func (q *Queue) queuedLocked(r Receipt) {
 
 type unobserved struct{}
 
-func (unobserved) Writing(int64) {}
-func (unobserved) Written(int64) {}
-func (unobserved) Closing()      {}
-func (unobserved) Closed()       {}
+func (unobserved) Writing(int64)  {}
+func (unobserved) Written(int64)  {}
+func (unobserved) WantsAck() bool { return false }
+func (unobserved) Closing()       {}
+func (unobserved) Closed()        {}

@@ -100,6 +100,9 @@ const writeChunk = 64 << 10
 func (q *Queue) send(buf []byte, at int64) error {
 	for len(buf) > 0 {
 		n := min(len(buf), writeChunk)
+		if n == len(buf) && n > 1 && q.observer.WantsAck() {
+			n--
+		}
 		if now, limit := time.Now(), q.config.WriteTimeout; q.writeUntil.Sub(now) < limit/4*3 {
 			q.writeUntil = now.Add(limit)
 			q.nc.SetWriteDeadline(q.writeUntil)
@@ -175,7 +178,8 @@ func (q *Queue) EndPipeline() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.drainLocked()
-	if idle := q.head == len(q.queue) && q.writing+q.messageBytes == 0; idle && len(q.out.B) > 0 && cap(q.out.B) <= memory.FreeBytes {
+	idle := q.head == len(q.queue) && q.writing+q.messageBytes == 0
+	if idle && len(q.out.B) > 0 && cap(q.out.B) <= memory.FreeBytes && !q.observer.WantsAck() {
 		q.observer.Writing(q.sent + int64(len(q.out.B)))
 		if n := q.direct.write(q.out.B); n > 0 {
 			q.sent += int64(n)
