@@ -120,7 +120,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		Publishing: c.publishes.Busy, Feed: s.messages,
 	}
 	c.runs.Replies = c.replies
-	c.deliveries = delivery.Client{Backend: s.backend, Timeout: s.limits.RequestTimeout, Replies: c.replies, Memory: c.memory}
+	c.deliveries = delivery.Client{Backend: s.backend, Timeout: s.limits.RequestTimeout, Replies: c.replies, Memory: c.memory, Log: s.log}
 	c.publishes.Replies, c.publishes.Publish = c.replies, s.publishAll
 	c.desc.proto, c.desc.multi, c.desc.redirect = 2, -1, -1
 	c.desc.lastAt.Store(c.since.UnixNano())

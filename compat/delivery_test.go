@@ -32,6 +32,19 @@ func (n *interruptedNode) Propose(ctx context.Context, p raft.Proposal) (raft.Re
 	return r, err
 }
 
+func (n *interruptedNode) Submit(p raft.Proposal, done func(raft.Reply, error)) {
+	n.Node.Submit(p, func(r raft.Reply, err error) {
+		if r.Given() == 0 || n.between.Load() == nil {
+			done(r, err)
+			return
+		}
+		go func() {
+			(*n.between.Swap(nil))()
+			done(r, err)
+		}()
+	})
+}
+
 func (n *interruptedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
 	if q.Kind == engine.QueryStreamRest && n.failPages.Load() {
 		return engine.Answer{}, errs.Of(errs.NoLeader)
@@ -116,6 +129,57 @@ func TestLargeDeliveryReturnsWhatItCannotLoad(t *testing.T) {
 	c.want("XDEL s 2-1 6-1", ":2")
 	if got := strings.Join(entryTimes(c.together("XREADGROUP GROUP g c STREAMS s 0")[0]), ""); got != "12*3456*7" {
 		t.Errorf("the history has %s", got)
+	}
+}
+
+func TestLargeDeliveryReturnsIfItsClientHasLeft(t *testing.T) {
+	node := &interruptedNode{Node: servertest.Nodes(t, 1)[0]}
+	s, addr := start(t, Options{Backend: node})
+	c := dial(t, addr)
+	for _, x := range []struct{ drop, option, pipeline string }{
+		{"NO", "NOACK", "SET k v\r\n"}, {"NO", "", "SET k v\r\n"}, {"YES", "NOACK", "SET k v\r\n"},
+		{"NO", "NOACK", ""}, {"NO", "BLOCK 0", ""},
+	} {
+		t.Log(x)
+		c.fillStream()
+		c.want("TERCET SETSTREAM s DROPACKNOWLEDGED "+x.drop, "+OK")
+		leaves, left := dial(t, addr), make(chan struct{})
+		node.between.Store(new(func() {
+			for _, other := range s.clients.list() {
+				if other.nc.RemoteAddr().String() == leaves.nc.LocalAddr().String() {
+					other.replies.Kill("")
+				}
+			}
+			close(left)
+		}))
+		leaves.raw(x.pipeline + "XREADGROUP GROUP g gone COUNT 7 " + x.option + " STREAMS s >\r\n" + x.pipeline)
+		<-left
+		var got []string
+		testenv.Eventually(t, "all entries", func() bool {
+			if reply := c.together("XREADGROUP GROUP g c NOACK STREAMS s >")[0]; reply != "*-1" {
+				got = append(got, entryTimes(reply)...)
+			}
+			return len(got) >= 7
+		})
+		if strings.Join(got, "") != "1234567" {
+			t.Errorf("the next reader got %s", got)
+		}
+		c.check([][2]string{{"XPENDING s g", "*4|:0|…"}})
+	}
+}
+
+func TestReadThatCannotLoadALargeEntryReturnsIt(t *testing.T) {
+	node := &damagedNode{Node: servertest.Nodes(t, 1)[0]}
+	_, addr := start(t, Options{Backend: node})
+	c := dial(t, addr)
+	c.want("XGROUP CREATE s g 0 MKSTREAM", "+OK")
+	c.do("XADD", "s", "1-1", "f", strings.Repeat("1", 5<<20))
+	const read = "XREADGROUP GROUP g c NOACK STREAMS s >"
+	node.damaged.Store(true)
+	c.check([][2]string{{read, "-ERR …"}})
+	node.damaged.Store(false)
+	if got := c.together(read)[0]; !strings.Contains(got, "$5242880|111") {
+		t.Errorf("the next read gets %s", short(got))
 	}
 }
 

@@ -2,9 +2,12 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/compat/internal/operation"
@@ -14,6 +17,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/settle"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft"
 )
@@ -31,6 +35,7 @@ type Client struct {
 	Timeout time.Duration
 	Replies *replies.Queue
 	Memory  *memory.Client
+	Log     hclog.Logger
 	// Polls has those in flight.
 	Polls streamcmd.Polls
 }
@@ -61,10 +66,8 @@ func (c *Client) Submit(op *operation.Op, room int) {
 			return
 		}
 		go func(r raft.Reply) {
-			err := net.ErrClosed
-			if s.AwaitTurn(context.Background(), memory.LargeBytes) {
-				err = c.Finish(read, &r.Result, s.Held())
-			}
+			s.AwaitTurn(context.Background(), memory.LargeBytes)
+			err := c.Finish(read, &r.Result, s.Held())
 			c.Polls.End(read)
 			s.Complete(r, err)
 		}(r)
@@ -72,45 +75,83 @@ func (c *Client) Submit(op *operation.Op, room int) {
 }
 
 func complete(cmd engine.Command, r *engine.Result) bool {
-	return r.Stream == nil || r.Stream.Rest == nil && !streamcmd.DeliveryCut(cmd, r)
+	if r.Stream == nil {
+		return true
+	}
+	_, isRead := cmd.(*engine.StreamReadGroup)
+	return r.Stream.Rest == nil && !streamcmd.DeliveryCut(cmd, r) && (!isRead || len(r.Stream.InParts()) == 0)
 }
 
 // Finish completes a result, up to the limit of a reply. held is the memory that the reply has reserved. The client's earlier commands
-// must have completed. An error is an unknown outcome.
+// must have completed, or its connection be closed. If a read fails, its new entries go back to their groups. Those of a claim stay pending.
 func (c *Client) Finish(cmd engine.Command, r *engine.Result, held *int64) error {
 	if complete(cmd, r) {
 		return nil
 	}
+	b := &builder{Client: c, held: held}
+	b.delivery = settle.Delivery{Command: cmd, Load: b.loadEntries, Propose: b.write, SearchTime: c.Timeout, Warn: c.Log.Warn}
+	err := b.build(cmd, r)
+	if _, isRead := cmd.(*engine.StreamReadGroup); err != nil && isRead {
+		aborted := *r.Stream
+		return b.delivery.Abort(&aborted, err)
+	}
+	return err
+}
+
+// builder builds one reply.
+type builder struct {
+	*Client
+	delivery settle.Delivery
+	held     *int64
+	// size is the memory of the entries so far.
+	size int64
+}
+
+// build loads a result, and delivers what remains in further steps. After an error, r has every entry that is still to be taken back.
+func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
 	began := time.Now()
-	c.Replies.AwaitLarge()
-	b := builder{Client: c, held: held}
-	if !b.load(cmd, r) || !streamcmd.DeliveryCut(cmd, r) {
-		return b.unknown
+	b.Replies.AwaitLarge()
+	read, isRead := cmd.(*engine.StreamReadGroup)
+	pending := isRead && read.NoAck && r.Stream.Rest != nil && !r.Stream.Rest.NoAck
+	whole, err := b.load(r, isRead)
+	if err := cmp.Or(err, b.delivery.Unsettled, b.connected()); err != nil {
+		return err
+	}
+	if pending {
+		b.delivery.Acknowledge(r.Stream.Reads...)
+	}
+	if !whole || !streamcmd.DeliveryCut(cmd, r) {
+		return nil
 	}
 	// A further step would see the later commands of the pipeline. Without AllowRest that is better than a reply of only 4 MiB.
-	if read, ok := cmd.(*engine.StreamReadGroup); ok && c.Polls.Cut(cmd) && read.RestMiB > 0 {
+	if isRead && b.Polls.Cut(cmd) && read.RestMiB > 0 {
 		return nil
 	}
 	streamcmd.FinishDelivery(cmd, r, began, func(rest engine.Command) engine.Result {
 		if b.size >= limits.TransactionBytesMax || b.reserve() != nil {
 			return engine.Result{Code: errs.ReplyTooLarge}
 		}
-		page := b.propose(rest)
+		page, err := b.write(rest)
+		if err != nil {
+			page.Code = errs.CodeOf(err)
+			if errs.From(err).Outcome() == errs.Unknown {
+				unknown = err
+			}
+		}
 		b.count(page.Stream)
 		return page
 	})
-	return b.unknown
+	if unknown != nil || !isRead { // a claim's parts are loaded as its reply is written
+		return unknown
+	}
+	return cmp.Or(b.assemble(r.Stream), b.connected())
 }
 
-// builder builds one reply.
-type builder struct {
-	*Client
-	held *int64
-	// size is the memory of the entries so far, and unknown the error of a command with an unknown outcome.
-	size    int64
-	unknown error
-	// searchEnd is when splitReadable stops bisecting.
-	searchEnd time.Time
+func (b *builder) connected() error {
+	if b.Memory.Context().Err() != nil {
+		return net.ErrClosed
+	}
+	return nil
 }
 
 func (b *builder) count(r *engine.StreamResult) {
@@ -121,8 +162,8 @@ func (b *builder) count(r *engine.StreamResult) {
 
 // reserve waits until the reply may grow by a page.
 func (b *builder) reserve() error {
-	if b.Memory.Context().Err() != nil {
-		return net.ErrClosed
+	if err := b.connected(); err != nil {
+		return err
 	}
 	if err := b.Memory.Reserve(b.held, min(max(b.size+memory.LargeBytes-*b.held, 1), memory.LargeBytes)); err != nil {
 		return err
@@ -134,15 +175,4 @@ func (b *builder) write(cmd engine.Command) (engine.Result, error) {
 	reply, err := b.Backend.Propose(context.Background(), raft.Proposal{Command: cmd.AppendTo(nil), Timeout: b.Timeout})
 	b.Replies.NoteWrite(&reply, err)
 	return reply.Result, err
-}
-
-// propose is write for a command on whose outcome the reply depends.
-func (b *builder) propose(cmd engine.Command) engine.Result {
-	r, err := b.write(cmd)
-	if err != nil {
-		if r.Code = errs.CodeOf(err); errs.From(err).Outcome() == errs.Unknown {
-			b.unknown = err
-		}
-	}
-	return r
 }

@@ -44,6 +44,8 @@ type Env struct {
 	Spawn func(f func()) bool
 	// Fatal stops the node.
 	Fatal func(error)
+	// Warn logs a message with pairs of keys and values.
+	Warn func(message string, args ...any)
 	// Publishes is the durability of a publish that specifies none and is forwarded by a node of an earlier release.
 	Publishes Require
 	// BytesMax limits the total size of the commands queued for an entry.

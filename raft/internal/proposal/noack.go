@@ -9,6 +9,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/node/settle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -82,9 +84,7 @@ func (l *Leader) settleExec(c *engine.Exec, r *engine.StreamResult, pending bool
 		x := &r.Exec[i]
 		switch read, isRead := c.Ops[i].Command.(*engine.StreamReadGroup); {
 		case x.Result.Stream == nil:
-			if err = l.loadWhole(&engine.StreamResult{Exec: r.Exec[i : i+1]}); err != nil {
-				err = integrity.ReadError(err)
-			}
+			err = l.loadWhole(&engine.StreamResult{Exec: r.Exec[i : i+1]})
 		case isRead:
 			err = l.sendReadable(read, x.Result.Stream, pending && read.NoAck, start)
 		default:
@@ -102,20 +102,19 @@ func (l *Leader) settleExec(c *engine.Exec, r *engine.StreamResult, pending bool
 // settleClaim leaves the readable entries in the result of a claim, and ignores other commands. A claim
 // of only unreadable entries succeeds too: an error would lose its cursor or its remaining IDs.
 func (l *Leader) settleClaim(c engine.Command, r *engine.StreamResult, start time.Time) error {
-	var undo engine.StreamNack
+	page := engine.StreamRead{Entries: r.Entries}
 	switch c := c.(type) {
 	case *engine.StreamClaim:
-		undo = engine.StreamNack{Key: c.Key, Group: c.Group, RetryCount: c.RetryCount}
+		page.Key = c.Key
 	case *engine.StreamAutoClaim:
-		undo = engine.StreamNack{Key: c.Key, Group: c.Group, RetryCount: -1}
+		page.Key = c.Key
 	default:
 		return nil
 	}
-	sent, back, err := l.splitReadable(r.Entries, start)
-	if r.Entries = sent; l.takeBackEntries(undo, back) {
-		return nil
-	}
-	return err
+	d := l.delivery(c, start)
+	err := d.LoadPage(&page)
+	r.Entries = page.Entries
+	return cmp.Or(err, d.Unsettled)
 }
 
 // searchPending is settleClaim, but follows the cursor while it finds only unreadable entries. Those
@@ -143,10 +142,7 @@ func (l *Leader) searchPending(c *engine.StreamAutoClaim, r *engine.StreamResult
 func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
 	start := time.Now()
 	failure := l.sendReadable(c, r, pending, start)
-	if failure != nil && !l.takeBackRest(c, r) {
-		return errs.Of(errs.OutcomeUnknown).With(failure)
-	}
-	if failure == nil || !l.canSearch() || slices.ContainsFunc(c.Streams, func(p engine.StreamPosition) bool { return !readsNew(c, p.Key) }) {
+	if failure == nil || !l.canSearch() || slices.ContainsFunc(c.Streams, func(p engine.StreamPosition) bool { return !settle.ReadsNew(p) }) {
 		return failure
 	}
 	searches := make([]search, len(c.Streams))
@@ -176,65 +172,52 @@ func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult
 // sendReadable leaves the readable entries in a result, and fails if there are only others. pending
 // says that the read was logged without NOACK.
 func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool, start time.Time) error {
-	var (
-		history engine.StreamResult
-		failure error
-		undone  = true
-	)
-	for _, s := range r.Reads {
-		if !readsNew(c, s.Key) {
-			history.Reads = append(history.Reads, s)
+	d := l.delivery(c, start)
+	var history engine.StreamResult
+	for _, page := range r.Reads {
+		if d.IsHistory(&page) {
+			history.Reads = append(history.Reads, page)
 		}
 	}
-	historyErr := l.loadWhole(&history) // a gap would tell the consumer that an entry is not pending
+	if err := l.loadWhole(&history); err != nil { // a gap would tell the consumer that an entry is not pending
+		return d.Abort(r, err)
+	}
 	for i := range r.Reads {
-		s := &r.Reads[i]
-		if !readsNew(c, s.Key) {
+		if d.IsHistory(&r.Reads[i]) {
 			continue
 		}
-		back := s.Entries
-		if s.Entries = nil; historyErr == nil {
-			var err error
-			s.Entries, back, err = l.splitReadable(back, start)
-			failure = cmp.Or(err, failure)
-		}
-		undone = l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1, Force: c.NoAck}, back) && undone
-		if pending {
-			l.acknowledgeEntries(s.Key, c.Group, s.Entries)
+		if err := d.LoadPage(&r.Reads[i]); err != nil {
+			return d.Abort(r, err)
 		}
 	}
-	r.Reads = slices.DeleteFunc(r.Reads, func(s engine.StreamRead) bool { return len(s.Entries) == 0 && readsNew(c, s.Key) })
-	if len(r.Reads) > 0 {
-		failure = nil
+	r.Reads = slices.DeleteFunc(r.Reads, func(page engine.StreamRead) bool { return len(page.Entries) == 0 && !d.IsHistory(&page) })
+	if len(r.Reads) == 0 && d.Unreadable != nil {
+		return d.Abort(r, d.Unreadable)
 	}
-	if failure = cmp.Or(historyErr, failure); failure != nil && undone {
-		return integrity.ReadError(failure)
+	// From level 8, every node that loads a rest also acknowledges the first page, which it can therefore still take back.
+	if pending && (r.Rest == nil || l.env.Engine.Level() < feature.Level8) {
+		d.Acknowledge(r.Reads...)
 	}
-	return failure
+	return nil
 }
 
-// splitReadable loads entries one by one, and returns those to send and those to take back. Each failure
-// asks the other members, so after a failure it stops loading at searchTimeout from start.
-func (l *Leader) splitReadable(entries []engine.StreamEntry, start time.Time) (sent, back []engine.StreamEntry, failure error) {
-	for i, entry := range entries {
-		if failure != nil && time.Since(start) > searchTimeout {
-			return sent, append(back, entries[i:]...), failure
-		}
-		one := engine.StreamResult{Entries: []engine.StreamEntry{entry}}
-		if err := l.loadWhole(&one); err != nil {
-			back, failure = append(back, entry), err
-		} else {
-			sent = append(sent, one.Entries...)
-		}
+// delivery returns what settles the result of a command. Its search ends at searchTimeout from start.
+func (l *Leader) delivery(c engine.Command, start time.Time) *settle.Delivery {
+	return &settle.Delivery{
+		Command: c, SearchTime: searchTimeout - time.Since(start), Warn: l.env.Warn,
+		Load: func(_ string, entries []engine.StreamEntry) ([]engine.StreamEntry, error) {
+			r := engine.StreamResult{Entries: slices.Clone(entries)}
+			err := l.loadWhole(&r)
+			return r.Entries, err
+		},
+		Propose: func(cmd engine.Command) (engine.Result, error) {
+			r, applied := l.await(cmd)
+			if !applied {
+				return r, errs.Of(errs.OutcomeUnknown)
+			}
+			return r, nil
+		},
 	}
-	return sent, back, failure
-}
-
-// readsNew reports whether a command reads a stream's new entries, and not its history.
-func readsNew(c *engine.StreamReadGroup, key string) bool {
-	return slices.ContainsFunc(c.Streams, func(p engine.StreamPosition) bool {
-		return p.Key == key && (p.New || p.ID == engine.StreamIDMax)
-	})
 }
 
 // loadWhole loads a result's entries, and checks the parts of large ones, which the caller loads.
@@ -248,41 +231,7 @@ func (l *Leader) loadWhole(r *engine.StreamResult) error {
 	if err == nil || errs.CodeOf(err) == errs.MessageNotFound {
 		return nil
 	}
-	return errs.Of(errs.OutcomeUnknown).With(err)
-}
-
-// takeBackEntries makes entries deliverable again, without counting a delivery, and reports whether it has.
-func (l *Leader) takeBackEntries(undo engine.StreamNack, entries []engine.StreamEntry) bool {
-	if len(entries) == 0 {
-		return true
-	}
-	undo.IDs, undo.Mode = idsOf(entries), engine.NackSilent
-	_, applied := l.await(&undo)
-	return applied
-}
-
-// takeBackRest is takeBackEntries for the new entries in the rest of a result that will not be sent.
-func (l *Leader) takeBackRest(c *engine.StreamReadGroup, r *engine.StreamResult) bool {
-	rest := r.Rest
-	return rest == nil || !slices.ContainsFunc(rest.Pages, func(s engine.StreamRead) bool {
-		return readsNew(c, s.Key) && !l.takeBackEntries(engine.StreamNack{Key: s.Key, Group: c.Group, RetryCount: -1, Force: c.NoAck}, s.Entries)
-	})
-}
-
-// acknowledgeEntries acknowledges the entries that NOACK would not have left pending.
-func (l *Leader) acknowledgeEntries(key, group string, entries []engine.StreamEntry) {
-	entries = slices.DeleteFunc(slices.Clone(entries), func(e engine.StreamEntry) bool { return e.Claimed })
-	if len(entries) > 0 {
-		l.await(&engine.StreamAck{Key: key, Group: group, IDs: idsOf(entries)})
-	}
-}
-
-func idsOf(entries []engine.StreamEntry) []engine.StreamID {
-	ids := make([]engine.StreamID, len(entries))
-	for i := range entries {
-		ids[i] = entries[i].ID
-	}
-	return ids
+	return integrity.ReadError(errs.Of(errs.OutcomeUnknown).With(err))
 }
 
 // await proposes one of the leader's own commands, and waits so that the client sees its effect.

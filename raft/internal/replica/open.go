@@ -155,7 +155,7 @@ func (r *Replica) buildService() {
 		Pressed: r.pressed, SyncTime: r.cfg.SyncTime, Refuse: r.refuse, Watermark: watermark, Holding: r.holding, Intended: r.RecordedZones,
 		RefuseWait: budget.RefuseNames,
 		Confirm:    r.reads.confirm, WhenCurrent: r.whenCurrent,
-		Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
+		Spawn: r.tasks.Go, Fatal: r.cfg.Fatal, Warn: r.log.Warn, Publishes: r.cfg.Publishes, BytesMax: r.cfg.QueueBytes})
 	r.machine.fx.Waits = r.Service.Waits
 }
 
