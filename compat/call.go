@@ -60,8 +60,10 @@ func effectsOf(row *kv.Command) pipeline.Effects {
 func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (operation.Op, bool) {
 	reads := !row.Writes()
 	return func(c *conn, a [][]byte) (operation.Op, bool) {
-		if row.Flushes && !c.s.opts.FlushAllowed {
-			return c.fail("ERR " + row.Name + " is not allowed on this node: it was not started with --flush-allowed")
+		if row.Flushes {
+			if text := c.s.refuseFlush(row.Name, int(c.db)); text != "" {
+				return c.fail(text)
+			}
 		}
 		if text := permit.RefuseKeys(row, a, c.s.databases()); text != "" {
 			return c.fail(text)

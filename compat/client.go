@@ -185,6 +185,7 @@ func cmdClientCapa(c *conn, a [][]byte) {
 }
 
 func cmdClientPause(c *conn, _ [][]byte) {
+	c.s.refusals.Add("client|pause")
 	c.w.Error("ERR CLIENT PAUSE is not supported: the other nodes would keep serving")
 }
 

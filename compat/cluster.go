@@ -285,5 +285,6 @@ func cmdClusterGetKeys(c *conn, a [][]byte) {
 
 // cmdClusterRefused rejects the subcommands that would change membership, leadership or slot assignment.
 func cmdClusterRefused(c *conn, a [][]byte) {
+	c.s.refusals.Add("cluster|" + strings.ToLower(string(a[1])))
 	c.w.Error("ERR CLUSTER " + strings.ToUpper(string(a[1])) + " is not supported: one shard has all slots, and its nodes are managed with the command tercet cluster")
 }

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/internal/contract/advice"
 )
 
 // bound returns the hosts that the server listens on, separated by spaces, for CONFIG GET bind.
@@ -85,10 +86,12 @@ func cmdConfigSet(c *conn, a [][]byte) {
 		name := argv.Clip(pair[0], 128)
 		i := slices.IndexFunc(parameters, func(p [2]string) bool { return is(pair[0], p[0]) })
 		if i < 0 {
+			c.s.refusals.Add("config|set")
 			c.w.Error("ERR Unknown option or number of arguments for CONFIG SET - '" + name + "'")
 			return
 		}
 		if p := parameters[i]; !sameSetting(p[1], lower(pair[1])) {
+			c.s.refusals.Add(advice.ConfigSet + p[0])
 			c.w.Error(strings.TrimSpace("ERR CONFIG SET failed (possibly related to argument '" + name + "') - can't set immutable config " + render.Alternative(p[0])))
 			return
 		}
@@ -115,10 +118,12 @@ func sameSetting(current, value string) bool {
 
 func cmdConfigResetStat(c *conn, _ [][]byte) {
 	c.s.stats.Reset()
+	c.s.refusals.Reset()
 	c.s.counts.reset(time.Now(), c.s.backend.Keyspace().Expired)
 	c.w.OK()
 }
 
 func cmdConfigRewrite(c *conn, _ [][]byte) {
+	c.s.refusals.Add("config|rewrite")
 	c.w.Error("ERR The server is running without a config file")
 }

@@ -11,8 +11,13 @@ import (
 // Commands implemented in internal/kv pass the selected database number to the engine in a field. For all other commands, the number is
 // encoded as a prefix of each key; see kv.Qualify.
 
+const errSelectInCluster = "ERR SELECT is not allowed in cluster mode"
+
 func cmdSelect(c *conn, a [][]byte) {
 	db, text := c.parseSelect(a)
+	if text == errSelectInCluster {
+		c.s.refusals.Add("select")
+	}
 	if text != "" {
 		c.w.Error(text)
 		return
@@ -30,7 +35,7 @@ func (c *conn) parseSelect(a [][]byte) (db uint8, text string) {
 	case n == 0:
 		return 0, ""
 	case c.s.opts.Cluster:
-		return 0, "ERR SELECT is not allowed in cluster mode"
+		return 0, errSelectInCluster
 	}
 	return uint8(n), c.checkDB("select", n)
 }

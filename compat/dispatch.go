@@ -38,6 +38,7 @@ func (c *conn) dispatch(args [][]byte) {
 			return
 		}
 		s.metrics.unknown(string(args[0]))
+		noteUnknown(c, args)
 		c.reject(spec, render.UnknownCommand(args))
 		return
 	case c.sentinelOnly && !onSentinelPort(spec):
@@ -45,6 +46,7 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	case badSub:
 		s.metrics.unknown(spec.Name + "|" + string(args[1]))
+		noteUnknown(c, args)
 		c.reject(spec, render.UnknownSubcommand(spec.Name, args[1]))
 		return
 	case !spec.Arguments(len(args)):

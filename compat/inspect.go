@@ -12,7 +12,7 @@ import (
 // sent since the node started.
 func (s *Server) Activity(maxClients int) (wire.ValkeyActivity, error) {
 	conns := s.clients.list()
-	a := wire.ValkeyActivity{Connections: len(conns), Unsupported: map[string]uint64{}}
+	a := wire.ValkeyActivity{Connections: len(conns), Unsupported: map[string]uint64{}, Refused: s.refusals.Recent()}
 	now := time.Now()
 	for _, c := range conns[:min(len(conns), maxClients)] {
 		a.Clients = append(a.Clients, c.activity(now))

@@ -43,7 +43,7 @@ func RunScripts(node *raft.Node, log hclog.Logger, reserveOutboxes bool) {
 }
 
 func (s *Server) newScriptRunner() *scripting.Runner {
-	config := scripting.Config{Cluster: s.cluster, Policy: s.policy, Relay: s.relay, Log: scriptLog(s.log)}
+	config := scripting.Config{Cluster: s.cluster, Policy: s.policy, Relay: s.relay, Refusals: &s.refusals, Log: scriptLog(s.log)}
 	if others, ok := s.backend.(Broadcaster); ok {
 		config.Others = others
 	}

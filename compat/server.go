@@ -24,6 +24,7 @@ import (
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/refusals"
 	"tercet.dev/tercet/compat/internal/replies"
 	"tercet.dev/tercet/compat/internal/scripting"
 	"tercet.dev/tercet/compat/internal/sentinel"
@@ -52,6 +53,8 @@ type Options struct {
 	MasterNames []string
 	// FlushAllowed enables FLUSHALL and FLUSHDB.
 	FlushAllowed bool
+	// FlushDatabases enables only FLUSHDB, in these databases. It never does in database 0, which holds the topics.
+	FlushDatabases []int
 	// ReserveOutboxes denies all users the keys that hold the messages deferred for neighbouring regions.
 	ReserveOutboxes bool
 	// Users are the users from the ACL file named UsersFrom. Without a file, users are replicated to all nodes and changed with ACL
@@ -157,6 +160,7 @@ type Server struct {
 	warnOnce   sync.Once // logs only the first rejection by protected mode
 	aclLog     aclLog
 	audits     audits
+	refusals   refusals.List
 	// memory is the byte budget shared by all clients' buffers (Limits.MemoryBytes). large is the separate budget for commands,
 	// transactions and replies above 4 MiB (Limits.LargeBytes).
 	memory   *memory.Budgets

@@ -63,6 +63,7 @@ valkey-mode: standalone                       # or cluster: one shard, and clien
 # valkey-acl: /etc/tercet/users.acl           # ACL file in Valkey's format; without it, ACL SETUSER stores users in the cluster
 # valkey-cert-users: true                     # authenticate clients as their certificate's common name; needs tls-client-ca
 # flush-allowed: true                         # allow FLUSHALL and FLUSHDB
+# flush-databases: [1, 2]                     # allow only FLUSHDB, in these databases
 
 # Initial members, the same on every node. After bootstrap, a node uses the list for its own address and to find members that have moved.
 peers: [n1=10.0.0.1:7400, n2=10.0.0.2:7400, n3=10.0.0.3:7400]

@@ -89,6 +89,7 @@ func (o *serverOptions) registerValkey(f *pflag.FlagSet) {
 	f.StringSliceVar(&o.Valkey.UpstreamKeep, "upstream-except", nil, "with --upstream: `patterns` of the keys that Tercet stores itself, such as 'orders*,contact-*'")
 	o.login.register(f)
 	f.BoolVar(&o.Valkey.FlushAllowed, "flush-allowed", false, "allow FLUSHALL and FLUSHDB")
+	f.StringSliceVar(&o.Valkey.FlushDatabases, "flush-databases", nil, "`numbers` of the databases, from 1 to 15, in which FLUSHDB is allowed")
 }
 
 func (a *app) serverCommand(o *serverOptions) *cobra.Command {

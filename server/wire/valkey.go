@@ -7,6 +7,15 @@ type ValkeyActivity struct {
 	Clients     []ValkeyClient `json:"clients"`
 	// Unsupported counts, by name, the commands that clients sent and Tercet does not implement.
 	Unsupported map[string]uint64 `json:"unsupported"`
+	// Refused lists the commands that were refused as unsupported or disabled within the last day, without the probes of client libraries.
+	Refused []ValkeyRefusal `json:"refused"`
+}
+
+// ValkeyRefusal is a refused command, and what an operator can do about it.
+type ValkeyRefusal struct {
+	Command string `json:"command"`
+	Calls   uint64 `json:"calls"`
+	Remedy  string `json:"remedy"`
 }
 
 // ValkeyClient is one connection to the Valkey port.

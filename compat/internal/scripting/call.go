@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/advice"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 )
@@ -97,6 +98,7 @@ func (r *Runner) allowed(args [][]byte) (bool, error) {
 func (r *Runner) call(args [][]byte, v3 bool) (kv.Value, error) {
 	spec, text := findInScript(args)
 	if spec == nil {
+		r.noteUnsupported(args)
 		return kv.Error(text), nil
 	}
 	run := scriptCommands[spec.ID]
@@ -104,6 +106,7 @@ func (r *Runner) call(args [][]byte, v3 bool) (kv.Value, error) {
 	case run == nil && strings.Contains(spec.Flags, "noscript"):
 		return kv.Error("ERR This Valkey command is not allowed from script"), nil
 	case run == nil:
+		r.noteUnsupported(args)
 		return kv.Error("ERR '" + spec.Name + "' is not allowed from scripts in Tercet: send it as a command of its own"), nil
 	}
 	if verdict, object := r.verdict(spec, args); verdict != acl.Allowed {
@@ -124,6 +127,17 @@ func (r *Runner) call(args [][]byte, v3 bool) (kv.Value, error) {
 		err = r.note(NoteAudit, words[:min(len(words), 1+operation.AuditArguments)]...)
 	}
 	return reply, err
+}
+
+// noteUnsupported lists a command that a script could not call, unless its arguments were at fault.
+func (r *Runner) noteUnsupported(args [][]byte) {
+	switch spec, badSub := command.Find(args); {
+	case r.Refusals == nil:
+	case spec == nil, badSub:
+		r.Refusals.AddUnknown(args, advice.InScript)
+	case !CanCall(spec):
+		r.Refusals.Add(spec.Name + advice.InScript)
+	}
 }
 
 // noteUndeclared records the keys that a script reads for a client with CLIENT TRACKING, and that the

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/compat/internal/keyless"
 	"tercet.dev/tercet/compat/internal/permit"
 	"tercet.dev/tercet/compat/internal/pubsub"
+	"tercet.dev/tercet/compat/internal/refusals"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
@@ -36,6 +37,8 @@ type Config struct {
 	// Relay counts the subscribers of a channel. Others reaches the other nodes' runners, and may be nil.
 	Relay  *pubsub.Relay
 	Others pubsub.Transport
+	// Refusals lists the commands that scripts call in vain. It may be nil.
+	Refusals *refusals.List
 	// Log implements redis.log.
 	Log func(level int, message string)
 }

@@ -3,9 +3,11 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -16,6 +18,7 @@ import (
 	"tercet.dev/tercet/compat"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/syncutil"
 )
 
@@ -30,6 +33,8 @@ type ValkeyConfig struct {
 	ACL          string
 	CertUsers    bool
 	FlushAllowed bool
+	// FlushDatabases are those in which FLUSHDB is allowed without FlushAllowed.
+	FlushDatabases []string
 	// Password, unless nil, replaces those of the user default before the port serves. An empty one is none.
 	Password *string
 	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
@@ -64,8 +69,25 @@ func (o *ValkeyConfig) check(clientCA bool) error {
 			invalid.Addf("--valkey-master-name %q: want 1 to 256 bytes without spaces", name)
 		}
 	}
+	_, err := o.flushDatabases()
+	invalid.Wrap("--flush-databases", err)
+	invalid.AddIf(len(o.FlushDatabases) > 0 && o.Mode == "cluster", "--flush-databases: --valkey-mode cluster has only database 0")
 	invalid.AddIf(o.CertUsers && !clientCA, "--valkey-cert-users needs --tls-client-ca to verify the certificates")
 	return invalid.Err()
+}
+
+func (o *ValkeyConfig) flushDatabases() (numbers []int, _ error) {
+	for _, text := range o.FlushDatabases {
+		db, err := strconv.Atoi(strings.TrimSpace(text))
+		if err != nil || db < 0 || db >= kv.Databases {
+			return nil, fmt.Errorf("%q: want numbers from 1 to %d, as in 1,2", text, kv.Databases-1)
+		}
+		if db == 0 {
+			return nil, errors.New("database 0 holds the topics: give the application another, or use --flush-allowed")
+		}
+		numbers = append(numbers, db)
+	}
+	return numbers, nil
 }
 
 // advertised is what others are told about where this node's Valkey port is.
@@ -108,6 +130,7 @@ func (o *ValkeyConfig) open(node valkeyBackend, listeners, sentinels []net.Liste
 		Limits: compat.Limits{MemoryBytes: valkeyMemory(node.MemoryBudget())}, FlushAllowed: o.FlushAllowed, Insecure: insecure, TLS: secured.TLS, ClientCertificates: clientCerts, CertificateUsers: o.CertUsers,
 	}
 	options.MasterNames, options.Limits.Connections = o.MasterNames, o.connections
+	options.FlushDatabases, _ = o.flushDatabases() // check has passed them
 	options.Upstream, options.UpstreamKeep, options.ReserveOutboxes = o.Upstream, o.UpstreamKeep, o.reserveOutboxes
 	if o.ACL != "" {
 		users, err := compat.LoadUsersFile(o.ACL)

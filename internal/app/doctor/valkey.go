@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
 	"slices"
@@ -18,6 +19,7 @@ func diagnoseValkey(f *Facts) (findings []Finding) {
 		findings = append(findings, Finding{Check: "valkey", Status: status, Message: message, Fix: fix})
 	}
 	checkUnheldQueues(f, warn)
+	checkRefusals(f, warn)
 	return findings
 }
 
@@ -68,4 +70,22 @@ func valkeyCLI(n *Node) []string {
 		words = append(words, "--tls")
 	}
 	return words
+}
+
+// checkRefusals reports the commands that share a remedy together.
+func checkRefusals(f *Facts, report report) {
+	calls := map[string]float64{}
+	for _, n := range f.Nodes {
+		for _, s := range n.Metrics.series(advice.RefusedMetric) {
+			calls[labelOf(s, "command")] += s.GetGauge().GetValue()
+		}
+	}
+	byRemedy := map[string][]string{}
+	for _, command := range slices.Sorted(maps.Keys(calls)) {
+		remedy := advice.Remedy(command)
+		byRemedy[remedy] = append(byRemedy[remedy], fmt.Sprintf("%s (calls: %.0f)", advice.Title(command), calls[command]))
+	}
+	for _, remedy := range slices.Sorted(maps.Keys(byRemedy)) {
+		report(Warning, "refused within the last day, which clients may not report: "+strings.Join(byRemedy[remedy], ", "), remedy)
+	}
 }
