@@ -140,7 +140,7 @@ func TestLargeDeliveryReturnsIfItsClientHasLeft(t *testing.T) {
 		{"NO", "NOACK", "SET k v\r\n"}, {"NO", "", "SET k v\r\n"}, {"YES", "NOACK", "SET k v\r\n"},
 		{"NO", "NOACK", ""}, {"NO", "BLOCK 0", ""},
 	} {
-		t.Log(x)
+		t.Logf("%q", x)
 		c.fillStream()
 		c.want("TERCET SETSTREAM s DROPACKNOWLEDGED "+x.drop, "+OK")
 		leaves, left := dial(t, addr), make(chan struct{})

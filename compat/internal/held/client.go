@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/sys/sockbuf"
 )
 
 const (
@@ -304,7 +305,7 @@ func (c *Client) checkOld() (alive bool) {
 	switch pops := c.inTransitLocked(); {
 	case len(pops)+len(c.queued) == 0:
 	case s.silence >= c.h.HostSilenceMax:
-		c.socket.discardOutput()
+		sockbuf.DiscardOnClose(c.nc)
 		return false
 	case len(pops) > 0 && left(pops[0]) > 0:
 		c.armLocked(max(left(pops[0]), gatherDelay))

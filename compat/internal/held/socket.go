@@ -32,7 +32,6 @@ type tcpState struct {
 var untold = tcpState{delivered: true}
 
 type socket struct {
-	tcp *net.TCPConn
 	raw syscall.RawConn
 	// ask sets last. It is allocated once.
 	ask  func(fd uintptr)
@@ -46,7 +45,6 @@ func (s *socket) open(nc net.Conn) {
 		nc = secured.NetConn()
 	}
 	if tcp, ok := nc.(*net.TCPConn); ok {
-		s.tcp = tcp
 		_ = tcp.SetKeepAliveConfig(keepAlive) // the server's slower probes remain
 	}
 	if c, ok := nc.(syscall.Conn); ok {
@@ -72,11 +70,4 @@ func (s *socket) state() tcpState {
 		s.last.silence = min(s.last.silence, time.Since(s.owedSince))
 	}
 	return s.last
-}
-
-// discardOutput keeps the kernel from retransmitting the replies after the close.
-func (s *socket) discardOutput() {
-	if s.tcp != nil {
-		_ = s.tcp.SetLinger(0) // it fails only if the connection is closed
-	}
 }
