@@ -4,7 +4,7 @@ import { change } from "./api.js";
 import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { figure } from "./figures.js";
-import { count, plural } from "./format.js";
+import { count, plural, sentence } from "./format.js";
 import { badge, button, card, muted, notice, table } from "./ui.js";
 
 /** @typedef {"delayed" | "ready" | "unsettled" | "parked"} Count */
@@ -34,6 +34,11 @@ const states = { active: ["good", "Active"], retiring: ["info", "Retiring"], ret
 /** @param {Deployment} d */
 const stateBadge = (d) => (d.deploymentId ? badge(...states[d.state ?? (d.retiring ? "retiring" : "active")]) : badge("warn", "No subscription"));
 
+/** @typedef {{severity: "info" | "warning" | "error", message: string, fix: string}} PlanFinding */
+
+/** @type {(findings?: PlanFinding[]) => Child[]} */
+const notices = (findings = []) => findings.map((f) => notice(f.severity === "info" ? "info" : "warn", f.message, sentence(f.fix)));
+
 /** @param {Deployment} d */
 const handOverButton = (d) => button("Hand over", () => ask({
   title: `Hand over the messages of ${d.deploymentId}?`,
@@ -42,18 +47,18 @@ const handOverButton = (d) => button("Hand over", () => ask({
   submit: async () => {
     const path = `v1/deployments/${encodeURIComponent(d.deploymentId)}/hand-over?application=${encodeURIComponent(d.application ?? "")}`;
     for (let sum = 0; ;) {
-      /** @type {{redriven: number, skipped?: unknown[], more?: boolean}} */
-      const { redriven, skipped, more } = await change("POST", path);
+      /** @type {{redriven: number, more?: boolean, findings?: PlanFinding[]}} */
+      const { redriven, more, findings } = await change("POST", path);
       sum += redriven;
       if (more) continue;
       const done = `Handed over, with ${plural(sum, "dead letter")}.`;
-      return skipped?.length ? notice("warn", done, `Skipped ${plural(skipped.length, "group")} whose route the current deployment lacks.`) : done;
+      return [h("p", {}, done), notices(findings)];
     }
   },
 }), "small");
 
 /**
- * @param {Deployment[]} deployments
+ * @param {(Deployment & {findings?: PlanFinding[]})[]} deployments
  * @param {Status} status
  */
 export function deploymentsCard(deployments, status) {
@@ -72,5 +77,5 @@ export function deploymentsCard(deployments, status) {
     counted("Delayed", "delayed"), counted("Ready", "ready"), counted("Not acknowledged", "unsettled"),
     { title: "Dead", class: "num", cell: dead },
     { title: "", cell: (d) => status.admin && (d.state ?? "active") !== "active" && d.groups.length > 0 && handOverButton(d) },
-  ], deployments));
+  ], deployments), deployments.flatMap((d) => notices(d.findings)).map((n) => h("div", { class: "inset" }, n)));
 }
