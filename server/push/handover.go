@@ -96,6 +96,11 @@ func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 	if err := d.handOver(ctx, c, m, left.Groups, &out); err != nil {
 		return 0, nil, errs.New(errs.OutcomeUnknown, "the hand-over ended early, after %d dead letters; repeat it: %s", out.Redriven, errs.From(err).Text()).With(err)
 	}
+	for i := range out.Skipped {
+		if g := &out.Skipped[i]; call.Allows(readAccess, g.Topic) != nil { // a polling group's topic need not be the application's
+			g.Topic, g.ConsumerGroup = "", ""
+		}
+	}
 	return http.StatusOK, out, nil
 }
 

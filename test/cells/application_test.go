@@ -80,3 +80,21 @@ func TestMovedTopicWithoutAGroupCountsLosses(t *testing.T) {
 	root.cli("", "group create t g")
 	equal(t, "listed beside a real group", strings.Contains(root.cli("", "group list t"), census.UnroutedGroup), false)
 }
+
+func TestPlanCountsInAnotherCellAndProceedsWithoutIt(t *testing.T) {
+	in := start(t, 1, 1)
+	root := in.at(0)
+	endpoint := httptest.NewServer(http.NotFoundHandler())
+	defer endpoint.Close()
+	manifest := "source: shop\nstrict: true\nsubscriptions:\n- topic: t\n  paused: true\n  url: " + endpoint.URL + "\n  consumerGroup: "
+	root.cli(manifest+"old", "apply -f -")
+	root.move("t", 1)
+	root.publish("t", "x")
+	equal(t, "handled", root.consume("t", "old"), "x")
+	out, err := root.run(manifest+"new", "apply -f - --prune")
+	equal(t, "refused", err != nil, true)
+	contains(t, out, "runs 1 stored message again")
+	in.cut(0, 1)
+	root.awaitUp(1)
+	contains(t, root.cli(manifest+"new", "apply -f - --prune"), "the plan is incomplete")
+}

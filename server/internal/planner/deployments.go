@@ -106,8 +106,8 @@ func (r *Routing) Deployment(left *wire.DeploymentDrain) (findings []wire.Findin
 		return findings
 	}
 	for _, s := range where(r.subs, func(s *Subscription) bool { return s.Source == app.Name && s.DeploymentID != id }) {
-		if host, old := r.oldCode(s); old && host == id {
-			findings = appendNew(findings, stillPushed(s, host))
+		if d != nil && d.PrunedAt > 0 && r.host(s) == d && r.works(s) {
+			findings = appendNew(findings, stillPushed(s, id))
 		}
 	}
 	for _, s := range r.schedules {
@@ -123,7 +123,7 @@ func (r *Routing) Deployment(left *wire.DeploymentDrain) (findings []wire.Findin
 func (r *Routing) Configuration() []wire.Finding {
 	findings := r.sharedGroups()
 	for _, s := range r.subs {
-		if d := r.record(s.Source).Deployment(s.DeploymentID); d != nil && slices.Contains(d.Omitted, s.route()) && !s.Retiring && !r.works(s) {
+		if !s.Retiring && r.omitted(s) && !r.works(s) {
 			findings = append(findings, unpruned(s))
 		}
 	}
@@ -207,8 +207,11 @@ func (r *Routing) Reruns(topic, group, deployment string, parked bool, read Read
 		noun = "dead letter"
 	}
 	for _, other := range r.groupsOf(subs[i].Source, topic) {
-		current := func(s *Subscription) bool { return s.ConsumerGroup == other && r.lasts(s) }
-		if other == group || slices.ContainsFunc(subs, current) || r.hasBoth(subs[i].Source, deployment, topic, group, other) {
+		beside := func(s *Subscription) bool {
+			recorded := r.records[s.Source] != nil
+			return s.ConsumerGroup == other && !s.Retiring && (!recorded || r.hasBoth(s.Source, s.DeploymentID, topic, group, other))
+		}
+		if other == group || slices.ContainsFunc(subs, beside) || r.hasBoth(subs[i].Source, deployment, topic, group, other) {
 			continue
 		}
 		var t tally
@@ -216,7 +219,7 @@ func (r *Routing) Reruns(topic, group, deployment string, parked bool, read Read
 		if t.n > 0 {
 			f := groupFinding(wire.FindingRepeat, deployment, wire.DrainGroup{Topic: topic, ConsumerGroup: group})
 			f.Message = fmt.Sprintf("group %s can run %s again, after group %s", label(group), t.describe(noun), label(other))
-			f.Fix = "if both groups belong to one route, check with " + shell.Code("tercet message show %s ID", topic) + " which have run"
+			f.Fix = "if both groups belong to one route, see " + shell.Code("tercet message show %s ID", topic) + ", and drop what has run"
 			findings = append(findings, f)
 		}
 	}

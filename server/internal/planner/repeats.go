@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/internal/contract/census"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -55,12 +56,13 @@ type repeat struct {
 
 func (c *change) repeats() (findings []wire.Finding) {
 	for _, s := range where(c.after.subs, c.owns) {
-		if c.before.works(c.before.byKey[s.key()]) || !c.after.works(s) {
+		if c.before.confirmed(c.before.byKey[s.key()]) || !c.after.confirmed(s) {
 			continue
 		}
 		byGroup := map[string]*repeat{}
 		for _, topic := range c.read.Topics(s.Topic) {
-			if c.after.handler(topic, s.ConsumerGroup, s.DeploymentID) == s && !c.before.reaches(topic, s.ConsumerGroup, s.DeploymentID) {
+			previous := c.before.handler(topic, s.ConsumerGroup, s.DeploymentID)
+			if c.after.handler(topic, s.ConsumerGroup, s.DeploymentID) == s && !c.before.confirmed(previous) {
 				c.countRepeats(s, topic, byGroup)
 			}
 		}
@@ -73,7 +75,8 @@ func (c *change) repeats() (findings []wire.Finding) {
 			}
 			switch {
 			case r.replaces && r.n > 0:
-				message := fmt.Sprintf("group %s runs %s%s again, after group %s", label(s.ConsumerGroup), r.describe("stored message"), of(s), label(other))
+				message := fmt.Sprintf("group %s runs %s%s again, after group %s",
+					label(s.ConsumerGroup), r.describe("stored message"), of(s), label(other))
 				findings = append(findings, s.finding(wire.FindingRepeat, wire.SeverityError, message, c.repeatFix(s, other, r.topic)))
 			case r.n > 0 && !noted:
 				noted = true
@@ -94,6 +97,9 @@ func (c *change) countRepeats(s *Subscription, topic string, byGroup map[string]
 			continue
 		}
 		replaces := !added && !c.lists(topic, other)
+		if !replaces && s.DeploymentID != "" && !c.before.reaches(topic, other, s.DeploymentID) {
+			continue // an ordinary rollout counts nothing
+		}
 		o := census.Overlap{Other: other, FromEnd: s.Start == "end"}
 		for _, t := range c.after.on(topic) {
 			switch {
@@ -142,7 +148,8 @@ func (c *change) isAdded(s *Subscription, topic string) bool {
 // hasBoth reports whether a deployment's manifest has two groups side by side, so that neither repeats the other.
 func (r *Routing) hasBoth(source, deployment, topic, a, b string) bool {
 	d := r.record(source).Deployment(deployment)
-	return d != nil && len(d.Omitted) == 0 && d.Takes(topic, a) && d.Takes(topic, b)
+	either := func(route application.Route) bool { return route.Takes(topic, a) || route.Takes(topic, b) }
+	return d != nil && d.Takes(topic, a) && d.Takes(topic, b) && !slices.ContainsFunc(d.Omitted, either)
 }
 
 func (c *change) repeatFix(s *Subscription, other, topic string) string {

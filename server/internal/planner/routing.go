@@ -62,6 +62,8 @@ type Routing struct {
 	wild    []*Subscription
 	// hosts has the deployment that was last applied at each endpoint, whose code therefore runs there.
 	hosts map[endpoint]*application.Deployment
+	// vercel has the subscriptions that come from a vercel.json.
+	vercel map[*Subscription]bool
 }
 
 type endpoint struct{ source, url string }
@@ -69,17 +71,18 @@ type endpoint struct{ source, url string }
 // NewRouting indexes a cluster's configuration. A record replaces an earlier one of the same name.
 func NewRouting(subs []*Subscription, records []*application.Record, schedules []wire.PlanSchedule) *Routing {
 	r := &Routing{subs: subs, schedules: schedules, records: map[string]*application.Record{}, byKey: map[key]*Subscription{},
-		byTopic: map[string][]*Subscription{}, hosts: map[endpoint]*application.Deployment{}}
+		byTopic: map[string][]*Subscription{}, hosts: map[endpoint]*application.Deployment{}, vercel: map[*Subscription]bool{}}
+	for _, app := range records {
+		r.records[app.Name] = app
+	}
 	for _, s := range subs {
-		r.byKey[s.key()] = s
+		known := r.record(s.Source).Known(s.route())
+		r.byKey[s.key()], r.vercel[s] = s, known != nil && known.Vercel
 		if strings.HasSuffix(s.Topic, "*") {
 			r.wild = append(r.wild, s)
 		} else {
 			r.byTopic[s.Topic] = append(r.byTopic[s.Topic], s)
 		}
-	}
-	for _, app := range records {
-		r.records[app.Name] = app
 	}
 	for name, app := range r.records {
 		for _, d := range app.Deployments {
@@ -141,40 +144,56 @@ func (r *Routing) serves(topic, deployment string) bool {
 func (r *Routing) host(s *Subscription) *application.Deployment {
 	for url := s.URL; strings.Contains(url, "://"); url = url[:strings.LastIndexByte(url, '/')] {
 		if d := r.hosts[endpoint{s.Source, url}]; d != nil {
+			if s.DeploymentID == "" && d.PrunedAt > 0 {
+				return nil // a pruned deployment without an ID leaves the record, and may have come later
+			}
 			return d
 		}
-		if !r.fromVercel(s) && !strings.HasSuffix(url, "/") {
+		if !r.vercel[s] && !strings.HasSuffix(url, "/") {
 			break
 		}
 	}
 	return nil
 }
 
-func (r *Routing) fromVercel(s *Subscription) bool {
-	known := r.record(s.Source).Known(s.route())
-	return known != nil && known.Vercel
+// omitted reports whether the last manifest of a subscription's deployment lacked it.
+func (r *Routing) omitted(s *Subscription) bool {
+	d := r.record(s.Source).Deployment(s.DeploymentID)
+	return d != nil && (d.Routes[s.route()] == "" || slices.Contains(d.Omitted, s.route()))
 }
+
+// confirmed reports whether a subscription works, and its deployment's last manifest had it.
+func (r *Routing) confirmed(s *Subscription) bool { return r.works(s) && !r.omitted(s) }
 
 // works reports whether a subscription exists, and the code at its URL has its route. Only a vercel.json can show that
 // it has not.
 func (r *Routing) works(s *Subscription) bool {
-	if s == nil || s.listed || !r.fromVercel(s) {
+	if s == nil || s.listed || !r.vercel[s] {
 		return s != nil
 	}
 	host := r.host(s)
-	if host == nil {
+	if host == nil || host.ID == s.DeploymentID && !r.omitted(s) {
 		return true
 	}
+	here, elsewhere := false, false
 	for route, url := range host.Routes {
+		if slices.Contains(host.Omitted, route) {
+			continue
+		}
+		if !strings.HasPrefix(s.URL, url+"/") {
+			elsewhere = true
+			continue
+		}
 		same := route == s.route()
 		if own := r.byKey[key{route, host.ID}]; own != nil && strings.HasPrefix(own.URL, url+"/") {
 			same = sameURL(own, s)
 		}
-		if same && !slices.Contains(host.Omitted, route) {
+		if same {
 			return true
 		}
+		here = true
 	}
-	return false
+	return elsewhere && !here // the deployment has moved, and its former code may still run here
 }
 
 func sameURL(a, b *Subscription) bool {
@@ -190,6 +209,6 @@ func (r *Routing) oldCode(s *Subscription) (deployment string, ok bool) {
 		return host.ID, host.PrunedAt > 0
 	}
 	return s.DeploymentID, !slices.ContainsFunc(r.subs, func(o *Subscription) bool {
-		return !o.Retiring && o.Source == s.Source && (sameURL(o, s) || o.DeploymentID == s.DeploymentID)
+		return !o.Retiring && o.Source == s.Source && (sameURL(o, s) || o.DeploymentID == s.DeploymentID && !r.vercel[s])
 	})
 }

@@ -25,8 +25,8 @@ func (c *change) stranded() (findings []wire.Finding) {
 			}
 		}
 		severity, cause := wire.SeverityError, "their subscription is deleted"
-		if !c.before.works(s) {
-			severity = wire.SeverityWarning // an earlier change stranded them
+		if !c.before.works(s) || c.before.omitted(s) && c.after.serves(s.Topic, s.DeploymentID) {
+			severity = wire.SeverityWarning // an earlier manifest has removed or renamed the route
 		}
 		if next != nil {
 			cause = lacksRoute

@@ -53,16 +53,19 @@ func TestMonthOfDeployments(t *testing.T) {
 	for _, name := range []string{"pinned", "handOver", "unpinned"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := harness.Start(t, harness.Options{Nodes: 1, Args: []string{"--push-allow", "127.0.0.0/8", "--virtual-clock"}})
-			s := &shop{t: t, client: c.Leader().NewClient(), runs: map[string][]string{}, ticks: map[string]int{}}
-			defer s.client.Close()
-			server := httptest.NewServer(s)
-			defer server.Close()
-			m := &month{T: t, rand: harness.Rand(harness.Seed(t), name), shop: s, url: server.URL, dir: t.TempDir(), pinned: name != "unpinned",
-				model: model{handOver: name == "handOver", hosts: map[int]*release{}, seen: map[string]int{}}}
-			m.run()
+			startMonth(t, name).run()
 		})
 	}
+}
+
+func startMonth(t *testing.T, name string) *month {
+	c := harness.Start(t, harness.Options{Nodes: 1, Args: []string{"--push-allow", "127.0.0.0/8", "--virtual-clock"}})
+	s := &shop{t: t, client: c.Leader().NewClient(), runs: map[string][]string{}, ticks: map[string]int{}}
+	t.Cleanup(s.client.Close)
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	return &month{T: t, rand: harness.Rand(harness.Seed(t), name), shop: s, url: server.URL, dir: t.TempDir(), pinned: name != "unpinned",
+		model: model{handOver: name == "handOver", hosts: map[int]*release{}, seen: map[string]int{}}}
 }
 
 func (m *month) run() {
@@ -160,6 +163,15 @@ func (m *month) build() *release {
 func (m *month) deploy(r *release, prune bool) {
 	m.Logf("%v: apply %s on host %d, prune %t: %v %v", m.now, r.name, r.host, prune, r.files, r.groups)
 	m.current, m.hosts[r.host] = r, r
+	m.writeManifest(r, "")
+	if out, ok := m.applyManifest(fmt.Sprint("apply -f tercet.yaml --prune=", prune)); !ok || repeatPattern.MatchString(out) {
+		m.Fatal(out)
+	}
+	m.apply(r, prune)
+	m.wait(0)
+}
+
+func (m *month) writeManifest(r *release, head string) {
 	functions, more := map[string]any{}, ""
 	for topic, file := range r.files {
 		functions["api/"+file+".js"] = map[string]any{"experimentalTriggers": []any{map[string]string{"type": "queue/v2beta", "topic": topic}}}
@@ -168,7 +180,7 @@ func (m *month) deploy(r *release, prune bool) {
 		}
 	}
 	project, _ := json.Marshal(map[string]any{"functions": functions})
-	manifest := fmt.Sprintf(`source: shop
+	manifest := head + fmt.Sprintf(`source: shop
 groups: [{topic: jobs, name: worker}]
 vercel: [{app: "%s/%d", deploymentId: %s, ordered: true, maxDeliveries: 1, park: true, parkedRetentionSeconds: %d, %s}]
 schedules: [{name: daily, topic: reports, cron: "@daily", body: tick, deploymentId: %[3]s}]
@@ -181,14 +193,15 @@ schedules: [{name: daily, topic: reports, cron: "@daily", body: tick, deployment
 			m.Fatal(err)
 		}
 	}
+}
+
+// applyManifest runs an apply, and starts the hosts' code.
+func (m *month) applyManifest(command string) (output string, ok bool) {
 	m.shop.mu.Lock() // pushes wait until the secret is known
-	out, ok := m.try(fmt.Sprint("apply -f tercet.yaml --prune=", prune))
-	m.shop.hosts, m.shop.secret = maps.Clone(m.hosts), cmp.Or(m.shop.secret, regexp.MustCompile(`whsec_\S+`).FindString(out))
-	if m.shop.mu.Unlock(); !ok {
-		m.Fatal(out)
-	}
-	m.apply(r, prune)
-	m.wait(0)
+	defer m.shop.mu.Unlock()
+	output, ok = m.try(command)
+	m.shop.hosts, m.shop.secret = maps.Clone(m.hosts), cmp.Or(m.shop.secret, regexp.MustCompile(`whsec_\S+`).FindString(output))
+	return output, ok
 }
 
 func (m *month) traffic(from *release) {

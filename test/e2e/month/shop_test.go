@@ -53,7 +53,7 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !s.signed(r, body) {
 		s.t.Errorf("the push of %s to %s is not signed with the first secret", body, r.URL)
 	}
-	if code.files[topic] != path[3] || !s.run(code, r.Header.Get("Ce-Vqsmessageid"), string(body)) {
+	if code == nil || code.files[topic] != path[3] || !s.run(code, r.Header.Get("Ce-Vqsmessageid"), string(body)) {
 		w.WriteHeader(http.StatusInternalServerError)
 		return
 	}

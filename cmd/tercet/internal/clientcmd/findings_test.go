@@ -111,6 +111,7 @@ func TestPlanOfARenamedRoute(t *testing.T) {
 	s.order("")
 	s.refuses(renamed, "stdin:4: ", "runs 2 stored messages again", keep)
 	s.apply(renamed+"  start: end", "--prune --dry-run", true)
+	s.apply(s.manifest("b", "null", "billing"), "--dry-run", false, "can run twice")
 	s.apply(renamed, "--force", true, "runs 2 stored messages again", "apply with --prune")
 	s.prints("doctor", "lacks the route")
 	s.passes(renamed)
@@ -163,7 +164,10 @@ func TestPlanOfARedrive(t *testing.T) {
 	s.apply(s.manifest("b", "null", "billing"), "--prune", true)
 	s.passMinutes(0)
 	s.apply(s.manifest("b", "null", "orders"), "--prune", true)
-	s.prints(redrive, "can run 1 dead letter again, after group api/billing.js")
+	for range 2 { // the dead letter outlives its message
+		s.prints(redrive, "can run 1 dead letter again, after group api/billing.js")
+		s.passMinutes(1500)
+	}
 }
 
 func TestPlanOfTwoApplications(t *testing.T) {

@@ -125,7 +125,6 @@ func TestRenamedRouteWarnsOrStartsAtTheEnd(t *testing.T) {
 	c.awaitGroup("t2", "old", func(g wire.Group) bool { return g.Ready == 1 })
 	c.apply(manifest+"new", "--dry-run", true, "stdin:3: ", "runs 2 stored messages again", "group old", "start: end")
 	c.apply(manifest+"new\n  start: latest", "", false, "stdin:7: ", "beginning or end")
-	c.awaitGroup("t2", "old", func(g wire.Group) bool { return g.Ready == 1 })
 	manifest += "new\n  start: end\ngroups: [{topic: t, name: new, fair: true}]"
 	c.apply(manifest, "--prune", true, "1 deleted", "their subscription is deleted: 1 undelivered")
 	for _, topic := range []string{"t", "t2"} {
