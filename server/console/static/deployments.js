@@ -71,11 +71,12 @@ export function deploymentsCard(deployments, status) {
     const href = others.length > 0 ? "#/dead-letters" : `#/topics/${encodeURIComponent(first.topic)}/groups/${encodeURIComponent(first.consumerGroup)}/dead-letters`;
     return h("a", { href }, count(total(d.groups, "parked")));
   };
-  return deployments.length > 0 && card("Deployments", null, table([
+  const findings = deployments.flatMap((d) => notices(d.findings)).map((n) => h("div", { class: "inset" }, n));
+  return deployments.length > 0 && card("Deployments", null, findings, table([
     { title: "Deployment", class: "wrap", cell: (d) => [d.deploymentId || "Others", d.application && muted(` of ${d.application}`)] },
     { title: "State", cell: stateBadge },
     counted("Delayed", "delayed"), counted("Ready", "ready"), counted("Not acknowledged", "unsettled"),
     { title: "Dead", class: "num", cell: dead },
     { title: "", cell: (d) => status.admin && (d.state ?? "active") !== "active" && d.groups.length > 0 && handOverButton(d) },
-  ], deployments), deployments.flatMap((d) => notices(d.findings)).map((n) => h("div", { class: "inset" }, n)));
+  ], deployments));
 }
