@@ -42,7 +42,7 @@ linters:
           files: ["${config-path}/server/**", "!${config-path}/server/node/**", "!${config-path}/server/client/**", "!$test"]
           deny: [*bench, *node, *client, *app, &compat {pkg: tercet.dev/tercet/compat, desc: imports point down}]
         layer-raft:
-          files: ["${config-path}/raft/**", "${config-path}/internal/node/{documents,handle}/**", "!$test"]
+          files: ["${config-path}/raft/**", "${config-path}/internal/node/{documents,handle,settle}/**", "!$test"]
           deny: [*bench, *app, *compat, &server {pkg: tercet.dev/tercet/server, desc: imports point down}]
         layer-engine:
           files: ["${config-path}/engine/**"]
@@ -57,7 +57,7 @@ linters:
           files: ["${config-path}/wal/**", "${config-path}/internal/node/smallfile/**"]
           deny: [*bench, *app, *compat, *server, *raft, &engine {pkg: tercet.dev/tercet/engine, desc: imports point down}]
         layer-leaves:
-          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!${config-path}/internal/node/{documents,handle}/**", "!${config-path}/internal/node/smallfile/**", "!$test"]
+          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!${config-path}/internal/node/{documents,handle,settle}/**", "!${config-path}/internal/node/smallfile/**", "!$test"]
           deny: [*bench, *app, *compat, *server, *raft, *engine, *wal, {pkg: tercet.dev/tercet/internal/script, desc: imports point down}]
         # The engine's packages, lowest first. Each rule keeps one of them from being imported by those before it.
         engine-proto: {files: ["**/engine/internal/order/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/proto$}]}
