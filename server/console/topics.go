@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
 )
@@ -112,6 +113,10 @@ func (l *listing) matches(name string) bool {
 	return l.search == "" || strings.Contains(strings.ToLower(name), l.search)
 }
 
+func (l *listing) matchesGroup(name string) bool {
+	return l.matches(name) || l.matches(routefile.Label(name))
+}
+
 // page sorts the entries and returns those of the page. Ties are in the order of their names.
 func (l *listing) page(entries []entry) []entry {
 	key, sign := sortKeys[l.sort], 1
@@ -198,7 +203,7 @@ func (c *Console) serveGroups(call *server.Call) (any, error) {
 	for t := range s.visible(call.Principal()) {
 		for i := range t.groups {
 			g := &t.groups[i]
-			if (!deadOnly || g.Dead > 0) && (len(names) == 0 || slices.Contains(names, g.name)) && (l.matches(t.name) || l.matches(g.name)) {
+			if (!deadOnly || g.Dead > 0) && (len(names) == 0 || slices.Contains(names, g.name)) && (l.matches(t.name) || l.matchesGroup(g.name)) {
 				entries = append(entries, entry{t, g})
 			}
 		}
@@ -311,7 +316,7 @@ func (c *Console) serveTopic(call *server.Call) (any, error) {
 	t := c.tracker.topic(&stats, wall)
 	var entries []entry
 	for i := range t.groups {
-		if g := &t.groups[i]; (only == "" || g.name == only) && l.matches(g.name) {
+		if g := &t.groups[i]; (only == "" || g.name == only) && l.matchesGroup(g.name) {
 			entries = append(entries, entry{&t, g})
 		}
 	}

@@ -242,6 +242,7 @@ interface StoredTopic {
 }
 
 interface Message {
+  expiresAt?: string;
   messageId: string;
   offset: number;
   timestamp: string;
@@ -315,6 +316,7 @@ interface Deployment {
 }
 
 interface Subscription {
+  retiring?: boolean;
   id: string;
   topic: string;
   consumerGroup: string;

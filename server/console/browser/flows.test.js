@@ -1,6 +1,7 @@
 // What a person does in the console, in order. TestBrowser starts the cluster.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { after, afterEach, before, test } from "node:test";
@@ -361,6 +362,66 @@ test("hand a pruned deployment's dead letter to the current one", async (t) => {
   await see("Handed over, with 1 dead letter.");
   await region("Deployments").getByRole("row", { name: /^old of shop Retiring 0 0 0 0/ }).waitFor();
   assert.deepEqual(paths, ["/old", "/new"]);
+});
+
+/** Returns the arguments, percent-encoded, that tercet gets when an element's text is selected and pasted into a shell. */
+async function pasted(element) {
+  const text = await element.evaluate((e) => {
+    getSelection().selectAllChildren(e);
+    return getSelection().toString();
+  });
+  const out = execFileSync("bash", ["--norc", "-O", "failglob", "-c", `tercet() { printf '%s\\0' "$@"; }; ${text}`], { encoding: "latin1" });
+  const escape = (c) => `%${c.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
+  return out.split("\0").slice(0, -1).map((arg) => arg.replace(/[^\w.-]/g, escape));
+}
+
+test("a route's dead letter, from the send to the overview", async () => {
+  const [file, name] = ["app/(jobs)/[id]/route.ts", "app_S_28jobs_29_S_5Bid_5D_Sroute_Dts"];
+  await api("PUT", `/v1/topics/routed/groups/${name}`, { settings: { maxDeliveries: 1, park: true, parkedRetentionSeconds: 259_200 } });
+  await open("topics/routed");
+  await see(file, region("Consumer groups"));
+  await click("Send message");
+  await dialog().locator("datalist option[value=dpl_2]").waitFor({ state: "attached" });
+  await dialog().getByLabel("Deployment").fill("dpl_7");
+  await screenshot("send");
+  await confirm("Send");
+  await fail("routed", name, (await receive("routed", name))[0], "no");
+
+  await open("");
+  const row = region("Checks").getByRole("row", { name: /^Warning .*"routed" has 1 dead letter; the first is deleted in 2 days/ });
+  assert.deepEqual(await pasted(row.locator("code").first()), ["parked", "list", "routed", "app%2F%28jobs%29%2F%5Bid%5D%2Froute.ts"]);
+  await see("the Valkey port of each of n1, n2 and n3", region("Checks"));
+  assert.equal(await region("Checks").locator(".good").count(), 0);
+  await screenshot("findings");
+  await row.getByRole("link").click();
+  await see("Failed", region("By reason"));
+  await screenshot("route");
+  await region("Messages").getByRole("row", { name: /dpl_7/ }).getByRole("link").click();
+  await see("Dead letter: failed", region(`Group ${file}`));
+  await open(`dead-letters?search=${encodeURIComponent("(jobs)/")}`);
+  await see(`routed / ${file}`);
+  await api("DELETE", "/v1/topics/routed");
+});
+
+test("commands survive a paste into a shell", async () => {
+  for (const name of ["-x", "a%20%20b%27%22%24HOME%60%21%2A%5C", "a%0A%0D%09%271", "%FF%C3%A9", "%C3%A9%C2%A0", "%7E"]) {
+    await api("PUT", `/v1/topics/${name}/groups/${name}`, {});
+    for (const [path, verb, operands, flags] of [
+      [`groups/${name}`, "receive", [name], ["--group", name, "--ack"]],
+      [`groups/${name}/dead-letters`, "group set", [name, name], ["--max-deliveries", "5", "--park"]],
+      ["messages", "send", [name, "%7B%22id%22%3A%201%7D"], []],
+    ]) {
+      await open(`topics/${name}/${path}`);
+      const words = name === "-x" ? [...flags, "--", ...operands] : [...operands, ...flags];
+      assert.deepEqual(await pasted(page.locator(".command code", { hasText: `tercet ${verb}` })), [...verb.split(" "), ...words]);
+    }
+    await api("DELETE", `/v1/topics/${name}`);
+  }
+  const key = "-a  `b'";
+  (await valkey(["XADD", key, "1-1", "f", "v"], ["XGROUP", "CREATE", key, "g", "0"], ["XDEL", key, "1-1"])).end();
+  await open("");
+  assert.deepEqual(await pasted(region("Checks").locator("code", { hasText: "`b" })), ["group", "show", "--", "-a%20%20%60b%27", "g"]);
+  (await valkey(["DEL", key])).end();
 });
 
 test("run one delayed message and cancel another", async () => {

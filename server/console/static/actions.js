@@ -4,12 +4,12 @@ import { change, pathOf, request } from "./api.js";
 import { ask, field, select } from "./dialog.js";
 import { h } from "./dom.js";
 import { backlog } from "./figures.js";
-import { plural } from "./format.js";
+import { groupLabel, plural } from "./format.js";
 import { go } from "./location.js";
 import { button } from "./ui.js";
 
 /** @param {Row} row */
-export const describe = (row) => (row.group ? `group ${row.group}` : `topic ${row.topic}`);
+export const describe = (row) => (row.group ? `group ${groupLabel(row.group)}` : `topic ${row.topic}`);
 
 /**
  * Returns what has to be typed to confirm: the name, unless a keyboard cannot produce it.
@@ -54,7 +54,7 @@ export const deleteButton = (row) => button("Delete", () => ask({
     : `This deletes the topic, its messages and its ${plural(row.groups, "group")}. It cannot be undone.`),
   action: row.group ? "Delete group" : "Delete topic",
   danger: true,
-  typeToConfirm: confirmation(row.group ?? row.topic),
+  typeToConfirm: confirmation(row.group ? groupLabel(row.group) : row.topic),
   submit: async () => {
     await change("DELETE", `v1/${pathOf(row)}`);
     go(row.group ? `#/topics/${row.topicPath}` : "#/topics");
@@ -123,6 +123,19 @@ export function parseHeaders(text) {
   }));
 }
 
+/** The field for a message's deployment. It suggests those that have a subscription, if the token may list them. */
+function deploymentField() {
+  const suggestions = h("datalist", { id: "deployments" });
+  /** @type {Promise<{subscriptions: Subscription[]}>} */
+  const listed = request("GET", "v1/subscriptions");
+  listed.then(({ subscriptions }) => {
+    const ids = new Set(subscriptions.filter((s) => !s.retiring).flatMap((s) => s.deploymentId ?? []));
+    suggestions.append(...[...ids].map((value) => h("option", { value })));
+  }, () => {});
+  const input = h("input", { name: "deployment", list: "deployments", pattern: "[A-Za-z0-9_\\-]{1,256}", autocomplete: "off" });
+  return [field("Deployment", input, "A pinned subscription gets only what names its ID."), suggestions];
+}
+
 /** @param {Row} [topic] */
 export const sendButton = (topic) => button("Send message", () => ask({
   title: topic ? `Send a message to ${topic.topic}` : "Send a message",
@@ -133,12 +146,14 @@ export const sendButton = (topic) => button("Send message", () => ask({
     h("div", { class: "fields" },
       field("Content type", h("input", { name: "type", value: "application/json", required: true })),
       field("Delay in seconds", h("input", { name: "delay", type: "number", min: 0, value: 0, required: true }))),
+    deploymentField(),
     field("Headers", h("textarea", { name: "headers", rows: 2, placeholder: "Name: value", spellcheck: "false" })),
   ],
   action: "Send",
   submit: async (value) => {
     const topicPath = topic?.topicPath ?? value("topic");
-    const headers = { ...parseHeaders(value("headers")), "Content-Type": value("type"), "Vqs-Delay-Seconds": value("delay") };
+    const pinned = value("deployment") && { "Vqs-Deployment-Id": value("deployment") };
+    const headers = { ...parseHeaders(value("headers")), ...pinned, "Content-Type": value("type"), "Vqs-Delay-Seconds": value("delay") };
     /** @type {{messageId: string}} */
     const { messageId } = await request("POST", `api/v3/topic/${topicPath}`, { body: value("body"), headers });
     return ["Message sent. ", h("a", { href: `#/topics/${topicPath}/messages/${encodeURIComponent(messageId)}` }, "Follow it")];

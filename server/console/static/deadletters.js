@@ -4,13 +4,14 @@ import { get, getGroup, pathOf, read } from "./api.js";
 import { preview } from "./body.js";
 import { h } from "./dom.js";
 import { columns, deadLettersLink, nameLink } from "./figures.js";
-import { count, plural, relative, shellWord } from "./format.js";
+import { count, groupLabel, plural, relative } from "./format.js";
 import { withQuery } from "./location.js";
 import { idColumn } from "./messages.js";
 import { continueAt } from "./placement.js";
 import { byCause, causeOf, errorPattern, reasonLabel } from "./reasons.js";
 import { changeDeadLetters } from "./redrive.js";
-import { crumbsOf } from "./topics.js";
+import { commandLine } from "./shell.js";
+import { crumbsOf, groupOperand } from "./topics.js";
 import { badge, button, card, empty, footer, heading, linkButton, listing, moment, pager, pageSize, search, table } from "./ui.js";
 
 const sampleStep = 1000;
@@ -19,9 +20,9 @@ const causesShownMax = 25;
 /** A sample is kept this long while dead letters only arrive, because reading one makes the node load the messages. */
 const sampleLifeMs = 15_000;
 
-/** @type {(topic: string, group: string) => Child} */
-const noDeadLetters = (topic, group) => empty("No dead letters", "A group keeps a failing message as a dead letter once it has a delivery limit.",
-  `tercet group set ${shellWord(topic)} ${shellWord(group)} --max-deliveries 5 --park`);
+/** @type {(topicPath: string, groupPath: string) => Child} */
+const noDeadLetters = (topicPath, groupPath) => empty("No dead letters", "A group keeps a failing message as a dead letter once it has a delivery limit.",
+  commandLine("tercet group set", [topicPath, groupOperand(groupPath)], ["--max-deliveries", "5", "--park"]));
 
 /** @param {Route} route */
 export async function deadLetterGroupsPage(route) {
@@ -33,7 +34,7 @@ export async function deadLetterGroupsPage(route) {
     heading("Dead letters", { note: "Messages that a group stopped retrying." }),
     card(plural(list.total, "group"), search("Search topics and groups"),
       list.total === 0 ? none : table([
-        { ...columns.topicAndGroup, cell: (r) => nameLink(`${r.topic} / ${r.group}`, deadLettersLink(r)) },
+        { ...columns.topicAndGroup, cell: (r) => nameLink(`${r.topic} / ${groupLabel(r.group)}`, deadLettersLink(r)) },
         { ...columns.state, class: "wide" }, columns.dead, columns.retrying, columns.ackRate,
       ], list.rows, wanted),
       pager(wanted.offset, list.total)),
@@ -99,11 +100,11 @@ export async function deadLettersPage(route) {
   const [topicPath = "", groupPath = ""] = route.args;
   const { detail: { may, parts = [] }, group } = await getGroup(topicPath, groupPath);
   const top = heading("Dead letters", {
-    crumbs: [...crumbsOf(group), [group.group, `#/${pathOf(group)}`]],
+    crumbs: [...crumbsOf(group), [groupLabel(group.group), `#/${pathOf(group)}`]],
     note: plural(group.dead, "message"),
     actions: may.admin && group.dead > 0 && [button("Drop all", () => changeDeadLetters("drop", group), "danger"), button("Redrive all", () => changeDeadLetters("redrive", group), "primary")],
   });
-  if (group.dead === 0) return [top, h("div", { class: "card" }, noDeadLetters(group.topic, group.group))];
+  if (group.dead === 0) return [top, h("div", { class: "card" }, noDeadLetters(group.topicPath, group.groupPath))];
   if (!may.receive) return [top, h("div", { class: "card" }, empty("Reasons are hidden", "Reading dead letters needs a token with the scope receive."))];
 
   const wanted = Math.min(Number(route.query.get("sample")) || sampleStep, sampleMax);
@@ -143,6 +144,7 @@ export async function deadLettersPage(route) {
       matching.length === 0 ? empty("No dead letters have this reason") : table([
         idColumn(topicPath),
         { title: "Failed", class: "wide", cell: (letter) => moment(letter.parkedAt) },
+        { title: "Expires", class: "wide", cell: (letter) => (letter.expiresAt ? relative(letter.expiresAt) : "never") },
         { title: "Deliveries", class: "num wide", cell: (letter) => (letter.reason === "rejected" ? "–" : count(letter.deliveries)) },
         { title: "Deployment", cell: (letter) => letter.deploymentId ?? "–" },
         { title: "Body", class: "grow half", cell: (letter) => (loaded.has(letter.messageId) ? preview({ ...letter, body: loaded.get(letter.messageId) }) : "…") },

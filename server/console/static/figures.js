@@ -2,7 +2,7 @@
 
 import { pathOf } from "./api.js";
 import { h } from "./dom.js";
-import { bytes, count, duration, rate } from "./format.js";
+import { bytes, count, duration, groupLabel, rate } from "./format.js";
 import { badge, muted } from "./ui.js";
 
 /** @type {Record<GroupState, [Tone, string]>} */
@@ -19,7 +19,10 @@ const states = {
 };
 
 /** @param {Figures} f */
-export const stateBadge = (f) => badge(...states[f.state]);
+export function stateBadge(f) {
+  const [tone, label] = states[f.state];
+  return badge(tone === "good" && f.dead > 0 ? "muted" : tone, label);
+}
 
 /** @param {Figures} f */
 export const backlog = (f) => f.ready + f.inflight + f.retrying;
@@ -45,8 +48,8 @@ export const nameLink = (label, href) => h("a", { class: "name", href, title: la
 /** @satisfies {Record<string, Column<Row>>} */
 export const columns = {
   topic: { title: "Topic", sort: "name", class: "subject", cell: (r) => nameLink(r.topic, `#/topics/${r.topicPath}`) },
-  group: { title: "Group", sort: "name", class: "subject", cell: (r) => nameLink(r.group ?? "", `#/${pathOf(r)}`) },
-  topicAndGroup: { title: "Group", sort: "name", class: "subject", cell: (r) => nameLink(`${r.topic} / ${r.group}`, `#/${pathOf(r)}`) },
+  group: { title: "Group", sort: "name", class: "subject", cell: (r) => nameLink(groupLabel(r.group), `#/${pathOf(r)}`) },
+  topicAndGroup: { title: "Group", sort: "name", class: "subject", cell: (r) => nameLink(`${r.topic} / ${groupLabel(r.group)}`, `#/${pathOf(r)}`) },
   state: { title: "State", sort: "state", cell: stateBadge },
   backlog: { title: "Backlog", sort: "backlog", class: "num", cell: (r) => figure(backlog(r)) },
   ready: { title: "Ready", sort: "ready", class: "num", cell: (r) => figure(r.ready) },

@@ -51,14 +51,21 @@ export function relative(at) {
   return seconds > 0 ? `${duration(seconds)} ago` : `in ${duration(-seconds)}`;
 }
 
-/**
- * Quotes a name for a command that the reader may paste into a shell.
- * @param {string} word
- */
-export const shellWord = (word) => (/^[\w.:/@][\w.:/@-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+/** @type {Record<string, string>} */
+const escaped = { __: "_", _S: "/", _D: "." };
+/** The hexadecimal codes are those of the printable characters that have no shorter form. */
+const routeGroup = /^([A-Za-z\d-]|_[_SD]|_(2[\dA-C]|3[A-F]|40|5[B-E]|60|7[B-E]|(?!AD)[ABCEF][\dA-F]))+_D([jt]sx?|[cm][jt]s)$/;
 
 /**
- * Turns an API message into a sentence.
+ * Returns the file of the route that a group is named after, or else the group's name. It follows routefile.Label in Go.
+ * @param {string} [group]
+ */
+export const groupLabel = (group = "") =>
+  (routeGroup.test(group) ? group.replace(/_([_SD]|..)/g, (code, hex) => escaped[code] ?? String.fromCharCode(parseInt(hex, 16))) : group);
+
+/**
+ * Turns an API message into a sentence. A command at its start or end stays as it is.
  * @param {string} text
  */
-export const sentence = (text) => text && text.charAt(0).toUpperCase() + text.slice(1) + (text.endsWith(".") ? "" : ".");
+export const sentence = (text) =>
+  text && text.replace(/^(?!tercet )./, (first) => first.toUpperCase()) + (/\.$|(^| )tercet /.test(text) ? "" : ".");

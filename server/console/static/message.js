@@ -5,7 +5,7 @@ import { get, read } from "./api.js";
 import { asText, decode, hexView, isJSON, jsonView } from "./body.js";
 import { h } from "./dom.js";
 import { nameLink } from "./figures.js";
-import { bytes, count, plural } from "./format.js";
+import { bytes, count, groupLabel, plural } from "./format.js";
 import { withQuery } from "./location.js";
 import { stateLabels } from "./messages.js";
 import { cellOf, offsetInCell } from "./placement.js";
@@ -91,9 +91,9 @@ export async function messagePage(route) {
   /** @param {GroupStory} g */
   const groupSection = (g) => {
     const groupPath = encodeURIComponent(g.group);
-    return h("section", { class: "story", "aria-label": `Group ${g.group}` },
+    return h("section", { class: "story", "aria-label": `Group ${groupLabel(g.group)}` },
       h("div", { class: "bar" },
-        h("div", { class: "title" }, nameLink(g.group, `#/topics/${topicPath}/groups/${groupPath}`), badge(tones[g.state] ?? "muted", stateLabels[g.state] ?? g.state)),
+        h("div", { class: "title" }, nameLink(groupLabel(g.group), `#/topics/${topicPath}/groups/${groupPath}`), badge(tones[g.state] ?? "muted", stateLabels[g.state] ?? g.state)),
         g.state === "parked" && may.admin && button("Redrive", () => redriveMessage({ ...topic, group: g.group, groupPath }, story.messageId), "small")),
       timeline(story, g));
   };

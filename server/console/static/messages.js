@@ -5,10 +5,10 @@ import { get, getGroup, pathOf, read } from "./api.js";
 import { preview } from "./body.js";
 import { h } from "./dom.js";
 import { columns, figure, nameLink } from "./figures.js";
-import { bytes, count, plural, shellWord } from "./format.js";
+import { bytes, count, groupLabel, plural } from "./format.js";
 import { go, messageLink, refresh, withQuery } from "./location.js";
 import { cellOf, continueAt, offsetInCell } from "./placement.js";
-import { crumbsOf, topicTable } from "./topics.js";
+import { crumbsOf, sendCommand, topicTable } from "./topics.js";
 import { button, card, empty, footer, heading, linkButton, moment, table, tabs } from "./ui.js";
 
 const limit = 25;
@@ -206,12 +206,12 @@ export async function messagesPage(route) {
   /** @param {Event} event */
   const onchange = ({ target }) => target instanceof HTMLSelectElement && go(withQuery({ ...firstPage, group: target.value }));
   const groupChoice = group && state !== "" && state !== "delayed" && h("label", { class: "inline" }, "Group",
-    h("select", { onchange }, (listed ? groups : [group, ...groups]).map((g) => h("option", { value: g.group, selected: g.group === group.group }, g.group))));
+    h("select", { onchange }, (listed ? groups : [group, ...groups]).map((g) => h("option", { value: g.group, selected: g.group === group.group }, groupLabel(g.group)))));
   const none = page.partial ? empty("No match so far")
     : isSet(search) ? empty("No message matches", state ? undefined : "Delayed messages are searched on their own tab.")
     : state ? empty("No messages in this state")
     : page.choice ? empty("No messages in this cell")
-    : empty("No messages", undefined, `tercet send ${shellWord(topic.topic)} '{"id": 1}'`);
+    : empty("No messages", undefined, sendCommand(topic.topicPath));
   return [
     heading("Messages", { crumbs: crumbsOf(topic), note: "Browsing does not affect delivery.", actions: [button("Refresh", refresh), may.publish && sendButton(topic)] }),
     h("div", { class: "bar" }, stateTabs, groupChoice, page.choice),

@@ -7,15 +7,21 @@ import { columns, countTiles } from "./figures.js";
 import { count, plural } from "./format.js";
 import { withQuery } from "./location.js";
 import { noTopics } from "./topics.js";
-import { badge, card, empty, footer, heading, notice, table, tiles } from "./ui.js";
+import { badge, card, empty, footer, heading, notice, prose, table, tiles } from "./ui.js";
 
 /** @param {Status} status */
 export const healthNotice = ({ health }) =>
   notice(/** @type {const} */ ({ ok: "good", warning: "warn", critical: "bad" })[health.level], health.summary,
-    health.link && health.link !== location.hash ? [health.detail, " ", h("a", { href: health.link }, "Details")] : health.detail);
+    health.link && health.link !== location.hash ? [prose(health.detail), " ", h("a", { href: health.link }, "Details")] : health.detail);
 
 /** @type {Record<Finding["status"], [Tone, string]>} */
 const results = { ok: ["good", "OK"], warn: ["warn", "Warning"], fail: ["bad", "Failure"] };
+
+/**
+ * What a deployment has left can include dead letters, so it is not shown as a passed check.
+ * @param {Finding} f
+ */
+const resultBadge = (f) => (f.status === "ok" && f.check === "deployments" ? badge("muted", "Note") : badge(...results[f.status]));
 
 /**
  * The findings of tercet doctor.
@@ -26,9 +32,9 @@ function checksCard({ findings = [], findingsTotal }, all) {
   const shown = findings.filter((f) => all || f.status !== "ok" || f.check === "deployments");
   return findings.length > 0 && card("Checks", h("a", { href: withQuery({ checks: all ? null : "all" }) }, all ? "Show less" : "Show all"),
     shown.length > 0 && table([
-      { title: "Result", cell: (f) => badge(...results[f.status]) },
+      { title: "Result", cell: resultBadge },
       { title: "Check", class: "wide", cell: (f) => f.check },
-      { title: "Finding", class: "wrap", cell: (f) => [h("a", { href: f.link }, f.message), f.fix && h("div", { class: "muted" }, `Fix: ${f.fix}`)] },
+      { title: "Finding", class: "wrap", cell: (f) => [h("a", { href: f.link }, f.message), f.fix && h("div", { class: "muted" }, "Fix: ", prose(f.fix))] },
     ], shown),
     shown.length === findings.length && findingsTotal > shown.length && footer(`The first ${shown.length} of ${count(findingsTotal)}. Run tercet doctor for all.`));
 }

@@ -1,7 +1,7 @@
 // Groups dead letters by why they failed.
 
 /** @type {Record<string, string>} */
-const labels = { lease_expired: "Lease expired", released: "Released", rejected: "Rejected", max_deliveries: "Claimed too often", expired: "Out of time" };
+const labels = { lease_expired: "Lease expired", released: "Failed", rejected: "Rejected", max_deliveries: "Claimed too often", expired: "Out of time" };
 
 /** @param {string | undefined} reason */
 export const reasonLabel = (reason) => labels[reason ?? ""] ?? "Unknown";

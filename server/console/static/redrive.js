@@ -3,7 +3,7 @@
 import { change, get, getGroup, pathOf } from "./api.js";
 import { ask, field, select } from "./dialog.js";
 import { h, patch } from "./dom.js";
-import { count, plural } from "./format.js";
+import { count, groupLabel, plural } from "./format.js";
 import { causeOf } from "./reasons.js";
 import { notice } from "./ui.js";
 
@@ -20,7 +20,7 @@ const outcome = (text, warning) => (warning ? notice("warn", text, warning) : te
  */
 export const redriveMessage = (group, messageId) => ask({
   title: "Redrive this message?",
-  content: h("p", {}, `Group ${group.group} receives it again, with a fresh allowance of deliveries.`),
+  content: h("p", {}, `Group ${groupLabel(group.group)} receives it again, with a fresh allowance of deliveries.`),
   action: "Redrive",
   submit: async () => {
     /** @type {Changed} */
@@ -77,7 +77,8 @@ export function changeDeadLetters(verb, group, selection) {
   ask({
     title: `${label} ${selection?.amount ?? plural(group.dead, "dead letter")}?`,
     content: [
-      h("p", {}, redrive ? `Group ${group.group} receives them again, with a fresh allowance of deliveries.` : `Group ${group.group} will never receive them. This cannot be undone.`),
+      h("p", {}, redrive ? `Group ${groupLabel(group.group)} receives them again, with a fresh allowance of deliveries.`
+        : `Group ${groupLabel(group.group)} will never receive them. This cannot be undone.`),
       selection && h("p", {}, selection.label),
       redrive && field("Rate", select("rate", [["", "As fast as possible"], ["500", "500 a second"], ["100", "100 a second"], ["10", "10 a second"], ["1", "1 a second"]])),
       progress,

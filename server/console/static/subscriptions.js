@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { deploymentsCard, shareOf } from "./deployments.js";
 import { h } from "./dom.js";
 import { backlog, columns } from "./figures.js";
-import { count, duration, plural, relative, sentence } from "./format.js";
+import { count, duration, groupLabel, plural, relative, sentence } from "./format.js";
 import { withQuery } from "./location.js";
 import { badge, empty, facts, footer, heading, linkButton, moment, notice, table } from "./ui.js";
 
@@ -32,7 +32,7 @@ function diagnose(s, groups) {
   if (state.state === "throttled") return ["warn", "Throttled", "The endpoint asked for a pause with Retry-After. Pushes resume when it ends."];
   if (state.topics === 0) return ["muted", "No topic", `No topic matches ${s.topic} yet.`];
   if (paused[0]) {
-    const which = paused[0].paused ? `Group ${paused[0].group} of topic ${paused[0].topic}` : `Topic ${paused[0].topic}`;
+    const which = paused[0].paused ? `Group ${groupLabel(paused[0].group)} of topic ${paused[0].topic}` : `Topic ${paused[0].topic}`;
     return ["warn", "Paused", `${which} is paused${paused.length > 1 ? `, and ${count(paused.length - 1)} more` : ""}.`];
   }
   if (state.stalled > 0) return ["warn", "Slow", `The endpoint has not responded to ${plural(state.stalled, "request")} within the lease.`];
@@ -43,7 +43,10 @@ function diagnose(s, groups) {
   if (groups.some((g) => g.rateLimited)) return ["info", "Rate limited", "Messages wait for the group's delivery rate limit."];
   if (sum((g) => g.retrying) > 0) return ["warn", "Retrying", `${plural(sum((g) => g.retrying), "message")} failed and will be pushed again after the retry delay.`];
   const pushedLately = Date.now() - Date.parse(state.lastPushAt ?? "") < 20_000; // the rate is that of all deployments
-  if (state.inflight > 0 || (pushedLately && sum((g) => g.ackRate) > 0)) return ["good", "Delivering", ""];
+  if (state.inflight > 0 || (pushedLately && sum((g) => g.ackRate) > 0)) {
+    const dead = sum((g) => g.dead);
+    return dead > 0 ? ["warn", "Delivering", `It has ${plural(dead, "dead letter")}.`] : ["good", "Delivering", ""];
+  }
   if (sum((g) => g.ready) > 0) {
     const delay = groups.find((g) => g.ready > 0 && g.initialDelaySeconds)?.initialDelaySeconds;
     if (delay) return ["info", "Waiting", `Messages wait for the initial delay of ${duration(delay)}.`];
@@ -64,7 +67,7 @@ function subscriptionCard(s, all, deployments) {
   const [tone, label, why] = diagnose(s, groups);
   const { state } = s;
   const errors = state?.recentErrors ?? (state?.lastError && state.lastErrorAt ? [{ error: state.lastError, at: state.lastErrorAt, count: 0 }] : []);
-  const name = `${s.topic} / ${s.consumerGroup}${s.deploymentId ? ` · ${s.deploymentId}` : ""}`;
+  const name = `${s.topic} / ${groupLabel(s.consumerGroup)}${s.deploymentId ? ` · ${s.deploymentId}` : ""}`;
   return h("section", { class: "card", "aria-label": name },
     h("header", {}, h("div", {}, h("h2", {}, name), h("code", { class: "muted" }, s.url)), badge(tone, label)),
     why && h("div", { class: "inset" }, notice(tone, why)),

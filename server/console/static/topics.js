@@ -5,13 +5,21 @@ import { get, getGroup, pathOf, read } from "./api.js";
 import { charts, loadSeries } from "./charts.js";
 import { h } from "./dom.js";
 import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figures.js";
-import { bytes, count, duration, plural, shellWord } from "./format.js";
+import { bytes, count, duration, groupLabel, plural } from "./format.js";
 import { keyCards } from "./keys.js";
 import { loadRoute, routeCard } from "./placement.js";
 import { loadSettings, overridesCard, settingsCard } from "./settings.js";
+import { commandLine } from "./shell.js";
 import { card, empty, facts, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
 
-export const noTopics = () => empty("No topics yet", "The first message creates its topic.", `tercet send orders '{"id": 1}' --server ${location.origin}`);
+/**
+ * @param {string} topicPath
+ * @param {string[]} [flags]
+ */
+export const sendCommand = (topicPath, flags) => commandLine("tercet send", [topicPath, encodeURIComponent('{"id": 1}')], flags);
+
+export const noTopics = () =>
+  empty("No topics yet", "The first message creates its topic.", sendCommand("orders", ["--server", encodeURIComponent(location.origin)]));
 
 /**
  * A searchable, sortable table of all topics.
@@ -43,9 +51,15 @@ export const crumbsOf = (row) => [["Topics", "#/topics"], [row.topic, `#/topics/
 
 /**
  * @param {Row} row
- * @param {string} group
+ * @param {string} groupPath
  */
-export const receiveCommand = (row, group) => `tercet receive ${shellWord(row.topic)} --group ${shellWord(group)} --ack`;
+export const receiveCommand = (row, groupPath) => commandLine("tercet receive", [row.topicPath], ["--group", groupOperand(groupPath), "--ack"]);
+
+/**
+ * Returns a group as commandLine takes it. The group of a route has no character that a path escapes.
+ * @param {string} path
+ */
+export const groupOperand = (path) => (groupLabel(path) === path ? path : encodeURIComponent(groupLabel(path)));
 
 /** @param {GroupDetail} group */
 function expiring({ expiring: n }) {
@@ -121,7 +135,7 @@ const lostCard = (byReason) => card("Lost messages", null, facts(Object.entries(
 /** @param {GroupDetail} group */
 function consumersCard(group) {
   const consumers = group.consumers ?? [];
-  if (consumers.length === 0) return card("Consumers", null, empty("No consumers", "No client has received a message in the last 5 minutes.", receiveCommand(group, group.group)));
+  if (consumers.length === 0) return card("Consumers", null, empty("No consumers", "No client has received a message in the last 5 minutes.", receiveCommand(group, group.groupPath)));
   return card("Consumers", null,
     table([
       { title: "Consumer", cell: (c) => h("span", { class: "name" }, c.name) },
@@ -140,7 +154,7 @@ export async function groupPage(route) {
     getGroup(topicPath, groupPath), read(route, `v1/${pathOf({ topicPath, groupPath })}`, { rates: false }), loadSeries(route, topicPath, groupPath), loadSettings(),
   ]);
   return [
-    heading(group.group, {
+    heading(groupLabel(group.group), {
       crumbs: crumbsOf(group),
       badge: stateBadge(group),
       note: plural(group.consumerCount, "consumer"),

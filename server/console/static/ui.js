@@ -4,6 +4,7 @@ import { ApiError } from "./api.js";
 import { h } from "./dom.js";
 import { count, relative, sentence, time } from "./format.js";
 import { current, withQuery } from "./location.js";
+import { splitCommands } from "./shell.js";
 
 export const pageSize = 50;
 
@@ -63,8 +64,14 @@ export function command(text) {
     getSelection()?.selectAllChildren(currentTarget.previousSibling);
     await navigator.clipboard?.writeText(text); // absent without HTTPS; the selection remains
   };
-  return h("div", { class: "command" }, h("code", {}, text), button("Copy", copy, "small"));
+  return h("div", { class: "command" }, h("code", { class: "shell" }, text), button("Copy", copy, "small"));
 }
+
+/**
+ * Text from the API. Its commands lose their backticks, and one click selects each.
+ * @param {string} text
+ */
+export const prose = (text) => splitCommands(text).map((part, i) => (i % 2 ? h("code", { class: "shell" }, part) : part));
 
 /**
  * An empty state.
@@ -79,7 +86,8 @@ export const empty = (title, text, next) => h("div", { class: "empty" }, h("stro
  * @param {string} title
  * @param {Child} [detail]
  */
-export const notice = (tone, title, detail) => h("div", { class: `notice ${tone}` }, h("strong", {}, title), detail && h("p", {}, detail));
+export const notice = (tone, title, detail) =>
+  h("div", { class: `notice ${tone}` }, h("strong", {}, title), detail && h("p", {}, typeof detail === "string" ? prose(detail) : detail));
 
 /** @param {unknown} error */
 export function errorNotice(error) {

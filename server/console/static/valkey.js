@@ -6,6 +6,7 @@ import { h } from "./dom.js";
 import { nameLink } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
 import { withQuery } from "./location.js";
+import { commandLine } from "./shell.js";
 import { badge, card, empty, footer, heading, linkButton, muted, notice, search, table, tabs, tiles } from "./ui.js";
 import { keyLength } from "./value.js";
 
@@ -64,7 +65,7 @@ export async function valkeyPage(route) {
     return [heading("Valkey"), h("div", { class: "card" },
       empty("The Valkey port is off", "Start the nodes with --valkey to accept Valkey and Redis clients.", "tercet server --node-id n1 --data ./n1 --valkey :6379"))];
   }
-  const cli = `valkey-cli -h ${host} -p ${port}`;
+  const cli = commandLine("valkey-cli", [], ["-h", encodeURIComponent(host ?? ""), "-p", port]) ?? "";
   const clients = nodes.flatMap((n) => (n.activity?.clients ?? []).map((client) => ({ ...client, node: n.id })));
   const connections = nodes.reduce((total, n) => total + (n.activity?.connections ?? 0), 0);
   /** @type {Map<string, number>} */
