@@ -56,6 +56,8 @@ type Config struct {
 	Contact            server.ContactOptions
 	Failover           region.Config
 
+	// PeerTokenFile is the token file or configuration file that PeerToken came from, if any.
+	PeerTokenFile string
 	// FullGrace keeps a stopping node serving for all of DrainGrace, even with no connection open.
 	FullGrace bool
 	// SyncDelay and Majority are for benchmarks: a slower disk, and acknowledgements that do not wait for the third zone.
@@ -140,6 +142,7 @@ func (o *Config) Raft() (raft.Config, error) {
 	}
 	if public, _ := server.CheckBind(o.Peer, true, false); public && !securePeers && !o.Insecure {
 		invalid.Addf("--peer: address %q can be reached from other machines: give the nodes certificates with --peer-token or --peer-tls-cert, or pass --insecure", o.Peer)
+		invalid.AddIf(len(o.Peers)+len(o.Join) > 0 && !raft.Belongs(o.Data), "%s", nodecert.EmptyDiskRemedy(o.NodeID))
 	}
 	invalid.Add(o.Valkey.check(o.Security.Files.ClientCA != ""))
 	invalid.AddIf(o.HTTP == o.Peer && !strings.HasSuffix(o.HTTP, ":0"), "--http and --peer are both %s", o.HTTP)

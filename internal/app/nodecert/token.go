@@ -2,6 +2,7 @@ package nodecert
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
@@ -10,6 +11,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"tercet.dev/tercet/internal/input/shell"
 )
 
 // The texts of the two kinds of token:
@@ -43,6 +46,20 @@ func NewFounding(now time.Time) string {
 	var secret [32]byte
 	_, _ = rand.Read(secret[:])
 	return founding{secret, now}.text()
+}
+
+// IsFounding reports whether text is a founding token.
+func IsFounding(text string) bool {
+	found, _, _ := parseToken(text)
+	return found != nil
+}
+
+// EmptyDiskRemedy is the instruction for a node that has neither data nor a token.
+func EmptyDiskRemedy(node string) string {
+	node = cmp.Or(node, "NODE")
+	return "if this node is a member that has lost its disk, run " + shell.Code("tercet cluster replace %s", node) +
+		", and start it with --join and a token from " + shell.Code("tercet cluster token create %s", node) +
+		" (docs/operating.md#replace-a-node)"
 }
 
 func (f founding) text() string {

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 
@@ -39,10 +38,10 @@ func Overlay(flags *pflag.FlagSet, covered func(*pflag.Flag) bool, getenv func(s
 			return
 		}
 		if err := fromEnvironment(f, getenv); err != nil {
-			// The file of a token that has done its work may be deleted or emptied, and the variable may stay.
-			if f.Name != "peer-token" || !nodecert.Has(flags.Lookup("data").Value.String()) {
-				problems = append(problems, err)
+			if f.Name == "peer-token" {
+				err = peerTokenProblem(flags, getenv, err)
 			}
+			problems = append(problems, err)
 			return
 		}
 		if v, ok := values[f.Name]; ok && !f.Changed {

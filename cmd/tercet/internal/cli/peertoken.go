@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/spf13/pflag"
+
+	"tercet.dev/tercet/internal/app/nodecert"
+	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/raft"
+)
+
+func peerTokenPath(getenv func(string) (string, bool)) string {
+	path, _ := getenv("TERCET_PEER_TOKEN_FILE")
+	return userfile.ExpandHome(path, getenv)
+}
+
+// PeerTokenFile returns the file from which Overlay has set --peer-token, or "".
+func PeerTokenFile(flags *pflag.FlagSet, getenv func(string) (string, bool)) string {
+	switch source := flags.Lookup("peer-token").Annotations; {
+	case source[annotationFromFile] != nil:
+		return flags.Lookup("config").Value.String()
+	case source[annotationFromEnvironment] != nil:
+		return peerTokenPath(getenv)
+	}
+	return ""
+}
+
+// peerTokenProblem judges an error in reading the peer token. Its file may be deleted or emptied once the
+// node has its certificate, so a node that has neither may be a member that has lost its disk.
+func peerTokenProblem(flags *pflag.FlagSet, getenv func(string) (string, bool), err error) error {
+	dir := flags.Lookup("data").Value.String()
+	if nodecert.Has(dir) {
+		return nil
+	}
+	info, missing := os.Stat(peerTokenPath(getenv))
+	deleted := errors.Is(missing, fs.ErrNotExist) || missing == nil && info.Size() <= int64(len("\r\n"))
+	if !deleted || dir == "" || raft.Belongs(dir) {
+		return err
+	}
+	err = fmt.Errorf("the data directory %s is empty, and the node has no token: %w\n%s; a new node needs its token in that file",
+		dir, err, nodecert.EmptyDiskRemedy(flags.Lookup("node-id").Value.String()))
+	if checkOnly, _ := flags.GetBool("check-config"); checkOnly {
+		return err
+	}
+	return WithExit(ExitPrecondition, err)
+}
