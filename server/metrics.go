@@ -19,6 +19,8 @@ type metrics struct {
 	observers [request.OpCount][request.OutcomeCount]atomic.Pointer[prometheus.Observer]
 	publishes *prometheus.CounterVec
 	zones     [8]atomic.Pointer[prometheus.Counter]
+	// topicsScraped is the Unix time of the last scrape of /metrics/topics.
+	topicsScraped atomic.Int64
 }
 
 // durationBuckets range from a cached read to a request that waits for an election.
@@ -54,6 +56,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 			Name: "tercet_http_unknown_headers_total",
 			Help: "Vqs-* request headers that this release does not know and has ignored. The log has their names.",
 		}, func() float64 { return float64(s.unknown.count.Load()) }),
+		gauge("tercet_topic_metrics_scrape_timestamp_seconds", "When this node last served /metrics/topics; 0 if never.", &m.topicsScraped),
 		gauge("tercet_http_inflight_bytes", "Bytes of request and response bodies in memory.", &s.env.Load.Bytes),
 		gauge("tercet_http_inflight_requests", "Requests whose command is in progress.", &s.env.Load.Requests),
 		gauge("tercet_http_waiting_receives", "Long polls in progress.", &s.env.Load.Waits),

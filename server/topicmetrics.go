@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -64,6 +65,7 @@ func (x *exchange) topicMetrics() *errs.Error {
 	if err := registry.Register(c); err != nil {
 		return errs.Of(errs.Internal).With(err)
 	}
+	x.s.metrics.topicsScraped.Store(time.Now().Unix())
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(x.W, x.R)
 	return nil
 }

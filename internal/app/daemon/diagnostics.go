@@ -1,8 +1,14 @@
 package daemon
 
 import (
+	"bytes"
+	"os"
+
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tercet.dev/tercet/internal/app/nodecert"
+	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/internal/sys/diskspace"
 	"tercet.dev/tercet/internal/sys/hostclock"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -17,6 +23,12 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 		func() float64 { return 1 })
 	gauge("tercet_clock_timestamp_seconds", "The node's wall clock at the time of the scrape.", nil,
 		func() float64 { return float64(hostclock.Wall().UnixMicro()) / 1e6 })
+	gauge("tercet_oidc_issuers", "OIDC issuers in the node's configuration.", nil, func() float64 { return float64(len(n.cfg.Security.from.OIDC)) })
+	gauge("tercet_founding_token_present", "1 while the node's settings or its token file hold the founding token.", nil,
+		func() float64 { return oneIf(n.cfg.hasFoundingToken()) })
+	if ephemeral, known := diskspace.Ephemeral(n.cfg.Data); known {
+		gauge("tercet_disk_ephemeral", "1 if the data directory is on tmpfs, ramfs or overlayfs.", nil, func() float64 { return oneIf(ephemeral) })
+	}
 
 	port := func(name, addr string, open func() bool) {
 		bind := "loopback"
@@ -25,12 +37,7 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 			bind = "network"
 		}
 		gauge("tercet_port_unauthenticated", "1 while the port serves clients without credentials. bind is where such clients can come from: loopback or network.",
-			prometheus.Labels{"port": name, "bind": bind}, func() float64 {
-				if open() {
-					return 1
-				}
-				return 0
-			})
+			prometheus.Labels{"port": name, "bind": bind}, func() float64 { return oneIf(open()) })
 	}
 	port("http", n.cfg.HTTP, func() bool {
 		return (!n.security.Tokens.Required() || n.security.Tokens.PresumedOff()) && !n.cfg.Security.certified()
@@ -39,4 +46,23 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 	if n.valkey != nil {
 		port("valkey", n.cfg.Valkey.Addr, n.valkey.srv.Passwordless)
 	}
+}
+
+func oneIf(set bool) float64 {
+	if set {
+		return 1
+	}
+	return 0
+}
+
+// hasFoundingToken reads the token's file again, so that deleting the token needs no restart.
+func (o *Config) hasFoundingToken() bool {
+	if founding := nodecert.IsFounding(o.PeerToken); !founding || o.PeerTokenFile == "" {
+		return founding
+	}
+	if info, err := os.Stat(o.PeerTokenFile); err != nil || !info.Mode().IsRegular() { // a pipe would block
+		return false
+	}
+	text, _ := userfile.Read(o.PeerTokenFile)
+	return bytes.Contains(text, []byte(o.PeerToken))
 }

@@ -33,6 +33,8 @@ type Facts struct {
 	LossyGroups []wire.Group
 	// ParkedGroups are the groups that have dead letters.
 	ParkedGroups []wire.Group
+	// UnparkedGroups are the polling groups whose settings can lose a failed message.
+	UnparkedGroups []wire.Group
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
 	// Deployments is empty from an older release.

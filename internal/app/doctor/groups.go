@@ -30,6 +30,9 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 		if g.Lost > 0 || g.ParkedUndeliveredPercent >= parkedWarningPercent {
 			f.LossyGroups = append(f.LossyGroups, g)
 		}
+		if losesFailures(&g) {
+			f.UnparkedGroups = append(f.UnparkedGroups, g)
+		}
 		if g.Parked > 0 {
 			f.ParkedGroups = append(f.ParkedGroups, g)
 		}
@@ -40,7 +43,7 @@ func (f *Facts) gatherGroups(ctx context.Context, c *client.Client, cutoff time.
 	err := eachGroup(func(after string) (wire.Groups, error) { return c.AllGroups(ctx, after, pageSize) }, examine)
 	// Up to 0.5.0, a node lacks the route and a leader the query.
 	if e, ok := errors.AsType[*client.Error](err); ok && slices.Contains([]int{http.StatusNotFound, http.StatusBadRequest}, e.Status) {
-		f.LossyGroups, f.ParkedGroups, old = nil, nil, nil
+		f.LossyGroups, f.ParkedGroups, f.UnparkedGroups, old = nil, nil, nil, nil
 		err = eachGroupByTopic(ctx, c, examine)
 	}
 	if len(old) == 0 {

@@ -13,7 +13,7 @@ const (
 	Unchecked Status = "todo"
 )
 
-// Finding is one result of a check. Fix is set unless Status is OK.
+// Finding is one result of a check. A warning or failure has a Fix.
 type Finding struct {
 	Check   string `json:"check"`
 	Status  Status `json:"status"`

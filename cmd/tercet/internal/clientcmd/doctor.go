@@ -18,18 +18,23 @@ import (
 func (a *app) doctorCommand() *cobra.Command {
 	var conn cli.Connection
 	var stuckAfter time.Duration
+	var production bool
 	cmd := &cobra.Command{
 		Use:     "doctor",
 		Short:   "Check a running cluster and name the fix for each problem",
 		GroupID: cli.GroupDiagnose,
 		Long: `Checks that all URLs belong to one cluster, then quorum, replication lag, disk space, fsync latency, scrubs, clock skew, certificate
-expiry, mixed versions, ports without authentication, stuck consumer groups, failing push endpoints and messages deferred for
+expiry, mixed versions, ports without authentication, stuck consumer groups, dead letters, failing push endpoints and messages deferred for
 other regions, failing schedules, and the age of the last backup. With cells it checks each of them, the balancer and route
 changes. It changes nothing and needs the monitor scope.
+
+With --production it also fails on each item of the production checklist that the cluster can check, and lists the others as
+todo. Checking the tokens needs the admin scope.
 
 Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node responds.`,
 		Example: cli.Examples(`
 			tercet doctor
+			tercet doctor --production
 			tercet doctor --server https://n1.example.com:7300 --token-file monitor.token
 			tercet doctor --stuck-after 1h -o json`),
 		Args: cobra.NoArgs,
@@ -38,8 +43,14 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 			if err != nil {
 				return err
 			}
+			var findings []doctor.Finding
+			if production {
+				findings = doctor.DiagnoseProduction(ctx, cl, facts)
+			} else {
+				findings = doctor.Diagnose(facts)
+			}
 			failures := 0
-			for _, f := range doctor.Diagnose(facts) {
+			for _, f := range findings {
 				if f.Status == doctor.Failure {
 					failures++
 				}
@@ -54,6 +65,7 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 		}),
 	}
 	conn.Register(cmd)
+	cmd.Flags().BoolVar(&production, "production", false, "also check the production checklist")
 	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", doctor.StuckAfter, "report groups whose oldest unacknowledged message is this old")
 	return cmd
 }
