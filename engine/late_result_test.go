@@ -66,4 +66,29 @@ func TestResultAfterTheRetentionNeedsLevel8(t *testing.T) {
 	l.elapse(2 * time.Second)
 	want(t, "acknowledgement", l.settle(Settle{Op: Acknowledge}, ds...).Codes[0], errs.NotInFlight)
 	want(t, "dead letters", l.fates(), "1 parked []")
+	want(t, "expiry, which 0.6.0 cannot decode", l.info().ParkedExpiresAt, 0)
+}
+
+func TestDeadLetterExpiryIsReported(t *testing.T) {
+	const kept = 48 * time.Hour
+	for _, slots := range []int{0, -1} {
+		l := openBacklog(t, feature.Level8, Options{residentSlots: slots}, GroupSettings{Park: true, MaxDeliveries: 1, ParkedRetention: kept})
+		l.fail(1, 2*kept, 0)
+		later := l.now.Wall + 2*kept.Milliseconds()
+		ids, _ := l.fail(1, time.Hour, 0)
+		first := l.now.Wall + kept.Milliseconds()
+		for range 2 { // within the message's own retention, and after it
+			l.restart()
+			want(t, "the group's first expiry", l.info().ParkedExpiresAt, first)
+			a, err := l.e.Query(Query{Kind: QueryStory, Topic: "t", ID: ids[0], Max: 1})
+			if err != nil {
+				t.Fatal(err)
+			}
+			want(t, "the message's expiry", a.Story.Message.ExpiresAt, first)
+			l.elapse(kept / 2)
+		}
+		want(t, "the next expiry", l.info().ParkedExpiresAt, later)
+		l.redriveAll()
+		want(t, "without dead letters", l.info().ParkedExpiresAt, 0)
+	}
 }

@@ -698,6 +698,7 @@ components:
           additionalProperties: {type: integer, format: int64}
         rateLimited: {type: boolean, description: "True while messages wait for the group's rate or keyRate, and otherwise absent."}
         parkedUndeliveredBytes: {type: integer, format: int64, description: "Size of the unfinished messages that were parked before their first delivery. Absent if 0."}
+        parkedExpiresAt: {type: string, format: date-time, description: "The earliest expiry of a dead letter. Absent if none expires."}
         parkedUndeliveredPercent: {type: integer, format: int64, description: "Their share of parkedUndeliveredBytesMax in the fullest cell, with an estimate of the backlog that expires within six hours. Absent if 0."}
         lastLostAt: {type: string, format: date-time, description: "About when the last message was lost, purges, seeks and drops aside. Absent if the leader has seen no loss since it started."}
         oldestAt: {type: string, format: date-time}

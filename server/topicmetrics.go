@@ -103,11 +103,15 @@ var (
 	groupOldest      = prometheus.NewDesc("tercet_group_oldest_message_timestamp_seconds", "When the oldest message the group has not acknowledged was published; 0 without any.", []string{"topic", "group"}, nil)
 	groupCountMax    = prometheus.NewDesc("tercet_group_deliveries_max", "Highest delivery count of a message that is unacknowledged, or was within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
 	groupAgeMax      = prometheus.NewDesc("tercet_group_receive_age_max_seconds", "Greatest age, since it was published, of a message at its delivery to the group within the last one to two minutes; 0 without any.", []string{"topic", "group"}, nil)
+
+	groupParkedExpiry = prometheus.NewDesc("tercet_group_parked_expiry_timestamp_seconds",
+		"The earliest expiry of a dead letter of the group; 0 if none expires.", []string{"topic", "group"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (c *topicCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{topicsTruncated, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupRedelivered, groupAcked, groupLost, groupParkedUse, groupOldest, groupCountMax, groupAgeMax} {
+	for _, d := range []*prometheus.Desc{topicsTruncated, topicPublished, topicBytes, topicOldest, topicDelayed, groupMessages, groupDelivered, groupRedelivered, groupAcked, groupLost, groupParkedUse,
+		groupParkedExpiry, groupOldest, groupCountMax, groupAgeMax} {
 		ch <- d
 	}
 }
@@ -144,6 +148,7 @@ func (c *topicCollector) Collect(ch chan<- prometheus.Metric) {
 			send(groupLost, prometheus.CounterValue, float64(n), g.Topic, g.Name, why.String())
 		}
 		send(groupParkedUse, prometheus.GaugeValue, float64(g.ParkedUndeliveredPercent)/100, g.Topic, g.Name)
+		send(groupParkedExpiry, prometheus.GaugeValue, float64(g.ParkedExpiresAt)/1000, g.Topic, g.Name)
 		send(groupOldest, prometheus.GaugeValue, float64(g.OldestAt)/1000, g.Topic, g.Name)
 		send(groupCountMax, prometheus.GaugeValue, float64(g.CountMax), g.Topic, g.Name)
 		send(groupAgeMax, prometheus.GaugeValue, float64(g.AgeMax)/1000, g.Topic, g.Name)

@@ -181,6 +181,15 @@ groups:
           summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has new dead letters."
           runbook_url: docs/monitoring.md#tercetdeadletters
 
+      # Three days cover a weekend.
+      - alert: TercetDeadLettersExpiring
+        expr: min by (cluster, topic, group) (tercet_group_parked_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has dead letters that expire within three days."
+          runbook_url: docs/monitoring.md#tercetdeadlettersexpiring
+
       - alert: TercetDeadLetterLimit
         expr: max by (cluster, topic, group) (tercet_group_parked_undelivered_ratio) >= 0.8
         for: 5m

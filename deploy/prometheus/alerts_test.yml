@@ -293,6 +293,21 @@ tests:
               summary: "Group g of topic t is running out of room for undelivered dead letters."
               runbook_url: docs/monitoring.md#tercetdeadletterlimit
 
+  # The expiry is at three days and 30 minutes, until a redrive in minute 70.
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_group_parked_expiry_timestamp_seconds{topic="t",group="g"}', values: 261000x70 0x20}
+    alert_rule_test:
+      - {alertname: TercetDeadLettersExpiring, eval_time: 20m}
+      - alertname: TercetDeadLettersExpiring
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: t, group: g}
+            exp_annotations:
+              summary: "Group g of topic t has dead letters that expire within three days."
+              runbook_url: docs/monitoring.md#tercetdeadlettersexpiring
+      - {alertname: TercetDeadLettersExpiring, eval_time: 80m}
+
   - interval: 1m
     input_series:
       - {series: 'tercet_push_subscriptions{cluster="c",state="failing"}', values: 0x10 1x60}

@@ -337,6 +337,8 @@ type Group struct {
 	ParkedUndeliveredBytes uint64 `json:"parkedUndeliveredBytes,omitempty"`
 	// ParkedUndeliveredPercent is their share of parkedUndeliveredBytesMax, with an estimate of the backlog that expires within six hours.
 	ParkedUndeliveredPercent uint64 `json:"parkedUndeliveredPercent,omitempty"`
+	// ParkedExpiresAt is the earliest expiry of a dead letter.
+	ParkedExpiresAt string `json:"parkedExpiresAt,omitempty"`
 	// OldestAt is when the group's oldest unacknowledged message was published.
 	OldestAt string `json:"oldestAt,omitempty"`
 	// Settings are the effective settings. With push subscriptions, they combine OwnSettings and SubscriptionSettings.

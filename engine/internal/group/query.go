@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // Queries on a group's unacknowledged messages. They hold only the read lock, so they cannot remove expired leases; they call View to get
@@ -53,10 +54,12 @@ func (g *Group) DueRetries(dep uint64, limit int, now int64) []order.Timer {
 func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint64 {
 	t, oldest := g.Topic, uint64(order.Never)
 	counts := g.Selects(deployment)
-	add := func(kind EntryKind, n int, count uint32) {
+	parkedExpiry := int64(order.Never)
+	add := func(kind EntryKind, n int, count uint32, expiry int64) {
 		switch kind {
 		case KindDeadLetter:
 			info.Parked += n
+			parkedExpiry = min(parkedExpiry, expiry)
 		case KindLeased:
 			info.Inflight += n
 			fallthrough
@@ -74,7 +77,7 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 		}
 		for _, k := range c.Summary.classes {
 			if counts(k.dep) {
-				add(k.kind, int(k.n), k.countMax)
+				add(k.kind, int(k.n), k.countMax, k.expiry)
 			}
 		}
 		return true
@@ -86,10 +89,13 @@ func (g *Group) Tally(info *proto.GroupInfo, deployment string, now int64) uint6
 		if v.deadline <= now {
 			v.flags |= flagLapsed
 		}
-		if add(v.Kind(), 1, v.count); !v.Idle() && !t.Removed(off) {
+		if add(v.Kind(), 1, v.count, v.expiry); !v.Idle() && !t.Removed(off) {
 			oldest = min(oldest, off)
 		}
 	})
+	if parkedExpiry != order.Never && *g.level >= feature.Level8 { // an older node would reject the answer
+		info.ParkedExpiresAt = g.pager.gs.Store.WallAt(parkedExpiry)
+	}
 	return oldest
 }
 

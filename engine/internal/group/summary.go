@@ -58,6 +58,7 @@ type entryClass struct {
 	// due and dueLow are the due time and chunk-relative offset of the earliest retry among the messages that this counter covers. due is
 	// order.Never if there is none.
 	due      int64
+	expiry   int64 // the earliest
 	consumer uint32
 	countMax uint32 // the highest delivery count, ignoring the maximum that XNACK FATAL sets
 	n        uint16
@@ -82,6 +83,7 @@ func (c *Chunk) summarize(now int64, hash uint64) *summary {
 		s.coalesced = s.coalesced || l.coalesced
 		k := s.classOf(l)
 		k.n++
+		k.expiry = min(k.expiry, l.expiry)
 		if l.count != math.MaxUint32 {
 			k.countMax = max(k.countMax, l.count)
 		}
@@ -111,7 +113,7 @@ func (s *summary) classOf(l *Lease) *entryClass {
 			return k
 		}
 	}
-	s.classes = append(s.classes, entryClass{dep: l.dep, due: order.Never, consumer: l.consumer, low: l.low, kind: kind})
+	s.classes = append(s.classes, entryClass{dep: l.dep, due: order.Never, expiry: order.Never, consumer: l.consumer, low: l.low, kind: kind})
 	return &s.classes[len(s.classes)-1]
 }
 

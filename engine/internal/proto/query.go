@@ -142,4 +142,6 @@ type GroupInfo struct {
 	// ParkedUndeliveredBytes is the size of the unfinished messages that were parked before their first delivery.
 	// ParkedUndeliveredPercent is their share of the group's limit, with an estimate of the backlog that expires soon.
 	ParkedUndeliveredBytes, ParkedUndeliveredPercent uint64
+	// ParkedExpiresAt is the earliest expiry of a dead letter in Unix ms. It is 0 if none expires, and below feature level 8.
+	ParkedExpiresAt int64
 }

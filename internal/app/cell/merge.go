@@ -55,6 +55,7 @@ func mergeGroups(all, parts []engine.GroupInfo, cell route.Cell) []engine.GroupI
 		desired.AddCounters(g, &p)
 		g.OldestAt, g.AgeMax, g.CountMax = earliest(g.OldestAt, p.OldestAt), max(g.AgeMax, p.AgeMax), max(g.CountMax, p.CountMax)
 		g.RateLimited = g.RateLimited || p.RateLimited
+		g.ParkedExpiresAt = earliest(g.ParkedExpiresAt, p.ParkedExpiresAt)
 		g.ParkedUndeliveredBytes += p.ParkedUndeliveredBytes
 		g.ParkedUndeliveredPercent = max(g.ParkedUndeliveredPercent, p.ParkedUndeliveredPercent) // each cell has the whole limit
 	}

@@ -4,16 +4,19 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
-// checkDeadLetters warns of each group's dead letters.
+// checkDeadLetters warns of each group's dead letters, first of those that expire soonest.
 func checkDeadLetters(f *Facts, report report) string {
+	const never = "~" // sorts after every date
 	slices.SortFunc(f.ParkedGroups, func(a, b wire.Group) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(cmp.Or(a.ParkedExpiresAt, never), cmp.Or(b.ParkedExpiresAt, never)),
+			cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Name, b.Name))
 	})
 	ok := "none"
 	for _, g := range f.ParkedGroups {
@@ -26,6 +29,9 @@ func checkDeadLetters(f *Facts, report report) string {
 			count = "1 dead letter"
 		}
 		message := fmt.Sprintf("group %q of topic %q has %s", name, g.Topic, count)
+		if at, err := time.Parse(time.RFC3339, g.ParkedExpiresAt); err == nil {
+			message += fmt.Sprintf("; the first is deleted in %s, at %s", roughly(at.Sub(f.Time)), at.Format(time.RFC3339))
+		}
 		report(Warning, message, fmt.Sprintf("fix the errors in %s, then run %s, or drop the messages",
 			shell.Code("tercet parked list %s %s", g.Topic, name), shell.Code("tercet parked redrive %s %s --all", g.Topic, name)))
 	}
@@ -33,4 +39,18 @@ func checkDeadLetters(f *Facts, report report) string {
 		return "not checked" // checkGroups reports why
 	}
 	return ok
+}
+
+// roughly rounds a duration down to one unit.
+func roughly(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d >= 2*day:
+		return fmt.Sprintf("%d days", d/day)
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%d hours", d/time.Hour)
+	case d >= 2*time.Minute:
+		return fmt.Sprintf("%d minutes", d/time.Minute)
+	}
+	return "under 2 minutes"
 }

@@ -112,6 +112,7 @@ func groupOf(g *engine.GroupInfo) wire.Group {
 		OldestAt: request.FormatTime(g.OldestAt), Settings: groupSettingsOf(&g.Settings),
 		Lost: g.Lost.Total(), LastLostAt: request.FormatTime(g.LostAt), RateLimited: g.RateLimited,
 		ParkedUndeliveredBytes: g.ParkedUndeliveredBytes, ParkedUndeliveredPercent: g.ParkedUndeliveredPercent,
+		ParkedExpiresAt: request.FormatTime(g.ParkedExpiresAt),
 	}
 	for why, n := range g.Lost.All() {
 		if n == 0 {

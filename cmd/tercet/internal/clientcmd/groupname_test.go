@@ -14,7 +14,7 @@ func TestRouteFileNamesItsGroup(t *testing.T) {
 	for _, step := range [][2]string{
 		{"group list t", file}, {"group show t " + group, file}, {"group create t " + file, file}, {"group resume t ./" + file, file},
 		{"message show t " + id, file + "  parked"}, {"message list t --state parked --group " + file, id}, {"parked list t " + file, id},
-		{"group set t " + file + " --max-deliveries 2", file}, {"parked redrive t " + file + " --all", "1 redriven"},
+		{"group set t " + file + " --max-deliveries 2", "parkedExpiresAt"}, {"parked redrive t " + file + " --all", "1 redriven"},
 		{"receive t --ack --group " + file, "one"},
 	} {
 		if out := c.must(strings.Fields(step[0])...); !strings.Contains(out, step[1]) || strings.Contains(out, group) {
