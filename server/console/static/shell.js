@@ -31,4 +31,4 @@ export function commandLine(name, operands, flags = []) {
  * @param {string} text
  * @returns {string[]}
  */
-export const splitCommands = (text) => text.split(/`((?:'[^']*'|\\.|[^`'\\])+)`/);
+export const splitCommands = (text) => text.split(/`((?:tercet|valkey-cli|systemctl) (?:'[^']*'|\\.|[^`'\\])+)`/);
