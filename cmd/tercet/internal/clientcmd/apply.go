@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/vercel"
 	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
@@ -149,7 +150,8 @@ func completeTriggers(subs []wire.Subscription, item manifestItem, warn warnFunc
 			if setting.Get(s).IsZero() && (!setting.ExplicitZero || s.InitialDelaySeconds == nil) {
 				setting.Set(s, setting.Get(&entry))
 			} else {
-				item.warn(warn, fmt.Sprintf("%s does not apply to group %s, whose trigger has its own; remove one of them", setting.Name, s.ConsumerGroup))
+				item.warn(warn, fmt.Sprintf("%s does not apply to group %s, whose trigger has its own; remove one of them",
+					setting.Name, routefile.Label(s.ConsumerGroup)))
 			}
 		}
 	}
@@ -444,7 +446,7 @@ docs/manifests.md describes the format.`,
 var signs = map[string]string{"created": "+", "changed": "~", "deleted": "-", "retiring": "-", "unchanged": "="}
 
 func (s Applied) text() string {
-	name := s.Topic + " " + s.ConsumerGroup
+	name := s.Topic + " " + routefile.Label(s.ConsumerGroup)
 	if s.DeploymentID != "" {
 		name += " " + s.DeploymentID
 	}

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/app/vercel"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/push"
@@ -79,7 +80,9 @@ func readSettings(file string, m *manifest, nodes *manifestNodes) (changes []set
 	return changes, invalid.Err()
 }
 
-func groupLabel(topic, group string) string { return fmt.Sprintf("topic %q, group %q", topic, group) }
+func groupLabel(topic, group string) string {
+	return fmt.Sprintf("topic %q, group %q", topic, routefile.Label(group))
+}
 
 func isMissing(err error) bool {
 	return errors.Is(err, errs.Of(errs.TopicNotFound)) || errors.Is(err, errs.Of(errs.GroupNotFound))

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/syncutil"
@@ -199,7 +200,7 @@ func (a *app) subscriptionList() *cobra.Command {
 				if s.Retiring {
 					state += ",retiring"
 				}
-				rows = append(rows, []string{s.ID, s.Topic, s.ConsumerGroup, orDash(s.DeploymentID), state, inflight, failed, s.URL})
+				rows = append(rows, []string{s.ID, s.Topic, routefile.Label(s.ConsumerGroup), orDash(s.DeploymentID), state, inflight, failed, s.URL})
 			}
 			return cli.Table(a.Out, rows)
 		})
@@ -233,7 +234,8 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 		return text
 	}
 	rows := [][]string{
-		{"id", s.ID}, {"topic", s.Topic}, {"consumer group", s.ConsumerGroup}, {"deployment", orDash(s.DeploymentID)}, {"url", s.URL}, {"type", s.Type},
+		{"id", s.ID}, {"topic", s.Topic}, {"consumer group", routefile.Label(s.ConsumerGroup)},
+		{"deployment", orDash(s.DeploymentID)}, {"url", s.URL}, {"type", s.Type},
 		{"retry after", seconds(s.RetryAfterSeconds)}, {"initial delay", resolved("initialDelaySeconds", seconds(s.InitialDelaySeconds))},
 		{"max concurrency", resolved("maxConcurrency", bound(s.MaxConcurrency))}, {"max deliveries", resolved("maxDeliveries", bound(s.MaxDeliveries))},
 		{"then", resolved("park", afterDeliveries(s))}, {"inline up to", bound(s.InlineBytesMax) + " bytes"},
@@ -413,7 +415,8 @@ retired.`,
 				}
 				rows := [][]string{{"TOPIC", "GROUP", "DELAYED", "NEVER DELIVERED", "NOT ACKNOWLEDGED", "PARKED"}}
 				for _, g := range d.Groups {
-					rows = append(rows, []string{g.Topic, g.ConsumerGroup, strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10), strconv.FormatUint(g.Parked, 10)})
+					rows = append(rows, []string{g.Topic, routefile.Label(g.ConsumerGroup),
+						strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10), strconv.FormatUint(g.Parked, 10)})
 				}
 				return cli.Table(w, rows)
 			})
