@@ -38,6 +38,7 @@ func (d *desired) addRoutes(deployment, app string, subs ...wire.Subscription) {
 
 // keepGroups gives renamed routes their former groups. kept maps each derived name to the former one.
 func keepGroups(subs []wire.Subscription, kept map[string]string, item manifestItem, warn warnFunc) error {
+	kept = groupsOfFiles(kept)
 	var derived []string
 	for i := range subs {
 		s := &subs[i]
@@ -46,7 +47,7 @@ func keepGroups(subs []wire.Subscription, kept map[string]string, item manifestI
 	for _, name := range slices.Sorted(maps.Keys(kept)) {
 		switch {
 		case kept[name] == "":
-			return item.errorf("keepGroups: %s needs the route's former group, as in {api_Snew_Djs: api_Sold_Djs}", name)
+			return item.errorf("keepGroups: %s needs the route's former group, as in {api/new.js: api/old.js}", name)
 		case !slices.Contains(derived, name): // no error, because a rollback may bring the former vercel.json
 			item.warn(warn, fmt.Sprintf("keepGroups: no trigger has the group %s; write {NEW: FORMER}, where NEW is one of %v", name, derived))
 		}
@@ -62,6 +63,7 @@ func fileGroup(item manifestItem, group string) string {
 	var kept map[string]string
 	node := item.values["keepGroups"]
 	_ = node.Decode(&kept) // readManifest has checked it
+	kept = groupsOfFiles(kept)
 	for _, name := range slices.Sorted(maps.Keys(kept)) {
 		if kept[name] == group {
 			return name

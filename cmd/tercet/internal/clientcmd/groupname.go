@@ -40,7 +40,7 @@ func (a *app) resolveRouteFile(ctx context.Context, cl *client.Client, cmd *cobr
 	if literal, err := groupExists(ctx, cl, args[0], file); literal || err != nil {
 		return err
 	}
-	group := routefile.Group(strings.TrimPrefix(file, "./"))
+	group := groupOfFile(file)
 	if operand < 0 {
 		return cmd.Flags().Set("group", group)
 	}
@@ -59,6 +59,23 @@ func (a *app) resolveRouteFile(ctx context.Context, cl *client.Client, cmd *cobr
 		return cmd.Flags().Set("confirm", group)
 	}
 	return nil
+}
+
+// groupOfFile returns the group of a route's file, and any other name as it is.
+func groupOfFile(name string) string {
+	if !routefile.Is(name) {
+		return name
+	}
+	return routefile.Group(strings.TrimPrefix(name, "./"))
+}
+
+// groupsOfFiles applies groupOfFile to both sides of a manifest's keepGroups.
+func groupsOfFiles(kept map[string]string) map[string]string {
+	groups := make(map[string]string, len(kept))
+	for name, former := range kept {
+		groups[groupOfFile(name)] = groupOfFile(former)
+	}
+	return groups
 }
 
 // groupExists takes a lasting refusal, as by a gateway, for a no.

@@ -3,6 +3,8 @@ package clientcmd
 import (
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/server/wire"
 )
 
 func TestRouteFileNamesItsGroup(t *testing.T) {
@@ -39,5 +41,13 @@ func TestGroupNamedLikeAFileKeepsItsName(t *testing.T) {
 	c.must("group", "delete", "t", "worker.js", "--confirm", "worker.js")
 	if out := c.must("group", "list", "t", "-o", "json"); !strings.Contains(out, "worker_Djs") || strings.Contains(out, "worker.js") {
 		t.Errorf("left over: %s", out)
+	}
+}
+
+func TestKeepGroupsTakesRouteFiles(t *testing.T) {
+	subs := []wire.Subscription{{ConsumerGroup: "api_Snew_Djs"}}
+	err := keepGroups(subs, map[string]string{"api/new.js": "api/old.js"}, manifestItem{}, t.Errorf)
+	if err != nil || subs[0].ConsumerGroup != "api_Sold_Djs" {
+		t.Errorf("the route has group %s: %v", subs[0].ConsumerGroup, err)
 	}
 }
