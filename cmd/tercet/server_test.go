@@ -130,13 +130,13 @@ func TestPeerTokenFileGone(t *testing.T) {
 		var o serverOptions
 		flags := pflag.NewFlagSet("server", pflag.ContinueOnError)
 		o.register(flags)
-		if err := flags.Parse([]string{"--data", dir}); err != nil {
+		if err := flags.Parse([]string{"--data", dir, "--node-id", "n1"}); err != nil {
 			t.Fatal(err)
 		}
 		return cli.Overlay(flags, func(*pflag.Flag) bool { return true }, getenv, "")
 	}
-	if err := read(); err == nil {
-		t.Error("a node without a certificate starts without its token")
+	if err := read(); cli.ExitCode(err) != cli.ExitPrecondition || !strings.Contains(err.Error(), "`tercet cluster replace n1`") {
+		t.Errorf("a node with neither data nor its token: %v", err)
 	}
 	if _, err := nodecert.Open(t.Context(), nodecert.Options{Dir: dir, Name: "n1", Token: nodecert.NewFounding(time.Now())}); err != nil {
 		t.Fatal(err)

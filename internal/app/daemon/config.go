@@ -56,8 +56,6 @@ type Config struct {
 	Contact            server.ContactOptions
 	Failover           region.Config
 
-	// PeerTokenFile is the token file or configuration file that PeerToken came from, if any.
-	PeerTokenFile string
 	// FullGrace keeps a stopping node serving for all of DrainGrace, even with no connection open.
 	FullGrace bool
 	// SyncDelay and Majority are for benchmarks: a slower disk, and acknowledgements that do not wait for the third zone.

@@ -24,8 +24,9 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 	gauge("tercet_clock_timestamp_seconds", "The node's wall clock at the time of the scrape.", nil,
 		func() float64 { return float64(hostclock.Wall().UnixMicro()) / 1e6 })
 	gauge("tercet_oidc_issuers", "OIDC issuers in the node's configuration.", nil, func() float64 { return float64(len(n.cfg.Security.from.OIDC)) })
+	hasToken := n.cfg.watchFoundingToken()
 	gauge("tercet_founding_token_present", "1 while the node's settings or its token file hold the founding token.", nil,
-		func() float64 { return oneIf(n.cfg.hasFoundingToken()) })
+		func() float64 { return oneIf(hasToken()) })
 	if ephemeral, known := diskspace.Ephemeral(n.cfg.Data); known {
 		gauge("tercet_disk_ephemeral", "1 if the data directory is on tmpfs, ramfs or overlayfs.", nil, func() float64 { return oneIf(ephemeral) })
 	}
@@ -55,14 +56,20 @@ func oneIf(set bool) float64 {
 	return 0
 }
 
-// hasFoundingToken reads the token's file again, so that deleting the token needs no restart.
-func (o *Config) hasFoundingToken() bool {
-	if founding := nodecert.IsFounding(o.PeerToken); !founding || o.PeerTokenFile == "" {
-		return founding
+// watchFoundingToken returns a function that reports whether the node still has the founding token. One from
+// a file counts only while the file holds it, so that deleting it needs no restart.
+func (o *Config) watchFoundingToken() func() bool {
+	tokenFile := userfile.ExpandHome(os.Getenv("TERCET_PEER_TOKEN_FILE"), os.LookupEnv)
+	holdsToken := func(file string) bool {
+		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // a pipe would block
+			return false
+		}
+		text, _ := userfile.Read(file)
+		return bytes.Contains(text, []byte(o.PeerToken))
 	}
-	if info, err := os.Stat(o.PeerTokenFile); err != nil || !info.Mode().IsRegular() { // a pipe would block
-		return false
+	founding := nodecert.IsFounding(o.PeerToken)
+	if founding && (tokenFile != "" || holdsToken(o.Security.File)) {
+		return func() bool { return holdsToken(tokenFile) || holdsToken(o.Security.File) }
 	}
-	text, _ := userfile.Read(o.PeerTokenFile)
-	return bytes.Contains(text, []byte(o.PeerToken))
+	return func() bool { return founding }
 }

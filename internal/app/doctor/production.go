@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/server/wire"
@@ -60,13 +61,15 @@ func readLastBackup(ctx context.Context, c *client.Client, url string) (b lastBa
 	return b
 }
 
-// requiredChecks are the ordinary checks that are on the checklist, so that their warnings fail.
-var requiredChecks = []string{"clock"}
+// onChecklist reports whether an ordinary warning is an item of the checklist, and so fails.
+func onChecklist(f *Finding) bool {
+	return f.Check == "clock" || f.Check == "valkey" && strings.Contains(f.Fix, "at-least-once-pops")
+}
 
 func (p *production) diagnose(f *Facts) []Finding {
 	findings := slices.DeleteFunc(Diagnose(f), func(f Finding) bool { return f.Check == "backup" })
 	for i := range findings {
-		if f := &findings[i]; f.Status == Warning && slices.Contains(requiredChecks, f.Check) {
+		if f := &findings[i]; f.Status == Warning && onChecklist(f) {
 			f.Status = Failure
 		}
 	}

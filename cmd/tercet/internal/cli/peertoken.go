@@ -13,22 +13,6 @@ import (
 	"tercet.dev/tercet/raft"
 )
 
-func peerTokenPath(getenv func(string) (string, bool)) string {
-	path, _ := getenv("TERCET_PEER_TOKEN_FILE")
-	return userfile.ExpandHome(path, getenv)
-}
-
-// PeerTokenFile returns the file from which Overlay has set --peer-token, or "".
-func PeerTokenFile(flags *pflag.FlagSet, getenv func(string) (string, bool)) string {
-	switch source := flags.Lookup("peer-token").Annotations; {
-	case source[annotationFromFile] != nil:
-		return flags.Lookup("config").Value.String()
-	case source[annotationFromEnvironment] != nil:
-		return peerTokenPath(getenv)
-	}
-	return ""
-}
-
 // peerTokenProblem judges an error in reading the peer token. Its file may be deleted or emptied once the
 // node has its certificate, so a node that has neither may be a member that has lost its disk.
 func peerTokenProblem(flags *pflag.FlagSet, getenv func(string) (string, bool), err error) error {
@@ -36,7 +20,8 @@ func peerTokenProblem(flags *pflag.FlagSet, getenv func(string) (string, bool), 
 	if nodecert.Has(dir) {
 		return nil
 	}
-	info, missing := os.Stat(peerTokenPath(getenv))
+	path, _ := getenv("TERCET_PEER_TOKEN_FILE")
+	info, missing := os.Stat(userfile.ExpandHome(path, getenv))
 	deleted := errors.Is(missing, fs.ErrNotExist) || missing == nil && info.Size() <= int64(len("\r\n"))
 	if !deleted || dir == "" || raft.Belongs(dir) {
 		return err
