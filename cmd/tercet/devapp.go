@@ -20,6 +20,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/contract/preview"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
 )
@@ -133,12 +134,12 @@ func (a *app) applyVercel(ctx context.Context, cl *client.Client, o devOptions, 
 	err = clientcmd.ApplySubscriptions(ctx, cl, devSource, subs, func(s clientcmd.Applied) error {
 		switch s.Change {
 		case "created", "changed":
-			a.Note("pushing %s to %s, as group %s", s.Topic, s.URL, s.ConsumerGroup)
+			a.Note("pushing %s to %s, as group %s", s.Topic, s.URL, routefile.Label(s.ConsumerGroup))
 		case "deleted":
 			a.Note("no longer pushing %s to %s", s.Topic, s.URL)
 		case "unchanged":
 			if ctx.Err() == nil {
-				a.Note("pushing %s to %s, as group %s, as before", s.Topic, s.URL, s.ConsumerGroup)
+				a.Note("pushing %s to %s, as group %s, as before", s.Topic, s.URL, routefile.Label(s.ConsumerGroup))
 			}
 		}
 		return nil
