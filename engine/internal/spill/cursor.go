@@ -1,5 +1,7 @@
 package spill
 
+import "slices"
+
 // tree is the untyped part of a Tree. A node is a count and that many records in key order, and is never empty. A leaf's records are a key
 // and a value. An inner node's are a key and the child for the keys from there on, and its first key is ignored.
 type tree struct {
@@ -8,8 +10,24 @@ type tree struct {
 	top                  uint8 // the root's level; leaves have level 0
 	keyWords, valueWords uint8
 	// hints holds where the last search ended on each level. The pool's lock guards it.
-	hints [levelsMax]uint16
+	hints [hintLevels]uint16
+	owner owner
 }
+
+// hintLevels is the number of levels, from the leaves up, whose searches have hints.
+const hintLevels = 3
+
+// A keyHint holds where the last search for a hash ended in some tree. Hashes are used in no order, but the same ones recur.
+type keyHint struct {
+	tag   uint16
+	hints [hintLevels]uint16
+}
+
+// keyHintBits is log2 of the number of a pool's key hints.
+const keyHintBits = 13
+
+// largeTree is the number of keys from which a tree reserves extents.
+const largeTree = 4096
 
 // levelsMax is enough for all page IDs with keys of up to 8 words.
 const levelsMax = 8
@@ -24,68 +42,6 @@ type cursor struct {
 	}
 }
 
-// node is a frame with the width of its records.
-type node struct {
-	*frame
-	width int
-}
-
-func (n node) count() int                    { return int(n.words[0]) }
-func (n node) capacity() int                 { return (pageWords - 1) / n.width }
-func (n node) records(from, to int) []uint64 { return n.words[1+from*n.width : 1+to*n.width] }
-func (n node) child(i int) pageID            { return pageID(n.words[(i+1)*n.width]) }
-func (n node) resize(count int)              { n.words[0], n.dirty = uint64(count), true }
-
-func (n node) set(i int, key, value []uint64) {
-	record := n.records(i, i+1)
-	copy(record[copy(record, key):], value)
-	n.dirty = true
-}
-
-func (n node) insert(i int, key, value []uint64) {
-	copy(n.records(i+1, n.count()+1), n.records(i, n.count()))
-	n.resize(n.count() + 1)
-	n.set(i, key, value)
-}
-
-func (n node) remove(i int) {
-	copy(n.records(i, n.count()), n.records(i+1, n.count()))
-	n.resize(n.count() - 1)
-}
-
-// moveTo appends the records from i on to another node, and removes them.
-func (n node) moveTo(to node, i int) {
-	count := to.count() + n.count() - i
-	copy(to.records(to.count(), count), n.records(i, n.count()))
-	to.resize(count)
-	n.resize(i)
-}
-
-// search returns the first record from low on whose key is at least key, and whether it is equal. It tries hint and a neighbour first,
-// because most operations are at an end of the tree or at the previous key.
-func (n node) search(low, hint int, key []uint64) (int, bool) {
-	all := &n.words
-	for high, probes := n.count(), 0; low < high; probes++ {
-		mid := int(uint(low+high) / 2)
-		if probes < 2 {
-			mid = min(max(hint, low), high-1)
-		}
-		at, i := 1+mid*n.width, 0
-		for i < len(key) && all[at+i] == key[i] {
-			i++
-		}
-		switch {
-		case i == len(key):
-			return mid, true
-		case all[at+i] < key[i]:
-			low = mid + 1
-		default:
-			high = mid
-		}
-	}
-	return low, false
-}
-
 func (c *cursor) width(level int) int {
 	if level == 0 {
 		return int(c.keyWords + c.valueWords)
@@ -98,8 +54,8 @@ func (c *cursor) node(level int) node { return node{c.path[level].frame, c.width
 func (c *cursor) load(id pageID, level int) node { return node{c.pool.get(id), c.width(level)} }
 
 func (c *cursor) newNode(level int) node {
-	n := node{c.pool.allocate(), c.width(level)}
-	n.resize(0)
+	n := node{c.pool.allocate(&c.owner, c.len >= largeTree), c.width(level)}
+	n.resize(0, 0)
 	return n
 }
 
@@ -107,17 +63,32 @@ func (c *cursor) record() []uint64 { return c.node(0).records(c.path[0].at, c.pa
 
 // seek moves to a key, or to where it would be inserted, and reports whether it is present.
 func (c *cursor) seek(key []uint64) bool {
-	for level, id := int(c.top), c.root; ; level-- {
-		n := c.load(id, level)
-		at, found := n.search(min(level, 1), int(c.hints[level]), key)
-		if c.hints[level] = uint16(at); level > 0 && !found {
+	var remembered *keyHint
+	if key[0] >= 1<<48 && c.top > 0 { // not an offset
+		h := (key[0] + uint64(c.root)) * 0x9e3779b97f4a7c15
+		remembered = &c.pool.keyHints[h>>(64-keyHintBits)]
+		if remembered.tag == uint16(h>>32) {
+			c.hints = remembered.hints
+		}
+		remembered.tag = uint16(h >> 32)
+	}
+	id := c.root
+	for level := int(c.top); level > 0; level-- {
+		n, hint := node{c.pool.get(id), len(key) + 1}, &c.hints[min(level, hintLevels-1)]
+		at, found := n.search(1, int(*hint), key)
+		*hint = uint16(at)
+		if !found {
 			at--
 		}
-		if c.path[level].frame, c.path[level].at = n.frame, at; level == 0 {
-			return found
-		}
-		id = n.child(at)
+		c.path[level].frame, c.path[level].at, id = n.frame, at, n.child(at)
 	}
+	leaf := c.load(id, 0)
+	at, found := leaf.search(0, int(c.hints[0]), key)
+	c.path[0].frame, c.path[0].at, c.hints[0] = leaf.frame, at, uint16(at)
+	if remembered != nil {
+		remembered.hints = c.hints
+	}
+	return found
 }
 
 // move advances by -1, 0 or 1 records, and reports whether there is a record.
@@ -138,22 +109,58 @@ func (c *cursor) move(by int) bool {
 	return true
 }
 
-func (c *cursor) put(key, value []uint64) {
+// position returns the number of keys below a given one.
+func (c *cursor) position(key []uint64) (keys int) {
+	c.seek(key)
+	for level := range int(c.top) + 1 {
+		keys += c.node(level).keysBefore(c.path[level].at, level)
+	}
+	return keys
+}
+
+// addKeys changes the counts above the current leaf.
+func (c *cursor) addKeys(keys int) {
+	c.len += keys
+	for level := 1; level <= int(c.top); level++ {
+		c.node(level).addKeys(c.path[level].at, keys)
+	}
+}
+
+// put sets a key's value, and reports whether the cursor is now on the tree's last record.
+func (c *cursor) put(key, value []uint64) (last bool) {
 	if c.len == 0 {
 		c.keyWords, c.valueWords = uint8(len(key)), uint8(len(value))
 		c.root = c.newNode(0).id
 	}
 	if c.seek(key) {
 		c.node(0).set(c.path[0].at, key, value)
-		return
+		return false
 	}
-	c.len++
+	last = c.path[0].at == c.node(0).count() && !c.node(0).full()
+	for level := 1; last && level <= int(c.top); level++ {
+		last = c.path[level].at == c.node(level).count()-1
+	}
+	c.addKeys(1)
 	c.insert(0, c.path[0].at, key, value)
+	return last
+}
+
+// push appends a record to the tree's last leaf, on which the cursor must be. It reports false if the record does not belong or fit there.
+func (c *cursor) push(key, value []uint64) bool {
+	n := c.node(0)
+	count := n.count()
+	if n.full() || slices.Compare(n.records(count-1, count)[:len(key)], key) >= 0 {
+		return false
+	}
+	c.addKeys(1)
+	n.insert(count, key, value)
+	c.pool.work.Visits++
+	return true
 }
 
 func (c *cursor) insert(level, at int, key, value []uint64) {
 	n := c.node(level)
-	if n.count() < n.capacity() {
+	if !n.full() {
 		n.insert(at, key, value)
 		return
 	}
@@ -169,20 +176,31 @@ func (c *cursor) insert(level, at int, key, value []uint64) {
 	separator := right.records(0, 1)[:c.keyWords]
 	if level == int(c.top) {
 		root := c.newNode(level + 1)
-		root.insert(0, separator, []uint64{uint64(n.id)})
+		root.insert(0, separator, []uint64{uint64(n.id) + uint64(c.len)*oneKey})
 		c.root, c.top = root.id, c.top+1
 		c.path[level+1].frame, c.path[level+1].at = root.frame, 0
 	}
-	c.insert(level+1, c.path[level+1].at+1, separator, []uint64{uint64(right.id)})
+	moved := right.keysBefore(right.count(), level)
+	c.node(level+1).addKeys(c.path[level+1].at, -moved)
+	c.insert(level+1, c.path[level+1].at+1, separator, []uint64{uint64(right.id) + uint64(moved)*oneKey})
 }
 
 // delete removes the current record.
 func (c *cursor) delete() {
-	c.len--
+	c.addKeys(-1)
 	c.node(0).remove(c.path[0].at)
 	c.mergeLeaf()
+	if c.node(0).count() == 0 {
+		c.freeLeaf()
+		c.pool.shrinkFile()
+	}
+}
+
+// freeLeaf frees the current leaf, which is empty, and the inner nodes that become unnecessary.
+func (c *cursor) freeLeaf() {
 	for level := 0; c.node(level).count() == 0; level++ {
-		if c.pool.free(c.path[level].id); level == int(c.top) {
+		c.pool.free(&c.owner, c.path[level].id)
+		if level == int(c.top) {
 			*c.tree = tree{}
 			return
 		}
@@ -190,27 +208,18 @@ func (c *cursor) delete() {
 	}
 	for root := c.node(int(c.top)); c.top > 0 && root.count() == 1; root = c.load(c.root, int(c.top)) {
 		c.root, c.top = root.child(0), c.top-1
-		c.pool.free(root.id)
+		c.pool.free(&c.owner, root.id)
 	}
 }
 
 // mergeLeaf empties a sparse leaf into its left sibling if that has room, so that scattered survivors do not keep a page each.
 func (c *cursor) mergeLeaf() {
 	n := c.node(0)
-	if c.top == 0 || c.path[1].at == 0 || n.count() == 0 || n.count() > n.capacity()/8 {
+	if c.top == 0 || c.path[1].at == 0 || n.count() == 0 || n.count()*n.width > pageWords/8 {
 		return
 	}
 	if left := c.load(c.node(1).child(c.path[1].at-1), 0); left.count()+n.count() <= n.capacity()*3/4 {
+		c.node(1).addKeys(c.path[1].at-1, n.count())
 		n.moveTo(left, 0)
 	}
-}
-
-func (c *cursor) freeAll(id pageID, level int) {
-	if level > 0 {
-		n := c.load(id, level)
-		for i := range n.count() {
-			c.freeAll(n.child(i), level-1)
-		}
-	}
-	c.pool.free(id)
 }

@@ -5,10 +5,7 @@
 package spill
 
 import (
-	"errors"
 	"fmt"
-	"io"
-	"math/bits"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -20,20 +17,11 @@ const (
 	pageBytes = 4096
 	// pageWords is the capacity of a page, without its checksum.
 	pageWords = pageBytes/8 - 1
-	// recentFrames covers a budget of 32 MiB.
-	recentFrames = 1 << 13
 	// spareMax bounds the unused frames that a pool keeps.
 	spareMax = 64
 	// retryAfter is the number of evictions that are skipped after a failed write.
 	retryAfter = 1 << 16
 )
-
-// File holds the pages that are not in memory.
-type File interface {
-	io.ReaderAt
-	io.WriterAt
-	io.Closer
-}
 
 // Config configures a Pool.
 type Config struct {
@@ -41,16 +29,23 @@ type Config struct {
 	Bytes int64
 	// Create returns an empty file that disappears when it is closed.
 	Create func() (File, error)
+	// Room returns an error if the file must not grow by that many bytes.
+	Room func(bytes int64) error
+	// Spawn runs a function that returns disk space, usually in the background.
+	Spawn func(func())
 	// WriteFailed reports the first of a series of failed writes. Their pages stay in memory, beyond the budget.
 	WriteFailed func(error)
 	// ReadFailed reports that a page is lost. It must not return.
 	ReadFailed func(error)
-	// Progress, if not nil, is raised after every progressEvery operations.
+	// Progress, if not nil, is raised when a large container grows by a page. Reads never raise it.
 	Progress *atomic.Uint64
 }
 
-// progressEvery is large enough that an occasional query does not look like progress.
-const progressEvery = 256
+// Work counts what a pool has done.
+type Work struct {
+	Visits int64 // accesses to pages
+	Reads  int64 // of pages from the file
+}
 
 // pageID is a page's position in the file, from 1.
 type pageID uint32
@@ -70,6 +65,7 @@ type frame struct {
 	id          pageID
 	slot        int // index in Pool.clock
 	used, dirty bool
+	favoured    bool // see Pool.favour
 }
 
 // Pool is the page cache that containers share. Readers of a container may run concurrently, but a writer needs exclusive access to it.
@@ -77,38 +73,49 @@ type Pool struct {
 	config Config
 	limit  int // in pages
 
-	mu     sync.Mutex
-	frames map[pageID]*frame
-	// recent is a direct-mapped cache of frames.
-	recent [recentFrames]*frame
+	mu       sync.Mutex
+	table    []pageEntry // by pageID
+	keyHints [1 << keyHintBits]keyHint
 	// clock and hand implement second-chance eviction.
 	clock []*frame
 	hand  int
 	spare []*frame
-	// allocated has a bit for each page in use. The words before firstFree are full.
-	allocated []uint64
+	// The extents before firstFree are full.
+	extents   []extent
 	firstFree int
 	pages     int
-	// operations counts the calls of unlock.
-	operations uint64
+	favoured  int // frames
+	work      Work
 
-	file      File
-	filePages pageID
-	skip      int
-	failing   bool
-	closed    bool
+	file *backingFile
+	// garbage counts the free pages that occupy disk space.
+	garbage  int
+	punchDue bool
+	skip     int
+	failing  bool
+	closed   bool
 }
 
 // NewPool returns an empty pool. It creates its file at the first eviction.
 func NewPool(c Config) *Pool {
-	return &Pool{config: c, limit: int(max(c.Bytes, 0) / pageBytes), frames: make(map[pageID]*frame)}
+	return &Pool{config: c, limit: int(max(c.Bytes, 0) / pageBytes), table: make([]pageEntry, 1)}
 }
 
-// Usage returns the bytes in memory and the size of the file.
+// Usage returns the bytes in memory and on disk.
 func (p *Pool) Usage() (memory, file int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return int64(len(p.clock)) * pageBytes, int64(p.filePages) * pageBytes
+	if p.file != nil {
+		file = int64(p.file.pages) * pageBytes
+	}
+	return int64(len(p.clock)) * pageBytes, file
+}
+
+// Work returns the totals since the pool was created.
+func (p *Pool) Work() Work {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.work
 }
 
 // Close deletes the file. Reading a page that was in it then fails.
@@ -116,115 +123,52 @@ func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	p.closeFile()
-}
-
-func (p *Pool) closeFile() {
-	if p.file != nil {
-		_ = p.file.Close() // its contents are not needed
+	if p.file != nil && !p.file.punching {
+		p.file.close()
 	}
-	p.file, p.filePages = nil, 0
+	p.forgetFile()
 }
 
 // unlock ends an operation. Pages are evicted only here and in trim, so an operation's frames stay valid.
 func (p *Pool) unlock() {
-	if p.operations++; p.operations%progressEvery == 0 && p.config.Progress != nil {
-		p.config.Progress.Add(1)
+	if len(p.clock) > p.limit {
+		p.trim()
 	}
-	p.trim()
+	if !p.punchDue {
+		p.mu.Unlock()
+		return
+	}
+	file := p.file
+	p.punchDue, file.punching = false, true
 	p.mu.Unlock()
-}
-
-// allocate returns a new page with undefined contents.
-func (p *Pool) allocate() *frame {
-	for p.firstFree < len(p.allocated) && ^p.allocated[p.firstFree] == 0 {
-		p.firstFree++
-	}
-	if p.firstFree == len(p.allocated) {
-		p.allocated = append(p.allocated, 0)
-	}
-	bit := bits.TrailingZeros64(^p.allocated[p.firstFree])
-	p.allocated[p.firstFree] |= 1 << bit
-	p.pages++
-	f := p.attach(pageID(64*p.firstFree + bit + 1))
-	f.dirty = true
-	return f
-}
-
-func (p *Pool) free(id pageID) {
-	if f := p.frames[id]; f != nil {
-		p.detach(f)
-	}
-	word := int(id-1) / 64
-	p.allocated[word] &^= 1 << ((id - 1) % 64)
-	p.firstFree = min(p.firstFree, word)
-	if p.pages--; p.file != nil && p.pages <= p.limit/2 {
-		p.dropFile()
-	}
-}
-
-// dropFile reads all pages into memory, and returns the file's disk space.
-func (p *Pool) dropFile() {
-	for i, word := range p.allocated {
-		for ; word != 0; word &= word - 1 {
-			p.get(pageID(64*i + bits.TrailingZeros64(word) + 1)).dirty = true
-		}
-	}
-	p.closeFile()
+	p.config.Spawn(func() { p.punchHoles(file) })
 }
 
 func (p *Pool) get(id pageID) *frame {
-	slot := &p.recent[id%recentFrames]
-	if *slot == nil || (*slot).id != id {
-		*slot = p.fetch(id)
+	f := p.table[id].frame
+	if f == nil {
+		f = p.fetch(id)
 	}
-	(*slot).used = true
-	return *slot
+	f.used = true
+	p.work.Visits++
+	return f
+}
+
+// favour exempts a frame from eviction, as long as such frames take at most five eighths of the budget.
+func (p *Pool) favour(f *frame) {
+	if !f.favoured {
+		f.favoured = true
+		p.favoured++
+	}
 }
 
 func (p *Pool) fetch(id pageID) *frame {
-	f := p.frames[id]
-	if f != nil {
-		return f
-	}
-	f = p.attach(id)
+	f := p.attach(id)
 	if err := p.read(f); err != nil {
 		p.detach(f)
 		p.config.ReadFailed(fmt.Errorf("reading page %d of the spill file: %w", id, err))
 	}
 	return f
-}
-
-func (p *Pool) read(f *frame) error {
-	if p.file == nil {
-		return errors.New("the file is closed")
-	}
-	if n, err := p.file.ReadAt(f.bytes(), int64(f.id-1)*pageBytes); n < pageBytes {
-		return err
-	}
-	if f.sum != f.checksum(f.id) {
-		return errors.New("wrong checksum")
-	}
-	return nil
-}
-
-func (p *Pool) write(f *frame) error {
-	if p.file == nil {
-		file, err := p.config.Create()
-		if err != nil {
-			return err
-		}
-		p.file = file
-	}
-	f.sum = f.checksum(f.id)
-	// A vfs.File may overwrite the buffer that it is given, and the page must survive a failure.
-	scratch := p.takeFrame()
-	*scratch.page, p.spare = *f.page, append(p.spare, scratch)
-	if _, err := p.file.WriteAt(scratch.bytes(), int64(f.id-1)*pageBytes); err != nil {
-		return err
-	}
-	p.filePages, p.failing = max(p.filePages, f.id), false
-	return nil
 }
 
 func (p *Pool) takeFrame() *frame {
@@ -240,7 +184,7 @@ func (p *Pool) takeFrame() *frame {
 func (p *Pool) attach(id pageID) *frame {
 	f := p.takeFrame()
 	f.id, f.slot, f.used, f.dirty = id, len(p.clock), true, false
-	p.frames[id], p.clock = f, append(p.clock, f)
+	p.table[id].frame, p.clock = f, append(p.clock, f)
 	return f
 }
 
@@ -248,8 +192,11 @@ func (p *Pool) detach(f *frame) {
 	n := len(p.clock) - 1
 	p.clock[f.slot], p.clock[n].slot = p.clock[n], f.slot
 	p.clock[n], p.clock = nil, p.clock[:n]
-	delete(p.frames, f.id)
-	p.recent[f.id%recentFrames] = nil
+	p.table[f.id].frame = nil
+	if f.favoured {
+		f.favoured = false
+		p.favoured--
+	}
 	if len(p.spare) < spareMax {
 		p.spare = append(p.spare, f)
 	}
@@ -262,6 +209,7 @@ func (p *Pool) trim() {
 		switch f := p.clock[p.hand]; {
 		case f.used:
 			f.used = false
+		case f.favoured && p.favoured <= p.limit*5/8:
 		case f.dirty && !p.save(f):
 			return
 		default:

@@ -25,7 +25,10 @@ func words[T any](v *T) []uint64 {
 }
 
 func decode[K, V any](record []uint64) (k K, v V) {
-	copy(words(&v), record[copy(words(&k), record):])
+	k = *(*K)(unsafe.Pointer(&record[0]))
+	if unsafe.Sizeof(v) > 0 {
+		v = *(*V)(unsafe.Pointer(&record[unsafe.Sizeof(k)/8]))
+	}
 	return k, v
 }
 
@@ -63,19 +66,72 @@ func (t *Tree[K, V]) Put(k K, v V) {
 	c.put(words(&k), words(&v))
 }
 
+// PutAll puts n records. Rising keys at the end of the tree need no search. record must not use any container of the pool.
+func (t *Tree[K, V]) PutAll(n int, record func(i int) (K, V)) {
+	t.Pool.mu.Lock()
+	defer t.Pool.unlock()
+	c, last := cursor{tree: &t.t, pool: t.Pool}, false
+	for i := range n {
+		k, v := record(i)
+		pushed := last && c.push(words(&k), words(&v))
+		if !pushed {
+			t.Pool.trim()
+			last = c.put(words(&k), words(&v))
+		}
+	}
+}
+
 // Add is Put with the zero value.
 func (t *Tree[K, V]) Add(k K) { t.Put(k, *new(V)) }
 
-// Delete removes a key if it is present.
-func (t *Tree[K, V]) Delete(k K) {
+// Delete removes a key, and returns its value if it was present.
+func (t *Tree[K, V]) Delete(k K) (v V, ok bool) {
 	if t.t.len == 0 {
-		return
+		return v, false
 	}
 	t.Pool.mu.Lock()
 	defer t.Pool.unlock()
-	if c := (cursor{tree: &t.t, pool: t.Pool}); c.seek(words(&k)) {
+	c := cursor{tree: &t.t, pool: t.Pool}
+	if !c.seek(words(&k)) {
+		return v, false
+	}
+	_, v = decode[K, V](c.record())
+	c.delete()
+	return v, true
+}
+
+// Pop is Delete and After in one search.
+func (t *Tree[K, V]) Pop(k K) (next K, ok bool) {
+	if t.t.len == 0 {
+		return next, false
+	}
+	t.Pool.mu.Lock()
+	defer t.Pool.unlock()
+	c := cursor{tree: &t.t, pool: t.Pool}
+	present := c.seek(words(&k))
+	after, by := c, 0
+	if present {
+		by = 1
+	}
+	ok = after.move(by)
+	if ok {
+		next, _ = decode[K, V](after.record())
+	}
+	if present {
 		c.delete()
 	}
+	return next, ok
+}
+
+// Count returns the number of keys in [from, to), in logarithmic time.
+func (t *Tree[K, V]) Count(from, to K) int {
+	if t.t.len == 0 {
+		return 0
+	}
+	t.Pool.mu.Lock()
+	defer t.Pool.unlock()
+	c := cursor{tree: &t.t, pool: t.Pool}
+	return c.position(words(&to)) - c.position(words(&from))
 }
 
 // First returns the lowest key.
@@ -137,14 +193,14 @@ func (t *Tree[K, V]) Scan(k K, visit func(K, V) bool) {
 	}
 }
 
-// Clear removes all keys. It reads no leaf.
+// Clear removes all keys. It reads none of its pages.
 func (t *Tree[K, V]) Clear() {
 	if t.t.len == 0 {
 		return
 	}
 	t.Pool.mu.Lock()
 	defer t.Pool.unlock()
-	c := cursor{tree: &t.t, pool: t.Pool}
-	c.freeAll(c.root, int(c.top))
+	pages := t.t.owner
 	t.t = tree{}
+	t.Pool.freeAll(&pages)
 }

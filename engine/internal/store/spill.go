@@ -15,6 +15,7 @@ func (st *Store) ResetSpill() {
 		st.Spill.Close()
 	}
 	st.Spill = spill.NewPool(spill.Config{Bytes: st.Config.IndexBytes, Create: st.createSpillFile, Progress: &st.Progress,
+		Room: st.roomForSpill, Spawn: st.Config.Spawn,
 		WriteFailed: func(err error) {
 			st.Config.Logger.Warn("cannot write the spill file; indexes stay in memory", "error", err)
 		},
@@ -31,27 +32,23 @@ func (st *Store) createSpillFile() (spill.File, error) {
 	if err := fs.Remove(path); err != nil && !isNotExist(err) {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &spillFile{File: f, config: &st.Config}, nil
+	return spillFile{f}, nil
 }
 
-// spillFile stops growing before the store runs out of disk space, which would stop the node.
-type spillFile struct {
-	vfs.File
-	config *Config
-	// allowed is the size for which there was room.
-	allowed int64
-}
+type spillFile struct{ vfs.File }
 
-var errNoRoom = errors.New("the disk is nearly full")
-
-// WriteAt implements spill.File.
-func (f *spillFile) WriteAt(page []byte, at int64) (int, error) {
-	if c := f.config; at >= f.allowed {
-		size := at + 1<<20
-		if FreeBytes(c.FS, c.Dir) < uint64(size-f.allowed+c.CheckpointDirtyBytes+memTablesMax*c.MemTableBytes) {
-			return 0, errNoRoom
-		}
-		f.allowed = size
+// PunchHole implements spill.File.
+func (f spillFile) PunchHole(offset, length int64) error {
+	if f.Fd() == vfs.InvalidFd {
+		return errors.ErrUnsupported
 	}
-	return f.File.WriteAt(page, at)
+	return punchHole(f.Fd(), offset, length)
+}
+
+// roomForSpill stops the file's growth before the store runs out of disk space, which would stop the node.
+func (st *Store) roomForSpill(bytes int64) error {
+	if c := &st.Config; FreeBytes(c.FS, c.Dir) < uint64(bytes+c.CheckpointDirtyBytes+memTablesMax*c.MemTableBytes) {
+		return errors.New("the disk is nearly full")
+	}
+	return nil
 }

@@ -81,7 +81,7 @@ type Store struct {
 	Window *Window
 	// OldNames is set while a state is loaded in place of another.
 	OldNames Names
-	// Progress rises while the store writes files or works on Spill. It tells slow work from a hang, and needs no lock.
+	// Progress rises while the store writes files or an index in Spill grows. It tells slow work from a hang, and needs no lock.
 	Progress atomic.Uint64
 
 	State
