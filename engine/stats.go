@@ -27,6 +27,7 @@ func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
 	if err := e.Err(); err != nil {
 		return nil, 0, err
 	}
+	warmCounts(e.shard.Topics, &Query{Kind: QueryTopics, Now: now})
 	e.shard.Store.Mu.RLock()
 	incs := slices.Collect(maps.Keys(e.shard.Topics.ByInc))
 	wall = e.shard.Store.WallAt(max(now, e.shard.Store.Stamp.Cluster))
@@ -48,6 +49,7 @@ func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err
 	if err := e.Err(); err != nil {
 		return s, 0, err
 	}
+	warmCounts(e.shard.Topics, &Query{Kind: QueryTopic, Topic: topic, Now: now})
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return queue.StatsOf(e.shard.Groups, topic, now)
@@ -61,6 +63,7 @@ func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
 	if err := e.Err(); err != nil {
 		return 0, err
 	}
+	warmCounts(e.shard.Topics, &Query{Kind: QueryTopic, Topic: topic, Now: now})
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return queue.OldestOffset(e.shard.Groups, topic, group, now)

@@ -77,11 +77,27 @@ func sampleBacklog(ts *topic.Set, g *group.Group, from, to uint64, now int64) (c
 	return count * (to - from) / n, first, nil
 }
 
+// ScanUnreadOf is group.Set.UnreadOf for a query that goes from block to block. It tries the next block before it searches the store.
+func ScanUnreadOf(gs *group.Set, g *group.Group, dep, off uint64, now int64) (*block.Block, uint32, proto.StreamID, error) {
+	if from, to, after := g.Unread(dep, off); gs.Topics.AtHand(g.Topic, from) {
+		b, err := gs.Topics.BlockFor(g.Topic, from)
+		if err != nil || b == nil {
+			return nil, 0, after, err
+		}
+		for at := max(from, b.Base); at < min(b.End(), to); at++ {
+			if i := uint32(at - b.Base); b.Dep(i) == dep && b.Expiry(i) > now && !g.Topic.Removed(at) {
+				return b, i, after, nil
+			}
+		}
+	}
+	return gs.UnreadOf(g, dep, off, now)
+}
+
 // ReadyOf counts a deployment's undelivered messages in the group. It reads a bounded number of blocks and extrapolates over the rest.
 func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64, err error) {
 	off, first := uint64(0), uint64(order.Endless)
 	for range 2 * group.SkipsMax {
-		b, i, after, err := gs.UnreadOf(g, dep, off, now)
+		b, i, after, err := ScanUnreadOf(gs, g, dep, off, now)
 		if err != nil || b == nil {
 			return count, err
 		}
@@ -139,7 +155,7 @@ func ReadyOfAll(gs *group.Set, g *group.Group, now int64) (count, first uint64, 
 	for _, dep := range order.SortedKeys(g.Parts) {
 		p := g.Parts[dep]
 		for off, looks := uint64(0), 2*group.SkipsMax; len(p.Open) > 0 && looks > 0; looks-- {
-			b, i, after, err := gs.UnreadOf(g, dep, off, now)
+			b, i, after, err := ScanUnreadOf(gs, g, dep, off, now)
 			if err != nil {
 				return 0, 0, err
 			}

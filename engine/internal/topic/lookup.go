@@ -115,6 +115,11 @@ func (ts *Set) BlockFor(t *Topic, off uint64) (*block.Block, error) {
 	return t.inMemory(off), nil
 }
 
+// AtHand reports whether BlockFor is likely to need no read.
+func (ts *Set) AtHand(t *Topic, off uint64) bool {
+	return off >= t.memoryBase() || ts.Headers.get(t.Inc, off) != nil
+}
+
 // FirstLive returns the block and in-block index of the first message at or after off that is live at now, or a nil block. hint is a
 // block to try first. If advance is set, the topic records that all earlier messages are expired or removed; only Apply may set it,
 // because its now is the entry's timestamp.
