@@ -12,7 +12,14 @@ import (
 )
 
 // BenchmarkKeyedBacklog publishes b.N messages and then drains them, with the index in memory and with 16 MiB for it.
+// A plain group is the baseline.
 func BenchmarkKeyedBacklog(b *testing.B) {
+	b.Run("plain", func(b *testing.B) {
+		l := openTest(b, Options{Dir: b.TempDir(), FS: vfs.Default})
+		defer l.close()
+		l.apply(&Init{ClusterID: "c", Level: feature.Max})
+		drainKeyed(b, l, 1000)
+	})
 	for _, fair := range []bool{false, true} {
 		for _, keys := range []int{1000, 1 << 30} {
 			for _, mib := range []int64{4096, 16} {
@@ -40,6 +47,7 @@ func drainKeyed(b *testing.B, l *testLog, keys int) {
 	published := time.Since(began)
 	_, file := l.e.shard.Store.Spill.Usage()
 	b.ResetTimer()
+	used := cpu(b)
 	for n := 0; n < b.N; {
 		s := &Settle{Topic: "t", Group: "g", Op: Acknowledge}
 		for _, d := range l.apply(&Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute})[0].Deliveries {
@@ -51,6 +59,7 @@ func drainKeyed(b *testing.B, l *testLog, keys int) {
 		l.apply(s)
 	}
 	b.StopTimer()
+	b.ReportMetric(float64(cpu(b)-used)/float64(b.N), "cpu-ns/op")
 	b.ReportMetric(float64(published)/float64(b.N), "ns/publish")
 	b.ReportMetric(float64(file)/float64(b.N), "spilled-B/op")
 }

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
 )
 
 var keyedSeeds = flag.Int("keyedseeds", 0, "seeds of the tests of keyed groups; 0 runs a few")
@@ -286,6 +287,7 @@ func TestKeyedModel(t *testing.T) {
 func TestKeyedReplicasAgree(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
 		o := Options{pageShift: 2, scanLimit: oneOf(r, 3, 1000), lookAhead: oneOf(r, 6, 100, 1000)}
+		o.segmentMessages = oneOf(r, 4, 128, 0)
 		a := openTest(t, o)
 		o.segmentMessages = oneOf(r, 2, 8)
 		o.residentSlots, o.RecentBytes, o.indexBytes = -1, -1, -1
@@ -310,6 +312,9 @@ func TestKeyedReplicasAgree(t *testing.T) {
 			return m
 		}
 		level := oneOf[uint32](r, KeyLevel, feature.Max, feature.Max)
+		standing := func() settings.Standing {
+			return oneOf(r, 0, settings.Pruned, settings.Pruned, settings.Elsewhere, settings.Unrouted)
+		}
 		settings := func() *GroupSettings {
 			s := GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
 				Park: r.IntN(4) > 0, ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
@@ -321,13 +326,23 @@ func TestKeyedReplicasAgree(t *testing.T) {
 		do(&Init{ClusterID: "c", Level: level})
 		do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: settings()})
 		do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
+		changes := oneOf(r, 0, 20)
 		for range 300 {
 			topic, d := oneOf(r, "t", "t", "t", "t", "t", "t", "copy"), Delivery{}
 			if len(seen) > 0 {
 				d = seen[len(seen)-1-r.IntN(min(len(seen), 8))]
 			}
 			ids := []StreamID{d.Stream}
-			switch op := r.IntN(100); {
+			switch op := r.IntN(100 + changes); {
+			case op >= 114 && level >= feature.Level7:
+				do(rosterOverride(a.next(), standings{"x": standing(), "y": standing()}, oneOf(r, "x", "y", "z")))
+			case op >= 100:
+				only := oneOf(r, OnlyOrdered, OnlyFair, OnlyKeyConcurrency, OnlyInitialDelay, OnlyDeployment, 0)
+				c := &GroupSet{Topic: "t", Group: "g", Settings: settings(), Only: only}
+				if only == 0 && level >= feature.Level4 {
+					c.Also = "keyRate"
+				}
+				do(c)
 			case op < 16:
 				p := &Publish{Topic: "t", Messages: []NewMessage{message(), message()}}
 				p.Messages[1].Delay = oneOf(r, 0, 0, 2*time.Second)

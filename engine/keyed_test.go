@@ -279,3 +279,23 @@ func TestLeaseSize(t *testing.T) {
 		t.Errorf("a lease takes %d bytes", size)
 	}
 }
+
+// Within a key's turn the lower offset goes first, also if it takes an expiry to make that its deployment's next message.
+func TestRetryOvertakesWithinATurn(t *testing.T) {
+	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Fair: true})
+	p := &Publish{Topic: "t"}
+	for _, deployment := range []string{"x", "y", "y", "x"} {
+		m := keyedMessage(HeaderKey, "a")
+		m.Deployment = deployment
+		p.Messages = append(p.Messages, m)
+	}
+	p.Messages[3].Retention = 5 * time.Second
+	l.do(p)
+	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
+	l.settle(Settle{Op: Release, Visibility: time.Second}, l.do(receive).Deliveries...)
+	l.pass(2 * time.Second)
+	want(t, "before the expiry", keysAndOffsets(l.do(receive).Deliveries), "a1")
+	l.do(&Publish{Topic: "t", Messages: p.Messages[1:2]}) // updates the index
+	l.pass(5 * time.Second)
+	want(t, "after it", keysAndOffsets(l.do(receive).Deliveries), "a0")
+}

@@ -2,7 +2,9 @@ package engine
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"runtime"
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/keyed"
@@ -20,24 +22,30 @@ import (
 )
 
 // Query answers a read from the applied state. Returned messages include their payloads. It may be called from any goroutine.
-func (e *Engine) Query(q Query) (Answer, error) {
+func (e *Engine) Query(q Query) (Answer, error) { return e.QueryContext(context.Background(), q) }
+
+// QueryContext is Query, but a query of a keyed group's index fails with errs.RequestTimeout between two steps if ctx has ended.
+func (e *Engine) QueryContext(ctx context.Context, q Query) (Answer, error) {
 	if proto.KeyQuery(q.Kind) && e.Level() >= feature.Level3 {
 		return e.queryKeys(&q)
 	}
-	return e.queryTopics(q) // a copy, so that a query of keys stays on the stack
+	return e.queryTopics(ctx, q) // a copy, so that a query of keys stays on the stack
 }
 
-func (e *Engine) queryTopics(q Query) (Answer, error) {
+func (e *Engine) queryTopics(ctx context.Context, q Query) (Answer, error) {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil { // checked under DBMu, so that Close cannot run between the check and the read
 		return Answer{}, err
 	}
 	if q.Kind >= proto.QueryStreamFirst {
+		if q.Kind == QueryStreamLen || q.Kind == QueryStreamInfo || q.Kind == QueryStreamGroups {
+			warmCounts(e.shard.Topics, &Query{Kind: QueryTopic, Topic: q.Topic, Now: q.Now})
+		}
 		return stream.Query(e.shard, &q)
 	}
 	warmCounts(e.shard.Topics, &q)
-	a, sizes, err := answerQueue(e.shard, &q)
+	a, sizes, err := answerQueue(ctx, e.shard, &q)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -143,14 +151,25 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 
 // answerQueue builds the answer without loading payloads. sizes holds the estimated size of each
 // message.
-func answerQueue(sh *shard.Shard, q *Query) (a Answer, sizes []uint64, err error) {
-	if sh.Store.Mu.RLock(); keyed.UsesKeyIndex(sh.Groups, q) {
-		sh.Store.Mu.RUnlock()
-		sh.Store.Mu.Lock()
-		defer sh.Store.Mu.Unlock()
-	} else {
-		defer sh.Store.Mu.RUnlock()
+func answerQueue(ctx context.Context, sh *shard.Shard, q *Query) (a Answer, sizes []uint64, err error) {
+	st := sh.Store
+	st.Mu.RLock()
+	if !keyed.UsesKeyIndex(sh.Groups, q) {
+		defer st.Mu.RUnlock()
+		defer st.RecoverPageFault(&err)
+		return queue.Query(sh, q)
 	}
-	defer sh.Store.RecoverPageFault(&err)
-	return queue.Query(sh, q)
+	st.Mu.RUnlock()
+	st.Mu.Lock()
+	defer st.Mu.Unlock()
+	defer st.RecoverPageFault(&err)
+	return queue.QueryInSteps(sh, q, func() error {
+		st.Mu.Unlock()
+		runtime.Gosched() // otherwise this goroutine would usually get the lock back before Apply
+		st.Mu.Lock()
+		if err := ctx.Err(); err != nil {
+			return errs.Of(errs.RequestTimeout).With(err)
+		}
+		return st.Err()
+	})
 }

@@ -136,7 +136,8 @@ func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
 	if !created {
 		gs.Audit(g).abandon(next, proto.LostSkipped)
 	}
-	g.lastID, g.keyIndex, g.aside = id, nil, nil
+	g.lastID, g.aside = id, nil
+	g.tellIndex(KeyIndex.Reorder)
 	if next < g.next {
 		g.resetCursors(next)
 	} else {

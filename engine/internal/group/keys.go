@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -25,29 +26,41 @@ type keyedGroup struct {
 	// nil until they are needed.
 	keyIndex KeyIndex
 	Claims   *keyClaims
-	// builtIndex is the last value of keyIndex. It keeps its pages until it is replaced, because a command may still be using it.
-	builtIndex KeyIndex
+	// exhaustedAt is the last log entry in which moving the window used up its budget. It matters only during that entry.
+	exhaustedAt uint64
 }
 
 // A KeyIndex is a group's index by message key, which package keyed implements. The group reports
-// its changes to the index, and drops the index when the delivery order changes.
+// its changes to the index, and drops it only with the look-ahead window.
 type KeyIndex interface {
 	// LeaseChanged reports that the unacknowledged message at an offset has changed or is gone.
 	LeaseChanged(off uint64)
-	// BucketChanged reports a change of a message key's token bucket.
-	BucketChanged(key uint64)
-	// MessagesRemoved reports that XDEL or XTRIM has removed messages.
-	MessagesRemoved()
+	// KeyChanged reports a change of a message key's token bucket.
+	KeyChanged(key uint64)
+	// Withdrawn reports that a message of a key is being deleted or set aside.
+	Withdrawn(key uint64)
+	// Trimmed reports that XTRIM has removed messages.
+	Trimmed()
+	// KeyLimitChanged reports a change of Group.KeyLimit.
+	KeyLimitChanged()
+	// PrecedenceChanged reports that Group.Stranded or Group.Yields may have changed for some deployment.
+	PrecedenceChanged()
+	// Reorder reports any other change of the delivery order.
+	Reorder()
 	// Release frees the pages of an index that is no longer used.
 	Release()
 }
 
 // UseKeyIndex makes x the index to which the group reports its changes.
 func (g *Group) UseKeyIndex(x KeyIndex) {
-	if g.builtIndex != nil {
-		g.builtIndex.Release()
+	g.tellIndex(KeyIndex.Release)
+	g.keyIndex = x
+}
+
+func (g *Group) tellIndex(report func(KeyIndex)) {
+	if g.keyIndex != nil {
+		report(g.keyIndex)
 	}
-	g.keyIndex, g.builtIndex = x, x
 }
 
 // DropIndexes drops the indexes by message key and concurrency key. They are rebuilt on demand.
@@ -56,10 +69,20 @@ func (g *Group) DropIndexes() {
 	g.dropClaims()
 }
 
+// MayLookAhead reports whether a group's look-ahead window can move. From feature level 8, it rests for the remainder of a log entry
+// once a move has used up its budget, because an entry can have hundreds of commands for the group.
+func (gs *Set) MayLookAhead(g *Group) bool {
+	return g.lookAheadEnd < g.Topic.Next() && (gs.Store.Level < feature.Level8 || g.exhaustedAt != gs.Store.Index)
+}
+
 // ExtendLookAhead moves the end of the look-ahead window. index is given the range of offsets beyond
-// the window, and returns the offset up to which it has indexed them.
-func (g *Group) ExtendLookAhead(index func(from, to uint64) uint64) {
-	g.lookAheadEnd, g.dirty = index(max(g.lookAheadEnd, g.NearestCursor()), g.Topic.Next()), true
+// the window. It returns the offset up to which it has indexed them, and whether its budget stopped it.
+func (gs *Set) ExtendLookAhead(g *Group, index func(from, to uint64) (end uint64, exhausted bool)) {
+	end, exhausted := index(max(g.lookAheadEnd, g.NearestCursor()), g.Topic.Next())
+	g.lookAheadEnd, g.dirty = end, true
+	if exhausted {
+		g.exhaustedAt = gs.Store.Index
+	}
 }
 
 // byKey reports whether the settings make a group deliver by key.
@@ -84,12 +107,15 @@ func (g *Group) KeyLimit(key uint64) int {
 	return math.MaxInt
 }
 
-// rekey updates the state for delivery by message key after a settings change. The index is kept if the change does not affect the delivery
-// order, as with a pause.
+// rekey updates the state for delivery by message key after a settings change.
 func (g *Group) rekey(old *proto.GroupSettings) {
 	s := &g.Settings
-	if s.Changes(old)&(proto.OnlyOrdered|proto.OnlyFair|proto.OnlyKeyConcurrency|proto.OnlyInitialDelay|proto.OnlyDeployment) != 0 || s.NotBefore != old.NotBefore {
-		g.keyIndex = nil
+	switch {
+	case s.Ordered != old.Ordered, s.InitialDelay != old.InitialDelay, s.NotBefore != old.NotBefore,
+		!s.Fair && g.Turns.of.Len() > 0, !slices.Equal(s.ExcludeDeployments, old.ExcludeDeployments):
+		g.tellIndex(KeyIndex.Reorder)
+	case s.KeyConcurrency != old.KeyConcurrency && !s.Ordered:
+		g.tellIndex(KeyIndex.KeyLimitChanged)
 	}
 	if !s.Fair {
 		g.Turns.clear()
@@ -126,13 +152,27 @@ func (g *Group) NearestCursor() uint64 {
 	return low
 }
 
-// DeletedFrom tells the topic's groups that deliver by message key that XDEL or XTRIM removes messages, which may unblock keys.
-func (gs *Set) DeletedFrom(t *topic.Topic) {
+// Trimmed tells the topic's groups that deliver by message key that XTRIM has removed messages, which may unblock keys.
+func (gs *Set) Trimmed(t *topic.Topic) {
 	for _, g := range Of(t).Keyed {
-		if g.keyIndex != nil {
-			g.keyIndex.MessagesRemoved()
-		}
+		g.tellIndex(KeyIndex.Trimmed)
 		gs.RecheckWaiters(g)
+	}
+}
+
+// Deleting is Trimmed for the removal of message i of a block.
+func (gs *Set) Deleting(t *topic.Topic, b *block.Block, i uint32) {
+	for _, g := range Of(t).Keyed {
+		g.entryChanged(b.Base + uint64(i))
+		g.withdraw(b, i)
+		gs.RecheckWaiters(g)
+	}
+}
+
+// withdraw tells the index that message i of a block will not be delivered.
+func (g *Group) withdraw(b *block.Block, i uint32) {
+	if g.keyIndex != nil && b.Base+uint64(i) < g.lookAheadEnd {
+		g.keyIndex.Withdrawn(b.Key(i).ID())
 	}
 }
 
@@ -164,8 +204,8 @@ func (g *Group) entryChanged(off uint64) {
 	}
 }
 
-// DeliverableFrom returns the earliest time at which a group that delivers by key may deliver a block's messages. The initial delay counts
-// from the block's timestamp, so the result never decreases from one block to the next.
-func (g *Group) DeliverableFrom(b *block.Block) int64 {
-	return max(g.Settings.NotBefore, b.Cluster+g.Settings.InitialDelay.Milliseconds())
+// DeliverableFrom returns the earliest time at which a group that delivers by key may deliver the messages of a block with a given
+// timestamp. The result never decreases from one block to the next.
+func (g *Group) DeliverableFrom(appended int64) int64 {
+	return max(g.Settings.NotBefore, appended+g.Settings.InitialDelay.Milliseconds())
 }

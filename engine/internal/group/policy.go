@@ -55,7 +55,7 @@ func (g *Group) derive() {
 	}
 	p.fewest = uint32(settings.Strictest(fewest, uint64(p.others.maxDeliveries)))
 	if p.retiring || g.policies.retiring {
-		g.keyIndex = nil // see Yields
+		g.tellIndex(KeyIndex.PrecedenceChanged)
 	}
 	g.policies = p
 	g.setRates()

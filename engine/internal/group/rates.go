@@ -29,8 +29,22 @@ func (g *Group) setRates() {
 		g.bucket = rate.Bucket{}
 	}
 	if l := keyRateOf(&g.Settings); l != g.keyRates.Limit() {
+		g.tellIndex(g.reportBuckets)
 		g.keyRates.SetLimit(l)
-		g.keyIndex = nil // the ranks depend on the limit
+	}
+}
+
+// reportedBucketsMax is the number of buckets up to which reportBuckets names their keys.
+const reportedBucketsMax = 2048
+
+// reportBuckets tells an index that the limit of all buckets changes.
+func (g *Group) reportBuckets(x KeyIndex) {
+	if g.keyRates.Len() > reportedBucketsMax {
+		x.Reorder()
+		return
+	}
+	for key := range g.keyRates.All() {
+		x.KeyChanged(key)
 	}
 }
 
@@ -106,7 +120,7 @@ func (gs *Set) expireKeyBuckets(g *Group, most int) {
 
 func (gs *Set) keyBucketChanged(g *Group, key uint64) {
 	if g.dirty = true; g.keyIndex != nil {
-		g.keyIndex.BucketChanged(key)
+		g.keyIndex.KeyChanged(key)
 	}
 	gs.Store.DirtyBytes.Add(keyBucketBytes)
 }

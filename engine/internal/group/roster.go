@@ -99,7 +99,8 @@ func (gs *Set) restoreForeign(g *Group, selected func(dep uint64) bool) {
 			if off := gs.firstOf(g, dep, f.from); off != order.Endless {
 				first[dep] = off
 			}
-			f.asked, g.dirty, g.keyIndex = true, true, nil
+			f.asked, g.dirty = true, true
+			g.tellIndex(KeyIndex.PrecedenceChanged)
 			g.roster.asked++
 		}
 	}
@@ -131,11 +132,7 @@ func (gs *Set) setStandings(g *Group, standings map[uint64]settings.Standing) {
 	if old == nil && standings == nil {
 		return
 	}
-	for _, dep := range slices.Concat(order.SortedKeys(old), order.SortedKeys(standings)) {
-		if old[dep] != standings[dep] {
-			g.keyIndex = nil // see Stranded
-		}
-	}
+	g.tellIndex(KeyIndex.PrecedenceChanged)
 	if r.standings = standings; g.aside != nil {
 		g.aside.older = nil // what the group has set aside stays so, and the roster decides about the rest
 	}

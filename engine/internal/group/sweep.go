@@ -87,9 +87,8 @@ func (gs *Set) sweep(g *Group, from uint64, left *int) uint64 {
 				gs.passReceived(g, off)
 				begun = true
 			}
-			if gs.setAside(g, b, i); off < g.lookAheadEnd {
-				g.entryChanged(off)
-			}
+			gs.setAside(g, b, i)
+			g.withdraw(b, i)
 			gs.NoteAcknowledged(g, off)
 		}
 		last, atCursor := b.Base, g.next == off+1

@@ -18,8 +18,9 @@ import (
 // successor, so Index.first reaches and skips it before the successor is needed. The index always uses the last log entry's timestamp,
 // never a query's later time.
 //
-// Only an active key has queues and ranks. A key becomes active when its first message may be the next to deliver, or when one of its
-// messages is pending. Until then it has only postings, so a backlog of many keys is written and read almost sequentially.
+// Only an active key has queues and ranks. A key becomes active when its first message may be the next to deliver, or may be blocked or
+// delayed, or when one of its messages is pending. Until then it has only postings and candidates, so a backlog of many keys is written
+// and read almost sequentially.
 //
 // A scope is what a receive chooses from: one deployment, or 0 for all that the group does not exclude.
 //
@@ -34,16 +35,32 @@ type Index struct {
 	current currentKey
 	// pending holds the group's leased messages and waiting retries, by offset.
 	pending spill.Tree[uint64, pendingEntry]
-	// retries holds the due times of each queue's waiting retries, in delivery order.
-	retries spill.Tree[retryID, int64]
+	// retries holds the due times of each queue's waiting retries, in the order of an ordered key, and dueRetries in that of others.
+	retries    spill.Tree[retryID, int64]
+	dueRetries spill.Set[dueRetry]
 	// ranks orders each scope's queues by next delivery.
 	ranks spill.Set[rankID]
+	moves int // counts the changes of ranks
 	// spanning lists the ordered keys that have messages in several deployments, by the expiry of their first message. That message
 	// blocks the key in all deployments, but only a receive for its own deployment would see it expire.
 	spanning spill.Set[keyExpiry]
-	stale    bool // the index must be rebuilt before its next use
-	hint     *block.Block
+	// precedences holds those of the deployments of spanning keys, as their ranks assume them.
+	precedences map[uint64]precedence
+	generation  generation
+	earlier     []*generation // those that still have queues
+
+	stale bool // the index must be rebuilt before its next use
+	// unreached is set if a message was left out because XGROUP SETID had put the group's position above its ID.
+	unreached bool
+	// untrimmed is the topic's first offset, as far as pending reflects it.
+	untrimmed uint64
+	// skipped counts all dead postings, and deadRun the dead postings and candidates since the last live message.
+	skipped, deadRun int
+	hint             *block.Block
 }
+
+// few is the number of keys that one step may rank without need.
+func (x *Index) few() int { return x.backlog.size / 64 }
 
 // pendingEntry is the index's record of one leased message or waiting retry.
 type pendingEntry struct {
@@ -54,7 +71,12 @@ type pendingEntry struct {
 
 type retryID struct {
 	queueID
-	due spill.Time // 0 for an ordered key, whose retries go by offset
+	off uint64
+}
+
+type dueRetry struct {
+	queueID
+	due spill.Time
 	off uint64
 }
 
@@ -67,33 +89,61 @@ type keyExpiry struct {
 // every *Lease.
 func indexOf(gs *group.Set, g *group.Group) *Index {
 	g.Fold(gs.Store.Stamp.Cluster, group.FoldAll)
-	if g.KeyIndex() == nil {
-		g.UseKeyIndex(&Index{gs: gs, g: g, stale: true})
-	}
-	x := g.KeyIndex().(*Index)
-	x.update()
+	x := attach(gs, g)
+	x.update(nil)
 	return x
 }
 
-// update brings the key index up to date with the group's changes since the last call. Group.Fold must have run.
-func (x *Index) update() {
-	if x.deleted {
-		x.deleted = false
-		x.forgetDeleted()
+// attach returns a group's index, which may be out of date.
+func attach(gs *group.Set, g *group.Group) *Index {
+	if g.KeyIndex() == nil {
+		x := &Index{gs: gs, g: g}
+		x.reset()
+		x.stale = true
+		g.UseKeyIndex(x)
 	}
-	if x.reconcileAll(); x.stale {
+	return g.KeyIndex().(*Index)
+}
+
+// update processes the group's changes since the last call, and reports whether the budget was enough for all. Group.Fold must have run.
+func (x *Index) update(b *budget) bool {
+	if x.trimmed || x.reordered || x.deployed || x.stale {
+		x.updateRules()
+	}
+	for {
+		if off, ok := x.changed.pop(); ok {
+			x.reconcile(off, x.g.Find(off))
+		} else if key, ok := x.keys.pop(); ok {
+			x.touch(key)
+		} else if x.current.dirty {
+			x.flush()
+		} else if x.stale {
+			x.rebuild()
+		} else if x.nextExpiry() <= x.gs.Store.Stamp.Cluster {
+			e, _, _ := x.spanning.First()
+			x.touch(e.key)
+		} else {
+			return true
+		}
+		x.gs.Pager.TrimInApply()
+		if !b.spend() {
+			return false
+		}
+	}
+}
+
+// updateRules processes the changes that concern more than one key.
+func (x *Index) updateRules() {
+	if x.trimmed {
+		x.forgetTrimmed()
+	}
+	switch {
+	case x.stale || x.reordered && x.unreached:
 		x.rebuild()
+	case x.reordered || x.deployed && x.precedenceChanged():
+		x.reorder()
 	}
-	for key, ok := x.buckets.pop(); ok; key, ok = x.buckets.pop() {
-		x.touch(key)
-	}
-	for x.flush(); x.nextExpiry() <= x.gs.Store.Stamp.Cluster; x.flush() {
-		e, _, _ := x.spanning.First()
-		x.touch(e.key)
-	}
-	if x.g.HasKeyRate() {
-		x.rankAfter(rankID{}) // for NextToken
-	}
+	x.trimmed, x.deployed = false, false
 }
 
 // nextExpiry returns the first time in spanning, or order.Never.
@@ -106,19 +156,32 @@ func (x *Index) nextExpiry() int64 {
 
 // Release implements group.KeyIndex.
 func (x *Index) Release() {
-	x.backlog.dropBelow(order.Endless)
-	for _, tree := range []interface{ Clear() }{&x.changed.rest, &x.buckets.rest, &x.queues, &x.pending, &x.retries, &x.ranks, &x.spanning} {
+	x.backlog.dropBelow(none)
+	for _, tree := range []interface{ Clear() }{
+		&x.changed.rest, &x.keys.rest, &x.queues, &x.pending, &x.retries, &x.dueRetries, &x.ranks, &x.spanning,
+	} {
 		tree.Clear()
+	}
+	x.generation.clear()
+	for _, gen := range x.earlier {
+		gen.clear()
 	}
 }
 
-func (x *Index) rebuild() {
+func (x *Index) reset() {
 	x.Release()
-	g, pool := x.g, x.gs.Store.Spill
-	*x = Index{gs: x.gs, g: g, backlog: postings{pool: pool, size: x.gs.Store.Config.SegmentMessages}}
-	x.changed.rest.Pool, x.buckets.rest.Pool = pool, pool
-	x.queues.Pool, x.pending.Pool, x.retries.Pool, x.ranks.Pool, x.spanning.Pool = pool, pool, pool, pool, pool
-	x.enqueue(g.NearestCursor(), g.LookAheadEnd(), math.MaxInt, math.MaxInt)
+	pool := x.gs.Store.Spill
+	*x = Index{gs: x.gs, g: x.g, backlog: postings{pool: pool, size: x.gs.Store.Config.SegmentMessages}}
+	x.changed.rest.Pool, x.keys.rest.Pool, x.retries.Pool, x.dueRetries.Pool = pool, pool, pool, pool
+	x.queues.Pool, x.pending.Pool, x.ranks.Pool, x.spanning.Pool = pool, pool, pool, pool
+	x.startGeneration()
+}
+
+func (x *Index) rebuild() {
+	g, floor := x.g, x.backlog.floor
+	x.reset()
+	x.backlog.floor = floor
+	x.enqueue(max(g.NearestCursor(), floor.offset()), g.LookAheadEnd(), math.MaxInt, math.MaxInt)
 	for c := range g.ChunksIn(0, order.Endless) {
 		if c.MayPend(x.gs.Store.Stamp.Cluster) {
 			g.EachIn(c, 0, order.Endless, func(off uint64, l *group.Lease) {
@@ -130,106 +193,46 @@ func (x *Index) rebuild() {
 	}
 }
 
-// These are the costs that count against the work budget of Index.enqueue, for reading a block and for switching to another message key.
-// One message costs 1.
-const (
-	blockWork = 32
-	keyWork   = 8
-)
-
-// enqueue adds at most room undelivered messages with offsets in [from, to), and returns the offset at which to continue. work is its
-// cost budget. Only live messages are charged, so every replica stops at the same message.
-func (x *Index) enqueue(from, to uint64, room, work int) uint64 {
-	gs, t := x.gs, x.g.Topic
-	for now := gs.Store.Stamp.Cluster; from < to; {
-		b, i, err := gs.Topics.FirstLive(t, x.hint, from, now, false)
-		if store.MustRead(err); b == nil {
-			break
-		}
-		x.hint, work = b, work-blockWork
-		previous := queueID{key: noKey}
-		for from = b.Base + uint64(i); from < min(b.End(), to); from++ {
-			i := uint32(from - b.Base)
-			if b.Expiry(i) <= now || t.Removed(from) {
-				continue
-			}
-			if room <= 0 || work <= 0 {
-				return from
-			}
-			if work--; !x.undelivered(b, i) {
-				continue
-			}
-			id := queueOf(b, i)
-			if id != previous {
-				previous, work = id, work-keyWork
-			}
-			x.add(id, queued(b, i), x.g.DeliverableFrom(b))
-			room--
-		}
-		gs.Pager.TrimInApply()
-	}
-	return to
-}
-
 func (x *Index) undelivered(b *block.Block, i uint32) bool {
-	return x.g.Undelivered(b, i, x.gs.Store.Stamp.Cluster) && x.g.Reaches(b, i)
-}
-
-// add appends a message that is deliverable from a given time.
-func (x *Index) add(id queueID, m queuedMessage, at int64) {
-	// A key that spans deployments may be blocked. Activating it now keeps one receive from having to pass millions of them.
-	if !x.load(id.key) && x.g.Orders(id.key) && x.backlog.mayHaveSibling(id) {
-		x.open(id.key)
+	if !x.g.Undelivered(b, i, x.gs.Store.Stamp.Cluster) {
+		return false
 	}
-	if x.load(id.key) {
-		x.backlog.add(id, m)
-		if q := x.current.queue(id.dep); q.head == none {
-			q.head, x.current.dirty = m, true
-		}
-		return
-	}
-	s := x.backlog.add(id, m)
-	if s.next(id, 0) != m {
-		return
-	}
-	if !x.g.Excluded(id.dep) {
-		s.candidates.Put(candidateID{0, m}, candidate{id.key, at})
-	}
-	if id.dep != 0 {
-		s.candidates.Put(candidateID{id.dep, m}, candidate{id.key, at})
-	}
-}
-
-func (x *Index) reconcileAll() {
-	for !x.stale {
-		off, ok := x.changed.pop()
-		if !ok {
-			return
-		}
-		x.reconcile(off, x.g.Find(off))
-		x.gs.Pager.TrimInApply()
-	}
+	reached := x.g.Reaches(b, i)
+	x.unreached = x.unreached || !reached
+	return reached
 }
 
 // reconcile makes the key index agree with the unacknowledged message at an offset. l is nil if there is none.
 func (x *Index) reconcile(off uint64, l *group.Lease) {
-	p, known := x.pending.Get(off)
+	p, known := x.pending.Delete(off)
 	if known {
 		x.count(off, p, -1)
-	} else if p.queueID, known = x.queueAt(off, l); !known {
-		return
 	}
 	if l != nil && l.Kind().Pending() {
+		if x.g.Topic.Removed(off) {
+			p.queueID = queueID{dep: l.Dep()} // it counts as having no key, because some replicas have deleted its block
+		} else if !known {
+			b := x.pendingBlock(off)
+			p.queueID = queueOf(b, uint32(off-b.Base))
+		}
 		p.due, p.leased, p.redelivered = l.Due(), l.Running(), l.Attempts() > 1
 		x.pending.Put(off, p)
 		x.count(off, p, 1)
 		return
 	}
-	x.open(p.key)
-	x.pending.Delete(off)
-	// Mark the index for rebuilding if a live message ahead of the cursor is no longer pending, after XACK or XGROUP DELCONSUMER. The
-	// message then counts as undelivered again.
-	x.stale = x.stale || l == nil && !x.g.Passed(off, p.dep) && x.liveBlock(off) != nil
+	if known && (l != nil || x.g.Passed(off, p.dep)) || off >= x.g.LookAheadEnd() {
+		return
+	}
+	b := x.liveBlock(off)
+	if b == nil {
+		return
+	}
+	// A live message ahead of the cursor is undelivered again if XACK or XGROUP DELCONSUMER has removed its entry.
+	if i := uint32(off - b.Base); l == nil && x.undelivered(b, i) {
+		x.restore(b, i)
+	} else {
+		x.touch(b.Key(i).ID())
+	}
 }
 
 // count adds a pending entry to its queue if n is 1, and removes it if n is -1.
@@ -241,32 +244,15 @@ func (x *Index) count(off uint64, p pendingEntry, n int32) {
 		}
 		return
 	}
-	id := retryID{queueID: p.queueID, off: off}
-	if !x.g.Orders(p.key) {
-		id.due = spill.TimeOf(p.due)
-	}
-	if q.waiting += n; n > 0 {
+	q.waiting += n
+	id, due := retryID{p.queueID, off}, dueRetry{p.queueID, spill.TimeOf(p.due), off}
+	if n > 0 {
 		x.retries.Put(id, p.due)
+		x.dueRetries.Add(due)
 	} else {
 		x.retries.Delete(id)
+		x.dueRetries.Delete(due)
 	}
-}
-
-// queueAt returns the queue of the message at off. It reports false if the message has expired or was removed and is not pending. A removed
-// message that is still pending counts as having no key, because some replicas have deleted its block.
-func (x *Index) queueAt(off uint64, l *group.Lease) (queueID, bool) {
-	var b *block.Block
-	switch {
-	case l == nil || !l.Kind().Pending():
-		if b = x.liveBlock(off); b == nil {
-			return queueID{}, false
-		}
-	case x.g.Topic.Removed(off):
-		return queueID{dep: l.Dep()}, true
-	default:
-		b = x.pendingBlock(off)
-	}
-	return queueOf(b, uint32(off-b.Base)), true
 }
 
 // pendingBlock returns the block of a pending entry's message, which must not have been removed.
@@ -307,17 +293,16 @@ func (x *Index) liveBlockFrom(base, off uint64) *block.Block {
 	return b
 }
 
-// forgetDeleted unblocks the keys whose pending messages have been removed from the topic.
-func (x *Index) forgetDeleted() {
-	for off, p := range x.pending.From(0) {
-		if p.key != 0 && x.g.Topic.Removed(off) {
-			x.reconcile(off, nil)
-			x.LeaseChanged(off)
+// forgetTrimmed unblocks the keys whose first messages have been trimmed from the topic.
+func (x *Index) forgetTrimmed() {
+	for off := range x.pending.From(x.untrimmed) {
+		if off >= x.g.Topic.First() {
+			break
 		}
+		x.LeaseChanged(off)
 	}
-	for e := range x.spanning.From(keyExpiry{}) {
-		x.touch(e.key)
-	}
+	x.untrimmed = x.g.Topic.First()
+	rerankAll(x, &x.spanning, func(e keyExpiry, _ struct{}) uint64 { return e.key })
 }
 
 // BuildIndexes builds the key indexes of a loaded shard, so that the first receive after a start is not slow.

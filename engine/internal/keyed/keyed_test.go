@@ -85,7 +85,7 @@ func TestDeletingALeasedMessageUnblocksItsKey(t *testing.T) {
 	run(t, proto.GroupSettings{Ordered: true}, "aa", func(f *fixture) {
 		f.Want("at first", f.receive(), "[0]")
 		b, i := f.At(0)
-		f.gs.DeletedFrom(f.Topic)
+		f.gs.Deleting(f.Topic, b, i)
 		f.Must(f.gs.RemoveEntry(f.Topic, b, i))
 		f.Want("after the deletion", f.receive(), "[1]")
 	})

@@ -39,13 +39,41 @@ func (x *Index) upcoming(dep uint64, limit int, now int64) (found []*keyQueue) {
 	return found
 }
 
+// rankUpcoming does the work of Index.upcoming in steps, so that a call of it finds the keys ranked and their pages in memory.
+func (r *reader) rankUpcoming(dep uint64, limit int) {
+	for previous := (rankID{scope: dep}); limit > 0; {
+		next, ok := r.rankAfter(previous)
+		if !ok {
+			return
+		}
+		q := r.confirm(next)
+		if q == nil {
+			continue
+		}
+		if q.next.At > r.now {
+			return
+		}
+		if q.head != none {
+			r.backlog.after(q.queueID, q.head)
+		}
+		previous, limit = next, limit-1
+	}
+}
+
 // Peek answers QueryPeek for a keyed group. It lists messages whose leases have ended since the last entry, then the next message of each
 // key, then further messages of keys that allow more leases. A receive may return the same messages in another order.
-func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (messages []proto.Delivery, sizes []uint64) {
-	x := indexOf(gs, g)
-	if g.Paused() || !gs.HasRoomAt(g, now) {
-		return nil, nil
+func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64, pause Pause) ([]proto.Delivery, []uint64, error) {
+	r := newReader(gs, g, now, pause)
+	r.rankUpcoming(dep, limit+1)
+	if r.err != nil || g.Paused() || !gs.HasRoomAt(g, r.now) {
+		return nil, nil, r.err
 	}
+	messages, sizes := r.peek(dep, limit, r.now)
+	return messages, sizes, nil
+}
+
+func (x *Index) peek(dep uint64, limit int, now int64) (messages []proto.Delivery, sizes []uint64) {
+	gs, g := x.gs, x.g
 	shown := make(map[uint64]int)
 	add := func(b *block.Block, i uint32, d proto.Delivery) {
 		d.Receipt.Epoch, d.Count, d.LeaseUntil = 0, d.Count+1, gs.Store.Stamp.Wall
@@ -78,7 +106,7 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 			if len(messages) == limit || q.head == none || shown[q.key] >= spare(q.key) {
 				return true
 			}
-			if b, i := x.queuedBlock(q.head); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b) <= now {
+			if b, i := x.queuedBlock(q.head); b != nil && b.Expiry(i) > now && g.DeliverableFrom(b.Cluster) <= now {
 				add(b, i, gs.DeliveryAt(g.Topic, g, b, i))
 			}
 			q.head = x.backlog.after(q.queueID, q.head)
@@ -90,25 +118,50 @@ func Peek(gs *group.Set, g *group.Group, dep uint64, limit int, now int64) (mess
 
 // Newest returns the last undelivered message that a keyed group could receive now. It looks only at the keys that come last in
 // delivery order.
-func Newest(gs *group.Set, g *group.Group, dep uint64, now int64) (newest *proto.Story) {
-	x := indexOf(gs, g)
+func Newest(gs *group.Set, g *group.Group, dep uint64, now int64, pause Pause) (newest *proto.Story, _ error) {
+	x := newReader(gs, g, now, pause)
 	x.rankAfter(rankID{scope: dep})
-	for range max(group.SkipsMax-x.queues.Len(), 1) {
-		key, ok := x.backlog.takeNewest(dep)
-		if !ok {
+	for n, end := max(group.SkipsMax-x.ranks.Len(), 1), x.steps+newestSteps; n > 0 && x.steps < end && x.proceed(); n-- {
+		if !x.rankLastCandidates(dep) {
 			break
 		}
-		x.open(key)
 	}
-	x.flush()
-	r, _, ok := x.ranks.Before(endOf(dep))
-	for n := 0; n < group.SkipsMax && ok && r.scope == dep; n++ {
-		if b, i := x.newestOf(x.copyOf(r.queueID), newest, now); b != nil {
+	r, end := endOf(dep), x.steps+newestSteps
+	for n := 0; n < group.SkipsMax && (newest == nil || x.steps < end) && x.proceed(); n++ {
+		var ok bool
+		r, _, ok = x.ranks.Before(r)
+		if !ok || r.scope != dep {
+			break
+		}
+		if b, i := x.newestOf(x.copyOf(r.queueID), newest, x.now); b != nil {
 			newest = &proto.Story{Message: gs.DeliveryAt(g.Topic, g, b, i), State: proto.StateReady}
 		}
-		r, _, ok = x.ranks.Before(r)
 	}
-	return newest
+	return newest, x.err
+}
+
+// newestSteps bounds the steps in which Newest ranks keys, and those in which it looks for a better result.
+const newestSteps = 32
+
+// rankLastCandidates ranks the keys of a scope's last candidates in the segments and in each generation, and reports whether there was one.
+func (x *Index) rankLastCandidates(scope uint64) bool {
+	var keys []uint64
+	for _, s := range slices.Backward(x.backlog.segments) {
+		if c, ok := s.candidates.last(x.g, scope); ok {
+			s.candidates.remove(c.candidateID)
+			keys = append(keys, c.key)
+			break
+		}
+	}
+	for _, gen := range x.earlier {
+		if c, ok := gen.heads.last(x.g, scope); ok {
+			keys = append(keys, c.key)
+		}
+	}
+	for _, key := range keys {
+		x.rerank(key)
+	}
+	return len(keys) > 0
 }
 
 // newestOf returns a queue's last undelivered message that could be received now, unless it precedes that of other.
@@ -122,7 +175,7 @@ func (x *Index) newestOf(q *keyQueue, other *proto.Story, now int64) (*block.Blo
 	}
 	// Search backwards, because the newest messages may already have been received by ID.
 	for n := 0; n <= group.SkipsMax && m != none && (other == nil || m.offset() > other.Message.Receipt.Offset); n++ {
-		if b, i := x.queuedBlock(m); b != nil && x.g.DeliverableFrom(b) <= now {
+		if b, i := x.queuedBlock(m); b != nil && x.g.DeliverableFrom(b.Cluster) <= now {
 			return b, i
 		}
 		m = x.backlog.before(q.queueID, m)

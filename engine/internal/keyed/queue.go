@@ -21,17 +21,21 @@ type queueState struct {
 	next group.Rank
 	// expiry is the key's time in Index.spanning if this queue blocks the others, and otherwise 0.
 	expiry int64
+	// listedHead and listedRetry are the queue's candidates in its generation. next and expiry hold only in that generation.
+	listedHead  queuedMessage
+	listedRetry place
+	generation  uint32
 	// redeliveries counts the leases that follow a failed delivery, and waiting the retries.
 	leases, redeliveries, waiting int32
 	retry                         bool // the next message to deliver is a retry
 }
 
-var emptyQueue = queueState{head: none, next: group.NoMessage}
+var emptyQueue = queueState{head: none, next: group.NoMessage, listedHead: none, listedRetry: nowhere}
 
 type keyQueue struct {
 	queueID
 	queueState
-	saved queueState // as in Index.queues, which omits emptyQueue
+	saved queueState // as in Index.queues, which omits empty queues
 }
 
 // currentKey is the working copy of one key's queues. Loading another key or adding a queue invalidates every *keyQueue.
@@ -72,13 +76,35 @@ func (x *Index) load(key uint64) bool {
 // open loads a key in order to change it, and activates it.
 func (x *Index) open(key uint64) *currentKey {
 	if !x.load(key) {
-		x.backlog.takeCandidates(key, func(p posting) {
-			q := x.current.queue(p.dep)
-			q.head = min(q.head, p.message)
-		})
+		x.activate(key)
 	}
 	x.current.dirty = true
 	return &x.current
+}
+
+// activate creates the queues of the current key, and removes its candidates. While few keys are active, it does not visit the
+// segments that cannot add a queue: passing their candidates later reads fewer pages.
+func (x *Index) activate(key uint64) {
+	k, quick := &x.current, x.queues.Len() < x.few()
+	for _, s := range x.backlog.segments {
+		known := quick && !s.mixed && slices.ContainsFunc(k.queues, func(q keyQueue) bool { return q.dep == s.dep })
+		if known || !s.mayHave(key) {
+			continue
+		}
+		s.queues(key, func(p posting) bool {
+			s.candidates.remove(candidateID{p.dep, place{message: p.message}})
+			q := k.queue(p.dep)
+			q.head = min(q.head, p.message)
+			return true
+		})
+	}
+}
+
+// rerank activates a key and ranks it now. It invalidates every *Lease.
+func (x *Index) rerank(key uint64) {
+	x.open(key)
+	x.flush()
+	x.gs.Pager.TrimInApply()
 }
 
 // touch has the ranks of a key recomputed, if it is active.
@@ -96,24 +122,35 @@ func (x *Index) flush() {
 	}
 	k.dirty = false
 	x.refresh()
+	emptied := false
 	for i := range k.queues {
 		q := &k.queues[i]
-		switch q.queueState {
-		case q.saved:
-		case emptyQueue:
+		x.listHead(q)
+		x.listRetry(q)
+		switch {
+		case q.empty():
 			x.queues.Delete(q.queueID)
-		default:
+			emptied = true
+		case q.queueState != q.saved:
 			x.queues.Put(q.queueID, q.queueState)
+			q.saved = q.queueState
 		}
-		q.saved = q.queueState
 	}
-	k.queues = slices.DeleteFunc(k.queues, func(q keyQueue) bool { return q.queueState == emptyQueue })
+	if emptied {
+		k.queues = slices.DeleteFunc(k.queues, func(q keyQueue) bool { return q.empty() })
+	}
 }
+
+func (q *queueState) empty() bool { return q.head == none && q.leases == 0 && q.waiting == 0 }
 
 // firstRetry returns the place in the delivery order of a per-key queue's first retry.
 func (x *Index) firstRetry(q *keyQueue) group.Rank {
 	if q.waiting == 0 {
 		return group.NoMessage
+	}
+	if !x.g.Orders(q.key) {
+		id, _, _ := x.dueRetries.Ceiling(dueRetry{queueID: q.queueID})
+		return group.Rank{At: id.due.Int(), Off: id.off}
 	}
 	id, due, _ := x.retries.Ceiling(retryID{queueID: q.queueID})
 	return group.Rank{At: due, Off: id.off}
@@ -125,15 +162,17 @@ func (x *Index) firstQueued(q *keyQueue) (*block.Block, uint32) {
 		if b, i := x.queuedBlock(q.head); b != nil {
 			return b, i
 		}
+		x.skipped++
+		x.deadRun++
+		if x.skipped%floorEvery == 0 {
+			x.raiseFloor()
+		}
 	}
 	return nil, 0
 }
 
 // pop removes the first posting of a queue of the open key.
-func (x *Index) pop(q *keyQueue) {
-	x.backlog.remove(q.queueID, q.head)
-	q.head = x.backlog.after(q.queueID, q.head)
-}
+func (x *Index) pop(q *keyQueue) { q.head = x.backlog.pop(q.queueID, q.head) }
 
 // queuedBlock returns the block of a queued message, or nil if the message has since been delivered or is gone.
 func (x *Index) queuedBlock(m queuedMessage) (*block.Block, uint32) {

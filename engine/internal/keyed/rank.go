@@ -4,7 +4,6 @@ import (
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/spill"
-	"tercet.dev/tercet/engine/internal/store"
 )
 
 // rankID is a queue's place in the delivery order of a scope.
@@ -33,7 +32,9 @@ func freshRank(deliverable int64, m queuedMessage) group.Rank {
 func (x *Index) refresh() {
 	key, queues := x.current.key, x.current.queues
 	for i := range queues {
-		if q := &queues[i]; q.expiry != 0 {
+		if q := &queues[i]; q.generation != x.generation.number {
+			x.adopt(q)
+		} else if q.expiry != 0 {
 			x.spanning.Delete(keyExpiry{spill.TimeOf(q.expiry), key})
 			q.expiry = 0
 		}
@@ -52,21 +53,22 @@ func (x *Index) refresh() {
 			next = group.NoMessage
 		case !q.retry || !x.g.Orders(key):
 			if b, _ := x.firstQueued(q); b != nil {
-				if fresh := freshRank(x.g.DeliverableFrom(b), q.head); fresh.Before(next) {
+				if fresh := freshRank(x.g.DeliverableFrom(b.Cluster), q.head); fresh.Before(next) {
 					next, q.retry = fresh, false
 				}
 			}
 		}
 		if next != group.NoMessage {
-			next = x.throttle(key, x.g.AfterTurn(key, next))
+			next = x.delay(key, next)
 		}
 		x.setRank(q, next)
 	}
 }
 
-// throttle delays a rank until the key's rate allows a delivery. The key breaks ties: the offset must not, because it may belong to a
-// message that has expired and is still queued on some replicas.
-func (x *Index) throttle(key uint64, r group.Rank) group.Rank {
+// delay moves a rank behind the key's turn, and to when its rate allows a delivery. The key breaks ties: the offset must not, because it
+// may belong to a message that has expired and is still queued on some replicas.
+func (x *Index) delay(key uint64, r group.Rank) group.Rank {
+	r = x.g.AfterTurn(key, r)
 	if at := x.g.NextKeyToken(key); at > 0 && at >= r.At {
 		r.At, r.Turn = at, key
 	}
@@ -78,6 +80,7 @@ func (x *Index) throttle(key uint64, r group.Rank) group.Rank {
 func (x *Index) oldest(queues []keyQueue) (only *keyQueue) {
 	lowest, expiry := uint64(order.Endless), int64(order.Never)
 	for n := range queues {
+		x.notePrecedence(queues[n].dep)
 		place := x.firstRetry(&queues[n]).Off
 		if place != order.Endless && x.g.Stranded(queues[n].dep) {
 			place += x.g.Topic.Next()
@@ -130,55 +133,109 @@ func (x *Index) setRank(q *keyQueue, next group.Rank) {
 		move(q.dep)
 	}
 	q.next = next
+	x.moves++
 }
 
-// rankAfter returns the rank that follows another in its scope. It first activates each key that could rank in between: no message of an
-// inactive key ranks before its candidate, and candidates rank in log order. It invalidates every *Lease.
+// rankAfter returns the rank that follows another in its scope. It invalidates every *Lease.
 func (x *Index) rankAfter(previous rankID) (rankID, bool) {
-	for activated := 1; ; activated++ {
-		x.flush()
-		r, _, ok := x.ranks.After(previous)
-		if ok = ok && r.scope == previous.scope; !ok {
-			r = endOf(previous.scope)
-		}
-		key, earlier := x.backlog.takeOldest(r.scope, r)
-		if !earlier {
+	for {
+		if r, ok, final := x.tryRankAfter(previous); final {
 			return r, ok
 		}
-		if activated == 64 {
-			x.dropExpired()
-		}
-		x.open(key)
-		x.gs.Pager.TrimInApply()
 	}
 }
 
-// dropExpired drops whole segments, so that an expired backlog is not skipped key by key.
-func (x *Index) dropExpired() {
-	b, i, err := x.gs.Topics.FirstLive(x.g.Topic, nil, x.g.NearestCursor(), x.gs.Store.Stamp.Cluster, false)
-	live := uint64(order.Endless)
-	if store.MustRead(err); b != nil {
-		live = b.Base + uint64(i)
+// tryRankAfter is rankAfter if final is set. Otherwise a candidate could rank in between, and it has processed one.
+func (x *Index) tryRankAfter(previous rankID) (r rankID, ok, final bool) {
+	if x.stale {
+		x.rebuild()
 	}
-	x.backlog.dropBelow(live)
+	x.reindexFront()
+	x.flush()
+	r, _, ok = x.ranks.After(previous)
+	if !ok || r.scope != previous.scope {
+		r, ok = endOf(previous.scope), false
+	}
+	c, s, found := x.firstCandidate(r.scope, r.rank())
+	if s != nil {
+		x.noteCandidate(c.message)
+	}
+	switch {
+	case !found:
+		return r, ok, true
+	case s == nil:
+		x.rerank(c.key)
+	case x.reindexes(s):
+		x.reindex(s)
+		x.raiseFloor()
+	default:
+		s.candidates.remove(c.candidateID)
+		x.rerank(c.key)
+	}
+	return r, ok, false
+}
+
+// firstCandidate returns a scope's first candidate, if it ranks no later than limit. Its segment is nil if it is a generation's.
+func (x *Index) firstCandidate(scope uint64, limit group.Rank) (first candidate, of *segment, found bool) {
+	for _, s := range x.backlog.segments {
+		if s.candidates.all.Len() == 0 {
+			continue
+		}
+		if c, ok := s.candidates.first(x.g, scope); ok {
+			if r := c.rank(x.g); !limit.Before(r) {
+				first, of, found, limit = c, s, true, r
+			}
+			break // segments are in log order
+		}
+	}
+	for _, gen := range x.earlier {
+		for _, set := range gen.sets() {
+			if c, ok := set.first(x.g, scope); ok && !limit.Before(c.rank(x.g)) {
+				first, of, found, limit = c, nil, true, c.rank(x.g)
+			}
+		}
+	}
+	return first, of, found
 }
 
 // first returns the per-key queue from which a receive for deployment dep gets its next message, or nil. The message may not be due yet. It
 // invalidates every *Lease.
 func (x *Index) first(dep uint64) *keyQueue {
-	x.update()
-	for checked := (rankID{}); ; x.gs.Pager.TrimInApply() {
+	x.update(nil)
+	for {
 		r, ok := x.rankAfter(rankID{scope: dep})
 		if !ok {
 			return nil
 		}
-		if x.load(r.key); r == checked {
-			return x.current.queue(r.dep)
+		if q := x.confirm(r); q != nil {
+			x.deadRun = 0
+			return q
 		}
-		checked, x.current.dirty = r, true // its message may be gone
-		if x.flush(); len(x.current.queues) == 1 && x.current.queues[0].next == r.rank() {
-			return &x.current.queues[0]
+	}
+}
+
+// confirm returns the queue of a rank, or nil if the key's ranks had to change because a message is gone.
+func (x *Index) confirm(r rankID) *keyQueue {
+	x.load(r.key)
+	if queues := x.current.queues; len(queues) == 1 && !queues[0].retry {
+		if b, _ := x.queuedBlock(queues[0].head); b != nil {
+			return &queues[0]
 		}
+	}
+	// Another of the key's queues can overtake this one: within a turn, a retry may follow a dead posting and have a lower offset.
+	moves := x.moves
+	x.rerank(r.key)
+	if x.moves != moves {
+		return nil
+	}
+	return x.current.queue(r.dep)
+}
+
+// catchUp spends one step on updating the index and, for NextToken, on finding the group's next message.
+func (x *Index) catchUp() {
+	b := x.oneStep()
+	for final := !x.update(&b) || !x.g.HasKeyRate(); !final && b.spend(); {
+		_, _, final = x.tryRankAfter(rankID{})
 	}
 }
 
@@ -192,8 +249,8 @@ func (x *Index) nextAt(dep uint64) int64 {
 
 // takeTurn moves a message key to the back of the round-robin order after a delivery.
 func (x *Index) takeTurn(key uint64) {
-	if x.reconcileAll(); x.stale {
-		x.update()
+	for off, ok := x.changed.pop(); ok; off, ok = x.changed.pop() {
+		x.reconcile(off, x.g.Find(off))
 	}
 	queues, more := x.open(key).queues, false
 	for i := 0; i < len(queues) && !more; i++ {
@@ -201,6 +258,6 @@ func (x *Index) takeTurn(key uint64) {
 		more = b != nil || queues[i].waiting > 0
 	}
 	if x.gs.TakeTurn(x.g, key, more) {
-		x.stale = true
+		x.Reorder()
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // lookAheadRoom returns how many more messages fit in the look-ahead window, the part of the log that a group that delivers by key has
@@ -34,22 +35,29 @@ func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
 	return most - int(all-min(beyond, all))
 }
 
-// LookAhead moves the end of a group's look-ahead window towards the end of the log, and returns its message key index. Only Apply may call
-// it.
+// LookAhead moves the end of a group's look-ahead window towards the end of the log, and returns its message key index, which may still have
+// changes to process. Only Apply may call it.
 func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
-	x := indexOf(gs, g)
-	if g.LookAheadEnd() < g.Topic.Next() {
+	gs.Fold(g)
+	x := attach(gs, g)
+	x.updateRules()
+	if gs.MayLookAhead(g) {
 		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
-			work := lookAheadWork * gs.Store.ScanLimit()
-			g.ExtendLookAhead(func(from, to uint64) uint64 { return x.enqueue(from, to, room, work) })
-			x.update()
+			work := lookAheadWork(gs.Store)
+			gs.ExtendLookAhead(g, func(from, to uint64) (uint64, bool) { return x.enqueue(from, to, room, work) })
 		}
 	}
+	x.catchUp()
 	return x
 }
 
-// lookAheadWork times Config.ScanLimit bounds the work of one LookAhead. That is about a million messages if they have few keys.
-const lookAheadWork = 16
+// lookAheadWork bounds the work of one LookAhead: from feature level 8, between 10,000 and 400,000 messages.
+func lookAheadWork(st *store.Store) int {
+	if st.Level < feature.Level8 {
+		return 16 * st.ScanLimit()
+	}
+	return max(4*st.ScanLimit(), 2*blockWork)
+}
 
 // NoticePublish lets a topic's groups set aside and index its new messages, which begin at offset from, while their block is in memory.
 // It also has the long polls of all its groups rechecked.
@@ -66,6 +74,9 @@ func NoticePublish(gs *group.Set, t *topic.Topic, from uint64) {
 // Receive leases the next messages of a group that delivers by message key, both new ones and retries.
 func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
 	now, dep := gs.Store.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
+	if room > 0 {
+		indexOf(gs, g) // all changes at once is cheaper than a step of them and then the rest
+	}
 	x := LookAhead(gs, g, false)
 	if g.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		LookAhead(gs, g, true)
@@ -101,7 +112,10 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 		}
 	}
 	if g.HasKeyRate() {
-		x.update() // for NextToken
+		x.catchUp()
+	}
+	if x.backlog.straddled() {
+		x.raiseFloor()
 	}
 	return ds, Pass(gs, g)
 }
@@ -140,6 +154,7 @@ func Pass(gs *group.Set, g *group.Group) error {
 // Admits reports whether a group's per-key order and limits let it lease a message that is asked for by ID. It invalidates every *Lease.
 func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	x, key := LookAhead(gs, g, false), b.Key(i).ID()
+	x.update(nil)
 	if x.spare(key) <= 0 {
 		return false
 	}

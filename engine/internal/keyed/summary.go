@@ -1,7 +1,6 @@
 package keyed
 
 import (
-	"iter"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/group"
@@ -22,46 +21,54 @@ type Summary struct {
 	// Messages holds one message of each key. The index knows only a key's hash, so the caller reads the name from that message's headers.
 	Messages []proto.Delivery
 	Total    uint64 // number of keys in the index
+	// Partial is set if the group was too large to examine in full. Total is then an estimate.
+	Partial bool
 }
 
 // Summarize returns up to limit of the busiest keys, and up to limit blocked ones.
-func Summarize(gs *group.Set, g *group.Group, limit int, now int64) (a Summary) {
+func Summarize(gs *group.Set, g *group.Group, limit int, now int64, pause Pause) (a Summary, _ error) {
 	if !g.Keyed() {
-		return a
+		return a, nil
 	}
-	x := indexOf(gs, g)
-	busier := func(a, b *keyTally) bool {
-		return a.messages() > b.messages() || a.messages() == b.messages() && a.key < b.key
+	s := survey{reader: newReader(gs, g, now, pause), limit: limit}
+	if s.err != nil {
+		return a, s.err
 	}
-	stucker := func(a, b *keyTally) bool { return a.State > b.State || a.State == b.State && busier(a, b) }
-	var busiest, blocked []keyTally
-	for k := range x.tallies() {
-		if k.State != proto.KeyFailing && k.Ready+k.Waiting > 0 && (k.Inflight >= uint64(g.KeyLimit(k.key)) || g.NextKeyToken(k.key) > now) {
-			k.State = proto.KeyLimited
-		}
-		a.Total++
-		if busiest = keepFirst(busiest, k, limit, busier); k.State != proto.KeyActive {
-			blocked = keepFirst(blocked, k, limit, stucker)
-		}
+	s.raiseFloor()
+	total, stop := s.scan()
+	if stop != noKey {
+		// Keys are hashes, so those below stop are a uniform sample.
+		total = uint64(min(float64(total+1)*noKey/float64(stop), float64(s.backlog.len()+s.pending.Len())))
+		s.examine(s.suspects(stop))
 	}
-	for _, k := range blocked {
-		if !slices.Contains(busiest, k) {
-			busiest = append(busiest, k)
+	listed := s.busiest
+	for _, k := range s.blocked {
+		if !slices.Contains(listed, k) {
+			listed = append(listed, k)
 		}
 	}
-	x.findPending(busiest)
-	for i := range busiest {
-		if d, ok := x.describe(&busiest[i], now); ok {
-			a.Keys, a.Messages = append(a.Keys, busiest[i].GroupKey), append(a.Messages, d)
+	found := s.findPending(listed)
+	a.Total, a.Partial = max(total, uint64(len(listed))), stop != noKey || !found || g.LookAheadEnd() < g.Topic.Next()
+	for i := 0; i < len(listed) && s.proceed(); i++ {
+		if d, ok := s.describe(&listed[i], s.now); ok {
+			a.Keys, a.Messages = append(a.Keys, listed[i].GroupKey), append(a.Messages, d)
 		}
 	}
-	return a
+	return a, s.err
+}
+
+// before orders keys by their number of messages. With byState, the more blocked ones come first.
+func (k *keyTally) before(o *keyTally, byState bool) bool {
+	if byState && k.State != o.State {
+		return k.State > o.State
+	}
+	return k.messages() > o.messages() || k.messages() == o.messages() && k.key < o.key
 }
 
 // keepFirst inserts k into a sorted list of at most limit items.
-func keepFirst(list []keyTally, k *keyTally, limit int, before func(a, b *keyTally) bool) []keyTally {
+func keepFirst(list []keyTally, k *keyTally, limit int, byState bool) []keyTally {
 	at := len(list)
-	for at > 0 && before(k, &list[at-1]) {
+	for at > 0 && k.before(&list[at-1], byState) {
 		at--
 	}
 	if at == limit {
@@ -70,73 +77,15 @@ func keepFirst(list []keyTally, k *keyTally, limit int, before func(a, b *keyTal
 	return slices.Insert(list[:min(len(list), limit-1)], at, *k)
 }
 
-// keyReader reads the keys of a segment's postings, in batches.
-type keyReader struct {
-	*segment
-	from        posting
-	batch, rest []uint64
-}
-
-// peek returns the key of the next posting, or noKey.
-func (r *keyReader) peek() uint64 {
-	if len(r.rest) == 0 {
-		r.rest = r.batch[:0]
-		r.messages.Scan(r.from, func(p posting, _ struct{}) bool {
-			r.rest, r.from = append(r.rest, p.key), posting{p.queueID, p.message + 1}
-			return len(r.rest) < cap(r.batch)
-		})
-		if len(r.rest) == 0 {
-			r.rest = append(r.rest, noKey)
-		}
-	}
-	return r.rest[0]
-}
-
-// tallies counts the messages of each key but 0, by merging the segments and the queues. It reuses the tally.
-func (x *Index) tallies() iter.Seq[*keyTally] {
-	return func(yield func(*keyTally) bool) {
-		first := queueID{key: 1}
-		readers, keys := make([]keyReader, len(x.backlog.segments)), make([]uint64, len(x.backlog.segments))
-		for i, s := range x.backlog.segments {
-			readers[i] = keyReader{segment: s, from: posting{queueID: first}, batch: make([]uint64, 256)}
-			keys[i] = readers[i].peek()
-		}
-		keys = append(keys, noKey)
-		id, q, active := x.queues.Ceiling(first)
-		var k keyTally
-		for {
-			if k = (keyTally{key: slices.Min(keys), pending: order.Endless}); active {
-				k.key = min(k.key, id.key)
-			} else if k.key == noKey {
-				return
-			}
-			for i := range readers {
-				for r := &readers[i]; keys[i] == k.key; keys[i] = r.peek() {
-					k.Ready, r.rest = k.Ready+1, r.rest[1:]
-				}
-			}
-			for ; active && id.key == k.key; id, q, active = x.queues.After(id) {
-				k.Inflight, k.Waiting = k.Inflight+uint64(q.leases), k.Waiting+uint64(q.waiting)
-				if q.waiting+q.redeliveries > 0 && x.g.Orders(k.key) {
-					k.State = proto.KeyFailing
-				}
-			}
-			if !yield(&k) {
-				return
-			}
-		}
-	}
-}
-
-// findPending fills in the offset of each key's first pending message.
-func (x *Index) findPending(tallies []keyTally) {
+// findPending fills in the offset of each leased key's first pending message. It reports false if it ran out of steps.
+func (s *survey) findPending(tallies []keyTally) bool {
 	wanted := make(map[uint64]*keyTally)
 	for i := range tallies {
-		if k := &tallies[i]; k.Inflight+k.Waiting > 0 {
+		if k := &tallies[i]; k.Inflight > 0 {
 			wanted[k.key] = k
 		}
 	}
-	x.pending.Scan(0, func(off uint64, p pendingEntry) bool {
+	return s.eachPending(func(off uint64, p pendingEntry) bool {
 		if k := wanted[p.key]; k != nil {
 			k.pending = off
 			delete(wanted, p.key)
@@ -147,6 +96,15 @@ func (x *Index) findPending(tallies []keyTally) {
 
 // describe fills in the oldest message of a key, and returns it. It reports false if the key has no message left.
 func (x *Index) describe(k *keyTally, now int64) (d proto.Delivery, ok bool) {
+	if p, _ := x.pending.Get(k.pending); p.key != k.key {
+		k.pending = order.Endless // it has ended since an earlier step
+	}
+	for _, q := range x.open(k.key).queues {
+		if q.waiting > 0 {
+			id, _, _ := x.retries.Ceiling(retryID{queueID: q.queueID})
+			k.pending = min(k.pending, id.off)
+		}
+	}
 	gs, g := x.gs, x.g
 	if k.pending != order.Endless {
 		b, l := x.pendingBlock(k.pending), g.Find(k.pending)

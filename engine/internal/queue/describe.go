@@ -14,7 +14,6 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -146,23 +145,15 @@ func (r overriddenRequest) run(sh *shard.Shard, _ int64) (p groupPage, _ error) 
 	return p, nil
 }
 
+// keysRequest asks for the keys of a group that does not deliver by key, and so has none. See queryKeyed for the others.
 type keysRequest struct {
 	target
 	limit int
 }
 
-type keysResult keyed.Summary
-
-func (s keysResult) answer() (proto.Answer, []uint64) {
-	return proto.Answer{Keys: s.Keys, Messages: s.Messages, Next: s.Total}, nil
-}
-
-func (r keysRequest) run(sh *shard.Shard, now int64) (keysResult, error) {
-	_, g, err := r.find(sh)
-	if err != nil {
-		return keysResult{}, err
-	}
-	return keysResult(keyed.Summarize(sh.Groups, g, min(r.limit, limits.ReceiveBatchMax), now)), nil
+func (r keysRequest) run(sh *shard.Shard, _ int64) (groupPage, error) {
+	_, _, err := r.find(sh)
+	return groupPage{}, err
 }
 
 // documentsRequest asks for the replicated configuration value with that key or, if key is empty, for those whose keys sort above after.
@@ -274,7 +265,7 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 	t, dep := g.Topic, proto.Deployment(g.DeploymentOrDefault(deployed))
 	next := func(off uint64) (b *block.Block, i uint32, err error) {
 		if dep != 0 {
-			b, i, _, err = gs.UnreadOf(g, dep, off, now)
+			b, i, _, err = backlog.ScanUnreadOf(gs, g, dep, off, now)
 			return b, i, err
 		}
 		if off < g.Next() && g.Behind() > 0 {

@@ -7,7 +7,6 @@ import (
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/delay"
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -50,10 +49,6 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 		deployed = g.DeploymentOrDefault(deployed)
 	}
 	dep := proto.Deployment(deployed)
-	if g != nil && g.Keyed() {
-		p.messages, p.sizes = keyed.Peek(gs, g, dep, limit, now)
-		return p, nil
-	}
 	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)
 	room := func() bool { return open && len(p.messages) < limit }
 	fresh := func(off uint64) (*block.Block, uint32, error) {

@@ -53,7 +53,7 @@ func Lose(sh *shard.Shard, c *proto.Lose, res *proto.Result) error {
 				gs.Store.DirtyBytes.Add(24)
 			}
 		}
-		gs.DeletedFrom(t)
+		gs.Deleting(t, b, i)
 		if err := gs.RemoveEntry(t, b, i); err != nil {
 			return err
 		}

@@ -4,7 +4,6 @@ import (
 	"tercet.dev/tercet/engine/internal/backlog"
 	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
@@ -45,9 +44,6 @@ func (r undeliveredRequest) run(sh *shard.Shard, now int64) (a undeliveredResult
 // newestUndelivered finds the last message that the group has never received and could receive now. The log can only be
 // searched forwards, so it bisects the offsets.
 func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*proto.Story, error) {
-	if g.Keyed() {
-		return keyed.Newest(gs, g, dep, now), nil
-	}
 	var newest *proto.Story
 	for low, high, from := uint64(0), g.Topic.Next(), uint64(0); low < high; from = low + (high-low)/2 {
 		var b *block.Block

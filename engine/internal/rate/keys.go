@@ -2,6 +2,7 @@ package rate
 
 import (
 	"encoding/binary"
+	"iter"
 	"math"
 
 	"github.com/cespare/xxhash/v2"
@@ -47,6 +48,12 @@ func (k *Keys) SetLimit(l Limit) {
 		k.refills.Add(k.refillOf(key, b))
 	}
 }
+
+// Len returns the number of buckets.
+func (k *Keys) Len() int { return k.buckets.Len() }
+
+// All iterates over the buckets by key.
+func (k *Keys) All() iter.Seq2[uint64, Bucket] { return k.buckets.From(0) }
 
 // Sum returns a checksum of the buckets, for the state hash.
 func (k *Keys) Sum() uint64 { return k.sum }

@@ -70,7 +70,7 @@ func trim(gs *group.Set, t *topic.Topic, c *proto.Trim) (uint64, error) {
 		}
 		trimBelow(gs, t, to)
 	}
-	gs.DeletedFrom(t)
+	gs.Trimmed(t)
 	dropTrimmedIfFull(gs, t)
 	gs.Topics.MarkChanged(t)
 	return n, nil
@@ -156,6 +156,7 @@ func trimAcked(gs *group.Set, t *topic.Topic, c *proto.Trim, want, to uint64) (n
 			return n, nil
 		}
 		if !group.Needed(t, b, i, now) {
+			gs.Deleting(t, b, i)
 			if err := gs.Remove(t, b, off); err != nil {
 				return n, err
 			}
@@ -276,7 +277,7 @@ func deleteEntry(gs *group.Set, t *topic.Topic, id proto.StreamID, refs proto.Re
 			recheckWaiters(gs, g)
 		}
 	}
-	gs.DeletedFrom(t)
+	gs.Deleting(t, b, i)
 	return proto.StatusDeleted, gs.RemoveEntry(t, b, i)
 }
 

@@ -61,7 +61,7 @@ func (r *Replica) ReadAsFollower(ctx context.Context, q *engine.Query) (a engine
 	if !servedByFollowers(q) || !f.awaitReadIndex(ctx) {
 		return a, false, nil
 	}
-	switch a, err = r.queryAt(q, f.now.Load()); errs.CodeOf(err) {
+	switch a, err = r.queryAt(ctx, q, f.now.Load()); errs.CodeOf(err) {
 	case errs.OK:
 		// Only the leader knows whether a write that precedes the expiry is still under way.
 		return a, a.Lapsed == 0, nil

@@ -32,16 +32,16 @@ func (r *Replica) StaleQuery(q engine.Query) (engine.Answer, error) {
 		now += r.date.uncounted()
 	default:
 	}
-	return r.queryAt(&q, now)
+	return r.queryAt(context.Background(), &q, now)
 }
 
 // queryAt reads the applied state at a cluster time, unless the query has its own.
-func (r *Replica) queryAt(q *engine.Query, now int64) (engine.Answer, error) {
+func (r *Replica) queryAt(ctx context.Context, q *engine.Query, now int64) (engine.Answer, error) {
 	query := *q
 	if query.Now == 0 {
 		query.Now = now
 	}
-	a, err := r.Engine.Query(query)
+	a, err := r.Engine.QueryContext(ctx, query)
 	if err != nil {
 		return engine.Answer{}, integrity.ReadError(err)
 	}
@@ -115,7 +115,7 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 		return r.readWaiting(ctx, q)
 	}
 	now := cmp.Or(q.Now, r.Clock.Cluster())
-	a, err := r.queryAt(q, now)
+	a, err := r.queryAt(ctx, q, now)
 	if a.Lapsed == 0 {
 		return a, err
 	}
@@ -123,7 +123,7 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 	if now > r.Engine.Stamp().Cluster && !r.Service.AwaitStamped(ctx) {
 		return engine.Answer{}, errs.Of(errs.NotLeader)
 	}
-	return r.queryAt(q, now)
+	return r.queryAt(ctx, q, now)
 }
 
 // readWaiting runs a blocking stream read on the leader, so that a remote client gets new entries when the leader applies them, before
@@ -148,7 +148,7 @@ func (r *Replica) readWaiting(ctx context.Context, q *engine.Query) (engine.Answ
 		if r.openTerm.Load() == 0 {
 			return engine.Answer{}, errs.Of(errs.NotLeader)
 		}
-		a, err := r.queryAt(q, r.Clock.Cluster())
+		a, err := r.queryAt(ctx, q, r.Clock.Cluster())
 		switch {
 		case err == nil && a.Stream.HasEntries():
 			return a, nil
