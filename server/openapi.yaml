@@ -729,6 +729,7 @@ components:
         total: {type: integer, format: int64, description: Keys that have unacknowledged messages.}
         blocked: {type: array, items: {$ref: "#/components/schemas/GroupKey"}, description: "Up to 20 keys whose messages wait for another one, failing keys first."}
         busiest: {type: array, items: {$ref: "#/components/schemas/GroupKey"}, description: Up to 20 keys with the most messages.}
+        partial: {type: boolean, description: "The group was too large to examine in full. The total is an estimate, and the lists may miss keys."}
     GroupKey:
       type: object
       required: [key, state, ready, inflight, returned, messageId, oldestAt, deliveryCount]

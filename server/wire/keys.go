@@ -49,6 +49,8 @@ type GroupKeys struct {
 	// Blocked lists keys whose messages wait for another one, failing keys first. Busiest lists those with the most messages.
 	Blocked []GroupKey `json:"blocked"`
 	Busiest []GroupKey `json:"busiest"`
+	// Partial is set if the group was too large to examine in full. Total is then an estimate, and the lists may miss keys.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // GroupKey describes one key of a group.

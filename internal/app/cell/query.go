@@ -179,6 +179,7 @@ func (x reader) mergedFrom(cells []route.Cell, rt *route.Route, q engine.Query) 
 		found = true
 		out.Topics, out.Groups = mergeTopics(out.Topics, a.Topics, cells[i]), mergeGroups(out.Groups, a.Groups, cells[i])
 		out.Messages, out.Keys, out.Refusal = append(out.Messages, a.Messages...), append(out.Keys, a.Keys...), cmp.Or(out.Refusal, a.Refusal)
+		out.More = out.More || a.More && q.Kind == engine.QueryGroupKeys
 		if out.Next += a.Next; a.More && len(a.Groups) > 0 && (!out.More || a.Groups[len(a.Groups)-1].Name < last) {
 			out.More, last = true, a.Groups[len(a.Groups)-1].Name
 		}

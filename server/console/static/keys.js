@@ -41,8 +41,9 @@ function cause(k, settings) {
  */
 export async function keyCards(route, group, settings) {
   if (!settings.ordered && !settings.fair && !settings.keyConcurrency && !settings.keyRate) return [];
-  /** @type {{total: number, blocked: GroupKey[], busiest: GroupKey[]}} */
-  const { total, blocked, busiest } = await read(route, `v1/${pathOf(group)}/keys`);
+  /** @type {{total: number, blocked: GroupKey[], busiest: GroupKey[], partial?: boolean}} */
+  const { total, blocked, busiest, partial } = await read(route, `v1/${pathOf(group)}/keys`);
+  const extent = partial ? `Sampled from about ${plural(total, "key")}` : plural(total, "key");
   /** @type {Column<GroupKey>[]} */
   const shared = [
     { title: "Key", cell: (k) => h("span", { class: "name" }, k.key) },
@@ -55,7 +56,7 @@ export async function keyCards(route, group, settings) {
       { title: "First message", class: "wide", cell: (k) => h("a", { class: "mono", href: messageLink(group.topicPath, k.messageId) }, k.messageId) },
       { title: "Cause", class: "grow", cell: (k) => cause(k, settings) },
     ], blocked)),
-    card("Busiest keys", muted(plural(total, "key")), total === 0 ? empty("No keys", "No unacknowledged message has a key.") : table([
+    card("Busiest keys", muted(extent), total === 0 ? empty("No keys", "No unacknowledged message has a key.") : table([
       ...shared,
       { title: "In flight", class: "num", cell: (k) => figure(k.inflight) },
       { title: "Retrying", class: "num wide", cell: (k) => figure(k.returned) },

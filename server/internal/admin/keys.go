@@ -33,7 +33,7 @@ func listKeys(x *request.Context) (any, *errs.Error) {
 		}
 		return out
 	}
-	out := wire.GroupKeys{Total: answer.Next}
+	out := wire.GroupKeys{Total: answer.Next, Partial: answer.More}
 	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int {
 		return cmp.Compare(b.Ready+b.Inflight+b.Waiting, a.Ready+a.Inflight+a.Waiting)
 	})

@@ -44,10 +44,14 @@ func printKeys(w io.Writer, keys *wire.GroupKeys) error {
 		rows = append(rows, []string{printable(k.Key), k.State, strconv.FormatUint(k.Ready, 10), strconv.FormatUint(k.Inflight, 10),
 			strconv.FormatUint(k.Returned, 10), k.OldestAt, k.MessageID, orDash(printable(k.LastError))})
 	}
-	if err := cli.Table(w, rows); err != nil || uint64(len(rows)-1) >= keys.Total {
-		return err
+	err := cli.Table(w, rows)
+	switch listed := uint64(len(rows) - 1); {
+	case err != nil:
+	case keys.Partial:
+		_, err = fmt.Fprintf(w, "%d of about %d keys; the group is large, so this is a sample\n", listed, keys.Total)
+	case listed < keys.Total:
+		_, err = fmt.Fprintf(w, "%d of %d keys\n", listed, keys.Total)
 	}
-	_, err := fmt.Fprintf(w, "%d of %d keys\n", len(rows)-1, keys.Total)
 	return err
 }
 

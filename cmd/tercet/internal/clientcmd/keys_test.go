@@ -1,10 +1,12 @@
 package clientcmd
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -52,5 +54,25 @@ func TestSendRefusesEmptyKeys(t *testing.T) {
 		if code != 2 || !strings.Contains(stderr, args[len(args)-2]) {
 			t.Errorf("%q exited with %d: %s", args, code, stderr)
 		}
+	}
+}
+
+func TestGroupKeysSaysThatItIsPartial(t *testing.T) {
+	testenv.Bulk(t)
+	c := terminal{t, startNode(t)}
+	var lines strings.Builder
+	for i := range 50_000 { // more than creating the group indexes
+		fmt.Fprintf(&lines, "{\"k\":\"%d\"}\n", i)
+	}
+	if code, _, stderr := c.pipe(lines.String(), "send", "jobs", "--jsonl", "--message-key-field", "k"); code != 0 {
+		t.Fatal(stderr)
+	}
+	c.must("group", "create", "jobs", "g", "--ordered")
+	if out := c.must("group", "keys", "jobs", "g"); !strings.HasSuffix(out, "this is a sample\n") {
+		t.Errorf("printed %q", out)
+	}
+	c.must("receive", "jobs", "--group", "g", "--ack")
+	if out := c.must("group", "keys", "jobs", "g"); !strings.HasSuffix(out, "\n20 of 49999 keys\n") {
+		t.Errorf("after a receive, printed %q", out)
 	}
 }
