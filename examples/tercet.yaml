@@ -90,6 +90,8 @@ repair: true
 wal-segment-size: 64MiB
 # Budget for caches, buffers and queues. The default is a quarter of the machine's or cgroup's memory, at most 1 GiB.
 # memory: 1GiB
+# A limit on the process's memory that the node cannot see, such as an ECS task's.
+# memory-limit: 4GiB
 
 # The log goes to stderr. Formats: text, json. Levels: trace, debug, info, warn, error.
 log-format: text
