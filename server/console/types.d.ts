@@ -360,6 +360,12 @@ interface ValkeyClient {
   idleSeconds: number;
 }
 
+interface ValkeyRefusal {
+  command: string;
+  calls: number;
+  remedy: string;
+}
+
 interface Valkey {
   keys: number;
   databases: { db: number; keys: number }[];
@@ -367,7 +373,7 @@ interface Valkey {
     id: string;
     address: string;
     error?: string;
-    activity: { connections: number; clients: ValkeyClient[] | null; unsupported: Record<string, number> } | null;
+    activity: { connections: number; clients: ValkeyClient[] | null; refused?: ValkeyRefusal[] | null } | null;
   }[];
 }
 

@@ -474,13 +474,13 @@ test("create, run, pause, edit and delete a schedule", async () => {
   await see("No schedules");
 });
 
-test("Valkey keys, clients and unsupported commands", async (t) => {
+test("Valkey keys, clients and refused commands", async (t) => {
   const socket = await valkey(["CLIENT", "SETNAME", markup], ["XADD", markup, "*", "f", markup], ["XGROUP", "CREATE", markup, markup, "0"], ["<b>no</b>"], ["<b>no</b>"],
     ["SELECT", "3"], ["RPUSH", "jobs", markup, ...Array.from({ length: 59 }, (_, i) => `job ${i + 1}`)], ["SET", "..", '{"a":1}']);
   t.after(() => socket.destroy());
   await open("valkey");
   await seeMarkupAsText(region("Clients"));
-  await region("Unsupported commands").getByRole("row", { name: "<B>NO</B> 2" }).waitFor();
+  await region("Refused commands").getByRole("row", { name: "<B>NO</B> 2 Turn off the feature" }).waitFor();
   await region("Keys").getByRole("link", { name: "db3 · 2" }).click();
   await region("Keys").getByRole("row", { name: "jobs list 60" }).waitFor();
   await follow("jobs");
@@ -535,7 +535,7 @@ test("charts are there on opening, and pages fit a phone", async () => {
   await open("");
   await page.getByRole("img", { name: /^Backlog over the last/ }).hover();
   await page.locator(".cursor").waitFor();
-  for (const [path, text] of [["", "Busiest topics"], ["topics", "Ready"], ["topics/orders", "Settings"], ["topics/orders/messages?text=order", "Searched"], [`topics/orders/messages/${failed}`, "Timeline"], ["cluster", "Elections"], ["valkey", "Unsupported"]]) {
+  for (const [path, text] of [["", "Busiest topics"], ["topics", "Ready"], ["topics/orders", "Settings"], ["topics/orders/messages?text=order", "Searched"], [`topics/orders/messages/${failed}`, "Timeline"], ["cluster", "Elections"], ["valkey", "Refused"]]) {
     await open(path);
     await see(text, page.getByRole("main"));
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, path);

@@ -1,4 +1,4 @@
-// The Valkey port: keys, clients and unsupported commands.
+// The Valkey port: keys, clients and refused commands.
 
 import { get } from "./api.js";
 import { consoleLink } from "./cells.js";
@@ -68,25 +68,28 @@ export async function valkeyPage(route) {
   const cli = commandLine("valkey-cli", [], ["-h", encodeURIComponent(host ?? ""), "-p", port]) ?? "";
   const clients = nodes.flatMap((n) => (n.activity?.clients ?? []).map((client) => ({ ...client, node: n.id })));
   const connections = nodes.reduce((total, n) => total + (n.activity?.connections ?? 0), 0);
-  /** @type {Map<string, number>} */
-  const unsupported = new Map();
-  for (const [name, calls] of nodes.flatMap((n) => Object.entries(n.activity?.unsupported ?? {}))) unsupported.set(name, (unsupported.get(name) ?? 0) + calls);
+  /** @type {Map<string, ValkeyRefusal>} */
+  const refused = new Map();
+  for (const r of nodes.flatMap((n) => n.activity?.refused ?? [])) {
+    refused.set(r.command, { ...r, calls: r.calls + (refused.get(r.command)?.calls ?? 0) });
+  }
   return [
     heading("Valkey", { note: addresses.join(" · ") }),
     h("div", { class: "stack" }, nodes.map((n) => n.error && notice("warn", `The clients of ${n.id} are missing.`, sentence(n.error)))),
     tiles([
       { label: "Keys", value: count(keys) },
       { label: "Connected clients", value: count(connections) },
-      { label: "Unsupported commands", value: count(unsupported.size), tone: unsupported.size > 0 && "warn" },
+      { label: "Refused commands", value: count(refused.size), tone: refused.size > 0 && "warn" },
     ]),
     h("div", { class: "pair" },
       await keysCard(route, cli, databases),
-      card("Unsupported commands", null, unsupported.size === 0
-        ? empty("None", "Clients have sent only supported commands since the nodes started.")
+      card("Refused commands", null, refused.size === 0
+        ? empty("None", "No client has sent an unsupported or disabled command in the last day.")
         : table([
-          { title: "Command", cell: ([name]) => h("code", {}, name.toUpperCase()) },
-          { title: "Calls", class: "num", cell: ([, calls]) => count(calls) },
-        ], [...unsupported].sort((a, b) => b[1] - a[1])))),
+          { title: "Command", cell: (r) => h("code", {}, r.command) },
+          { title: "Calls", class: "num", cell: (r) => count(r.calls) },
+          { title: "Remedy", class: "wrap", cell: (r) => sentence(r.remedy) },
+        ], [...refused.values()].sort((a, b) => b.calls - a.calls)))),
     card("Clients", null,
       clients.length === 0 ? empty("No clients are connected", undefined, cli) : table([
         { title: "Address", cell: (c) => h("code", {}, c.address) },
