@@ -121,6 +121,7 @@ async function withRetention(topic, options) {
   const delay = options.delaySeconds;
   if (!delay || options.retentionSeconds !== undefined) return options;
   const settings = await topicSettings(topic);
+  if (!settings) return options;
   const usual = settings.retentionDefaultSeconds || DAY;
   const limit = settings.retentionMaxSeconds || 7 * DAY;
   const afterDelay = limit > 7 * DAY && delay >= Math.max(usual, DAY) ? usual : Math.min(usual, HOUR);
@@ -128,21 +129,30 @@ async function withRetention(topic, options) {
   return retentionSeconds > Math.max(usual, delay + afterDelay) ? { ...options, retentionSeconds } : options;
 }
 
-/** @type {Map<string, Promise<TopicSettings>>} */
+/** @type {Map<string, Promise<TopicSettings | null>>} */
 const topics = new Map();
 
-// topicSettings caches a topic's settings for a minute. A topic that is new or cannot be read has the defaults.
-/** @type {(topic: string) => Promise<TopicSettings>} */
+// topicSettings caches a topic's settings for a minute, and returns null if they are unknown. A transient failure is not cached.
+/** @type {(topic: string) => Promise<TopicSettings | null>} */
 function topicSettings(topic) {
   let settings = topics.get(topic);
   if (!settings) {
-    settings = callTercet(`/v1/topics/${encodeURIComponent(topic)}`)
-      .then(async (response) => JSON.parse(await response.text()).settings ?? {})
-      .catch(() => ({}));
+    settings = readTopicSettings(topic);
     topics.set(topic, settings);
-    setTimeout(() => topics.delete(topic), 60_000).unref();
+    const forget = () => topics.delete(topic);
+    settings.then(() => setTimeout(forget, 60_000).unref(), forget);
   }
-  return settings;
+  return settings.catch(() => null);
+}
+
+// A topic that does not exist yet has the defaults. A token without the scope receive cannot read the settings.
+/** @type {(topic: string) => Promise<TopicSettings | null>} */
+async function readTopicSettings(topic) {
+  const response = await callTercet(`/v1/topics/${encodeURIComponent(topic)}`);
+  const body = JSON.parse(await response.text());
+  if (response.ok || body.code === "topic_not_found") return body.settings ?? {};
+  if (response.status === 403) return null;
+  throw new Error(`cannot read topic ${topic}: HTTP ${response.status}`);
 }
 
 // The SDK's response hides the errors of a push, so they are collected here.

@@ -113,6 +113,7 @@ async function withRetention<T extends SendOptions>(topic: string, options: T): 
   const delay = options.delaySeconds;
   if (!delay || options.retentionSeconds !== undefined) return options;
   const settings = await topicSettings(topic);
+  if (!settings) return options;
   const usual = settings.retentionDefaultSeconds || DAY;
   const limit = settings.retentionMaxSeconds || 7 * DAY;
   const afterDelay = limit > 7 * DAY && delay >= Math.max(usual, DAY) ? usual : Math.min(usual, HOUR);
@@ -120,19 +121,27 @@ async function withRetention<T extends SendOptions>(topic: string, options: T): 
   return retentionSeconds > Math.max(usual, delay + afterDelay) ? { ...options, retentionSeconds } : options;
 }
 
-const topics = new Map<string, Promise<TopicSettings>>();
+const topics = new Map<string, Promise<TopicSettings | null>>();
 
-// topicSettings caches a topic's settings for a minute. A topic that is new or cannot be read has the defaults.
-function topicSettings(topic: string): Promise<TopicSettings> {
+// topicSettings caches a topic's settings for a minute, and returns null if they are unknown. A transient failure is not cached.
+function topicSettings(topic: string): Promise<TopicSettings | null> {
   let settings = topics.get(topic);
   if (!settings) {
-    settings = callTercet(`/v1/topics/${encodeURIComponent(topic)}`)
-      .then(async (response) => JSON.parse(await response.text()).settings ?? {})
-      .catch(() => ({}));
+    settings = readTopicSettings(topic);
     topics.set(topic, settings);
-    setTimeout(() => topics.delete(topic), 60_000).unref();
+    const forget = () => topics.delete(topic);
+    settings.then(() => setTimeout(forget, 60_000).unref(), forget);
   }
-  return settings;
+  return settings.catch(() => null);
+}
+
+// A topic that does not exist yet has the defaults. A token without the scope receive cannot read the settings.
+async function readTopicSettings(topic: string): Promise<TopicSettings | null> {
+  const response = await callTercet(`/v1/topics/${encodeURIComponent(topic)}`);
+  const body = JSON.parse(await response.text());
+  if (response.ok || body.code === "topic_not_found") return body.settings ?? {};
+  if (response.status === 403) return null;
+  throw new Error(`cannot read topic ${topic}: HTTP ${response.status}`);
 }
 
 // The SDK's response hides the errors of a push, so they are collected here.
