@@ -85,6 +85,13 @@ func (d *Dispatcher) serveApplication(call *server.Call) (int, any, error) {
 	if err := cmp.Or(checkApplication(&m), d.needLevel(feature.Level7, "an application's record")); err != nil {
 		return 0, nil, err
 	}
+	for _, deployment := range m.Deployments {
+		for _, route := range deployment.Routes {
+			if err := allowsSource(call, m.Source, route.Topic); err != nil {
+				return 0, nil, err
+			}
+		}
+	}
 	ctx := call.Context()
 	clock, err := d.censusHere(ctx, census.Request{})
 	if err != nil {

@@ -30,6 +30,17 @@ func (d *Dispatcher) checkPreviews(ctx context.Context, s *Subscription) error {
 	return err
 }
 
+// allowsSource keeps a preview's token from giving its topics another application's source, whose secret would sign
+// the pushes and whose record would adopt the route.
+func allowsSource(call *server.Call, source, topic string) error {
+	name, prefix := preview.Of(topic)
+	if source == "" || strings.HasPrefix(source, prefix) || call.Allows(server.Admin, "*") == nil {
+		return nil
+	}
+	return errs.New(errs.Forbidden, "a source in preview %q must start with %s, unless the token has the scope admin for all topics",
+		name, prefix)
+}
+
 // serveForgetPreview deletes the records of a preview. Without pinning they would stay for ever.
 func (d *Dispatcher) serveForgetPreview(call *server.Call) (int, any, error) {
 	prefix, err := preview.Prefix(call.Query().Get("preview"))

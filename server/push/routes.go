@@ -94,6 +94,9 @@ func (d *Dispatcher) serveCreate(c *server.Call) (int, any, error) {
 			}
 		}
 	}
+	if err := allowsSource(c, w.Source, w.Topic); err != nil {
+		return 0, nil, err
+	}
 	dryRun := c.Query().Get("dryRun") == "true"
 	out, created, changed, err := d.Create(c.Context(), &w, dryRun)
 	if err != nil {

@@ -138,6 +138,41 @@ func TestPreviewTokenAndRefusals(t *testing.T) {
 	root.run(0, apply, "5 unchanged")
 }
 
+func TestPreviewTokenCannotUseAnotherSource(t *testing.T) {
+	url, app := wholeNode(t).url, serveApp(t, http.NotFound)
+	root := newJob(t, url)
+	root = root.with("TERCET_TOKEN", root.run(0, "token create root --scope admin,publish,receive"))
+	ofPreview := root.run(0, "token create ci --scope admin,receive --preview a")
+	ofTeam := root.run(0, "token create team --scope admin:mail --scope receive:mail")
+	bodies := map[string]string{
+		"subscriptions": `{"source": %q, "topic": %q, "consumerGroup": "g", "url": %q}`,
+		"applications":  `{"source": %q, "deployments": [{"routes": [{"topic": %q, "consumerGroup": "g", "endpoint": %q}]}]}`,
+	}
+	for _, c := range []struct {
+		token, source, topic string
+		forbidden            bool
+	}{
+		{ofPreview, "shop", "preview__a__orders", true},
+		{ofPreview, "preview__b__shop", "preview__a__*", true},
+		{ofPreview, "preview__a__shop", "preview__a__orders", false},
+		{ofTeam, "shop", "mail", false},
+	} {
+		for path, format := range bodies {
+			body := fmt.Sprintf(format, c.source, c.topic, app)
+			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, url+"/v1/"+path, strings.NewReader(body))
+			r.Header, r.Close = http.Header{"Authorization": {"Bearer " + c.token}, "Content-Type": {"application/json"}}, true
+			response, err := http.DefaultClient.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			response.Body.Close()
+			if status := response.StatusCode; c.forbidden && status != http.StatusForbidden || !c.forbidden && status/100 != 2 {
+				t.Errorf("%s: status %d", body, status)
+			}
+		}
+	}
+}
+
 func TestManifestValuesFromVariables(t *testing.T) {
 	c := wholeNode(t)
 	apply := "apply -f " + clitest.File(t, `source: {env: NAME}
