@@ -96,11 +96,6 @@ func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 	if err := d.handOver(ctx, c, m, left.Groups, &out); err != nil {
 		return 0, nil, errs.New(errs.OutcomeUnknown, "the hand-over ended early, after %d dead letters; repeat it: %s", out.Redriven, errs.From(err).Text()).With(err)
 	}
-	for i := range out.Skipped {
-		if g := &out.Skipped[i]; call.Allows(readAccess, g.Topic) != nil { // a polling group's topic need not be the application's
-			g.Topic, g.ConsumerGroup = "", ""
-		}
-	}
 	return http.StatusOK, out, nil
 }
 
@@ -114,7 +109,8 @@ func (d *Dispatcher) handOver(ctx context.Context, c *catalog, m member, left []
 	successors := c.successors(m)
 	for _, g := range left {
 		if !takesGroup(successors, g) {
-			if m.Takes(g.Topic, g.ConsumerGroup) || g.SubscriptionID == "" {
+			// A polling group is only a finding, because the state does not show whether its consumers are running.
+			if m.Takes(g.Topic, g.ConsumerGroup) {
 				out.Skipped = append(out.Skipped, g)
 			}
 		} else if err := d.redrive(ctx, g, m.ID, out); err != nil {

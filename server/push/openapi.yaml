@@ -257,7 +257,7 @@ components:
       required: [redriven, skipped]
       properties:
         redriven: {type: integer}
-        skipped: {type: array, description: "The messages whose route no current deployment has, and those of polling groups.", items: {$ref: "#/components/schemas/DrainGroup"}}
+        skipped: {type: array, description: "The messages whose route no current deployment has.", items: {$ref: "#/components/schemas/DrainGroup"}}
         more: {type: boolean, description: Time ran out; repeat the request for the remaining dead letters.}
         findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
     Application:

@@ -38,7 +38,7 @@ const (
 type HandOverResult struct {
 	// Redriven counts the dead letters that were redriven.
 	Redriven int64 `json:"redriven"`
-	// Skipped has the messages whose route no current deployment has, and those of polling groups.
+	// Skipped has the messages whose route no current deployment has.
 	Skipped []DrainGroup `json:"skipped"`
 	// More is set if time ran out. Repeat the request for the remaining dead letters.
 	More bool `json:"more,omitempty"`

@@ -60,7 +60,7 @@ func (r *Routing) Apply(m *wire.PlanRequest, record *application.Record, read Re
 	}
 	// Repeats take the longest to count, so they get the time that is left.
 	others := slices.Concat(c.stranded(), c.unrouted(), c.ticks(), c.dropped(), c.shared(), c.secrets(), c.keepRunning())
-	return append(c.repeats(), others...)
+	return slices.Concat(c.sourceCollision(), c.repeats(), others)
 }
 
 // subscriptionsAfter predicts what `tercet apply`, and then the leader's hand-overs, will leave.

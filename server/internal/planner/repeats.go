@@ -50,6 +50,8 @@ type repeat struct {
 	replaces bool
 	// twice is set if the other group also gets later messages.
 	twice bool
+	// startsTwice is set if this manifest causes that, and the other group is not retiring.
+	startsTwice bool
 	// topic is the last that has a repeated message.
 	topic string
 }
@@ -71,7 +73,11 @@ func (c *change) repeats() (findings []wire.Finding) {
 			r := byGroup[other]
 			if r.twice {
 				message := fmt.Sprintf("a later message%s can run twice, because group %s is still subscribed", of(s), label(other))
-				findings = append(findings, s.finding(wire.FindingRepeat, wire.SeverityWarning, message, keepGroup(s, other)))
+				f := s.finding(wire.FindingRepeat, wire.SeverityWarning, message, keepGroup(s, other))
+				if r.startsTwice {
+					f.Severity = wire.SeverityError
+				}
+				findings = append(findings, f)
 			}
 			switch {
 			case r.replaces && r.n > 0:
@@ -91,7 +97,7 @@ func (c *change) repeats() (findings []wire.Finding) {
 
 // countRepeats compares a subscription that is new to a topic with the application's other groups there.
 func (c *change) countRepeats(s *Subscription, topic string, byGroup map[string]*repeat) {
-	added := c.isAdded(s, topic)
+	added, reached := c.isAdded(s, topic), c.before.reaches(topic, s.ConsumerGroup, s.DeploymentID)
 	for _, other := range c.before.groupsOf(c.Source, topic) {
 		if other == s.ConsumerGroup || c.before.hasBoth(c.Source, s.DeploymentID, topic, s.ConsumerGroup, other) {
 			continue
@@ -100,6 +106,10 @@ func (c *change) countRepeats(s *Subscription, topic string, byGroup map[string]
 		if !replaces && s.DeploymentID != "" && !c.before.reaches(topic, other, s.DeploymentID) {
 			continue // an ordinary rollout counts nothing
 		}
+		if byGroup[other] == nil {
+			byGroup[other] = new(repeat)
+		}
+		r := byGroup[other]
 		o := census.Overlap{Other: other, FromEnd: s.Start == "end"}
 		for _, t := range c.after.on(topic) {
 			switch {
@@ -107,12 +117,11 @@ func (c *change) countRepeats(s *Subscription, topic string, byGroup map[string]
 				o.Except = append(o.Except, t.DeploymentID)
 			case t.ConsumerGroup == other && replaces && (s.covers(t.DeploymentID) || t.covers(s.DeploymentID)) && c.after.works(t):
 				o.Continuing = append(o.Continuing, t.DeploymentID)
+				if !reached && !t.Retiring && c.owns(t) && c.before.confirmed(c.before.byKey[t.key()]) {
+					r.startsTwice = true
+				}
 			}
 		}
-		if byGroup[other] == nil {
-			byGroup[other] = new(repeat)
-		}
-		r := byGroup[other]
 		counted := r.n
 		r.count(c.read, topic, s.ConsumerGroup, s.DeploymentID, o, replaces)
 		r.replaces, r.twice = r.replaces || replaces, r.twice || len(o.Continuing) > 0

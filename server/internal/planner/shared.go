@@ -14,7 +14,11 @@ func (c *change) shared() (findings []wire.Finding) {
 	for _, s := range c.listed {
 		if old := c.before.byKey[s.key()]; old != nil && !c.owns(old) && c.before.records[old.Source] != nil && !sameURL(old, s) {
 			message := fmt.Sprintf("application %q loses group %s, and gets none of its messages", old.Source, label(s.ConsumerGroup))
-			findings = append(findings, s.finding(wire.FindingShared, wire.SeverityWarning, message, ownGroup(s)))
+			f := s.finding(wire.FindingShared, wire.SeverityWarning, message, ownGroup(s))
+			if c.before.works(old) {
+				f.Severity = wire.SeverityError
+			}
+			findings = append(findings, f)
 		}
 		had := slices.ContainsFunc(c.before.on(s.Topic), func(o *Subscription) bool { return c.owns(o) && o.route() == s.route() })
 		for _, other := range c.after.neighbours(s) {

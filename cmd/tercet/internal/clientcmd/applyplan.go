@@ -30,6 +30,8 @@ type planner struct {
 	earlyGroups []settingsChange
 	// dropsAfter has wire.PlanSubscription.DropsAfter for each subscription.
 	dropsAfter []int64
+	// stored has the source's subscriptions before the apply.
+	stored []wire.Subscription
 }
 
 // plan completes p.settings and returns the changes to schedules.
@@ -70,8 +72,8 @@ func (p *planner) planned(topic, group string) *settingsChange {
 	return nil
 }
 
-// checkOwner refuses to replace what another manifest manages.
-func (p *planner) checkOwner(item manifestItem, owner string) error {
+// checkOwner refuses to replace what another manifest manages. remedy says how to keep both.
+func (p *planner) checkOwner(item manifestItem, owner, remedy string) error {
 	switch {
 	case owner == p.source, p.takeOver:
 	case owner == p.defaultSource: // probably this file, before it named its source
@@ -79,7 +81,7 @@ func (p *planner) checkOwner(item manifestItem, owner string) error {
 	case owner == "", owner == DevSource:
 		item.warn(p.warn, fmt.Sprintf("replaces one that no manifest made, and gives it the source %q", p.source))
 	default:
-		return item.errorf("it belongs to the source %q; rename yours, or pass --take-over to replace it", owner)
+		return item.errorf("it belongs to the source %q; %s, or pass --take-over to replace it", owner, remedy)
 	}
 	return nil
 }
@@ -90,6 +92,7 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 	if err != nil {
 		return nil, err
 	}
+	p.stored = slices.DeleteFunc(slices.Clone(others), func(s wire.Subscription) bool { return s.Source != p.source })
 	for i, s := range p.subscriptions {
 		item := p.subscriptionItems[i]
 		out, err := p.cl.CreateSubscription(ctx, s, true)
@@ -103,7 +106,11 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 			return nil, item.errorf("%w", err)
 		}
 		if j := slices.IndexFunc(others, func(o wire.Subscription) bool { return o.ID == out.ID }); j >= 0 {
-			if err := p.checkOwner(item, others[j].Source); err != nil {
+			remedy := "rename yours"
+			if group := fileGroup(item, s.ConsumerGroup); group != "" {
+				remedy = fmt.Sprintf("give the route a group of its own with `keepGroups: {%s: NAME}`", group)
+			}
+			if err := p.checkOwner(item, others[j].Source, remedy); err != nil {
 				return nil, err
 			}
 			others = slices.Delete(others, j, j+1)
@@ -228,7 +235,7 @@ func (p *planner) planSchedules(ctx context.Context) ([]scheduleChange, error) {
 		c := &plan[i]
 		old, exists := unwanted[c.Schedule]
 		if delete(unwanted, c.Schedule); exists {
-			if err := p.checkOwner(c.item, old.Source); err != nil {
+			if err := p.checkOwner(c.item, old.Source, "rename yours"); err != nil {
 				return nil, err
 			}
 		}

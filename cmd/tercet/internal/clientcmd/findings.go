@@ -33,19 +33,29 @@ func (a *app) showFindings(findings []wire.Finding) {
 var errStrict = errors.New("nothing was changed: the manifest is strict, and messages would run again or reach nobody; " +
 	"use the fix above, or pass --force to apply it anyway")
 
-// announce prints the manifest's consequences. With strict, it returns an error if they repeat or strand messages.
-func (p *planner) announce(ctx context.Context, strict bool) error {
+// fetchPlan returns the node's plan, and warns if there is none.
+func fetchPlan(ctx context.Context, cl *client.Client, r wire.PlanRequest, warn warnFunc) (_ wire.Plan, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	plan, err := p.cl.Plan(ctx, p.planRequest())
+	plan, err := cl.Plan(ctx, r)
 	if isNotFound(err) {
 		err = errors.New("the node runs a release without the planner")
 	}
 	if err != nil {
-		p.warn("WARNING: the plan is incomplete, so repeated and unhandled messages are not reported: %v", err)
-		if p.prune {
-			p.warn("keep a retiring deployment running until its requests have ended and `tercet subscription drain DEPLOYMENT` succeeds")
-		}
+		warn("WARNING: the plan is incomplete, so repeated and unhandled messages are not reported: %v", err)
+	}
+	return plan, err == nil
+}
+
+// announce prints the manifest's consequences. With strict, it returns an error if a complete plan repeats or strands messages.
+func (p *planner) announce(ctx context.Context, strict bool) error {
+	plan, ok := fetchPlan(ctx, p.cl, p.planRequest(), p.warn)
+	if !ok && p.prune {
+		p.warn("keep a retiring deployment running until its requests have ended and `tercet subscription drain DEPLOYMENT` succeeds")
+	}
+	if !ok || slices.ContainsFunc(plan.Findings, func(f wire.Finding) bool { return f.Kind == wire.FindingIncomplete }) {
+		strict = false // a failed read can itself produce a finding
+		p.warnOfRenames()
 	}
 	for _, f := range plan.Findings {
 		showFinding(p.warn, f, p.placeOf(f), strict)
@@ -54,6 +64,28 @@ func (p *planner) announce(ctx context.Context, strict bool) error {
 		return cli.WithExit(cli.ExitPrecondition, errStrict)
 	}
 	return nil
+}
+
+// warnOfRenames reports each new group on a topic from which the manifest drops another. It needs no plan.
+func (p *planner) warnOfRenames() {
+	hasGroup := func(subs []wire.Subscription, s *wire.Subscription) bool {
+		return slices.ContainsFunc(subs, func(o wire.Subscription) bool { return o.Topic == s.Topic && o.ConsumerGroup == s.ConsumerGroup })
+	}
+	for i, s := range p.subscriptions {
+		dropped := slices.IndexFunc(p.stored, func(old wire.Subscription) bool {
+			sameMessages := old.Topic == s.Topic && (old.DeploymentID == s.DeploymentID || old.DeploymentID == "" || s.DeploymentID == "")
+			return sameMessages && !hasGroup(p.subscriptions, &old)
+		})
+		if dropped < 0 || hasGroup(p.stored, &s) {
+			continue
+		}
+		item, former := p.subscriptionItems[i], p.stored[dropped].ConsumerGroup
+		fix := "consumerGroup: " + former
+		if group := fileGroup(item, s.ConsumerGroup); group != "" {
+			fix = fmt.Sprintf("keepGroups: {%s: %s}", group, former)
+		}
+		item.warn(p.warn, fmt.Sprintf("this new group may run the messages of group %s again; if it was renamed, write `%s`", former, fix))
+	}
 }
 
 // planTimeout is longer than the node's own limit on a plan.
@@ -83,7 +115,7 @@ func planSchedule(name, source string, s *wire.ScheduleSpec) wire.PlanSchedule {
 // showTicks says who will not get a schedule's ticks. It plans a manifest that has nothing else.
 func (a *app) showTicks(ctx context.Context, cl *client.Client, name string, spec *wire.ScheduleSpec) {
 	const source = "tercet schedule create"
-	plan, _ := cl.Plan(ctx, wire.PlanRequest{Source: source, Schedules: []wire.PlanSchedule{planSchedule(name, source, spec)}})
+	plan, _ := fetchPlan(ctx, cl, wire.PlanRequest{Source: source, Schedules: []wire.PlanSchedule{planSchedule(name, source, spec)}}, a.Note)
 	a.showFindings(plan.Findings)
 }
 

@@ -145,10 +145,10 @@ func TestPlanOfAPollingGroup(t *testing.T) {
 	s.passes(s.manifest("a", "d1", "orders"))
 	s.must("send", "jobs", "m", "--deployment", "d1")
 	s.apply(s.manifest("b", "d2", "orders")+"handOver: true", "--prune", true, "WARNING: d1 waits for the consumers", "keep d1 running")
-	s.prints("subscription hand-over d1", "keep d1 running")
-	s.fails(cli.ExitPrecondition, "subscription", "hand-over", "d1")
+	newJob(t, s.url).run(0, "subscription hand-over d1", "WARNING: d1 waits for the consumers", "keep d1 running")
+	s.fails(cli.ExitPrecondition, "subscription", "drain", "d1")
 	s.must("receive", "jobs", "--group", "worker", "--ack")
-	s.must("subscription", "hand-over", "d1")
+	s.must("subscription", "drain", "d1")
 }
 
 func TestPlanOfARedrive(t *testing.T) {
@@ -174,7 +174,9 @@ func TestPlanOfTwoApplications(t *testing.T) {
 	s := newSite(t)
 	s.passes(s.manifest("a", "null", "orders"))
 	s.apply(ofBranch(s.manifest("b", "b1", "billing")), "--dry-run", true, "WARNING", "both run the messages of b1", "prefix")
-	s.apply(ofBranch(s.manifest("b", "null", "orders")), "--dry-run --take-over", true, `"shop" loses group`)
+	s.apply(ofBranch(s.manifest("b", "null", "orders")), "--take-over", false, "REFUSED", `"shop" loses group`)
+	s.apply(ofBranch(s.manifest("b", "null", "orders")), "", false, "keepGroups: {api_Sorders_Djs: NAME}", "--take-over")
+	s.apply(ofBranch(s.manifest("a", "null", "orders")), "--dry-run --take-over", true) // a renamed source
 	shared := ofBranch(s.manifest("b", "b1", "orders"))
 	s.refuses(shared, "share group api/orders.js", "TERCET_PREVIEW", "keepGroups")
 	s.apply(shared, "--force", true)
@@ -264,7 +266,61 @@ func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
 		r.URL.Path, r.Close = strings.Replace(r.URL.Path, "/plan", "/unknown", 1), true
 		httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)
 	})
-	s.apply(s.manifest("a", "null", "billing"), "--prune", true, "the plan is incomplete", "1 created")
+	if said := s.apply(s.manifest("a", "null", "orders", "audit"), "--prune --dry-run", true); strings.Contains(said, "keepGroups") {
+		t.Errorf("an added route is reported as renamed:\n%s", said)
+	}
+	s.apply(s.manifest("a", "null", "billing"), "--prune", true, "the plan is incomplete", "1 created",
+		"keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}")
+	s.prints("schedule create own --topic orders --cron @daily", "the plan is incomplete")
+}
+
+func TestPlanWithAFailedReadWarnsAndProceeds(t *testing.T) {
+	s := newSite(t)
+	node, _ := url.Parse(s.url)
+	s.url = serveApp(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/plan" {
+			fmt.Fprint(w, `{"findings": [{"kind": "unhandled", "severity": "error", "message": "no ticks"}, {"kind": "incomplete"}]}`)
+			return
+		}
+		r.Close = true
+		httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)
+	})
+	s.apply(s.manifest("a", "null", "orders"), "--prune", true, "WARNING: no ticks", "1 created")
+}
+
+func TestPlanOfTwoApplicationsWithOneSource(t *testing.T) {
+	s, other := newSite(t), serveApp(t, http.NotFound)
+	manifest := func(topic, group, app, letter string) string {
+		return fmt.Sprintf("source: web\nstrict: true\nsubscriptions: [{topic: %q, consumerGroup: %s, url: %q, secret: whsec_%s}]",
+			topic, group, app, strings.Repeat(letter, 32))
+	}
+	s.passes(manifest("orders", "g", s.app, "a"))
+	s.refuses(manifest("mail", "g", other, "a"), "none of its topics", "`source`")
+	s.refuses(manifest("orders", "g", other, "b"), "both its host and its secret", "`source`")
+	s.refuses(manifest("orders", "h", other, "b"), "both its host and its secret")
+	s.apply(manifest("mail", "g", s.app, "a"), "--dry-run", true)
+	s.apply(manifest("order*", "g", s.app, "a"), "--prune --dry-run", true)
+	s.passes(manifest("orders", "g", other, "a"))
+	s.apply(manifest("orders", "g", other+"/moved", "b"), "--prune", true)
+
+	branch := newJob(t, s.url).with("TERCET_PREVIEW", "pr-1")
+	branch.run(0, "apply --prune -f "+clitest.File(t, manifest("orders", "g", s.app, "c")))
+	branch.run(0, "apply --prune -f "+clitest.File(t, manifest("orders", "g", other, "d")))
+}
+
+func TestPlanOfARenamedGroupWithoutPrune(t *testing.T) {
+	s := newSite(t)
+	const head = "source: shop\nstrict: true\nsubscriptions:\n"
+	entry := func(group string) string {
+		return fmt.Sprintf("- {topic: orders, consumerGroup: %s, url: %q}\n", group, s.app)
+	}
+	s.passes(head + entry("g"))
+	s.apply(head+entry("g")+entry("added"), "--dry-run", true)
+	s.apply(head+entry("h"), "", false, "REFUSED", "can run twice", "consumerGroup: g")
+	s.apply(head+entry("h"), "--force", true)
+	for _, later := range []string{entry("h"), entry("h") + entry("added"), entry("g")} {
+		s.apply(head+later, "--dry-run", true)
+	}
 }
 
 func TestIdenticalAppliesAllSucceed(t *testing.T) {

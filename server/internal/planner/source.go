@@ -1,0 +1,55 @@
+package planner
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"tercet.dev/tercet/internal/contract/preview"
+	"tercet.dev/tercet/server/wire"
+)
+
+// sourceCollision finds a manifest that seems to have another application's source, as when two projects have the
+// same package name. It would delete or replace that application's subscriptions.
+func (c *change) sourceCollision() []wire.Finding {
+	report := func(s *Subscription, evidence string) []wire.Finding {
+		message := fmt.Sprintf("the source %q may belong to another application, which would get no more messages: %s", c.Source, evidence)
+		return []wire.Finding{s.finding(wire.FindingShared, wire.SeverityError, message,
+			"if this is a different application, give its manifest a `source` of its own")}
+	}
+	current := where(c.before.subs, func(s *Subscription) bool { return c.owns(s) && !s.Retiring })
+	if c.Prune && len(current) > 0 && len(c.listed) > 0 && !slices.ContainsFunc(current, c.keepsTopic) {
+		return report(c.listed[0], "the manifest has none of its topics")
+	}
+	if _, prefix := preview.Of(c.Source); prefix != "" {
+		return nil // each deployment of a preview may have a new host and secret
+	}
+	for _, s := range where(c.listed, func(s *Subscription) bool { return s.DeploymentID == "" && s.Secret != "" }) {
+		for _, old := range current {
+			if c.replaces(s, old) && s.Secret != old.Secret && urlHost(s) != urlHost(old) {
+				return report(s, "the route changes both its host and its secret")
+			}
+		}
+	}
+	return nil
+}
+
+// keepsTopic reports whether the manifest subscribes to any topic of a stored subscription.
+func (c *change) keepsTopic(old *Subscription) bool {
+	return slices.ContainsFunc(c.listed, func(s *Subscription) bool { return s.takes(old.Topic) || old.takes(s.Topic) })
+}
+
+// replaces reports whether s overwrites a stored subscription, or is created on its topic while it is deleted.
+func (c *change) replaces(s, old *Subscription) bool {
+	return s.Topic == old.Topic && (s.key() == old.key() || c.before.byKey[s.key()] == nil && c.after.byKey[old.key()] == nil)
+}
+
+// urlHost returns the host and port that a subscription pushes to.
+func urlHost(s *Subscription) string {
+	u, err := url.Parse(s.URL)
+	if err != nil {
+		return ""
+	}
+	return strings.ToLower(u.Host)
+}
