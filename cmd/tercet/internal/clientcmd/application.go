@@ -108,11 +108,11 @@ func (a *app) subscriptionHandOver() *cobra.Command {
 	var application string
 	cmd := a.verb("hand-over DEPLOYMENT", "Give a pruned deployment's messages and dead letters to the current one",
 		`Pushes the unfinished messages of a pruned deployment to its application's current deployment, and redrives
-its dead letters. Messages that it publishes later go there too. The exit code is 4 if some are in a polling
-group, or belong to a route that no current deployment has. See docs/rollouts.md.`, `
+its dead letters. Messages that it publishes later go there too. The exit code is 4 if some belong to a route that
+no current deployment has. Those in a polling group stay, with a warning. See docs/rollouts.md.`, `
 			tercet subscription hand-over dpl_1
 			tercet subscription hand-over dpl_1 -o json | jq .redriven
-			tercet subscription hand-over dpl_1 && stop-old-deployment`, cobra.ExactArgs(1), nil,
+			tercet subscription hand-over dpl_1 && tercet subscription drain dpl_1 --wait 1h && stop-old-deployment`, cobra.ExactArgs(1), nil,
 		func(ctx context.Context, cl *client.Client, args []string) error {
 			out, err := cl.HandOver(ctx, application, args[0])
 			if err == nil {
