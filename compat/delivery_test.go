@@ -183,6 +183,47 @@ func TestReadThatCannotLoadALargeEntryReturnsIt(t *testing.T) {
 	}
 }
 
+// shortNode has no memory for the next entries in parts.
+type shortNode struct {
+	*raft.Node
+	refusals atomic.Int64
+}
+
+func (n *shortNode) LoadPart(ctx context.Context, d *engine.Delivery, part uint32) ([]byte, error) {
+	if n.refusals.Add(-1) >= 0 {
+		return nil, errs.Of(errs.MemoryLimit)
+	}
+	return n.Node.LoadPart(ctx, d, part)
+}
+
+func TestGroupPassesEntriesThatDoNotFitInMemory(t *testing.T) {
+	node := &shortNode{Node: servertest.Nodes(t, 1)[0]}
+	_, addr := start(t, Options{Backend: node})
+	c, large := dial(t, addr), strings.Repeat("v", 5<<20)
+	for i, value := range []string{"v", large, large, "v"} {
+		c.do("XADD", "s", itoa(int64(i+1))+"-1", "f", value)
+	}
+	for _, x := range []struct{ option, pending string }{{"", "1234"}, {"NOACK", "2"}} {
+		c.together("XGROUP DESTROY s g", "XGROUP CREATE s g 0")
+		read := "XREADGROUP GROUP g c COUNT 100 " + x.option + " STREAMS s >"
+		want := func(line, entries string) {
+			t.Helper()
+			if got := c.together(line)[0]; got[0] == '-' || strings.Join(entryTimes(got), "") != entries {
+				t.Fatalf("%s: %s, want the entries %s", line, short(got), entries)
+			}
+		}
+		node.refusals.Store(2) // neither together nor alone
+		if got := c.together(read)[0]; !strings.HasPrefix(got, "-OOM") || !strings.Contains(got, "entry 2-1") {
+			t.Errorf("%s: %s", read, short(got))
+		}
+		c.want("XPENDING s g IDLE 3600000 - + 10 c", "*0")
+		node.refusals.Store(1)
+		want(read, "13")
+		want(read, "4")
+		want("XREADGROUP GROUP g c STREAMS s 0", x.pending)
+	}
+}
+
 // damagedNode cannot read the entry 5-1 as part of a rest, nor any entry that is stored in parts.
 type damagedNode struct {
 	*raft.Node

@@ -83,7 +83,8 @@ func complete(cmd engine.Command, r *engine.Result) bool {
 }
 
 // Finish completes a result, up to the limit of a reply. held is the memory that the reply has reserved. The client's earlier commands
-// must have completed, or its connection be closed. If a read fails, its new entries go back to their groups. Those of a claim stay pending.
+// must have completed, or its connection be closed. If a read fails, its new entries go back to their groups, except one that
+// does not fit in memory. Those of a claim stay pending.
 func (c *Client) Finish(cmd engine.Command, r *engine.Result, held *int64) error {
 	if complete(cmd, r) {
 		return nil
@@ -113,7 +114,7 @@ func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
 	b.Replies.AwaitLarge()
 	read, isRead := cmd.(*engine.StreamReadGroup)
 	pending := isRead && read.NoAck && r.Stream.Rest != nil && !r.Stream.Rest.NoAck
-	whole, err := b.load(r, isRead)
+	whole, err := b.load(cmd, r)
 	if err := cmp.Or(err, b.delivery.Unsettled, b.connected()); err != nil {
 		return err
 	}
@@ -144,7 +145,8 @@ func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
 	if unknown != nil || !isRead { // a claim's parts are loaded as its reply is written
 		return unknown
 	}
-	return cmp.Or(b.assemble(r.Stream), b.connected())
+	_, err = b.assembleRead(read, r)
+	return cmp.Or(err, b.delivery.Unsettled, b.connected())
 }
 
 func (b *builder) connected() error {

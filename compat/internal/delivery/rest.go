@@ -11,10 +11,13 @@ import (
 
 // load moves a result's rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
 // is cut before the page that failed. It fails if it cannot load the first page.
-func (b *builder) load(r *engine.Result, isRead bool) (whole bool, _ error) {
-	if err := b.assemble(r.Stream); err != nil && isRead {
-		return false, err
-	} else if err != nil {
+func (b *builder) load(cmd engine.Command, r *engine.Result) (whole bool, _ error) {
+	read, isRead := cmd.(*engine.StreamReadGroup)
+	if isRead {
+		if whole, err := b.assembleRead(read, r); !whole {
+			return false, err
+		}
+	} else if err := b.assemble(r.Stream); err != nil {
 		return false, replies.ErrLoadTimeout
 	}
 	rest := r.Stream.Rest
