@@ -28,6 +28,8 @@ import (
 type faultyNode struct {
 	*raft.Node
 	mute atomic.Bool
+	// overloads is the number of confirmations that are still to be refused.
+	overloads atomic.Int64
 	// noQuorum fails queries, and failedQueries counts them.
 	noQuorum      atomic.Bool
 	failedQueries atomic.Int64
@@ -39,6 +41,9 @@ type faultyNode struct {
 func (n *faultyNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	if n.mute.Load() && (strings.Contains(string(p.Command), kv.HoldConfirm) || strings.Contains(string(p.Command), kv.HoldReturn)) {
 		return raft.Reply{}, errs.Of(errs.NoLeader)
+	}
+	if strings.Contains(string(p.Command), kv.HoldConfirm) && n.overloads.Add(-1) >= 0 {
+		return raft.Reply{}, errs.Of(errs.Overloaded)
 	}
 	if strings.Contains(string(p.Command), kv.HoldPop) {
 		n.heldWaits.Add(1)
@@ -239,6 +244,14 @@ func TestHeldPopReturnsIfWritesFail(t *testing.T) {
 		h.do("DEL", "q")
 		h.s.Close()
 	}
+}
+
+func TestHeldPopIsConfirmedAfterABriefOverload(t *testing.T) {
+	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) { s.holder.ConfirmAfter = time.Millisecond })
+	h.want("RPUSH q a", ":1")
+	h.node.overloads.Store(2)
+	h.worker("LPOP q")
+	h.wantSettled("LLEN q", ":0")
 }
 
 // The outage is over by the time that the worker shows that it has the reply.

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
@@ -82,6 +83,18 @@ func (h *Holder) verify(a arrival) {
 	syncutil.Signal(h.verifyDue)
 }
 
+// testWrite proposes a heartbeat. It retries Overloaded until writeTimeout, because a healthy leader's queue can be full for a moment.
+func (h *Holder) testWrite() (err error) {
+	deadline := time.Now().Add(writeTimeout)
+	for left := writeTimeout; left > 0; left = time.Until(deadline) {
+		_, err = h.propose(left, []byte(kv.HoldConfirm), h.name, nil)
+		if errs.CodeOf(err) != errs.Overloaded || !syncutil.Sleep(h.ctx, retryDelay) {
+			break
+		}
+	}
+	return err
+}
+
 // proposeTestWrite sends a heartbeat, and settles the arrivals by its outcome. The confirmation cannot be its own test, because a
 // command that has timed out may commit later.
 func (h *Holder) proposeTestWrite() {
@@ -93,7 +106,7 @@ func (h *Holder) proposeTestWrite() {
 		return
 	}
 	var count uint64
-	_, err := h.propose(writeTimeout, []byte(kv.HoldConfirm), h.name, nil)
+	err := h.testWrite()
 	if err == nil {
 		count = h.outages.contact(h.OutageMin)
 	}
