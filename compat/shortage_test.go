@@ -1,13 +1,17 @@
 package compat
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
 )
 
 func TestCrowdedNodeRefusesOnlyTheWait(t *testing.T) {
@@ -37,6 +41,31 @@ func TestCrowdedNodeRefusesOnlyTheWait(t *testing.T) {
 		c.do(strings.Fields(k.add)...)
 		if got := c.do(strings.Fields(k.read)...); !strings.HasSuffix(got, "job") {
 			t.Errorf("%.30s with a job: %s", k.read, got)
+		}
+	}
+}
+
+// uploadNode records the sum of the grants when an upload begins.
+type uploadNode struct {
+	*raft.Node
+	granted atomic.Int64
+}
+
+func (n *uploadNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	if engine.Kind(p.Command[0]) == new(engine.UploadOpen).Kind() {
+		n.granted.Store(headroom.Granted())
+	}
+	return n.Node.Propose(ctx, p)
+}
+
+func TestUploadHoldsNoGrant(t *testing.T) {
+	node := &uploadNode{Node: servertest.Nodes(t, 1)[0]}
+	_, addr := start(t, Options{Backend: node})
+	c, value := dial(t, addr), strings.Repeat("v", 9<<20)
+	for _, args := range [][]string{{"XADD", "s", "*", "f", value}, {"SET", "k", value + value}} {
+		node.granted.Store(-1)
+		if got := c.do(args...); got[0] == '-' || node.granted.Load() != 0 {
+			t.Errorf("%s: %s, with %d bytes granted", args[0], got, node.granted.Load())
 		}
 	}
 }

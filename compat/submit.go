@@ -56,6 +56,7 @@ func (c *conn) replyRoom(op *operation.Op) int {
 
 // submitLarge uploads the entry of an XADD that does not fit in one command, then submits the XADD.
 func (c *conn) submitLarge(op *operation.Op) {
+	c.memory.ReleaseInput() // the entry is copied one part at a time
 	st, err := c.s.stager.Entries(op.Command.(*engine.StreamAdd))
 	if err != nil {
 		c.replies.Fail(render.ErrorText(err))
@@ -66,7 +67,9 @@ func (c *conn) submitLarge(op *operation.Op) {
 
 // submitBulk uploads a key command that does not fit in a log entry, then submits the command that applies it.
 func (c *conn) submitBulk(op *operation.Op) {
-	cmd, st, err := c.s.stager.Command(op.Encode())
+	encoded := op.Encode()
+	c.memory.ReleaseInput()
+	cmd, st, err := c.s.stager.Command(encoded)
 	if err != nil {
 		c.replies.Fail(render.ErrorText(err))
 		return
