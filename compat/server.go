@@ -87,7 +87,8 @@ type Limits struct {
 	// LargeBytes bounds the commands, transactions and replies above 4 MiB of all clients together (default 1 GiB). They count
 	// against neither MemoryBytes nor OutputBytes. They wait for room, and one client at a time may exceed the bound.
 	LargeBytes int64
-	// WriteTimeout is how long a write to a client may stall (default 60 s).
+	// WriteTimeout is how long a write to a client may stall (default 60 s). A client with at most 4 MiB unread may stall for
+	// longer, unless memory is short or its connection is closing.
 	WriteTimeout time.Duration
 	// CommandTimeout is the longest pause within a command (default 60 s). LoginTimeout is the time allowed to authenticate (default 30 s).
 	CommandTimeout, LoginTimeout time.Duration

@@ -104,6 +104,12 @@ func (m *Client) Close() { m.cancel() }
 // Context returns a context that ends with Close.
 func (m *Client) Context() context.Context { return m.open }
 
+// MayPause reports whether the client may keep its unread output: memory is not short, and it holds none that others wait for.
+func (m *Client) MayPause() bool {
+	large, _ := m.account.Held()
+	return large == 0 && !m.budgets.crowded(0) && !headroom.Current().Low()
+}
+
 // TryReserve is Reserve without waiting or exceeding the budget.
 func (m *Client) TryReserve(held *int64, n int64) bool {
 	ok := m.account.TryAcquire(n)

@@ -99,9 +99,8 @@ type Queue struct {
 	wake chan struct{}
 	// delayed is a timer that flushes finished replies while the reader goroutine is still busy with the rest of a pipeline.
 	delayed delayedFlush
-	// writeUntil is the current write deadline. Only the writer uses it.
-	writeUntil time.Time
-	done       chan struct{} // closed when the connection is closed
+	stall   stall
+	done    chan struct{} // closed when the connection is closed
 }
 
 // New returns the queue of a connection whose commands write their replies into w.

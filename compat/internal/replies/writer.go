@@ -1,10 +1,8 @@
 package replies
 
 import (
-	"errors"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -27,6 +25,9 @@ func (q *Queue) Serve() {
 		q.Kill("")
 		q.observer.Closed()
 		q.mu.Lock()
+		if q.stall.timer != nil {
+			q.stall.timer.Stop()
+		}
 		q.memory.Free(&q.taken)
 		q.memory.RemoveSubscriber()
 		for _, o := range q.ahead {
@@ -64,9 +65,11 @@ func (q *Queue) Serve() {
 				q.out.B, q.spare, q.writing = q.spare[:0], nil, len(next.bytes)
 			}
 			buf, at := next.bytes, q.sent
+			q.watchStallLocked()
 			q.mu.Unlock()
 			err := q.send(buf, at)
 			q.mu.Lock()
+			q.stall.sending = false
 			q.sent += int64(len(buf))
 			switch {
 			case next.message:
@@ -82,36 +85,28 @@ func (q *Queue) Serve() {
 			q.accountLocked()
 			q.mu.Unlock()
 			if err != nil {
-				if errors.Is(err, os.ErrDeadlineExceeded) {
-					q.Kill("slow")
-				}
 				return
 			}
 		}
 	}
 }
 
-// writeChunk is the most that is written under one deadline.
+// writeChunk is how much a client must read within the write timeout.
 const writeChunk = 64 << 10
 
 // send writes buf, which begins at that position of the output, in chunks.
-// To avoid setting a deadline for every reply, it renews the deadline only when less than three quarters of the
-// timeout remain.
 func (q *Queue) send(buf []byte, at int64) error {
 	for len(buf) > 0 {
 		n := min(len(buf), writeChunk)
 		if n == len(buf) && n > 1 && q.observer.WantsAck() {
 			n--
 		}
-		if now, limit := time.Now(), q.config.WriteTimeout; q.writeUntil.Sub(now) < limit/4*3 {
-			q.writeUntil = now.Add(limit)
-			q.nc.SetWriteDeadline(q.writeUntil)
-		}
 		at += int64(n)
 		q.observer.Writing(at)
 		if _, err := q.nc.Write(buf[:n]); err != nil {
 			return err
 		}
+		q.stall.advance()
 		q.observer.Written(at)
 		q.config.OnWrite(n)
 		buf = buf[n:]
