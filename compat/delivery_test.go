@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -200,10 +201,10 @@ func TestGroupPassesEntriesThatDoNotFitInMemory(t *testing.T) {
 	node := &shortNode{Node: servertest.Nodes(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c, large := dial(t, addr), strings.Repeat("v", 5<<20)
-	for i, value := range []string{"v", large, large, "v"} {
+	for i, value := range []string{large, large, "v", "v"} {
 		c.do("XADD", "s", itoa(int64(i+1))+"-1", "f", value)
 	}
-	for _, x := range []struct{ option, pending string }{{"", "1234"}, {"NOACK", "2"}} {
+	for _, x := range []struct{ option, pending string }{{"", "1234"}, {"NOACK", "1"}} {
 		c.together("XGROUP DESTROY s g", "XGROUP CREATE s g 0")
 		read := "XREADGROUP GROUP g c COUNT 100 " + x.option + " STREAMS s >"
 		want := func(line, entries string) {
@@ -212,14 +213,15 @@ func TestGroupPassesEntriesThatDoNotFitInMemory(t *testing.T) {
 				t.Fatalf("%s: %s, want the entries %s", line, short(got), entries)
 			}
 		}
-		node.refusals.Store(2) // neither together nor alone
-		if got := c.together(read)[0]; !strings.HasPrefix(got, "-OOM") || !strings.Contains(got, "entry 2-1") {
+		endShortage := headroom.Watch(func() (limit, sockets int64) { return 1 << 40, 1 << 40 }, 0)
+		if got := c.together(read)[0]; !strings.HasPrefix(got, "-OOM") || !strings.Contains(got, "entry 1-1") {
 			t.Errorf("%s: %s", read, short(got))
 		}
+		endShortage()
 		c.want("XPENDING s g IDLE 3600000 - + 10 c", "*0")
-		node.refusals.Store(1)
-		want(read, "13")
-		want(read, "4")
+		node.refusals.Store(1) // the next one fits only alone
+		want(read, "2")
+		want(read, "34")
 		want("XREADGROUP GROUP g c STREAMS s 0", x.pending)
 	}
 }

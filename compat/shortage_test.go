@@ -59,6 +59,7 @@ func (n *uploadNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, 
 }
 
 func TestUploadHoldsNoGrant(t *testing.T) {
+	testenv.Bulk(t)
 	node := &uploadNode{Node: servertest.Nodes(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c, value := dial(t, addr), strings.Repeat("v", 9<<20)
