@@ -198,6 +198,7 @@ func (n *shortNode) LoadPart(ctx context.Context, d *engine.Delivery, part uint3
 }
 
 func TestGroupPassesEntriesThatDoNotFitInMemory(t *testing.T) {
+	testenv.Bulk(t)
 	node := &shortNode{Node: servertest.Nodes(t, 1)[0]}
 	_, addr := start(t, Options{Backend: node})
 	c, large := dial(t, addr), strings.Repeat("v", 5<<20)

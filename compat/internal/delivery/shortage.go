@@ -49,7 +49,8 @@ func (b *builder) assembleRead(read *engine.StreamReadGroup, r *engine.Result) (
 	}
 	pages[i].Entries = slices.Concat(entries[:at], entries[at+1:])
 	r.Stream = &engine.StreamResult{Reads: pages}
-	return false, errs.New(errs.MemoryLimit, "the entry %s does not fit in the node's free memory; it is pending and can be claimed", id)
+	return false, errs.New(errs.MemoryLimit,
+		"the entry %d-%d does not fit in the node's free memory; it is pending and can be claimed", id.Ms, id.Seq)
 }
 
 func (b *builder) outOfMemory(err error) bool {
