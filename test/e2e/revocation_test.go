@@ -269,7 +269,13 @@ func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 	}
 	idle, worker := resptest.Dial(t, s.follower.Valkey), begin("valid", "BLPOP jobs 0")
 	do(idle, "AUTH rotated old", "OK")
-	do(near, "BLPOP jobs 0.01", "-1")
+	testenv.Eventually(t, "a wait to report the lost quorum", func() bool {
+		r, err := near.Do("BLPOP", "jobs", "0.01")
+		if err != nil || len(r.Items) > 0 {
+			t.Fatalf("BLPOP: %+v, %v", r, err)
+		}
+		return strings.HasPrefix(r.Text, "CLUSTERDOWN")
+	})
 	do(near, "EVAL return(1) 0", "1")
 	do(near, "MULTI", "OK")
 	do(near, "PING", "QUEUED")
