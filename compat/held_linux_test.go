@@ -24,8 +24,8 @@ func (c *client) silence() {
 			unacknowledged, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
 			return err == nil && unacknowledged == 0
 		})
-		drop := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-		if err := unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &drop); err != nil {
+		// No packet has this TTL. A socket filter would need root on some kernels.
+		if err := unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, 255); err != nil {
 			c.t.Fatal(err)
 		}
 	})
