@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
@@ -171,9 +172,9 @@ func testDesiredStateUpgrades(t *testing.T, r release) {
 			return nil
 		})
 		if finalize {
-			const path, newest = "/v1/topics/moved/groups/g", `{"parkedUndeliveredBytesMax":4096}`
-			if a := s.http.Do(t.Context(), "PATCH", path, nil, strings.NewReader(newest)); !strings.Contains(string(a.Body), "feature level") {
-				t.Errorf("a setting of the newest level before finalize: %v", a)
+			a := s.http.Do(t.Context(), "PATCH", "/v1/topics/moved/groups/g", nil, strings.NewReader(`{"parkedUndeliveredBytesMax":4096}`))
+			if strings.Contains(string(a.Body), "feature level") != (r.level < feature.Level7) {
+				t.Errorf("a setting of level 7 at level %d: %v", r.level, a)
 			}
 			s.cli("cluster finalize")
 			s.drain("moved", "finalized", nil, "late")
