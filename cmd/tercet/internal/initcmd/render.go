@@ -4,7 +4,6 @@ import (
 	"embed"
 	"regexp"
 	"strings"
-	"text/template"
 )
 
 // A template of source code serves TypeScript and JavaScript: what is «quoted so» is for TypeScript
@@ -13,20 +12,14 @@ import (
 //go:embed templates
 var templates embed.FS
 
-func readTemplate(name string) string {
+// render fills a template from pairs of a placeholder and its text. Package text/template would keep the linker from
+// dropping unused methods.
+func render(name string, pairs ...string) string {
 	text, err := templates.ReadFile("templates/" + name + ".tmpl")
 	if err != nil {
 		panic(err)
 	}
-	return string(text)
-}
-
-func render(name string, data any) string {
-	var b strings.Builder
-	if err := template.Must(template.New(name).Parse(readTemplate(name))).Execute(&b, data); err != nil {
-		panic(err)
-	}
-	return b.String()
+	return strings.NewReplacer(pairs...).Replace(string(text))
 }
 
 // translate returns source code in the project's language and module system.

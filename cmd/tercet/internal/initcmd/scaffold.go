@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"tercet.dev/tercet/internal/app/vercel"
@@ -47,7 +48,7 @@ func (s *scaffold) add(path, content string) {
 // plan decides on the files. It writes nothing.
 func plan(p *project) (*scaffold, error) {
 	s := &scaffold{topic: "orders"}
-	s.add(p.codeFile(helperModule), p.translate(readTemplate("helper")))
+	s.add(p.codeFile(helperModule), p.translate(render("helper")))
 	consumers, err := s.findTriggers(p)
 	if err != nil {
 		return nil, err
@@ -63,7 +64,7 @@ func plan(p *project) (*scaffold, error) {
 			retryMax = max(retryMax, *c.RetryAfterSeconds)
 		}
 	}
-	s.add(manifestFile, render("manifest", map[string]any{"Source": p.source(), "Triggers": s.triggers, "RetryMax": retryMax}))
+	s.add(manifestFile, render("manifest", "$SOURCE", strconv.Quote(p.source()), "$TRIGGERS", s.triggers, "$RETRYMAX", fmt.Sprint(retryMax)))
 	for _, name := range sdkUsers(p) {
 		s.Edits = append(s.Edits, fmt.Sprintf("In %s, use the functions of %s instead of @vercel/queue, "+
 			"which verifies no signature and knows no preview.", name, p.codeFile(helperModule)))
@@ -105,16 +106,20 @@ func (s *scaffold) addSample(p *project) {
 		module, callback, export = "app/"+sampleRoute+"/route", "handleCallback", "const POST ="
 	}
 	helper := p.importPath(strings.Repeat("../", strings.Count(module, "/")) + helperModule)
-	route := render("route", map[string]any{"Helper": helper, "Callback": callback, "Export": export, "Pages": pages})
+	config := ""
+	if pages {
+		config = render("pages-config")
+	}
+	route := render("route", "$HELPER", helper, "$CALLBACK", callback, "$EXPORT", export, "$CONFIG", config)
 	s.add(p.codeFile(module), p.translate(route))
-	s.add(s.triggers, render("triggers", p.codeFile(module)))
+	s.add(s.triggers, render("triggers", "$ROUTE", p.codeFile(module)))
 	switch {
 	case p.next:
 	case p.hasServer():
 		s.Edits = append(s.Edits, fmt.Sprintf("In your server, import { processOrder } from %s, and before any body parser add:\n"+
 			"  app.post(\"/%s\", processOrder);", p.codeFile(module), sampleRoute))
 	default:
-		s.add(p.codeFile("server"), p.translate(render("server", p.importPath("./"+module))))
+		s.add(p.codeFile("server"), p.translate(render("server", "$ROUTE", p.importPath("./"+module))))
 	}
 }
 
