@@ -219,9 +219,9 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 // certificateRemedy tells a node without TLS how to enter a cluster that requires it.
 func certificateRemedy(name string) string {
 	return fmt.Sprintf("run: %s, and start this node with that --peer-token and --join; "+
-		"a member that has lost its disk first needs: tercet cluster replace %[1]s --server URL; "+
+		"a member that has lost its disk first needs: %s; "+
 		"a new cluster needs its founding token on every node, and one with your own CA needs --peer-tls-cert, --peer-tls-key and --peer-tls-ca",
-		shell.Command("tercet cluster token create %s --server URL", name))
+		shell.Command("tercet cluster token create %s --server URL", name), shell.Command("tercet cluster replace %s --server URL", name))
 }
 
 // enterCluster bootstraps or joins a cluster if the node's log is empty. Otherwise it only completes an interrupted join.

@@ -159,11 +159,12 @@ func (r *Routing) rerouteFix(deployment string, g wire.DrainGroup) string {
 			return "give them to the current deployment with " + r.handOverCommand(s.Source, deployment)
 		}
 	}
-	template := "tercet subscription create %s --group %s --url URL --max-deliveries 5 --park"
-	if deployment != "" {
-		template += " --deployment %s"
+	const text = "choose their handler with "
+	if deployment == "" {
+		return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park", g.Topic, g.ConsumerGroup)
 	}
-	return "choose their handler with " + shell.Code(template, g.Topic, g.ConsumerGroup, deployment)
+	return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park --deployment %s",
+		g.Topic, g.ConsumerGroup, deployment)
 }
 
 func (r *Routing) handOverCommand(source, deployment string) string {

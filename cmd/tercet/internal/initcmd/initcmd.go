@@ -62,9 +62,9 @@ func (s *scaffold) nextCommands(p *project, dir string, nameServer bool) (comman
 	if missingOrOld := regexp.MustCompile(`^$|^[~^=]?0\.(\d|10)\b`); missingOrOld.MatchString(p.version("@vercel/queue")) {
 		commands = append(commands, p.packageManager()+" add @vercel/queue@0.11")
 	}
-	dev := "tercet dev --app " + p.devURL()
+	dev := shell.Command("tercet dev --app %s", p.devURL())
 	if s.triggers != vercelFile {
-		dev += " --vercel-json " + s.triggers
+		dev += " --vercel-json " + shell.Word(s.triggers)
 	}
 	send := shell.Command("tercet send %s %s", s.topic, `{"id": 1}`)
 	if nameServer {
