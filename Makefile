@@ -35,7 +35,7 @@ PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
 # With QUICK, tests take their short samples, and those in .ci/slow are left out.
 SLOW      = ^($(if $(QUICK),$(shell grep ^Test .ci/slow | paste -sd '|' -)))$$
 # The compiler and the linker are faster when they collect garbage less often.
-TOOLEXEC ?= env GOGC=800 GOMEMLIMIT=1GiB
+TOOLEXEC ?= env GOGC=400 GOMEMLIMIT=2GiB
 # `make lint` runs go vet.
 GOTEST    = $(GO) test -toolexec '$(TOOLEXEC)' -vet=off $(if $(QUICK),-short -skip '$(SLOW)') $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
 # With TERCET_TEST_RACE the harness builds its own binary.
