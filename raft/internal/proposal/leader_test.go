@@ -44,7 +44,7 @@ type group struct {
 
 const leaderID, followerID engine.NodeID = "n1.a", "n2.b"
 
-func newGroup(t *testing.T) *group {
+func newGroup(t *testing.T, adjust ...func(*Env)) *group {
 	t.Helper()
 	eng, err := engine.Open(engine.Options{Dir: "/s", FS: vfs.NewMem(), MemTableBytes: 1 << 20, CacheBytes: 1 << 20})
 	if err != nil {
@@ -77,6 +77,9 @@ func newGroup(t *testing.T) *group {
 		Confirm:   func(done func(error)) { done(nil) },
 		Spawn:     func(f func()) bool { wg.Go(f); return true },
 		Fatal:     func(err error) { t.Error(err) }})
+	for _, f := range adjust {
+		f(&g.leader.env)
+	}
 	stop := make(chan struct{})
 	addrs, meshes := map[peer.ID]string{}, map[engine.NodeID]*peer.Mesh{}
 	for _, id := range []engine.NodeID{leaderID, followerID} {

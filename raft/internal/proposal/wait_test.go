@@ -9,8 +9,7 @@ import (
 )
 
 func TestRefusedWaitLeavesNothingQueued(t *testing.T) {
-	g := newGroup(t)
-	g.leader.env.RefuseWait = func(int) *errs.Error { return errs.Of(errs.MemoryLimit) }
+	g := newGroup(t, func(env *Env) { env.RefuseWait = func(int) *errs.Error { return errs.Of(errs.MemoryLimit) } })
 	for _, s := range []*Session{g.local, g.remote} {
 		<-g.submit(s, Proposal{Command: publishCommand("t", "x")})
 		if r := <-g.submit(s, Proposal{Command: receiveCommand("t", "g", 1), Wait: time.Minute}); len(r.Deliveries) != 1 {
