@@ -16,7 +16,7 @@ type Engine struct {
 	shard        *shard.Shard
 	speculations speculation.Host
 	handle       handle.Handle
-	removeCache  func()
+	removeCache  *func() // a pointer, so that Engine stays comparable
 }
 
 // Integrity returns the operations with which package raft scrubs and repairs the store.

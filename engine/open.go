@@ -123,13 +123,13 @@ func Open(o Options) (*Engine, error) {
 	if err := checkpoint.OpenStore(e.shard); err != nil {
 		return nil, err
 	}
-	e.removeCache = headroom.AddCache(e.shard.Keyspace.Cache())
+	e.removeCache = new(headroom.AddCache(e.shard.Keyspace.Cache()))
 	return e, nil
 }
 
 // Close closes the store without a checkpoint. Entries applied since the last checkpoint must be replayed from the log.
 func (e *Engine) Close() error {
-	e.removeCache()
+	(*e.removeCache)()
 	e.shard.Store.CheckpointMu.Lock()
 	defer e.shard.Store.CheckpointMu.Unlock()
 	e.shard.Store.DBMu.Lock()
