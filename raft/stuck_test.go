@@ -69,11 +69,8 @@ func TestStuckLeaderIsReplaced(t *testing.T) {
 }
 
 func TestStoreWritesRestartTheWatchdogsTime(t *testing.T) {
-	c := newCluster(t, nil)
-	c.start(founders...)
-	c.inSync(3)
-	leader, _ := c.roles()
-	n, released := c.node(leader), make(chan struct{})
+	c := ruled(t, nil) // only a leader's loops get stuck
+	n, released := c.node("n1"), make(chan struct{})
 	defer close(released)
 	wrote := make(chan time.Time, 1)
 	n.OnKeys(func([]string) {
