@@ -141,6 +141,7 @@ func TestNextJSPage(t *testing.T) {
 	p = p.with("ROOT="+token, "NODE_URL="+node.URL(), fmt.Sprint("PORT=", port))
 	p.run(`tercet token create root --scope admin,publish,receive --server "$NODE_URL" >"$ROOT"`,
 		`tercet context set prod --server "$NODE_URL" --token-file "$ROOT"`, "tercet context use prod")
+	p.run("mkdir -p .next/cache") // in CI, Next.js warns if it is missing
 	deploy := func(heading string) *harness.Process {
 		app := p.start(append(steps(heading, 6), "wait")...)
 		p.await(app, "1 created, 0 changed, 0 deleted")
