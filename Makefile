@@ -11,9 +11,10 @@ COMMIT    := $(shell n=$$(git rev-list --count HEAD 2>/dev/null) && echo ".$$n+$
 VERSION   ?= $(patsubst %-dev,%-dev$(COMMIT),$(shell cat internal/buildinfo/VERSION))
 LDFLAGS   := -s -w -X main.version=$(VERSION)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
-# The same flag for builds and tests, so that they share compiled packages.
+# The same flags for builds and tests, so that they share compiled packages. The linker would discard DWARF in both.
 # PORTABLE=1 builds the files that macOS gets in place of Linux's own.
-export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath$(if $(PORTABLE), -tags=portable)
+SHARED    := -trimpath -gcflags=all=-dwarf=false
+export GOFLAGS := $(filter-out $(SHARED),$(shell $(GO) env GOFLAGS)) $(SHARED)$(if $(PORTABLE), -tags=portable)
 # Where .ci/deps puts programs from conda-forge, and where Debian puts nginx, ip and mkfs.
 export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/usr/sbin:/sbin
 
