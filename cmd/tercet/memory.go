@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/sys/memory"
 )
@@ -39,6 +40,7 @@ func (o *serverOptions) prepareMemory(log hclog.Logger) (stop func()) {
 	stop = func() {}
 	if limit != 0 {
 		stop = headroom.Watch(logLimits(log, source, o.Memory), budget)
+		codec.BeforeLargeAllocation(headroom.MakeRoom)
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		memory.Limit(target, headroom.RuntimeLimit)

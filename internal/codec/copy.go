@@ -3,8 +3,7 @@ package codec
 import (
 	"runtime"
 	"slices"
-
-	"tercet.dev/tercet/internal/sys/headroom"
+	"sync/atomic"
 )
 
 // The runtime cannot preempt a goroutine inside copy or append, and a garbage collection that waits for one stops all others. Copying
@@ -46,9 +45,19 @@ func grow(b []byte, n int) []byte {
 	return copyInto(max(size+size/16, cap(b)+cap(b)/4), b)
 }
 
-func copyInto(capacity int, b []byte) []byte {
-	headroom.MakeRoom(capacity)
-	return appendPieces(make([]byte, 0, capacity), b)
+func copyInto(capacity int, b []byte) []byte { return appendPieces(Make(capacity), b) }
+
+var beforeLarge atomic.Pointer[func(bytes int)]
+
+// BeforeLargeAllocation has f called before each large buffer is allocated. A server collects garbage there if memory is scarce.
+func BeforeLargeAllocation(f func(bytes int)) { beforeLarge.Store(&f) }
+
+// Make returns an empty buffer.
+func Make(capacity int) []byte {
+	if f := beforeLarge.Load(); f != nil && capacity > pieceBytes {
+		(*f)(capacity)
+	}
+	return make([]byte, 0, capacity)
 }
 
 // Clone is bytes.Clone that can be preempted.

@@ -5,7 +5,6 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // A command's work is counted in bytes: what it reads or computes on, plus fixed amounts per row and per element. The count
@@ -44,6 +43,9 @@ type Memory interface {
 	Fit(n int) error
 }
 
+// memoryStep is how much commands allocate between two calls of Memory.Fit.
+const memoryStep = 4 << 20
+
 // valueBytes is the size of a Value. Other elements that a command lists are no larger.
 const valueBytes = 64
 
@@ -55,7 +57,7 @@ func (k *Keyspace) allocate(n int) {
 }
 
 func (b *Budget) allocate(n int) {
-	if b.Unchecked += n; b.Unchecked < headroom.Step {
+	if b.Unchecked += n; b.Unchecked < memoryStep {
 		return
 	}
 	b.Unchecked = 0

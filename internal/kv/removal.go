@@ -1,7 +1,5 @@
 package kv
 
-import "tercet.dev/tercet/internal/sys/headroom"
-
 // Removal lets the commands that remove many elements adapt to the memory that is left. Only a Transaction may have one, because its
 // choices are replicated as rows.
 type Removal struct {
@@ -30,7 +28,7 @@ func (k *Keyspace) removal() *Removal {
 // affords reports whether a removal may take n bytes, if it has a slower way that takes less.
 func (k *Keyspace) affords(n int) bool {
 	r := k.removal()
-	if r == nil || n <= headroom.Step {
+	if r == nil || n <= memoryStep {
 		return true
 	}
 	ok := n <= r.Spare/2>>(2*r.Attempt)

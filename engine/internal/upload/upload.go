@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -345,7 +346,7 @@ func (us *Set) AbortUpload(id uint64) bool {
 // ReadUpload returns the first size bytes of an upload that holds a large command or result, not a message. It returns fewer if a
 // checkpoint has deleted the upload's parts meanwhile.
 func (us *Set) ReadUpload(id uint64, size int64) ([]byte, error) {
-	contents := make([]byte, 0, size)
+	contents := codec.Make(int(size))
 	for number := uint32(0); int64(len(contents)) < size; number++ {
 		data, err := us.readPart(0, id, number, false)
 		if data == nil || err != nil {
@@ -358,7 +359,6 @@ func (us *Set) ReadUpload(id uint64, size int64) ([]byte, error) {
 
 // LoadUpload returns the first size bytes of an upload without a topic, like ReadUpload, but takes the locks itself.
 func (us *Set) LoadUpload(id uint64, size int64) (contents []byte, err error) {
-	headroom.MakeRoom(int(size))
 	us.Store.DBMu.RLock()
 	defer us.Store.DBMu.RUnlock()
 	if err := us.Store.Err(); err != nil {
