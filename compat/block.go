@@ -141,6 +141,18 @@ func (b *wait) next() ending {
 	}
 }
 
+// orGone returns clientGone if the client has left since its wait ended.
+func (b *wait) orGone(ended ending) ending {
+	if ended != clientGone && closed(b.gone) {
+		b.c.ended(b.goneErr)
+		return clientGone
+	}
+	if closed(b.c.replies.Done()) {
+		return clientGone
+	}
+	return ended
+}
+
 const errUnblocked = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 // finishWait writes the reply to a blocking command that got no result: null after a timeout, an error after CLIENT UNBLOCK ERROR or an ACL
@@ -185,12 +197,14 @@ type outcome struct {
 	err    error
 }
 
-// await repeats a blocking read until it has a result, times out after block, or is interrupted. Entries that were delivered are sent even
-// if the wait was interrupted at the same moment.
+// await repeats a blocking read until it has a result, times out, or is interrupted. Entries that were delivered are sent even if the wait
+// was interrupted at the same moment, and go back to their group if the client has left.
 //
 // ask makes one attempt. It must stop waiting for entries after the duration slice or when the context named waiting is cancelled; ctx is
 // cancelled when the result is no longer wanted. tell writes the reply, or returns false for an empty result.
-func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.Context, slice time.Duration) outcome, tell func(o *outcome) bool) {
+func (c *conn) await(op *operation.Op, slice time.Duration, ask func(ctx, waiting context.Context, slice time.Duration) outcome,
+	tell func(o *outcome) bool) {
+	block := op.Block
 	started := time.Now()
 	left := func() time.Duration { return max(block-time.Since(started), 0) }
 	var b *wait
@@ -233,8 +247,15 @@ func (c *conn) await(block, slice time.Duration, ask func(ctx, waiting context.C
 			if ended = b.next(); ended != woken {
 				stop()
 				c.awaitOutcome(b, received, ended)
-				cancel()
 			}
+			ended = b.orGone(ended)
+			// After an unknown outcome a consumer finds the entries in its history, except with NOACK.
+			if op.Group != nil && (ended == clientGone || op.Group.NoAck && !closed(received)) {
+				stop()
+				c.abandonRead(op.Group, ended, &out, received, cancel)
+				return
+			}
+			cancel()
 			<-received
 		}
 		stop()
@@ -285,7 +306,7 @@ func (c *conn) readBlocking(op *operation.Op) {
 		}
 	}
 	g := c.grant
-	c.await(op.Block, waitSlice, func(_, waiting context.Context, slice time.Duration) (o outcome) {
+	c.await(op, waitSlice, func(_, waiting context.Context, slice time.Duration) (o outcome) {
 		if ok, err := g.confirm(waiting, c.s, waiting.Done()); !ok {
 			return outcome{err: err}
 		}
@@ -326,7 +347,7 @@ func (c *conn) readGroup(op *operation.Op) {
 	gave := func(r *raft.Reply) bool {
 		return r.Code != errs.OK || r.Stream != nil && (streamcmd.HasEntries(r.Stream.Reads) || r.Stream.Rest != nil)
 	}
-	c.await(op.Block, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
+	c.await(op, slice, func(ctx, waiting context.Context, slice time.Duration) (o outcome) {
 		if ok, err := g.confirm(ctx, c.s, waiting.Done()); !ok {
 			return outcome{err: err}
 		}

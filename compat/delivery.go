@@ -1,7 +1,11 @@
 package compat
 
 import (
+	"context"
+	"time"
+
 	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 )
@@ -23,4 +27,27 @@ func (c *conn) formatDelivery(op *operation.Op, r *engine.Result, err error) {
 		err = c.deliveries.Finish(op.Command, r, c.replies.Held())
 	}
 	c.formatResult(op.Format, r, err)
+}
+
+// withdrawTimeout is how long a client that has left still counts as blocked, while the leader ends its wait.
+const withdrawTimeout = 100 * time.Millisecond
+
+// abandonRead ends a blocking read without its result, and has any entries taken back. out is valid once received is closed.
+func (c *conn) abandonRead(read *engine.StreamReadGroup, ended ending, out *outcome, received <-chan struct{}, cancel context.CancelFunc) {
+	go func() {
+		defer cancel()
+		defer time.AfterFunc(pushBackTimeout, cancel).Stop()
+		<-received
+		if out.err == nil {
+			c.deliveries.TakeBack(read, &out.reply.Result)
+		}
+	}()
+	if ended != clientGone {
+		c.w.Error(render.ErrUnknownOutcome)
+		return
+	}
+	select {
+	case <-received:
+	case <-time.After(withdrawTimeout):
+	}
 }

@@ -27,7 +27,7 @@ const forever = 100 * 365 * 24 * time.Hour
 // leaderGrace is how much longer than its timeout a pop waits for the leader's response.
 const leaderGrace = 100 * time.Millisecond
 
-// pushBackTimeout bounds the wait for the outcome of a pop whose client has left, and the push that returns its elements.
+// pushBackTimeout bounds the wait for the outcome of a pop or read whose client has left, and the push that returns a pop's elements.
 const pushBackTimeout = 30 * time.Second
 
 // noRows is an empty keyspace, used to validate the arguments of a blocking command.
@@ -178,14 +178,7 @@ func (c *conn) awaitPop(p *blockedPop, timeout time.Duration) ending {
 		}
 	}
 	b.end()
-	if ended != clientGone && closed(b.gone) {
-		c.ended(b.goneErr)
-		return clientGone
-	}
-	if closed(c.replies.Done()) {
-		return clientGone
-	}
-	return ended
+	return b.orGone(ended)
 }
 
 func closed(ch <-chan struct{}) bool {

@@ -66,7 +66,9 @@ func (c *Client) Submit(op *operation.Op, room int) {
 			return
 		}
 		go func(r raft.Reply) {
-			s.AwaitTurn(context.Background(), memory.LargeBytes)
+			if !isLoaded(read, &r.Result) {
+				s.AwaitTurn(context.Background(), memory.LargeBytes)
+			}
 			err := c.Finish(read, &r.Result, s.Held())
 			c.Polls.End(read)
 			s.Complete(r, err)
@@ -75,11 +77,14 @@ func (c *Client) Submit(op *operation.Op, room int) {
 }
 
 func complete(cmd engine.Command, r *engine.Result) bool {
-	if r.Stream == nil {
-		return true
-	}
+	return r.Stream == nil || r.Stream.Rest == nil && isLoaded(cmd, r)
+}
+
+// isLoaded reports whether a result has its whole reply. Its entries may still have to be acknowledged.
+func isLoaded(cmd engine.Command, r *engine.Result) bool {
 	_, isRead := cmd.(*engine.StreamReadGroup)
-	return r.Stream.Rest == nil && !streamcmd.DeliveryCut(cmd, r) && (!isRead || len(r.Stream.InParts()) == 0)
+	hasPages := r.Stream.Rest != nil && len(r.Stream.Rest.Pages) > 0
+	return !hasPages && !streamcmd.DeliveryCut(cmd, r) && (!isRead || len(r.Stream.InParts()) == 0)
 }
 
 // Finish completes a result, up to the limit of a reply. held is the memory that the reply has reserved. The client's earlier commands
@@ -89,14 +94,35 @@ func (c *Client) Finish(cmd engine.Command, r *engine.Result, held *int64) error
 	if complete(cmd, r) {
 		return nil
 	}
-	b := &builder{Client: c, held: held}
-	b.delivery = settle.Delivery{Command: cmd, Load: b.loadEntries, Propose: b.write, SearchTime: c.Timeout, Warn: c.Log.Warn}
-	err := b.build(cmd, r)
-	if _, isRead := cmd.(*engine.StreamReadGroup); err != nil && isRead {
+	b := c.newBuilder(cmd, held)
+	read, isRead := cmd.(*engine.StreamReadGroup)
+	b.pending = isRead && read.NoAck && r.Stream.Rest != nil && !r.Stream.Rest.NoAck
+	var err error
+	if !isLoaded(cmd, r) {
+		err = b.build(cmd, r)
+	}
+	err = cmp.Or(err, b.delivery.Unsettled, b.connected())
+	switch {
+	case err != nil && isRead:
 		aborted := *r.Stream
 		return b.delivery.Abort(&aborted, err)
+	case b.pending:
+		b.delivery.Acknowledge(r.Stream.Reads...)
 	}
 	return err
+}
+
+// TakeBack returns the new entries of a result that will not be sent to their groups.
+func (c *Client) TakeBack(read *engine.StreamReadGroup, r *engine.Result) {
+	if r.Stream != nil {
+		_ = c.newBuilder(read, nil).delivery.Abort(r.Stream, net.ErrClosed) // it logs a failure
+	}
+}
+
+func (c *Client) newBuilder(cmd engine.Command, held *int64) *builder {
+	b := &builder{Client: c, held: held}
+	b.delivery = settle.Delivery{Command: cmd, Load: b.loadEntries, Propose: b.write, SearchTime: c.Timeout, Warn: c.Log.Warn}
+	return b
 }
 
 // builder builds one reply.
@@ -106,6 +132,8 @@ type builder struct {
 	held     *int64
 	// size is the memory of the entries so far.
 	size int64
+	// pending is set if a NOACK read was logged without that option, and is acknowledged once its reply is complete.
+	pending bool
 }
 
 // build loads a result, and delivers what remains in further steps. After an error, r has every entry that is still to be taken back.
@@ -113,13 +141,9 @@ func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
 	began := time.Now()
 	b.Replies.AwaitLarge()
 	read, isRead := cmd.(*engine.StreamReadGroup)
-	pending := isRead && read.NoAck && r.Stream.Rest != nil && !r.Stream.Rest.NoAck
 	whole, err := b.load(cmd, r)
 	if err := cmp.Or(err, b.delivery.Unsettled, b.connected()); err != nil {
 		return err
-	}
-	if pending {
-		b.delivery.Acknowledge(r.Stream.Reads...)
 	}
 	if !whole || !streamcmd.DeliveryCut(cmd, r) {
 		return nil
@@ -131,6 +155,9 @@ func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
 	streamcmd.FinishDelivery(cmd, r, began, func(rest engine.Command) engine.Result {
 		if b.size >= limits.TransactionBytesMax || b.reserve() != nil {
 			return engine.Result{Code: errs.ReplyTooLarge}
+		}
+		if b.pending {
+			rest.(*engine.StreamReadGroup).NoAck = false
 		}
 		page, err := b.write(rest)
 		if err != nil {
@@ -146,7 +173,7 @@ func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
 		return unknown
 	}
 	_, err = b.assembleRead(read, r)
-	return cmp.Or(err, b.delivery.Unsettled, b.connected())
+	return err
 }
 
 func (b *builder) connected() error {

@@ -25,32 +25,54 @@ func (b *builder) assembleRead(read *engine.StreamReadGroup, r *engine.Result) (
 	}
 	entries := pages[i].Entries
 	at := slices.IndexFunc(entries, unloaded)
-	head := &engine.StreamResult{Reads: slices.Clone(pages[:i+1])}
-	head.Reads[i].Entries, head.Reads[i].Cut = entries[:at+1], true
-	err = b.assemble(head)
-	if err == nil {
-		pages[i].Entries = entries[at+1:]
-		b.delivery.TakeBack(pages[i:]...)
-		r.Stream, r.Count = head, 1
-	}
+	err = b.cut(r, pages, i, at+1)
 	if !b.outOfMemory(err) {
 		return false, err
 	}
 	// The entry does not fit even alone. It stays pending, so that the group moves on.
 	id := entries[at].ID
+	var refused error
 	if read.NoAck {
-		claim, claimErr := b.write(&engine.StreamClaim{
-			Key: pages[i].Key, Group: read.Group, Consumer: read.Consumer, IDs: []engine.StreamID{id},
-			Force: true, JustID: true, Idle: -1, Time: -1, RetryCount: -1,
-		})
-		if claimErr != nil || claim.Stream == nil || len(claim.Stream.Entries) == 0 {
-			return false, err
-		}
+		refused = b.claim(read, pages[i].Key, id)
+	}
+	switch {
+	case refused != nil && i == 0 && at == 0:
+		return false, err
+	case refused != nil: // back in the group, it comes after the new entries
+		return false, b.cut(r, pages, i, at)
 	}
 	pages[i].Entries = slices.Concat(entries[:at], entries[at+1:])
 	r.Stream = &engine.StreamResult{Reads: pages}
 	return false, errs.New(errs.MemoryLimit,
 		"the entry %d-%d does not fit in the node's free memory; it is pending and can be claimed", id.Ms, id.Seq)
+}
+
+// cut ends a reply after n entries of pages[i], and takes back the rest. After an error nothing has changed.
+func (b *builder) cut(r *engine.Result, pages []engine.StreamRead, i, n int) error {
+	head := &engine.StreamResult{Reads: slices.Clone(pages[:i])}
+	if page := pages[i]; n > 0 {
+		page.Entries, page.Cut = page.Entries[:n], true
+		head.Reads = append(head.Reads, page)
+	}
+	if err := b.assemble(head); err != nil {
+		return err
+	}
+	pages[i].Entries = pages[i].Entries[n:]
+	b.delivery.TakeBack(pages[i:]...)
+	r.Stream, r.Count = head, 1
+	return nil
+}
+
+// claim makes an entry of a NOACK read pending for its consumer. A group at its lease limit refuses that.
+func (b *builder) claim(read *engine.StreamReadGroup, key string, id engine.StreamID) error {
+	r, err := b.write(&engine.StreamClaim{
+		Key: key, Group: read.Group, Consumer: read.Consumer, IDs: []engine.StreamID{id},
+		Force: true, JustID: true, Idle: -1, Time: -1, RetryCount: -1,
+	})
+	if err == nil && r.Given() == 0 {
+		return errs.Of(errs.UnsettledLimit)
+	}
+	return err
 }
 
 func (b *builder) outOfMemory(err error) bool {

@@ -53,7 +53,7 @@ func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, began time.T
 	total := cmp.Or(cmd.Total, math.MaxUint64) - uint64(r.Given())
 	r.Stream, r.Count = &engine.StreamResult{}, 0
 	for _, p := range cmd.Streams {
-		read := engine.StreamRead{Key: p.Key, Cut: true} // the engine omits a stream of which nothing fit
+		read := engine.StreamRead{Key: p.Key, From: p.ID, Cut: true} // the engine omits a stream of which nothing fit
 		if len(first) > 0 && first[0].Key == p.Key {
 			read, first = first[0], first[1:]
 			read.Entries = slices.Clip(read.Entries)

@@ -64,7 +64,7 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 			if err != nil {
 				return err
 			}
-			if b == nil || !sh.Groups.HasRoomByID(g) {
+			if b == nil || !takesBack(sh.Groups, g) {
 				continue
 			}
 			off = b.Base + uint64(i)

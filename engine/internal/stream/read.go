@@ -128,11 +128,16 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 // canTakeBack reports whether XNACK FORCE could return entries to the groups, should the rest of a NOACK read fail to load.
 func canTakeBack(gs *group.Set, groups []*group.Group) bool {
 	for _, g := range groups {
-		if gs.Fold(g); !gs.HasRoomByID(g) {
+		if gs.Fold(g); !takesBack(gs, g) {
 			return false
 		}
 	}
 	return true
+}
+
+// takesBack reports whether XNACK FORCE may add an entry to a group. That takes no lease, so from feature level 8 the limit does not apply.
+func takesBack(gs *group.Set, g *group.Group) bool {
+	return gs.Store.Level >= feature.Level8 || gs.HasRoomByID(g)
 }
 
 // readSkipped delivers messages that the group's cursor skipped while their deployment was excluded. done means that the read must stop,

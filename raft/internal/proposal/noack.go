@@ -44,7 +44,7 @@ func withAck(guard integrity.ReadGuard, q *command.Request) []byte {
 //
 // The group has passed the entries, so those that cannot be sent are made pending again. In a stream
 // that drops acknowledged entries those of NOACK would be gone by now. Such a read is therefore logged without
-// NOACK, and acknowledged here.
+// NOACK, and acknowledged once it is loaded.
 func (l *Leader) settleGroupRead(q *command.Request, r *engine.StreamResult, loadErr error) error {
 	pending := withAck(l.batcher.env.guard, q) != nil
 	if loadErr == nil && !pending && len(r.InParts()) == 0 {
@@ -194,9 +194,13 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 	if len(r.Reads) == 0 && d.Unreadable != nil {
 		return d.Abort(r, d.Unreadable)
 	}
-	// From level 8, every node that loads a rest also acknowledges the first page, which it can therefore still take back.
-	if pending && (r.Rest == nil || l.env.Engine.Level() < feature.Level8) {
+	switch {
+	case !pending:
+	case c.RestMiB == 0 || l.env.Engine.Level() < feature.Level8:
 		d.Acknowledge(r.Reads...)
+	case r.Rest == nil && len(r.Reads) > 0:
+		// A rest without NoAck has the client's node acknowledge all entries, which it can take back until then.
+		r.Rest = new(engine.StreamRest)
 	}
 	return nil
 }
