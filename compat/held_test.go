@@ -38,12 +38,20 @@ type faultyNode struct {
 	heldWaits atomic.Int64
 }
 
+// overloadedKey is a key whose writes a faultyNode refuses.
+const overloadedKey = "overloaded-key"
+
+var errQueueFull = &errs.Error{Code: errs.Overloaded, RetryAfter: time.Second}
+
 func (n *faultyNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	if n.mute.Load() && (strings.Contains(string(p.Command), kv.HoldConfirm) || strings.Contains(string(p.Command), kv.HoldReturn)) {
 		return raft.Reply{}, errs.Of(errs.NoLeader)
 	}
 	if strings.Contains(string(p.Command), kv.HoldConfirm) && n.overloads.Add(-1) >= 0 {
 		return raft.Reply{}, errs.Of(errs.Overloaded)
+	}
+	if strings.Contains(string(p.Command), overloadedKey) {
+		return raft.Reply{}, errQueueFull
 	}
 	if strings.Contains(string(p.Command), kv.HoldPop) {
 		n.heldWaits.Add(1)
@@ -60,6 +68,10 @@ func (n *faultyNode) Query(ctx context.Context, q engine.Query) (engine.Answer, 
 }
 
 func (n *faultyNode) Submit(p raft.Proposal, done func(raft.Reply, error)) {
+	if strings.Contains(string(p.Command), overloadedKey) {
+		done(raft.Reply{}, errQueueFull)
+		return
+	}
 	if outcome := n.outcome.Swap(nil); outcome != nil {
 		n.Node.Submit(p, func(r raft.Reply, _ error) { go func() { done(r, (*outcome)()) }() })
 		return
@@ -252,6 +264,24 @@ func TestHeldPopIsConfirmedAfterABriefOverload(t *testing.T) {
 	h.node.overloads.Store(2)
 	h.worker("LPOP q")
 	h.wantSettled("LLEN q", ":0")
+}
+
+// Celery records a job over a second connection, and drops it if that fails. The overload is over before the node's test write.
+func TestHeldPopReturnsIfItsWorkersWriteIsRefused(t *testing.T) {
+	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	const record, script = "HSET " + overloadedKey + " tag job", `EVAL "return redis.call('incr', KEYS[1])" 1 ` + overloadedKey
+	for _, write := range [][]string{{record}, {record, record}, {"MULTI", record, "EXEC"}, {script}, {script, script}} {
+		t.Log(write)
+		h.want("RPUSH q a b c", ":3")
+		closes, continues := h.worker("LPOP q"), h.worker("LPOP q")
+		h.worker(write...)
+		later := h.worker("LPOP q")
+		closes.nc.Close()
+		continues.want("PING", "+PONG")
+		later.want("PING", "+PONG")
+		h.wantSettled("LLEN q", ":2")
+		h.do("DEL", "q")
+	}
 }
 
 // The outage is over by the time that the worker shows that it has the reply.

@@ -23,6 +23,9 @@ const (
 	// A connection that closes in order is checked every closePoll, for up to closeTimeout, until its replies have arrived.
 	closePoll    = 5 * time.Millisecond
 	closeTimeout = time.Second
+	// AwaitSent checks every sendPoll, for up to sendTimeout.
+	sendPoll    = time.Millisecond
+	sendTimeout = 250 * time.Millisecond
 	// deliveryPoll is the interval at which an overdue reply is checked.
 	deliveryPoll = 100 * time.Millisecond
 )
@@ -34,6 +37,8 @@ type Client struct {
 	in io.Reader
 	// kill closes the connection. It must not be called with mu held.
 	kill func(reason string)
+	// overloads is the counter of the client's host.
+	overloads *atomic.Uint64
 	// resets is set if the client's library closes every connection with a reset.
 	resets atomic.Bool
 	// used is set by the first pop. Until then, reads and writes take no lock.
@@ -66,13 +71,13 @@ type Pop struct {
 	// received is how much input had arrived before the reply was written, at writtenAt.
 	received  uint64
 	writtenAt time.Time
-	// outages is the node's count when the pop took its elements.
-	outages uint64
+	// outages and overloads are the counts when the pop took its elements.
+	outages, overloads uint64
 }
 
 // NewClient returns the client of a connection. The commands must be read from it instead of in.
 func (h *Holder) NewClient(nc net.Conn, in io.Reader, kill func(reason string)) *Client {
-	return &Client{h: h, nc: nc, in: in, kill: kill}
+	return &Client{h: h, nc: nc, in: in, kill: kill, overloads: h.overloads.of(nc.RemoteAddr())}
 }
 
 // SetLibrary takes the name from CLIENT SETINFO. A framework adds its own in parentheses.
@@ -89,6 +94,18 @@ func (c *Client) WantsAck() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.queued)+len(c.sent) > 0
+}
+
+// AwaitSent waits until the kernel has sent the output. Pacing or a small window can delay it, and the next write would join its segment.
+func (c *Client) AwaitSent() {
+	unsent := func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.stateLocked().unsent
+	}
+	for waited := time.Duration(0); waited < sendTimeout && unsent(); waited += sendPoll {
+		time.Sleep(sendPoll)
+	}
 }
 
 // Begin starts a pop, and returns the arguments to propose in its place. keys comes from Patterns.Select.
@@ -124,7 +141,7 @@ func (p *Pop) Result(code errs.Code, r *engine.StreamResult, err error) {
 	case c.closed: // Closed has returned it
 	case err != nil && errs.From(err).Outcome() == errs.Unknown, err == nil && code != errs.OK: // Queued returns what it may have taken
 	case err == nil && r != nil && hasElements(r.Value):
-		p.took, p.outages = true, c.h.outages.contact(c.h.OutageMin)
+		p.took, p.outages, p.overloads = true, c.h.outages.contact(c.h.OutageMin), c.overloads.Load()
 		c.h.took(p.ticket)
 	case c.endRunningLocked(p):
 		c.keepSlotLocked(p)

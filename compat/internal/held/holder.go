@@ -69,6 +69,7 @@ type Holder struct {
 	probeDue, verifyDue   chan struct{}
 
 	outages     outages
+	overloads   overloads
 	unconfirmed atomic.Int64
 
 	mu       sync.Mutex

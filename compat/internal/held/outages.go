@@ -46,10 +46,10 @@ func (o *outages) current() (count uint64, gap time.Duration) {
 	return o.count, time.Since(o.last)
 }
 
-// healthySince reports whether there has been no outage since a pop, and none seems to have begun.
+// healthySince reports whether a pop is undisturbed, and no outage seems to have begun.
 func (h *Holder) healthySince(p *Pop) bool {
 	count, gap := h.outages.current()
-	return count == p.outages && gap < h.OutageMin/3
+	return p.undisturbed(count) && gap < h.OutageMin/3
 }
 
 // probeQuorum keeps in contact while pops are unconfirmed. It reads, so that a slow disk or a long script is no outage.
@@ -111,6 +111,6 @@ func (h *Holder) proposeTestWrite() {
 		count = h.outages.contact(h.OutageMin)
 	}
 	for _, a := range arrivals {
-		a.c.settle(a.end, func(p *Pop) bool { return err == nil && p.outages == count })
+		a.c.settle(a.end, func(p *Pop) bool { return err == nil && p.undisturbed(count) })
 	}
 }

@@ -21,6 +21,8 @@ type tcpState struct {
 	closed, reset bool
 	// delivered is set if the client's host has acknowledged all that was written, and has not reset the connection.
 	delivered bool
+	// unsent is set while the kernel has output that it has yet to send.
+	unsent bool
 	// resetAfterAck is set if the host has reset it after acknowledging the output, except perhaps the last byte. That byte is sent
 	// separately to prompt the acknowledgement.
 	resetAfterAck bool

@@ -19,7 +19,7 @@ func stateOf(fd int) tcpState {
 	reset := info.State == unix.BPF_TCP_CLOSE
 	s := tcpState{
 		received: info.Bytes_received, closed: reset || info.State == unix.BPF_TCP_CLOSE_WAIT, reset: reset,
-		delivered: !reset && info.Unacked == 0 && info.Notsent_bytes == 0,
+		delivered: !reset && info.Unacked == 0 && info.Notsent_bytes == 0, unsent: !reset && info.Notsent_bytes > 0,
 	}
 	switch {
 	case reset: // it clears Unacked, but not the sequence numbers

@@ -14,6 +14,10 @@ type Observer interface {
 	// WantsAck asks for the last byte of the next write in a segment of its own. A host delays the acknowledgement of one segment, but
 	// not that of two.
 	WantsAck() bool
+	// AwaitSent precedes the write of that byte, and may wait briefly.
+	AwaitSent()
+	// Overloaded says that a full queue has refused a write of the client. It precedes the reply.
+	Overloaded()
 	// Closing precedes an orderly close, once all output is written, and may wait briefly. Closed follows every close.
 	Closing()
 	Closed()
@@ -42,5 +46,7 @@ type unobserved struct{}
 func (unobserved) Writing(int64)  {}
 func (unobserved) Written(int64)  {}
 func (unobserved) WantsAck() bool { return false }
+func (unobserved) AwaitSent()     {}
+func (unobserved) Overloaded()    {}
 func (unobserved) Closing()       {}
 func (unobserved) Closed()        {}

@@ -4,6 +4,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
 
@@ -129,8 +130,12 @@ func (q *Queue) InFlight() bool {
 	return q.head < len(q.queue)
 }
 
-// NoteWrite records, for WAIT, how many zones hold the client's last write.
+// NoteWrite records, for WAIT, how many zones hold the client's last write, and tells the observer of an overload.
 func (q *Queue) NoteWrite(r *raft.Reply, err error) {
+	// Only a full queue sets RetryAfter. Other causes can lie in the command, and would recur with it.
+	if err != nil && errs.CodeOf(err) == errs.Overloaded && errs.From(err).RetryAfter > 0 {
+		q.observer.Overloaded()
+	}
 	if err != nil || r.Zones == 0 { // an empty poll writes no log entry
 		return
 	}

@@ -98,8 +98,12 @@ const writeChunk = 64 << 10
 func (q *Queue) send(buf []byte, at int64) error {
 	for len(buf) > 0 {
 		n := min(len(buf), writeChunk)
-		if n == len(buf) && n > 1 && q.observer.WantsAck() {
+		switch {
+		case n < len(buf) || !q.observer.WantsAck():
+		case n > 1:
 			n--
+		default:
+			q.observer.AwaitSent()
 		}
 		at += int64(n)
 		q.observer.Writing(at)
