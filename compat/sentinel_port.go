@@ -22,9 +22,6 @@ func (s *Server) ServeSentinel(l net.Listener) error {
 	return s.serve(l, true)
 }
 
-// SentinelPorts returns the Sentinel ports of the cluster's nodes. Only a node that has one learns those of the others.
-func (s *Server) SentinelPorts() []uint16 { return s.sentinel.Ports() }
-
 // onSentinelPort reports whether the Sentinel port has a command.
 func onSentinelPort(spec *command.Spec) bool {
 	switch name, _, _ := strings.Cut(spec.Name, "|"); name {

@@ -94,7 +94,8 @@ func (n *Node) ownStatus(theirs uint64) directory.Status {
 		Version: n.cfg.Version, Free: free, Reserve: reserve, Applied: index, Level: &level, Leads: leads, Clock: clock, Stalled: n.replica.Stalled(), Draining: n.draining.Load(),
 		Points:   append(n.replica.History.Digest(theirs), replica.Head(n.replica.Engine)),
 		Expected: n.directory.Invitations(n.now()), SnapshotShort: n.replica.SnapshotShort(),
-		SnapshotDelta: n.replica.WantsDelta(), Connected: n.connectedPeers(), Pinning: n.pinning(), Memory: headroom.Current()}
+		SnapshotDelta: n.replica.WantsDelta(), Connected: n.connectedPeers(), Pinning: n.pinning(), Memory: headroom.Current(),
+		Sentinel: n.cfg.SentinelAddr}
 }
 
 // space returns the free bytes of the data directory, and the disk reserve: the free space below which publishes are refused.

@@ -79,8 +79,8 @@ type Config struct {
 	// Divert has handlers for other protocols on the peer port, by the first four bytes of a connection. See peer.Options.Divert.
 	// It is not for applications.
 	Divert map[string]func(ctx context.Context, conn net.Conn)
-	// HTTPAddr and ValkeyAddr are advertised to the other nodes for Status. The node does not listen on them.
-	HTTPAddr, ValkeyAddr string
+	// HTTPAddr, ValkeyAddr and SentinelAddr are advertised to the other nodes for Status. The node does not listen on them.
+	HTTPAddr, ValkeyAddr, SentinelAddr string
 
 	// Peers lists the initial members, including this node. It must be the same on all of them, in any order. It is used to bootstrap an
 	// empty data directory and to find members that have moved. With neither Peers nor Join, an empty directory becomes a single-node
@@ -215,6 +215,8 @@ type NodeStatus struct {
 	DiskFull bool
 	// Divergence, if not empty, says how the member's replica differs from others.
 	Divergence string
+	// Sentinel is the address of the member's separate Sentinel port, or empty.
+	Sentinel string
 }
 
 // Errors that keep a node from starting, found with errors.Is in a *StartError.

@@ -48,8 +48,6 @@ type Options struct {
 	Region string
 	// Allow lists non-public networks that may be pushed to, also without TLS.
 	Allow []netip.Prefix
-	// OwnPorts, if set, returns the ports of the nodes that their status does not list. No push goes to them either.
-	OwnPorts func() []uint16
 	// Version is shown in the User-Agent.
 	Version string
 	// Logger receives the log; the default discards it.
@@ -153,7 +151,7 @@ func New(o Options) (*Dispatcher, error) {
 		runners: make(map[string]*runner), stuckAfter: canaryGap, schedules: o.Schedules,
 	}
 	nodes := func() []raft.NodeStatus { return slices.Concat(d.backend.Status().Nodes, d.cells().OtherNodes()) }
-	own := ownAddresses{nodes: nodes, morePorts: o.OwnPorts, lookup: net.DefaultResolver.LookupNetIP}
+	own := ownAddresses{nodes: nodes, lookup: net.DefaultResolver.LookupNetIP}
 	d.guard = &Guard{Allow: o.Allow, Own: own.has}
 	d.life, d.end = context.WithCancel(context.Background())
 	var err error

@@ -21,10 +21,8 @@ const (
 // ownAddresses recognises the cluster's own listeners: any node's port, on any advertised address or any address of this machine. Host
 // names are resolved. If a node on another machine listens on all interfaces, its unadvertised addresses are not recognised.
 type ownAddresses struct {
-	nodes func() []raft.NodeStatus
-	// morePorts is Options.OwnPorts.
-	morePorts func() []uint16
-	lookup    func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	nodes  func() []raft.NodeStatus
+	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	mu      sync.Mutex
 	until   time.Time
@@ -61,11 +59,8 @@ func (o *ownAddresses) refresh() {
 	defer cancel()
 	before := o.names
 	o.names, o.ports, o.machine = make(map[string][]netip.Addr), nil, nil
-	if o.morePorts != nil {
-		o.ports = append(o.ports, o.morePorts()...)
-	}
 	for _, n := range o.nodes() {
-		for _, text := range []string{n.HTTP, n.Peer, n.Valkey} {
+		for _, text := range []string{n.HTTP, n.Peer, n.Valkey, n.Sentinel} {
 			host, service, err := net.SplitHostPort(text)
 			if err != nil {
 				continue

@@ -1,10 +1,6 @@
 package sentinel
 
-import (
-	"strconv"
-
-	"tercet.dev/tercet/compat/internal/peers"
-)
+import "tercet.dev/tercet/compat/internal/peers"
 
 // A node may have a second port that is only a sentinel. SENTINEL SENTINELS must list the same kind
 // of port as the client has asked, so such a node asks the others for theirs.
@@ -20,16 +16,6 @@ func (s *Sentinel) Port(node string) string {
 	stored, _ := s.ports.Load(node)
 	port, _ := stored.(string)
 	return port
-}
-
-// Ports returns the Sentinel ports that this node knows.
-func (s *Sentinel) Ports() (ports []uint16) {
-	for _, text := range s.ports.Range {
-		if port, err := strconv.ParseUint(text.(string), 10, 16); err == nil {
-			ports = append(ports, uint16(port))
-		}
-	}
-	return ports
 }
 
 // ServePort handles another node's request for this node's Sentinel port.

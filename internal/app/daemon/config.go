@@ -145,6 +145,7 @@ func (o *Config) Raft() (raft.Config, error) {
 	invalid.Add(o.Valkey.check(o.Security.Files.ClientCA != ""))
 	invalid.AddIf(o.HTTP == o.Peer && !strings.HasSuffix(o.HTTP, ":0"), "--http and --peer are both %s", o.HTTP)
 	cfg.HTTPAddr, cfg.PeerAddr, cfg.ValkeyAddr = advertised(o.HTTP), advertised(o.Peer), o.Valkey.advertised()
+	cfg.SentinelAddr = advertised(o.Valkey.Sentinel)
 	cfg.Peers, err = parsePeers(o.Peers)
 	invalid.Wrap("--peers", err)
 	own := false

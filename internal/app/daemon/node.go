@@ -109,7 +109,7 @@ func (n *Node) start(ctx context.Context) error {
 		}
 	}
 	if c.Valkey.Sentinel != "" {
-		if sentinelListeners, err = n.listen(ctx, "--valkey-sentinel", c.Valkey.Sentinel, new(string)); err != nil {
+		if sentinelListeners, err = n.listen(ctx, "--valkey-sentinel", c.Valkey.Sentinel, &cfg.SentinelAddr); err != nil {
 			return err
 		}
 	}
@@ -246,9 +246,8 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		return err
 	}
 	scheduler := schedule.New(n.cells, n.log.Named("schedule"))
-	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Region: c.Region, Allow: allow, OwnPorts: n.sentinelPorts,
-		Version: c.Version,
-		Logger:  n.log.Named("push"), Registerer: n.registry, Schedules: scheduler.Targets})
+	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Region: c.Region, Allow: allow, Version: c.Version,
+		Logger: n.log.Named("push"), Registerer: n.registry, Schedules: scheduler.Targets})
 	if err != nil {
 		return err
 	}

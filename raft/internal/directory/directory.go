@@ -27,6 +27,8 @@ type Status struct {
 	HTTP    string        `json:"http,omitempty"`
 	Valkey  string        `json:"valkey,omitempty"`
 	Version string        `json:"version,omitempty"`
+	// Sentinel is the address of the separate Sentinel port.
+	Sentinel string `json:"sentinel,omitempty"`
 	// Free and Reserve are the free space and the reserve of the data directory's file system, in bytes.
 	Free    int64  `json:"free,omitempty"`
 	Reserve int64  `json:"reserve,omitempty"`
@@ -125,7 +127,7 @@ func (d *Directory) Put(c Status, now time.Time) {
 		return // the message was sent before the node stopped
 	}
 	if old.Diverged != c.Diverged || old.Zone != c.Zone || old.HTTP != c.HTTP || old.Peer != c.Peer || old.Valkey != c.Valkey ||
-		old.Memory.Limit != c.Memory.Limit {
+		old.Sentinel != c.Sentinel || old.Memory.Limit != c.Memory.Limit {
 		d.dirty = true
 	}
 	d.statuses[c.ID] = statusAt{Status: c, at: now}
@@ -254,7 +256,7 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 			continue
 		}
 		f.Statuses = append(f.Statuses, Status{ID: c.ID, Zone: c.Zone, Peer: c.Peer, HTTP: c.HTTP, Valkey: c.Valkey, Diverged: c.Diverged,
-			Memory: c.Memory})
+			Sentinel: c.Sentinel, Memory: c.Memory})
 	}
 	for name, until := range d.expected {
 		f.Expected[name] = until.Unix()
