@@ -14,11 +14,16 @@ type standings = map[string]settings.Standing
 
 // route gives a group a roster, and a subscription for each of some deployments.
 func (l backlogLog) route(group string, roster standings, deployments ...string) {
+	l.sharedRoute(group, 0, roster, deployments...)
+}
+
+func (l backlogLog) sharedRoute(group string, sharing settings.Sharing, roster standings, deployments ...string) {
 	var subscribers []settings.Subscriber
 	for _, d := range deployments {
 		subscribers = append(subscribers, settings.Subscriber{Group: GroupSettings{Deployment: d}})
 	}
-	override := settings.WithRoster(settings.WithSubscribers(GroupSettings{}, subscribers), &settings.Roster{Standings: roster})
+	override := settings.WithRoster(settings.WithSubscribers(GroupSettings{}, subscribers),
+		&settings.Roster{Standings: roster, Partial: sharing != 0, Sharing: sharing})
 	l.do(&GroupOverride{Topic: "t", Group: group, Revision: l.next(), Settings: &override})
 }
 
@@ -49,6 +54,30 @@ func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
 			l.pass(2 * time.Hour)
 			want(t, fmt.Sprint("standing ", standing), fmt.Sprint(got, " ", ready, " ready, ", l.lost()), expected)
 		}
+	}
+}
+
+func TestSharingDecidesWhichLaterMessagesCount(t *testing.T) {
+	for _, x := range []struct {
+		level    uint32
+		sharing  settings.Sharing
+		expected string
+	}{
+		{feature.Level7, settings.SharesUnpinned, "[] expired=3"},
+		{feature.Level8, settings.SharesUnknown, "[] expired=2"},
+		{feature.Level8, settings.SharesUnpinned, "[3] "},
+	} {
+		l := openBacklog(t, x.level, Options{}, GroupSettings{Ordered: true})
+		l.sendFor("production", 0)
+		l.sharedRoute("g", x.sharing, nil, "first")
+		l.sharedRoute("g", x.sharing, standings{"first": settings.Pruned}, "second")
+		l.restart()
+		for _, deployment := range []string{"production", "", "second"} {
+			l.sendFor(deployment, 0)
+		}
+		got := l.finish("second", 9)
+		l.pass(2 * time.Hour)
+		want(t, fmt.Sprint(x), fmt.Sprint(got, " ", l.lost()), x.expected)
 	}
 }
 
@@ -108,11 +137,15 @@ func TestLongSweepSpansEntriesAndRestarts(t *testing.T) {
 }
 
 // However the roster changes, and whoever asks, each message is delivered once. Half of the groups begin
-// with messages that level 6 would set aside.
+// with messages that level 6 would set aside, and a third share their topic with another application.
 func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		l := openBacklog(t, feature.Level7, Options{residentSlots: -r.IntN(2)}, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
+		level, sharing := uint32(feature.Level7), settings.Sharing(0)
+		if seed%3 == 0 {
+			level, sharing = feature.Level8, settings.SharesUnpinned
+		}
+		l := openBacklog(t, level, Options{residentSlots: -r.IntN(2)}, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
 		l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
 		if seed%5 > 0 {
 			l.route("second", nil, "b", "c")
@@ -124,7 +157,9 @@ func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
 		for range 1 + r.IntN(8) {
 			send()
 		}
-		if seed%2 == 0 {
+		if sharing != 0 {
+			l.sharedRoute("g", sharing, nil, "a")
+		} else if seed%2 == 0 {
 			l.subscribe(GroupSettings{}, "a")
 		}
 		standing := func() settings.Standing {
@@ -133,7 +168,8 @@ func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
 		for range 50 {
 			switch l.pass(time.Second); r.IntN(24) {
 			case 0, 1, 2, 3:
-				l.route("g", standings{"a": standing(), "b": standing(), "c": standing()}, oneOf(r, nil, []string{"a"}, []string{"a", "b"})...)
+				l.sharedRoute("g", sharing, standings{"a": standing(), "b": standing(), "c": standing()},
+					oneOf(r, nil, []string{"a"}, []string{"a", "b"})...)
 			case 4:
 				l.subscribe(GroupSettings{}, "b", "")
 			case 5, 6:

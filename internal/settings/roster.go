@@ -24,10 +24,22 @@ type Roster struct {
 	Standings map[string]Standing
 	// Partial is set while the topic may have messages of deployments that predate the application's record.
 	Partial bool
+	// Sharing needs feature level 8, and implies Partial.
+	Sharing Sharing
 }
 
+// Sharing says which messages of a topic another application takes, beyond those of the deployments in a roster. The values are stored.
+type Sharing byte
+
+const (
+	// SharesUnknown is an application whose deployments no record names.
+	SharesUnknown Sharing = 1 + iota
+	// SharesUnpinned is such an application that also takes the messages without a deployment.
+	SharesUnpinned
+)
+
 // rosterEntry is the entry of an override's Extra that holds its Roster, from feature level 7. Its number
-// is 1, or 2 if the roster is partial, and each name is a Standing followed by a deployment.
+// is 1, or 2 plus its Sharing if the roster is partial, and each name is a Standing followed by a deployment.
 const rosterEntry = "roster"
 
 // WithRoster returns an override with another roster, or with nil without one.
@@ -35,7 +47,7 @@ func WithRoster(override Group, r *Roster) Group {
 	var v Value
 	if r != nil {
 		if v.N = 1; r.Partial {
-			v.N = 2
+			v.N = 2 + uint64(r.Sharing)
 		}
 		for _, name := range slices.Sorted(maps.Keys(r.Standings)) {
 			v.Names = append(v.Names, string([]byte{byte(r.Standings[name])})+name)
@@ -51,7 +63,10 @@ func RosterOf(override *Group) *Roster {
 	if v.N == 0 {
 		return nil
 	}
-	r := &Roster{Standings: make(map[string]Standing, len(v.Names)), Partial: v.N == 2}
+	r := &Roster{Standings: make(map[string]Standing, len(v.Names)), Partial: v.N >= 2}
+	if r.Partial {
+		r.Sharing = Sharing(v.N - 2)
+	}
 	for _, name := range v.Names {
 		if len(name) > 1 && name[0] != 0 && Standing(name[0]) <= Unrouted {
 			r.Standings[name[1:]] = Standing(name[0])
@@ -70,5 +85,5 @@ func (r *Roster) Equal(other *Roster) bool {
 	if r == nil || other == nil {
 		return r == other
 	}
-	return r.Partial == other.Partial && maps.Equal(r.Standings, other.Standings)
+	return r.Partial == other.Partial && r.Sharing == other.Sharing && maps.Equal(r.Standings, other.Standings)
 }

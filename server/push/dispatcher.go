@@ -289,7 +289,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	if err != nil {
 		return err
 	}
-	p := makePlan(subs, known).withRosters(c.records).at(revision)
+	p := makePlan(subs, known).withRosters(c.records, d.backend.Status().Level).at(revision)
 	for id, names := range p.topics {
 		p.topics[id] = slices.DeleteFunc(names, func(topic string) bool { return !d.cells().Holds(topic) })
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/internal/application"
 )
@@ -16,6 +17,7 @@ type plan struct {
 	// byTopic has the subscriptions of each topic.
 	byTopic map[string][]*Subscription
 	records []*application.Record
+	level   uint32
 	// revision is a log index that was already applied when the subscriptions were read. The engine uses it to ignore group settings from
 	// an older plan.
 	revision uint64
@@ -107,33 +109,61 @@ func makePlan(subs []*Subscription, known map[string][]string) *plan {
 	return p
 }
 
-// withRosters gives the plan's groups their rosters, and returns the plan.
-func (p *plan) withRosters(records []*application.Record) *plan {
-	p.records = records
+// withRosters gives the plan's groups their rosters at a feature level, and returns the plan.
+func (p *plan) withRosters(records []*application.Record, level uint32) *plan {
+	p.records, p.level = records, level
 	for key, g := range p.settings {
-		g.roster = application.Roster(records, key.topic, key.group)
-		if g.roster == nil || !p.hasStrangers(key) {
-			continue
-		}
-		// The engine then sets aside what precedes the group and, without a roster, what the topic's recent deployments send later.
-		g.roster.Partial = true
-		if len(g.roster.Standings) == 0 {
-			g.roster = nil
-		}
+		g.roster = p.roster(key)
 	}
 	return p
 }
 
-// hasStrangers reports whether another source takes messages of a group's topic whose deployments no record names.
-func (p *plan) hasStrangers(key groupKey) bool {
-	own := map[string]bool{}
+// roster returns a group's roster, or nil.
+func (p *plan) roster(key groupKey) *settings.Roster {
+	roster := application.Roster(p.records, key.topic, key.group)
+	if roster == nil {
+		return nil
+	}
+	// The engine sets aside what precedes a group with a partial roster. With Sharing, or without a roster, it also sets aside what the
+	// topic's recent senders publish later.
+	switch sharing := p.sharing(key); {
+	case sharing == 0:
+	case p.level >= feature.Level8:
+		roster.Partial, roster.Sharing = true, sharing
+	case p.settings[key] == nil:
+	case len(roster.Standings) == 0:
+		return nil
+	default:
+		roster.Partial = true
+	}
+	return roster
+}
+
+// sharing says which messages of a group's topic other sources take, although no record names their deployments. Those without a deployment
+// belong only to an application with the same trigger: a subscriber to `*`, say, must not hide that a pinned route misses them.
+func (p *plan) sharing(key groupKey) (sharing settings.Sharing) {
+	own, recorded, triggers := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	for _, r := range p.records {
+		recorded[r.Name] = true
+		for _, known := range r.Routes {
+			if !known.Unpinned && known.Route.Takes(key.topic, key.group) {
+				own[r.Name], triggers[known.Route.Pattern()] = true, true
+			}
+		}
+	}
 	for _, s := range p.byTopic[key.topic] {
 		own[s.Source] = own[s.Source] || s.Group == key.group
 	}
-	return slices.ContainsFunc(p.byTopic[key.topic], func(s *Subscription) bool {
-		named := func(r *application.Record) bool { return r.Name == s.Source }
-		return !own[s.Source] && (s.Deployment == "" || !slices.ContainsFunc(p.records, named))
-	})
+	for _, s := range p.byTopic[key.topic] {
+		switch {
+		case own[s.Source], recorded[s.Source] && s.Deployment != "":
+		case recorded[s.Source] && triggers[s.Topic]:
+			return settings.SharesUnpinned
+		default:
+			sharing = settings.SharesUnknown
+		}
+	}
+	return sharing
 }
 
 // of returns the settings of any group, or nil. A group without subscriptions can still have a roster.
@@ -141,7 +171,7 @@ func (p *plan) of(key groupKey) *groupSettings {
 	if g := p.settings[key]; g != nil {
 		return g
 	}
-	if roster := application.Roster(p.records, key.topic, key.group); roster != nil {
+	if roster := p.roster(key); roster != nil {
 		return &groupSettings{roster: roster}
 	}
 	return nil

@@ -207,7 +207,7 @@ func (d *Dispatcher) configureHere(ctx context.Context, sub *Subscription, at st
 	if at == adding {
 		before, after = after, before
 	}
-	after.withRosters(c.records)
+	after.withRosters(c.records, d.backend.Status().Level)
 	var changes []groupChange
 	for _, topic := range with.topics[sub.ID] {
 		key := groupKey{topic, sub.Group}

@@ -19,7 +19,8 @@ import (
 // From feature level 6, a group that begins with pinned subscriptions sets aside the earlier messages
 // of other deployments, and the later ones of deployments that predate it. Its cursor passes them, so
 // they block no key and are not counted. Nothing is discarded: the first subscription or receive that
-// covers their deployment restores them. A group with a roster (roster.go) does not need this.
+// covers their deployment restores them. A group with a roster (roster.go) needs this only for the
+// deployments that no record names.
 
 // aside describes the messages that a group has set aside.
 type aside struct {
@@ -33,6 +34,7 @@ type aside struct {
 	admitted []uint64
 	// older lists, sorted, the other deployments that used the topic at index. They keep sending until
 	// their traffic has moved. A later message of any other deployment may be a mistake, and counts.
+	// It includes 0 while another application takes the messages without a deployment.
 	older []uint64
 }
 
@@ -118,8 +120,12 @@ func (gs *Set) startPinned(g *Group, override *proto.GroupSettings) {
 	}
 	a := gs.Audit(g)
 	g.aside = &aside{index: gs.Store.Index, span: span{g.next, g.next, g.lastID}, admitted: deps}
-	if roster == nil {
+	switch {
+	case roster == nil:
 		g.aside.older = gs.otherDeployments(g)
+	case gs.sharing(g.Override.Layers) != 0:
+		g.aside.older = append([]uint64{0}, gs.otherDeployments(g)...)
+		g.narrowOlder(roster.Sharing)
 	}
 	if a.findsLive(g.next, func(b *block.Block, i uint32) bool { return g.awaitsConsumer(b.Dep(i)) }) {
 		a.abandon(0, proto.NotLost)
@@ -130,6 +136,29 @@ func (gs *Set) startPinned(g *Group, override *proto.GroupSettings) {
 		g.aside = nil
 	}
 	g.listAside()
+}
+
+// sharing returns the Sharing of an override's roster, or 0.
+func (gs *Set) sharing(layers *proto.SettingsLayers) settings.Sharing {
+	if layers == nil || gs.Store.Level < feature.Level8 {
+		return 0
+	}
+	if r := settings.RosterOf(&layers.Override); r != nil {
+		return r.Sharing
+	}
+	return 0
+}
+
+// narrowOlder keeps the older deployments that another application takes, and leaves the rest to the roster.
+// What the group has set aside stays so.
+func (g *Group) narrowOlder(sharing settings.Sharing) {
+	var kept []uint64
+	for _, dep := range g.aside.older {
+		if sharing != 0 && g.roster.standings[dep] == 0 && (dep != 0 || sharing == settings.SharesUnpinned) {
+			kept = append(kept, dep)
+		}
+	}
+	g.aside.older = kept
 }
 
 // listAside has NoticeAppended visit the group.
@@ -195,7 +224,8 @@ func (gs *Set) admitConsumer(g *Group, dep uint64) {
 	i, _ := slices.BinarySearch(s.admitted, dep)
 	s.admitted, g.dirty = slices.Insert(s.admitted, i, dep), true
 	older := func(dep uint64) bool { return g.setsAsideAt(dep, order.Endless) }
-	if _, stored := gs.firstAside(g, 0); dep == 0 || !stored && g.Topic.Delayed() == 0 && !slices.ContainsFunc(gs.otherDeployments(g), older) {
+	_, stored := gs.firstAside(g, 0)
+	if dep == 0 || !stored && !older(0) && g.Topic.Delayed() == 0 && !slices.ContainsFunc(gs.otherDeployments(g), older) {
 		g.aside = nil
 	}
 }

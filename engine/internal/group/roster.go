@@ -127,14 +127,14 @@ func (gs *Set) restoreForeign(g *Group, selected func(dep uint64) bool) {
 
 // setStandings replaces the group's standings, restores the messages of deployments that are no longer
 // foreign, and has those of the new foreigners swept. Group.Fold must have run.
-func (gs *Set) setStandings(g *Group, standings map[uint64]settings.Standing) {
-	r, old := &g.roster, g.roster.standings
+func (gs *Set) setStandings(g *Group, layers *proto.SettingsLayers) {
+	r, old, standings := &g.roster, g.roster.standings, standingsOf(layers)
 	if old == nil && standings == nil {
 		return
 	}
 	g.tellIndex(KeyIndex.PrecedenceChanged)
 	if r.standings = standings; g.aside != nil {
-		g.aside.older = nil // what the group has set aside stays so, and the roster decides about the rest
+		g.narrowOlder(gs.sharing(layers))
 	}
 	owed := func(dep uint64) bool { return standings[dep] < settings.Elsewhere }
 	gs.restoreForeign(g, owed)

@@ -72,9 +72,9 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	for _, dep := range subscribedDeployments(override) {
 		gs.admitConsumer(g, dep)
 	}
-	gs.setStandings(g, standingsOf(layers))
+	gs.setStandings(g, layers)
 	if code, err := gs.exclude(g, s); code != errs.OK || err != nil {
-		gs.setStandings(g, standingsOf(g.Override.Layers))
+		gs.setStandings(g, g.Override.Layers)
 		return code, err
 	}
 	gs.wakeWaiters(g) // wake the long polls first: they are registered under the group's default deployment, which may change
