@@ -64,7 +64,8 @@ func (d *Dispatcher) follow(ctx context.Context, c *catalog, m member, left []wi
 	return nil
 }
 
-// serveHandOver gives a pruned deployment's unfinished messages and dead letters to the current one.
+// serveHandOver gives a pruned deployment's unfinished messages and dead letters to the current one. GET returns only the plan: an
+// older node would ignore a parameter, and hand over.
 func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 	ctx, id := call.Context(), call.Param("deployment")
 	c, err := load(ctx, d.backend)
@@ -93,6 +94,9 @@ func (d *Dispatcher) serveHandOver(call *server.Call) (int, any, error) {
 	m.HandOver = true
 	left.Application, left.State = m.app.Name, m.state()
 	out.Findings = readable(call, d.planHandOver(ctx, c, m, left))
+	if call.Request().Method != http.MethodPost {
+		return http.StatusOK, wire.Plan{Findings: out.Findings}, nil
+	}
 	if err := d.handOver(ctx, c, m, left.Groups, &out); err != nil {
 		return 0, nil, errs.New(errs.OutcomeUnknown, "the hand-over ended early, after %d dead letters; repeat it: %s", out.Redriven, errs.From(err).Text()).With(err)
 	}

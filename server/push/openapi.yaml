@@ -96,6 +96,16 @@ paths:
   /v1/deployments/{deployment}/hand-over:
     parameters:
       - {name: deployment, in: path, required: true, schema: {type: string}}
+    get:
+      tags: [subscriptions]
+      operationId: planHandOver
+      summary: What a hand-over would repeat, or leave to the old deployment or to nobody.
+      description: A token needs the same scopes as for the hand-over.
+      parameters:
+        - {name: application, in: query, schema: {type: string}, description: As for the hand-over.}
+      responses:
+        "200": {description: The findings., content: {application/json: {schema: {$ref: "#/components/schemas/Plan"}}}}
+        default: {$ref: "#/components/responses/Error"}
     post:
       tags: [subscriptions]
       operationId: handOverDeployment

@@ -70,6 +70,7 @@ func (d *Dispatcher) Extension() server.Extension {
 		route("GET", "/v1/subscriptions/{id}/drain", d.serveSubscriptionDrain),
 		route("GET", "/v1/deployments", d.serveDeployments),
 		route("GET", "/v1/deployments/{deployment}/drain", d.serveDrain),
+		route("GET", "/v1/deployments/{deployment}/hand-over", d.serveHandOver),
 		route("POST", "/v1/deployments/{deployment}/hand-over", d.serveHandOver),
 		route("DELETE", "/v1/applications", d.serveForgetPreview),
 		route("POST", "/v1/applications", d.serveApplication),

@@ -100,8 +100,16 @@ func (c *Client) RecordApplication(ctx context.Context, a wire.Application, dryR
 // HandOver gives a pruned deployment's unfinished messages and dead letters to the current one. The
 // application may be empty.
 func (c *Client) HandOver(ctx context.Context, application, deployment string) (wire.HandOverResult, error) {
-	path := "/v1/deployments/" + url.PathEscape(deployment) + "/hand-over?application=" + url.QueryEscape(application)
-	return call[wire.HandOverResult](ctx, c, request{method: http.MethodPost, path: path})
+	return call[wire.HandOverResult](ctx, c, request{method: http.MethodPost, path: handOverPath(application, deployment)})
+}
+
+// PlanHandOver returns the consequences of HandOver, and changes nothing.
+func (c *Client) PlanHandOver(ctx context.Context, application, deployment string) (wire.Plan, error) {
+	return call[wire.Plan](ctx, c, request{method: http.MethodGet, path: handOverPath(application, deployment)})
+}
+
+func handOverPath(application, deployment string) string {
+	return "/v1/deployments/" + url.PathEscape(deployment) + "/hand-over?application=" + url.QueryEscape(application)
 }
 
 // Plan returns the consequences of a manifest, and changes nothing.

@@ -57,3 +57,17 @@ func Label(group string) string {
 	}
 	return group
 }
+
+var plainYAML = regexp.MustCompile(`^\w[\w./()-]*$`)
+
+// KeepGroups returns the line of a manifest that gives the route of one group another group.
+func KeepGroups(group, kept string) string {
+	scalar := func(group string) string {
+		label := Label(group)
+		if plainYAML.MatchString(label) {
+			return label
+		}
+		return strconv.Quote(label)
+	}
+	return fmt.Sprintf("keepGroups: {%s: %s}", scalar(group), scalar(kept))
+}

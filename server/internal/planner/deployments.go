@@ -94,7 +94,7 @@ func (r *Routing) Deployment(left *wire.DeploymentDrain) (findings []wire.Findin
 		case s.Retiring && g.Parked > 0:
 			f := groupFinding(wire.FindingKeepRunning, id, g)
 			f.Message = fmt.Sprintf("dead letters keep %s from retiring: %s", id, wire.DescribeGroups(g))
-			f.Fix = r.rerouteFix(id, g) + ", or drop them; see " + shell.Code("tercet parked list %s %s", g.Topic, g.ConsumerGroup)
+			f.Fix = r.rerouteFix(id, g) + ", or drop them; see " + shell.Code("tercet parked list %s %s", g.Topic, label(g.ConsumerGroup))
 			findings = append(findings, f)
 		default:
 			if host, old := r.oldCode(s); old {
@@ -146,7 +146,8 @@ func (r *Routing) unpushed(deployment string, g wire.DrainGroup, what string) wi
 		f.Message = fmt.Sprintf("nobody gets %s, because %s", what, lacksRoute)
 	}
 	if !slices.ContainsFunc(r.on(g.Topic), func(s *Subscription) bool { return s.ConsumerGroup == g.ConsumerGroup }) {
-		f.Fix += "; if the route was removed and no consumer polls, run " + shell.Code("tercet group delete %s %s", g.Topic, g.ConsumerGroup)
+		f.Fix += "; if the route was removed and no consumer polls, run " +
+			shell.Code("tercet group delete %s %s", g.Topic, label(g.ConsumerGroup))
 	}
 	return f
 }
@@ -161,10 +162,11 @@ func (r *Routing) rerouteFix(deployment string, g wire.DrainGroup) string {
 	}
 	const text = "choose their handler with "
 	if deployment == "" {
-		return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park", g.Topic, g.ConsumerGroup)
+		return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park",
+			g.Topic, label(g.ConsumerGroup))
 	}
 	return text + shell.Code("tercet subscription create %s --group %s --url URL --max-deliveries 5 --park --deployment %s",
-		g.Topic, g.ConsumerGroup, deployment)
+		g.Topic, label(g.ConsumerGroup), deployment)
 }
 
 func (r *Routing) handOverCommand(source, deployment string) string {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
@@ -174,7 +175,7 @@ func (c *change) skipFix(s *Subscription, topic string) string {
 	if c.read.Group(topic, s.ConsumerGroup, "") == nil {
 		return "to skip the stored messages, add `start: end` before the first apply"
 	}
-	return "to skip the stored messages, first run " + shell.Code("tercet group seek %s %s --at end", topic, s.ConsumerGroup)
+	return "to skip the stored messages, first run " + shell.Code("tercet group seek %s %s --at end", topic, label(s.ConsumerGroup))
 }
 
 // keepGroup says how to give a renamed route its former group.
@@ -183,7 +184,7 @@ func keepGroup(s *Subscription, former string) string {
 	case "":
 		return fmt.Sprintf("if the group was renamed, write `consumerGroup: %s` in its entry", former)
 	case former:
-		return fmt.Sprintf("remove %s from keepGroups, because the route already uses that group", former)
+		return fmt.Sprintf("remove %s from keepGroups, because the route already uses that group", label(former))
 	}
-	return fmt.Sprintf("if the route was renamed, write `keepGroups: {%s: %s}` in its entry", s.FileGroup, former)
+	return fmt.Sprintf("if the route was renamed, write `%s` in its entry", routefile.KeepGroups(s.FileGroup, former))
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -88,7 +89,7 @@ func sharing(s, other *Subscription) (_ wire.Finding, found bool) {
 
 func ownGroup(s *Subscription) string {
 	if s.FileGroup != "" {
-		return fmt.Sprintf("give the route a group of its own with `keepGroups: {%s: NAME}`", s.FileGroup)
+		return fmt.Sprintf("give the route a group of its own with `%s`", routefile.KeepGroups(s.FileGroup, "NAME"))
 	}
 	return "give each application a group of its own"
 }

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -42,11 +43,11 @@ func keepGroups(subs []wire.Subscription, kept map[string]string, item manifestI
 	var derived []string
 	for i := range subs {
 		s := &subs[i]
-		derived, s.ConsumerGroup = append(derived, s.ConsumerGroup), cmp.Or(kept[s.ConsumerGroup], s.ConsumerGroup)
+		derived, s.ConsumerGroup = append(derived, routefile.Label(s.ConsumerGroup)), cmp.Or(kept[s.ConsumerGroup], s.ConsumerGroup)
 	}
-	for _, name := range slices.Sorted(maps.Keys(kept)) {
-		switch {
-		case kept[name] == "":
+	for _, group := range slices.Sorted(maps.Keys(kept)) {
+		switch name := routefile.Label(group); {
+		case kept[group] == "":
 			return item.errorf("keepGroups: %s needs the route's former group, as in {api/new.js: api/old.js}", name)
 		case !slices.Contains(derived, name): // no error, because a rollback may bring the former vercel.json
 			item.warn(warn, fmt.Sprintf("keepGroups: no trigger has the group %s; write {NEW: FORMER}, where NEW is one of %v", name, derived))
@@ -106,6 +107,7 @@ func (p *planner) record(ctx context.Context, prune, skip bool) error {
 
 func (a *app) subscriptionHandOver() *cobra.Command {
 	var application string
+	var dryRun bool
 	cmd := a.verb("hand-over DEPLOYMENT", "Give a pruned deployment's messages and dead letters to the current one",
 		`Pushes the unfinished messages of a pruned deployment to its application's current deployment, and redrives
 its dead letters. Messages that it publishes later go there too. The exit code is 4 if some belong to a route that
@@ -114,6 +116,14 @@ no current deployment has. Those in a polling group stay, with a warning. See do
 			tercet subscription hand-over dpl_1 -o json | jq .redriven
 			tercet subscription hand-over dpl_1 && tercet subscription drain dpl_1 --wait 1h && stop-old-deployment`, cobra.ExactArgs(1), nil,
 		func(ctx context.Context, cl *client.Client, args []string) error {
+			if dryRun {
+				plan, err := cl.PlanHandOver(ctx, application, args[0])
+				if err != nil {
+					return err
+				}
+				a.showFindings(plan.Findings)
+				return a.Printf(plan, "nothing was changed\n")
+			}
 			out, err := cl.HandOver(ctx, application, args[0])
 			if err == nil {
 				err = a.Printf(out, "%d redriven\n", out.Redriven)
@@ -130,5 +140,6 @@ no current deployment has. Those in a polling group stay, with a warning. See do
 			return nil
 		})
 	cmd.Flags().StringVar(&application, "application", "", "`source` of the manifest, if several applications have this deployment ID")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would run again or stay behind")
 	return cmd
 }

@@ -107,10 +107,10 @@ func TestRenamedRouteKeepsItsGroup(t *testing.T) {
 	c.apply(c.shop(app, "null", "orders"), "", true)
 	c.must("send", "orders", "m")
 	c.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Acknowledged == 1 })
-	const line = "keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}"
+	const line = "keepGroups: {api/billing.js: api/orders.js}"
 	renamed := c.shop(app, "null", "billing")
 	c.apply(renamed, "--dry-run", true, "stdin:3: ", line)
-	c.apply(renamed+"  keepGroups: {api_Sorders_Djs: api_Sbilling_Djs}", "--dry-run", true, "stdin:8: ", "one of [api_Sbilling_Djs]")
+	c.apply(renamed+"  keepGroups: {api_Sorders_Djs: api_Sbilling_Djs}", "--dry-run", true, "stdin:8: ", "one of [api/billing.js]")
 	c.apply(renamed+"  keepGroups: {api_Sbilling_Djs: ''}", "", false, "stdin:8: ")
 	c.apply(renamed+"  "+line, "--prune", true, "0 created, 1 changed, 0 deleted", "/api/billing")
 	c.apply("topics: []\nhandOver: true", "", false, "stdin:2: ", "source: NAME")

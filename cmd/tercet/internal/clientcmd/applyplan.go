@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/push"
@@ -108,7 +109,7 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 		if j := slices.IndexFunc(others, func(o wire.Subscription) bool { return o.ID == out.ID }); j >= 0 {
 			remedy := "rename yours"
 			if group := fileGroup(item, s.ConsumerGroup); group != "" {
-				remedy = fmt.Sprintf("give the route a group of its own with `keepGroups: {%s: NAME}`", group)
+				remedy = fmt.Sprintf("give the route a group of its own with `%s`", routefile.KeepGroups(group, "NAME"))
 			}
 			if err := p.checkOwner(item, others[j].Source, remedy); err != nil {
 				return nil, err

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -82,9 +83,10 @@ func (p *planner) warnOfRenames() {
 		item, former := p.subscriptionItems[i], p.stored[dropped].ConsumerGroup
 		fix := "consumerGroup: " + former
 		if group := fileGroup(item, s.ConsumerGroup); group != "" {
-			fix = fmt.Sprintf("keepGroups: {%s: %s}", group, former)
+			fix = routefile.KeepGroups(group, former)
 		}
-		item.warn(p.warn, fmt.Sprintf("this new group may run the messages of group %s again; if it was renamed, write `%s`", former, fix))
+		item.warn(p.warn, fmt.Sprintf("this new group may run the messages of group %s again; if it was renamed, write `%s`",
+			routefile.Label(former), fix))
 	}
 }
 

@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httputil"
@@ -105,7 +106,7 @@ func TestPlanPassesOrdinaryChanges(t *testing.T) {
 func TestPlanOfARenamedRoute(t *testing.T) {
 	s := newSite(t)
 	original, renamed := s.manifest("a", "null", "orders"), s.manifest("a", "null", "billing")
-	const keep, keepBack = "keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}", "keepGroups: {api_Sorders_Djs: api_Sbilling_Djs}"
+	const keep, keepBack = "keepGroups: {api/billing.js: api/orders.js}", "keepGroups: {api/orders.js: api/billing.js}"
 	s.passes(original)
 	s.order("")
 	s.order("")
@@ -116,10 +117,10 @@ func TestPlanOfARenamedRoute(t *testing.T) {
 	s.prints("doctor", "lacks the route")
 	s.passes(renamed)
 	s.order("")
-	s.refuses(original, "runs 1 stored message again", keepBack, "tercet group seek orders api_Sorders_Djs --at end")
-	s.refuses(renamed+"  "+keep, "runs 1 stored message again", "remove api_Sbilling_Djs from keepGroups")
+	s.refuses(original, "runs 1 stored message again", keepBack, "tercet group seek orders api/orders.js --at end")
+	s.refuses(renamed+"  "+keep, "runs 1 stored message again", "remove api/billing.js from keepGroups")
 	s.passes(original + "  " + keepBack)
-	s.must("group", "seek", "orders", "api_Sorders_Djs", "--at", "end")
+	s.must("group", "seek", "orders", "api/orders.js", "--at", "end")
 	s.passes(original)
 	s.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Delivered == 2 && g.Ready == 0 })
 }
@@ -158,6 +159,7 @@ func TestPlanOfARedrive(t *testing.T) {
 	s.order("--deployment d1")
 	s.passes(s.manifest("b", "d2", "orders"), "keep d1 running")
 	s.prints(redrive, "go to the pruned code of d1")
+	s.prints("subscription drain d1", "`tercet parked list orders api/orders.js`")
 	for _, command := range []string{redrive, "doctor", "subscription drain d1"} {
 		s.prints(command, "`tercet subscription hand-over d1`")
 	}
@@ -165,6 +167,7 @@ func TestPlanOfARedrive(t *testing.T) {
 	s.passMinutes(0)
 	s.apply(s.manifest("b", "null", "orders"), "--prune", true)
 	for range 2 { // the dead letter outlives its message
+		s.prints("subscription hand-over d1 --dry-run", "can run 1 dead letter again")
 		s.prints(redrive, "can run 1 dead letter again, after group api/billing.js")
 		s.passMinutes(1500)
 	}
@@ -175,7 +178,7 @@ func TestPlanOfTwoApplications(t *testing.T) {
 	s.passes(s.manifest("a", "null", "orders"))
 	s.apply(ofBranch(s.manifest("b", "b1", "billing")), "--dry-run", true, "WARNING", "both run the messages of b1", "prefix")
 	s.apply(ofBranch(s.manifest("b", "null", "orders")), "--take-over", false, "REFUSED", `"shop" loses group`)
-	s.apply(ofBranch(s.manifest("b", "null", "orders")), "", false, "keepGroups: {api_Sorders_Djs: NAME}", "--take-over")
+	s.apply(ofBranch(s.manifest("b", "null", "orders")), "", false, "keepGroups: {api/orders.js: NAME}", "--take-over")
 	s.apply(ofBranch(s.manifest("a", "null", "orders")), "--dry-run --take-over", true) // a renamed source
 	shared := ofBranch(s.manifest("b", "b1", "orders"))
 	s.refuses(shared, "share group api/orders.js", "TERCET_PREVIEW", "keepGroups")
@@ -227,7 +230,7 @@ func TestPlanOfAReusedURL(t *testing.T) {
 	s := newSite(t)
 	s.passes(s.manifest("a", "d1", "orders"))
 	s.order("--deployment d1 --delay 1h")
-	const keep = "keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}"
+	const keep = "keepGroups: {api/billing.js: api/orders.js}"
 	s.refuses(s.manifest("a", "d2", "billing"), "lacks the route: 1 delayed", keep)
 	s.refuses(s.manifest("a", "d2"), "lacks the route: 1 delayed")
 	s.passes(s.manifest("a", "d2", "billing") + "  " + keep)
@@ -270,7 +273,7 @@ func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
 		t.Errorf("an added route is reported as renamed:\n%s", said)
 	}
 	s.apply(s.manifest("a", "null", "billing"), "--prune", true, "the plan is incomplete", "1 created",
-		"keepGroups: {api_Sbilling_Djs: api_Sorders_Djs}")
+		"keepGroups: {api/billing.js: api/orders.js}")
 	s.prints("schedule create own --topic orders --cron @daily", "the plan is incomplete")
 }
 
@@ -342,18 +345,78 @@ func TestIdenticalAppliesAllSucceed(t *testing.T) {
 	}
 }
 
+// wantUnhandled lets all messages expire, and counts those that a route's group has lost or parked.
+func (s site) wantUnhandled(route string, want int) {
+	s.t.Helper()
+	s.passMinutes(1500)
+	var g wire.Group
+	_, body := s.request("GET", "/v1/topics/orders/groups/api_S"+route+"_Djs?rates=false", "")
+	if err := json.Unmarshal([]byte(body), &g); err != nil || g.Name == "" || int(g.Lost)+g.Parked != want {
+		s.t.Errorf("group %q has %d lost and %d parked, want %d in all: %v", g.Name, g.Lost, g.Parked, want, err)
+	}
+}
+
 func TestBranchRouteIsNotOwedProductionsMessages(t *testing.T) {
-	for name, production := range map[string]string{"pinned": "d1", "unpinned": "null"} {
+	testenv.Bulk(t)
+	for name, x := range map[string]struct{ production, sends string }{
+		"pinned":                 {"d1", "--deployment d1"},
+		"unpinned":               {"null", "--deployment d1"},
+		"unpinned without an ID": {"null", ""},
+	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
-			s.passes(s.manifest("a", production, "orders"))
-			s.order("--deployment d1")
-			s.apply(ofBranch(s.manifest("b", "b1", "billing")), "--prune", true)
-			s.order("--deployment d1")
-			s.order("--deployment b1")
-			s.passMinutes(3000)
-			s.awaitGroup("orders", "api_Sbilling_Djs", func(g wire.Group) bool { return g.Acknowledged == 1 && g.Lost == 0 && g.Parked == 0 })
-			s.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Lost == 0 && g.Parked == 0 })
+			s.passes(s.manifest("a", x.production, "orders"))
+			s.order(x.sends)
+			for _, release := range [][2]string{{"b1", "billing"}, {"b2", "billing"}, {"b3", "audit"}} {
+				s.apply(ofBranch(s.manifest(release[0], release[0], release[1])), "--prune", true)
+				s.order(x.sends)
+				s.order(x.sends + " --delay 1h")
+				s.order("--deployment " + release[0])
+				s.wantUnhandled("billing", 0)
+			}
+			s.awaitGroup("orders", "api_Sbilling_Djs", func(g wire.Group) bool { return g.Acknowledged == 2 })
+			s.wantUnhandled("orders", 0)
 		})
 	}
+}
+
+func TestRouteBesideAnotherApplicationCountsItsLosses(t *testing.T) {
+	testenv.Bulk(t)
+	t.Run("a branch", func(t *testing.T) {
+		s := newSite(t)
+		s.passes(s.manifest("a", "null", "orders"))
+		s.apply(ofBranch(s.manifest("b1", "b1", "billing")), "--prune", true)
+		s.apply(ofBranch(s.manifest("b2", "b2", "billing")), "--prune", true)
+		s.order("")
+		s.wantUnhandled("billing", 0)
+		s.order("--deployment b1")
+		s.order("--deployment never-applied")
+		s.wantUnhandled("billing", 2)
+		s.apply(s.manifest("a", "null"), "--prune", true)
+		s.order("")
+		s.wantUnhandled("billing", 3)
+	})
+	t.Run("the pinned route came first", func(t *testing.T) {
+		s := newSite(t)
+		s.passes(s.manifest("a", "d1", "orders"))
+		s.apply(ofBranch(s.manifest("b", "null", "audit")), "--prune", true)
+		s.order("")
+		s.wantUnhandled("orders", 1)
+	})
+	t.Run("the other takes every topic", func(t *testing.T) {
+		s := newSite(t)
+		s.apply("source: audit\nsubscriptions: [{topic: '*', consumerGroup: audit, url: '"+s.app+"'}]", "", true)
+		s.apply(s.manifest("a", "d1", "orders"), "--prune", true)
+		s.order("")
+		s.wantUnhandled("orders", 1)
+	})
+}
+
+func TestPrintedKeepGroupsCanBePasted(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "null", "a,b"))
+	s.order("")
+	const keep = `keepGroups: {api/billing.js: "api/a,b.js"}`
+	s.refuses(s.manifest("a", "null", "billing"), keep)
+	s.passes(s.manifest("a", "null", "billing") + "  " + keep)
 }

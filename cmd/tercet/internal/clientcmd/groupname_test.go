@@ -51,3 +51,21 @@ func TestKeepGroupsTakesRouteFiles(t *testing.T) {
 		t.Errorf("the route has group %s: %v", subs[0].ConsumerGroup, err)
 	}
 }
+
+func TestHintsNameARoutesFile(t *testing.T) {
+	s := newSite(t)
+	s.must("send", "t", "one")
+	s.prints("receive t --group api/[id].js", "tercet ack t --group 'api/[id].js'")
+	s.must("group", "pause", "t", "api/[id].js")
+	s.prints("receive t --wait 0s --group api/[id].js", "tercet group resume t 'api/[id].js'")
+
+	s.passes(s.manifest("broken", "null", "orders"))
+	s.order("")
+	s.apply(s.manifest("broken", "null"), "--prune --force", true)
+	const subscribe = "subscription create orders --group api/orders.js --url "
+	for _, fix := range []string{subscribe, "tercet group delete orders api/orders.js"} {
+		s.prints("parked redrive orders api/orders.js --all --dry-run", fix)
+	}
+	s.prints("group delete orders api/orders.js", "--confirm api/orders.js")
+	s.prints(subscribe+s.app+" -o json", `"api_Sorders_Djs"`)
+}

@@ -378,7 +378,7 @@ Older messages that are in flight or await a retry are kept by a seek backwards,
 			f.StringVar(&yes, "confirm", "", "repeat the group's `name`; this cannot be undone")
 		},
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				if err := confirmed(args[1], yes); err != nil {
+				if err := confirmed(routefile.Label(args[1]), routefile.Label(yes)); err != nil {
 					return err
 				}
 				return cl.DeleteGroup(ctx, args[0], args[1])

@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -217,7 +218,7 @@ func (r *receiver) whyNone(ctx context.Context) string {
 	switch {
 	case err != nil:
 	case g.Settings.Paused:
-		return fmt.Sprintf(": the group is paused (%s)", shell.Command("tercet group resume %s %s", r.topic, r.o.group))
+		return fmt.Sprintf(": the group is paused (%s)", shell.Command("tercet group resume %s %s", r.topic, routefile.Label(r.o.group)))
 	case g.RateLimited:
 		return ": the group is at its delivery rate limit (--wait waits for the next delivery)"
 	case g.Inflight+g.Returned > 0 || t.Delayed > 0:
@@ -465,7 +466,7 @@ func (r *receiver) show(d *client.Delivery) error {
 	return r.app.Print(wireMessage(d), func(w io.Writer) error {
 		if !r.o.ack {
 			r.app.Note("message %s, delivery %d, leased for %s\n  %s", d.ID, d.Count, r.o.lease,
-				shell.Command("tercet ack %s --group %s", r.topic, r.o.group)+" "+shell.Word(d.Receipt))
+				shell.Command("tercet ack %s --group %s", r.topic, routefile.Label(r.o.group))+" "+shell.Word(d.Receipt))
 		}
 		return writeLine(w, d.Body)
 	})
