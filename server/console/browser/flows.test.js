@@ -322,7 +322,7 @@ test("the overview shows what a deployment has left, and a redrive to nobody war
   const endpoint = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
   t.after(() => endpoint.close().closeAllConnections());
   await api("PUT", "/v1/topics/builds/groups/web", { settings: { maxDeliveries: 1, park: true } });
-  await send("builds", "old", { "Vqs-Deployment-Id": "dpl_1" });
+  const dead = await send("builds", "old", { "Vqs-Deployment-Id": "dpl_1" });
   await fail("builds", "web", (await receive("builds", "web"))[0], "no");
   await api("POST", "/v1/subscriptions", { topic: "builds", consumerGroup: "web", deploymentId: "dpl_2", url: `http://127.0.0.1:${endpoint.address().port}/` });
   await send("builds", "new", { "Vqs-Deployment-Id": "dpl_2", "Vqs-Delay-Seconds": 3600 });
@@ -335,6 +335,19 @@ test("the overview shows what a deployment has left, and a redrive to nobody war
   await follow("1", region("Deployments"));
   await region("Messages").getByRole("row", { name: /dpl_1 old no$/ }).waitFor();
   await screenshot("dead-letters");
+  const warnsFirst = async (button, within) => {
+    await click(button, within);
+    await see(/no subscription/i, dialog());
+    await screenshot("redrive-plan");
+    await confirm("Cancel");
+    assert.equal((await group("builds/groups/web")).parked, 1);
+  };
+  await warnsFirst("Redrive all");
+  await warnsFirst("Redrive", region("By reason"));
+  await follow(dead, region("Messages"));
+  await region("Timeline").waitFor();
+  await warnsFirst("Redrive");
+  await page.goBack();
   await click("Redrive all");
   await confirm("Redrive");
   await see(/no subscription/i, page.locator(".toast .notice"));
@@ -356,8 +369,13 @@ test("hand a pruned deployment's dead letter to the current one", async (t) => {
     if (previous) await api("POST", `/v1/subscriptions/${previous}/retire`);
     previous = id;
   }
+  await api("PUT", "/v1/topics/exports/groups/poller", {});
+  await send("exports", "x", { "Vqs-Deployment-Id": "old" });
   await open("subscriptions");
-  await click("Hand over", region("Deployments").getByRole("row", { name: /^old of shop Retiring 0 0 0 1/ }));
+  await click("Hand over", region("Deployments").getByRole("row", { name: /^old of shop Retiring 0 1 0 1/ }));
+  await see("old waits for the consumers that poll", dialog());
+  assert.deepEqual(paths, ["/old"]);
+  await api("DELETE", "/v1/topics/exports");
   await confirm("Hand over");
   await see("Handed over, with 1 dead letter.");
   await region("Deployments").getByRole("row", { name: /^old of shop Retiring 0 0 0 0/ }).waitFor();

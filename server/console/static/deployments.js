@@ -1,6 +1,6 @@
 // What each deployment has left.
 
-import { change } from "./api.js";
+import { change, get } from "./api.js";
 import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { figure } from "./figures.js";
@@ -40,15 +40,23 @@ const stateBadge = (d) => (d.deploymentId ? badge(...states[d.state ?? (d.retiri
 const notices = (findings = []) => findings.map((f) => notice(f.severity === "info" ? "info" : "warn", f.message, sentence(f.fix)));
 
 /** @param {Deployment} d */
+const handOverPath = (d) =>
+  `v1/deployments/${encodeURIComponent(d.deploymentId)}/hand-over?application=${encodeURIComponent(d.application ?? "")}`;
+
+/** @param {Deployment} d */
 const handOverButton = (d) => button("Hand over", () => ask({
   title: `Hand over the messages of ${d.deploymentId}?`,
   content: h("p", {}, `The current deployment of ${d.application} gets its unfinished messages and dead letters. Make sure that the new code can handle them.`),
   action: "Hand over",
+  plan: async () => {
+    /** @type {{findings: PlanFinding[]}} */
+    const { findings } = await get(handOverPath(d));
+    return notices(findings);
+  },
   submit: async () => {
-    const path = `v1/deployments/${encodeURIComponent(d.deploymentId)}/hand-over?application=${encodeURIComponent(d.application ?? "")}`;
     for (let sum = 0; ;) {
       /** @type {{redriven: number, more?: boolean, findings?: PlanFinding[]}} */
-      const { redriven, more, findings } = await change("POST", path);
+      const { redriven, more, findings } = await change("POST", handOverPath(d));
       sum += redriven;
       if (more) continue;
       const done = `Handed over, with ${plural(sum, "dead letter")}.`;

@@ -2,7 +2,7 @@
 
 import { byId, h, patch } from "./dom.js";
 import { refresh } from "./location.js";
-import { button, errorNotice } from "./ui.js";
+import { button, errorNotice, notice } from "./ui.js";
 
 /** @param {Child} content */
 export function toast(content) {
@@ -30,6 +30,7 @@ export const select = (name, options) => h("select", { name }, options.map(([val
  * @property {string} action the label of the button that submits
  * @property {boolean} [danger]
  * @property {string} [typeToConfirm] a name that has to be typed first
+ * @property {(closed: AbortSignal) => Promise<Child>} [plan] returns the consequences, which are shown before the form can be submitted
  * @property {(value: (name: string) => string, closed: AbortSignal) => Promise<Child>} submit returns the notification of success
  */
 
@@ -37,12 +38,15 @@ export const select = (name, options) => h("select", { name }, options.map(([val
  * Opens a modal form. It stays open, with the error, if submitting fails.
  * @param {Form} form
  */
-export function ask({ title, content, action, danger, typeToConfirm, submit }) {
+export function ask({ title, content, action, danger, typeToConfirm, plan, submit }) {
   const closed = new AbortController();
+  const consequences = h("div", { "aria-live": "polite" }, h("small", {}, "Checking what this will do…"));
+  let planning = plan !== undefined;
+  const blocked = () => planning || (typeToConfirm !== undefined && typed.value !== typeToConfirm);
   const problem = h("div", { role: "alert" });
   /** @type {HTMLInputElement} */
-  const typed = h("input", { autocomplete: "off", spellcheck: "false", oninput: () => (confirm.disabled = typed.value !== typeToConfirm) });
-  const confirm = h("button", { class: danger ? "primary danger" : "primary", disabled: typeToConfirm !== undefined }, action);
+  const typed = h("input", { autocomplete: "off", spellcheck: "false", oninput: () => (confirm.disabled = blocked()) });
+  const confirm = h("button", { class: danger ? "primary danger" : "primary", disabled: blocked() }, action);
   /** @param {Event} event */
   const onsubmit = async (event) => {
     event.preventDefault();
@@ -62,6 +66,7 @@ export function ask({ title, content, action, danger, typeToConfirm, submit }) {
   const form = h("form", { onsubmit },
     h("h2", {}, title),
     content,
+    plan && consequences,
     typeToConfirm !== undefined && field(`Type ${typeToConfirm} to confirm`, typed),
     problem,
     h("div", { class: "actions" }, button("Cancel", () => dialog.close()), confirm));
@@ -72,4 +77,9 @@ export function ask({ title, content, action, danger, typeToConfirm, submit }) {
   /** @type {HTMLDialogElement} */
   const dialog = document.body.appendChild(h("dialog", { "aria-label": title, onclose }, form));
   dialog.showModal();
+  plan?.(closed.signal).catch((error) => notice("warn", "The consequences could not be checked.", error.message)).then((found) => {
+    patch(consequences, found);
+    planning = false;
+    confirm.disabled = blocked();
+  });
 }

@@ -3,16 +3,22 @@
 import { change, get, getGroup, pathOf } from "./api.js";
 import { ask, field, select } from "./dialog.js";
 import { h, patch } from "./dom.js";
-import { count, groupLabel, plural } from "./format.js";
+import { count, groupLabel, plural, sentence } from "./format.js";
 import { causeOf } from "./reasons.js";
 import { notice } from "./ui.js";
 
 const batchMax = 500;
+// planMax is the number of dead letters that are examined before a redrive.
+const planMax = 10_000;
 
 /** @typedef {{count: number, warning?: string}} Changed */
 
 /** @type {(text: string, warning?: string) => Child} */
 const outcome = (text, warning) => (warning ? notice("warn", text, warning) : text);
+
+/** @type {(warnings: (string | undefined)[]) => Child[]} */
+const notices = (warnings) =>
+  [...new Set(warnings.flatMap((text) => text?.split("\n") ?? []))].map((line) => notice("warn", "Before you redrive", sentence(line)));
 
 /**
  * @param {Row} group
@@ -22,6 +28,11 @@ export const redriveMessage = (group, messageId) => ask({
   title: "Redrive this message?",
   content: h("p", {}, `Group ${groupLabel(group.group)} receives it again, with a fresh allowance of deliveries.`),
   action: "Redrive",
+  plan: async () => {
+    /** @type {Changed} */
+    const result = await change("POST", `v1/${pathOf(group)}/parked/redrive`, { messageIds: [messageId], dryRun: true });
+    return notices([result.warning]);
+  },
   submit: async () => {
     /** @type {Changed} */
     const result = await change("POST", `v1/${pathOf(group)}/parked/redrive`, { messageIds: [messageId] });
@@ -50,7 +61,19 @@ async function* batches(path, verb, cause, until, size) {
     }
     return;
   }
-  // The API filters by a substring of the error, which would also select other causes. So the messages are named by ID.
+  yield* batchesOfCause(path, cause, until, size, apply);
+}
+
+/**
+ * The API filters by a substring of the error, which would also select other causes. So the messages are named by ID.
+ * @param {string} path
+ * @param {string} cause
+ * @param {string | undefined} until
+ * @param {number} size
+ * @param {(body: object) => Promise<Changed>} apply
+ * @returns {AsyncGenerator<Changed & {examined: number}>}
+ */
+async function* batchesOfCause(path, cause, until, size, apply) {
   let from = 0;
   do {
     /** @type {MessagePage<DeadLetter>} */
@@ -63,6 +86,30 @@ async function* batches(path, verb, cause, until, size) {
     }
     from = page.next;
   } while (from !== 0);
+}
+
+/**
+ * Returns the warnings of a dry run.
+ * @param {GroupDetail} group
+ * @param {string | undefined} cause all causes if undefined
+ * @param {AbortSignal} closed
+ */
+async function planRedrive(group, cause, closed) {
+  const path = `v1/${pathOf(group)}/parked`;
+  /** @type {(body: object) => Promise<Changed>} */
+  const dryRun = (body) => change("POST", `${path}/redrive`, { ...body, dryRun: true });
+  const warnings = [];
+  if (cause === undefined) {
+    warnings.push((await dryRun({ all: true, max: planMax })).warning);
+  } else {
+    let examined = 0;
+    for await (const batch of batchesOfCause(path, cause, undefined, batchMax, dryRun)) {
+      warnings.push(batch.warning);
+      examined += batch.examined;
+      if (examined >= planMax || closed.aborted) break;
+    }
+  }
+  return [notices(warnings), group.dead > planMax && h("small", {}, `Only the first ${count(planMax)} dead letters were checked.`)];
 }
 
 /**
@@ -85,6 +132,7 @@ export function changeDeadLetters(verb, group, selection) {
     ],
     action: label,
     danger: !redrive,
+    plan: redrive ? (closed) => planRedrive(group, selection?.cause, closed) : undefined,
     submit: async (value, closed) => {
       const perSecond = Number(value("rate"));
       const { detail, group: { dead } } = await getGroup(group.topicPath, group.groupPath);
