@@ -244,3 +244,15 @@ func TestQuotaOfRefused(t *testing.T) {
 	expect(t, send(), 201, "")
 	expect(t, send(), 429, "quota_exceeded")
 }
+
+func TestPublisherReadsOnlyTheRetentionOfItsTopics(t *testing.T) {
+	a := authenticator(t, map[string]string{"pub": "publish:orders"}, auth.Limits{})
+	_, base := start(t, Options{Backend: newNode(t), Authorizer: a})
+	token := []string{"Authorization", "Bearer pub-secret"}
+	call(t, "POST", base+"/api/v3/topic/orders", []byte("x"), token...)
+	for path, want := range map[string]int{"orders/retention": 200, "orders": 403, "bills/retention": 403} {
+		if r := call(t, "GET", base+"/v1/topics/"+path, nil, token...); r.status != want {
+			t.Errorf("%s: %d %s, want %d", path, r.status, r.body, want)
+		}
+	}
+}

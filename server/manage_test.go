@@ -77,6 +77,11 @@ func TestManageTopics(t *testing.T) {
 	if topic.Settings.RetentionDefaultSeconds != 3600 || topic.Settings.DepthMax != 3 || topic.Name != "orders" || topic.Settings.Paused {
 		t.Errorf("topic %+v", topic)
 	}
+	var retention wire.TopicRetention
+	m.do(200, "GET", "/v1/topics/orders/retention", "", &retention)
+	if retention != (wire.TopicRetention{RetentionDefaultSeconds: 3600}) {
+		t.Errorf("retention %+v", retention)
+	}
 	m.do(200, "PATCH", "/v1/topics/orders", `{"messageBytesMax":5}`, &topic)
 	if topic.Settings.RetentionDefaultSeconds != 3600 || topic.Settings.MessageBytesMax != 5 {
 		t.Errorf("a change of one setting: %+v", topic.Settings)

@@ -239,6 +239,17 @@ paths:
       responses:
         "204": {description: Done.}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/retention:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      tags: [topics]
+      operationId: showRetention
+      summary: The topic's retention settings, which the scope publish may also read.
+      responses:
+        "200":
+          description: The settings. 0 means the cluster's default.
+          content: {application/json: {schema: {$ref: "#/components/schemas/TopicRetention"}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/pause:
     parameters: [{$ref: "#/components/parameters/topic"}]
     post:
@@ -718,6 +729,12 @@ components:
         delayed: {type: integer, format: int64}
         expiringUnreached: {type: integer, format: int64, description: "Undelivered messages that will expire before their first delivery at the rate reachedPerSecond, which is 0 for a paused group; what its receives skip (excludeDeployments) is not counted."}
     # The server replaces x-settings with the rows of internal/settings/table.go.
+    TopicRetention:
+      type: object
+      required: [retentionDefaultSeconds, retentionMaxSeconds]
+      properties:
+        retentionDefaultSeconds: {type: integer}
+        retentionMaxSeconds: {type: integer}
     TopicSettings: {type: object, x-settings: topic}
     GroupSettings: {type: object, x-settings: group}
     TopicChange: {type: object, additionalProperties: false, x-settings: topic}

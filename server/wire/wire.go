@@ -279,6 +279,12 @@ type Topic struct {
 	Settings TopicSettings `json:"settings"`
 }
 
+// TopicRetention is the part of TopicSettings that a publisher may read.
+type TopicRetention struct {
+	RetentionDefaultSeconds int64 `json:"retentionDefaultSeconds"`
+	RetentionMaxSeconds     int64 `json:"retentionMaxSeconds"`
+}
+
 // TopicSettings are a topic's configuration. 0 means that the cluster's default or limit applies.
 type TopicSettings struct {
 	Paused                  bool   `json:"paused"`

@@ -145,13 +145,18 @@ function topicSettings(topic) {
   return settings.catch(() => null);
 }
 
-// A topic that does not exist yet has the defaults. A token without the scope receive cannot read the settings.
+// A topic that does not exist yet has the defaults. A token with only the scope publish may read only its retention.
 /** @type {(topic: string) => Promise<TopicSettings | null>} */
 async function readTopicSettings(topic) {
-  const response = await callTercet(`/v1/topics/${encodeURIComponent(topic)}`);
+  const path = `/v1/topics/${encodeURIComponent(topic)}`;
+  const whole = await callTercet(path);
+  const denied = whole.status === 403;
+  if (denied) await whole.text();
+  const response = denied ? await callTercet(`${path}/retention`) : whole;
   const body = JSON.parse(await response.text());
-  if (response.ok || body.code === "topic_not_found") return body.settings ?? {};
-  if (response.status === 403) return null;
+  if (response.ok) return denied ? body : body.settings;
+  if (body.code === "topic_not_found") return {};
+  if (denied && [403, 404].includes(response.status)) return null; // an older release lacks that route
   throw new Error(`cannot read topic ${topic}: HTTP ${response.status}`);
 }
 

@@ -64,6 +64,7 @@ func Routes(o Options) []Route {
 
 		{"GET", "/v1/topics", auth.Observe | request.SomeTopics, need.Read, listTopics},
 		{"GET", "/v1/topics/{topic}", auth.Observe, need.Read, showTopic},
+		{"GET", "/v1/topics/{topic}/retention", auth.Publish | auth.Observe, need.Read, showRetention},
 		{"PUT", "/v1/topics/{topic}", auth.Admin, need.Leader, createTopic},
 		{"PATCH", "/v1/topics/{topic}", auth.Admin, need.Leader, changeTopic},
 		{"DELETE", "/v1/topics/{topic}", auth.Admin, need.Leader, deleteTopic},

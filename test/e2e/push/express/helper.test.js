@@ -136,19 +136,21 @@ test("a delayed message has a day after it is due, where the topic allows", asyn
   }
 });
 
-test("a failure to read the topic never shortens its retention, and is not cached", async (t) => {
+test("a failed read of the topic never shortens its retention and is not cached, and the scope publish suffices", async (t) => {
   const fetched = t.mock.method(globalThis, "fetch").mock;
   const retention = async (topic, delaySeconds) => {
     const { messageId } = await send(topic, 1, { delaySeconds });
     const message = await call("GET", `/v1/topics/${topic}/messages/${messageId}`);
     return (Date.parse(message.expiresAt) - Date.parse(message.publishedAt)) / 1000;
   };
-  for (const topic of ["long", "unreadable"]) await call("PUT", `/v1/topics/${topic}`, { retentionDefaultSeconds: 5 * DAY });
+  for (const topic of ["long", "publish-only"]) await call("PUT", `/v1/topics/${topic}`, { retentionDefaultSeconds: 5 * DAY });
   for (const status of [503, 429, 404, null]) {
     fetched.mockImplementationOnce(async () => (status ? Response.json({}, { status }) : Promise.reject(new Error("timeout"))));
     assert.equal(await retention("long", 60), 5 * DAY);
   }
   assert.equal(await retention("long", 5 * DAY), 6 * DAY);
   process.env.TERCET_TOKEN = env.PUBLISH_TOKEN;
-  assert.equal(await retention("unreadable", 60), 5 * DAY);
+  assert.equal(await retention("publish-only", 60), 5 * DAY);
+  assert.equal(await retention("publish-only", 5 * DAY), 6 * DAY);
+  assert.equal(await retention("publish-only-new", 2 * DAY), 3 * DAY);
 });
