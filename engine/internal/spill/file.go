@@ -3,6 +3,7 @@ package spill
 import (
 	"errors"
 	"io"
+	"time"
 )
 
 const (
@@ -43,12 +44,16 @@ func (p *Pool) read(f *frame) error {
 		return errors.New("the file is closed")
 	}
 	p.work.Reads++
-	if n, err := p.file.ReadAt(f.bytes(), f.id.position()); n < pageBytes {
+	began := time.Now()
+	n, err := p.file.ReadAt(f.bytes(), f.id.position())
+	p.work.Waited += time.Since(began)
+	if n < pageBytes {
 		return err
 	}
 	if f.sum != f.checksum(f.id) {
 		return errors.New("wrong checksum")
 	}
+	f.header = f.words[0]
 	return nil
 }
 

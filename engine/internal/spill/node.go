@@ -10,8 +10,8 @@ type node struct {
 // A link ends each record of an inner node. It has the child's page in the low half, and its number of keys in the high half.
 const oneKey = 1 << 32
 
-func (n node) count() int    { return int(uint32(n.words[0])) }
-func (n node) gap() int      { return int(n.words[0] >> 32) }
+func (n node) count() int    { return int(uint32(n.header)) }
+func (n node) gap() int      { return int(n.header >> 32) }
 func (n node) capacity() int { return (pageWords - 1) / n.width }
 func (n node) full() bool    { return (n.count()+1)*n.width >= pageWords }
 
@@ -23,7 +23,10 @@ func (n node) records(from, to int) []uint64 {
 func (n node) link(i int) *uint64 { return &n.words[n.gap()+(i+1)*n.width] }
 func (n node) child(i int) pageID { return pageID(*n.link(i)) }
 
-func (n node) resize(gap, count int) { n.words[0], n.dirty = uint64(gap)<<32|uint64(count), true }
+func (n node) resize(gap, count int) {
+	n.header = uint64(gap)<<32 | uint64(count)
+	n.words[0], n.dirty = n.header, true
+}
 
 // addKeys changes a child's number of keys.
 func (n node) addKeys(i, keys int) {

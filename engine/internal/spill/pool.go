@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 	"unsafe"
 
 	"github.com/cespare/xxhash/v2"
@@ -45,6 +46,8 @@ type Config struct {
 type Work struct {
 	Visits int64 // accesses to pages
 	Reads  int64 // of pages from the file
+	// Waited is the duration of those reads. Nothing else tells the page cache from a slow disk.
+	Waited time.Duration
 }
 
 // pageID is a page's position in the file, from 1.
@@ -62,6 +65,8 @@ func (p *page) checksum(id pageID) uint64 { return xxhash.Sum64(p.bytes()[:8*pag
 // frame is a page in memory.
 type frame struct {
 	*page
+	// header copies a node's first word. Pages are aligned, so those words would compete for the same few lines of the CPU's cache.
+	header      uint64
 	id          pageID
 	slot        int // index in Pool.clock
 	used, dirty bool
