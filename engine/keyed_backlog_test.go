@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/spill"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
@@ -74,11 +74,23 @@ var backlogQueries = []struct {
 	{"browse", Query{Kind: QueryBrowse, Topic: "t", Group: "g", Max: 100, Filter: MessageFilter{State: StateParked}}},
 }
 
+// prepare applies the command that a leader would propose in place of a receive, and reports whether there was one.
+func (l *testLog) prepare(receive Command) bool {
+	step := l.e.Integrity().(*handle.Handle).Preparation(receive.AppendTo(nil), l.now.Cluster, false)
+	if step != nil {
+		l.apply(step)
+	}
+	return step != nil
+}
+
 // changeBacklog applies each kind of change to a backlog, and a receive after it. measure runs each log entry.
 func changeBacklog(l *testLog, measure func(change string, entry func())) {
 	var last StreamID
 	change := func(name string, c Command) {
 		for _, c := range []Command{c, &Receive{Topic: "t", Group: "g", Deployment: "new", Max: 10, Visibility: time.Second}} {
+			for more := c.Kind() == CmdReceive; more; {
+				measure(name, func() { more = l.prepare(c) })
+			}
 			measure(name, func() {
 				r := l.apply(c)[0]
 				if r.Code != errs.OK {
@@ -113,7 +125,7 @@ func changeBacklog(l *testLog, measure func(change string, entry func())) {
 }
 
 // scaledDown makes a backlog of scaledMessages as large, against the segments and the memory, as one of millions.
-var scaledDown = Options{segmentMessages: 1024, scanLimit: 100, indexBytes: 512 << 10}
+var scaledDown = Options{segmentMessages: 1024, scanLimit: 200, indexBytes: 512 << 10}
 
 const scaledMessages = 30_000
 
@@ -162,10 +174,11 @@ func TestNoStepGrowsWithAKeyedBacklog(t *testing.T) {
 			changeBacklog(l, func(change string, entry func()) {
 				m := meter(t.Context(), l)
 				entry()
-				// These make the next receive pass the keys that span deployments and are now blocked or empty: see docs/keys.md.
-				if shape.name != "spanning" || !slices.Contains([]string{"exclude", "xtrim", "setid", "expiry"}, change) {
-					check(change, m)
+				m.endStep()
+				if shape.name == "spanning" {
+					m.most.Reads = 0 // a step of preparation bounds their duration instead
 				}
+				check(change, m)
 			})
 		})
 	}
@@ -211,8 +224,8 @@ func TestKeysOfALargeBacklog(t *testing.T) {
 }
 
 func TestAnEntryMovesTheLookAheadByOneBudget(t *testing.T) {
-	for level, expected := range map[uint32]string{feature.Level7: "[240 400]", feature.Level8: "[18 36]"} {
-		l := openBacklog(t, level, Options{scanLimit: 47}, GroupSettings{}) // enough for a block and 80 keys, or 18
+	for level, expected := range map[uint32]string{feature.Level7: "[240 400]", feature.Level8: "[7 14]"} {
+		l := openBacklog(t, level, Options{scanLimit: 47}, GroupSettings{}) // enough for a block and 80 keys, or 7
 		p := &Publish{Topic: "t"}
 		for i := range 1000 {
 			p.Messages = append(p.Messages, keyedMessage(HeaderKey, strconv.Itoa(i)))

@@ -297,6 +297,9 @@ func TestKeyedReplicasAgree(t *testing.T) {
 		do := func(c Command) Result {
 			t.Helper()
 			b.now = a.now
+			for c.Kind() == CmdReceive && a.prepare(c) {
+				b.append(a.entries[len(a.entries)-1])
+			}
 			x, y := a.do(c), b.do(c)
 			_, hashA := a.e.StateHash()
 			if _, hashB := b.e.StateHash(); !bytes.Equal(AppendResult(nil, &x), AppendResult(nil, &y)) || hashA != hashB {

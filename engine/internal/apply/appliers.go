@@ -64,6 +64,7 @@ func init() {
 		proto.CmdUploadAbort:   proto.Decoded(infallible(queue.AbortUpload)),
 		proto.CmdGroupOverride: proto.Decoded(queue.OverrideGroup),
 		proto.CmdLose:          proto.Decoded(queue.Lose),
+		proto.CmdPrepare:       proto.Decoded(infallible(queue.Prepare)),
 		proto.CmdHold:          applyHold,
 
 		proto.CmdConditionalPublish: applyConditionalPublish,

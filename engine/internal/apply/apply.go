@@ -115,6 +115,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 		}
 	}
 	sh.Groups.FoldNextGroup()
+	sh.Groups.FoldLargeGroups()
 	sh.Groups.Recount()
 	if err := waiter.ReportDeliverable(sh.Groups); err != nil {
 		return results, err

@@ -84,10 +84,8 @@ func ScanUnreadOf(gs *group.Set, g *group.Group, dep, off uint64, now int64) (*b
 		if err != nil || b == nil {
 			return nil, 0, after, err
 		}
-		for at := max(from, b.Base); at < min(b.End(), to); at++ {
-			if i := uint32(at - b.Base); b.Dep(i) == dep && b.Expiry(i) > now && !g.Topic.Removed(at) {
-				return b, i, after, nil
-			}
+		if i, ok := firstOf(g, b, dep, from, to, now); ok {
+			return b, i, after, nil
 		}
 	}
 	return gs.UnreadOf(g, dep, off, now)

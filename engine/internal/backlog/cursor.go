@@ -45,20 +45,10 @@ func FirstUnread(ts *topic.Set, g *group.Group, off uint64, now int64, pending, 
 	}
 }
 
-// FirstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. Its scan is bounded.
+// FirstUndeliveredOf returns the first live, undelivered message of a deployment below offset end. After skipping too many
+// delivered messages it returns the next one regardless.
 func FirstUndeliveredOf(gs *group.Set, g *group.Group, dep, end uint64, now int64) (*block.Block, uint32, error) {
-	return firstUndeliveredWithin(gs, g, dep, 0, end, gs.Store.ScanLimit(), now)
-}
-
-// FirstUndeliveredFrom returns the first live, undelivered message of a deployment in [off, end), or a nil block. Its scan is not bounded.
-func FirstUndeliveredFrom(gs *group.Set, g *group.Group, dep, off, end uint64, now int64) (*block.Block, uint32, error) {
-	return firstUndeliveredWithin(gs, g, dep, off, end, math.MaxInt, now)
-}
-
-// firstUndeliveredWithin returns the first live, undelivered message of a deployment in [off, end). After skipping skips delivered messages it returns
-// the next one regardless.
-func firstUndeliveredWithin(gs *group.Set, g *group.Group, dep, off, end uint64, skips int, now int64) (*block.Block, uint32, error) {
-	for ; ; off, skips = off+1, skips-1 {
+	for off, skips := uint64(0), gs.Store.ScanLimit(); ; off, skips = off+1, skips-1 {
 		b, i, after, err := gs.UnreadOf(g, dep, off, now)
 		if err != nil || b == nil {
 			return nil, 0, err
@@ -109,7 +99,8 @@ func (l *SkippedIterator) Next(gs *group.Set, g *group.Group, now int64) (*block
 		if !p.Behind() {
 			continue
 		}
-		b, i, err := FirstUndeliveredFrom(gs, g, dep, l.from, p.End(), now)
+		search := NewSearch(gs, g, math.MaxInt, now)
+		b, i, err := search.Next(dep, l.from, p.End())
 		if err != nil {
 			return nil, 0, err
 		}

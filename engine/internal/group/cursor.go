@@ -33,7 +33,7 @@ func (g *Group) Advance(next uint64) {
 	}
 	if g.ahead > 0 {
 		for c := range g.ChunksIn(g.next, next) {
-			if !g.passDeadLetters(c, g.next, next, passes) {
+			if passed := g.passEvicted(c, g.next, next, passes); !passed {
 				g.EachIn(c, g.next, next, pass)
 			}
 		}
@@ -207,7 +207,7 @@ func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 		gs.Audit(g).beforeSeek(next, kept)
 	}
 	notDead := func(kind EntryKind, _ uint32) bool { return kind != KindDeadLetter }
-	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead, except: kept})
+	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead, except: kept, sparesNone: g.clearedBySeek(next)})
 	g.lastID = pos
 	if g.resetCursors(next); g.aside != nil {
 		gs.passAside(g)
@@ -229,5 +229,12 @@ func (gs *Set) keptBySeek(g *Group, start *proto.Start, next uint64) func(uint64
 	}
 	return func(off uint64, l *Lease) bool {
 		return !l.Idle() && !g.Topic.Removed(off) && (off < next || a.outlivesMessage(off, l))
+	}
+}
+
+// clearedBySeek selects the evicted chunks in which keptBySeek finds nothing.
+func (g *Group) clearedBySeek(next uint64) func(*Chunk) bool {
+	return func(c *Chunk) bool {
+		return c.Base >= next && !g.keepsIn(c) || !c.Summary.has(func(k entryClass) bool { return k.kind.Pending() })
 	}
 }

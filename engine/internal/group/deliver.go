@@ -1,6 +1,7 @@
 package group
 
 import (
+	"math"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
@@ -48,11 +49,20 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 	return append(ds, d), true
 }
 
+// RemovedMax returns how many retries of trimmed or deleted messages one receive may drop. The next one continues.
+func (gs *Set) RemovedMax() int {
+	if gs.Store.Level < feature.Level8 {
+		return math.MaxInt
+	}
+	return 4 * SkipsMax
+}
+
 // FinishReceive counts the deliveries of one receive against the group's rate, and records their
 // consumer and ages.
 func (gs *Set) FinishReceive(g *Group, ds []proto.Delivery, consumer []byte) {
 	now := gs.Store.Stamp
 	g.TakeTokens(len(ds), now.Cluster)
+	gs.Weigh(g)
 	gs.Past.RecordConsumer(ds, consumer)
 	for i := range ds {
 		g.Ages.note(now.Cluster, now.Wall-ds[i].PublishedAt)

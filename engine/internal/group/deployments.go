@@ -186,7 +186,8 @@ func (g *Group) Pass(dep uint64, p *Partition, next uint64) {
 	}
 	if g.ahead > 0 {
 		for c := range g.ChunksIn(first, next) {
-			if g.passDeadLetters(c, first, next, func(other, _ uint64) bool { return other == dep }) {
+			passes := func(other, _ uint64) bool { return other == dep }
+			if passed := g.passEvicted(c, first, next, passes); passed {
 				continue
 			}
 			if !c.Evicted() || c.Summary.has(func(k entryClass) bool { return k.dep == dep }) {

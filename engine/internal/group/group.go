@@ -78,8 +78,9 @@ type Group struct {
 	hasWaiters   bool         // a long poll has waited for this group on this node; stays set after the poll ends
 	reportedDue  int64        // the due time last reported by NextDue or in Effects
 	scheduledDue int64        // the time of the group's earliest timer in Set.due, which rechecks its long polls
-	number       uint64       // index in Set.All
-	touched      uint64       // Raft index at which the group was last queued for a check of its long polls
+	listed       listing
+	number       uint64 // index in Set.All
+	touched      uint64 // Raft index at which the group was last queued for a check of its long polls
 	// Ages tracks the recent peak of message age at delivery, in milliseconds. Counts tracks the recent peak of the delivery counts of
 	// finished messages.
 	Ages, Counts peak

@@ -35,6 +35,8 @@ type keyedGroup struct {
 type KeyIndex interface {
 	// LeaseChanged reports that the unacknowledged message at an offset has changed or is gone.
 	LeaseChanged(off uint64)
+	// ChunkRemoved is LeaseChanged for all offsets of a chunk.
+	ChunkRemoved(from, to uint64)
 	// KeyChanged reports a change of a message key's token bucket.
 	KeyChanged(key uint64)
 	// Withdrawn reports that a message of a key is being deleted or set aside.
@@ -47,6 +49,8 @@ type KeyIndex interface {
 	PrecedenceChanged()
 	// Reorder reports any other change of the delivery order.
 	Reorder()
+	// Size estimates the most work that changes can cause, in keys.
+	Size() int
 	// Release frees the pages of an index that is no longer used.
 	Release()
 }

@@ -314,6 +314,10 @@ func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
 	l.Add(off, from, from-off)
 	given := t.MarksIn(from, t.Next())
 	for c := range g.ChunksIn(from, t.Next()) {
+		if c.Evicted() && c.Base >= from && c.Summary.Current(a.Now) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
+			given += uint64(c.live)
+			continue
+		}
 		g.EachIn(c, from, t.Next(), func(off uint64, entry *Lease) {
 			if _, there := g.View(off, entry, a.Now); there && !t.Removed(off) {
 				given++
@@ -348,6 +352,7 @@ func (a Auditor) beforeSeek(to uint64, kept func(uint64, *Lease) bool) {
 			}
 		})
 	}
-	g.RemoveAll(Removal{from: to, To: order.Endless, Wanted: pending, except: kept, Stored: true, Lost: proto.NotLost})
+	g.RemoveAll(Removal{from: to, To: order.Endless, Wanted: pending, except: kept, sparesNone: g.clearedBySeek(to),
+		Stored: true, Lost: proto.NotLost})
 	g.RemoveAll(Removal{To: order.Endless, Wanted: pending, except: kept, Lost: proto.LostSkipped})
 }

@@ -193,6 +193,7 @@ func (p *pager) open(c *Chunk) *Chunk {
 }
 
 func (p *pager) read(c *Chunk) *Chunk {
+	p.gs.Store.RowsRead.Add(1)
 	read, err := p.decode(c)
 	if err != nil {
 		store.MustRead(fmt.Errorf("engine: reading unacknowledged messages of group %q at offset %d: %w", c.group.Name, c.Base, err))

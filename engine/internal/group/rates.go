@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine/internal/rate"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/internal/feature"
 )
 
 type rateLimits struct {
@@ -31,7 +32,21 @@ func (g *Group) setRates() {
 	if l := keyRateOf(&g.Settings); l != g.keyRates.Limit() {
 		g.tellIndex(g.reportBuckets)
 		g.keyRates.SetLimit(l)
+		g.sortKeyBuckets()
 	}
+}
+
+// sortKeyBuckets continues a change of the key rate. Below feature level 8 it finishes it.
+func (g *Group) sortKeyBuckets() {
+	if g.keyRates.Unsorted() == 0 {
+		return
+	}
+	n := g.keyRates.Len()
+	if *g.level >= feature.Level8 {
+		n = g.pager.gs.Store.ScanLimit()/32 + 1
+	}
+	g.keyRates.Sort(n)
+	g.dirty = true
 }
 
 // reportedBucketsMax is the number of buckets up to which reportBuckets names their keys.
@@ -104,7 +119,9 @@ const keyBucketsPerEntry = 256
 // group, because all replicas must drop the same buckets.
 func (gs *Set) ExpireKeyBuckets() {
 	if n := uint64(len(gs.keyRated)); n > 0 {
-		gs.expireKeyBuckets(gs.keyRated[gs.Store.Index%n], keyBucketsPerEntry)
+		g := gs.keyRated[gs.Store.Index%n]
+		g.sortKeyBuckets()
+		gs.expireKeyBuckets(g, keyBucketsPerEntry)
 	}
 }
 

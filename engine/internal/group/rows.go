@@ -59,7 +59,9 @@ func (g *Group) AppendRow(b []byte) []byte { return g.appendRowWith(b, g.Lost, g
 func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) []byte {
 	more := !DefaultSettings(&g.Settings)
 	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
-	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil, len(g.roster.foreign) > 0, g.parking != nil))
+	unsorted := g.keyRates.Unsorted()
+	b = append(b, store.RowVersion,
+		proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil, len(g.roster.foreign) > 0, g.parking != nil, unsorted != 0))
 	b = codec.AppendBytes(b, g.Name)
 	b = proto.AppendStreamID(b, g.lastID)
 	b = binary.AppendUvarint(b, g.next)
@@ -91,6 +93,9 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) [
 	if g.parking != nil {
 		b = g.parking.append(b)
 	}
+	if unsorted != 0 {
+		b = binary.AppendUvarint(b, unsorted)
+	}
 	return g.streamGroup.append(b)
 }
 
@@ -100,7 +105,7 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 	if v := r.Byte(); v != store.RowVersion {
 		return nil, store.RowError(store.RowGroup, v)
 	}
-	f := r.Flags(7)
+	f := r.Flags(8)
 	g := New(t, r.Text(), inc)
 	g.lastID, g.next, g.epoch = r.StreamID(), r.Uvarint(), r.Uvarint()
 	g.delivered, g.redelivered, g.acked = r.Uvarint(), r.Uvarint(), r.Uvarint()
@@ -133,6 +138,9 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 		g.parking = parseParking(&r)
 	}
 	g.derive()
+	if f&128 != 0 {
+		g.keyRates.LoadUnsorted(r.Uvarint())
+	}
 	g.streamGroup = parseStreamGroup(&r)
 	return g, r.Err()
 }

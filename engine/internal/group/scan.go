@@ -77,6 +77,8 @@ type Removal struct {
 	Wanted func(kind EntryKind, consumer uint32) bool
 	// except, if set, spares single entries.
 	except func(off uint64, l *Lease) bool
+	// sparesNone, if set, recognizes evicted chunks of which except would spare nothing.
+	sparesNone func(*Chunk) bool
 	// Owner, if not 0, is the one consumer whose messages are removed. It lets RemoveAll skip chunks that have none of them.
 	Owner uint32
 	// Stored, if set, skips entries whose message has been removed from the topic.
@@ -103,9 +105,17 @@ func (g *Group) RemoveAll(r Removal) int {
 				continue
 			}
 			live, end := c.live, g.EndOf(c)
-			whole := r.except == nil && r.from <= c.Base && end <= r.To && !(r.Stored && g.Topic.MarksIn(c.Base, end) > 0) &&
+			unspared := r.except == nil || r.sparesNone != nil && r.sparesNone(c)
+			whole := unspared && r.from <= c.Base && end <= r.To && !(r.Stored && g.Topic.MarksIn(c.Base, end) > 0) &&
 				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
-			if whole && !g.recordsOffsets(r.Lost) && g.discard(c, func(EntryKind) proto.LossReason { return r.Lost }) {
+			// The summary names the lost offsets only if all are.
+			records := g.recordsOffsets(r.Lost)
+			named := live == 1<<g.shift && !s.has(func(k entryClass) bool { return k.kind == KindAcked })
+			discarded := whole && (!records || named) && g.discard(c, func(EntryKind) proto.LossReason { return r.Lost })
+			if discarded {
+				if records {
+					g.losses.Record(c.Base, end, r.Lost)
+				}
 				n += live
 				continue
 			}
@@ -127,4 +137,18 @@ func (g *Group) firstOffset() uint64 {
 		return c.Base + uint64(c.Summary.classes[0].low)
 	}
 	return c.offset(&c.slots[slices.IndexFunc(c.slots, func(l Lease) bool { return l.state != slotFree })])
+}
+
+// NextUntracked returns the first offset from off on that has no entry. It does not read full chunks.
+func (g *Group) NextUntracked(off uint64) uint64 {
+	for {
+		switch c := g.chunk(off); {
+		case c != nil && c.live == 1<<g.shift:
+			off = g.EndOf(c)
+		case g.Find(off) != nil:
+			off++
+		default:
+			return off
+		}
+	}
 }

@@ -27,6 +27,7 @@ type Set struct {
 	keyRated      []*Group // the groups with a key rate, sorted by Inc
 	sweeping      []*Group // includes the groups with a scheduled sweep, sorted by Inc
 	parking       parkingSchedule
+	large         largeGroups
 	slots         slotPool
 	Pager         pager
 	Limit         shardLimit
@@ -53,6 +54,7 @@ func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
 // Reset forgets all groups.
 func (gs *Set) Reset() {
 	gs.sweeping = nil
+	gs.large.clear()
 	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
 	gs.slots, gs.Pager = slotPool{}, pager{gs: gs}
@@ -184,6 +186,7 @@ func (gs *Set) FoldNextGroup() {
 	}
 	if g := gs.All[gs.foldAt]; g != nil {
 		g.Fold(gs.Store.Stamp.Cluster, limits.FoldPerCommandMax)
+		gs.Weigh(g)
 	}
 	gs.foldAt++
 }
@@ -203,6 +206,7 @@ func (gs *Set) Drop(g *Group) {
 	g.keyRates.SetLimit(rate.Limit{})
 	gs.listKeyRated(g, false)
 	gs.listParking(g, false)
+	gs.large.list(g, listing{})
 	gs.Pager.forget(g)
 	gs.Topics.MarkMetadataChanged(g.Topic)
 	gs.touched = slices.DeleteFunc(gs.touched, func(o *Group) bool { return o == g })

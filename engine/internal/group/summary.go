@@ -185,15 +185,21 @@ func (g *Group) aheadWhere(c *Chunk, matches func(dep, off uint64) bool) (n int,
 	return n, true
 }
 
-// passDeadLetters lets a cursor that moves over [from, to) pass an evicted chunk of dead letters without
-// reading it, and reports whether it could. passes selects the cursor's deployments, as in aheadWhere.
-func (g *Group) passDeadLetters(c *Chunk, from, to uint64, passes func(dep, off uint64) bool) bool {
-	if !c.Evicted() || c.Base < from || g.EndOf(c) > to || c.Summary.has(func(k entryClass) bool { return k.kind != KindDeadLetter }) {
+// passEvicted lets a cursor that moves over [from, to) pass an evicted chunk of only dead letters, or only acknowledged messages,
+// without reading it. It reports whether it could. passes selects the cursor's deployments, as in aheadWhere.
+func (g *Group) passEvicted(c *Chunk, from, to uint64, passes func(dep, off uint64) bool) bool {
+	if !c.Evicted() || c.Base < from || g.EndOf(c) > to {
 		return false
 	}
-	n, ok := g.aheadWhere(c, passes)
-	g.ahead -= n
-	return ok
+	only := func(kind EntryKind) bool { return !c.Summary.has(func(k entryClass) bool { return k.kind != kind }) }
+	switch n, ok := g.aheadWhere(c, passes); {
+	case only(KindDeadLetter):
+		g.ahead -= n
+		return ok
+	case only(KindAcked) && n == c.live:
+		return g.discard(c, EntryKind.lossOnExpiry)
+	}
+	return false
 }
 
 // discard removes all messages of an evicted chunk without reading them. It does nothing and returns false if one of the group's cursors
@@ -222,9 +228,7 @@ func (g *Group) discard(c *Chunk, lost func(EntryKind) proto.LossReason) bool {
 		}
 	}
 	if g.keyIndex != nil && c.Summary.has(func(k entryClass) bool { return k.kind != KindAcked }) {
-		for off := c.Base; off < g.EndOf(c); off++ {
-			g.entryChanged(off)
-		}
+		g.keyIndex.ChunkRemoved(c.Base, g.EndOf(c))
 	}
 	g.ahead -= ahead
 	g.tracked -= c.live

@@ -5,7 +5,10 @@ import "tercet.dev/tercet/engine/internal/spill"
 // changes holds the changes of a group that its index has not processed yet.
 type changes struct {
 	changed workList // the offsets of the unacknowledged messages whose state has changed
-	keys    workList // the message keys to rank again
+	// chunks holds the first offsets of the chunks that are gone as a whole. Each covered chunkSize offsets.
+	chunks    workList
+	chunkSize uint64
+	keys      workList // the message keys to rank again
 	// trimmed is set if XTRIM has removed messages, reordered if any rank may be wrong, and deployed if the precedence of a
 	// deployment may have changed.
 	trimmed, reordered, deployed bool
@@ -13,6 +16,12 @@ type changes struct {
 
 // LeaseChanged implements group.KeyIndex.
 func (c *changes) LeaseChanged(off uint64) { c.changed.push(off) }
+
+// ChunkRemoved implements group.KeyIndex.
+func (c *changes) ChunkRemoved(from, to uint64) {
+	c.chunks.push(from)
+	c.chunkSize = to - from
+}
 
 // KeyChanged implements group.KeyIndex.
 func (c *changes) KeyChanged(key uint64) { c.keys.push(key) }
@@ -38,13 +47,14 @@ func (x *Index) Withdrawn(key uint64) {
 	}
 }
 
-// workList is an unordered list that may drop duplicates.
+// workList is a list that may drop duplicates. It mostly keeps their order, in which the trees are cheapest to change.
 type workList struct {
-	few  []uint64
-	rest spill.Set[uint64]
+	few   []uint64
+	taken int // from the front of few
+	rest  spill.Set[uint64]
 }
 
-const fewMax = 256
+const fewMax = 1024
 
 func (w *workList) push(v uint64) {
 	if len(w.few) < fewMax {
@@ -55,12 +65,18 @@ func (w *workList) push(v uint64) {
 }
 
 func (w *workList) pop() (v uint64, ok bool) {
-	if n := len(w.few) - 1; n >= 0 {
-		v, w.few = w.few[n], w.few[:n]
+	if len(w.few) > 0 {
+		v = w.few[w.taken]
+		w.taken++
+		if w.taken == len(w.few) {
+			w.few, w.taken = w.few[:0], 0
+		}
 		return v, true
 	}
-	if v, _, ok = w.rest.First(); ok {
-		w.rest.Delete(v)
+	if w.rest.Len() == 0 {
+		return 0, false
 	}
-	return v, ok
+	v, _, _ = w.rest.First()
+	w.rest.Delete(v)
+	return v, true
 }

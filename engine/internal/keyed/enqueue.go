@@ -90,6 +90,7 @@ type role uint8
 const (
 	follower role = iota // its queue has an earlier message in the segment
 	leader
+	inactiveLeader // its key is known to stay inactive
 	spanningLeader // its key is ordered, and has messages of another deployment
 )
 
@@ -174,18 +175,26 @@ func (x *Index) insert(s *segment, a *batch) {
 	a.roles = resized(a.roles, len(a.entries))
 	clear(a.roles)
 	mixed := x.backlog.mixed()
+	merges := x.queues.Len() < len(firsts) && !mixed && !x.g.Settings.Fair && !x.g.HasKeyRate() // cheaper than a search for each key
+	var active uint64
 	for _, p := range firsts {
 		a.roles[p.position] = leader
+		if merges && active < p.key {
+			active = x.activeFrom(p.key)
+		}
+		if merges && p.key != active && p.key != x.current.key {
+			a.roles[p.position] = inactiveLeader
+		}
 		if mixed && x.g.Orders(p.key) && x.backlog.hasSibling(p.queueID) {
 			a.roles[p.position] = spanningLeader
 		}
 	}
-	inactive, anyActive := a.entries[:0], mixed || x.queues.Len()+len(x.current.queues) > 0 || x.g.Settings.Fair || x.g.HasKeyRate()
+	inactive := a.entries[:0]
 	for i, role := range a.roles {
 		if role == follower {
 			continue
 		}
-		taken := anyActive && x.offer(&a.entries[i], role)
+		taken := role != inactiveLeader && x.offer(&a.entries[i], role)
 		if !taken {
 			inactive = append(inactive, a.entries[i])
 		}

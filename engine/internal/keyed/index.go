@@ -34,7 +34,8 @@ type Index struct {
 	queues  spill.Tree[queueID, queueState]
 	current currentKey
 	// pending holds the group's leased messages and waiting retries, by offset.
-	pending spill.Tree[uint64, pendingEntry]
+	pending    spill.Tree[uint64, pendingEntry]
+	pendingEnd uint64 // above every offset in pending
 	// retries holds the due times of each queue's waiting retries, in the order of an ordered key, and dueRetries in that of others.
 	retries    spill.Tree[retryID, int64]
 	dueRetries spill.Set[dueRetry]
@@ -47,13 +48,14 @@ type Index struct {
 	// precedences holds those of the deployments of spanning keys, as their ranks assume them.
 	precedences map[uint64]precedence
 	generation  generation
-	earlier     []*generation // those that still have queues
+	earlier     []*generation    // those that still have queues
+	leads       map[uint64]*lead // by scope
 
 	stale bool // the index must be rebuilt before its next use
 	// unreached is set if a message was left out because XGROUP SETID had put the group's position above its ID.
 	unreached bool
-	// untrimmed is the topic's first offset, as far as pending reflects it.
-	untrimmed uint64
+	// The pending messages in [untrimmed, trimmedTo) have been trimmed from the topic, and have yet to be reconciled.
+	untrimmed, trimmedTo uint64
 	// skipped counts all dead postings, and deadRun the dead postings and candidates since the last live message.
 	skipped, deadRun int
 	hint             *block.Block
@@ -115,6 +117,12 @@ func (x *Index) update(b *budget) bool {
 			x.reconcile(off, x.g.Find(off))
 		} else if key, ok := x.keys.pop(); ok {
 			x.touch(key)
+		} else if base, ok := x.chunks.pop(); ok {
+			for i := range x.chunkSize {
+				x.LeaseChanged(base + i)
+			}
+		} else if x.untrimmed < x.trimmedTo {
+			x.reconcileTrimmed()
 		} else if x.current.dirty {
 			x.flush()
 		} else if x.stale {
@@ -154,11 +162,14 @@ func (x *Index) nextExpiry() int64 {
 	return order.Never
 }
 
+// Size implements group.KeyIndex. Postings are passed in batches, and cost less than keys.
+func (x *Index) Size() int { return x.queues.Len() + x.pending.Len() + x.backlog.len()/16 }
+
 // Release implements group.KeyIndex.
 func (x *Index) Release() {
 	x.backlog.dropBelow(none)
 	for _, tree := range []interface{ Clear() }{
-		&x.changed.rest, &x.keys.rest, &x.queues, &x.pending, &x.retries, &x.dueRetries, &x.ranks, &x.spanning,
+		&x.changed.rest, &x.chunks.rest, &x.keys.rest, &x.queues, &x.pending, &x.retries, &x.dueRetries, &x.ranks, &x.spanning,
 	} {
 		tree.Clear()
 	}
@@ -172,7 +183,7 @@ func (x *Index) reset() {
 	x.Release()
 	pool := x.gs.Store.Spill
 	*x = Index{gs: x.gs, g: x.g, backlog: postings{pool: pool, size: x.gs.Store.Config.SegmentMessages}}
-	x.changed.rest.Pool, x.keys.rest.Pool, x.retries.Pool, x.dueRetries.Pool = pool, pool, pool, pool
+	x.changed.rest.Pool, x.chunks.rest.Pool, x.keys.rest.Pool, x.retries.Pool, x.dueRetries.Pool = pool, pool, pool, pool, pool
 	x.queues.Pool, x.pending.Pool, x.ranks.Pool, x.spanning.Pool = pool, pool, pool, pool
 	x.startGeneration()
 }
@@ -204,7 +215,11 @@ func (x *Index) undelivered(b *block.Block, i uint32) bool {
 
 // reconcile makes the key index agree with the unacknowledged message at an offset. l is nil if there is none.
 func (x *Index) reconcile(off uint64, l *group.Lease) {
-	p, known := x.pending.Delete(off)
+	var p pendingEntry
+	var known bool
+	if off < x.pendingEnd {
+		p, known = x.pending.Delete(off)
+	}
 	if known {
 		x.count(off, p, -1)
 	}
@@ -217,6 +232,7 @@ func (x *Index) reconcile(off uint64, l *group.Lease) {
 		}
 		p.due, p.leased, p.redelivered = l.Due(), l.Running(), l.Attempts() > 1
 		x.pending.Put(off, p)
+		x.pendingEnd = max(x.pendingEnd, off+1)
 		x.count(off, p, 1)
 		return
 	}
@@ -295,14 +311,19 @@ func (x *Index) liveBlockFrom(base, off uint64) *block.Block {
 
 // forgetTrimmed unblocks the keys whose first messages have been trimmed from the topic.
 func (x *Index) forgetTrimmed() {
-	for off := range x.pending.From(x.untrimmed) {
-		if off >= x.g.Topic.First() {
-			break
-		}
-		x.LeaseChanged(off)
-	}
-	x.untrimmed = x.g.Topic.First()
+	x.trimmedTo = x.g.Topic.First()
 	rerankAll(x, &x.spanning, func(e keyExpiry, _ struct{}) uint64 { return e.key })
+}
+
+// reconcileTrimmed reconciles the next pending message that has been trimmed.
+func (x *Index) reconcileTrimmed() {
+	off, _, ok := x.pending.Ceiling(x.untrimmed)
+	if !ok || off >= x.trimmedTo {
+		x.untrimmed = x.trimmedTo
+		return
+	}
+	x.untrimmed = off + 1
+	x.reconcile(off, x.g.Find(off))
 }
 
 // BuildIndexes builds the key indexes of a loaded shard, so that the first receive after a start is not slow.
@@ -311,5 +332,6 @@ func BuildIndexes(gs *group.Set) {
 		if g.Keyed() {
 			indexOf(gs, g).first(0)
 		}
+		gs.Weigh(g)
 	}
 }

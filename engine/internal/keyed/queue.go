@@ -73,6 +73,14 @@ func (x *Index) load(key uint64) bool {
 	return len(k.queues) > 0
 }
 
+// activeFrom returns the first key from a given one on that has saved queues, or noKey.
+func (x *Index) activeFrom(key uint64) uint64 {
+	if id, _, ok := x.queues.Ceiling(queueID{key: key}); ok {
+		return id.key
+	}
+	return noKey
+}
+
 // open loads a key in order to change it, and activates it.
 func (x *Index) open(key uint64) *currentKey {
 	if !x.load(key) {

@@ -48,15 +48,16 @@ func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 		}
 	}
 	x.catchUp()
+	gs.Weigh(g)
 	return x
 }
 
-// lookAheadWork bounds the work of one LookAhead: from feature level 8, between 10,000 and 400,000 messages.
+// lookAheadWork bounds the work of one LookAhead: from feature level 8, between 5,000 and 200,000 messages.
 func lookAheadWork(st *store.Store) int {
 	if st.Level < feature.Level8 {
 		return 16 * st.ScanLimit()
 	}
-	return max(4*st.ScanLimit(), 2*blockWork)
+	return max(2*st.ScanLimit(), 2*blockWork)
 }
 
 // NoticePublish lets a topic's groups set aside and index its new messages, which begin at offset from, while their block is in memory.
@@ -81,7 +82,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 	if g.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		LookAhead(gs, g, true)
 	}
-	for oneLast := false; len(ds) < room && gs.HasRoom(g); {
+	for oneLast, drops := false, gs.RemovedMax(); len(ds) < room && drops > 0 && gs.HasRoom(g); {
 		q := x.first(dep)
 		if q == nil || q.next.At > now {
 			break
@@ -97,6 +98,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 		} else if l := g.Find(off); g.Topic.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
+			drops--
 			continue
 		} else {
 			var granted bool
@@ -166,8 +168,12 @@ func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
 	return slices.ContainsFunc(k.queues, func(q keyQueue) bool { return q.next.Off == b.Base+uint64(i) })
 }
 
-// Deliverable reports whether a receive from a keyed group that is not paused would get a message at now.
+// Deliverable reports whether a receive from a keyed group that is not paused would get a message at now. It also reports true if
+// one step cannot tell: the leader then prepares the receive.
 func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
+	if found := findsFirst(gs, g, dep); !found {
+		return true
+	}
 	x := indexOf(gs, g)
 	if g.NextRoom() <= now {
 		return true
@@ -176,7 +182,16 @@ func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
 }
 
 // Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or order.Never.
+// If one step cannot tell, that is the next millisecond.
 func Next(gs *group.Set, g *group.Group, now int64) int64 {
+	if len(g.Waits) == 0 && prepares(gs, g) {
+		return order.Never
+	}
+	for _, d := range g.AwaitedDeployments() {
+		if found := findsFirst(gs, g, proto.Deployment(d)); !found {
+			return now + 1
+		}
+	}
 	x, at := indexOf(gs, g), int64(order.Never)
 	for _, d := range g.AwaitedDeployments() {
 		if next := x.nextAt(proto.Deployment(d)); next > now {

@@ -38,7 +38,7 @@ func (x *Index) reorder() {
 	x.flush()
 	x.ranks.Clear()
 	x.spanning.Clear()
-	x.reordered, x.precedences = false, nil
+	x.reordered, x.precedences, x.leads = false, nil, nil
 	if x.generation.len() > 0 {
 		x.earlier = append(x.earlier, new(x.generation))
 	}

@@ -2,6 +2,7 @@ package keyed
 
 import (
 	"errors"
+	"time"
 
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/spill"
@@ -22,8 +23,12 @@ type budget struct {
 }
 
 func (x *Index) oneStep() budget {
+	return x.budgetOf(spill.Work{Visits: stepVisits, Reads: stepReads, Waited: time.Second})
+}
+
+func (x *Index) budgetOf(most spill.Work) budget {
 	w := x.gs.Store.Spill.Work()
-	return budget{x.gs.Store.Spill, spill.Work{Visits: w.Visits + stepVisits, Reads: w.Reads + stepReads}}
+	return budget{x.gs.Store.Spill, spill.Work{Visits: w.Visits + most.Visits, Reads: w.Reads + most.Reads, Waited: w.Waited + most.Waited}}
 }
 
 // spend counts one unit of work, and reports whether the step may continue.
@@ -33,7 +38,7 @@ func (b *budget) spend() bool {
 	}
 	b.until.Visits--
 	w := b.pool.Work()
-	return w.Visits < b.until.Visits && w.Reads < b.until.Reads
+	return w.Visits < b.until.Visits && w.Reads < b.until.Reads && w.Waited < b.until.Waited
 }
 
 // Pause releases the write lock between two steps of a query, and takes it again. An error ends the query.

@@ -65,13 +65,7 @@ func (s *survey) scan() (keys, stop uint64) {
 	for i, segment := range s.backlog.segments {
 		readers[i] = keyReader{segment: segment, from: 1}
 	}
-	nextActive := func(after uint64) uint64 {
-		if id, _, ok := s.queues.Ceiling(queueID{key: after + 1}); ok {
-			return id.key
-		}
-		return noKey
-	}
-	for active, end := nextActive(0), s.steps+scanSteps; s.proceed(); {
+	for active, end := s.activeFrom(1), s.steps+scanSteps; s.proceed(); {
 		k := keyTally{key: active}
 		for i := range readers {
 			if len(readers[i].rest) == 0 {
@@ -92,7 +86,7 @@ func (s *survey) scan() (keys, stop uint64) {
 		}
 		if k.key == active {
 			s.countPending(&k)
-			active = nextActive(active)
+			active = s.activeFrom(active + 1)
 		}
 		if k.messages() > 0 {
 			s.consider(&k)

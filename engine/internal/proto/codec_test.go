@@ -77,6 +77,7 @@ func sampleQueueCommands() map[string]Command {
 		"upload abort":          &UploadAbort{Upload: 7},
 		"conditional publish":   &ConditionalPublish{Table: "s", Key: "k", IfRevision: 9, Value: []byte("v"), Publish: Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}}},
 		"notify":                &Notify{notify.Message{Shard: true, Channel: []byte("c"), Payload: []byte("m"), Receipt: 300}},
+		"prepare":               &Prepare{Topic: "t", Group: "g", Deployment: "d", Keys: 10},
 		"set date":              &SetDate{Offset: 1_700_000_000_000, Outage: true},
 		"lose":                  &Lose{Topic: 7, IDs: []MessageID{{Index: 9, Pos: 2}}},
 		"group override":        &GroupOverride{Topic: "t", Group: "g", Revision: 9, Settings: &GroupSettings{MaxDeliveries: 3, ExcludeDeployments: []string{"x"}}, Merged: &GroupSettings{Park: true}},

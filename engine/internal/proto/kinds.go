@@ -69,6 +69,7 @@ func init() {
 		CmdUploadAbort:   {Decode: decodeLayout[UploadAbort], level: 1},
 		CmdGroupOverride: {Decode: decodeLayout[GroupOverride], route: byGroup, level: feature.Level4, manages: true},
 		CmdLose:          {Decode: decodeLayout[Lose], level: feature.Level4},
+		CmdPrepare:       {Decode: decodeLayout[Prepare], route: byGroup, level: feature.Level8},
 		CmdHold:          {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always},
 
 		CmdConditionalPublish: {Decode: decodeConditionalPublish, inspect: inspectConditionalPublish, level: feature.Level4, Stores: always},

@@ -263,6 +263,7 @@ const pollGap = 60_000
 // no delivery or too many.
 func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, now int64) (uint64, error) {
 	t, dep := g.Topic, proto.Deployment(g.DeploymentOrDefault(deployed))
+	search := backlog.NewSearch(gs, g, peekSkipsMax, now)
 	next := func(off uint64) (b *block.Block, i uint32, err error) {
 		if dep != 0 {
 			b, i, _, err = backlog.ScanUnreadOf(gs, g, dep, off, now)
@@ -273,7 +274,7 @@ func countExpiring(gs *group.Set, g *group.Group, deployed string, rate uint64, 
 				return b, i, err
 			}
 		}
-		return backlog.FirstUndelivered(gs.Topics, g, max(off, g.Next()), now, false)
+		return search.Next(0, off, order.Endless)
 	}
 	paced := rateLimited(g, now) || rate == proto.DrainNone && rateLimited(g, now-pollGap)
 	none := g.Paused() || rate == proto.DrainNone && !paced

@@ -41,3 +41,6 @@ func queryKeyed(sh *shard.Shard, g *group.Group, q *proto.Query, pause keyed.Pau
 	}
 	return a, sizes, err
 }
+
+// Prepare applies a Prepare command, which has no result.
+func Prepare(sh *shard.Shard, c *proto.Prepare, _ *proto.Result) { keyed.Prepare(sh.Groups, c) }

@@ -26,6 +26,9 @@ func (p messagePage) answer() (proto.Answer, []uint64) {
 	return proto.Answer{Messages: p.messages, Next: p.next, More: p.more}, p.sizes
 }
 
+// peekSkipsMax bounds the delivered messages that a peek passes one by one. A receive passes no more.
+const peekSkipsMax = 128 * group.SkipsMax
+
 // peekRequest asks what a receive would return. A group that does not exist counts as a new one.
 type peekRequest struct {
 	target
@@ -51,27 +54,17 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 	dep := proto.Deployment(deployed)
 	open := g == nil || !g.Paused() && gs.HasRoomAt(g, now)
 	room := func() bool { return open && len(p.messages) < limit }
+	search := backlog.NewSearch(gs, g, peekSkipsMax, now)
 	fresh := func(off uint64) (*block.Block, uint32, error) {
-		if g == nil {
+		switch {
+		case g != nil:
+			return search.Next(dep, off, order.Endless)
+		case dep != 0:
 			return gs.Topics.NextOf(t, dep, off, now)
 		}
-		return backlog.FirstUndeliveredFrom(gs, g, dep, off, order.Endless, now)
+		return gs.Topics.FirstLive(t, nil, off, now, false)
 	}
-	for off := uint64(0); dep != 0 && room(); off++ {
-		b, i, err := fresh(off)
-		if err != nil {
-			return p, err
-		}
-		if b == nil || g != nil && g.Held(b, i) > now {
-			break
-		}
-		add(b, i, 0)
-		off = b.Base + uint64(i)
-	}
-	off, held := uint64(0), false
-	if g != nil {
-		off = g.Next()
-	}
+	held := false
 	if dep == 0 && g != nil && g.Behind() > 0 {
 		for from := uint64(0); room() && !held; from++ {
 			b, i, err := backlog.FirstSkipped(gs, g, from, now)
@@ -87,32 +80,18 @@ func (r peekRequest) run(sh *shard.Shard, now int64) (p messagePage, _ error) {
 			from = b.Base + uint64(i)
 		}
 	}
-	for looks := group.SkipsMax; dep == 0 && !held && room(); {
-		b, i, err := gs.Topics.FirstLive(t, nil, off, now, false)
+	for off := uint64(0); !held && room(); off++ {
+		b, i, err := fresh(off)
 		if err != nil {
 			return p, err
 		}
-		if b == nil {
+		if b == nil || g != nil && g.Held(b, i) > now {
 			break
 		}
+		add(b, i, 0)
 		off = b.Base + uint64(i)
-		if g != nil {
-			if n := g.Skips(b, i); n > 0 {
-				if looks--; looks == 0 {
-					break
-				}
-				off += uint64(n)
-				continue
-			}
-		}
-		if g == nil || (g.Ahead() == 0 || g.Find(off) == nil) && proto.Less(g.LastID(), b.StreamOf(i)) {
-			if g != nil && g.Held(b, i) > now {
-				break
-			}
-			add(b, i, 0)
-		}
-		off++
 	}
+	p.more = search.Exhausted()
 	if g == nil || g.Paused() || len(p.messages) == limit || !open && gs.Store.Level >= feature.Level3 {
 		return p, nil
 	}

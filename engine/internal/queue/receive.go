@@ -211,13 +211,15 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 
 // appendRetries appends redeliveries to ds, in the order that next returns them.
 func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget, next func() (uint64, *group.Lease)) ([]proto.Delivery, error) {
-	for oneLast, fits, b := false, true, g.BlockHint(); fits && len(ds) < room && gs.HasRoomForRetry(g); {
+	drops := gs.RemovedMax()
+	for oneLast, fits, b := false, true, g.BlockHint(); fits && drops > 0 && len(ds) < room && gs.HasRoomForRetry(g); {
 		off, l := next()
 		if l == nil {
 			break
 		}
 		if g.Topic.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
+			drops--
 			continue
 		}
 		var err error

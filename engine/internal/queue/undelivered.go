@@ -2,7 +2,6 @@ package queue
 
 import (
 	"tercet.dev/tercet/engine/internal/backlog"
-	"tercet.dev/tercet/engine/internal/block"
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
@@ -46,18 +45,12 @@ func (r undeliveredRequest) run(sh *shard.Shard, now int64) (a undeliveredResult
 func newestUndelivered(gs *group.Set, g *group.Group, dep uint64, now int64) (*proto.Story, error) {
 	var newest *proto.Story
 	for low, high, from := uint64(0), g.Topic.Next(), uint64(0); low < high; from = low + (high-low)/2 {
-		var b *block.Block
-		var i uint32
-		var err error
-		if dep == 0 {
-			b, i, err = backlog.FirstUndelivered(gs.Topics, g, max(from, g.Next()), now, false)
-		} else {
-			b, i, err = backlog.FirstUndeliveredFrom(gs, g, dep, from, high, now)
-		}
+		search := backlog.NewSearch(gs, g, peekSkipsMax/8, now)
+		b, i, err := search.Next(dep, from, high)
 		if err != nil {
 			return nil, err
 		}
-		if b == nil || b.Base+uint64(i) >= high || g.Held(b, i) > now || dep == 0 && (g.Skips(b, i) > 0 || g.Find(b.Base+uint64(i)) != nil) {
+		if b == nil || g.Held(b, i) > now {
 			high = from
 			continue
 		}

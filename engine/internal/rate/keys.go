@@ -10,13 +10,15 @@ import (
 	"tercet.dev/tercet/engine/internal/spill"
 )
 
-// Keys holds a bucket for each message key, all under one limit. A key without a bucket has a full one. The set of buckets is replicated
+// Keys holds a bucket for each message key but 0, all under one limit. A key without a bucket has a full one. The set of buckets is replicated
 // state, so every replica must call Expire at the same points of the log.
 type Keys struct {
 	limit   Limit
 	buckets spill.Tree[uint64, Bucket]
 	// refills orders the buckets by the time at which they are full.
 	refills spill.Set[refill]
+	// unsorted, if not 0, is the first key that refills lacks since the limit changed. Its bucket and later ones do not expire yet.
+	unsorted uint64
 	// sum is the sum of the buckets' hashes.
 	sum uint64
 	// unsaved holds the keys whose rows are out of date. cleared is set if all stored rows must be deleted.
@@ -35,7 +37,7 @@ func (k *Keys) UsePool(p *spill.Pool) { k.buckets.Pool, k.refills.Pool, k.unsave
 // Limit returns the limit of each key.
 func (k *Keys) Limit() Limit { return k.limit }
 
-// SetLimit changes the limit, in time linear in the number of buckets. The zero Limit drops them.
+// SetLimit changes the limit, after which the buckets need Sort. The zero Limit drops them.
 func (k *Keys) SetLimit(l Limit) {
 	if !l.Enabled() {
 		k.sum, k.cleared = 0, k.cleared || k.limit.Enabled()
@@ -44,10 +46,30 @@ func (k *Keys) SetLimit(l Limit) {
 	}
 	k.limit = l
 	k.refills.Clear()
-	for key, b := range k.buckets.From(0) {
-		k.refills.Add(k.refillOf(key, b))
-	}
+	k.unsorted, _, _ = k.buckets.First()
 }
+
+// Sort finds when the next n buckets are full under a new limit. Every replica must call it at the same points of the log.
+func (k *Keys) Sort(n int) {
+	if k.unsorted == 0 {
+		return
+	}
+	for key, b := range k.buckets.From(k.unsorted) {
+		if n == 0 {
+			k.unsorted = key
+			return
+		}
+		k.refills.Add(k.refillOf(key, b))
+		n--
+	}
+	k.unsorted = 0
+}
+
+// Unsorted returns the key at which Sort continues, or 0 if it has finished. It is replicated state.
+func (k *Keys) Unsorted() uint64 { return k.unsorted }
+
+// LoadUnsorted restores the result of Unsorted. Call it before Load.
+func (k *Keys) LoadUnsorted(key uint64) { k.unsorted = key }
 
 // Len returns the number of buckets.
 func (k *Keys) Len() int { return k.buckets.Len() }
@@ -67,8 +89,11 @@ func (k *Keys) NextAt(key uint64) int64 { return k.limit.NextAt(k.bucket(key)) }
 // Wait is Limit.Wait for a key's bucket.
 func (k *Keys) Wait(key, n uint64, now int64) int64 { return k.limit.Wait(k.bucket(key), n, now) }
 
-// FullIn returns how long after now every bucket is full.
+// FullIn returns how long after now every bucket is full. Until Sort has finished, it assumes that one is empty.
 func (k *Keys) FullIn(now int64) (wait int64) {
+	if k.unsorted != 0 {
+		return k.limit.fullAt(Bucket{used: math.MaxInt64})
+	}
 	if last, _, ok := k.refills.Before(refill{math.MaxUint64, math.MaxUint64}); ok {
 		wait = max(0, last.at.Int()-now)
 	}
@@ -89,7 +114,9 @@ func (k *Keys) Load(key uint64, b Bucket) {
 	}
 	k.sum += b.hash(key)
 	k.buckets.Put(key, b)
-	k.refills.Add(k.refillOf(key, b))
+	if k.unsorted == 0 || key < k.unsorted {
+		k.refills.Add(k.refillOf(key, b))
+	}
 }
 
 // Expire drops the bucket that has been full the longest and returns its key. It reports false if none is full at now.

@@ -64,8 +64,9 @@ func TestKeysReload(t *testing.T) {
 				k.SetLimit(Limit{})
 			}
 			k.SetLimit(NewLimit(uint64(1+r.IntN(3))*perSecond/10, 3))
+			k.Sort(k.Len())
 		}
-		if key := r.Uint64N(5000); k.Available(key, now) > 0 {
+		if key := 1 + r.Uint64N(5000); k.Available(key, now) > 0 {
 			k.Take(key, now)
 		}
 		k.Expire(now)

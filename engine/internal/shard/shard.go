@@ -232,9 +232,9 @@ func (sh *Shard) End() {
 }
 
 // NextTick returns the cluster time at which background work next needs a log entry: a delayed message, an upload's timeout, acknowledged
-// messages to drop, undelivered ones to park, or a key's expiry.
+// messages to drop, undelivered ones to park, a large group's upkeep, or a key's expiry.
 func (sh *Shard) NextTick() (cluster int64, ok bool) {
-	at := min(sh.Delays.DelayNext, sh.Groups.NextParking())
+	at := min(sh.Delays.DelayNext, sh.Groups.NextParking(), sh.Groups.NextUpkeep())
 	if len(sh.Topics.Dropping) > 0 || sh.Groups.Sweeping() {
 		at = sh.Store.Stamp.Cluster
 	}

@@ -83,6 +83,8 @@ type Store struct {
 	OldNames Names
 	// Progress rises while the store writes files or an index in Spill grows. It tells slow work from a hang, and needs no lock.
 	Progress atomic.Uint64
+	// RowsRead counts the block headers and evicted chunks that lookups have decoded.
+	RowsRead atomic.Int64
 
 	State
 	// levelSeen and SecretSeen are copies of the feature level and cluster secret as of the last entry, for readers that do not hold Mu.

@@ -84,6 +84,7 @@ func HeaderAt(c *store.Cursor) (*block.Block, error) {
 
 // appliedHeader is HeaderAt, but fails if the block's log entry has not been applied.
 func (ts *Set) appliedHeader(c *store.Cursor) (*block.Block, error) {
+	ts.Store.RowsRead.Add(1)
 	b, err := HeaderAt(c)
 	if err == nil && !ts.Store.SeeLaterRows && b.Index > ts.Store.Index {
 		return nil, fmt.Errorf("engine: block of entry %d in view of entry %d", b.Index, ts.Store.Index)
@@ -129,7 +130,7 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 	if hint == nil {
 		hint = t.front
 	}
-	for off < t.next || ts.Store.SeeLaterRows {
+	for expired := 0; off < t.next || ts.Store.SeeLaterRows; {
 		b := hint
 		if b == nil || off < b.Base || off >= b.End() {
 			var err error
@@ -138,6 +139,15 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 			}
 			if b == nil {
 				break
+			}
+		}
+		if b.LastExpiry <= now {
+			expired++
+		}
+		if expired == ReadAhead && b.LastExpiry <= now && !t.expiresOutOfOrder {
+			var err error
+			if b, err = ts.lastExpired(t, b, now); err != nil {
+				return nil, 0, err
 			}
 		}
 		if b.LastExpiry > now {
@@ -267,6 +277,9 @@ func (ts *Set) LastLive(t *Topic, hint *block.Block, off uint64, now int64) (*bl
 			}
 		}
 		hint = nil
+		if b.Count > 0 && b.LastExpiry <= now && !t.expiresOutOfOrder {
+			break
+		}
 		if b.LastExpiry > now {
 			for at := min(off, b.End()); at > b.Base; at-- {
 				i := uint32(at - 1 - b.Base)
@@ -304,6 +317,7 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 	if off < bound {
 		c := ts.Store.Cursor(ts.Store.Key(store.RowPosting, t.Inc, dep), ts.Store.Key(store.RowPosting, t.Inc, dep, bound))
 		defer c.Close(&err)
+		expired := 0
 		for ok := c.SeekLT(ts.Store.Key(store.RowPosting, t.Inc, dep, off+1)) || c.First(); ok; ok = c.Next() {
 			base, r := c.Part(2), store.ReadRow(store.RowPosting, c.Value())
 			r.Uvarint()
@@ -312,7 +326,15 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 				return nil, 0, err
 			}
 			if last != 0 && last <= now {
-				continue
+				expired++
+				if expired != ReadAhead || t.expiresOutOfOrder {
+					continue
+				}
+				b, i, err := ts.FirstLive(t, nil, base, now, false)
+				if err != nil || b == nil {
+					return nil, 0, err
+				}
+				return ts.NextOf(t, dep, b.Base+uint64(i), now)
 			}
 			b, err := ts.BlockFor(t, base)
 			if err != nil {

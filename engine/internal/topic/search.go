@@ -118,3 +118,19 @@ func (ts *Set) indexedOffset(kind byte, key []uint64) (off uint64, err error) {
 	}
 	return off, nil
 }
+
+// lastExpired bisects a topic whose messages expire in order for its last closed block that has expired, as from has.
+func (ts *Set) lastExpired(t *Topic, from *block.Block, now int64) (*block.Block, error) {
+	for hi := t.next; from.End() < hi; {
+		probe := from.End() + (hi-from.End())/2
+		switch b, err := ts.BlockFor(t, probe); {
+		case err != nil:
+			return nil, err
+		case b == nil || b == t.openBlock || b.LastExpiry > now:
+			hi = probe
+		default:
+			from = b
+		}
+	}
+	return from, nil
+}

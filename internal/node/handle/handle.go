@@ -14,6 +14,7 @@ type Engine interface {
 	Memory
 	Snapshots
 	Date
+	Indexes
 
 	// ReadKeys answers the first n commands of a run at a cluster time, under one lock.
 	ReadKeys(run *keyread.Run, now int64) (n int)

@@ -1,0 +1,217 @@
+package engine
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/internal/feature"
+)
+
+func (l *testLog) backlogGroup() *group.Group {
+	return group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]
+}
+
+// rowsRead counts the block headers and evicted chunks that an action reads.
+func (l *testLog) rowsRead(action func()) int64 {
+	reads := &l.e.shard.Store.RowsRead
+	before := reads.Load()
+	action()
+	return reads.Load() - before
+}
+
+// settleAll receives all that is deliverable to a deployment, and settles it.
+func (l *testLog) settleAll(deployment string, s Settle) {
+	for {
+		s.Topic, s.Group, s.Receipts = "t", "g", nil
+		for _, d := range l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1000, Visibility: time.Minute}).Deliveries {
+			s.Receipts = append(s.Receipts, d.Receipt)
+		}
+		if len(s.Receipts) == 0 {
+			return
+		}
+		l.apply(&s)
+	}
+}
+
+func TestExpiredHeadersAreBisected(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{RecentBytes: -1}, GroupSettings{})
+	for i := range 5000 {
+		l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Body: []byte(strconv.Itoa(i)), Deployment: "d", Retention: time.Minute}}})
+		l.pass(time.Millisecond)
+	}
+	for _, deployment := range []string{"", "d"} {
+		for _, first := range []int64{4999, 4000, 33, 32, 31} {
+			reads := l.rowsRead(func() {
+				a, err := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g", Deployment: deployment, Now: testStart.Cluster + 59_999 + first})
+				if err != nil || len(a.Messages) != 1 || string(a.Messages[0].Body) != fmt.Sprint(first) {
+					t.Fatalf("peeking at message %d gave %+v, %v", first, a.Messages, err)
+				}
+			})
+			if reads > 500 {
+				t.Errorf("finding message %d read %d headers", first, reads)
+			}
+		}
+	}
+}
+
+func TestEarlyAcknowledgementsAreNotRead(t *testing.T) {
+	const n = 8000
+	// The first key's second message holds the cursor back, and its third is the last of all.
+	stuck := backlogShape{of: func(i, n int) (int, string) {
+		if i < 2 || i == n-1 {
+			i = 0
+		}
+		return i, "new"
+	}}
+	for name, c := range map[string]Command{
+		"seek":  &GroupSet{Topic: "t", Group: "g", Seek: true},
+		"setid": &StreamGroup{Op: GroupSetID, Key: "t", Group: "g", Last: true, EntriesRead: -1},
+	} {
+		l := openKeyedBacklog(t, Options{pageShift: 4, residentSlots: 100, scanLimit: 500}, stuck, n)
+		l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+		l.settleAll("", Settle{Op: Acknowledge})
+		l.do(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
+		for _, deployment := range []string{"", "new"} {
+			reads := l.rowsRead(func() {
+				a, _ := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g", Deployment: deployment, Max: 10})
+				want(t, "peeked messages", len(a.Messages), 2)
+				a, _ = l.e.Query(Query{Kind: QueryNewestUndelivered, Topic: "t", Group: "g", Deployment: deployment})
+				want(t, "newest offset", a.Story.Message.Receipt.Offset, uint64(n-1))
+			})
+			if reads > 50 {
+				t.Errorf("queries of deployment %q read %d of %d chunks", deployment, reads, n/16)
+			}
+		}
+		if reads := l.rowsRead(func() { l.do(c) }); reads > 50 {
+			t.Errorf("%s read %d of %d chunks", name, reads, n/16)
+		}
+		want(t, "early acknowledgements after "+name, l.backlogGroup().AckedAhead(), 0)
+	}
+}
+
+func TestLargeGroupIsFoldedByTicks(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{}, GroupSettings{Park: true, MaxDeliveries: 5, ParkedRetention: 24 * time.Hour})
+	for range 20 {
+		l.fail(1000, time.Minute, 59*time.Second)
+	}
+	l.pass(2 * time.Minute)
+	g := l.backlogGroup()
+	for at, ok := l.e.NextTick(); ok && at <= l.now.Cluster; at, ok = l.e.NextTick() {
+		before := g.DeadLetters()
+		l.apply(&Tick{})
+		if folded := g.DeadLetters() - before; folded == 0 || folded > 10_000 {
+			t.Fatalf("a tick folded %d retries", folded)
+		}
+	}
+	want(t, "retries left for the next command to fold", g.Unacked(), 0)
+}
+
+func TestReceiveDropsABoundedNumberOfTrimmedRetries(t *testing.T) {
+	for level, left := range map[uint32]int{feature.Level7: 0, feature.Level8: 1000} {
+		for _, s := range []GroupSettings{{}, {Ordered: true}} {
+			l := openBacklog(t, level, Options{}, s)
+			for range 5 {
+				l.fail(1000, time.Hour, time.Minute)
+			}
+			l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}})
+			l.pass(time.Minute)
+			for _, left := range []int{left, 0} {
+				l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+				want(t, fmt.Sprint("retries at level ", level), l.backlogGroup().Unacked(), left)
+			}
+		}
+	}
+}
+
+func TestNewKeyRateSortsBucketsInSteps(t *testing.T) {
+	const n = 10_000
+	l := openKeyedBacklog(t, Options{scanLimit: 8000}, backlogShapes[0], n)
+	setRate := func(rate string) {
+		l.do(&GroupSet{Topic: "t", Group: "g", Settings: new(withRates(GroupSettings{Ordered: true}, "", 0, rate, 5))})
+	}
+	setRate("1/m")
+	l.settleAll("", Settle{Op: Acknowledge})
+	m := meter(t.Context(), l)
+	setRate("1/s")
+	m.endStep()
+	if m.most.Visits > n {
+		t.Errorf("the change took %+v", m.most)
+	}
+	want(t, "refill time while sorting", l.backlogGroup().Rates(l.now.Cluster).KeysFullIn, int64(5000))
+	l.checkpoint()
+	l.pass(time.Second)
+	for range 5 {
+		l.apply(&Tick{})
+	}
+	hash := l.fullHash()
+	l.close()
+	l.open()
+	want(t, "hash after a restart while sorting", l.fullHash(), hash)
+	for at, ok := l.e.NextTick(); ok && at <= l.now.Cluster; at, ok = l.e.NextTick() {
+		l.apply(&Tick{})
+	}
+	want(t, "refill time", l.backlogGroup().Rates(l.now.Cluster).KeysFullIn, int64(0))
+}
+
+// A follower gets only the log, so the steps must be in it.
+func TestFollowerIsPreparedForAReceive(t *testing.T) {
+	receive := &Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute, Park: true}
+	pairs := backlogShape{of: func(i, _ int) (int, string) { return i / 2, "new" }}
+	for name, change := range map[string]Command{
+		"blocked keys":    &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true, InitialDelay: time.Second}},
+		"trimmed retries": &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 2000}},
+	} {
+		o := Options{segmentMessages: 1024, scanLimit: 1000}
+		l, follower := openKeyedBacklog(t, o, pairs, 10_000), openTest(t, o)
+		t.Cleanup(follower.close)
+		l.settleAll("", Settle{Op: Release, Visibility: 10 * time.Minute})
+		l.apply(receive)
+		from := l.next()
+		l.apply(change, &Publish{Topic: "t", Messages: []NewMessage{keyedMessage(HeaderKey, "last")}})
+		l.pass(time.Second)
+		m := meter(t.Context(), l)
+		for l.prepare(receive) {
+			m.endStep()
+		}
+		want(t, name+": deliveries", len(l.do(receive).Deliveries), 1)
+		m.endStep()
+		f := meter(t.Context(), follower)
+		for _, en := range l.entries {
+			if en.index == from {
+				f = meter(t.Context(), follower)
+			}
+			if _, err := en.applyTo(follower.e, &follower.fx); err != nil {
+				t.Fatal(err)
+			}
+			f.endStep()
+		}
+		if max(m.most.Visits, f.most.Visits) > 30_000 {
+			t.Errorf("%s: a step took %+v on the leader and %+v on the follower", name, m.most, f.most)
+		}
+		want(t, name+": the follower's hash", follower.fullHash(), l.fullHash())
+	}
+}
+
+func TestRetriesAreRemovedByTheChunk(t *testing.T) {
+	const n = 8000
+	for name, c := range map[string]Command{
+		"purge":          &Purge{Topic: "t"},
+		"seek backwards": &GroupSet{Topic: "t", Group: "g", Seek: true},
+		"seek forwards":  &GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartEnd}},
+	} {
+		l := openKeyedBacklog(t, Options{pageShift: 4, residentSlots: 100, scanLimit: 600}, backlogShapes[0], n)
+		l.settleAll("", Settle{Op: Release, Visibility: time.Minute})
+		m := meter(t.Context(), l)
+		reads := l.rowsRead(func() { l.do(c) })
+		m.endStep()
+		if reads > 50 || m.most.Visits > n/2 {
+			t.Errorf("%s read %d of %d chunks, and took %+v", name, reads, n/16, m.most)
+		}
+		state, _ := l.backlogGroup().Outcome(n/2, l.now.Cluster)
+		want(t, "retries and recorded loss after "+name, fmt.Sprint(l.backlogGroup().Unacked(), state == StateLost),
+			fmt.Sprint(0, name == "seek forwards"))
+	}
+}
