@@ -84,6 +84,7 @@ type batcher struct {
 	polls    *longpoll.Polls
 	pops     longpoll.Pops
 	fence    *scripting.Fence
+	preparer preparer
 	bytesMax int64
 	loop     tasks.Loop
 	// published counts the messages per topic within takeForPublishes.
@@ -613,6 +614,9 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	kept := ops[:0]
 	size, part := 0, false
 	keep := func(o *command.Op) bool {
+		if held := c.preparer.hold(o); held {
+			return false
+		}
 		// From here on the command counts as proposed, unless its sender has already withdrawn it.
 		if o.Phase.Load() == command.Proposed || o.Phase.CompareAndSwap(command.Queued, command.Proposed) {
 			kept = append(kept, o)
@@ -654,6 +658,9 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	slices.SortStableFunc(woken, func(a, b *command.Op) int { return a.Since.Compare(b.Since) })
 	for _, o := range woken {
 		keep(o)
+	}
+	if step := c.preparer.endEntry(); step != nil {
+		keep(step)
 	}
 	if len(kept) == 0 {
 		c.Wake() // there may be more in the queue

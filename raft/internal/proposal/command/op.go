@@ -26,6 +26,8 @@ type Op struct {
 	After, Floor uint64
 	// Urgent commands, such as changes of the in-sync set, skip the queue and are exempt from backpressure.
 	Urgent bool
+	// PreparedUntil is set once a receive waits for a keyed index, to the cluster time at which it gives up.
+	PreparedUntil int64
 
 	From Origin
 	// Node is the node that forwarded a waiting command, if what the command takes may never be delivered again. LastOnly is set if that

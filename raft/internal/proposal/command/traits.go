@@ -25,6 +25,8 @@ const (
 	Commits
 	// Multi marks a MULTI transaction.
 	Multi
+	// Reorders marks what may change the delivery order of many keys.
+	Reorders
 
 	// The rest say what a command may change under a running script, apart from Valkey keys.
 
@@ -48,13 +50,16 @@ var traits = [256]Traits{
 	engine.CmdHold:      ChangesGroups,
 	engine.CmdParked:    ChangesGroups,
 
+	engine.CmdGroupSet:      Reorders,
+	engine.CmdGroupOverride: Reorders,
+
 	engine.CmdStreamReadGroup: MayWait | ConsumerLoop | ChangesAnyGroup,
 	engine.CmdStreamAck:       ConsumerLoop | ChangesAnyGroup,
-	engine.CmdStreamGroup:     ChangesAnyGroup,
+	engine.CmdStreamGroup:     Reorders | ChangesAnyGroup,
 	engine.CmdStreamClaim:     ChangesAnyGroup,
 	engine.CmdStreamAutoClaim: ChangesAnyGroup,
 	engine.CmdStreamNack:      ChangesAnyGroup,
-	engine.CmdStreamTrim:      ChangesAnything,
+	engine.CmdStreamTrim:      Reorders | ChangesAnything,
 	engine.CmdStreamDelete:    ChangesAnything,
 
 	engine.CmdUploadOpen:   UploadStep,
