@@ -60,8 +60,8 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) [
 	more := !DefaultSettings(&g.Settings)
 	levelFour := lost != proto.Lost{} || g.Ledger.Low > 0 || len(g.Ledger.Credits) > 0 || g.Override != OverrideState{}
 	unsorted := g.keyRates.Unsorted()
-	b = append(b, store.RowVersion,
-		proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0, g.aside != nil, len(g.roster.foreign) > 0, g.parking != nil, unsorted != 0))
+	b = append(b, store.RowVersion, proto.Flags(more, len(g.Parts) > 0, levelFour, len(losses) > 0,
+		g.aside != nil, len(g.roster.foreign) > 0, g.parking != nil, unsorted != 0))
 	b = codec.AppendBytes(b, g.Name)
 	b = proto.AppendStreamID(b, g.lastID)
 	b = binary.AppendUvarint(b, g.next)

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/engine/internal/spill"
 )
 
-// Keys holds a bucket for each message key but 0, all under one limit. A key without a bucket has a full one. The set of buckets is replicated
-// state, so every replica must call Expire at the same points of the log.
+// Keys holds a bucket for each message key but 0, all under one limit. A key without a bucket has a full one. The set of buckets is
+// replicated state, so every replica must call Expire at the same points of the log.
 type Keys struct {
 	limit   Limit
 	buckets spill.Tree[uint64, Bucket]
