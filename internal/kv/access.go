@@ -58,7 +58,7 @@ func (k *Keyspace) String(key Key) (value []byte, err error) {
 
 // PutString replaces whatever a key holds by a string.
 func (k *Keyspace) PutString(key Key, value []byte, expiry Expiry) error {
-	return k.do(func() { k.putString(k.openIn(key.DB, key.Name), value, expiry) })
+	return k.do(func() { k.assign(k.openIn(key.DB, key.Name), value, expiry) })
 }
 
 // PutStream writes the header of a stream that the caller has created.
@@ -76,6 +76,9 @@ func (k *Keyspace) SetExpiry(key Key, expiry Expiry) error {
 		o := k.openIn(key.DB, key.Name)
 		o.expiry = expiry
 		k.save(o)
+		if o.existed {
+			k.notifyExpiry(o)
+		}
 	})
 }
 
@@ -92,7 +95,7 @@ func (k *Keyspace) Rename(from, to Key) error {
 
 // Copy copies an existing key to another, and replaces what that holds.
 func (k *Keyspace) Copy(from, to Key) error {
-	return k.do(func() { k.duplicate(k.openIn(from.DB, from.Name), k.openIn(to.DB, to.Name)) })
+	return k.do(func() { k.copyKey(k.openIn(from.DB, from.Name), k.openIn(to.DB, to.Name)) })
 }
 
 // Flush empties all databases.

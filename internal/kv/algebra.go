@@ -76,6 +76,11 @@ const (
 	difference
 )
 
+// storeName returns the name of the command that stores the result, without the letter of its type.
+func (op operation) storeName() string {
+	return [...]string{union: "unionstore", intersection: "interstore", difference: "diffstore"}[op]
+}
+
 // apply returns the members of the result, in an order that depends only on the operands. An intersection ends at limit members.
 func (op operation) apply(operands []operand, combine aggregate, limit int64) []scored {
 	k := operands[0].k

@@ -1,6 +1,10 @@
 package kv
 
-import "math/bits"
+import (
+	"math/bits"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
+)
 
 // bitfieldOp is a GET, SET or INCRBY of BITFIELD.
 type bitfieldOp struct {
@@ -117,6 +121,7 @@ func cmdBitfield(mayWrite bool) func(*Keyspace, [][]byte) Value {
 		}
 		if changed {
 			s.save()
+			k.notify(keyevent.String, "setbit", s.o)
 		}
 		return Array(replies)
 	}

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"math/bits"
 	"slices"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // A bitmap is a string. Bit 0 is the highest bit of its first byte.
@@ -74,6 +76,7 @@ func cmdSetBit(k *Keyspace, args [][]byte) Value {
 	grown, changed := s.extend(offset+1), s.setBits(offset, 1, uint64(bit))
 	if grown || changed {
 		s.save()
+		k.notify(keyevent.String, "setbit", s.o)
 	}
 	return Int(bit ^ int64(btoi(changed)))
 }
@@ -209,11 +212,13 @@ func cmdBitOp(k *Keyspace, args [][]byte) Value {
 			chunks[i] = c
 		}
 	}
-	if target := k.overwrite(args[2]); size == 0 {
+	target := k.overwrite(args[2])
+	if size == 0 {
 		k.remove(target)
 	} else {
 		(&stringBuffer{k: k, o: target, size: size, edited: chunks}).save()
 	}
+	k.notifyStore(keyevent.String, "set", target)
 	return Int(size)
 }
 

@@ -3,6 +3,8 @@ package kv
 import (
 	"bytes"
 	"slices"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // A hash or a set is in its header up to these sizes. It does not return there when it shrinks.
@@ -108,8 +110,8 @@ func (d *dict) remove(name []byte) {
 	}
 }
 
-// resize calls edit for each name, and returns the change of the count. It saves the set unless that is 0.
-func (d *dict) resize(names [][]byte, edit func(name []byte)) int {
+// resize calls edit for each name, and returns the change of the count. Unless that is 0, it saves the set and sends the event.
+func (d *dict) resize(event string, names [][]byte, edit func(name []byte)) int {
 	d.allowEdits(len(names))
 	before := d.count
 	for _, name := range names {
@@ -117,13 +119,14 @@ func (d *dict) resize(names [][]byte, edit func(name []byte)) int {
 	}
 	if d.update(); d.count != before {
 		d.save()
+		d.k.notifyRemoval(keyevent.Set, event, d.o)
 	}
 	return d.count - before
 }
 
 // add adds members to a set and returns how many are new.
 func (d *dict) add(members ...[]byte) int {
-	return d.resize(members, func(member []byte) { d.put(entry{key: member}) })
+	return d.resize("sadd", members, func(member []byte) { d.put(entry{key: member}) })
 }
 
 // name returns the name in an entry's key.

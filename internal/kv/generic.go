@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // This file has the commands that work on keys of any type.
@@ -24,9 +25,11 @@ func (k *Keyspace) del(key Key) bool {
 	if k.cancelHolds(key); o.stored.kind == KindNone {
 		return false
 	}
-	existed := o.kind != KindNone
 	k.remove(o)
-	return existed
+	if o.existed {
+		k.notify(keyevent.Generic, "del", o)
+	}
+	return o.existed
 }
 
 // rename replaces to by from, which exists and is another key.
@@ -43,6 +46,13 @@ func (k *Keyspace) rename(from, to *object) {
 		k.duplicate(from, to)
 		k.remove(from)
 	}
+	if from.db == to.db {
+		k.notify(keyevent.Generic, "rename_from", from)
+		k.notify(keyevent.Generic, "rename_to", to)
+	} else {
+		k.notify(keyevent.Generic, "move_from", from)
+		k.notify(keyevent.Generic, "move_to", to)
+	}
 }
 
 // duplicate replaces to by a copy of from, which exists and is another key.
@@ -57,6 +67,12 @@ func (k *Keyspace) duplicate(from, to *object) {
 	}
 	to.kind, to.expiry = from.kind, from.expiry
 	k.save(to)
+}
+
+// copyKey is duplicate with the event of COPY.
+func (k *Keyspace) copyKey(from, to *object) {
+	k.duplicate(from, to)
+	k.notify(keyevent.Generic, "copy_to", to)
 }
 
 func (k *Keyspace) flushAll() {
@@ -147,7 +163,7 @@ func cmdCopy(k *Keyspace, args [][]byte) Value {
 	if from.kind == KindNone || to.kind != KindNone && !replace {
 		return Int(0)
 	}
-	k.duplicate(from, to)
+	k.copyKey(from, to)
 	return Int(1)
 }
 
@@ -203,6 +219,7 @@ func expireCommand(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 		if k.save(o); o.kind == KindNone {
 			k.cancelHolds(o.key())
 		}
+		k.notifyExpiry(o)
 		return Int(1)
 	}
 }
@@ -214,6 +231,7 @@ func cmdPersist(k *Keyspace, args [][]byte) Value {
 	}
 	o.expiry = Expiry{}
 	k.save(o)
+	k.notifyExpiry(o)
 	return Int(1)
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // field is what a hash holds under a name. One with a blob or an expiry is stored as a tagged entry.
@@ -47,6 +48,8 @@ type hash struct {
 	// reclaimed counts the expired fields that the command has replaced or deleted.
 	reclaimed int
 	changed   bool
+	// event, if set, is the keyspace notification that edit sends.
+	event string
 }
 
 // hashOf and openHash can be inlined, so the hash stays on the caller's stack.
@@ -226,6 +229,9 @@ func (h *hash) edit(n int, change func()) int {
 	if h.fields.update(); h.changed || h.fields.count != before {
 		h.save()
 	}
+	if h.event != "" {
+		h.fields.k.notifyRemoval(keyevent.Hash, h.event, h.fields.o)
+	}
 	return h.fields.count - before + h.reclaimed
 }
 
@@ -247,6 +253,9 @@ func (h *hash) save() {
 		o.lastDeadline = h.deadline(n - 1)
 	}
 	k.saveTrees(o, KindHash, &h.fields.tree, &h.deadlines)
+	if h.reclaimed > 0 {
+		k.notify(keyevent.Hash, "hexpired", o)
+	}
 }
 
 // reclaim deletes up to limit expired fields and returns their number.

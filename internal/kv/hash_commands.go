@@ -1,12 +1,17 @@
 package kv
 
-import "strconv"
+import (
+	"strconv"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
+)
 
 func cmdHSet(k *Keyspace, args [][]byte) Value {
 	if len(args)%2 != 0 {
 		failArity(args)
 	}
 	h := k.openHash(args[1])
+	h.event = "hset"
 	return Int(h.edit(len(args)/2-1, func() {
 		for i := 2; i < len(args); i += 2 {
 			h.set(args[i], args[i+1], Expiry{})
@@ -26,16 +31,21 @@ func cmdHSetNX(k *Keyspace, args [][]byte) Value {
 	}
 	h.set(args[2], args[3], Expiry{})
 	h.save()
+	k.notify(keyevent.Hash, "hset", h.fields.o)
 	return Int(1)
 }
 
 func cmdHDel(k *Keyspace, args [][]byte) Value {
 	h := k.openHash(args[1])
-	return Int(-h.edit(len(args)-2, func() {
+	removed := -h.edit(len(args)-2, func() {
 		for _, name := range args[2:] {
 			h.remove(name)
 		}
-	}))
+	})
+	if removed > 0 {
+		k.notifyRemoval(keyevent.Hash, "hdel", h.fields.o)
+	}
+	return Int(removed)
 }
 
 func cmdHGet(k *Keyspace, args [][]byte) Value { return k.openHash(args[1]).reply(args[2]) }
@@ -100,6 +110,7 @@ func cmdHIncrBy(k *Keyspace, args [][]byte) Value {
 	n = addInts(n, delta)
 	h.set(args[2], strconv.AppendInt(nil, n, 10), expiry)
 	h.save()
+	k.notify(keyevent.Hash, "hincrby", h.fields.o)
 	return Int(n)
 }
 
@@ -113,6 +124,7 @@ func cmdHIncrByFloat(k *Keyspace, args [][]byte) Value {
 	reply := k.bulk(addLongDoubles(longDoubleArg(old, "ERR hash value is not a float"), delta))
 	h.set(args[2], reply.Bytes, expiry)
 	h.save()
+	k.notify(keyevent.Hash, "hincrbyfloat", h.fields.o)
 	return reply
 }
 

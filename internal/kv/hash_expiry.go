@@ -1,9 +1,11 @@
 package kv
 
 import (
+	"cmp"
 	"slices"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // This file has the hash commands that take their fields after the keyword FIELDS.
@@ -41,11 +43,16 @@ func countedFields(args [][]byte, width int, otherwise string) [][]byte {
 func (h *hash) expire(name []byte, f field, expiry Expiry) (result int) {
 	if h.fields.k.due(expiry) {
 		h.remove(name)
+		h.event = "hexpired"
 		return fieldDeleted
 	}
 	if f.expiry != expiry || expiry.At != 0 && h.fields.k.Level >= feature.Level6 { // setting the same time aborts WATCH too
 		f.expiry = expiry
 		h.put(name, f)
+		h.event = "hexpire"
+		if expiry.At == 0 {
+			h.event = "hpersist"
+		}
 	}
 	return fieldChanged
 }
@@ -111,7 +118,8 @@ func cmdHTTL(unit int64, absolute bool) func(*Keyspace, [][]byte) Value {
 }
 
 // getAndExpire replies with the values of fields and then gives them an expiry. If that deletes them, a repeated name gets null.
-func (h *hash) getAndExpire(names [][]byte, expiry Expiry) Value {
+// event, if set, replaces the keyspace notification of that.
+func (h *hash) getAndExpire(names [][]byte, expiry Expiry, event string) Value {
 	k, seen := h.fields.k, make(map[string]bool, len(names))
 	k.allowSearches(names)
 	var fields []field
@@ -131,6 +139,7 @@ func (h *hash) getAndExpire(names [][]byte, expiry Expiry) Value {
 	h.edit(len(found), func() {
 		for i, name := range found {
 			h.expire(name, fields[i], expiry)
+			h.event = cmp.Or(event, h.event)
 		}
 	})
 	return reply
@@ -138,7 +147,7 @@ func (h *hash) getAndExpire(names [][]byte, expiry Expiry) Value {
 
 func cmdHGetDel(k *Keyspace, args [][]byte) Value {
 	names := countedFields(args[3:], 1, errNumFields)
-	return k.openHash(args[1]).getAndExpire(names, k.expiryAt(k.Wall))
+	return k.openHash(args[1]).getAndExpire(names, k.expiryAt(k.Wall), "hdel")
 }
 
 func cmdHGetEx(k *Keyspace, args [][]byte) Value {
@@ -150,7 +159,7 @@ func cmdHGetEx(k *Keyspace, args [][]byte) Value {
 		k.allowSearches(names)
 		return k.mapArgs(names, h.reply)
 	}
-	return h.getAndExpire(names, k.optionalExpiry(args[0], &options, fieldTimeMin))
+	return h.getAndExpire(names, k.optionalExpiry(args[0], &options, fieldTimeMin), "")
 }
 
 func cmdHSetEx(k *Keyspace, args [][]byte) Value {
@@ -183,5 +192,12 @@ func cmdHSetEx(k *Keyspace, args [][]byte) Value {
 			}
 		}
 	})
+	k.notify(keyevent.Hash, "hset", h.fields.o)
+	if options.timed {
+		k.notify(keyevent.Hash, "hexpire", h.fields.o)
+	}
+	if k.due(expiry) {
+		k.notifyRemoval(keyevent.Hash, "hexpired", h.fields.o)
+	}
 	return Int(1)
 }

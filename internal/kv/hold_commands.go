@@ -179,6 +179,7 @@ func (k *Keyspace) returnPage(h *holder, s *slot, reply []Value) ([]Value, bool)
 			o = k.open(s.key.Name)
 			o.expiry = held.expiry
 			k.save(o)
+			k.notifyExpiry(o)
 		}
 	}
 	k.changed = true

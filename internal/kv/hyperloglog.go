@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"tercet.dev/tercet/internal/kv/hll"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // sketchWork is the work of decoding a HyperLogLog and then encoding, merging or counting it.
@@ -45,6 +46,7 @@ func cmdPFAdd(k *Keyspace, args [][]byte) Value {
 	} else {
 		k.putString(o, value, o.expiry)
 	}
+	k.notify(keyevent.String, "pfadd", o)
 	return Int(1)
 }
 
@@ -68,5 +70,6 @@ func cmdPFMerge(k *Keyspace, args [][]byte) Value {
 	o, s := k.mergeSketches(args[1:])
 	s.Invalidate()
 	k.putString(o, s.Bytes(), o.expiry)
+	k.notify(keyevent.String, "pfadd", o)
 	return OK
 }

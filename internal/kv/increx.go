@@ -127,6 +127,11 @@ func cmdIncrEx(k *Keyspace, args [][]byte) Value {
 	if options.expiry == "" || options.onlyFirstExpiry && o.expiry.At != 0 {
 		expiry = o.expiry
 	}
+	event, timed := "incrby", expiry != o.expiry
+	if options.float {
+		event = "incrbyfloat"
+	}
 	k.putString(o, formatLongDouble(next), expiry)
+	k.notifyString(event, o, timed)
 	return reply
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv/keyevent"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -73,6 +74,9 @@ type Keyspace struct {
 	OnChange func(db int, key []byte, kind Kind)
 	// OnExpired, if set, is called before a change of a key that has expired, or has a field that has.
 	OnExpired func()
+	// Events selects the keyspace notifications that EventSink gets.
+	Events    keyevent.Flags
+	EventSink EventSink
 
 	// The running command's use of Room, its work, whether it may change a row, and whether it has.
 	replied, work    int

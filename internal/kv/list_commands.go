@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 var listEnds = [2]string{"left", "right"}
@@ -29,6 +31,7 @@ func pushList(k *Keyspace, args [][]byte, right, mustExist bool) Value {
 	}
 	l.push(right, b)
 	l.save()
+	k.notify(keyevent.List, pushEvents[btoi(right)], l.head.o)
 	return Int(l.len())
 }
 
@@ -40,6 +43,7 @@ func popList(k *Keyspace, o *object, right bool, count int64) []Value {
 		l.free(l.blobsIn(nil, from, to))
 		l.cut(right, len(values))
 		l.save()
+		k.notifyRemoval(keyevent.List, popEvents[btoi(right)], o)
 	}
 	return values
 }
@@ -109,6 +113,8 @@ func (k *Keyspace) moveElement(from, to []byte, fromRight, toRight bool) Value {
 	}
 	target.push(toRight, k.batchOf(moved))
 	target.save()
+	k.notify(keyevent.List, pushEvents[btoi(toRight)], target.head.o)
+	k.notifyRemoval(keyevent.List, popEvents[btoi(fromRight)], source.head.o)
 	return reply
 }
 
@@ -151,6 +157,7 @@ func cmdLSet(k *Keyspace, args [][]byte) Value {
 	l.free(l.blobsIn(nil, i, i+1))
 	l.splice(i, i+1, k.batchOf(l.element(args[3])))
 	l.save()
+	k.notify(keyevent.List, "lset", l.head.o)
 	return OK
 }
 
@@ -197,6 +204,7 @@ func cmdLInsert(k *Keyspace, args [][]byte) Value {
 	i := pivot[0] + btoi(after)
 	l.splice(i, i, k.batchOf(l.element(args[4])))
 	l.save()
+	k.notify(keyevent.List, "linsert", l.head.o)
 	return Int(l.len())
 }
 
@@ -285,6 +293,7 @@ func cmdLRem(k *Keyspace, args [][]byte) Value {
 		}
 	}
 	l.save()
+	k.notifyRemoval(keyevent.List, "lrem", l.head.o)
 	return Int(len(indexes))
 }
 
@@ -294,6 +303,9 @@ func cmdLTrim(k *Keyspace, args [][]byte) Value {
 	from, to := indexRange(start, stop, l.len())
 	switch removed := l.len() - (to - from); {
 	case removed == 0:
+		if l.len() > 0 {
+			k.notify(keyevent.List, "ltrim", l.head.o)
+		}
 		return OK
 	case from == to, !l.head.o.extended && removed >= rebuildFrom && removed/16 > to-from && l.affordsRebuild(from, to):
 		var kept batch
@@ -313,5 +325,6 @@ func cmdLTrim(k *Keyspace, args [][]byte) Value {
 		}
 	}
 	l.save()
+	k.notifyRemoval(keyevent.List, "ltrim", l.head.o)
 	return OK
 }

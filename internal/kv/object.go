@@ -173,6 +173,8 @@ type object struct {
 	space []byte
 	// stored is what the key holds now, even if that has expired.
 	stored header
+	// existed is set if the key had a value when it was opened.
+	existed bool
 	// inserted has the members that the command has added to a sorted set with stale rows.
 	inserted map[string]bool
 }
@@ -190,7 +192,7 @@ func (k *Keyspace) openIn(db int, name []byte) *object {
 	*o = object{db: db, name: name, space: row[:len(row):len(row)], row: appendHashed(append(row, rowHeader), name)}
 	if row := k.get(o.row); row != nil {
 		if o.stored = parseHeader(row); !k.lapsed(&o.stored) {
-			o.header = o.stored
+			o.header, o.existed = o.stored, true
 		}
 	}
 	if o.kind == KindNone {
@@ -228,8 +230,11 @@ func (k *Keyspace) save(o *object) {
 	if old.hasStaleRows() {
 		at = old.expiry.At
 	}
-	if at != 0 && at <= k.Now && k.OnExpired != nil {
-		k.OnExpired()
+	if at != 0 && at <= k.Now {
+		k.notifyLapsed(o)
+		if k.OnExpired != nil {
+			k.OnExpired()
+		}
 	}
 	if old.id != 0 && old.id != o.id {
 		k.discard(o, &old)

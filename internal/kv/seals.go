@@ -51,7 +51,7 @@ func cmdSetEach(k *Keyspace, args [][]byte) Value {
 			sealed = append(sealed, Int(i/2))
 			continue
 		}
-		k.putString(k.open(args[i]), args[i+1], Expiry{})
+		k.assign(k.open(args[i]), args[i+1], Expiry{})
 		k.closeObjects()
 	}
 	return Array(sealed)

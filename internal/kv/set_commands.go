@@ -3,6 +3,8 @@ package kv
 import (
 	"bytes"
 	"math"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 func cmdSAdd(k *Keyspace, args [][]byte) Value {
@@ -11,7 +13,7 @@ func cmdSAdd(k *Keyspace, args [][]byte) Value {
 
 func cmdSRem(k *Keyspace, args [][]byte) Value {
 	s := k.openSet(args[1])
-	return Int(-s.resize(args[2:], s.remove))
+	return Int(-s.resize("srem", args[2:], s.remove))
 }
 
 func cmdSCard(k *Keyspace, args [][]byte) Value { return Int(k.openSet(args[1]).count) }
@@ -43,7 +45,7 @@ func cmdSMove(k *Keyspace, args [][]byte) Value {
 		return Int(btoi(source.has(args[3])))
 	}
 	target := k.openSet(args[2])
-	if source.resize(args[3:], source.remove) == 0 {
+	if source.resize("srem", args[3:], source.remove) == 0 {
 		return Int(0)
 	}
 	target.add(args[3])
@@ -67,6 +69,9 @@ func cmdSPop(k *Keyspace, args [][]byte) Value {
 			s.remove(m.Bytes)
 		}
 		s.save()
+	}
+	if len(members) > 0 {
+		k.notifyRemoval(keyevent.Set, "spop", s.o)
 	}
 	switch {
 	case len(args) == 3:
@@ -109,6 +114,7 @@ func cmdSetOperation(op operation) func(*Keyspace, [][]byte) Value {
 
 // cmdSetStore returns SINTERSTORE, SUNIONSTORE or SDIFFSTORE.
 func cmdSetStore(op operation) func(*Keyspace, [][]byte) Value {
+	event := "s" + op.storeName()
 	return func(k *Keyspace, args [][]byte) Value {
 		members := op.apply(k.setOperands(args[2:]), sum, math.MaxInt64)
 		k.spend(len(members) * holdWork)
@@ -125,6 +131,7 @@ func cmdSetStore(op operation) func(*Keyspace, [][]byte) Value {
 			s.pageEntries(entries)
 		}
 		s.save()
+		k.notifyStore(keyevent.Set, event, s.o)
 		return Int(len(members))
 	}
 }

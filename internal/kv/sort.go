@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 type sortOptions struct {
@@ -101,6 +102,7 @@ func cmdSort(mayStore bool) func(*Keyspace, [][]byte) Value {
 		}
 		l.push(true, b)
 		l.save()
+		k.notifyStore(keyevent.List, "sortstore", l.head.o)
 		return Int(b.count)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv/keyevent"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -90,6 +91,12 @@ func (k *Keyspace) putString(o *object, value []byte, expiry Expiry) {
 	k.save(o)
 }
 
+// assign is putString with the events of SET.
+func (k *Keyspace) assign(o *object, value []byte, expiry Expiry) {
+	k.putString(o, value, expiry)
+	k.notifyString("set", o, expiry.At != 0)
+}
+
 // stringReply returns a string, or null for a missing key.
 func (k *Keyspace) stringReply(o *object) Value {
 	if o.kind != KindString {
@@ -133,6 +140,7 @@ func cmdSet(k *Keyspace, args [][]byte) Value {
 		expiry = o.expiry
 	}
 	k.putString(o, args[2], expiry)
+	k.notifyString("set", o, options.timed)
 	return done
 }
 
@@ -141,7 +149,7 @@ func cmdSetNX(k *Keyspace, args [][]byte) Value {
 	if o.kind != KindNone {
 		return Int(0)
 	}
-	k.putString(o, args[2], Expiry{})
+	k.assign(o, args[2], Expiry{})
 	return Int(1)
 }
 
@@ -150,7 +158,7 @@ func cmdSetExpiring(option string) func(*Keyspace, [][]byte) Value {
 	unit, absolute := timeOption(option)
 	return func(k *Keyspace, args [][]byte) Value {
 		expiry := k.expiryArg(args[0], args[2], keyTimeMin, unit, absolute)
-		k.putString(k.open(args[1]), args[3], expiry)
+		k.assign(k.open(args[1]), args[3], expiry)
 		return OK
 	}
 }
@@ -160,7 +168,7 @@ func cmdMSet(k *Keyspace, args [][]byte) Value {
 		failArity(args)
 	}
 	for i := 1; i < len(args); i += 2 {
-		k.putString(k.open(args[i]), args[i+1], Expiry{})
+		k.assign(k.open(args[i]), args[i+1], Expiry{})
 		k.closeObjects()
 	}
 	return OK
@@ -201,6 +209,7 @@ func cmdMSetEx(k *Keyspace, args [][]byte) Value {
 			expiry = o.expiry
 		}
 		k.putString(o, pairs[i+1], expiry)
+		k.notifyString("set", o, options.timed)
 	}
 	return Int(1)
 }
@@ -211,6 +220,7 @@ func cmdDelIfEq(k *Keyspace, args [][]byte) Value {
 		return Int(0)
 	}
 	k.remove(o)
+	k.notify(keyevent.Generic, "del", o)
 	return Int(1)
 }
 
@@ -230,6 +240,7 @@ func cmdDelEx(k *Keyspace, args [][]byte) Value {
 		return Int(0)
 	}
 	k.remove(o)
+	k.notify(keyevent.Generic, "del", o)
 	return Int(1)
 }
 
@@ -243,7 +254,7 @@ func cmdMGet(k *Keyspace, args [][]byte) Value {
 func cmdGetSet(k *Keyspace, args [][]byte) Value {
 	o := k.openAs(args[1], KindString)
 	old := k.stringReply(o)
-	k.putString(o, args[2], Expiry{})
+	k.assign(o, args[2], Expiry{})
 	return old
 }
 
@@ -252,6 +263,7 @@ func cmdGetDel(k *Keyspace, args [][]byte) Value {
 	old := k.stringReply(o)
 	if o.kind != KindNone {
 		k.remove(o)
+		k.notify(keyevent.Generic, "del", o)
 	}
 	return old
 }
@@ -264,6 +276,9 @@ func cmdGetEx(k *Keyspace, args [][]byte) Value {
 	if o.kind != KindNone && options.expiry != "" && o.expiry != expiry {
 		o.expiry = expiry
 		k.save(o)
+		k.notifyExpiry(o)
+	} else if o.kind != KindNone && options.timed {
+		k.notifyExpiry(o)
 	}
 	return reply
 }
@@ -278,6 +293,7 @@ func cmdAppend(k *Keyspace, args [][]byte) Value {
 	s := k.bufferOf(o)
 	s.write(s.size, args[2])
 	s.save()
+	k.notify(keyevent.String, "append", o)
 	return Int(s.size)
 }
 
@@ -308,6 +324,7 @@ func cmdSetRange(k *Keyspace, args [][]byte) Value {
 	s := k.bufferOf(o)
 	s.write(int(offset), args[3])
 	s.save()
+	k.notify(keyevent.String, "setrange", o)
 	return Int(s.size)
 }
 
@@ -333,6 +350,7 @@ func (k *Keyspace) increment(key []byte, delta int64) Value {
 	}
 	n = addInts(n, delta)
 	k.putString(o, strconv.AppendInt(nil, n, 10), o.expiry)
+	k.notify(keyevent.String, "incrby", o)
 	return Int(n)
 }
 
@@ -344,5 +362,6 @@ func cmdIncrByFloat(k *Keyspace, args [][]byte) Value {
 	}
 	reply := k.bulk(addLongDoubles(longDoubleArg(old, errNotFloat), longDoubleArg(args[2], errNotFloat)))
 	k.putString(o, reply.Bytes, o.expiry)
+	k.notify(keyevent.String, "incrbyfloat", o)
 	return reply
 }

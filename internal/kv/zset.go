@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // zset is a sorted set: a tree whose keys are a score followed by a member. Once it is paged, each member also has a row with
@@ -174,9 +175,9 @@ func (z *zset) slice(from, to int) []scored {
 	return members
 }
 
-// removeRange removes the members with from <= rank < to, and saves. If few remain, it writes those anew instead. A caller that
-// has read the members passes them.
-func (z *zset) removeRange(from, to int, members []scored) {
+// removeRange removes the members with from <= rank < to, saves, and sends the event. If few remain, it writes those anew
+// instead. A caller that has read the members passes them.
+func (z *zset) removeRange(event string, from, to int, members []scored) {
 	removed, kept := to-from, z.count-(to-from)
 	switch {
 	case removed == 0:
@@ -205,6 +206,7 @@ func (z *zset) removeRange(from, to int, members []scored) {
 		z.splice(from, to, batch{})
 	}
 	z.save()
+	z.k.notifyRemoval(keyevent.ZSet, event, z.o)
 }
 
 // affordsRebuild reports whether the members outside a range can be written anew.
@@ -225,12 +227,13 @@ func (z *zset) fill(members []scored) {
 	z.pageIfLarge()
 }
 
-func (k *Keyspace) storeZSet(key []byte, members []scored) Value {
+func (k *Keyspace) storeZSet(event string, key []byte, members []scored) Value {
 	k.spend(len(members) * writeWork)
 	slices.SortFunc(members, compareScored)
 	z := &zset{k.treeOf(k.overwrite(key))}
 	z.fill(members)
 	z.save()
+	k.notifyStore(keyevent.ZSet, event, z.o)
 	return Int(len(members))
 }
 

@@ -3,6 +3,8 @@ package kv
 import (
 	"math"
 	"slices"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 var zsetEnds = [2]string{"min", "max"}
@@ -84,6 +86,7 @@ func (k *Keyspace) zadd(key []byte, o zaddOptions, pairs [][]byte) Value {
 	}
 	if added+updated > 0 {
 		z.save()
+		k.notify(keyevent.ZSet, [2]string{"zadd", "zincr"}[btoi(o.incr)], z.o)
 	}
 	if o.incr {
 		return incremented
@@ -103,6 +106,7 @@ func cmdZRem(k *Keyspace, args [][]byte) Value {
 	}
 	if removed > 0 {
 		z.save()
+		k.notifyRemoval(keyevent.ZSet, "zrem", z.o)
 	}
 	return Int(removed)
 }
@@ -162,7 +166,7 @@ func popZSet(k *Keyspace, o *object, highest bool, count int64) (values []Value)
 	members := make([]scored, 0, 4)
 	values = make([]Value, 0, 2*min(to-from, 1024))
 	z.each(from, to, highest, func(m scored) { values, members = k.appendScored(values, m, true), append(members, m) })
-	z.removeRange(from, to, members)
+	z.removeRange(zpopEvents[btoi(highest)], from, to, members)
 	return values
 }
 
@@ -201,6 +205,7 @@ const (
 
 // cmdZSetOperation returns ZUNION, ZINTER, ZDIFF, their STORE forms, or ZINTERCARD.
 func cmdZSetOperation(op operation, form resultForm) func(*Keyspace, [][]byte) Value {
+	event := "z" + op.storeName()
 	return func(k *Keyspace, args [][]byte) Value {
 		operands, rest := k.zsetOperands(args, 1+btoi(form == stored))
 		combine, withScores, limit := aggregate(sum), false, int64(0)
@@ -228,7 +233,7 @@ func cmdZSetOperation(op operation, form resultForm) func(*Keyspace, [][]byte) V
 		members := op.apply(operands, combine, orAll(limit))
 		switch form {
 		case stored:
-			return k.storeZSet(args[1], members)
+			return k.storeZSet(event, args[1], members)
 		case counted:
 			return Int(len(members))
 		}

@@ -147,11 +147,12 @@ func cmdZCount(by rangeBy) func(*Keyspace, [][]byte) Value {
 
 // cmdZRemRange returns ZREMRANGEBYRANK, ZREMRANGEBYSCORE or ZREMRANGEBYLEX.
 func cmdZRemRange(by rangeBy) func(*Keyspace, [][]byte) Value {
+	event := [...]string{byRank: "zremrangebyrank", byScore: "zremrangebyscore", byLex: "zremrangebylex"}[by]
 	return func(k *Keyspace, args [][]byte) Value {
 		ranks := by.parse(args[2], args[3])
 		z := k.openZSet(args[1])
 		from, to := ranks(z, zrange{})
-		z.removeRange(from, to, nil)
+		z.removeRange(event, from, to, nil)
 		return Int(to - from)
 	}
 }
@@ -226,7 +227,7 @@ func cmdZRange(fixed zrange) func(*Keyspace, [][]byte) Value {
 		z := k.openZSet(rest[0])
 		from, to := ranks(z, r)
 		if from, to = r.narrow(from, to, z.count); r.store {
-			return k.storeZSet(args[1], z.slice(from, to))
+			return k.storeZSet("zrangestore", args[1], z.slice(from, to))
 		}
 		values := k.Arena.newValues(k.capacity(max(to-from, 0) * (1 + btoi(r.withScores))))
 		z.each(from, to, r.reverse, func(m scored) { values = k.appendScored(values, m, r.withScores) })
