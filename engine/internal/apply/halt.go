@@ -89,7 +89,7 @@ func execFits(ks *keyspace.State, r proto.Reader) (bool, error) {
 		}
 		if k.Keyspace == nil {
 			k.Keyspace = ks.Writer()
-			k.Rows, k.Streams, k.Sweeper, k.OnChange = kv.NewOverlay(ks.Rows), &streams, nil, nil
+			k.Rows, k.Streams, k.Sweeper, k.OnChange, k.Events = kv.NewOverlay(ks.Rows), &streams, nil, nil, 0
 			k.Budget, k.Room = &kv.Budget{Command: limits.StepWorkMax}, stepReplyBytes
 			defer func() { ks.Budget.Spent += max(2*k.Budget.Total-kv.SmallWork, 0) }()
 		}

@@ -147,6 +147,7 @@ func Unwrap(us *upload.Set, r *proto.Result) (proto.Result, error) {
 //	move     4 | from | to
 //	copy     5 | from | to
 //	flush    6 | database u8
+//	event    7 | keyspace notification of a key command (feature level 8)
 const (
 	ChangeCommand = 1 + iota
 	ChangeDrop
@@ -154,6 +155,7 @@ const (
 	ChangeMove
 	ChangeCopy
 	ChangeFlush
+	ChangeEvent
 )
 
 // applyStreamChanges applies a transaction's stream changes, which end at offset end of the log entry. It leaves the keys' header rows
@@ -183,6 +185,8 @@ func applyStreamChanges(sh *shard.Shard, changes []byte, end uint32) (err error)
 			_ = m.CopyStream(store.KeyOf(r.Text()), store.KeyOf(r.Text()))
 		case ChangeFlush:
 			m.FlushStreams(int(r.UpTo(kv.Databases - 1)))
+		case ChangeEvent:
+			sh.Keyspace.NotifyEncoded(r.Rest)
 		}
 	}
 	return err

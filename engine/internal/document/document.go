@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/kv/keyevent"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -24,6 +25,8 @@ type Tables struct {
 	removedDocuments []documentName
 	// seals is documents[seal.Table], and nil without seals.
 	seals map[string]*Document
+	// keyEvents is the parsed setting of keyspace notifications.
+	keyEvents keyevent.Flags
 }
 
 // Document is one replicated value in a table. Like all mutable state, it lives in memory and is saved by checkpoints.
@@ -144,6 +147,7 @@ func Parse(row []byte) (*Document, error) {
 // Reset removes all replicated configuration values from memory.
 func (dt *Tables) Reset() {
 	dt.documents, dt.removedDocuments, dt.seals = make(map[string]map[string]*Document), nil, nil
+	dt.keyEvents = 0
 }
 
 // Load reads the replicated configuration values of the last checkpoint.
@@ -185,10 +189,12 @@ func (dt *Tables) put(table, key string, d *Document) {
 		dt.seals = dt.documents[seal.Table]
 	}
 	dt.documents[table][key] = d
+	dt.cacheKeyEvents(table, key, d.value)
 }
 
 func (dt *Tables) remove(table, key string) {
 	dt.removedDocuments = append(dt.removedDocuments, documentName{table, key})
+	dt.cacheKeyEvents(table, key, nil)
 	if delete(dt.documents[table], key); len(dt.documents[table]) == 0 {
 		delete(dt.documents, table)
 	}

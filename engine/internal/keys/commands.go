@@ -32,7 +32,10 @@ func write(sh *shard.Shard, c proto.Command, res *proto.Result) error {
 	v := views.Get().(*view)
 	defer views.Put(v)
 	k := sh.Keyspace.Fill(&v.keyspace, 0, sh.Store.Stamp.Cluster)
-	k.Budget = sh.Keyspace.Meter
+	k.Budget, k.Events, k.EventSink = sh.Keyspace.Meter, sh.Keyspace.Events(), sh.Keyspace
+	if sh.Store.Session == 0 && c.Kind() == proto.CmdKeyDelete {
+		k.Events = 0 // the leader deletes the topic of an abandoned HTTP upload
+	}
 	return proto.RefuseWith(res, Access{k, sh}.Apply(c, res))
 }
 

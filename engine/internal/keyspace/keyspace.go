@@ -187,7 +187,11 @@ func (ks *State) Fill(k *kv.Keyspace, db int, now int64) *kv.Keyspace {
 }
 
 // Writer returns the keyspace as of the entry being applied.
-func (ks *State) Writer() *kv.Keyspace { return ks.At(0, ks.Store.Stamp.Cluster) }
+func (ks *State) Writer() *kv.Keyspace {
+	k := ks.At(0, ks.Store.Stamp.Cluster)
+	k.Events, k.EventSink = ks.Events(), ks
+	return k
+}
 
 // Stat returns the metadata of a key, whose name includes its database.
 func (ks *State) Stat(name string, now int64) kv.Stat {

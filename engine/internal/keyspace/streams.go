@@ -5,6 +5,7 @@ import (
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // From feature level 3, a topic and its header in the keyspace are kept in sync (invariant I22 in
@@ -21,7 +22,9 @@ func (ks *State) AddHeader(t *topic.Topic) {
 // DeleteHeader deletes the keyspace header row of a topic that has been removed from Topics.
 func (ks *State) DeleteHeader(t *topic.Topic) {
 	if ks.format().hasRows() && !ks.Mirroring {
-		_, err := ks.Writer().Delete(store.KeyOf(t.Name))
+		k := ks.Writer()
+		k.Events &^= keyevent.Generic // the topic has expired, or was deleted over HTTP
+		_, err := k.Delete(store.KeyOf(t.Name))
 		store.MustRead(err)
 	}
 }

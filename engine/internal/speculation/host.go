@@ -38,6 +38,7 @@ func (h *Host) begin(now proto.Stamp, format commitFormat) *Speculation {
 	if sh.Documents.Seals() > 0 { // a later seal makes the commit fail
 		s.overlay.Seals = lockedSeals{s}
 	}
+	s.events = sh.Documents.KeyEvents()
 	s.holding = true
 	format.start(s, &rowbuf.Guarded{Lock: s.lock, Unlock: s.unlock})
 	s.holding = false

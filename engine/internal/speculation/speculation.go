@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/kv/keyevent"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 
@@ -24,6 +25,8 @@ type Speculation struct {
 	host *Host
 	sh   *shard.Shard
 	now  proto.Stamp
+	// events is the setting of keyspace notifications at the start. A change of it is a conflict.
+	events keyevent.Flags
 	// overlay is the keyspace that commands run on: the applied state plus this speculation's uncommitted writes. applied is the applied
 	// state alone, used to look up key versions.
 	overlay, applied kv.Keyspace
@@ -93,7 +96,7 @@ func (s *Speculation) lock() (kv.RowReader, error) {
 }
 
 func (s *Speculation) outdated() bool {
-	return s.stale.Load() || s.listed && s.sh.Keyspace.Rows.Hash != s.hash
+	return s.stale.Load() || s.listed && s.sh.Keyspace.Rows.Hash != s.hash || s.events != s.sh.Documents.KeyEvents()
 }
 
 func (s *Speculation) lockAlways() {

@@ -23,6 +23,7 @@ func (t *Transaction) start(s *Speculation, applied kv.RowReader) {
 	t.budget.Memory = (*memoryCheck)(t)
 	k := &s.overlay
 	k.Rows, k.Version, k.Budget, k.Sweeper, k.Room = t.delta, t.delta.Version, &t.budget, &t.sweeper, limits.TransactionBytesMax
+	k.Events, k.EventSink = s.events, (*eventRecorder)(t)
 }
 
 func (t *Transaction) save() {

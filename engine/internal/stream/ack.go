@@ -14,7 +14,7 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 		res.Code = code
 		return nil
 	}
-	each := c.Delete || c.Each
+	each, removed := c.Delete || c.Each, false
 	if each {
 		res.Stream = &proto.StreamResult{Statuses: make([]int8, len(c.IDs))}
 	}
@@ -30,6 +30,7 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 					if err != nil {
 						return err
 					}
+					removed = removed || deleted == proto.StatusDeleted
 					if deleted == proto.StatusKept {
 						status = proto.StatusKept
 					}
@@ -39,6 +40,9 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 		if each {
 			res.Stream.Statuses[i] = status
 		}
+	}
+	if removed {
+		sh.Keyspace.NotifyStream("xdel", c.Key)
 	}
 	sh.Store.DirtyBytes.Add(24 * res.Count)
 	if g != nil && g.HasWaiters() {

@@ -98,7 +98,7 @@ func add(sh *shard.Shard, v *proto.AddView, token []byte, res *proto.Result) err
 		return err
 	}
 	sh.Topics.MarkStreamed(t)
-	publish := sh.Publisher.PublishAt
+	publish, next := sh.Publisher.PublishAt, t.Next()
 	if len(sh.Publisher.Records) > 1 && t.Settings != (proto.TopicSettings{}) {
 		publish = sh.Publisher.PublishEach
 	}
@@ -117,10 +117,12 @@ func add(sh *shard.Shard, v *proto.AddView, token []byte, res *proto.Result) err
 	if len(token) > 0 && len(sh.Publisher.Records) == 1 && sh.Store.Level >= feature.Level5 {
 		sh.Dedup.RecordStreamID(res.Published.Stream)
 	}
-	if v.Trim.By == proto.TrimNone {
-		return nil
+	var trimmed uint64
+	var err error
+	if v.Trim.By != proto.TrimNone {
+		trimmed, err = trim(sh.Groups, t, &v.Trim)
 	}
-	_, err := trim(sh.Groups, t, &v.Trim)
+	notifyAdds(sh, t.Name, &v.Trim, t.Next()-next, trimmed)
 	return err
 }
 
@@ -176,5 +178,6 @@ func applySetID(sh *shard.Shard, c *proto.StreamSetID, res *proto.Result) error 
 		return nil
 	}
 	sh.Topics.SetID(t, c)
+	sh.Keyspace.NotifyStream("xsetid", c.Key)
 	return nil
 }

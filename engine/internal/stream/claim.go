@@ -57,7 +57,7 @@ func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *gro
 	if _, usedUp := sh.Store.ReplyBudget(); usedUp {
 		return nil, nil, errs.ReplyTooLarge
 	}
-	k, code := sh.Groups.EnsureConsumer(g, consumer)
+	k, code := ensureConsumer(sh, g, consumer)
 	return g, k, code
 }
 

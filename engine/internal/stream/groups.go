@@ -49,12 +49,15 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 			res.Code = errs.TooManyGroups
 			return nil
 		}
+		sh.Keyspace.NotifyStream("xgroup-create", c.Key)
 		return sh.Groups.CreateForStream(t, c)
 	case proto.GroupSetID:
+		sh.Keyspace.NotifyStream("xgroup-setid", c.Key)
 		return sh.Groups.SetID(g, c)
 	case proto.GroupDestroy:
 		if g != nil {
 			sh.Groups.Drop(g)
+			sh.Keyspace.NotifyStream("xgroup-destroy", c.Key)
 			res.Count = 1
 		}
 	case proto.GroupAddConsumer:
@@ -66,6 +69,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 			return nil
 		}
 		g.ConsumerNamed(c.Consumer, sh.Store.Stamp.Wall)
+		sh.Keyspace.NotifyStream("xgroup-createconsumer", c.Key)
 		res.Count = 1
 	case proto.GroupDelConsumer:
 		k := g.Consumers[c.Consumer]
@@ -73,6 +77,7 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 			return nil
 		}
 		res.Count = int64(sh.Groups.DeleteConsumer(g, k))
+		sh.Keyspace.NotifyStream("xgroup-delconsumer", c.Key)
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 		}
 	}
 	for i, g := range groups {
-		k, code := sh.Groups.EnsureConsumer(g, c.Consumer)
+		k, code := ensureConsumer(sh, g, c.Consumer)
 		if code != errs.OK {
 			res.Code = code
 			return nil

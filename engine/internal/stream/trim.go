@@ -214,6 +214,7 @@ func applyTrim(sh *shard.Shard, c *proto.StreamTrim, res *proto.Result) error {
 	n, err := trim(sh.Groups, t, &c.Trim)
 	if n > 0 {
 		sh.Topics.MarkStreamed(t)
+		sh.Keyspace.NotifyStream("xtrim", c.Key)
 	}
 	res.Count = int64(n)
 	return err
@@ -246,6 +247,7 @@ func applyDelete(sh *shard.Shard, c *proto.StreamDelete, res *proto.Result) erro
 	}
 	if res.Count > 0 {
 		dropTrimmedIfFull(sh.Groups, t)
+		sh.Keyspace.NotifyStream("xdel", c.Key)
 	}
 	return nil
 }

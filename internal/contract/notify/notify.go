@@ -25,6 +25,9 @@ type Message struct {
 	Channel, Payload []byte
 	// Receipt, unless it is 0, is the number under which the publisher will ask for the count of recipients.
 	Receipt uint64
+	// Events is set if Payload is instead a batch of keyspace notifications, as package keyevent encodes
+	// them. The engine makes these, and the receiver may keep their Payload.
+	Events bool
 }
 
 // AppendTo appends the engine command.
