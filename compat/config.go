@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"context"
 	"net"
 	"slices"
 	"strconv"
@@ -8,11 +9,13 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/contract/advice"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // bound returns the hosts that the server listens on, separated by spaces, for CONFIG GET bind.
@@ -41,7 +44,7 @@ func (s *Server) configuration(c *conn) [][2]string {
 		{"maxclients", strconv.Itoa(s.limits.Connections)},
 		{"maxmemory", "0"},
 		{"maxmemory-policy", "noeviction"},
-		{"notify-keyspace-events", ""},
+		{keyevent.Parameter, ""}, // read only on demand, because that asks the leader
 		{"port", localPort(c.nc)},
 		{"proto-max-bulk-len", strconv.Itoa(resp.BulkMax)},
 		{"save", ""},
@@ -58,6 +61,9 @@ func cmdConfigGet(c *conn, a [][]byte) {
 	for _, kv := range c.s.configuration(c) {
 		for _, pattern := range a[2:] {
 			if acl.Match(lower(pattern), kv[0]) {
+				if kv[0] == keyevent.Parameter {
+					kv[1] = c.s.keyEvents().String()
+				}
 				if is(pattern, kv[0]) {
 					// As in Valkey, a parameter requested by its exact name is returned in the letter case that the client used.
 					kv[0] = argv.Clip(pattern, len(kv[0]))
@@ -70,40 +76,104 @@ func cmdConfigGet(c *conn, a [][]byte) {
 	render.Map(&c.w, found...)
 }
 
-// cmdConfigSet changes held.Parameter. For the others it accepts only the values that are in force, which clients set to be sure of them.
+// configChange is the change of a replicated parameter, which needs a feature level.
+type configChange struct {
+	name  string
+	level uint32
+	store func(context.Context) error
+}
+
+const errImmutable = "can't set immutable config"
+
+func configSetFailed(name, reason string) string {
+	return "ERR CONFIG SET failed (possibly related to argument '" + name + "') - " + reason
+}
+
 func cmdConfigSet(c *conn, a [][]byte) {
 	if len(a)%2 != 0 {
 		c.w.Error("ERR wrong number of arguments for 'config|set' command")
 		return
 	}
 	parameters := c.s.configuration(c)
-	var patterns [][]byte
+	var changes []*configChange
+	seen := map[string]bool{} // whether the parameter changes
 	for pair := range slices.Chunk(a[2:], 2) {
-		if is(pair[0], held.Parameter) {
-			patterns = append(patterns, pair[1])
-			continue
+		change, refusal := c.s.checkParameter(parameters, pair[0], pair[1])
+		name := lower(pair[0])
+		if changed, again := seen[name]; again && (changed || change != nil) {
+			refusal = configSetFailed(name, "duplicate parameter")
 		}
-		name := argv.Clip(pair[0], 128)
-		i := slices.IndexFunc(parameters, func(p [2]string) bool { return is(pair[0], p[0]) })
-		if i < 0 {
-			c.s.refusals.Add("config|set")
-			c.w.Error("ERR Unknown option or number of arguments for CONFIG SET - '" + name + "'")
+		if refusal != "" {
+			c.w.Error(refusal)
 			return
 		}
-		if p := parameters[i]; !sameSetting(p[1], lower(pair[1])) {
-			c.s.refusals.Add(advice.ConfigSet + p[0])
-			c.w.Error(strings.TrimSpace("ERR CONFIG SET failed (possibly related to argument '" + name + "') - can't set immutable config " + render.Alternative(p[0])))
-			return
+		seen[name] = change != nil
+		if change != nil {
+			changes = append(changes, change)
 		}
 	}
-	switch len(patterns) {
-	case 0:
+	if len(changes) == 0 {
 		c.w.OK()
-	case 1:
-		setHeldPatterns(c, a, patterns[0])
-	default:
-		c.w.Error("ERR CONFIG SET failed (possibly related to argument '" + held.Parameter + "') - duplicate parameter")
+		return
 	}
+	storeParameters(c, a, changes)
+}
+
+// checkParameter returns the change that a pair of CONFIG SET asks for, if any, or an error reply. A parameter that
+// is not replicated accepts only the value in force, which clients set to be sure of it.
+func (s *Server) checkParameter(parameters [][2]string, name, value []byte) (*configChange, string) {
+	switch i := slices.IndexFunc(parameters, func(p [2]string) bool { return is(name, p[0]) }); {
+	case i < 0:
+		s.refusals.Add("config|set")
+		return nil, "ERR Unknown option or number of arguments for CONFIG SET - '" + argv.Clip(name, 128) + "'"
+	case is(name, held.Parameter):
+		return s.changeHeldPatterns(value), ""
+	case is(name, keyevent.Parameter):
+		return s.changeKeyEvents(value)
+	case !sameSetting(parameters[i][1], lower(value)):
+		s.refusals.Add(advice.ConfigSet + parameters[i][0])
+		return nil, configSetFailed(string(name), errImmutable)
+	}
+	return nil, ""
+}
+
+// storeParameters finishes a CONFIG SET that changes replicated parameters.
+func storeParameters(c *conn, args [][]byte, changes []*configChange) {
+	if c.inExec {
+		c.w.Error("ERR " + changes[0].name + " cannot be set inside a transaction")
+		return
+	}
+	if c.s.cell != nil {
+		if err := c.s.cell.RefuseValkey(); err != nil {
+			c.w.Error("ERR " + err.Error())
+			return
+		}
+	}
+	// Other parameters need no leader, so the command has not waited for current ACL rules yet.
+	spec, _ := command.Find(args)
+	if c.admission.unconfirmed && !c.admission.confirm(spec, args) {
+		return
+	}
+	for _, change := range changes {
+		if text := c.s.cluster.NeedLevel(change.name, change.level); text != "" {
+			c.w.Error(text)
+			return
+		}
+	}
+	c.logAudit(spec.Name, quoteArguments(args[2:]))
+	ctx, cancel := c.requestContext()
+	defer cancel()
+	for i, change := range changes {
+		if err := change.store(ctx); err != nil {
+			text := render.ErrorText(err)
+			if i > 0 {
+				text = configSetFailed(change.name, changes[0].name+" is set, and then: "+text)
+			}
+			c.w.Error(text)
+			return
+		}
+	}
+	c.w.OK()
 }
 
 var sizeUnits = map[string]int64{"b": 1, "k": 1e3, "kb": 1 << 10, "m": 1e6, "mb": 1 << 20, "g": 1e9, "gb": 1 << 30}

@@ -153,7 +153,6 @@ func TestMissingFeatures(t *testing.T) {
 		{"dump k", "-ERR unknown command 'dump', with args beginning with: 'k' (Tercet has no DUMP format…"},
 		{"SYNC", "-ERR unknown command 'SYNC', with args beginning with: (Tercet has no Valkey replication…"},
 		{"FUNCTION DUMP", "-ERR unknown subcommand 'DUMP'. Try FUNCTION HELP. (Tercet has no DUMP format…"},
-		{"CONFIG SET notify-keyspace-events Ex", failed + "'notify-keyspace-events') - can't set immutable config (Tercet has no keyspace notifications…"},
 		{"CONFIG SET maxmemory-policy NoEviction appendonly yes stream-node-max-bytes 4kb", "+OK"},
 		{"CONFIG SET appendonly yes maxmemory 1gb", failed + "'maxmemory')…"},
 		{"CONFIG SET appendonly yes other 1", "-ERR Unknown option…"},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/compat/internal/render"
@@ -38,36 +37,15 @@ func (c *conn) hold(call *engine.Call, keys []byte) *held.Pop {
 	return pop
 }
 
-// setHeldPatterns finishes a CONFIG SET that changes held.Parameter. It replies once every reachable node has the value.
-func setHeldPatterns(c *conn, args [][]byte, value []byte) {
-	if c.inExec {
-		c.w.Error("ERR " + held.Parameter + " cannot be set inside a transaction")
-		return
-	}
-	if c.s.cell != nil {
-		if err := c.s.cell.RefuseValkey(); err != nil {
-			c.w.Error("ERR " + err.Error())
-			return
+// changeHeldPatterns returns the change of held.Parameter. It is complete once every reachable node has the value.
+func (s *Server) changeHeldPatterns(value []byte) *configChange {
+	return &configChange{held.Parameter, feature.Level7, func(ctx context.Context) error {
+		if err := s.holder.Setting.Set(ctx, value); err != nil {
+			return err
 		}
-	}
-	// Other parameters need no leader, so the command has not waited for current ACL rules yet.
-	spec, _ := command.Find(args)
-	if c.admission.unconfirmed && !c.admission.confirm(spec, args) {
-		return
-	}
-	if text := c.s.cluster.NeedLevel(held.Parameter, feature.Level7); text != "" {
-		c.w.Error(text)
-		return
-	}
-	c.logAudit(spec.Name, quoteArguments(args[2:]))
-	ctx, cancel := c.requestContext()
-	defer cancel()
-	if err := c.s.holder.Setting.Set(ctx, value); err != nil {
-		c.w.Error(render.ErrorText(err))
-		return
-	}
-	_, _ = c.s.peers.Others(peers.ReloadConfig) // cannot fail: the request has no arguments
-	c.w.OK()
+		_, _ = s.peers.Others(peers.ReloadConfig) // cannot fail: the request has no arguments
+		return nil
+	}}
 }
 
 func (s *Server) serveReloadConfig([][]byte) []peers.Item {

@@ -50,7 +50,8 @@ var (
 		"GETKEYSANDFLAGS <full-command>", "    As GETKEYS, with how each key is accessed.",
 	}
 	configHelp = []string{"GET <pattern>", "    Show the settings whose names match a glob pattern.",
-		"SET <name> <value>", "    Change at-least-once-pops on all nodes. Other settings accept only their current value.",
+		"SET <name> <value>", "    Change at-least-once-pops or notify-keyspace-events on all nodes.",
+		"    Other settings accept only their current value.",
 		"RESETSTAT", "    Reset the statistics that INFO reports for this node."}
 	slowlogHelp = []string{"GET [<count>]", "    Return nothing: see /metrics.", "LEN", "    Return 0.", "RESET", "    Does nothing."}
 	latencyHelp = []string{"DOCTOR", "    Report where latency is measured.", "GRAPH <event>", "HISTOGRAM [COMMAND ...]", "HISTORY <event>", "LATEST", "RESET [<event> ...]", "    Report that there are no samples."}

@@ -136,8 +136,7 @@ func (k *tracker) covers(key string) bool {
 	if len(k.prefixes) > 0 && k.prefixOf(key) < 0 {
 		return false
 	}
-	u := k.c.s.users.Get(k.c.desc.userName())
-	return u != nil && u.MayRead(key)
+	return listener{k.c}.MayRead(key)
 }
 
 func (k *tracker) prefixOf(key string) int {

@@ -30,6 +30,7 @@ func (s *Server) newFeed() *pubsub.Feed {
 	warn, total := &rate.Sometimes{Interval: time.Minute}, 0
 	return pubsub.NewFeed(s.relay, log, func(messages int) {
 		total += messages
+		s.metrics.dropped.Add(float64(messages))
 		warn.Do(func() {
 			s.log.Warn("dropped pub/sub messages: this node cannot deliver them as fast as they are committed", "total", total)
 		})

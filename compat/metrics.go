@@ -20,6 +20,7 @@ type metrics struct {
 	ofCommand []atomic.Pointer[prometheus.Counter]
 	upstream  *prometheus.CounterVec
 	passed    prometheus.Counter // cached upstream{result="passed"}
+	dropped   prometheus.Counter
 
 	mu    sync.Mutex
 	names map[string]bool
@@ -44,11 +45,13 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m.upstream = counter("tercet_compat_upstream_commands_total", "result",
 		"Commands of the Valkey port that were the upstream's, by what became of them: passed, or refused because it could not be reached.")
 	m.passed = m.upstream.WithLabelValues("passed")
+	m.dropped = prometheus.NewCounter(prometheus.CounterOpts{Name: "tercet_compat_messages_dropped_total",
+		Help: "Keyspace notifications and messages of scripts and transactions that this node was too slow to deliver."})
 	gauge := func(name, help string, v func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, v)
 	}
 	for _, c := range []prometheus.Collector{
-		m.unsupported, m.closed, m.refused, m.commands, m.upstream, s.holder.Returned, &s.holder.Unheld, &s.refusals,
+		m.unsupported, m.closed, m.refused, m.commands, m.upstream, m.dropped, s.holder.Returned, &s.holder.Unheld, &s.refusals,
 		gauge("tercet_compat_pops_held", "Pops of this node's clients that are neither confirmed nor returned yet.",
 			func() float64 { return float64(s.holder.Unconfirmed()) }),
 		gauge("tercet_compat_connections", "Open connections to the Valkey port.", func() float64 { return float64(s.clients.count()) }),

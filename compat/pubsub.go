@@ -31,6 +31,11 @@ type listener struct{ c *conn }
 
 func (l listener) V3() bool { return l.c.desc.isV3() }
 
+func (l listener) MayRead(key string) bool {
+	u := l.c.s.users.Get(l.c.desc.userName())
+	return u != nil && u.MayRead(key)
+}
+
 func (l listener) Push(message []byte) { l.c.replies.Push(message) }
 
 // subscriber holds the channels, patterns and shard channels that one connection has subscribed to.

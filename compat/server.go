@@ -328,6 +328,9 @@ func (s *Server) begin() {
 		endWatch()
 	})
 	s.wg.Go(s.invalidateWithoutLeader)
+	if s.sendsKeyEvents() {
+		s.wg.Go(s.followKeyEvents)
+	}
 	s.wg.Go(func() { s.clients.evictOnShortage(s.memory, s.ctx.Done()) })
 }
 

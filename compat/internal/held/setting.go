@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/glob"
 	"tercet.dev/tercet/internal/kv"
@@ -71,12 +70,8 @@ func (s *Setting) Set(ctx context.Context, value []byte) error {
 	if len(value) > limits.DocumentBytesMax {
 		return errs.New(errs.MessageTooLarge, "%s may have at most %d KiB", Parameter, limits.DocumentBytesMax>>10)
 	}
-	reply, err := s.backend.Propose(ctx, raft.Proposal{Command: (&engine.Document{Table: table, Key: Parameter, Value: value}).AppendTo(nil)})
-	if err != nil {
+	if err := documents.Write(ctx, s.backend, table, Parameter, value); err != nil {
 		return err
-	}
-	if reply.Code != errs.OK {
-		return errs.Of(reply.Code)
 	}
 	s.Reload(ctx)
 	return nil

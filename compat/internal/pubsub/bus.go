@@ -16,7 +16,9 @@ import (
 type Client interface {
 	// V3 reports whether the client speaks RESP3.
 	V3() bool
-	// Push sends an encoded message.
+	// MayRead reports whether the client may hear of a key.
+	MayRead(key string) bool
+	// Push sends encoded messages. It copies them, unless they are large.
 	Push(message []byte)
 }
 
@@ -48,12 +50,13 @@ type Bus struct {
 	// members are the connections with any subscription.
 	members map[Client]struct{}
 	// occupied is set while there are any. It needs no lock, which a long delivery may hold.
-	occupied atomic.Bool
+	occupied  atomic.Bool
+	occupancy chan struct{}
 }
 
 // NewBus returns a bus without subscriptions.
 func NewBus() *Bus {
-	b := &Bus{members: map[Client]struct{}{}}
+	b := &Bus{members: map[Client]struct{}{}, occupancy: make(chan struct{}, 1)}
 	for i := range b.subs {
 		b.subs[i] = map[string]subscribers{}
 	}
@@ -64,7 +67,7 @@ func NewBus() *Bus {
 func (b *Bus) Add(c Client, kind int, name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.occupied.Store(true)
+	b.setOccupied(true)
 	set := b.subs[kind][name]
 	if set == nil {
 		set = subscribers{}
@@ -102,8 +105,22 @@ func (b *Bus) Leave(c Client, names *[Kinds]map[string]struct{}) {
 		}
 	}
 	delete(b.members, c)
-	b.occupied.Store(len(b.members) > 0)
+	b.setOccupied(len(b.members) > 0)
 }
+
+func (b *Bus) setOccupied(occupied bool) {
+	if b.occupied.Load() == occupied {
+		return
+	}
+	b.occupied.Store(occupied)
+	select {
+	case b.occupancy <- struct{}{}:
+	default:
+	}
+}
+
+// OccupancyChanged signals one receiver after the first client has come or the last has left.
+func (b *Bus) OccupancyChanged() <-chan struct{} { return b.occupancy }
 
 // Each calls f for every subscription, with the bus locked.
 func (b *Bus) Each(f func(c Client, kind int, name string)) {

@@ -3,35 +3,38 @@ package pubsub
 import (
 	"encoding/binary"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/internal/kv/keyevent"
 	"tercet.dev/tercet/internal/limits"
 )
 
 const (
 	// feedBytesMax is the backlog above which a Feed drops messages, each counted with messageOverhead.
 	feedBytesMax, messageOverhead = 2 * limits.LargeValueBytesMax, 128
+	// eventBytesMax is the backlog of keyspace notifications above which it drops those.
+	eventBytesMax = 16 << 20
 	// countsKept is the number of counts of recipients that a Feed remembers at least.
 	countsKept = 1 << 16
 )
 
-// Feed delivers the messages of scripts and transactions to this node's subscribers, in log order. It
-// has a goroutine of its own, so that many subscribers or slow patterns do not delay the log.
+// Feed delivers the messages of scripts and transactions, and keyspace notifications, to this node's subscribers in log order.
+// It has a goroutine of its own, so that many subscribers or slow patterns do not delay the log.
 type Feed struct {
 	relay   *Relay
 	log     notify.Log
 	dropped func(messages int)
 	receipt atomic.Uint64
 	rounds  rounds
+	events  eventSender
 
 	mu sync.Mutex
 	// queue has the entries that are not completely delivered. A goroutine runs while there are any.
 	queue    []feedEntry
-	bytes    int64
+	backlog  feedSize
 	advanced sync.Cond
 	// young and old have the nonzero counts of recipients by receipt. young replaces old when it is full.
 	young, old map[uint64]int
@@ -40,12 +43,16 @@ type Feed struct {
 type feedEntry struct {
 	index    uint64
 	messages []Message
-	bytes    int64
+	feedSize
 }
+
+// feedSize is the memory of published messages and that of keyspace notifications.
+type feedSize struct{ published, events int64 }
 
 // NewFeed connects a relay and its bus to a log, before either is used.
 func NewFeed(r *Relay, log notify.Log, dropped func(messages int)) *Feed {
 	f := &Feed{relay: r, log: log, dropped: dropped, young: map[uint64]int{}}
+	f.events = eventSender{bus: r.bus, clients: map[Client]int{}}
 	f.advanced.L, r.feed, r.bus.horizon = &f.mu, f, log.Horizon
 	f.receipt.Store(rand.Uint64() >> 2) // the nodes' ranges do not meet
 	return f
@@ -63,18 +70,30 @@ func (f *Feed) applied(index uint64, messages []Message) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.bytes > feedBytesMax {
-		f.dropped(len(messages))
+	e, dropped := feedEntry{index: index, messages: make([]Message, 0, len(messages))}, 0
+	for _, m := range messages {
+		switch {
+		case m.Events && f.backlog.events > eventBytesMax:
+			keyevent.EachMessage(m.Payload, func(_, _, _ []byte) { dropped++ })
+		case m.Events:
+			e.messages, e.events = append(e.messages, m), e.events+int64(cap(m.Payload)+messageOverhead)
+		case f.backlog.published > feedBytesMax:
+			dropped++
+		default:
+			m.Channel, m.Payload = codec.Clone(m.Channel), codec.Clone(m.Payload)
+			e.messages, e.published = append(e.messages, m), e.published+int64(len(m.Channel)+len(m.Payload)+messageOverhead)
+		}
+	}
+	if dropped > 0 {
+		f.dropped(dropped)
+	}
+	if len(e.messages) == 0 {
 		return
 	}
-	e := feedEntry{index: index, messages: slices.Clone(messages)}
-	for i := range e.messages {
-		m := &e.messages[i]
-		m.Channel, m.Payload = codec.Clone(m.Channel), codec.Clone(m.Payload)
-		e.bytes += int64(len(m.Channel) + len(m.Payload) + messageOverhead)
-	}
-	f.relay.account.Charge(e.bytes)
-	if f.queue, f.bytes = append(f.queue, e), f.bytes+e.bytes; len(f.queue) == 1 {
+	f.relay.account.Charge(e.published + e.events)
+	f.backlog = feedSize{f.backlog.published + e.published, f.backlog.events + e.events}
+	f.queue = append(f.queue, e)
+	if len(f.queue) == 1 {
 		go f.run(e)
 	}
 }
@@ -84,9 +103,15 @@ func (f *Feed) run(e feedEntry) {
 	for more := true; more; e, more = f.advance(counts) {
 		counts = counts[:0]
 		for _, m := range e.messages {
-			counts = append(counts, f.relay.bus.deliver(e.index, m.Shard, view(m.Channel), view(m.Payload)))
+			recipients := 0
+			if m.Events {
+				f.events.send(e.index, m.Payload)
+			} else {
+				recipients = f.relay.bus.deliver(e.index, m.Shard, view(m.Channel), view(m.Payload))
+			}
+			counts = append(counts, recipients)
 		}
-		f.relay.account.Release(e.bytes)
+		f.relay.account.Release(e.published + e.events)
 	}
 }
 
@@ -102,7 +127,8 @@ func (f *Feed) advance(counts []int) (next feedEntry, more bool) {
 			f.young[m.Receipt] = counts[i]
 		}
 	}
-	f.bytes, f.queue[0] = f.bytes-f.queue[0].bytes, feedEntry{}
+	f.backlog = feedSize{f.backlog.published - f.queue[0].published, f.backlog.events - f.queue[0].events}
+	f.queue[0] = feedEntry{}
 	f.advanced.Broadcast()
 	if f.queue = f.queue[1:]; len(f.queue) == 0 {
 		return next, false

@@ -9,8 +9,9 @@ import (
 
 type discarding struct{}
 
-func (discarding) V3() bool    { return false }
-func (discarding) Push([]byte) {}
+func (discarding) MayRead(string) bool { return true }
+func (discarding) V3() bool            { return false }
+func (discarding) Push([]byte)         {}
 
 func subscribedRelay() *Relay {
 	bus := NewBus()

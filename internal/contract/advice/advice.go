@@ -32,7 +32,7 @@ func Title(command string) string {
 // Remedy returns what an operator can do about a refused command.
 func Remedy(command string) string {
 	name, inScript := strings.CutSuffix(command, InScript)
-	if text := Missing(strings.TrimPrefix(name, ConfigSet)); text != "" {
+	if text := Missing(name); text != "" {
 		return text
 	}
 	switch db, flushes := strings.CutPrefix(name, FlushDB); {
@@ -54,7 +54,7 @@ func Remedy(command string) string {
 	return "turn off the feature that sends it, or pass it to a Valkey server with --upstream"
 }
 
-// Missing returns the alternative to a command, subcommand or configuration parameter of a feature that Tercet lacks, or "".
+// Missing returns the alternative to a command or subcommand of a feature that Tercet lacks, or "".
 func Missing(name string) string {
 	switch name {
 	case "geoadd", "geodist", "geohash", "geopos", "geosearch", "geosearchstore",
@@ -68,8 +68,6 @@ func Missing(name string) string {
 		return "Tercet has no Valkey replication: use tercet valkey copy to move data, and tercet backup to save it"
 	case "save", "bgsave", "bgrewriteaof":
 		return "Tercet has no RDB or AOF files: acknowledged writes are durable, and tercet backup makes backups"
-	case "notify-keyspace-events":
-		return "Tercet has no keyspace notifications: use CLIENT TRACKING with BCAST for changes, and XADD with DELAY for timers"
 	}
 	return ""
 }

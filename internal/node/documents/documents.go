@@ -1,10 +1,11 @@
-// Package documents reads whole tables of replicated configuration, such as tokens and routes.
+// Package documents reads and writes tables of replicated configuration, such as tokens and routes.
 package documents
 
 import (
 	"context"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft"
 )
@@ -30,6 +31,20 @@ func Read(query Query, table, key string) (all []engine.StoredDocument, err erro
 			return all, err
 		}
 	}
+}
+
+// Proposer writes through the leader.
+type Proposer interface {
+	Propose(context.Context, raft.Proposal) (raft.Reply, error)
+}
+
+// Write stores a document unconditionally.
+func Write(ctx context.Context, n Proposer, table, key string, value []byte) error {
+	reply, err := n.Propose(ctx, raft.Proposal{Command: (&engine.Document{Table: table, Key: key, Value: value}).AppendTo(nil)})
+	if err == nil && reply.Code != errs.OK {
+		return errs.Of(reply.Code)
+	}
+	return err
 }
 
 // Credentials reads a table of tokens or users.
