@@ -29,8 +29,9 @@ func (a *app) dropInCommand() *cobra.Command {
 	cmd.Long = `Runs a cluster of one, with Valkey on port 6379 and the data in /data/tercet. It needs --requirepass or
 TERCET_INSECURE=true. With a password alone, HTTP (port 7300) stays on loopback.
 
-It obeys --requirepass, --port, --bind, --dir and --loglevel. It accepts the usual options for persistence
-and eviction, which have no effect. The settings of "tercet server" come from the environment.`
+It obeys --requirepass, --port, --bind, --dir, --loglevel and --notify-keyspace-events. It accepts the usual
+options for persistence and eviction, which have no effect. The settings of "tercet server" come from the
+environment.`
 	cmd.Example = cli.Examples("valkey-server --appendonly yes --requirepass PASSWORD")
 	cmd.DisableFlagParsing, cmd.Args = true, cobra.ArbitraryArgs
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
@@ -88,6 +89,7 @@ func (o *serverOptions) adopt(flags *pflag.FlagSet, given *dropin.Options) error
 	if host, port, err := net.SplitHostPort(o.Valkey.Addr); err == nil {
 		o.Valkey.Addr = net.JoinHostPort(cmp.Or(given.Host, host), cmp.Or(given.Port, port))
 	}
+	o.Valkey.KeyEvents = given.KeyEvents
 	o.log.level = cmp.Or(given.LogLevel, o.log.level)
 	return nil
 }

@@ -147,7 +147,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.serveHTTP(httpListeners); err != nil {
 		return err
 	}
-	if err := c.Valkey.storePassword(ctx, n.valkeyBackend()); err != nil {
+	if err := c.Valkey.storeSettings(ctx, n.valkeyBackend()); err != nil {
 		return err
 	}
 	c.Valkey.reserveOutboxes = n.regions.HasNeighbours()

@@ -19,6 +19,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/kv/keyevent"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
 )
 
@@ -37,6 +39,8 @@ type ValkeyConfig struct {
 	FlushDatabases []string
 	// Password, unless nil, replaces those of the user default before the port serves. An empty one is none.
 	Password *string
+	// KeyEvents, unless nil, likewise replaces the setting of keyspace notifications.
+	KeyEvents *keyevent.Flags
 	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
 	Upstream     compat.Upstream
 	UpstreamKeep []string
@@ -99,17 +103,46 @@ func (o *ValkeyConfig) advertised() string {
 // entry of any size has to fit in.
 func valkeyMemory(budget int64) int64 { return min(max(budget/4, 64<<20), 256<<20) }
 
-// storePassword waits for a leader, and stores Password.
-func (o *ValkeyConfig) storePassword(ctx context.Context, users compat.UserDocuments) error {
-	for o.Password != nil {
-		err := compat.SetDefaultPassword(ctx, users, *o.Password)
+// storeSettings waits for a leader, and stores Password and KeyEvents.
+func (o *ValkeyConfig) storeSettings(ctx context.Context, node valkeyBackend) error {
+	for {
+		err := o.storePassword(ctx, node)
 		if err == nil {
-			break
+			err = o.storeKeyEvents(ctx, node)
 		}
 		transient := slices.Contains([]errs.Code{errs.NoLeader, errs.NotLeader, errs.OutcomeUnknown}, errs.CodeOf(err))
 		if !transient || !syncutil.Sleep(ctx, 100*time.Millisecond) {
-			return fmt.Errorf("storing the password of the Valkey port: %w", err)
+			return err
 		}
+	}
+}
+
+func (o *ValkeyConfig) storePassword(ctx context.Context, users compat.UserDocuments) error {
+	if o.Password == nil {
+		return nil
+	}
+	if err := compat.SetDefaultPassword(ctx, users, *o.Password); err != nil {
+		return fmt.Errorf("storing the password of the Valkey port: %w", err)
+	}
+	return nil
+}
+
+func (o *ValkeyConfig) storeKeyEvents(ctx context.Context, node valkeyBackend) error {
+	if o.KeyEvents == nil {
+		return nil
+	}
+	value := o.KeyEvents.String()
+	stored, err := documents.Read(documents.Linearizable(ctx, node), keyevent.Table, keyevent.Parameter)
+	switch {
+	case err != nil:
+	case len(stored) == 0 && value == "", len(stored) > 0 && string(stored[0].Value) == value:
+	case node.Status().Level < keyevent.Level:
+		err = fmt.Errorf("it needs feature level %d\nhint: start without it, and run tercet cluster finalize", keyevent.Level)
+	default:
+		err = documents.Write(ctx, node, keyevent.Table, keyevent.Parameter, []byte(value))
+	}
+	if err != nil {
+		return fmt.Errorf("--%s: %w", keyevent.Parameter, err)
 	}
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // Arguments are separated by | here.
@@ -17,6 +19,8 @@ var accepted = map[string]Options{
 	"--requirepass|--PORT|6380":                              {Port: "6380"},
 	"--requirepass|old|--requirepass|":                       {},
 	"--bind|*|-::*|--dir|/v|--loglevel|warning":              {Host: "0.0.0.0", Dir: "/v", LogLevel: "warn"},
+	"--notify-keyspace-events|Ex":                            {KeyEvents: new(keyevent.Keyevent | keyevent.Expired)},
+	"--notify-keyspace-events|":                              {KeyEvents: new(keyevent.Flags)},
 }
 
 func TestParse(t *testing.T) {
@@ -34,6 +38,7 @@ func TestParse(t *testing.T) {
 		"--port|0":                            "--port: want",
 		"--databases|32":                      "--databases: want",
 		"--bind|10.0.0.1|10.0.0.2":            "--bind: want",
+		"--notify-keyspace-events|Em":         "--notify-keyspace-events: the event class 'm'",
 	} {
 		_, err := Parse(strings.Split(line, "|"))
 		if text := fmt.Sprint(err); !strings.Contains(text, want) || strings.Contains(text, "secret") {

@@ -13,13 +13,15 @@ import (
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // Options are those of a valkey-server command line. A field is empty if its option is absent.
 type Options struct {
 	Password, Host, Port, Dir string
 	// LogLevel is one of Tercet's levels.
-	LogLevel string
+	LogLevel  string
+	KeyEvents *keyevent.Flags
 	// ignored names the options that have no effect, in the order of their first use.
 	ignored []string
 }
@@ -109,6 +111,10 @@ func (o *Options) set(name string, values []string) error {
 		if o.LogLevel == "" {
 			return errors.New("want debug, verbose, notice, warning or nothing")
 		}
+	case keyevent.Parameter:
+		flags, err := keyevent.Parse(value)
+		o.KeyEvents = &flags
+		return err
 	case "databases":
 		if n, err := strconv.Atoi(value); err != nil || n < 1 || n > kv.Databases {
 			return fmt.Errorf("want a number from 1 to %d", kv.Databases)
