@@ -47,7 +47,8 @@ func TestDifferentialEvents(t *testing.T) {
 	}
 	compare := func(t *testing.T, n int, flags string, how sending, steps []step) (all []string) {
 		ours, theirs := dialPeer(t, addrs[n%3], false), dialPeer(t, valkey, false)
-		prepare := []step{{"FLUSHALL"}, {"SELECT", fmt.Sprint(n % 2)}, {"CONFIG", "SET", "notify-keyspace-events", flags}, {"CONFIG", "GET", "notify-*"}}
+		prepare := []step{{"FLUSHALL"}, {"SELECT", fmt.Sprint(n % 2)},
+			{"CONFIG", "SET", "notify-keyspace-events", flags}, {"CONFIG", "GET", "notify-*"}}
 		if us, them := fmt.Sprint(ours.all(t, prepare)), fmt.Sprint(theirs.all(t, prepare)); us != them {
 			t.Fatalf("tercet %s, valkey %s", us, them)
 		}

@@ -38,8 +38,8 @@ func (k *conn) numbersUntilEnd(t *testing.T) (numbers []int) {
 	}
 }
 
-// publishAround runs publishNext with three clients per node before, during and after an event. It returns the number of messages.
-func publishAround(t *testing.T, nodes []*harness.Node, event func()) int {
+// runAround runs a command like publishNext with three clients per node before, during and after an event. It returns the number of messages.
+func runAround(t *testing.T, nodes []*harness.Node, command string, event func()) int {
 	var done atomic.Int64
 	var stop atomic.Bool
 	var clients sync.WaitGroup
@@ -49,7 +49,7 @@ func publishAround(t *testing.T, nodes []*harness.Node, event func()) int {
 		k := dial(t, n.Valkey)
 		clients.Go(func() {
 			for !stop.Load() {
-				if r := k.pipelined(words(publishNext)); len(r) == 1 && !failed(t, r[0]) {
+				if r := k.pipelined(words(command)); len(r) == 1 && !failed(t, r[0]) {
 					done.Add(1)
 				}
 			}
@@ -92,7 +92,7 @@ func TestMessagesSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 	c := harness.Start(t, harness.Options{})
 	followers, leader := c.Followers()
 	subscribers := []*conn{subscribe(t, followers[0]), subscribe(t, followers[1])}
-	total := publishAround(t, followers, leader.Kill)
+	total := runAround(t, followers, publishNext, leader.Kill)
 	for _, k := range subscribers {
 		wantCounted(t, k.numbersUntilEnd(t), total)
 	}
@@ -135,7 +135,7 @@ func TestMessagesArriveOnceDuringAnUpgrade(t *testing.T) {
 			}
 			return nil
 		})
-		total := publishAround(t, c.Nodes, func() {
+		total := runAround(t, c.Nodes, publishNext, func() {
 			client := n.NewClient()
 			defer client.Close()
 			testenv.Until(t, "finalize after the last node", func() error {
