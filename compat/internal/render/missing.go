@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/internal/contract/advice"
 )
 
-// Alternative returns what to append to the error for a command, subcommand or configuration parameter
+// Alternative returns what to append to the error for a command or subcommand
 // of a feature that Tercet lacks, or "". name is in lower case.
 func Alternative(name string) string {
 	if text := advice.Missing(name); text != "" {
