@@ -85,9 +85,16 @@ linters:
         engine-checkpoint: {files: ["**/engine/internal/*/*", "!**/engine/internal/{checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/checkpoint$}]}
         engine-speculation: {files: ["**/engine/internal/*/*", "!**/engine/internal/{speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/speculation$}]}
         engine-scrub: {files: ["**/engine/internal/*/*", "!**/engine/internal/{scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/scrub$}]}
+        # Only these start the process's memory guard, register a cache or an evictor with it, or act on its status.
+        headroom:
+          files: ["!$test", "!**/cmd/tercet/memory.go", "!**/internal/node/budget/*", "!**/internal/sys/descriptors/*",
+            "!**/engine/internal/{lsm,store,keyspace}/*", "!**/engine/open.go", "!**/raft/*.go", "!**/raft/internal/{directory,replica}/*",
+            "!**/compat/{evict,info}.go", "!**/compat/internal/memory/*"]
+          deny:
+            - {pkg: tercet.dev/tercet/internal/sys/headroom, desc: a request reserves a budget.Grant}
         codec:
           files: ["**/internal/codec/**"]
-          allow: [$gostd, tercet.dev/tercet/internal/sys/headroom]
+          allow: [$gostd]
         dedup:
           files: ["**/engine/internal/dedup/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine/internal/spill, tercet.dev/tercet/internal/codec]
@@ -114,7 +121,7 @@ linters:
             - {pkg: tercet.dev/tercet/server/internal, desc: imports point down}
         httpconn:
           files: ["**/server/internal/httpconn/**"]
-          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/sys/headroom,
+          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/node/budget,
             tercet.dev/tercet/internal/sys/sockbuf, tercet.dev/tercet/server/wire]
         feature:
           files: ["**/internal/feature/**"]
@@ -130,17 +137,17 @@ linters:
         kv:
           files: ["**/internal/kv/**"]
           allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/input/glob,
-            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing, tercet.dev/tercet/internal/sys/headroom]
+            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing]
         script:
           files: ["**/internal/script/**", "!$test"]
-          allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/sys/headroom]
+          allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/node/budget]
         proxy:
           files: ["**/compat/internal/proxy/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
         pubsub:
           files: ["**/compat/internal/pubsub/**"]
           allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/contract/notify, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits,
-            tercet.dev/tercet/internal/kv/keyevent, tercet.dev/tercet/internal/sys/headroom]
+            tercet.dev/tercet/internal/kv/keyevent]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]

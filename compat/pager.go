@@ -32,7 +32,7 @@ func (p pager) read(q engine.Query) (engine.Answer, error) {
 		if !tooLarge || q.Max == limits.TransactionBytesMax {
 			if err == nil && q.Max > memory.LargeBytes {
 				cutEntries(a.Stream, limits.TransactionBytesMax)
-				p.memory.TakeOver(encodingBytes(a.Stream))
+				p.memory.TakeOver(encodingCost(a.Stream))
 			}
 			return a, err
 		}
@@ -46,9 +46,9 @@ func (p pager) read(q engine.Query) (engine.Answer, error) {
 	}
 }
 
-// encodingBytes returns about the memory for turning an answer into RESP.
-func encodingBytes(a *engine.StreamAnswer) int64 {
-	return int64(len(a.Value)) + budget.EncodingBytes(int64(render.ContentBytes(&engine.StreamResult{Reads: a.Reads})))
+// encodingCost returns about the memory for turning an answer into RESP.
+func encodingCost(a *engine.StreamAnswer) budget.Cost {
+	return budget.Buffer(len(a.Value)) + budget.Entries(render.ContentBytes(&engine.StreamResult{Reads: a.Reads}))
 }
 
 // cutEntries cuts an answer where its fields exceed room. The engine does not count the parts of large entries.

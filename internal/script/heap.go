@@ -9,7 +9,7 @@ import (
 
 	lua "github.com/yuin/gopher-lua"
 
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // What a script is charged for an allocation, in bytes. The figures approximate gopher-lua's structures.
@@ -37,7 +37,7 @@ type heap struct {
 	calls, pending int
 	blocks         []block
 	// grant covers the latest large allocation, until the next call.
-	grant headroom.Grant
+	grant budget.Grant
 }
 
 // block is the allocation of a long string.
@@ -73,7 +73,7 @@ func (m *machine) charge(n int) {
 		live := h.used + n
 		h.markAt = live + max(min(live, m.limit.memory-live), m.markInterval())
 	}
-	if h.allocated%headroom.Step+n >= headroom.Step {
+	if h.allocated%budget.Step+n >= budget.Step {
 		m.fit(n)
 		m.report(n)
 	}
@@ -83,8 +83,8 @@ func (m *machine) charge(n int) {
 
 // fit aborts the run unless the process can allocate n more bytes.
 func (m *machine) fit(n int) {
-	if !m.heap.grant.Reserve(int64(n)) {
-		m.abort(fmt.Errorf("OOM the script needs more memory than the node has left of its %d MiB", headroom.Current().Limit>>20))
+	if m.heap.grant.Reserve(budget.Buffer(n)) != nil {
+		m.abort(fmt.Errorf("OOM the script needs more memory than the node has left of its %d MiB", budget.ProcessLimit()>>20))
 	}
 }
 

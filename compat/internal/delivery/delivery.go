@@ -17,8 +17,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/node/settle"
-	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft"
 )
 
@@ -42,10 +42,7 @@ type Client struct {
 
 // AllowRest lets a command deliver in one step as much as this node can reply with. It needs feature level 7.
 func AllowRest(cmd engine.Command) {
-	bytes := int64(limits.TransactionBytesMax - memory.LargeBytes)
-	if status := headroom.Current(); status.Limit > 0 {
-		bytes = min(bytes, status.Room()/4) // for the fields, and a buffer that is copied as it grows
-	}
+	bytes := min(limits.TransactionBytesMax-memory.LargeBytes, budget.DeliveryBytesMax())
 	switch mib := uint32(max(bytes>>20, 1)); cmd := cmd.(type) {
 	case *engine.StreamReadGroup:
 		cmd.RestMiB = mib

@@ -2,21 +2,21 @@ package memory
 
 import "tercet.dev/tercet/internal/node/budget"
 
-// grow raises the reply's grant to n bytes.
-func (m *Client) grow(held *int64, n int64) error {
+// grow raises the reply's grant to c.
+func (m *Client) grow(held *int64, c budget.Cost) error {
 	if *held == 0 {
 		return nil // it is not large, and Release would skip it
 	}
-	return budget.Reserve(&m.reply, max(n, m.reply.Bytes()))
+	return m.reply.Reserve(max(c, m.reply.Cost()))
 }
 
 // ReserveEncoding follows Reserve, and keeps the memory for encoding stream entries of that size until Release.
 func (m *Client) ReserveEncoding(held *int64, size int64) error {
-	return m.grow(held, budget.EncodingBytes(size))
+	return m.grow(held, budget.Entries(size))
 }
 
-// TakeOver follows ReserveUnknown, and keeps n bytes until Release that the engine was granted for encoding its answer.
-func (m *Client) TakeOver(n int64) { m.reply.Set(n) }
+// TakeOver follows ReserveUnknown, and keeps until Release what the engine was granted for encoding its answer.
+func (m *Client) TakeOver(c budget.Cost) { m.reply.Set(c) }
 
 // ReleaseInput says that the current command has been copied, or has ended.
 func (m *Client) ReleaseInput() { m.input.Release() }

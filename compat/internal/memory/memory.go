@@ -83,9 +83,9 @@ type Client struct {
 	// refusal is why the last ResizeInput exceeded the process's limit, or nil. It belongs to the reading goroutine.
 	refusal error
 	// input covers the copy of a large command, until ReleaseInput.
-	input headroom.Grant
+	input budget.Grant
 	// reply covers the large reply that is being built, until Release. A client's large replies take turns.
-	reply headroom.Grant
+	reply budget.Grant
 	// backlog is the size of the unsent replies in the small budget. evicted is set once they are given up.
 	backlog atomic.Int64
 	evicted atomic.Bool
@@ -146,7 +146,7 @@ func (m *Client) Reserve(held *int64, n int64) error {
 	if err := m.Await(held, n); err != nil {
 		return err
 	}
-	err := m.grow(held, 2*n)
+	err := m.grow(held, budget.Reply(n))
 	if err != nil {
 		m.account.Release(n)
 		*held -= n
@@ -163,6 +163,13 @@ func (m *Client) Await(held *int64, n int64) error {
 	}
 	*held += n
 	return nil
+}
+
+// AwaitRoom waits until the large budget has n bytes, without taking them. It reports whether the process may buffer more input.
+func (m *Client) AwaitRoom(n int64) bool {
+	var room int64
+	defer m.Refund(&room)
+	return m.Await(&room, n) == nil && !headroom.Full()
 }
 
 // ReserveResult is Reserve for the result of a command that has been applied. It exceeds the budget
@@ -225,7 +232,7 @@ func (m *Client) growInput(size int, n int64) bool {
 		return false
 	}
 	if size > LargeBytes {
-		m.refusal = budget.Reserve(&m.input, int64(size)+n)
+		m.refusal = m.input.Reserve(budget.Buffer(size) + budget.Buffer(n))
 		if m.refusal != nil {
 			m.account.Release(n)
 		}

@@ -14,7 +14,6 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/budget"
-	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Transport sends a payload to the other nodes and returns the responses that arrive before ctx ends.
@@ -196,9 +195,9 @@ func (r *Relay) addPart(id uint64, shard bool, channel string, in *codec.Reader)
 		return nil
 	}
 	subscribers := 0
-	var grant headroom.Grant
+	var grant budget.Grant
 	defer grant.Release()
-	if offset == 0 && grant.Reserve(int64(size)) {
+	if offset == 0 && grant.Reserve(budget.Buffer(size)) == nil {
 		subscribers, _ = r.countHere(shard, channel)
 	}
 	r.mu.Lock()

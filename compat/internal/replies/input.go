@@ -11,7 +11,6 @@ import (
 
 	"tercet.dev/tercet/compat/internal/memory"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Some clients write a whole pipeline before they read. While a large reply waits for such a client
@@ -114,10 +113,7 @@ func (in *input) bufferChunk(buf []byte) bool {
 		in.err = err
 	}
 	in.mu.Unlock()
-	// Wait for room, but keep none during a read that may never end.
-	var room int64
-	defer in.memory.Refund(&room)
-	return err == nil && in.memory.Await(&room, readAheadChunk) == nil && !headroom.Full()
+	return err == nil && in.memory.AwaitRoom(readAheadChunk) // it keeps none during a read that may never end
 }
 
 func (in *input) close() {

@@ -26,8 +26,8 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/script"
-	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // Config is what a Runner needs of its node.
@@ -281,8 +281,8 @@ func (r *Runner) runUnit(response []byte, u *Unit, scripts []*cachedScript) (_ [
 		if err := r.checkReply(r.noted); err != nil {
 			return nil, err
 		}
-		var grant headroom.Grant
-		if r.noted >= headroom.Step && !grant.Reserve(int64(r.noted+size)) {
+		var grant budget.Grant
+		if r.noted >= budget.Step && grant.Reserve(budget.Append(r.noted, size)) != nil {
 			return nil, errNoMemory
 		}
 		response = appendReply(response, &reply, size)

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // describe returns the KeyInfo for a key name that includes its database. Version is set only when reading the engine's live keyspace, not
@@ -55,8 +55,8 @@ func (k Access) Answer(q *proto.Query, out *proto.StreamAnswer) (err error) {
 		}
 	case proto.QueryString:
 		out.Value, err = k.String(store.KeyOf(q.Topic))
-		if err == nil && k.Budget != nil && k.Budget.Memory != nil && len(out.Value) >= headroom.Step {
-			if err := k.Budget.Memory.Fit(2 * len(out.Value)); err != nil {
+		if err == nil && k.Budget != nil && k.Budget.Memory != nil && len(out.Value) >= budget.Step {
+			if err := k.Budget.Memory.Fit(int(budget.Reply(len(out.Value)))); err != nil {
 				return err
 			}
 		}

@@ -47,11 +47,11 @@ func TestCacheOutsideTheHeapCounts(t *testing.T) {
 	var grant headroom.Grant
 	defer grant.Release()
 	unregister := register(cache, mib, true)
-	if grant.Reserve(2048 * mib) {
+	if grant.Reserve(2048*mib, 0) {
 		t.Error("the cache's memory was granted")
 	}
 	unregister()
-	if !grant.Reserve(2048 * mib) {
+	if !grant.Reserve(2048*mib, 0) {
 		t.Error("a closed cache still counts")
 	}
 }

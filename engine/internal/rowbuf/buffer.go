@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Buffer implements kv.Rows. Reads may run concurrently with each other and with Frozen.WriteTo; all else needs exclusive access.
@@ -243,8 +243,8 @@ func (f *Frozen) WriteTo(batch lsm.Batch) error {
 	for _, layer := range f.layers {
 		size += layer.EncodedBytes(batchRowOverhead)
 	}
-	var grant headroom.Grant
-	grant.Claim(int64(size))
+	var grant budget.Grant
+	grant.Claim(budget.Buffer(size))
 	repr := codec.Grow(batch.Repr(), size)
 	grant.Release()
 	if err := batch.SetRepr(repr); err != nil {

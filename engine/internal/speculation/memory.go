@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // A voter cannot refuse a committed entry, so the leader ends a transaction that it, or the voter with the least memory, could not hold.
@@ -17,7 +17,7 @@ type memoryCheck Transaction
 
 // Fit implements kv.Memory. An error ends the transaction, because the command may have run in part.
 func (t *memoryCheck) Fit(n int) error {
-	err := t.sh.Keyspace.Reserve(&t.grant, max(n, t.checkedBytes))
+	err := t.sh.Keyspace.Reserve(&t.grant, max(budget.Buffer(n), t.checkedCost))
 	t.err = cmp.Or(t.err, err)
 	return err
 }
@@ -50,24 +50,18 @@ func (t *Transaction) runAlone(c proto.Command) (proto.Result, error) {
 // stagedRowOverhead is the memory of a changed row beside its bytes, in the delta or in a checkpoint's batch.
 const stagedRowOverhead = 20
 
-// topicBytes is the memory of a new topic with its first block.
-const topicBytes = 1 << 10
-
 // checkMemory follows each command, outside the lock because it may wait.
-// A voter holds the changed rows twice, as the delta and in the checkpoint's batch. It holds stream
-// commands as uploaded, in their blocks, and on their way to a pack.
 func (t *Transaction) checkMemory() error {
-	rows := t.rows.EncodedBytes(stagedRowOverhead)
-	streams := 2*t.streamBytes + t.streamState.created*topicBytes
-	if t.holding || rows+streams < t.checkedBytes+headroom.Step {
-		t.grant.Set(int64(t.checkedBytes))
+	changes := budget.Changes{RowBytes: t.rows.EncodedBytes(stagedRowOverhead), StreamBytes: t.streamBytes, NewTopics: t.streamState.created}
+	if t.holding || changes.OnLeader() < t.checkedCost+budget.Step {
+		t.grant.Set(t.checkedCost)
 		return nil
 	}
-	t.checkedBytes = rows + streams
-	if err := t.sh.Store.Tightest().Fit(2*rows + t.streamBytes + streams); err != nil {
+	t.checkedCost = changes.OnLeader()
+	if err := t.sh.Store.Tightest().Fit(changes.OnVoter()); err != nil {
 		return err
 	}
-	return t.sh.Keyspace.Reserve(&t.grant, t.checkedBytes)
+	return t.sh.Keyspace.Reserve(&t.grant, t.checkedCost)
 }
 
 // checkCreation ends the transaction if a stream command has created what a voter has no memory for. The caller holds the engine's lock.
@@ -77,25 +71,19 @@ func (t *Transaction) checkCreation(c proto.Command) {
 	}
 }
 
-// replyCopies is how often the client's node holds a reply: as a result, and in RESP.
-const replyCopies = 2
-
 // checkResult checks that the result of a command or MULTI fits, wherever its client is.
 func (t *Transaction) checkResult(bytes int) error {
-	if bytes < headroom.Step {
+	if bytes < budget.Step {
 		return nil
 	}
-	if err := t.sh.Store.Tightest().Fit(replyCopies * bytes); err != nil {
+	if err := t.sh.Store.Tightest().Fit(budget.Reply(bytes)); err != nil {
 		return err
 	}
-	return t.sh.Keyspace.Reserve(&t.grant, max(replyCopies*bytes, t.checkedBytes))
+	return t.sh.Keyspace.Reserve(&t.grant, max(budget.Reply(bytes), t.checkedCost))
 }
 
 func (t *Transaction) replyRoom() int {
-	if v := t.sh.Store.Tightest(); v.Limit != 0 {
-		return int(min(max(v.Room()/replyCopies, limits.EntryBytesMax), limits.TransactionBytesMax))
-	}
-	return limits.TransactionBytesMax
+	return int(min(max(t.sh.Store.Tightest().ReplyBytesMax(), limits.EntryBytesMax), limits.TransactionBytesMax))
 }
 
 // checkMemory has nothing to check, because the writes must fit in a log entry.

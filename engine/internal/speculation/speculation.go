@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/kv/keyevent"
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Speculation runs commands against the applied state at a fixed time, keeps their writes private, and records what they read and write. It
@@ -34,7 +34,7 @@ type Speculation struct {
 	format           commitFormat
 	scratch          *scratch
 	// grant covers the running command, and between commands the copies that the commit will make.
-	grant headroom.Grant
+	grant budget.Grant
 	// holding is set while the speculation holds the engine's lock for a whole command.
 	holding bool
 	closed  chan struct{}

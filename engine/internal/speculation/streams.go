@@ -17,7 +17,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // A speculation runs stream commands on a fork, a private copy of the topics and groups that they use. This file fills the fork on demand,
@@ -517,7 +517,7 @@ func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
 	if q.Kind == proto.QueryStreamRead {
 		rest.Start, rest.End = proto.NextID(read.From), proto.StreamIDMax
 	}
-	var grant headroom.Grant
+	var grant budget.Grant
 	defer grant.Release()
 	for size, counted := 0, 0; read.Cut; {
 		for ; counted < len(read.Entries); counted++ {
@@ -526,7 +526,7 @@ func (s *Speculation) readRest(q *proto.Query, read *proto.StreamRead) error {
 		if size > limits.TransactionBytesMax {
 			return errs.New(errs.ReplyTooLarge, "a script can read at most %d MiB of a stream with one command: use COUNT", limits.TransactionBytesMax>>20)
 		}
-		if err := s.sh.Keyspace.Reserve(&grant, 2*size); err != nil {
+		if err := s.sh.Keyspace.Reserve(&grant, budget.Reply(size)); err != nil {
 			return err
 		}
 		if n := len(read.Entries); n > 0 && rest.Reverse {

@@ -17,6 +17,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Transaction is a Speculation whose changes of keys are replicated as rows, from feature level 4 on. The leader runs scripts, and commands
@@ -55,8 +56,8 @@ type transactionPoint struct {
 	large     []largeEntry
 	// streamBytes is what the stream commands count against limits.TransactionRowBytesMax.
 	streamBytes int
-	// checkedBytes is the size of the changes when checkMemory last measured.
-	checkedBytes int
+	// checkedCost is the cost of the changes when checkMemory last measured.
+	checkedCost budget.Cost
 }
 
 // largeEntry is an XADD whose fields are sent as an upload, with its position among the transaction's stream changes.
@@ -107,13 +108,13 @@ func (t *Transaction) Run(cmd []byte, script func(*Speculation, []byte) []byte) 
 			return res, errs.Of(errs.BadRequest)
 		}
 		u := c.(*proto.Uploaded)
-		if err := t.sh.Keyspace.Reserve(&t.grant, 2*int(u.Bytes)); err != nil {
+		if err := t.sh.Keyspace.Reserve(&t.grant, budget.Upload(u.Bytes)); err != nil {
 			return res, err
 		}
 		if cmd, err = t.sh.Uploads.LoadUpload(u.Upload, u.Bytes); err != nil {
 			return res, err
 		}
-		t.grant.Set(int64(t.checkedBytes)) // a script asks for its own copy
+		t.grant.Set(t.checkedCost) // a script asks for its own copy
 		t.upload = u.Upload
 	}
 	if len(cmd) >= 2 && proto.Kind(cmd[0]) == proto.CmdScript {

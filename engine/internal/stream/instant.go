@@ -8,7 +8,6 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/node/budget"
-	"tercet.dev/tercet/internal/sys/headroom"
 )
 
 // A query shows the streams as they were when it began, although it releases the engine's lock to load
@@ -58,7 +57,7 @@ type attempt struct {
 	size int64
 	// checked is size when it was last known to fit.
 	checked int64
-	grant   headroom.Grant
+	grant   budget.Grant
 }
 
 func (try *attempt) run() (proto.Answer, error) {
@@ -145,15 +144,15 @@ func (try *attempt) finish(a *proto.StreamAnswer) error {
 
 // fit checks that there is memory for the reply, whose buffer is copied as it grows.
 func (try *attempt) fit() (err error) {
-	if try.size < try.checked+headroom.Step {
+	if try.size < try.checked+budget.Step {
 		return nil
 	}
 	try.checked = try.size
-	need := budget.EncodingBytes(try.size)
+	need := budget.Entries(try.size)
 	if try.hold != perPage {
-		need += try.size // the fields are not loaded yet
+		need = budget.StoredEntries(try.size)
 	}
-	_ = try.pause(&proto.StreamAnswer{}, func() { err = try.sh.Keyspace.Reserve(&try.grant, int(need)) }) // there is nothing to load
+	_ = try.pause(&proto.StreamAnswer{}, func() { err = try.sh.Keyspace.Reserve(&try.grant, need) }) // there is nothing to load
 	return err
 }
 

@@ -21,7 +21,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Upload is a large message that is being uploaded.
@@ -92,7 +92,7 @@ func (us *Set) AddPart(r *proto.Reader, end uint32, res *proto.Result) {
 	}
 	us.NewParts = append(us.NewParts, Part{u.Topic, u.ID, number, data, end - uint32(len(data))})
 	if us.Staged.add(u.ID, data); u.Topic == 0 {
-		headroom.Passing(u.Bytes)
+		budget.Transient(budget.Buffer(u.Bytes))
 	}
 	u.Parts++
 	u.Bytes += int64(len(data))

@@ -1,4 +1,5 @@
-// Package budget is a node's memory budget for large requests and replies.
+// Package budget is a node's memory budget for large requests and replies. A Pool makes them take turns, and a Grant refuses one whose
+// Cost exceeds what is left of the process's limit.
 //
 // A client takes memory in steps, because the size of a request is known only at its end. Clients
 // that each hold a part and wait for more would deadlock, so one account at a time may be overdrawn.

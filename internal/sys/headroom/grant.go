@@ -32,12 +32,9 @@ func (gr *Grant) Release() { gr.Set(0) }
 
 func (gr *Grant) others() int64 { return max(granted.Load()-gr.Bytes(), 0) }
 
-// Reserve resizes the grant to n bytes, or leaves it and returns false if they do not fit. It may wait if memory is scarce. Include the
-// copies that cannot be refused later.
-func (gr *Grant) Reserve(n int64) bool { return gr.ReserveLeaving(n, 0) }
-
-// ReserveLeaving is Reserve that also requires spare bytes to remain free.
-func (gr *Grant) ReserveLeaving(n, spare int64) bool {
+// Reserve resizes the grant to n bytes, or leaves it and returns false if less than spare bytes would remain free. It may wait if memory
+// is scarce.
+func (gr *Grant) Reserve(n, spare int64) bool {
 	g := process.Load()
 	if g == nil {
 		gr.Set(n)

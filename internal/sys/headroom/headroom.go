@@ -3,6 +3,8 @@
 // It measures the Go runtime instead of adding up estimates, and adds the memory outside the runtime and the outstanding grants. In a
 // shortage it collects garbage, then shrinks the caches, then evicts backlogged clients, and only then refuses. Its answers differ between
 // nodes, and must never decide how a committed entry is applied.
+//
+// Requests do not use it directly: they reserve a Grant of package budget. Others register a cache or an evictor, or read the Status.
 package headroom
 
 import (

@@ -71,15 +71,15 @@ func TestMemoryIsNotGrantedTwice(t *testing.T) {
 		new(heap).guard(t, 0)
 		var first, second Grant
 		began := time.Now()
-		if !first.Reserve(292*mib) || !first.Reserve(296*mib) || !second.Reserve(100*mib) || time.Since(began) != 0 {
+		if !first.Reserve(292*mib, 0) || !first.Reserve(296*mib, 0) || !second.Reserve(100*mib, 0) || time.Since(began) != 0 {
 			t.Error("requests that fit together were refused or waited")
 		}
 		time.Sleep(time.Hour)
-		if second.Reserve(300*mib) || second.Bytes() != 100*mib {
+		if second.Reserve(300*mib, 0) || second.Bytes() != 100*mib {
 			t.Error("a request got the memory that another was about to allocate, or lost its own")
 		}
 		time.AfterFunc(grantWait/2, first.Release)
-		if !second.Reserve(300*mib) || Granted() != 300*mib {
+		if !second.Reserve(300*mib, 0) || Granted() != 300*mib {
 			t.Errorf("after a release, %d bytes are granted", Granted())
 		}
 	})
@@ -98,10 +98,10 @@ func TestCachesGiveWayAndReturn(t *testing.T) {
 		t.Errorf("beside 100 MiB: %+v, %+v", s, h)
 	}
 	var grant Grant
-	if grant.Reserve(400*mib) || h.cached != 160*mib {
+	if grant.Reserve(400*mib, 0) || h.cached != 160*mib {
 		t.Errorf("a request that cannot fit has left %d bytes cached", h.cached)
 	}
-	if !grant.Reserve(300 * mib) {
+	if !grant.Reserve(300*mib, 0) {
 		t.Error("caches have caused a refusal")
 	}
 	g.after(int(PressureMax))
@@ -144,7 +144,7 @@ func TestEvictionPrecedesRefusal(t *testing.T) {
 				t.Fatalf("%+v, with %d bytes in sockets", s, h.sockets)
 			}
 		}
-		if !new(Grant).Reserve(200 * mib) {
+		if !new(Grant).Reserve(200*mib, 0) {
 			t.Error("backlogged clients have caused a refusal")
 		}
 	})
@@ -161,7 +161,7 @@ func TestStatusFollowsWhatStays(t *testing.T) {
 	}
 	h.hold(100)
 	expect("at first", 1, false, false)
-	new(Grant).Reserve(320 * mib)
+	new(Grant).Reserve(320*mib, 0)
 	h.hold(420)
 	expect("during a large request", burstSamples, false, false)
 	expect("when its memory stays", 1, true, true)
@@ -198,12 +198,12 @@ func TestClaimGoesBeforeRequests(t *testing.T) {
 	case <-done:
 		t.Fatal("the claim did not ask for buffers")
 	}
-	if request.Reserve(10 * mib) {
+	if request.Reserve(10*mib, 0) {
 		t.Error("a request got memory that the claim waits for")
 	}
 	<-done
 	write.Release()
-	if !request.Reserve(10 * mib) {
+	if !request.Reserve(10*mib, 0) {
 		t.Error("the claim has outlasted its release")
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"net"
 	"sync/atomic"
 
-	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/internal/node/budget"
 )
 
 // One connection for each longHeadShare of the memory limit may wait for the rest of a head above longHeadBytes.
@@ -16,7 +16,7 @@ var longHeads atomic.Int64
 func (c *headConn) readMore(p []byte) (int, error) {
 	if c.headBytes.Load() > longHeadBytes {
 		defer longHeads.Add(-1)
-		if limit := headroom.Current().Limit; longHeads.Add(1) > limit/longHeadShare && limit != 0 {
+		if limit := budget.ProcessLimit(); longHeads.Add(1) > limit/longHeadShare && limit != 0 {
 			c.Close()
 			return 0, net.ErrClosed
 		}
