@@ -226,13 +226,14 @@ func (m *Client) ResizeInput(h *Share, bytes int) bool {
 	return m.resize(h, Share{bytes, large, false}, func(n int64) bool { return m.growInput(bytes, n) })
 }
 
-// growInput takes n more bytes for input that will then have a given size. The input is copied once more on its way to the leader.
+// growInput takes n more bytes for input that will then have a given size. The grant is for its copy on the way to the leader. The n
+// bytes are allocated at once and then measured, so a grant would count them twice.
 func (m *Client) growInput(size int, n int64) bool {
 	if m.Await(new(int64), n) != nil {
 		return false
 	}
 	if size > LargeBytes {
-		m.refusal = m.input.Reserve(budget.Buffer(size) + budget.Buffer(n))
+		m.refusal = m.input.ReserveLeaving(budget.Buffer(size), budget.Buffer(n))
 		if m.refusal != nil {
 			m.account.Release(n)
 		}
