@@ -123,7 +123,9 @@ func Open(o Options) (*Engine, error) {
 	if err := checkpoint.OpenStore(e.shard); err != nil {
 		return nil, err
 	}
-	e.removeCache = new(headroom.AddCache(e.shard.Keyspace.Cache()))
+	paged := e.shard.Store.PagedCache(func() int { return e.shard.Groups.Pager.Slots })
+	caches, pages := e.shard.Keyspace.Cache(), headroom.Background(paged)
+	e.removeCache = new(headroom.AddCache(func(p headroom.Pressure) int64 { return caches(p) + pages(p) }))
 	return e, nil
 }
 

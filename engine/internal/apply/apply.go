@@ -120,6 +120,7 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	if err := waiter.ReportDeliverable(sh.Groups); err != nil {
 		return results, err
 	}
+	sh.Store.StepSlotBudget()
 	sh.Groups.Pager.Trim()
 	sh.Store.LogBytes.Add(int64(len(entry)))
 	sh.Keyspace.Measure()

@@ -104,7 +104,7 @@ func (p *pager) over() bool {
 	if p.gs == nil || p.oldest == nil || p.gs.Store.Level < feature.Level3 {
 		return false
 	}
-	budget := p.gs.Store.Config.ResidentSlots
+	budget := p.gs.Store.SlotBudget()
 	return budget < 0 || p.Slots > budget+min(p.gs.Limit.leases, budget)
 }
 

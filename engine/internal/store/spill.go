@@ -14,7 +14,7 @@ func (st *Store) ResetSpill() {
 	if st.Spill != nil {
 		st.Spill.Close()
 	}
-	st.Spill = spill.NewPool(spill.Config{Bytes: st.Config.IndexBytes, Create: st.createSpillFile, Progress: &st.Progress,
+	st.Spill = spill.NewPool(spill.Config{Bytes: st.indexBudget(), Create: st.createSpillFile, Progress: &st.Progress,
 		Room: st.roomForSpill, Spawn: st.Config.Spawn,
 		WriteFailed: func(err error) {
 			st.Config.Logger.Warn("cannot write the spill file; indexes stay in memory", "error", err)

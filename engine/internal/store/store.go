@@ -66,6 +66,7 @@ type Store struct {
 
 	// tightest is what SetTightest has stored.
 	tightest atomic.Pointer[budget.Voter]
+	paging   paging
 
 	// DBMu is read-locked to read the database outside Mu, and write-locked while the database is replaced.
 	DBMu sync.RWMutex
@@ -178,7 +179,7 @@ func WriteBufferBytes(cacheBytes int64) (due, full int64) {
 }
 
 // ResidentSlots returns Config.ResidentSlots for a cache size. With their timers, that many messages take a quarter of it.
-func ResidentSlots(cacheBytes int64) int { return int(max(cacheBytes/512, 1<<15)) }
+func ResidentSlots(cacheBytes int64) int { return int(max(cacheBytes/4/slotBytes, 1<<15)) }
 
 // ChunkOverhead is the fixed memory cost of an in-memory chunk of unacknowledged messages, expressed as a number of messages.
 const ChunkOverhead = 4

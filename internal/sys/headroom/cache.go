@@ -36,12 +36,37 @@ func AddCache(cache Cache) (remove func()) {
 	}
 }
 
+// Background adapts a function that may wait for a lock or a disk. If a call is slow, it continues on its own goroutine, even after the
+// cache is removed, and the last result stands in for it.
+func Background(resize Cache) Cache {
+	var last int64
+	running, result := false, make(chan int64, 1)
+	return func(p Pressure) int64 {
+		if running && len(result) == 0 {
+			return last
+		}
+		if running {
+			last = <-result
+		}
+		running = true
+		go func() { result <- resize(p) }()
+		select {
+		case last = <-result:
+			running = false
+		case <-time.After(pollEvery):
+		}
+		return last
+	}
+}
+
 type caches struct {
 	mu       sync.Mutex
 	all      []*Cache
 	pressure Pressure
 	// live is their part of the live heap, as of the collection with that number.
 	live, collection int64
+	// peak is their largest size since balanceCaches last collected.
+	peak int64
 }
 
 // resize applies the pressure, and returns the evictable bytes.
@@ -67,7 +92,10 @@ func (g *guard) balanceCaches(target int64) (other int64) {
 		c.pressure++
 		size = c.resize()
 	}
-	if before-size >= Step { // a collection that is under way would count the evicted bytes as live
+	// A collection that is under way counts evicted bytes as live. For those evicted between two calls, that matters only in a shortage.
+	c.peak = max(c.peak, before)
+	if before-size >= Step || other >= target && c.peak-size >= Step {
+		c.peak = size
 		g.collect()
 		other = g.liveWithoutCaches(size)
 	}
@@ -82,8 +110,8 @@ func (g *guard) liveWithoutCaches(size int64) int64 {
 	return max(r.live-c.live, 0) + g.outside()
 }
 
-// dropTries bounds the wait for a cache whose lock is busy.
-const dropTries = 10
+// dropTries bounds the wait for a cache whose lock is busy, or that writes what it evicts.
+const dropTries = 40
 
 // dropCaches shrinks the caches to their minimum, unless that would free less than lack.
 func (g *guard) dropCaches(lack int64) {

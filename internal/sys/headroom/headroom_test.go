@@ -207,3 +207,39 @@ func TestClaimGoesBeforeRequests(t *testing.T) {
 		t.Error("the claim has outlasted its release")
 	}
 }
+
+func TestSlowCacheHoldsNobodyUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := make(chan struct{})
+		cache := Background(func(p Pressure) int64 {
+			if p > 0 {
+				<-disk
+			}
+			return 160 - p.Of(160)
+		})
+		began := time.Now()
+		for p := range PressureMax {
+			if n := cache(p); n != 160 || time.Since(began) > pollEvery {
+				t.Errorf("pressure %d: %d bytes after %s", p, n, time.Since(began))
+			}
+		}
+		close(disk)
+		synctest.Wait()
+		if n := cache(PressureMax); n != 0 {
+			t.Errorf("%d bytes are left", n)
+		}
+	})
+}
+
+func TestLateEvictionIsNotHeld(t *testing.T) {
+	h := &heap{cached: 200 * mib}
+	g := h.guard(t, 0)
+	AddCache(func(Pressure) int64 { return h.cached })
+	h.hold(200)
+	g.after(1)
+	h.collect()
+	h.cached = 0
+	if s := g.after(1); s.Held != 200*mib {
+		t.Errorf("%+v", s)
+	}
+}
