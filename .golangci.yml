@@ -88,7 +88,7 @@ linters:
         # Only these start the process's memory guard, register a cache or an evictor with it, or act on its status.
         headroom:
           files: ["!$test", "!**/cmd/tercet/memory.go", "!**/internal/node/budget/*", "!**/internal/sys/descriptors/*",
-            "!**/engine/internal/{lsm,store,keyspace}/*", "!**/engine/open.go", "!**/raft/*.go", "!**/raft/internal/{directory,replica}/*",
+            "!**/engine/internal/{lsm,store,keyspace}/*", "!**/engine/open.go", "!**/raft/*.go", "!**/raft/internal/directory/*",
             "!**/compat/{evict,info}.go", "!**/compat/internal/memory/*"]
           deny:
             - {pkg: tercet.dev/tercet/internal/sys/headroom, desc: a request reserves a budget.Grant}

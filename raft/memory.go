@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"math"
+
 	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/internal/sys/headroom"
@@ -24,4 +26,21 @@ func (n *Node) noteMemory() {
 	if handle.Of(n.replica.Engine).SetTightest(tightest); tightest.Low() {
 		n.logEvery("memory", "a node is low on memory: new topics and groups are refused", "node", tightest.Node, "held", tightest.Held, "limit", tightest.Limit)
 	}
+}
+
+// ringBytesMin is the smallest size of the log's cache of recent entries.
+const ringBytesMin = 8 << 20
+
+// shrinkRingOnShortage lets that cache give way until the node stops. It is full while a member lags or is down, which then gets its
+// entries from the disk.
+func (n *Node) shrinkRingOnShortage(full int64) {
+	remove := headroom.AddCache(headroom.Background(func(p headroom.Pressure) int64 {
+		keep := full - p.Of(full-ringBytesMin)
+		if keep < full {
+			n.wal.Shard(shard).Forget(math.MaxUint64, keep)
+		}
+		return max(min(n.wal.Stats().RingBytes, keep)-ringBytesMin, 0)
+	}))
+	defer remove()
+	<-n.tasks.Done()
 }

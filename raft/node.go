@@ -344,7 +344,7 @@ func (n *Node) storageOptions() (wal.Options, engine.Options) {
 	cfg := &n.cfg
 	budget, memTable := cfg.MemoryBudget, cfg.memTableBytes()
 	log := wal.Options{Dir: n.dir.Join(datadir.WALDirName), FS: cfg.test.disk, SegmentSize: cfg.WALSegmentSize,
-		RingBytes: max(budget/8, 8<<20), Reserve: cfg.DiskReserve, Logger: n.log, Direct: cfg.test.direct,
+		RingBytes: max(budget/8, ringBytesMin), Reserve: cfg.DiskReserve, Logger: n.log, Direct: cfg.test.direct,
 		OnFatal: func(err error) { n.fatal(fmt.Errorf("write-ahead log: %w", err)) },
 		Covered: func(uint16) uint64 { return n.storedCheckpoint().Index },
 		ObserveSync: func(d time.Duration, bytes int) {
@@ -372,6 +372,7 @@ func (n *Node) openStorage() error {
 		}
 		return err
 	}
+	n.tasks.Go(func() { n.shrinkRingOnShortage(log.RingBytes) })
 	if cfg.test.oneDisk {
 		store.Log = n.wal.Shard(shard)
 	}
