@@ -31,18 +31,21 @@ type queue struct {
 }
 
 func startQueue(t *testing.T, groups int, settings string, args ...string) queue {
-	l := startWith(t, args, slices.Repeat([]int64{512}, *nodes)...)
+	return startWith(t, args, slices.Repeat([]int64{512}, *nodes)...).newQueue(groups, settings)
+}
+
+func (l limited) newQueue(groups int, settings string) queue {
 	admin := l.cluster.Leader().NewClient()
 	defer admin.Close()
 	for g := range groups {
 		body := strings.NewReader(`{"settings":` + settings + `}`)
-		if a := admin.Do(t.Context(), http.MethodPut, fmt.Sprint("/v1/topics/t/groups/", g), nil, body); a.Status != http.StatusOK {
-			t.Fatal(a)
+		if a := admin.Do(l.Context(), http.MethodPut, fmt.Sprint("/v1/topics/t/groups/", g), nil, body); a.Status != http.StatusOK {
+			l.Fatal(a)
 		}
 	}
 	client, err := api.New(api.Options{Servers: []string{l.cluster.Leader().URL()}})
 	l.must(err)
-	t.Cleanup(client.Close)
+	l.Cleanup(client.Close)
 	return queue{l, client, groups}
 }
 

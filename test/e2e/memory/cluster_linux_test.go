@@ -59,17 +59,22 @@ func (l limited) must(err error) {
 	}
 }
 
+// statusMiB returns a field of a node's /proc/PID/status.
+func (l limited) statusMiB(n *harness.Node, field string) int64 {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Process().PID))
+	l.must(err)
+	_, rest, _ := strings.Cut(string(status), field+":")
+	var kib int64
+	_, err = fmt.Sscan(rest, &kib)
+	l.must(err)
+	return kib >> 10
+}
+
 // logPeaks logs each node's peak resident size.
 func (l limited) logPeaks(when string) {
 	l.Helper()
 	for _, n := range l.cluster.Nodes {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Process().PID))
-		l.must(err)
-		_, rest, _ := strings.Cut(string(status), "VmHWM:")
-		var kib int
-		_, err = fmt.Sscan(rest, &kib)
-		l.must(err)
-		l.Logf("%s: %s has peaked at %d MiB", when, n.ID, kib>>10)
+		l.Logf("%s: %s has peaked at %d MiB", when, n.ID, l.statusMiB(n, "VmHWM"))
 	}
 }
 

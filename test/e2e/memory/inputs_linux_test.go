@@ -18,9 +18,9 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// gaugeMiB returns a metric of the first node.
+// gaugeMiB returns a metric of the leader.
 func (l limited) gaugeMiB(name string) int64 {
-	text, err := l.cluster.Nodes[0].Metrics()
+	text, err := l.cluster.Leader().Metrics()
 	l.must(err)
 	_, rest, _ := strings.Cut(text, "\n"+name+" ")
 	var bytes float64
@@ -29,10 +29,10 @@ func (l limited) gaugeMiB(name string) int64 {
 	return int64(bytes) / mib
 }
 
-// resize changes the first node's cgroup, and waits until the node has the wanted limit.
+// resize changes the leader's cgroup, and waits until the node has the wanted limit.
 func (l limited) resize(cgroup, want int64) {
 	l.Helper()
-	l.cgroups[l.cluster.Nodes[0].ID].LimitMemory(cgroup * mib)
+	l.cgroups[l.cluster.Leader().ID].LimitMemory(cgroup * mib)
 	harness.Until(l.T, 5*time.Second, "the new limit", func() error {
 		if got := l.gaugeMiB("tercet_memory_limit_bytes"); got != want {
 			return fmt.Errorf("it is %d MiB", got)
@@ -66,6 +66,16 @@ func (v valkey) fillCaches() {
 	v.fill(2*keys, func(i int) []string { return []string{"GET", strconv.Itoa(i % keys)} })
 }
 
+func (v valkey) awaitNewTopic() {
+	v.Helper()
+	harness.Until(v.T, 10*time.Second, "a new topic after the last checkpoint", func() error {
+		if refusal := v.pipeline(1, func(int) []string { return []string{"XADD", "new", "*", "f", "v"} }); refusal != "" {
+			return errors.New(refusal)
+		}
+		return nil
+	})
+}
+
 func TestCachesGiveWayToACommand(t *testing.T) {
 	l := startWith(t, []string{"--memory", "256MiB"}, 512)
 	v := l.dial(l.cluster.Leader())
@@ -84,12 +94,7 @@ func TestCachesGiveWayToTopics(t *testing.T) {
 		l.must(l.dial(n).conn.Send(resptest.Encode("BRPOP", "jobs", "0")))
 	}
 	v.fillCaches()
-	harness.Until(t, 10*time.Second, "a new topic after the last checkpoint", func() error {
-		if refusal := v.pipeline(1, func(int) []string { return []string{"XADD", "new", "*", "f", "v"} }); refusal != "" {
-			return errors.New(refusal)
-		}
-		return nil
-	})
+	v.awaitNewTopic()
 	l.logPeaks(fmt.Sprint(l.gaugeMiB("tercet_memory_held_bytes"), " MiB held"))
 }
 
