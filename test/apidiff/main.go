@@ -41,21 +41,30 @@ func main() {
 	fmt.Printf("apidiff: %d packages are compatible\n", len(released))
 }
 
+// load type-checks the source of the importable packages and their dependencies, which is much faster than compiling a release.
 func load(dir string) api {
-	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedImports | packages.NeedTypes}, "./...")
+	var paths []string
+	for _, p := range mustLoad(dir, packages.NeedName, "./...") {
+		if p.Name != "main" && !strings.Contains(p.PkgPath+"/", "/internal/") {
+			paths = append(paths, p.PkgPath)
+		}
+	}
+	public := api{}
+	for _, p := range mustLoad(dir, packages.NeedName|packages.NeedImports|packages.NeedDeps|packages.NeedSyntax|packages.NeedTypes, paths...) {
+		public[p.PkgPath] = p.Types
+	}
+	return public
+}
+
+func mustLoad(dir string, mode packages.LoadMode, patterns ...string) []*packages.Package {
+	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, patterns...)
 	if err != nil {
 		log.Fatal(err)
 	}
 	if packages.PrintErrors(loaded) > 0 || len(loaded) == 0 {
 		log.Fatalf("cannot load the packages in %s", dir)
 	}
-	public := api{}
-	for _, p := range loaded {
-		if p.Name != "main" && !strings.Contains(p.PkgPath+"/", "/internal/") {
-			public[p.PkgPath] = p.Types
-		}
-	}
-	return public
+	return loaded
 }
 
 // compare returns the incompatible changes. It modifies both.
@@ -106,13 +115,14 @@ func undoMoves(released, current *types.Package) {
 	}
 }
 
-// internal returns the internal packages that the API refers to, by path.
+// internal returns the internal packages that the API depends on, by path.
 func (a api) internal() map[string]*types.Package {
 	found := map[string]*types.Package{}
-	for _, public := range a {
-		for _, p := range public.Imports() {
-			if strings.Contains(p.Path(), "/internal/") {
+	for next := slices.Collect(maps.Values(a)); len(next) > 0; next = next[1:] {
+		for _, p := range next[0].Imports() {
+			if strings.Contains(p.Path(), "/internal/") && found[p.Path()] == nil {
 				found[p.Path()] = p
+				next = append(next, p)
 			}
 		}
 	}
