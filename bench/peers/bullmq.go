@@ -37,6 +37,25 @@ func bullMQMissing() error {
 // runBullMQ adds and completes BullMQ jobs in the queue w.Topic, from a Node.js process whose pid it passes to started. Each completed job
 // counts as a message.
 func runBullMQ(ctx context.Context, c cluster, w bench.Workload, way string, started func(pid int), hooks bench.Hooks) (*bench.Result, error) {
+	script, err := startBullMQ(ctx, c, way, "bench.js", w.Topic, strconv.Itoa(w.Publishers), strconv.Itoa(w.Size))
+	if err != nil {
+		return nil, err
+	}
+	started(script.Process.Pid)
+	res, err := countJobs(script, w, hooks)
+	return res, script.close(err)
+}
+
+// A bullMQScript is a running load generator, which answers each line of input with a number of jobs.
+type bullMQScript struct {
+	*exec.Cmd
+	in     io.WriteCloser
+	out    *bufio.Reader
+	stderr bytes.Buffer
+}
+
+// startBullMQ starts a script of bullMQPackage, with the cluster's URL as its first argument.
+func startBullMQ(ctx context.Context, c cluster, way, file string, args ...string) (*bullMQScript, error) {
 	if err := bullMQMissing(); err != nil {
 		return nil, err
 	}
@@ -44,44 +63,45 @@ func runBullMQ(ctx context.Context, c cluster, w bench.Workload, way string, sta
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, "node", filepath.Join(bullMQPackage, "bench.js"), "redis://"+addr, w.Topic, strconv.Itoa(w.Publishers), strconv.Itoa(w.Size))
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	in, err := cmd.StdinPipe()
+	args = append([]string{filepath.Join(bullMQPackage, file), "redis://" + addr}, args...)
+	s := &bullMQScript{Cmd: exec.CommandContext(ctx, "node", args...)}
+	s.Stderr = &s.stderr
+	if s.in, err = s.StdinPipe(); err != nil {
+		return nil, err
+	}
+	out, err := s.StdoutPipe()
 	if err != nil {
 		return nil, err
 	}
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
+	s.out = bufio.NewReader(out)
+	return s, s.Start()
+}
+
+func (s *bullMQScript) ask(words ...any) (jobs int64, err error) {
+	if _, err = fmt.Fprintln(s.in, words...); err == nil {
+		_, err = fmt.Fscanln(s.out, &jobs)
 	}
-	if err := cmd.Start(); err != nil {
-		return nil, err
+	return jobs, err
+}
+
+// close waits for the script to end. It adds the script's error output to err, or to its own error.
+func (s *bullMQScript) close(err error) error {
+	if err := errors.Join(err, s.in.Close(), s.Wait()); err != nil {
+		return fmt.Errorf("BullMQ: %w: %s", err, s.stderr.String())
 	}
-	started(cmd.Process.Pid)
-	res, err := countJobs(in, bufio.NewReader(out), w, hooks)
-	if err := errors.Join(err, in.Close(), cmd.Wait()); err != nil {
-		return nil, fmt.Errorf("BullMQ: %w: %s", err, stderr.String())
-	}
-	return res, nil
+	return nil
 }
 
 // countJobs counts the jobs that bench.js completes in the measured period of w.
-func countJobs(in io.Writer, out io.Reader, w bench.Workload, hooks bench.Hooks) (*bench.Result, error) {
-	completed := func(atLeast int64) (n int64, err error) {
-		if _, err = fmt.Fprintln(in, atLeast); err == nil {
-			_, err = fmt.Fscanln(out, &n)
-		}
-		return n, err
-	}
-	before, err := completed(cmp.Or(w.Messages, bullMQWarmupJobs))
+func countJobs(script *bullMQScript, w bench.Workload, hooks bench.Hooks) (*bench.Result, error) {
+	before, err := script.ask(cmp.Or(w.Messages, bullMQWarmupJobs))
 	if err != nil {
 		return nil, err
 	}
 	began := time.Now()
 	hooks.Begin()
 	time.Sleep(w.Duration)
-	after, err := completed(before + w.Messages)
+	after, err := script.ask(before + w.Messages)
 	elapsed := time.Since(began)
 	hooks.End()
 	return &bench.Result{Elapsed: elapsed, Messages: after - before, Publish: bench.NewHistogram()}, err

@@ -101,6 +101,23 @@ func TestRenderGrowth(t *testing.T) {
 	}
 }
 
+func TestRenderBacklogsOfPeers(t *testing.T) {
+	m := measurement{Rate: 2000, ServerMicros: 80}
+	text := markdown(&results{
+		Systems: []systemResult{{Name: sysKvrocks, Version: "Kvrocks 2"}, {Name: sysSmall, Version: "Tercet+256MiB 1"}},
+		Growth:  []growthStep{{Peer: sysKvrocks, Kind: "keys", Stored: 1000, RSS: 9 << 20, Write: m, Read: m}},
+		Jobs:    []jobStep{{System: sysSmall, Waiting: 1000, Add: m, Work: measurement{LostCores: 1}, Written: 1536, RSS: 9 << 20}},
+	}, nil)
+	for _, want := range []string{
+		"| 1,000 keys in Kvrocks | 2,000 | 80.0 µs | 2,000 | 80.0 µs | 9 MiB | – |", "| Tercet, 1,000 | 2,000 | 80.0 µs |", "| 9 MiB | 1.5 KiB |",
+		"1,000 BullMQ jobs in Tercet: other work took 1.0 CPUs",
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the page lacks %q:\n%s", want, text)
+		}
+	}
+}
+
 func TestDisturbanceInvalidatesLine(t *testing.T) {
 	const usual = 5 * time.Millisecond
 	if why := (&round{Probes: [2]time.Duration{usual, 9 * time.Millisecond}}).disturbance(usual); why != "" {

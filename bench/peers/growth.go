@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -12,11 +13,13 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// growthStep holds Tercet's costs at one number of stored messages or keys.
+// growthStep holds a system's costs at one number of stored messages or keys.
 type growthStep struct {
+	// Peer names the system, unless it is Tercet.
+	Peer string `json:"peer,omitempty"`
 	// Kind is what is stored: "messages" or "keys".
 	Kind string `json:"kind"`
-	// Stored is the server's own count. It is below Target if loading ran out of time.
+	// Stored is Tercet's own count, or what a peer's clients have written. It is below Target if loading ran out of time.
 	Target int64 `json:"target"`
 	Stored int64 `json:"stored"`
 	// Write measures the last writes before Stored was reached, and Read the reads after them.
@@ -24,7 +27,7 @@ type growthStep struct {
 	Read  measurement `json:"read"`
 	// RSS is the largest resident memory among the nodes, after the reads.
 	RSS int64 `json:"rss"`
-	// Restart is the time from starting the killed nodes until a write was acknowledged.
+	// Restart is the time from starting the killed nodes until a write was acknowledged. A peer has none.
 	Restart time.Duration `json:"restart"`
 }
 
@@ -33,14 +36,16 @@ func (g *growthStep) problems() (all []string) {
 	if g.Stored < g.Target {
 		all = append(all, "the time limit ended it at "+countText(g.Stored))
 	}
-	for i, m := range []measurement{g.Write, g.Read} {
-		phase := []string{"writes", "reads"}[i]
-		if len(m.Failed) > 0 {
-			all = append(all, fmt.Sprintf("the %s had failed requests: %v", phase, m.Failed))
-		}
-		if m.LostCores > crowded {
-			all = append(all, fmt.Sprintf("other work took %.1f CPUs during the %s", m.LostCores, phase))
-		}
+	return slices.Concat(all, g.Write.problems("writes"), g.Read.problems("reads"))
+}
+
+// problems lists what limits the validity of a phase's measurement.
+func (m *measurement) problems(phase string) (all []string) {
+	if len(m.Failed) > 0 {
+		all = append(all, fmt.Sprintf("the %s had failed requests: %v", phase, m.Failed))
+	}
+	if m.LostCores > crowded {
+		all = append(all, fmt.Sprintf("other work took %.1f CPUs during the %s", m.LostCores, phase))
 	}
 	return all
 }
@@ -71,8 +76,8 @@ type store struct {
 	kind string
 	// load fills the store as fast as possible. write and read are measured.
 	load, write, read phase
-	// count is the command that returns how much is stored.
-	count []string
+	// stored returns how much is stored.
+	stored func(context.Context) (int64, error)
 	// sampleShare is the number of measured writes, and of reads, as a share of the smallest size.
 	sampleShare float64
 	// consumers is the number of consumers that read uses, or 0 if it uses publishers.
@@ -83,7 +88,7 @@ func growthWorkload(n int64) bench.Workload {
 	return bench.Workload{Topic: "growth", Publishers: 16, Batch: 16, Size: growthSize, Messages: n, Retention: 24 * time.Hour, Seed: 1}
 }
 
-func (r *runner) messageStore(c *tercetCluster) store {
+func (r *runner) messageStore(c cluster) store {
 	const consumers = 4
 	with := func(change func(w *bench.Workload)) phase {
 		return func(ctx context.Context, n int64, hooks bench.Hooks) (*bench.Result, error) {
@@ -93,7 +98,7 @@ func (r *runner) messageStore(c *tercetCluster) store {
 		}
 	}
 	return store{
-		kind: "messages", count: []string{"XLEN", growthWorkload(0).Topic}, sampleShare: 0.5, consumers: consumers,
+		kind: "messages", stored: counter(c, "XLEN", growthWorkload(0).Topic), sampleShare: 0.5, consumers: consumers,
 		load:  with(func(w *bench.Workload) { w.Batch = 100 }),
 		write: with(func(*bench.Workload) {}),
 		read: with(func(w *bench.Workload) {
@@ -103,11 +108,11 @@ func (r *runner) messageStore(c *tercetCluster) store {
 	}
 }
 
-func keyStore(c *tercetCluster) store {
+func keyStore(c cluster) store {
 	var written atomic.Int64
 	with := func(command string, clients, batch int) phase {
 		return func(ctx context.Context, n int64, hooks bench.Hooks) (*bench.Result, error) {
-			addr, _, err := c.respAddr(ctx, wayGoRedis)
+			addr, _, err := c.(respServer).respAddr(ctx, wayGoRedis)
 			if err != nil {
 				return nil, err
 			}
@@ -116,14 +121,19 @@ func keyStore(c *tercetCluster) store {
 			return bench.Run(ctx, w, &keyDriver{ctx: ctx, addr: addr, command: command, batch: batch, size: w.Size, written: &written}, hooks)
 		}
 	}
+	stored := counter(c, "DBSIZE")
+	if _, own := c.(*tercetCluster); !own { // Kvrocks counts its keys only in a background scan
+		stored = func(context.Context) (int64, error) { return written.Load(), nil }
+	}
 	return store{
-		kind: "keys", count: []string{"DBSIZE"}, sampleShare: 0.25,
+		kind: "keys", stored: stored, sampleShare: 0.25,
 		load: with(keysLoad, 8, 500), write: with(keysSet, 16, 16), read: with(keysGet, 16, 16),
 	}
 }
 
-// growth measures Tercet at each of the given numbers of stored messages, and then of keys. It saves the results after each step.
-func (r *runner) growth(ctx context.Context, sizes []int64) error {
+// growth measures each of the shape's numbers of stored messages and keys, and then a BullMQ backlog, on the systems that o selects.
+// It saves the results after each step.
+func (r *runner) growth(ctx context.Context, o options, s shape) error {
 	closeAll, err := r.open()
 	if err != nil {
 		return err
@@ -132,19 +142,37 @@ func (r *runner) growth(ctx context.Context, sizes []int64) error {
 	if r.results.Sync == 0 {
 		r.probe(ctx)
 	}
-	r.results.Growth = nil
-	return errors.Join(r.grow(ctx, r.messageStore, sizes), r.grow(ctx, keyStore, sizes))
+	r.results.Growth, r.results.Jobs = nil, nil
+	if o.selects(sysTercet) {
+		err = errors.Join(r.grow(ctx, sysTercet, r.messageStore, s.growth), r.grow(ctx, sysTercet, keyStore, s.growth))
+	}
+	if o.selects(sysKvrocks) {
+		err = errors.Join(err, r.grow(ctx, sysKvrocks, keyStore, s.growth))
+	}
+	if missing := bullMQMissing(); missing != nil {
+		r.view.note("  the BullMQ backlog is left out: %v", missing)
+		return err
+	}
+	for _, system := range []string{sysSmall, sysValkey} {
+		if o.selects(system) {
+			err = errors.Join(err, r.jobBacklog(ctx, system, s.jobs))
+		}
+	}
+	return err
 }
 
 // grow fills one store of a new cluster to each size in turn.
-func (r *runner) grow(ctx context.Context, newStore func(*tercetCluster) store, sizes []int64) error {
+func (r *runner) grow(ctx context.Context, system string, newStore func(cluster) store, sizes []int64) error {
 	clear(r.starts)
-	c, ok := r.cluster(ctx, sysTercet).(*tercetCluster)
-	if !ok {
+	c := r.cluster(ctx, system)
+	switch {
+	case c == nil && system == sysTercet:
 		return errors.New("growth: the servers are not running")
+	case c == nil:
+		return nil // the report's notes say why
 	}
-	defer r.stop(sysTercet)
-	if !r.smoke {
+	defer r.stop(system)
+	if c, own := c.(*tercetCluster); own && !r.smoke {
 		// Priming has allocated the log's segments. A restart frees the memory that it filled.
 		if _, err := c.restart(ctx); err != nil {
 			return fmt.Errorf("growth: %w", err)
@@ -152,12 +180,12 @@ func (r *runner) grow(ctx context.Context, newStore func(*tercetCluster) store, 
 	}
 	s := newStore(c)
 	for i, size := range sizes {
-		r.view.line(i, len(sizes), line{Name: "growth", Title: countText(size) + " " + s.kind})
-		step, err := r.growTo(ctx, c, s, size, int64(s.sampleShare*float64(sizes[0])))
+		r.view.line(i, len(sizes), line{Name: "growth", Title: countText(size) + " " + s.kind + " in " + system})
+		step, err := r.growTo(ctx, system, s, size, int64(s.sampleShare*float64(sizes[0])))
 		if err != nil {
 			return fmt.Errorf("growth to %s %s: %w", countText(size), s.kind, err)
 		}
-		r.view.note("  %s %s, %s of memory, restart in %.1f s", countText(step.Stored), s.kind, bench.FormatBytes(step.RSS), step.Restart.Seconds())
+		r.view.note("  %s %s, %s of memory", countText(step.Stored), s.kind, bench.FormatBytes(step.RSS))
 		r.results.Growth = append(r.results.Growth, step)
 		if err := r.save(); err != nil {
 			return err
@@ -166,26 +194,29 @@ func (r *runner) grow(ctx context.Context, newStore func(*tercetCluster) store, 
 	return nil
 }
 
-// stored asks the leader how much the store holds.
-func (s store) stored(ctx context.Context, c *tercetCluster) (int64, error) {
-	addr, _, err := c.respAddr(ctx, wayRESP)
-	if err != nil {
-		return 0, err
+// counter returns a function that sends the leader a command with an integer reply.
+func counter(c cluster, command ...string) func(context.Context) (int64, error) {
+	return func(ctx context.Context) (int64, error) {
+		addr, _, err := c.(respServer).respAddr(ctx, wayRESP)
+		if err != nil {
+			return 0, err
+		}
+		reply, err := redisCommand(ctx, addr, command...)
+		if err != nil {
+			return 0, err
+		}
+		return strconv.ParseInt(strings.TrimPrefix(reply, ":"), 10, 64)
 	}
-	reply, err := redisCommand(ctx, addr, s.count...)
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseInt(strings.TrimPrefix(reply, ":"), 10, 64)
 }
 
 // growTo fills a store to target, and measures the last sample writes and then as many reads.
-func (r *runner) growTo(ctx context.Context, c *tercetCluster, s store, target, sample int64) (step growthStep, err error) {
+func (r *runner) growTo(ctx context.Context, system string, s store, target, sample int64) (step growthStep, err error) {
+	c := r.clusters[system]
 	step = growthStep{Kind: s.kind, Target: target}
 	if err := bench.Fits(r.dir, growthWorkload(target), 3); err != nil {
 		return step, err
 	}
-	stored, err := s.stored(ctx, c)
+	stored, err := s.stored(ctx)
 	if err != nil {
 		return step, err
 	}
@@ -199,7 +230,7 @@ func (r *runner) growTo(ctx context.Context, c *tercetCluster, s store, target, 
 		if err != nil {
 			return m, fmt.Errorf("%s: %w", name, err)
 		}
-		m.Contender = contender{sysTercet, name}
+		m.Contender = contender{system, name}
 		r.view.measured(&m, m.Elapsed)
 		return m, nil
 	}
@@ -207,7 +238,7 @@ func (r *runner) growTo(ctx context.Context, c *tercetCluster, s store, target, 
 	if step.Write, err = measure("write", s.write, growthWorkload(min(sample, target-stored-loaded.Messages))); err != nil {
 		return step, err
 	}
-	if step.Stored, err = s.stored(ctx, c); err != nil {
+	if step.Stored, err = s.stored(ctx); err != nil {
 		return step, err
 	}
 	reads := growthWorkload(sample)
@@ -217,13 +248,27 @@ func (r *runner) growTo(ctx context.Context, c *tercetCluster, s store, target, 
 	if step.Read, err = measure("read", s.read, reads); err != nil {
 		return step, err
 	}
+	usage, err := largestUsage(c)
+	if err != nil {
+		return step, err
+	}
+	step.RSS = usage.RSS
+	if c, own := c.(*tercetCluster); own {
+		step.Restart, err = c.restart(ctx)
+	} else {
+		step.Peer = system
+	}
+	return step, err
+}
+
+// largestUsage returns the largest resident memory, and the most bytes written to disk, among a cluster's nodes.
+func largestUsage(c cluster) (largest bench.ProcessUsage, _ error) {
 	for _, pid := range c.pids() {
 		usage, err := bench.ReadProcess(pid)
 		if err != nil {
-			return step, err
+			return largest, err
 		}
-		step.RSS = max(step.RSS, usage.RSS)
+		largest.RSS, largest.Written = max(largest.RSS, usage.RSS), max(largest.Written, usage.Written)
 	}
-	step.Restart, err = c.restart(ctx)
-	return step, err
+	return largest, nil
 }

@@ -58,6 +58,7 @@ const (
 	sysKvrocks  = "kvrocks"
 	sysRabbit   = "rabbitmq"
 	sysFloor    = "floor"
+	sysSmall    = "tercet+256MiB"
 	sysAll      = "tercet+all"
 	sysMajority = "tercet+majority"
 	sysSlow1    = "tercet+1ms"
@@ -105,15 +106,20 @@ type shape struct {
 	backlog, keys    int64
 	// growth lists the numbers of stored messages and keys at which the growth benchmark measures, in ascending order.
 	growth []int64
+	// jobs is the size of the BullMQ backlog.
+	jobs int64
 	// counted makes workloads end after a number of messages instead of a time, so that a slow machine completes them too.
 	counted bool
 }
 
 var (
-	reportShape = shape{warmup: 500 * time.Millisecond, duration: 5 * time.Second, rounds: 3, backlog: 800_000, keys: 1e6, growth: []int64{1e6, 1e7}}
-	fullShape   = shape{warmup: 2 * time.Second, duration: 8 * time.Second, rounds: 5, backlog: 1_500_000, keys: 1e6, growth: reportShape.growth}
-	trialShape  = shape{warmup: 100 * time.Millisecond, rounds: 3, backlog: 30_000, keys: 20_000, growth: []int64{20_000, 200_000}}
-	smokeShape  = shape{rounds: 1, backlog: 2_000, keys: 2_000, growth: []int64{20_000}, counted: true}
+	reportShape = shape{warmup: 500 * time.Millisecond, duration: 5 * time.Second, rounds: 3, backlog: 800_000, keys: 1e6, jobs: 1e6,
+		growth: []int64{1e6, 1e7}}
+	fullShape = shape{warmup: 2 * time.Second, duration: 8 * time.Second, rounds: 5, backlog: 1_500_000, keys: 1e6, jobs: 1e6,
+		growth: reportShape.growth}
+	trialShape = shape{warmup: 100 * time.Millisecond, rounds: 3, backlog: 30_000, keys: 20_000, jobs: 20_000,
+		growth: []int64{20_000, 200_000}}
+	smokeShape = shape{rounds: 1, backlog: 2_000, keys: 2_000, jobs: 2_000, growth: []int64{20_000}, counted: true}
 )
 
 type lineTable struct {

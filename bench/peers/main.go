@@ -22,8 +22,8 @@ import (
 
 const usage = `want a command:
 
-  report   compare Tercet with its peers and write the report: 29 minutes, and then 10 for growth
-  growth   cost per message, memory and restart time with 1 and 10 million messages or keys
+  report   compare Tercet with its peers and write the report: 29 minutes, and then 20 for growth
+  growth   cost per message, memory and restart time with 1 and 10 million messages or keys, and a million BullMQ jobs
   render   write the report again from its results.json
   list     the lines and the systems, and what is not installed
   soak     30 minutes (-duration) at half load: do memory, disk, file descriptors and p99 level off?
@@ -143,6 +143,7 @@ func allSystems(bin string) []system {
 		tercet{as: sysFar, binary: own, valkey: true, rtt: pathStep, says: all + ", each round trip 5 ms longer"},
 		variant(sysSlow1, all+", each fsync 1 ms longer", "--emulate-sync", "1ms"),
 		variant(sysSlow5, all+", each fsync 5 ms longer", "--emulate-sync", pathStep.String()),
+		variant(sysSmall, all+", with `--memory 256MiB`", "--memory", "256MiB"),
 		variant(sysAll, all+", or refused", "--durability", "all"),
 		variant(sysMajority, "fsynced on two of three; a benchmark-only mode", "--bench-majority"),
 		tercet{as: sysRaftWAL, binary: raftWAL, says: all + ": Tercet's engine on hashicorp/raft-wal and the stock transport"},
@@ -166,20 +167,30 @@ func (o options) shape() shape {
 
 // chosen returns the workloads of the given sets, filtered by the -lines and -systems flags.
 func (o options) chosen(s shape, sets ...string) ([]line, error) {
-	split := func(list string) []string { return strings.FieldsFunc(list, func(r rune) bool { return r == ',' }) }
 	lines, err := selectLines(s.lines(), split(o.lines), sets...)
 	if err != nil || o.systems == "" {
 		return lines, err
 	}
-	names := split(strings.ReplaceAll(o.systems, "redis", sysValkey))
-	for _, name := range names {
+	for _, name := range o.systemNames() {
 		if !slices.ContainsFunc(allSystems(o.bin), func(s system) bool { return s.name() == name }) {
 			return nil, fmt.Errorf("no system is named %q: see tercet-peers list", name)
 		}
 	}
-	return without(lines, func(c contender) bool {
-		return !slices.Contains(names, c.System) && !slices.Contains(names, program(c.System))
-	}), nil
+	return without(lines, func(c contender) bool { return !o.selects(c.System) }), nil
+}
+
+func split(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
+
+func (o options) systemNames() []string {
+	return split(strings.ReplaceAll(o.systems, "redis", sysValkey))
+}
+
+// selects reports whether the -systems flag includes a system.
+func (o options) selects(system string) bool {
+	names := o.systemNames()
+	return len(names) == 0 || slices.Contains(names, system) || slices.Contains(names, program(system))
 }
 
 // without removes from each workload the systems and client types for which drop returns true.
@@ -290,7 +301,7 @@ func report(ctx context.Context, o options) error {
 	}
 	if o.lines == "" && !o.noGrowth && ctx.Err() == nil {
 		// Render first, so that the comparison can be read while growth is measured.
-		err = errors.Join(err, render(r.results, o.out, o.png), r.growth(ctx, o.shape().growth))
+		err = errors.Join(err, render(r.results, o.out, o.png), r.growth(ctx, o, o.shape()))
 	}
 	if err == nil && o.profile {
 		r.results.Profiles, err = profile(ctx, o)
@@ -307,9 +318,9 @@ func growthAlone(ctx context.Context, o options) error {
 		if err := r.saveTo(o, (*results).resumeGrowth); err != nil {
 			return err
 		}
-		return r.finish(o, r.growth(ctx, o.shape().growth))
+		return r.finish(o, r.growth(ctx, o, o.shape()))
 	}
-	err := r.growth(ctx, o.shape().growth)
+	err := r.growth(ctx, o, o.shape())
 	r.results.Took = time.Since(r.results.At)
 	return errors.Join(err, o.print("growth", markdown(r.results, nil)))
 }

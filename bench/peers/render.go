@@ -53,6 +53,7 @@ func markdown(r *results, charts map[string]string) string {
 		p.noWait()
 		p.slower(rows)
 	}
+	p.jobBacklog()
 	p.path()
 	p.growth()
 	p.extras()
@@ -186,17 +187,29 @@ func (p *page) path() {
 func (p *page) growth() {
 	var cells [][]string
 	for _, g := range p.Growth {
+		restart := "–"
+		if g.Peer == "" {
+			restart = fmt.Sprintf("%.1f s", g.Restart.Seconds())
+		}
 		cells = append(cells, []string{
-			rateText(float64(g.Stored)) + " " + g.Kind, rateText(g.Write.Rate), microsText(g.Write.ServerMicros),
-			rateText(g.Read.Rate), microsText(g.Read.ServerMicros), fmt.Sprintf("%s MiB", countText(g.RSS>>20)), fmt.Sprintf("%.1f s", g.Restart.Seconds()),
+			rateText(float64(g.Stored)) + " " + p.kindOf(g), rateText(g.Write.Rate), microsText(g.Write.ServerMicros),
+			rateText(g.Read.Rate), microsText(g.Read.ServerMicros), fmt.Sprintf("%s MiB", countText(g.RSS>>20)), restart,
 		})
 	}
 	if len(cells) > 0 {
-		p.paragraph("## Growth\n\nTercet alone, one run, with messages and values of 100 B. A write is a publish, or a `SET` of a new key. " +
+		p.paragraph("## Growth\n\nOne run of Tercet, unless a row names a peer, with messages and values of 100 B. A write is a publish, or a `SET` of a new key. " +
 			"A read is a receive with its ack, or a `GET` of a random key.\nCPU time is the sum over the three nodes, and memory the largest resident size among them. " +
 			"A restart follows `kill -9` of all nodes, and lasts until a write is acknowledged.")
 		p.table("--:", []string{"stored", "writes/s", "CPU per write", "reads/s", "CPU per read", "a node's memory", "restart"}, cells)
 	}
+}
+
+// kindOf says what a growth step stores, and in which peer.
+func (p *page) kindOf(g growthStep) string {
+	if g.Peer == "" {
+		return g.Kind
+	}
+	return g.Kind + " in " + p.productOf(g.Peer)
 }
 
 // extras appends a table of results for each optional workload, which runs only when requested by name.
@@ -287,7 +300,12 @@ func (p *page) notes() {
 	}
 	for _, g := range p.Growth {
 		for _, problem := range g.problems() {
-			add("Growth to %s %s: %s.", countText(g.Target), g.Kind, problem)
+			add("Growth to %s %s: %s.", countText(g.Target), p.kindOf(g), problem)
+		}
+	}
+	for _, j := range p.Jobs {
+		for _, problem := range append(j.Add.problems("additions"), j.Work.problems("workers' turn")...) {
+			add("%s BullMQ jobs in %s: %s.", countText(j.Waiting), p.productOf(j.System), problem)
 		}
 	}
 	for _, note := range p.Notes {

@@ -29,6 +29,7 @@ type results struct {
 	RoundTrip time.Duration `json:"roundTrip,omitempty"`
 
 	Growth     []growthStep            `json:"growth,omitempty"`
+	Jobs       []jobStep               `json:"jobs,omitempty"`
 	Kill       *bench.DisruptReport    `json:"kill,omitempty"`
 	Durability *bench.DurabilityReport `json:"durability,omitempty"`
 	// Profiles lists the functions that used the most CPU on each node, as pprof prints them.

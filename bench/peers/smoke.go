@@ -42,7 +42,7 @@ func smoke(ctx context.Context, o options) error {
 		return err
 	}
 	if o.lines == "" {
-		if err := r.growth(ctx, smokeShape.growth); err != nil {
+		if err := r.growth(ctx, o, smokeShape); err != nil {
 			return err
 		}
 	}
