@@ -62,7 +62,8 @@ func cmdConfigGet(c *conn, a [][]byte) {
 		for _, pattern := range a[2:] {
 			if acl.Match(lower(pattern), kv[0]) {
 				if kv[0] == keyevent.Parameter {
-					kv[1] = c.s.keyEvents().String()
+					flags, _ := c.s.keyEvents()
+					kv[1] = flags.String()
 				}
 				if is(pattern, kv[0]) {
 					// As in Valkey, a parameter requested by its exact name is returned in the letter case that the client used.

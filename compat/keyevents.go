@@ -27,29 +27,30 @@ func readKeyEvents(query documents.Query) (keyevent.Flags, error) {
 func (s *Server) sendsKeyEvents() bool { return s.messages != nil && s.upstream == nil }
 
 // keyEvents returns the leader's value of the setting or, failing that, this node's.
-func (s *Server) keyEvents() keyevent.Flags {
+func (s *Server) keyEvents() (_ keyevent.Flags, current bool) {
 	if !s.sendsKeyEvents() {
-		return 0
+		return 0, true
 	}
 	if s.backend.Status().Leader != "" {
 		ctx, cancel := context.WithTimeout(s.ctx, keyEventsTimeout)
 		defer cancel()
 		if flags, err := readKeyEvents(documents.Linearizable(ctx, s.backend)); err == nil {
-			return flags
+			return flags, true
 		}
 	}
 	flags, _ := readKeyEvents(s.backend.StaleQuery) // fails only on a node that has stopped
-	return flags
+	return flags, false
 }
 
 // changeKeyEvents checks a value of CONFIG SET, and returns the change or an error reply. The value in
-// force is no change, so it needs neither a leader nor the feature level.
+// force is no change, so it needs no feature level. Confirming that notifications are off needs no leader either.
 func (s *Server) changeKeyEvents(value []byte) (*configChange, string) {
 	flags, err := keyevent.Parse(string(value))
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, configSetFailed(keyevent.Parameter, err.Error())
-	case flags == s.keyEvents():
+	}
+	switch known, current := s.keyEvents(); {
+	case flags == known && (current || flags == 0):
 		return nil, ""
 	case s.upstream != nil:
 		s.refusals.Add(advice.ConfigSet + keyevent.Parameter)
