@@ -25,6 +25,8 @@ type admission struct {
 	login atomic.Pointer[unconfirmedLogin]
 	// neededLeader is set by the first command that this node cannot serve alone. It is read by other goroutines.
 	neededLeader atomic.Bool
+	// askedRole is set by ROLE, with which a Sentinel client verifies the master's address.
+	askedRole bool
 }
 
 type unconfirmedLogin struct {
@@ -61,6 +63,11 @@ func (a *admission) loginRefuted(u *acl.User) bool {
 func (a *admission) admit(spec *command.Spec, args [][]byte) bool {
 	if !a.neededLeader.Load() && !a.alone(spec) {
 		a.neededLeader.Store(true)
+	}
+	if a.askedRole && a.c.s.sentinel.Isolated() && !a.alone(spec) {
+		// The client may time out before the command fails, and Ruby's then reconnects without asking Sentinel.
+		a.c.replies.Kill(noQuorum)
+		return false
 	}
 	return !a.unconfirmed || a.alone(spec) || a.confirm(spec, args)
 }

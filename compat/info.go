@@ -325,6 +325,7 @@ func cmdRole(c *conn, _ [][]byte) {
 		render.Strings(&c.w, c.s.sentinel.Configured)
 		return
 	}
+	c.admission.askedRole = true
 	st := c.s.backend.Status()
 	if !c.s.leads() {
 		host, port, known := c.leaderAddress(&st)

@@ -34,6 +34,8 @@ func TestNodeWithoutAQuorumReportsNoEmptyQueue(t *testing.T) {
 	}
 	dial(t, alone).must(t, "LPUSH q job")
 	dial(t, alone).must(t, "XGROUP CREATE s g $ MKSTREAM")
+	dial(t, alone).must(t, "CONFIG SET notify-keyspace-events Egx")
+	dial(t, alone).must(t, "LLEN q")
 	leader.Pause()
 	followers[1].Pause()
 	worker := resptest.Dial(t, alone)
@@ -43,6 +45,7 @@ func TestNodeWithoutAQuorumReportsNoEmptyQueue(t *testing.T) {
 	} {
 		wantError(worker, line)
 	}
+	wantError(worker, "CONFIG SET notify-keyspace-events Egx") // the others may have changed it
 
 	// Once Sentinel is in use, all connections are closed, and later ones if they need the leader.
 	if _, err := do(worker, "SENTINEL MASTERS"); err != nil && !errors.Is(err, io.EOF) {
@@ -57,6 +60,17 @@ func TestNodeWithoutAQuorumReportsNoEmptyQueue(t *testing.T) {
 		if r, err := do(publisher, "PUBLISH news x"); err != nil || r.Kind != ':' {
 			t.Fatalf("a client that needs no quorum: %+v, %v", r, err)
 		}
+	}
+
+	// A Sentinel client that has kept the address gets no reply to wait for.
+	returning := resptest.Dial(t, alone)
+	for _, line := range []string{"ROLE", "PUBLISH news x"} {
+		if r, err := do(returning, line); err != nil || r.Kind == '-' {
+			t.Fatalf("%s: %+v, %v", line, r, err)
+		}
+	}
+	if r, err := do(returning, "LPUSH q refused"); !errors.Is(err, io.EOF) {
+		t.Fatalf("a write after ROLE: %+v, %v", r, err)
 	}
 
 	leader.Resume()

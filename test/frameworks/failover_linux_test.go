@@ -3,6 +3,7 @@
 package frameworks
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -164,6 +165,26 @@ func (f *failover) survive(fault string) (victim *harness.Node, heal func()) {
 	awaitText(f.t, `"message"`, events.Log)
 	f.awaitJobs()
 	return victim, heal
+}
+
+// A producer that is between two connections when the node closes them all comes back to the address that it knows.
+func TestSidekiqLeavesANodeThatHasClosedItsConnections(t *testing.T) {
+	f := startFailover(t, true)
+	sidekiq := frameworks[slices.IndexFunc(frameworks, func(f framework) bool { return f.name == "Sidekiq8" })]
+	victim := f.Leader()
+	f.start([]framework{sidekiq}, victim, false, "")
+	f.awaitJobs()
+	f.clients[0].add("disconnected")
+	harness.Until(t, 10*time.Second, "the producer to disconnect", func() error {
+		f.clients[0].read()
+		if f.clients[0].events["accepted disconnected"] == 0 {
+			return errors.New("it is connected")
+		}
+		return nil
+	})
+	f.network.Partition(func(a, _ *harness.Node) bool { return a == victim })
+	awaitText(t, "disconnecting Valkey clients", victim.Log)
+	f.awaitJobs()
 }
 
 // TestSentinelClientsSurviveTheLeader runs the manual's snippets and ACL side by side. No process is

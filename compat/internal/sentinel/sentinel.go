@@ -145,6 +145,9 @@ func (s *Sentinel) Start(wg *sync.WaitGroup, changed, stop <-chan struct{}) {
 // see isolatedAfter.
 func (s *Sentinel) WillDisconnect() bool { return !s.disconnected.Load() && len(s.usedNames()) > 0 }
 
+// Isolated reports whether the node has disconnected its clients, and still has no quorum.
+func (s *Sentinel) Isolated() bool { return s.disconnected.Load() }
+
 // follower is the state that the Sentinel keeps between its checks of the cluster's leader.
 type follower struct {
 	announced

@@ -69,6 +69,7 @@ if Sidekiq.server?
 else
   $stdin.each_line(chomp: true) do |name|
     add(name)
+    Sidekiq.redis(&:close) if name == 'disconnected' # it keeps the master's address, as after a timeout
     puts "accepted #{name}"
   end
 end
