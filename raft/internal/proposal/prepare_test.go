@@ -8,7 +8,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal/command"
-	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
 // After the change, the receive has to pass 10,000 keys that wait for another deployment.
@@ -53,15 +52,32 @@ func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 // slowIndex is never ready.
 type slowIndex struct{}
 
-func (slowIndex) HasLargeIndex([]byte) bool                      { return true }
-func (slowIndex) Preparation([]byte, int64, bool) engine.Command { return &engine.Tick{} }
+func (slowIndex) HasLargeIndex([]byte) bool { return true }
+func (slowIndex) Preparation(receive []byte, _ int64, _ bool) engine.Command {
+	return &engine.GroupSet{Topic: "t", Group: "g" + string(receive)}
+}
+
+func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
+	p := &preparer{indexes: slowIndex{}, now: func() engine.Stamp { return engine.Stamp{} }}
+	steps := map[string]bool{}
+	for range 3 {
+		for _, group := range "aaaabaac" {
+			p.hold(&command.Op{Request: command.Request{Kind: engine.CmdReceive, Bytes: []byte{byte(group)}}})
+		}
+		steps[string(p.endEntry().Bytes)] = true
+	}
+	if len(steps) != 3 {
+		t.Errorf("three entries prepare %d groups", len(steps))
+	}
+}
 
 func TestWaitForAnIndexEnds(t *testing.T) {
-	for want, o := range map[string]*command.Op{"refused": {}, "empty": {WaitUntil: time.Unix(1, 0)}, "proposed": {Repeat: true}} {
+	for want, o := range map[string]*command.Op{"refused": {}, "waiting": {WaitUntil: time.Unix(1, 0)}, "proposed": {Repeat: true}} {
 		var now engine.Stamp
 		got := ""
-		p := &preparer{indexes: slowIndex{}, now: func() engine.Stamp { return now }, enqueue: func(*command.Op) {}, polls: longpoll.NewPolls(nil)}
-		p.polls.Expired = func(*command.Op) { got = "empty" }
+		p := &preparer{indexes: slowIndex{}, now: func() engine.Stamp { return now }, enqueue: func(*command.Op) {}}
+		p.wait = func(*command.Op) { got = "waiting" }
+		o.Receive = &engine.Receive{}
 		o.Kind, o.From = engine.CmdReceive, command.OriginFunc(func(*command.Op, command.Outcome) { got = "refused" })
 		for ; got == "" && now.Cluster < 2*preparationMax; now.Cluster += 100 {
 			if held := p.hold(o); held {

@@ -210,13 +210,6 @@ func (l *Polls) Expire(o *command.Op) {
 	}
 }
 
-// Ended reports whether a long poll outside the queues has timed out or was cancelled.
-func (l *Polls) Ended(o *command.Op) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return o.Wait.Canceled || time.Now().After(o.WaitUntil)
-}
-
 // leaveLocked removes long poll o from all its wait queues, except the queue but.
 func (l *Polls) leaveLocked(o *command.Op, but *waitQueue) {
 	for _, ref := range o.Groups {
