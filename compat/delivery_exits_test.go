@@ -3,6 +3,7 @@ package compat
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -92,6 +93,28 @@ func TestNoAckReadReturnsIfItsResultIsLate(t *testing.T) {
 	reader.wantReply("the read", "-"+render.ErrUnknownOutcome)
 	node.release <- struct{}{}
 	c.awaitEntries("1")
+}
+
+// crowdedNode refuses the first acknowledgements.
+type crowdedNode struct {
+	*raft.Node
+	refusals atomic.Int64
+}
+
+func (n *crowdedNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	cmd, _ := engine.DecodeCommand(p.Command)
+	if _, ack := cmd.(*engine.StreamAck); ack && n.refusals.Add(1) <= 2 {
+		return raft.Reply{}, errQueueFull
+	}
+	return n.Node.Propose(ctx, p)
+}
+
+func TestNoAckReadIsSettledAfterABriefOverload(t *testing.T) {
+	_, addr := start(t, Options{Backend: &crowdedNode{Node: servertest.Nodes(t, 1)[0]}})
+	c := dial(t, addr)
+	c.together("XGROUP CREATE s g 0 MKSTREAM", "TERCET SETSTREAM s DROPACKNOWLEDGED YES", "XADD s 1-1 f v")
+	c.awaitEntries("1")
+	c.check([][2]string{{"XPENDING s g", "*4|:0|…"}})
 }
 
 // steppingNode is so short of memory that a delivery takes several steps.

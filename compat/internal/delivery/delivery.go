@@ -118,7 +118,7 @@ func (c *Client) TakeBack(read *engine.StreamReadGroup, r *engine.Result) {
 
 func (c *Client) newBuilder(cmd engine.Command, held *int64) *builder {
 	b := &builder{Client: c, held: held}
-	b.delivery = settle.Delivery{Command: cmd, Load: b.loadEntries, Propose: b.write, SearchTime: c.Timeout, Warn: c.Log.Warn}
+	b.delivery = settle.Delivery{Command: cmd, Load: b.loadEntries, Propose: b.settle, SearchTime: c.Timeout, Warn: c.Log.Warn}
 	return b
 }
 
@@ -195,6 +195,19 @@ func (b *builder) reserve() error {
 		return err
 	}
 	return b.Memory.ReserveEncoding(b.held, b.size)
+}
+
+// settleRetry is the pause after a full queue has refused to settle entries.
+const settleRetry = 20 * time.Millisecond
+
+// settle is write for an XACK or XNACK. It waits out an overload, because no client would repeat the command.
+func (b *builder) settle(cmd engine.Command) (engine.Result, error) {
+	for end := time.Now().Add(b.Timeout); ; time.Sleep(settleRetry) {
+		r, err := b.write(cmd)
+		if errs.CodeOf(err) != errs.Overloaded || time.Now().After(end) {
+			return r, err
+		}
+	}
 }
 
 func (b *builder) write(cmd engine.Command) (engine.Result, error) {

@@ -127,6 +127,7 @@ func (d *Delivery) Acknowledge(pages ...engine.StreamRead) {
 		fresh := slices.DeleteFunc(slices.Clone(page.Entries), func(e engine.StreamEntry) bool { return e.Claimed })
 		for entries := range slices.Chunk(fresh, idsMax) {
 			if _, err := d.Propose(&engine.StreamAck{Key: page.Key, Group: group, IDs: ids(entries)}); err != nil {
+				d.Warn("entries of a NOACK read may have stayed pending", "stream", page.Key, "group", group, "error", err)
 				return
 			}
 		}
