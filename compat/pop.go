@@ -117,7 +117,9 @@ func (c *conn) tryPop(row *kv.Command, call *engine.Call, timeout time.Duration)
 		}
 	default:
 		*c.replies.Held() += p.held
-		c.replies.NoteWrite(&p.reply, p.err)
+		if p.err == nil { // a refused pop leaves no job unrecorded
+			c.replies.NoteWrite(&p.reply, nil)
+		}
 		hold.Result(p.reply.Code, p.reply.Stream, p.err)
 		c.tracking.tracker.await(p.reply.Index)
 		render.Outcome(&c.w, formatCall, &p.reply.Result, p.err)
