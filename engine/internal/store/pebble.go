@@ -56,6 +56,7 @@ func ReaderOptions(st *Store) sstable.ReaderOptions {
 // pebbleOptions turns Pebble's own WAL off, because the Raft log is replayed instead. It is no method, so that Store does not reach
 // pebble.Options: see package lsm.
 func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
+	writeBuffer, _ := WriteBufferBytes(st.Config.CacheBytes)
 	o := &pebble.Options{
 		FS:                          &blobFS{FS: FS{&reportingFS{FS: bufferedFS{&writebackFS{FS: st.Config.FS, writes: &st.Progress}}, st: st}}},
 		ReadOnly:                    mode&ReadOnly != 0,
@@ -67,9 +68,9 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 		MaxOpenFiles:                descriptors.OfProcess().Tables(),
 		MemTableSize:                uint64(st.Config.MemTableBytes),
 		MemTableStopWritesThreshold: memTablesMax,
-		L0CompactionThreshold:       8,             // four sublevels: random keys make each compaction rewrite the whole base level
-		L0StopWritesThreshold:       math.MaxInt32, // see AwaitCompactions
-		LBaseMaxBytes:               256 << 20,
+		L0CompactionThreshold:       8,               // four sublevels: random keys make each compaction rewrite the whole base level
+		L0StopWritesThreshold:       math.MaxInt32,   // see AwaitCompactions
+		LBaseMaxBytes:               4 * writeBuffer, // about what each compaction of level 0 adds to it
 		BytesPerSync:                256 << 10,
 		FlushDelayDeleteRange:       10 * time.Second,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
