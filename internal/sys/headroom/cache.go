@@ -110,8 +110,9 @@ func (g *guard) liveWithoutCaches(size int64) int64 {
 	return max(r.live-c.live, 0) + g.outside()
 }
 
-// dropTries bounds the wait for a cache whose lock is busy, or that writes what it evicts.
-const dropTries = 40
+// dropTries bounds the wait for a cache that writes what it evicts. idleTries bounds the part of it in which nothing is freed, because
+// the caller may hold the lock that a cache needs.
+const dropTries, idleTries = 40, 10
 
 // dropCaches shrinks the caches to their minimum, unless that would free less than lack.
 func (g *guard) dropCaches(lack int64) {
@@ -123,10 +124,16 @@ func (g *guard) dropCaches(lack int64) {
 		return
 	}
 	c.pressure = PressureMax
+	least, idle := size, 0
 	for range dropTries {
-		if left := c.resize(); left <= size-lack {
+		left := c.resize()
+		if left >= least {
+			idle++
+		}
+		if left <= size-lack || idle > idleTries {
 			break
 		}
+		least = min(least, left)
 		time.Sleep(pollEvery)
 	}
 	g.collect()
