@@ -9,6 +9,9 @@ package main
 
 import (
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"go/types"
 	"log"
 	"maps"
@@ -57,14 +60,34 @@ func load(dir string) api {
 }
 
 func mustLoad(dir string, mode packages.LoadMode, patterns ...string) []*packages.Package {
-	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, patterns...)
+	loaded, err := packages.Load(&packages.Config{Dir: dir, Mode: mode, ParseFile: parseDeclarations}, patterns...)
 	if err != nil {
 		log.Fatal(err)
 	}
-	if packages.PrintErrors(loaded) > 0 || len(loaded) == 0 {
-		log.Fatalf("cannot load the packages in %s", dir)
+	if len(loaded) == 0 {
+		log.Fatalf("there are no packages in %s", dir)
 	}
+	packages.Visit(loaded, nil, func(p *packages.Package) {
+		// Without the bodies of functions, imports are unused, which is a soft error.
+		if len(p.Errors) > len(p.TypeErrors) || slices.ContainsFunc(p.TypeErrors, func(e types.Error) bool { return !e.Soft }) {
+			log.Fatalf("cannot load %s in %s: %v", p.PkgPath, dir, p.Errors)
+		}
+	})
 	return loaded
+}
+
+// parseDeclarations replaces the body of each function with an endless loop, which fits every signature.
+func parseDeclarations(fset *token.FileSet, name string, source []byte) (*ast.File, error) {
+	file, err := parser.ParseFile(fset, name, source, parser.SkipObjectResolution)
+	if err != nil {
+		return nil, err
+	}
+	for _, declaration := range file.Decls {
+		if f, ok := declaration.(*ast.FuncDecl); ok && f.Body != nil {
+			f.Body.List = []ast.Stmt{&ast.ForStmt{Body: &ast.BlockStmt{}}}
+		}
+	}
+	return file, nil
 }
 
 // compare returns the incompatible changes. It modifies both.
