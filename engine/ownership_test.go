@@ -22,7 +22,7 @@ var (
 	plainValues = []string{"Message", "GoneBlocks", "Rank"}
 	// lockers are the packages and functions that may take Store.Mu. DESIGN.md gives the reasons.
 	lockers = []string{"engine", "checkpoint", "speculation", "scrub", "handle", "topic.LoadAll", "store.flushAndEvict", "stream.listEntries", "stream.pause",
-		"keyspace.Cache"}
+		"keyspace.Cache", "store.resizePaged"}
 )
 
 // trespasser is the negative control. Each statement breaks a rule.
