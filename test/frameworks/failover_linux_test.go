@@ -5,6 +5,7 @@ package frameworks
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -183,7 +184,10 @@ func TestSidekiqLeavesANodeThatHasClosedItsConnections(t *testing.T) {
 		return nil
 	})
 	f.network.Partition(func(a, _ *harness.Node) bool { return a == victim })
-	awaitText(t, "disconnecting Valkey clients", victim.Log)
+	awaitText(t, "disconnecting Valkey clients", func() string {
+		text, _ := os.ReadFile(victim.Log)
+		return string(text)
+	})
 	f.awaitJobs()
 }
 
