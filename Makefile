@@ -21,8 +21,8 @@ export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/
 # Packages whose tests run the binary, and all others.
 E2E       = ./test/e2e/... ./test/compat/... ./test/frameworks/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/... ./test/swarm
 UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring|swarm)')
-# Packages that `make test` leaves to `make test-rest`: the test and benchmark tools, and features that one cluster does not need.
-REST     := /tercet/(bench|cmd/tercet/internal/(benchcmd|valkeycopy)|compat/gateway/bridge|internal/app/(backup/s3store|cell|region)|test/)
+# Packages that `make test` leaves to `make test-rest`: the tools, and the internal packages, which the tests of each layer also run.
+REST     := /internal/|/tercet/(bench|compat/gateway/bridge|test/)
 # The engine's tests that run with its invariant checks, which scan the whole state after every entry.
 MODELS   := Model|Scenarios
 # The engine's tests that use more than one goroutine. The race detector has nothing to find in the others.
@@ -69,7 +69,7 @@ test: build ## each layer's tests and real clusters; needs only Go (FULL=1 adds 
 	@.ci/progress $(MAKE) --no-print-directory -o build -j2 unit-others unit-engine e2e \
 		$(if $(FULL),unit-models,QUICK=1 E2E=./test/e2e SELECT=-v)
 
-test-rest: build ## the other tests that need only Go: engine invariants, released data, costs, cells, regions, tools
+test-rest: build ## the other tests that need only Go: internal packages, engine invariants, released data, costs, tools
 	@.ci/progress $(MAKE) --no-print-directory -o build -j2 unit-others unit-models e2e \
 		QUICK=1 E2E="$$($(GO) list $(E2E) | grep -v '/test/e2e$$' | xargs)" SELECT=-e
 
@@ -153,7 +153,7 @@ bench-build: build ## build what the other bench targets run: the baseline, NATS
 bench-baseline: bench-build ## publishers inside the leader, beside the same engine on hashicorp/raft-wal and the stock transport, in turn
 	bin/tercet bench publish --via leader --publishers 256 --size 1024 --baseline --baseline-binary bin/tercet-baseline
 
-bench-report: bench-build ## Tercet beside its peers, into bench/report (30 to 40 minutes; FULL=1 for a longer run, BENCHFLAGS for more)
+bench-report: bench-build ## Tercet beside its peers, into bench/report (allow an hour; FULL=1 for a longer run, BENCHFLAGS for more)
 	.ci/deps report
 	bin/tercet-peers report $(if $(FULL),-full) $(BENCHFLAGS)
 
