@@ -23,7 +23,10 @@ else
   redis.call('HSET', placed, mark, place)
 end
 local found, looked, size = {}, mature(most), 0
+local listed = {}
 local function list(id, pairs)
+  if listed[id] then return end -- the scan can meet a kept message, whose loss would count twice
+  listed[id] = true
   found[#found + 1] = { id, field(pairs, 'tercet-id') or '', field(pairs, 'tercet-deployment') or '', number(expiry(pairs)) }
 end
 for _, id in ipairs(redis.call('ZRANGE', kept, '-inf', now, 'BYSCORE', 'LIMIT', 0, 10)) do
