@@ -31,7 +31,10 @@ func (ts *Set) countRange(t *Topic, from, to uint64, now int64) (c rangeCount, e
 		}
 		if b.LastExpiry <= now {
 			c.from = max(c.from, b.LastExpiry)
-			off = b.End()
+			off = t.spans.skip(b.End(), now)
+			if off > b.End() {
+				c.from = now
+			}
 			continue
 		}
 		for off = max(off, b.Base); off < min(b.End(), to); off++ {

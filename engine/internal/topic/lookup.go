@@ -160,10 +160,13 @@ func (ts *Set) FirstLive(t *Topic, hint *block.Block, off uint64, now int64, adv
 				}
 			}
 		}
-		if dead && b != t.openBlock {
-			t.gone = b.End()
-		}
 		off = b.End()
+		if b.LastExpiry <= now {
+			off = t.spans.skip(off, now)
+		}
+		if dead && b != t.openBlock {
+			t.gone = off
+		}
 	}
 	return nil, 0, nil
 }
@@ -288,7 +291,7 @@ func (ts *Set) LastLive(t *Topic, hint *block.Block, off uint64, now int64) (*bl
 				}
 			}
 		}
-		off = b.Base
+		off = t.spans.skipBack(b.Base, now)
 	}
 	return nil, 0, nil
 }
@@ -327,7 +330,7 @@ func (ts *Set) NextOf(t *Topic, dep, off uint64, now int64) (found *block.Block,
 			}
 			if last != 0 && last <= now {
 				expired++
-				if expired != ReadAhead || t.expiresOutOfOrder {
+				if expired%ReadAhead != 0 || t.expiresOutOfOrder && t.spans.skip(base, now) == base {
 					continue
 				}
 				b, i, err := ts.FirstLive(t, nil, base, now, false)

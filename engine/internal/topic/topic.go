@@ -50,6 +50,7 @@ type Topic struct {
 	// found.
 	gone  uint64
 	front *block.Block
+	spans expirySpans
 	deadLetterCopies
 	// cut is the position below which all messages were trimmed or purged, so that the next checkpoint may delete their rows. floor is the
 	// position at which the topic's stored rows begin.

@@ -103,6 +103,9 @@ func (ts *Set) copyBlock(t *Topic, b *block.Block, entry []byte) (err error) {
 func (ts *Set) putHeader(batch lsm.Batch, b *block.Block) {
 	ts.Store.RowBuf = b.AppendRow(ts.Store.RowBuf[:0])
 	ts.Store.Put(batch, ts.Store.RowBuf, store.RowBlock, b.Topic, b.Base)
+	if t := ts.ByInc[b.Topic]; t != nil {
+		t.noteExpiry(b)
+	}
 	ts.putByStream(batch, b)
 	ts.putPostings(batch, b, b.Deployments())
 }
