@@ -1,8 +1,6 @@
 package keyed
 
 import (
-	"slices"
-
 	"tercet.dev/tercet/engine/internal/store"
 )
 
@@ -22,7 +20,7 @@ func (x *Index) raiseFloor() {
 		live = b.Base + uint64(i)
 	}
 	x.backlog.dropBelow(firstAt(live))
-	if left := x.backlog.len() + x.pending.Len(); left <= x.backlog.size && x.queues.Len() > 2*left+x.few() {
+	if left := x.backlog.len() + x.pending.Len(); left <= x.backlog.size/4 && x.unscanned >= x.scanEnd && x.queues.Len() > 2*left+x.few() {
 		x.stale = true // indexing what is left is cheaper than visiting the queues that are now empty
 	}
 }
@@ -35,15 +33,14 @@ func (x *Index) noteCandidate(m queuedMessage) {
 	}
 }
 
-// reindexFront indexes the first segment again if the floor has overtaken many active keys. Each would otherwise read a page of it
-// from the spill file to find its next message.
-func (x *Index) reindexFront() {
+// reindexesFront reports whether to index the first segment again, because the floor has overtaken many active keys.
+// Each would otherwise read a page of it from the spill file to find its next message.
+func (x *Index) reindexesFront() bool {
 	if !x.backlog.straddled() || !x.reindexes(x.backlog.segments[0]) {
-		return
+		return false
 	}
-	if _, file := x.backlog.pool.Usage(); file > 0 {
-		x.reindex(x.backlog.segments[0])
-	}
+	_, file := x.backlog.pool.Usage()
+	return file > 0
 }
 
 // reindexes reports whether indexing a segment again is cheaper than skipping more dead postings.
@@ -51,31 +48,37 @@ func (x *Index) reindexFront() {
 func (x *Index) reindexes(s *segment) bool {
 	size := x.backlog.size
 	dense := s.last.offset() < max(s.first, x.backlog.floor).offset()+2*uint64(size)
-	return dense && x.deadRun > size>>max(13-3*s.reindexed, 4)
+	return s.replacement != nil || dense && x.deadRun > size>>max(13-3*s.reindexed, 4)
 }
 
-// reindex replaces a segment's contents by the undelivered messages of its part of the log.
+// reindex does one step of replacing a segment's contents by the undelivered messages of its part of the log.
 func (x *Index) reindex(s *segment) {
-	live := newBatch()
-	for off := max(s.first, x.backlog.floor).offset(); off <= s.last.offset(); x.gs.Pager.TrimInApply() {
+	if s.replacement == nil {
+		s.replacement, s.replaced = x.backlog.newSegment(), s.first.offset()
+		s.replacement.last, s.replacement.reindexed = s.last, s.reindexed+1
+		x.backlog.filter(s.replacement, max(s.messages.Len(), 1))
+	}
+	live, off, end := newBatch(), max(s.replaced, x.backlog.floor.offset()), s.last.offset()+1
+	for work := x.few() + 1; off < end && work > 0; x.gs.Pager.TrimInApply() {
 		b, err := x.gs.Topics.BlockFor(x.g.Topic, off)
 		if store.MustRead(err); b == nil {
+			off = end
 			break
 		}
-		for off = max(off, b.Base); off < b.End() && off <= s.last.offset() && b.LastExpiry > x.gs.Store.Stamp.Cluster; off++ {
+		for off = max(off, b.Base); off < min(b.End(), end) && b.LastExpiry > x.gs.Store.Stamp.Cluster; off++ {
 			if i := uint32(off - b.Base); x.undelivered(b, i) {
 				live.add(queueOf(b, i), b, i)
 			}
 		}
-		off = b.End()
+		off, work = b.End(), work-int(b.Count)-blockWork
+		x.scanned += int64(b.Count) + blockWork
 	}
-	if len(live.entries) == 0 {
-		x.backlog.drop(slices.Index(x.backlog.segments, s))
-	} else {
-		s.clear()
-		s.reindexed++
-		x.backlog.filter(s, len(live.entries))
-		x.insert(s, live)
+	if len(live.entries) > 0 {
+		x.insert(s.replacement, live)
 	}
 	live.release()
+	s.replaced = off
+	if off >= end {
+		x.backlog.replace(s)
+	}
 }

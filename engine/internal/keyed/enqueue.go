@@ -225,6 +225,7 @@ func (x *Index) restore(b *block.Block, i uint32) {
 	q := x.open(p.key).queue(p.dep)
 	q.head = min(q.head, p.message)
 	s := x.backlog.segmentFor(p.message)
+	s.dropReplacement()
 	x.backlog.prepare(s, []entry{{posting: p}})
 	s.addKey(p.key)
 	s.messages.Add(p)

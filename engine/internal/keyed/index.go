@@ -56,8 +56,11 @@ type Index struct {
 	unreached bool
 	// The pending messages in [untrimmed, trimmedTo) have been trimmed from the topic, and have yet to be reconciled.
 	untrimmed, trimmedTo uint64
+	// The pending messages in [unscanned, scanEnd) predate the index, and have yet to be added.
+	unscanned, scanEnd uint64
 	// skipped counts all dead postings, and deadRun the dead postings and candidates since the last live message.
 	skipped, deadRun int
+	scanned          int64 // the work of reindex on the log
 	hint             *block.Block
 }
 
@@ -121,6 +124,8 @@ func (x *Index) update(b *budget) bool {
 			for i := range x.chunkSize {
 				x.LeaseChanged(base + i)
 			}
+		} else if x.unscanned < x.scanEnd {
+			x.scanChunk()
 		} else if x.untrimmed < x.trimmedTo {
 			x.reconcileTrimmed()
 		} else if x.current.dirty {
@@ -130,6 +135,8 @@ func (x *Index) update(b *budget) bool {
 		} else if x.nextExpiry() <= x.gs.Store.Stamp.Cluster {
 			e, _, _ := x.spanning.First()
 			x.touch(e.key)
+		} else if len(x.earlier) > earlierMax {
+			x.shrinkEarlier()
 		} else {
 			return true
 		}
@@ -182,7 +189,7 @@ func (x *Index) Release() {
 func (x *Index) reset() {
 	x.Release()
 	pool := x.gs.Store.Spill
-	*x = Index{gs: x.gs, g: x.g, backlog: postings{pool: pool, size: x.gs.Store.Config.SegmentMessages}}
+	*x = Index{gs: x.gs, g: x.g, scanned: x.scanned, backlog: postings{pool: pool, size: x.gs.Store.Config.SegmentMessages}}
 	x.changed.rest.Pool, x.chunks.rest.Pool, x.keys.rest.Pool, x.retries.Pool, x.dueRetries.Pool = pool, pool, pool, pool, pool
 	x.queues.Pool, x.pending.Pool, x.ranks.Pool, x.spanning.Pool = pool, pool, pool, pool
 	x.startGeneration()
@@ -193,15 +200,23 @@ func (x *Index) rebuild() {
 	x.reset()
 	x.backlog.floor = floor
 	x.enqueue(max(g.NearestCursor(), floor.offset()), g.LookAheadEnd(), math.MaxInt, math.MaxInt)
-	for c := range g.ChunksIn(0, order.Endless) {
+	x.scanEnd = g.Topic.Next()
+}
+
+// scanChunk treats the pending messages of the next chunk as changed.
+func (x *Index) scanChunk() {
+	for c := range x.g.ChunksIn(x.unscanned, x.scanEnd) {
 		if c.MayPend(x.gs.Store.Stamp.Cluster) {
-			g.EachIn(c, 0, order.Endless, func(off uint64, l *group.Lease) {
+			x.unscanned = x.g.EndOf(c)
+			x.g.EachIn(c, 0, order.Endless, func(off uint64, l *group.Lease) {
 				if l.Kind().Pending() {
-					x.reconcile(off, l)
+					x.LeaseChanged(off)
 				}
 			})
+			return
 		}
 	}
+	x.unscanned = x.scanEnd
 }
 
 func (x *Index) undelivered(b *block.Block, i uint32) bool {

@@ -49,6 +49,10 @@ type segment struct {
 	// sample holds the keys of about one message in sampleEvery.
 	sample    []uint64
 	reindexed int // see Index.reindexes
+	// replacement is set while Index.reindex builds it, and has the undelivered messages below offset replaced.
+	// The segment is sealed meanwhile.
+	replacement *segment
+	replaced    uint64
 	// dep is the deployment of all its messages, unless mixed is set.
 	dep   uint64
 	mixed bool
@@ -110,7 +114,15 @@ func (s *segment) count(key uint64, floor queuedMessage) (n uint64) {
 	return n
 }
 
+func (s *segment) dropReplacement() {
+	if s.replacement != nil {
+		s.replacement.clear()
+		s.replacement = nil
+	}
+}
+
 func (s *segment) clear() {
+	s.dropReplacement()
 	s.messages.Clear()
 	s.candidates.clear()
 	if s.keys != nil {
@@ -166,7 +178,7 @@ func (ps *postings) full() bool {
 		return true
 	}
 	s := ps.segments[len(ps.segments)-1]
-	return s.messages.Len() >= ps.size || s.keys != nil && s.keyRoom <= 0
+	return s.messages.Len() >= ps.size || s.keys != nil && s.keyRoom <= 0 || s.replacement != nil
 }
 
 // room returns the number of messages that fit in the segment of the next one.
@@ -186,13 +198,30 @@ func (ps *postings) startSegment() {
 			break
 		}
 	}
+	ps.segments = append(ps.segments, ps.newSegment())
+}
+
+func (ps *postings) newSegment() *segment {
 	s := &segment{}
 	s.messages.Pool = ps.pool
 	s.candidates.usePool(ps.pool)
-	ps.segments = append(ps.segments, s)
+	return s
+}
+
+// replace gives a segment the contents of its complete replacement.
+func (ps *postings) replace(s *segment) {
+	replacement := s.replacement
+	if replacement.messages.Len() == 0 {
+		ps.drop(slices.Index(ps.segments, s))
+		return
+	}
+	s.replacement = nil
+	s.clear()
+	*s = *replacement
 }
 
 func (ps *postings) absorb(s, next *segment) {
+	s.dropReplacement()
 	for p := range next.messages.From(posting{}) {
 		s.messages.Add(p)
 	}
@@ -239,6 +268,9 @@ func (ps *postings) pop(id queueID, m queuedMessage) queuedMessage {
 		return ps.after(id, m)
 	}
 	s := ps.segments[i]
+	if s.replacement != nil {
+		s.replacement.messages.Delete(posting{id, m})
+	}
 	if next, ok := s.messages.Pop(posting{id, m}); ok && next.queueID == id {
 		return next.message
 	}

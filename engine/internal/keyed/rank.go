@@ -145,12 +145,15 @@ func (x *Index) rankAfter(previous rankID) (rankID, bool) {
 	}
 }
 
-// tryRankAfter is rankAfter if final is set. Otherwise a candidate could rank in between, and it has processed one.
+// tryRankAfter is rankAfter if final is set. Otherwise a candidate could rank in between, and it has done some work on that.
 func (x *Index) tryRankAfter(previous rankID) (r rankID, ok, final bool) {
 	if x.stale {
-		x.rebuild()
+		x.update(nil) // little is left to index
 	}
-	x.reindexFront()
+	if x.reindexesFront() {
+		x.reindex(x.backlog.segments[0])
+		return r, false, false
+	}
 	x.flush()
 	r, _, ok = x.ranks.After(previous)
 	if !ok || r.scope != previous.scope {

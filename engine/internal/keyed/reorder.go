@@ -15,7 +15,7 @@ type generation struct {
 	heads, retries candidateSet
 }
 
-// earlierMax bounds Index.earlier, which every search consults.
+// earlierMax is the length to which Index.update shrinks Index.earlier, which every search consults.
 const earlierMax = 16
 
 func (gen *generation) len() int { return gen.heads.all.Len() + gen.retries.all.Len() }
@@ -43,13 +43,15 @@ func (x *Index) reorder() {
 		x.earlier = append(x.earlier, new(x.generation))
 	}
 	x.startGeneration()
-	if len(x.earlier) <= earlierMax {
-		return
-	}
+}
+
+// shrinkEarlier moves one key of the smallest earlier generation into the current one.
+func (x *Index) shrinkEarlier() {
 	smallest := slices.MinFunc(x.earlier, func(a, b *generation) int { return a.len() - b.len() })
 	for _, set := range smallest.sets() {
-		for _, c := range set.all.From(candidateID{}) {
+		if _, c, ok := set.all.First(); ok {
 			x.rerank(c.key)
+			return
 		}
 	}
 }

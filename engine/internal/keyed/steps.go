@@ -18,7 +18,7 @@ const (
 
 // A budget bounds work on which no applied result depends. A nil budget has no bound.
 type budget struct {
-	pool  *spill.Pool
+	index *Index
 	until spill.Work
 }
 
@@ -27,8 +27,15 @@ func (x *Index) oneStep() budget {
 }
 
 func (x *Index) budgetOf(most spill.Work) budget {
+	w := x.work()
+	return budget{x, spill.Work{Visits: w.Visits + most.Visits, Reads: w.Reads + most.Reads, Waited: w.Waited + most.Waited}}
+}
+
+// work counts what a budget bounds. A message that is read from the log counts as a visit.
+func (x *Index) work() spill.Work {
 	w := x.gs.Store.Spill.Work()
-	return budget{x.gs.Store.Spill, spill.Work{Visits: w.Visits + most.Visits, Reads: w.Reads + most.Reads, Waited: w.Waited + most.Waited}}
+	w.Visits += x.scanned
+	return w
 }
 
 // spend counts one unit of work, and reports whether the step may continue.
@@ -37,7 +44,7 @@ func (b *budget) spend() bool {
 		return true
 	}
 	b.until.Visits--
-	w := b.pool.Work()
+	w := b.index.work()
 	return w.Visits < b.until.Visits && w.Reads < b.until.Reads && w.Waited < b.until.Waited
 }
 
