@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -20,6 +21,12 @@ func (l *testLog) rowsRead(action func()) int64 {
 	before := reads.Load()
 	action()
 	return reads.Load() - before
+}
+
+func (l *testLog) finishCleanup() {
+	for l.backlogGroup().CleaningUp() {
+		l.apply(&Tick{})
+	}
 }
 
 // settleAll receives all that is deliverable to a deployment, and settles it.
@@ -88,6 +95,7 @@ func TestEarlyAcknowledgementsAreNotRead(t *testing.T) {
 		if reads := l.rowsRead(func() { l.do(c) }); reads > 50 {
 			t.Errorf("%s read %d of %d chunks", name, reads, n/16)
 		}
+		l.finishCleanup()
 		want(t, "early acknowledgements after "+name, l.backlogGroup().AckedAhead(), 0)
 	}
 }
@@ -119,7 +127,8 @@ func TestReceiveDropsABoundedNumberOfTrimmedRetries(t *testing.T) {
 			l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}})
 			l.pass(time.Minute)
 			for _, left := range []int{left, 0} {
-				l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+				r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+				want(t, "is to be repeated", r.Next != 0, left > 0)
 				want(t, fmt.Sprint("retries at level ", level), l.backlogGroup().Unacked(), left)
 			}
 		}
@@ -195,7 +204,7 @@ func TestFollowerIsPreparedForAReceive(t *testing.T) {
 	}
 }
 
-func TestRetriesAreRemovedByTheChunk(t *testing.T) {
+func TestRemovingRetriesReadsFewChunks(t *testing.T) {
 	const n = 8000
 	for name, c := range map[string]Command{
 		"purge":          &Purge{Topic: "t"},
@@ -210,8 +219,94 @@ func TestRetriesAreRemovedByTheChunk(t *testing.T) {
 		if reads > 50 || m.most.Visits > n/2 {
 			t.Errorf("%s read %d of %d chunks, and took %+v", name, reads, n/16, m.most)
 		}
+		l.finishCleanup()
 		state, _ := l.backlogGroup().Outcome(n/2, l.now.Cluster)
 		want(t, "retries and recorded loss after "+name, fmt.Sprint(l.backlogGroup().Unacked(), state == StateLost),
 			fmt.Sprint(0, name == "seek forwards"))
 	}
+}
+
+func TestExpiredHeadersAmongMixedRetentionsAreSkipped(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{RecentBytes: -1}, GroupSettings{})
+	for i := range 2000 {
+		m := NewMessage{Body: []byte(strconv.Itoa(i)), Deployment: "d", Retention: time.Minute}
+		if i == 1000 {
+			m.Retention = time.Hour
+		}
+		l.apply(&Publish{Topic: "t", Messages: slices.Repeat([]NewMessage{m}, 20)})
+	}
+	l.pass(time.Minute)
+	reads := l.rowsRead(func() {
+		want(t, "length", l.ask(Query{Kind: QueryStreamInfo, Topic: "t"}).Info.Length, 20)
+		for _, deployment := range []string{"", "d"} {
+			r := l.do(&Receive{Topic: "t", Group: "g" + deployment, Deployment: deployment, Max: 100, Visibility: time.Minute})
+			want(t, "deliveries", len(r.Deliveries), 20)
+		}
+	})
+	if reads > 500 {
+		t.Errorf("read %d of 2,000 headers", reads)
+	}
+}
+
+func TestPendingByIdleTimeSkipsRecentChunks(t *testing.T) {
+	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{})
+	l.publishKeys(4000, "")
+	read := &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Count: 5}
+	l.do(read)
+	l.pass(time.Minute)
+	read.Count = 4000
+	l.do(read)
+	reads := l.rowsRead(func() {
+		a := l.ask(Query{Kind: QueryPendingRange, Topic: "t", Group: "g", Stream: &StreamQuery{End: StreamIDMax, Count: 10, MinIdle: 60_000}})
+		want(t, "idle entries", len(a.Pending.Entries), 5)
+	})
+	want(t, "chunks read", reads, 1)
+}
+
+// mostVisitsOf applies a command, and then a receive with its preparation. It returns the most visits of a step.
+func (l *testLog) mostVisitsOf(t *testing.T, c Command) int64 {
+	m, receive := meter(t.Context(), l), &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
+	l.apply(c)
+	for more := true; more; {
+		m.endStep()
+		more = l.prepare(receive)
+	}
+	m.endStep()
+	l.apply(receive)
+	m.endStep()
+	return m.most.Visits
+}
+
+func TestIndexTakesOverRetriesInSteps(t *testing.T) {
+	l := openBacklog(t, feature.Max, scaledDown, GroupSettings{})
+	l.publishKeys(10_000, "")
+	l.settleAll("", Settle{Op: Release, Visibility: time.Minute})
+	if most := l.mostVisitsOf(t, &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true}}); most > 20_000 {
+		t.Errorf("a step took %d visits", most)
+	}
+}
+
+func TestGenerationsAreMergedInSteps(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{segmentMessages: 1024, scanLimit: 8000}, GroupSettings{Ordered: true})
+	for round := range 18 {
+		p := &Publish{Topic: "t"}
+		for i := range 2000 {
+			p.Messages = append(p.Messages, keyedMessage(HeaderKey, fmt.Sprint(round, "-", i)))
+		}
+		l.apply(p)
+		l.settleAll("", Settle{Op: Release, Visibility: time.Minute})
+		change := &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true, ExcludeDeployments: []string{strconv.Itoa(round)}}}
+		if most := l.mostVisitsOf(t, change); most > 20_000 {
+			t.Errorf("a step of change %d took %d visits", round, most)
+		}
+	}
+}
+
+func TestSegmentIsReindexedInSteps(t *testing.T) {
+	const n = 32_000
+	l := openKeyedBacklog(t, Options{segmentMessages: n, scanLimit: 1000}, backlogShapes[0], n)
+	if most := l.mostVisitsOf(t, &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: n - 1000}}); most > n*3/2 {
+		t.Errorf("a step took %d visits", most)
+	}
+	want(t, "the other messages", len(l.receiveAll("")), n-1001)
 }

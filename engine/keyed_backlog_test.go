@@ -224,8 +224,8 @@ func TestKeysOfALargeBacklog(t *testing.T) {
 }
 
 func TestAnEntryMovesTheLookAheadByOneBudget(t *testing.T) {
-	for level, expected := range map[uint32]string{feature.Level7: "[240 400]", feature.Level8: "[7 14]"} {
-		l := openBacklog(t, level, Options{scanLimit: 47}, GroupSettings{}) // enough for a block and 80 keys, or 7
+	for level, expected := range map[uint32]string{feature.Level7: "[240 400]", feature.Level8: "[4 8]"} {
+		l := openBacklog(t, level, Options{scanLimit: 47}, GroupSettings{}) // enough for a block and 80 keys, or 4
 		p := &Publish{Topic: "t"}
 		for i := range 1000 {
 			p.Messages = append(p.Messages, keyedMessage(HeaderKey, strconv.Itoa(i)))

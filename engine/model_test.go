@@ -757,7 +757,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 	rt.Repeat(map[string]func(*rapid.T){
 		"finalize": func(rt *rapid.T) {
 			if mc.m.leasesOnly || rapid.IntRange(0, 3).Draw(rt, "really") > 0 {
-				rt.Skip()
+				rt.Skip("the level rises once, and rarely, so that both levels get many steps")
 			}
 			mc.apply(rt, nil, false)
 			mc.l.apply(&Level{Level: feature.Max})

@@ -19,7 +19,7 @@ var (
 	// stateOwners are the packages whose fields no other package may write.
 	stateOwners = []string{"group", "topic", "keyed", "delay"}
 	// plainValues are their types that are arguments or results, not state.
-	plainValues = []string{"Message", "GoneBlocks", "Rank"}
+	plainValues = []string{"Message", "GoneBlocks", "Rank", "SkipBudget"}
 	// lockers are the packages and functions that may take Store.Mu. DESIGN.md gives the reasons.
 	lockers = []string{"engine", "checkpoint", "speculation", "scrub", "handle", "topic.LoadAll", "store.flushAndEvict", "stream.listEntries", "stream.pause",
 		"keyspace.Cache", "store.resizePaged"}

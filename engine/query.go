@@ -38,8 +38,11 @@ func (e *Engine) queryTopics(ctx context.Context, q Query) (Answer, error) {
 	if err := e.Err(); err != nil { // checked under DBMu, so that Close cannot run between the check and the read
 		return Answer{}, err
 	}
+	if readsGroups(&q) {
+		e.shard.Groups.FoldOverdue(&e.shard.Store.Mu, q.Topic)
+	}
 	if q.Kind >= proto.QueryStreamFirst {
-		if q.Kind == QueryStreamLen || q.Kind == QueryStreamInfo || q.Kind == QueryStreamGroups {
+		if q.Kind == QueryStreamLen || q.Kind == QueryStreamInfo || q.Kind == QueryStreamGroups || q.Kind == QueryStreamConsumers {
 			warmCounts(e.shard.Topics, &Query{Kind: QueryTopic, Topic: q.Topic, Now: q.Now})
 		}
 		return stream.Query(e.shard, &q)
@@ -77,6 +80,16 @@ func (e *Engine) queryTopics(ctx context.Context, q Query) (Answer, error) {
 		}
 	}
 	return a, err
+}
+
+// readsGroups reports whether a query may visit the unacknowledged messages of q.Topic or, without one, of all topics.
+func readsGroups(q *Query) bool {
+	switch q.Kind {
+	case QueryTopic, QueryTopics, QueryGroups, proto.QueryAllGroups, QueryBacklogs, QueryStreamGroups, QueryStreamInfo:
+		return true
+	default:
+		return q.Group != ""
+	}
 }
 
 // queryKeys answers a key query outside a transaction: under the lock if it is small, otherwise on a snapshot.

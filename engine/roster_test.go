@@ -145,7 +145,11 @@ func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
 		if seed%3 == 0 {
 			level, sharing = feature.Level8, settings.SharesUnpinned
 		}
-		l := openBacklog(t, level, Options{residentSlots: -r.IntN(2)}, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
+		o := Options{residentSlots: -r.IntN(2)}
+		if level == feature.Level8 && seed%9 != 0 { // a cleanup visits two messages in each entry
+			o.pageShift, o.scanLimit = 1, 64
+		}
+		l := openBacklog(t, level, o, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
 		l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
 		if seed%5 > 0 {
 			l.route("second", nil, "b", "c")
@@ -188,6 +192,7 @@ func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
 		}
 		l.pass(time.Minute)
 		l.subscribe(GroupSettings{}, "")
+		l.finishCleanup()
 		l.finish("", 99)
 		l.pass(2 * time.Hour)
 		want(t, fmt.Sprint("seed ", seed), fmt.Sprint(l.info().Acknowledged, l.lost()), fmt.Sprint(len(ids)))

@@ -129,6 +129,7 @@ func (e *Engine) Keyspace() Keyspace {
 func (e *Engine) Totals() Totals {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
+	e.shard.Groups.FoldOverdue(&e.shard.Store.Mu, "")
 	warmCounts(e.shard.Topics, &Query{Kind: QueryTopics})
 	e.shard.Store.Mu.RLock()
 	incs := order.SortedKeys(e.shard.Topics.ByInc)

@@ -97,6 +97,9 @@ func Entry(sh *shard.Shard, index, term uint64, entry []byte, results []proto.Re
 	if sh.Store.Level >= feature.Level4 && !sh.Fenced {
 		sh.Keyspace.SweepKeys()
 	}
+	if !sh.Fenced {
+		sh.Groups.ContinueCleanups()
+	}
 	sh.Groups.Sweep()
 	if err := sh.Groups.DropAcknowledged(); err != nil {
 		return results, err

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // backlogSamples is the number of messages sampled to estimate a backlog that is too large to count.
@@ -94,7 +95,7 @@ func ScanUnreadOf(gs *group.Set, g *group.Group, dep, off uint64, now int64) (*b
 // ReadyOf counts a deployment's undelivered messages in the group. It reads a bounded number of blocks and extrapolates over the rest.
 func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64, err error) {
 	off, first := uint64(0), uint64(order.Endless)
-	for range 2 * group.SkipsMax {
+	for blocks, left := 2*group.SkipsMax, limits.ScannedPerCommandMax; blocks > 0 && left > 0; blocks-- {
 		b, i, after, err := ScanUnreadOf(gs, g, dep, off, now)
 		if err != nil || b == nil {
 			return count, err
@@ -106,7 +107,7 @@ func ReadyOf(gs *group.Set, g *group.Group, dep uint64, now int64) (count uint64
 				count++
 			}
 		}
-		off = b.End()
+		off, left = b.End(), left-int(b.Count)
 	}
 	rest := sort.Search(int(g.Topic.Next()-off), func(n int) bool {
 		b, _, _, failed := gs.UnreadOf(g, dep, off+uint64(n), now)

@@ -233,9 +233,11 @@ func (gs *Set) admitConsumer(g *Group, dep uint64) {
 func (gs *Set) restore(g *Group, dep uint64) {
 	gs.Fold(g)
 	gs.Audit(g).abandon(0, proto.NotLost)
-	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost,
-		Wanted: func(kind EntryKind, _ uint32) bool { return kind == KindAcked },
-		except: func(_ uint64, l *Lease) bool { return !g.awaitsConsumer(l.dep) || dep != 0 && l.dep != dep }})
+	r := restoration{from: map[uint64]uint64{dep: 0}, others: dep == 0}
+	for _, admitted := range g.aside.admitted {
+		r.from[admitted] = order.Endless
+	}
+	gs.removeAside(g, r)
 	if dep != 0 {
 		gs.reopen(g, dep)
 	} else {

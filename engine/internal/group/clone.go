@@ -106,7 +106,7 @@ func (g *Group) Observe(l *Lease) {
 		return
 	}
 	g.fork.Observed++
-	if g.fork.DependOn(l.expiry); l.state == Leased && g.Exhausted(l) {
+	if g.fork.DependOn(l.expiry); l.state == Leased && g.Exhausted(l) && !g.awaitsLimit(l) {
 		g.fork.DependOn(l.deadline)
 	}
 }

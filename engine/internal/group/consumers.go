@@ -195,6 +195,7 @@ func (g *Group) removeConsumer(k *Consumer) {
 
 // DeleteConsumer removes a consumer, counts its pending entries as lost, and returns their number.
 func (gs *Set) DeleteConsumer(g *Group, k *Consumer) int {
+	gs.FinishCleanup(g)
 	gs.Fold(g)
 	owned := func(kind EntryKind, consumer uint32) bool { return kind.Pending() && consumer == k.num }
 	n := g.RemoveAll(Removal{To: order.Endless, Owner: k.num, Lost: proto.LostSkipped, Wanted: owned})

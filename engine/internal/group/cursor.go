@@ -128,6 +128,7 @@ func (g *Group) resetCursors(next uint64) {
 // on when a replica does its lazy cleanup. Skipped entries are counted as lost unless the group was
 // just created.
 func (gs *Set) SetPosition(g *Group, id proto.StreamID, created bool) error {
+	gs.FinishCleanup(g)
 	gs.Fold(g)
 	next, err := gs.Topics.OffsetAfterID(g.Topic, id)
 	if err != nil {
@@ -195,7 +196,7 @@ func (gs *Set) SetID(g *Group, c *proto.StreamGroup) error {
 
 // Seek moves all of a group's cursors to start, and drops its unacknowledged messages except the
 // dead letters and those of keptBySeek. Skipped messages count as lost unless the group was just
-// created. Group.Fold must have run.
+// created. Group.Fold and Set.FinishCleanup must have run.
 func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 	next, pos, err := gs.Topics.ResolveStart(g.Topic, start)
 	if err != nil {
@@ -204,10 +205,18 @@ func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 	var kept func(uint64, *Lease) bool
 	if !created {
 		kept = gs.keptBySeek(g, start, next)
-		gs.Audit(g).beforeSeek(next, kept)
 	}
-	notDead := func(kind EntryKind, _ uint32) bool { return kind != KindDeadLetter }
-	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead, except: kept, sparesNone: g.clearedBySeek(next)})
+	if gs.needsSteps(g, g.Unacked()) {
+		gs.Audit(g).abandon(next, proto.LostSkipped)
+		c := gs.beginCleanup(g)
+		c.seeks, c.backwards, c.to = true, kept != nil, next
+	} else {
+		if !created {
+			gs.Audit(g).beforeSeek(next, kept)
+		}
+		notDead := func(kind EntryKind, _ uint32) bool { return kind != KindDeadLetter }
+		g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead, except: kept, sparesNone: g.clearedBySeek(next)})
+	}
 	g.lastID = pos
 	if g.resetCursors(next); g.aside != nil {
 		gs.passAside(g)

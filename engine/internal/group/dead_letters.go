@@ -21,7 +21,7 @@ import (
 
 // spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
 func (g *Group) spent(l *Lease, now int64) bool {
-	return l.state == Leased && l.deadline <= now && l.deadline < l.expiry && g.Exhausted(l)
+	return l.state == Leased && l.deadline <= now && l.deadline < l.expiry && g.Exhausted(l) && !g.awaitsLimit(l)
 }
 
 // outOfTime reports whether a pending message expires by the given time, and then becomes a dead letter.

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"math"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
@@ -47,14 +46,6 @@ func (gs *Set) DeliverAgain(ds []proto.Delivery, g *Group, v *proto.ReceiveView,
 		return slices.Insert(ds, 0, d), true
 	}
 	return append(ds, d), true
-}
-
-// RemovedMax returns how many retries of trimmed or deleted messages one receive may drop. The next one continues.
-func (gs *Set) RemovedMax() int {
-	if gs.Store.Level < feature.Level8 {
-		return math.MaxInt
-	}
-	return 4 * SkipsMax
 }
 
 // FinishReceive counts the deliveries of one receive against the group's rate, and records their

@@ -129,6 +129,9 @@ func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 				return true
 			}
 		}
+		if g.cleanup.reopens() {
+			return true
+		}
 		l := g.Find(off)
 		if l == nil {
 			if !g.Passed(off, dep) && (*g.level < feature.Level2 || g.Reaches(b, i)) {
@@ -218,6 +221,7 @@ func (gs *Set) Purge(t *topic.Topic) {
 	for _, inc := range incs {
 		g := groups[inc]
 		g.RemoveAll(Removal{To: order.Endless, Lost: proto.LostPurged})
+		gs.dropCleanup(g)
 		g.lastID, g.aside = t.LastID(), nil
 		g.resetCursors(t.Next())
 		gs.RecheckWaiters(g)

@@ -59,6 +59,7 @@ type Group struct {
 	behind   int    // number of formerly excluded deployments with undelivered messages behind the group's cursor
 	aside    *aside // nil unless the group sets messages aside
 	roster   roster
+	cleanup  *cleanup // nil unless a command has left work for later entries
 	// readyOf holds a heap of the due retries of each deployment; readyParts is the total number of items in them.
 	readyOf    map[uint64]*order.Timers
 	readyParts int

@@ -91,7 +91,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 				kept++
 			}
 			owned[l.consumer]++
-			assert(l.state != AckedAhead || !g.Passed(off, l.dep), "I6", g.Name, off)
+			assert(l.state != AckedAhead || !g.Passed(off, l.dep) || g.cleanup.reopens(), "I6", g.Name, off)
 			assert(l.epoch > 0 && l.epoch <= g.epoch && !epochs[l.epoch], "I7", g.Name, off, l.epoch)
 			epochs[l.epoch] = true
 			assert((l.count > 0 || l.state == Released || l.Idle() || g.consumerCount > 0) && l.deliveredAt <= now, "I7", g.Name, off)

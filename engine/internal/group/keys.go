@@ -26,7 +26,7 @@ type keyedGroup struct {
 	// nil until they are needed.
 	keyIndex KeyIndex
 	Claims   *keyClaims
-	// exhaustedAt is the last log entry in which moving the window used up its budget. It matters only during that entry.
+	// exhaustedAt is the last log entry in which a receive or a move of the window used up its budget. It matters only during that entry.
 	exhaustedAt uint64
 }
 
@@ -76,7 +76,7 @@ func (g *Group) DropIndexes() {
 // MayLookAhead reports whether a group's look-ahead window can move. From feature level 8, it rests for the remainder of a log entry
 // once a move has used up its budget, because an entry can have hundreds of commands for the group.
 func (gs *Set) MayLookAhead(g *Group) bool {
-	return g.lookAheadEnd < g.Topic.Next() && (gs.Store.Level < feature.Level8 || g.exhaustedAt != gs.Store.Index)
+	return g.lookAheadEnd < g.Topic.Next() && !g.cleanup.reopens() && (gs.Store.Level < feature.Level8 || g.exhaustedAt != gs.Store.Index)
 }
 
 // ExtendLookAhead moves the end of the look-ahead window. index is given the range of offsets beyond

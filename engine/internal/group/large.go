@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"slices"
 	"sync/atomic"
 
@@ -13,6 +14,10 @@ type largeGroups struct {
 	groups []*Group
 	// keyedTopics holds the topics of the keyed ones. It is replaced, never changed, so that readers need no lock.
 	keyedTopics atomic.Pointer[map[string]bool]
+	// quietUntil is the cluster time before which no group has a cleanup and no large one needs folding, as of the last entry.
+	quietUntil atomic.Int64
+	// unfolded is set if the last entry used up largeFoldMax.
+	unfolded atomic.Bool
 }
 
 // listing is a group's place in largeGroups. The zero value is that of a small group.
@@ -68,6 +73,7 @@ func (s *largeGroups) list(g *Group, l listing) {
 func (s *largeGroups) clear() {
 	s.groups = nil
 	s.keyedTopics.Store(nil)
+	s.quietUntil.Store(0)
 }
 
 // HasLargeIndex reports whether a topic has a large keyed group. It needs no lock.
@@ -76,19 +82,36 @@ func (gs *Set) HasLargeIndex(topic []byte) bool {
 	return topics != nil && (*topics)[string(topic)]
 }
 
+// MentionsLargeIndex reports whether a command contains the name of a topic with a large keyed group. It needs no lock.
+func (gs *Set) MentionsLargeIndex(command []byte) bool {
+	if topics := gs.large.keyedTopics.Load(); topics != nil {
+		for topic := range *topics { // map order does not matter
+			if bytes.Contains(command, []byte(topic)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // FoldLargeGroups keeps the large groups folded, so that their lease ends and expiries do not pile up for one command or query.
 func (gs *Set) FoldLargeGroups() {
 	left := largeFoldMax
 	for _, g := range gs.large.groups {
 		left -= g.Fold(gs.Store.Stamp.Cluster, left)
 	}
+	gs.large.unfolded.Store(left <= 0)
+	gs.large.quietUntil.Store(gs.NextUpkeep() - largeFoldLag)
 }
 
-// NextUpkeep returns when a large group next needs a log entry, to be folded or to sort its keys' buckets, or order.Never.
+// NextUpkeep returns when a large group next needs a log entry, to be folded, to clean up or to sort its keys' buckets, or order.Never.
 func (gs *Set) NextUpkeep() int64 {
 	at := int64(order.Never)
 	if gs.Store.Level < feature.Level8 {
 		return at
+	}
+	if len(gs.cleaning) > 0 {
+		return gs.Store.Stamp.Cluster
 	}
 	for _, g := range gs.large.groups {
 		if g.keyRates.Unsorted() != 0 {

@@ -14,6 +14,9 @@ func (gs *Set) NeededBound(t *topic.Topic) (n uint64, ok bool) {
 	for _, inc := range order.SortedKeys(groups) {
 		g := groups[inc]
 		gs.Fold(g)
+		if g.cleanup.reopens() { // its ledger lacks the reopened messages
+			n += t.Next() - g.NearestCursor()
+		}
 		n += uint64(g.tracked - g.ackedAhead)
 		undelivered := g.Ledger.Unaccounted(t.Next()) - g.Ledger.Unaccounted(gs.Audit(g).frontier())
 		if len(g.Ledger.Credits) == 0 {

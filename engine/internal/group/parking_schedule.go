@@ -165,6 +165,9 @@ func (gs *Set) parkSegment(g *Group, number uint64, upTo, now int64) {
 
 // passParked moves the group's cursor towards end, over the messages that it would not deliver.
 func (gs *Set) passParked(g *Group, end uint64) {
+	if g.cleanup.reopens() {
+		return
+	}
 	a := gs.Audit(g)
 	var last *block.Block
 	var n uint32

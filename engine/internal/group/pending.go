@@ -158,6 +158,17 @@ func (g *Group) searchAll(id proto.StreamID, wanted func(off uint64, l *Lease) b
 // EachFrom visits the pending entries with IDs not below from in order, those of one consumer if c is not nil, until
 // visit returns false. visit may remove the entry it is given, and no other.
 func (g *Group) EachFrom(from proto.StreamID, c *Consumer, now int64, visit func(off uint64, l *Lease) bool) {
+	g.EachIdleFrom(from, c, 0, now, visit)
+}
+
+// deliveredWithin reports whether an evicted chunk's pending entries all have an owner, and have been idle for less than idle ms.
+func (c *Chunk) deliveredWithin(idle, now int64) bool {
+	unowned := func(k entryClass) bool { return k.kind == KindWaiting && k.consumer == 0 }
+	return c.Evicted() && idle > 0 && c.oldest > 0 && now-c.oldest < idle && c.Summary.Current(now) && !c.Summary.has(unowned)
+}
+
+// EachIdleFrom is EachFrom, but may omit entries that have an owner and have been idle for less than idle ms.
+func (g *Group) EachIdleFrom(from proto.StreamID, c *Consumer, idle, now int64, visit func(off uint64, l *Lease) bool) {
 	start := uint64(0)
 	if k := g.chunkFor(from); k >= 0 && !g.Topic.Rewound() {
 		first := g.Chunks[g.order[k]]
@@ -167,7 +178,7 @@ func (g *Group) EachFrom(from proto.StreamID, c *Consumer, now int64, visit func
 		}
 	}
 	for ch := range g.ChunksIn(start, order.Endless) {
-		if !ch.MayPend(now) || c != nil && !ch.mayHold(c.num) {
+		if !ch.MayPend(now) || c != nil && !ch.mayHold(c.num) || ch.deliveredWithin(idle, now) {
 			continue
 		}
 		if !g.scanChunk(ch, start, func(off uint64, l *Lease) bool {

@@ -3,6 +3,7 @@ package group
 import (
 	"bytes"
 	"cmp"
+	"slices"
 	"time"
 
 	"tercet.dev/tercet/engine/internal/order"
@@ -60,6 +61,21 @@ func (g *Group) derive() {
 	g.policies = p
 	g.setRates()
 	g.limit = g.limit.InBatches(settings.RateBatch(subscribers))
+}
+
+// stricterThan reports whether some message is allowed fewer deliveries than under other policies.
+func (p *retryPolicies) stricterThan(old *retryPolicies) bool {
+	limit := func(of *retryPolicies, dep uint64) uint32 {
+		if own, pinned := of.byDeployment[dep]; pinned {
+			return own.maxDeliveries
+		}
+		return of.others.maxDeliveries
+	}
+	deps := slices.Concat([]uint64{0}, order.SortedKeys(p.byDeployment), order.SortedKeys(old.byDeployment))
+	return slices.ContainsFunc(deps, func(dep uint64) bool {
+		now, was := limit(p, dep), limit(old, dep)
+		return now > 0 && (was == 0 || now < was)
+	})
 }
 
 // awaitsRetry reports whether a message was released, and is to be delivered again by itself.

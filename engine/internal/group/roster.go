@@ -82,13 +82,20 @@ func (g *Group) foreignAt(off, dep uint64) bool {
 }
 
 // Admit restores the messages of a deployment (0: all) that the group has set aside. Call it before
-// the group delivers to that deployment.
+// the group delivers to that deployment. It may begin a cleanup, and does nothing during one.
 func (gs *Set) Admit(g *Group, dep uint64) {
-	if !g.SetsAside(dep) {
+	if !g.SetsAside(dep) || g.CleaningUp() {
 		return
 	}
 	gs.admitConsumer(g, dep)
 	gs.restoreForeign(g, func(other uint64) bool { return dep == 0 || other == dep })
+}
+
+// AdmitNow is Admit for a command that cannot wait for a cleanup.
+func (gs *Set) AdmitNow(g *Group, dep uint64) {
+	gs.FinishCleanup(g)
+	gs.Admit(g, dep)
+	gs.FinishCleanup(g)
 }
 
 // restoreForeign makes the group owed the messages of some foreign deployments.
@@ -109,9 +116,7 @@ func (gs *Set) restoreForeign(g *Group, selected func(dep uint64) bool) {
 	}
 	gs.Fold(g)
 	gs.Audit(g).abandon(0, proto.NotLost)
-	g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost,
-		Wanted: func(kind EntryKind, _ uint32) bool { return kind == KindAcked },
-		except: func(off uint64, l *Lease) bool { from, ok := first[l.dep]; return !ok || off < from }})
+	gs.removeAside(g, restoration{from: first})
 	for dep, from := range first {
 		p := g.ensurePartition(dep)
 		if len(p.Open) > 0 {

@@ -96,7 +96,11 @@ func (g *Group) appendRowWith(b []byte, lost proto.Lost, losses ledger.Losses) [
 	if unsorted != 0 {
 		b = binary.AppendUvarint(b, unsorted)
 	}
-	return g.streamGroup.append(b)
+	b = g.streamGroup.append(b)
+	if g.cleanup != nil {
+		b = g.cleanup.append(b)
+	}
+	return b
 }
 
 // Parse decodes the row of a group of t. Its chunks and consumers have rows of their own.
@@ -142,6 +146,9 @@ func Parse(t *topic.Topic, inc uint64, row []byte) (*Group, error) {
 		g.keyRates.LoadUnsorted(r.Uvarint())
 	}
 	g.streamGroup = parseStreamGroup(&r)
+	if len(r.Rest) > 0 {
+		g.cleanup = parseCleanup(&r)
+	}
 	return g, r.Err()
 }
 

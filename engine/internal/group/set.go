@@ -26,6 +26,7 @@ type Set struct {
 	removedGroups [][2]uint64
 	keyRated      []*Group // the groups with a key rate, sorted by Inc
 	sweeping      []*Group // includes the groups with a scheduled sweep, sorted by Inc
+	cleaning      []*Group // the groups with a cleanup, sorted by Inc
 	parking       parkingSchedule
 	large         largeGroups
 	slots         slotPool
@@ -53,7 +54,7 @@ func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
 
 // Reset forgets all groups.
 func (gs *Set) Reset() {
-	gs.sweeping = nil
+	gs.sweeping, gs.cleaning = nil, nil
 	gs.large.clear()
 	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false
@@ -115,6 +116,7 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	g.rekey(&proto.GroupSettings{})
 	g.listAside()
 	gs.listSweeping(g)
+	gs.listCleaning(g)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	gs.listParking(g, g.parking != nil)
 	if n := len(gs.freeGroups); n > 0 {
@@ -200,6 +202,7 @@ func (gs *Set) Drop(g *Group) {
 	delete(Of(g.Topic).ByInc, g.Inc)
 	Of(g.Topic).settingAside = slices.DeleteFunc(Of(g.Topic).settingAside, func(o *Group) bool { return o == g })
 	g.roster.unswept = 0
+	gs.dropCleanup(g)
 	g.unkeepAll()
 	g.unkey()
 	g.dropClaims()

@@ -58,6 +58,7 @@ func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 // Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and both
 // settings must be in the stored form that proto.ResolveSettings returns.
 func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Code, error) {
+	gs.FinishCleanup(g)
 	var layers *proto.SettingsLayers
 	s := own
 	if override != nil {
@@ -92,17 +93,23 @@ func (gs *Set) set(g *Group, s *proto.GroupSettings) {
 	g.rekey(&old)
 	g.derive()
 	gs.updateParking(g, &policies)
+	large := gs.needsSteps(g, g.pendingCount()-g.inflight)
+	if large && g.policies.stricterThan(&policies) {
+		gs.beginCleanup(g).loweredAt = now
+	}
 	// Rewrite the chunks with expiries processed under the old settings, or a restart would process their old rows under the new ones.
-	// Messages that have reached the new MaxDeliveries are dead-lettered or dropped now.
+	// Messages that have reached the new MaxDeliveries are dead-lettered or dropped now, or in a large group by the cleanup.
 	for c := range g.ChunksIn(0, order.Endless) {
 		if !c.Evicted() {
 			c.dirty = true
 			g.foldChunk(c, now)
-		} else if most := g.policies.fewest; most > 0 && c.Summary.deliveries >= most {
+		} else if most := g.policies.fewest; !large && most > 0 && c.Summary.deliveries >= most {
 			g.foldEvicted(c, now)
 		}
 	}
-	g.endExhaustedRetries(now)
+	if !large {
+		g.endExhaustedRetries(now)
+	}
 	g.rebuild()
 }
 

@@ -119,7 +119,7 @@ func (a Auditor) countedElsewhere(b *block.Block, i uint32) bool {
 func (gs *Set) passReceived(g *Group, end uint64) {
 	a := gs.Audit(g)
 	gs.Fold(g)
-	if a.CatchUp(); g.next >= end {
+	if a.CatchUp(); g.next >= end || g.cleanup.reopens() {
 		return
 	}
 	b, off := a.firstLive(g.blockHint, g.next)

@@ -156,8 +156,9 @@ func (g *Group) Fold(now int64, limit int) int {
 			g.pushReady(t, c.classDue(t).dep)
 			n++
 		default:
-			n += c.live
+			n += chunkCost
 			if !c.expired(now) || !g.discard(c, EntryKind.lossOnExpiry) {
+				n += c.live
 				g.foldEvicted(c, now)
 			}
 		}

@@ -1,6 +1,7 @@
 package handle
 
 import (
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
 )
@@ -10,6 +11,41 @@ const expiryUnseenMax = 100
 
 // HasLargeIndex calls group.Set.HasLargeIndex.
 func (h *Handle) HasLargeIndex(topic []byte) bool { return h.Shard.Groups.HasLargeIndex(topic) }
+
+// MentionsLargeIndex calls group.Set.MentionsLargeIndex.
+func (h *Handle) MentionsLargeIndex(command []byte) bool {
+	return h.Shard.Groups.MentionsLargeIndex(command)
+}
+
+// BusyTopics calls group.Set.BusyTopics.
+func (h *Handle) BusyTopics(now int64) []string {
+	if !h.Shard.Groups.MayBeBusy(now) {
+		return nil
+	}
+	h.Shard.Store.Mu.RLock()
+	defer h.Shard.Store.Mu.RUnlock()
+	return h.Shard.Groups.BusyTopics(now)
+}
+
+// MustWait reports whether a command would have to finish a cleanup, or to fold a group of the topic that is overdue at a time.
+func (h *Handle) MustWait(command []byte, topic string, at int64) bool {
+	info, err := proto.Inspect(command)
+	h.Shard.Store.Mu.RLock()
+	defer h.Shard.Store.Mu.RUnlock()
+	t := h.Shard.Topics.ByName[topic]
+	if err != nil || t == nil || info.Kind == proto.CmdTopicDelete || info.Kind == proto.CmdGroupDelete {
+		return false
+	}
+	appends := info.Stores && len(info.Group) == 0
+	for _, g := range group.Of(t).ByInc { // map order does not matter
+		switch {
+		case len(info.Group) > 0 && g.Name != string(info.Group), appends && !g.FoldsOnAppend():
+		case g.CleaningUp() && !appends && info.Kind != proto.CmdSettle, h.Shard.Groups.Overdue(g, at):
+			return true
+		}
+	}
+	return false
+}
 
 // Preparation calls keyed.Reserve.
 func (h *Handle) Preparation(receive []byte, now int64, reordered bool) proto.Command {

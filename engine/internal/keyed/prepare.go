@@ -129,7 +129,7 @@ func scopeOf(g *group.Group, c *proto.Prepare) uint64 {
 // or the applied state is outdated, it returns the command to propose instead.
 func Reserve(gs *group.Set, receive proto.Prepare, outdated bool) *proto.Prepare {
 	g, _ := gs.Find(receive.Topic, receive.Group)
-	if g == nil || !prepares(gs, g) {
+	if g == nil || !prepares(gs, g) || g.CleaningUp() {
 		return nil
 	}
 	x, scope, wanted := attach(gs, g), scopeOf(g, &receive), int(receive.Keys)

@@ -47,17 +47,19 @@ func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
 			gs.ExtendLookAhead(g, func(from, to uint64) (uint64, bool) { return x.enqueue(from, to, room, work) })
 		}
 	}
-	x.catchUp()
+	if !g.CleaningUp() {
+		x.catchUp()
+	}
 	gs.Weigh(g)
 	return x
 }
 
-// lookAheadWork bounds the work of one LookAhead: from feature level 8, between 5,000 and 200,000 messages.
+// lookAheadWork bounds the work of one LookAhead: from feature level 8, between 2,500 and 100,000 messages.
 func lookAheadWork(st *store.Store) int {
 	if st.Level < feature.Level8 {
 		return 16 * st.ScanLimit()
 	}
-	return max(2*st.ScanLimit(), 2*blockWork)
+	return max(st.ScanLimit(), 2*blockWork)
 }
 
 // NoticePublish lets a topic's groups set aside and index its new messages, which begin at offset from, while their block is in memory.
@@ -73,7 +75,8 @@ func NoticePublish(gs *group.Set, t *topic.Topic, from uint64) {
 }
 
 // Receive leases the next messages of a group that delivers by message key, both new ones and retries.
-func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget) ([]proto.Delivery, error) {
+func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget,
+	skips *group.SkipBudget) ([]proto.Delivery, error) {
 	now, dep := gs.Store.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
 	if room > 0 {
 		indexOf(gs, g) // all changes at once is cheaper than a step of them and then the rest
@@ -82,7 +85,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 	if g.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
 		LookAhead(gs, g, true)
 	}
-	for oneLast, drops := false, gs.RemovedMax(); len(ds) < room && drops > 0 && gs.HasRoom(g); {
+	for oneLast := false; len(ds) < room && skips.Removed > 0 && gs.HasRoom(g); {
 		q := x.first(dep)
 		if q == nil || q.next.At > now {
 			break
@@ -98,7 +101,7 @@ func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Del
 			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
 		} else if l := g.Find(off); g.Topic.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
-			drops--
+			skips.Removed--
 			continue
 		} else {
 			var granted bool

@@ -37,6 +37,7 @@ func CopyStream(sh *shard.Shard, from, to string, res *proto.Result) error {
 		return nil
 	}
 	for _, inc := range order.SortedKeys(group.Of(src).ByInc) {
+		sh.Groups.FinishCleanup(group.Of(src).ByInc[inc])
 		sh.Groups.Fold(group.Of(src).ByInc[inc])
 	}
 	plan, err := sh.Groups.PlanCopy(src)

@@ -263,6 +263,7 @@ type Result struct {
 	// Count is the number of items that a command affected. With ConcurrencyLimit it is the limit.
 	Count int64
 	// Next is the cursor at which to continue a bulk command that stopped early, or 0 at the end.
+	// It is 1 for a receive that stopped before it could deliver, and is to be repeated.
 	Next uint64
 	// Upload names the upload that UploadOpen began.
 	Upload uint64

@@ -66,6 +66,11 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		v.Deployment = []byte(g.Settings.Deployment)
 	}
 	sh.Groups.Admit(g, sh.Topics.DeploymentOf(v.Deployment))
+	if g.CleaningUp() {
+		endEmpty(sh.Groups, g, &v, res, true)
+		return nil
+	}
+	skips, mayDeliver := sh.Groups.SkipBudgetOf(g), room > 0
 	bytes := proto.ReplyBudget{Left: proto.AnswerBytes}
 	if v.Max <= limits.ReceiveMessagesMax {
 		bytes.Left = proto.SmallBatchBytesMax
@@ -73,12 +78,12 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	ds := sh.Deliveries[:0]
 	switch {
 	case g.Keyed():
-		if ds, err = keyed.Receive(sh.Groups, g, &v, ds, room, &bytes); err != nil {
+		if ds, err = keyed.Receive(sh.Groups, g, &v, ds, room, &bytes, &skips); err != nil {
 			return err
 		}
 		room = len(ds)
 	case len(v.Deployment) > 0:
-		if ds, err = receiveDeployment(sh.Groups, g, &v, ds, room, &bytes, now, res); err != nil || res.Code != errs.OK {
+		if ds, err = receiveDeployment(sh.Groups, g, &v, ds, room, &bytes, &skips, res); err != nil || res.Code != errs.OK {
 			return err
 		}
 		room = len(ds)
@@ -98,7 +103,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
 		}
 	}
-	for looks, skips := group.SkipsMax, sh.Store.ScanLimit(); !held && len(ds) < room && sh.Groups.HasRoom(g) && skips > 0; {
+	for !held && len(ds) < room && sh.Groups.HasRoom(g) && skips.Received > 0 {
 		b, i, err := g.AtCursor(sh.Topics, now)
 		if err != nil {
 			return err
@@ -109,7 +114,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		off := b.Base + uint64(i)
 		if n := g.Skips(b, i); n > 0 {
 			g.PassMessages(b, i+n)
-			if looks--; looks == 0 {
+			if skips.Runs--; skips.Runs == 0 {
 				break
 			}
 			continue
@@ -125,15 +130,16 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		}
 		g.PassMessages(b, i+1)
 		if known {
-			skips--
+			skips.Received--
 			continue // already delivered by a receive by ID
 		}
 		ds = sh.Groups.DeliverNew(ds, g, b, i, v.Visibility)
 	}
-	if ds, err = appendRetries(sh.Groups, g, &v, ds, room, &bytes, g.Retry); err != nil {
+	if ds, err = appendRetries(sh.Groups, g, &v, ds, room, &bytes, &skips, g.Retry); err != nil {
 		return err
 	}
 	sh.Deliveries = ds[:0]
+	early := sh.Groups.EndSkips(g, skips)
 	if g.HasWaiters() {
 		sh.Groups.RecheckWaiters(g) // the group's long polls must be rechecked when the new leases end
 	}
@@ -159,11 +165,18 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 			res.RetryAfter = time.Duration(max(at-now, 0)) * time.Millisecond
 		}
 	}
+	endEmpty(sh.Groups, g, &v, res, early && mayDeliver && res.Code == errs.OK)
+	return nil
+}
+
+// endEmpty ends a receive without messages. A long poll waits, and any other is to be repeated if it has stopped early.
+func endEmpty(gs *group.Set, g *group.Group, v *proto.ReceiveView, res *proto.Result, early bool) {
 	if v.Park {
 		res.Parked = true
-		waiter.Add(sh.Groups, g, string(v.Deployment))
+		waiter.Add(gs, g, string(v.Deployment))
+	} else if early {
+		res.Next = 1
 	}
-	return nil
 }
 
 func hasGroup(t *topic.Topic, name []byte) bool {
@@ -171,14 +184,15 @@ func hasGroup(t *topic.Topic, name []byte) bool {
 }
 
 // receiveDeployment leases the messages of one deployment: new ones first, then retries.
-func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget, now int64, res *proto.Result) ([]proto.Delivery, error) {
-	dep := gs.Topics.DeploymentOf(v.Deployment)
+func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget,
+	skips *group.SkipBudget, res *proto.Result) ([]proto.Delivery, error) {
+	now, dep := gs.Store.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
 	p, code, err := gs.Partition(g, dep)
 	if code != errs.OK || err != nil {
 		res.Code = code
 		return ds, err
 	}
-	for skips := gs.Store.ScanLimit(); len(ds) < room && gs.HasRoom(g) && skips > 0; {
+	for len(ds) < room && gs.HasRoom(g) && skips.Received > 0 {
 		b, i, after, err := gs.UnreadOf(g, dep, 0, now)
 		if err != nil {
 			return ds, err
@@ -196,7 +210,7 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 			g.Skip(b, i, now)
 		}
 		if g.Pass(dep, p, off+1); known || skipped {
-			skips--
+			skips.Received--
 			continue
 		}
 		ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
@@ -206,20 +220,20 @@ func receiveDeployment(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds [
 			return ds, err
 		}
 	}
-	return appendRetries(gs, g, v, ds, room, bytes, func() (uint64, *group.Lease) { return g.RetryOf(dep) })
+	return appendRetries(gs, g, v, ds, room, bytes, skips, func() (uint64, *group.Lease) { return g.RetryOf(dep) })
 }
 
 // appendRetries appends redeliveries to ds, in the order that next returns them.
-func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget, next func() (uint64, *group.Lease)) ([]proto.Delivery, error) {
-	drops := gs.RemovedMax()
-	for oneLast, fits, b := false, true, g.BlockHint(); fits && drops > 0 && len(ds) < room && gs.HasRoomForRetry(g); {
+func appendRetries(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget,
+	skips *group.SkipBudget, next func() (uint64, *group.Lease)) ([]proto.Delivery, error) {
+	for oneLast, fits, b := false, true, g.BlockHint(); fits && skips.Removed > 0 && len(ds) < room && gs.HasRoomForRetry(g); {
 		off, l := next()
 		if l == nil {
 			break
 		}
 		if g.Topic.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
-			drops--
+			skips.Removed--
 			continue
 		}
 		var err error
@@ -240,7 +254,7 @@ func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	err := receiveMessage(sh, &v, res)
+	err := receiveMessage(sh, &v, res, sh.Groups.Admit)
 	if seal, _ := sh.Documents.Seal(v.Topic); len(res.Deliveries) > 0 {
 		res.Revision = seal.Epoch
 	}
@@ -249,7 +263,7 @@ func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 
 // Hold leases a message that has just been published to its sender.
 func Hold(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
-	err := receiveMessage(sh, v, res)
+	err := receiveMessage(sh, v, res, sh.Groups.AdmitNow)
 	if len(res.Deliveries) > 0 {
 		r := res.Deliveries[0].Receipt
 		group.Of(sh.Topics.ByInc[r.Topic]).ByInc[r.Group].ExemptHold(r.Offset)
@@ -258,7 +272,7 @@ func Hold(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 }
 
 // receiveMessage leases one message by its ID.
-func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
+func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result, admit func(*group.Group, uint64)) error {
 	now := sh.Store.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := sh.Topics.ByName[string(v.Topic)]
@@ -301,7 +315,11 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 	g.RaiseVersion()
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
-	sh.Groups.Admit(g, b.Dep(i))
+	admit(g, b.Dep(i))
+	if g.CleaningUp() {
+		res.Code, res.Next = errs.Overloaded, 1
+		return nil
+	}
 	byKey := g.Keyed()
 	if byKey {
 		if err := keyed.Pass(sh.Groups, g); err != nil {
@@ -501,6 +519,7 @@ func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) erro
 	}
 	g.RaiseVersion()
 	now, at := sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
+	sh.Groups.FinishCleanup(g)
 	g.Fold(now, group.FoldAll)
 	offs, next, err := sh.Groups.SelectDeadLetters(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
 	if err != nil {

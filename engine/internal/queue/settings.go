@@ -101,6 +101,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	}
 	sh.Groups.Fold(g)
 	if created || c.Seek {
+		sh.Groups.FinishCleanup(g)
 		if err := sh.Groups.Seek(g, &c.Start, created); err != nil {
 			return err
 		}

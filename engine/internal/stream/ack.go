@@ -57,6 +57,7 @@ func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
 		res.Code = code
 		return nil
 	}
+	sh.Groups.FinishCleanup(g)
 	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
 	for _, id := range c.IDs {
 		off, l := g.FindID(id, now)

@@ -54,6 +54,7 @@ func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *gro
 	if g == nil {
 		return nil, nil, code
 	}
+	sh.Groups.FinishCleanup(g)
 	if _, usedUp := sh.Store.ReplyBudget(); usedUp {
 		return nil, nil, errs.ReplyTooLarge
 	}

@@ -73,7 +73,7 @@ func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (
 	if q.count == 0 {
 		return nil
 	}
-	g.EachFrom(q.start, c, r.now, func(_ uint64, l *group.Lease) bool {
+	g.EachIdleFrom(q.start, c, q.minIdle, r.now, func(_ uint64, l *group.Lease) bool {
 		if proto.Less(q.end, l.StreamID()) {
 			return g.Topic.Rewound()
 		}

@@ -89,6 +89,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			g.TakeTokens(len(read.Entries), at)
 			full = full || limited
 		} else {
+			sh.Groups.FinishCleanup(g)
 			err = readHistory(sh.Groups, g, k, count, &read, room)
 		}
 		if err != nil {
@@ -176,6 +177,10 @@ const entriesPreallocMax = 256
 func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamReadGroup, count uint64, read *proto.StreamRead, room *proto.ReplyBudget) (limited bool, err error) {
 	t, now, at := g.Topic, gs.Store.Stamp.Cluster, gs.Store.CommandTime().Cluster
 	gs.Admit(g, 0)
+	if g.CleaningUp() && c.Park {
+		return false, nil
+	}
+	gs.AdmitNow(g, 0)
 	if c.NoAck {
 		gs.Topics.ScheduleDrop(t)
 	}

@@ -62,6 +62,9 @@ func canWait(gs *group.Set, r *proto.Receive, topic string, now proto.Stamp) (bo
 	if g.SetsAside(0) && (proto.ProbeOf(r).Consumer != "" || g.SetsAside(proto.Deployment(g.DeploymentOrDefault(r.Deployment)))) {
 		return false, nil // do not wait: Apply may restore messages
 	}
+	if gs.Busy(g) {
+		return false, nil // do not wait: the leader holds the receive back
+	}
 	held := g.Tracked()
 	if gs.Store.Level >= feature.Level3 {
 		held = g.Inflight()
@@ -122,7 +125,6 @@ func NextDue(gs *group.Set, topic, groupName string) (cluster int64, ok bool) {
 		return 0, false
 	}
 	g := group.Of(t).ByName[groupName]
-	g.Fold(gs.Store.Stamp.Cluster, math.MaxInt)
 	at, err := nextEvent(gs, g, gs.Store.Stamp.Cluster, false)
 	if err != nil {
 		gs.Store.Fail(err)
@@ -138,7 +140,6 @@ func Add(gs *group.Set, g *group.Group, deployment string) {
 	if gs.Store.Applying {
 		gs.RecheckWaiters(g)
 	} else {
-		g.Fold(gs.Store.Stamp.Cluster, math.MaxInt)
 		at, err := nextEvent(gs, g, gs.Store.Stamp.Cluster, false)
 		if err != nil {
 			gs.Store.Fail(err)
@@ -151,6 +152,10 @@ func Add(gs *group.Set, g *group.Group, deployment string) {
 // nextEvent returns the next time at which a lease, retry or expiry of the group is due, or a message held back by a delay becomes
 // deliverable.
 func nextEvent(gs *group.Set, g *group.Group, now int64, apply bool) (int64, error) {
+	if gs.Busy(g) {
+		return now + 1, nil
+	}
+	gs.Fold(g)
 	at, err := nextTimer(gs, g, now, apply)
 	token := g.NextToken()
 	if err != nil || token <= now {
@@ -220,6 +225,10 @@ func ReportDeliverable(gs *group.Set) error {
 	now := gs.Store.Stamp.Cluster
 	for _, g := range gs.GroupsToRecheck() {
 		if !g.HasWaiters() {
+			continue
+		}
+		if gs.Busy(g) {
+			gs.ReportDue(g, now+1)
 			continue
 		}
 		g.Fold(now, math.MaxInt)

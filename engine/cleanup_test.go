@@ -1,0 +1,175 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/handle"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/settings"
+)
+
+// smallChunks gives 4,000 messages 250 chunks, which are nearly all evicted, and a step 3 or 4 of them.
+var smallChunks = Options{pageShift: 4, residentSlots: 100, scanLimit: 400}
+
+const stepReadsMax = 90
+
+func (l *testLog) publishKeys(n int, deployments ...string) {
+	for i := 0; i < n; l.pass(time.Millisecond) {
+		p := &Publish{Topic: "t"}
+		for ; len(p.Messages) < 100; i++ {
+			m := keyedMessage(HeaderKey, strconv.Itoa(i))
+			m.Deployment = deployments[i%len(deployments)]
+			p.Messages = append(p.Messages, m)
+		}
+		l.apply(p)
+	}
+}
+
+// receiveAll leases all that is deliverable. Like a node, it repeats a receive that has stopped early.
+func (l *testLog) receiveAll(deployment string) (all []Delivery) {
+	for {
+		r := l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1000, Visibility: time.Second})
+		if len(r.Deliveries) == 0 && r.Next == 0 {
+			return all
+		}
+		all = append(all, r.Deliveries...)
+	}
+}
+
+// scatter leaves released retries, ended leases, dead letters and acknowledged messages in every chunk.
+func scatter(l backlogLog) {
+	l.publishKeys(4000, "")
+	for range 2 {
+		settles := [4]Settle{{Op: Release}, {Op: Release, Visibility: time.Minute}, {Op: Extend, Visibility: time.Second}, {Op: Acknowledge}}
+		for _, d := range l.receiveAll("") {
+			s := &settles[d.Receipt.Offset%4]
+			s.Topic, s.Group, s.Receipts = "t", "g", append(s.Receipts, d.Receipt)
+		}
+		l.apply(&settles[0], &settles[1], &settles[2], &settles[3])
+	}
+	l.pass(time.Second)
+	l.apply(&GroupSet{Topic: "t", Group: "g"})
+}
+
+func setAside(l backlogLog) {
+	l.do(rosterOverride(1, standings{"old": settings.Elsewhere}, "new"))
+	l.do(&GroupSet{Topic: "t", Group: "other", Create: true})
+	l.publishKeys(4000, "new", "old")
+}
+
+func setAsideWithoutRoster(l backlogLog) {
+	l.publishKeys(100, "old")
+	pinned := settings.WithSubscribers(GroupSettings{}, []settings.Subscriber{{Group: GroupSettings{Deployment: "new"}}})
+	l.do(&GroupOverride{Topic: "t", Group: "g", Revision: 1, Settings: &pinned})
+	l.publishKeys(4000, "new", "old")
+}
+
+// Level 7 makes each change in one step. It is the reference for the outcome, and shows that the count of reads would notice.
+func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
+	seek := func(s Start) Command { return &GroupSet{Topic: "t", Group: "g", Seek: true, Start: s} }
+	lower := func(park bool) Command {
+		return &GroupSet{Topic: "t", Group: "g", Only: OnlyMaxDeliveries | OnlyPark, Settings: &GroupSettings{MaxDeliveries: 1, Park: park}}
+	}
+	for name, c := range map[string]struct {
+		fill   func(backlogLog)
+		change Command
+	}{
+		"lower limit":           {scatter, lower(true)},
+		"lower limit, no park":  {scatter, lower(false)},
+		"seek to the end":       {scatter, seek(Start{Kind: StartEnd})},
+		"seek to the beginning": {scatter, seek(Start{})},
+		"seek to the middle":    {scatter, seek(Start{Kind: StartID, ID: StreamID{Ms: uint64(testStart.Wall + 20)}})},
+		"restore":               {setAside, rosterOverride(2, nil, "old", "new")},
+		"restore all":           {setAsideWithoutRoster, rosterOverride(2, nil, "")},
+	} {
+		for _, ordered := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/ordered=", ordered), func(t *testing.T) {
+				t.Parallel()
+				var outcomes []string
+				for _, level := range []uint32{feature.Level7, feature.Level8} {
+					l := openBacklog(t, level, smallChunks, GroupSettings{Ordered: ordered, MaxDeliveries: 2, Park: true})
+					c.fill(l)
+					if most := l.mostReadsOf(c.change); (most > stepReadsMax) != (level == feature.Level7) {
+						t.Errorf("at level %d, a step read %d rows", level, most)
+					}
+					outcomes = append(outcomes, l.outcome())
+				}
+				want(t, "outcome", outcomes[1], outcomes[0])
+			})
+		}
+	}
+}
+
+// mostReadsOf applies a command and its cleanup, with receives and a restart in between, and returns the most reads of an entry.
+func (l backlogLog) mostReadsOf(c Command) int64 {
+	most := l.rowsRead(func() { l.do(c) })
+	for step := 0; l.backlogGroup().CleaningUp(); step++ {
+		at, ok := l.e.NextTick()
+		want(l.t, "a tick is due", ok && at <= l.now.Cluster, true)
+		most = max(most, l.rowsRead(func() {
+			r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second})
+			want(l.t, "deliveries and Next during the cleanup", fmt.Sprint(len(r.Deliveries), r.Next), "0 1")
+		}))
+		if step == 10 {
+			hash := l.fullHash()
+			l.checkpoint()
+			l.close()
+			l.open()
+			want(l.t, "hash after a restart", l.fullHash(), hash)
+		}
+	}
+	return most
+}
+
+func (l backlogLog) outcome() string {
+	l.pass(time.Minute)
+	var offsets, counts uint64
+	ds := slices.Concat(l.receiveAll("old"), l.receiveAll("new"), l.receiveAll(""))
+	for _, d := range ds {
+		offsets, counts = offsets+d.Receipt.Offset, counts+uint64(d.Count)
+	}
+	return fmt.Sprint(len(ds), offsets, counts, l.backlogGroup().DeadLetters(), l.lost())
+}
+
+func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
+	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{MaxDeliveries: 2, Park: true})
+	scatter(l)
+	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+	read := &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Park: true}
+	want(t, "a blocking read waits", l.do(read).Parked && l.backlogGroup().CleaningUp(), true)
+	read.Park, read.Count = false, 10
+	want(t, "entries", len(l.do(read).Stream.Reads[0].Entries), 10)
+	want(t, "pending entries", l.backlogGroup().Unacked(), 10)
+}
+
+func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{residentSlots: -1}, GroupSettings{Park: true, MaxDeliveries: 5})
+	for range 70 {
+		l.fail(1000, time.Minute, 59*time.Second)
+	}
+	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
+	l.apply(receive)
+	h, g := l.e.Integrity().(*handle.Handle), l.backlogGroup()
+	waits := func(c Command) bool {
+		return slices.Contains(h.BusyTopics(l.now.Cluster), "t") && h.MustWait(c.AppendTo(nil), "t", l.now.Cluster)
+	}
+	want(t, "a receive waits before the expiry", waits(receive), false)
+	l.pass(2 * time.Minute)
+	want(t, "a publish waits", waits(&Publish{Topic: "t", Messages: messages(time.Hour, "x")}), false)
+	for more := true; more; {
+		before, next := g.DeadLetters(), Command(receive)
+		if more = waits(receive); more {
+			next = &Tick{}
+		}
+		l.apply(next)
+		l.e.NextDue("t", "g")
+		if folded := g.DeadLetters() - before; folded > 35_000 {
+			t.Fatalf("an entry folded %d retries", folded)
+		}
+	}
+	want(t, "dead letters", g.DeadLetters(), 70_000)
+}
