@@ -613,6 +613,7 @@ func (c *batcher) takeForPublishes(ops, woken []*command.Op) []*command.Op {
 func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	kept := ops[:0]
 	size, part := 0, false
+	c.preparer.beginEntry()
 	keep := func(o *command.Op) bool {
 		if held := c.preparer.hold(o); held {
 			return false

@@ -35,6 +35,7 @@ const (
 //	                                      refused  code uvarint | message | retry after ms uvarint
 //	                                      again    flags u8
 //	                                      stillWaiting  code uvarint
+//	                                      deferred
 const (
 	forwardVersion = 1
 
@@ -141,6 +142,7 @@ func appendOutcome(b []byte, o *command.Op, out command.Outcome) []byte {
 		b = append(b, flags)
 	case command.StillWaiting:
 		b = binary.AppendUvarint(b, uint64(o.Reply.Result.Code))
+	case command.Deferred:
 	}
 	return b
 }
@@ -191,6 +193,7 @@ func decodeOutcome(b []byte, o *command.Op) (command.Outcome, error) {
 			return command.Outcome{}, codec.ErrMalformed
 		}
 		o.Reply.Result = engine.Result{Code: errs.Code(code)}
+	case command.Deferred:
 	default:
 		return command.Outcome{}, codec.ErrMalformed
 	}

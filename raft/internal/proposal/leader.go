@@ -77,7 +77,7 @@ func NewLeader(env Env) *Leader {
 		pressed: env.Pressed, syncTime: env.SyncTime, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
 	l.acks.replied = l.batcher.callersReplied
 	l.batcher.env.guard = handle.Of(env.Engine)
-	l.batcher.preparer = preparer{indexes: handle.Of(env.Engine), now: env.Clock.Now, enqueue: l.batcher.enqueue, wait: l.waitForIndex}
+	l.batcher.preparer = preparer{indexes: handle.Of(env.Engine), now: env.Clock.Cluster, enqueue: l.batcher.enqueue, wait: l.waitForIndex}
 	l.scripts = scripting.NewRunner(scripting.Env{Engine: env.Engine, Clock: env.Clock, Fence: l.batcher.fence,
 		Pops: &l.batcher.pops, Refuse: env.Refuse, Confirm: env.Confirm, BytesMax: env.BytesMax, Urge: l.Urge, Wait: l.wait,
 		Local: func(o *command.Op) bool {

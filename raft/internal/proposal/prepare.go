@@ -4,10 +4,8 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -15,11 +13,11 @@ import (
 // preparationMax bounds the wait of one attempt, in ms, because it pins its session's window of sequence numbers.
 const preparationMax = 2000
 
-// A preparer keeps a receive out of the log while its group's index has much work to do, which would hold up all topics. The entry gets
-// one step of that work instead, after which the receive is queued again. Only the batcher's goroutine calls it.
+// A preparer keeps a command out of the log while its group or index has much work to do, which would hold up all topics. The entry gets
+// one step of that work instead, after which the command is queued again. Only the batcher's goroutine calls it.
 type preparer struct {
 	indexes handle.Indexes // nil holds nothing back
-	now     func() engine.Stamp
+	now     func() int64   // the cluster time
 	enqueue func(*command.Op)
 	// wait returns a long poll to its wait queues, and has them checked again.
 	wait func(*command.Op)
@@ -29,30 +27,61 @@ type preparer struct {
 	applied  atomic.Uint64
 
 	// These belong to the entry that is being built. steps has the wanted steps by their encoding.
+	busy  []string // topics
 	held  []*command.Op
 	steps map[string]engine.Command
 	// last is the encoding of the previous step. Groups take turns in that order, however many receives each has.
 	last string
 }
 
+// beginEntry precedes the calls of hold for an entry.
+func (p *preparer) beginEntry() {
+	if p.indexes != nil {
+		p.busy = p.indexes.BusyTopics(p.now())
+	}
+}
+
+// stepBefore returns the step for which a command must wait, or nil.
+func (p *preparer) stepBefore(o *command.Op) engine.Command {
+	indexed := (o.Is(command.Leases) || o.Kind == engine.CmdHold) && p.indexes.HasLargeIndex(o.Topic)
+	if !indexed && len(p.busy) == 0 {
+		return nil
+	}
+	// A command would starve if it waited for every slow entry, every change, or what expires meanwhile.
+	arrived, first := p.now(), o.PreparedUntil == 0
+	if !first {
+		if o.Repeat && arrived > o.PreparedUntil {
+			return nil // only its entry can tell what an earlier attempt did
+		}
+		arrived = o.PreparedUntil - preparationMax
+	}
+	for _, topic := range p.busy {
+		uses := string(o.Topic) == topic || slices.ContainsFunc(o.Groups, func(g engine.GroupRef) bool { return g.Topic == topic })
+		if uses && p.indexes.MustWait(o.Bytes, topic, arrived) {
+			return &engine.Tick{}
+		}
+	}
+	switch {
+	case !indexed:
+		return nil
+	case first:
+		return p.indexes.Preparation(o.Bytes, arrived, p.applied.Load() != p.reorders)
+	}
+	return p.indexes.Preparation(o.Bytes, 0, false)
+}
+
 // hold sees each command of an entry in order, and reports whether it has taken it.
 func (p *preparer) hold(o *command.Op) bool {
-	if o.Is(command.Reorders) {
-		p.reorders++
-	}
-	receives := o.Is(command.Leases) || o.Kind == engine.CmdHold
-	if !receives || o.Ordered || o.Dropped.Load() || p.indexes == nil || !p.indexes.HasLargeIndex(o.Topic) {
+	if p.indexes == nil {
 		return false
 	}
-	var step engine.Command
-	now := p.now().Cluster
-	switch {
-	case o.PreparedUntil == 0:
-		step = p.indexes.Preparation(o.Bytes, now, p.applied.Load() != p.reorders)
-	case o.Repeat && now > o.PreparedUntil: // only its entry can tell what an earlier attempt did
-	default: // it would starve if it waited for every slow entry, or every change
-		step = p.indexes.Preparation(o.Bytes, 0, false)
+	if o.Is(command.Reorders) || o.Is(command.MayTrim) && p.indexes.MentionsLargeIndex(o.Bytes) {
+		p.reorders++
 	}
+	if o.Ordered || o.Urgent || o.PopKeys != nil || o.Is(command.Commits) || o.Dropped.Load() {
+		return false
+	}
+	step := p.stepBefore(o)
 	if step == nil {
 		o.PreparedUntil = 0
 		return false
@@ -65,7 +94,7 @@ func (p *preparer) hold(o *command.Op) bool {
 	return true
 }
 
-// endEntry returns the command that ends the entry, or nil if no receive was held back.
+// endEntry returns the command that ends the entry, or nil if none was held back.
 func (p *preparer) endEntry() *command.Op {
 	if p.steps == nil {
 		return nil
@@ -82,18 +111,17 @@ func (p *preparer) endEntry() *command.Op {
 	})}
 }
 
-// release queues a receive again after a step, or ends it.
+// release queues a command again after a step, or returns it to its session.
 func (p *preparer) release(o *command.Op) {
-	now := p.now().Cluster
+	now := p.now()
 	switch {
 	case o.PreparedUntil == 0: // one step is usually enough
 		o.PreparedUntil = now + preparationMax
 		p.enqueue(o)
 	case !o.Repeat && o.Receive != nil && !o.WaitUntil.IsZero(): // the queues check that its topic exists and its node is alive
 		p.wait(o)
-	case !o.Repeat && now > o.PreparedUntil:
-		err := &errs.Error{Code: errs.Overloaded, Message: "the group's index of message keys is catching up", RetryAfter: time.Second}
-		o.End(command.Outcome{Kind: command.Refused, Err: err})
+	case !o.Repeat && o.Session != 0 && now > o.PreparedUntil:
+		o.End(command.Outcome{Kind: command.Deferred})
 	default:
 		p.enqueue(o)
 	}

@@ -2,13 +2,24 @@ package proposal
 
 import (
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
+
+func do(t *testing.T, s *Session, c engine.Command, wait time.Duration) Reply {
+	t.Helper()
+	call, _ := NewCall(Proposal{Command: c.AppendTo(nil), Wait: wait}, InSyncZones)
+	r, err := s.Do(t.Context(), call)
+	if err != nil {
+		t.Fatalf("%T: %v", c, err)
+	}
+	return r
+}
 
 // After the change, the receive has to pass 10,000 keys that wait for another deployment.
 func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
@@ -35,13 +46,7 @@ func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 		<-submit(s, &engine.Publish{Topic: "t", Messages: []engine.NewMessage{message(name, "new")}})
 		changed := submit(s, configure(name))
 		receive := &engine.Receive{Topic: "t", Group: "g", Deployment: "new", Max: 10, Visibility: time.Minute, Park: wait > 0}
-		var r Reply
-		poll(t, "the receive", func() bool {
-			call, _ := NewCall(Proposal{Command: receive.AppendTo(nil), Wait: wait}, InSyncZones)
-			var err *errs.Error
-			r, err = s.Do(t.Context(), call)
-			return err == nil || err.Code != errs.Overloaded // as on a slow machine
-		})
+		r := do(t, s, receive, wait)
 		c := <-changed
 		if len(r.Deliveries) != 1 || r.Index < c.Index+3 {
 			t.Errorf("%d deliveries in entry %d, after the change in entry %d", len(r.Deliveries), r.Index, c.Index)
@@ -50,15 +55,16 @@ func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 }
 
 // slowIndex is never ready.
-type slowIndex struct{}
+type slowIndex struct{ handle.Indexes }
 
-func (slowIndex) HasLargeIndex([]byte) bool { return true }
+func (slowIndex) MentionsLargeIndex(c []byte) bool { return string(c) == "t" }
+func (slowIndex) HasLargeIndex([]byte) bool        { return true }
 func (slowIndex) Preparation(receive []byte, _ int64, _ bool) engine.Command {
 	return &engine.GroupSet{Topic: "t", Group: "g" + string(receive)}
 }
 
 func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
-	p := &preparer{indexes: slowIndex{}, now: func() engine.Stamp { return engine.Stamp{} }}
+	p := &preparer{indexes: slowIndex{}, now: func() int64 { return 0 }}
 	steps := map[string]bool{}
 	for range 3 {
 		for _, group := range "aaaabaac" {
@@ -72,13 +78,13 @@ func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
 }
 
 func TestWaitForAnIndexEnds(t *testing.T) {
-	for want, o := range map[string]*command.Op{"refused": {}, "waiting": {WaitUntil: time.Unix(1, 0)}, "proposed": {Repeat: true}} {
+	for want, o := range map[string]*command.Op{"deferred": {Session: 1}, "waiting": {WaitUntil: time.Unix(1, 0)}, "proposed": {Repeat: true}} {
 		var now engine.Stamp
 		got := ""
-		p := &preparer{indexes: slowIndex{}, now: func() engine.Stamp { return now }, enqueue: func(*command.Op) {}}
+		p := &preparer{indexes: slowIndex{}, now: func() int64 { return now.Cluster }, enqueue: func(*command.Op) {}}
 		p.wait = func(*command.Op) { got = "waiting" }
 		o.Receive = &engine.Receive{}
-		o.Kind, o.From = engine.CmdReceive, command.OriginFunc(func(*command.Op, command.Outcome) { got = "refused" })
+		o.Kind, o.From = engine.CmdReceive, command.OriginFunc(func(*command.Op, command.Outcome) { got = "deferred" })
 		for ; got == "" && now.Cluster < 2*preparationMax; now.Cluster += 100 {
 			if held := p.hold(o); held {
 				p.endEntry().End(command.Outcome{})
@@ -88,6 +94,84 @@ func TestWaitForAnIndexEnds(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("the receive ended as %q, want %q", got, want)
+		}
+	}
+}
+
+func TestScriptThatNamesALargeTopicCountsAsAChange(t *testing.T) {
+	p := &preparer{indexes: slowIndex{}}
+	for _, topic := range []string{"t", "other"} {
+		p.hold(&command.Op{Request: command.Request{Kind: engine.CmdTransaction, Bytes: []byte(topic)}})
+	}
+	if p.reorders != 1 {
+		t.Errorf("%d changes", p.reorders)
+	}
+}
+
+// lateIndex is ready at every tenth question, each of which takes a second.
+type lateIndex struct {
+	slowIndex
+	now atomic.Int64
+}
+
+func (x *lateIndex) Preparation([]byte, int64, bool) engine.Command {
+	if x.now.Add(1000)%10_000 == 0 {
+		return nil
+	}
+	return &engine.Tick{}
+}
+
+func TestReceiveOutlastsItsSequenceNumbers(t *testing.T) {
+	g := newGroup(t)
+	x := &lateIndex{slowIndex: slowIndex{handle.Of(g.leader.env.Engine)}}
+	replaced := make(chan struct{})
+	g.leader.Urge(&engine.Tick{}, func(bool) { // on the batcher's goroutine
+		g.leader.batcher.preparer.indexes, g.leader.batcher.preparer.now = x, x.now.Load
+		close(replaced)
+	})
+	<-replaced
+	for _, s := range []*Session{g.local, g.remote} {
+		do(t, s, &engine.Publish{Topic: "t", Messages: make([]engine.NewMessage, 1)}, 0)
+		first := s.LowestNumber()
+		r := do(t, s, &engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}, 0)
+		if numbers := s.LowestNumber() - first; len(r.Deliveries) != 1 || numbers < 3 {
+			t.Errorf("%d deliveries under %d sequence numbers", len(r.Deliveries), numbers)
+		}
+	}
+}
+
+// failMany leaves n thousand retries that are due.
+func failMany(t *testing.T, s *Session, topic string, n int) {
+	for range n {
+		do(t, s, &engine.Publish{Topic: topic, Messages: make([]engine.NewMessage, 1000)}, 0)
+		release := &engine.Settle{Topic: topic, Group: "g", Op: engine.Release}
+		for _, d := range do(t, s, &engine.Receive{Topic: topic, Group: "g", Max: 1000, Visibility: time.Hour}, 0).Deliveries {
+			release.Receipts = append(release.Receipts, d.Receipt)
+		}
+		do(t, s, release, 0)
+	}
+}
+
+func TestReceiveDeliversBehindTrimmedRetries(t *testing.T) {
+	g := newGroup(t)
+	for topic, s := range map[string]*Session{"local": g.local, "remote": g.remote} {
+		failMany(t, g.local, topic, 9)
+		do(t, s, &engine.StreamTrim{Key: topic, Trim: engine.Trim{By: engine.TrimMaxLen, MaxLen: 1}}, 0)
+		if r := do(t, s, &engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}, 0); len(r.Deliveries) != 1 {
+			t.Errorf("%s: %+v", topic, r)
+		}
+	}
+}
+
+func TestCommandsWaitForACleanup(t *testing.T) {
+	g := newGroup(t)
+	for topic, wait := range map[string]time.Duration{"at-once": 0, "long-poll": time.Minute} {
+		failMany(t, g.local, topic, 80)
+		lowered := do(t, g.local, &engine.GroupSet{Topic: topic, Group: "g", Settings: &engine.GroupSettings{MaxDeliveries: 5}}, 0)
+		seek := do(t, g.remote, &engine.GroupSet{Topic: topic, Group: "g", Seek: true}, 0)
+		r := do(t, g.local, &engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}, wait)
+		if seek.Index < lowered.Index+4 || len(r.Deliveries) != 1 || r.Deliveries[0].Count != 1 || r.Deliveries[0].Receipt.Offset != 0 {
+			t.Errorf("%s: changes in entries %d and %d, then %+v", topic, lowered.Index, seek.Index, r.Deliveries)
 		}
 	}
 }

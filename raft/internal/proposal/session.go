@@ -26,6 +26,7 @@ import (
 //	             └── outcome: replied, refused ──► caller
 //	                          again            ──► held, then the current route
 //	                          stillWaiting     ──► a new number, and the same again
+//	                          deferred         ──► likewise, as after a receive that stopped early
 //
 // Submitted commands (Node.Submit) are applied in the order of their numbers. The session sends them in that order, each naming its
 // outstanding predecessor, and a leader that has not accepted the predecessor returns the command (order.accept). Commands can be
@@ -135,6 +136,7 @@ type Call struct {
 	sent     int  // number of times the call was sent
 	proposed bool // may have been proposed
 	isHeld   bool
+	deferred bool // has waited for a large group
 	heldAt   time.Time
 	// abandoned is when the caller stopped waiting, or zero if it has not.
 	abandoned time.Time
@@ -571,6 +573,10 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out comm
 			break
 		}
 		abandoned := !c.abandoned.IsZero()
+		if c.stoppedEarly(reply) && !abandoned {
+			s.deferAndUnlock(c)
+			return
+		}
 		s.endLocked(c, reply, nil)
 		s.unlock()
 		if abandoned && len(reply.Deliveries) > 0 {
@@ -586,6 +592,16 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out comm
 			break
 		}
 		s.holdLocked(c)
+	case command.Deferred:
+		switch {
+		case c.isHeld || c.proposed: // another leader may apply it under this number
+			s.holdLocked(c)
+		case !c.abandoned.IsZero():
+			s.endLocked(c, new(Reply), nil)
+		default:
+			s.deferAndUnlock(c)
+			return
+		}
 	case command.StillWaiting:
 		if c.isHeld && c.abandoned.IsZero() {
 			// The long poll was cancelled because of a leader change, and will be resent. Ignore the old leader's empty result, because no
@@ -596,21 +612,42 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out comm
 			s.endLocked(c, reply, nil)
 			break
 		}
-		// No result is recorded under the long poll's old sequence number, so give it a new one. That lets the session's lowest outstanding
-		// number advance.
-		s.forgetLocked(c)
-		s.numberLocked(c)
-		c.proposed = false
-		if s.mustHoldLocked(c) {
-			s.holdLocked(c)
-			break
-		}
-		to, o := s.route.Node, s.sendLocked(c)
-		s.unlock()
-		s.sendOne(to, o)
+		s.renumberAndUnlock(c) // no result is recorded under the long poll's old sequence number
 		return
 	}
 	s.unlock()
+}
+
+// stoppedEarly reports whether a reply is that of a receive which has delivered nothing yet, and which the session repeats.
+func (c *Call) stoppedEarly(r *Reply) bool {
+	return r.Next != 0 && c.first.Is(command.Leases) && !c.ordered
+}
+
+// deferAndUnlock repeats a call that waits for a large group, unless the session takes no new calls.
+func (s *Session) deferAndUnlock(c *Call) {
+	if err := cmp.Or(s.closing, s.roomLocked(0)); err != nil {
+		s.endLocked(c, nil, err)
+		s.unlock()
+		return
+	}
+	c.deferred = true
+	s.renumberAndUnlock(c)
+}
+
+// renumberAndUnlock resends a call that can have no effect under its sequence number. The new one lets the session's lowest
+// outstanding number advance.
+func (s *Session) renumberAndUnlock(c *Call) {
+	s.forgetLocked(c)
+	s.numberLocked(c)
+	c.proposed = false
+	if s.mustHoldLocked(c) {
+		s.holdLocked(c)
+		s.unlock()
+		return
+	}
+	to, o := s.route.Node, s.sendLocked(c)
+	s.unlock()
+	s.sendOne(to, o)
 }
 
 // Finish implements origin: it receives the outcome of an attempt of one of the session's commands.
@@ -631,7 +668,7 @@ func (s *Session) finishAll(ops []*command.Op) {
 		c := s.findLocked(o.Number)
 		switch {
 		case c == nil:
-		case !c.abandoned.IsZero() || o.Reply.Code == errs.IntakeClosed || o.Reply.Code == errs.OutcomeUnknown:
+		case !c.abandoned.IsZero() || o.Reply.Code == errs.IntakeClosed || o.Reply.Code == errs.OutcomeUnknown || c.stoppedEarly(&o.Reply):
 			// Fall back to the general method complete for these rare cases. It takes the lock itself.
 			s.unlock()
 			s.complete(o.Number, o.Attempt, &o.Reply, command.Outcome{Kind: command.Replied, Zones: o.Reply.Zones})
@@ -708,6 +745,8 @@ func (s *Session) giveUpLocked(c *Call) (to engine.NodeID, o *command.Op) {
 		err = errs.Of(errs.OutcomeUnknown)
 	case s.route.Node == "":
 		err = errs.Of(errs.NoLeader)
+	case c.deferred:
+		err = errs.New(errs.Overloaded, "the group is still working through a change of its backlog")
 	default:
 		err = errs.Of(errs.NotLeader)
 	}

@@ -26,7 +26,7 @@ type Op struct {
 	After, Floor uint64
 	// Urgent commands, such as changes of the in-sync set, skip the queue and are exempt from backpressure.
 	Urgent bool
-	// PreparedUntil is set once a receive waits for a keyed index, to the cluster time at which it gives up.
+	// PreparedUntil is set once the command waits for a large group, to the cluster time at which this attempt ends.
 	PreparedUntil int64
 
 	From Origin
@@ -107,6 +107,9 @@ const (
 	// StillWaiting: this attempt of a long poll or blocking pop timed out or was cancelled. Nothing was delivered, and no result is
 	// recorded under the command's sequence number.
 	StillWaiting
+	// Deferred: the command is still waiting for a large group, and was not proposed. The sender resends it under a new sequence number.
+	// It is sent from feature level 8 on.
+	Deferred
 )
 
 // MarkEnded reports whether the attempt had no outcome yet. If so, the caller delivers one.

@@ -27,6 +27,8 @@ const (
 	Multi
 	// Reorders marks what may change the delivery order of many keys.
 	Reorders
+	// MayTrim marks what may do so by trimming a stream that it names.
+	MayTrim
 
 	// The rest say what a command may change under a running script, apart from Valkey keys.
 
@@ -41,7 +43,7 @@ const (
 
 var traits = [256]Traits{
 	engine.CmdPublish:            Appends | ChangesTopic,
-	engine.CmdStreamAdd:          Appends | ChangesTopic,
+	engine.CmdStreamAdd:          Appends | MayTrim | ChangesTopic,
 	engine.CmdConditionalPublish: ChangesTopic,
 
 	engine.CmdReceive:   Leases | MayWait | ConsumerLoop | ChangesGroups,
@@ -68,10 +70,10 @@ var traits = [256]Traits{
 	engine.CmdUploadAbort:  UploadStep,
 
 	engine.CmdBlockingCall:  MayWait,
-	engine.CmdExec:          Multi | ChangesAnything,
+	engine.CmdExec:          Multi | MayTrim | ChangesAnything,
 	engine.CmdScript:        Script,
-	engine.CmdScriptEffects: Commits,
-	engine.CmdTransaction:   Commits,
+	engine.CmdScriptEffects: Commits | MayTrim,
+	engine.CmdTransaction:   Commits | MayTrim,
 }
 
 // Is reports whether the command has one of the traits.
