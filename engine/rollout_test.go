@@ -42,8 +42,12 @@ func (l backlogLog) sendFor(deployment string, delay time.Duration) MessageID {
 
 // finish receives and acknowledges up to n messages for a deployment, and returns their offsets.
 func (l backlogLog) finish(deployment string, n int) (offsets []uint64) {
-	for range n {
-		ds := l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1, Visibility: time.Minute}).Deliveries
+	for len(offsets) < n {
+		r := l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1, Visibility: time.Minute})
+		if r.Next != 0 {
+			continue
+		}
+		ds := r.Deliveries
 		if len(ds) == 0 {
 			break
 		}

@@ -192,7 +192,6 @@ func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
 		}
 		l.pass(time.Minute)
 		l.subscribe(GroupSettings{}, "")
-		l.finishCleanup()
 		l.finish("", 99)
 		l.pass(2 * time.Hour)
 		want(t, fmt.Sprint("seed ", seed), fmt.Sprint(l.info().Acknowledged, l.lost()), fmt.Sprint(len(ids)))
