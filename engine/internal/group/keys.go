@@ -61,6 +61,14 @@ func (g *Group) UseKeyIndex(x KeyIndex) {
 	g.keyIndex = x
 }
 
+// KeyCache returns what the shard's key indexes share, and creates it if need be. Only package keyed knows its type.
+func (gs *Set) KeyCache(create func() any) any {
+	if gs.keyCache == nil {
+		gs.keyCache = create()
+	}
+	return gs.keyCache
+}
+
 func (g *Group) tellIndex(report func(KeyIndex)) {
 	if g.keyIndex != nil {
 		report(g.keyIndex)

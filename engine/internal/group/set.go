@@ -29,6 +29,7 @@ type Set struct {
 	cleaning      []*Group // the groups with a cleanup, sorted by Inc
 	parking       parkingSchedule
 	large         largeGroups
+	keyCache      any
 	slots         slotPool
 	Pager         pager
 	Limit         shardLimit
@@ -55,6 +56,7 @@ func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
 // Reset forgets all groups.
 func (gs *Set) Reset() {
 	gs.sweeping, gs.cleaning = nil, nil
+	gs.keyCache = nil
 	gs.large.clear()
 	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
 	gs.Limit.Held, gs.Limit.leases, gs.Limit.Full = 0, 0, false

@@ -31,7 +31,7 @@ type Index struct {
 	g       *group.Group
 	backlog postings
 	// queues holds the queues of the active keys, and current the working copy of one key's.
-	queues  spill.Tree[queueID, queueState]
+	queues  *queueTable
 	current currentKey
 	// pending holds the group's leased messages and waiting retries, by offset.
 	pending    spill.Tree[uint64, pendingEntry]
@@ -176,9 +176,12 @@ func (x *Index) Size() int { return x.queues.Len() + x.pending.Len() + x.backlog
 func (x *Index) Release() {
 	x.backlog.dropBelow(none)
 	for _, tree := range []interface{ Clear() }{
-		&x.changed.rest, &x.chunks.rest, &x.keys.rest, &x.queues, &x.pending, &x.retries, &x.dueRetries, &x.ranks, &x.spanning,
+		&x.changed.rest, &x.chunks.rest, &x.keys.rest, &x.pending, &x.retries, &x.dueRetries, &x.ranks, &x.spanning,
 	} {
 		tree.Clear()
+	}
+	if x.queues != nil {
+		x.queues.release()
 	}
 	x.generation.clear()
 	for _, gen := range x.earlier {
@@ -191,7 +194,8 @@ func (x *Index) reset() {
 	pool := x.gs.Store.Spill
 	*x = Index{gs: x.gs, g: x.g, scanned: x.scanned, backlog: postings{pool: pool, size: x.gs.Store.Config.SegmentMessages}}
 	x.changed.rest.Pool, x.chunks.rest.Pool, x.keys.rest.Pool, x.retries.Pool, x.dueRetries.Pool = pool, pool, pool, pool, pool
-	x.queues.Pool, x.pending.Pool, x.ranks.Pool, x.spanning.Pool = pool, pool, pool, pool
+	x.queues = x.newQueueTable()
+	x.pending.Pool, x.ranks.Pool, x.spanning.Pool = pool, pool, pool
 	x.startGeneration()
 }
 

@@ -62,20 +62,14 @@ func (x *Index) load(key uint64) bool {
 	k := &x.current
 	if !k.loaded || k.key != key {
 		x.flush()
-		k.key, k.queues, k.loaded = key, k.queues[:0], true
-		x.queues.Scan(queueID{key: key}, func(id queueID, s queueState) bool {
-			if id.key == key {
-				k.queues = append(k.queues, keyQueue{id, s, s})
-			}
-			return id.key == key
-		})
+		k.key, k.queues, k.loaded = key, x.queues.read(key, k.queues), true
 	}
 	return len(k.queues) > 0
 }
 
 // activeFrom returns the first key from a given one on that has saved queues, or noKey.
 func (x *Index) activeFrom(key uint64) uint64 {
-	if id, _, ok := x.queues.Ceiling(queueID{key: key}); ok {
+	if id, _, ok := x.queues.tree.Ceiling(queueID{key: key}); ok {
 		return id.key
 	}
 	return noKey
@@ -137,10 +131,10 @@ func (x *Index) flush() {
 		x.listRetry(q)
 		switch {
 		case q.empty():
-			x.queues.Delete(q.queueID)
+			x.queues.delete(q.queueID)
 			emptied = true
 		case q.queueState != q.saved:
-			x.queues.Put(q.queueID, q.queueState)
+			x.queues.put(q.queueID, &q.queueState)
 			q.saved = q.queueState
 		}
 	}
