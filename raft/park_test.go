@@ -21,12 +21,10 @@ func parkedCommand(topic, group string, limit int) []byte {
 
 // From publish to delivery costs one commit: the waiting receive rides in the publish's entry.
 func TestParkedReceiveRidesBehindThePublish(t *testing.T) {
-	c := newCluster(t, func(cfg *Config) { cfg.test.parkSlice = time.Hour }) // it is not on its way back when the publish comes
-	c.start(founders...)
-	c.inSync(3)
-	lead, attempt := c.leader(), 0
-	for i := 0; i < len(founders); i++ {
-		via, topic := founders[i], fmt.Sprint("t", i, "-", attempt)
+	c := ruled(t, func(cfg *Config) { cfg.test.parkSlice = time.Hour }) // it is not on its way back when the publish comes
+	lead := c.leader()
+	for _, via := range founders {
+		topic := "t-" + via
 		must(t, c.node(lead), Proposal{Command: publishCommand(topic, "first")})
 		first := must(t, c.node(lead), Proposal{Command: receiveCommand(topic, "g", 1)})
 		must(t, c.node(lead), Proposal{Command: ackCommand(topic, "g", first.Deliveries...)})
@@ -45,15 +43,32 @@ func TestParkedReceiveRidesBehindThePublish(t *testing.T) {
 		if r.err != nil || len(r.r.Deliveries) != 1 || string(r.r.Deliveries[0].Body) != "second" {
 			t.Fatalf("through %s: %+v, %v", via, r.r, r.err)
 		}
-		if r.r.Index != p.Index && r.r.Term != first.Term { // the receive went to another leader in between
-			i, attempt = i-1, attempt+1
-			continue
-		}
 		if r.r.Index != p.Index {
 			t.Fatalf("through %s: published in entry %d, delivered in entry %d", via, p.Index, r.r.Index)
 		}
 	}
 	c.agree()
+}
+
+// A follower that misses heartbeats forgets its leader, and then sends its commands to the same one again.
+func TestResentLongPollWaitsOnce(t *testing.T) {
+	c := ruled(t, func(cfg *Config) { cfg.test.parkSlice = time.Hour })
+	leader, follower := c.node("n1"), c.node("n2")
+	must(t, leader, Proposal{Command: receiveCommand("t", "workers", 1)})
+	got := propose(t, follower, Proposal{Command: receiveCommand("t", "workers", 1), Wait: time.Hour})
+	c.eventually("a parked receive", func() bool { return c.parked() == 1 })
+
+	before := leader.Status().AppliedIndex
+	follower.sessions.SetRoute(proposal.Route{})
+	c.eventually("the second attempt", func() bool { return c.holdsSince(leader, before, "workers") })
+	must(t, leader, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+	if n := c.parked(); n != 1 {
+		t.Errorf("%d receives wait", n)
+	}
+	must(t, leader, Proposal{Command: publishCommand("t", "x")})
+	if r := <-got; len(r.Deliveries) != 1 {
+		t.Errorf("received %+v", r)
+	}
 }
 
 // Whoever waits for messages of a topic is answered when that is deleted, and does not make it anew.

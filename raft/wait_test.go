@@ -30,12 +30,10 @@ func readGroupCommand(group string, count uint64, keys ...string) []byte {
 // A read of several streams waits in the line of each. Whichever has something first serves it, in the entry that brings
 // it, and nothing of it stays in the lines of the others.
 func TestParkedReadOfSeveralStreams(t *testing.T) {
-	c := newCluster(t, func(cfg *Config) {
+	c := ruled(t, func(cfg *Config) {
 		cfg.test.parkSlice = time.Hour               // none is on its way back when an entry comes
 		cfg.test.forwardMax = longpoll.WakeBatch / 2 // what waits takes no place from others
 	})
-	c.start(founders...)
-	c.inSync(3)
 	lead, via := c.roles()
 	keys := []string{"a", "b", "c"}
 	for _, k := range keys {
@@ -58,15 +56,10 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 		c.eventually("a parked read", func() bool { return c.parked() == n })
 		return got
 	}
-	for i := 0; i < len(keys); i++ {
-		k, term := keys[i], must(t, c.node(lead), Proposal{Command: (&engine.Tick{}).AppendTo(nil)}).Term
+	for i, k := range keys {
 		got := wait(1, "a", "b", "c", "b")
 		p := must(t, c.node(lead), Proposal{Command: addCommand(k, "n", k)})
 		r := <-got
-		if r.err == nil && r.r.Term != term { // it went to another leader in between
-			i--
-			continue
-		}
 		if r.err != nil || r.r.Stream == nil || len(r.r.Stream.Reads) != 1 || r.r.Stream.Reads[0].Key != k || r.r.Index != p.Index {
 			t.Fatalf("round %d: added in entry %d, read %+v in entry %d, %v", i, p.Index, r.r.Stream, r.r.Index, r.err)
 		}

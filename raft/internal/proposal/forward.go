@@ -360,10 +360,11 @@ func (l *Leader) Take(r *peer.Request) bool {
 	l.inbox.ops[forwardKey{o.Session, o.Number}] = o
 	l.inbox.mu.Unlock()
 	f.left = context.AfterFunc(r.Session.Context(), func() { l.dropOp(o) }) // cancel the command when its connection ends, since the sender can no longer get a response
+	if earlier != nil && (o.PopKeys != nil || !o.WaitUntil.IsZero()) {
+		// The earlier attempt would keep a place in the wait queue. If its connection is broken, what it took would be lost.
+		l.dropOp(earlier)
+	}
 	if o.PopKeys != nil {
-		if earlier != nil {
-			l.dropOp(earlier) // cancel the pop's earlier attempt: its connection is broken, so an element that it popped would be lost
-		}
 		o.Node = node
 		l.accept(o)
 		return true
