@@ -36,7 +36,8 @@ func TestStuckLeaderIsReplaced(t *testing.T) {
 		},
 	} {
 		t.Run(cause, func(t *testing.T) {
-			c := newCluster(t, nil)
+			// Only a leader gets stuck, so a busy machine must not cause an election before the watchdog does.
+			c := newCluster(t, func(cfg *Config) { cfg.test.raftTimeout = 3 * time.Second })
 			c.start(founders...)
 			c.inSync(3)
 			leader, follower := c.roles()

@@ -15,7 +15,7 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) { cfg.Peers, cfg.Repair = nil, true })
 	c.start("n1")
 	n := c.node(c.leader())
-	for range 30 {
+	for range 11 { // more than one entry of a search passes
 		must(t, n, Proposal{Command: publishCommand("t", slices.Repeat([]string{"old"}, 100)...)})
 	}
 	(&scrubbed{cluster: c}).discardLogs()
@@ -63,7 +63,7 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	}
 
 	os.Rename(packs[0]+".away", packs[0])
-	left := 3003
+	left := 1103
 	c.eventually("the other messages", func() bool {
 		for _, d := range must(t, n, Proposal{Command: receiveCommand("t", "plain", 1000)}).Deliveries {
 			if left--; d.Count != 1 {
