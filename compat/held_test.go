@@ -284,6 +284,18 @@ func TestHeldPopReturnsIfItsWorkersWriteIsRefused(t *testing.T) {
 	}
 }
 
+func TestRefusedWriteRepeatsNoSidekiqJob(t *testing.T) {
+	h := startHolding(t, servertest.Nodes(t, 1)[0])
+	h.want("RPUSH queue:default a", ":1")
+	worker := h.worker("BRPOP queue:default 2")
+	if got := h.s.holder.Unconfirmed(); got != 1 {
+		t.Fatalf("%d pops are held", got)
+	}
+	h.worker("LPUSH " + overloadedKey + " job")
+	worker.want("PING", "+PONG")
+	h.wantSettled("LLEN queue:default", ":0")
+}
+
 // The outage is over by the time that the worker shows that it has the reply.
 func TestHeldPopReturnsAfterAnOutage(t *testing.T) {
 	h := startHolding(t, servertest.Nodes(t, 1)[0], func(s *Server) { s.holder.OutageMin = 300 * time.Millisecond })

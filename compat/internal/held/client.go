@@ -73,6 +73,8 @@ type Pop struct {
 	writtenAt time.Time
 	// outages and overloads are the counts when the pop took its elements.
 	outages, overloads uint64
+	// unrecorded is set if the worker is known to run a job without writing first.
+	unrecorded bool
 }
 
 // NewClient returns the client of a connection. The commands must be read from it instead of in.
@@ -122,7 +124,7 @@ func (c *Client) Begin(keys []byte, args [][]byte) (*Pop, [][]byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	p := &Pop{c: c, ticket: ticket}
+	p := &Pop{c: c, ticket: ticket, unrecorded: runsUnrecorded(args)}
 	c.running = append(c.running, p)
 	return p, append(append(make([][]byte, 0, 4+len(args)), holdPop, c.h.name, ticket.AppendTo(nil), keys), args...), nil
 }
