@@ -12,6 +12,9 @@ const noQuorum = "no quorum"
 
 // lostQuorum returns an error that names the unreachable voters, or nil if the node has a quorum. It has one during an election.
 func lostQuorum(b Backend) error {
+	if node, ok := b.(interface{ HasQuorum() bool }); ok && node.HasQuorum() {
+		return nil
+	}
 	status := b.Status()
 	if status.Health != raft.NoQuorum {
 		return nil

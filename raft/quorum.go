@@ -71,6 +71,9 @@ func (n *Node) quorum() quorumView {
 	return q
 }
 
+// HasQuorum is false if Status would report NoQuorum. Unlike Status, it does not wait while a snapshot is installed.
+func (n *Node) HasQuorum() bool { return !n.quorum().lost() }
+
 func (q quorumView) reachable() int { return q.voters - len(q.lostVoters) }
 
 func (q quorumView) majority() bool { return q.reachable() > q.voters/2 }
