@@ -10,7 +10,7 @@ import (
 // evictOnShortage disconnects the client with the largest unread replies whenever a committed write finds no memory. After stop, it
 // goes on until such clients have left. Meanwhile any shortage may evict backlogged subscribers.
 func (k *clients) evictOnShortage(budgets *memory.Budgets, stop <-chan struct{}) {
-	remove := headroom.SetEvictor(budgets.EvictSubscribers)
+	remove := headroom.SetEvictor(headroom.Evictor{Evict: budgets.EvictSubscribers, Backlog: budgets.SubscriberBacklog})
 	defer remove()
 	for {
 		select {

@@ -89,6 +89,8 @@ type Client struct {
 	// backlog is the size of the unsent replies in the small budget. evicted is set once they are given up.
 	backlog atomic.Int64
 	evicted atomic.Bool
+	// shared is the argument of SetShared.
+	shared atomic.Int64
 }
 
 // NewClient returns a client that holds nothing.

@@ -42,12 +42,36 @@ func (m *Client) RemoveSubscriber() {
 	delete(s.all, m)
 }
 
-// EvictSubscribers implements headroom.Evictor. A backlog includes what waits in the kernel.
-func (b *Budgets) EvictSubscribers(least, most int64) (freed int64) {
-	return b.subscribers.evict(least, most, func(s subscriber) int64 { return s.client.backlog.Load() + sockbuf.Unsent(s.conn) })
+// SetShared records the size of the large messages that the client has yet to read. All their subscribers share one copy.
+func (m *Client) SetShared(bytes int) { m.shared.Store(int64(bytes)) }
+
+// totals returns the sum of the subscribers' own backlogs, and the sum and the maximum of their shared bytes.
+func (s *subscribers) totals() (own, shared, sharedMax int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for m := range s.all {
+		n := m.shared.Load()
+		own, shared, sharedMax = own+m.backlog.Load(), shared+n, max(sharedMax, n)
+	}
+	return own, shared, sharedMax
 }
 
-// evict is a headroom.Evictor for some measure of the backlog. It counts the earlier victims that have yet to close.
+// SubscriberBacklog implements headroom.Evictor.Backlog.
+func (b *Budgets) SubscriberBacklog() int64 {
+	own, _, sharedMax := b.subscribers.totals()
+	return own + sharedMax
+}
+
+// EvictSubscribers implements headroom.Evictor.Evict. A backlog includes what waits in the kernel. Large messages count once, divided
+// among their subscribers.
+func (b *Budgets) EvictSubscribers(least, most int64) (freed int64) {
+	_, shared, sharedMax := b.subscribers.totals()
+	return b.subscribers.evict(least, most, func(s subscriber) int64 {
+		return s.client.backlog.Load() + sockbuf.Unsent(s.conn) + s.client.shared.Load()*sharedMax/max(shared, 1)
+	})
+}
+
+// evict is headroom.Evictor.Evict for some measure of the backlog. It counts the earlier victims that have yet to close.
 func (s *subscribers) evict(least, most int64, backlog func(subscriber) int64) (freed int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -31,3 +31,18 @@ func TestMostBackloggedSubscriberIsEvictedFirst(t *testing.T) {
 		t.Errorf("a further eviction has freed %d bytes", freed)
 	}
 }
+
+func TestLargeMessageCountsOnceAsBacklog(t *testing.T) {
+	b := New(1000, budget.New(0))
+	for _, shared := range []int{600, 600, 0} {
+		m := b.NewClient("subscriber")
+		m.AddSubscriber(nil, func() {})
+		m.SetShared(shared)
+	}
+	if backlog, freed := b.SubscriberBacklog(), b.EvictSubscribers(601, 601); backlog != 600 || freed != 0 {
+		t.Errorf("freed %d of %d bytes", freed, backlog)
+	}
+	if freed := b.EvictSubscribers(500, 500); freed != 600 {
+		t.Errorf("freed %d bytes", freed)
+	}
+}

@@ -262,6 +262,7 @@ func (q *Queue) pushLocked(p []byte) {
 		q.config.Relay.Retain(p)
 		q.ahead = append(q.ahead, output{bytes: q.out.B}, output{bytes: p, message: true})
 		q.writing, q.messageBytes, q.out.B = q.writing+len(q.out.B), q.messageBytes+len(p), nil
+		q.memory.SetShared(q.messageBytes)
 	}
 }
 

@@ -74,6 +74,7 @@ func (q *Queue) Serve() {
 			switch {
 			case next.message:
 				q.messageBytes -= len(buf)
+				q.memory.SetShared(q.messageBytes)
 				q.config.Relay.Release(buf)
 			case cap(buf) <= memory.FreeBytes:
 				q.writing, q.spare = q.writing-len(buf), buf[:0]

@@ -1,8 +1,13 @@
 package headroom
 
-// Evictor disconnects the most backlogged clients until they free most bytes, or none if all would free less than least. It returns the
-// bytes without waiting for them.
-type Evictor func(least, most int64) (freed int64)
+// Evictor knows the clients that may be disconnected in a shortage.
+type Evictor struct {
+	// Evict disconnects the most backlogged clients until they free most bytes, or none if all would free less than least. It returns the
+	// bytes without waiting for them.
+	Evict func(least, most int64) (freed int64)
+	// Backlog returns a lower bound of what Evict can free.
+	Backlog func() int64
+}
 
 // SetEvictor installs the last resort before a refusal, until remove is called.
 func SetEvictor(e Evictor) (remove func()) {
@@ -20,9 +25,16 @@ func (g *guard) evict(n int64) (freed int64) {
 	if e == nil || n <= 0 {
 		return 0
 	}
-	freed = (*e)(n, n+Step)
+	freed = e.Evict(n, n+Step)
 	if freed > 0 {
 		g.evicted.Store(true)
 	}
 	return freed
+}
+
+func (g *guard) backlog() int64 {
+	if e := g.evictor.Load(); e != nil {
+		return e.Backlog()
+	}
+	return 0
 }

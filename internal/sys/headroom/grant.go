@@ -50,7 +50,7 @@ func (gr *Grant) Reserve(n, spare int64) bool {
 		}
 		again = gr.awaitRelease(max(others, gr.others()), deadline)
 	}
-	if g.evict(g.lack(n+spare)) == 0 {
+	if g.evict(g.lack(n+spare+gr.others())) == 0 {
 		return false
 	}
 	time.Sleep(2 * sampleEvery) // the evicted connections close in the background

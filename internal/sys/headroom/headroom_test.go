@@ -130,22 +130,40 @@ func TestEvictionPrecedesRefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &heap{sockets: 300 * mib}
 		g := h.guard(t, 0)
-		SetEvictor(func(least, most int64) int64 {
+		SetEvictor(Evictor{Backlog: func() int64 { return h.sockets }, Evict: func(least, most int64) int64 {
 			if h.sockets < least {
 				return 0
 			}
 			h.sockets -= most
 			g.sockets.Store(h.sockets)
 			return most
-		})
+		}})
 		h.hold(150)
 		for range 2 * kernelSamples {
 			if s := g.after(1); s.Low() || h.sockets < 150*mib {
 				t.Fatalf("%+v, with %d bytes in sockets", s, h.sockets)
 			}
 		}
-		if !new(Grant).Reserve(200*mib, 0) {
-			t.Error("backlogged clients have caused a refusal")
+		if s := Current(); s.Room() != Ceiling(s.Limit)-150*mib {
+			t.Errorf("the leader is told of %d bytes of room: %+v", s.Room(), s)
+		}
+		for _, n := range []int64{200 * mib, 40 * mib} {
+			if !new(Grant).Reserve(n, 0) {
+				t.Errorf("backlogged clients have caused the refusal of %d bytes", n)
+			}
+		}
+	})
+}
+
+// The caller may hold the lock that the cache needs.
+func TestCacheThatFreesNothingIsNotAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := new(heap).guard(t, 0)
+		AddCache(func(Pressure) int64 { return 100 * mib })
+		began := time.Now()
+		g.dropCaches(mib)
+		if waited := time.Since(began); waited > idleTries*pollEvery {
+			t.Errorf("waited for %s", waited)
 		}
 	})
 }

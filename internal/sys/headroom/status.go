@@ -12,6 +12,8 @@ type Status struct {
 	Held int64 `json:"held"`
 	// Threshold is the value of Held from which the process is Low.
 	Threshold int64 `json:"threshold"`
+	// Backlog is the part of Held that evicting clients would free.
+	Backlog int64 `json:"backlog,omitempty"`
 }
 
 // Current returns the process's latest status.
@@ -30,11 +32,11 @@ func Crowded() bool {
 		return false
 	}
 	s := g.status.Load()
-	return s.Low() && (s.Room() <= s.Limit/8 || g.used() > exhaustedAt(s.Limit))
+	return s.Low() && (s.Room()-s.Backlog <= s.Limit/8 || g.used() > exhaustedAt(s.Limit))
 }
 
 // Room returns the memory that is left for a large request.
-func (s Status) Room() int64 { return max(Ceiling(s.Limit)-s.Held, 0) }
+func (s Status) Room() int64 { return max(Ceiling(s.Limit)-s.Held+s.Backlog, 0) }
 
 // Low reports whether the process should take on nothing that stays in memory.
 func (s Status) Low() bool { return s.Limit > 0 && s.Held >= s.Threshold }
@@ -63,6 +65,8 @@ type history struct {
 	burstUntil, lastCollection int
 	nextEviction               int
 	collections                int64
+	// backlog is the clients' lowest backlog since the last collection. Held does not show what they have added since.
+	backlog int64
 }
 
 func (g *guard) sample() {
@@ -91,13 +95,19 @@ func (g *guard) sample() {
 		h.collections, h.lastCollection = g.readRuntime().collections, h.samples
 	}
 
+	if backlog := g.backlog(); backlog < h.backlog || h.lastCollection == h.samples {
+		h.backlog = backlog
+	}
 	s.Held = g.balanceCaches(min(s.Threshold, limit/10*7)) // the collector needs room, however large the budget is
 	h.live[(h.samples-1)%historySamples] = s.Held
 	if h.samples < h.burstUntil {
 		s.Held = slices.Min(h.live[:min(h.samples, historySamples)])
+	} else {
+		s.Backlog = min(h.backlog, s.Held)
 	}
 	if s.Low() && h.samples >= h.nextEviction {
-		s.Held -= g.relieve(s)
+		freed := g.relieve(s)
+		s.Held, s.Backlog = s.Held-freed, max(s.Backlog-freed, 0)
 	}
 	if old == nil || *old != s {
 		g.status.Store(new(s))
