@@ -67,7 +67,9 @@ func onChecklist(f *Finding) bool {
 }
 
 func (p *production) diagnose(f *Facts) []Finding {
-	findings := slices.DeleteFunc(Diagnose(f), func(f Finding) bool { return f.Check == "backup" })
+	findings := slices.DeleteFunc(Diagnose(f), func(x Finding) bool {
+		return x.Check == "backup" || x.Check == "clock" && x.Status == OK && !f.knowsAllClocks()
+	})
 	for i := range findings {
 		if f := &findings[i]; f.Status == Warning && onChecklist(f) {
 			f.Status = Failure
@@ -98,7 +100,15 @@ func (p *production) diagnose(f *Facts) []Finding {
 	return slices.Concat(findings, unchecked, operatorItems(f))
 }
 
-// operatorItems returns the items that no cluster can check.
+func (f *Facts) knowsAllClocks() bool {
+	known := 0
+	for range f.gauges("tercet_clock_timestamp_seconds") {
+		known++
+	}
+	return known >= len(f.Nodes)
+}
+
+// operatorItems returns the items that the cluster cannot check, or not before it has traffic.
 func operatorItems(f *Facts) (items []Finding) {
 	add := func(check, message, page string) {
 		items = append(items, Finding{Check: check, Status: Unchecked, Message: message + " (docs/" + page + ")"})
@@ -112,6 +122,18 @@ func operatorItems(f *Facts) (items []Finding) {
 	add("retention", "choose a retention that outlasts an outage of your consumers", "losses.md")
 	if len(f.Subscriptions) > 0 || f.SubscriptionsErr != nil {
 		add("signatures", "verify the signature in each push endpoint", "push.md#signatures")
+	}
+	if slices.ContainsFunc(f.Subscriptions, func(s wire.Subscription) bool { return !s.Retiring && (s.State == nil || s.State.Requests == 0) }) {
+		add("push-allow", "a subscription has not pushed yet; if its endpoint is private, list it in --push-allow", "push.md")
+	}
+	if len(f.valkeyNodes()) > 0 {
+		add("pops", "set at-least-once-pops for the lists from which workers pop jobs", "job-frameworks.md#at-least-once-pops")
+	}
+	if !f.usesHTTP() {
+		add("http", "nothing was published over HTTP since the nodes started; if you use it, run this again afterwards", "production.md")
+	}
+	if !f.knowsAllClocks() {
+		add("clock", "not every node's clock could be read; run this where all nodes are reachable", "time.md")
 	}
 	add("alerts", "scrape each node's /metrics, send the alerts to somebody, and collect the logs", "monitoring.md")
 	add("restore", "keep the backups' key elsewhere, and rehearse a restore", "backup.md#rehearse-a-restore")

@@ -3,6 +3,7 @@ package doctor
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -124,8 +125,29 @@ func TestChecklistSkipsUnusedFeatures(t *testing.T) {
 	}
 	for _, x := range p.diagnose(f) {
 		switch x.Check {
-		case "valkey-users", "push-allow", "manifests", "signatures":
+		case "valkey-users", "push-allow", "manifests", "signatures", "pops":
 			t.Errorf("%+v", x)
 		}
+	}
+}
+
+func TestChecklistListsWhatItHasNotSeen(t *testing.T) {
+	f, p := productionFacts(t, "} 9", "} 0")
+	statuses := func(check string) (all []string) {
+		for _, x := range p.diagnose(f) {
+			if x.Check == check {
+				all = append(all, string(x.Status))
+			}
+		}
+		return all
+	}
+	for _, check := range []string{"clock", "http", "pops"} {
+		if got := statuses(check); !slices.Equal(got, []string{"todo"}) {
+			t.Errorf("%s: %v", check, got)
+		}
+	}
+	f.Subscriptions = []wire.Subscription{{Source: "shop", Park: true}}
+	if got := statuses("push-allow"); !slices.Contains(got, "todo") {
+		t.Errorf("before the first push: %v", got)
 	}
 }
