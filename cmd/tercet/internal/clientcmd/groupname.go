@@ -55,9 +55,6 @@ func (a *app) resolveRouteFile(ctx context.Context, cl *client.Client, cmd *cobr
 		}
 	}
 	args[operand] = group
-	if again, _ := cmd.Flags().GetString("confirm"); again == file {
-		return cmd.Flags().Set("confirm", group)
-	}
 	return nil
 }
 

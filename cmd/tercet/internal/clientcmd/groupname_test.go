@@ -26,7 +26,7 @@ func TestRouteFileNamesItsGroup(t *testing.T) {
 	if out := c.must("group", "resume", "t", file, "-o", "json"); !strings.Contains(out, `"name":"`+group) {
 		t.Errorf("JSON lacks the group's name: %s", out)
 	}
-	c.must("group", "delete", "t", file, "--confirm", file)
+	c.must("group", "delete", "t", file, "--confirm", group)
 	if out := c.must("group", "list", "t", "-o", "json"); out != "" {
 		t.Errorf("left over: %s", out)
 	}
@@ -39,6 +39,7 @@ func TestGroupNamedLikeAFileKeepsItsName(t *testing.T) {
 	}
 	c.must("group", "create", "t", "worker_Djs")
 	c.must("group", "delete", "t", "worker.js", "--confirm", "worker.js")
+	c.pipe("", "group", "delete", "t", "worker.js", "--confirm", "worker.js") // a retry
 	if out := c.must("group", "list", "t", "-o", "json"); !strings.Contains(out, "worker_Djs") || strings.Contains(out, "worker.js") {
 		t.Errorf("left over: %s", out)
 	}
@@ -66,6 +67,6 @@ func TestHintsNameARoutesFile(t *testing.T) {
 	for _, fix := range []string{subscribe, "tercet group delete orders api/orders.js"} {
 		s.prints("parked redrive orders api/orders.js --all --dry-run", fix)
 	}
-	s.prints("group delete orders api/orders.js", "--confirm api/orders.js")
+	s.prints("group delete orders api/orders.js", "--confirm api_Sorders_Djs")
 	s.prints(subscribe+s.app+" -o json", `"api_Sorders_Djs"`)
 }

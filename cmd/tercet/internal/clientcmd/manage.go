@@ -378,7 +378,8 @@ Older messages that are in flight or await a retry are kept by a seek backwards,
 			f.StringVar(&yes, "confirm", "", "repeat the group's `name`; this cannot be undone")
 		},
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				if err := confirmed(routefile.Label(args[1]), routefile.Label(yes)); err != nil {
+				// Not the route's file: that may also have named a Valkey group, which an earlier attempt has deleted.
+				if err := confirmed(args[1], yes); err != nil {
 					return err
 				}
 				return cl.DeleteGroup(ctx, args[0], args[1])
