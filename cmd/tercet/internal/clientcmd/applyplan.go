@@ -33,6 +33,8 @@ type planner struct {
 	dropsAfter []int64
 	// stored has the source's subscriptions before the apply.
 	stored []wire.Subscription
+	// unplanned is set if the node gave no complete plan.
+	unplanned bool
 }
 
 // plan completes p.settings and returns the changes to schedules.

@@ -135,6 +135,11 @@ func (p *planner) pruneSubscription(ctx context.Context, s *wire.Subscription, b
 	case s.DeploymentID == "":
 		// Its messages keep coming, unless their senders are moving to pinned subscriptions.
 		retire = slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.DeploymentID != "" && o.Topic == s.Topic })
+		if p.unplanned && !retire {
+			if left := leftBehind(ctx, p.cl, s.ID); left != "" {
+				p.warn("WARNING: %s", left)
+			}
+		}
 	case slices.ContainsFunc(p.subscriptions, func(o wire.Subscription) bool { return o.DeploymentID == s.DeploymentID }):
 		retire = leftBehind(ctx, p.cl, s.ID) != "" // the deployment goes on, and may never be idle
 	case p.application.Source != "":

@@ -56,6 +56,7 @@ func (p *planner) announce(ctx context.Context, strict bool) error {
 	}
 	if !ok || slices.ContainsFunc(plan.Findings, func(f wire.Finding) bool { return f.Kind == wire.FindingIncomplete }) {
 		strict = false // a failed read can itself produce a finding
+		p.unplanned = true
 		p.warnOfRenames()
 	}
 	for _, f := range plan.Findings {

@@ -272,7 +272,9 @@ func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
 	if said := s.apply(s.manifest("a", "null", "orders", "audit"), "--prune --dry-run", true); strings.Contains(said, "keepGroups") {
 		t.Errorf("an added route is reported as renamed:\n%s", said)
 	}
-	s.apply(s.manifest("a", "null", "billing"), "--prune", true, "the plan is incomplete", "1 created",
+	s.must("group", "pause", "orders", "api/orders.js")
+	s.must("send", "orders", "m")
+	s.apply(s.manifest("a", "null", "billing"), "--prune", true, "the plan is incomplete", "1 created", "leaves behind",
 		"keepGroups: {api/billing.js: api/orders.js}")
 	s.prints("schedule create own --topic orders --cron @daily", "the plan is incomplete")
 }
