@@ -373,7 +373,7 @@ interface Valkey {
     id: string;
     address: string;
     error?: string;
-    activity: { connections: number; clients: ValkeyClient[] | null; refused?: ValkeyRefusal[] | null } | null;
+    activity: { connections: number; clients: ValkeyClient[] | null; unsupported: Record<string, number> | null; refused?: ValkeyRefusal[] | null } | null;
   }[];
 }
 
