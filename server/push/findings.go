@@ -113,7 +113,8 @@ func (d *Dispatcher) planRedrive(ctx context.Context, step *engine.Parked, first
 		more = q.Deployment == "" && q.From != 0 && q.Max > 0
 	}
 	if first {
-		findings = append(findings, routing.Reruns(step.Topic, step.Group, "", true, read)...)
+		// A client may redrive in many requests, so only a dry run examines all dead letters.
+		findings = append(findings, routing.Reruns(step.Topic, step.Group, "", true, step.DryRun, read)...)
 	}
 	return append(findings, read.incomplete()...)
 }
@@ -129,8 +130,8 @@ func (d *Dispatcher) planHandOver(ctx context.Context, c *catalog, m member, lef
 			rest.Groups = append(rest.Groups, g)
 			continue
 		}
-		findings = append(findings, routing.Reruns(g.Topic, g.ConsumerGroup, m.ID, false, read)...)
-		findings = append(findings, routing.Reruns(g.Topic, g.ConsumerGroup, m.ID, true, read)...)
+		findings = append(findings, routing.Reruns(g.Topic, g.ConsumerGroup, m.ID, false, true, read)...)
+		findings = append(findings, routing.Reruns(g.Topic, g.ConsumerGroup, m.ID, true, true, read)...)
 	}
 	return slices.Concat(findings, routing.Deployment(&rest), read.incomplete())
 }

@@ -198,8 +198,8 @@ func (r *Routing) Outdated(topic, group string) bool {
 }
 
 // Reruns finds the messages of a deployment ("": any) that a group would repeat, because a former group of its route has
-// handled them. It examines either the dead letters or the other unfinished messages.
-func (r *Routing) Reruns(topic, group, deployment string, parked bool, read Reader) (findings []wire.Finding) {
+// handled them. It examines either the dead letters or the other unfinished messages, and unless thorough only their first page.
+func (r *Routing) Reruns(topic, group, deployment string, parked, thorough bool, read Reader) (findings []wire.Finding) {
 	subs := r.on(topic)
 	i := slices.IndexFunc(subs, func(s *Subscription) bool { return s.ConsumerGroup == group })
 	if i < 0 {
@@ -218,7 +218,7 @@ func (r *Routing) Reruns(topic, group, deployment string, parked bool, read Read
 			continue
 		}
 		var t tally
-		t.count(read, topic, group, deployment, census.Overlap{Other: other, Parked: parked}, true)
+		t.count(read, topic, group, deployment, census.Overlap{Other: other, Parked: parked}, thorough)
 		if t.n > 0 {
 			f := groupFinding(wire.FindingRepeat, deployment, wire.DrainGroup{Topic: topic, ConsumerGroup: group})
 			f.Message = fmt.Sprintf("group %s can run %s again, after group %s", label(group), t.describe(noun), label(other))
