@@ -68,7 +68,7 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 		MaxOpenFiles:                descriptors.OfProcess().Tables(),
 		MemTableSize:                uint64(st.Config.MemTableBytes),
 		MemTableStopWritesThreshold: memTablesMax,
-		L0CompactionThreshold:       8,               // four sublevels: random keys make each compaction rewrite the whole base level
+		L0CompactionThreshold:       12,              // six sublevels: random keys make each compaction rewrite the whole base level
 		L0StopWritesThreshold:       math.MaxInt32,   // see AwaitCompactions
 		LBaseMaxBytes:               4 * writeBuffer, // about what each compaction of level 0 adds to it
 		BytesPerSync:                256 << 10,
@@ -86,8 +86,9 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 		pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency})
 	for i := range o.Levels {
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sblock.NoCompression }
-		o.Levels[i].IndexBlockSize = 128 << 10            // spares most tables a second index level
-		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // creating a Valkey key starts with a lookup that misses
+		o.TargetFileSizes[i] = max(16<<20, int64(2<<20)<<i) // a lookup is cheaper if its iterator stays in one table
+		o.Levels[i].IndexBlockSize = 128 << 10              // spares most tables a second index level
+		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)   // creating a Valkey key starts with a lookup that misses
 	}
 	o.EventListener = st.listener()
 	return o
