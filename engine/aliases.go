@@ -204,6 +204,9 @@ const (
 	KeyLevel              = proto.KeyLevel
 	HeaderKey             = proto.HeaderKey
 	HeaderConcurrencyKey  = proto.HeaderConcurrencyKey
+	HeaderDebounceKey     = proto.HeaderDebounceKey
+	HeaderDebounceMaxWait = proto.HeaderDebounceMaxWait
+	DebounceLevel         = proto.DebounceLevel
 	CmdGroupOverride      = proto.CmdGroupOverride
 	CmdDocument           = proto.CmdDocument
 	CmdTopicSet           = proto.CmdTopicSet
@@ -248,6 +251,7 @@ const (
 	StateAcknowledged     = proto.StateAcknowledged
 	StateLost             = proto.StateLost
 	StateFinished         = proto.StateFinished
+	StateReplaced         = proto.StateReplaced
 	ParkUnknown           = proto.ParkUnknown
 	ParkLeaseExpired      = proto.ParkLeaseExpired
 	ParkReleased          = proto.ParkReleased

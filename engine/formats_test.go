@@ -51,6 +51,7 @@ func storedVectors(t testing.TB) map[string][]byte {
 		out[name] = pack.ReadPlace(&codec.Reader{Rest: at}).Append(nil)
 	}
 
+	addDebounceVectors(t, out)
 	l := openTest(t, Options{RecentBytes: -1})
 	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: 1}, &OpenIntake{Node: "n1", Nonce: 2}, &Document{Table: "tokens", Key: "k", Value: []byte("v")})
 	l.append(logEntry{members: []Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: false}}})

@@ -133,7 +133,7 @@ func (e *Engine) Totals() Totals {
 	warmCounts(e.shard.Topics, &Query{Kind: QueryTopics})
 	e.shard.Store.Mu.RLock()
 	incs := order.SortedKeys(e.shard.Topics.ByInc)
-	out := Totals{Topics: len(e.shard.Topics.ByName), Uploads: len(e.shard.Uploads.ByID)}
+	out := Totals{Topics: len(e.shard.Topics.ByName), Uploads: len(e.shard.Uploads.ByID), Replaced: e.shard.Delays.ReplacedTotal()}
 	e.shard.Store.Mu.RUnlock()
 	for batch := range slices.Chunk(incs, topicsPerLock) {
 		withLock(&e.shard.Store.Mu, func() { queue.AddTotals(e.shard.Topics, &out, batch) })

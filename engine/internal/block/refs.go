@@ -3,6 +3,7 @@ package block
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -21,6 +22,8 @@ type RefRun struct {
 	Dep           uint64
 	Key           proto.HashedKey
 	From          uint32
+	// Series is set while a message with a debounce key is delayed. Such a run has one message.
+	Series proto.Series
 }
 
 // ExpiryAfter returns the cluster time at which a message published at that time expires, or order.Never. retention is in seconds.
@@ -35,7 +38,8 @@ func ExpiryAfter(published int64, retention uint32) int64 {
 func (r *RefRun) Expiry() int64 { return ExpiryAfter(r.Cluster, r.Retention) }
 
 func (r *RefRun) followedBy(o *RefRun) bool {
-	return r.Index == o.Index && r.Pos+r.Count == o.Pos && r.Retention == o.Retention && r.Due == o.Due && r.Dep == o.Dep && r.Key == o.Key
+	return r.Index == o.Index && r.Pos+r.Count == o.Pos && r.Retention == o.Retention && r.Due == o.Due && r.Dep == o.Dep && r.Key == o.Key &&
+		!r.Series.Debounced() && !o.Series.Debounced()
 }
 
 // AddRun appends r to runs. If r directly continues the last run, it extends that instead.
@@ -51,7 +55,8 @@ func AddRun(runs []RefRun, r RefRun) []RefRun {
 
 // AppendRuns encodes runs of delayed messages as the value of a store.RowDue or store.RowStagedIndex row.
 func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
-	b = append(b, store.RowVersion, proto.Flags(anyKey(runs)))
+	debounced := slices.ContainsFunc(runs, func(r RefRun) bool { return r.Series.Debounced() })
+	b = append(b, store.RowVersion, proto.Flags(anyKey(runs), debounced))
 	b = binary.AppendUvarint(b, uint64(cluster))
 	b = binary.AppendUvarint(b, uint64(wall))
 	b = binary.AppendUvarint(b, uint64(len(runs)))
@@ -63,6 +68,9 @@ func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
 		b = binary.AppendUvarint(b, uint64(r.Retention))
 		b = binary.AppendUvarint(b, uint64(r.Bytes))
 		b = binary.AppendUvarint(b, r.Dep)
+		if debounced {
+			b = r.Series.Append(b)
+		}
 	}
 	return AppendRunKeys(b, runs)
 }
@@ -70,12 +78,17 @@ func AppendRuns(b []byte, cluster, wall int64, runs []RefRun) []byte {
 // ParseRuns decodes what AppendRuns wrote for the log entry at index. kind is the row's kind, for errors.
 func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
 	r := store.ReadRow(kind, row)
-	keyed := r.Flags(1) != 0
+	flags := r.Flags(2)
+	keyed, debounced := flags&1 != 0, flags&2 != 0
 	cluster, wall := int64(r.UpTo(1<<60)), int64(r.UpTo(1<<60))
-	var runs []RefRun
-	for range r.Count(6) {
+	n := r.Count(6)
+	runs := slices.Grow([]RefRun(nil), n)
+	for range n {
 		run := RefRun{Index: index, Cluster: cluster, Wall: wall, Pos: uint32(r.UpTo(math.MaxUint32)), Count: uint32(r.UpTo(math.MaxUint32)),
 			Due: int64(r.UpTo(1 << 61)), Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
+		if debounced {
+			run.Series = r.Series()
+		}
 		if run.Count == 0 || uint64(run.Pos)+uint64(run.Count) > math.MaxUint32 {
 			return nil, proto.ErrMalformed
 		}
@@ -90,7 +103,7 @@ func ParseRuns(kind byte, index uint64, row []byte) ([]RefRun, error) {
 // AddRefs adds a run of delayed messages that became due to a block under construction. The block refers to their payloads and has none
 // itself.
 func (b *Block) AddRefs(run RefRun) {
-	run.From = b.Count
+	run.From, run.Series = b.Count, proto.Series{}
 	b.Refs = AddRun(b.Refs, run)
 	b.Count += run.Count
 	b.Bytes += uint64(run.Bytes)

@@ -68,6 +68,9 @@ func logicalRows(sh *shard.Shard, visit func(key, value []byte) error) (err erro
 	if err := delayedRows(sh.Delays, visit, now); err != nil {
 		return err
 	}
+	if err := sh.Delays.EachReplaced(visit); err != nil {
+		return err
+	}
 	if err := sh.Keyspace.Rows.Each(visit); err != nil {
 		return err
 	}

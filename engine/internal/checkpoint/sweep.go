@@ -53,9 +53,9 @@ func Sweep(sh *shard.Shard, batch lsm.Batch, s *store.State, h *Horizon, removed
 	for _, k := range settled {
 		gone.Delayed[topic.DelayedEntry{Topic: k.Topic, Index: k.Index}] = true
 	}
-	for _, of := range sh.Delays.Leaving {
-		for k := range of {
-			gone.Delayed[topic.DelayedEntry{Topic: k.Topic, Index: k.Index}] = true
+	for inc, entries := range sh.Delays.Leaving {
+		for index := range entries {
+			gone.Delayed[topic.DelayedEntry{Topic: inc, Index: index}] = true
 		}
 	}
 	for _, inc := range order.SortedKeys(byTopic) {

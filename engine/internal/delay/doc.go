@@ -8,4 +8,6 @@
 //
 // Rescheduled messages are tracked in memory and checkpointed. The next checkpoint removes from the rows any message that was cancelled, or
 // that became deliverable before its original due time.
+//
+// A message with a debounce key cancels the newest delayed one with that key, unless it is due. The key is stored in the message's own rows.
 package delay

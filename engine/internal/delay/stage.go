@@ -22,21 +22,28 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Add adds a delayed message to the log entry being applied.
+// Add adds a delayed message to the log entry being applied. One with a debounce key may replace another, and become due earlier.
 func (dq *Set) Add(t *topic.Topic, m *topic.Message) {
+	if m.Series.Debounced() {
+		dq.debounce(t, m)
+	}
 	dq.Topics.AddDelayed(t, m)
 	dq.DelayNext = min(dq.DelayNext, m.Due)
 }
 
-// stagedRuns groups the current entry's delayed messages for the topic into runs.
+// stagedRuns groups the current entry's delayed messages for the topic into runs, which are valid until the next call.
 func (dq *Set) stagedRuns(t *topic.Topic) []block.RefRun {
-	var runs []block.RefRun
+	dq.newRuns = dq.newRuns[:0]
 	for i := range t.NewDelayed() {
-		m := &t.NewDelayed()[i]
-		one := block.RefRun{Index: dq.Store.Index, Pos: m.Pos, Count: 1, Cluster: dq.Store.Stamp.Cluster, Wall: dq.Store.Stamp.Wall, Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key}
-		runs = block.AddRun(runs, one)
+		dq.newRuns = block.AddRun(dq.newRuns, dq.runOf(&t.NewDelayed()[i]))
 	}
-	return runs
+	return dq.newRuns
+}
+
+// runOf returns the run of one delayed message of the current entry.
+func (dq *Set) runOf(m *topic.Message) block.RefRun {
+	return block.RefRun{Index: dq.Store.Index, Pos: m.Pos, Count: 1, Cluster: dq.Store.Stamp.Cluster, Wall: dq.Store.Stamp.Wall,
+		Due: m.Due, Retention: m.Retention, Bytes: m.Whole, Dep: m.Dep, Key: m.Key, Series: m.Series}
 }
 
 // PutRows writes the rows for the current entry's delayed messages for the topic.
@@ -60,7 +67,8 @@ func (dq *Set) PutRows(batch lsm.Batch, t *topic.Topic, entry []byte) {
 		panic(fmt.Sprintf("engine: staged messages of %d bytes have %d", len(op.Value), len(v))) // unreachable: the size was computed from the same records
 	}
 	_ = op.Finish()
-	dq.Store.Put(batch, block.AppendRuns(dq.Store.RowBuf[:0], dq.Store.Stamp.Cluster, dq.Store.Stamp.Wall, runs), store.RowStagedIndex, t.Inc, dq.Store.Index)
+	dq.Store.RowBuf = block.AppendRuns(dq.Store.RowBuf[:0], dq.Store.Stamp.Cluster, dq.Store.Stamp.Wall, runs)
+	dq.Store.Put(batch, dq.Store.RowBuf, store.RowStagedIndex, t.Inc, dq.Store.Index)
 	// Write one row per due time, with its runs in position order.
 	slices.SortStableFunc(runs, func(a, b block.RefRun) int { return cmp.Compare(a.Due, b.Due) })
 	for i, from := range runs {
@@ -174,6 +182,7 @@ func (dq *Set) PromoteDue() (err error) {
 
 // makeDue hands a run of due messages to its topic, or counts them as lost if they have expired and no group parks them.
 func (dq *Set) makeDue(t *topic.Topic, run block.RefRun) {
+	dq.unindexDebounced(t.Inc, &run)
 	if run.Expiry() > dq.Store.Stamp.Cluster || group.Of(t).ParksExpired(run) {
 		dq.Topics.AddDue(t, run)
 		return
@@ -194,15 +203,16 @@ func (dq *Set) settleChange(k MessageRef, c *Change) {
 		dq.removedChanges = append(dq.removedChanges, k)
 	}
 	if !passed {
-		putByTopic(&dq.Settled, k, c.run.Due)
+		dq.Settled.add(k, c.run.Due)
 	}
 }
 
-// DropChanges drops all reschedule and cancellation records of a deleted or purged topic, whose delayed messages will never be delivered.
+// DropChanges drops the reschedules, cancellations and debounce keys of a deleted or purged topic, whose delayed messages are gone.
 func (dq *Set) DropChanges(topic uint64) {
 	if dq.Store.Level < feature.Level2 {
 		return
 	}
+	dq.dropDebounced(topic)
 	delete(dq.Settled, topic)
 	for k := range dq.Changes.of[topic] { // map order does not affect the state
 		dq.Changes.remove(k)
@@ -306,14 +316,29 @@ func (dq *Set) Change(cmd *proto.Delayed, res *proto.Result) error {
 		dq.Changes.add(key, c)
 	}
 	res.Code = errs.OK
-	c.dirty, c.cancelled, c.due = true, cmd.Cancel, to
 	if cmd.Cancel {
-		c.due = order.Never
-		t.EndDelay(1)
+		dq.cancel(t, &run)
+		return nil
+	}
+	c.dirty, c.due = true, to
+	dq.pushMoved(movedItem{to, key})
+	dq.Store.DirtyBytes.Add(changeDirt)
+	return nil
+}
+
+// changeDirt is what a reschedule or cancellation counts towards the checkpoint threshold.
+const changeDirt = 128
+
+// cancel removes a message that is still delayed. run needs its ID, original due time and debounce key.
+func (dq *Set) cancel(t *topic.Topic, run *block.RefRun) {
+	key := MessageRef{t.Inc, run.Index, run.Pos}
+	if c := dq.Changes.find(key); c != nil {
+		c.dirty, c.cancelled, c.due = true, true, order.Never
 		dq.settleChange(key, c)
 	} else {
-		dq.pushMoved(movedItem{to, key})
+		dq.Settled.add(key, run.Due)
 	}
-	dq.Store.DirtyBytes.Add(128)
-	return nil
+	t.EndDelay(1)
+	dq.unindexDebounced(t.Inc, run)
+	dq.Store.DirtyBytes.Add(changeDirt)
 }

@@ -38,6 +38,12 @@ type Set struct {
 	DelayNext  int64
 	ChangesMax int // limits.DelayedChangesMax, except in tests
 
+	// debounced has the index of each topic with debounce keys. newReplaced and newRuns belong to the entry being applied.
+	debounced   map[uint64]*debounceIndex
+	totals      debounceTotals
+	newReplaced []replacement
+	newRuns     []block.RefRun
+
 	// stagedRowCount is the number of delayed-payload rows at the last count, and stagedDeleted the number deleted since. purged is
 	// set after a range deletion. CheckpointMu guards all three.
 	stagedRowCount, stagedDeleted uint64
@@ -48,12 +54,13 @@ type Set struct {
 func (dq *Set) Reset() {
 	dq.Changes, dq.removedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
 	dq.cachedEntry, dq.cachedRuns, dq.DelayNext = topic.DelayedEntry{}, nil, order.Never
+	dq.debounced, dq.totals, dq.newReplaced = nil, debounceTotals{}, nil
 }
 
 // Load reads the cancellations and reschedules of the last checkpoint.
 func (dq *Set) Load(scan store.ScanFunc) error {
 	dq.DelayNext = 0
-	return scan(store.RowChange, dq.loadChange)
+	return cmp.Or(scan(store.RowDebounce, dq.totals.load), scan(store.RowChange, dq.loadChange))
 }
 
 // Save writes the changed cancellations and reschedules, and deletes the due-time index rows that were processed since the last checkpoint.
@@ -62,6 +69,9 @@ func (dq *Set) Save(w *store.CheckpointWriter) {
 		w.Delete(store.RowChange, k.Topic, k.Index, uint64(k.Pos))
 	}
 	dq.removedChanges = nil
+	if dq.totals != (debounceTotals{}) {
+		w.Put(dq.totals.appendRow(nil), store.RowDebounce)
+	}
 	for _, changes := range dq.Changes.of {
 		for k, c := range changes { // the keys differ, so their order in the batch does not matter
 			if c.dirty {
@@ -84,6 +94,9 @@ func (dq *Set) AppendHash(b []byte) []byte {
 			b = binary.AppendUvarint(b, v)
 		}
 		b = codec.AppendBytes(b, dq.Changes.find(k).AppendRow(nil))
+	}
+	if dq.totals != (debounceTotals{}) {
+		b = dq.totals.appendRow(b)
 	}
 	return b
 }
@@ -136,19 +149,19 @@ type delayChanges struct {
 func (s *delayChanges) find(k MessageRef) *Change { return s.of[k.Topic][k] }
 
 func (s *delayChanges) add(k MessageRef, c *Change) {
-	putByTopic(&s.of, k, c)
+	putByTopic(&s.of, k.Topic, k, c)
 	s.N++
 }
 
 // putByTopic adds v to a map of maps by topic, and creates the maps that are missing.
-func putByTopic[M ~map[uint64]map[MessageRef]V, V any](m *M, k MessageRef, v V) {
+func putByTopic[M ~map[uint64]map[K]V, K comparable, V any](m *M, topic uint64, k K, v V) {
 	if *m == nil {
 		*m = make(M)
 	}
-	if (*m)[k.Topic] == nil {
-		(*m)[k.Topic] = make(map[MessageRef]V)
+	if (*m)[topic] == nil {
+		(*m)[topic] = make(map[K]V)
 	}
-	(*m)[k.Topic][k] = v
+	(*m)[topic][k] = v
 }
 
 func (s *delayChanges) remove(k MessageRef) {
@@ -167,37 +180,6 @@ func (s *delayChanges) keys() []MessageRef {
 	}
 	slices.SortFunc(keys, MessageRef.compare)
 	return keys
-}
-
-// settledDelays holds, by topic, the cancelled or rescheduled messages that must not become deliverable at their original due time. The
-// value is that time.
-type settledDelays map[uint64]map[MessageRef]int64
-
-func (s settledDelays) has(k MessageRef) bool {
-	_, ok := s[k.Topic][k]
-	return ok
-}
-
-// without returns a topic's runs of delayed messages with the messages in s removed.
-func (s settledDelays) without(topic uint64, runs []block.RefRun) []block.RefRun {
-	if len(s[topic]) == 0 {
-		return runs
-	}
-	var left []block.RefRun
-	for _, r := range runs {
-		var pieces []block.RefRun
-		for pos := r.Pos; pos < r.Pos+r.Count; pos++ {
-			if one := r; !s.has(MessageRef{topic, r.Index, pos}) {
-				one.Pos, one.Count, one.Bytes = pos, 1, r.Bytes/r.Count
-				pieces = block.AddRun(pieces, one)
-			}
-		}
-		if len(pieces) == 1 && pieces[0].Count == r.Count {
-			pieces[0] = r // the run lost no message, so keep the original with its exact byte count
-		}
-		left = append(left, pieces...)
-	}
-	return left
 }
 
 // RunsOf parses a row of delayed messages and omits the cancelled and rescheduled ones that a checkpoint has not yet removed from it.
@@ -235,23 +217,30 @@ func (dq *Set) firstMoved() (movedItem, *Change) {
 
 // AppendRow appends the change's checkpoint row, which ParseChange decodes.
 func (c *Change) AppendRow(b []byte) []byte {
-	b = append(b, store.RowVersion, proto.Flags(c.cancelled, c.run.Key != 0))
+	b = append(b, store.RowVersion, proto.Flags(c.cancelled, c.run.Key != 0, c.run.Series.Debounced()))
 	b = binary.AppendUvarint(b, uint64(c.due))
 	for _, v := range []int64{c.run.Cluster, c.run.Wall, c.run.Due, int64(c.run.Retention), int64(c.run.Bytes)} {
 		b = binary.AppendUvarint(b, uint64(v))
 	}
-	return block.AppendRunKeys(binary.AppendUvarint(b, c.run.Dep), []block.RefRun{c.run})
+	b = block.AppendRunKeys(binary.AppendUvarint(b, c.run.Dep), []block.RefRun{c.run})
+	if c.run.Series.Debounced() {
+		b = c.run.Series.Append(b)
+	}
+	return b
 }
 
 // ParseChange decodes the row that records the cancellation or new due time of message k.
 func ParseChange(k MessageRef, row []byte) (*Change, error) {
 	r := store.ReadRow(store.RowChange, row)
-	f := r.Flags(2)
+	f := r.Flags(3)
 	c := &Change{stored: true, cancelled: f&1 != 0, due: int64(r.UpTo(order.Never))}
 	c.run = block.RefRun{Index: k.Index, Pos: k.Pos, Count: 1, Cluster: int64(r.UpTo(1 << 61)), Wall: int64(r.UpTo(1 << 61)), Due: int64(r.UpTo(1 << 61)),
 		Retention: uint32(r.UpTo(math.MaxUint32)), Bytes: uint32(r.UpTo(math.MaxUint32)), Dep: r.Uvarint()}
 	if f&2 != 0 {
 		c.run.Key = proto.HashedKey(r.Uint64())
+	}
+	if f&4 != 0 {
+		c.run.Series = r.Series()
 	}
 	return c, r.Err()
 }

@@ -42,27 +42,25 @@ func (dq *Set) RemoveCancelledRows(batch lsm.Batch, s *store.State) (err error) 
 	defer staged.Close(&err)
 	due := dq.Store.Cursor(dq.Store.Key(store.RowDue), dq.Store.KeyEnd(store.RowDue))
 	defer due.Close(&err)
+	var row []byte
 	rewrite := func(c *store.Cursor, kind byte, topic, index uint64, key []byte) error {
 		runs, err := runsAt(c, kind, index, key)
 		if err == nil && len(runs) > 0 { // an empty list means that the row of delayed messages has expired and was deleted
-			_ = batch.Set(key, block.AppendRuns(nil, runs[0].Cluster, runs[0].Wall, dq.Leaving.without(topic, runs)), nil) // a write to an in-memory batch cannot fail
+			row = block.AppendRuns(row[:0], runs[0].Cluster, runs[0].Wall, dq.Leaving.without(topic, runs))
+			_ = batch.Set(key, row, nil) // a write to an in-memory batch cannot fail
 		}
 		return err
 	}
 	for _, topic := range order.SortedKeys(dq.Leaving) {
-		places := make([]store.DueKey, 0, len(dq.Leaving[topic]))
-		for k, due := range dq.Leaving[topic] {
-			places = append(places, store.DueKey{Due: due, Topic: topic, Index: k.Index})
-		}
-		slices.SortFunc(places, func(a, b store.DueKey) int { return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Due, b.Due)) })
-		for i, at := range slices.Compact(places) {
-			if i == 0 || places[i-1].Index != at.Index {
-				if err := rewrite(&staged, store.RowStagedIndex, topic, at.Index, dq.Store.Key(store.RowStagedIndex, topic, at.Index)); err != nil {
-					return err
-				}
+		for _, index := range order.SortedKeys(dq.Leaving[topic]) {
+			if err := rewrite(&staged, store.RowStagedIndex, topic, index, dq.Store.Key(store.RowStagedIndex, topic, index)); err != nil {
+				return err
 			}
-			if s.Matured.Before(at) {
-				if err := rewrite(&due, store.RowDue, topic, at.Index, dq.Store.Key(store.RowDue, uint64(at.Due), topic, at.Index)); err != nil {
+			for _, at := range dq.Leaving[topic][index].dues {
+				if !s.Matured.Before(store.DueKey{Due: at, Topic: topic, Index: index}) {
+					continue
+				}
+				if err := rewrite(&due, store.RowDue, topic, index, dq.Store.Key(store.RowDue, uint64(at), topic, index)); err != nil {
 					return err
 				}
 			}
@@ -84,9 +82,16 @@ func runsAt(c *store.Cursor, kind byte, index uint64, key []byte) ([]block.RefRu
 }
 
 // SweepExpired deletes expired delayed messages and their index rows.
-func (dq *Set) SweepExpired(batch lsm.Batch, upto int64) error {
-	_, err := dq.Store.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
-		dq.removeStaged(batch, topic.DelayedEntry{Topic: inc, Index: index}, true)
+func (dq *Set) SweepExpired(batch lsm.Batch, upto int64) (err error) {
+	replaced := dq.Store.Cursor(dq.Store.Key(store.RowReplaced), dq.Store.KeyEnd(store.RowReplaced))
+	defer replaced.Close(&err)
+	anyReplaced := replaced.First()
+	_, err = dq.Store.SweepExpiries(batch, store.RowStagedExpiry, upto, func(inc, index uint64) {
+		x := topic.DelayedEntry{Topic: inc, Index: index}
+		dq.removeStaged(batch, x, true)
+		if anyReplaced {
+			dq.removeReplaced(batch, &replaced, x)
+		}
 	})
 	return err
 }

@@ -355,9 +355,11 @@ const (
 	StateLost
 	// StateFinished: acknowledged or lost; the group no longer records which.
 	StateFinished
+	// StateReplaced: cancelled by a later message with its debounce key. Only a Story has this state.
+	StateReplaced
 )
 
-var messageStates = [...]string{"any", "delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "finished"}
+var messageStates = [...]string{"any", "delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "finished", "replaced"}
 
 // String returns the state's stable name.
 func (s MessageState) String() string {
@@ -450,7 +452,7 @@ type Story struct {
 	// Message is the message with its payload. Stream and Receipt.Offset are set once it is visible. If it has expired and survives only as
 	// a dead letter, ExpiresAt is when the last group drops it.
 	Message Delivery
-	// State is StateDelayed, or StateReady once the message is in the log.
+	// State is StateDelayed, StateReplaced, or StateReady once the message is in the log.
 	State MessageState
 	// VisibleAt is when the message became or will become visible, in Unix ms, or 0 if that is no longer known.
 	VisibleAt int64
@@ -458,10 +460,16 @@ type Story struct {
 	Bytes  int64
 	CRC    uint32
 	Groups []GroupStory
+	// ReplacedBy and ReplacedAt (Unix ms) are set with StateReplaced. Of the message, only the ID is then known.
+	ReplacedBy MessageID
+	ReplacedAt int64
 }
 
 func (s *Story) layout(f coder) coder {
 	f = f.delivery(&s.Message).byte((*uint8)(&s.State)).varint(&s.VisibleAt, &s.Bytes).uint32(&s.CRC)
+	if s.State == StateReplaced {
+		f = f.messageID(&s.ReplacedBy).varint(&s.ReplacedAt)
+	}
 	return list(f, &s.Groups, 11, (*GroupStory).layout)
 }
 
@@ -504,4 +512,6 @@ type Totals struct {
 	Uploads int
 	// OldestAt is the publish time, in Unix ms, of the oldest message that some group has not received, or 0 if there is none.
 	OldestAt int64
+	// Replaced counts the delayed messages that were ever replaced by one with their debounce key.
+	Replaced uint64
 }

@@ -47,6 +47,7 @@ type publishOptions struct {
 	byDefault       bool   // the retention is the topic's default
 	key, deployment []byte
 	origin          []byte // see limits.OriginHeader
+	series          proto.Series
 }
 
 // fullSize returns the message's size, including the parts of a large message.
@@ -86,6 +87,9 @@ func (pb *Publisher) AddRecord(rec *proto.Record, start, size uint32) (code errs
 		pb.options = append(pb.options, publishOptions{delay: uint32(rec.Delay), byDefault: rec.Flags&proto.RecordDefault != 0, key: rec.Key, deployment: rec.Deployment})
 		if len(rec.Key) > 0 && pb.Store.Level >= feature.Level5 {
 			pb.options[len(pb.options)-1].origin = rec.Origin()
+		}
+		if rec.Delay > 0 && rec.Headers > 0 && pb.Store.Level >= proto.DebounceLevel {
+			pb.options[len(pb.options)-1].series = rec.Series(pb.Store.Stamp.Cluster)
 		}
 	}
 	pb.Records = append(pb.Records, recordInfo{start: start, size: size, body: uint32(body), Retention: uint32(min(rec.Retention, math.MaxUint32))})
@@ -144,6 +148,7 @@ func (pb *Publisher) PublishAt(t *topic.Topic, at proto.StreamID, res *proto.Res
 			id.Seq++
 		case p.Kinds[i] == proto.KindDelayed:
 			m.Due = pb.Store.Stamp.Cluster + int64(pb.options[i].delay)*1000
+			m.Series = pb.options[i].series
 			pb.Delays.Add(t, &m)
 		}
 		pb.Store.Pos++
@@ -250,6 +255,11 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 			if err != nil {
 				return errs.OK, err
 			}
+			replacing, err := pb.countReplacing(t)
+			if err != nil {
+				return errs.OK, err
+			}
+			known += replacing
 			if n := uint64(known); known < len(pb.Records) && held-n > s.DepthMax {
 				if pb.Store.Level >= feature.Level2 {
 					// The topic is full and may get no further acknowledgement to trigger a cleanup, so check now whether its oldest
@@ -278,17 +288,23 @@ func (pb *Publisher) findOriginal(t *topic.Topic, x *publishOptions, h dedup.Has
 // CountDuplicates counts the pending messages that are duplicates by idempotency key. They do not add to the topic's depth.
 func (pb *Publisher) CountDuplicates(t *topic.Topic) (n int, err error) {
 	for i := range pb.options {
-		if x := &pb.options[i]; len(x.key) > 0 {
-			_, held, err := pb.findOriginal(t, x, pb.Dedup.HashKey(t, x.deployment, x.key))
-			if err != nil {
-				return 0, err
-			}
-			if held {
-				n++
-			}
+		duplicate, err := pb.isDuplicate(t, &pb.options[i])
+		if err != nil {
+			return 0, err
+		}
+		if duplicate {
+			n++
 		}
 	}
 	return n, nil
+}
+
+func (pb *Publisher) isDuplicate(t *topic.Topic, x *publishOptions) (bool, error) {
+	if len(x.key) == 0 {
+		return false, nil
+	}
+	_, held, err := pb.findOriginal(t, x, pb.Dedup.HashKey(t, x.deployment, x.key))
+	return held, err
 }
 
 // classify classifies each pending message as plain, delayed or duplicate, and records new idempotency keys. It returns the number of plain

@@ -68,6 +68,9 @@ type timeline struct {
 }
 
 func (t timeline) answer() (proto.Answer, []uint64) {
+	if t.story != nil && t.story.State == proto.StateReplaced {
+		return proto.Answer{Story: t.story}, nil // it has no payload to load
+	}
 	return proto.Answer{Messages: []proto.Delivery{t.message}, Story: t.story}, nil
 }
 
@@ -94,6 +97,12 @@ func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
 	}
 	if b == nil {
 		d, due, ok, err := sh.Delays.DelayedMessage(t, id, now)
+		if err == nil && !ok {
+			a.story, err = sh.Delays.ReplacedStory(t, id, now)
+		}
+		if a.story != nil {
+			return a, err
+		}
 		if err != nil || !ok {
 			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
 		}
@@ -248,6 +257,9 @@ func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err er
 // Verify reads the message that Query found from this node's disk, and returns its size and checksum. A large message is read one part at a
 // time. The caller holds DBMu, but not the shard's lock.
 func Verify(sh *shard.Shard, q *proto.Query, a *proto.Answer) (proto.Answer, error) {
+	if a.Story.State == proto.StateReplaced {
+		return proto.Answer{}, errs.Of(errs.MessageNotFound)
+	}
 	d := &a.Messages[0]
 	proto.SourceOf(d).Disk = true
 	s := &proto.Story{State: a.Story.State}

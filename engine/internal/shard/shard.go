@@ -136,7 +136,7 @@ func (sh *Shard) Load() (err error) {
 func (sh *Shard) BuildIndexes() (err error) {
 	defer sh.Store.RecoverPageFault(&err)
 	keyed.BuildIndexes(sh.Groups)
-	return nil
+	return sh.Delays.BuildDebounceIndex()
 }
 
 // SetLevel changes the feature level and migrates every group's unacknowledged messages to that level's chunk size. The next checkpoint
@@ -210,6 +210,7 @@ func (sh *Shard) WriteEntry(entry []byte) error {
 		return err
 	}
 	sh.Topics.DrainDelayed(func(t *topic.Topic) { sh.Delays.PutRows(batch, t, entry) })
+	sh.Delays.PutReplaced(batch)
 	if err := sh.Uploads.PutParts(batch); err != nil {
 		return err
 	}

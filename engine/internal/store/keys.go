@@ -28,6 +28,8 @@ const (
 	RowStagedExpiry = 'W' // expiry tick, topic, raft index; written once
 	RowPlace        = 'R' // topic, raft index, position -> offsets of delayed messages that became due; written once
 	RowChange       = 'J' // topic, raft index, position -> a rescheduled or cancelled delayed message; checkpoint
+	RowReplaced     = 'e' // topic, raft index, later raft index -> the debounced messages that it replaced; written once, from level 8
+	RowDebounce     = 'b' // summary of the debounced publishes; checkpoint, from feature level 8
 	RowPosting      = 'B' // topic, deployment, base offset -> raft index, expiry; written once
 	RowKept         = 'p' // topic, offset -> copy of a dead letter that outlives its block; checkpoint, not replicated
 	RowKeptID       = 'q' // topic, message ID -> offset of its dead-letter copy; from feature level 3, kept with the copy
@@ -48,7 +50,7 @@ const (
 
 // TopicRows are the kinds whose key begins with a topic.
 var TopicRows = []byte{RowBlock, RowByIndex, RowByStream, RowTopic, RowGroup, RowChunk, RowFloor, RowStaged, RowStagedIndex, RowPlace, RowPart, RowPosting, RowKept,
-	RowKeptID, RowTurn, RowBucket, RowMarks, RowConsumer}
+	RowKeptID, RowTurn, RowBucket, RowMarks, RowConsumer, RowReplaced}
 
 // RowVersion is the first byte of most rows' values.
 const RowVersion = 1

@@ -16,6 +16,7 @@ type Message struct {
 	Retention   uint32 // seconds; 0 is forever
 	Dep         uint64
 	Key         proto.HashedKey
+	Series      proto.Series // of a delayed message with a debounce key
 }
 
 // Append publishes a message at the end of the log, with a stream ID above the topic's last.
@@ -48,7 +49,7 @@ func (ts *Set) countPublished(t *Topic, m *Message) {
 	t.published++
 	t.bytes += ts.publishedSize(m.Size, m.Whole)
 	t.dirty = true
-	if m.Key != 0 && ts.Store.Level >= feature.Level4 {
+	if m.Key != 0 && ts.Store.Level >= feature.Level4 || m.Series.Debounced() {
 		t.usage.Coalesces = t.usage.Coalesces || m.Key.Coalesces()
 		t.usage.KeyedUntil = max(t.usage.KeyedUntil, block.ExpiryAfter(ts.Store.Stamp.Cluster, m.Retention))
 	}

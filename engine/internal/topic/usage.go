@@ -11,7 +11,7 @@ import (
 type Usage struct {
 	// Streamed is set once the topic has been used as a Valkey stream, and Coalesces once it has had a message with a concurrency key.
 	Streamed, Coalesces bool
-	// Every idempotency key expires by IdempotentUntil, and every message with a message key by KeyedUntil.
+	// Every idempotency key expires by IdempotentUntil, and every message with a message key or debounce key by KeyedUntil.
 	IdempotentUntil, KeyedUntil int64
 }
 
