@@ -145,6 +145,7 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 		b.finishDeferred()
 	}
 	x.warnOfDelays(b.messages[:len(b.ids)]...)
+	x.warnOfCells(b.messages[:len(b.ids)]...)
 	head := x.W.Header()
 	head[wire.HeaderRequestID] = []string{x.RequestID()}
 	sealer, e := x.Sealer()

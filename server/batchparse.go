@@ -41,7 +41,8 @@ func batchBoundary(h http.Header) (boundary string, e *errs.Error) {
 // defaults reads the request headers that apply to every message of the batch.
 func (b *batch) defaults(h http.Header) *errs.Error {
 	b.base.init()
-	for _, name := range [...]string{wire.HeaderRetention, wire.HeaderDelay, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey} {
+	for _, name := range [...]string{wire.HeaderRetention, wire.HeaderDelay, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey,
+		wire.HeaderDebounceKey, wire.HeaderDebounceMaxWait} {
 		value, present, e := singleHeader(h, name)
 		if e != nil {
 			return e
@@ -144,6 +145,9 @@ func (b *batch) parseHead(head []byte) *errs.Error {
 	if e := p.finish(); e != nil {
 		return e
 	}
+	if e := b.times.x.checkDebounce(&p.msg); e != nil {
+		return e
+	}
 	_, e := b.server.checkKey(&p.msg)
 	return e
 }
@@ -160,17 +164,17 @@ func partHeader(name []byte) (canonical string, bit uint) {
 		candidates[0] = wire.HeaderRetention
 		bit = 2
 	case len(wire.HeaderIdempotencyKey):
-		candidates[0] = wire.HeaderIdempotencyKey
+		candidates = [2]string{wire.HeaderIdempotencyKey, wire.HeaderDebounceKey}
 		bit = 4
 	case len(wire.HeaderDelay):
 		candidates = [2]string{wire.HeaderDelay, wire.HeaderDeployment}
-		bit = 8
+		bit = 16
 	case len(wire.HeaderKey):
 		candidates[0] = wire.HeaderKey
-		bit = 32
-	case len(wire.HeaderConcurrencyKey):
-		candidates[0] = wire.HeaderConcurrencyKey
 		bit = 64
+	case len(wire.HeaderConcurrencyKey):
+		candidates = [2]string{wire.HeaderConcurrencyKey, wire.HeaderDebounceMaxWait}
+		bit = 128
 	}
 	for i, c := range candidates {
 		if c != "" && len(c) == len(name) && strings.EqualFold(c, string(name)) {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -40,9 +41,20 @@ func (x *exchange) warnOfDelays(messages ...engine.NewMessage) {
 	if len(messages) > 1 {
 		subject = fmt.Sprintf("%d of %d messages", lost, len(messages))
 	}
-	x.W.Header()[wire.HeaderWarning] = []string{fmt.Sprintf(
+	x.warn(fmt.Sprintf(
 		"%s will expire undelivered: the delay of %d s equals the retention, which counts from the publish; set a longer retention",
-		subject, delay/time.Second)}
+		subject, delay/time.Second))
+}
+
+// warn adds a text to the warning header, once. The header has one value, because clients read only the first.
+func (x *exchange) warn(text string) {
+	h := x.W.Header()
+	switch earlier := h.Get(wire.HeaderWarning); {
+	case earlier == "":
+		h.Set(wire.HeaderWarning, text)
+	case !strings.Contains(earlier, text):
+		h.Set(wire.HeaderWarning, earlier+"; "+text)
+	}
 }
 
 // topicSettings returns the topic's settings as this node has applied them, or the defaults. A warning is not worth a round

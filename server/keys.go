@@ -37,14 +37,18 @@ func (s *Server) checkKey(m *engine.NewMessage) (dropped bool, e *errs.Error) {
 	return dropped, e
 }
 
-// setKey validates and records the value of wire.HeaderKey or wire.HeaderConcurrencyKey.
+// setKey validates and records the value of wire.HeaderKey, wire.HeaderConcurrencyKey or wire.HeaderDebounceKey.
 func (p *messageHead) setKey(name, value string) *errs.Error {
 	if len(value) == 0 || len(value) > limits.MessageKeyBytesMax || !request.ValidValue(value) {
 		return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.MessageKeyBytesMax)
 	}
-	if value = canonicalKey(value, limits.MessageKeyBytesMax); name == wire.HeaderKey {
+	value = canonicalKey(value, limits.MessageKeyBytesMax)
+	switch name {
+	case wire.HeaderKey:
 		p.key = value
-	} else {
+	case wire.HeaderDebounceKey:
+		p.debounceKey = value
+	default:
 		p.concurrencyKey = value
 	}
 	return nil

@@ -36,6 +36,7 @@ func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.
 	e := u.run(prefix)
 	x.SetWriteDeadline(0)
 	if e == nil {
+		x.warnOfCells(msg)
 		x.writeSent(u.reply, make([]byte, 0, 128))
 	}
 	return e

@@ -58,7 +58,8 @@ func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Er
 // interpreted reports whether a header sets an attribute of the message. name is in canonical form.
 func interpreted(name string) bool {
 	switch name {
-	case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey:
+	case "Content-Type", wire.HeaderRetention, wire.HeaderDelay, wire.HeaderIdempotencyKey, wire.HeaderDeployment, wire.HeaderKey, wire.HeaderConcurrencyKey,
+		wire.HeaderDebounceKey, wire.HeaderDebounceMaxWait:
 		return true
 	}
 	return false
@@ -73,8 +74,9 @@ type messageHead struct {
 	hasContentType bool
 	// hasRetention is set if a header gave the retention. Otherwise the topic's default applies.
 	hasRetention bool
-	// key and concurrencyKey are the message's keys, which finish appends to its headers.
-	key, concurrencyKey string
+	// finish appends the message's keys, and the maximum wait of its debounce key, to its headers.
+	key, concurrencyKey, debounceKey string
+	maxWait                          int64
 }
 
 func (p *messageHead) init() { *p = messageHead{retention: retentionDefault} }
@@ -97,8 +99,10 @@ func (p *messageHead) set(name, value string) (e *errs.Error) {
 			return errs.New(errs.InvalidHeader, "%s must have 1 to %d bytes and no control characters", name, limits.IdempotencyKeyBytesMax)
 		}
 		p.msg.Key = canonicalKey(value, limits.IdempotencyKeyBytesMax)
-	case wire.HeaderKey, wire.HeaderConcurrencyKey:
+	case wire.HeaderKey, wire.HeaderConcurrencyKey, wire.HeaderDebounceKey:
 		e = p.setKey(name, value)
+	case wire.HeaderDebounceMaxWait:
+		p.maxWait, e = parseNumber(name, value, 1, raisedMax)
 	case wire.HeaderDeployment:
 		p.msg.Deployment, e = parseDeployment(value)
 	}
@@ -141,5 +145,8 @@ func (p *messageHead) finish() *errs.Error {
 		p.msg.Retention = time.Duration(p.retention) * time.Second
 	}
 	p.msg.Delay = time.Duration(p.delay) * time.Second
+	if e := p.addDebounceHeaders(); e != nil {
+		return e
+	}
 	return p.addKeyHeaders()
 }

@@ -135,11 +135,12 @@ var (
 	totalTopics   = prometheus.NewDesc("tercet_topics", "Topics.", nil, nil)
 	totalGroups   = prometheus.NewDesc("tercet_groups", "Consumer groups.", nil, nil)
 	totalUploads  = prometheus.NewDesc("tercet_uploads", "Large messages being uploaded.", nil, nil)
+	totalReplaced = prometheus.NewDesc("tercet_messages_replaced_total", "Delayed messages replaced by one with their debounce key.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (c *totalsCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{totalMessages, totalOldest, totalTopics, totalGroups, totalUploads} {
+	for _, d := range []*prometheus.Desc{totalMessages, totalOldest, totalTopics, totalGroups, totalUploads, totalReplaced} {
 		ch <- d
 	}
 }
@@ -167,4 +168,5 @@ func (c *totalsCollector) Collect(ch chan<- prometheus.Metric) {
 	send(totalTopics, float64(t.Topics))
 	send(totalGroups, float64(t.Groups))
 	send(totalUploads, float64(t.Uploads))
+	ch <- prometheus.MustNewConstMetric(totalReplaced, prometheus.CounterValue, float64(t.Replaced))
 }

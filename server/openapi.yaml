@@ -828,7 +828,14 @@ components:
       properties:
         messageId: {type: string}
         topic: {type: string}
-        state: {type: string, enum: [delayed, visible, gone], description: "gone: a duplicate whose original the topic no longer has. Only the IDs are then meaningful."}
+        state:
+          type: string
+          enum: [delayed, visible, gone, replaced]
+          description: >-
+            gone: a duplicate whose original the topic no longer has. replaced: by a later message with its debounce key.
+            Only the IDs and replacedAt are then meaningful.
+        replacedBy: {type: string}
+        replacedAt: {type: string, format: date-time}
         duplicateOf: {type: string}
         offset: {type: integer, format: int64}
         publishedAt: {type: string, format: date-time}

@@ -23,6 +23,14 @@ paths:
           in: header
           schema: {type: string, minLength: 1, maxLength: 256}
           description: The message key, by which ordered and fair groups schedule deliveries. At most 256 bytes.
+        - name: Tercet-Debounce-Key
+          in: header
+          schema: {type: string, minLength: 1, maxLength: 256}
+          description: Replaces the message of this topic, deployment and debounce key that is not due yet. Needs a delay.
+        - name: Tercet-Debounce-Max-Wait-Seconds
+          in: header
+          schema: {type: integer, minimum: 1, maximum: 31622400}
+          description: The latest due time, counted from the first message of a series of replacements. At least the delay.
         - name: Vqs-Experimental-Concurrency-Key
           in: header
           schema: {type: string, minLength: 1, maxLength: 256}
@@ -53,6 +61,8 @@ paths:
           content: {application/json: {schema: {anyOf: [{$ref: "#/components/schemas/Sent"}, {$ref: "#/components/schemas/SentHeld"}]}}}
         "202":
           description: The home region is unavailable, and a neighbouring region has stored the message. It has no ID yet.
+          headers:
+            Tercet-Warning: {$ref: "#/components/headers/Warning"}
           content: {application/json: {schema: {type: object, required: [deferred], properties: {deferred: {type: boolean, enum: [true]}}}}}
         "400": {$ref: "#/components/responses/Invalid"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -295,7 +305,7 @@ components:
     Zones: {schema: {type: integer}, description: The number of zones that had the message on disk.}
     Position: {schema: {type: integer, format: int64}, description: Its Raft log index.}
     Term: {schema: {type: integer, format: int64}, description: The leader's term.}
-    Warning: {schema: {type: string}, description: Says that a message was stored but will expire undelivered.}
+    Warning: {schema: {type: string}, description: Says that a message was stored but will expire undelivered or may not be debounced.}
     RetryAfter: {schema: {type: integer}, description: Seconds to wait before a retry.}
   responses:
     Delivered:

@@ -360,7 +360,8 @@ func TestOpenAPIQueueHeaders(t *testing.T) {
 	call(t, "PUT", s.base+"/v1/topics/t", []byte(`{"retentionMaxSeconds":`+year+`}`))
 	bodies := map[string]string{"sendBatch": string(wire.AppendFrame(nil, nil, nil)), "acknowledgeBatch": `{"receiptHandles":["r"]}`,
 		"changeVisibilityBatch": `{"receiptHandles":["r"],"visibilityTimeoutSeconds":1}`}
-	needs := map[string][]string{wire.HeaderDelay: {wire.HeaderRetention, year}, wire.HeaderHoldVisibility: {wire.HeaderHoldGroup, "g"}}
+	needs := map[string][]string{wire.HeaderDelay: {wire.HeaderRetention, year}, wire.HeaderHoldVisibility: {wire.HeaderHoldGroup, "g"},
+		wire.HeaderDebounceKey: {wire.HeaderDelay, "1"}, wire.HeaderDebounceMaxWait: {wire.HeaderDelay, "1", wire.HeaderDebounceKey, "k"}}
 	for id, op := range s.operations {
 		for name, schema := range op.headers {
 			schema, accepted := s.at(schema), map[string]bool{}

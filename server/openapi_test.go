@@ -197,7 +197,9 @@ func TestOpenAPISchemas(t *testing.T) {
 func TestOpenAPIStates(t *testing.T) {
 	var want []any
 	for s := engine.StateDelayed; s.String() != "unknown"; s++ {
-		want = append(want, s.String())
+		if s != engine.StateReplaced { // no group sees such a message
+			want = append(want, s.String())
+		}
 	}
 	state, _ := loadSpec(t).Components.Schemas["GroupStory"].Properties["state"].(map[string]any)
 	if got, _ := state["enum"].([]any); !slices.Equal(got, want) {

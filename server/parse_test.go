@@ -9,6 +9,7 @@ import (
 	"math/big"
 	"mime/multipart"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -16,6 +17,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -362,5 +365,7 @@ func ExampleNew() {
 
 // newTestBatch returns a batch for a topic with the default settings.
 func newTestBatch() batch {
-	return batch{times: longTimes{x: new(exchange), topic: new(engine.TopicSettings)}}
+	x := &exchange{s: new(Server)}
+	x.W, x.Env = httptest.NewRecorder(), &request.Env{Log: hclog.NewNullLogger()}
+	return batch{server: x.s, times: longTimes{x: x, topic: new(engine.TopicSettings)}}
 }

@@ -21,6 +21,9 @@ func (x *exchange) send() *errs.Error {
 	}
 	msg, require := head.msg, head.require
 	e = (&longTimes{x: x}).check(&msg)
+	if e == nil {
+		e = x.checkDebounce(&msg)
+	}
 	if e == nil && head.hold != nil && !x.regional.deferring() { // a message kept for another region cannot be leased to its publisher
 		e = x.beginHold(head.hold, head.msg.Deployment)
 	}
@@ -69,6 +72,7 @@ func (x *exchange) send() *errs.Error {
 	if e != nil {
 		return e
 	}
+	x.warnOfCells(msg)
 	buf.B = x.writeSent(reply, buf.B)
 	return nil
 }

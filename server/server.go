@@ -44,9 +44,11 @@ type Server struct {
 	// flag; keeping a pointer here saves each publish an interface call.
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
-	openAPI    func() (openAPI, error)
-	largeMax   int64 // size limit of a large message
-	spool      string
+	// debounceWarnings holds the texts that warnOfDebounce has logged.
+	debounceWarnings sync.Map
+	openAPI          func() (openAPI, error)
+	largeMax         int64 // size limit of a large message
+	spool            string
 	// batchBodyMax limits each message of a batch if there is a spool directory. Otherwise it is 0.
 	batchBodyMax int64
 	holdChecks   []func(ctx context.Context, topic, group, deployment string) error

@@ -856,6 +856,25 @@ func TestTooLargeMessage(t *testing.T) {
 	a.send("t", strings.Repeat("x", 1<<20))
 }
 
+func TestDebounceKeyDeliversBoth(t *testing.T) {
+	testenv.Integration(t)
+	a := open(t, Options{Target: Target{Addr: redistest.Start(t).Addr()}})
+	for range 2 {
+		r := a.status(201, a.call("POST", "/api/v3/topic/t", "x", "Vqs-Delay-Seconds", "1", "Tercet-Debounce-Key", "k"))
+		if got := r.head.Get("Tercet-Warning"); !strings.Contains(got, "not debounced") {
+			t.Errorf("the warning is %q", got)
+		}
+	}
+	received := 0
+	testenv.Until(t, "both messages", func() error {
+		received += len(a.receive("t", "g"))
+		if received < 2 {
+			return fmt.Errorf("received %d", received)
+		}
+		return nil
+	})
+}
+
 // TestBatch stores a batch as one, or nothing of it.
 func TestBatch(t *testing.T) {
 	testenv.Integration(t)

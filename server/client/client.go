@@ -89,6 +89,12 @@ type Message struct {
 	Delay time.Duration
 	// Retention is how long the message is kept, counted from the publish. The default is the topic's.
 	Retention time.Duration
+	// DebounceKey makes the message replace the topic's message with the same key that is not due yet, so that only the last of a
+	// series is delivered. It needs Delay. A message that repeats an IdempotencyKey replaces nothing. Both messages are delivered by a
+	// gateway, before an upgrade is finalized, if they are in different cells, or if a neighbouring region has stored one.
+	DebounceKey string
+	// DebounceMaxWait bounds the wait of a series, counted from its first message. It is at least Delay. The default is no limit.
+	DebounceMaxWait time.Duration
 }
 
 // Publish stores a message in a topic, creating the topic if needed, and returns the message's ID once it is durable.
@@ -153,6 +159,7 @@ func (m *Message) prepare() (api.Message, error) {
 	out := api.Message{
 		Body: m.Body, ContentType: cmp.Or(m.ContentType, "application/octet-stream"), Header: m.Header,
 		Key: m.IdempotencyKey, Delay: roundUp(m.Delay), Retention: roundUp(m.Retention),
+		DebounceKey: m.DebounceKey, DebounceMaxWait: roundUp(m.DebounceMaxWait),
 	}
 	if out.Key == "" {
 		out.Key, out.Fresh = cellhttp.GenerateKey(), true
@@ -163,8 +170,10 @@ func (m *Message) prepare() (api.Message, error) {
 	switch {
 	case hasControl(m.Key) || m.Key != strings.TrimSpace(m.Key):
 		return out, invalid("Key %q has a control character, or white space at an end", m.Key)
-	case m.Delay < 0 || m.Retention < 0:
-		return out, invalid("Delay and Retention must not be negative")
+	case hasControl(m.DebounceKey) || m.DebounceKey != strings.TrimSpace(m.DebounceKey):
+		return out, invalid("DebounceKey %q has a control character, or white space at an end", m.DebounceKey)
+	case m.Delay < 0 || m.Retention < 0 || m.DebounceMaxWait < 0:
+		return out, invalid("Delay, DebounceMaxWait and Retention must not be negative")
 	case hasControl(out.Key) || out.Key != strings.TrimSpace(out.Key):
 		return out, invalid("IdempotencyKey %q has a control character, or white space at an end", out.Key)
 	case hasControl(out.ContentType):

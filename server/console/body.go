@@ -33,7 +33,7 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.Story == nil {
+	if a.Story == nil || a.Story.State == engine.StateReplaced {
 		return nil, errs.Of(errs.MessageNotFound)
 	}
 	body := a.Story.Message.Body

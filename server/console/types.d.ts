@@ -284,6 +284,8 @@ interface Story {
   messageId: string;
   state: string;
   duplicateOf?: string;
+  replacedBy?: string;
+  replacedAt?: string;
   offset: number;
   publishedAt: string;
   visibleAt?: string;

@@ -478,6 +478,7 @@ type Story struct {
 	MessageID string `json:"messageId"`
 	Topic     string `json:"topic"`
 	// State is "delayed", or "visible" once the message is in the log. It is "gone" for a duplicate whose original the topic no longer has.
+	// It is "replaced" if a later message with its debounce key has replaced it.
 	State string `json:"state"`
 	// DuplicateOf is set if the message was deduplicated by its idempotency key. The other fields then describe the original.
 	DuplicateOf  string            `json:"duplicateOf,omitempty"`
@@ -496,6 +497,9 @@ type Story struct {
 	Zones []ZoneCopy `json:"zones,omitempty"`
 	// Verified is present with ?verify=true, and is true if all nodes hold the same bytes.
 	Verified *bool `json:"verified,omitempty"`
+	// ReplacedBy is the ID of the message that replaced this one, at ReplacedAt. Of this one, only the IDs are then known.
+	ReplacedBy string `json:"replacedBy,omitempty"`
+	ReplacedAt string `json:"replacedAt,omitempty"`
 }
 
 // GroupStory is a message's state and delivery history in one group.

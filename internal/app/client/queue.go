@@ -30,6 +30,9 @@ type Message struct {
 	// Fresh says that Key comes from cellhttp.GenerateKey, and has never been sent.
 	Fresh      bool
 	Deployment string
+	// DebounceKey makes a delayed message replace the waiting one with that key. DebounceMaxWait is in whole seconds.
+	DebounceKey     string
+	DebounceMaxWait time.Duration
 	// Header holds application headers, which consumers are given.
 	Header http.Header
 }
@@ -43,7 +46,7 @@ type Stored struct {
 	// Repeated reports that an earlier attempt at the same request may have stored it already. With an idempotency
 	// key it is stored once nevertheless.
 	Repeated bool
-	// Warning is the server's text about a message that was stored but will not be delivered.
+	// Warning is the server's text about a message that was stored but will not be delivered, or may not be debounced.
 	Warning string
 }
 
@@ -82,6 +85,10 @@ func (m *Message) header() http.Header {
 	}
 	set(wire.HeaderRetention, m.Retention)
 	set(wire.HeaderDelay, m.Delay)
+	set(wire.HeaderDebounceMaxWait, m.DebounceMaxWait)
+	if m.DebounceKey != "" {
+		h[wire.HeaderDebounceKey] = []string{m.DebounceKey}
+	}
 	if m.Key != "" {
 		h[wire.HeaderIdempotencyKey] = []string{m.Key}
 	}

@@ -37,6 +37,8 @@ type Backend interface {
 	// Admit runs before authentication, and fails if this cell knows that its tokens are out of date.
 	// It returns the request to serve. topic is the one in the path, or "".
 	Admit(response http.Header, r *http.Request, topic string, needs need.Need) (*http.Request, error)
+	// DebounceWarning says why a message of the topic may not replace the previous one with its debounce key, or returns "".
+	DebounceWarning(topic string) string
 	// EpochPrefix returns the start of the ID of a publish that is handed to another region.
 	EpochPrefix(topic string) string
 	// Forwards reports whether this node can send requests to other cells.

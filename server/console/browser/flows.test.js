@@ -457,6 +457,17 @@ test("run one delayed message and cancel another", async () => {
   await see(`The original, ${cancelled}, was cancelled`);
 });
 
+test("a replaced message links to its replacement", async () => {
+  const debounced = { "Vqs-Delay-Seconds": 3600, "Tercet-Debounce-Key": "document 7" };
+  const [first, last] = [await send("edits", "a", debounced), await send("edits", "b", debounced)];
+  await open(`topics/edits/messages/${first}`);
+  await see("This message was replaced.");
+  await screenshot("replaced");
+  await follow(last);
+  await see("document 7");
+  await api("DELETE", "/v1/topics/edits");
+});
+
 test("create, run, pause, edit and delete a schedule", async () => {
   await follow("Schedules", page.getByRole("navigation", { name: "Sections" }));
   await see("No schedules");

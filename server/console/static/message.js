@@ -86,6 +86,15 @@ export async function messagePage(route) {
     actions: story.state === "delayed" && may.admin && delayedButtons(topic, story.messageId),
   });
   if (story.state === "gone") return [top, notice("warn", "This send was a duplicate.", `The original, ${story.duplicateOf}, was cancelled, removed or has expired.`)];
+  const duplicate = story.duplicateOf &&
+    notice("info", "This send was a duplicate.", `Its idempotency key was already in use. The page shows the original, ${story.duplicateOf}.`);
+  if (story.replacedBy && story.replacedAt) {
+    return [top, duplicate, notice("info", "This message was replaced.", "A later message with its debounce key took its place."),
+      h("div", { class: "card" }, facts([
+        ["Replaced", moment(story.replacedAt)],
+        ["Replaced by", nameLink(story.replacedBy, `#/topics/${topicPath}/messages/${story.replacedBy}`)],
+      ]))];
+  }
   const data = await loadBody(path);
   const headers = Object.entries(story.headers ?? {});
   /** @param {GroupStory} g */
@@ -99,7 +108,7 @@ export async function messagePage(route) {
   };
   return [
     top,
-    story.duplicateOf && notice("info", "This send was a duplicate.", `Its idempotency key was already in use. The page shows the original, ${story.duplicateOf}.`),
+    duplicate,
     h("div", { class: "card" }, facts([
       ["Published", moment(story.publishedAt)],
       ["Expires", story.expiresAt ? moment(story.expiresAt) : "never"],

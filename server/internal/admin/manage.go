@@ -59,7 +59,7 @@ func beforeMessage(ctx context.Context, x *request.Context, text string) (at eng
 	switch {
 	case e != nil:
 		return at, e
-	case answer.Story == nil:
+	case answer.Story == nil, answer.Story.State == engine.StateReplaced:
 		return at, errs.Of(errs.MessageNotFound)
 	case answer.Story.State == engine.StateDelayed:
 		return at, errs.New(errs.Conflict, "the message is still delayed, so it has no position in the topic")

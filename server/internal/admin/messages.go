@@ -34,7 +34,7 @@ func parseOffset(q url.Values, name string) (uint64, *errs.Error) {
 func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
 	if text := q.Get("state"); text != "" {
 		state, ok := engine.ParseMessageState(text)
-		if !ok {
+		if !ok || state == engine.StateReplaced {
 			return f, errs.New(errs.BadRequest, "state must be delayed, ready, leased, waiting, parked or acknowledged")
 		}
 		f.State = state
@@ -137,6 +137,9 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
 		}
 		if verify == "true" {
+			if out.ReplacedBy != "" {
+				return nil, errs.New(errs.MessageNotFound, "the message was replaced by %s, so it has no payload to verify", out.ReplacedBy)
+			}
 			members, ok := x.Backend.(memberReader)
 			if !ok {
 				return nil, errs.New(errs.Unsupported, "this backend has no replicas to verify")
@@ -154,6 +157,10 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 
 func timelineOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story {
 	d := &s.Message
+	if s.State == engine.StateReplaced {
+		return wire.Story{MessageID: sealer.MessageID(d.ID), Topic: topic, State: s.State.String(), Groups: []wire.GroupStory{},
+			ReplacedBy: sealer.MessageID(s.ReplacedBy), ReplacedAt: request.FormatTime(s.ReplacedAt)}
+	}
 	out := wire.Story{
 		MessageID: sealer.MessageID(d.ID), Topic: topic, State: "visible", Offset: d.Receipt.Offset, PublishedAt: request.FormatTime(d.PublishedAt), VisibleAt: request.FormatTime(s.VisibleAt),
 		ExpiresAt: request.FormatTime(d.ExpiresAt), ContentType: request.ContentType(d), DeploymentID: d.Deployment, Headers: request.HeaderMap(d.Headers), Bytes: s.Bytes, CRC32C: crcText(s.CRC),

@@ -55,6 +55,9 @@ func QualifyAnswer(cell route.Cell, kind engine.QueryKind, a *engine.Answer) {
 	}
 	if a.Story != nil {
 		QualifyDelivery(cell, &a.Story.Message)
+		if a.Story.State == engine.StateReplaced {
+			a.Story.ReplacedBy.Shard = cell
+		}
 	}
 	if a.Refusal != nil {
 		qualifyResult(cell, a.Refusal)
