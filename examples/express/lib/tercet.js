@@ -14,12 +14,15 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { inspect } from "node:util";
 import { JsonTransport, parseCallback, PollingQueueClient, QueueClient } from "@vercel/queue";
 /** @import { IncomingMessage, ServerResponse } from "node:http" */
-/** @import { MessageHandler, MessageMetadata, SendOptions } from "@vercel/queue" */
+/** @import { BatchSendMessage, BatchSendOptions, BatchSendResult, MessageHandler, MessageMetadata, SendOptions, SendResult } from "@vercel/queue" */
 
 /** @typedef {Parameters<QueueClient["handleCallback"]>[1]} CallbackOptions */
 /** @typedef {AsyncIterable<Uint8Array> | Uint8Array[]} Chunks */
 /** @typedef {IncomingMessage & { body?: unknown }} NodeRequest */
 /** @typedef {{ retentionDefaultSeconds?: number, retentionMaxSeconds?: number }} TopicSettings */
+/** @typedef {{ debounce?: { key: string, maxWaitSeconds?: number } }} Debounce */
+/** @typedef {<T>(topic: string, payload: T, options?: SendOptions & Debounce) => Promise<SendResult<T>>} Send */
+/** @typedef {<T>(topic: string, messages: readonly (BatchSendMessage<T> & Debounce)[], options?: BatchSendOptions) => Promise<BatchSendResult[]>} SendBatch */
 
 const HOUR = 3600;
 const DAY = 24 * HOUR;
@@ -27,16 +30,16 @@ const BODY_BYTES_MAX = 1 << 20; // Tercet pushes a larger message by its ID
 const ERROR_BYTES_MAX = 200; // what Tercet records of an error
 
 // These three use the polling client: in development, QueueClient would also run the handlers in this process.
-/** @type {PollingQueueClient["send"]} */
+/** @type {Send} */
 export const send = async (topic, payload, options = {}) => {
   const name = prefix() + topic;
-  return new PollingQueueClient(connection()).send(name, payload, await withRetention(name, options));
+  return new PollingQueueClient(connection()).send(name, payload, await withRetention(name, withDebounce(options)));
 };
 
-/** @type {PollingQueueClient["sendBatch"]} */
+/** @type {SendBatch} */
 export const sendBatch = async (topic, messages, options) => {
   const name = prefix() + topic;
-  const batch = await Promise.all(messages.map((message) => withRetention(name, message)));
+  const batch = await Promise.all(messages.map((message) => withRetention(name, withDebounce(message))));
   return new PollingQueueClient(connection()).sendBatch(name, batch, options);
 };
 
@@ -113,6 +116,16 @@ function prefix() {
 /** @type {<T, R>(callback: (value: T, metadata: MessageMetadata) => R) => typeof callback} */
 function withoutPrefix(callback) {
   return (value, metadata) => callback(value, { ...metadata, topicName: metadata.topicName.slice(prefix().length) });
+}
+
+// withDebounce makes a delayed message replace the one with the same key that is not due yet.
+/** @type {<T extends SendOptions & Debounce>(options: T) => T} */
+function withDebounce(options) {
+  if (options.debounce === undefined) return options;
+  const { key, maxWaitSeconds } = options.debounce;
+  if (typeof key !== "string" || !key) throw new TypeError("debounce.key must be a string that is not empty");
+  const maxWait = maxWaitSeconds === undefined ? {} : { "Tercet-Debounce-Max-Wait-Seconds": String(maxWaitSeconds) };
+  return { ...options, headers: { ...options.headers, "Tercet-Debounce-Key": key, ...maxWait } };
 }
 
 // withRetention keeps a delayed message for a day after it is due, or as long as the topic allows. It never shortens the topic's default.

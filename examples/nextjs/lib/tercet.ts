@@ -14,12 +14,15 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { inspect } from "node:util";
 import { JsonTransport, parseCallback, PollingQueueClient, QueueClient } from "@vercel/queue";
 import type { IncomingMessage, ServerResponse } from "node:http";
-import type { MessageHandler, MessageMetadata, SendOptions } from "@vercel/queue";
+import type { BatchSendMessage, BatchSendOptions, BatchSendResult, MessageHandler, MessageMetadata, SendOptions, SendResult } from "@vercel/queue";
 
 type CallbackOptions = Parameters<QueueClient["handleCallback"]>[1];
 type Chunks = AsyncIterable<Uint8Array>;
 type NodeRequest = IncomingMessage & { body?: unknown };
 type TopicSettings = { retentionDefaultSeconds?: number; retentionMaxSeconds?: number };
+type Debounce = { debounce?: { key: string; maxWaitSeconds?: number } };
+type Send = <T>(topic: string, payload: T, options?: SendOptions & Debounce) => Promise<SendResult<T>>;
+type SendBatch = <T>(topic: string, messages: readonly (BatchSendMessage<T> & Debounce)[], options?: BatchSendOptions) => Promise<BatchSendResult[]>;
 
 const HOUR = 3600;
 const DAY = 24 * HOUR;
@@ -27,14 +30,14 @@ const BODY_BYTES_MAX = 1 << 20; // Tercet pushes a larger message by its ID
 const ERROR_BYTES_MAX = 200; // what Tercet records of an error
 
 // These three use the polling client: in development, QueueClient would also run the handlers in this process.
-export const send: PollingQueueClient["send"] = async (topic, payload, options = {}) => {
+export const send: Send = async (topic, payload, options = {}) => {
   const name = prefix() + topic;
-  return new PollingQueueClient(connection()).send(name, payload, await withRetention(name, options));
+  return new PollingQueueClient(connection()).send(name, payload, await withRetention(name, withDebounce(options)));
 };
 
-export const sendBatch: PollingQueueClient["sendBatch"] = async (topic, messages, options) => {
+export const sendBatch: SendBatch = async (topic, messages, options) => {
   const name = prefix() + topic;
-  const batch = await Promise.all(messages.map((message) => withRetention(name, message)));
+  const batch = await Promise.all(messages.map((message) => withRetention(name, withDebounce(message))));
   return new PollingQueueClient(connection()).sendBatch(name, batch, options);
 };
 
@@ -106,6 +109,15 @@ function prefix(): string {
 // withoutPrefix gives a callback the same topic names in a preview as in production.
 function withoutPrefix<T, R>(callback: (value: T, metadata: MessageMetadata) => R): typeof callback {
   return (value, metadata) => callback(value, { ...metadata, topicName: metadata.topicName.slice(prefix().length) });
+}
+
+// withDebounce makes a delayed message replace the one with the same key that is not due yet.
+function withDebounce<T extends SendOptions & Debounce>(options: T): T {
+  if (options.debounce === undefined) return options;
+  const { key, maxWaitSeconds } = options.debounce;
+  if (typeof key !== "string" || !key) throw new TypeError("debounce.key must be a string that is not empty");
+  const maxWait = maxWaitSeconds === undefined ? {} : { "Tercet-Debounce-Max-Wait-Seconds": String(maxWaitSeconds) };
+  return { ...options, headers: { ...options.headers, "Tercet-Debounce-Key": key, ...maxWait } };
 }
 
 // withRetention keeps a delayed message for a day after it is due, or as long as the topic allows. It never shortens the topic's default.

@@ -168,6 +168,11 @@ func printStory(w io.Writer, s *wire.Story) error {
 		return cli.Table(w, append(rows, []string{"state", "gone: the original was cancelled, removed or has expired"}))
 	}
 	add("state", s.State)
+	if s.ReplacedBy != "" {
+		add("replaced by", s.ReplacedBy)
+		add("replaced at", s.ReplacedAt)
+		return cli.Table(w, rows)
+	}
 	add("published", s.PublishedAt)
 	add("visible", s.VisibleAt)
 	add("expires", s.ExpiresAt)

@@ -40,6 +40,9 @@ type sendOptions struct {
 	// messageKey is the key of every message, messageKeyField the field of each line that holds its key.
 	messageKey, messageKeyField string
 
+	debounceKey     string
+	debounceMaxWait time.Duration
+
 	run      string
 	keyField string
 	jsonl    bool
@@ -61,7 +64,7 @@ type sent struct {
 func (a *app) sendCommand() *cobra.Command {
 	var o sendOptions
 	// An unset shell variable must not silently turn ordering, deduplication or pinning off.
-	neverEmpty := []string{"message-key", "message-key-field", "idempotency-key", "key-field", "run", "deployment"}
+	neverEmpty := []string{"message-key", "message-key-field", "idempotency-key", "key-field", "run", "deployment", "debounce-key"}
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
 		Use:     "send TOPIC [MESSAGE]",
@@ -83,6 +86,7 @@ are added. A line whose number has changed is stored again.`,
 			echo hello | tercet send greetings --retention 1h --delay 30s
 			tercet send invoices '{"month": "2026-11"}' --idempotency-key invoice-2026-11
 			tercet send payments '{"amount": 5}' --message-key account-7
+			tercet send reindex '{"id": 7}' --delay 30s --debounce-key document-7 --debounce-max-wait 5m
 			tercet send orders --jsonl < orders.jsonl
 			tercet send orders --jsonl --run import-7 < orders.jsonl
 			tercet send orders --jsonl --key-field orderId < orders.jsonl
@@ -97,11 +101,14 @@ are added. A line whose number has changed is stored again.`,
 					return cli.Usage(fmt.Errorf("--%s is empty: give it a value, or leave it out", name))
 				}
 			}
+			if cmd.Flags().Changed("debounce-max-wait") && (o.debounceKey == "" || o.debounceMaxWait < o.delay) {
+				return cli.Usage(errors.New("--debounce-max-wait needs --debounce-key, and must be at least --delay"))
+			}
 			if o.jsonl {
 				if len(args) > 1 {
 					return cli.Usage(errors.New("--jsonl reads the messages from stdin: leave MESSAGE out"))
 				}
-				if (o.messageKey != "" || o.messageKeyField != "") && !cmd.Flags().Changed("inflight") {
+				if (o.messageKey != "" || o.messageKeyField != "" || o.debounceKey != "") && !cmd.Flags().Changed("inflight") {
 					o.inflight = 1
 				}
 				return a.sendLines(ctx, cl, args[0], &o)
@@ -115,6 +122,8 @@ are added. A line whose number has changed is stored again.`,
 	f.StringVar(&o.contentType, "content-type", "", "media `type` of the messages (default: detect JSON and UTF-8 text)")
 	f.Var((*cli.LongDuration)(&o.retention), "retention", "how long the messages are kept, from 1m to 7d or the topic's --retention-max (default 24h)")
 	f.Var((*cli.LongDuration)(&o.delay), "delay", "delay before the messages can be delivered")
+	f.StringVar(&o.debounceKey, "debounce-key", "", "with --delay: replace the message with this `key` that is not due yet")
+	f.Var((*cli.LongDuration)(&o.debounceMaxWait), "debounce-max-wait", "longest wait from the first of the replaced messages (default: no limit)")
 	f.StringArrayVar(&o.headers, "header", nil, "application `header` as 'Name: value', may be repeated")
 	f.StringVar(&o.deployment, "deployment", "", "pin the messages to this deployment `ID`")
 	f.StringVar(&o.durability, "durability", "", "`level`: in-sync, or all, which fails while a zone is down (default: the node's setting)")
@@ -146,6 +155,12 @@ func (o *sendOptions) message() (client.Message, client.Durability, error) {
 	}
 	invalid.AddIf(o.delay < 0 || o.delay > limits.RaisedRetentionMax, "--delay %s: want 0s to %s", o.delay, limits.RaisedRetentionMax)
 	invalid.Add(cli.WholeSeconds("--delay", o.delay))
+	if o.debounceKey != "" {
+		invalid.Wrap("--debounce-key", validHeaderKey("a debounce key", o.debounceKey))
+		invalid.AddIf(o.delay == 0, "--debounce-key needs --delay")
+		invalid.Add(cli.WholeSeconds("--debounce-max-wait", o.debounceMaxWait))
+		m.DebounceKey, m.DebounceMaxWait = o.debounceKey, o.debounceMaxWait
+	}
 	for _, h := range o.headers {
 		name, value, ok := strings.Cut(h, ":")
 		if !ok || name == "" || control(strings.ReplaceAll(h, "\t", " ")) || strings.ContainsAny(name, "\t \"(),/;<=>?@[\\]{}") ||
