@@ -154,3 +154,14 @@ test("a failed read of the topic never shortens its retention and is not cached,
   assert.equal(await retention("publish-only", 5 * DAY), 6 * DAY);
   assert.equal(await retention("publish-only-new", 2 * DAY), 3 * DAY);
 });
+
+test("debounce replaces the waiting message, and keeps other headers", async () => {
+  const options = { delaySeconds: HOUR, headers: { "x-user": "ada" }, debounce: { key: "document 7", maxWaitSeconds: DAY } };
+  const first = await send("edits", 1, options);
+  const [last] = await sendBatch("edits", [{ payload: 2, ...options }]);
+  assert.equal((await call("GET", `/v1/topics/edits/messages/${first.messageId}`)).replacedBy, last.messageId);
+  const { headers } = await call("GET", `/v1/topics/edits/messages/${last.messageId}`);
+  assert.deepEqual([headers["x-user"], headers["tercet-debounce-max-wait-seconds"]], ["ada", String(DAY)]);
+  await assert.rejects(send("edits", 3, { ...options, debounce: { key: undefined } }), /debounce.key/);
+  await assert.rejects(send("edits", 3, { debounce: { key: "k" } }), /needs a delay/);
+});
