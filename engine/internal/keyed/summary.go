@@ -20,7 +20,7 @@ type Summary struct {
 	Keys []proto.GroupKey
 	// Messages holds one message of each key. The index knows only a key's hash, so the caller reads the name from that message's headers.
 	Messages []proto.Delivery
-	Total    uint64 // number of keys in the index
+	Total    uint64 // number of keys
 	// Partial is set if the group was too large to examine in full. Total is then an estimate.
 	Partial bool
 }
@@ -36,11 +36,13 @@ func Summarize(gs *group.Set, g *group.Group, limit int, now int64, pause Pause)
 	}
 	s.raiseFloor()
 	total, stop := s.scan()
+	singleShare := float64(s.singles) / float64(max(total, 1))
 	if stop != noKey {
 		// Keys are hashes, so those below stop are a uniform sample.
 		total = uint64(min(float64(total+1)*noKey/float64(stop), float64(s.backlog.len()+s.pending.Len())))
 		s.examine(s.suspects(stop))
 	}
+	total += s.unindexedKeys(singleShare * float64(total))
 	listed := s.busiest
 	for _, k := range s.blocked {
 		if !slices.Contains(listed, k) {
@@ -55,6 +57,18 @@ func Summarize(gs *group.Set, g *group.Group, limit int, now int64, pause Pause)
 		}
 	}
 	return a, s.err
+}
+
+// unindexedKeys estimates the keys that occur only beyond the look-ahead window, from the number of indexed keys with one message.
+// Their share of the indexed messages is the Good-Turing estimate of the chance that a further message has a new key.
+func (s *survey) unindexedKeys(singles float64) uint64 {
+	t := s.g.Topic
+	from := max(s.g.LookAheadEnd(), s.g.NearestCursor(), t.First())
+	if singles == 0 || from >= t.Next() {
+		return 0
+	}
+	chance := singles / max(float64(s.backlog.len()+s.pending.Len()), singles)
+	return uint64(chance * float64(t.Next()-from-t.MarksIn(from, t.Next())))
 }
 
 // before orders keys by their number of messages. With byState, the more blocked ones come first.

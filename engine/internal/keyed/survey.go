@@ -24,6 +24,8 @@ type survey struct {
 	*reader
 	limit            int
 	busiest, blocked []keyTally
+	// singles counts the scanned keys that have one message.
+	singles uint64
 }
 
 // keyRun counts consecutive postings of a key.
@@ -91,6 +93,9 @@ func (s *survey) scan() (keys, stop uint64) {
 		if k.messages() > 0 {
 			s.consider(&k)
 			keys++
+		}
+		if k.messages() == 1 {
+			s.singles++
 		}
 	}
 	return keys, noKey

@@ -3,6 +3,7 @@ package clientcmd
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -72,7 +73,7 @@ func TestGroupKeysSaysThatItIsPartial(t *testing.T) {
 		t.Errorf("printed %q", out)
 	}
 	c.must("receive", "jobs", "--group", "g", "--ack")
-	if out := c.must("group", "keys", "jobs", "g"); !strings.HasSuffix(out, "\n20 of 49999 keys\n") {
+	if out := c.must("group", "keys", "jobs", "g"); !regexp.MustCompile(`\n20 of (49999|about (4[89]|5[01])\d{3}) keys`).MatchString(out) {
 		t.Errorf("after a receive, printed %q", out)
 	}
 }
