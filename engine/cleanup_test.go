@@ -173,3 +173,102 @@ func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
 	}
 	want(t, "dead letters", g.DeadLetters(), 70_000)
 }
+
+// beginReplay seeks to the beginning, and leaves the cleanup unfinished after some steps.
+func (l backlogLog) beginReplay(steps int) {
+	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+	for range steps {
+		l.apply(&Tick{})
+	}
+	want(l.t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+}
+
+func TestCleanupCountsTheLossOfReopenedMessages(t *testing.T) {
+	trim := func(left uint64) func(backlogLog) {
+		return func(l backlogLog) { l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}}) }
+	}
+	for name, c := range map[string]struct {
+		remove func(backlogLog)
+		lost   uint64
+	}{
+		"purge":      {func(l backlogLog) { l.do(&Purge{Topic: "t"}) }, 4000},
+		"expiry":     {func(l backlogLog) { l.pass(2 * time.Hour) }, 4000},
+		"long trim":  {trim(100), 3900},
+		"short trim": {trim(3000), 1000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := openBacklog(t, feature.Max, smallChunks, GroupSettings{})
+			scatter(l)
+			l.beginReplay(30)
+			c.remove(l)
+			l.finishCleanup()
+			var lost uint64
+			for why, n := range l.info().Lost.All() {
+				lost += n
+				if n > 0 && (why == LostExpired) != (name == "expiry") {
+					t.Errorf("%d lost as %v", n, why)
+				}
+			}
+			want(t, "lost", lost, c.lost)
+			want(t, "delivered", uint64(len(l.receiveAll(""))), 4000-c.lost)
+		})
+	}
+}
+
+func TestCleanupReplaysLastDeliveries(t *testing.T) {
+	for _, park := range []bool{false, true} {
+		l := openBacklog(t, feature.Max, smallChunks, GroupSettings{MaxDeliveries: 1, Park: park})
+		_, receipts := l.fail(1000, time.Hour, -1)
+		l.beginReplay(0)
+		l.do(&Settle{Topic: "t", Group: "g", Op: Release, Receipts: receipts[:100]})
+		l.pass(time.Second)
+		l.mostReadsOf(&Tick{})
+		want(t, "replayed", len(l.receiveAll("")), 1000)
+		want(t, "lost", l.lost(), "")
+	}
+}
+
+func TestCleanupHoldsOnlyTheMessagesThatItReopens(t *testing.T) {
+	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{})
+	l.publishKeys(1000, "")
+	ds := l.receiveAll("")
+	acknowledge := func(d Delivery) {
+		l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
+	}
+	acknowledge(ds[0])
+	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartID, ID: ds[100].Stream}})
+	acknowledge(ds[200])
+	r := l.do(&StreamDelete{Key: "t", IDs: []StreamID{ds[0].Stream, ds[1].Stream, ds[200].Stream}, Refs: Acked})
+	want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+	want(t, "deleted", r.Count, 1)
+}
+
+func TestCleanupContinuesAfterUnchangedSettings(t *testing.T) {
+	s := GroupSettings{MaxDeliveries: 2, Park: true}
+	l := openBacklog(t, feature.Max, smallChunks, s)
+	scatter(l)
+	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true, Settings: &s})
+	l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
+	want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+}
+
+func TestCleanupAmongRemovedMessagesTakesSteps(t *testing.T) {
+	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{MaxDeliveries: 2, Park: true})
+	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true}})
+	scatter(l)
+	if most := l.mostReadsOf(&GroupSet{Topic: "t", Group: "g", Seek: true}); most > stepReadsMax {
+		t.Errorf("a step read %d rows", most)
+	}
+	l.do(&Purge{Topic: "t"})
+	want(t, "lost", l.lost(), "purged=3000")
+}
+
+func TestSettleDoesNotWaitPastItsLease(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{scanLimit: 400}, GroupSettings{})
+	_, receipts := l.fail(1000, time.Hour, -1)
+	l.do(&Settle{Topic: "t", Group: "g", Op: Extend, Visibility: time.Minute, Receipts: receipts[:1]})
+	ack := (&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: receipts[:1]}).AppendTo(nil)
+	for after, waits := range map[int64]bool{2000: true, 58_000: false, 61_000: true} {
+		want(t, fmt.Sprint("waits after ", after, " ms"), l.e.Integrity().(*handle.Handle).MustWait(ack, "t", l.now.Cluster+after), waits)
+	}
+}

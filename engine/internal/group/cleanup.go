@@ -24,6 +24,8 @@ type cleanup struct {
 	seeks, backwards bool
 	to               uint64
 	restored         restoration
+	// trimmed is set once the topic has been trimmed during the cleanup.
+	trimmed bool
 	// loweredAt is when a limit on deliveries was lowered, or 0.
 	loweredAt int64
 }
@@ -61,6 +63,9 @@ func (gs *Set) needsSteps(g *Group, n int) bool {
 	return gs.Store.Level >= feature.Level8 && n > 0 && min(g.tracked, n<<g.shift)+chunkCost*min(n, len(g.Chunks)) > gs.stepSize()
 }
 
+// MayCleanUp reports whether a command could begin a cleanup of the group, judged by this node's folding.
+func (gs *Set) MayCleanUp(g *Group) bool { return gs.needsSteps(g, g.Unacked()) }
+
 // beginCleanup returns the cleanup of the current command. That of an earlier command must be finished.
 func (gs *Set) beginCleanup(g *Group) *cleanup {
 	if g.cleanup == nil {
@@ -90,9 +95,25 @@ func (g *Group) CleaningUp() bool { return g.cleanup != nil }
 // reopens reports whether the cleanup, which may be nil, makes messages undelivered.
 func (c *cleanup) reopens() bool { return c != nil && (c.seeks || c.restored.from != nil) }
 
-// awaitsLimit reports whether a lease ended before a lower limit on deliveries, which only the cleanup applies to it.
-func (g *Group) awaitsLimit(l *Lease) bool {
-	return g.cleanup != nil && g.cleanup.loweredAt != 0 && l.deadline <= g.cleanup.loweredAt
+// awaitsSeek reports whether a seek has yet to replay or skip the pending entry at off.
+func (g *Group) awaitsSeek(off uint64) bool {
+	c := g.cleanup
+	return c != nil && c.seeks && c.low <= off && off < c.high && (off >= c.to || !c.backwards)
+}
+
+// awaitsRemoval reports whether the cleanup will remove the entry of a live message. l must be the result of Group.View.
+func (g *Group) awaitsRemoval(off uint64, l *Lease) bool {
+	c := g.cleanup
+	if c == nil || l.epoch > c.epoch || l.state == DeadLetter {
+		return false
+	}
+	return g.awaitsSeek(off) || l.state == AckedAhead && c.low <= off && off < c.high && off >= c.restored.start(l.dep)
+}
+
+// awaitsLimit reports whether only the cleanup applies the limit on deliveries to a lease: it ended before the limit was lowered, or
+// a seek has superseded it.
+func (g *Group) awaitsLimit(off uint64, l *Lease) bool {
+	return g.cleanup != nil && g.cleanup.loweredAt != 0 && l.deadline <= g.cleanup.loweredAt || g.awaitsSeek(off)
 }
 
 // ContinueCleanups does one log entry's step. The groups take turns.
@@ -113,6 +134,9 @@ func (gs *Set) FinishCleanup(g *Group) {
 func (gs *Set) cleanUp(g *Group, budget int) {
 	c := g.cleanup
 	gs.Fold(g)
+	if c.reopens() {
+		gs.Audit(g).WriteOff(0, proto.NotLost) // a reopened message would hide the later ones that have expired
+	}
 	g.RaiseVersion()
 	g.dirty = true
 	for budget > 0 {
@@ -128,8 +152,8 @@ func (gs *Set) cleanUp(g *Group, budget int) {
 	}
 }
 
-// takeChunk returns the next chunk to visit, or nil. Messages become undelivered from the newest to the oldest: the ledger is rebuilt
-// only at the end, so those that are about to expire keep their entries, by which they are counted and parked.
+// takeChunk returns the next chunk to visit, or nil. Messages become undelivered from the newest to the oldest: parking is scheduled
+// only at the end, so those that are about to expire keep their entries, by which they are parked.
 func (c *cleanup) takeChunk(g *Group) *Chunk {
 	first, _ := slices.BinarySearch(g.order, c.low>>g.shift)
 	end, _ := slices.BinarySearch(g.order, (c.high+1<<g.shift-1)>>g.shift)
@@ -159,20 +183,47 @@ func (gs *Set) cleanEntry(g *Group, off uint64, l *Lease) {
 	case l.epoch > c.epoch || l.state == DeadLetter:
 	case l.state == AckedAhead:
 		if c.seeks || off >= c.restored.start(l.dep) {
-			g.remove(off, l)
+			gs.reopenEntry(g, off, l)
 		}
 	case c.seeks:
-		removed := g.Topic.Removed(off)
-		if !removed && off >= c.to && !a.outlivesMessage(off, l) {
-			g.remove(off, l)
-		} else if removed || !c.backwards {
+		switch removed := g.Topic.Removed(off); {
+		case !removed && off >= c.to && !a.outlivesMessage(off, l):
+			gs.reopenEntry(g, off, l)
+		case removed || !c.backwards:
 			g.RemoveAsLost(off, l, proto.LostSkipped)
+		case off >= c.to:
+			g.applyLimit(off, l, a.Now)
 		}
-	case c.loweredAt == 0 || !g.Exhausted(l):
+	case c.loweredAt != 0:
+		g.applyLimit(off, l, a.Now)
+	}
+}
+
+// applyLimit ends a retry that has no delivery left.
+func (g *Group) applyLimit(off uint64, l *Lease, now int64) {
+	switch {
+	case !g.Exhausted(l):
 	case l.awaitsRetry():
-		g.Exhaust(off, l, a.Now, proto.ParkReleased)
+		g.Exhaust(off, l, now, proto.ParkReleased)
 	case l.state == Leased && !l.Running():
-		g.giveUp(off, l, a.Now, proto.ParkLeaseExpired)
+		g.giveUp(off, l, now, proto.ParkLeaseExpired)
+	}
+}
+
+// reopenEntry removes an entry, and its credit in the ledger if that makes its message undelivered.
+func (gs *Set) reopenEntry(g *Group, off uint64, l *Lease) {
+	undelivered := !g.Passed(off, l.dep) && !g.Topic.Removed(off) && !gs.Audit(g).outlivesMessage(off, l)
+	g.remove(off, l)
+	if !undelivered {
+		return
+	}
+	// A missing credit was used up by Ledger.Close for an undelivered message, whose loss is therefore still uncounted.
+	switch credited := g.Ledger.Unmark(off); {
+	case credited:
+	case g.cleanup.trimmed:
+		g.Lose(proto.LostRemoved, 1)
+	default:
+		g.Lose(proto.LostExpired, 1)
 	}
 }
 
@@ -180,9 +231,9 @@ func (gs *Set) endCleanup(g *Group) {
 	reopened := g.cleanup.reopens()
 	gs.dropCleanup(g)
 	if reopened {
-		gs.Audit(g).WriteOff(0, proto.NotLost)
 		g.recountCursors()
-		gs.Audit(g).resetLedger()
+		gs.Audit(g).abandon(0, proto.NotLost) // makes the ledger exact if few messages are live
+		gs.rereadExpiries(g)
 		if len(g.roster.foreign) > 0 {
 			gs.scheduleSweep(g, g.next)
 		}
@@ -204,7 +255,7 @@ func (gs *Set) removeAside(g *Group, r restoration) {
 }
 
 func (c *cleanup) append(b []byte) []byte {
-	b = append(b, proto.Flags(c.seeks, c.backwards, c.restored.from != nil, c.restored.others))
+	b = append(b, proto.Flags(c.seeks, c.backwards, c.restored.from != nil, c.restored.others, c.trimmed))
 	for _, v := range []uint64{c.low, c.high, c.epoch, c.to, uint64(c.loweredAt), uint64(len(c.restored.from))} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -215,8 +266,8 @@ func (c *cleanup) append(b []byte) []byte {
 }
 
 func parseCleanup(r *proto.Reader) *cleanup {
-	f := r.Flags(4)
-	c := &cleanup{seeks: f&1 != 0, backwards: f&2 != 0,
+	f := r.Flags(5)
+	c := &cleanup{seeks: f&1 != 0, backwards: f&2 != 0, trimmed: f&16 != 0,
 		low: r.Uvarint(), high: r.Uvarint(), epoch: r.Uvarint(), to: r.Uvarint(), loweredAt: int64(r.UpTo(1 << 61))}
 	restored := restoration{map[uint64]uint64{}, f&8 != 0}
 	for range r.Count(9) {

@@ -101,12 +101,12 @@ func (g *Group) beforeFold(off uint64) {
 
 // Observe records, in a script's private copy of a group, that the running command has read pending message l. The script's result is then
 // valid only until the message expires or becomes a dead letter.
-func (g *Group) Observe(l *Lease) {
+func (g *Group) Observe(off uint64, l *Lease) {
 	if g.fork == nil {
 		return
 	}
 	g.fork.Observed++
-	if g.fork.DependOn(l.expiry); l.state == Leased && g.Exhausted(l) && !g.awaitsLimit(l) {
+	if g.fork.DependOn(l.expiry); l.state == Leased && g.Exhausted(l) && !g.awaitsLimit(off, l) {
 		g.fork.DependOn(l.deadline)
 	}
 }

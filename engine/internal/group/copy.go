@@ -71,7 +71,7 @@ func (gs *Set) PlanCopy(src *topic.Topic) (*CopyPlan, error) {
 			return nil, nil
 		}
 		g.Each(func(off uint64, l *Lease) {
-			if !missing[off] && src.Removed(off) && g.isPending(l, now) {
+			if !missing[off] && src.Removed(off) && g.isPending(off, l, now) {
 				missing[off] = true
 				items = append(items, topic.CopyItem{ID: l.streamID, Off: off, Dep: l.dep, Expiry: l.expiry})
 			}

@@ -20,8 +20,8 @@ import (
 // expires in a group that keeps dead letters.
 
 // spent reports whether the lease of the message's last allowed delivery ended by now, and before the message expired.
-func (g *Group) spent(l *Lease, now int64) bool {
-	return l.state == Leased && l.deadline <= now && l.deadline < l.expiry && g.Exhausted(l) && !g.awaitsLimit(l)
+func (g *Group) spent(off uint64, l *Lease, now int64) bool {
+	return l.state == Leased && l.deadline <= now && l.deadline < l.expiry && g.Exhausted(l) && !g.awaitsLimit(off, l)
 }
 
 // outOfTime reports whether a pending message expires by the given time, and then becomes a dead letter.
@@ -103,7 +103,7 @@ func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
 	v := *l
 	switch {
-	case !g.spent(l, now):
+	case !g.spent(off, l, now):
 		if g.outOfTime(off, l, now) {
 			v.deadline = v.expiry
 			v = g.asDeadLetter(&v, proto.ParkExpired)
@@ -123,6 +123,8 @@ func (g *Group) View(off uint64, l *Lease, now int64) (Lease, bool) {
 func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text []byte) {
 	g.setLastError(off, text)
 	switch {
+	case g.awaitsSeek(off):
+		g.release(off, l, retryAt)
 	case g.Exhausted(l):
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkReleased)
 		gs.NoteAcknowledged(g, off)

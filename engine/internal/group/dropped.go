@@ -129,18 +129,17 @@ func Needed(t *topic.Topic, b *block.Block, i uint32, now int64) bool {
 				return true
 			}
 		}
-		if g.cleanup.reopens() {
-			return true
-		}
-		l := g.Find(off)
-		if l == nil {
-			if !g.Passed(off, dep) && (*g.level < feature.Level2 || g.Reaches(b, i)) {
+		if l := g.Find(off); l != nil {
+			switch v, ok := g.View(off, l, now); {
+			case g.awaitsRemoval(off, &v):
+			case ok && v.state != AckedAhead:
+				g.Observe(off, l)
 				return true
+			default:
+				continue
 			}
-			continue
 		}
-		if v, ok := g.View(off, l, now); ok && v.state != AckedAhead {
-			g.Observe(l)
+		if !g.Passed(off, dep) && (*g.level < feature.Level2 || g.Reaches(b, i)) {
 			return true
 		}
 	}

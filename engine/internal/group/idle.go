@@ -49,7 +49,7 @@ func (g *Group) LongestIdle(minIdle int64, count int, now, at int64) []uint64 {
 		}
 		lowest := now
 		g.scanChunk(c, 0, func(off uint64, l *Lease) bool {
-			if g.isPending(l, now) {
+			if g.isPending(off, l, now) {
 				lowest = min(lowest, l.idleRank(l.state == Released))
 				if rank := l.idleRank(l.Nacked(at)); rank <= rankMax && !l.HeldByHTTP(at) && !g.Topic.Removed(off) {
 					best = append(best, candidate{rank, l.epoch, off})

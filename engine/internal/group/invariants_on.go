@@ -54,7 +54,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 			indexed += c.live
 		} else {
 			indexed += len(s.classes)
-			assert(reflect.DeepEqual(s, c.summarize(s.at, s.hash)) && (stub.unsaved != nil || stub.stored && !stub.dirty), "I21", g.Name, key)
+			assert(reflect.DeepEqual(s, c.summarize(g.shift, s.at, s.hash)) && (stub.unsaved != nil || stub.stored && !stub.dirty), "I21", g.Name, key)
 			assert(s.firstExpiry == order.Never || expiring[order.Timer{At: s.firstExpiry, Off: c.Base}], "I8", g.Name, key)
 			assert(s.leaseEnd == order.Never || leaseEnds[order.Timer{At: s.leaseEnd, Off: c.Base}], "I8", g.Name, key)
 			for _, k := range s.classes {

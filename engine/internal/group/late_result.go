@@ -31,11 +31,11 @@ func (gs *Set) SettleLate(g *Group, off uint64, l *Lease, v *proto.SettleView) e
 
 // FindAcknowledgeable is FindID that also finds a dead letter that awaits its result. Group.Fold must have run.
 func (g *Group) FindAcknowledgeable(id proto.StreamID, now int64) (uint64, *Lease) {
-	return g.findWith(id, func(_ uint64, l *Lease) bool {
+	return g.findWith(id, func(off uint64, l *Lease) bool {
 		if !l.AwaitsResult() {
-			return g.isPending(l, now)
+			return g.isPending(off, l, now)
 		}
-		g.Observe(l)
+		g.Observe(off, l)
 		return true
 	})
 }

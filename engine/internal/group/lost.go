@@ -67,7 +67,7 @@ func (g *Group) loseAt(off uint64, why proto.LossReason) {
 // reason if that is StateLost.
 func (g *Group) Outcome(off uint64, now int64) (proto.MessageState, proto.LossReason) {
 	why := g.losses.Reason(off)
-	if l := g.Find(off); l != nil && g.spent(l, now) && g.recordsOffsets(g.lossOnGiveUp(l)) {
+	if l := g.Find(off); l != nil && g.spent(off, l, now) && g.recordsOffsets(g.lossOnGiveUp(l)) {
 		why = g.lossOnGiveUp(l)
 	}
 	switch why {
@@ -152,7 +152,7 @@ func (g *Group) lostAt(now int64) proto.Lost {
 			g.EachIn(c, 0, order.Endless, func(off uint64, l *Lease) {
 				switch v, there := g.View(off, l, now); {
 				case there && v.state != AckedAhead:
-				case g.spent(l, now), g.outOfTime(off, l, now):
+				case g.spent(off, l, now), g.outOfTime(off, l, now):
 					add(g.lossOnGiveUp(l), 1)
 				case !there:
 					add(l.Kind().lossOnExpiry(), 1)
@@ -257,6 +257,9 @@ func (a Auditor) WriteOff(to uint64, why proto.LossReason) {
 		}
 		g.Lose(proto.LostExpired, expired)
 		g.Lose(why, g.Ledger.Close(to)-expired)
+		if g.cleanup != nil && why == proto.LostRemoved {
+			g.cleanup.trimmed = true
+		}
 		g.dirty = true
 	}
 }
@@ -314,8 +317,8 @@ func (a Auditor) buildLedger() (l ledger.Ledger, exact bool) {
 	l.Add(off, from, from-off)
 	given := t.MarksIn(from, t.Next())
 	for c := range g.ChunksIn(from, t.Next()) {
-		if c.Evicted() && c.Base >= from && c.Summary.Current(a.Now) && t.MarksIn(c.Base, g.EndOf(c)) == 0 {
-			given += uint64(c.live)
+		if c.Evicted() && c.Base >= from && c.Summary.Current(a.Now) {
+			given += uint64(c.live) - g.markedEntries(c)
 			continue
 		}
 		g.EachIn(c, from, t.Next(), func(off uint64, entry *Lease) {

@@ -14,7 +14,7 @@ func (gs *Set) NeededBound(t *topic.Topic) (n uint64, ok bool) {
 	for _, inc := range order.SortedKeys(groups) {
 		g := groups[inc]
 		gs.Fold(g)
-		if g.cleanup.reopens() { // its ledger lacks the reopened messages
+		if g.cleanup.reopens() { // its ledger lacks the messages that it has yet to reopen
 			n += t.Next() - g.NearestCursor()
 		}
 		n += uint64(g.tracked - g.ackedAhead)

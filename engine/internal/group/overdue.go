@@ -38,6 +38,16 @@ func (g *Group) chargeDue(h order.Timers, i int, holds func(order.Timer, *Lease,
 	return g.chargeDue(h, 2*i+2, holds, now, g.chargeDue(h, 2*i+1, holds, now, budget))
 }
 
+// LeaseMayEnd reports whether a lease on the message at off may end after from and by to. It reads no evicted chunk.
+func (g *Group) LeaseMayEnd(off uint64, from, to int64) bool {
+	l, c := g.Locate(off)
+	if l == nil {
+		return c != nil && c.Summary.leaseEnd <= to
+	}
+	end := min(l.deadline, l.expiry)
+	return l.Running() && from < end && end <= to
+}
+
 // Busy reports whether a group needs further log entries before it can deliver.
 func (gs *Set) Busy(g *Group) bool { return g.CleaningUp() || gs.Overdue(g, gs.Store.Stamp.Cluster) }
 

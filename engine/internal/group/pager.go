@@ -152,7 +152,7 @@ func (p *pager) evict(c *Chunk) {
 		p.gs.Store.DirtyBytes.Add(int64(len(row)))
 	}
 	p.unlink(c)
-	c.Summary = c.summarize(now, xxhash.Sum64(row))
+	c.Summary = c.summarize(g.shift, now, xxhash.Sum64(row))
 	c.slots, c.notes, c.sizes = nil, nil, nil
 	g.indexed += len(c.Summary.classes) - c.live
 	g.indexSummary(c)

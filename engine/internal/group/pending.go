@@ -75,10 +75,10 @@ func (g *Group) pendingCount() int { return g.tracked - g.ackedAhead - g.deadLet
 
 // isPending reports whether XPENDING would list a message at now: it is leased or released, has not expired, and is not due to be
 // dead-lettered.
-func (g *Group) isPending(l *Lease, now int64) bool {
-	pending := (l.state == Leased || l.state == Released) && l.expiry > now && !g.spent(l, now)
+func (g *Group) isPending(off uint64, l *Lease, now int64) bool {
+	pending := (l.state == Leased || l.state == Released) && l.expiry > now && !g.spent(off, l, now)
 	if pending {
-		g.Observe(l)
+		g.Observe(off, l)
 	}
 	return pending
 }
@@ -110,7 +110,7 @@ func (g *Group) deliveredEarly(off uint64, l *Lease) bool {
 
 // FindID returns the pending entry with that ID, nil if there is none.
 func (g *Group) FindID(id proto.StreamID, now int64) (uint64, *Lease) {
-	return g.findWith(id, func(_ uint64, l *Lease) bool { return g.isPending(l, now) })
+	return g.findWith(id, func(off uint64, l *Lease) bool { return g.isPending(off, l, now) })
 }
 
 // chunkFor returns the index in g.order of the last chunk that starts at or before id, or -1. It assumes that IDs increase with offsets.
@@ -182,7 +182,7 @@ func (g *Group) EachIdleFrom(from proto.StreamID, c *Consumer, idle, now int64, 
 			continue
 		}
 		if !g.scanChunk(ch, start, func(off uint64, l *Lease) bool {
-			return proto.Less(l.streamID, from) || c != nil && l.consumer != c.num || !g.isPending(l, now) || visit(off, l)
+			return proto.Less(l.streamID, from) || c != nil && l.consumer != c.num || !g.isPending(off, l, now) || visit(off, l)
 		}) {
 			return
 		}
@@ -249,9 +249,9 @@ func (g *Group) countAhead() {
 }
 
 // drop removes an acknowledged or deleted entry from the unacknowledged set. One that was delivered
-// ahead of the cursor stays there, marked as acknowledged.
+// ahead of the cursor, or that a seek has yet to replay, stays there, marked as acknowledged.
 func (g *Group) drop(off uint64, l *Lease) {
-	if g.deliveredEarly(off, l) {
+	if g.deliveredEarly(off, l) || g.awaitsSeek(off) && !g.Passed(off, l.dep) {
 		g.ackAhead(off, l)
 		return
 	}

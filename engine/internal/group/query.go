@@ -129,9 +129,9 @@ func (g *Group) countPending(counts map[uint32]uint64, now int64) {
 			}
 		}
 		return true
-	}, func(_ uint64, l *Lease) {
+	}, func(off uint64, l *Lease) {
 		switch {
-		case !g.isPending(l, now):
+		case !g.isPending(off, l, now):
 		case l.Unowned(now):
 			counts[NoConsumer]++
 		default:
@@ -149,7 +149,7 @@ func (g *Group) LastPending(now int64) proto.StreamID {
 		}
 		slots := g.pager.open(c).slots
 		for i := len(slots) - 1; i >= 0; i-- {
-			if g.isPending(&slots[i], now) {
+			if g.isPending(c.offset(&slots[i]), &slots[i], now) {
 				return slots[i].streamID
 			}
 		}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"encoding/binary"
 	"reflect"
 	"slices"
@@ -58,6 +59,9 @@ func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 // Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and both
 // settings must be in the stored form that proto.ResolveSettings returns.
 func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Code, error) {
+	if g.CleaningUp() && g.hasSettings(own, override) {
+		return errs.OK, nil
+	}
 	gs.FinishCleanup(g)
 	var layers *proto.SettingsLayers
 	s := own
@@ -83,6 +87,13 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Cod
 	gs.set(g, s)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
 	return errs.OK, nil
+}
+
+// hasSettings compares encodings, because a restart may turn an empty list into nil.
+func (g *Group) hasSettings(own, override *proto.GroupSettings) bool {
+	current := cmp.Or(g.Override.Layers, &proto.SettingsLayers{Own: g.Settings})
+	wanted := &proto.SettingsLayers{Own: *own, Override: *cmp.Or(override, new(proto.GroupSettings))}
+	return (override == nil) == (g.Override.Layers == nil) && slices.Equal(proto.AppendLayers(nil, current), proto.AppendLayers(nil, wanted))
 }
 
 // set replaces the effective settings. Group.Fold must have run, and s must be in the stored form (proto.ResolveSettings).

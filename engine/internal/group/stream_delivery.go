@@ -113,7 +113,7 @@ func (gs *Set) AppendIdle(offs []uint64, g *Group, c *Chunk, idle int64, limit u
 	}
 	oldest := now
 	g.scanChunk(c, 0, func(off uint64, l *Lease) bool {
-		if g.isPending(l, now) && !g.Topic.Removed(off) {
+		if g.isPending(off, l, now) && !g.Topic.Removed(off) {
 			oldest = min(oldest, l.deliveredAt)
 			if l.IdleAt(at) >= idle && !l.HeldByHTTP(at) {
 				offs = append(offs, off)

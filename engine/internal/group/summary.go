@@ -2,10 +2,12 @@ package group
 
 import (
 	"math"
+	"math/bits"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/topic"
 )
 
 // summary is what stays in memory of an evicted chunk. It is enough to count its entries and find its next deadline, expiry and retry
@@ -18,7 +20,9 @@ type summary struct {
 	hash                              uint64 // hash of the chunk's stored row
 	classes                           []entryClass
 	parkedBytes                       uint64
-	noteBytes                         int32
+	// offsets is a bitmap of the entries, from the word of Chunk.Base on. It is nil for a full chunk.
+	offsets   []uint64
+	noteBytes int32
 	// deliveries is the highest number of deliveries that count against MaxDeliveries, among the chunk's messages whose lease has expired.
 	// If MaxDeliveries is lowered to this value or less, the chunk must be read to dead-letter them.
 	deliveries uint32
@@ -69,9 +73,12 @@ type entryClass struct {
 
 // summarize returns the summary that stays in memory when the chunk is evicted. Lease ends up to now must have been processed. It also
 // recomputes the chunk's consumerBits, oldest and stream ID bounds.
-func (c *Chunk) summarize(now int64, hash uint64) *summary {
+func (c *Chunk) summarize(shift uint8, now int64, hash uint64) *summary {
 	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes()), parkedBytes: c.parkedBytes()}
 	c.consumerBits, c.oldest = 0, now
+	if size := 1 << shift; c.live < size {
+		s.offsets = make([]uint64, max(size>>topic.WordShift, 1))
+	}
 	for i := range c.slots {
 		l := &c.slots[i]
 		if l.state == slotFree {
@@ -79,6 +86,9 @@ func (c *Chunk) summarize(now int64, hash uint64) *summary {
 		}
 		c.extendIDBounds(l.streamID, len(s.classes) == 0)
 		c.noteConsumer(l.consumer)
+		if off := c.offset(l); s.offsets != nil {
+			s.offsets[off>>topic.WordShift-c.Base>>topic.WordShift] |= topic.OffsetBit(off)
+		}
 		s.firstExpiry, s.lastExpiry = min(s.firstExpiry, l.expiry), max(s.lastExpiry, l.expiry)
 		s.coalesced = s.coalesced || l.coalesced
 		k := s.classOf(l)
@@ -103,6 +113,17 @@ func (c *Chunk) summarize(now int64, hash uint64) *summary {
 		}
 	}
 	return s
+}
+
+// markedEntries counts the entries of an evicted chunk whose messages are marked as removed.
+func (g *Group) markedEntries(c *Chunk) (n uint64) {
+	if c.Summary.offsets == nil {
+		return g.Topic.MarksIn(c.Base, g.EndOf(c))
+	}
+	for i, word := range c.Summary.offsets {
+		n += uint64(bits.OnesCount64(word & g.Topic.MarkWord(c.Base+uint64(i)<<topic.WordShift)))
+	}
+	return n
 }
 
 // classOf returns the summary's counter for entries with l's state, deployment and consumer, adding it if needed.

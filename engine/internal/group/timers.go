@@ -173,7 +173,7 @@ func (g *Group) Fold(now int64, limit int) int {
 func (g *Group) foldEntry(off uint64, l *Lease, now int64) {
 	g.beforeFold(off)
 	switch {
-	case g.spent(l, now):
+	case g.spent(off, l, now):
 		g.giveUp(off, l, now, proto.ParkLeaseExpired)
 		return
 	case g.outOfTime(off, l, now):

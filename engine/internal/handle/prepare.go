@@ -9,6 +9,9 @@ import (
 // expiryUnseenMax is the time, in ms, whose expired messages a receive may have to pass unprepared.
 const expiryUnseenMax = 100
 
+// settleMargin is how long, in ms, before the end of a lease its Settle stops waiting. It covers a slow entry and a resend.
+const settleMargin = 5000
+
 // HasLargeIndex calls group.Set.HasLargeIndex.
 func (h *Handle) HasLargeIndex(topic []byte) bool { return h.Shard.Groups.HasLargeIndex(topic) }
 
@@ -40,8 +43,38 @@ func (h *Handle) MustWait(command []byte, topic string, at int64) bool {
 	for _, g := range group.Of(t).ByInc { // map order does not matter
 		switch {
 		case len(info.Group) > 0 && g.Name != string(info.Group), appends && !g.FoldsOnAppend():
-		case g.CleaningUp() && !appends && info.Kind != proto.CmdSettle, h.Shard.Groups.Overdue(g, at):
+		case info.Kind == proto.CmdSettle:
+			return h.Shard.Groups.Overdue(g, at) && !h.nearDeadline(command, g, at)
+		case g.CleaningUp() && !appends, h.Shard.Groups.Overdue(g, at):
 			return true
+		}
+	}
+	return false
+}
+
+// nearDeadline reports whether waiting could cost a Settle one of the leases that it had on arrival.
+func (h *Handle) nearDeadline(settle []byte, g *group.Group, arrived int64) bool {
+	_, r, _ := proto.OpenCommand(settle)
+	var v proto.SettleView
+	v.Parse(&r)
+	for range v.Count {
+		receipt := r.Receipt()
+		if g.LeaseMayEnd(receipt.Offset, arrived, max(arrived, h.Shard.Store.Stamp.Cluster)+settleMargin) {
+			return true
+		}
+	}
+	return false
+}
+
+// MayCleanUp calls group.Set.MayCleanUp for the groups of a topic.
+func (h *Handle) MayCleanUp(topic []byte) bool {
+	h.Shard.Store.Mu.RLock()
+	defer h.Shard.Store.Mu.RUnlock()
+	if t := h.Shard.Topics.ByName[string(topic)]; t != nil {
+		for _, g := range group.Of(t).ByInc { // map order does not matter
+			if h.Shard.Groups.MayCleanUp(g) {
+				return true
+			}
 		}
 	}
 	return false

@@ -43,6 +43,34 @@ func (l *Ledger) MarkOne(off uint64) {
 	}
 }
 
+// Unmark undoes MarkOne. It reports false if no credit covers the offset.
+func (l *Ledger) Unmark(off uint64) bool {
+	i := sort.Search(len(l.Credits), func(i int) bool { return l.Credits[i].To > off })
+	rest := Credit{From: off + 1, To: off + 1}
+	switch {
+	case off < l.Low:
+		rest.To, l.Low = l.Low, off
+	case i == len(l.Credits) || off < l.Credits[i].From:
+		return false
+	default:
+		c := &l.Credits[i]
+		if c.full() {
+			rest.To, c.To, c.N = c.To, off, off-c.From
+		} else {
+			c.N--
+		}
+		if c.N == 0 {
+			l.Credits = slices.Delete(l.Credits, i, i+1)
+		} else {
+			i++
+		}
+	}
+	if rest.N = rest.To - rest.From; rest.N > 0 {
+		l.insert(i, rest)
+	}
+	return true
+}
+
 // Add marks n offsets in [from, to) as received or counted as lost. The range must lie after all existing ranges.
 func (l *Ledger) Add(from, to, n uint64) {
 	switch c := (Credit{from, to, n}); {

@@ -38,3 +38,18 @@ func TestLedgerNeverOvercounts(t *testing.T) {
 		t.Errorf("counted %d in total, want %d", counted, missed)
 	}
 }
+
+func TestUnmarkUndoesMarkOne(t *testing.T) {
+	const size = 2000
+	l := Ledger{Low: size}
+	for n, off := range rand.New(rand.NewPCG(1, 2)).Perm(size) {
+		credited := l.Unmark(uint64(off))
+		in := proto.NewReader(l.Append(nil))
+		if decoded := Parse(&in); !credited || !in.Done() || decoded.Unaccounted(size) != uint64(n+1) {
+			t.Fatalf("after %d offsets, the last of them %d: %v", n+1, off, l)
+		}
+	}
+	if credited := l.Unmark(0); credited {
+		t.Error("an empty ledger had a credit")
+	}
+}

@@ -264,7 +264,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		if l == nil || l.Due() > at {
 			break
 		}
-		g.Observe(l)
+		g.Observe(off, l)
 		if !c.NoAck && !gs.HasRoomForRetry(g) {
 			return true, nil
 		}

@@ -83,6 +83,14 @@ func (t *Topic) Removed(off uint64) bool {
 	return c != nil && c.has(off&store.ChunkMask)
 }
 
+// MarkWord returns the removal marks of the 64 aligned offsets that include off.
+func (t *Topic) MarkWord(off uint64) uint64 {
+	if c := t.Marks[off>>store.ChunkShift]; c != nil {
+		return c.bits[off&store.ChunkMask>>WordShift]
+	}
+	return 0
+}
+
 // MarksIn counts the offsets marked as removed in [from, to).
 func (t *Topic) MarksIn(from, to uint64) uint64 {
 	if t.marked == 0 || from >= to {
