@@ -10,6 +10,8 @@ type Indexes interface {
 	MentionsLargeIndex(command []byte) bool
 	// BusyTopics returns the topics whose commands need MustWait at a cluster time. It usually takes no lock.
 	BusyTopics(now int64) []string
+	// MayCleanUp reports whether a change to one of a topic's groups could continue in later log entries.
+	MayCleanUp(topic []byte) bool
 	// MustWait reports whether an encoded command, which arrived at a cluster time, should follow further log entries.
 	MustWait(command []byte, topic string, at int64) bool
 	// Preparation returns nil if an encoded receive may be proposed, and otherwise a command to apply before asking again. now is

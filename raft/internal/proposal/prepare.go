@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -25,6 +26,8 @@ type preparer struct {
 	// reorders counts the proposed commands that may change a delivery order, and applied those that are known to be applied.
 	reorders uint64
 	applied  atomic.Uint64
+	// changed has the topics in which a command that may be unapplied could begin a cleanup, with its place in that count.
+	changed map[string]uint64
 
 	// These belong to the entry that is being built. steps has the wanted steps by their encoding.
 	busy  []string // topics
@@ -36,23 +39,52 @@ type preparer struct {
 
 // beginEntry precedes the calls of hold for an entry.
 func (p *preparer) beginEntry() {
+	// An applied change leaves changed before busy is read, so that one of the two has it.
+	maps.DeleteFunc(p.changed, func(_ string, n uint64) bool { return n <= p.applied.Load() })
 	if p.indexes != nil {
 		p.busy = p.indexes.BusyTopics(p.now())
 	}
 }
 
+// changesGroup reports whether a command may seek a group of its topic, or change the group's settings.
+func changesGroup(o *command.Op) bool {
+	return o.Kind == engine.CmdGroupSet || o.Kind == engine.CmdGroupOverride || o.Kind == seal.CommandKind
+}
+
+// finishesCleanup reports whether a command may do all the remaining steps of a cleanup in its topic.
+func finishesCleanup(o *command.Op) bool {
+	return changesGroup(o) || o.Kind == engine.CmdHold || o.Kind == engine.CmdParked
+}
+
+// noteChange records a command that is being proposed, if it could begin a cleanup.
+func (p *preparer) noteChange(o *command.Op) {
+	if !changesGroup(o) || !p.indexes.MayCleanUp(o.Topic) {
+		return
+	}
+	if p.changed == nil {
+		p.changed = map[string]uint64{}
+	}
+	p.reorders++
+	p.changed[string(o.Topic)] = p.reorders
+}
+
 // stepBefore returns the step for which a command must wait, or nil.
 func (p *preparer) stepBefore(o *command.Op) engine.Command {
+	if finishesCleanup(o) && p.changed[string(o.Topic)] != 0 {
+		return &engine.Tick{}
+	}
 	indexed := (o.Is(command.Leases) || o.Kind == engine.CmdHold) && p.indexes.HasLargeIndex(o.Topic)
 	if !indexed && len(p.busy) == 0 {
 		return nil
 	}
 	// A command would starve if it waited for every slow entry, every change, or what expires meanwhile.
 	arrived, first := p.now(), o.PreparedUntil == 0
+	// A repeated attempt cannot be deferred: only its entry can tell what an earlier one did.
+	late := !first && o.Repeat && arrived > o.PreparedUntil
+	if late && !finishesCleanup(o) {
+		return nil
+	}
 	if !first {
-		if o.Repeat && arrived > o.PreparedUntil {
-			return nil // only its entry can tell what an earlier attempt did
-		}
 		arrived = o.PreparedUntil - preparationMax
 	}
 	for _, topic := range p.busy {
@@ -62,7 +94,7 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 		}
 	}
 	switch {
-	case !indexed:
+	case !indexed, late:
 		return nil
 	case first:
 		return p.indexes.Preparation(o.Bytes, arrived, p.applied.Load() != p.reorders)
@@ -84,6 +116,7 @@ func (p *preparer) hold(o *command.Op) bool {
 	step := p.stepBefore(o)
 	if step == nil {
 		o.PreparedUntil = 0
+		p.noteChange(o)
 		return false
 	}
 	if p.steps == nil {

@@ -175,3 +175,43 @@ func TestCommandsWaitForACleanup(t *testing.T) {
 		}
 	}
 }
+
+// largeGroup is in topic "t".
+type largeGroup struct {
+	handle.Indexes
+	busy []string
+}
+
+func (*largeGroup) HasLargeIndex([]byte) bool           { return false }
+func (*largeGroup) MayCleanUp(topic []byte) bool        { return string(topic) == "t" }
+func (g *largeGroup) BusyTopics(int64) []string         { return g.busy }
+func (*largeGroup) MustWait([]byte, string, int64) bool { return true }
+
+func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
+	for _, kind := range []engine.Kind{engine.CmdHold, engine.CmdGroupSet, engine.CmdGroupOverride, engine.CmdParked} {
+		g, now := &largeGroup{}, int64(0)
+		p := &preparer{indexes: g, now: func() int64 { return now }, enqueue: func(*command.Op) {}}
+		op := func(kind engine.Kind, topic string) *command.Op {
+			return &command.Op{Request: command.Request{Kind: kind, Topic: []byte(topic)}, Repeat: true}
+		}
+		for _, o := range []*command.Op{op(engine.CmdGroupSet, "t"), op(engine.CmdGroupSet, "small"), op(kind, "small")} {
+			if held := p.hold(o); held {
+				t.Fatalf("command %v of topic %s waits", o.Kind, o.Topic)
+			}
+		}
+		o := op(kind, "t")
+		for ; now < 2*preparationMax; now += 500 {
+			p.beginEntry()
+			if held := p.hold(o); !held {
+				t.Fatalf("command %v was proposed after %d ms", kind, now)
+			}
+			g.busy = []string{"t"}
+			p.endEntry().End(command.Outcome{})
+		}
+		g.busy = nil
+		p.beginEntry()
+		if held := p.hold(o); held {
+			t.Errorf("command %v waits after the cleanup", kind)
+		}
+	}
+}
