@@ -14,6 +14,7 @@ import (
 
 // CheckInvariants asserts the invariants of groups and of what they share.
 func (gs *Set) CheckInvariants(assert func(bool, string, ...any)) {
+	defer gs.Store.RowsRead.Store(gs.Store.RowsRead.Load()) // tests bound the reads of a log entry
 	held, leases, slots := 0, 0, 0
 	for _, t := range gs.Topics.ByInc {
 		for _, g := range Of(t).ByInc {
