@@ -44,7 +44,7 @@ func (f *fixture) receive() (offs []uint64) {
 			f.g.DropIndexes()
 		}
 		v := &proto.ReceiveView{Max: 1, Visibility: 60_000}
-		ds, err := Receive(f.gs, f.g, v, nil, 1, &proto.ReplyBudget{Left: proto.AnswerBytes})
+		ds, err := Receive(f.gs, f.g, v, nil, 1, &proto.ReplyBudget{Left: proto.AnswerBytes}, new(f.gs.SkipBudgetOf(f.g)))
 		if f.Must(err); len(ds) == 0 {
 			return offs
 		}
