@@ -45,6 +45,9 @@ type candidateSet struct {
 	// firsts has the deployment of each candidate that is its deployment's first. It is empty while all are of dep.
 	firsts spill.Tree[place, uint64]
 	dep    uint64
+	// front caches the result of firstOf, which every delivery needs, while hasFront is set.
+	front    candidate
+	hasFront bool
 }
 
 func (s *candidateSet) usePool(p *spill.Pool) { s.all.Pool, s.firsts.Pool = p, p }
@@ -52,6 +55,7 @@ func (s *candidateSet) usePool(p *spill.Pool) { s.all.Pool, s.firsts.Pool = p, p
 func (s *candidateSet) mixed() bool { return s.firsts.Len() > 0 }
 
 func (s *candidateSet) clear() {
+	s.hasFront = false
 	s.all.Clear()
 	s.firsts.Clear()
 }
@@ -72,6 +76,7 @@ func (s *candidateSet) add(c candidate) {
 		}
 	}
 	s.all.Put(c.candidateID, c.candidateOf)
+	s.hasFront = false
 }
 
 // addAll adds undelivered messages, which are in log order.
@@ -91,6 +96,7 @@ func (s *candidateSet) addAll(entries []entry) {
 }
 
 func (s *candidateSet) remove(id candidateID) {
+	s.hasFront = s.hasFront && s.front.candidateID != id
 	if _, had := s.all.Delete(id); !had || !s.mixed() {
 		return
 	}
@@ -106,8 +112,11 @@ func (s *candidateSet) listFirst(dep uint64) {
 }
 
 func (s *candidateSet) firstOf(dep uint64) (candidate, bool) {
-	id, of, ok := s.all.Ceiling(candidateID{dep: dep})
-	return candidate{id, of}, ok && id.dep == dep
+	if !s.hasFront || s.front.dep != dep {
+		id, of, ok := s.all.Ceiling(candidateID{dep: dep})
+		s.front, s.hasFront = candidate{id, of}, ok && id.dep == dep
+	}
+	return s.front, s.hasFront
 }
 
 // deployments visits the deployments of a scope that may have candidates, in the order of their first ones.

@@ -25,7 +25,7 @@ type hotQueue struct {
 }
 
 func (x *Index) newQueueTable() *queueTable {
-	hot := x.gs.KeyCache(func() any { return make(hotQueues, 1<<bits.Len(uint(x.few()))) }).(hotQueues)
+	hot := x.gs.KeyCache(func() any { return make(hotQueues, 2<<bits.Len(uint(x.few()))) }).(hotQueues)
 	t := &queueTable{hot: hot, salt: x.g.Inc * goldenRatio}
 	t.tree.Pool = x.backlog.pool
 	return t
@@ -65,7 +65,7 @@ func (t *queueTable) read(key uint64, queues []keyQueue) []keyQueue {
 		return id.key == key
 	})
 	// In a larger tree, the write-back would often have to read its page again.
-	if len(queues) == 1 && queues[0].head != none && t.Len() <= 2*len(t.hot) {
+	if len(queues) == 1 && queues[0].head != none && t.Len() <= len(t.hot) {
 		s.evict()
 		*s = hotQueue{table: t, queueID: queues[0].queueID, state: queues[0].queueState}
 	}
