@@ -59,7 +59,9 @@ func (f coldFile) WriteAt(p []byte, at int64) (int, error) {
 
 // smallNode has the budgets of a node with 512 MiB.
 func smallNode(b *testing.B, fs vfs.FS) Options {
-	return Options{Dir: b.TempDir(), FS: fs, CacheBytes: 32 << 20, RecentBytes: 16 << 20, Spawn: beside}
+	var background sync.WaitGroup
+	b.Cleanup(background.Wait)
+	return Options{Dir: b.TempDir(), FS: fs, CacheBytes: 32 << 20, RecentBytes: 16 << 20, Spawn: background.Go}
 }
 
 // BenchmarkKeyedStall reports how long each action on a backlog of b.N ordered messages holds up a publish to another topic.

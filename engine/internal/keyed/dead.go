@@ -51,6 +51,9 @@ func (x *Index) reindexes(s *segment) bool {
 	return s.replacement != nil || dense && x.deadRun > size>>max(13-3*s.reindexed, 4)
 }
 
+// offersMax bounds the messages of a step of reindex while many keys are active, because each may cost a read.
+const offersMax = 32
+
 // reindex does one step of replacing a segment's contents by the undelivered messages of its part of the log.
 func (x *Index) reindex(s *segment) {
 	if s.replacement == nil {
@@ -59,19 +62,23 @@ func (x *Index) reindex(s *segment) {
 		x.backlog.filter(s.replacement, max(s.messages.Len(), 1))
 	}
 	live, off, end := newBatch(), max(s.replaced, x.backlog.floor.offset()), s.last.offset()+1
-	for work := x.few() + 1; off < end && work > 0; x.gs.Pager.TrimInApply() {
-		b, err := x.gs.Topics.BlockFor(x.g.Topic, off)
+	room := x.few() + 1
+	if x.queues.Len() > room {
+		room = min(room, offersMax)
+	}
+	for until := x.scanned + stepVisits; off < end && len(live.entries) < room && x.scanned < until; x.gs.Pager.TrimInApply() {
+		b, i, err := x.gs.Topics.FirstLive(x.g.Topic, x.hint, off, x.gs.Store.Stamp.Cluster, false)
 		if store.MustRead(err); b == nil {
 			off = end
 			break
 		}
-		for off = max(off, b.Base); off < min(b.End(), end) && b.LastExpiry > x.gs.Store.Stamp.Cluster; off++ {
+		x.hint, x.scanned = b, x.scanned+blockWork
+		for off = b.Base + uint64(i); off < min(b.End(), end) && len(live.entries) < room; off++ {
 			if i := uint32(off - b.Base); x.undelivered(b, i) {
 				live.add(queueOf(b, i), b, i)
 			}
+			x.scanned++
 		}
-		off, work = b.End(), work-int(b.Count)-blockWork
-		x.scanned += int64(b.Count) + blockWork
 	}
 	if len(live.entries) > 0 {
 		x.insert(s.replacement, live)

@@ -16,6 +16,8 @@ import (
 const (
 	// prepareWait bounds the time for which one step waits for the spill file.
 	prepareWait = 20 * time.Millisecond
+	// prepareReads bounds its reads, each of which also writes a page.
+	prepareReads = 512
 	// leadLife is how long, in ms, a lead is trusted although messages expire.
 	leadLife = 1000
 	// leadsMax bounds Index.leads.
@@ -68,7 +70,7 @@ func (x *Index) length(l *lead) int {
 // advance spends one step on updating the index and on extending a scope's lead to that many keys. It reports whether that was enough.
 func (x *Index) advance(scope uint64, keys int) bool {
 	now := x.gs.Store.Stamp.Cluster
-	b := x.budgetOf(spill.Work{Visits: int64(max(x.backlog.size/2, stepVisits)), Reads: stepVisits, Waited: prepareWait})
+	b := x.budgetOf(spill.Work{Visits: int64(max(x.backlog.size/4, stepVisits)), Reads: prepareReads, Waited: prepareWait})
 	done := x.g.Fold(now, stepEvents) < stepEvents && x.update(&b)
 	l := x.leadOf(scope)
 	if done && scope != byID {
