@@ -146,11 +146,27 @@ func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
 	want(t, "pending entries", l.backlogGroup().Unacked(), 10)
 }
 
-func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
+// openExpiringRetries returns 70,000 retries that become dead letters in a minute.
+func openExpiringRetries(t *testing.T) backlogLog {
 	l := openBacklog(t, feature.Max, Options{residentSlots: -1}, GroupSettings{Park: true, MaxDeliveries: 5})
 	for range 70 {
 		l.fail(1000, time.Minute, 59*time.Second)
 	}
+	return l
+}
+
+func TestQueryFirstFoldsAnOverdueGroup(t *testing.T) {
+	l := openExpiringRetries(t)
+	l.pass(2 * time.Minute)
+	l.apply(&Tick{})
+	want(t, "dead letters", l.info().Parked, 70_000)
+	if left := l.backlogGroup().Unacked(); left > 25_000 {
+		t.Errorf("the query had to read %d retries in one step", left)
+	}
+}
+
+func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
+	l := openExpiringRetries(t)
 	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
 	l.apply(receive)
 	h, g := l.e.Integrity().(*handle.Handle), l.backlogGroup()
