@@ -159,8 +159,8 @@ func TestDebounceModel(t *testing.T) {
 }
 
 func runDebounceModel(t *testing.T, r *rand.Rand) {
-	o := Options{MemTableBytes: 1 << 20, indexBytes: 4 << 10}
-	l, steady := openTest(t, o), openTest(t, o) // steady makes no checkpoint
+	o := Options{MemTableBytes: 1 << 20, indexBytes: 4 << 10, CheckpointDirtyBytes: 1} // checkpoints postpone most rewrites
+	l, steady := openTest(t, o), openTest(t, o)                                        // steady makes no checkpoint
 	defer l.close()
 	defer steady.close()
 	l.initLevel(feature.Level8)
@@ -179,6 +179,9 @@ func runDebounceModel(t *testing.T, r *rand.Rand) {
 		}
 		if r.IntN(6) == 0 {
 			l.interrupt(r, o)
+			if rowCount(t, l.e, store.RowSettled) > 0 {
+				seen["postponed"]++
+			}
 			for _, en := range l.entries[len(steady.entries):] {
 				steady.append(en)
 			}
@@ -192,12 +195,14 @@ func runDebounceModel(t *testing.T, r *rand.Rand) {
 			t.Fatalf("at step %d", step)
 		}
 	}
-	want(t, fmt.Sprint("cases in ", seen), len(seen), 6)
+	want(t, fmt.Sprint("cases in ", seen), len(seen), 7)
 	l.pass(2 * time.Hour)
-	l.apply(&Tick{})
-	l.checkpoint()
+	for range 2 {
+		l.apply(&Tick{})
+		l.checkpoint()
+	}
 	want(t, "indexed after the expiry", l.e.shard.Delays.Debounced(), 0)
-	want(t, "rows", rowCount(t, l.e, store.RowReplaced, store.RowDue, store.RowStaged, store.RowStagedIndex, store.RowChange), 0)
+	want(t, "rows", rowCount(t, l.e, store.RowReplaced, store.RowSettled, store.RowDue, store.RowStaged, store.RowStagedIndex, store.RowChange), 0)
 }
 
 // interrupt makes a checkpoint, restarts with the rows of later entries on disk, or continues on a node that has installed a snapshot.

@@ -2,7 +2,9 @@ package engine
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strconv"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func debounced(body, key string, delay, maxWait time.Duration) NewMessage {
@@ -63,15 +66,16 @@ func (l *testLog) storyOf(topic string, id MessageID) Story {
 	return *a.Story
 }
 
-// addDebounceVectors adds the rows of a series whose second message was rescheduled.
+// addDebounceVectors adds the rows of a series whose second message was rescheduled, and of one whose rewrite was postponed.
 func addDebounceVectors(t testing.TB, out map[string][]byte) {
-	l := openTest(t, Options{})
+	l := openTest(t, Options{CheckpointDirtyBytes: 1})
 	defer l.close()
 	l.initLevel(feature.Level8)
 	p := l.do(&Publish{Topic: "t", Messages: slices.Repeat([]NewMessage{debounced("x", "k", time.Second, time.Minute)}, 2)}).Published
 	l.do(&Delayed{Topic: "t", ID: p.ID(1), Delay: time.Minute})
+	l.do(edits("a1", "a2"))
 	l.checkpoint()
-	for _, kind := range []byte{store.RowDue, store.RowChange, store.RowReplaced, store.RowDebounce} {
+	for _, kind := range []byte{store.RowDue, store.RowChange, store.RowReplaced, store.RowDebounce, store.RowSettled} {
 		if err := l.e.shard.Store.Scan(kind, func(key, row []byte) error {
 			out[fmt.Sprintf("row %c %x debounced", kind, key[1:])] = slices.Clone(row)
 			return nil
@@ -145,6 +149,36 @@ func TestLargeMessageReplacesAtItsCommit(t *testing.T) {
 	l.do(edits("a2"))
 	l.pass(time.Second)
 	want(t, "delivered", fmt.Sprint(l.consumeOrdered("t")), "[a2]")
+}
+
+func TestReplacementsBesideCheckpoints(t *testing.T) {
+	const keys, batch = 400, 20
+	l := openBacklog(t, feature.Level8, Options{CheckpointDirtyBytes: 1, MemTableBytes: 1 << 20}, GroupSettings{})
+	r, last := rand.New(rand.NewPCG(testenv.Seed(t), 8)), map[int]string{}
+	for range 20 {
+		done := make(chan error)
+		go func() {
+			_, err := l.e.Checkpoint()
+			done <- err
+		}()
+		for range 10 {
+			p := &Publish{Topic: "t"}
+			for range batch {
+				key := r.IntN(keys)
+				last[key] = fmt.Sprint(r.Uint64())
+				p.Messages = append(p.Messages, debounced(last[key], strconv.Itoa(key), time.Second, 0))
+			}
+			l.apply(p)
+			runtime.Gosched()
+		}
+		want(t, "checkpoint", <-done, nil)
+	}
+	l.close()
+	l.open()
+	l.pass(time.Second)
+	got := l.consumeOrdered("t")
+	slices.Sort(got)
+	want(t, "only the last of each key", slices.Equal(got, slices.Sorted(maps.Values(last))), true)
 }
 
 // BenchmarkDebounce applies batches of 100 delayed messages, with their checkpoints. An operation is a message.

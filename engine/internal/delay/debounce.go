@@ -167,7 +167,7 @@ func (dq *Set) BuildDebounceIndex() (err error) {
 	defer rows.Close(&err)
 	for ok := rows.First(); ok; ok = rows.Next() {
 		at := store.DueOf(rows.Key())
-		runs, err := block.ParseRuns(store.RowDue, at.Index, rows.Value())
+		runs, err := dq.RunsOf(store.RowDue, at.Topic, at.Index, rows.Value())
 		if err != nil {
 			return err
 		}

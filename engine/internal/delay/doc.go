@@ -6,7 +6,7 @@
 // due time, topic and Raft index. The topic gets a block that refers to them, and rows that map their IDs to offsets (RowPlace); payloads
 // are not read or copied.
 //
-// Rescheduled messages are tracked in memory and checkpointed. The next checkpoint removes from the rows any message that was cancelled, or
+// Rescheduled messages are tracked in memory and checkpointed. A checkpoint removes from the rows any message that was cancelled, or
 // that became deliverable before its original due time.
 //
 // A message with a debounce key cancels the newest delayed one with that key, unless it is due. The key is stored in the message's own rows.

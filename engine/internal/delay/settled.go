@@ -2,9 +2,12 @@ package delay
 
 import (
 	"cmp"
+	"encoding/binary"
+	"math"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/internal/store"
 )
 
 // settledDelays holds, by topic and Raft index, the cancelled or rescheduled messages that must not become deliverable at their original
@@ -15,6 +18,42 @@ type settledDelays map[uint64]map[uint64]*settledEntry
 type settledEntry struct {
 	positions []uint32
 	dues      []int64
+	stored    bool // a checkpoint has written a store.RowSettled for the entry
+}
+
+func (e *settledEntry) appendRow(b []byte) []byte {
+	b = binary.AppendUvarint(append(b, store.RowVersion), uint64(len(e.positions)))
+	for _, pos := range e.positions {
+		b = binary.AppendUvarint(b, uint64(pos))
+	}
+	b = binary.AppendUvarint(b, uint64(len(e.dues)))
+	for _, due := range e.dues {
+		b = binary.AppendUvarint(b, uint64(due))
+	}
+	return b
+}
+
+func (s *settledDelays) load(key, row []byte) error {
+	topic, _ := store.KeyPart(key, 0)
+	index, _ := store.KeyPart(key, 1)
+	r, e := store.ReadRow(store.RowSettled, row), new(settledEntry)
+	for range r.Count(1) {
+		e.positions = append(e.positions, uint32(r.UpTo(math.MaxUint32)))
+	}
+	for range r.Count(1) {
+		e.dues = append(e.dues, int64(r.UpTo(1<<61)))
+	}
+	s.addStored(topic, index, e)
+	return r.Err()
+}
+
+// addStored adds the messages that a checkpoint has stored for a log entry. It keeps e.
+func (s *settledDelays) addStored(topic, index uint64, e *settledEntry) {
+	if since := (*s)[topic][index]; since != nil {
+		e.positions, e.dues = addSorted(e.positions, since.positions...), addSorted(e.dues, since.dues...)
+	}
+	e.stored = true
+	putByTopic(s, topic, index, e)
 }
 
 func (s *settledDelays) add(k MessageRef, due int64) {
@@ -26,9 +65,11 @@ func (s *settledDelays) add(k MessageRef, due int64) {
 	e.positions, e.dues = addSorted(e.positions, k.Pos), addSorted(e.dues, due)
 }
 
-func addSorted[T cmp.Ordered](set []T, v T) []T {
-	if i, found := slices.BinarySearch(set, v); !found {
-		return slices.Insert(set, i, v)
+func addSorted[T cmp.Ordered](set []T, values ...T) []T {
+	for _, v := range values {
+		if i, found := slices.BinarySearch(set, v); !found {
+			set = slices.Insert(set, i, v)
+		}
 	}
 	return set
 }

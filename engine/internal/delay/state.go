@@ -31,6 +31,8 @@ type Set struct {
 	removedChanges   []MessageRef
 	Moved            movedHeap
 	Settled, Leaving settledDelays
+	// postponed lists the entries of Leaving whose rows the running checkpoint does not rewrite. CheckpointMu guards it.
+	postponed []topic.DelayedEntry
 	// cachedEntry and cachedRuns cache the last lookup of a log entry's delayed messages: the entry, and the result.
 	cachedEntry topic.DelayedEntry
 	cachedRuns  []block.RefRun
@@ -54,13 +56,13 @@ type Set struct {
 func (dq *Set) Reset() {
 	dq.Changes, dq.removedChanges, dq.Moved, dq.Settled, dq.Leaving = delayChanges{}, nil, nil, nil, nil
 	dq.cachedEntry, dq.cachedRuns, dq.DelayNext = topic.DelayedEntry{}, nil, order.Never
-	dq.debounced, dq.totals, dq.newReplaced = nil, debounceTotals{}, nil
+	dq.debounced, dq.totals, dq.newReplaced, dq.postponed = nil, debounceTotals{}, nil, nil
 }
 
 // Load reads the cancellations and reschedules of the last checkpoint.
 func (dq *Set) Load(scan store.ScanFunc) error {
 	dq.DelayNext = 0
-	return cmp.Or(scan(store.RowDebounce, dq.totals.load), scan(store.RowChange, dq.loadChange))
+	return cmp.Or(scan(store.RowDebounce, dq.totals.load), scan(store.RowSettled, dq.Settled.load), scan(store.RowChange, dq.loadChange))
 }
 
 // Save writes the changed cancellations and reschedules, and deletes the due-time index rows that were processed since the last checkpoint.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/block"
@@ -13,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/internal/feature"
 )
 
 // BeginCheckpoint hands the cancelled and rescheduled messages to a checkpoint, which removes them
@@ -22,17 +24,30 @@ func (dq *Set) BeginCheckpoint() []MessageRef {
 	return dq.removedChanges
 }
 
-// EndCheckpoint forgets those messages, and the cached row, once the checkpoint is durable.
+// EndCheckpoint forgets those messages, and the cached row, once the checkpoint is durable. Those that it has postponed
+// are left for the next.
 func (dq *Set) EndCheckpoint() {
+	for _, x := range dq.postponed {
+		if t := dq.Topics.ByInc[x.Topic]; t != nil && !t.PurgedDelayed(x.Index, math.MaxUint32) {
+			dq.Settled.addStored(x.Topic, x.Index, dq.Leaving[x.Topic][x.Index])
+		}
+	}
+	dq.postponed = nil
 	dq.Leaving, dq.cachedEntry, dq.cachedRuns = nil, topic.DelayedEntry{}, nil
 }
 
 // ScheduleCompaction makes the next Compact measure the garbage, after a range deletion.
 func (dq *Set) ScheduleCompaction() { dq.purged = true }
 
+// rewriteBytesPerMessage is the size of a rewritten row, for each message removed from it, up to which the rewrite is never postponed.
+const rewriteBytesPerMessage = 16
+
 // RemoveCancelledRows rewrites the rows of delayed messages to omit the cancelled and rescheduled ones (Set.Leaving), which memory no
 // longer tracks after this checkpoint. A row of the due-time index is kept even if it becomes empty, because every node must process the
 // same rows.
+//
+// A few scattered cancellations can touch every row. From feature level 8 the batch therefore has a budget, beyond which costly
+// rewrites are postponed, and only the positions are stored.
 func (dq *Set) RemoveCancelledRows(batch lsm.Batch, s *store.State) (err error) {
 	defer dq.Store.RecoverCorruption(&err)
 	if len(dq.Leaving) == 0 {
@@ -42,31 +57,59 @@ func (dq *Set) RemoveCancelledRows(batch lsm.Batch, s *store.State) (err error) 
 	defer staged.Close(&err)
 	due := dq.Store.Cursor(dq.Store.Key(store.RowDue), dq.Store.KeyEnd(store.RowDue))
 	defer due.Close(&err)
-	var row []byte
-	rewrite := func(c *store.Cursor, kind byte, topic, index uint64, key []byte) error {
-		runs, err := runsAt(c, kind, index, key)
-		if err == nil && len(runs) > 0 { // an empty list means that the row of delayed messages has expired and was deleted
-			row = block.AppendRuns(row[:0], runs[0].Cluster, runs[0].Wall, dq.Leaving.without(topic, runs))
-			_ = batch.Set(key, row, nil) // a write to an in-memory batch cannot fail
-		}
-		return err
-	}
-	for _, topic := range order.SortedKeys(dq.Leaving) {
-		for _, index := range order.SortedKeys(dq.Leaving[topic]) {
-			if err := rewrite(&staged, store.RowStagedIndex, topic, index, dq.Store.Key(store.RowStagedIndex, topic, index)); err != nil {
+	full := batch.Len() + int(dq.Store.Config.CheckpointDirtyBytes/2)
+	for _, inc := range order.SortedKeys(dq.Leaving) {
+		for _, index := range order.SortedKeys(dq.Leaving[inc]) {
+			x, e := topic.DelayedEntry{Topic: inc, Index: index}, dq.Leaving[inc][index]
+			row, err := dq.rewritten(&staged, dq.Store.Key(store.RowStagedIndex, inc, index), x)
+			if err != nil {
 				return err
 			}
-			for _, at := range dq.Leaving[topic][index].dues {
-				if !s.Matured.Before(store.DueKey{Due: at, Topic: topic, Index: index}) {
-					continue
-				}
-				if err := rewrite(&due, store.RowDue, topic, index, dq.Store.Key(store.RowDue, uint64(at), topic, index)); err != nil {
-					return err
-				}
+			if s.Level >= feature.Level8 && batch.Len() > full && len(row) > rewriteBytesPerMessage*len(e.positions) {
+				dq.Store.Put(batch, e.appendRow(row[:0]), store.RowSettled, inc, index)
+				dq.postponed = append(dq.postponed, x)
+				continue
+			}
+			if row != nil {
+				dq.Store.Put(batch, row, store.RowStagedIndex, inc, index)
+			}
+			if e.stored {
+				_ = batch.Delete(dq.Store.Key(store.RowSettled, inc, index), nil) // a write to an in-memory batch cannot fail
+			}
+			if err := dq.rewriteDue(batch, &due, x, s); err != nil {
+				return err
 			}
 		}
 	}
 	return nil
+}
+
+// rewriteDue rewrites the rows of log entry x in the due-time index that checkpoint s has not processed.
+func (dq *Set) rewriteDue(batch lsm.Batch, rows *store.Cursor, x topic.DelayedEntry, s *store.State) error {
+	for _, due := range dq.Leaving[x.Topic][x.Index].dues {
+		if !s.Matured.Before(store.DueKey{Due: due, Topic: x.Topic, Index: x.Index}) {
+			continue
+		}
+		key := dq.Store.Key(store.RowDue, uint64(due), x.Topic, x.Index)
+		row, err := dq.rewritten(rows, key, x)
+		if err != nil {
+			return err
+		}
+		if row != nil {
+			_ = batch.Set(key, row, nil)
+		}
+	}
+	return nil
+}
+
+// rewritten returns a row of log entry x without the messages in Leaving, or nil if the row is already empty or deleted.
+func (dq *Set) rewritten(rows *store.Cursor, key []byte, x topic.DelayedEntry) ([]byte, error) {
+	runs, err := runsAt(rows, key[0], x.Index, key)
+	if err != nil || len(runs) == 0 {
+		return nil, err
+	}
+	left := dq.Leaving.without(x.Topic, runs)
+	return block.AppendRuns(make([]byte, 0, 64*len(left)), runs[0].Cluster, runs[0].Wall, left), nil
 }
 
 // runsAt returns the delayed messages in the row with that key, or nil if the row does not exist.

@@ -29,6 +29,7 @@ const (
 	RowPlace        = 'R' // topic, raft index, position -> offsets of delayed messages that became due; written once
 	RowChange       = 'J' // topic, raft index, position -> a rescheduled or cancelled delayed message; checkpoint
 	RowReplaced     = 'e' // topic, raft index, later raft index -> the debounced messages that it replaced; written once, from level 8
+	RowSettled      = 'c' // topic, raft index -> cancelled messages that are still in their rows; checkpoint, from level 8, not replicated
 	RowDebounce     = 'b' // summary of the debounced publishes; checkpoint, from feature level 8
 	RowPosting      = 'B' // topic, deployment, base offset -> raft index, expiry; written once
 	RowKept         = 'p' // topic, offset -> copy of a dead letter that outlives its block; checkpoint, not replicated
@@ -50,7 +51,7 @@ const (
 
 // TopicRows are the kinds whose key begins with a topic.
 var TopicRows = []byte{RowBlock, RowByIndex, RowByStream, RowTopic, RowGroup, RowChunk, RowFloor, RowStaged, RowStagedIndex, RowPlace, RowPart, RowPosting, RowKept,
-	RowKeptID, RowTurn, RowBucket, RowMarks, RowConsumer, RowReplaced}
+	RowKeptID, RowTurn, RowBucket, RowMarks, RowConsumer, RowReplaced, RowSettled}
 
 // RowVersion is the first byte of most rows' values.
 const RowVersion = 1

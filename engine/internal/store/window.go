@@ -40,7 +40,7 @@ func (st *Store) Windows(bytes int) ([]Window, error) {
 func (st *Store) scanBounds(kind byte) (from, to []byte) {
 	if w := st.Window; w != nil {
 		switch kind {
-		case RowTopic, RowMarks, RowFloor, RowKept, RowKeptID, RowChange, RowGroup, RowConsumer, RowChunk, RowBucket, RowTurn:
+		case RowTopic, RowMarks, RowFloor, RowKept, RowKeptID, RowChange, RowSettled, RowGroup, RowConsumer, RowChunk, RowBucket, RowTurn:
 			return st.Key(kind, w.From), st.Key(kind, w.To)
 		}
 	}

@@ -10,13 +10,13 @@ import (
 	api "tercet.dev/tercet/internal/app/client"
 )
 
-// debounce publishes n messages with that many keys before a restart, and as many after it.
+// debounce publishes n messages with that many keys before a restart, and a million after it.
 func debounce(t *testing.T, n, keys int) {
 	q := startQueue(t, 1, "{}")
 	edit := func(i int) api.Message { return api.Message{DebounceKey: strconv.Itoa(i % keys), Delay: time.Hour} }
 	q.publish(n, edit)
 	q.restart()
-	q.publish(n, func(i int) api.Message { return edit(7919 * i) }) // a prime scatters the replacements over the stored batches
+	q.publish(1_000_000, func(i int) api.Message { return edit(7919 * i) }) // a prime scatters the replacements over the stored batches
 	q.logPeaks("after the replacements")
 	topic, err := q.client.Topic(t.Context(), "t")
 	q.must(err)
@@ -26,6 +26,6 @@ func debounce(t *testing.T, n, keys int) {
 	q.cluster.EqualHashes()
 }
 
-func TestMillionDebounceKeys(t *testing.T) { debounce(t, 1_000_000, 1_000_000) }
+func TestMillionDebounceKeys(t *testing.T) { debounce(t, scaled(1_000_000), scaled(1_000_000)) }
 
-func TestMillionPublishesToOneDebounceKey(t *testing.T) { debounce(t, 1_000_000, 1) }
+func TestMillionPublishesToOneDebounceKey(t *testing.T) { debounce(t, scaled(1_000_000), 1) }
