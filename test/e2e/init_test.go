@@ -212,7 +212,7 @@ func TestInitHelper(t *testing.T) {
 		"NODE_ENV=production", "PREFIXES="+string(encoded), fmt.Sprint("CLOSED_URL=http://localhost:", harness.FreePorts(t, 1)))
 	out := p.run("export TERCET_TOKEN=$(tercet token create root --scope admin,publish,receive)",
 		"export PUBLISH_TOKEN=$(tercet token create sender --scope publish)", "node --test --test-reporter=tap helper.test.js")
-	if !strings.Contains(out, "\n# pass 7\n") {
+	if !strings.Contains(out, "\n# pass 8\n") {
 		t.Error(out)
 	}
 }
