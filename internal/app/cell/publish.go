@@ -360,6 +360,7 @@ func (x *publish) split() (raft.Reply, error) {
 	for i := range all {
 		all[i] = i
 	}
+	sent := make([]bool, len(messages))
 	// Each round takes the next list, so that the messages of a key stay in order.
 	for pending := [][]int{all}; len(pending) > 0; {
 		indexes := pending[0]
@@ -406,6 +407,13 @@ func (x *publish) split() (raft.Reply, error) {
 		if slices.Sort(moved); moved != nil {
 			again = append(again, moved)
 		}
+		for _, i := range indexes {
+			sent[i] = true
+		}
+		for _, i := range slices.Concat(again...) {
+			sent[i] = false
+		}
+		disarmOvertaken(messages, sent)
 		pending = append(again, pending...)
 	}
 	if code := out.Codes[0]; code != errs.OK && !slices.ContainsFunc(out.Codes, func(c errs.Code) bool { return c != code }) {

@@ -213,7 +213,7 @@ func choose(r *route.Route, keys string, t activity, cell route.Cell, all map[ro
 	case from.disk < 1 && t.Share > 0.5 && len(added) == 0:
 		return r.Placement, refuse("", "it is already spread over every cell that has room")
 	case from.disk < 1 && t.Share > 0.5 && len(r.Open) == 1 && keys == wire.KeysHome:
-		return r.Placement, refuse("", "it is most of the cell's traffic, and its messages have message keys; spread it yourself")
+		return r.Placement, refuse("", "it is most of the cell's traffic, and its messages have message keys or debounce keys; spread it yourself")
 	case from.disk < 1 && t.Share > 0.5:
 		return r.Over(route.Union(r.Open, added), keys), nil
 	case now.Sub(r.ChangedAt) < restWindows*window:

@@ -191,7 +191,7 @@ func (c *Control) CheckGroup(ctx context.Context, r *route.Route, set *engine.Gr
 	replays := (set.Seek || !exists) && set.Start.Kind != engine.StartEnd
 	if replays && (was || ByKey(s)) || older && !was && ByKey(s) {
 		return refuse("start the group at the end while the topic has no delayed messages, or wait until the earlier messages have expired",
-			"the topic's message keys have moved to other cells, so order and limits per key cannot hold for the messages from before")
+			"the topic's message keys or debounce keys have moved to other cells, so order and limits per key cannot hold for the messages from before")
 	}
 	return nil
 }

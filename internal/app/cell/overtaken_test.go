@@ -1,0 +1,18 @@
+package cell
+
+import (
+	"testing"
+
+	"tercet.dev/tercet/engine"
+)
+
+func TestResentMessageReplacesNoLaterOne(t *testing.T) {
+	a, b := []engine.Header{{Name: engine.HeaderDebounceKey, Value: "a"}}, []engine.Header{{Name: engine.HeaderDebounceKey, Value: "b"}}
+	messages := []engine.NewMessage{{Headers: a}, {Headers: a, Deployment: "other"}, {Headers: b}, {Headers: a}, {Headers: a}, {Headers: b}}
+	disarmOvertaken(messages, []bool{3: true, 5: false})
+	for i, m := range messages {
+		if keeps := len(m.Headers) == 1 && isDebounceKey(m.Headers[0]); keeps == (i == 0) {
+			t.Errorf("message %d has %v", i, m.Headers)
+		}
+	}
+}
