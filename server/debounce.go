@@ -33,6 +33,15 @@ func isDebounceHeader(h engine.Header) bool {
 	return h.Name == engine.HeaderDebounceKey || h.Name == engine.HeaderDebounceMaxWait
 }
 
+// withoutDebounce returns the other headers, and leaves its argument unchanged. A consumer gets only those: if it published the message
+// again with its debounce key, that would replace a newer one.
+func withoutDebounce(headers []engine.Header) []engine.Header {
+	if !slices.ContainsFunc(headers, isDebounceHeader) {
+		return headers
+	}
+	return slices.DeleteFunc(slices.Clone(headers), isDebounceHeader)
+}
+
 func debounced(m engine.NewMessage) bool {
 	return m.Delay > 0 && slices.ContainsFunc(m.Headers, isDebounceHeader)
 }
@@ -50,7 +59,7 @@ func (x *exchange) checkDebounce(m *engine.NewMessage) *errs.Error {
 	default:
 		return e
 	}
-	m.Headers = slices.DeleteFunc(slices.Clone(m.Headers), isDebounceHeader) // later requests may share the slice
+	m.Headers = withoutDebounce(m.Headers)
 	return nil
 }
 

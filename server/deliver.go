@@ -306,7 +306,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 		b = append(b, eol...)
 	}
 	room := limits.HeaderBytesMax
-	for _, h := range d.Headers {
+	for _, h := range withoutDebounce(d.Headers) {
 		// Validate the message's headers again on output, because Valkey clients store messages without the HTTP checks.
 		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
 			line(h.Name, h.Value)
@@ -334,9 +334,9 @@ func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 	}
 	b = append(b, `","contentType":`...)
 	b = request.AppendJSON(b, request.ContentType(d))
-	if len(d.Headers) > 0 {
+	if shown := withoutDebounce(d.Headers); len(shown) > 0 {
 		b = append(b, `,"headers":{`...)
-		headers := request.HeaderMap(d.Headers)
+		headers := request.HeaderMap(shown)
 		for i, name := range slices.Sorted(maps.Keys(headers)) {
 			if i > 0 {
 				b = append(b, ',')

@@ -164,7 +164,7 @@ func (x *exchange) store(command []byte, require raft.Require) (raft.Reply, *err
 func publishError(e *errs.Error) *errs.Error {
 	if e != nil && e.Code == errs.BadRequest {
 		// The delay exceeds the topic's retention, which only the engine knows. Everything else was validated already.
-		e = errs.New(errs.InvalidHeader, "%s is longer than the message's retention in this topic", wire.HeaderDelay)
+		e = errs.New(errs.InvalidHeader, "%s is too long for the message's retention in this topic", wire.HeaderDelay)
 	}
 	return e
 }

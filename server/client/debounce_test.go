@@ -29,7 +29,10 @@ func TestDebounce(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := make(chan string, 2)
-	defer consume(t, c, "t", client.ConsumeOptions{}, func(_ context.Context, d *client.Delivery) error {
+	defer consume(t, c, "t", client.ConsumeOptions{}, func(ctx context.Context, d *client.Delivery) error {
+		if _, err := c.Publish(ctx, "copies", client.Message{Body: d.Body, Header: d.Header}); err != nil {
+			t.Errorf("forwarding the message: %v", err)
+		}
 		got <- d.ID
 		return nil
 	})()

@@ -222,6 +222,10 @@ func (pb *Publisher) applyTopicLimits(t *topic.Topic) (errs.Code, error) {
 		if len(pb.options) > 0 && h.Retention > 0 && pb.options[i].delay > h.Retention {
 			return errs.BadRequest, nil
 		}
+		// It would expire when it is due, after cancelling a message that could be delivered.
+		if len(pb.options) > 0 && pb.options[i].series.Debounced() && pb.options[i].delay == h.Retention {
+			return errs.BadRequest, nil
+		}
 	}
 	if s.DepthMax > 0 {
 		b, i, err := pb.Topics.FirstLive(t, nil, 0, pb.Store.Stamp.Cluster, true)

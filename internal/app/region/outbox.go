@@ -110,7 +110,7 @@ func (*Router) Backdate(m engine.NewMessage, age time.Duration, topic *engine.To
 	age = age.Truncate(time.Second)
 	switch {
 	case m.Delay > retention:
-		return m, errs.New(errs.InvalidHeader, "%s is longer than the message's retention in this topic", wire.HeaderDelay)
+		return m, errs.New(errs.InvalidHeader, "%s is too long for the message's retention in this topic", wire.HeaderDelay)
 	case age >= retention:
 		return m, errs.New(errs.MessageNotFound, "the message expired while it was deferred")
 	}
