@@ -42,7 +42,7 @@ func (g *Group) chargeDue(h order.Timers, i int, holds func(order.Timer, *Lease,
 func (g *Group) LeaseMayEnd(off uint64, from, to int64) bool {
 	l, c := g.Locate(off)
 	if l == nil {
-		return c != nil && c.Summary.leaseEnd <= to
+		return c != nil && c.Summary.leaseEnd != order.Never && min(c.Summary.leaseEnd, c.Summary.firstExpiry) <= to
 	}
 	end := min(l.deadline, l.expiry)
 	return l.Running() && from < end && end <= to

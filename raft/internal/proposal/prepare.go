@@ -14,6 +14,9 @@ import (
 // preparationMax bounds the wait of one attempt, in ms, because it pins its session's window of sequence numbers.
 const preparationMax = 2000
 
+// cleanupWaitMax is how much longer, in ms, a repeated attempt waits if it would finish a cleanup in one step.
+const cleanupWaitMax = 8000
+
 // A preparer keeps a command out of the log while its group or index has much work to do, which would hold up all topics. The entry gets
 // one step of that work instead, after which the command is queued again. Only the batcher's goroutine calls it.
 type preparer struct {
@@ -66,6 +69,7 @@ func (p *preparer) noteChange(o *command.Op) {
 	}
 	p.reorders++
 	p.changed[string(o.Topic)] = p.reorders
+	p.want(&engine.Tick{}) // its result tells that the command is applied
 }
 
 // stepBefore returns the step for which a command must wait, or nil.
@@ -81,7 +85,7 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 	arrived, first := p.now(), o.PreparedUntil == 0
 	// A repeated attempt cannot be deferred: only its entry can tell what an earlier one did.
 	late := !first && o.Repeat && arrived > o.PreparedUntil
-	if late && !finishesCleanup(o) {
+	if late && (!finishesCleanup(o) || arrived > o.PreparedUntil+cleanupWaitMax) {
 		return nil
 	}
 	if !first {
@@ -119,15 +123,19 @@ func (p *preparer) hold(o *command.Op) bool {
 		p.noteChange(o)
 		return false
 	}
-	if p.steps == nil {
-		p.steps = map[string]engine.Command{}
-	}
-	p.steps[string(step.AppendTo(nil))] = step
+	p.want(step)
 	p.held = append(p.held, o)
 	return true
 }
 
-// endEntry returns the command that ends the entry, or nil if none was held back.
+func (p *preparer) want(step engine.Command) {
+	if p.steps == nil {
+		p.steps = map[string]engine.Command{}
+	}
+	p.steps[string(step.AppendTo(nil))] = step
+}
+
+// endEntry returns the command that ends the entry, or nil if it needs no step.
 func (p *preparer) endEntry() *command.Op {
 	if p.steps == nil {
 		return nil

@@ -208,6 +208,13 @@ func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
 			g.busy = []string{"t"}
 			p.endEntry().End(command.Outcome{})
 		}
+		now += cleanupWaitMax
+		if held := p.hold(o); held {
+			t.Errorf("command %v pins its session for the whole cleanup", kind)
+		}
+		if step := p.endEntry(); step != nil {
+			step.End(command.Outcome{})
+		}
 		g.busy = nil
 		p.beginEntry()
 		if held := p.hold(o); held {
