@@ -22,5 +22,5 @@ func (st *Store) CheckpointExceeds(nth int64) bool {
 	if s.Held > s.Limit/2 {
 		size = max(size, st.LogBytes.Load()) // DirtyBytes omits the names in rows that are rewritten
 	}
-	return s.Limit != 0 && size > max(s.Room()/nth, 64<<20/nth)
+	return s.Limit != 0 && size > max((s.Room()-s.Backlog)/nth, 64<<20/nth)
 }

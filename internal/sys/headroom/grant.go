@@ -103,8 +103,8 @@ func (gr *Grant) Claim(n int64) {
 		if g.makeRoom(need) {
 			return
 		}
+		g.evict(g.lack(n))
 		if try >= claimTries/2 {
-			g.evict(g.lack(n))
 			select {
 			case shortage <- struct{}{}:
 			default:
