@@ -91,7 +91,9 @@ func TestProductionChecklist(t *testing.T) {
 		t.Errorf("a token that cannot list the tokens does not say so: %s", out)
 	}
 	must("token create shop --scope publish,receive")
-	fails("")
+	if out := fails(""); strings.Contains(out, "not checked") {
+		t.Errorf("the admin token cannot read an item: %s", out)
+	}
 
 	lost := c.Nodes[2]
 	lost.Kill()

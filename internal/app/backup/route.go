@@ -24,7 +24,7 @@ func Extension(n *raft.Node) server.Extension {
 	s := &source{node: n}
 	return server.Extension{OpenAPI: openAPI, Routes: []server.Route{
 		{Method: http.MethodPost, Pattern: "/v1/backup", Access: server.Admin, Needs: need.Leader, Handle: s.serve},
-		{Method: http.MethodGet, Pattern: "/v1/backup/last", Access: server.Monitor, Needs: need.Local, Handle: record{n}.get},
+		{Method: http.MethodGet, Pattern: "/v1/backup/last", Access: server.Monitor | server.Admin, Needs: need.Local, Handle: record{n}.get},
 		{Method: http.MethodPut, Pattern: "/v1/backup/last", Access: server.Admin, Needs: need.Leader, Handle: record{n}.put},
 	}}
 }
