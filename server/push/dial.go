@@ -144,7 +144,8 @@ func (g *Guard) CheckURL(text string) (*url.URL, error) {
 	if u.Scheme == "http" {
 		port = 80
 		if len(g.Allow) == 0 {
-			return nil, errors.New("http:// is allowed only for networks in --push-allow, which is empty")
+			return nil, errors.New("http:// is allowed only for networks in --push-allow, which is empty: " +
+				"use https://, or restart every node with the endpoint's network in --push-allow")
 		}
 	}
 	if p := u.Port(); p != "" {

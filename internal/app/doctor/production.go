@@ -127,7 +127,7 @@ func operatorItems(f *Facts) (items []Finding) {
 		add("push-allow", "a subscription has not pushed yet; if its endpoint is private, list it in --push-allow", "push.md")
 	}
 	if len(f.valkeyNodes()) > 0 {
-		add("pops", "set at-least-once-pops for the lists from which workers pop jobs", "job-frameworks.md#at-least-once-pops")
+		add("pops", "check that at-least-once-pops covers each list from which workers pop jobs", "job-frameworks.md#at-least-once-pops")
 	}
 	if !f.usesHTTP() {
 		add("http", "nothing was published over HTTP since the nodes started; if you use it, run this again afterwards", "production.md")

@@ -10,7 +10,9 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -21,7 +23,11 @@ func (a *app) WithClient(c *cli.Connection, do func(context.Context, *client.Cli
 			if err := a.resolveRouteFile(ctx, cl, cmd, args); err != nil {
 				return err
 			}
-			return do(ctx, cl, args)
+			err := do(ctx, cl, args)
+			if errors.Is(err, errs.Of(errs.GroupNotFound)) && len(args) > 1 && routefile.Label(args[1]) != args[1] {
+				a.Note("a renamed route keeps the group of its former file: see %s", shell.Code("tercet group list %s", args[0]))
+			}
+			return err
 		})(cmd, args)
 	}
 }

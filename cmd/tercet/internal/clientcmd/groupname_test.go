@@ -57,6 +57,7 @@ func TestHintsNameARoutesFile(t *testing.T) {
 	s := newSite(t)
 	s.must("send", "t", "one")
 	s.prints("receive t --group api/[id].js", "tercet ack t --group 'api/[id].js'")
+	s.prints("parked list t api/renamed.js", "tercet group list t")
 	s.must("group", "pause", "t", "api/[id].js")
 	s.prints("receive t --wait 0s --group api/[id].js", "tercet group resume t 'api/[id].js'")
 
