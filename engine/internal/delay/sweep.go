@@ -40,7 +40,8 @@ func (dq *Set) EndCheckpoint() {
 func (dq *Set) ScheduleCompaction() { dq.purged = true }
 
 // rewriteBytesPerMessage is the size of a rewritten row, for each message removed from it, up to which the rewrite is never postponed.
-const rewriteBytesPerMessage = 16
+// It doubles with every postponedPerDoubling rows that are, which bounds their memory.
+const rewriteBytesPerMessage, postponedPerDoubling = 16, 1 << 14
 
 // RemoveCancelledRows rewrites the rows of delayed messages to omit the cancelled and rescheduled ones (Set.Leaving), which memory no
 // longer tracks after this checkpoint. A row of the due-time index is kept even if it becomes empty, because every node must process the
@@ -65,7 +66,8 @@ func (dq *Set) RemoveCancelledRows(batch lsm.Batch, s *store.State) (err error) 
 			if err != nil {
 				return err
 			}
-			if s.Level >= feature.Level8 && batch.Len() > full && len(row) > rewriteBytesPerMessage*len(e.positions) {
+			cheap := rewriteBytesPerMessage * len(e.positions) << (len(dq.postponed) / postponedPerDoubling)
+			if s.Level >= feature.Level8 && batch.Len() > full && len(row) > cheap {
 				dq.Store.Put(batch, e.appendRow(row[:0]), store.RowSettled, inc, index)
 				dq.postponed = append(dq.postponed, x)
 				continue
