@@ -241,6 +241,9 @@ func (r *runner) growTo(ctx context.Context, system string, s store, target, sam
 	if step.Stored, err = s.stored(ctx); err != nil {
 		return step, err
 	}
+	if err := awaitIdle(ctx, c); err != nil {
+		return step, err
+	}
 	reads := growthWorkload(sample)
 	if s.consumers > 0 {
 		reads.Publishers, reads.Consumers = 0, s.consumers
@@ -259,6 +262,28 @@ func (r *runner) growTo(ctx context.Context, system string, s store, target, sam
 		step.Peer = system
 	}
 	return step, err
+}
+
+// awaitIdle waits up to phaseLimit for a second in which a cluster uses little CPU time. Compactions that the writes have caused would
+// otherwise count towards the reads.
+func awaitIdle(ctx context.Context, c cluster) error {
+	const idle = 250 * time.Millisecond
+	var before time.Duration
+	for end := time.Now().Add(phaseLimit); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(time.Second) {
+		var used time.Duration
+		for _, pid := range c.pids() {
+			usage, err := bench.ReadProcess(pid)
+			if err != nil {
+				return err
+			}
+			used += usage.CPU()
+		}
+		if used-before < idle {
+			break
+		}
+		before = used
+	}
+	return ctx.Err()
 }
 
 // largestUsage returns the largest resident memory, and the most bytes written to disk, among a cluster's nodes.
