@@ -144,6 +144,7 @@ func TestNextJSPage(t *testing.T) {
 	p.run("mkdir -p .next/cache") // in CI, Next.js warns if it is missing
 	deploy := func(heading string) *harness.Process {
 		app := p.start(append(steps(heading, 6), "wait")...)
+		t.Cleanup(func() { _ = syscall.Kill(-app.PID, syscall.SIGKILL) }) // the shell's process group has the server
 		p.await(app, "1 created, 0 changed, 0 deleted")
 		p.await(app, "Ready")
 		if regexp.MustCompile(`WARNING|⚠|encountered`).MatchString(app.Log()) {
