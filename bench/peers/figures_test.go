@@ -161,7 +161,7 @@ func TestGrowthNamesItsCommit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if want := []string{"Another note.", "Growth was measured at 0123abc with `growth -again`."}; !slices.Equal(r.Notes, want) {
+	if want := []string{"Another note.", "Growth was measured at 0123abc with `growth -again`, on " + bench.ThisMachine(".").CPU + "."}; !slices.Equal(r.Notes, want) {
 		t.Errorf("notes %q, want %q", r.Notes, want)
 	}
 }

@@ -112,7 +112,7 @@ func (r *results) resume(run *results) error {
 func (r *results) resumeGrowth(run *results) error {
 	const prefix = "Growth was measured at "
 	r.Notes = slices.DeleteFunc(r.Notes, func(note string) bool { return strings.HasPrefix(note, prefix) })
-	r.Notes = append(r.Notes, fmt.Sprintf("%s%s with `%s`.", prefix, run.commit(), run.Command))
+	r.Notes = append(r.Notes, fmt.Sprintf("%s%s with `%s`, on %s.", prefix, run.commit(), run.Command, bench.ThisMachine(".").CPU))
 	return nil
 }
 

@@ -61,7 +61,9 @@ func (r *runner) open() (closeAll func(), err error) {
 	}
 	r.host, r.clusters, r.backlogs, r.starts = newHost(), map[string]cluster{}, map[string]bench.Workload{}, map[string]int{}
 	r.keyspaces = map[string]int64{}
-	r.results.Machine = bench.ThisMachine(r.dir)
+	if r.results.Machine.CPUs == 0 { // a resumed report keeps that of its other rows
+		r.results.Machine = bench.ThisMachine(r.dir)
+	}
 	return func() { r.host.close(); os.RemoveAll(r.dir) }, nil
 }
 
