@@ -1,0 +1,40 @@
+package push
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/servertest"
+	"tercet.dev/tercet/server/wire"
+)
+
+// threePages answers every comparison of two groups in three pages, each with one message in common.
+type threePages struct{ *raft.Node }
+
+func (b threePages) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+	if q.Kind == engine.QueryOverlap {
+		return engine.Answer{Census: &census.Page{Overlap: 1}, Next: (q.From + 1) % 3}, nil
+	}
+	return b.Node.Query(ctx, q)
+}
+
+func TestRedriveComparesOnePageUnlessItIsADryRun(t *testing.T) {
+	t.Parallel()
+	node := servertest.Nodes(t, 1)[0]
+	r, app := newRigWith(t, node, threePages{node}, loopback), newEndpointServer(t)
+	former := wire.ApplicationDeployment{ID: "d1", Routes: []wire.ApplicationRoute{{Topic: "t", ConsumerGroup: "former", Endpoint: app.URL}}}
+	if err := r.RecordApplication(t.Context(), wire.Application{Source: "shop", Deployments: []wire.ApplicationDeployment{former}}, false); err != nil {
+		t.Fatal(err)
+	}
+	r.create(wire.Subscription{Source: "shop", Topic: "t", ConsumerGroup: "g", URL: app.URL})
+	for dryRun, want := range map[bool]string{true: "run 3 dead letters again", false: "run at least 1 dead letter again"} {
+		findings := r.d.planRedrive(t.Context(), &engine.Parked{Topic: "t", Group: "g", Max: 10, DryRun: dryRun}, true)
+		if len(findings) == 0 || !strings.Contains(findings[0].Message, want) {
+			t.Errorf("dry run %t: %+v, want %q", dryRun, findings, want)
+		}
+	}
+}
