@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
@@ -29,21 +30,8 @@ func (p *messageHead) addDebounceHeaders() *errs.Error {
 	return e
 }
 
-func isDebounceHeader(h engine.Header) bool {
-	return h.Name == engine.HeaderDebounceKey || h.Name == engine.HeaderDebounceMaxWait
-}
-
-// withoutDebounce returns the other headers, and leaves its argument unchanged. A consumer gets only those: if it published the message
-// again with its debounce key, that would replace a newer one.
-func withoutDebounce(headers []engine.Header) []engine.Header {
-	if !slices.ContainsFunc(headers, isDebounceHeader) {
-		return headers
-	}
-	return slices.DeleteFunc(slices.Clone(headers), isDebounceHeader)
-}
-
 func debounced(m engine.NewMessage) bool {
-	return m.Delay > 0 && slices.ContainsFunc(m.Headers, isDebounceHeader)
+	return m.Delay > 0 && debounce.In(m.Headers)
 }
 
 // checkDebounce removes a debounce key that can have no effect here, with a warning.
@@ -59,7 +47,7 @@ func (x *exchange) checkDebounce(m *engine.NewMessage) *errs.Error {
 	default:
 		return e
 	}
-	m.Headers = withoutDebounce(m.Headers)
+	m.Headers = debounce.Strip(m.Headers)
 	return nil
 }
 

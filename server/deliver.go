@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/debounce"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/latin1"
@@ -306,7 +307,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 		b = append(b, eol...)
 	}
 	room := limits.HeaderBytesMax
-	for _, h := range withoutDebounce(d.Headers) {
+	for _, h := range debounce.Strip(d.Headers) {
 		// Validate the message's headers again on output, because Valkey clients store messages without the HTTP checks.
 		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
 			line(h.Name, h.Value)
@@ -334,7 +335,7 @@ func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
 	}
 	b = append(b, `","contentType":`...)
 	b = request.AppendJSON(b, request.ContentType(d))
-	if shown := withoutDebounce(d.Headers); len(shown) > 0 {
+	if shown := debounce.Strip(d.Headers); len(shown) > 0 {
 		b = append(b, `,"headers":{`...)
 		headers := request.HeaderMap(shown)
 		for i, name := range slices.Sorted(maps.Keys(headers)) {

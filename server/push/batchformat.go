@@ -17,6 +17,7 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/debounce"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
@@ -61,9 +62,9 @@ func (b *batch) event(d *engine.Delivery) batchEvent {
 		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: request.FormatTime(d.ExpiresAt),
 		Handoffs: d.Handoffs, Key: latin1.ToUTF8(engine.MessageKey(d.Headers)), ContentType: latin1.ToUTF8(cmp.Or(d.ContentType, wire.MediaOctets)),
 	}
-	if len(d.Headers) > 0 {
-		headers := make(map[string]string, len(d.Headers))
-		for _, h := range d.Headers {
+	if shown := debounce.Strip(d.Headers); len(shown) > 0 {
+		headers := make(map[string]string, len(shown))
+		for _, h := range shown {
 			h.Name, h.Value = latin1.ToUTF8(h.Name), latin1.ToUTF8(h.Value)
 			if earlier, repeated := headers[h.Name]; repeated {
 				h.Value = earlier + ", " + h.Value

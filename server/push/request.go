@@ -17,6 +17,7 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/debounce"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -135,11 +136,11 @@ func (e *event) signed(ctx context.Context, h http.Header, body []byte) (*http.R
 
 // messageHeaders adds the headers that the message was published with, keeping repeated application headers.
 func (e *event) messageHeaders(to http.Header) {
-	size := 0
-	for _, h := range e.delivery.Headers {
+	headers, size := debounce.Strip(e.delivery.Headers), 0
+	for _, h := range headers {
 		size += len(headerPrefix) + len(h.Name) + len(h.Value) + 4
 	}
-	for _, h := range e.delivery.Headers {
+	for _, h := range headers {
 		if !request.ValidToken(h.Name) || !request.ValidValue(h.Value) {
 			continue // the header is not valid in HTTP; the message came over the Valkey protocol
 		}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/debounce"
 	"tercet.dev/tercet/internal/feature"
 )
 
@@ -15,9 +16,9 @@ const DebounceLevel = feature.Level8
 // The message headers that debounce a delayed message.
 const (
 	// HeaderDebounceKey makes the message replace the one of its topic, deployment and debounce key that is not due yet.
-	HeaderDebounceKey = "tercet-debounce-key"
+	HeaderDebounceKey = debounce.HeaderKey
 	// HeaderDebounceMaxWait bounds the due time, in seconds from the first message of a series of replacements.
-	HeaderDebounceMaxWait = "tercet-debounce-max-wait-seconds"
+	HeaderDebounceMaxWait = debounce.HeaderMaxWait
 )
 
 // DebounceKey is 127 bits of the SHA-256 of a deployment and a debounce key. The lowest bit is set, so zero is no key.

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -50,7 +51,7 @@ func (rec *Record) fields() [][]byte {
 	out = append(out, []byte(fieldBody), body, []byte(fieldContentType), rec.contentType)
 	in := NewReader(rec.headerBytes)
 	for range rec.Headers {
-		if name, value := in.Bytes(), in.Bytes(); string(name) != limits.OriginHeader {
+		if name, value := in.Bytes(), in.Bytes(); string(name) != limits.OriginHeader && !debounce.IsHeader(string(name)) {
 			out = append(out, name, value)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/debounce"
 )
 
 // DebounceWarning implements cellhttp.Backend.
@@ -36,7 +37,7 @@ func disarmOvertaken(messages []engine.NewMessage, sent []bool) {
 		if sent[i] {
 			overtaken[series] = true
 		} else if overtaken[series] {
-			messages[i].Headers = slices.DeleteFunc(slices.Clone(m.Headers), isDebounceKey)
+			messages[i].Headers = debounce.Strip(m.Headers)
 		}
 	}
 }
