@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/app/cell/celltest"
+	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/wire"
 )
 
 func testDebounce(t *testing.T, cells []*celltest.Cell, topic string) {
@@ -28,4 +30,33 @@ func testDebounce(t *testing.T, cells []*celltest.Cell, topic string) {
 	spread(t, cells[0], topic)
 	fifth, sixth := edit(0, true, keyed("document")), edit(2, true, keyed("document"))
 	equal(t, "with a message key in a spread topic", replacedBy(fifth), sixth)
+}
+
+// A message that the topic rejects makes its cell's part of the batch go again, after the other cell has stored its part.
+func testOvertaken(t *testing.T, cells []*celltest.Cell, topic string) {
+	get(cells[0].CreateTopic(t.Context(), topic, client.Settings{"messageBytesMax": 100})).must(t)
+	spread(t, cells[0], topic)
+	var keyOf [3]string
+	for _, key := range numbered(30) {
+		keyOf[route.Placement{Open: []route.Cell{0, 1, 2}}.Hash(key)] = key
+	}
+	edit := func(cell int, series string) client.Message {
+		m := message("edit", keyed(keyOf[cell]), delayed(time.Hour))
+		m.DebounceKey, m.DebounceMaxWait = series, 2*time.Hour
+		return m
+	}
+	publish := func(batch ...client.Message) []client.SentMessage {
+		results, _, err := cells[0].SendBatch(t.Context(), topic, batch, client.Default)
+		check(t, err)
+		return results
+	}
+	story := func(m client.SentMessage) wire.Story {
+		return get(cells[0].Story(t.Context(), topic, m.ID, false)).must(t)
+	}
+	waiting := publish(edit(1, "a"), edit(1, "b"), edit(2, "a"))
+	sent := publish(edit(1, "a"), edit(1, "b"), edit(2, "a"), message(strings.Repeat("x", 101), keyed(keyOf[1])))
+	equal(t, "replacement by the overtaken message", story(waiting[0]).ReplacedBy, "")
+	equal(t, "its state", story(sent[0]).State, "delayed")
+	equal(t, "replacement by a resent message of another series", story(waiting[1]).ReplacedBy, sent[1].ID)
+	equal(t, "replacement by the later message", story(waiting[2]).ReplacedBy, sent[2].ID)
 }

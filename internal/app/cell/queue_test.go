@@ -25,7 +25,7 @@ func TestGuarantees(t *testing.T) {
 		"move": testMove, "spread": testSpread, "idempotency": testIdempotency, "racing-keys": testRacingKeys, "batch": testBatch,
 		"large": testLarge, "order": testOrder, "long-poll": testLongPoll, "starvation": testStarvation, "concurrency": testConcurrency,
 		"rate": testRate, "management": testManagement, "dead-letters": testDeadLetters, "lists": testLists, "hold": testHold,
-		"schedule": testSchedule, "refusals": testRefusals, "debounce": testDebounce,
+		"schedule": testSchedule, "refusals": testRefusals, "debounce": testDebounce, "overtaken": testOvertaken,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, cells, name) })
 	}
