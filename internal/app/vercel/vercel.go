@@ -197,7 +197,7 @@ var extensions = []string{".ts", ".tsx", ".js", ".jsx", ".mjs", ".mts", ".cjs", 
 // Route returns the path under which a function's file is served: app/api/x/route.ts → /api/x, pages/api/x.ts →
 // /api/x, api/x.ts → /api/x, each also below src/.
 func Route(file string) (string, error) {
-	clean := path.Clean("/" + strings.ReplaceAll(file, `\`, "/"))[1:]
+	clean := cleanPath(file)
 	if clean == "." || clean == "" || strings.HasPrefix(file, "../") {
 		return "", fmt.Errorf("%q is no path of a function", file)
 	}
@@ -247,6 +247,10 @@ func Route(file string) (string, error) {
 	return route.String(), nil
 }
 
+func cleanPath(file string) string { return path.Clean("/" + strings.ReplaceAll(file, `\`, "/"))[1:] }
+
+func isPattern(key string) bool { return strings.ContainsAny(key, "*?{") }
+
 // withoutIndex drops a last part that names its folder.
 func withoutIndex(parts []string) []string {
 	if last := len(parts) - 1; last > 0 && parts[last] == "index" {
@@ -263,7 +267,7 @@ func expand(pattern string, project fs.FS) ([]string, error) {
 			return []string{pattern}, nil
 		}
 	}
-	if !strings.ContainsAny(pattern, "*?{") {
+	if !isPattern(pattern) {
 		return []string{pattern}, nil
 	}
 	if project == nil {

@@ -290,6 +290,10 @@ func ReadVercel(file, app, deployment, source string, warn func(string, ...any))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+	for _, missing := range vercel.MissingFiles(data, project) {
+		warn("WARNING: %s:%d: %s does not exist, so its pushes may fail. If the route has moved, put its new path here; "+
+			"otherwise remove the trigger", file, missing.Line, missing.Name)
+	}
 	if len(consumers) == 0 {
 		warn("WARNING: %s has no queue trigger in functions.*.experimentalTriggers", file)
 	}
