@@ -203,7 +203,9 @@ func (a *App) WithClient(c *Connection, f func(ctx context.Context, cl *client.C
 		defer cl.Close()
 		ctx, cancel := a.Interruptible(cmd.Context())
 		defer cancel()
-		return f(ctx, cl, args)
+		err = f(ctx, cl, args)
+		c.hintAtContext(a, err)
+		return err
 	}
 }
 

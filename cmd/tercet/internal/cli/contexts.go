@@ -114,7 +114,7 @@ func (a *App) DefaultContext(c *Contexts) string {
 // applyContext lays the selected context under the command line and over the environment. Naming a server deselects the default
 // context, so that its token never goes to another cluster.
 func (c *Connection) applyContext(a *App) error {
-	if c.context == "" && c.flags.Changed("server") {
+	if c.deselectsContext() {
 		return nil
 	}
 	all, err := a.LoadContexts()
@@ -123,11 +123,17 @@ func (c *Connection) applyContext(a *App) error {
 	}
 	name := cmp.Or(c.context, a.DefaultContext(all))
 	if name == "" {
+		if len(all.ByName) > 0 {
+			a.Note("no current context: using the local cluster")
+		}
 		return nil
 	}
 	selected, err := all.Get(name)
 	if err != nil {
 		return Usage(errors.New(err.Error())) // exit 3 would say that the topic or message was not found
+	}
+	if c.context == "" {
+		a.Note("using context %s", name)
 	}
 	if !c.onCommandLine("server") {
 		c.servers = selected.Servers
@@ -150,6 +156,8 @@ func (c *Connection) applyContext(a *App) error {
 	c.contextToken = selected.TokenFile != ""
 	return nil
 }
+
+func (c *Connection) deselectsContext() bool { return c.context == "" && c.flags.Changed("server") }
 
 func (c *Connection) onCommandLine(flag string) bool {
 	f := c.flags.Lookup(flag)

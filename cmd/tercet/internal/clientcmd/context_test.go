@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"encoding/json"
+	"encoding/pem"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -107,4 +108,50 @@ func TestCompletion(t *testing.T) {
 			t.Errorf("%q: %q, want %q", line, out, want)
 		}
 	}
+}
+
+func TestSendNamesTheCurrentContext(t *testing.T) {
+	url, env := startNode(t), map[string]string{"HOME": t.TempDir()}
+	invokeIn(env, "context set prod --server "+url)
+	// The usage error keeps this one from the default ports.
+	if _, out := invokeIn(env, "send orders x --batch 0"); !strings.HasPrefix(out, "no current context: using the local cluster\n") {
+		t.Errorf("before context use: %s", out)
+	}
+	invokeIn(env, "context use prod")
+	for flags, want := range map[string]string{"": "using context prod\n", "--context prod": "", "--server " + url: ""} {
+		var stdout, stderr clitest.Buffer
+		a := newApp(strings.NewReader(""), &stdout, &stderr, nil)
+		a.Getenv = func(name string) (string, bool) { v, ok := env[name]; return v, ok }
+		code := a.run(strings.Fields("send orders x " + flags))
+		if code != 0 || len(strings.Fields(stdout.String())) != 1 || strings.Contains(stderr.String(), "context") != (want != "") ||
+			!strings.HasPrefix(stderr.String(), want) {
+			t.Errorf("%q: exit %d, stdout %q, stderr %q", flags, code, stdout.String(), stderr.String())
+		}
+	}
+}
+
+func TestErrorNamesTheDeselectedContext(t *testing.T) {
+	node := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "Bearer secret" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+		w.Write([]byte("{}"))
+	}))
+	defer node.Close()
+	ca := clitest.File(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: node.Certificate().Raw})))
+	env := map[string]string{"HOME": t.TempDir()}
+	invokeIn(env, "context set prod --server "+node.URL, "--ca", ca, "--token-file", clitest.File(t, "secret"))
+	expect := func(code int, want string, flags ...string) {
+		t.Helper()
+		got, out := invokeIn(env, "topic list --server "+node.URL, flags...)
+		if got != code || !strings.Contains(out, want) || strings.Contains(out, "--context") != (want != "") {
+			t.Errorf("%q: exit %d, want %d and %q:\n%s", flags, got, code, want, out)
+		}
+	}
+	expect(cli.ExitUnavailable, "")
+	invokeIn(env, "context use prod")
+	expect(cli.ExitUnavailable, "add `--context prod`, or for its CA alone `--ca "+ca+"`")
+	expect(cli.ExitFailure, "add `--context prod`; otherwise pass a token", "--ca", ca)
+	expect(cli.ExitFailure, "", "--ca", ca, "--token-file", clitest.File(t, "wrong"))
+	expect(cli.ExitOK, "", "--context", "prod")
 }

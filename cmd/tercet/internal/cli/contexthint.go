@@ -1,0 +1,36 @@
+package cli
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/internal/input/userfile"
+)
+
+// hintAtContext sets the hint of a request that failed for lack of the CA or the token of the context that --server deselected.
+// Only the user knows whether that server belongs to the context's cluster.
+func (c *Connection) hintAtContext(a *App, failure error) {
+	answer, ok := errors.AsType[*client.Error](failure)
+	if !ok || !c.deselectsContext() {
+		return
+	}
+	all, err := a.LoadContexts()
+	if err != nil {
+		return
+	}
+	name := a.DefaultContext(all)
+	unused := all.ByName[name]
+	hint := fmt.Sprintf("context %s does not apply with --server or TERCET_SERVER. If this is a node of its cluster, add %s",
+		name, shell.Code("--context %s", name))
+	envToken, _ := a.Getenv("TERCET_TOKEN")
+	switch {
+	case errors.As(answer, new(*tls.CertificateVerificationError)) && c.ca == "" && unused.CA != "":
+		answer.Hint = hint + ", or for its CA alone " + shell.Code("--ca %s", userfile.ExpandHome(unused.CA, a.Getenv))
+	case answer.Status == http.StatusUnauthorized && c.tokenFile == "" && envToken == "" && unused.TokenFile != "":
+		answer.Hint = hint + "; otherwise pass a token with --token-file"
+	}
+}
