@@ -16,7 +16,7 @@ import (
 type cache struct {
 	seed    maphash.Seed
 	buckets []bucket
-	// bytes is the memory of all blocks and indexes.
+	// bytes is the memory of all blocks, indexes and filters.
 	bytes, limit atomic.Int64
 }
 
@@ -28,6 +28,7 @@ type bucket struct {
 	// slots counts the slots in use and rows the live records. dead is the size of the removed records.
 	slots, rows, dead int
 	coverage          coverage
+	uncached          filter
 	// offered has fingerprints of rows that were read once while the cache was full.
 	offered *[256]uint16
 }
@@ -125,7 +126,7 @@ func (b *bucket) remove(r record) {
 }
 
 func (b *bucket) live() int   { return len(b.data) - b.dead }
-func (b *bucket) memory() int { return cap(b.data) + 4*len(b.index) }
+func (b *bucket) memory() int { return cap(b.data) + 4*len(b.index) + 8*len(b.uncached.words) }
 
 // get returns a row, or nil for a missing one, if the cache knows it.
 func (c *cache) get(key []byte) (value []byte, known bool) {
@@ -133,7 +134,7 @@ func (c *cache) get(key []byte) (value []byte, known bool) {
 	defer b.mu.Unlock()
 	_, r := b.find(key, hash)
 	if r == nil {
-		return nil, b.coverage == allRows && len(key) <= lengthMax
+		return nil, (b.coverage == allRows || b.uncached.excludes(hash)) && len(key) <= lengthMax
 	}
 	if r[0]&referenced == 0 {
 		r[0] |= referenced
@@ -185,8 +186,12 @@ func (c *cache) update(key, value []byte) {
 		flags = old[0] & referenced
 		b.remove(old)
 	}
-	if value != nil && (old != nil || b.coverage != someRows || c.hasRoom()) {
+	switch {
+	case value == nil:
+	case old != nil || b.coverage != someRows || c.hasRoom():
 		c.insert(b, key, hash, value, flags)
+	default:
+		c.noteUncached(b, hash)
 	}
 }
 
@@ -201,7 +206,7 @@ func (c *cache) insert(b *bucket, key []byte, hash uint32, value []byte, flags b
 	size := recordHeader + len(key) + len(value)
 	if size > cap(b.data)-len(b.data) || 4*b.slots >= 3*len(b.index) {
 		if c.rebuild(b, size); size > cap(b.data)-len(b.data) {
-			b.coverage = someRows
+			c.noteUncached(b, hash)
 			return
 		}
 	}
@@ -230,9 +235,9 @@ func (c *cache) rebuild(b *bucket, extra int) {
 	allowed := max(cap(b.data)+int(limit-c.bytes.Load()), cap(b.data)/8*7, share/2)
 	size := min(needed+needed/3, allowed, blockBytesMax)
 	if needed+needed/8 > size {
-		b.evict(max(size/4*3-extra, size/4))
+		c.evict(b, max(size/4*3-extra, size/4))
 	}
-	old := bucket{data: b.data, index: b.index}
+	old := bucket{data: b.data, index: b.index, uncached: b.uncached}
 	b.data, b.index, b.slots, b.dead = make([]byte, 0, size), make([]uint32, 2<<bits.Len(uint(b.rows+2))), 0, 0
 	for r := range old.records {
 		b.link(r.key(), uint32(maphash.Bytes(c.seed, r.key())))
@@ -242,11 +247,11 @@ func (c *cache) rebuild(b *bucket, extra int) {
 }
 
 // evict removes the oldest rows until keep bytes are left. Referenced rows get a second chance.
-func (b *bucket) evict(keep int) {
+func (c *cache) evict(b *bucket, keep int) {
 	for b.live() > keep {
-		b.coverage = someRows
 		for r := range b.records {
 			if r[0]&referenced == 0 && b.live() > keep {
+				c.noteUncached(b, uint32(maphash.Bytes(c.seed, r.key())))
 				b.remove(r)
 			}
 			r[0] &^= referenced
@@ -275,6 +280,7 @@ func (c *cache) endLoad() {
 			return
 		}
 		b.coverage, b.offered = allRows, nil
+		c.dropFilter(b)
 		for r := range b.records {
 			if r.missing() {
 				b.remove(r)
@@ -287,6 +293,7 @@ func (c *cache) endLoad() {
 // the cache to its limit.
 func (c *cache) trim(dropped prefixes) {
 	c.each(func(b *bucket) {
+		c.fitFilter(b)
 		if len(dropped) > 0 {
 			for r := range b.records {
 				if cover(dropped, r.key()) {
@@ -316,8 +323,9 @@ func (c *cache) shrink(limit int64) {
 	c.limit.Store(limit)
 	share := int(limit) / len(c.buckets)
 	c.each(func(b *bucket) {
+		c.fitFilter(b)
 		if c.bytes.Load() > limit && b.memory() > share {
-			b.evict(min(b.live()*share/b.memory(), share/8*5))
+			c.evict(b, min(b.live()*share/b.memory(), share/8*5))
 			c.rebuild(b, 0)
 		}
 	})

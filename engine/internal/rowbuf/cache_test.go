@@ -132,6 +132,24 @@ func TestCacheKeepsHotRowsWithinItsLimit(t *testing.T) {
 	}
 }
 
+func TestOverflowingCacheKnowsMostMissingRows(t *testing.T) {
+	f := newFixture(t, 256<<10, 0)
+	// The last size fills the filters.
+	for _, c := range []struct{ from, rows, missesMax int }{{0, 4000, 50}, {4000, 10_000, 50}, {10_000, 60_000, 1000}} {
+		f.write(c.from, c.rows)
+		f.misses(c.rows, c.rows)
+		before := f.store.misses.Load()
+		for i := range 1000 {
+			if _, found, _ := f.Get(keyOf(c.rows + i)); found {
+				t.Fatalf("row %d exists", c.rows+i)
+			}
+		}
+		if n := f.store.misses.Load() - before; n > int64(c.missesMax) {
+			t.Errorf("with %d rows, %d of 1,000 reads of missing rows reached Pebble", c.rows, n)
+		}
+	}
+}
+
 // BenchmarkResidentRows reads random rows of a million, or overwrites them with checkpoints.
 func BenchmarkResidentRows(b *testing.B) {
 	const rows, keyLen = 1_000_000, 9
