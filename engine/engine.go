@@ -85,7 +85,7 @@ func (e *Engine) Intake(id IntakeID) bool {
 func (e *Engine) NeedsCheckpoint() bool {
 	st := e.shard.Store
 	return st.LogBytes.Load() >= st.Config.CheckpointLogBytes || st.DirtyBytes.Load() >= st.Config.CheckpointDirtyBytes ||
-		e.shard.Keyspace.Buffered.Load() >= st.Config.CheckpointRowBytes || st.CheckpointExceeds(12)
+		e.shard.Keyspace.Buffered.Load() >= st.Config.CheckpointRowBytes || st.CheckpointExceeds(12) || st.CopiesDue()
 }
 
 // Metrics returns Pebble's metrics, or nil after Close.

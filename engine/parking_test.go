@@ -244,6 +244,22 @@ func TestMassExpiryIsSpreadOverEntries(t *testing.T) {
 	}
 }
 
+func TestCheckpointsKeepUpWithParking(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{scanLimit: 10_000}, GroupSettings{})
+	copied, clockWaited := 0, false
+	expireTogether(l, 60_000, 1000, func() {
+		l.do(&Tick{})
+		parked := l.backlogGroup().DeadLetters()
+		want(t, fmt.Sprint("a checkpoint is due for ", parked-copied), l.e.NeedsCheckpoint(), parked-copied > 10_000)
+		if l.e.NeedsCheckpoint() {
+			clockWaited = clockWaited || l.e.shard.Groups.JumpLimit() == 0
+			l.checkpoint()
+			copied = parked
+		}
+	})
+	want(t, "the virtual clock has waited", clockWaited, true)
+}
+
 func BenchmarkMillionExpireTogether(b *testing.B) {
 	var longest, total time.Duration
 	for b.Loop() {

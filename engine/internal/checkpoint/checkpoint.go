@@ -74,7 +74,7 @@ func write(sh *shard.Shard) error {
 		err = EncodeDirty(sh, batch)
 	}
 	removed := sh.Topics.TakeRemoved()
-	logBytes, dirt := sh.Store.LogBytes.Load(), sh.Store.DirtyBytes.Load()
+	logBytes, dirt, uncopied := sh.Store.LogBytes.Load(), sh.Store.DirtyBytes.Load(), sh.Store.Uncopied.Load()
 	sh.Store.Mu.Unlock()
 
 	if err != nil {
@@ -138,6 +138,7 @@ func write(sh *shard.Shard) error {
 	packs.Finish()
 	sh.Store.LogBytes.Add(-logBytes)
 	sh.Store.DirtyBytes.Add(-dirt)
+	sh.Store.Uncopied.Add(-uncopied)
 	if err := sh.Delays.Compact(); err != nil {
 		return fmt.Errorf("engine: compacting delayed messages: %w", err)
 	}

@@ -298,6 +298,9 @@ func (gs *Set) SelectDeadLetters(g *Group, f *proto.ParkedFilter, from uint64, l
 
 // keep records that the dead letter at off is retained past the message's expiry.
 func (g *Group) keep(off uint64) {
+	if gs := g.pager.gs; gs != nil && gs.Store.Applying {
+		gs.Store.Uncopied.Add(1)
+	}
 	g.Retained.Add(off>>topic.WordShift, topic.OffsetBit(off))
 	g.Topic.RecheckCopies(off>>topic.WordShift, topic.OffsetBit(off))
 }

@@ -139,7 +139,6 @@ func (gs *Set) parkUndelivered(g *Group, b *block.Block, i uint32, at int64, lim
 	g.countDeadLetters(1)
 	g.touch(off)
 	g.schedule(&g.Expiring, order.Timer{At: l.expiry, Off: off})
-	gs.Store.DirtyBytes.Add(48)
 }
 
 func (c *Chunk) setSize(low uint16, size uint32) {

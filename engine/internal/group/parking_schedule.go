@@ -119,6 +119,7 @@ func (gs *Set) parkOverdue(t *topic.Topic, b *block.Block, i uint32) {
 		if g.parksExpired(b.Ref(i)) {
 			gs.Fold(g)
 			gs.parkUndelivered(g, b, i, gs.Store.Stamp.Cluster, settings.ParkedUndeliveredMax(&g.Settings))
+			gs.Store.DirtyBytes.Add(24)
 		} else if g.SetsAsideDelayed(b.Ref(i)) {
 			g.received(b.Base + uint64(i))
 		}
@@ -158,7 +159,9 @@ func (gs *Set) parkSegment(g *Group, number uint64, upTo, now int64) {
 	gs.RecheckWaiters(g) // an ordered key may be free
 	// Evicted, a chunk needs one timer, and expires without being read.
 	if c := g.chunk(end - 1); c != nil && !c.Evicted() && next == order.Never {
-		gs.Pager.evict(c)
+		gs.Pager.evict(c) // which counts its row as dirty
+	} else {
+		gs.Store.DirtyBytes.Add(int64(24 * (g.deadLetters - before)))
 	}
 	gs.Pager.Trim()
 }
@@ -271,13 +274,17 @@ func (gs *Set) readExpiries() bool {
 }
 
 // JumpLimit returns the time up to which the virtual clock can move in one step without giving ParkExpiring
-// more than one entry's share of work.
+// more than one entry's share of work, or outrunning the checkpoints that copy the dead letters.
 func (gs *Set) JumpLimit() int64 {
 	if slices.ContainsFunc(gs.parking.groups, func(g *Group) bool { return g.parking.unread < g.parking.unreadEnd }) {
 		return 0
 	}
 	due, _ := gs.dueSegments(order.Never)
-	return earlyStart(due)
+	start := earlyStart(due)
+	if start != order.Never && gs.Store.CopiesDue() {
+		return 0
+	}
+	return start
 }
 
 // BeforeParking returns the latest time up to now at which the group has no message left to park. At a
