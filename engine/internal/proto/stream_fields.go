@@ -2,6 +2,7 @@ package proto
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
@@ -409,7 +410,7 @@ func LoadedEntries(ds []Delivery, todo []*StreamEntry, err error) error {
 		}
 		s.Fields = ds[i].source.Fields
 		if ds[i].Large != nil {
-			s.location.Large, s.location.index = ds[i].Large, ds[i].source.Index
+			s.location.Large, s.location.index = ds[i].Large, cmp.Or(ds[i].source.Index, ds[i].ID.Index) // a dead letter's copy has no source
 		}
 	}
 	return nil
