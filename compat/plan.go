@@ -111,6 +111,9 @@ func (c *conn) mayUseRunner() bool {
 // execute takes a command on keys or streams along its route.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stale bool) {
 	e := refine(handlers[spec.ID].effects, op)
+	if topics := c.s.largeTopics(); len(topics) > 0 && streamcmd.MayWait(topics, op, c.r.Buffered() == 0) {
+		e, op.Runs = e|pipeline.Exclusive, false
+	}
 	conflict := c.deliveries.Polls.Delay(spec, args, e)
 	if !blocks(op) {
 		c.track(queued{spec, args})
@@ -152,6 +155,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 	if op.Paged && c.s.cluster.Reached(feature.Level7) {
 		delivery.AllowRest(op.Command)
 	}
+	group, _ := op.Command.(*engine.StreamGroup)
 	switch {
 	case step.Route == pipeline.Read:
 		c.answerQuery(op, stale)
@@ -169,6 +173,10 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		c.submitBulk(op)
 	case step.Sync && op.Polls:
 		c.poll(op)
+	case step.Sync && group != nil && group.Op == engine.GroupDelConsumer && c.s.cluster.Reached(feature.Level8):
+		result, err := deleteConsumerInSteps(*group, c.propose)
+		c.formatResult(op.Format, &result, err)
+		c.replies.Emit()
 	case step.Sync:
 		reply, err := c.propose(op.Encode(), nil)
 		c.formatDelivery(op, &reply.Result, err)

@@ -74,6 +74,14 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 	lower := func(park bool) Command {
 		return &GroupSet{Topic: "t", Group: "g", Only: OnlyMaxDeliveries | OnlyPark, Settings: &GroupSettings{MaxDeliveries: 1, Park: park}}
 	}
+	middle := Start{Kind: StartID, ID: StreamID{Ms: uint64(testStart.Wall + 20)}}
+	withOld := func(l backlogLog) {
+		l.publishKeys(400, "old", "new")
+		scatter(l)
+	}
+	seekAndSet := func(to Start, s GroupSettings) Command {
+		return &GroupSet{Topic: "t", Group: "g", Seek: true, Start: to, Settings: &s}
+	}
 	for name, c := range map[string]struct {
 		fill   func(backlogLog)
 		change Command
@@ -82,7 +90,11 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 		"lower limit, no park":  {scatter, lower(false)},
 		"seek to the end":       {scatter, seek(Start{Kind: StartEnd})},
 		"seek to the beginning": {scatter, seek(Start{})},
-		"seek to the middle":    {scatter, seek(Start{Kind: StartID, ID: StreamID{Ms: uint64(testStart.Wall + 20)}})},
+		"seek to the middle":    {scatter, seek(middle)},
+		"seek and lower":        {scatter, seekAndSet(middle, GroupSettings{MaxDeliveries: 1})},
+		"skip and lower":        {scatter, seekAndSet(Start{Kind: StartEnd}, GroupSettings{MaxDeliveries: 1, Park: true})},
+		"seek and order":        {scatter, seekAndSet(Start{}, GroupSettings{Ordered: true})},
+		"seek and exclude":      {withOld, seekAndSet(Start{}, GroupSettings{ExcludeDeployments: []string{"old"}})},
 		"restore":               {setAside, rosterOverride(2, nil, "old", "new")},
 		"restore all":           {setAsideWithoutRoster, rosterOverride(2, nil, "")},
 	} {

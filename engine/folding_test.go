@@ -33,14 +33,14 @@ func TestFoldingDoesNotShow(t *testing.T) {
 	}
 }
 
-// foldingRun compares two engines. With paged it does so at level 3, where one of them evicts chunks.
+// foldingRun compares two engines. With paged it does so at level 3 or the highest, where one of them evicts chunks.
 func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 	r := rand.New(rand.NewPCG(seed, 2))
 	o := Options{FS: vfs.NewMem(), RecentBytes: []int64{-1, 2000, 1 << 20}[r.IntN(3)], MemTableBytes: 64 << 10, CacheBytes: 1 << 20, packBytes: 4096}
 	other, level := Options{FS: vfs.NewMem(), Dir: "engine", MemTableBytes: 64 << 10, CacheBytes: 1 << 20}, uint32(feature.Level2)
 	if paged {
 		pageOne(r, &o, &other)
-		level = feature.Level3
+		level = []uint32{feature.Level3, feature.Max}[seed%2]
 	}
 	l := openTest(t, o)
 	defer func() { l.close() }()
@@ -176,6 +176,8 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		switch c := c.(type) { // what the reference does not know
 		case *StreamDelete:
 			c.Refs = refs
+		case *StreamGroup:
+			c.OneStep = c.Op == GroupDelConsumer && level == feature.Max
 		case *StreamTrim:
 			c.Trim.Refs = refs
 		case *StreamReadGroup:

@@ -23,7 +23,7 @@ import (
 )
 
 // TestPagingDoesNotShow gives random commands and queries of both protocols to two engines, of which one evicts chunks. Half of the runs
-// begin at level 2 and migrate.
+// begin one level lower and migrate.
 func TestPagingDoesNotShow(t *testing.T) {
 	seeds := 16
 	if campaign() {
@@ -62,8 +62,8 @@ func sameAnswers(a, b *Engine, topic, groupName string, now int64) error {
 		y, errY := b.Query(q)
 		for _, groups := range [][]GroupInfo{x.Groups, y.Groups} {
 			for i := range groups {
-				groups[i].AgeMax, groups[i].CountMax = 0, 0 // each node notes these for itself
-				groups[i].Ready = 0                         // an estimate, which changes with folding
+				groups[i].AgeMax, groups[i].CountMax, groups[i].LostAt = 0, 0, 0 // each node notes these for itself
+				groups[i].Ready = 0                                              // an estimate, which changes with folding
 			}
 		}
 		if errs.CodeOf(errX) != errs.CodeOf(errY) || !reflect.DeepEqual(AppendAnswer(nil, &x), AppendAnswer(nil, &y)) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -140,6 +141,16 @@ const (
 	comparePoll    = 50 * time.Millisecond
 )
 
+// awaitLargeGroups waits, for up to compareTimeout, until no group has work left that a state hash would do in one step.
+func (n *Node) awaitLargeGroups(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	var err error
+	for err == nil && len(handle.Of(n.replica.Engine).BusyTopics(n.replica.Clock.Cluster())) > 0 {
+		err = n.tasks.Sleep(ctx, comparePoll)
+	}
+}
+
 // CompareState has all replicas hash their state at one index, and waits for the hashes of those in
 // sync. The others are compared when they get there.
 func (h scrubHost) CompareState(ctx context.Context) []string {
@@ -147,6 +158,7 @@ func (h scrubHost) CompareState(ctx context.Context) []string {
 	if len(h.Members()) == 0 || n.quorum().lost() {
 		return divergences(n.Status().Nodes)
 	}
+	n.awaitLargeGroups(ctx)
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	r, err := h.apply(ctx, replica.HashState().AppendTo(nil))

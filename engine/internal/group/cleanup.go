@@ -28,6 +28,8 @@ type cleanup struct {
 	trimmed bool
 	// loweredAt is when a limit on deliveries was lowered, or 0.
 	loweredAt int64
+	// dropped selects the entries to drop below offset to, whose messages have been trimmed.
+	dropped TrimmedRefs
 }
 
 // A restoration selects set-aside messages by the offset from which their deployment is restored, which may be order.Endless.
@@ -66,11 +68,17 @@ func (gs *Set) needsSteps(g *Group, n int) bool {
 // MayCleanUp reports whether a command could begin a cleanup of the group, judged by this node's folding.
 func (gs *Set) MayCleanUp(g *Group) bool { return gs.needsSteps(g, g.Unacked()) }
 
+// RestoresInSteps reports whether admitting all deployments could begin a cleanup, judged by this node's folding.
+func (gs *Set) RestoresInSteps(g *Group) bool {
+	return g.SetsAside(0) && gs.needsSteps(g, g.ackedAhead)
+}
+
 // beginCleanup returns the cleanup of the current command. That of an earlier command must be finished.
 func (gs *Set) beginCleanup(g *Group) *cleanup {
 	if g.cleanup == nil {
 		g.cleanup, g.dirty = &cleanup{high: g.Topic.Next(), epoch: g.epoch}, true
 		gs.listCleaning(g)
+		gs.Weigh(g)
 	}
 	return g.cleanup
 }
@@ -89,7 +97,7 @@ func (gs *Set) dropCleanup(g *Group) {
 	gs.listCleaning(g)
 }
 
-// CleaningUp reports whether a seek, a restore or a lower limit on deliveries has yet to reach some of the group's entries.
+// CleaningUp reports whether a seek, a restore, a trim or a lower limit on deliveries has yet to reach some of the group's entries.
 func (g *Group) CleaningUp() bool { return g.cleanup != nil }
 
 // reopens reports whether the cleanup, which may be nil, makes messages undelivered.
@@ -160,7 +168,7 @@ func (c *cleanup) takeChunk(g *Group) *Chunk {
 	if first >= end {
 		return nil
 	}
-	if chunk := g.Chunks[g.order[first]]; c.loweredAt != 0 || g.EndOf(chunk) <= c.to {
+	if chunk := g.Chunks[g.order[first]]; c.loweredAt != 0 && !c.seeks || g.EndOf(chunk) <= c.to {
 		c.low = g.EndOf(chunk)
 		return chunk
 	}
@@ -172,7 +180,8 @@ func (c *cleanup) takeChunk(g *Group) *Chunk {
 // concerns reports whether cleanEntry may change an entry of an evicted chunk.
 func (c *cleanup) concerns(g *Group, s *summary) bool {
 	removes := func(k entryClass) bool {
-		return c.seeks && k.kind != KindDeadLetter || k.kind == KindAcked && c.restored.start(k.dep) != order.Endless
+		return c.seeks && k.kind != KindDeadLetter || k.kind == KindAcked && c.restored.start(k.dep) != order.Endless ||
+			c.dropped.has(k.kind, k.consumer)
 	}
 	return s.has(removes) || c.loweredAt != 0 && max(s.deliveries, s.released) >= g.policies.fewest
 }
@@ -180,6 +189,8 @@ func (c *cleanup) concerns(g *Group, s *summary) bool {
 func (gs *Set) cleanEntry(g *Group, off uint64, l *Lease) {
 	c, a := g.cleanup, gs.Audit(g)
 	switch {
+	case off < c.to && c.dropped.has(l.Kind(), l.consumer):
+		g.RemoveAsLost(off, l, proto.LostRemoved)
 	case l.epoch > c.epoch || l.state == DeadLetter:
 	case l.state == AckedAhead:
 		if c.seeks || off >= c.restored.start(l.dep) {
@@ -191,7 +202,7 @@ func (gs *Set) cleanEntry(g *Group, off uint64, l *Lease) {
 			gs.reopenEntry(g, off, l)
 		case removed || !c.backwards:
 			g.RemoveAsLost(off, l, proto.LostSkipped)
-		case off >= c.to:
+		case off >= c.to || c.loweredAt != 0:
 			g.applyLimit(off, l, a.Now)
 		}
 	case c.loweredAt != 0:
@@ -255,7 +266,8 @@ func (gs *Set) removeAside(g *Group, r restoration) {
 }
 
 func (c *cleanup) append(b []byte) []byte {
-	b = append(b, proto.Flags(c.seeks, c.backwards, c.restored.from != nil, c.restored.others, c.trimmed))
+	b = append(b, proto.Flags(c.seeks, c.backwards, c.restored.from != nil, c.restored.others, c.trimmed,
+		c.dropped.Pending, c.dropped.DeadLetters))
 	for _, v := range []uint64{c.low, c.high, c.epoch, c.to, uint64(c.loweredAt), uint64(len(c.restored.from))} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -266,8 +278,8 @@ func (c *cleanup) append(b []byte) []byte {
 }
 
 func parseCleanup(r *proto.Reader) *cleanup {
-	f := r.Flags(5)
-	c := &cleanup{seeks: f&1 != 0, backwards: f&2 != 0, trimmed: f&16 != 0,
+	f := r.Flags(7)
+	c := &cleanup{seeks: f&1 != 0, backwards: f&2 != 0, trimmed: f&16 != 0, dropped: TrimmedRefs{f&32 != 0, f&64 != 0},
 		low: r.Uvarint(), high: r.Uvarint(), epoch: r.Uvarint(), to: r.Uvarint(), loweredAt: int64(r.UpTo(1 << 61))}
 	restored := restoration{map[uint64]uint64{}, f&8 != 0}
 	for range r.Count(9) {

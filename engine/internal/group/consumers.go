@@ -193,13 +193,21 @@ func (g *Group) removeConsumer(k *Consumer) {
 	g.dirty = true
 }
 
-// DeleteConsumer removes a consumer, counts its pending entries as lost, and returns their number.
-func (gs *Set) DeleteConsumer(g *Group, k *Consumer) int {
+// DeleteConsumer removes a consumer, counts its pending entries as lost, and returns their number. With oneStep it may stop
+// early, and the consumer then keeps the rest.
+func (gs *Set) DeleteConsumer(g *Group, k *Consumer, oneStep bool) (n int) {
 	gs.FinishCleanup(g)
 	gs.Fold(g)
 	owned := func(kind EntryKind, consumer uint32) bool { return kind.Pending() && consumer == k.num }
-	n := g.RemoveAll(Removal{To: order.Endless, Owner: k.num, Lost: proto.LostSkipped, Wanted: owned})
-	g.removeConsumer(k)
+	r := Removal{To: order.Endless, Owner: k.num, Lost: proto.LostSkipped, Wanted: owned}
+	if oneStep {
+		n, _ = gs.removeStep(g, r)
+	} else {
+		n = g.RemoveAll(r)
+	}
+	if !oneStep || k.pending == 0 {
+		g.removeConsumer(k)
+	}
 	gs.Topics.ScheduleDrop(g.Topic)
 	gs.Store.DirtyBytes.Add(int64(24 * n))
 	if g.hasWaiters {

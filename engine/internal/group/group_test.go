@@ -34,7 +34,7 @@ func newFixture(t *testing.T) *fixture {
 	f.Publish(make([]topic.Message, 6)...)
 	f.gs = emptySet(f.Topics)
 	f.g, _ = f.gs.Ensure(f.Topic, []byte("g"), false)
-	_, err := f.gs.Configure(f.g, &proto.GroupSettings{MaxDeliveries: 2, Park: true}, nil)
+	_, err := f.gs.Configure(f.g, &proto.GroupSettings{MaxDeliveries: 2, Park: true}, nil, false)
 	f.Must(err)
 	f.k, _ = f.gs.EnsureConsumer(f.g, "k")
 	f.receive()
@@ -124,7 +124,7 @@ func TestTransitionsKeepCountsTimersAndDirtyMarks(t *testing.T) {
 		{"delete the owner", counts{lost: 1}, func(f *fixture, l *Lease) {
 			f.gs.Claim(f.g, f.k, 0, l, f.Now(), 1)
 			f.reload()
-			f.gs.DeleteConsumer(f.g, f.k)
+			f.gs.DeleteConsumer(f.g, f.k, false)
 		}},
 		{"seek to the start", counts{}, func(f *fixture, _ *Lease) {
 			f.Must(f.gs.Seek(f.g, &proto.Start{Kind: proto.StartBeginning}, false))

@@ -1,19 +1,18 @@
 package group
 
 import (
-	"bytes"
 	"slices"
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/internal/contract/large"
 	"tercet.dev/tercet/internal/feature"
 )
 
 // largeGroups lists the groups whose deferred work could hold up other topics if one command had to do it all. It is local to a node.
 type largeGroups struct {
 	groups []*Group
-	// keyedTopics holds the topics of the keyed ones. It is replaced, never changed, so that readers need no lock.
-	keyedTopics atomic.Pointer[map[string]bool]
+	topics atomic.Pointer[large.Topics]
 	// quietUntil is the cluster time before which no group has a cleanup and no large one needs folding, as of the last entry.
 	quietUntil atomic.Int64
 	// unfolded is set if the last entry used up largeFoldMax.
@@ -22,8 +21,9 @@ type largeGroups struct {
 
 // listing is a group's place in largeGroups. The zero value is that of a small group.
 type listing struct {
-	large, keyed bool
-	topic        string
+	large  bool
+	traits large.Traits
+	topic  string
 }
 
 const (
@@ -46,52 +46,57 @@ func (gs *Set) Weigh(g *Group) {
 		most /= 2
 	}
 	var l listing
-	if size > most || g.keyRates.Unsorted() != 0 {
-		l = listing{large: true, keyed: g.Keyed(), topic: g.Topic.Name}
+	if size > most || g.keyRates.Unsorted() != 0 || g.CleaningUp() || gs.needsSteps(g, g.tracked) {
+		l = listing{large: true, traits: gs.traitsOf(g), topic: g.Topic.Name}
 	}
 	gs.large.list(g, l)
+}
+
+func (gs *Set) traitsOf(g *Group) (traits large.Traits) {
+	if g.Keyed() {
+		traits |= large.Keyed
+	}
+	if gs.MayCleanUp(g) {
+		traits |= large.Unacked
+	}
+	if gs.RestoresInSteps(g) {
+		traits |= large.Aside
+	}
+	if g.CleaningUp() || gs.large.unfolded.Load() && gs.Overdue(g, gs.Store.Stamp.Cluster) {
+		traits |= large.Busy
+	}
+	return traits
 }
 
 func (s *largeGroups) list(g *Group, l listing) {
 	if g.listed == l || g.fork != nil {
 		return
 	}
-	g.listed = l
-	s.groups = slices.DeleteFunc(s.groups, func(o *Group) bool { return o == g })
-	if l.large {
+	if !l.large {
+		s.groups = slices.DeleteFunc(s.groups, func(o *Group) bool { return o == g })
+	} else if !g.Large() {
 		s.groups = append(s.groups, g)
 	}
-	topics := map[string]bool{}
+	g.listed = l
+	topics := large.Topics{}
 	for _, o := range s.groups {
-		if o.listed.keyed {
-			topics[o.listed.topic] = true
-		}
+		topics[o.listed.topic] |= o.listed.traits
 	}
-	s.keyedTopics.Store(&topics)
+	s.topics.Store(&topics)
 }
 
 func (s *largeGroups) clear() {
 	s.groups = nil
-	s.keyedTopics.Store(nil)
+	s.topics.Store(nil)
 	s.quietUntil.Store(0)
 }
 
-// HasLargeIndex reports whether a topic has a large keyed group. It needs no lock.
-func (gs *Set) HasLargeIndex(topic []byte) bool {
-	topics := gs.large.keyedTopics.Load()
-	return topics != nil && (*topics)[string(topic)]
-}
-
-// MentionsLargeIndex reports whether a command contains the name of a topic with a large keyed group. It needs no lock.
-func (gs *Set) MentionsLargeIndex(command []byte) bool {
-	if topics := gs.large.keyedTopics.Load(); topics != nil {
-		for topic := range *topics { // map order does not matter
-			if bytes.Contains(command, []byte(topic)) {
-				return true
-			}
-		}
+// LargeTopics implements large.Source.
+func (gs *Set) LargeTopics() large.Topics {
+	if topics := gs.large.topics.Load(); topics != nil {
+		return *topics
 	}
-	return false
+	return nil
 }
 
 // FoldLargeGroups keeps the large groups folded, so that their lease ends and expiries do not pile up for one command or query.
@@ -101,6 +106,9 @@ func (gs *Set) FoldLargeGroups() {
 		left -= g.Fold(gs.Store.Stamp.Cluster, left)
 	}
 	gs.large.unfolded.Store(left <= 0)
+	for _, g := range slices.Backward(gs.large.groups) { // Weigh may remove g
+		gs.Weigh(g)
+	}
 	gs.large.quietUntil.Store(gs.NextUpkeep() - largeFoldLag)
 }
 

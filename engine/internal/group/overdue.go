@@ -2,11 +2,12 @@ package group
 
 import (
 	"runtime"
-	"slices"
 	"sync"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 )
 
 // A command folds its group to completion, because its result must not depend on how far a replica has got. So the leader holds it
@@ -48,6 +49,31 @@ func (g *Group) LeaseMayEnd(off uint64, from, to int64) bool {
 	return l.Running() && from < end && end <= to
 }
 
+// LeaseOfIDMayEnd is LeaseMayEnd for a stream ID.
+func (g *Group) LeaseOfIDMayEnd(id proto.StreamID, from, to int64) bool {
+	k := g.chunkFor(id)
+	if k < 0 || g.Topic.Rewound() {
+		return g.Topic.Rewound()
+	}
+	if c := g.Chunks[g.order[k]]; c.Evicted() {
+		return g.LeaseMayEnd(c.Base, from, to)
+	}
+	off, l := g.FindID(id, from)
+	return l != nil && g.LeaseMayEnd(off, from, to)
+}
+
+// FoldForSettle folds as much of an overdue group as the settlement of one lease depends on. That is its own entry, unless it holds
+// a concurrency key or the group may have no room for the error text.
+func (gs *Set) FoldForSettle(g *Group, off uint64, text []byte) {
+	switch l := g.Find(off); {
+	case l == nil:
+	case l.claims > 0 || g.noteBytes+len(text) > limits.ReasonsPerGroupBytesMax:
+		gs.Fold(g)
+	default:
+		g.foldEntry(off, l, gs.Store.Stamp.Cluster)
+	}
+}
+
 // Busy reports whether a group needs further log entries before it can deliver.
 func (gs *Set) Busy(g *Group) bool { return g.CleaningUp() || gs.Overdue(g, gs.Store.Stamp.Cluster) }
 
@@ -56,7 +82,7 @@ func (gs *Set) MayBeBusy(now int64) bool { return now >= gs.large.quietUntil.Loa
 
 // BusyTopics returns the topics with a group that is cleaning up, or is overdue at now.
 func (gs *Set) BusyTopics(now int64) (topics []string) {
-	for _, g := range slices.Concat(gs.cleaning, gs.large.groups) {
+	for _, g := range gs.large.groups {
 		if g.CleaningUp() || gs.Overdue(g, now) {
 			topics = append(topics, g.Topic.Name)
 		}

@@ -2,6 +2,7 @@ package group
 
 import (
 	"encoding/binary"
+	"iter"
 	"math"
 	"sort"
 
@@ -169,6 +170,25 @@ func (c *Chunk) deliveredWithin(idle, now int64) bool {
 
 // EachIdleFrom is EachFrom, but may omit entries that have an owner and have been idle for less than idle ms.
 func (g *Group) EachIdleFrom(from proto.StreamID, c *Consumer, idle, now int64, visit func(off uint64, l *Lease) bool) {
+	s := g.ScanPending(from, c, idle, now)
+	for ch := range s.Chunks() {
+		if !s.Visit(ch, visit) {
+			return
+		}
+	}
+}
+
+// A PendingScan is Group.EachIdleFrom for a caller that handles one chunk at a time.
+type PendingScan struct {
+	g         *Group
+	from      proto.StreamID
+	start     uint64
+	owner     *Consumer
+	idle, now int64
+}
+
+// ScanPending takes the arguments of EachIdleFrom.
+func (g *Group) ScanPending(from proto.StreamID, c *Consumer, idle, now int64) PendingScan {
 	start := uint64(0)
 	if k := g.chunkFor(from); k >= 0 && !g.Topic.Rewound() {
 		first := g.Chunks[g.order[k]]
@@ -177,16 +197,27 @@ func (g *Group) EachIdleFrom(from proto.StreamID, c *Consumer, idle, now int64, 
 			start = first.offset(&first.slots[i-1])
 		}
 	}
-	for ch := range g.ChunksIn(start, order.Endless) {
-		if !ch.MayPend(now) || c != nil && !ch.mayHold(c.num) || ch.deliveredWithin(idle, now) {
-			continue
-		}
-		if !g.scanChunk(ch, start, func(off uint64, l *Lease) bool {
-			return proto.Less(l.streamID, from) || c != nil && l.consumer != c.num || !g.isPending(off, l, now) || visit(off, l)
-		}) {
-			return
+	return PendingScan{g, from, start, c, idle, now}
+}
+
+// Chunks yields the chunks that may have a selected entry.
+func (s *PendingScan) Chunks() iter.Seq[*Chunk] {
+	return func(yield func(*Chunk) bool) {
+		for c := range s.g.ChunksIn(s.start, order.Endless) {
+			selected := c.MayPend(s.now) && (s.owner == nil || c.mayHold(s.owner.num)) && !c.deliveredWithin(s.idle, s.now)
+			if selected && !yield(c) {
+				return
+			}
 		}
 	}
+}
+
+// Visit visits the selected entries of a chunk, and reports whether it has reached its end.
+func (s *PendingScan) Visit(c *Chunk, visit func(off uint64, l *Lease) bool) bool {
+	return s.g.scanChunk(c, s.start, func(off uint64, l *Lease) bool {
+		other := proto.Less(l.streamID, s.from) || s.owner != nil && l.consumer != s.owner.num
+		return other || !s.g.isPending(off, l, s.now) || visit(off, l)
+	})
 }
 
 // leaseTo leases an unacknowledged entry to c with the given delivery time, deadline and count.

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
 )
 
 // ChunksIn yields the chunks that overlap the offsets [from, to) in order, evicted ones too. The loop may delete the chunk it is given.
@@ -67,67 +66,6 @@ func (g *Group) EachIn(c *Chunk, from, to uint64, visit func(off uint64, l *Leas
 		}
 		return off < to
 	})
-}
-
-// Removal selects the unacknowledged messages for RemoveAll to remove.
-type Removal struct {
-	from, To uint64
-	// Wanted filters entries by state and consumer; nil selects all. If it distinguishes live leases from other entries, Group.Fold must
-	// have run.
-	Wanted func(kind EntryKind, consumer uint32) bool
-	// except, if set, spares single entries.
-	except func(off uint64, l *Lease) bool
-	// sparesNone, if set, recognizes evicted chunks of which except would spare nothing.
-	sparesNone func(*Chunk) bool
-	// Owner, if not 0, is the one consumer whose messages are removed. It lets RemoveAll skip chunks that have none of them.
-	Owner uint32
-	// Stored, if set, skips entries whose message has been removed from the topic.
-	Stored bool
-	// Lost is the reason under which the removed messages are counted as lost. Unless it is NotLost, the group's expired leases must have
-	// been processed (Group.Fold).
-	Lost proto.LossReason
-}
-
-// RemoveAll removes the selected unacknowledged messages and returns their number. Evicted chunks are read only if a part of them is
-// selected.
-func (g *Group) RemoveAll(r Removal) int {
-	wanted := func(kind EntryKind, consumer uint32) bool { return r.Wanted == nil || r.Wanted(kind, consumer) }
-	if r.Stored {
-		r.from = max(r.from, g.Topic.First())
-	}
-	n := 0
-	for c := range g.ChunksIn(r.from, r.To) {
-		if r.Owner != 0 && !c.mayHold(r.Owner) {
-			continue
-		}
-		if s := c.Summary; s != nil {
-			if !s.has(func(k entryClass) bool { return wanted(k.kind, k.consumer) }) {
-				continue
-			}
-			live, end := c.live, g.EndOf(c)
-			unspared := r.except == nil || r.sparesNone != nil && r.sparesNone(c)
-			whole := unspared && r.from <= c.Base && end <= r.To && !(r.Stored && g.Topic.MarksIn(c.Base, end) > 0) &&
-				!s.has(func(k entryClass) bool { return !wanted(k.kind, k.consumer) })
-			// The summary names the lost offsets only if all are.
-			records := g.recordsOffsets(r.Lost)
-			named := live == 1<<g.shift && !s.has(func(k entryClass) bool { return k.kind == KindAcked })
-			discarded := whole && (!records || named) && g.discard(c, func(EntryKind) proto.LossReason { return r.Lost })
-			if discarded {
-				if records {
-					g.losses.Record(c.Base, end, r.Lost)
-				}
-				n += live
-				continue
-			}
-		}
-		g.EachIn(c, r.from, r.To, func(off uint64, l *Lease) {
-			if wanted(l.Kind(), l.consumer) && !(r.Stored && g.Topic.Removed(off)) && (r.except == nil || !r.except(off, l)) {
-				g.RemoveAsLost(off, l, r.Lost)
-				n++
-			}
-		})
-	}
-	return n
 }
 
 // firstOffset returns the offset of the group's first unacknowledged message. There must be one.

@@ -57,12 +57,15 @@ func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 }
 
 // Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and both
-// settings must be in the stored form that proto.ResolveSettings returns.
-func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings) (errs.Code, error) {
+// settings must be in the stored form that proto.ResolveSettings returns. With afterSeek, the same command has called Seek, and both
+// share one cleanup.
+func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings, afterSeek bool) (errs.Code, error) {
 	if g.CleaningUp() && g.hasSettings(own, override) {
 		return errs.OK, nil
 	}
-	gs.FinishCleanup(g)
+	if !afterSeek {
+		gs.FinishCleanup(g)
+	}
 	var layers *proto.SettingsLayers
 	s := own
 	if override != nil {
@@ -104,7 +107,7 @@ func (gs *Set) set(g *Group, s *proto.GroupSettings) {
 	g.rekey(&old)
 	g.derive()
 	gs.updateParking(g, &policies)
-	large := gs.needsSteps(g, g.pendingCount()-g.inflight)
+	large := g.CleaningUp() || gs.needsSteps(g, g.pendingCount()-g.inflight)
 	if large && g.policies.stricterThan(&policies) {
 		gs.beginCleanup(g).loweredAt = now
 	}
@@ -173,7 +176,7 @@ func (gs *Set) ApplyOverride(g *Group, c *proto.GroupOverride, created bool) (er
 		override = proto.ResolveSettings(s, gs.Store.Stamp.Cluster)
 	}
 	first, polled := g.Override == OverrideState{}, g.polled && !g.Subscribed()
-	code, err := gs.Configure(g, &old.Own, override)
+	code, err := gs.Configure(g, &old.Own, override, false)
 	if code == errs.OK && err == nil {
 		g.Override.Revision, g.Override.Merged, g.polled = c.Revision, false, polled && !g.Subscribed()
 		if first {

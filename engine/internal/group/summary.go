@@ -72,10 +72,10 @@ type entryClass struct {
 }
 
 // summarize returns the summary that stays in memory when the chunk is evicted. Lease ends up to now must have been processed. It also
-// recomputes the chunk's consumerBits, oldest and stream ID bounds.
+// recomputes the chunk's consumerBits, oldest, idleRankMin and stream ID bounds.
 func (c *Chunk) summarize(shift uint8, now int64, hash uint64) *summary {
 	s := &summary{at: now, leaseEnd: order.Never, firstExpiry: order.Never, hash: hash, noteBytes: int32(c.noteBytes()), parkedBytes: c.parkedBytes()}
-	c.consumerBits, c.oldest = 0, now
+	c.consumerBits, c.oldest, c.idleRankMin = 0, now, now
 	if size := 1 << shift; c.live < size {
 		s.offsets = make([]uint64, max(size>>topic.WordShift, 1))
 	}
@@ -98,7 +98,7 @@ func (c *Chunk) summarize(shift uint8, now int64, hash uint64) *summary {
 			k.countMax = max(k.countMax, l.count)
 		}
 		if k.kind.Pending() {
-			c.oldest = min(c.oldest, l.deliveredAt)
+			c.oldest, c.idleRankMin = min(c.oldest, l.deliveredAt), min(c.idleRankMin, l.idleRank(l.state == Released))
 		}
 		if k.kind == KindLeased {
 			s.leaseEnd = min(s.leaseEnd, l.deadline)

@@ -1,9 +1,12 @@
 package handle
 
 import (
+	"slices"
+
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/contract/large"
 )
 
 // expiryUnseenMax is the time, in ms, whose expired messages a receive may have to pass unprepared.
@@ -12,13 +15,8 @@ const expiryUnseenMax = 100
 // settleMargin is how long, in ms, before the end of a lease its Settle stops waiting. It covers a slow entry and a resend.
 const settleMargin = 5000
 
-// HasLargeIndex calls group.Set.HasLargeIndex.
-func (h *Handle) HasLargeIndex(topic []byte) bool { return h.Shard.Groups.HasLargeIndex(topic) }
-
-// MentionsLargeIndex calls group.Set.MentionsLargeIndex.
-func (h *Handle) MentionsLargeIndex(command []byte) bool {
-	return h.Shard.Groups.MentionsLargeIndex(command)
-}
+// LargeTopics implements large.Source.
+func (h *Handle) LargeTopics() large.Topics { return h.Shard.Groups.LargeTopics() }
 
 // BusyTopics calls group.Set.BusyTopics.
 func (h *Handle) BusyTopics(now int64) []string {
@@ -33,23 +31,33 @@ func (h *Handle) BusyTopics(now int64) []string {
 // MustWait reports whether a command would have to finish a cleanup, or to fold a group of the topic that is overdue at a time.
 func (h *Handle) MustWait(command []byte, topic string, at int64) bool {
 	info, err := proto.Inspect(command)
+	if err != nil || info.Kind == proto.CmdTopicDelete || info.Kind == proto.CmdGroupDelete {
+		return false
+	}
+	use := useOf(command, &info)
 	h.Shard.Store.Mu.RLock()
 	defer h.Shard.Store.Mu.RUnlock()
 	t := h.Shard.Topics.ByName[topic]
-	if err != nil || t == nil || info.Kind == proto.CmdTopicDelete || info.Kind == proto.CmdGroupDelete {
+	if t == nil || use.none || use.ack != nil && h.ackNearDeadline(use.ack, at) {
 		return false
 	}
-	appends := info.Stores && len(info.Group) == 0
 	for _, g := range group.Of(t).ByInc { // map order does not matter
 		switch {
-		case len(info.Group) > 0 && g.Name != string(info.Group), appends && !g.FoldsOnAppend():
+		case use.group != "" && g.Name != use.group, use.publishes && !g.FoldsOnAppend():
 		case info.Kind == proto.CmdSettle:
 			return h.Shard.Groups.Overdue(g, at) && !h.nearDeadline(command, g, at)
-		case g.CleaningUp() && !appends, h.Shard.Groups.Overdue(g, at):
+		case g.CleaningUp() && !use.onlyFolds, h.Shard.Groups.Overdue(g, at):
 			return true
 		}
 	}
 	return false
+}
+
+// ackNearDeadline is nearDeadline for XACK.
+func (h *Handle) ackNearDeadline(ack *proto.StreamAck, arrived int64) bool {
+	g, _ := h.Shard.Groups.Find(ack.Key, ack.Group)
+	until := max(arrived, h.Shard.Store.Stamp.Cluster) + settleMargin
+	return g != nil && slices.ContainsFunc(ack.IDs, func(id proto.StreamID) bool { return g.LeaseOfIDMayEnd(id, arrived, until) })
 }
 
 // nearDeadline reports whether waiting could cost a Settle one of the leases that it had on arrival.
@@ -78,6 +86,16 @@ func (h *Handle) MayCleanUp(topic []byte) bool {
 		}
 	}
 	return false
+}
+
+// Restoration returns the command that begins a cleanup for which XREADGROUP should wait, or nil.
+func (h *Handle) Restoration(ref proto.GroupRef) proto.Command {
+	h.Shard.Store.Mu.RLock()
+	defer h.Shard.Store.Mu.RUnlock()
+	if g, _ := h.Shard.Groups.Find(ref.Topic, ref.Group); g != nil && !g.Keyed() && h.Shard.Groups.RestoresInSteps(g) {
+		return &proto.Prepare{Topic: ref.Topic, Group: ref.Group, Restore: true}
+	}
+	return nil
 }
 
 // Preparation calls keyed.Reserve.

@@ -214,6 +214,9 @@ type StreamGroup struct {
 	Create bool
 	// EntriesRead sets the group's entries-read counter; negative means unknown.
 	EntriesRead int64
+	// OneStep lets GroupDelConsumer stop after a part of a long pending list. Result.Next is then 1, and the command is to be
+	// repeated. It needs feature level 8.
+	OneStep bool
 }
 
 // Kind implements Command.
@@ -224,7 +227,7 @@ func (c *StreamGroup) AppendTo(b []byte) []byte { return c.layout(encoder(b, c.K
 
 func (c *StreamGroup) layout(f coder) coder {
 	return f.enum((*uint8)(&c.Op), uint8(GroupCreate), uint8(GroupDelConsumer)).text(&c.Key, &c.Group, &c.Consumer).
-		flags(&c.Last, &c.Create).id(&c.ID).varint(&c.EntriesRead)
+		flags(&c.Last, &c.Create, &c.OneStep).id(&c.ID).varint(&c.EntriesRead)
 }
 
 // groupOpStores reports whether an encoded XGROUP command creates a group or a consumer.

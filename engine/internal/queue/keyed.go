@@ -43,4 +43,13 @@ func queryKeyed(sh *shard.Shard, g *group.Group, q *proto.Query, pause keyed.Pau
 }
 
 // Prepare applies a Prepare command, which has no result.
-func Prepare(sh *shard.Shard, c *proto.Prepare, _ *proto.Result) { keyed.Prepare(sh.Groups, c) }
+func Prepare(sh *shard.Shard, c *proto.Prepare, _ *proto.Result) {
+	if !c.Restore {
+		keyed.Prepare(sh.Groups, c)
+	} else if g, _ := sh.Groups.Find(c.Topic, c.Group); g != nil {
+		sh.Groups.Fold(g)
+		sh.Groups.Audit(g).CatchUp()
+		sh.Groups.Admit(g, 0)
+		sh.Groups.Reconfigured(g)
+	}
+}

@@ -254,7 +254,7 @@ func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 		res.Code = errs.BadRequest
 		return nil
 	}
-	err := receiveMessage(sh, &v, res, sh.Groups.Admit)
+	err := receiveMessage(sh, &v, res)
 	if seal, _ := sh.Documents.Seal(v.Topic); len(res.Deliveries) > 0 {
 		res.Revision = seal.Epoch
 	}
@@ -263,7 +263,10 @@ func ReceiveID(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 
 // Hold leases a message that has just been published to its sender.
 func Hold(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
-	err := receiveMessage(sh, v, res, sh.Groups.AdmitNow)
+	err := receiveMessage(sh, v, res)
+	if res.Next != 0 { // the publish cannot be repeated, so the group delivers the message after its cleanup
+		res.Code = errs.Paused
+	}
 	if len(res.Deliveries) > 0 {
 		r := res.Deliveries[0].Receipt
 		group.Of(sh.Topics.ByInc[r.Topic]).ByInc[r.Group].ExemptHold(r.Offset)
@@ -272,7 +275,7 @@ func Hold(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 }
 
 // receiveMessage leases one message by its ID.
-func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result, admit func(*group.Group, uint64)) error {
+func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) error {
 	now := sh.Store.Stamp.Cluster
 	res.Code = errs.MessageNotFound
 	t := sh.Topics.ByName[string(v.Topic)]
@@ -315,7 +318,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result, 
 	g.RaiseVersion()
 	g.Fold(now, math.MaxInt)
 	sh.Groups.Audit(g).CatchUp()
-	admit(g, b.Dep(i))
+	sh.Groups.Admit(g, b.Dep(i))
 	if g.CleaningUp() {
 		res.Code, res.Next = errs.Overloaded, 1
 		return nil
@@ -427,15 +430,21 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 		g = group.Of(t).ByName[string(v.Group)]
 	}
 	res.Codes = make([]errs.Code, v.Count)
+	overdue := g != nil && gs.Overdue(g, gs.Store.Stamp.Cluster)
 	if g != nil {
 		g.RaiseVersion()
-		g.Fold(gs.Store.Stamp.Cluster, math.MaxInt)
+		if !overdue {
+			gs.Fold(g)
+		}
 	}
 	for i := range res.Codes {
 		rc := r.Receipt()
 		if g == nil || rc.Shard != gs.Store.Config.Shard || rc.Topic != g.Topic.Inc || rc.Group != g.Inc {
 			res.Codes[i] = errs.MessageNotFound
 			continue
+		}
+		if overdue {
+			gs.FoldForSettle(g, rc.Offset, v.Reason)
 		}
 		code, err := settle(gs, g, rc, &v, res)
 		if err != nil {

@@ -116,7 +116,8 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 			override = &l.Override
 		}
 		var err error
-		if res.Code, err = sh.Groups.Configure(g, proto.ResolveSettings(s, sh.Store.Stamp.Cluster), override); res.Code != errs.OK || err != nil {
+		res.Code, err = sh.Groups.Configure(g, proto.ResolveSettings(s, sh.Store.Stamp.Cluster), override, c.Seek)
+		if res.Code != errs.OK || err != nil {
 			return err
 		}
 	}

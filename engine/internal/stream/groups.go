@@ -5,10 +5,15 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
 func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error {
+	if c.OneStep && sh.Store.Level < feature.Level8 {
+		res.Code = errs.BadRequest // as in a release that cannot decode it
+		return nil
+	}
 	t, code := sh.Keyspace.FindStream(c.Key)
 	if t == nil && (code != errs.TopicNotFound || c.Op != proto.GroupCreate || !c.Create) {
 		res.Code = code
@@ -76,7 +81,11 @@ func applyGroup(sh *shard.Shard, c *proto.StreamGroup, res *proto.Result) error 
 		if k == nil {
 			return nil
 		}
-		res.Count = int64(sh.Groups.DeleteConsumer(g, k))
+		res.Count = int64(sh.Groups.DeleteConsumer(g, k, c.OneStep))
+		if g.Consumers[c.Consumer] != nil {
+			res.Next = 1
+			return nil
+		}
 		sh.Keyspace.NotifyStream("xgroup-delconsumer", c.Key)
 	}
 	return nil

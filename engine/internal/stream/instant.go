@@ -12,7 +12,7 @@ import (
 
 // A query shows the streams as they were when it began, although it releases the engine's lock to load
 // fields and between the pages of a long range. Entries never change, so only a removal can spoil it.
-// It then starts again, and holds the lock for longer.
+// It then starts again, and holds the lock for longer. Pending entries do change: see listInSteps.
 
 // locking says for how long an attempt holds the lock.
 type locking uint8
@@ -76,10 +76,12 @@ func (try *attempt) listEntries() (a proto.Answer, err error) {
 	defer sh.Store.Mu.RUnlock()
 	defer sh.Store.RecoverPageFault(&err)
 	room, long := &proto.ReplyBudget{Left: proto.AnswerBytes}, q.Max > proto.AnswerBytes && q.Stream != nil
-	if long && q.Kind == proto.QueryPendingRange { // pending entries do change, so they take one page
-		room.Left = int64(q.Max)
+	var pause func(func())
+	if q.Kind == proto.QueryPendingRange {
+		room.Left = max(room.Left, int64(q.Max))
+		pause = try.yield()
 	}
-	switch a, err = AnswerStream(sh, q, room); {
+	switch a, err = AnswerInSteps(sh, q, room, pause); {
 	case err != nil || !long:
 	case q.Kind == proto.QueryPendingRange:
 		if n := len(a.Stream.Pending.Entries); n < q.Max/pendingEntryBytes {
@@ -165,6 +167,12 @@ func (try *attempt) pause(page *proto.StreamAnswer, then func()) (err error) {
 	}
 	then()
 	return err
+}
+
+// yield returns a function that pauses. It has its own copy of the attempt, which can then stay on the stack for other queries.
+func (try *attempt) yield() func(func()) {
+	own := &attempt{sh: try.sh, hold: try.hold}
+	return func(then func()) { _ = own.pause(&proto.StreamAnswer{}, then) } // there is nothing to load
 }
 
 // cursor continues a read within the entries that its stream had at the start.

@@ -62,6 +62,10 @@ func (q pendingRangeRequest) run(r reader) (p pendingResult, err error) {
 		}
 	}
 	r.room = &proto.ReplyBudget{Left: max(r.room.Left, proto.AnswerBytes)}
+	if r.pause != nil && g.Large() && q.count > 0 {
+		p.Entries, err = q.listInSteps(r, g, c)
+		return p, err
+	}
 	return pendingResult{Entries: q.list(r, g, c)}, nil
 }
 
@@ -73,7 +77,13 @@ func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (
 	if q.count == 0 {
 		return nil
 	}
-	g.EachIdleFrom(q.start, c, q.minIdle, r.now, func(_ uint64, l *group.Lease) bool {
+	g.EachIdleFrom(q.start, c, q.minIdle, r.now, q.collector(r, g, c, &out))
+	return out
+}
+
+// collector returns a visitor that appends the requested entries to out.
+func (q pendingRangeRequest) collector(r reader, g *group.Group, c *group.Consumer, out *[]proto.PendingEntry) func(uint64, *group.Lease) bool {
+	return func(_ uint64, l *group.Lease) bool {
 		if proto.Less(q.end, l.StreamID()) {
 			return g.Topic.Rewound()
 		}
@@ -84,17 +94,16 @@ func (q pendingRangeRequest) list(r reader, g *group.Group, c *group.Consumer) (
 		} else if r.now-l.DeliveredAt() < q.minIdle {
 			return true
 		}
-		if !r.room.Charge(pendingEntryBytes, len(out) == 0) {
+		if !r.room.Charge(pendingEntryBytes, len(*out) == 0) {
 			return false
 		}
 		p := proto.PendingEntry{ID: l.StreamID(), Idle: -1, Count: uint64(l.Count())}
 		if !l.Unowned(r.now) {
 			p.Consumer, p.Idle, p.DeliveredAt = g.ConsumerName(l.Consumer()), l.IdleAt(r.now), r.Store.WallWhen(l.DeliveredAt())
 		}
-		out = append(out, p)
-		return uint64(len(out)) < q.count
-	})
-	return out
+		*out = append(*out, p)
+		return uint64(len(*out)) < q.count
+	}
 }
 
 // deadLettersRequest lists up to count of a group's dead letters, from offset from on.

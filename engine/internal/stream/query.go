@@ -15,6 +15,11 @@ import (
 // AnswerStream answers a query without changing state. It charges the entries' sizes to room but does not load their fields. Mu must be
 // held.
 func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (proto.Answer, error) {
+	return AnswerInSteps(sh, q, room, nil)
+}
+
+// AnswerInSteps is AnswerStream for a caller that can release the lock. pause does so while it calls a function.
+func AnswerInSteps(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget, pause func(then func())) (proto.Answer, error) {
 	now := max(q.Now, sh.Store.Stamp.Cluster)
 	a := proto.Answer{Stream: &proto.StreamAnswer{}}
 	switch {
@@ -25,7 +30,7 @@ func AnswerStream(sh *shard.Shard, q *proto.Query, room *proto.ReplyBudget) (pro
 	case queries[q.Kind] == nil:
 		return a, errs.New(errs.BadRequest, "query kind %d is not known", q.Kind)
 	}
-	return a, queries[q.Kind](reader{sh, now, room}, wireQuery{q.Topic, q.Group, cmp.Or(q.Stream, &proto.StreamQuery{})}, a.Stream)
+	return a, queries[q.Kind](reader{sh, now, room, pause}, wireQuery{q.Topic, q.Group, cmp.Or(q.Stream, &proto.StreamQuery{})}, a.Stream)
 }
 
 // wireQuery holds the fields of a proto.Query that stream queries use. In that public and wire form, the kinds share fields.
@@ -76,6 +81,8 @@ type reader struct {
 	*shard.Shard
 	now  int64
 	room *proto.ReplyBudget
+	// pause, if set, calls a function without the engine's lock.
+	pause func(then func())
 }
 
 // stream returns the topic of a key, or nil if the key does not exist.

@@ -102,6 +102,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 			out.Reads = append(out.Reads, read)
 		}
 		total -= uint64(len(read.Entries))
+		sh.Groups.Weigh(g)
 		recheckWaiters(sh.Groups, g)
 	}
 	if len(out.Reads) > 0 {
@@ -259,7 +260,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
 		gs.ReadNew(g, k, b, i, l, c.NoAck)
 	}
-	for uint64(len(read.Entries)) < count {
+	for skips := gs.Store.ScanLimit(); uint64(len(read.Entries)) < count && (skips > 0 || gs.Store.Level < feature.Level8); {
 		off, l := g.Retry()
 		if l == nil || l.Due() > at {
 			break
@@ -270,6 +271,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		}
 		if t.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
+			skips--
 			continue
 		}
 		b, i, err := gs.Topics.BlockAt(t, g.BlockHint(), off)

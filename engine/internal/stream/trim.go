@@ -171,7 +171,7 @@ func dropRefs(gs *group.Set, t *topic.Topic, to uint64) {
 	for _, inc := range order.SortedKeys(group.Of(t).ByInc) {
 		g := group.Of(t).ByInc[inc]
 		gs.Fold(g)
-		gs.Store.DirtyBytes.Add(int64(24 * g.RemoveAll(group.Removal{To: to, Stored: true, Lost: proto.LostRemoved})))
+		gs.Store.DirtyBytes.Add(int64(24 * gs.DropRefs(g, to)))
 		recheckWaiters(gs, g)
 	}
 }
@@ -191,9 +191,7 @@ func dropTrimmedIfFull(gs *group.Set, t *topic.Topic) {
 		if !pending && !parkedFull {
 			continue
 		}
-		n := g.RemoveAll(group.Removal{To: t.First(), Lost: proto.LostRemoved, Wanted: func(kind group.EntryKind, consumer uint32) bool {
-			return pending && (kind == group.KindWaiting || kind == group.KindLeased && consumer != 0) || parkedFull && kind == group.KindDeadLetter
-		}})
+		n := gs.DropTrimmed(g, group.TrimmedRefs{Pending: pending, DeadLetters: parkedFull})
 		gs.Store.DirtyBytes.Add(int64(24 * n))
 		recheckWaiters(gs, g)
 	}

@@ -195,7 +195,7 @@ func (l *Leader) accept(o *command.Op) {
 // route passes a command to the script queue, a wait queue or the batcher.
 func (l *Leader) route(o *command.Op) {
 	if o.Is(command.Script) {
-		l.scripts.Enqueue(o)
+		l.enqueueScript(o)
 		return
 	}
 	if l.refuseWait(o) != nil { // its entry shows whether it can be served at once

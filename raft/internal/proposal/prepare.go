@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/large"
 	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -33,6 +34,7 @@ type preparer struct {
 	changed map[string]uint64
 
 	// These belong to the entry that is being built. steps has the wanted steps by their encoding.
+	large large.Topics
 	busy  []string // topics
 	held  []*command.Op
 	steps map[string]engine.Command
@@ -45,7 +47,7 @@ func (p *preparer) beginEntry() {
 	// An applied change leaves changed before busy is read, so that one of the two has it.
 	maps.DeleteFunc(p.changed, func(_ string, n uint64) bool { return n <= p.applied.Load() })
 	if p.indexes != nil {
-		p.busy = p.indexes.BusyTopics(p.now())
+		p.large, p.busy = p.indexes.LargeTopics(), p.indexes.BusyTopics(p.now())
 	}
 }
 
@@ -54,9 +56,29 @@ func changesGroup(o *command.Op) bool {
 	return o.Kind == engine.CmdGroupSet || o.Kind == engine.CmdGroupOverride || o.Kind == seal.CommandKind
 }
 
-// finishesCleanup reports whether a command may do all the remaining steps of a cleanup in its topic.
-func finishesCleanup(o *command.Op) bool {
-	return changesGroup(o) || o.Kind == engine.CmdHold || o.Kind == engine.CmdParked
+// needsCleanGroup reports whether a command could not wait for a cleanup once it is in the log.
+func needsCleanGroup(o *command.Op) bool {
+	return changesGroup(o) || o.Kind == engine.CmdHold || o.Kind == engine.CmdParked ||
+		o.Is(command.ChangesAnyGroup|command.Multi) && o.Kind != engine.CmdStreamAck && o.WaitUntil.IsZero()
+}
+
+// uses reports whether a command may use the groups of a topic.
+func uses(o *command.Op, topic string) bool {
+	if o.Groups == nil && o.Is(command.ChangesAnyGroup|command.ChangesAnything) {
+		return large.Names(o.Bytes, topic)
+	}
+	return string(o.Topic) == topic || slices.ContainsFunc(o.Groups, func(g engine.GroupRef) bool { return g.Topic == topic })
+}
+
+// mayReorder reports whether a command may change the delivery order of many keys.
+func (p *preparer) mayReorder(o *command.Op) bool {
+	switch {
+	case !o.Is(command.MayTrim):
+		return o.Is(command.Reorders)
+	case o.Topic != nil:
+		return p.large.Has(o.Topic, large.Keyed)
+	}
+	return p.large.NamedIn(o.Bytes, large.Keyed)
 }
 
 // noteChange records a command that is being proposed, if it could begin a cleanup.
@@ -74,10 +96,15 @@ func (p *preparer) noteChange(o *command.Op) {
 
 // stepBefore returns the step for which a command must wait, or nil.
 func (p *preparer) stepBefore(o *command.Op) engine.Command {
-	if finishesCleanup(o) && p.changed[string(o.Topic)] != 0 {
-		return &engine.Tick{}
+	for topic := range p.changed {
+		if needsCleanGroup(o) && uses(o, topic) {
+			return &engine.Tick{}
+		}
 	}
-	indexed := (o.Is(command.Leases) || o.Kind == engine.CmdHold) && p.indexes.HasLargeIndex(o.Topic)
+	if step := p.restorationBefore(o); step != nil {
+		return step
+	}
+	indexed := (o.Is(command.Leases) || o.Kind == engine.CmdHold) && p.large.Has(o.Topic, large.Keyed)
 	if !indexed && len(p.busy) == 0 {
 		return nil
 	}
@@ -85,15 +112,14 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 	arrived, first := p.now(), o.PreparedUntil == 0
 	// A repeated attempt cannot be deferred: only its entry can tell what an earlier one did.
 	late := !first && o.Repeat && arrived > o.PreparedUntil
-	if late && (!finishesCleanup(o) || arrived > o.PreparedUntil+cleanupWaitMax) {
+	if late && (!needsCleanGroup(o) || arrived > o.PreparedUntil+cleanupWaitMax) {
 		return nil
 	}
 	if !first {
 		arrived = o.PreparedUntil - preparationMax
 	}
 	for _, topic := range p.busy {
-		uses := string(o.Topic) == topic || slices.ContainsFunc(o.Groups, func(g engine.GroupRef) bool { return g.Topic == topic })
-		if uses && p.indexes.MustWait(o.Bytes, topic, arrived) {
+		if uses(o, topic) && p.indexes.MustWait(o.Bytes, topic, arrived) {
 			return &engine.Tick{}
 		}
 	}
@@ -106,12 +132,28 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 	return p.indexes.Preparation(o.Bytes, 0, false)
 }
 
+// restorationBefore returns the step that begins to restore the set-aside messages for an XREADGROUP, or nil.
+func (p *preparer) restorationBefore(o *command.Op) engine.Command {
+	if o.Kind != engine.CmdStreamReadGroup {
+		return nil
+	}
+	for _, ref := range o.Groups {
+		if p.large[ref.Topic]&(large.Aside|large.Busy) != large.Aside {
+			continue
+		}
+		if step := p.indexes.Restoration(ref); step != nil {
+			return step
+		}
+	}
+	return nil
+}
+
 // hold sees each command of an entry in order, and reports whether it has taken it.
 func (p *preparer) hold(o *command.Op) bool {
 	if p.indexes == nil {
 		return false
 	}
-	if o.Is(command.Reorders) || o.Is(command.MayTrim) && p.indexes.MentionsLargeIndex(o.Bytes) {
+	if p.mayReorder(o) {
 		p.reorders++
 	}
 	if o.Ordered || o.Urgent || o.PopKeys != nil || o.Is(command.Commits) || o.Dropped.Load() {
@@ -166,6 +208,26 @@ func (p *preparer) release(o *command.Op) {
 	default:
 		p.enqueue(o)
 	}
+}
+
+// enqueueScript queues a request for the script runner once the topics that it names are not busy. It waits for preparationMax at
+// most, because the script may not need the busy group, and may be about to acknowledge an entry.
+func (l *Leader) enqueueScript(o *command.Op) {
+	busy := handle.Of(l.env.Engine).LargeTopics().NamedIn(o.Bytes, large.Busy)
+	if busy && o.PreparedUntil == 0 {
+		o.PreparedUntil = l.env.Clock.Cluster() + preparationMax
+	}
+	if !busy || o.Dropped.Load() || l.env.Clock.Cluster() > o.PreparedUntil {
+		l.scripts.Enqueue(o)
+		return
+	}
+	l.Urge(&engine.Tick{}, func(applied bool) {
+		if applied {
+			l.enqueueScript(o)
+		} else {
+			o.EndAgain(false)
+		}
+	})
 }
 
 // waitForIndex implements preparer.wait.

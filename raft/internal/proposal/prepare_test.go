@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/large"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -57,14 +59,15 @@ func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 // slowIndex is never ready.
 type slowIndex struct{ handle.Indexes }
 
-func (slowIndex) MentionsLargeIndex(c []byte) bool { return string(c) == "t" }
-func (slowIndex) HasLargeIndex([]byte) bool        { return true }
+var keyedTopics = large.Topics{"": large.Keyed, "t": large.Keyed}
+
+func (slowIndex) LargeTopics() large.Topics { return keyedTopics }
 func (slowIndex) Preparation(receive []byte, _ int64, _ bool) engine.Command {
 	return &engine.GroupSet{Topic: "t", Group: "g" + string(receive)}
 }
 
 func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
-	p := &preparer{indexes: slowIndex{}, now: func() int64 { return 0 }}
+	p := &preparer{indexes: slowIndex{}, large: keyedTopics, now: func() int64 { return 0 }}
 	steps := map[string]bool{}
 	for range 3 {
 		for _, group := range "aaaabaac" {
@@ -81,7 +84,7 @@ func TestWaitForAnIndexEnds(t *testing.T) {
 	for want, o := range map[string]*command.Op{"deferred": {Session: 1}, "waiting": {WaitUntil: time.Unix(1, 0)}, "proposed": {Repeat: true}} {
 		var now engine.Stamp
 		got := ""
-		p := &preparer{indexes: slowIndex{}, now: func() int64 { return now.Cluster }, enqueue: func(*command.Op) {}}
+		p := &preparer{indexes: slowIndex{}, large: keyedTopics, now: func() int64 { return now.Cluster }, enqueue: func(*command.Op) {}}
 		p.wait = func(*command.Op) { got = "waiting" }
 		o.Receive = &engine.Receive{}
 		o.Kind, o.From = engine.CmdReceive, command.OriginFunc(func(*command.Op, command.Outcome) { got = "deferred" })
@@ -99,8 +102,8 @@ func TestWaitForAnIndexEnds(t *testing.T) {
 }
 
 func TestScriptThatNamesALargeTopicCountsAsAChange(t *testing.T) {
-	p := &preparer{indexes: slowIndex{}}
-	for _, topic := range []string{"t", "other"} {
+	p := &preparer{indexes: slowIndex{}, large: keyedTopics}
+	for _, topic := range []string{"\x01t", "\x05other"} {
 		p.hold(&command.Op{Request: command.Request{Kind: engine.CmdTransaction, Bytes: []byte(topic)}})
 	}
 	if p.reorders != 1 {
@@ -182,17 +185,18 @@ type largeGroup struct {
 	busy []string
 }
 
-func (*largeGroup) HasLargeIndex([]byte) bool           { return false }
+func (*largeGroup) LargeTopics() large.Topics           { return nil }
 func (*largeGroup) MayCleanUp(topic []byte) bool        { return string(topic) == "t" }
 func (g *largeGroup) BusyTopics(int64) []string         { return g.busy }
 func (*largeGroup) MustWait([]byte, string, int64) bool { return true }
 
 func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
-	for _, kind := range []engine.Kind{engine.CmdHold, engine.CmdGroupSet, engine.CmdGroupOverride, engine.CmdParked} {
+	for _, kind := range []engine.Kind{engine.CmdHold, engine.CmdGroupSet, engine.CmdGroupOverride, engine.CmdParked,
+		engine.CmdStreamReadGroup, engine.CmdStreamClaim, engine.CmdExec} {
 		g, now := &largeGroup{}, int64(0)
 		p := &preparer{indexes: g, now: func() int64 { return now }, enqueue: func(*command.Op) {}}
 		op := func(kind engine.Kind, topic string) *command.Op {
-			return &command.Op{Request: command.Request{Kind: kind, Topic: []byte(topic)}, Repeat: true}
+			return &command.Op{Request: command.Request{Kind: kind, Topic: []byte(topic), Bytes: codec.AppendBytes(nil, topic)}, Repeat: true}
 		}
 		for _, o := range []*command.Op{op(engine.CmdGroupSet, "t"), op(engine.CmdGroupSet, "small"), op(kind, "small")} {
 			if held := p.hold(o); held {

@@ -6,6 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/internal/contract/large"
 	"tercet.dev/tercet/internal/contract/origin"
 	"tercet.dev/tercet/internal/node/handle"
 )
@@ -27,6 +28,9 @@ func (r *Replica) ReadKeys(ctx context.Context, run *keyread.Run) int {
 	}
 	return store.ReadKeys(run, r.Clock.Cluster())
 }
+
+// LargeTopics implements large.Source.
+func (r *Replica) LargeTopics() large.Topics { return handle.Of(r.Engine).LargeTopics() }
 
 // A follower that has learned nothing asks again after a pause, which doubles between these bounds.
 const followPauseMin, followPauseMax = 250 * time.Microsecond, 16 * time.Millisecond

@@ -1,0 +1,201 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/handle"
+	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/stream"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+)
+
+func readAs(consumer string, count uint64) *StreamReadGroup {
+	return &StreamReadGroup{Group: "g", Consumer: consumer, Count: count, Streams: []StreamPosition{{Key: "t", New: true}}}
+}
+
+// openPending delivers 4,000 entries to consumers "a" and "b" in turns, and returns those of "b". Every chunk has both.
+func openPending(t *testing.T, level uint32, o Options) (l backlogLog, ofB []StreamID) {
+	l = openBacklog(t, level, o, GroupSettings{MaxDeliveries: 5, Park: true})
+	l.publishKeys(4000, "")
+	for range 250 {
+		for _, e := range l.apply(readAs("a", 12), readAs("b", 4))[1].Stream.Reads[0].Entries {
+			ofB = append(ofB, e.ID)
+		}
+	}
+	return l, ofB
+}
+
+// step applies a command, which must not read much.
+func (l backlogLog) step(c Command) (r Result) {
+	l.t.Helper()
+	if reads := l.rowsRead(func() { r = l.do(c) }); reads > stepReadsMax {
+		l.t.Fatalf("%T read %d rows", c, reads)
+	}
+	return r
+}
+
+func TestConsumerIsDeletedInTheSameStepsOnEveryReplica(t *testing.T) {
+	resident := smallChunks
+	resident.residentSlots = 1 << 20
+	l, _ := openPending(t, feature.Level8, smallChunks)
+	other, _ := openPending(t, feature.Level8, resident)
+	del := &StreamGroup{Op: GroupDelConsumer, Key: "t", Group: "g", Consumer: "a", OneStep: true}
+	dropped := int64(0)
+	for more := true; more; {
+		r := l.step(del)
+		want(t, "dropped by a replica that evicts nothing", other.do(del).Count, r.Count)
+		dropped, more = dropped+r.Count, r.Next != 0
+	}
+	want(t, "dropped, consumers and losses", fmt.Sprint(dropped, len(l.backlogGroup().Consumers), " ", l.lost()), "3000 1 skipped=3000")
+	want(t, "at level 7", openBacklog(t, feature.Level7, Options{}, GroupSettings{}).apply(del)[0].Code, errs.BadRequest)
+}
+
+func TestTrimDropsReferencesAmongDeletedEntriesUnread(t *testing.T) {
+	// Only the first four chunks keep their references to entries that were deleted before.
+	for refs, left := range map[RefPolicy]int{DelRef: 0, KeepRef: 16} {
+		l, ofB := openPending(t, feature.Level8, smallChunks)
+		l.do(&StreamDelete{Key: "t", IDs: ofB, Refs: refs})
+		want(t, "trimmed", l.step(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, Refs: DelRef}}).Count, 3000)
+		if n := l.backlogGroup().Unacked(); n < left || n > left+4 {
+			t.Errorf("%d entries are pending, want about %d", n, left)
+		}
+	}
+}
+
+func TestFullGroupDropsTrimmedReferencesInSteps(t *testing.T) {
+	l, ofB := openPending(t, feature.Level8, smallChunks)
+	l.do(&StreamNack{Key: "t", Group: "g", IDs: ofB, Mode: NackFatal, RetryCount: -1})
+	l.e.shard.Groups.UnackedMax = 3000
+	if most := l.mostReadsOf(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 8}}); most > stepReadsMax {
+		t.Errorf("a step read %d rows", most)
+	}
+	want(t, "pending entries and dead letters", fmt.Sprint(l.backlogGroup().Unacked(), l.backlogGroup().DeadLetters()), "4 1000")
+}
+
+func TestReadDropsABoundedNumberOfTrimmedRetries(t *testing.T) {
+	l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{})
+	for range 4 {
+		l.fail(1000, time.Hour, time.Minute)
+	}
+	l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}})
+	l.pass(time.Minute)
+	l.step(readAs("a", 1))
+	want(t, "left", l.backlogGroup().Unacked(), 4000-smallChunks.scanLimit)
+}
+
+func TestClaimingReadSkipsRecentDeliveries(t *testing.T) {
+	l, _ := openPending(t, feature.Level8, smallChunks)
+	read := readAs("c", 10)
+	read.Claim, read.ClaimIdle = true, 60_000
+	want(t, "claimed", l.step(read).Stream, nil)
+	l.pass(time.Minute)
+	want(t, "claimed later", len(l.do(read).Stream.Reads[0].Entries), 10)
+}
+
+func TestHoldLeavesARestoreToItsSteps(t *testing.T) {
+	l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{})
+	setAside(l)
+	p := Publish{Topic: "t", Messages: []NewMessage{{Retention: time.Hour, Deployment: "old"}}}
+	r := l.step(&Hold{Topic: "t", Group: "g", Visibility: time.Minute, Publish: &p})
+	want(t, "the hold", r.Codes[0], errs.Paused)
+	want(t, "delivered", len(l.receiveAll("old")), 2001)
+}
+
+func TestRestorePrecedesAStreamRead(t *testing.T) {
+	l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{})
+	setAside(l)
+	h, ref := l.e.Integrity().(*handle.Handle), GroupRef{Topic: "t", Group: "g"}
+	if most := l.mostReadsOf(h.Restoration(ref)); most > stepReadsMax {
+		t.Errorf("a step read %d rows", most)
+	}
+	want(t, "a further step", h.Restoration(ref), nil)
+	l.step(readAs("a", 1))
+	want(t, "the other entries", len(l.do(readAs("a", 0)).Stream.Reads[0].Entries), 3999)
+}
+
+func TestSettleFoldsOnlyItsOwnLeases(t *testing.T) {
+	var hashes []uint64
+	for _, folded := range []bool{false, true} {
+		l := openExpiringRetries(t)
+		_, receipts := l.fail(3, time.Hour, -1)
+		l.do(&Settle{Topic: "t", Group: "g", Op: Extend, Visibility: 10 * time.Minute, Receipts: receipts[:2]})
+		l.pass(2 * time.Minute)
+		l.apply(&Tick{})
+		if folded {
+			l.e.shard.Groups.Fold(l.backlogGroup())
+		}
+		r := l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Reason: "no", Receipts: receipts[:1]},
+			&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: receipts})
+		want(t, "codes", fmt.Sprint(r[1].Codes), fmt.Sprint([]errs.Code{errs.NotInFlight, errs.OK, errs.LeaseExpired}))
+		want(t, "all retries are folded", l.backlogGroup().DeadLetters() == 70_000, folded)
+		_, hash := l.e.StateHash()
+		hashes = append(hashes, hash)
+	}
+	want(t, "hash", hashes[0], hashes[1])
+}
+
+// Between the steps, an entry at each end of the list is acknowledged, and another changes its owner.
+func TestPendingListInStepsShowsOneInstant(t *testing.T) {
+	l, ofB := openPending(t, feature.Level8, smallChunks)
+	q := &Query{Kind: QueryPendingRange, Topic: "t", Group: "g", Stream: &StreamQuery{Start: ofB[2], End: StreamIDMax, Count: 3900}}
+	describe := func(a Answer, err error) (s []string) {
+		for _, e := range a.Stream.Pending.Entries {
+			s = append(s, fmt.Sprint(e.ID, e.Consumer, err))
+		}
+		return s
+	}
+	var atLastStep []string
+	reads, steps := &l.e.shard.Store.RowsRead, 0
+	reads.Store(0)
+	got := describe(stream.AnswerInSteps(l.e.shard, q, &proto.ReplyBudget{}, func(then func()) {
+		steps++
+		if reads.Load() > stepReadsMax {
+			t.Errorf("step %d read %d rows", steps, reads.Load())
+		}
+		atLastStep = describe(stream.AnswerStream(l.e.shard, q, &proto.ReplyBudget{}))
+		l.pass(time.Millisecond)
+		l.apply(&StreamAck{Key: "t", Group: "g", IDs: []StreamID{ofB[2+steps], ofB[900-steps]}},
+			&StreamClaim{Key: "t", Group: "g", Consumer: "c", IDs: ofB[40+steps:][:1], Idle: -1, Time: -1, RetryCount: -1})
+		then()
+		reads.Store(0)
+	}))
+	if len(got) != 3900 || steps < 5 || !slices.Equal(got, atLastStep) {
+		t.Errorf("%d entries in %d steps; equal to those of the last step: %t", len(got), steps, slices.Equal(got, atLastStep))
+	}
+}
+
+func TestWhichStreamCommandsWaitForACleanup(t *testing.T) {
+	l, ids := openPending(t, feature.Level8, smallChunks)
+	l.do(&GroupSet{Topic: "t", Group: "small", Create: true})
+	l.beginReplay(0)
+	l.checkpoint()
+	l.close()
+	l.open()
+	h := l.e.Integrity().(*handle.Handle)
+	want(t, "busy after a restart", fmt.Sprint(h.BusyTopics(l.now.Cluster)), "[t]")
+	for c, waits := range map[Command]bool{
+		readAs("a", 1): true,
+		&StreamClaim{Key: "t", Group: "g", IDs: ids}:         true,
+		&StreamClaim{Key: "t", Group: "small", IDs: ids}:     false,
+		&StreamAck{Key: "t", Group: "g", IDs: ids}:           false,
+		&StreamGroup{Op: GroupSetID, Key: "t", Group: "g"}:   true,
+		&StreamGroup{Op: GroupDestroy, Key: "t", Group: "g"}: false,
+	} {
+		want(t, fmt.Sprintf("%T waits", c), h.MustWait(c.AppendTo(nil), "t", l.now.Cluster), waits)
+	}
+}
+
+func TestStreamAckDoesNotWaitPastItsLease(t *testing.T) {
+	l := openBacklog(t, feature.Max, Options{scanLimit: 400}, GroupSettings{Visibility: time.Minute})
+	l.publishKeys(100, "")
+	ack := &StreamAck{Key: "t", Group: "g", IDs: []StreamID{l.do(readAs("a", 0)).Stream.Reads[0].Entries[0].ID}}
+	l.fail(1000, time.Hour, -1)
+	h := l.e.Integrity().(*handle.Handle)
+	for after, waits := range map[int64]bool{2000: true, 58_000: false} {
+		want(t, fmt.Sprint("waits after ", after, " ms"), h.MustWait(ack.AppendTo(nil), "t", l.now.Cluster+after), waits)
+	}
+}
