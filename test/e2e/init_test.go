@@ -153,8 +153,8 @@ func TestNextJSPage(t *testing.T) {
 		return app
 	}
 	production, branch := deploy("Deploy"), deploy("Preview a branch")
-	p.await(production, "order 2, message "+p.run(`tercet send orders '{"id": 2}' --context prod`))
-	p.await(branch, "order 3, message "+p.run(`tercet send preview__pr-12__orders '{"id": 3}' --context prod`))
+	p.await(production, "order 2, message "+p.run(`tercet send orders '{"id": 2}'`))
+	p.await(branch, "order 3, message "+p.run(`tercet send preview__pr-12__orders '{"id": 3}'`))
 	pushUnsigned(t, fmt.Sprintf("http://127.0.0.1:%d/api/queues/process-order/", port), nil)
 	p.run(steps("Delete the preview", 1)...)
 

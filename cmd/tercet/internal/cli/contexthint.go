@@ -11,6 +11,17 @@ import (
 	"tercet.dev/tercet/internal/input/userfile"
 )
 
+// contextNote says which cluster a command uses, if the user has a choice and the command line does not show it.
+func (c *Connection) contextNote(name string, all *Contexts) string {
+	switch {
+	case c.context != "" || len(all.ByName) == 0:
+		return ""
+	case name == "":
+		return "no current context: using the local cluster"
+	}
+	return "using context " + name
+}
+
 // hintAtContext sets the hint of a request that failed for lack of the CA or the token of the context that --server deselected.
 // Only the user knows whether that server belongs to the context's cluster.
 func (c *Connection) hintAtContext(a *App, failure error) {

@@ -122,18 +122,15 @@ func (c *Connection) applyContext(a *App) error {
 		return err
 	}
 	name := cmp.Or(c.context, a.DefaultContext(all))
+	if note := c.contextNote(name, all); note != "" && IsTerminal(a.Err) { // a script may read both streams
+		a.Note("%s", note)
+	}
 	if name == "" {
-		if len(all.ByName) > 0 {
-			a.Note("no current context: using the local cluster")
-		}
 		return nil
 	}
 	selected, err := all.Get(name)
 	if err != nil {
 		return Usage(errors.New(err.Error())) // exit 3 would say that the topic or message was not found
-	}
-	if c.context == "" {
-		a.Note("using context %s", name)
 	}
 	if !c.onCommandLine("server") {
 		c.servers = selected.Servers

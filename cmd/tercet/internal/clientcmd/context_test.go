@@ -110,23 +110,12 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-func TestSendNamesTheCurrentContext(t *testing.T) {
+func TestScriptGetsNoNoteOfItsContext(t *testing.T) {
 	url, env := startNode(t), map[string]string{"HOME": t.TempDir()}
 	invokeIn(env, "context set prod --server "+url)
-	// The usage error keeps this one from the default ports.
-	if _, out := invokeIn(env, "send orders x --batch 0"); !strings.HasPrefix(out, "no current context: using the local cluster\n") {
-		t.Errorf("before context use: %s", out)
-	}
 	invokeIn(env, "context use prod")
-	for flags, want := range map[string]string{"": "using context prod\n", "--context prod": "", "--server " + url: ""} {
-		var stdout, stderr clitest.Buffer
-		a := newApp(strings.NewReader(""), &stdout, &stderr, nil)
-		a.Getenv = func(name string) (string, bool) { v, ok := env[name]; return v, ok }
-		code := a.run(strings.Fields("send orders x " + flags))
-		if code != 0 || len(strings.Fields(stdout.String())) != 1 || strings.Contains(stderr.String(), "context") != (want != "") ||
-			!strings.HasPrefix(stderr.String(), want) {
-			t.Errorf("%q: exit %d, stdout %q, stderr %q", flags, code, stdout.String(), stderr.String())
-		}
+	if code, out := invokeIn(env, "send orders x"); code != 0 || strings.Contains(out, "context") {
+		t.Errorf("exit %d: %s", code, out)
 	}
 }
 
