@@ -67,16 +67,38 @@ func (s site) passes(manifest string, wants ...string) {
 	s.passMinutes(0)
 }
 
+// declared describes what manifests have set. It leaves out counts and whatever is retiring, which change in the background.
+func (s site) declared() (state string) {
+	var all struct {
+		wire.Subscriptions
+		wire.Deployments
+	}
+	for _, path := range []string{"/v1/subscriptions", "/v1/deployments"} {
+		_, body := s.request("GET", path, "")
+		if err := json.Unmarshal([]byte(body), &all); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	for _, sub := range all.Subscriptions.Subscriptions {
+		if !sub.Retiring {
+			state += fmt.Sprintln(sub.ID, sub.Topic, sub.ConsumerGroup, sub.DeploymentID, sub.URL)
+		}
+	}
+	for _, d := range all.Deployments.Deployments {
+		if d.State == wire.DeploymentActive {
+			state += fmt.Sprintln(d.DeploymentID, d.Application)
+		}
+	}
+	return state
+}
+
 // refuses checks that a manifest exits 4 and changes nothing, and that it only warns unless it is strict.
 func (s site) refuses(manifest string, wants ...string) {
 	s.t.Helper()
-	state := func() string {
-		_, deployments := s.request("GET", "/v1/deployments", "")
-		return s.must("subscription", "list") + deployments
-	}
-	before := state()
-	if code, out, stderr := s.pipe(manifest, "apply", "-f", "-", "--prune"); code != cli.ExitPrecondition || state() != before {
-		s.t.Fatalf("%s\nexit %d: %s%s", manifest, code, out, stderr)
+	before := s.declared()
+	code, out, stderr := s.pipe(manifest, "apply", "-f", "-", "--prune")
+	if after := s.declared(); code != cli.ExitPrecondition || after != before {
+		s.t.Fatalf("%s\nexit %d: %s%s\nbefore:\n%safter:\n%s", manifest, code, out, stderr, before, after)
 	}
 	s.apply(manifest, "--prune --dry-run", false, append(wants, "REFUSED", "--force")...)
 	s.apply(strings.Replace(manifest, "strict: true", "", 1), "--prune --dry-run", true, append(wants, "WARNING")...)
