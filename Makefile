@@ -29,12 +29,16 @@ MODELS   := Model|Scenarios
 CONCURRENT := Beside|Pack|Rewrit|Install|BackupDefers
 # The packages in which goroutines share the most state.
 CORE     := ./raft/... ./wal ./server/internal/httpconn
+# Their tests that mostly wait for a timeout or fill a backlog. `make test test-rest` runs them, and `make race` with the race detector.
+UNRACED  := TestStuckLeaderIsReplaced TestStoreWritesRestartTheWatchdogsTime TestFollowerThatDoesNotKeepUp TestLogIsCutAcrossRestarts \
+	TestRebuildOfTwoStores TestRebuildAheadOfTheLog TestDelayedMessageIsLostBeforeItIsDue TestPowerLossesWithStreams \
+	TestReceiveWaitsForTheStepsOfItsIndex TestCommandsWaitForACleanup
 # A test that has not ended after this is stuck.
 TIMEOUT  ?= 30m
 # Parallel tests wait more than they compute: one more at a time than there are processors.
 PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
 # With QUICK, tests take their short samples, and those in .ci/slow are left out.
-SLOW      = ^($(if $(QUICK),$(shell grep ^Test .ci/slow | paste -sd '|' -)))$$
+SLOW      = ^($(if $(QUICK),$(shell printf '%s\n' $$(grep ^Test .ci/slow) $(SKIPPED) | paste -sd '|' -)))$$
 # The compiler and the linker are faster when they collect garbage less often.
 TOOLEXEC ?= env GOGC=400 GOMEMLIMIT=2GiB
 # `make lint` runs go vet.
@@ -122,6 +126,7 @@ race: deps ## unit tests under the race detector
 
 race-core race-others race-compat: export CGO_ENABLED = 1
 race-core: QUICK = 1
+race-core: SKIPPED = $(UNRACED)
 race-core: ## the log, replication and connection handling under the race detector
 	@$(GOTEST) -race $(CORE)
 
