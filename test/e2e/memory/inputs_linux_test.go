@@ -83,11 +83,12 @@ func TestCachesGiveWayToACommand(t *testing.T) {
 	v.want(":300", script300MB...)
 }
 
+// The groups and workers leave about 30 MiB below the threshold, and full caches take twice that.
 func TestCachesGiveWayToTopics(t *testing.T) {
 	l := startWith(t, []string{"--memory", "256MiB"}, 512)
 	n, padding := l.cluster.Leader(), strings.Repeat("n", 16_000)
 	v := l.dial(n)
-	v.fill(7000, func(i int) []string {
+	v.fill(5500, func(i int) []string {
 		return []string{"XGROUP", "CREATE", fmt.Sprint("t", i%100), strconv.Itoa(i) + padding, "0", "MKSTREAM"}
 	})
 	for range 2000 {
