@@ -13,6 +13,7 @@ import (
 type pendingPage struct {
 	entries []proto.PendingEntry
 	last    bool
+	summary any // Chunk.Summary, which each eviction replaces
 }
 
 // listInSteps is list for a large group. Each step begins again, and reuses the pages of the chunks that have stayed evicted, and
@@ -22,7 +23,7 @@ func (q pendingRangeRequest) listInSteps(r reader, g *group.Group, c *group.Cons
 	if q.minIdle <= 0 {
 		q.minIdle = math.MinInt64 // a delivery after the first step has a negative idle time
 	}
-	read := map[any]pendingPage{}
+	read := map[uint64]pendingPage{}
 	// The steps grow, so that they end even while many chunks change.
 	for reads := r.Store.ScanLimit() >> r.Store.Config.PageShift; ; reads++ {
 		pages, complete := q.pages(r, g, c, read, reads)
@@ -37,20 +38,21 @@ func (q pendingRangeRequest) listInSteps(r reader, g *group.Group, c *group.Cons
 	}
 }
 
-// pages does one step, which may read that many evicted chunks. read has their pages by Chunk.Summary, which each eviction replaces.
-func (q pendingRangeRequest) pages(r reader, g *group.Group, c *group.Consumer, read map[any]pendingPage,
+// pages does one step, which may read that many evicted chunks. read has their pages by Chunk.Base.
+func (q pendingRangeRequest) pages(r reader, g *group.Group, c *group.Consumer, read map[uint64]pendingPage,
 	reads int) (pages [][]proto.PendingEntry, complete bool) {
 	scan, left := g.ScanPending(q.start, c, q.minIdle, r.now), int(q.count)
 	for chunk := range scan.Chunks() {
-		page, known := read[chunk.Summary]
-		if !known {
+		page := read[chunk.Base]
+		if page.summary != chunk.Summary {
 			if chunk.Evicted() && reads == 0 {
 				return nil, false
 			}
+			page = pendingPage{summary: chunk.Summary}
 			r.room = &proto.ReplyBudget{Left: proto.AnswerBytes}
 			page.last = !scan.Visit(chunk, q.collector(r, g, c, &page.entries))
 			if chunk.Evicted() {
-				read[chunk.Summary] = page
+				read[chunk.Base] = page
 				reads--
 			}
 		}
