@@ -76,15 +76,25 @@ func TestFullGroupDropsTrimmedReferencesInSteps(t *testing.T) {
 	want(t, "pending entries and dead letters", fmt.Sprint(l.backlogGroup().Unacked(), l.backlogGroup().DeadLetters()), "4 1000")
 }
 
-func TestReadDropsABoundedNumberOfTrimmedRetries(t *testing.T) {
-	l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{})
-	for range 4 {
-		l.fail(1000, time.Hour, time.Minute)
+func TestReadFindsARetryBehindManyTrimmedOnes(t *testing.T) {
+	resident := smallChunks
+	resident.residentSlots = 1 << 20
+	var hashes []uint64
+	for _, o := range []Options{smallChunks, resident} {
+		l := openBacklog(t, feature.Level8, o, GroupSettings{})
+		for range 4 {
+			l.fail(1000, time.Hour, time.Minute)
+		}
+		l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 1}})
+		l.pass(time.Minute)
+		if r := l.step(readAs("a", 1)); r.Stream == nil {
+			t.Fatal("the read is empty")
+		}
+		want(t, "left", l.backlogGroup().Unacked(), 1)
+		_, hash := l.e.StateHash()
+		hashes = append(hashes, hash)
 	}
-	l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}})
-	l.pass(time.Minute)
-	l.step(readAs("a", 1))
-	want(t, "left", l.backlogGroup().Unacked(), 4000-smallChunks.scanLimit)
+	want(t, "the hash without evictions", hashes[1], hashes[0])
 }
 
 func TestClaimingReadSkipsRecentDeliveries(t *testing.T) {
@@ -168,6 +178,14 @@ func TestPendingListInStepsShowsOneInstant(t *testing.T) {
 	}
 }
 
+func transactionOf(commands ...Command) *Exec {
+	exec := &Exec{}
+	for _, c := range commands {
+		exec.Ops = append(exec.Ops, ExecOp{Command: c})
+	}
+	return exec
+}
+
 func TestWhichStreamCommandsWaitForACleanup(t *testing.T) {
 	l, ids := openPending(t, feature.Level8, smallChunks)
 	l.do(&GroupSet{Topic: "t", Group: "small", Create: true})
@@ -184,6 +202,10 @@ func TestWhichStreamCommandsWaitForACleanup(t *testing.T) {
 		&StreamAck{Key: "t", Group: "g", IDs: ids}:           false,
 		&StreamGroup{Op: GroupSetID, Key: "t", Group: "g"}:   true,
 		&StreamGroup{Op: GroupDestroy, Key: "t", Group: "g"}: false,
+
+		transactionOf(readAs("a", 1)): true,
+		transactionOf(&StreamClaim{Key: "t", Group: "small"}, &StreamClaim{Key: "other", Group: "g"}): false,
+		transactionOf(&StreamAck{Key: "t", Group: "g", IDs: ids}, &StreamDelete{Key: "t", IDs: ids}):  false,
 	} {
 		want(t, fmt.Sprintf("%T waits", c), h.MustWait(c.AppendTo(nil), "t", l.now.Cluster), waits)
 	}
@@ -193,9 +215,13 @@ func TestStreamAckDoesNotWaitPastItsLease(t *testing.T) {
 	l := openBacklog(t, feature.Max, Options{scanLimit: 400}, GroupSettings{Visibility: time.Minute})
 	l.publishKeys(100, "")
 	ack := &StreamAck{Key: "t", Group: "g", IDs: []StreamID{l.do(readAs("a", 0)).Stream.Reads[0].Entries[0].ID}}
-	l.fail(1000, time.Hour, -1)
 	h := l.e.Integrity().(*handle.Handle)
+	want(t, "a new lease ends soon", h.LeaseEndsSoon("t", l.now.Cluster), false)
+	want(t, "an old lease ends soon", h.LeaseEndsSoon("t", l.now.Cluster+58_000), true)
+	l.fail(1000, time.Hour, -1)
 	for after, waits := range map[int64]bool{2000: true, 58_000: false} {
-		want(t, fmt.Sprint("waits after ", after, " ms"), h.MustWait(ack.AppendTo(nil), "t", l.now.Cluster+after), waits)
+		for _, c := range []Command{ack, transactionOf(readAs("a", 1), ack), &StreamClaim{Key: "t", Group: "g", IDs: ack.IDs}} {
+			want(t, fmt.Sprintf("%T waits after %d ms", c, after), h.MustWait(c.AppendTo(nil), "t", l.now.Cluster+after), waits)
+		}
 	}
 }

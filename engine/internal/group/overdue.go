@@ -62,6 +62,9 @@ func (g *Group) LeaseOfIDMayEnd(id proto.StreamID, from, to int64) bool {
 	return l != nil && g.LeaseMayEnd(off, from, to)
 }
 
+// AnyLeaseMayEnd reports whether a lease that has not been folded may end by a time.
+func (g *Group) AnyLeaseMayEnd(by int64) bool { return g.leaseEnds.Due(by) }
+
 // FoldForSettle folds as much of an overdue group as the settlement of one lease depends on. That is its own entry, unless it holds
 // a concurrency key or the group may have no room for the error text.
 func (gs *Set) FoldForSettle(g *Group, off uint64, text []byte) {

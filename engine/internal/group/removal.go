@@ -101,6 +101,12 @@ func (gs *Set) DropRefs(g *Group, to uint64) int {
 	return n + g.RemoveAll(Removal{from: next, To: to, Lost: proto.LostRemoved})
 }
 
+// DropTrimmedRetries removes the retries whose messages have been trimmed, due or not. Group.Fold must have run.
+func (g *Group) DropTrimmedRetries() {
+	waiting := func(kind EntryKind, _ uint32) bool { return kind == KindWaiting }
+	g.RemoveAll(Removal{To: g.Topic.First(), Lost: proto.LostRemoved, Wanted: waiting})
+}
+
 // TrimmedRefs selects entries whose messages have been trimmed. Pending excludes the live leases of HTTP consumers.
 type TrimmedRefs struct{ Pending, DeadLetters bool }
 

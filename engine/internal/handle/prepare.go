@@ -34,30 +34,45 @@ func (h *Handle) MustWait(command []byte, topic string, at int64) bool {
 	if err != nil || info.Kind == proto.CmdTopicDelete || info.Kind == proto.CmdGroupDelete {
 		return false
 	}
-	use := useOf(command, &info)
+	uses := usesOf(command, &info, topic)
 	h.Shard.Store.Mu.RLock()
 	defer h.Shard.Store.Mu.RUnlock()
 	t := h.Shard.Topics.ByName[topic]
-	if t == nil || use.none || use.ack != nil && h.ackNearDeadline(use.ack, at) {
+	if t == nil || slices.ContainsFunc(uses, func(use groupUse) bool { return h.idNearDeadline(use.settles, at) }) {
 		return false
 	}
 	for _, g := range group.Of(t).ByInc { // map order does not matter
+		folds, cleans := needs(uses, g)
 		switch {
-		case use.group != "" && g.Name != use.group, use.publishes && !g.FoldsOnAppend():
+		case !folds:
 		case info.Kind == proto.CmdSettle:
 			return h.Shard.Groups.Overdue(g, at) && !h.nearDeadline(command, g, at)
-		case g.CleaningUp() && !use.onlyFolds, h.Shard.Groups.Overdue(g, at):
+		case cleans && g.CleaningUp(), h.Shard.Groups.Overdue(g, at):
 			return true
 		}
 	}
 	return false
 }
 
-// ackNearDeadline is nearDeadline for XACK.
-func (h *Handle) ackNearDeadline(ack *proto.StreamAck, arrived int64) bool {
-	g, _ := h.Shard.Groups.Find(ack.Key, ack.Group)
+// LeaseEndsSoon reports whether waiting could cost a command a lease of any group of a topic.
+func (h *Handle) LeaseEndsSoon(topic string, now int64) bool {
+	h.Shard.Store.Mu.RLock()
+	defer h.Shard.Store.Mu.RUnlock()
+	if t := h.Shard.Topics.ByName[topic]; t != nil {
+		for _, g := range group.Of(t).ByInc { // map order does not matter
+			if g.AnyLeaseMayEnd(now + settleMargin) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// idNearDeadline is nearDeadline for XACK and XCLAIM.
+func (h *Handle) idNearDeadline(s settled, arrived int64) bool {
+	g, _ := h.Shard.Groups.Find(s.key, s.group)
 	until := max(arrived, h.Shard.Store.Stamp.Cluster) + settleMargin
-	return g != nil && slices.ContainsFunc(ack.IDs, func(id proto.StreamID) bool { return g.LeaseOfIDMayEnd(id, arrived, until) })
+	return g != nil && slices.ContainsFunc(s.ids, func(id proto.StreamID) bool { return g.LeaseOfIDMayEnd(id, arrived, until) })
 }
 
 // nearDeadline reports whether waiting could cost a Settle one of the leases that it had on arrival.

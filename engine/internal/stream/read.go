@@ -260,7 +260,7 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		read.Entries = append(read.Entries, gs.Topics.StreamEntry(b, i))
 		gs.ReadNew(g, k, b, i, l, c.NoAck)
 	}
-	for skips := gs.Store.ScanLimit(); uint64(len(read.Entries)) < count && (skips > 0 || gs.Store.Level < feature.Level8); {
+	for skips := gs.Store.ScanLimit(); uint64(len(read.Entries)) < count; {
 		off, l := g.Retry()
 		if l == nil || l.Due() > at {
 			break
@@ -271,7 +271,9 @@ func readNew(gs *group.Set, g *group.Group, k *group.Consumer, c *proto.StreamRe
 		}
 		if t.Removed(off) {
 			g.RemoveAsLost(off, l, proto.LostRemoved)
-			skips--
+			if skips--; skips == 0 && gs.Store.Level >= feature.Level8 {
+				g.DropTrimmedRetries()
+			}
 			continue
 		}
 		b, i, err := gs.Topics.BlockAt(t, g.BlockHint(), off)

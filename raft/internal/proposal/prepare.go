@@ -210,10 +210,23 @@ func (p *preparer) release(o *command.Op) {
 	}
 }
 
+// scriptWaits reports whether a script names busy topics, none of which has a lease that is about to end.
+func scriptWaits(indexes handle.Indexes, script []byte, now int64) (waits bool) {
+	for topic, traits := range indexes.LargeTopics() {
+		if traits&large.Busy != 0 && large.Names(script, topic) {
+			if indexes.LeaseEndsSoon(topic, now) {
+				return false
+			}
+			waits = true
+		}
+	}
+	return waits
+}
+
 // enqueueScript queues a request for the script runner once the topics that it names are not busy. It waits for preparationMax at
-// most, because the script may not need the busy group, and may be about to acknowledge an entry.
+// most, because the script may not need the busy group.
 func (l *Leader) enqueueScript(o *command.Op) {
-	busy := handle.Of(l.env.Engine).LargeTopics().NamedIn(o.Bytes, large.Busy)
+	busy := scriptWaits(handle.Of(l.env.Engine), o.Bytes, l.env.Clock.Cluster())
 	if busy && o.PreparedUntil == 0 {
 		o.PreparedUntil = l.env.Clock.Cluster() + preparationMax
 	}

@@ -226,3 +226,21 @@ func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
 		}
 	}
 }
+
+// busyTopics has two, and in "urgent" a lease is about to end.
+type busyTopics struct{ handle.Indexes }
+
+func (busyTopics) LargeTopics() large.Topics {
+	return large.Topics{"busy": large.Busy, "urgent": large.Busy, "idle": large.Unacked}
+}
+
+func (busyTopics) LeaseEndsSoon(topic string, _ int64) bool { return topic == "urgent" }
+
+func TestScriptDoesNotWaitPastALease(t *testing.T) {
+	for keys, want := range map[[2]string]bool{{"busy", "idle"}: true, {"busy", "urgent"}: false, {"idle", "small"}: false} {
+		script := codec.AppendBytes(codec.AppendBytes(nil, keys[0]), keys[1])
+		if got := scriptWaits(busyTopics{}, script, 0); got != want {
+			t.Errorf("a script on %q waits: %t", keys, got)
+		}
+	}
+}
