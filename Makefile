@@ -98,6 +98,7 @@ e2e: build ## the end-to-end tests that need only Go: real processes, real clien
 test-processes: deps build ## the integration tests of every CI run: power loss, upgrade, cells, bridge, BullMQ, browser
 	$(USE_BUILD) .ci/processes -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
 
+test-integration: TIMEOUT = 1h
 test-integration: deps build ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
 	$(USE_BUILD) .ci/integration -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
 

@@ -42,11 +42,17 @@ func filter(in io.Reader, out, times io.Writer) error {
 	// started has the time at which each test last began to run. The time that go test reports
 	// leaves out parallel subtests.
 	started := map[string]time.Time{}
-	flush := func(pkg string) {
+	// flush prints what is held of a top-level test, or with "" of the whole package.
+	flush := func(pkg, test string) {
+		var rest []event
 		for _, e := range held[pkg] {
-			fmt.Fprint(out, e.Output)
+			if top, _, _ := strings.Cut(e.Test, "/"); test == "" || top == test {
+				fmt.Fprint(out, e.Output)
+			} else {
+				rest = append(rest, e)
+			}
 		}
-		delete(held, pkg)
+		held[pkg] = rest
 	}
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 64<<20)
@@ -73,15 +79,16 @@ func filter(in io.Reader, out, times io.Writer) error {
 				passed := func(line event) bool { return e.Test == "" || line.Test == e.Test }
 				held[e.Package] = slices.DeleteFunc(held[e.Package], passed)
 			}
-			if e.Test == "" {
-				flush(e.Package)
-			} else if e.Action != "skip" && !strings.Contains(e.Test, "/") {
+			if e.Test == "" || e.Action == "fail" {
+				flush(e.Package, e.Test)
+			}
+			if e.Test != "" && e.Action != "skip" && !strings.Contains(e.Test, "/") {
 				fmt.Fprintf(times, "%7.1f s  %s\n", e.Time.Sub(started[name]).Seconds(), name)
 			}
 		}
 	}
 	for pkg := range held {
-		flush(pkg)
+		flush(pkg, "")
 	}
 	return lines.Err()
 }

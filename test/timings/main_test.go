@@ -30,3 +30,16 @@ func TestOnlyFailedAndUnfinishedTestsArePrinted(t *testing.T) {
 		t.Errorf("recorded %q, want %q", &times, want)
 	}
 }
+
+func TestFailureIsPrintedBeforeItsPackageEnds(t *testing.T) {
+	in := `{"Action":"output","Package":"p","Test":"TestSlow","Output":"slow\n"}
+{"Action":"output","Package":"p","Test":"TestA/b","Output":"wrong\n"}
+{"Action":"fail","Package":"p","Test":"TestA/b"}
+{"Action":"fail","Package":"p","Test":"TestA"}
+later
+`
+	var out, times strings.Builder
+	if err := filter(strings.NewReader(in), &out, &times); err != nil || out.String() != "wrong\nlater\nslow\n" {
+		t.Errorf("printed %q: %v", out.String(), err)
+	}
+}
