@@ -3,6 +3,7 @@ package proposal
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -166,6 +167,26 @@ func TestHaltedOpsKeepTheirOrder(t *testing.T) {
 	if again := entry(); !slices.Equal(again, ops[1:]) {
 		t.Fatalf("the next entry has %d ops, want the other three in order", len(again))
 	}
+}
+
+// No entry follows that could wake the runner.
+func TestFenceRisesWhenTheReleasedOpsAreHeldAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFedBatcher(t)
+		c.fence.Raise(nil, map[string]bool{"t": false})
+		c.bring(2, 10)
+		c.expect("behind the fence", 0)
+		c.fence.Lower()
+		c.fence.Halt(publishOp(0, 10, &c.out))
+		raised := make(chan bool, 1)
+		go func() { raised <- c.fence.Raise(t.Context().Done(), nil) }()
+		synctest.Wait()
+		c.expect("behind the halted op", 0)
+		synctest.Wait()
+		if len(raised) == 0 {
+			t.Error("the runner still waits")
+		}
+	})
 }
 
 // keptOps is a sender that delivers nothing.

@@ -75,8 +75,10 @@ func NewFence(mu *sync.Mutex, queue Queue) *Fence {
 // Hold keeps a command out of the next log entry if it could change what a running script reads, or must not overtake a held or unapplied
 // command of its session.
 func (f *Fence) Hold(o *command.Op) bool {
-	if !f.up {
-		f.released = max(f.released-1, 0)
+	if !f.up && f.released > 0 {
+		if f.released--; f.released == 0 {
+			syncutil.Signal(f.progress) // no entry follows if they are all held again
+		}
 	}
 	behind := (o.Ordered || len(f.halted) > 0) && slices.Contains(f.blocked, o.Session)
 	if !behind && !(f.up && f.covers(o)) {
