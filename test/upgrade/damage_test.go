@@ -37,7 +37,7 @@ func TestDamagedStoreExitsWith4(t *testing.T) {
 		return errors.Join(err, os.WriteFile(file, bytes.ReplaceAll(data, []byte(orders[7]), bytes.ToUpper([]byte(orders[7]))), 0o600))
 	}
 	for name, k := range map[string]struct {
-		pattern string // the largest file that matches is damaged
+		pattern string // usually the largest file that matches is damaged
 		damage  func(file string) error
 	}{
 		"missing table":    {"*.sst", os.Remove},
@@ -46,7 +46,7 @@ func TestDamagedStoreExitsWith4(t *testing.T) {
 		"table rows":       {"*.sst", flip(0, 1)},
 		"missing manifest": {"MANIFEST-*", os.Remove},
 		"manifest":         {"MANIFEST-*", flip(0, 1)},
-		"payload":          {"pack-000001", changeOrder},
+		"payload":          {"pack-*", changeOrder},
 	} {
 		t.Run(name, func(t *testing.T) {
 			// With repair, a damaged payload does not stop the node.
@@ -62,8 +62,13 @@ func TestDamagedStoreExitsWith4(t *testing.T) {
 				return info.Size()
 			}
 			files, _ := filepath.Glob(filepath.Join(n.Data, "engine", "gen-*", k.pattern))
-			// Only rows that are read stop a node, and the receive's may be in any table.
-			if name != "table rows" {
+			switch {
+			case len(files) == 0:
+				t.Fatalf("the released data has no %s", k.pattern)
+			case name == "table rows": // only rows that are read stop a node, and the receive's may be in any table
+			case name == "payload": // the first checkpoint has the orders
+				files = files[:1]
+			default:
 				files = []string{slices.MaxFunc(files, func(a, b string) int { return cmp.Compare(size(a), size(b)) })}
 			}
 			for _, file := range files {
