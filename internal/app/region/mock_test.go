@@ -115,6 +115,22 @@ func TestOneCellsRefusalDoesNotHideAnUnknownOutcome(t *testing.T) {
 	neighbourOf(t, second, first).send("", "t", "x", wire.HeaderResidency, "strict").want(500, "outcome_unknown")
 }
 
+// Cancelling them would make their outcomes unknown.
+func TestRefusalLeavesOtherRequestsRunning(t *testing.T) {
+	t.Parallel()
+	home := newMock(t, `{"cell":0}`)
+	away := neighbourOf(t, home)
+	home.on("refused", reply(429, `{"code":"no_leader"}`))
+	refused := make(chan response, 1)
+	home.on("t", func(w http.ResponseWriter, r *http.Request) {
+		refused <- away.send("", "refused", "x")
+		reply(201, "stored")(w, r)
+	})
+	running := away.send("", "t", "x")
+	(<-refused).want(202, "deferred")
+	running.want(201, "stored")
+}
+
 func TestDeferralObeysAPolicyThatArrivesDuringTheForward(t *testing.T) {
 	t.Parallel()
 	home := newMock(t, `{"cell":0}`)

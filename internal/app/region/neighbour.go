@@ -65,15 +65,16 @@ type Neighbour struct {
 
 type endpoint struct {
 	url string
-	// up is nil while the node is down. It is cancelled when the node goes down, which ends the requests that wait for it.
-	up     context.Context
+	// alive is cancelled when the node fails, which ends the requests that wait for it. A node that has only refused a request is
+	// down, but still answers the others, whose outcomes would otherwise be unknown.
+	alive  context.Context
 	cancel context.CancelFunc
-	// probe is its last response to a probe, or nil. tried is set once up is more than an assumption.
+	// probe is its last response to a probe, or nil. tried is set once err is more than an assumption.
 	probe atomic.Pointer[cell.Probe]
 	tried bool
 	// demoted has the time of its last demotion for each topic.
 	demoted map[string]time.Time
-	// err is why it is down.
+	// err is why it is down, or nil while it is up.
 	err error
 }
 
@@ -95,7 +96,7 @@ func newNeighbour(r *Router, remote *Remote, messages *prometheus.CounterVec) *N
 	for _, u := range remote.URLs {
 		// Assumed to be up until a probe or a request says otherwise, so that a restart defers nothing.
 		e := &endpoint{url: u, demoted: map[string]time.Time{}}
-		e.up, e.cancel = context.WithCancel(context.Background())
+		e.alive, e.cancel = context.WithCancel(context.Background())
 		n.endpoints = append(n.endpoints, e)
 	}
 	return n
@@ -118,7 +119,7 @@ func (n *Neighbour) probe(ctx context.Context, e *endpoint) {
 		err := n.call(ctx, e.url, http.MethodGet, "/v1/regions/"+n.Region+"/probe", p)
 		if err == nil {
 			e.probe.Store(p)
-		} else if failure, ok := errors.AsType[*responseError](err); ok && failure.status == http.StatusTooManyRequests {
+		} else if refusedForNow(err) {
 			err = nil // busy, not down
 		}
 		if ctx.Err() == nil {
@@ -143,11 +144,10 @@ func (n *Neighbour) setState(e *endpoint, err error, retired ...string) {
 			e.err = fmt.Errorf("%s was cell %d, and has been removed or replaced", e.url, p.Cell)
 		}
 		switch {
-		case e.err == nil && e.up == nil:
-			e.up, e.cancel = context.WithCancel(context.Background())
-		case e.err != nil && e.up != nil:
+		case e.err == nil && e.alive.Err() != nil:
+			e.alive, e.cancel = context.WithCancel(context.Background())
+		case e.err != nil && !refusedForNow(e.err):
 			e.cancel()
-			e.up = nil
 		}
 	}
 	switch state, cause := n.stateLocked(); state {
@@ -174,7 +174,7 @@ func (n *Neighbour) stateLocked() (state string, cause error) {
 	for _, e := range n.endpoints {
 		failure, responded := errors.AsType[*responseError](e.err)
 		switch {
-		case e.up != nil:
+		case e.err == nil:
 			return wire.NeighbourUp, nil
 		case responded && failure.code != "" && failure.status < http.StatusRequestTimeout:
 			state, cause = wire.NeighbourRejecting, e.err
@@ -215,11 +215,11 @@ func (n *Neighbour) targets(topic string) []target {
 	var targets []target
 	for _, e := range n.endpoints {
 		switch p := e.probe.Load(); {
-		case e.up == nil:
+		case e.err != nil:
 		case p != nil && p.Leader:
-			targets = slices.Insert(targets, 0, target{e, e.up})
+			targets = slices.Insert(targets, 0, target{e, e.alive})
 		default:
-			targets = append(targets, target{e, e.up})
+			targets = append(targets, target{e, e.alive})
 		}
 	}
 	slices.SortStableFunc(targets, func(a, b target) int { return a.demoted[topic].Compare(b.demoted[topic]) })
@@ -260,6 +260,12 @@ func (e *responseError) Error() string { return fmt.Sprintf("%d %s: %s", e.statu
 
 func (e *responseError) is(codes ...errs.Code) bool {
 	return e != nil && slices.ContainsFunc(codes, func(c errs.Code) bool { return e.code == c.String() })
+}
+
+// refusedForNow reports whether an error is a response with status 429.
+func refusedForNow(err error) bool {
+	failure, ok := errors.AsType[*responseError](err)
+	return ok && failure.status == http.StatusTooManyRequests
 }
 
 // failureOf returns the error that a response reports, or nil for a 2xx.
