@@ -46,7 +46,7 @@ GOTEST    = $(GO) test -toolexec '$(TOOLEXEC)' -vet=off $(if $(QUICK),-short -sk
 # With TERCET_TEST_RACE the harness builds its own binary.
 USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
-.PHONY: help run build dist test test-rest test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-models unit-others e2e race race-core race-compat race-others lint apidiff fuzz \
+.PHONY: help run build dist test test-rest test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-models unit-others e2e race race-core race-compat race-raft race-others lint apidiff fuzz \
 	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
@@ -123,16 +123,19 @@ planted: ## which suite finds each planted bug (BUGS=a,b for some; MINUTES for e
 	$(GO) test -vet=off -count=1 -timeout 0 -v ./test/planted -run TestPlanted -bugs '$(BUGS)' -minutes $(or $(MINUTES),10)
 
 race: deps ## unit tests under the race detector
-	@$(MAKE) --no-print-directory -j2 race-others race-compat
+	@$(MAKE) --no-print-directory -j2 race-others race-compat race-raft
 
-race-core race-others race-compat: export CGO_ENABLED = 1
+race-core race-others race-compat race-raft: export CGO_ENABLED = 1
 race-core: QUICK = 1
 race-core: SKIPPED = $(UNRACED)
 race-core: ## the log, replication and connection handling under the race detector
 	@$(GOTEST) -race $(CORE)
 
 race-others:
-	@$(GOTEST) -race -short -p 1 $(filter-out %/engine tercet.dev/tercet/compat%,$(UNIT))
+	@$(GOTEST) -race -short -p 1 $(filter-out %/engine tercet.dev/tercet/compat% tercet.dev/tercet/raft%,$(UNIT))
+
+race-raft:
+	@$(GOTEST) -race -short -p 1 ./raft/...
 
 # With the tests that need Redis, which are most of the gateway's and the pass-through's.
 race-compat:
