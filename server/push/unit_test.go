@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -667,7 +668,7 @@ func (b backlog) Propose(_ context.Context, p raft.Proposal) (r raft.Reply, err 
 	if c, _ := engine.DecodeCommand(p.Command); c != nil {
 		if c, ok := c.(*engine.Receive); ok {
 			b.during.Do(b.do)
-			r.Deliveries = make([]engine.Delivery, c.Max)
+			r.Deliveries = slices.Repeat([]engine.Delivery{{Receipt: engine.Receipt{Epoch: 1}}}, c.Max) // the lease that Query reports
 		}
 	}
 	return r, nil
