@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
@@ -72,6 +73,13 @@ func TestPrunedDeploymentRetiresOnceQuiet(t *testing.T) {
 	c.wantSubscribed("dpl_1", true)
 	c.passMinutes(3)
 	c.wantSubscribed("dpl_1", false)
+	testenv.Until(t, "the deleted subscription's long poll to end", func() error {
+		_, metrics := c.request("GET", "/metrics", "")
+		if polls := regexp.MustCompile(`(?m)^tercet_receives_parked.*`).FindString(metrics); !strings.HasSuffix(polls, " 1") {
+			return fmt.Errorf("the gauge is %q", polls)
+		}
+		return nil
+	})
 
 	for _, deployment := range []string{"dpl_1", "dpl_2"} {
 		c.must("send", "orders", "m", "--message-key", "k", "--deployment", deployment)
