@@ -44,7 +44,7 @@ func (q pendingRangeRequest) pages(r reader, g *group.Group, c *group.Consumer, 
 	scan, left := g.ScanPending(q.start, c, q.minIdle, r.now), int(q.count)
 	for chunk := range scan.Chunks() {
 		page := read[chunk.Base]
-		if page.summary != chunk.Summary {
+		if !chunk.Evicted() || page.summary != chunk.Summary {
 			if chunk.Evicted() && reads == 0 {
 				return nil, false
 			}
