@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/stream"
+	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -216,8 +217,10 @@ func TestStreamAckDoesNotWaitPastItsLease(t *testing.T) {
 	l.publishKeys(100, "")
 	ack := &StreamAck{Key: "t", Group: "g", IDs: []StreamID{l.do(readAs("a", 0)).Stream.Reads[0].Entries[0].ID}}
 	h := l.e.Integrity().(*handle.Handle)
-	want(t, "a new lease ends soon", h.LeaseEndsSoon("t", l.now.Cluster), false)
-	want(t, "an old lease ends soon", h.LeaseEndsSoon("t", l.now.Cluster+58_000), true)
+	scriptOn := func(key string) []byte { return (&Script{Request: codec.AppendBytes(nil, key)}).AppendTo(nil) }
+	want(t, "a new lease ends soon", h.LeaseEndsSoon(scriptOn("t"), l.now.Cluster), false)
+	want(t, "an old lease ends soon", h.LeaseEndsSoon(scriptOn("t"), l.now.Cluster+58_000), true)
+	want(t, "a lease of another key ends soon", h.LeaseEndsSoon(scriptOn("u"), l.now.Cluster+58_000), false)
 	l.fail(1000, time.Hour, -1)
 	for after, waits := range map[int64]bool{2000: true, 58_000: false} {
 		for _, c := range []Command{ack, transactionOf(readAs("a", 1), ack), &StreamClaim{Key: "t", Group: "g", IDs: ack.IDs}} {

@@ -15,6 +15,9 @@ const expiryUnseenMax = 100
 // settleMargin is how long, in ms, before the end of a lease its Settle stops waiting. It covers a slow entry and a resend.
 const settleMargin = 5000
 
+// leaseSearchMax bounds the groups that LeaseEndsSoon examines. It cannot look keys up, because a script's request is opaque.
+const leaseSearchMax = 10_000
+
 // LargeTopics implements large.Source.
 func (h *Handle) LargeTopics() large.Topics { return h.Shard.Groups.LargeTopics() }
 
@@ -54,13 +57,18 @@ func (h *Handle) MustWait(command []byte, topic string, at int64) bool {
 	return false
 }
 
-// LeaseEndsSoon reports whether waiting could cost a command a lease of any group of a topic.
-func (h *Handle) LeaseEndsSoon(topic string, now int64) bool {
+// LeaseEndsSoon reports whether waiting could cost a script a lease in a topic that it names.
+func (h *Handle) LeaseEndsSoon(script []byte, now int64) bool {
 	h.Shard.Store.Mu.RLock()
 	defer h.Shard.Store.Mu.RUnlock()
-	if t := h.Shard.Topics.ByName[topic]; t != nil {
-		for _, g := range group.Of(t).ByInc { // map order does not matter
-			if g.AnyLeaseMayEnd(now + settleMargin) {
+	left := leaseSearchMax
+	for name, t := range h.Shard.Topics.ByName { // map order does not matter
+		groups := group.Of(t).ByInc
+		if left -= max(len(groups), 1); left < 0 {
+			return true
+		}
+		for _, g := range groups {
+			if g.AnyLeaseMayEnd(now+settleMargin) && large.Names(script, name) {
 				return true
 			}
 		}

@@ -14,8 +14,8 @@ type Indexes interface {
 	MayCleanUp(topic []byte) bool
 	// MustWait reports whether an encoded command, which arrived at a cluster time, should follow further log entries.
 	MustWait(command []byte, topic string, at int64) bool
-	// LeaseEndsSoon reports whether a command that may acknowledge any message of a topic is too urgent to wait at a cluster time.
-	LeaseEndsSoon(topic string, now int64) bool
+	// LeaseEndsSoon reports whether an encoded script, which may acknowledge any message, is too urgent to wait at a cluster time.
+	LeaseEndsSoon(script []byte, now int64) bool
 	// Restoration returns nil if an XREADGROUP of a group may be proposed, and otherwise a command to apply first.
 	Restoration(engine.GroupRef) engine.Command
 	// Preparation returns nil if an encoded receive may be proposed, and otherwise a command to apply before asking again. now is

@@ -210,23 +210,15 @@ func (p *preparer) release(o *command.Op) {
 	}
 }
 
-// scriptWaits reports whether a script names busy topics, none of which has a lease that is about to end.
-func scriptWaits(indexes handle.Indexes, script []byte, now int64) (waits bool) {
-	for topic, traits := range indexes.LargeTopics() {
-		if traits&large.Busy != 0 && large.Names(script, topic) {
-			if indexes.LeaseEndsSoon(topic, now) {
-				return false
-			}
-			waits = true
-		}
-	}
-	return waits
+// scriptWaits reports whether a script names a busy topic and can wait for it. Its leases are checked on arrival.
+func scriptWaits(indexes handle.Indexes, o *command.Op, now int64) bool {
+	return indexes.LargeTopics().NamedIn(o.Bytes, large.Busy) && (o.PreparedUntil != 0 || !indexes.LeaseEndsSoon(o.Bytes, now))
 }
 
 // enqueueScript queues a request for the script runner once the topics that it names are not busy. It waits for preparationMax at
 // most, because the script may not need the busy group.
 func (l *Leader) enqueueScript(o *command.Op) {
-	busy := scriptWaits(handle.Of(l.env.Engine), o.Bytes, l.env.Clock.Cluster())
+	busy := scriptWaits(handle.Of(l.env.Engine), o, l.env.Clock.Cluster())
 	if busy && o.PreparedUntil == 0 {
 		o.PreparedUntil = l.env.Clock.Cluster() + preparationMax
 	}

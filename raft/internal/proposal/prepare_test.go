@@ -231,15 +231,15 @@ func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
 type busyTopics struct{ handle.Indexes }
 
 func (busyTopics) LargeTopics() large.Topics {
-	return large.Topics{"busy": large.Busy, "urgent": large.Busy, "idle": large.Unacked}
+	return large.Topics{"busy": large.Busy, "idle": large.Unacked}
 }
 
-func (busyTopics) LeaseEndsSoon(topic string, _ int64) bool { return topic == "urgent" }
+func (busyTopics) LeaseEndsSoon(script []byte, _ int64) bool { return large.Names(script, "urgent") }
 
 func TestScriptDoesNotWaitPastALease(t *testing.T) {
 	for keys, want := range map[[2]string]bool{{"busy", "idle"}: true, {"busy", "urgent"}: false, {"idle", "small"}: false} {
 		script := codec.AppendBytes(codec.AppendBytes(nil, keys[0]), keys[1])
-		if got := scriptWaits(busyTopics{}, script, 0); got != want {
+		if got := scriptWaits(busyTopics{}, &command.Op{Request: command.Request{Bytes: script}}, 0); got != want {
 			t.Errorf("a script on %q waits: %t", keys, got)
 		}
 	}
