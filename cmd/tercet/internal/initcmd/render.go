@@ -23,14 +23,14 @@ func render(name string, pairs ...string) string {
 }
 
 // translate returns source code in the project's language and module system.
-func (p *project) translate(code string) string {
+func (p *nodeProject) translate(code string) string {
 	replace := func(pattern, with string) { code = regexp.MustCompile(pattern).ReplaceAllString(code, with) }
 	if p.typeScript {
 		replace(`(?m)^ */\*\* @.*\*/\n|/\*\* @.*?\*/ |[«»]`, "")
 		return code
 	}
 	replace(`«[^»]*»`, "")
-	if p.next || p.Type == "module" {
+	if p.framework == next || p.Type == "module" {
 		return code
 	}
 	var names []string

@@ -1,0 +1,163 @@
+package initcmd
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"tercet.dev/tercet/internal/input/userfile"
+)
+
+// The frameworks that can get a pushed route, by the names of their packages.
+const (
+	next    = "next"
+	express = "express"
+)
+
+// A nodeProject is a JavaScript or TypeScript application. Its exported fields are those of package.json.
+type nodeProject struct {
+	Name, Type, Main                       string
+	Scripts, Dependencies, DevDependencies map[string]any
+
+	project
+	framework  string
+	typeScript bool
+	// root is "src/" if the code is there.
+	root string
+}
+
+func readNodeProject(dir project) (*nodeProject, error) {
+	p := &nodeProject{project: dir, typeScript: dir.has("tsconfig.json")}
+	data, err := p.read("package.json")
+	if err != nil {
+		return nil, err
+	}
+	if line, err := userfile.JSONSyntax(data); err != nil {
+		return nil, fmt.Errorf("package.json:%d: %w", line, err)
+	}
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](json.Unmarshal(data, p)); ok {
+		return nil, fmt.Errorf("package.json:%d: unexpected JSON %s", userfile.LineAt(data, int(wrong.Offset)), wrong.Value)
+	}
+	for _, name := range []string{next, express} {
+		if p.version(name) != "" {
+			p.framework = name
+			break
+		}
+	}
+	// Next.js ignores src/app and src/pages if either exists at the top.
+	if p.has("src") && !(p.framework == next && p.has("app", "pages")) {
+		p.root = "src/"
+	}
+	return p, nil
+}
+
+func (p *nodeProject) plan(m mode) (*scaffold, error) {
+	if p.framework == "" || m == worker {
+		return nil, errors.New("package.json depends on neither next nor express, or --worker was given")
+	}
+	return p.planPush()
+}
+
+// version returns the range of a dependency, or "".
+func (p *nodeProject) version(name string) string {
+	usual, _ := p.Dependencies[name].(string)
+	development, _ := p.DevDependencies[name].(string)
+	return cmp.Or(usual, development)
+}
+
+func (p *nodeProject) script(name string) string {
+	text, _ := p.Scripts[name].(string)
+	return text
+}
+
+// codeFile returns the path of a module in the project.
+func (p *nodeProject) codeFile(module string) string {
+	if p.typeScript {
+		return p.root + module + ".ts"
+	}
+	return p.root + module + ".js"
+}
+
+// importPath returns a module's relative path with the extension that the project's imports need.
+func (p *nodeProject) importPath(module string) string {
+	config, _ := p.read("tsconfig.json") // it may have comments, so it is not parsed
+	switch {
+	case p.framework == next || p.Type != "module":
+		return module
+	case regexp.MustCompile(`(?m)^[^/\n]*"(allowImportingTs|rewriteRelativeImport)Extensions"\s*:\s*true`).Match(config):
+		return module + ".ts"
+	}
+	return module + ".js"
+}
+
+// hasServer reports whether an Express project has any code that could start one.
+func (p *nodeProject) hasServer() bool {
+	var names []string
+	for _, module := range []string{"server", "app", "index", "main"} {
+		for _, extension := range []string{".js", ".mjs", ".cjs", ".ts", ".mts"} {
+			names = append(names, module+extension, "src/"+module+extension)
+		}
+	}
+	start := cmp.Or(p.script("dev"), p.script("start"))
+	return p.has(names...) || p.Main != "" && p.has(p.Main) || start != "" && !strings.HasSuffix(start, " "+p.codeFile("server"))
+}
+
+// packageManager goes by the nearest lock file, which a monorepo has above the project.
+func (p *nodeProject) packageManager() string {
+	for at := (project{dir: p.dir}); ; at.dir = filepath.Dir(at.dir) {
+		switch {
+		case at.has("pnpm-lock.yaml"):
+			return "pnpm"
+		case at.has("yarn.lock"):
+			return "yarn"
+		case at.has("bun.lock", "bun.lockb"):
+			return "bun"
+		case at.has("package-lock.json") || at.dir == filepath.Dir(at.dir):
+			return "npm"
+		}
+	}
+}
+
+// startCommand returns the command that runs the application in development.
+func (p *nodeProject) startCommand() []string {
+	switch {
+	case p.script("dev") != "":
+		return []string{p.packageManager(), "run", "dev"}
+	case p.framework == next:
+		return []string{"npx", "next", "dev"}
+	case p.script("start") != "":
+		return []string{p.packageManager(), "start"}
+	}
+	entry := p.codeFile("server")
+	for _, name := range []string{p.codeFile("app"), p.codeFile("index"), entry, p.Main} {
+		if name != "" && p.has(name) {
+			entry = name
+		}
+	}
+	if p.typeScript {
+		return []string{"npx", "tsx", entry}
+	}
+	return []string{"node", entry}
+}
+
+// devURL returns where startCommand serves the application.
+func (p *nodeProject) devURL() string {
+	if m := regexp.MustCompile(`(?: -p ?| --port[ =]|\bPORT=)(\d+)`).FindStringSubmatch(p.script("dev")); m != nil {
+		return "http://localhost:" + m[1]
+	}
+	return "http://localhost:3000"
+}
+
+// StartCommand returns the command that runs the application in dir in development, or npm's usual one.
+func StartCommand(dir string) []string {
+	dir, _ = filepath.Abs(dir) // without a working directory, the next step fails
+	p, err := readNodeProject(project{dir})
+	if err != nil {
+		return []string{"npm", "run", "dev"}
+	}
+	return p.startCommand()
+}

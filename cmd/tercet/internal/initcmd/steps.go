@@ -1,0 +1,83 @@
+package initcmd
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tercet.dev/tercet/internal/input/shell"
+)
+
+// addWorker adds the manifest and the steps of a worker that runs as command.
+func (s *scaffold) addWorker(command ...string) {
+	s.addManifest(render("worker-manifest"), "groups")
+	s.Next = append(s.Next, "tercet dev -- "+shell.Line(command...))
+	s.deploy = render("worker-deploy", "$SOURCE", shell.Word(s.source), "$COMMAND", shell.Line(command...))
+}
+
+// addManifest adds a manifest with these entries. If the project has one without their list, the user has to add them.
+func (s *scaffold) addManifest(entries, list string) {
+	s.add(manifestFile, render("manifest-head", "$SOURCE", strconv.Quote(s.source), "$PREVIEW", s.samplePreview())+entries)
+	if old, err := s.project.read(manifestFile); err == nil && !strings.Contains("\n"+string(old), "\n"+list+":") {
+		s.Edits = append(s.Edits, fmt.Sprintf("Add to %s:\n\n%s", manifestFile, strings.TrimSpace(entries)))
+	}
+}
+
+// samplePreview returns a preview's name that differs between the repositories of a cluster.
+func (s *scaffold) samplePreview() string { return shell.Word(s.source + "-pr-12") }
+
+// addPushSteps adds the steps of an application that command serves at devURL.
+func (s *scaffold) addPushSteps(devURL string, command ...string) {
+	dev := shell.Command("tercet dev --app %s", devURL)
+	if s.triggers == triggersFile {
+		dev += " --vercel-json " + triggersFile
+	}
+	s.Next = append(s.Next, dev+" -- "+shell.Line(command...))
+	s.deploy = render("push-deploy", "$SOURCE", shell.Word(s.source), "$SECRET", s.secretVariable())
+}
+
+// secretVariable returns the variable from which the manifest reads the signing secret.
+func (s *scaffold) secretVariable() string {
+	return "WEBHOOK_SECRET"
+}
+
+// completeSteps adds the first and the last command, which depend on where `tercet init` runs.
+func (s *scaffold) completeSteps(dir string, nameServer bool) {
+	if dir != "." {
+		s.Next = slices.Insert(s.Next, 0, shell.Line("cd", dir))
+	}
+	send := shell.Command("tercet send %s %s", s.topic, `{"id": 1}`)
+	if nameServer {
+		send += " --server http://127.0.0.1:7301"
+	}
+	s.Next = append(s.Next, send)
+}
+
+func (s *scaffold) text() string {
+	var b strings.Builder
+	for _, f := range s.Files {
+		fmt.Fprintf(&b, "%s %s", f.Change, f.Path)
+		if f.Change == "kept" {
+			b.WriteString(", which differs; to get a new one, move it away and run tercet init again")
+		}
+		b.WriteString("\n")
+	}
+	for _, edit := range s.Edits {
+		fmt.Fprintf(&b, "\n%s\n", edit)
+	}
+	last := len(s.Next) - 1
+	fmt.Fprintf(&b, `
+Run the application with a local cluster:
+
+  %s
+
+Send it a message, in another terminal:
+
+  %s
+
+%s
+To preview a branch, set TERCET_PREVIEW for both the application and apply. Use a name that no other repository has, such as %s.
+`, strings.Join(s.Next[:last], "\n  "), s.Next[last], s.deploy, s.samplePreview())
+	return b.String()
+}
