@@ -179,7 +179,7 @@ linters:
         # A program that only publishes and consumes links nothing of the server.
         go-client:
           files: ["**/server/client/**", "**/internal/app/client/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/contract/cellhttp, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/internal/syncutil, tercet.dev/tercet/server/wire]
+          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/contract/cellhttp, tercet.dev/tercet/internal/contract/preview, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/internal/syncutil, tercet.dev/tercet/server/wire]
         cli:
           files: ["**/cmd/tercet/internal/cli/**"]
           deny:

@@ -21,6 +21,7 @@ import (
 
 	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -44,12 +45,17 @@ type Config struct {
 	// RequireAllZones makes a publish fail with [ErrUnavailable] unless every zone can store it. By default the node's
 	// --durability setting applies.
 	RequireAllZones bool
+	// Preview is the name of a preview, such as os.Getenv("TERCET_PREVIEW"). Every topic then gets that preview's prefix, as
+	// from `tercet apply`. It is empty for production. The Client does not read the variable itself.
+	Preview string
 }
 
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
 	api        *api.Client
 	durability api.Durability
+	// prefix is that of Config.Preview.
+	prefix string
 }
 
 // New returns a Client. It connects on first use.
@@ -63,10 +69,24 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tercet: %w", err)
 	}
+	client := &Client{api: c}
 	if cfg.RequireAllZones {
-		return &Client{c, api.All}, nil
+		client.durability = api.All
 	}
-	return &Client{c, api.Default}, nil
+	if cfg.Preview != "" {
+		if client.prefix, err = preview.Prefix(cfg.Preview); err != nil {
+			return nil, fmt.Errorf("tercet: Config.Preview: %w", err)
+		}
+	}
+	return client, nil
+}
+
+// topic returns a topic's name in the cluster. An empty name stays invalid.
+func (c *Client) topic(name string) string {
+	if name == "" {
+		return ""
+	}
+	return c.prefix + name
 }
 
 // Close closes idle connections. Call it after all consumers have returned.
@@ -104,7 +124,7 @@ func (c *Client) Publish(ctx context.Context, topic string, m Message) (id strin
 	if err != nil {
 		return "", err
 	}
-	id, _, err = c.api.Send(ctx, topic, prepared, c.durability)
+	id, _, err = c.api.Send(ctx, c.topic(topic), prepared, c.durability)
 	return id, convert(ctx, err)
 }
 
@@ -150,7 +170,7 @@ func (c *Client) sendBatch(ctx context.Context, topic string, messages []Message
 			return nil, fmt.Errorf("message %d: %w", i, err)
 		}
 	}
-	sent, _, err = c.api.SendBatch(ctx, topic, prepared, c.durability)
+	sent, _, err = c.api.SendBatch(ctx, c.topic(topic), prepared, c.durability)
 	return sent, convert(ctx, err)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	api "tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -30,7 +31,7 @@ var (
 
 // ErrLeaseLost is the [context.Cause] of a handler's context when the message's lease could not be renewed. Another consumer
 // may be processing the message.
-var ErrLeaseLost = errors.New("tercet: lease lost")
+var ErrLeaseLost = worker.ErrLeaseLost
 
 // Error is a failed request. If the request's context ended, errors.Is also matches the context's error.
 type Error struct {

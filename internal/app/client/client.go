@@ -147,6 +147,9 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 // Server returns the base URL of the server in use.
 func (c *Client) Server() string { return c.bases[c.index()].String() }
 
+// NextServer moves on to the next server, after a failure that the Client does not retry itself.
+func (c *Client) NextServer() { c.current.Add(1) }
+
 func (c *Client) index() int { return int(c.current.Load() % uint32(len(c.bases))) }
 
 // Error is a request that failed.

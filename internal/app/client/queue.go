@@ -318,6 +318,9 @@ func (d *Deliveries) Next() (*Delivery, error) {
 			m.Header.Add(name, value)
 		}
 	}
+	if m.ID == "" { // a proxy's HTML page can be a valid frame
+		return nil, &Error{Outcome: errs.Unknown, Message: "the response is not a message", Cause: wire.ErrFrame}
+	}
 	return m, nil
 }
 
