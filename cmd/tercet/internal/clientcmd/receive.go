@@ -19,6 +19,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/routefile"
@@ -65,6 +66,9 @@ type receiveOptions struct {
 	exec     string
 	latest   bool
 	parallel int
+
+	worker          bool
+	shutdownTimeout time.Duration
 }
 
 func (a *app) receiveCommand() *cobra.Command {
@@ -85,15 +89,31 @@ and TERCET_MESSAGE_ID, TERCET_MESSAGE_KEY, TERCET_TOPIC, TERCET_GROUP, TERCET_DE
 TERCET_CONTENT_TYPE are set. Exit status 0 acknowledges the message; any other releases it for
 redelivery after --lease.
 
-Without either flag, the receipt handle for ack, release and extend is printed on stderr.`,
+Without either flag, the receipt handle for ack, release and extend is printed on stderr.
+
+--worker keeps --exec running until SIGTERM or Ctrl-C, and through outages. A failed message is retried
+after 1s, doubling up to 5m, and the command's stderr is recorded as its error. A worker also reads
+TERCET_URL, which overrides TERCET_SERVER, and TERCET_PREVIEW.`,
 		Example: cli.Examples(`
 			tercet receive orders --group billing
 			tercet receive orders --group billing --max 0 --ack -o json
-			tercet receive orders --group mail --max 100 --wait 20s --exec './send-mail.sh'`),
+			tercet receive orders --group mail --max 100 --wait 20s --exec './send-mail.sh'
+			tercet receive orders --group mail --worker --parallel 8 --exec 'ruby mail.rb'`),
 		Args: cobra.ExactArgs(1),
-		RunE: a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
-			return a.receive(ctx, cl, args[0], &o)
-		}),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.checkWorker(cmd.Flags().Changed); err != nil {
+				return err
+			}
+			if o.worker {
+				o.PreferWorkerURL(a.Getenv)
+				return a.App.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
+					return a.work(ctx, cl, args[0], &o)
+				})(cmd, args)
+			}
+			return a.WithClient(&o.Connection, func(ctx context.Context, cl *client.Client, args []string) error {
+				return a.receive(ctx, cl, args[0], &o)
+			})(cmd, args)
+		},
 	}
 	o.Register(cmd)
 	f := cmd.Flags()
@@ -105,6 +125,8 @@ Without either flag, the receipt handle for ack, release and extend is printed o
 	f.StringVar(&o.exec, "exec", "", "shell `command` to run for each message")
 	f.BoolVar(&o.latest, "latest", false, "if the group is new, skip the messages already stored")
 	f.IntVar(&o.parallel, "parallel", 1, "`number` of concurrent requests and --exec commands; above 1, order is not kept")
+	f.BoolVar(&o.worker, "worker", false, "keep running --exec for new messages until stopped; needs --group")
+	f.DurationVar(&o.shutdownTimeout, "shutdown-timeout", worker.ShutdownTimeoutDefault, "how long a stopping --worker waits for its commands")
 	return cmd
 }
 
@@ -512,15 +534,8 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 			r.app.Note("the lease of %s could not be extended: %v", d.ID, err)
 		}
 	})
-	cmd := exec.CommandContext(ctx, "sh", "-c", r.o.exec)
-	cmd.Stdin = bytes.NewReader(d.Body)
-	cmd.Stdout, cmd.Stderr = r.app.Out, r.app.Err
-	cmd.Env = append(os.Environ(),
-		"TERCET_MESSAGE_ID="+d.ID, "TERCET_TOPIC="+r.topic, "TERCET_GROUP="+r.o.group,
-		"TERCET_MESSAGE_KEY="+cmp.Or(d.Header.Get(wire.HeaderKey), d.Header.Get(wire.HeaderConcurrencyKey)),
-		"TERCET_DELIVERY_COUNT="+strconv.FormatUint(uint64(d.Count), 10), "TERCET_CONTENT_TYPE="+d.ContentType)
+	cmd := r.app.execProcess(ctx, r.o, r.topic, d)
 	cmd.Cancel = func() error { return nil } // a signal would end the shell, and leave what it runs at work
-	cmd.WaitDelay = execPatience
 	failure := cmd.Run()
 	if cmd.ProcessState != nil && cmd.ProcessState.Success() {
 		failure = nil // also when it was asked to end, and came to its end
@@ -547,6 +562,19 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 		r.app.Note("message %s could not be released and is redelivered when its lease expires: %v", d.ID, err)
 	}
 	return nil
+}
+
+// execProcess returns the process of --exec for one message.
+func (a *app) execProcess(ctx context.Context, o *receiveOptions, topic string, d *client.Delivery) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "sh", "-c", o.exec)
+	cmd.Stdin = bytes.NewReader(d.Body)
+	cmd.Stdout, cmd.Stderr = a.Out, a.Err
+	cmd.Env = append(os.Environ(),
+		"TERCET_MESSAGE_ID="+d.ID, "TERCET_TOPIC="+topic, "TERCET_GROUP="+o.group,
+		"TERCET_MESSAGE_KEY="+cmp.Or(d.Header.Get(wire.HeaderKey), d.Header.Get(wire.HeaderConcurrencyKey)),
+		"TERCET_DELIVERY_COUNT="+strconv.FormatUint(uint64(d.Count), 10), "TERCET_CONTENT_TYPE="+d.ContentType)
+	cmd.WaitDelay = execPatience
+	return cmd
 }
 
 // prolong has leases extended, in good time, until the context ends. That it fails is no reason to stop what they are for: the
