@@ -19,8 +19,8 @@ export GOFLAGS := $(filter-out $(SHARED),$(shell $(GO) env GOFLAGS)) $(SHARED)$(
 export PATH := $(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tercet/conda/bin:/usr/sbin:/sbin
 
 # Packages whose tests run the binary, and all others.
-E2E       = ./test/e2e/... ./test/compat/... ./test/frameworks/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/... ./test/swarm
-UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring|swarm)')
+E2E       = ./test/e2e/... ./test/compat/... ./test/frameworks/... ./test/upgrade/... ./test/deploy/... ./test/monitoring/... ./test/swarm ./test/workers
+UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring|swarm|workers)')
 # Packages that `make test` leaves to `make test-rest`: the tools, and the internal packages, which the tests of each layer also run.
 REST     := /internal/|/tercet/(bench|compat/gateway/bridge|test/)
 # The engine's tests that run with its invariant checks, which scan the whole state after every entry.

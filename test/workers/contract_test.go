@@ -1,0 +1,96 @@
+// Package workers is the black-box test of the contract that every worker and sender meets, whatever its language.
+//
+// An implementation is two programs. Both get TERCET_URL, TERCET_TOKEN, CONTRACT_TOPIC and sometimes TERCET_PREVIEW.
+//
+// The worker also gets CONTRACT_GROUP, CONTRACT_CONCURRENCY, CONTRACT_LEASE_SECONDS and CONTRACT_SHUTDOWN_SECONDS. Its handler posts the
+// payload to CONTRACT_HANDLER_URL?id=ID&count=DELIVERIES and waits. It returns after 200, and otherwise fails with the response's text.
+//
+// The sender sends each line of its input as JSON, and then prints "ok", or "error" and the cause.
+package workers
+
+import (
+	"sync"
+	"testing"
+
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/test/harness"
+)
+
+// A program says how to run an implementation.
+type program struct {
+	dir            string
+	env            []string
+	worker, sender []string
+	// frame is the place in the user's code that a recorded failure must name.
+	frame string
+	// parsesJSON is set if the handler gets a parsed payload, so that another body fails before it.
+	parsesJSON bool
+	// cancels is set if a running handler can be cancelled, which ends its request.
+	cancels bool
+	// previewByOption is set if the preview's name is an option, for which empty means production.
+	previewByOption bool
+}
+
+// implementations has the function that prepares each one. Each language's file adds its own.
+var implementations = map[string]func(*testing.T) program{}
+
+// scenarios run on a single node, which holds no election, so only their own faults can repeat a message. The longest come first.
+var scenarios = []struct {
+	name string
+	run  func(*rig)
+}{
+	{"silent-node", silentNode},
+	{"bad-responses", badResponses},
+	{"long-handler", longHandler},
+	{"lost-lease", lostLease},
+	{"killed-worker", killedWorker},
+	{"drain", drain},
+	{"concurrency", concurrency},
+	{"failures", failures},
+	{"unparsable-body", unparsableBody},
+	{"acknowledgements", acknowledgements},
+	{"shutdown-timeout", shutdownTimeout},
+	{"broken-node", brokenNode},
+	{"retried-send", retriedSend},
+	{"preview", previewTopics},
+	{"rejected", rejected},
+}
+
+// scenariosAtOnce bounds the processes of one implementation.
+const scenariosAtOnce = 3
+
+// The subtests mostly wait, and must overlap to share the faults, so they run in goroutines and not within the limit of -parallel.
+func TestContract(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	calm := startCluster(t, harness.Options{Nodes: 1})
+	shared := &faults{cluster: startCluster(t, harness.Options{}), over: make(chan struct{}), ledgers: map[*rig]*ledger{}}
+	var running, joining sync.WaitGroup
+	defer running.Wait()
+	for name, prepare := range implementations {
+		joining.Add(1)
+		joined := sync.OnceFunc(joining.Done)
+		running.Go(func() {
+			defer joined()
+			t.Run(name, func(t *testing.T) {
+				p := prepare(t)
+				var subtests sync.WaitGroup
+				defer subtests.Wait()
+				subtests.Go(func() {
+					defer joined()
+					t.Run("faults", func(t *testing.T) { shared.endure(newRig(t, shared.cluster, p), joined) })
+				})
+				turns := make(chan struct{}, scenariosAtOnce)
+				for _, s := range scenarios {
+					turns <- struct{}{}
+					subtests.Go(func() {
+						defer func() { <-turns }()
+						t.Run(s.name, func(t *testing.T) { s.run(newRig(t, calm, p)) })
+					})
+				}
+			})
+		})
+	}
+	joining.Wait()
+	shared.inject(t)
+}

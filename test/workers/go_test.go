@@ -1,0 +1,110 @@
+package workers
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/server/client"
+	"tercet.dev/tercet/test/harness"
+)
+
+// roles are the programs that the test binary becomes when its argument names one.
+var roles = map[string]func() error{"go-worker": goWorker, "go-sender": goSender, "exec-handler": execHandler}
+
+func TestMain(m *testing.M) {
+	if len(os.Args) != 2 || roles[os.Args[1]] == nil {
+		harness.Main(m)
+	} else if err := roles[os.Args[1]](); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func testBinary(t *testing.T) string {
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return self
+}
+
+func init() {
+	implementations["go"] = func(t *testing.T) program {
+		self := testBinary(t)
+		return program{worker: []string{self, "go-worker"}, sender: []string{self, "go-sender"}, cancels: true, previewByOption: true}
+	}
+}
+
+func goClient() (*client.Client, error) {
+	preview := os.Getenv("TERCET_PREVIEW")
+	os.Setenv("TERCET_PREVIEW", "decoy") // only the option may move a Go program to other topics
+	return client.New(client.Config{Servers: strings.Split(os.Getenv("TERCET_URL"), ","), Token: os.Getenv("TERCET_TOKEN"), Preview: preview})
+}
+
+func goWorker() error {
+	c, err := goClient()
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	var o client.ConsumeOptions
+	o.Concurrency, _ = strconv.Atoi(os.Getenv("CONTRACT_CONCURRENCY"))
+	o.Lease, _ = time.ParseDuration(os.Getenv("CONTRACT_LEASE_SECONDS") + "s")
+	o.ShutdownTimeout, _ = time.ParseDuration(os.Getenv("CONTRACT_SHUTDOWN_SECONDS") + "s")
+	return c.Consume(ctx, os.Getenv("CONTRACT_TOPIC"), os.Getenv("CONTRACT_GROUP"), func(ctx context.Context, d *client.Delivery) error {
+		err := callHandler(ctx, d.ID, strconv.Itoa(d.Attempt), bytes.NewReader(d.Body))
+		if err != nil && d.Attempt%2 == 0 {
+			panic(err) // the other way to fail
+		}
+		return err
+	}, o)
+}
+
+func goSender() error {
+	c, err := goClient()
+	if err != nil {
+		return err
+	}
+	lines := bufio.NewScanner(os.Stdin)
+	for lines.Scan() {
+		m := client.Message{Body: []byte(lines.Text()), ContentType: "application/json"}
+		if _, err := c.Publish(context.Background(), os.Getenv("CONTRACT_TOPIC"), m); err != nil {
+			fmt.Println("error", err)
+		} else {
+			fmt.Println("ok")
+		}
+	}
+	return lines.Err()
+}
+
+func callHandler(ctx context.Context, id, count string, body io.Reader) error {
+	query := url.Values{"id": {id}, "count": {count}}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, os.Getenv("CONTRACT_HANDLER_URL")+"?"+query.Encode(), body)
+	if err != nil {
+		return err
+	}
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	text, err := io.ReadAll(res.Body)
+	if res.StatusCode != http.StatusOK {
+		return errors.New(string(text))
+	}
+	return err
+}
