@@ -35,7 +35,7 @@ type devOptions struct {
 	deployment         string
 	regions            []string
 	cells              int
-	// command runs the application, if it is given.
+	// command runs the application or a worker, if it is given.
 	command []string
 	// addCells is set if --cells was given. Without it, no cluster is added as a cell, so a removed one stays removed.
 	addCells bool
@@ -61,10 +61,14 @@ func (a *app) devCommand() *cobra.Command {
 A node that dies is restarted after 2 seconds, and Ctrl-C stops them all. The data is kept for the next
 run. If the cluster has tokens, set TERCET_TOKEN.
 
-With --app, messages are pushed to a local application: each function with a queue trigger in vercel.json
-gets the messages of its topic, at the route where Next.js or Vercel serves it. Messages that keep
-failing become dead letters. A COMMAND after -- runs the application, with TERCET_URL, WEBHOOK_SECRET
-and PORT set. Without one, the command that starts it is printed.
+A COMMAND after -- runs a worker, with TERCET_URL set. The topics, groups and schedules of tercet.yaml
+are applied before it starts and whenever that file changes, but never its subscriptions.
+
+With --app, messages are pushed to a local application instead: each function with a queue trigger in
+tercet.triggers.json or vercel.json gets the messages of its topic. Failed pushes are printed, and messages
+that keep failing become dead letters. COMMAND then runs the application, with TERCET_URL, PORT and
+TERCET_WEBHOOK_SECRET set, and WEBHOOK_SECRET unless its helper reads the former. Without a COMMAND, the
+one that starts it is printed.
 
 With --regions, each region gets a cluster, and the clusters fail over to each other. Each further region
 uses the previous one's ports + 10 and a subdirectory of --data. --app applies to the first.
@@ -73,6 +77,7 @@ With --cells, several clusters form one installation, and any node serves any HT
 cell uses the previous one's ports + 10 and a subdirectory of --data. Only the first has Valkey ports.`,
 		Example: cli.Examples(`
 			tercet dev
+			tercet dev -- node worker.js
 			tercet dev --app http://localhost:3000 -- npm run dev
 			tercet dev --regions iad1,cle1
 			tercet dev --cells 3
@@ -101,7 +106,7 @@ cell uses the previous one's ports + 10 and a subdirectory of --data. Only the f
 	f.StringVar(&o.valkeyMode, "valkey-mode", "standalone", "topology reported to Valkey clients: standalone or cluster")
 	f.StringVar(&o.durability, "durability", "in-sync", "what a publish waits for: in-sync or all zones")
 	f.StringVar(&o.app, "app", "", "base `URL` of the application to push to, using the triggers in --vercel-json")
-	f.StringVar(&o.vercelJSON, "vercel-json", "vercel.json", "`file` with the application's queue triggers; read again when it changes")
+	f.StringVar(&o.vercelJSON, "vercel-json", "", "`file` with the queue triggers; read again when it changes (default: tercet.triggers.json or vercel.json)")
 	f.StringVar(&o.deployment, "deployment-id", "", "push only messages of this deployment `ID`")
 	f.StringSliceVar(&o.regions, "regions", nil, "region `codes`, such as iad1,cle1: runs a cluster for each")
 	f.IntVar(&o.cells, "cells", 0, "`number` of cells, with three nodes each (default: as many as --data holds, or 1)")
@@ -156,7 +161,10 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(o.checkApp(a.Getenv), o.checkRegions(), o.checkCells()); err != nil {
+	if o.app != "" && o.vercelJSON == "" {
+		o.vercelJSON = a.findTriggers()
+	}
+	if err := errors.Join(o.checkApp(a.Getenv), o.checkWorker(a.Getenv), o.checkRegions(), o.checkCells()); err != nil {
 		return cli.Usage(err)
 	}
 	args := []string{"--durability", o.durability, "--console-kill", "--push-allow", "127.0.0.0/8,::1/128"}
@@ -227,8 +235,9 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 			}
 			ready = nil
 			slow.Stop()
-			if o.app != "" {
-				following.Go(func() { a.followVercel(ctx, cluster, o, token) })
+			following.Go(func() { a.follow(ctx, cluster, o, token) })
+			for _, neighbour := range clusters[1:max(len(o.regions), 1)] {
+				following.Go(func() { a.follow(ctx, neighbour, devOptions{}, token) })
 			}
 		case err := <-failed:
 			return cli.FromLocal(err)

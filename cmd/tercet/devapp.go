@@ -13,21 +13,15 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"time"
 
-	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
-	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
-	"tercet.dev/tercet/internal/syncutil"
 )
 
 const (
-	// vercelEvery is how often `tercet dev` looks whether the vercel.json has changed.
-	vercelEvery = 500 * time.Millisecond
 	// devData is the default of --data.
 	devData = "tercet-data"
 	// devSource marks the subscriptions that `tercet dev` made.
@@ -35,22 +29,19 @@ const (
 )
 
 func (o *devOptions) checkApp(getenv func(string) (string, bool)) error {
+	if len(o.command) > 0 {
+		if _, err := exec.LookPath(o.command[0]); err != nil {
+			return err
+		}
+	}
 	if o.app == "" {
 		if o.deployment != "" {
 			return errors.New("--deployment-id needs --app")
-		}
-		if len(o.command) > 0 {
-			return errors.New("a command needs --app, the URL at which it listens")
 		}
 		return nil
 	}
 	if _, set := getenv(preview.Variable); set {
 		return fmt.Errorf("--app subscribes no preview's topics; unset %s", preview.Variable)
-	}
-	if len(o.command) > 0 {
-		if _, err := exec.LookPath(o.command[0]); err != nil {
-			return err
-		}
 	}
 	u, err := url.Parse(o.app)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
@@ -64,44 +55,19 @@ func (o *devOptions) checkApp(getenv func(string) (string, bool)) error {
 }
 
 // followVercel runs the application, and keeps the subscriptions what the vercel.json says, until ctx ends.
-func (a *app) followVercel(ctx context.Context, cluster *local.Cluster, o devOptions, token string) {
-	cl, err := client.New(client.Options{Servers: cluster.URLs(), Token: token, UserAgent: "tercet/" + version})
-	if err != nil {
-		a.Note("--app: %v", err)
-		return
-	}
-	defer cl.Close()
+func (a *app) followVercel(ctx context.Context, cl *client.Client, o devOptions) {
 	secret, err := signingSecret(o.secretFile())
 	if err != nil {
 		a.Note("--app: %v", err)
 		return
 	}
-	a.Note("pushes are signed with WEBHOOK_SECRET=%s", secret)
-	if o.data == devData { // it is in the project, and holds the secret
-		if err := os.WriteFile(filepath.Join(devData, ".gitignore"), []byte("*\n"), 0o666); err != nil {
-			a.Note("--app: %v", err)
-		}
-	}
+	a.Note("pushes are signed with %s=%s", secretVariables(filepath.Dir(o.vercelJSON))[0], secret)
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { a.runApp(ctx, o, o.appVariables(cluster.Nodes[0].HTTP, secret)) })
-	var applied, failed string
-	for {
-		// The whole content is compared: editors replace files, and times are coarse.
-		if data, err := os.ReadFile(o.vercelJSON); err == nil && string(data) != applied && string(data) != failed {
-			if err := a.applyVercel(ctx, cl, o, secret); err == nil {
-				applied, failed = string(data), ""
-			} else if code := cli.ExitCode(err); ctx.Err() == nil && (code == cli.ExitUnavailable || code == cli.ExitOutcomeUnknown) {
-				a.Note("%v; trying again", err)
-			} else if ctx.Err() == nil {
-				failed = string(data)
-				a.Note("%v; the subscriptions stay as they are until the file changes", err)
-			}
-		}
-		if !syncutil.Sleep(ctx, vercelEvery) {
-			return
-		}
-	}
+	running.Go(func() { a.runApp(ctx, o, o.appVariables(cl.Servers()[0], secret)) })
+	a.followFile(ctx, o.vercelJSON, "the subscriptions stay as they are until the file changes", func() error {
+		return a.applyVercel(ctx, cl, o, secret)
+	})
 }
 
 func (o *devOptions) secretFile() string { return filepath.Join(o.data, "webhook.secret") }

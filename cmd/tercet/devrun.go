@@ -21,7 +21,10 @@ const appStopTimeout = 5 * time.Second
 
 // appVariables returns what the helper of `tercet init` needs to use the local cluster.
 func (o *devOptions) appVariables(server, secret string) []string {
-	variables := []string{"TERCET_URL=" + server, "WEBHOOK_SECRET=" + secret}
+	variables := []string{"TERCET_URL=" + server}
+	for _, name := range secretVariables(filepath.Dir(o.vercelJSON)) {
+		variables = append(variables, name+"="+secret)
+	}
 	if u, err := url.Parse(o.app); err == nil && u.Port() != "" {
 		variables = append(variables, "PORT="+u.Port())
 	}

@@ -10,8 +10,8 @@ import (
 
 func TestDevChecksItsCommand(t *testing.T) {
 	for line, want := range map[string]string{
-		"dev sh":    "unknown command",
-		"dev -- sh": "needs --app",
+		"dev sh":                 "unknown command",
+		"dev -- no-such-program": "no-such-program",
 		"dev --app http://localhost:3000 -- no-such-program": "no-such-program",
 	} {
 		if code, _, stderr := invoke("", strings.Fields(line)...); code != cli.ExitUsage || !strings.Contains(stderr, want) {

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+)
+
+func enterProject(t *testing.T, files map[string]string) {
+	project := fstest.MapFS{}
+	for name, text := range files {
+		project[name] = &fstest.MapFile{Data: []byte(text)}
+	}
+	t.Chdir(t.TempDir())
+	if err := os.CopyFS(".", project); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestDevReadsTheProject(t *testing.T) {
+	const (
+		triggers = `{"functions": {"api/a.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "a"}]}}}`
+		old, own = "WEBHOOK_SECRET", "TERCET_WEBHOOK_SECRET"
+	)
+	for _, test := range []struct {
+		files            map[string]string
+		triggers         string
+		warns, oldSecret bool
+	}{
+		{map[string]string{vercelFile: triggers}, vercelFile, false, true},
+		{map[string]string{triggersFile: triggers, "src/lib/tercet.ts": own}, triggersFile, false, false},
+		{map[string]string{triggersFile: triggers, vercelFile: "{}", manifestFile: own}, triggersFile, false, false},
+		{map[string]string{triggersFile: triggers, vercelFile: triggers, "lib/tercet.js": old, manifestFile: own}, vercelFile, true, true},
+	} {
+		enterProject(t, test.files)
+		var notes clitest.Buffer
+		file, names := newApp(nil, &notes, &notes, nil).findTriggers(), secretVariables(".")
+		if file != test.triggers || (notes.String() != "") != test.warns || slices.Contains(names, old) != test.oldSecret || !slices.Contains(names, own) {
+			t.Errorf("%v: %s, %v, %q", test.files, file, names, notes.String())
+		}
+	}
+}
+
+func TestDevChecksTheManifest(t *testing.T) {
+	enterProject(t, map[string]string{manifestFile: "source: shop\ngroups: [{topic: orders}]\n"})
+	if code, _, stderr := invoke("", "dev", "--", "sh"); code != cli.ExitUsage || !strings.Contains(stderr, "tercet.yaml:2") {
+		t.Errorf("exit %d, %s", code, stderr)
+	}
+}
+
+func TestWorkerFlags(t *testing.T) {
+	for flags, want := range map[string]string{
+		"--worker --group g":                    "needs --exec",
+		"--worker --exec cat":                   "needs --group",
+		"--worker --exec cat --group g --max 5": "remove --max",
+		"--worker --exec cat --group g --ack":   "exclude each other",
+		"--exec cat --shutdown-timeout 5s":      "needs --worker",
+	} {
+		if code, _, stderr := invoke("", strings.Fields("receive orders "+flags)...); code != cli.ExitUsage || !strings.Contains(stderr, want) {
+			t.Errorf("%s: exit %d, %s", flags, code, stderr)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"sync"
+
+	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
+	"tercet.dev/tercet/internal/app/client"
+)
+
+// checkWorker reports a mistake in the manifest before any node starts.
+func (o *devOptions) checkWorker(getenv func(string) (string, bool)) error {
+	if o.app != "" || len(o.command) == 0 || !exists(manifestFile) {
+		return nil
+	}
+	_, err := clientcmd.ReadLocalManifest(manifestFile, getenv, func(string, ...any) {})
+	return err
+}
+
+// followManifest runs the worker, and keeps the topics, groups and schedules what the manifest says, until ctx ends.
+func (a *app) followManifest(ctx context.Context, cl *client.Client, o devOptions) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	// TERCET_SERVER keeps the tercet commands of a handler away from the current context, which may be production.
+	urls := strings.Join(cl.Servers(), ",")
+	start := sync.OnceFunc(func() {
+		running.Go(func() { a.runApp(ctx, o, []string{"TERCET_URL=" + urls, "TERCET_SERVER=" + urls}) })
+	})
+	if !exists(manifestFile) {
+		a.Note("there is no %s, so groups have no dead letters; `tercet init --worker` writes one", manifestFile)
+		start()
+	}
+	a.followFile(ctx, manifestFile, "waiting for the file to change", func() error {
+		m, err := clientcmd.ReadLocalManifest(manifestFile, a.Getenv, a.Note)
+		if err == nil {
+			err = m.Apply(ctx, cl, a.Note)
+		}
+		if err == nil {
+			start() // only now, so that the first delivery has the group's settings
+		}
+		return err
+	})
+}
