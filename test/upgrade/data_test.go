@@ -121,5 +121,6 @@ func TestWriteTestdata(t *testing.T) {
 		t.Fatal(err)
 	}
 	writeEncryptedBackup(t)
+	writeCleanupBackup(t)
 	writeSurface(t)
 }

@@ -77,6 +77,12 @@ func testRollingUpgrade(t *testing.T, r release) {
 	load.Finish() // populate moves the clock, which would end the workload's leases early
 	loseMessages(connect(t, followers[0]))
 	datasets = append(datasets, populate(connect(t, followers[1]), "mixed"))
+	if r.level >= feature.Level8 {
+		s := connect(t, followers[0])
+		addRetries(s, 2*cleanupStep)
+		beginCleanup(s)
+		expectCleanup(s, 2*cleanupStep)
+	}
 	c.EqualHashes()
 	for _, d := range datasets {
 		d.record(connect(t, followers[1]))
@@ -92,7 +98,7 @@ func testRollingUpgrade(t *testing.T, r release) {
 	if a := early.http.Do(t.Context(), "POST", "/v1/cluster/finalize", nil, nil); featureLevel(early) != r.level {
 		t.Fatalf("the feature level rose while %s runs the release: %v", leader.ID, a)
 	}
-	if r.level >= feature.Level6 {
+	if r.level >= feature.Level6 && r.level < feature.Max {
 		finalize := exec.CommandContext(t.Context(), current, "cluster", "finalize", "--server", followers[0].URL())
 		finalize.Env = append(harness.Environment(), "TERCET_TOKEN="+adminToken)
 		if out, err := finalize.CombinedOutput(); err != nil || !strings.Contains(string(out), "until you upgrade "+leader.ID) {

@@ -140,6 +140,9 @@ func populate(s *session, name string) *dataset {
 	if d.Level >= feature.Level7 {
 		d.populateLevel7(s)
 	}
+	if d.Level >= feature.Level8 {
+		d.populateLevel8(s)
+	}
 	s.call("POST /v1/clock/advance", `{"seconds":120,"waitSeconds":0}`)
 	return d
 }
@@ -301,6 +304,9 @@ func use(s *session, datasets ...*dataset) {
 		if d.Level >= feature.Level7 {
 			d.useLevel7(s)
 		}
+		if d.Level >= feature.Level8 {
+			d.useLevel8(s)
+		}
 	}
 	s.call("POST /v1/clock/advance", `{"seconds":7200,"waitSeconds":0}`)
 	for _, d := range datasets {
@@ -318,6 +324,9 @@ func use(s *session, datasets ...*dataset) {
 		}
 		if d.Level >= feature.Level6 {
 			d.useLevel6Later(s)
+		}
+		if d.Level >= feature.Level8 {
+			d.useLevel8Later(s)
 		}
 	}
 }
