@@ -39,8 +39,8 @@ func gone(file string, project fs.FS) bool {
 	}
 	file = strings.TrimPrefix(cleanPath(file), "src/")
 	roots := []string{"app", "pages"}
-	if strings.HasPrefix(file, "api/") {
-		roots = []string{"api"}
+	if root, _, _ := strings.Cut(file, "/"); !slices.Contains(roots, root) {
+		roots = []string{root}
 	}
 	if mayExist(file) || !slices.ContainsFunc(roots, mayExist) {
 		return false

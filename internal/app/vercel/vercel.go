@@ -195,7 +195,7 @@ func Group(file string) string { return routefile.Group(file) }
 var extensions = []string{".ts", ".tsx", ".js", ".jsx", ".mjs", ".mts", ".cjs", ".cts"}
 
 // Route returns the path under which a function's file is served: app/api/x/route.ts → /api/x, pages/api/x.ts →
-// /api/x, api/x.ts → /api/x, each also below src/.
+// /api/x, api/x.ts → /api/x, and likewise for SvelteKit and Nuxt, each also below src/.
 func Route(file string) (string, error) {
 	clean := cleanPath(file)
 	if clean == "." || clean == "" || strings.HasPrefix(file, "../") {
@@ -207,6 +207,7 @@ func Route(file string) (string, error) {
 		parts = parts[1:]
 	}
 	known := slices.Contains(extensions, ext)
+	hidesUnderscores := known && (parts[0] == "app" || parts[0] == "api")
 	switch kind := parts[0]; {
 	case kind == "app" && known:
 		last := len(parts) - 1
@@ -221,8 +222,21 @@ func Route(file string) (string, error) {
 	case kind == "api" && len(parts) > 1:
 		// Functions of any language.
 		parts = withoutIndex(parts)
+	case kind == "routes" && known && parts[len(parts)-1] == "+server":
+		parts = parts[1 : len(parts)-1]
+	case kind == "server" && known && len(parts) > 2 && (parts[1] == "api" || parts[1] == "routes"):
+		// In Nuxt, a file's name can end with the one method that it serves.
+		name := &parts[len(parts)-1]
+		if slices.Contains([]string{".get", ".head", ".put", ".patch", ".delete", ".options"}, path.Ext(*name)) {
+			return "", fmt.Errorf("%q does not serve POST, which a push uses", file)
+		}
+		*name = strings.TrimSuffix(*name, ".post")
+		if parts = withoutIndex(parts[1:]); parts[0] == "routes" {
+			parts = parts[1:]
+		}
 	default:
-		return "", fmt.Errorf("cannot tell which route %q is served under; known are app/**/route.ts, pages/api/**, api/**, each also below src/", file)
+		return "", fmt.Errorf("cannot tell which route %q is served under; known are app/**/route.ts, pages/api/**, api/**, "+
+			"routes/**/+server.ts, server/api/** and server/routes/**, each also below src/", file)
 	}
 	var route strings.Builder
 	for _, p := range parts {
@@ -235,7 +249,7 @@ func Route(file string) (string, error) {
 			return "", fmt.Errorf("%q: a dynamic segment (%s) has no single path", file, p)
 		case p == "":
 			continue
-		case strings.HasPrefix(p, "_") && known && !strings.HasPrefix(clean, "pages/") && !strings.HasPrefix(clean, "src/pages/"):
+		case strings.HasPrefix(p, "_") && hidesUnderscores:
 			return "", fmt.Errorf("%q: %s is a private folder, which is not served", file, p)
 		}
 		route.WriteByte('/')

@@ -44,6 +44,12 @@ func TestRoute(t *testing.T) {
 		"./api/orders.ts":                           "/api/orders",
 		"app/api/%5Fhidden/route.ts":                "/api/_hidden",
 		"app/app/route.ts":                          "/app",
+		"src/routes/(jobs)/_q/orders/+server.ts":    "/_q/orders",
+		"src/routes/+server.js":                     "/",
+		"server/api/orders.post.ts":                 "/api/orders",
+		"server/api/orders/index.post.ts":           "/api/orders",
+		"server/routes/jobs/orders.js":              "/jobs/orders",
+		"server/routes/index.ts":                    "/",
 	} {
 		if got, err := Route(file); err != nil || got != want {
 			t.Errorf("Route(%q) = %q, %v, want %q", file, got, err, want)
@@ -52,6 +58,7 @@ func TestRoute(t *testing.T) {
 	for _, file := range []string{
 		"", ".", "../api/x.ts", "app/api/orders.ts", "app/api/page.tsx", "pages/orders.ts", "lib/orders.ts", "api", "app/api/[id]/route.ts",
 		"app/api/[...all]/route.ts", "pages/api/[[...all]].ts", "app/@modal/route.ts", "app/(.)photo/route.ts", "app/_lib/route.ts", "app/api/route.py",
+		"src/routes/q/+page.ts", "src/routes/[id]/+server.ts", "server/api/orders.get.ts", "server/utils/orders.ts", "server.ts",
 	} {
 		if got, err := Route(file); err == nil {
 			t.Errorf("Route(%q) = %q, want an error", file, got)
