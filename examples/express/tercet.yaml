@@ -1,14 +1,14 @@
-# After each deployment or rollback, run: tercet apply -f tercet.yaml --prune
-# With TERCET_PREVIEW set, that applies a preview instead of production.
+# With each deployment or rollback, run: tercet apply -f tercet.yaml --prune
+# With TERCET_PREVIEW set, to a name such as tercet-example-express-pr-12, that applies a preview instead of production.
 
 # The application's name. No other application of the cluster may have it.
 source: "tercet-example-express"
 # Refuse a change that would run messages again, or leave them without a handler.
 strict: true
 vercel:
-  - file: vercel.json
+  - file: tercet.triggers.json
     app: {env: APP_URL}
-    secret: {env: WEBHOOK_SECRET}
+    secret: {env: TERCET_WEBHOOK_SECRET}
     # The delay between retries doubles up to this. After the last one, the message is kept as a dead letter.
     retryAfterMaxSeconds: 3600
     maxDeliveries: 16

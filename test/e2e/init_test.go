@@ -31,6 +31,7 @@ func newProject(t *testing.T, dir string, files map[string]string) project {
 		t.Fatal(err)
 	}
 	for name, text := range files {
+		os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o777)
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o666); err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +83,7 @@ func (p project) startDev(command string) (_ project, dev *harness.Process, appU
 	dev = p.with(fmt.Sprint("TERCET_HTTP_PORT=", port), fmt.Sprint("TERCET_PEER_PORT=", port+3), "TERCET_VALKEY_PORT=0").
 		start("exec " + strings.Replace(command, "http://localhost:3000", appURL, 1))
 	p.t.Cleanup(func() { p.interrupt(dev) })
-	p.await(dev, "pushing orders")
+	p.await(dev, "pushing orders|group .*process-order")
 	return p.with(fmt.Sprint("TERCET_SERVER=http://127.0.0.1:", port)), dev, appURL
 }
 
@@ -93,34 +94,47 @@ func (p project) interrupt(dev *harness.Process) {
 	}
 }
 
+// withContext turns on a cluster's authentication, and selects it with a token that is in the file $ROOT.
+func (p project) withContext(url string) project {
+	token := filepath.Join(p.t.TempDir(), "token")
+	p = p.with("ROOT="+token, "NODE_URL="+url)
+	p.run(`tercet token create root --scope admin,publish,receive --server "$NODE_URL" >"$ROOT"`,
+		`tercet context set prod --server "$NODE_URL" --token-file "$ROOT"`, "tercet context use prod")
+	return p
+}
+
+func repositoryFile(t *testing.T, name string) string {
+	text, err := os.ReadFile("../../" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// pageSteps returns the commands in a section of the manual.
+func pageSteps(t *testing.T, page, heading string, most int) []string {
+	_, section, _ := strings.Cut(page, "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	script := strings.TrimSpace(regexp.MustCompile(` +# .*`).ReplaceAllString(codeBlocks(section)["sh"], ""))
+	commands := regexp.MustCompile(`\n|;|&&`).Split(script, -1)
+	if script == "" || len(commands) > most {
+		t.Fatalf("%s: want 1 to %d steps: %q", heading, most, commands)
+	}
+	return commands
+}
+
 // TestNextJSPage runs the commands of docs/nextjs.md in an empty project, and edits no file.
 func TestNextJSPage(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	read := func(name string) string {
-		text, err := os.ReadFile("../../" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
-	}
 	node := harness.Start(t, harness.Options{Nodes: 1, Args: pushArgs}).Leader()
 	port := harness.FreePorts(t, 2)
 	page := strings.NewReplacer("https://queue.example.com", node.URL(), "https://shop.example.com", fmt.Sprint("http://127.0.0.1:", port),
-		"https://pr-12.shop.example.com", fmt.Sprint("http://127.0.0.1:", port+1), "3001", fmt.Sprint(port+1)).Replace(read("docs/nextjs.md"))
-	steps := func(heading string, most int) []string {
-		_, section, _ := strings.Cut(page, "\n## "+heading+"\n")
-		section, _, _ = strings.Cut(section, "\n## ")
-		script := strings.TrimSpace(regexp.MustCompile(` +# .*`).ReplaceAllString(codeBlocks(section)["sh"], ""))
-		commands := regexp.MustCompile(`\n|;|&&`).Split(script, -1)
-		if script == "" || len(commands) > most {
-			t.Fatalf("%s: want 1 to %d steps: %q", heading, most, commands)
-		}
-		return commands
-	}
+		"https://pr-12.shop.example.com", fmt.Sprint("http://127.0.0.1:", port+1), "3001", fmt.Sprint(port+1)).Replace(repositoryFile(t, "docs/nextjs.md"))
+	steps := func(heading string, most int) []string { return pageSteps(t, page, heading, most) }
 	p := newProject(t, applicationDir(t, "empty"), map[string]string{
-		"package.json":    regexp.MustCompile(`next (dev|start)`).ReplaceAllString(read("examples/nextjs/package.json"), "$0 -H 127.0.0.1"),
-		"tsconfig.json":   read("examples/nextjs/tsconfig.json"),
+		"package.json":    regexp.MustCompile(`next (dev|start)`).ReplaceAllString(repositoryFile(t, "examples/nextjs/package.json"), "$0 -H 127.0.0.1"),
+		"tsconfig.json":   repositoryFile(t, "examples/nextjs/tsconfig.json"),
 		"next.config.mjs": "export default { trailingSlash: true };",
 	})
 
@@ -132,29 +146,29 @@ func TestNextJSPage(t *testing.T) {
 	p.await(dev, "Ready")
 	p.await(dev, "order 1, message "+local.run(first[2]))
 	p.interrupt(dev)
+	if strings.Contains(dev.Log(), "vercel.json") {
+		t.Errorf("the SDK's advice would hide the route on Vercel:\n%s", dev.Log())
+	}
 	if res, err := http.Get(appURL); err == nil {
 		res.Body.Close()
 		t.Error("the application has outlived tercet dev")
 	}
 
-	token := filepath.Join(t.TempDir(), "token")
-	p = p.with("ROOT="+token, "NODE_URL="+node.URL(), fmt.Sprint("PORT=", port))
-	p.run(`tercet token create root --scope admin,publish,receive --server "$NODE_URL" >"$ROOT"`,
-		`tercet context set prod --server "$NODE_URL" --token-file "$ROOT"`, "tercet context use prod")
+	p = p.withContext(node.URL()).with(fmt.Sprint("PORT=", port))
 	p.run("mkdir -p .next/cache") // in CI, Next.js warns if it is missing
-	deploy := func(heading string) *harness.Process {
+	deploy := func(heading, changes string) *harness.Process {
 		app := p.start(append(steps(heading, 6), "wait")...)
 		t.Cleanup(func() { _ = syscall.Kill(-app.PID, syscall.SIGKILL) }) // the shell's process group has the server
-		p.await(app, "1 created, 0 changed, 0 deleted")
+		p.await(app, changes+", 0 deleted")
 		p.await(app, "Ready")
 		if regexp.MustCompile(`WARNING|⚠|encountered`).MatchString(app.Log()) {
 			t.Errorf("%s:\n%s", heading, app.Log())
 		}
 		return app
 	}
-	production, branch := deploy("Deploy"), deploy("Preview a branch")
+	production, branch := deploy("Deploy", "1 created, 0 changed"), deploy("Preview a branch", "1 created, 0 changed")
 	p.await(production, "order 2, message "+p.run(`tercet send orders '{"id": 2}'`))
-	p.await(branch, "order 3, message "+p.run(`tercet send preview__pr-12__orders '{"id": 3}'`))
+	p.await(branch, "order 3, message "+p.run(`tercet send preview__shop-pr-12__orders '{"id": 3}'`))
 	pushUnsigned(t, fmt.Sprintf("http://127.0.0.1:%d/api/queues/process-order/", port), nil)
 	p.run(steps("Delete the preview", 1)...)
 
@@ -213,7 +227,7 @@ func TestInitHelper(t *testing.T) {
 		"NODE_ENV=production", "PREFIXES="+string(encoded), fmt.Sprint("CLOSED_URL=http://localhost:", harness.FreePorts(t, 1)))
 	out := p.run("export TERCET_TOKEN=$(tercet token create root --scope admin,publish,receive)",
 		"export PUBLISH_TOKEN=$(tercet token create sender --scope publish)", "node --test --test-reporter=tap helper.test.js")
-	if !strings.Contains(out, "\n# pass 8\n") {
+	if !strings.Contains(out, "\n# pass 11\n") {
 		t.Error(out)
 	}
 }

@@ -161,11 +161,17 @@ func nextReport(t *testing.T, ch <-chan report) report {
 // applicationDir returns an empty folder beside the installed packages.
 func applicationDir(t *testing.T, name string) string {
 	t.Helper()
-	harness.InstallPackages(t, "push")
-	if err := os.MkdirAll("push/.app", 0o777); err != nil {
+	return directoryBeside(t, "push", name)
+}
+
+// directoryBeside makes an empty directory from which the npm packages of another resolve.
+func directoryBeside(t *testing.T, packages, name string) string {
+	t.Helper()
+	harness.InstallPackages(t, packages)
+	if err := os.MkdirAll(packages+"/.app", 0o777); err != nil {
 		t.Fatal(err)
 	}
-	dir, err := os.MkdirTemp("push/.app", name+"-")
+	dir, err := os.MkdirTemp(packages+"/.app", name+"-")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,12 +1,12 @@
 // Connects @vercel/queue to Tercet. Written by `tercet init`: import these functions instead of the SDK's.
 //
-//   TERCET_URL      the cluster; outside of production, `tercet dev` by default
-//   TERCET_TOKEN    a token with the scopes publish and receive
-//   WEBHOOK_SECRET  the signing secret; without it, every push is refused
-//   TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
-//   DEPLOYMENT_ID   only if messages are pinned to the deployment that sent them
+//   TERCET_URL             the cluster; outside of production, `tercet dev` by default
+//   TERCET_TOKEN           a token with the scopes publish and receive
+//   TERCET_WEBHOOK_SECRET  the signing secret, or else WEBHOOK_SECRET; without it, every push is refused
+//   TERCET_PREVIEW         in a preview, its name, which gives it topics of its own
+//   DEPLOYMENT_ID          only if messages are pinned to the deployment that sent them
 import { AsyncLocalStorage } from "node:async_hooks";
-import { createHmac, timingSafeEqual } from "node:crypto";
+import { createHash, createHmac, randomUUID, timingSafeEqual } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { SourceMap } from "node:module";
 import { relative } from "node:path";
@@ -18,7 +18,10 @@ import { JsonTransport, parseCallback, PollingQueueClient, QueueClient } from "@
 
 /** @typedef {Parameters<QueueClient["handleCallback"]>[1]} CallbackOptions */
 /** @typedef {AsyncIterable<Uint8Array> | Uint8Array[]} Chunks */
-/** @typedef {IncomingMessage & { body?: unknown }} NodeRequest */
+/** @typedef {Request | { request: Request }} WebRequest */
+/** @typedef {Parameters<ReturnType<QueueClient["handleNodeCallback"]>>} NodeArguments */
+/** @typedef {NodeArguments[0] | (IncomingMessage & { body?: unknown })} NodeRequest */
+/** @typedef {NodeArguments[1] | ServerResponse} NodeResponse */
 /** @typedef {{ retentionDefaultSeconds?: number, retentionMaxSeconds?: number }} TopicSettings */
 /** @typedef {{ debounce?: { key: string, maxWaitSeconds?: number } }} Debounce */
 /** @typedef {<T>(topic: string, payload: T, options?: SendOptions & Debounce) => Promise<SendResult<T>>} Send */
@@ -28,18 +31,20 @@ const HOUR = 3600;
 const DAY = 24 * HOUR;
 const BODY_BYTES_MAX = 1 << 20; // Tercet pushes a larger message by its ID
 const ERROR_BYTES_MAX = 200; // what Tercet records of an error
+const BEYOND_LATIN1 = /[\u0100-\uffff]/; // the SDK throws on these characters in a key
 
 // These three use the polling client: in development, QueueClient would also run the handlers in this process.
 /** @type {Send} */
 export const send = async (topic, payload, options = {}) => {
   const name = prefix() + topic;
-  return new PollingQueueClient(connection()).send(name, payload, await withRetention(name, withDebounce(options)));
+  return new PollingQueueClient(connection()).send(name, payload, await withRetention(name, withUTF8(withDebounce(options))));
 };
 
 /** @type {SendBatch} */
 export const sendBatch = async (topic, messages, options) => {
   const name = prefix() + topic;
   const batch = await Promise.all(messages.map((message) => withRetention(name, withDebounce(message))));
+  if (batch.some((message) => BEYOND_LATIN1.test(partHead(message)))) return sendUTF8Batch(name, batch);
   return new PollingQueueClient(connection()).sendBatch(name, batch, options);
 };
 
@@ -50,15 +55,18 @@ export const receive = async (topic, group, handler, options) =>
     retry: withoutPrefix((error, metadata) => options?.retry?.(error, metadata)),
   });
 
-// handleCallback makes a route of the App Router. It verifies each push, and reports errors to Tercet.
-/** @type {<T = unknown>(handler: MessageHandler<T>, options?: CallbackOptions) => (request: Request) => Promise<Response>} */
+// handleCallback makes a route that takes a Request, or an event with one. It verifies each push, and reports errors to Tercet.
+/** @type {<T = unknown>(handler: MessageHandler<T>, options?: CallbackOptions) => (input: WebRequest) => Promise<Response>} */
 export function handleCallback(handler, options) {
   const handle = pushHandler(handler, options);
-  return async (request) => handle(request.headers, await readBody(request.body ?? []));
+  return async (input) => {
+    const request = "request" in input ? input.request : input;
+    return handle(request.headers, await readBody(request.body ?? []));
+  };
 }
 
-// handleNodeCallback is handleCallback for Express and the Pages Router.
-/** @type {<T = unknown>(handler: MessageHandler<T>, options?: CallbackOptions) => (req: NodeRequest, res: ServerResponse) => Promise<void>} */
+// handleNodeCallback is handleCallback for Express, Fastify and the Pages Router.
+/** @type {<T = unknown>(handler: MessageHandler<T>, options?: CallbackOptions) => (req: NodeRequest, res: NodeResponse) => Promise<void>} */
 export function handleNodeCallback(handler, options) {
   const handle = pushHandler(handler, options);
   return async (req, res) => {
@@ -69,11 +77,18 @@ export function handleNodeCallback(handler, options) {
         if (!name.startsWith(":")) headers.set(name, String(value));
       }
       if (Buffer.isBuffer(req.body)) response = await handle(headers, req.body);
-      else if (!req.readableDidRead) response = await handle(headers, await readBody(req));
-      else response = failure(500, "the signature needs the raw body: mount this route before express.json(), or set bodyParser: false");
+      else if ("readableDidRead" in req && !req.readableDidRead) response = await handle(headers, await readBody(req));
+      else {
+        // A parsed body passes only if JSON.stringify restores the signed bytes, as it does for the messages of send.
+        response = await handle(headers, Buffer.from(JSON.stringify(req.body) ?? ""));
+        if (response.status === 401) {
+          response = failure(500, "the signature needs the raw body: mount this route before express.json(), or set bodyParser: false");
+        }
+      }
     } catch {
       response = failure(400, "cannot read the request"); // in Express 4, a rejection would end the process
     }
+    if (!("setHeader" in res)) return res.status(response.status).json(await response.json());
     response.headers.forEach((value, name) => res.setHeader(name, value));
     res.statusCode = response.status;
     res.end(await response.text());
@@ -92,14 +107,14 @@ function connection() {
   };
 }
 
-/** @type {(path: string, body?: object) => Promise<Response>} */
-function callTercet(path, body) {
+/** @type {(path: string, body?: string, headers?: Record<string, string>) => Promise<Response>} */
+function callTercet(path, body, headers) {
   const { resolveBaseUrl, token } = connection();
   return fetch(resolveBaseUrl().href.replace(/\/*$/, path), {
     method: body ? "POST" : "GET",
-    headers: { authorization: `Bearer ${token}`, "content-type": "application/json" },
-    body: body ? JSON.stringify(body) : null,
-    signal: AbortSignal.timeout(10_000),
+    headers: { authorization: `Bearer ${token}`, "content-type": "application/json", ...headers },
+    body: body ?? null,
+    signal: AbortSignal.timeout(10_000 + ((body?.length ?? 0) >> 8)), // four more seconds for each MiB
   });
 }
 
@@ -123,9 +138,54 @@ function withoutPrefix(callback) {
 function withDebounce(options) {
   if (options.debounce === undefined) return options;
   const { key, maxWaitSeconds } = options.debounce;
-  if (typeof key !== "string" || !key) throw new TypeError("debounce.key must be a string that is not empty");
   const maxWait = maxWaitSeconds === undefined ? {} : { "Tercet-Debounce-Max-Wait-Seconds": String(maxWaitSeconds) };
-  return { ...options, headers: { ...options.headers, "Tercet-Debounce-Key": key, ...maxWait } };
+  return { ...options, headers: { ...options.headers, "Tercet-Debounce-Key": debounceKey(key), ...maxWait } };
+}
+
+// debounceKey returns a key, or its hash if a header cannot hold it.
+/** @type {(key: string) => string} */
+function debounceKey(key) {
+  if (typeof key !== "string" || !key) throw new TypeError("debounce.key must be a string that is not empty");
+  const fits = Buffer.byteLength(key) <= 256 && !/^ | $|[^ -~\x80-\uffff]/.test(key);
+  return fits ? key : createHash("sha256").update(key).digest("hex");
+}
+
+// withUTF8 spells keys as their UTF-8 bytes, which the SDK's send passes on. They then equal the keys of other clients.
+/** @type {(options: SendOptions) => SendOptions} */
+function withUTF8(options) {
+  const encode = (/** @type {object} */ fields) =>
+    Object.fromEntries(Object.entries(fields).map(([name, value]) => {
+      return [name, typeof value === "string" && BEYOND_LATIN1.test(value) ? Buffer.from(value).toString("latin1") : value];
+    }));
+  return { ...encode(options), headers: encode(options.headers ?? {}) };
+}
+
+// sendUTF8Batch stands in for the SDK's sendBatch, which would encode those bytes a second time.
+/** @type {(topic: string, messages: BatchSendMessage<unknown>[]) => Promise<BatchSendResult[]>} */
+async function sendUTF8Batch(topic, messages) {
+  const boundary = randomUUID();
+  const parts = messages.map((message) => `--${boundary}\r\n${partHead(message)}\r\n${new JsonTransport().serialize(message.payload)}\r\n`);
+  const headers = { "content-type": `multipart/mixed; boundary=${boundary}` };
+  const response = await callTercet(`/api/v3/topic/${encodeURIComponent(topic)}/batch`, `${parts.join("")}--${boundary}--`, headers);
+  const text = await response.text();
+  if (!response.ok) throw new Error(`cannot send the batch: HTTP ${response.status}: ${text}`);
+  return JSON.parse(text).results;
+}
+
+/** @type {(message: BatchSendMessage<unknown>) => string} */
+function partHead(message) {
+  const lines = Object.entries({
+    "Content-Type": "application/json",
+    "Vqs-Deployment-Id": connection().deploymentId ?? undefined,
+    "Vqs-Idempotency-Key": message.idempotencyKey || undefined,
+    "Vqs-Experimental-Concurrency-Key": message.experimental_concurrencyKey || undefined,
+    "Vqs-Delay-Seconds": message.delaySeconds,
+    "Vqs-Retention-Seconds": message.retentionSeconds,
+  })
+    .concat(Object.entries(message.headers ?? {}).filter(([name]) => !/^(vqs-|content-type$)/i.test(name)))
+    .flatMap(([name, value]) => (value === undefined ? [] : `${name}: ${value}`));
+  if (lines.some((line) => /[\r\n]/.test(line))) throw new TypeError("a key or header has a line break");
+  return lines.join("\r\n") + "\r\n";
 }
 
 // withRetention keeps a delayed message for a day after it is due, or as long as the topic allows. It never shortens the topic's default.
@@ -204,7 +264,7 @@ function pushHandler(handler, options) {
       }
       const denied = lastSucceeded ? "" : await tokenProblem(queueName, consumerGroup);
       if (denied) return failure(500, denied);
-      sdk ??= new QueueClient({ ...connection(), transport: new ReportingTransport() }).handleCallback(withoutPrefix(handler), {
+      sdk ??= sdkHandler(withoutPrefix(handler), {
         ...options,
         retry: withoutPrefix((error, metadata) => {
           pushErrors.getStore()?.push(error);
@@ -223,6 +283,20 @@ function pushHandler(handler, options) {
   };
 }
 
+// In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads
+// tercet.triggers.json, and Vercel removes the public URL of a route with a trigger.
+/** @type {<T>(handler: MessageHandler<T>, options: CallbackOptions) => (request: Request) => Promise<Response>} */
+function sdkHandler(handler, options) {
+  const client = new QueueClient({ ...connection(), transport: new ReportingTransport() });
+  const { warn } = console;
+  console.warn = () => {};
+  try {
+    return client.handleCallback(handler, options);
+  } finally {
+    console.warn = warn;
+  }
+}
+
 // readBody returns null for a body that is too large.
 /** @type {(stream: Chunks) => Promise<Buffer | null>} */
 async function readBody(stream) {
@@ -238,14 +312,15 @@ async function readBody(stream) {
 // signatureProblem verifies a Standard Webhooks signature, and returns "" for a valid one.
 /** @type {(headers: Headers, body: Buffer) => string} */
 function signatureProblem(headers, body) {
-  const secret = /^whsec_([\w+/=-]{32,})$/.exec(process.env.WEBHOOK_SECRET?.trim() ?? "")?.[1];
-  if (!secret) return "the application has no valid WEBHOOK_SECRET, so it refuses every push";
+  const variable = !process.env.TERCET_WEBHOOK_SECRET && process.env.WEBHOOK_SECRET ? "WEBHOOK_SECRET" : "TERCET_WEBHOOK_SECRET";
+  const secret = /^whsec_([\w+/=-]{32,})$/.exec(process.env[variable]?.trim() ?? "")?.[1];
+  if (!secret) return "the application has no valid TERCET_WEBHOOK_SECRET, so it refuses every push";
   const time = headers.get("webhook-timestamp");
   const hmac = createHmac("sha256", Buffer.from(secret, "base64")).update(`${headers.get("webhook-id")}.${time}.`).update(body);
   const want = Buffer.from(`v1,${hmac.digest("base64")}`);
   const signatures = (headers.get("webhook-signature") ?? "").split(" ").map((text) => Buffer.from(text));
   if (!signatures.some((got) => got.length === want.length && timingSafeEqual(got, want))) {
-    return "the push is not signed with the application's WEBHOOK_SECRET";
+    return `the push is not signed with the application's ${variable}`;
   }
   return Math.abs(Date.now() / 1000 - Number(time)) < 300 ? "" : "the push's timestamp is over 5 minutes from the application's clock";
 }
@@ -255,7 +330,7 @@ function signatureProblem(headers, body) {
 async function tokenProblem(topic, group) {
   const path = `/api/v3/topic/${encodeURIComponent(topic)}/consumer/${encodeURIComponent(group)}/acknowledge`;
   try {
-    const response = await callTercet(path, { receiptHandles: ["none"] });
+    const response = await callTercet(path, JSON.stringify({ receiptHandles: ["none"] }));
     const text = await response.text();
     return response.status === 401 || response.status === 403 ? `TERCET_TOKEN: ${JSON.parse(text).error}` : "";
   } catch (error) {

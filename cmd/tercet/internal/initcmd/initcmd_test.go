@@ -38,7 +38,7 @@ func run(args ...string) (code int, stdout, stderr string) {
 }
 
 func TestExamplesAreTheOutputOfInit(t *testing.T) {
-	for name, count := range map[string]int{"nextjs": 4, "express": 5} {
+	for name, count := range map[string]int{"nextjs": 4, "express": 5, "worker": 8} {
 		example, dir := "../../../../examples/"+name, t.TempDir()
 		for _, input := range []string{"package.json", "tsconfig.json"} {
 			if text := content(example, input); text != "" {
@@ -64,6 +64,8 @@ func TestExamplesAreTheOutputOfInit(t *testing.T) {
 func TestProjects(t *testing.T) {
 	const next, express = `{"name": "@acme/shop", "dependencies": {"next": "16"}}`, `{"type": "module", "dependencies": {"express": "5"}}`
 	const trigger = `{"functions": {"app/q/route.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "a-*", "retryAfterSeconds": 7200}]}}}`
+	depends := func(name string) string { return `{"dependencies": {"` + name + `": "*"}}` }
+	// A name can end with the flag of the first run.
 	// want has a part of each file, or "" if it must not exist.
 	for name, c := range map[string]struct {
 		given, want files
@@ -71,7 +73,7 @@ func TestProjects(t *testing.T) {
 	}{
 		"src": {
 			files{"package.json": clitest.UTF16(next), "tsconfig.json": "{}", "src/app/page.tsx": "x", "pnpm-lock.yaml": "x"},
-			files{"src/lib/tercet.ts": "import type", "vercel.json": `"src/app/api/queues/process-order/route.ts"`, "tercet.yaml": `"acme-shop"`},
+			files{"src/lib/tercet.ts": "import type", "vercel.json": "", triggersFile: `"src/app/api/queues/process-order/route.ts"`, "tercet.yaml": `"acme-shop"`},
 			"pnpm add @vercel/queue",
 		},
 		"pages beside src": {
@@ -91,7 +93,43 @@ func TestProjects(t *testing.T) {
 		"vercel.json without a trigger": {
 			files{"package.json": next, "vercel.json": `{"cleanUrls": true}`},
 			files{"tercet.triggers.json": "orders", "tercet.yaml": "file: tercet.triggers.json"},
-			"--vercel-json tercet.triggers.json",
+			"3000 -- npx next dev",
+		},
+		"triggers in vercel.json": {
+			files{"package.json": next, "vercel.json": trigger},
+			files{triggersFile: `"topic": "a-*"`, manifestFile: "file: " + triggersFile}, "out of vercel.json:1, so that only " + triggersFile,
+		},
+		"triggers in vercel.ts": {
+			files{"package.json": next, "vercel.ts": "export const config = {\nfunctions: {[file]: {experimentalTriggers}}}"},
+			files{"vercel.json": "", triggersFile: "orders"}, "out of vercel.ts:2,",
+		},
+		"triggers in vercel.toml": {
+			files{"package.json": next, "vercel.toml": "[[functions.'api/a.ts'.experimentalTriggers]]\ntype = 'queue/v2beta'"},
+			files{"vercel.json": ""}, "out of vercel.toml:2,",
+		},
+		"manifest of 0.7.0": {
+			files{"package.json": next, "vercel.json": trigger, manifestFile: "vercel:\n  - file: vercel.json"},
+			files{triggersFile: ""}, "Then write `file: tercet.triggers.json` in tercet.yaml",
+		},
+		"helper of 0.7.0": {
+			files{"package.json": next, "lib/tercet.js": "process.env.WEBHOOK_SECRET"},
+			files{manifestFile: "{env: WEBHOOK_SECRET}"}, "export WEBHOOK_SECRET=",
+		},
+		"preview's name":    {files{"package.json": next}, files{manifestFile: "acme-shop-pr-12"}, "acme-shop-pr-12"},
+		"proxy":             {files{"package.json": next, "src/proxy.ts": "x"}, nil, "If src/proxy.ts asks for a login"},
+		"middleware":        {files{"package.json": next, "middleware.js": "x", triggersFile: trigger}, nil, "instead.\n  /q\n"},
+		"hono":              {files{"package.json": depends(hono)}, files{"worker.js": "require(", triggersFile: ""}, "tercet dev -- node worker.js"},
+		"hono --push":       {files{"package.json": depends(hono), "src/index.js": "x"}, files{"src/worker.js": ""}, "processOrder(c.req.raw)"},
+		"sveltekit --push":  {files{"package.json": depends(svelteKit)}, files{triggersFile: "src/routes/"}, ":5173 -- npx vite dev"},
+		"sveltekit trigger": {files{"package.json": depends(svelteKit), triggersFile: trigger}, nil, `"consumer": "app_Sq_Sroute_Djs"`},
+		"nuxt --push":       {files{"package.json": depends(nuxt), "server/middleware/auth.ts": "x"}, nil, "If server/middleware/auth.ts"},
+		"next --worker": {
+			files{"package.json": next, "tsconfig.json": "{}"},
+			files{"worker.ts": `"./lib/tercet/consume"`, "lib/tercet.ts": ""}, "npm add tsx @types/node\n  tercet dev -- node --import tsx worker.ts",
+		},
+		"own worker and manifest --worker": {
+			files{"package.json": express, "worker.js": "x", manifestFile: "vercel: []"},
+			files{"tercet-worker.js": `"./lib/tercet/consume.js"`}, "Add to tercet.yaml:\n\ntopics:",
 		},
 		"own helper and manifest": {files{"package.json": next, "lib/tercet.js": "x", "tercet.yaml": "x"}, nil, "kept tercet.yaml"},
 		"own server": {
@@ -102,7 +140,11 @@ func TestProjects(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := writeFiles(t, t.TempDir(), c.given)
-			if code, out, stderr := run(dir); code != 0 || !strings.Contains(out, c.output) {
+			args := []string{dir}
+			if _, flag, ok := strings.Cut(name, " --"); ok {
+				args = append(args, "--"+flag)
+			}
+			if code, out, stderr := run(args...); code != 0 || !strings.Contains(out, c.output) {
 				t.Errorf("exit %d: %s%swant %s", code, out, stderr, c.output)
 			}
 			if code, out, stderr := run(dir); code != 0 || strings.Contains(out, "created") {
@@ -125,13 +167,13 @@ func TestProjects(t *testing.T) {
 func TestInvalidProjectGetsNoFile(t *testing.T) {
 	for want, given := range map[string]files{
 		"has no package.json":        {},
-		"neither next nor express":   {"package.json": "{}"},
+		"--push needs":               {"package.json": "{}"},
 		"package.json:2: ":           {"package.json": "{\n,}"},
 		"package.json:1: unexpected": {"package.json": `{"dependencies": []}`},
 		"vercel.json: line 1":        {"package.json": `{"dependencies": {"next": "16"}}`, "vercel.json": "{,"},
 	} {
 		dir := writeFiles(t, t.TempDir(), given)
-		code, _, stderr := run(dir)
+		code, _, stderr := run(dir, "--push")
 		if entries, _ := os.ReadDir(dir); code != cli.ExitUsage || !strings.Contains(stderr, want) || len(entries) != len(given) {
 			t.Errorf("exit %d, %d files: %swant %s", code, len(entries), stderr, want)
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/internal/input/userfile"
@@ -14,9 +15,16 @@ import (
 
 // The frameworks that can get a pushed route, by the names of their packages.
 const (
-	next    = "next"
-	express = "express"
+	next      = "next"
+	express   = "express"
+	nuxt      = "nuxt"
+	svelteKit = "@sveltejs/kit"
+	hono      = "hono"
+	fastify   = "fastify"
 )
+
+// helperModule is the helper of pushed routes, and also the folder of a worker's modules.
+const helperModule = "lib/tercet"
 
 // A nodeProject is a JavaScript or TypeScript application. Its exported fields are those of package.json.
 type nodeProject struct {
@@ -26,6 +34,8 @@ type nodeProject struct {
 	project
 	framework  string
 	typeScript bool
+	// bundled is set if the framework compiles the code and resolves its imports.
+	bundled bool
 	// root is "src/" if the code is there.
 	root string
 }
@@ -42,24 +52,55 @@ func readNodeProject(dir project) (*nodeProject, error) {
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](json.Unmarshal(data, p)); ok {
 		return nil, fmt.Errorf("package.json:%d: unexpected JSON %s", userfile.LineAt(data, int(wrong.Offset)), wrong.Value)
 	}
-	for _, name := range []string{next, express} {
+	for _, name := range []string{next, nuxt, svelteKit, express, hono, fastify} {
 		if p.version(name) != "" {
 			p.framework = name
 			break
 		}
 	}
-	// Next.js ignores src/app and src/pages if either exists at the top.
-	if p.has("src") && !(p.framework == next && p.has("app", "pages")) {
+	p.bundled = p.framework == next || p.framework == nuxt || p.framework == svelteKit
+	switch {
+	case p.framework == next && p.has("app", "pages"): // Next.js then ignores src/app and src/pages
+	case p.framework == nuxt && !p.has("src/server"):
+	case p.framework == svelteKit || p.has("src"):
 		p.root = "src/"
 	}
 	return p, nil
 }
 
 func (p *nodeProject) plan(m mode) (*scaffold, error) {
-	if p.framework == "" || m == worker {
-		return nil, errors.New("package.json depends on neither next nor express, or --worker was given")
+	if cmp.Or(m, p.usualMode()) == worker {
+		return p.planWorker(), nil
+	}
+	if p.framework == "" {
+		return nil, errors.New("--push needs Next.js, Express, Hono, Fastify, SvelteKit or Nuxt in package.json; " +
+			"install one, or in a monorepo name the application's directory")
 	}
 	return p.planPush()
+}
+
+// usualMode returns the mode of an earlier run, or else the framework's.
+func (p *nodeProject) usualMode() mode {
+	switch {
+	case p.framework != "" && p.has(triggersFile, p.codeFile(helperModule)):
+		return push
+	case (p.framework == next || p.framework == express) && !p.has(p.root+helperModule):
+		return push
+	}
+	return worker
+}
+
+// missing returns those of the packages that the project does not depend on.
+func (p *nodeProject) missing(packages ...string) []string {
+	return slices.DeleteFunc(packages, func(name string) bool { return p.version(name) != "" })
+}
+
+// install returns the command that adds the packages, if there are any.
+func (p *nodeProject) install(packages []string) []string {
+	if len(packages) == 0 {
+		return nil
+	}
+	return []string{p.packageManager() + " add " + strings.Join(packages, " ")}
 }
 
 // version returns the range of a dependency, or "".
@@ -86,7 +127,7 @@ func (p *nodeProject) codeFile(module string) string {
 func (p *nodeProject) importPath(module string) string {
 	config, _ := p.read("tsconfig.json") // it may have comments, so it is not parsed
 	switch {
-	case p.framework == next || p.Type != "module":
+	case p.bundled || p.Type != "module":
 		return module
 	case regexp.MustCompile(`(?m)^[^/\n]*"(allowImportingTs|rewriteRelativeImport)Extensions"\s*:\s*true`).Match(config):
 		return module + ".ts"
@@ -94,7 +135,7 @@ func (p *nodeProject) importPath(module string) string {
 	return module + ".js"
 }
 
-// hasServer reports whether an Express project has any code that could start one.
+// hasServer reports whether the project has any code that could start a server.
 func (p *nodeProject) hasServer() bool {
 	var names []string
 	for _, module := range []string{"server", "app", "index", "main"} {
@@ -127,8 +168,10 @@ func (p *nodeProject) startCommand() []string {
 	switch {
 	case p.script("dev") != "":
 		return []string{p.packageManager(), "run", "dev"}
-	case p.framework == next:
-		return []string{"npx", "next", "dev"}
+	case p.framework == next || p.framework == nuxt:
+		return []string{"npx", p.framework, "dev"}
+	case p.framework == svelteKit:
+		return []string{"npx", "vite", "dev"}
 	case p.script("start") != "":
 		return []string{p.packageManager(), "start"}
 	}
@@ -148,6 +191,9 @@ func (p *nodeProject) startCommand() []string {
 func (p *nodeProject) devURL() string {
 	if m := regexp.MustCompile(`(?: -p ?| --port[ =]|\bPORT=)(\d+)`).FindStringSubmatch(p.script("dev")); m != nil {
 		return "http://localhost:" + m[1]
+	}
+	if p.framework == svelteKit {
+		return "http://localhost:5173"
 	}
 	return "http://localhost:3000"
 }

@@ -5,97 +5,72 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/internal/app/vercel"
 )
 
-const (
-	vercelFile   = "vercel.json"
-	helperModule = "lib/tercet"
-	sampleRoute  = "api/queues/process-order"
-)
-
+// planPush gives the project the helper for @vercel/queue, and a route unless it has one.
 func (p *nodeProject) planPush() (*scaffold, error) {
 	s := newScaffold(p.project, p.Name)
-	s.add(p.codeFile(helperModule), p.translate(render("helper")))
-	consumers, err := s.findTriggers(p)
+	s.add(p.codeFile(helperModule), p.code("helper"))
+	consumers, err := s.findTriggers()
 	if err != nil {
 		return nil, err
 	}
+	s.adviseOnTriggers()
+	var packages, routes []string
 	if len(consumers) == 0 {
-		s.addSample(p)
+		packages, routes = s.addSample(p), []string{"/" + sampleRoute}
 	} else {
 		s.topic = strings.Replace(consumers[0].Topic, "*", "test", 1)
 	}
 	retryMax := int64(3600)
 	for _, c := range consumers {
+		routes = append(routes, c.Route)
+		if p.framework == svelteKit && c.Type == vercel.V2Beta {
+			s.Edits = append(s.Edits, fmt.Sprintf("SvelteKit's CSRF check would refuse large messages. In the trigger of %s, write:\n  %s",
+				c.File, svelteKitTrigger(c.Group)))
+		}
 		if c.RetryAfterSeconds != nil {
 			retryMax = max(retryMax, *c.RetryAfterSeconds)
 		}
 	}
-	s.add(manifestFile, render("manifest", "$SOURCE", strconv.Quote(s.source), "$TRIGGERS", s.triggers, "$RETRYMAX", fmt.Sprint(retryMax)))
+	s.addManifest(render("manifest", "$SECRET", s.secretVariable(), "$RETRYMAX", fmt.Sprint(retryMax)), "vercel")
 	for _, name := range sdkUsers(p) {
 		s.Edits = append(s.Edits, fmt.Sprintf("In %s, use the functions of %s instead of @vercel/queue, "+
 			"which verifies no signature and knows no preview.", name, p.codeFile(helperModule)))
 	}
+	s.Edits = append(s.Edits, p.middlewareAdvice(slices.Compact(routes))...)
 	if missingOrOld := regexp.MustCompile(`^$|^[~^=]?0\.(\d|10)\b`); missingOrOld.MatchString(p.version("@vercel/queue")) {
-		s.Next = append(s.Next, p.packageManager()+" add @vercel/queue@0.11")
+		packages = append(packages, "@vercel/queue@0.11")
 	}
+	s.Next = p.install(packages)
 	s.addPushSteps(p.devURL(), p.startCommand()...)
 	return s, nil
 }
 
-// findTriggers sets s.triggers to the file that has the project's triggers, or that will get the sample.
-func (s *scaffold) findTriggers(p *nodeProject) ([]vercel.Consumer, error) {
-	for _, s.triggers = range []string{vercelFile, triggersFile} {
-		if !p.has(s.triggers) {
-			break
-		}
-		data, err := p.read(s.triggers)
-		if err != nil {
-			return nil, err
-		}
-		consumers, err := vercel.Parse(data, os.DirFS(p.dir))
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", s.triggers, err)
-		}
-		for _, ignored := range vercel.Ignored(data) {
-			s.Edits = append(s.Edits, s.triggers+": "+ignored)
-		}
-		if len(consumers) > 0 {
-			return consumers, nil
+// middlewareAdvice names the code that runs before the routes. Any of it may ask for a login, since libraries hide the redirect.
+func (p *nodeProject) middlewareAdvice(routes []string) (advice []string) {
+	var patterns []string
+	how := "by returning early"
+	switch p.framework {
+	case next:
+		patterns, how = []string{"proxy.[jt]s", "middleware.[jt]s"}, "in config.matcher, or by returning early"
+	case svelteKit:
+		patterns = []string{"hooks.server.[jt]s"}
+	case nuxt:
+		patterns = []string{"server/middleware/*.[jt]s"}
+	}
+	for _, pattern := range patterns {
+		names, _ := fs.Glob(os.DirFS(p.dir), p.root+pattern) // the patterns are valid
+		for _, name := range names {
+			advice = append(advice, fmt.Sprintf("If %s asks for a login or redirects, exempt these paths %s.\n"+
+				"A push has no session; the helper verifies its signature instead.\n  %s", name, how, strings.Join(routes, "\n  ")))
 		}
 	}
-	return nil, nil
-}
-
-// addSample adds a route and its trigger.
-func (s *scaffold) addSample(p *nodeProject) {
-	module, callback, export := sampleRoute, "handleNodeCallback", "const processOrder ="
-	pages := p.framework == next && p.has(p.root+"pages") && !p.has(p.root+"app")
-	if pages {
-		module, export = "pages/"+sampleRoute, "default"
-	} else if p.framework == next {
-		module, callback, export = "app/"+sampleRoute+"/route", "handleCallback", "const POST ="
-	}
-	helper := p.importPath(strings.Repeat("../", strings.Count(module, "/")) + helperModule)
-	config := ""
-	if pages {
-		config = render("pages-config")
-	}
-	route := render("route", "$HELPER", helper, "$CALLBACK", callback, "$EXPORT", export, "$CONFIG", config)
-	s.add(p.codeFile(module), p.translate(route))
-	s.add(s.triggers, render("triggers", "$ROUTE", p.codeFile(module)))
-	switch {
-	case p.framework == next:
-	case p.hasServer():
-		s.Edits = append(s.Edits, fmt.Sprintf("In your server, import { processOrder } from %s, and before any body parser add:\n"+
-			"  app.post(\"/%s\", processOrder);", p.codeFile(module), sampleRoute))
-	default:
-		s.add(p.codeFile("server"), p.translate(render("server", "$ROUTE", p.importPath("./"+module))))
-	}
+	return advice
 }
 
 // sdkUsers returns the source files that send or handle messages without the helper.

@@ -56,6 +56,12 @@ func (p project) plan(m mode) (*scaffold, error) {
 
 func (p project) read(name string) ([]byte, error) { return userfile.Read(filepath.Join(p.dir, name)) }
 
+// text returns a file's content, or "" if it cannot be read.
+func (p project) text(name string) string {
+	data, _ := p.read(name)
+	return string(data)
+}
+
 // has reports whether any of the files exists.
 func (p project) has(names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool {

@@ -22,21 +22,27 @@ func render(name string, pairs ...string) string {
 	return strings.NewReplacer(pairs...).Replace(string(text))
 }
 
+// code returns a template of source code as the project needs it.
+func (p *nodeProject) code(name string) string {
+	return p.translate(render(name, "$EXT", p.importPath(""), "$DEBOUNCEKEY\n", render("debounce-key")))
+}
+
 // translate returns source code in the project's language and module system.
 func (p *nodeProject) translate(code string) string {
 	replace := func(pattern, with string) { code = regexp.MustCompile(pattern).ReplaceAllString(code, with) }
 	if p.typeScript {
-		replace(`(?m)^ */\*\* @.*\*/\n|/\*\* @.*?\*/ |[«»]`, "")
+		replace(`(?m)^/\*\*\n( \*.*\n)+|^ */\*\* @.*\*/\n|/\*\* @.*?\*/ |[«»]`, "")
 		return code
 	}
 	replace(`«[^»]*»`, "")
-	if p.framework == next || p.Type == "module" {
+	if p.bundled || p.Type == "module" {
 		return code
 	}
 	var names []string
-	for _, m := range regexp.MustCompile(`(?m)^export \w+ (\w+)`).FindAllStringSubmatch(code, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^export (?:async )?\w+ (\w+)`).FindAllStringSubmatch(code, -1) {
 		names = append(names, m[1])
 	}
+	replace(`(?m)^(import \{ \w+) as `, "$1: ")
 	replace(`(?m)^import (.+) from (".+");`, "const $1 = require($2);")
 	replace(`(?m)^export `, "")
 	if len(names) > 0 {

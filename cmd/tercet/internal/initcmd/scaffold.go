@@ -28,8 +28,6 @@ type scaffold struct {
 	project project
 	// source is the application's name in the cluster, and topic one that it handles.
 	source, topic string
-	// triggers is the file with the triggers of the pushed routes.
-	triggers string
 	// deploy is the text that leads to production.
 	deploy string
 }

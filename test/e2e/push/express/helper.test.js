@@ -4,13 +4,14 @@ import { once } from "node:events";
 import { after, afterEach, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import express from "express";
-import { handleNodeCallback, receive, send, sendBatch } from "./lib/tercet.js";
+import { handleCallback, handleNodeCallback, receive, send, sendBatch } from "./lib/tercet.js";
 
 const HOUR = 3600;
 const DAY = 24 * HOUR;
 const env = { ...process.env };
 afterEach(() => {
   delete process.env.TERCET_PREVIEW;
+  delete process.env.TERCET_WEBHOOK_SECRET;
   Object.assign(process.env, env);
 });
 
@@ -32,9 +33,9 @@ let routes = 0;
 
 // push delivers one message to a handler, and returns "acknowledged" or the dead letter's error.
 /** @type {(handler: import("@vercel/queue").MessageHandler, options?: object) => Promise<string>} */
-async function push(handler, { prefix = "", body = '{"id": 1}', parsers = [], ...settings } = {}) {
+async function push(handler, { prefix = "", body = '{"id": 1}', parsers = [], route = handleNodeCallback, ...settings } = {}) {
   const topic = `${prefix}t${++routes}`;
-  app.post(`/${topic}`, parsers, handleNodeCallback(handler));
+  app.post(`/${topic}`, parsers, route(handler));
   const url = `http://127.0.0.1:${server.address().port}/${topic}`;
   const secret = env.WEBHOOK_SECRET;
   await call("POST", "/v1/subscriptions", { topic, consumerGroup: "g", url, secret, maxDeliveries: 1, park: true, ...settings });
@@ -81,8 +82,8 @@ test("an error has its message, cause and place", async () => {
 
 test("a wrong variable is named, and no handler runs", async () => {
   for (const [name, value, want] of [
-    ["WEBHOOK_SECRET", "", /401: .*no valid WEBHOOK_SECRET/],
-    ["WEBHOOK_SECRET", "whsec_", /401: .*no valid WEBHOOK_SECRET/],
+    ["WEBHOOK_SECRET", "", /401: .*no valid TERCET_WEBHOOK_SECRET/],
+    ["WEBHOOK_SECRET", "whsec_", /401: .*no valid TERCET_WEBHOOK_SECRET/],
     ["WEBHOOK_SECRET", "whsec_" + "A".repeat(32), /401: .*not signed/],
     ["TERCET_TOKEN", env.PUBLISH_TOKEN, /TERCET_TOKEN: the token needs the scope receive/],
     ["TERCET_TOKEN", "", /TERCET_TOKEN: .*token/],
@@ -164,4 +165,44 @@ test("debounce replaces the waiting message, and keeps other headers", async () 
   assert.deepEqual([headers["x-user"], headers["tercet-debounce-max-wait-seconds"]], ["ada", String(DAY)]);
   await assert.rejects(send("edits", 3, { ...options, debounce: { key: undefined } }), /debounce.key/);
   await assert.rejects(send("edits", 3, { debounce: { key: "k" } }), /needs a delay/);
+});
+
+test("keys of any text are the same in a send and a batch", async () => {
+  const show = ({ messageId }) => call("GET", `/v1/topics/cities/messages/${messageId}`);
+  const plain = ["Łódź", "Köln", "東京 😀"];
+  for (const key of [...plain, "Łódź ", "a\r\nb", "ż".repeat(999)]) {
+    const options = { delaySeconds: HOUR, debounce: { key } };
+    const first = await send("cities", 1, options);
+    const [last] = await sendBatch("cities", [{ payload: key, ...options }]);
+    assert.equal((await show(first)).replacedBy, last.messageId, key);
+    if (plain.includes(key)) assert.equal((await show(last)).headers["tercet-debounce-key"], key);
+  }
+  assert.equal((await call("GET", "/v1/topics/cities")).delayed, 6);
+  await sendBatch("once", [{ payload: "żółw", idempotencyKey: "Łódź" }, { payload: 2 }]);
+  await send("once", 3, { idempotencyKey: "Łódź" });
+  const got = [];
+  await receive("once", "g", (payload) => void got.push(payload), { limit: 10 });
+  assert.deepEqual(got, ["żółw", 2]);
+  await assert.rejects(sendBatch("once", [{ payload: 1, idempotencyKey: "Ł\r\nx: y" }]), /line break/);
+});
+
+test("TERCET_WEBHOOK_SECRET comes before WEBHOOK_SECRET", async () => {
+  process.env.TERCET_WEBHOOK_SECRET = "whsec_" + "A".repeat(32);
+  assert.match(await push(never), /not signed with the application's TERCET_WEBHOOK_SECRET/);
+  Object.assign(process.env, { TERCET_WEBHOOK_SECRET: env.WEBHOOK_SECRET, WEBHOOK_SECRET: "for another service" });
+  assert.equal(await push(() => {}), "acknowledged");
+});
+
+test("routes take the arguments of the SDK's", async () => {
+  const event = (handler) => async (req, res) => {
+    const request = new Request("http://localhost", { method: "POST", headers: req.headers, body: req, duplex: "half" });
+    const response = await handleCallback(handler)({ request });
+    res.status(response.status).json(await response.json());
+  };
+  const plain = (handler) => ({ method, headers, body }, res) =>
+    handleNodeCallback(handler)({ method, headers, body }, { status: (code) => res.status(code) });
+  for (const options of [{ route: event }, { route: plain, parsers: [express.json()], body: '{"id":1}' }]) {
+    assert.equal(await push((order) => assert.equal(order.id, 1), options), "acknowledged");
+    assert.match(await push(never, { ...options, secret: "whsec_" + "A".repeat(32) }), /sign/);
+  }
 });

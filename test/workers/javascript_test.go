@@ -1,0 +1,27 @@
+package workers
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/test/harness"
+)
+
+func init() {
+	implementations["javascript"] = func(t *testing.T) program {
+		testenv.Requires(t, "Node.js")
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, os.DirFS("testdata/javascript")); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := exec.Command(harness.Binary(t), "init", dir).CombinedOutput(); err != nil {
+			t.Fatalf("tercet init: %v\n%s", err, out)
+		}
+		return program{
+			dir: dir, worker: []string{"node", "contract-worker.js"}, sender: []string{"node", "contract-sender.js"},
+			frame: "contract-worker.js:", parsesJSON: true, cancels: true,
+		}
+	}
+}
