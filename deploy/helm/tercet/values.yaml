@@ -14,7 +14,7 @@ existingSecret: ""
 # join it.
 bootstrap: true
 
-# The number of cells: clusters of three pods that form one installation. Read "Cells" in docs/deploying.md before you change it.
+# The number of cells: clusters of three pods that form one installation. Read docs/scaling.md#on-kubernetes before you change it.
 cells: 1
 
 # With bootstrap=false, the cells that are new and still bootstrap, such as [2] when cells goes from 2 to 3.
