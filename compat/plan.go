@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -181,7 +182,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		reply, err := c.propose(op.Encode(), nil)
 		c.formatDelivery(op, &reply.Result, err)
 		c.replies.Emit()
-	case streamcmd.Delivers(op.Command):
+	case op.Command.Kind().Is(trait.Delivers):
 		c.deliveries.Submit(op, c.replyRoom(op))
 	default:
 		c.submit(op.Encode(), op.Format, nil, c.replyRoom(op), nil)

@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -41,12 +42,14 @@ func (c *conn) replyRoom(op *operation.Op) int {
 		case engine.QueryStreamRange, engine.QueryStreamRead, engine.QueryStreamInfo, engine.QueryStreamParked, engine.QueryPendingRange, engine.QueryScan, engine.QueryString:
 			gives = true
 		}
-	case *engine.StreamReadGroup, *engine.StreamClaim, *engine.StreamAutoClaim, *engine.StringGetDel:
+	case *engine.StringGetDel:
 		gives = true
 	case *engine.StringSet:
 		gives = cmd.Get
 	case *engine.Call:
 		gives = gives || op.Call.Name == "set" && slices.ContainsFunc(cmd.Args[3:], func(a []byte) bool { return is(a, "get") })
+	default:
+		gives = gives || cmd.Kind().Is(trait.Delivers)
 	}
 	if !gives {
 		return 0

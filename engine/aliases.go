@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/internal/contract/trait"
 )
 
 // This file re-exports the public part of the internal packages, where each name is documented.
@@ -425,3 +426,6 @@ func WriteFields(w io.Writer, fields [][]byte) (contentType string, err error) {
 }
 func ReadFields(body []byte) (fields [][]byte, err error) { return proto.ReadFields(body) }
 func Consumes(cmd []byte) (consumes, grows bool)          { return proto.Consumes(cmd) }
+
+// UseOf returns the topics and groups that a command names, if it has traits about them. It is for packages raft and compat.
+func UseOf(c Command) (trait.Use, bool) { return proto.UseOf(c) }

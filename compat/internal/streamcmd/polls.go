@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -25,36 +26,25 @@ type Polls struct {
 	fit, cut bool
 }
 
-// poll is a command for which Delivers holds. Only an XREADGROUP is paged.
+// poll is a command with trait.Delivers. Only an XREADGROUP is paged.
 type poll struct {
 	cmd   engine.Command
+	use   trait.Use
 	paged bool
 	// passed is set if a later command on its streams has not waited for it.
 	passed bool
 }
 
-// Delivers reports whether a command is XREADGROUP, XCLAIM or XAUTOCLAIM.
-func Delivers(cmd engine.Command) bool {
-	kind := cmd.Kind()
-	return kind == engine.CmdStreamReadGroup || kind == engine.CmdStreamClaim || kind == engine.CmdStreamAutoClaim
-}
-
 func (p poll) uses(key []byte) bool {
-	is := func(name string) bool { return string(key) == argv.PlainKey(name) }
-	switch cmd := p.cmd.(type) {
-	case *engine.StreamClaim:
-		return is(cmd.Key)
-	case *engine.StreamAutoClaim:
-		return is(cmd.Key)
-	}
-	return slices.ContainsFunc(p.cmd.(*engine.StreamReadGroup).Streams, func(s engine.StreamPosition) bool { return is(s.Key) })
+	return p.use.AnyTopic(func(name string) bool { return string(key) == argv.PlainKey(name) })
 }
 
 // Begin adds a delivery that is about to be submitted. paged says that it may need further steps.
 func (p *Polls) Begin(cmd engine.Command, paged bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.inFlight = append(p.inFlight, poll{cmd: cmd, paged: paged})
+	use, _ := engine.UseOf(cmd)
+	p.inFlight = append(p.inFlight, poll{cmd: cmd, use: use, paged: paged})
 	p.count.Add(1)
 }
 

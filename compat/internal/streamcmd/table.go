@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 )
 
 // Parser is what parsing needs beside the arguments. A connection or script runner has one of its own.
@@ -40,6 +41,24 @@ const (
 	entries         = pipeline.ReturnsEntries
 )
 
+var (
+	trimmingAdd = &engine.StreamAdd{Trim: engine.Trim{By: engine.TrimMaxLen}}
+	xgroup      = effectsOf(&engine.StreamGroup{})
+)
+
+// effectsOf derives the effects of a write from the engine's description of it.
+func effectsOf(cmd engine.Command) pipeline.Effects {
+	use, _ := engine.UseOf(cmd)
+	e := writes
+	if use.Removes {
+		e |= removes
+	}
+	if use.Traits.Has(trait.Delivers) {
+		e |= entries
+	}
+	return e
+}
+
 // Commands has the stream commands by their name in the catalog.
 var Commands = map[string]Command{
 	"tercet|cancel":         {Parse: buildCancel, Effects: writes, Audit: operation.Audited},
@@ -51,32 +70,32 @@ var Commands = map[string]Command{
 	"tercet|redrive":        {Parse: buildParkedOp(engine.Redrive), Effects: writes, Audit: operation.Audited},
 	"tercet|setgroup":       {Parse: buildSetGroup, Effects: writes, Audit: operation.Audited},
 	"tercet|setstream":      {Parse: buildSetStream, Effects: removes, Audit: operation.Audited},
-	"xack":                  {Parse: buildXAck, Effects: writes | scriptable},
-	"xackdel":               {Parse: buildXAckDel, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
-	"xadd":                  {Parse: buildXAdd, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
-	"xautoclaim":            {Parse: buildXAutoClaim, Effects: writes | entries},
-	"xclaim":                {Parse: buildXClaim, Effects: writes | entries},
-	"xdel":                  {Parse: buildXDel, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
-	"xdelex":                {Parse: buildXDelEx, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
-	"xgroup|create":         {Parse: buildXGroupPosition(engine.GroupCreate), Effects: writes, Audit: operation.Audited},
-	"xgroup|createconsumer": {Parse: buildXGroup(engine.GroupAddConsumer), Effects: writes},
-	"xgroup|delconsumer":    {Parse: buildXGroup(engine.GroupDelConsumer), Effects: writes, Audit: operation.Audited},
-	"xgroup|destroy":        {Parse: buildXGroup(engine.GroupDestroy), Effects: writes, Audit: operation.Audited},
+	"xack":                  {Parse: buildXAck, Effects: effectsOf(&engine.StreamAck{}) | scriptable},
+	"xackdel":               {Parse: buildXAckDel, Effects: effectsOf(&engine.StreamAck{Delete: true}) | scriptable, Audit: operation.AuditedRateLimited},
+	"xadd":                  {Parse: buildXAdd, Effects: effectsOf(trimmingAdd) | scriptable, Audit: operation.AuditedRateLimited},
+	"xautoclaim":            {Parse: buildXAutoClaim, Effects: effectsOf(&engine.StreamAutoClaim{})},
+	"xclaim":                {Parse: buildXClaim, Effects: effectsOf(&engine.StreamClaim{})},
+	"xdel":                  {Parse: buildXDel, Effects: effectsOf(&engine.StreamDelete{}) | scriptable, Audit: operation.AuditedRateLimited},
+	"xdelex":                {Parse: buildXDelEx, Effects: effectsOf(&engine.StreamDelete{}) | scriptable, Audit: operation.AuditedRateLimited},
+	"xgroup|create":         {Parse: buildXGroupPosition(engine.GroupCreate), Effects: xgroup, Audit: operation.Audited},
+	"xgroup|createconsumer": {Parse: buildXGroup(engine.GroupAddConsumer), Effects: xgroup},
+	"xgroup|delconsumer":    {Parse: buildXGroup(engine.GroupDelConsumer), Effects: xgroup, Audit: operation.Audited},
+	"xgroup|destroy":        {Parse: buildXGroup(engine.GroupDestroy), Effects: xgroup, Audit: operation.Audited},
 	"xgroup|help":           {Help: func() []string { return xgroupHelp }},
-	"xgroup|setid":          {Parse: buildXGroupPosition(engine.GroupSetID), Effects: writes, Audit: operation.Audited},
+	"xgroup|setid":          {Parse: buildXGroupPosition(engine.GroupSetID), Effects: xgroup, Audit: operation.Audited},
 	"xinfo|consumers":       {Parse: buildXInfoConsumers, Effects: lists},
 	"xinfo|groups":          {Parse: buildXInfoGroups, Effects: reads},
 	"xinfo|help":            {Help: func() []string { return xinfoHelp }},
 	"xinfo|stream":          {Parse: buildXInfoStream, Effects: lists | entries | scriptable},
 	"xlen":                  {Parse: buildXLen, Effects: reads | scriptable},
-	"xnack":                 {Parse: buildXNack, Effects: writes | scriptable},
+	"xnack":                 {Parse: buildXNack, Effects: effectsOf(&engine.StreamNack{}) | scriptable},
 	"xpending":              {Parse: buildXPending, Effects: reads},
 	"xrange":                {Parse: buildRange(false), Effects: lists | entries | scriptable},
 	"xread":                 {Parse: buildXRead, Effects: lists | entries | scriptable},
-	"xreadgroup":            {Parse: buildXReadGroup, Effects: writes | entries},
+	"xreadgroup":            {Parse: buildXReadGroup, Effects: effectsOf(&engine.StreamReadGroup{})},
 	"xrevrange":             {Parse: buildRange(true), Effects: lists | entries | scriptable},
-	"xsetid":                {Parse: buildXSetID, Effects: writes},
-	"xtrim":                 {Parse: buildXTrim, Effects: removes | scriptable, Audit: operation.AuditedRateLimited},
+	"xsetid":                {Parse: buildXSetID, Effects: effectsOf(&engine.StreamSetID{})},
+	"xtrim":                 {Parse: buildXTrim, Effects: effectsOf(&engine.StreamTrim{}) | scriptable, Audit: operation.AuditedRateLimited},
 }
 
 func fail(text string) (operation.Op, error) { return operation.Op{}, errors.New(text) }

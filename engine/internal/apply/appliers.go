@@ -88,8 +88,8 @@ func init() {
 		proto.CmdTransaction:   applyTransaction,
 		proto.CmdNotify:        proto.Decoded(infallible(applyNotify)),
 	}
-	for kind, c := range stream.Commands {
-		Appliers[kind] = c.Apply
+	for kind, apply := range stream.Commands {
+		Appliers[kind] = apply
 	}
 }
 

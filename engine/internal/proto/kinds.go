@@ -3,12 +3,13 @@ package proto
 import (
 	"fmt"
 
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
 )
 
-// kindInfo describes the encoding of one Kind. apply.Appliers says how it is applied.
+// kindInfo describes one Kind. UseOf adds what a command's arguments say, and apply.Appliers how it is applied.
 type kindInfo struct {
 	// Decode reads the body of a command. A malformed body fails the reader.
 	Decode func(r *Reader) Command
@@ -26,7 +27,15 @@ type kindInfo struct {
 	manages bool
 	// InExec allows the kind inside a transaction.
 	InExec bool
+	traits trait.Set
 }
+
+// The traits that several kinds share.
+const (
+	receives   = trait.Leases | trait.CountsExpired | trait.Waits | trait.ChangesGroups
+	delivers   = trait.Delivers | trait.Drains | trait.CreatesConsumer | trait.CountsExpired | trait.Waits | trait.ChangesAnyGroup
+	configures = trait.Reorders | trait.CreatesGroup | trait.BeginsCleanup | trait.Waits
+)
 
 // routing says which names a command's body begins with.
 type routing uint8
@@ -45,63 +54,80 @@ func init() {
 		CmdInit:       {Decode: decodeLayout[Init]},
 		CmdOpenIntake: {Decode: decodeLayout[OpenIntake]},
 		CmdTick:       {Decode: decodeLayout[Tick]},
-		CmdPublish:    {Decode: decodePublish, inspect: inspectPublish, level: 1, Stores: always, InExec: true},
-		CmdReceive:    {Decode: decodeReceive, inspect: inspectReceive, level: 1},
-		CmdReceiveID:  {Decode: decodeReceiveID, inspect: inspectReceiveID, level: 1},
-		CmdSettle:     {Decode: decodeSettle, inspect: inspectSettle, level: 1},
-		CmdShrink:     {Decode: decodeLayout[Shrink]},
-		CmdExpand:     {Decode: decodeLayout[Expand]},
-		CmdAdvance:    {Decode: decodeLayout[Advance], level: 1},
-		CmdLevel:      {Decode: decodeLayout[Level], manages: true},
-		CmdSetDate:    {Decode: decodeLayout[SetDate], level: feature.Level6},
+		CmdPublish: {Decode: decodePublish, inspect: inspectPublish, level: 1, Stores: always, InExec: true,
+			traits: trait.Appends | trait.CreatesTopic | trait.ChangesTopic},
+		CmdReceive: {Decode: decodeReceive, inspect: inspectReceive, level: 1,
+			traits: receives | trait.Blocks | trait.ConsumerLoop},
+		CmdReceiveID: {Decode: decodeReceiveID, inspect: inspectReceiveID, level: 1, traits: receives},
+		CmdSettle:    {Decode: decodeSettle, inspect: inspectSettle, level: 1, traits: trait.ConsumerLoop | trait.ChangesGroups},
+		CmdShrink:    {Decode: decodeLayout[Shrink]},
+		CmdExpand:    {Decode: decodeLayout[Expand]},
+		CmdAdvance:   {Decode: decodeLayout[Advance], level: 1},
+		CmdLevel:     {Decode: decodeLayout[Level], manages: true},
+		CmdSetDate:   {Decode: decodeLayout[SetDate], level: feature.Level6},
 
-		CmdDocument:      {Decode: decodeLayout[Document], level: 1, manages: true},
-		CmdTopicSet:      {Decode: decodeLayout[TopicSet], route: byTopic, level: 1, InExec: true, manages: true},
-		CmdTopicDelete:   {Decode: decodeLayout[TopicDelete], route: byTopic, level: 1, manages: true},
-		CmdPurge:         {Decode: decodeLayout[Purge], route: byTopic, level: 1, manages: true},
-		CmdGroupSet:      {Decode: decodeLayout[GroupSet], route: byGroup, level: 1, InExec: true, manages: true},
-		CmdGroupDelete:   {Decode: decodeLayout[GroupDelete], route: byGroup, level: 1, manages: true},
-		CmdParked:        {Decode: decodeLayout[Parked], route: byGroup, level: 1, InExec: true, manages: true},
-		CmdDelayed:       {Decode: decodeLayout[Delayed], route: byTopic, level: 1, InExec: true, manages: true},
-		CmdUploadOpen:    {Decode: decodeLayout[UploadOpen], route: byTopic, level: 1, Stores: always},
-		CmdUploadPart:    {Decode: decodeLayout[UploadPart], level: 1, Stores: always},
-		CmdUploadCommit:  {Decode: decodeUploadCommit, level: 1, Stores: always},
-		CmdUploadAbort:   {Decode: decodeLayout[UploadAbort], level: 1},
-		CmdGroupOverride: {Decode: decodeLayout[GroupOverride], route: byGroup, level: feature.Level4, manages: true},
-		CmdLose:          {Decode: decodeLayout[Lose], level: feature.Level4},
-		CmdPrepare:       {Decode: decodeLayout[Prepare], route: byGroup, level: feature.Level8},
-		CmdHold:          {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always},
+		CmdDocument: {Decode: decodeLayout[Document], level: 1, manages: true},
+		CmdTopicSet: {Decode: decodeLayout[TopicSet], route: byTopic, level: 1, InExec: true, manages: true,
+			traits: trait.CreatesTopic | trait.Waits},
+		CmdTopicDelete: {Decode: decodeLayout[TopicDelete], route: byTopic, level: 1, manages: true},
+		CmdPurge:       {Decode: decodeLayout[Purge], route: byTopic, level: 1, manages: true, traits: trait.Waits},
+		CmdGroupSet:    {Decode: decodeLayout[GroupSet], route: byGroup, level: 1, InExec: true, manages: true, traits: configures},
+		CmdGroupDelete: {Decode: decodeLayout[GroupDelete], route: byGroup, level: 1, manages: true},
+		CmdParked: {Decode: decodeLayout[Parked], route: byGroup, level: 1, InExec: true, manages: true,
+			traits: trait.FinishesCleanup | trait.Waits | trait.ChangesGroups},
+		CmdDelayed:      {Decode: decodeLayout[Delayed], route: byTopic, level: 1, InExec: true, manages: true, traits: trait.Waits},
+		CmdUploadOpen:   {Decode: decodeLayout[UploadOpen], route: byTopic, level: 1, Stores: always, traits: trait.UploadStep},
+		CmdUploadPart:   {Decode: decodeLayout[UploadPart], level: 1, Stores: always, traits: trait.UploadStep | trait.UploadPart},
+		CmdUploadCommit: {Decode: decodeUploadCommit, level: 1, Stores: always, traits: trait.UploadStep},
+		CmdUploadAbort:  {Decode: decodeLayout[UploadAbort], level: 1, traits: trait.UploadStep},
+		CmdGroupOverride: {Decode: decodeLayout[GroupOverride], route: byGroup, level: feature.Level4, manages: true,
+			traits: configures},
+		CmdLose:    {Decode: decodeLayout[Lose], level: feature.Level4},
+		CmdPrepare: {Decode: decodeLayout[Prepare], route: byGroup, level: feature.Level8},
+		CmdHold: {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always,
+			traits: trait.CreatesGroup | trait.Waits | trait.ChangesGroups},
 
-		CmdConditionalPublish: {Decode: decodeConditionalPublish, inspect: inspectConditionalPublish, level: feature.Level4, Stores: always},
-		CmdSeal:               {Decode: decodeSeal, inspect: inspectSeal, level: feature.Level4, Stores: sealStores},
+		CmdConditionalPublish: {Decode: decodeConditionalPublish, inspect: inspectConditionalPublish, level: feature.Level4, Stores: always,
+			traits: trait.ChangesTopic},
+		CmdSeal: {Decode: decodeSeal, inspect: inspectSeal, level: feature.Level4, Stores: sealStores,
+			traits: trait.BeginsCleanup | trait.Waits},
 
-		CmdStreamAdd:       {Decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, Stores: always, InExec: true},
-		CmdStreamDelete:    {Decode: decodeLayout[StreamDelete], level: 1, InExec: true},
-		CmdStreamTrim:      {Decode: decodeLayout[StreamTrim], level: 1, InExec: true},
-		CmdStreamSetID:     {Decode: decodeLayout[StreamSetID], level: 1, Stores: always, InExec: true},
-		CmdStreamGroup:     {Decode: decodeLayout[StreamGroup], level: 1, Stores: groupOpStores, InExec: true, manages: true},
-		CmdStreamReadGroup: {Decode: decodeLayout[StreamReadGroup], inspect: inspectStreamReadGroup, level: 1, InExec: true},
-		CmdStreamAck:       {Decode: decodeLayout[StreamAck], level: 1, InExec: true},
-		CmdStreamClaim:     {Decode: decodeLayout[StreamClaim], level: 1, InExec: true},
-		CmdStreamAutoClaim: {Decode: decodeLayout[StreamAutoClaim], level: 1, InExec: true},
-		CmdStreamNack:      {Decode: decodeLayout[StreamNack], level: 1, InExec: true},
-		CmdKeyDelete:       {Decode: decodeLayout[KeyDelete], level: 1, writesKeys: true, InExec: true},
-		CmdKeyRename:       {Decode: decodeLayout[KeyRename], level: 1, Stores: always, writesKeys: true, InExec: true},
-		CmdKeyCopy:         {Decode: decodeLayout[KeyCopy], level: 1, Stores: always, writesKeys: true, InExec: true},
-		CmdKeyExpire:       {Decode: decodeLayout[KeyExpire], level: 1, writesKeys: true, InExec: true},
-		CmdStringSet:       {Decode: decodeLayout[StringSet], inspect: inspectStringSet, level: 1, Stores: always, writesKeys: true, InExec: true},
-		CmdStringGetDel:    {Decode: decodeLayout[StringGetDel], level: 1, writesKeys: true, InExec: true},
-		CmdFlush:           {Decode: decodeLayout[Flush], level: 1, writesKeys: true, InExec: true},
-		CmdExec:            {Decode: decodeExec, inspect: inspectExec, level: 1},
+		CmdStreamAdd: {Decode: decodeStreamAdd, inspect: inspectStreamAdd, level: 1, Stores: always, InExec: true,
+			traits: trait.Appends | trait.Reorders | trait.CreatesTopic | trait.ChangesTopic},
+		CmdStreamDelete: {Decode: decodeLayout[StreamDelete], level: 1, InExec: true, traits: trait.ChangesAnything},
+		CmdStreamTrim: {Decode: decodeLayout[StreamTrim], level: 1, InExec: true,
+			traits: trait.Reorders | trait.WaitsForFold | trait.ChangesAnything},
+		CmdStreamSetID: {Decode: decodeLayout[StreamSetID], level: 1, Stores: always, InExec: true},
+		CmdStreamGroup: {Decode: decodeLayout[StreamGroup], level: 1, Stores: groupOpStores, InExec: true, manages: true,
+			traits: trait.Drains | trait.Reorders | trait.CreatesGroup | trait.CreatesConsumer | trait.Waits | trait.ChangesAnyGroup},
+		CmdStreamReadGroup: {Decode: decodeLayout[StreamReadGroup], inspect: inspectStreamReadGroup, level: 1, InExec: true,
+			traits: delivers | trait.Blocks | trait.ConsumerLoop},
+		CmdStreamAck: {Decode: decodeLayout[StreamAck], level: 1, InExec: true,
+			traits: trait.Drains | trait.ConsumerLoop | trait.CountsExpired | trait.ChangesAnyGroup},
+		CmdStreamClaim: {Decode: decodeLayout[StreamClaim], level: 1, InExec: true, traits: delivers | trait.FinishesCleanup},
+		CmdStreamAutoClaim: {Decode: decodeLayout[StreamAutoClaim], level: 1, InExec: true,
+			traits: delivers | trait.FinishesCleanup},
+		CmdStreamNack: {Decode: decodeLayout[StreamNack], level: 1, InExec: true,
+			traits: trait.CountsExpired | trait.FinishesCleanup | trait.ChangesAnyGroup},
+		CmdKeyDelete:    {Decode: decodeLayout[KeyDelete], level: 1, writesKeys: true, InExec: true},
+		CmdKeyRename:    {Decode: decodeLayout[KeyRename], level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdKeyCopy:      {Decode: decodeLayout[KeyCopy], level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdKeyExpire:    {Decode: decodeLayout[KeyExpire], level: 1, writesKeys: true, InExec: true},
+		CmdStringSet:    {Decode: decodeLayout[StringSet], inspect: inspectStringSet, level: 1, Stores: always, writesKeys: true, InExec: true},
+		CmdStringGetDel: {Decode: decodeLayout[StringGetDel], level: 1, writesKeys: true, InExec: true},
+		CmdFlush:        {Decode: decodeLayout[Flush], level: 1, writesKeys: true, InExec: true},
+		CmdExec:         {Decode: decodeExec, inspect: inspectExec, level: 1, traits: trait.Multi | trait.ChangesAnything},
 
-		CmdUploaded:     {Decode: decodeLayout[Uploaded], level: kv.FirstLevel, Stores: always, writesKeys: true},
-		CmdBlockingCall: {Decode: decodeBlockingCall, inspect: inspectCall, level: kv.FirstLevel, writesKeys: true},
-		CmdCall:         {Decode: decodeCall, inspect: inspectCall, level: kv.FirstLevel, Stores: callStores, writesKeys: true, InExec: true},
+		CmdUploaded: {Decode: decodeLayout[Uploaded], level: kv.FirstLevel, Stores: always, writesKeys: true},
+		CmdBlockingCall: {Decode: decodeBlockingCall, inspect: inspectCall, level: kv.FirstLevel, writesKeys: true,
+			traits: trait.Blocks},
+		CmdCall: {Decode: decodeCall, inspect: inspectCall, level: kv.FirstLevel, Stores: callStores, writesKeys: true, InExec: true},
 
-		CmdScript:        {Decode: decodeLayout[Script], level: feature.Level3, Stores: always, writesKeys: true},
-		CmdScriptEffects: {Decode: DecodeScriptEffects, level: feature.Level3, Stores: always, writesKeys: true},
-		CmdTransaction:   {Decode: DecodeTransaction, level: feature.Level4},
-		CmdNotify:        {Decode: decodeNotify, level: feature.Level7, InExec: true},
+		CmdScript: {Decode: decodeLayout[Script], level: feature.Level3, Stores: always, writesKeys: true, traits: trait.Script},
+		CmdScriptEffects: {Decode: DecodeScriptEffects, level: feature.Level3, Stores: always, writesKeys: true,
+			traits: trait.Commits},
+		CmdTransaction: {Decode: DecodeTransaction, level: feature.Level4, traits: trait.Commits},
+		CmdNotify:      {Decode: decodeNotify, level: feature.Level7, InExec: true},
 	}
 }
 
@@ -112,6 +138,9 @@ func (k Kind) Level() uint32 {
 	}
 	return Kinds[k].level
 }
+
+// Is reports whether commands of the kind may have any of the traits. It is for packages raft and compat.
+func (k Kind) Is(some trait.Set) bool { return Kinds[k].traits.Has(some) }
 
 // Stores reports whether an encoded command adds data. It must be well formed and not a transaction.
 func Stores(cmd []byte) bool {

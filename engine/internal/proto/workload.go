@@ -2,6 +2,7 @@ package proto
 
 import (
 	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -33,24 +34,22 @@ func Consumes(cmd []byte) (consumes, grows bool) {
 
 // Classify records one encoded write in w, which tells consumers' commands from producers' when the disk is nearly full.
 func Classify(w *kv.Workload, cmd []byte) {
-	switch Kind(cmd[0]) {
-	case CmdCall:
+	switch kind := Kind(cmd[0]); {
+	case kind == CmdCall:
 		r := NewReader(cmd[2:])
 		w.Call(decodeCall(&r).(*Call).Args)
-	case CmdSeal:
+	case kind == CmdSeal:
 		if inner := seal.Inner(cmd); len(inner) > 0 {
 			Classify(w, inner)
 		}
-	case CmdStreamAdd, CmdPublish:
+	case kind.Is(trait.Appends):
 		w.Push()
-	case CmdStreamReadGroup, CmdStreamAck, CmdStreamClaim, CmdStreamAutoClaim:
+	case kind.Is(trait.Drains):
 		w.Take()
-	case CmdStreamGroup: // workers create their group when they start
-		w.Take()
-		w.Store()
-	default:
-		if Stores(cmd) {
+		if kind.Is(trait.CreatesGroup) { // workers create their group when they start
 			w.Store()
 		}
+	case Stores(cmd):
+		w.Store()
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -30,12 +31,6 @@ func (sh *Shard) Creates(cmd []byte) bool {
 // CommandCreates is Creates for a decoded command.
 func (sh *Shard) CommandCreates(c proto.Command) bool {
 	switch c := c.(type) {
-	case *proto.Publish:
-		return sh.lacksTopic(c.Topic)
-	case *proto.StreamAdd:
-		return sh.lacksTopic(c.Key)
-	case *proto.TopicSet:
-		return sh.lacksTopic(c.Topic)
 	case *proto.UploadOpen:
 		return c.Topic != "" && sh.lacksTopic(c.Topic)
 	case *proto.KeyCopy:
@@ -46,26 +41,17 @@ func (sh *Shard) CommandCreates(c proto.Command) bool {
 		return sh.lacksPosition(c.Topic, c.Group, c.Deployment)
 	case *proto.ReceiveID:
 		return sh.lacksPosition(c.Topic, c.Group, c.Deployment)
-	case *proto.Hold:
-		return sh.lacksGroup(c.Topic, c.Group)
-	case *proto.GroupSet:
-		return sh.lacksGroup(c.Topic, c.Group)
-	case *proto.GroupOverride:
-		return sh.lacksGroup(c.Topic, c.Group)
-	case *proto.StreamGroup:
-		return c.Op == proto.GroupCreate && sh.lacksGroup(c.Key, c.Group) || c.Op == proto.GroupAddConsumer && sh.lacksConsumer(c.Key, c.Group, c.Consumer)
-	case *proto.StreamReadGroup:
-		return slices.ContainsFunc(c.Streams, func(s proto.StreamPosition) bool { return sh.lacksConsumer(s.Key, c.Group, c.Consumer) })
-	case *proto.StreamClaim:
-		return sh.lacksConsumer(c.Key, c.Group, c.Consumer)
-	case *proto.StreamAutoClaim:
-		return sh.lacksConsumer(c.Key, c.Group, c.Consumer)
 	case *proto.Document:
 		return len(c.Value) > sh.Documents.Size(c.Table, c.Key)+smallDocument
 	case *proto.Exec:
 		return slices.ContainsFunc(c.Ops, func(op proto.ExecOp) bool { return sh.CommandCreates(op.Command) })
 	}
-	return false
+	u, _ := proto.UseOf(c)
+	return u.AnyTopic(func(topic string) bool {
+		return u.Traits.Has(trait.CreatesTopic) && sh.lacksTopic(topic) ||
+			u.Traits.Has(trait.CreatesGroup) && sh.lacksGroup(topic, u.Group) ||
+			u.Traits.Has(trait.CreatesConsumer) && sh.lacksConsumer(topic, u.Group, u.Consumer)
+	})
 }
 
 func (sh *Shard) lacksTopic(name string) bool { return sh.Topics.ByName[name] == nil }

@@ -2,7 +2,7 @@ package speculation
 
 import (
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/stream"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/kv"
 )
 
@@ -27,7 +27,7 @@ type commitFormat interface {
 	hasWrites() bool
 
 	// checkUse returns an error if the format cannot carry a stream command.
-	checkUse(u stream.Use) error
+	checkUse(u trait.Use) error
 	// checkLimits returns an error if the speculation has outgrown a commit.
 	checkLimits() error
 	// checkMemory is the part of checkLimits that does nothing under the engine's lock.

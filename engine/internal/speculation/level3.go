@@ -5,8 +5,8 @@ import (
 
 	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -47,7 +47,7 @@ var errStreamsLevel = errs.New(errs.Unsupported,
 	"in a script, this stream command needs feature level %d: upgrade all nodes, then run tercet cluster finalize",
 	feature.Level4)
 
-func (*level3) checkUse(u stream.Use) error {
+func (*level3) checkUse(u trait.Use) error {
 	if !u.Level3 {
 		return errStreamsLevel
 	}

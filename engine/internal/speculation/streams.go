@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
@@ -93,7 +94,7 @@ func (o *forkStreams) MoveStream(from, to kv.Key) error {
 func (o *forkStreams) CopyStream(from, to kv.Key) error {
 	s := (*Speculation)(o)
 	return s.onFork(func(f *fork) error {
-		topics, err := s.prepare(f, &stream.Use{Keys: []string{kv.Qualify(from.DB, from.Name)}, All: true}, nil)
+		topics, err := s.prepare(f, &trait.Use{Topic: kv.Qualify(from.DB, from.Name), All: true}, nil)
 		switch {
 		case err != nil:
 			return err
@@ -142,36 +143,32 @@ func (s *Speculation) fork() *fork {
 }
 
 // commandUse returns the streams and groups that a command uses, or an error if scripts cannot run it.
-func commandUse(c proto.Command) (stream.Use, error) {
+func commandUse(c proto.Command) (trait.Use, error) {
 	switch c := c.(type) {
 	case *proto.StreamAdd:
 		if c.Delay != 0 { // the reply is a message ID, which contains a log index that is not known yet
-			return stream.Use{}, notFromScripts("XADD with DELAY")
+			return trait.Use{}, notFromScripts("XADD with DELAY")
 		} else if len(c.More) > 0 {
-			return stream.Use{}, errs.Of(errs.BadRequest)
+			return trait.Use{}, errs.Of(errs.BadRequest)
 		}
-	case *proto.TopicSet:
-		return stream.Use{Keys: []string{c.Topic}}, nil
-	case *proto.GroupSet:
-		return stream.OfGroup(c.Topic, c.Group), nil
-	case *proto.Parked:
-		return stream.OfGroup(c.Topic, c.Group), nil
+	case *proto.Publish:
+		return trait.Use{}, errs.Of(errs.BadRequest)
 	case *proto.Delayed:
-		return stream.Use{}, notFromScripts("changing a delayed entry")
+		return trait.Use{}, notFromScripts("changing a delayed entry")
 	}
-	if row, ok := stream.Commands[c.Kind()]; ok {
-		return row.Use(c), nil
+	if u, ok := proto.UseOf(c); ok && proto.Kinds[c.Kind()].InExec {
+		return u, nil
 	}
-	return stream.Use{}, errs.Of(errs.BadRequest)
+	return trait.Use{}, errs.Of(errs.BadRequest)
 }
 
 // prepare copies the streams and groups that a command uses into the speculation's private state. It returns the topic of each key in
 // topics, nil for a key that holds none.
-func (s *Speculation) prepare(f *fork, u *stream.Use, topics []*topic.Topic) ([]*topic.Topic, error) {
+func (s *Speculation) prepare(f *fork, u *trait.Use, topics []*topic.Topic) ([]*topic.Topic, error) {
 	if err := s.format.checkUse(*u); err != nil {
 		return nil, err
 	}
-	for _, name := range u.Keys {
+	for name := range u.Topics {
 		t, err := s.openStream(f, name)
 		if err != nil {
 			return nil, err
@@ -203,7 +200,7 @@ func (s *Speculation) openStream(f *fork, name string) (*topic.Topic, error) {
 	return f.topic(name)
 }
 
-func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *stream.Use) (err error) {
+func (s *Speculation) openGroups(f *fork, t *topic.Topic, u *trait.Use) (err error) {
 	inTime, copies := true, len(f.groups)
 	if u.Named {
 		inTime, err = f.copyGroup(t, u.Group)
@@ -291,7 +288,7 @@ func (s *Speculation) Apply(c proto.Command) (proto.Result, error) {
 
 // apply runs a stream command on the script's private copy of the state, and records c for replication if it changed something. The command
 // that runs is run: c itself or, for a large XADD, the equivalent command that uses an upload.
-func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *proto.Result) error {
+func (s *Speculation) apply(f *fork, u *trait.Use, c, run proto.Command, res *proto.Result) error {
 	before, err := s.prepare(f, u, make([]*topic.Topic, 0, 1))
 	if err != nil {
 		return err
@@ -316,7 +313,7 @@ func (s *Speculation) apply(f *fork, u *stream.Use, c, run proto.Command, res *p
 	if err != nil || len(before) == 0 {
 		return err
 	}
-	t := f.scratch.Topics.ByName[u.Keys[0]]
+	t := f.scratch.Topics.ByName[u.Topic]
 	if t == nil {
 		return nil
 	}
@@ -361,7 +358,7 @@ func (s *Speculation) created(f *fork, t *topic.Topic, res *proto.Result) (bool,
 }
 
 // noteChanges reports whether a command changed any of its topics or groups, and marks changed topics as written for WATCH.
-func (s *Speculation) noteChanges(u *stream.Use, topics []*topic.Topic) (changed bool) {
+func (s *Speculation) noteChanges(u *trait.Use, topics []*topic.Topic) (changed bool) {
 	for _, t := range topics {
 		if t == nil {
 			continue
@@ -382,7 +379,7 @@ func dropsReferences(c proto.Command) bool {
 }
 
 // guardCommand adds what a recorded stream command depends on to the commit's preconditions.
-func (s *Speculation) guardCommand(f *fork, u *stream.Use, c proto.Command, topics []*topic.Topic) {
+func (s *Speculation) guardCommand(f *fork, u *trait.Use, c proto.Command, topics []*topic.Topic) {
 	guard := &s.streamState.guard
 	if add, ok := c.(*proto.StreamAdd); ok && add.Large != nil {
 		guard.Uploads = append(guard.Uploads, add.Large.Upload)

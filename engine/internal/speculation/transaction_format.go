@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/stream"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/kv"
@@ -97,9 +97,9 @@ func (*Transaction) recordRead(string, kv.Key) {}
 
 func (t *Transaction) recordCall(_ int, args [][]byte, _ kv.Value) { t.workload.Call(args) }
 
-func (t *Transaction) recordKeyChange()        { t.wrote = true }
-func (t *Transaction) hasWrites() bool         { return t.wrote }
-func (*Transaction) checkUse(stream.Use) error { return nil }
-func (t *Transaction) spend(work int)          { t.budget.Spent += work }
-func (t *Transaction) work() int               { return t.budget.Spent }
-func (*Transaction) backdated() bool           { return true }
+func (t *Transaction) recordKeyChange()       { t.wrote = true }
+func (t *Transaction) hasWrites() bool        { return t.wrote }
+func (*Transaction) checkUse(trait.Use) error { return nil }
+func (t *Transaction) spend(work int)         { t.budget.Spent += work }
+func (t *Transaction) work() int              { return t.budget.Spent }
+func (*Transaction) backdated() bool          { return true }

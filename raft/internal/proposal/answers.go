@@ -5,6 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -45,7 +46,7 @@ func (c *Call) restoreLocked(reply *Reply) bool {
 		reply.Result = *c.kept.result
 		return true
 	}
-	if c.deadline.IsZero() || !c.first.Is(command.Multi) {
+	if c.deadline.IsZero() || !c.first.Is(trait.Multi) {
 		return true
 	}
 	cmd, _ := engine.DecodeCommand(c.first.Bytes) // NewCall has validated it

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -211,7 +212,7 @@ func (c *batcher) enqueue(o *command.Op) {
 			}
 		}
 		// A pipelined upload part stays in the main queue, so that later commands of its pipeline cannot overtake it (R12).
-		if o.Is(command.UploadPart) && !o.Ordered {
+		if o.Is(trait.UploadPart) && !o.Ordered {
 			c.parts = append(c.parts, o)
 		} else {
 			c.queue = append(c.queue, o)
@@ -519,7 +520,7 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 			}
 			size = grown
 			ops = append(ops, o)
-			small = small || !o.Is(command.UploadStep)
+			small = small || !o.Is(trait.UploadStep)
 			c.bytes -= int64(len(o.Bytes))
 		}
 		switch {
@@ -548,7 +549,7 @@ func (c *batcher) gatherLocked(hasWoken bool) []*command.Op {
 // consumerCommands counts the receives and acknowledgements in ops.
 func consumerCommands(ops []*command.Op) (n int) {
 	for _, o := range ops {
-		if o.Is(command.ConsumerLoop) {
+		if o.Is(trait.ConsumerLoop) {
 			n++
 		}
 	}
@@ -595,7 +596,7 @@ func (c *batcher) guarded(o *command.Op) []byte {
 func (c *batcher) takeForPublishes(ops, woken []*command.Op) []*command.Op {
 	topicOf := func(o *command.Op) string { return unsafe.String(unsafe.SliceData(o.Topic), len(o.Topic)) }
 	for _, o := range ops {
-		if o.Is(command.Appends) {
+		if o.Is(trait.Appends) {
 			c.published[topicOf(o)] += o.Messages
 		}
 	}
@@ -622,7 +623,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 		if o.Phase.Load() == command.Proposed || o.Phase.CompareAndSwap(command.Queued, command.Proposed) {
 			kept = append(kept, o)
 			size += len(o.Bytes) + engine.EntryOverhead
-			part = part || o.Is(command.UploadPart)
+			part = part || o.Is(trait.UploadPart)
 			return true
 		}
 		if o.PopKeys != nil {

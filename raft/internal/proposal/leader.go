@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/clock"
@@ -184,7 +185,7 @@ func (l *Leader) AwaitingZones() int { return l.acks.waiting() }
 // accept handles a command on the leader, from a local or a remote client session.
 func (l *Leader) accept(o *command.Op) {
 	// These may be answered from the applied state, without an entry.
-	reads := o.Is(command.Script) || !o.Ordered && (o.PopKeys != nil || o.Receive != nil)
+	reads := o.Is(trait.Script) || !o.Ordered && (o.PopKeys != nil || o.Receive != nil)
 	if reads && l.env.WhenCurrent != nil {
 		l.env.WhenCurrent(l.routeFunc, o)
 		return
@@ -194,7 +195,7 @@ func (l *Leader) accept(o *command.Op) {
 
 // route passes a command to the script queue, a wait queue or the batcher.
 func (l *Leader) route(o *command.Op) {
-	if o.Is(command.Script) {
+	if o.Is(trait.Script) {
 		l.enqueueScript(o)
 		return
 	}

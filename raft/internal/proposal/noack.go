@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/node/settle"
@@ -22,7 +23,7 @@ var readGroupPrefix = (&engine.StreamReadGroup{}).AppendTo(nil)[:2]
 
 // withAck is integrity.ReadGuard.WithAck, also for the reads in a MULTI.
 func withAck(guard integrity.ReadGuard, q *command.Request) []byte {
-	if !q.Is(command.Multi) || !bytes.Contains(q.Bytes, readGroupPrefix) {
+	if !q.Is(trait.Multi) || !bytes.Contains(q.Bytes, readGroupPrefix) {
 		return guard.WithAck(q.Bytes)
 	}
 	c, _ := engine.DecodeCommand(q.Bytes)

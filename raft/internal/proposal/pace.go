@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -35,7 +36,7 @@ func (p pace) lingerMax() time.Duration { return min(max(time.Duration(p)/2, lin
 // replyDelay bounds how long after the apply of an entry its callers get their replies. Publishers wait for the last zone, whose flush
 // follows the majority's if the nodes share a disk.
 func (p pace) replyDelay(b *Batch) time.Duration {
-	if !p.slow() || !slices.ContainsFunc(b.ops, func(o *command.Op) bool { return o.Is(command.Appends) }) {
+	if !p.slow() || !slices.ContainsFunc(b.ops, func(o *command.Op) bool { return o.Is(trait.Appends) }) {
 		return 0
 	}
 	return min(2*time.Duration(p), replyDelayMax)
@@ -57,7 +58,7 @@ type entrySize struct{ publishBytes, otherBytes, messages int }
 // add counts a command, and reports whether the entry can take it.
 func (s *entrySize) add(o *command.Op, p pace) bool {
 	empty, n := s.publishBytes+s.otherBytes == 0, len(o.Bytes)+engine.EntryOverhead
-	if o.Is(command.Appends) {
+	if o.Is(trait.Appends) {
 		s.publishBytes, s.messages = s.publishBytes+n, s.messages+o.Messages
 	} else {
 		s.otherBytes += n

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/large"
 	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -59,12 +60,12 @@ func changesGroup(o *command.Op) bool {
 // needsCleanGroup reports whether a command could not wait for a cleanup once it is in the log.
 func needsCleanGroup(o *command.Op) bool {
 	return changesGroup(o) || o.Kind == engine.CmdHold || o.Kind == engine.CmdParked ||
-		o.Is(command.ChangesAnyGroup|command.Multi) && o.Kind != engine.CmdStreamAck && o.WaitUntil.IsZero()
+		o.Is(trait.ChangesAnyGroup|trait.Multi) && o.Kind != engine.CmdStreamAck && o.WaitUntil.IsZero()
 }
 
 // uses reports whether a command may use the groups of a topic.
 func uses(o *command.Op, topic string) bool {
-	if o.Groups == nil && o.Is(command.ChangesAnyGroup|command.ChangesAnything) {
+	if o.Groups == nil && o.Is(trait.ChangesAnyGroup|trait.ChangesAnything) {
 		return large.Names(o.Bytes, topic)
 	}
 	return string(o.Topic) == topic || slices.ContainsFunc(o.Groups, func(g engine.GroupRef) bool { return g.Topic == topic })
@@ -72,13 +73,7 @@ func uses(o *command.Op, topic string) bool {
 
 // mayReorder reports whether a command may change the delivery order of many keys.
 func (p *preparer) mayReorder(o *command.Op) bool {
-	switch {
-	case !o.Is(command.MayTrim):
-		return o.Is(command.Reorders)
-	case o.Topic != nil:
-		return p.large.Has(o.Topic, large.Keyed)
-	}
-	return p.large.NamedIn(o.Bytes, large.Keyed)
+	return o.Is(trait.Reorders) && (!o.Is(trait.Appends) || p.large.Has(o.Topic, large.Keyed))
 }
 
 // noteChange records a command that is being proposed, if it could begin a cleanup.
@@ -104,7 +99,7 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 	if step := p.restorationBefore(o); step != nil {
 		return step
 	}
-	indexed := (o.Is(command.Leases) || o.Kind == engine.CmdHold) && p.large.Has(o.Topic, large.Keyed)
+	indexed := (o.Is(trait.Leases) || o.Kind == engine.CmdHold) && p.large.Has(o.Topic, large.Keyed)
 	if !indexed && len(p.busy) == 0 {
 		return nil
 	}
@@ -156,7 +151,7 @@ func (p *preparer) hold(o *command.Op) bool {
 	if p.mayReorder(o) {
 		p.reorders++
 	}
-	if o.Ordered || o.Urgent || o.PopKeys != nil || o.Is(command.Commits) || o.Dropped.Load() {
+	if o.Ordered || o.Urgent || o.PopKeys != nil || o.Is(trait.Commits) || o.Dropped.Load() {
 		return false
 	}
 	step := p.stepBefore(o)

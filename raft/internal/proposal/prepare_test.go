@@ -101,16 +101,6 @@ func TestWaitForAnIndexEnds(t *testing.T) {
 	}
 }
 
-func TestScriptThatNamesALargeTopicCountsAsAChange(t *testing.T) {
-	p := &preparer{indexes: slowIndex{}, large: keyedTopics}
-	for _, topic := range []string{"\x01t", "\x05other"} {
-		p.hold(&command.Op{Request: command.Request{Kind: engine.CmdTransaction, Bytes: []byte(topic)}})
-	}
-	if p.reorders != 1 {
-		t.Errorf("%d changes", p.reorders)
-	}
-}
-
 // lateIndex is ready at every tenth question, each of which takes a second.
 type lateIndex struct {
 	slowIndex

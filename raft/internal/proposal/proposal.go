@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -69,7 +70,7 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	if p.Timeout > 0 {
 		c.deadline, c.timeout = time.Now().Add(p.Timeout), p.Timeout
 	}
-	if !o.Is(command.MayWait) {
+	if !o.Is(trait.Blocks) {
 		return c, nil
 	}
 	wait := p.Wait > 0 && o.Receive != nil || o.PopKeys != nil

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -553,7 +554,7 @@ func valueBytes(r *engine.Result) int {
 func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out command.Outcome) {
 	s.mu.Lock()
 	c := s.findLocked(number)
-	if c == nil || c.attempt != attempt && (out.Kind != command.Replied || c.first.Is(command.Script) && reply.Index == 0) {
+	if c == nil || c.attempt != attempt && (out.Kind != command.Replied || c.first.Is(trait.Script) && reply.Index == 0) {
 		// This is a late outcome of an earlier attempt to send the command, so ignore it. Only a result from the log holds for every
 		// attempt. The reply of a script that wrote nothing is not from the log, and the current attempt may still write.
 		if c != nil && out.Proposed {
@@ -620,7 +621,7 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out comm
 
 // stoppedEarly reports whether a reply is that of a receive which has delivered nothing yet, and which the session repeats.
 func (c *Call) stoppedEarly(r *Reply) bool {
-	return r.Next != 0 && c.first.Is(command.Leases) && !c.ordered
+	return r.Next != 0 && c.first.Is(trait.Leases) && !c.ordered
 }
 
 // deferAndUnlock repeats a call that waits for a large group, unless the session takes no new calls.
@@ -754,7 +755,7 @@ func (s *Session) giveUpLocked(c *Call) (to engine.NodeID, o *command.Op) {
 		err.RetryAfter = time.Second
 	}
 	to, o = c.sentTo, c.current
-	if possible && c.first.Is(command.Leases) {
+	if possible && c.first.Is(trait.Leases) {
 		// Keep the call outstanding, so that any messages it leased can be released when its outcome arrives.
 		c.abandoned = s.now()
 		s.setOutcomeLocked(c, nil, err)

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // Sessions holds a process's two client sessions. Pipelined commands (Submit) and writes of Valkey keys can wait many seconds for a script,
@@ -43,7 +43,7 @@ func (s *Sessions) concurrently(f func(*Session)) {
 
 // Do runs a call on the session that serves its kind of command, and waits for the outcome.
 func (s *Sessions) Do(ctx context.Context, c *Call) (Reply, *errs.Error) {
-	if c.first.WritesKeys || c.first.Is(command.Multi) {
+	if c.first.WritesKeys || c.first.Is(trait.Multi) {
 		return s.keys.Do(ctx, c)
 	}
 	return s.Session.Do(ctx, c)

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -32,7 +33,7 @@ func (l *Leader) load(q *command.Request, r *engine.Result) error {
 	if r.Stream != nil {
 		return l.settleGroupRead(q, r.Stream, err)
 	}
-	for i := 0; i < len(r.Deliveries) && err == nil && q.Is(command.Leases); i++ {
+	for i := 0; i < len(r.Deliveries) && err == nil && q.Is(trait.Leases); i++ {
 		err = l.checkParts(&r.Deliveries[i])
 	}
 	if err == nil {

@@ -2,6 +2,7 @@ package command
 
 import (
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 )
 
 // Require is the durability that a proposal's entry must reach before Propose returns its result.
@@ -73,7 +74,7 @@ func (o *Op) Disposition() Disposition {
 		return Oversized
 	case halted:
 		return Halted
-	case o.Is(Commits):
+	case o.Is(trait.Commits):
 		return Conflicted
 	}
 	return FoundNothing

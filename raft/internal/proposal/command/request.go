@@ -6,6 +6,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -41,6 +42,12 @@ type Request struct {
 	// Since is when the command began to wait. It orders the wait queues.
 	Since time.Time
 }
+
+// Is reports whether the command's kind has one of the traits.
+func (q *Request) Is(some trait.Set) bool { return q.Kind.Is(some) }
+
+// IsPop reports whether an encoded command, which is not empty, is a blocking pop.
+func IsPop(cmd []byte) bool { return engine.Kind(cmd[0]) == engine.CmdBlockingCall }
 
 // LoggedKind returns the kind that decides which feature level the command needs.
 func (q *Request) LoggedKind() engine.Kind {

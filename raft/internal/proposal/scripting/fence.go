@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -128,14 +129,14 @@ func (f *Fence) EndPops() {
 
 func (f *Fence) covers(o *command.Op) bool {
 	switch {
-	case f.all || o.Is(command.ChangesAnything):
+	case f.all || o.Is(trait.ChangesAnything):
 		return true
-	case o.Is(command.ChangesTopic):
+	case o.Is(trait.ChangesTopic):
 		_, used := f.streams[string(o.Topic)]
 		return used
-	case o.Is(command.ChangesGroups):
+	case o.Is(trait.ChangesGroups):
 		return f.streams[string(o.Topic)]
-	case o.Is(command.ChangesAnyGroup):
+	case o.Is(trait.ChangesAnyGroup):
 		return f.groups
 	}
 	return o.WritesKeys
@@ -289,7 +290,7 @@ func (f *Fence) TakeHalted(stop <-chan struct{}) (taken []*command.Op, epoch uin
 	n := slices.IndexFunc(f.halted, func(o *command.Op) bool {
 		// Take ordinary writes of Valkey keys too, even those that fit a log entry's work budget by themselves. One transaction can run
 		// them all, which is faster than proposing them again in entries that together keep exceeding the budget.
-		return o.Disposition() != command.Oversized && (!o.WritesKeys || o.Is(command.Multi) || o.PopKeys != nil)
+		return o.Disposition() != command.Oversized && (!o.WritesKeys || o.Is(trait.Multi) || o.PopKeys != nil)
 	})
 	if n < 0 {
 		n = len(f.halted)

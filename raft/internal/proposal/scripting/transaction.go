@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -147,7 +148,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 		if fn := s.fn.Load(); fn != nil {
 			script = *fn
 		}
-		if script == nil && o.Is(command.Script) || !o.Claim() {
+		if script == nil && o.Is(trait.Script) || !o.Claim() {
 			sendBack(calls[i : i+1])
 			continue
 		}
@@ -173,7 +174,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 			return calls[i+1:], nil
 		case res.Parked:
 			s.env.Wait(o)
-		case o.Is(command.Script) && !t.Wrote() && len(t.calls) == 0 && !o.Repeat && s.fitsReply(o, &res):
+		case o.Is(trait.Script) && !t.Wrote() && len(t.calls) == 0 && !o.Repeat && s.fitsReply(o, &res):
 			o.Reply.Result, reads = res, append(reads, o)
 			t.Skip()
 		default:
