@@ -253,8 +253,9 @@ func (gs *Set) endCleanup(g *Group) {
 	gs.RecheckWaiters(g)
 }
 
-// removeAside removes the entries by which the group has set some messages aside. Group.Fold must have run.
+// removeAside removes the entries by which the group has set some messages aside.
 func (gs *Set) removeAside(g *Group, r restoration) {
+	g.assertFolded()
 	if gs.needsSteps(g, g.ackedAhead) {
 		c := gs.beginCleanup(g)
 		c.restored = c.restored.union(r)

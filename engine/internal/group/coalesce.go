@@ -115,8 +115,9 @@ func (g *Group) awaitsCover(off uint64, l *Lease) bool {
 	return l != nil && l.coalesced && l.state == Released && !g.Topic.Removed(off)
 }
 
-// holderOf returns the lease that holds a concurrency key, or nil. Group.Fold must have run.
+// holderOf returns the lease that holds a concurrency key, or nil.
 func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
+	g.assertFolded()
 	if x.holders.Len() > 2*max(g.inflight, x.kept)+64 {
 		for key, off := range x.holders.From(0) {
 			if l, evicted := g.Locate(off); !g.HoldsKey(off, l) && (evicted == nil || evicted.Summary.leaseEnd == order.Never) {
@@ -133,8 +134,9 @@ func (x *keyClaims) holderOf(g *Group, key uint64) (uint64, *Lease) {
 	return 0, nil
 }
 
-// claimsOf returns a group's concurrency key index, rebuilding it if it is missing or mostly stale. Group.Fold must have run.
+// claimsOf returns a group's concurrency key index, rebuilding it if it is missing or mostly stale.
 func (gs *Set) claimsOf(g *Group) *keyClaims {
+	g.assertFolded()
 	if x := g.Claims; x != nil && x.coalesced.Len() <= 2*g.tracked+64 {
 		return x
 	}

@@ -196,8 +196,9 @@ func (gs *Set) SetID(g *Group, c *proto.StreamGroup) error {
 
 // Seek moves all of a group's cursors to start, and drops its unacknowledged messages except the
 // dead letters and those of keptBySeek. Skipped messages count as lost unless the group was just
-// created. Group.Fold and Set.FinishCleanup must have run.
+// created.
 func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
+	g.assertClean()
 	next, pos, err := gs.Topics.ResolveStart(g.Topic, start)
 	if err != nil {
 		return err

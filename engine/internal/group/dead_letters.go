@@ -137,6 +137,7 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 
 // Redrive makes a dead letter deliverable at the given time, with a new allowance of deliveries.
 func (g *Group) Redrive(off uint64, l *Lease, at int64) {
+	g.assertClean()
 	g.countDeadLetters(-1)
 	l.state, l.deadline, l.exempt = Released, at, l.count
 	l.flags &^= flagUnsettled
@@ -149,6 +150,7 @@ func (g *Group) Redrive(off uint64, l *Lease, at int64) {
 
 // DropDeadLetter counts a dead letter as lost, and below feature level 5 also as acknowledged.
 func (gs *Set) DropDeadLetter(g *Group, off uint64, l *Lease) {
+	g.assertClean()
 	if gs.Store.Level < feature.Level5 {
 		g.acked++
 	}

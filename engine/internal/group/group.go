@@ -31,6 +31,8 @@ type Group struct {
 	ahead                               int                   // number of unacknowledged-set messages ahead of the cursors, such as those received by ID
 	inflight                            int                   // number of leases not yet marked as expired
 	leaseEnds, retries, ready, Expiring order.Timers
+	// folded is kept only in builds with invariants.
+	folded foldMark
 	// indexed is the expected number of timers per heap, used to detect heaps that are mostly stale. It counts the unacknowledged messages
 	// in memory and the summary counters (entryClass) of evicted chunks.
 	indexed     int

@@ -129,3 +129,22 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 		assert(leasedNow <= gs.groupLimit(g) || g.consumerCount > 0, "I9", g.Name, leasedNow) // XCLAIM and XAUTOCLAIM may exceed the group's limit on leases
 	}
 }
+
+// A foldMark is the cluster time up to which a group was last folded completely.
+type foldMark int64
+
+func (m *foldMark) set(now int64) { *m = max(*m, foldMark(now)) }
+
+// assertFolded guards code whose result would otherwise depend on how far this replica has folded the group.
+func (g *Group) assertFolded() {
+	if g.tracked > 0 && int64(g.folded) < g.pager.gs.Store.Stamp.Cluster {
+		panic("engine: group " + g.Name + " is used before Set.Enter or Set.Fold")
+	}
+}
+
+// assertClean guards code that must not meet the entries that a cleanup has yet to visit.
+func (g *Group) assertClean() {
+	if g.assertFolded(); g.CleaningUp() {
+		panic("engine: group " + g.Name + " is used before its cleanup is finished")
+	}
+}

@@ -29,8 +29,9 @@ func (gs *Set) SettleLate(g *Group, off uint64, l *Lease, v *proto.SettleView) e
 	return errs.OK
 }
 
-// FindAcknowledgeable is FindID that also finds a dead letter that awaits its result. Group.Fold must have run.
+// FindAcknowledgeable is FindID that also finds a dead letter that awaits its result.
 func (g *Group) FindAcknowledgeable(id proto.StreamID, now int64) (uint64, *Lease) {
+	g.assertFolded()
 	return g.findWith(id, func(off uint64, l *Lease) bool {
 		if !l.AwaitsResult() {
 			return g.isPending(off, l, now)

@@ -49,8 +49,9 @@ func (p *retryPolicies) subscriptions() map[uint64]retryPolicy {
 	return all
 }
 
-// updateParking follows a change of the group's policies. Group.Fold must have run before it.
+// updateParking follows a change of the group's policies.
 func (gs *Set) updateParking(g *Group, old *retryPolicies) {
+	g.assertFolded()
 	if gs.Store.Level < feature.Level7 {
 		return
 	}
@@ -117,8 +118,9 @@ func (g *Group) parksExpired(r *block.RefRun) bool {
 }
 
 // parkUndelivered makes an undelivered message a dead letter as of the given time, unless that exceeds
-// limit, which is the group's limit in bytes. Group.Fold must have run.
+// limit, which is the group's limit in bytes.
 func (gs *Set) parkUndelivered(g *Group, b *block.Block, i uint32, at int64, limit uint64) {
+	g.assertFolded()
 	off, size := b.Base+uint64(i), b.SizeOf(i)+limits.ParkedOverheadBytes
 	if g.parkedBytes+size > limit {
 		return

@@ -73,8 +73,9 @@ func (g *Group) RemoveAll(r Removal) int {
 }
 
 // removeStep is RemoveAll for one step, from feature level 8. It returns the offset at which to continue, or r.To. It counts the chunks
-// that a replica would have to read if they were evicted, so that all stop at the same one. Group.Fold must have run.
+// that a replica would have to read if they were evicted, so that all stop at the same one.
 func (gs *Set) removeStep(g *Group, r Removal) (n int, next uint64) {
+	g.assertFolded()
 	if gs.Store.Level < feature.Level8 {
 		return g.RemoveAll(r), r.To
 	}
@@ -95,14 +96,16 @@ func (gs *Set) removeStep(g *Group, r Removal) (n int, next uint64) {
 }
 
 // DropRefs removes the entries of the messages below an offset, which are about to be trimmed, and returns their number. It spares the
-// entries of messages that were deleted earlier, as far as one step can tell them apart. Group.Fold must have run.
+// entries of messages that were deleted earlier, as far as one step can tell them apart.
 func (gs *Set) DropRefs(g *Group, to uint64) int {
+	g.assertFolded()
 	n, next := gs.removeStep(g, Removal{from: g.Topic.First(), To: to, Stored: true, Lost: proto.LostRemoved})
 	return n + g.RemoveAll(Removal{from: next, To: to, Lost: proto.LostRemoved})
 }
 
-// DropTrimmedRetries removes the retries whose messages have been trimmed, due or not. Group.Fold must have run.
+// DropTrimmedRetries removes the retries whose messages have been trimmed, due or not.
 func (g *Group) DropTrimmedRetries() {
+	g.assertFolded()
 	waiting := func(kind EntryKind, _ uint32) bool { return kind == KindWaiting }
 	g.RemoveAll(Removal{To: g.Topic.First(), Lost: proto.LostRemoved, Wanted: waiting})
 }
@@ -115,8 +118,9 @@ func (r TrimmedRefs) has(kind EntryKind, consumer uint32) bool {
 }
 
 // DropTrimmed removes the selected entries, and returns how many it has removed at once. The rest is left to a cleanup or, during
-// another cleanup, to the next trim. Group.Fold must have run.
+// another cleanup, to the next trim.
 func (gs *Set) DropTrimmed(g *Group, refs TrimmedRefs) int {
+	g.assertFolded()
 	first := g.Topic.First()
 	n, next := gs.removeStep(g, Removal{To: first, Lost: proto.LostRemoved, Wanted: refs.has})
 	if next < first && !g.CleaningUp() {

@@ -131,8 +131,9 @@ func (gs *Set) restoreForeign(g *Group, selected func(dep uint64) bool) {
 }
 
 // setStandings replaces the group's standings, restores the messages of deployments that are no longer
-// foreign, and has those of the new foreigners swept. Group.Fold must have run.
+// foreign, and has those of the new foreigners swept.
 func (gs *Set) setStandings(g *Group, layers *proto.SettingsLayers) {
+	g.assertFolded()
 	r, old, standings := &g.roster, g.roster.standings, standingsOf(layers)
 	if old == nil && standings == nil {
 		return

@@ -56,10 +56,11 @@ func ValidOverride(level uint32, s *proto.GroupSettings) bool {
 	return ok && !slices.ContainsFunc(subscribers, invalid) && settings.ValidGroup(level, new(settings.WithSubscribers(*s, nil)), "")
 }
 
-// Configure sets a group's own settings and the override from its push subscriptions (nil for none). Group.Fold must have run, and both
+// Configure sets a group's own settings and the override from its push subscriptions (nil for none). Both
 // settings must be in the stored form that proto.ResolveSettings returns. With afterSeek, the same command has called Seek, and both
 // share one cleanup.
 func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings, afterSeek bool) (errs.Code, error) {
+	g.assertFolded()
 	if g.CleaningUp() && g.hasSettings(own, override) {
 		return errs.OK, nil
 	}
@@ -99,8 +100,9 @@ func (g *Group) hasSettings(own, override *proto.GroupSettings) bool {
 	return (override == nil) == (g.Override.Layers == nil) && slices.Equal(proto.AppendLayers(nil, current), proto.AppendLayers(nil, wanted))
 }
 
-// set replaces the effective settings. Group.Fold must have run, and s must be in the stored form (proto.ResolveSettings).
+// set replaces the effective settings. s must be in the stored form (proto.ResolveSettings).
 func (gs *Set) set(g *Group, s *proto.GroupSettings) {
+	g.assertFolded()
 	old, policies, now := g.Settings, g.policies, gs.Store.Stamp.Cluster
 	g.Settings = *s
 	g.indexExcludes()

@@ -14,6 +14,7 @@ import (
 // ReadNew delivers message i of b, which a cursor has just passed, to a consumer. l is the
 // message's lease if it is pending already. With noAck it does not become pending.
 func (gs *Set) ReadNew(g *Group, k *Consumer, b *block.Block, i uint32, l *Lease, noAck bool) {
+	g.assertClean()
 	off := b.Base + uint64(i)
 	if l == nil {
 		g.received(off)
@@ -57,6 +58,7 @@ func (gs *Set) ReadAgain(g *Group, k *Consumer, off uint64, l *Lease) {
 
 // Claim leases a pending entry to a consumer, with the given delivery time and count.
 func (gs *Set) Claim(g *Group, k *Consumer, off uint64, l *Lease, deliveredAt int64, count uint32) {
+	g.assertClean()
 	g.leaseTo(off, l, k, deliveredAt, g.pendingDeadline(gs.Store.CommandTime().Cluster), count)
 	k.markActive(g, gs.Store.Stamp.Wall)
 	gs.Store.DirtyBytes.Add(48)
@@ -65,6 +67,7 @@ func (gs *Set) Claim(g *Group, k *Consumer, off uint64, l *Lease, deliveredAt in
 // ForcePending adds message i of b, which has no lease, to the pending list without a deadline. k
 // may be nil.
 func (gs *Set) ForcePending(g *Group, k *Consumer, b *block.Block, i, count uint32) *Lease {
+	g.assertClean()
 	off := b.Base + uint64(i)
 	l := g.put(off, b.Dep(i), b.StreamOf(i), b.Expiry(i))
 	g.leaseTo(off, l, k, gs.Store.CommandTime().Cluster, order.Never, count)
@@ -84,6 +87,7 @@ func (gs *Set) AcknowledgePending(g *Group, off uint64, l *Lease) {
 // The maximum count marks a poison message, which is never redelivered automatically. It can be
 // claimed at once, because its delivery time is set to the Unix epoch, as on Valkey.
 func (gs *Set) ReleasePending(g *Group, off uint64, l *Lease, count uint32, why proto.ParkReason) {
+	g.assertClean()
 	l.count, l.exempt = count, min(l.exempt, count)
 	if g.Exhausted(l) {
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, why)

@@ -143,6 +143,7 @@ func (g *Group) Fold(now int64, limit int) int {
 			h, holds = &g.retries, comesDueAt
 		}
 		if !h.Due(now) {
+			g.folded.set(now)
 			break
 		}
 		t := (*h)[0]

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"math"
 	"slices"
 	"time"
 
@@ -51,8 +50,7 @@ func Receive(sh *shard.Shard, r *proto.Reader, res *proto.Result) error {
 	g.RaiseVersion()
 	g.NoteReceive(v.By)
 	now := sh.Store.Stamp.Cluster
-	g.Fold(now, math.MaxInt)
-	sh.Groups.Audit(g).CatchUp()
+	sh.Groups.Enter(g, proto.CmdReceive)
 	var err error
 	room := min(v.Max, g.Tokens(now))
 	most := g.Concurrency(v.MaxConcurrency)
@@ -316,8 +314,7 @@ func receiveMessage(sh *shard.Shard, v *proto.ReceiveIDView, res *proto.Result) 
 		return nil
 	}
 	g.RaiseVersion()
-	g.Fold(now, math.MaxInt)
-	sh.Groups.Audit(g).CatchUp()
+	sh.Groups.Enter(g, proto.CmdReceiveID)
 	sh.Groups.Admit(g, b.Dep(i))
 	if g.CleaningUp() {
 		res.Code, res.Next = errs.Overloaded, 1
@@ -528,8 +525,7 @@ func ChangeDeadLetters(sh *shard.Shard, r *proto.Reader, res *proto.Result) erro
 	}
 	g.RaiseVersion()
 	now, at := sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
-	sh.Groups.FinishCleanup(g)
-	g.Fold(now, group.FoldAll)
+	sh.Groups.Enter(g, c.Kind())
 	offs, next, err := sh.Groups.SelectDeadLetters(g, &c.Filter, c.From, min(c.Max, limits.ParkedPerCommandMax), now)
 	if err != nil {
 		return err

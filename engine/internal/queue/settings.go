@@ -99,7 +99,7 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 	if res.Code = code; code != errs.OK {
 		return nil
 	}
-	sh.Groups.Fold(g)
+	sh.Groups.Enter(g, c.Kind())
 	if created || c.Seek {
 		sh.Groups.FinishCleanup(g)
 		if err := sh.Groups.Seek(g, &c.Start, created); err != nil {

@@ -2,42 +2,42 @@ package stream
 
 import (
 	"math"
+	"slices"
 
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/internal/errs"
 )
 
-func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
-	g, code := groupForUpdate(sh, c.Key, c.Group)
-	if code == errs.WrongType || code == errs.Moved {
-		res.Code = code
-		return nil
+// ackNothing gives the result of an acknowledgement that finds none of its entries.
+func ackNothing(c *proto.StreamAck, res *proto.Result) {
+	if c.Delete || c.Each {
+		res.Stream = &proto.StreamResult{Statuses: slices.Repeat([]int8{proto.StatusNotFound}, len(c.IDs))}
 	}
-	each, removed := c.Delete || c.Each, false
-	if each {
-		res.Stream = &proto.StreamResult{Statuses: make([]int8, len(c.IDs))}
-	}
+}
+
+func applyAck(sh *shard.Shard, g *group.Group, c *proto.StreamAck, res *proto.Result) error {
+	ackNothing(c, res)
+	removed := false
 	for i, id := range c.IDs {
-		status := proto.StatusNotFound
-		if g != nil {
-			if off, l := g.FindAcknowledgeable(id, sh.Store.Stamp.Cluster); l != nil {
-				sh.Groups.AcknowledgePending(g, off, l)
-				res.Count++
-				status = proto.StatusDeleted
-				if c.Delete {
-					deleted, err := deleteEntry(sh.Groups, g.Topic, id, c.Refs)
-					if err != nil {
-						return err
-					}
-					removed = removed || deleted == proto.StatusDeleted
-					if deleted == proto.StatusKept {
-						status = proto.StatusKept
-					}
-				}
+		off, l := g.FindAcknowledgeable(id, sh.Store.Stamp.Cluster)
+		if l == nil {
+			continue
+		}
+		sh.Groups.AcknowledgePending(g, off, l)
+		res.Count++
+		status := proto.StatusDeleted
+		if c.Delete {
+			deleted, err := deleteEntry(sh.Groups, g.Topic, id, c.Refs)
+			if err != nil {
+				return err
+			}
+			removed = removed || deleted == proto.StatusDeleted
+			if deleted == proto.StatusKept {
+				status = proto.StatusKept
 			}
 		}
-		if each {
+		if c.Delete || c.Each {
 			res.Stream.Statuses[i] = status
 		}
 	}
@@ -45,19 +45,11 @@ func applyAck(sh *shard.Shard, c *proto.StreamAck, res *proto.Result) error {
 		sh.Keyspace.NotifyStream("xdel", c.Key)
 	}
 	sh.Store.DirtyBytes.Add(24 * res.Count)
-	if g != nil && g.HasWaiters() {
-		sh.Groups.RecheckWaiters(g)
-	}
+	recheckWaiters(sh.Groups, g)
 	return nil
 }
 
-func applyNack(sh *shard.Shard, c *proto.StreamNack, res *proto.Result) error {
-	g, code := groupForUpdate(sh, c.Key, c.Group)
-	if g == nil {
-		res.Code = code
-		return nil
-	}
-	sh.Groups.FinishCleanup(g)
+func applyNack(sh *shard.Shard, g *group.Group, c *proto.StreamNack, res *proto.Result) error {
 	t, now, at := g.Topic, sh.Store.Stamp.Cluster, sh.Store.CommandTime().Cluster
 	for _, id := range c.IDs {
 		off, l := g.FindID(id, now)

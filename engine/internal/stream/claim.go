@@ -48,26 +48,20 @@ func claim(gs *group.Set, g *group.Group, k *group.Consumer, off uint64, l *grou
 	return nil
 }
 
-// beginClaim returns the group and consumer of an XCLAIM or XAUTOCLAIM, or the code that rejects the command.
-func beginClaim(sh *shard.Shard, key, name, consumer string) (*group.Group, *group.Consumer, errs.Code) {
-	g, code := groupForUpdate(sh, key, name)
-	if g == nil {
-		return nil, nil, code
-	}
-	sh.Groups.FinishCleanup(g)
+// beginClaim returns the consumer of an XCLAIM or XAUTOCLAIM, or the code that rejects the command.
+func beginClaim(sh *shard.Shard, g *group.Group, consumer string) (*group.Consumer, errs.Code) {
 	if _, usedUp := sh.Store.ReplyBudget(); usedUp {
-		return nil, nil, errs.ReplyTooLarge
+		return nil, errs.ReplyTooLarge
 	}
-	k, code := ensureConsumer(sh, g, consumer)
-	return g, k, code
+	return ensureConsumer(sh, g, consumer)
 }
 
-func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error {
-	if c.RestMiB > 0 && sh.Store.Level < feature.Level7 {
-		res.Code = errs.BadRequest // as in a release that cannot decode it
-		return nil
-	}
-	g, k, code := beginClaim(sh, c.Key, c.Group, c.Consumer)
+func claimTooNew(c *proto.StreamClaim, level uint32) bool {
+	return c.RestMiB > 0 && level < feature.Level7
+}
+
+func applyClaim(sh *shard.Shard, g *group.Group, c *proto.StreamClaim, res *proto.Result) error {
+	k, code := beginClaim(sh, g, c.Consumer)
 	if res.Code = code; code != errs.OK {
 		return nil
 	}
@@ -139,8 +133,8 @@ func applyClaim(sh *shard.Shard, c *proto.StreamClaim, res *proto.Result) error 
 	return nil
 }
 
-func applyAutoClaim(sh *shard.Shard, c *proto.StreamAutoClaim, res *proto.Result) error {
-	g, k, code := beginClaim(sh, c.Key, c.Group, c.Consumer)
+func applyAutoClaim(sh *shard.Shard, g *group.Group, c *proto.StreamAutoClaim, res *proto.Result) error {
+	k, code := beginClaim(sh, g, c.Consumer)
 	if res.Code = code; code != errs.OK {
 		return nil
 	}

@@ -97,21 +97,3 @@ func recheckWaiters(gs *group.Set, g *group.Group) {
 		gs.RecheckWaiters(g)
 	}
 }
-
-// groupForUpdate looks up a group for a claim or acknowledgement and cleans up its expired leases. On failure it returns nil and an error
-// code.
-func groupForUpdate(sh *shard.Shard, key, name string) (*group.Group, errs.Code) {
-	t, code := sh.Keyspace.FindStream(key)
-	if t == nil {
-		return nil, code
-	}
-	g := group.Of(t).ByName[name]
-	if g == nil {
-		return nil, errs.GroupNotFound
-	}
-	g.RaiseVersion()
-	sh.Topics.MarkStreamed(t)
-	sh.Groups.Fold(g)
-	sh.Groups.Audit(g).CatchUp()
-	return g, errs.OK
-}

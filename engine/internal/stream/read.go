@@ -75,8 +75,7 @@ func applyReadGroup(sh *shard.Shard, c *proto.StreamReadGroup, res *proto.Result
 	full, cut := false, false
 	for i := range c.Streams {
 		p, g, k := &c.Streams[i], groups[i], consumers[i]
-		sh.Groups.Fold(g)
-		sh.Groups.Audit(g).CatchUp()
+		sh.Groups.Enter(g, c.Kind())
 		read := proto.StreamRead{Key: p.Key, From: p.ID}
 		count := min(total, cmp.Or(c.Count, total))
 		var err error

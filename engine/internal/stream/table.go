@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/internal/contract/trait"
@@ -18,10 +19,45 @@ var Commands = map[proto.Kind]applier{
 	proto.CmdStreamSetID:     proto.Decoded(applySetID),
 	proto.CmdStreamGroup:     proto.Decoded(applyGroup),
 	proto.CmdStreamReadGroup: proto.Decoded(applyReadGroup),
-	proto.CmdStreamAck:       proto.Decoded(applyAck),
-	proto.CmdStreamClaim:     proto.Decoded(applyClaim),
-	proto.CmdStreamAutoClaim: proto.Decoded(applyAutoClaim),
-	proto.CmdStreamNack:      proto.Decoded(applyNack),
+	proto.CmdStreamAck:       onGroup[*proto.StreamAck]{apply: applyAck, missing: ackNothing}.applier(),
+	proto.CmdStreamClaim:     onGroup[*proto.StreamClaim]{apply: applyClaim, tooNew: claimTooNew}.applier(),
+	proto.CmdStreamAutoClaim: onGroup[*proto.StreamAutoClaim]{apply: applyAutoClaim}.applier(),
+	proto.CmdStreamNack:      onGroup[*proto.StreamNack]{apply: applyNack}.applier(),
+}
+
+// onGroup dispatches a command on one existing group, which apply gets after group.Set.Enter.
+type onGroup[C proto.Command] struct {
+	apply func(*shard.Shard, *group.Group, C, *proto.Result) error
+	// tooNew, if set, reports whether a release at that feature level cannot decode the command.
+	tooNew func(c C, level uint32) bool
+	// missing, if set, gives the result for a missing stream or group, which is otherwise an error.
+	missing func(C, *proto.Result)
+}
+
+func (row onGroup[C]) applier() applier {
+	return proto.Decoded(func(sh *shard.Shard, c C, res *proto.Result) error {
+		if row.tooNew != nil && row.tooNew(c, sh.Store.Level) {
+			res.Code = errs.BadRequest
+			return nil
+		}
+		use, _ := proto.UseOf(c)
+		t, code := sh.Keyspace.FindStream(use.Topic)
+		if t != nil {
+			if g := group.Of(t).ByName[use.Group]; g != nil {
+				g.RaiseVersion()
+				sh.Topics.MarkStreamed(t)
+				sh.Groups.Enter(g, c.Kind())
+				return row.apply(sh, g, c, res)
+			}
+			code = errs.GroupNotFound
+		}
+		if row.missing == nil || code == errs.WrongType || code == errs.Moved {
+			res.Code = code
+		} else {
+			row.missing(c, res)
+		}
+		return nil
+	})
 }
 
 // UseOfQuery returns what a query reads, or an error if scripts cannot run it.

@@ -1,0 +1,85 @@
+package engine
+
+import (
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/feature"
+)
+
+var recordCleanups = flag.Bool("record-cleanups", false, "write testdata/cleanups.txt; only in the source of 0.7.0")
+
+// commandsOnAGroup has each command that may meet a cleanup, and the variants that return before they would finish it.
+func commandsOnAGroup(ids []StreamID, message MessageID) []Command {
+	history, blocking := readAs("b", 5), readAs("a", 5)
+	history.Streams[0].New, blocking.Park = false, true
+	return []Command{
+		readAs("a", 5), history, blocking,
+		&StreamAck{Key: "t", Group: "g", IDs: ids},
+		&StreamAck{Key: "t", Group: "g", IDs: ids, Delete: true},
+		&StreamAck{Key: "t", Group: "missing", IDs: ids, Each: true},
+		&StreamNack{Key: "t", Group: "g", IDs: ids, RetryCount: -1},
+		&StreamNack{Key: "t", Group: "missing", IDs: ids},
+		&StreamClaim{Key: "t", Group: "g", Consumer: "a", IDs: ids, JustID: true, Idle: -1, Time: -1, RetryCount: -1},
+		&StreamClaim{Key: "t", Group: "g", Consumer: HTTPConsumer, IDs: ids},
+		&StreamAutoClaim{Key: "t", Group: "g", Consumer: "a", Count: 5},
+		&StreamGroup{Op: GroupSetID, Key: "t", Group: "g"},
+		&StreamGroup{Op: GroupAddConsumer, Key: "t", Group: "g", Consumer: "c"},
+		&StreamGroup{Op: GroupDelConsumer, Key: "t", Group: "g", Consumer: "a"},
+		&StreamGroup{Op: GroupDelConsumer, Key: "t", Group: "g", Consumer: "missing"},
+		&StreamDelete{Key: "t", IDs: ids},
+		&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 100, Refs: DelRef}},
+		&KeyCopy{From: "t", To: "copy"},
+		&Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Second},
+		&ReceiveID{Topic: "t", Group: "g", ID: message, Visibility: time.Second},
+		&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 5},
+		&Parked{Topic: "t", Group: "g", Op: Redrive},
+		&GroupSet{Topic: "t", Group: "g"},
+		&GroupSet{Topic: "t", Group: "g", Seek: true},
+		&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{MaxDeliveries: 9}},
+		transactionOf(&StreamAck{Key: "t", Group: "g", IDs: ids}, readAs("a", 5)),
+	}
+}
+
+// Cleanups are replicated, so at level 8 each command must finish exactly those that it does in 0.7.0.
+func TestCommandsFinishTheCleanupsOfTheRelease(t *testing.T) {
+	var got []string
+	for _, change := range []*GroupSet{{Seek: true}, {Settings: &GroupSettings{MaxDeliveries: 1, Park: true}}} {
+		change.Topic, change.Group = "t", "g"
+		for i := range commandsOnAGroup(nil, MessageID{}) {
+			l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{MaxDeliveries: 5, Park: true})
+			messages, _ := l.fail(300, time.Hour, time.Minute)
+			l.fail(100, time.Minute, 59*time.Second)
+			l.publishKeys(200, "")
+			var ids []StreamID
+			for _, e := range l.apply(readAs("a", 100), readAs("b", 5))[1].Stream.Reads[0].Entries {
+				ids = append(ids, e.ID)
+			}
+			l.do(change)
+			l.pass(2 * time.Minute)
+			want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
+			c := commandsOnAGroup(ids, messages[0])[i]
+			result := l.do(c)
+			_, hash := l.e.StateHash()
+			got = append(got, fmt.Sprintf("seek=%t %T finished=%t result=%08x state=%016x", change.Seek, c,
+				!l.backlogGroup().CleaningUp(), crc32.ChecksumIEEE(AppendResult(nil, &result)), hash))
+		}
+	}
+	const file = "testdata/cleanups.txt"
+	if *recordCleanups {
+		want(t, "error", os.WriteFile(file, []byte(strings.Join(got, "\n")+"\n"), 0o644), nil)
+	}
+	recorded, err := os.ReadFile(file)
+	lines := strings.Split(strings.TrimSpace(string(recorded)), "\n")
+	if err != nil || len(lines) != len(got) {
+		t.Fatalf("%d lines for %d commands: %v", len(lines), len(got), err)
+	}
+	for i, line := range lines {
+		want(t, fmt.Sprint("line ", i+1), got[i], line)
+	}
+}

@@ -1,0 +1,11 @@
+//go:build !invariants
+
+package group
+
+type foldMark struct{}
+
+func (*foldMark) set(int64) {}
+
+func (*Group) assertFolded() {}
+
+func (*Group) assertClean() {}
