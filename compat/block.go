@@ -36,6 +36,8 @@ const (
 	stopped
 	// isolated ends a wait so that a Sentinel client leaves a node without a quorum.
 	isolated
+	// unfinished ends a read that the leader has kept for a request timeout beyond its own.
+	unfinished
 )
 
 // wait blocks a client until it is woken, times out or is unblocked. It keeps reading the connection to detect a disconnect, so that
@@ -168,6 +170,8 @@ func (c *conn) finishWait(e ending) {
 		c.replies.Finish("shutdown")
 	case isolated:
 		c.w.Error(render.ErrorText(cmp.Or[error](lostQuorum(c.s.backend), errs.Of(errs.NoLeader))))
+	case unfinished:
+		c.w.Error(render.ErrorText(errs.New(errs.Overloaded, "the group is still working through a change of its backlog")))
 	case unblockedNull:
 		c.w.NullArray()
 	default:
@@ -231,7 +235,7 @@ func (c *conn) await(op *operation.Op, slice time.Duration, ask func(ctx, waitin
 				timeout := block
 				if block > 0 {
 					// The leader normally times the blocking read out. This timer covers the case that there is no leader.
-					timeout = left() + 100*time.Millisecond
+					timeout = left() + leaderGrace
 				}
 				b, waits = c.block(timeout), true
 			}
@@ -244,7 +248,12 @@ func (c *conn) await(op *operation.Op, slice time.Duration, ask func(ctx, waitin
 				close(received)
 				syncutil.Signal(b.wake)
 			}()
-			if ended = b.next(); ended != woken {
+			if op.Group != nil {
+				ended = b.nextAfterSteps()
+			} else {
+				ended = b.next()
+			}
+			if ended != woken {
 				stop()
 				c.awaitOutcome(b, received, ended)
 			}

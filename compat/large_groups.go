@@ -1,31 +1,40 @@
 package compat
 
 import (
-	"slices"
+	"time"
 
-	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/large"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/raft"
 )
 
-// largeTopics is empty if the backend does not report them.
-func (s *Server) largeTopics() large.Topics {
-	if source, ok := s.keys.(large.Source); ok {
-		return source.LargeTopics()
+// waitsAlone reports whether a command is the connection's only one, and may have to wait for the steps of a large group. It is then
+// sent outside the pipeline, whose commands the leader never holds back.
+func (c *conn) waitsAlone(cmd engine.Command) bool {
+	if cmd == nil || !cmd.Kind().Is(trait.Waits) || c.r.Buffered() > 0 || c.replies.InFlight() {
+		return false
 	}
-	return nil
+	source, ok := c.s.keys.(large.Source)
+	if !ok {
+		return false
+	}
+	use, _ := engine.UseOf(cmd)
+	return use.Traits.Has(trait.Waits) && use.AnyTopic(source.LargeTopics().Contains)
 }
 
-// namesBusyStream is streamcmd.MayWait for a transaction in a database.
-func (t *transaction) namesBusyStream(topics large.Topics, db uint8) bool {
-	busy := func(arg []byte) bool { return topics[kv.Qualify(int(db), argv.View(arg))]&large.Busy != 0 }
-	return len(topics) > 0 && slices.ContainsFunc(t.commands, func(q queued) bool {
-		return q.spec.Group == "stream" && slices.ContainsFunc(q.args[1:], busy)
-	})
+// nextAfterSteps is wait.next for XREADGROUP, which a leader keeps beyond its timeout while its group has steps left.
+func (b *wait) nextAfterSteps() ending {
+	s := b.c.s
+	for late := time.Duration(0); late < s.limits.RequestTimeout; late += leaderGrace {
+		if ended := b.next(); ended != timedOut || closed(s.draining) || s.backend.Status().Leader == "" {
+			return ended
+		}
+		b.time = time.After(leaderGrace)
+	}
+	return unfinished
 }
 
 // deleteConsumerInSteps runs XGROUP DELCONSUMER as several commands, and adds up their counts.

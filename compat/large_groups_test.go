@@ -3,7 +3,6 @@ package compat
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -25,34 +24,27 @@ func TestCommandsWaitForTheStepsOfALargeGroup(t *testing.T) {
 		}
 	}
 	takesSteps := func(name string, action func()) {
-		before, began := node.Status().AppliedIndex, time.Now()
+		before := node.Status().AppliedIndex
 		action()
-		gaveUp := strings.HasPrefix(name, "EVAL") && time.Since(began) > 2*time.Second // a script waits no longer
-		if entries := node.Status().AppliedIndex - before; entries < 8 && !gaveUp {
+		if entries := node.Status().AppliedIndex - before; entries < 8 {
 			t.Errorf("%s ended after %d log entries", name, entries)
 		}
 	}
-	for _, pipeline := range [][][2]string{
-		{{"XREADGROUP GROUP g c COUNT 1 STREAMS s >", "*1|"}, {"PING", "+PONG"}},
-		{{"XAUTOCLAIM s g d 0 0 JUSTID", "*3|$3|0-0|*0|*0"}, {"PING", "+PONG"}},
-		{{"MULTI", "+OK"}, {"XNACK s g FAIL IDS 1 1-1", "+QUEUED"}, {"EXEC", "*1|:0"}},
-		{{"EVAL return#redis.call('xreadgroup','group','g','c','count',1,'streams',KEYS[1],'>') 1 s", ":1"}},
+	for command, reply := range map[string]string{
+		"XREADGROUP GROUP g c COUNT 1 STREAMS s >":         "*1|",
+		"XREADGROUP GROUP g c COUNT 1 BLOCK 1 STREAMS s >": "*1|",
+		"XAUTOCLAIM s g d 0 0 JUSTID":                      "*3|$3|0-0|*0|*0",
+		"XCLAIM s g d 1000 1-1":                            "*0",
 	} {
 		readAll()
-		takesSteps(pipeline[0][0], func() {
+		takesSteps(command, func() {
 			seek := &engine.GroupSet{Topic: "s", Group: "g", Seek: true}
 			if _, err := node.Propose(t.Context(), raft.Proposal{Command: seek.AppendTo(nil)}); err != nil {
 				t.Fatal(err)
 			}
-			var input []byte
-			for _, step := range pipeline {
-				input = append(input, encodeCommand(strings.Fields(step[0])...)...)
-			}
-			c.raw(string(input))
-			for _, step := range pipeline {
-				if got := c.reply(); !strings.HasPrefix(got, step[1]) {
-					t.Errorf("%s: %s, want %s", step[0], got, step[1])
-				}
+			c.raw(string(encodeCommand(strings.Fields(command)...)))
+			if got := c.reply(); !strings.HasPrefix(got, reply) {
+				t.Errorf("%s: %s, want %s", command, got, reply)
 			}
 		})
 	}

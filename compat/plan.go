@@ -6,7 +6,6 @@ import (
 	"tercet.dev/tercet/compat/internal/operation"
 	"tercet.dev/tercet/compat/internal/pipeline"
 	"tercet.dev/tercet/compat/internal/staging"
-	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/feature"
@@ -112,8 +111,8 @@ func (c *conn) mayUseRunner() bool {
 // execute takes a command on keys or streams along its route.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stale bool) {
 	e := refine(handlers[spec.ID].effects, op)
-	if topics := c.s.largeTopics(); len(topics) > 0 && streamcmd.MayWait(topics, op, c.r.Buffered() == 0) {
-		e, op.Runs = e|pipeline.Exclusive, false
+	if c.waitsAlone(op.Command) {
+		e |= pipeline.Exclusive
 	}
 	conflict := c.deliveries.Polls.Delay(spec, args, e)
 	if !blocks(op) {

@@ -24,7 +24,7 @@ import (
 // forever is the timeout used for a blocking command whose timeout argument is 0 (no limit).
 const forever = 100 * 365 * 24 * time.Hour
 
-// leaderGrace is how much longer than its timeout a pop waits for the leader's response.
+// leaderGrace is how much longer than its timeout a blocking command waits for the leader's response.
 const leaderGrace = 100 * time.Millisecond
 
 // pushBackTimeout bounds the wait for the outcome of a pop or read whose client has left, and the push that returns a pop's elements.

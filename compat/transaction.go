@@ -210,9 +210,6 @@ func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipelin
 	if t.taken.Large() || t.bytes > pipeline.SmallBytes && e.Has(pipeline.Publishes) {
 		e |= pipeline.Exclusive
 	}
-	if t.namesBusyStream(c.s.largeTopics(), c.db) {
-		e |= pipeline.Exclusive
-	}
 	return e
 }
 

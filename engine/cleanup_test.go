@@ -177,14 +177,18 @@ func TestQueryFirstFoldsAnOverdueGroup(t *testing.T) {
 	}
 }
 
+// mustWait reports whether a leader would hold back a lone command on topic "t".
+func (l backlogLog) mustWait(c Command) bool {
+	h := l.e.Integrity().(*handle.Handle)
+	use, _ := UseOf(c)
+	return slices.Contains(h.BusyTopics(l.now.Cluster), "t") && h.MustWait(use, l.now.Cluster)
+}
+
 func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
 	l := openExpiringRetries(t)
 	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
 	l.apply(receive)
-	h, g := l.e.Integrity().(*handle.Handle), l.backlogGroup()
-	waits := func(c Command) bool {
-		return slices.Contains(h.BusyTopics(l.now.Cluster), "t") && h.MustWait(c.AppendTo(nil), "t", l.now.Cluster)
-	}
+	g, waits := l.backlogGroup(), l.mustWait
 	want(t, "a receive waits before the expiry", waits(receive), false)
 	l.pass(2 * time.Minute)
 	want(t, "a publish waits", waits(&Publish{Topic: "t", Messages: messages(time.Hour, "x")}), false)
@@ -289,14 +293,4 @@ func TestCleanupAmongRemovedMessagesTakesSteps(t *testing.T) {
 	}
 	l.do(&Purge{Topic: "t"})
 	want(t, "lost", l.lost(), "purged=3000")
-}
-
-func TestSettleDoesNotWaitPastItsLease(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{scanLimit: 400}, GroupSettings{})
-	_, receipts := l.fail(1000, time.Hour, -1)
-	l.do(&Settle{Topic: "t", Group: "g", Op: Extend, Visibility: time.Minute, Receipts: receipts[:1]})
-	ack := (&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: receipts[:1]}).AppendTo(nil)
-	for after, waits := range map[int64]bool{2000: true, 58_000: false, 61_000: true} {
-		want(t, fmt.Sprint("waits after ", after, " ms"), l.e.Integrity().(*handle.Handle).MustWait(ack, "t", l.now.Cluster+after), waits)
-	}
 }

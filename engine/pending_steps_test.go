@@ -9,7 +9,6 @@ import (
 	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/stream"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 )
@@ -187,44 +186,42 @@ func transactionOf(commands ...Command) *Exec {
 	return exec
 }
 
-func TestWhichStreamCommandsWaitForACleanup(t *testing.T) {
-	l, ids := openPending(t, feature.Level8, smallChunks)
-	l.do(&GroupSet{Topic: "t", Group: "small", Create: true})
-	l.beginReplay(0)
-	l.checkpoint()
-	l.close()
-	l.open()
-	h := l.e.Integrity().(*handle.Handle)
-	want(t, "busy after a restart", fmt.Sprint(h.BusyTopics(l.now.Cluster)), "[t]")
-	for c, waits := range map[Command]bool{
-		readAs("a", 1): true,
-		&StreamClaim{Key: "t", Group: "g", IDs: ids}:         true,
-		&StreamClaim{Key: "t", Group: "small", IDs: ids}:     false,
-		&StreamAck{Key: "t", Group: "g", IDs: ids}:           false,
-		&StreamGroup{Op: GroupSetID, Key: "t", Group: "g"}:   true,
-		&StreamGroup{Op: GroupDestroy, Key: "t", Group: "g"}: false,
-
-		transactionOf(readAs("a", 1)): true,
-		transactionOf(&StreamClaim{Key: "t", Group: "small"}, &StreamClaim{Key: "other", Group: "g"}): false,
-		transactionOf(&StreamAck{Key: "t", Group: "g", IDs: ids}, &StreamDelete{Key: "t", IDs: ids}):  false,
+func TestWhichCommandsWaitForALargeGroup(t *testing.T) {
+	cleaning, _ := openPending(t, feature.Level8, smallChunks)
+	cleaning.do(&GroupSet{Topic: "t", Group: "small", Create: true})
+	cleaning.beginReplay(0)
+	cleaning.checkpoint()
+	cleaning.close()
+	cleaning.open()
+	overdue := openBacklog(t, feature.Level8, Options{scanLimit: 400}, GroupSettings{})
+	overdue.fail(1000, time.Hour, -1)
+	overdue.pass(time.Minute)
+	for waits, commands := range map[[2]bool][]Command{
+		{true, true}: {
+			readAs("a", 1),
+			&StreamReadGroup{Group: "g", Streams: []StreamPosition{{Key: "other"}, {Key: "t"}}},
+			&Receive{Topic: "t", Group: "g"},
+			&StreamClaim{Key: "t", Group: "g"},
+			&StreamClaim{Key: "t", Group: "g", JustID: true, MinIdle: 1},
+			&StreamGroup{Op: GroupSetID, Key: "t", Group: "g"},
+			&Parked{Topic: "t", Group: "g"},
+			&Purge{Topic: "t"},
+		},
+		{false, true}: {&StreamTrim{Key: "t"}},
+		{false, false}: {
+			&StreamClaim{Key: "t", Group: "small"},
+			&StreamClaim{Key: "other", Group: "g", Consumer: "t"},
+			&StreamClaim{Key: "t", Group: "g", JustID: true},
+			&StreamAck{Key: "t", Group: "g"},
+			&StreamNack{Key: "t", Group: "g"},
+			&Settle{Topic: "t", Group: "g", Op: Extend},
+			&StreamGroup{Op: GroupDestroy, Key: "t", Group: "g"},
+			&TopicDelete{Topic: "t"},
+			transactionOf(readAs("a", 1)),
+		},
 	} {
-		want(t, fmt.Sprintf("%T waits", c), h.MustWait(c.AppendTo(nil), "t", l.now.Cluster), waits)
-	}
-}
-
-func TestStreamAckDoesNotWaitPastItsLease(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{scanLimit: 400}, GroupSettings{Visibility: time.Minute})
-	l.publishKeys(100, "")
-	ack := &StreamAck{Key: "t", Group: "g", IDs: []StreamID{l.do(readAs("a", 0)).Stream.Reads[0].Entries[0].ID}}
-	h := l.e.Integrity().(*handle.Handle)
-	scriptOn := func(key string) []byte { return (&Script{Request: codec.AppendBytes(nil, key)}).AppendTo(nil) }
-	want(t, "a new lease ends soon", h.LeaseEndsSoon(scriptOn("t"), l.now.Cluster), false)
-	want(t, "an old lease ends soon", h.LeaseEndsSoon(scriptOn("t"), l.now.Cluster+58_000), true)
-	want(t, "a lease of another key ends soon", h.LeaseEndsSoon(scriptOn("u"), l.now.Cluster+58_000), false)
-	l.fail(1000, time.Hour, -1)
-	for after, waits := range map[int64]bool{2000: true, 58_000: false} {
-		for _, c := range []Command{ack, transactionOf(readAs("a", 1), ack), &StreamClaim{Key: "t", Group: "g", IDs: ack.IDs}} {
-			want(t, fmt.Sprintf("%T waits after %d ms", c, after), h.MustWait(c.AppendTo(nil), "t", l.now.Cluster+after), waits)
+		for _, c := range commands {
+			want(t, fmt.Sprintf("%T %+[1]v waits for a cleanup and a fold", c), [2]bool{cleaning.mustWait(c), overdue.mustWait(c)}, waits)
 		}
 	}
 }

@@ -56,14 +56,8 @@ func (gs *Set) traitsOf(g *Group) (traits large.Traits) {
 	if g.Keyed() {
 		traits |= large.Keyed
 	}
-	if gs.MayCleanUp(g) {
-		traits |= large.Unacked
-	}
 	if gs.RestoresInSteps(g) {
 		traits |= large.Aside
-	}
-	if g.CleaningUp() || gs.large.unfolded.Load() && gs.Overdue(g, gs.Store.Stamp.Cluster) {
-		traits |= large.Busy
 	}
 	return traits
 }

@@ -2,16 +2,17 @@ package group
 
 import (
 	"runtime"
+	"slices"
 	"sync"
 
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 
-// A command folds its group to completion, because its result must not depend on how far a replica has got. So the leader holds it
-// back while that would take more than a step, and FoldLargeGroups does the work. Everything in this file is local to a node.
+// A command folds its group to completion, because its result must not depend on how far a replica has got. So the leader holds a lone
+// one back while that would take more than a step, and FoldLargeGroups does the work. Everything in this file is local to a node.
 
 // Overdue reports whether folding a group up to now would take more than a step.
 func (gs *Set) Overdue(g *Group, now int64) bool {
@@ -38,32 +39,6 @@ func (g *Group) chargeDue(h order.Timers, i int, holds func(order.Timer, *Lease,
 	}
 	return g.chargeDue(h, 2*i+2, holds, now, g.chargeDue(h, 2*i+1, holds, now, budget))
 }
-
-// LeaseMayEnd reports whether a lease on the message at off may end after from and by to. It reads no evicted chunk.
-func (g *Group) LeaseMayEnd(off uint64, from, to int64) bool {
-	l, c := g.Locate(off)
-	if l == nil {
-		return c != nil && c.Summary.leaseEnd != order.Never && min(c.Summary.leaseEnd, c.Summary.firstExpiry) <= to
-	}
-	end := min(l.deadline, l.expiry)
-	return l.Running() && from < end && end <= to
-}
-
-// LeaseOfIDMayEnd is LeaseMayEnd for a stream ID.
-func (g *Group) LeaseOfIDMayEnd(id proto.StreamID, from, to int64) bool {
-	k := g.chunkFor(id)
-	if k < 0 || g.Topic.Rewound() {
-		return g.Topic.Rewound()
-	}
-	if c := g.Chunks[g.order[k]]; c.Evicted() {
-		return g.LeaseMayEnd(c.Base, from, to)
-	}
-	off, l := g.FindID(id, from)
-	return l != nil && g.LeaseMayEnd(off, from, to)
-}
-
-// AnyLeaseMayEnd reports whether a lease that has not been folded may end by a time.
-func (g *Group) AnyLeaseMayEnd(by int64) bool { return g.leaseEnds.Due(by) }
 
 // FoldForSettle folds as much of an overdue group as the settlement of one lease depends on. That is its own entry, unless it holds
 // a concurrency key or the group may have no room for the error text.
@@ -93,9 +68,14 @@ func (gs *Set) BusyTopics(now int64) (topics []string) {
 	return topics
 }
 
-// FoldsOnAppend reports whether a publish to the group's topic may fold it.
-func (g *Group) FoldsOnAppend() bool {
-	return g.Keyed() || g.aside != nil || len(g.roster.foreign) > 0 || g.Topic.Settings.DropAcknowledged
+// MustWait reports whether a command uses a group that has steps left for which it waits. One that names no group uses all of its topic.
+func (gs *Set) MustWait(use trait.Use, at int64) bool {
+	return slices.ContainsFunc(gs.large.groups, func(g *Group) bool {
+		if use.Named && use.Group != g.Name || !use.Names(g.Topic.Name) {
+			return false
+		}
+		return use.Traits.Has(trait.WaitsForCleanup) && g.CleaningUp() || use.Traits.Has(trait.WaitsForFold) && gs.Overdue(g, at)
+	})
 }
 
 // FoldOverdue folds the overdue groups of a topic, or with "" of all, for a reader that would otherwise visit all their due entries.

@@ -1,22 +1,15 @@
 package handle
 
 import (
-	"slices"
-
 	"tercet.dev/tercet/engine/internal/group"
 	"tercet.dev/tercet/engine/internal/keyed"
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/internal/contract/large"
+	"tercet.dev/tercet/internal/contract/trait"
 )
 
 // expiryUnseenMax is the time, in ms, whose expired messages a receive may have to pass unprepared.
 const expiryUnseenMax = 100
-
-// settleMargin is how long, in ms, before the end of a lease its Settle stops waiting. It covers a slow entry and a resend.
-const settleMargin = 5000
-
-// leaseSearchMax bounds the groups that LeaseEndsSoon examines. It cannot look keys up, because a script's request is opaque.
-const leaseSearchMax = 10_000
 
 // LargeTopics implements large.Source.
 func (h *Handle) LargeTopics() large.Topics { return h.Shard.Groups.LargeTopics() }
@@ -31,70 +24,11 @@ func (h *Handle) BusyTopics(now int64) []string {
 	return h.Shard.Groups.BusyTopics(now)
 }
 
-// MustWait reports whether a command would have to finish a cleanup, or to fold a group of the topic that is overdue at a time.
-func (h *Handle) MustWait(command []byte, topic string, at int64) bool {
-	info, err := proto.Inspect(command)
-	if err != nil || info.Kind == proto.CmdTopicDelete || info.Kind == proto.CmdGroupDelete {
-		return false
-	}
-	uses := usesOf(command, &info, topic)
+// MustWait reports whether a command should wait for a group of its own that is cleaning up, or is overdue at a time.
+func (h *Handle) MustWait(use trait.Use, at int64) bool {
 	h.Shard.Store.Mu.RLock()
 	defer h.Shard.Store.Mu.RUnlock()
-	t := h.Shard.Topics.ByName[topic]
-	if t == nil || slices.ContainsFunc(uses, func(use groupUse) bool { return h.idNearDeadline(use.settles, at) }) {
-		return false
-	}
-	for _, g := range group.Of(t).ByInc { // map order does not matter
-		folds, cleans := needs(uses, g)
-		switch {
-		case !folds:
-		case info.Kind == proto.CmdSettle:
-			return h.Shard.Groups.Overdue(g, at) && !h.nearDeadline(command, g, at)
-		case cleans && g.CleaningUp(), h.Shard.Groups.Overdue(g, at):
-			return true
-		}
-	}
-	return false
-}
-
-// LeaseEndsSoon reports whether waiting could cost a script a lease in a topic that it names.
-func (h *Handle) LeaseEndsSoon(script []byte, now int64) bool {
-	h.Shard.Store.Mu.RLock()
-	defer h.Shard.Store.Mu.RUnlock()
-	left := leaseSearchMax
-	for name, t := range h.Shard.Topics.ByName { // map order does not matter
-		groups := group.Of(t).ByInc
-		if left -= max(len(groups), 1); left < 0 {
-			return true
-		}
-		for _, g := range groups {
-			if g.AnyLeaseMayEnd(now+settleMargin) && large.Names(script, name) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// idNearDeadline is nearDeadline for XACK and XCLAIM.
-func (h *Handle) idNearDeadline(s settled, arrived int64) bool {
-	g, _ := h.Shard.Groups.Find(s.key, s.group)
-	until := max(arrived, h.Shard.Store.Stamp.Cluster) + settleMargin
-	return g != nil && slices.ContainsFunc(s.ids, func(id proto.StreamID) bool { return g.LeaseOfIDMayEnd(id, arrived, until) })
-}
-
-// nearDeadline reports whether waiting could cost a Settle one of the leases that it had on arrival.
-func (h *Handle) nearDeadline(settle []byte, g *group.Group, arrived int64) bool {
-	_, r, _ := proto.OpenCommand(settle)
-	var v proto.SettleView
-	v.Parse(&r)
-	for range v.Count {
-		receipt := r.Receipt()
-		if g.LeaseMayEnd(receipt.Offset, arrived, max(arrived, h.Shard.Store.Stamp.Cluster)+settleMargin) {
-			return true
-		}
-	}
-	return false
+	return h.Shard.Groups.MustWait(use, at)
 }
 
 // MayCleanUp calls group.Set.MayCleanUp for the groups of a topic.
@@ -115,7 +49,8 @@ func (h *Handle) MayCleanUp(topic []byte) bool {
 func (h *Handle) Restoration(ref proto.GroupRef) proto.Command {
 	h.Shard.Store.Mu.RLock()
 	defer h.Shard.Store.Mu.RUnlock()
-	if g, _ := h.Shard.Groups.Find(ref.Topic, ref.Group); g != nil && !g.Keyed() && h.Shard.Groups.RestoresInSteps(g) {
+	gs := h.Shard.Groups
+	if g, _ := gs.Find(ref.Topic, ref.Group); g != nil && !g.Keyed() && !gs.Busy(g) && gs.RestoresInSteps(g) {
 		return &proto.Prepare{Topic: ref.Topic, Group: ref.Group, Restore: true}
 	}
 	return nil

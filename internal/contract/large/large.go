@@ -2,25 +2,14 @@
 // That is local to the node, and no result depends on it.
 package large
 
-import (
-	"bytes"
-
-	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/kv"
-)
-
 // Traits describe the large groups of a topic.
 type Traits uint8
 
 const (
 	// Keyed marks a group with an index of keys.
 	Keyed Traits = 1 << iota
-	// Unacked marks a group with more unacknowledged messages than one step should change.
-	Unacked
-	// Aside marks a group that has set that many aside.
+	// Aside marks a group that has set more messages aside than one step should restore.
 	Aside
-	// Busy marks a group for which the last log entry has left work.
-	Busy
 )
 
 // Topics has the topics with a large group. It is never changed.
@@ -35,19 +24,8 @@ type Source interface {
 // Has reports whether a topic has one of the traits.
 func (t Topics) Has(topic []byte, traits Traits) bool { return t[string(topic)]&traits != 0 }
 
-// NamedIn reports whether an encoded command names a topic with one of the traits.
-func (t Topics) NamedIn(command []byte, traits Traits) bool {
-	for topic, has := range t {
-		if has&traits != 0 && Names(command, topic) {
-			return true
-		}
-	}
-	return false
-}
-
-// Names reports whether an encoded command may have an argument that equals a topic's name. A script has it without the database.
-func Names(command []byte, topic string) bool {
-	var buf [128]byte
-	db, key := kv.Split(topic)
-	return bytes.Contains(command, codec.AppendBytes(buf[:0], topic)) || db != 0 && bytes.Contains(command, codec.AppendBytes(buf[:0], key))
+// Contains reports whether a topic has a large group.
+func (t Topics) Contains(topic string) bool {
+	_, ok := t[topic]
+	return ok
 }

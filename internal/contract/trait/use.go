@@ -28,6 +28,9 @@ func (u *Use) Topics(yield func(string) bool) {
 	u.AnyTopic(func(topic string) bool { return !yield(topic) })
 }
 
+// Names reports whether a topic is one of them.
+func (u *Use) Names(topic string) bool { return u.Topic == topic || slices.Contains(u.Others, topic) }
+
 // AnyTopic reports whether f holds for one of the topics.
 func (u *Use) AnyTopic(f func(string) bool) bool {
 	return f(u.Topic) || slices.ContainsFunc(u.Others, f)

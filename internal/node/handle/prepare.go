@@ -3,6 +3,7 @@ package handle
 import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/large"
+	"tercet.dev/tercet/internal/contract/trait"
 )
 
 // Indexes lets a leader hold back a command that would have to do much work on a large group or its index.
@@ -12,10 +13,8 @@ type Indexes interface {
 	BusyTopics(now int64) []string
 	// MayCleanUp reports whether a change to one of a topic's groups could continue in later log entries.
 	MayCleanUp(topic []byte) bool
-	// MustWait reports whether an encoded command, which arrived at a cluster time, should follow further log entries.
-	MustWait(command []byte, topic string, at int64) bool
-	// LeaseEndsSoon reports whether an encoded script, which may acknowledge any message, is too urgent to wait at a cluster time.
-	LeaseEndsSoon(script []byte, now int64) bool
+	// MustWait reports whether a command, which arrived at a cluster time, should follow further log entries.
+	MustWait(use trait.Use, at int64) bool
 	// Restoration returns nil if an XREADGROUP of a group may be proposed, and otherwise a command to apply first.
 	Restoration(engine.GroupRef) engine.Command
 	// Preparation returns nil if an encoded receive may be proposed, and otherwise a command to apply before asking again. now is

@@ -196,7 +196,7 @@ func (l *Leader) accept(o *command.Op) {
 // route passes a command to the script queue, a wait queue or the batcher.
 func (l *Leader) route(o *command.Op) {
 	if o.Is(trait.Script) {
-		l.enqueueScript(o)
+		l.scripts.Enqueue(o)
 		return
 	}
 	if l.refuseWait(o) != nil { // its entry shows whether it can be served at once
@@ -260,6 +260,7 @@ func (l *Leader) wait(o *command.Op) {
 	if o.PopKeys != nil {
 		l.placed(o, l.batcher.addPop(o))
 	} else {
+		l.noteBusyGroup(o)
 		l.placed(o, l.batcher.polls.Add(o))
 	}
 }
@@ -283,17 +284,22 @@ func (l *Leader) placed(o *command.Op, place longpoll.Placement) {
 }
 
 // foundNothing gives a receive an empty result, once a majority has confirmed that this node was the leader when it checked (decision 13).
+// A long poll that has waited for the steps of its group may have messages behind them, so its session sends it again.
 func (l *Leader) foundNothing(o *command.Op) {
 	if o.Dropped.Load() {
 		o.End(command.Outcome{Kind: command.StillWaiting})
 		return
 	}
+	l.noteBusyGroup(o)
 	l.env.Confirm(func(err error) {
-		if err != nil {
+		switch {
+		case err != nil:
 			o.EndAgain(false)
-			return
+		case o.PreparedUntil != 0:
+			o.End(command.Outcome{Kind: command.Deferred})
+		default:
+			o.End(command.Outcome{Kind: command.StillWaiting})
 		}
-		o.End(command.Outcome{Kind: command.StillWaiting})
 	})
 }
 

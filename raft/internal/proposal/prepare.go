@@ -7,7 +7,6 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/large"
-	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -19,7 +18,7 @@ const preparationMax = 2000
 // cleanupWaitMax is how much longer, in ms, a repeated attempt waits if it would finish a cleanup in one step.
 const cleanupWaitMax = 8000
 
-// A preparer keeps a command out of the log while its group or index has much work to do, which would hold up all topics. The entry gets
+// A preparer keeps a lone command out of the log while its group or index has much work to do, which would hold up all topics. The entry gets
 // one step of that work instead, after which the command is queued again. Only the batcher's goroutine calls it.
 type preparer struct {
 	indexes handle.Indexes // nil holds nothing back
@@ -52,23 +51,14 @@ func (p *preparer) beginEntry() {
 	}
 }
 
-// changesGroup reports whether a command may seek a group of its topic, or change the group's settings.
-func changesGroup(o *command.Op) bool {
-	return o.Kind == engine.CmdGroupSet || o.Kind == engine.CmdGroupOverride || o.Kind == seal.CommandKind
-}
+// stopsEarly reports whether a command that meets a cleanup in the log leaves it unfinished, and is repeated.
+func stopsEarly(o *command.Op) bool { return o.Is(trait.Leases) || !o.WaitUntil.IsZero() }
 
-// needsCleanGroup reports whether a command could not wait for a cleanup once it is in the log.
-func needsCleanGroup(o *command.Op) bool {
-	return changesGroup(o) || o.Kind == engine.CmdHold || o.Kind == engine.CmdParked ||
-		o.Is(trait.ChangesAnyGroup|trait.Multi) && o.Kind != engine.CmdStreamAck && o.WaitUntil.IsZero()
-}
-
-// uses reports whether a command may use the groups of a topic.
-func uses(o *command.Op, topic string) bool {
-	if o.Groups == nil && o.Is(trait.ChangesAnyGroup|trait.ChangesAnything) {
-		return large.Names(o.Bytes, topic)
-	}
-	return string(o.Topic) == topic || slices.ContainsFunc(o.Groups, func(g engine.GroupRef) bool { return g.Topic == topic })
+// useOf decodes a command, so it is only for the times when some group is busy.
+func useOf(o *command.Op) trait.Use {
+	c, _ := engine.DecodeCommand(o.Bytes) // Request.Inspect has validated it
+	use, _ := engine.UseOf(c)
+	return use
 }
 
 // mayReorder reports whether a command may change the delivery order of many keys.
@@ -78,7 +68,7 @@ func (p *preparer) mayReorder(o *command.Op) bool {
 
 // noteChange records a command that is being proposed, if it could begin a cleanup.
 func (p *preparer) noteChange(o *command.Op) {
-	if !changesGroup(o) || !p.indexes.MayCleanUp(o.Topic) {
+	if !o.Is(trait.BeginsCleanup) || !p.indexes.MayCleanUp(o.Topic) {
 		return
 	}
 	if p.changed == nil {
@@ -91,10 +81,13 @@ func (p *preparer) noteChange(o *command.Op) {
 
 // stepBefore returns the step for which a command must wait, or nil.
 func (p *preparer) stepBefore(o *command.Op) engine.Command {
-	for topic := range p.changed {
-		if needsCleanGroup(o) && uses(o, topic) {
-			return &engine.Tick{}
-		}
+	var use trait.Use
+	if len(p.changed)+len(p.busy) > 0 {
+		use = useOf(o)
+	}
+	changed := func(topic string) bool { return p.changed[topic] != 0 }
+	if use.Traits.Has(trait.WaitsForCleanup) && !stopsEarly(o) && use.AnyTopic(changed) {
+		return &engine.Tick{}
 	}
 	if step := p.restorationBefore(o); step != nil {
 		return step
@@ -107,18 +100,15 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 	arrived, first := p.now(), o.PreparedUntil == 0
 	// A repeated attempt cannot be deferred: only its entry can tell what an earlier one did.
 	late := !first && o.Repeat && arrived > o.PreparedUntil
-	if late && (!needsCleanGroup(o) || arrived > o.PreparedUntil+cleanupWaitMax) {
+	if late && (stopsEarly(o) || arrived > o.PreparedUntil+cleanupWaitMax) {
 		return nil
 	}
 	if !first {
 		arrived = o.PreparedUntil - preparationMax
 	}
-	for _, topic := range p.busy {
-		if uses(o, topic) && p.indexes.MustWait(o.Bytes, topic, arrived) {
-			return &engine.Tick{}
-		}
-	}
 	switch {
+	case slices.ContainsFunc(p.busy, use.Names) && p.indexes.MustWait(use, arrived):
+		return &engine.Tick{}
 	case !indexed, late:
 		return nil
 	case first:
@@ -133,7 +123,7 @@ func (p *preparer) restorationBefore(o *command.Op) engine.Command {
 		return nil
 	}
 	for _, ref := range o.Groups {
-		if p.large[ref.Topic]&(large.Aside|large.Busy) != large.Aside {
+		if p.large[ref.Topic]&large.Aside == 0 {
 			continue
 		}
 		if step := p.indexes.Restoration(ref); step != nil {
@@ -151,7 +141,7 @@ func (p *preparer) hold(o *command.Op) bool {
 	if p.mayReorder(o) {
 		p.reorders++
 	}
-	if o.Ordered || o.Urgent || o.PopKeys != nil || o.Is(trait.Commits) || o.Dropped.Load() {
+	if !o.Is(trait.Waits) || o.Ordered || o.Urgent || o.Dropped.Load() {
 		return false
 	}
 	step := p.stepBefore(o)
@@ -205,29 +195,15 @@ func (p *preparer) release(o *command.Op) {
 	}
 }
 
-// scriptWaits reports whether a script names a busy topic and can wait for it. Its leases are checked on arrival.
-func scriptWaits(indexes handle.Indexes, o *command.Op, now int64) bool {
-	return indexes.LargeTopics().NamedIn(o.Bytes, large.Busy) && (o.PreparedUntil != 0 || !indexes.LeaseEndsSoon(o.Bytes, now))
-}
-
-// enqueueScript queues a request for the script runner once the topics that it names are not busy. It waits for preparationMax at
-// most, because the script may not need the busy group.
-func (l *Leader) enqueueScript(o *command.Op) {
-	busy := scriptWaits(handle.Of(l.env.Engine), o, l.env.Clock.Cluster())
-	if busy && o.PreparedUntil == 0 {
-		o.PreparedUntil = l.env.Clock.Cluster() + preparationMax
-	}
-	if !busy || o.Dropped.Load() || l.env.Clock.Cluster() > o.PreparedUntil {
-		l.scripts.Enqueue(o)
+// noteBusyGroup sets PreparedUntil for a long poll that finds nothing while one of its groups has steps left.
+func (l *Leader) noteBusyGroup(o *command.Op) {
+	if o.Receive == nil || o.WaitUntil.IsZero() || o.Ordered {
 		return
 	}
-	l.Urge(&engine.Tick{}, func(applied bool) {
-		if applied {
-			l.enqueueScript(o)
-		} else {
-			o.EndAgain(false)
-		}
-	})
+	indexes, now := handle.Of(l.env.Engine), l.env.Clock.Cluster()
+	if len(indexes.BusyTopics(now)) > 0 && indexes.MustWait(useOf(o), now) {
+		o.PreparedUntil = now + preparationMax
+	}
 }
 
 // waitForIndex implements preparer.wait.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/large"
+	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -158,7 +158,7 @@ func TestReceiveDeliversBehindTrimmedRetries(t *testing.T) {
 
 func TestCommandsWaitForACleanup(t *testing.T) {
 	g := newGroup(t)
-	for topic, wait := range map[string]time.Duration{"at-once": 0, "long-poll": time.Minute} {
+	for topic, wait := range map[string]time.Duration{"at-once": 0, "long-poll": time.Minute, "short-poll": time.Microsecond} {
 		failMany(t, g.local, topic, 80)
 		lowered := do(t, g.local, &engine.GroupSet{Topic: topic, Group: "g", Settings: &engine.GroupSettings{MaxDeliveries: 5}}, 0)
 		seek := do(t, g.remote, &engine.GroupSet{Topic: topic, Group: "g", Seek: true}, 0)
@@ -175,25 +175,35 @@ type largeGroup struct {
 	busy []string
 }
 
-func (*largeGroup) LargeTopics() large.Topics           { return nil }
-func (*largeGroup) MayCleanUp(topic []byte) bool        { return string(topic) == "t" }
-func (g *largeGroup) BusyTopics(int64) []string         { return g.busy }
-func (*largeGroup) MustWait([]byte, string, int64) bool { return true }
+func (*largeGroup) LargeTopics() large.Topics      { return nil }
+func (*largeGroup) MayCleanUp(topic []byte) bool   { return string(topic) == "t" }
+func (g *largeGroup) BusyTopics(int64) []string    { return g.busy }
+func (*largeGroup) MustWait(trait.Use, int64) bool { return true }
 
 func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
-	for _, kind := range []engine.Kind{engine.CmdHold, engine.CmdGroupSet, engine.CmdGroupOverride, engine.CmdParked,
-		engine.CmdStreamReadGroup, engine.CmdStreamClaim, engine.CmdExec} {
-		g, now := &largeGroup{}, int64(0)
-		p := &preparer{indexes: g, now: func() int64 { return now }, enqueue: func(*command.Op) {}}
-		op := func(kind engine.Kind, topic string) *command.Op {
-			return &command.Op{Request: command.Request{Kind: kind, Topic: []byte(topic), Bytes: codec.AppendBytes(nil, topic)}, Repeat: true}
+	commands := func(topic string) []engine.Command {
+		return []engine.Command{
+			&engine.GroupSet{Topic: topic}, &engine.GroupOverride{Topic: topic}, &engine.Parked{Topic: topic, Op: engine.Drop},
+			&engine.Hold{Topic: topic, Visibility: time.Second, Publish: &engine.Publish{Topic: topic, Messages: make([]engine.NewMessage, 1)}},
+			&engine.StreamReadGroup{Streams: []engine.StreamPosition{{Key: topic}}}, &engine.StreamClaim{Key: topic},
 		}
-		for _, o := range []*command.Op{op(engine.CmdGroupSet, "t"), op(engine.CmdGroupSet, "small"), op(kind, "small")} {
+	}
+	op := func(i int, topic string) *command.Op {
+		o := &command.Op{Request: command.OwnRequest(commands(topic)[i]), Repeat: true}
+		if err := o.Inspect(); err != nil {
+			t.Fatal(i, err)
+		}
+		return o
+	}
+	for i, c := range commands("") {
+		g, now, kind := &largeGroup{}, int64(0), c.Kind()
+		p := &preparer{indexes: g, now: func() int64 { return now }, enqueue: func(*command.Op) {}}
+		for _, o := range []*command.Op{op(0, "t"), op(0, "small"), op(i, "small")} {
 			if held := p.hold(o); held {
 				t.Fatalf("command %v of topic %s waits", o.Kind, o.Topic)
 			}
 		}
-		o := op(kind, "t")
+		o := op(i, "t")
 		for ; now < 2*preparationMax; now += 500 {
 			p.beginEntry()
 			if held := p.hold(o); !held {
@@ -213,24 +223,6 @@ func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
 		p.beginEntry()
 		if held := p.hold(o); held {
 			t.Errorf("command %v waits after the cleanup", kind)
-		}
-	}
-}
-
-// busyTopics has two, and in "urgent" a lease is about to end.
-type busyTopics struct{ handle.Indexes }
-
-func (busyTopics) LargeTopics() large.Topics {
-	return large.Topics{"busy": large.Busy, "idle": large.Unacked}
-}
-
-func (busyTopics) LeaseEndsSoon(script []byte, _ int64) bool { return large.Names(script, "urgent") }
-
-func TestScriptDoesNotWaitPastALease(t *testing.T) {
-	for keys, want := range map[[2]string]bool{{"busy", "idle"}: true, {"busy", "urgent"}: false, {"idle", "small"}: false} {
-		script := codec.AppendBytes(codec.AppendBytes(nil, keys[0]), keys[1])
-		if got := scriptWaits(busyTopics{}, &command.Op{Request: command.Request{Bytes: script}}, 0); got != want {
-			t.Errorf("a script on %q waits: %t", keys, got)
 		}
 	}
 }

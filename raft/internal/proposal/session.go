@@ -138,6 +138,7 @@ type Call struct {
 	proposed bool // may have been proposed
 	isHeld   bool
 	deferred bool // has waited for a large group
+	stopped  bool // a long poll that was ended early
 	heldAt   time.Time
 	// abandoned is when the caller stopped waiting, or zero if it has not.
 	abandoned time.Time
@@ -595,9 +596,9 @@ func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out comm
 		s.holdLocked(c)
 	case command.Deferred:
 		switch {
-		case c.isHeld || c.proposed: // another leader may apply it under this number
+		case c.isHeld || c.proposed && c.waitUntil.IsZero(): // another leader may apply it under this number
 			s.holdLocked(c)
-		case !c.abandoned.IsZero():
+		case !c.abandoned.IsZero() || c.stopped:
 			s.endLocked(c, new(Reply), nil)
 		default:
 			s.deferAndUnlock(c)
@@ -710,6 +711,7 @@ func (s *Session) endWait(c *Call) {
 
 // endWaitLocked ends a long poll early. It returns the attempt that the caller must cancel, and the node that has it.
 func (s *Session) endWaitLocked(c *Call) (to engine.NodeID, o *command.Op) {
+	c.stopped = true
 	switch {
 	case c.isHeld && !c.proposed:
 		s.endLocked(c, new(Reply), nil)

@@ -107,8 +107,8 @@ const (
 	// StillWaiting: this attempt of a long poll or blocking pop timed out or was cancelled. Nothing was delivered, and no result is
 	// recorded under the command's sequence number.
 	StillWaiting
-	// Deferred: the command is still waiting for a large group, and was not proposed. The sender resends it under a new sequence number.
-	// It is sent from feature level 8 on.
+	// Deferred: the command is still waiting for a large group, and has had no effect. The sender resends it under a new sequence number,
+	// a long poll also after its time. It is sent from feature level 8 on.
 	Deferred
 )
 
