@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// Lowering the limit takes a log entry for every 25,000 retries, so the cleanup outlasts both reads' timeouts.
+// Lowering the limit takes a log entry for every 25,000 retries, so the cleanup outlasts a short timeout.
 func TestCleanupLosesNoWriteAndEmptiesNoRead(t *testing.T) {
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{Args: []string{"--emulate-sync", "100ms"}})
