@@ -69,6 +69,8 @@ type memoryQueue struct {
 	taken   map[uint64]bool
 	changed chan struct{}
 	full    bool
+	// leasedAt and extendedAt have the times of each offset's lease.
+	leasedAt, extendedAt map[uint64]time.Time
 }
 
 func (q *memoryQueue) publish(n int, body string) {
@@ -90,11 +92,15 @@ func (q *memoryQueue) Propose(ctx context.Context, p raft.Proposal) (r raft.Repl
 	q.mu.Lock()
 	take := func(off uint64) {
 		if !q.taken[off] {
-			q.taken[off] = true
+			q.taken[off], q.leasedAt[off], q.extendedAt[off] = true, time.Now(), time.Now()
 			r.Deliveries = append(r.Deliveries, q.delivery(off))
 		}
 	}
 	switch c := command.(type) {
+	case *engine.Settle:
+		if c.Op == engine.Extend {
+			q.extendedAt[c.Receipts[0].Offset] = time.Now()
+		}
 	case *engine.ReceiveID:
 		take(c.ID.Index)
 	case *engine.Receive:
@@ -128,7 +134,8 @@ func (q *memoryQueue) Query(_ context.Context, query engine.Query) (a engine.Ans
 			a.Refusal = &engine.Result{Code: errs.UnsettledLimit}
 		}
 	case engine.QueryGrant: // no handler extends its lease
-		a.Next, a.Story = 1, &engine.Story{Groups: []engine.GroupStory{{Count: 1}}}
+		length := q.extendedAt[query.From].Sub(q.leasedAt[query.From]) + leaseDefault*time.Second
+		a.Next, a.Story = 1, &engine.Story{Groups: []engine.GroupStory{{Count: 1, LeasedAt: -length.Milliseconds()}}}
 	}
 	return a, nil
 }
@@ -155,7 +162,8 @@ func (s *simulation) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func simulate(t *testing.T) *simulation {
-	s := &simulation{memoryQueue: &memoryQueue{taken: map[uint64]bool{}, changed: make(chan struct{})}, requests: make(chan string, 10_000)}
+	s := &simulation{memoryQueue: &memoryQueue{leasedAt: map[uint64]time.Time{}, extendedAt: map[uint64]time.Time{},
+		taken: map[uint64]bool{}, changed: make(chan struct{})}, requests: make(chan string, 10_000)}
 	s.d = &Dispatcher{backend: s.memoryQueue, log: hclog.NewNullLogger(), pool: pool{free: poolMax}, runners: map[string]*runner{}, stuckAfter: canaryGap}
 	d := s.d
 	d.life, d.end = context.WithCancel(context.Background())

@@ -401,6 +401,12 @@ func (t *ticket) stall(reason string) bool {
 	return e.stalled == 1
 }
 
+func (t *ticket) hasStalled() bool {
+	t.e.mu.Lock()
+	defer t.e.mu.Unlock()
+	return t.stalled
+}
+
 // handlerStarted records that a handler is working on the request's message. If the request is a probe or a test push (canary), this closes
 // the circuit breaker at once, because the response may take as long as the handler and would block all other messages.
 func (t *ticket) handlerStarted() {

@@ -30,6 +30,8 @@ type push struct {
 	// until is when the lease ends by this node's wall clock, which the endpoint can compare with its own. A virtual cluster clock may be
 	// days ahead.
 	until time.Time
+	// extended is set once the push has tried to extend the lease itself.
+	extended bool
 	// routing is set for a routing-only push: the request has no body, and the handler's receive by ID takes over the lease.
 	routing bool
 	// held is the number of bytes reserved in the memory budget for bodies.
@@ -60,6 +62,14 @@ func (p *push) run() {
 		refused, a = size, p.send()
 		p.d.metrics.observe(a)
 	}
+	holder := heldByPush
+	if a.noResponse || a.fromProxy {
+		holder = p.leaseHolder()
+	}
+	if a.fromProxy && holder == heldByHandler {
+		p.ticket.finish(outcome{verdict: served}, "") // as after a 2xx, the lease decides
+		return
+	}
 	delay, failure := max(sub.retryDelay(attempts(&p.delivery), p.delivery.Receipt.Offset), a.pause), a.reason
 	// After a successful push without a body, release the message in case the handler never fetched it. If the handler did fetch it with a
 	// receive by ID, the push's receipt is stale and the release has no effect.
@@ -70,7 +80,7 @@ func (p *push) run() {
 		p.runner.refusedSize.Store(int64(refused))
 	}
 	p.ticket.finish(a, failure)
-	if a.noResponse && p.handlerRunning() {
+	if holder != heldByPush {
 		return
 	}
 	// A successful response does not acknowledge the message. The SDK does that with its own request.
@@ -119,23 +129,49 @@ func (p *push) currentLease() (r engine.Receipt, left time.Duration, ok bool) {
 // by the handler. It covers the latency of the push's own extensions; handlers extend after ten seconds at the earliest.
 const extensionSlack = 5 * time.Second
 
-// handlerRunning reports whether a handler may still be working on the message without having responded. A failed request does not rule that out,
-// because this node or a proxy may have aborted it. The evidence is a lease that someone else has extended or taken over.
-func (p *push) handlerRunning() bool {
+// A leaseHolder says who is responsible for a pushed message.
+type leaseHolder uint8
+
+const (
+	// heldByPush: no handler has touched the lease.
+	heldByPush leaseHolder = iota
+	// heldByHandler: a handler has extended the lease, received the message by ID, or finished it.
+	heldByHandler
+	// holderUnknown: the lease has expired or cannot be read.
+	holderUnknown
+)
+
+func (p *push) leaseHolder() leaseHolder {
 	if p.d.life.Err() != nil {
-		return true
+		return holderUnknown
 	}
 	a, err := p.queryLease()
-	if err != nil || a.Next != p.delivery.Receipt.Epoch {
-		return true // assume that a handler is running if the query failed or the lease was taken over
-	}
-	if p.routing {
-		return false
+	switch {
+	case err != nil, a.Story == nil && p.ticket.hasStalled():
+		return holderUnknown
+	case a.Story == nil:
+		return heldByHandler
 	}
 	l := a.Story.Groups[0]
-	extended := time.Duration(l.LeasedUntil-l.LeasedAt)*time.Millisecond - p.until.Sub(p.begun)
-	return extended.Abs() > extensionSlack
+	switch {
+	case a.Next == 0 || l.Count != p.delivery.Count:
+		return holderUnknown
+	case l.State == engine.StateParked: // the last lease has expired, and a late result still counts
+		return holderUnknown
+	case a.Next != p.delivery.Receipt.Epoch:
+		return heldByHandler
+	case p.routing:
+		return heldByPush
+	}
+	moved := time.Duration(l.LeasedUntil-l.LeasedAt)*time.Millisecond - p.until.Sub(p.begun)
+	if moved == 0 || p.extended && moved.Abs() <= extensionSlack {
+		return heldByPush
+	}
+	return heldByHandler
 }
+
+// handlerRunning reports whether a handler may be working on the message although its request has failed.
+func (p *push) handlerRunning() bool { return p.leaseHolder() != heldByPush }
 
 // leaseEnded reports whether the push is known to have lost its lease.
 func (p *push) leaseEnded() bool {
@@ -356,6 +392,7 @@ func (p *push) keepLease(ctx context.Context) (stop func()) {
 
 // extend extends the push's lease, and reports whether the push still holds it. An unknown outcome counts as held until the next call.
 func (p *push) extend() bool {
+	p.extended = true
 	until := time.Now().Add(p.lease())
 	code, err := p.d.change(p.topic, p.runner.sub, p.delivery.Receipt, engine.Settle{Op: engine.Extend, Visibility: p.lease()})
 	if err == nil && code == errs.OK {

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestOnlyATrailingSlashRedirectIsFollowed(t *testing.T) {
@@ -38,6 +39,28 @@ func TestOnlyATrailingSlashRedirectIsFollowed(t *testing.T) {
 			if got := <-requests; got != "tokenbody" {
 				t.Errorf("%+v: the endpoint got %q", c, got)
 			}
+		}
+	}
+}
+
+func TestRecordedRedirectNamesItsTarget(t *testing.T) {
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Location", r.Header.Get("To"))
+		w.WriteHeader(http.StatusTemporaryRedirect)
+	}))
+	defer app.Close()
+	app.Client().CheckRedirect = onlyTrailingSlash
+	for location, want := range map[string]string{
+		"/login?token=secret": "HTTP 307: redirects are not followed (to /login)",
+		strings.Replace(app.URL, "//", "//me:secret@", 1) + "/sso#secret": "(to " + app.URL + "/sso)",
+		"?secret":     "are not followed",
+		"/%zz?secret": "/%zz",
+	} {
+		req, _ := http.NewRequest(http.MethodPost, app.URL+"/q", nil)
+		req.Header.Set("To", location)
+		res, err := app.Client().Do(req)
+		if got := classify(res, err, time.Now()).reason; !strings.HasSuffix(got, want) || strings.Contains(got, "secret") {
+			t.Errorf("%s: %s", location, got)
 		}
 	}
 }

@@ -163,8 +163,10 @@ type outcome struct {
 	kind string
 	// pause is the response's Retry-After.
 	pause time.Duration
-	// noResponse is set if there was no response, or a proxy timed out, so the handler may still be running.
+	// noResponse is set if there was no response, so the handler may still be running.
 	noResponse bool
+	// fromProxy is set if a proxy may have sent the response while the handler is still running.
+	fromProxy bool
 	// unreachable is set if no connection could be made, so that the message played no part in the failure.
 	unreachable bool
 	// tooLarge is set for a 413.
@@ -224,19 +226,36 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 		a.verdict = overloaded
 	case code >= 502 && code <= 504:
 		a.verdict = overloaded
-		a.noResponse = code == http.StatusGatewayTimeout
 	}
+	a.fromProxy = fromProxy(res)
 	if a.verdict == overloaded {
 		a.pause = retryAfter(res.Header.Get("Retry-After"), now)
 	}
 	a.reason = fmt.Sprintf("HTTP %d", res.StatusCode)
 	switch text := cmp.Or(a.handlerError, clean(head)); {
 	case res.StatusCode >= 300 && res.StatusCode < 400:
-		a.reason += ": redirects are not followed"
+		a.reason += ": redirects are not followed" + redirectTarget(res.Header.Get("Location"))
 	case text != "":
 		a.reason += ": " + text
 	}
 	return a
+}
+
+// fromProxy reports whether a response has a status with which proxies give up on a request, and no header that shows it to be deliberate.
+func fromProxy(res *http.Response) bool {
+	code := res.StatusCode
+	gaveUp := code >= 502 && code <= 504 || code >= 520 && code <= 524
+	return gaveUp && res.Header[errorHeader] == nil && res.Header["Retry-After"] == nil
+}
+
+// redirectTarget describes a Location without its user, query and fragment, which may hold credentials.
+func redirectTarget(location string) string {
+	u, err := url.Parse(location)
+	if err != nil || u.Host+u.Path == "" {
+		return ""
+	}
+	target := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path, RawPath: u.RawPath}
+	return " (to " + clean([]byte(target.String())) + ")"
 }
 
 // classifyError classifies a request that got no response. The reason includes the address but not the URL.
@@ -257,7 +276,8 @@ func classifyError(err error) outcome {
 	case isTimeout(err):
 		a.kind, a.reason = "timeout", clean([]byte(err.Error()))
 	default:
-		a.reason = clean([]byte(err.Error()))
+		text, _, _ := strings.Cut(err.Error(), "?") // net/http quotes a malformed Location
+		a.reason = clean([]byte(text))
 	}
 	return a
 }
