@@ -310,6 +310,11 @@ func (b *batch) send() (a outcome, results map[string]result) {
 	defer d.metrics.inflight.Dec()
 	res, err := http.do(req, func() bool { return false })
 	a, results = b.classify(res, err, now)
+	a.reason = b.runner.sub.hideHeaders(a.reason)
+	for id, r := range results {
+		r.reason = b.runner.sub.hideHeaders(r.reason)
+		results[id] = r
+	}
 	d.metrics.duration.Observe(time.Since(now).Seconds())
 	return a, results
 }

@@ -183,6 +183,8 @@ components:
         secret: {type: string, description: "whsec_ and base64 of 24 to 64 bytes. Returned only to the request that assigns it."}
         secretReused: {type: boolean, readOnly: true, description: An earlier subscription of the application had the same secret.}
         bearerToken: {type: string, writeOnly: true}
+        headers: {type: object, writeOnly: true, additionalProperties: {type: string}, description: Sent with each push.}
+        headerNames: {type: array, readOnly: true, items: {type: string}}
         clientCertificate: {type: string, description: PEM}
         clientKey: {type: string, writeOnly: true, description: PEM}
         caCertificate: {type: string, description: PEM}

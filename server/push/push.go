@@ -334,6 +334,7 @@ func (p *push) send() outcome {
 	defer d.metrics.inflight.Dec()
 	res, err := p.runner.http.do(req, p.handlerRunning)
 	a := classify(res, err, now)
+	a.reason, a.handlerError = sub.hideHeaders(a.reason), sub.hideHeaders(a.handlerError)
 	d.metrics.duration.Observe(time.Since(now).Seconds())
 	return a
 }

@@ -118,6 +118,9 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 func (e *event) signed(ctx context.Context, h http.Header, body []byte) (*http.Request, error) {
 	set := func(name, value string) { h[name] = []string{value} }
 	set("User-Agent", e.agent)
+	for name, value := range e.sub.Headers {
+		h.Set(name, value)
+	}
 	if e.sub.BearerToken != "" {
 		set("Authorization", "Bearer "+e.sub.BearerToken)
 	}

@@ -8,8 +8,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -73,6 +75,8 @@ type Subscription struct {
 	ClientCertificate string   `json:"clientCertificate,omitempty"`
 	ClientKey         string   `json:"clientKey,omitempty"`
 	CACertificate     string   `json:"caCertificate,omitempty"`
+	// Headers has lower-case names. Its values are secrets.
+	Headers map[string]string `json:"headers,omitempty"`
 	// CreatedAt and ChangedAt are Unix ms.
 	CreatedAt int64 `json:"createdAt"`
 	ChangedAt int64 `json:"changedAt"`
@@ -179,6 +183,11 @@ func fromWire(w *wire.Subscription, guard *Guard) (*Subscription, error) {
 	if len(s.BearerToken) > tokenBytesMax || !visible(s.BearerToken) {
 		problem("bearerToken must be at most %d visible characters", tokenBytesMax)
 	}
+	if w.Headers != nil {
+		if err := s.setHeaders(*w.Headers); err != nil {
+			problem("headers: %v", err)
+		}
+	}
 	if w.Secret != "" {
 		if _, err := secretKey(w.Secret); err != nil {
 			problem("secret: %v", err)
@@ -209,6 +218,9 @@ func (s *Subscription) toWire() wire.Subscription {
 	settings.Subscriptions().Copy(&w, s)
 	if s.RetryAfterMax > 0 {
 		w.RetryAfterMaxSeconds = new(s.RetryAfterMax)
+	}
+	if len(s.Headers) > 0 {
+		w.HeaderNames = new(slices.Sorted(maps.Keys(s.Headers)))
 	}
 	if s.BatchSize > 0 {
 		w.BatchSize = new(s.BatchSize)

@@ -17,6 +17,7 @@ type target struct {
 	InlineMax, BatchSize, ChangedAt                 int64
 	Paused, Retiring                                bool
 	Secrets                                         []Secret
+	Headers                                         map[string]string
 	Revision                                        uint64
 	asked                                           settings.Request
 }
@@ -26,7 +27,7 @@ func (s *Subscription) target() *target {
 		ID: s.ID, Topic: s.Topic, Group: s.Group, Deployment: s.Deployment, Type: s.Type, BearerToken: s.BearerToken,
 		RetryAfter: s.RetryAfter, RetryAfterMax: s.RetryAfterMax, Lease: s.Lease, Timeout: s.Timeout,
 		InlineMax: s.InlineMax, BatchSize: s.BatchSize, ChangedAt: s.ChangedAt, Paused: s.Paused, Secrets: s.Secrets, Revision: s.Revision,
-		Retiring: s.Retiring, asked: settings.RequestOf(s, s.BatchSize),
+		Retiring: s.Retiring, Headers: s.Headers, asked: settings.RequestOf(s, s.BatchSize),
 	}
 }
 

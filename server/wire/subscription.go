@@ -70,6 +70,9 @@ type Subscription struct {
 	SecretReused bool `json:"secretReused,omitempty"`
 	// BearerToken is sent in the Authorization header. Never shown.
 	BearerToken string `json:"bearerToken,omitempty"`
+	// Headers are sent with each push. Responses have only HeaderNames. Both are pointers so that Subscription stays comparable.
+	Headers     *map[string]string `json:"headers,omitempty"`
+	HeaderNames *[]string          `json:"headerNames,omitempty"`
 	// ClientCertificate and ClientKey (PEM) are presented to the endpoint. The key is never shown.
 	ClientCertificate string `json:"clientCertificate,omitempty"`
 	ClientKey         string `json:"clientKey,omitempty"`

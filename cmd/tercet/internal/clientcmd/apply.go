@@ -78,6 +78,7 @@ type manifestSubscription struct {
 	Settings             subscriptionSettingKeys `yaml:",inline"`
 	Secret               secret                  `yaml:"secret"`
 	BearerToken          secret                  `yaml:"bearerToken"`
+	Headers              manifestHeaders         `yaml:"headers"`
 	ClientCertificate    secret                  `yaml:"clientCertificate"`
 	ClientKey            secret                  `yaml:"clientKey"`
 	CACertificate        secret                  `yaml:"caCertificate"`
@@ -131,6 +132,7 @@ type manifestVercel struct {
 	RetryAfterMaxSeconds *int64                  `yaml:"retryAfterMaxSeconds"`
 	Start                string                  `yaml:"start"`
 	BearerToken          secret                  `yaml:"bearerToken"`
+	Headers              manifestHeaders         `yaml:"headers"`
 	Secret               secret                  `yaml:"secret"`
 	Settings             subscriptionSettingKeys `yaml:",inline"`
 }
@@ -228,6 +230,8 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 				invalid.Addf("%s:%d: %s: %w", file, v.from.line, v.name, err)
 			}
 		}
+		w.Headers, err = s.Headers.read(file, dir, getenv)
+		invalid.Add(err)
 		want.addRoutes(w.DeploymentID, "", w)
 		subs, want.subscriptionItems = append(subs, w), append(want.subscriptionItems, item)
 	}
@@ -247,7 +251,10 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		invalid.AddIf(err != nil, "%s:%d: bearerToken: %w", file, v.BearerToken.line, err)
 		signing, err := v.Secret.read(dir, getenv, userfile.Secret)
 		invalid.AddIf(err != nil, "%s:%d: secret: %w", file, v.Secret.line, err)
+		headers, err := v.Headers.read(file, dir, getenv)
+		invalid.Add(err)
 		for j := range more {
+			more[j].Headers = headers
 			more[j].BearerToken, more[j].Secret, more[j].RetryAfterMaxSeconds, more[j].Start = token, signing, v.RetryAfterMaxSeconds, v.Start
 			item.label = groupLabel(more[j].Topic, more[j].ConsumerGroup)
 			want.subscriptionItems = append(want.subscriptionItems, item)
@@ -366,6 +373,7 @@ func differences(a, b *wire.Subscription) []string {
 	add("timeoutSeconds", bound(a.TimeoutSeconds), bound(b.TimeoutSeconds))
 	add("paused", fmt.Sprint(a.Paused), fmt.Sprint(b.Paused))
 	add("retiring", fmt.Sprint(a.Retiring), fmt.Sprint(b.Retiring))
+	add("headers", headerNames(a), headerNames(b))
 	add("source", a.Source, b.Source)
 	if a.ClientCertificate != b.ClientCertificate {
 		out = append(out, "clientCertificate")

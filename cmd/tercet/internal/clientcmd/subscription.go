@@ -254,6 +254,7 @@ func showSubscription(w io.Writer, s *wire.Subscription) error {
 			rows = append(rows, []string{name, value})
 		}
 	}
+	add("headers", headerNames(s))
 	if s.RetryAfterMaxSeconds != nil {
 		add("retry after at most", seconds(s.RetryAfterMaxSeconds))
 	}
