@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/internal/application"
+	"tercet.dev/tercet/server/internal/planner"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
@@ -28,6 +29,8 @@ const recordPrefix = "~application/"
 type catalog struct {
 	subs    []*Subscription // sorted by ID
 	records []*application.Record
+	// guests caches planner.Routing.Guests.
+	guests map[*application.Deployment][]*planner.Subscription
 }
 
 // record returns an application's record, or nil.

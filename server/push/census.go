@@ -179,6 +179,10 @@ func (m member) describe(out *wire.DeploymentDrain, u *census.Usage, readable fu
 // workOf counts what keeps a deployment from retiring. That includes the messages of its subscriptions
 // that belong to no application.
 func (d *Dispatcher) workOf(ctx context.Context, c *catalog, m member) (left wire.DeploymentDrain, _ *census.Usage, _ error) {
+	hosted, err := d.hosted(ctx, c, m)
+	if err != nil {
+		return left, nil, err
+	}
 	page, err := d.census(ctx, true, m.ID)
 	if err != nil {
 		return left, nil, err
@@ -191,5 +195,6 @@ func (d *Dispatcher) workOf(ctx context.Context, c *catalog, m member) (left wir
 	}
 	u := &page.Usages[0]
 	left, err = v.drain(ctx, m.ID, v.subs, withOwed(v.groupsOf(v.subs...), u, m))
+	addHosted(&left, hosted, anyTopic)
 	return left, u, err
 }

@@ -135,7 +135,7 @@ func (d *Dispatcher) pushesBegun(ctx context.Context, subs []*Subscription) (n u
 
 // Drained reports how many of a deployment's messages its subscriptions have not finished, by group.
 // If it has none, it reports what the deployment has left that no subscription takes. A deployment of an
-// application also has those of polling groups.
+// application also has those of polling groups, and those of other deployments that are pushed to its URL.
 func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.DeploymentDrain, _ error) {
 	if !request.ValidName(deployment) {
 		return out, errs.New(errs.InvalidName, "a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", limits.NameBytesMax)
@@ -149,12 +149,17 @@ func (d *Dispatcher) Drained(ctx context.Context, deployment string) (out wire.D
 		return out, err
 	}
 	if members := c.membersWith(deployment); len(members) > 0 {
+		hosted, err := d.hosted(ctx, c, members...)
+		if err != nil {
+			return out, err
+		}
 		page, err := d.census(ctx, true, deployment)
 		if page == nil { // a cell that is down fails the count only if it has one of the subscriptions' topics
 			return out, err
 		}
 		out, err = v.drain(ctx, deployment, v.subs, withOwed(v.groupsOf(v.subs...), &page.Usages[0], members...))
-		members[0].describe(&out, &page.Usages[0], func(string) bool { return true })
+		members[0].describe(&out, &page.Usages[0], anyTopic)
+		addHosted(&out, hosted, anyTopic)
 		return out, err
 	}
 	if len(v.subs) > 0 {
@@ -250,12 +255,17 @@ func (d *Dispatcher) deployments(ctx context.Context, readable func(topic string
 		own, subscribed := groups[deployment]
 		u := cmp.Or(usages[deployment], new(census.Usage))
 		members := c.membersWith(deployment)
+		hosted, err := d.hosted(ctx, c, members...)
+		if err != nil {
+			return out, err
+		}
 		left, err := v.count(ctx, deployment, slices.DeleteFunc(withOwed(own, u, members...), func(g wire.DrainGroup) bool { return !readable(g.Topic) }))
 		if err != nil {
 			return out, err
 		}
 		if len(members) > 0 {
 			members[0].describe(&left, u, readable)
+			addHosted(&left, hosted, readable)
 		}
 		if deployment != "" && subscribed || !left.Drained || len(left.Unrouted) > 0 {
 			out.Deployments = append(out.Deployments, left)

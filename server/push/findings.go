@@ -61,7 +61,7 @@ func (d *Dispatcher) servePlan(call *server.Call) (int, any, error) {
 	}
 	read := d.newPlanReader(call.Context())
 	findings := c.routing(read.schedules()).Apply(m, after, read)
-	return http.StatusOK, wire.Plan{Findings: readable(call, append(findings, read.incomplete()...))}, nil
+	return http.StatusOK, wire.Plan{Findings: readable(call, append(findings, read.incomplete()...)), ErrorsCertain: true}, nil
 }
 
 func decodePlan(call *server.Call) (*wire.PlanRequest, error) {

@@ -250,9 +250,19 @@ components:
         retiring: {type: boolean}
         application: {type: string, description: The source of its manifest.}
         state: {type: string, enum: [active, retiring, retired]}
+        hosted:
+          type: array
+          description: The unfinished messages of other deployments that are pushed to this one's URL.
+          items: {$ref: "#/components/schemas/HostedMessages"}
         unrouted: {type: array, description: The messages that no group is owed., items: {$ref: "#/components/schemas/DrainGroup"}}
         groups: {type: array, items: {$ref: "#/components/schemas/DrainGroup"}}
         findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
+    HostedMessages:
+      type: object
+      required: [deploymentId, groups]
+      properties:
+        deploymentId: {type: string}
+        groups: {type: array, items: {$ref: "#/components/schemas/DrainGroup"}}
     DrainGroup:
       type: object
       required: [subscriptionId, topic, consumerGroup, delayed, ready, unsettled]
@@ -329,6 +339,7 @@ components:
       type: object
       required: [findings]
       properties:
+        errorsCertain: {type: boolean, description: The errors hold even if the plan is incomplete.}
         findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
     Finding:
       type: object

@@ -3,6 +3,7 @@ package push
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -17,10 +18,11 @@ const planTimeout = 5 * time.Second
 
 // A planReader implements planner.Reader, and remembers its first failure.
 type planReader struct {
-	d     *Dispatcher
-	ctx   context.Context
-	until time.Time
-	err   error
+	d        *Dispatcher
+	ctx      context.Context
+	until    time.Time
+	err      error
+	failures int
 }
 
 // newPlanReader leaves at least half of a request's time to its change.
@@ -40,11 +42,14 @@ func attempt[T any](r *planReader, read func(context.Context, Backend) (T, error
 	if err == nil {
 		result, err = read(ctx, allCells{r.d.backend})
 	}
-	if !missing(err) {
+	if err != nil && !missing(err) {
 		r.err = cmp.Or(r.err, err)
+		r.failures++
 	}
 	return result
 }
+
+func (r *planReader) Failures() int { return r.failures }
 
 // incomplete returns a finding if a read has failed.
 func (r *planReader) incomplete() []wire.Finding {
@@ -75,6 +80,9 @@ func (r *planReader) query(q engine.Query) engine.Answer {
 }
 
 func (r *planReader) Topics(pattern string) []string {
+	if !strings.HasSuffix(pattern, "*") {
+		return []string{pattern} // even when the time is up
+	}
 	return attempt(r, func(ctx context.Context, b Backend) ([]string, error) { return matches(ctx, b, pattern) })
 }
 

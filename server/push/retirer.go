@@ -119,7 +119,7 @@ func (r *retirer) examine(ctx context.Context, c *catalog, m member, w *watch, n
 		return 0, err
 	}
 	pushes := r.d.pushesBegun(ctx, m.subs)
-	if pushes != w.pushes || left.Drained != w.left.Drained || !slices.Equal(left.Groups, w.left.Groups) {
+	if pushes != w.pushes || left.Drained != w.left.Drained || !slices.Equal(left.AllGroups(), w.left.AllGroups()) {
 		w.changedAt = now
 	}
 	w.searchedAt, w.successors, w.left, w.pushes = now, successors, left, pushes

@@ -216,7 +216,7 @@ func (d *Dispatcher) serveDrain(c *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	out.Unrouted = slices.DeleteFunc(out.Unrouted, func(g wire.DrainGroup) bool { return c.Allows(readAccess, g.Topic) != nil })
-	for _, g := range out.Groups {
+	for _, g := range out.AllGroups() {
 		if c.Allows(readAccess, g.Topic) != nil {
 			return 0, nil, errs.New(errs.Forbidden, "the token needs the scope admin or monitor for every topic of the deployment") // do not reveal the topics' names
 		}

@@ -45,6 +45,8 @@ type PlanSchedule struct {
 // Plan is the response to POST /v1/plan.
 type Plan struct {
 	Findings []Finding `json:"findings"`
+	// ErrorsCertain is set if the errors hold even if the plan is incomplete. In release 0.7.0, a failed read could cause one.
+	ErrorsCertain bool `json:"errorsCertain,omitempty"`
 }
 
 // A Finding is one consequence of a change, or of a deployment's state, with its remedy.

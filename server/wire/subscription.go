@@ -1,6 +1,10 @@
 package wire
 
-import "tercet.dev/tercet/internal/settings"
+import (
+	"slices"
+
+	"tercet.dev/tercet/internal/settings"
+)
 
 // Subscription types, which select the format of a push.
 const (
@@ -167,8 +171,25 @@ type DeploymentDrain struct {
 	State       string `json:"state,omitempty"`
 	// Unrouted counts the messages that no group is owed, by topic. The named group counts their expiry as a loss.
 	Unrouted []DrainGroup `json:"unrouted,omitempty"`
+	// Hosted has the messages of other deployments that are pushed to this one's URL. It is not drained while there are any.
+	Hosted []HostedMessages `json:"hosted,omitempty"`
 	// Findings say what will become of the messages.
 	Findings []Finding `json:"findings,omitempty"`
+}
+
+// HostedMessages are the unfinished messages of a deployment that another one handles.
+type HostedMessages struct {
+	DeploymentID string       `json:"deploymentId"`
+	Groups       []DrainGroup `json:"groups"`
+}
+
+// AllGroups returns the groups with the deployment's own messages, and then those with hosted ones.
+func (d *DeploymentDrain) AllGroups() []DrainGroup {
+	groups := slices.Clone(d.Groups)
+	for _, h := range d.Hosted {
+		groups = append(groups, h.Groups...)
+	}
+	return groups
 }
 
 // Deployments is the response to GET /v1/deployments. An entry without an ID has the messages that no subscription of their group takes.

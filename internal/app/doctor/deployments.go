@@ -37,7 +37,7 @@ func checkDeployments(f *Facts, report report) string {
 
 // reportDeployment reports a deployment's counts. planned is false for a node of a release without the planner.
 func reportDeployment(d *wire.DeploymentDrain, planned bool, report report) {
-	name, left := cmp.Or(d.DeploymentID, "a deployment without a subscription"), wire.DescribeGroups(slices.Concat(d.Groups, d.Unrouted)...)
+	name, left := cmp.Or(d.DeploymentID, "a deployment without a subscription"), wire.DescribeGroups(slices.Concat(d.AllGroups(), d.Unrouted)...)
 	if d.State == wire.DeploymentRetired {
 		name += " is retired and"
 	} else if d.Retiring {

@@ -24,6 +24,8 @@ type Reader interface {
 	Overlap(topic, group, deployment string, o census.Overlap, from uint64) (count, next uint64)
 	// Unfinished returns the groups in which each deployment may have work.
 	Unfinished(deployments []string) map[string][]census.Group
+	// Failures counts the reads that have failed. No error may rest on the empty result of one.
+	Failures() int
 }
 
 // A change is a manifest, with the routing before and after it.
@@ -35,11 +37,14 @@ type change struct {
 	listed []*Subscription
 	// unfinished has the work of the application's pruned deployments.
 	unfinished map[string][]census.Group
+	// knowsSchedules is false if the stored schedules could not be read.
+	knowsSchedules bool
 }
 
 // Apply returns the consequences of a manifest. record is its application's record afterwards, and may be empty.
+// read must be the Reader that the routing's schedules came from.
 func (r *Routing) Apply(m *wire.PlanRequest, record *application.Record, read Reader) []wire.Finding {
-	c := &change{PlanRequest: m, read: read, before: r}
+	c := &change{PlanRequest: m, read: read, before: r, knowsSchedules: read.Failures() == 0}
 	for _, s := range m.Subscriptions {
 		c.listed = append(c.listed, &Subscription{PlanSubscription: s, Source: m.Source, listed: true})
 	}
@@ -59,7 +64,8 @@ func (r *Routing) Apply(m *wire.PlanRequest, record *application.Record, read Re
 		c.after.hosts[endpoint{m.Source, strings.TrimRight(url, "/")}] = record.Deployment(id)
 	}
 	// Repeats take the longest to count, so they get the time that is left.
-	others := slices.Concat(c.stranded(), c.unrouted(), c.ticks(), c.dropped(), c.shared(), c.secrets(), c.keepRunning())
+	others := slices.Concat(c.stranded(), c.skipped(), c.unrouted(), c.pinnedApart(), c.ticks(), c.dropped(),
+		c.shared(), c.secrets(), c.keepRunning())
 	return slices.Concat(c.sourceCollision(), c.repeats(), others)
 }
 
@@ -111,6 +117,12 @@ func (c *change) schedulesAfter() []wire.PlanSchedule {
 }
 
 func (c *change) owns(s *Subscription) bool { return s.Source == c.Source }
+
+// lacksGroup reports whether a group is known not to exist.
+func (c *change) lacksGroup(topic, group string) bool {
+	failures := c.read.Failures()
+	return c.read.Group(topic, group, "") == nil && c.read.Failures() == failures
+}
 
 // lists reports whether the manifest subscribes a group to a topic.
 func (c *change) lists(topic, group string) bool {

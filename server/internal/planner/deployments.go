@@ -105,6 +105,17 @@ func (r *Routing) Deployment(left *wire.DeploymentDrain) (findings []wire.Findin
 	if id == "" {
 		return findings
 	}
+	for _, h := range left.Hosted {
+		for _, g := range h.Groups {
+			f := groupFinding(wire.FindingKeepRunning, id, g)
+			f.Severity, f.Fix = wire.SeverityInfo, untilDrained(id, id)
+			f.Message = fmt.Sprintf("%s has yet to finish messages of %s: %s", id, name(h.DeploymentID), wire.DescribeGroups(g))
+			if g.Parked > 0 {
+				f.Fix += "; redrive or drop the dead letters"
+			}
+			findings = append(findings, f)
+		}
+	}
 	for _, s := range where(r.subs, func(s *Subscription) bool { return s.Source == app.Name && s.DeploymentID != id }) {
 		if d != nil && d.PrunedAt > 0 && r.host(s) == d && r.works(s) {
 			findings = appendNew(findings, stillPushed(s, id))

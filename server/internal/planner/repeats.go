@@ -173,7 +173,7 @@ func (c *change) repeatFix(s *Subscription, other, topic string) string {
 // skipFix says how a subscription can begin after a topic's stored messages.
 func (c *change) skipFix(s *Subscription, topic string) string {
 	if c.read.Group(topic, s.ConsumerGroup, "") == nil {
-		return "to skip the stored messages, add `start: end` before the first apply"
+		return "to skip the stored messages, add `start: end` for this apply only, because it also affects later routes"
 	}
 	return "to skip the stored messages, first run " + shell.Code("tercet group seek %s %s --at end", topic, label(s.ConsumerGroup))
 }

@@ -156,6 +156,17 @@ func (r *Routing) host(s *Subscription) *application.Deployment {
 	return nil
 }
 
+// Guests returns, for each deployment, the subscriptions of other deployments whose pushes its code gets.
+func (r *Routing) Guests() map[*application.Deployment][]*Subscription {
+	guests := map[*application.Deployment][]*Subscription{}
+	for _, s := range r.subs {
+		if host := r.host(s); host != nil && host.ID != s.DeploymentID && r.works(s) {
+			guests[host] = append(guests[host], s)
+		}
+	}
+	return guests
+}
+
 // omitted reports whether the last manifest of a subscription's deployment lacked it.
 func (r *Routing) omitted(s *Subscription) bool {
 	d := r.record(s.Source).Deployment(s.DeploymentID)

@@ -19,11 +19,12 @@ func (c *change) sourceCollision() []wire.Finding {
 			"if this is a different application, give its manifest a `source` of its own")}
 	}
 	current := where(c.before.subs, func(s *Subscription) bool { return c.owns(s) && !s.Retiring })
-	if c.Prune && len(current) > 0 && len(c.listed) > 0 && !slices.ContainsFunc(current, c.keepsTopic) {
+	continued := func(old *Subscription) bool { return c.keepsTopic(old) || c.keepsEndpoint(old) }
+	if c.Prune && len(current) > 0 && len(c.listed) > 0 && !slices.ContainsFunc(current, continued) {
 		return report(c.listed[0], "the manifest has none of its topics")
 	}
-	if _, prefix := preview.Of(c.Source); prefix != "" {
-		return nil // each deployment of a preview may have a new host and secret
+	if c.isPreview() {
+		return nil
 	}
 	for _, s := range where(c.listed, func(s *Subscription) bool { return s.DeploymentID == "" && s.Secret != "" }) {
 		for _, old := range current {
@@ -33,6 +34,22 @@ func (c *change) sourceCollision() []wire.Finding {
 		}
 	}
 	return nil
+}
+
+// isPreview reports whether the source is a preview's, each of whose deployments may have a new host and secret.
+func (c *change) isPreview() bool {
+	_, prefix := preview.Of(c.Source)
+	return prefix != ""
+}
+
+// keepsEndpoint reports whether the manifest has a stored subscription's host and secret, as far as a rollout keeps those.
+func (c *change) keepsEndpoint(old *Subscription) bool {
+	return slices.ContainsFunc(c.listed, func(s *Subscription) bool {
+		if urlHost(s) == urlHost(old) {
+			return s.Secret == "" || s.Secret == old.Secret || c.isPreview()
+		}
+		return (s.DeploymentID != "" || c.isPreview()) && s.Secret == old.Secret
+	})
 }
 
 // keepsTopic reports whether the manifest subscribes to any topic of a stored subscription.

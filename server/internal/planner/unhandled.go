@@ -3,6 +3,7 @@ package planner
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
@@ -56,7 +57,7 @@ func (c *change) leftBy(s *Subscription, topic string) wire.DrainGroup {
 			continue
 		}
 		g.Delayed = 0
-		if heir.Start != "end" || c.read.Group(topic, heir.ConsumerGroup, "") != nil {
+		if heir.Start != "end" || !c.lacksGroup(topic, heir.ConsumerGroup) {
 			g.Ready, g.Unsettled = 0, 0
 		}
 	}
@@ -106,9 +107,39 @@ func (c *change) unrouted() (findings []wire.Finding) {
 				f.Fix = "apply without --prune until every sender names the deployment " + pinned[0].DeploymentID
 			case len(pinned) > 0:
 				f.Message += ", whose route is pinned to " + pinned[0].DeploymentID
-				f.Fix = "if one service sends to the other, give both the same deploymentId, or give the consumer none"
+				f.Fix = servicesFix
 			}
 			findings = append(findings, f)
+		}
+	}
+	return findings
+}
+
+const servicesFix = "if one service sends to the other, give both the same deploymentId, or give the consumer none"
+
+// pinnedApart finds the pinned routes that miss the messages of another deployment of the manifest, which has its own route for the topic.
+func (c *change) pinnedApart() (findings []wire.Finding) {
+	for _, s := range where(c.listed, func(s *Subscription) bool { return s.DeploymentID != "" }) {
+		var senders []string
+		severity := wire.SeverityInfo // as long as all have the route, as versions of one service do
+		for _, other := range c.listed {
+			sender, topic := other.DeploymentID, s.Topic
+			if s.takes(other.Topic) {
+				topic = other.Topic
+			}
+			// An unpinned subscription stands for a sender only if it comes from a vercel entry.
+			if sender == s.DeploymentID || !other.takes(topic) || sender == "" && other.FileGroup == "" {
+				continue
+			}
+			senders = append(senders, name(sender))
+			if !c.after.reaches(topic, s.ConsumerGroup, sender) {
+				severity = wire.SeverityWarning
+			}
+		}
+		if len(senders) > 0 {
+			message := fmt.Sprintf("%s never gets the messages of %s in group %s",
+				s.DeploymentID, strings.Join(distinct(senders), ", "), label(s.ConsumerGroup))
+			findings = append(findings, s.finding(wire.FindingUnhandled, severity, message, servicesFix))
 		}
 	}
 	return findings
@@ -123,7 +154,8 @@ func (c *change) ticks() (findings []wire.Finding) {
 		}
 		if !c.after.serves(s.Topic, s.DeploymentID) {
 			f := c.after.unservedTicks(s)
-			if pushed && !s.Paused && (c.before.serves(s.Topic, s.DeploymentID) || !slices.Contains(c.before.schedules, s)) {
+			added := c.knowsSchedules && !slices.Contains(c.before.schedules, s)
+			if pushed && !s.Paused && (added || c.before.serves(s.Topic, s.DeploymentID)) {
 				f.Severity = wire.SeverityError
 			}
 			findings = append(findings, f)
@@ -188,9 +220,13 @@ func (c *change) exhausted(s *Subscription) (n uint64) {
 
 // secrets reports the first subscription whose signing secret changes.
 func (c *change) secrets() []wire.Finding {
+	severity := wire.SeverityWarning
+	if c.isPreview() {
+		severity = wire.SeverityInfo
+	}
 	for _, s := range c.listed {
 		if old := c.before.byKey[s.key()]; old != nil && c.owns(old) && s.Secret != "" && s.Secret != old.Secret {
-			return []wire.Finding{s.finding(wire.FindingSecret, wire.SeverityWarning,
+			return []wire.Finding{s.finding(wire.FindingSecret, severity,
 				"the secret changes, and pushes are also signed with the old one for 24 hours",
 				"give the application the new secret within that time")}
 		}

@@ -40,6 +40,8 @@ type deployment struct {
 	subscriptions      map[string]address
 	// busy is when it last published or had work, or was pruned.
 	busy time.Duration
+	// hosting is when another deployment last had work that is pushed to its host.
+	hosting time.Duration
 }
 
 // The states of a message. The last two are reasons of losses.
@@ -155,6 +157,15 @@ func (m *model) hasWork(d *deployment, topics ...string) bool {
 	})
 }
 
+func (m *model) lastAppliedAt(host int) *deployment {
+	for _, d := range slices.Backward(m.deployments) {
+		if d.release.host == host {
+			return d
+		}
+	}
+	return nil
+}
+
 // settle does everything that is due now.
 func (m *model) settle() {
 	for _, d := range m.deployments {
@@ -166,6 +177,11 @@ func (m *model) settle() {
 		}
 		if m.hasWork(d) {
 			d.busy = m.now
+		}
+		for topic, to := range d.subscriptions {
+			if host := m.lastAppliedAt(to.host); host != nil && host != d && m.hasWork(d, topic) {
+				host.hosting = m.now
+			}
 		}
 	}
 	for _, x := range m.messages {

@@ -333,13 +333,13 @@ func (m *month) compareSubscriptions() error {
 		}
 		switch quiet := m.now - d.busy; {
 		case d.pruned && len(want) > 0 && len(got) == 0 && quiet >= quietPeriod:
-			if clear(d.subscriptions); quiet < day {
+			if clear(d.subscriptions); quiet < day && d.hosting < m.now {
 				m.cli("subscription drain " + d.id)
 			}
 			m.seen["retired"]++
 		case !maps.Equal(got, want):
 			return fmt.Errorf("%q has been quiet for %v and has the subscriptions %v, want %v", d.id, quiet, got, want)
-		case d.pruned && len(got) > 0 && quiet > retireSlack:
+		case d.pruned && len(got) > 0 && min(quiet, m.now-d.hosting) > retireSlack:
 			return fmt.Errorf("%s has not retired after %v", d.id, quiet)
 		}
 	}

@@ -48,14 +48,14 @@ func fetchPlan(ctx context.Context, cl *client.Client, r wire.PlanRequest, warn 
 	return plan, err == nil
 }
 
-// announce prints the manifest's consequences. With strict, it returns an error if a complete plan repeats or strands messages.
+// announce prints the manifest's consequences. With strict, it returns an error if the plan is known to repeat or strand messages.
 func (p *planner) announce(ctx context.Context, strict bool) error {
 	plan, ok := fetchPlan(ctx, p.cl, p.planRequest(), p.warn)
 	if !ok && p.prune {
 		p.warn("keep a retiring deployment running until its requests have ended and `tercet subscription drain DEPLOYMENT` succeeds")
 	}
 	if !ok || slices.ContainsFunc(plan.Findings, func(f wire.Finding) bool { return f.Kind == wire.FindingIncomplete }) {
-		strict = false // a failed read can itself produce a finding
+		strict = strict && plan.ErrorsCertain
 		p.unplanned = true
 		p.warnOfRenames()
 	}

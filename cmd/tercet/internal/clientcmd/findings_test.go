@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
@@ -301,18 +302,22 @@ func TestPlanThatIsMissingWarnsAndProceeds(t *testing.T) {
 	s.prints("schedule create own --topic orders --cron @daily", "the plan is incomplete")
 }
 
-func TestPlanWithAFailedReadWarnsAndProceeds(t *testing.T) {
+func TestPlanWithAFailedRead(t *testing.T) {
 	s := newSite(t)
+	var certain atomic.Bool
 	node, _ := url.Parse(s.url)
 	s.url = serveApp(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/plan" {
-			fmt.Fprint(w, `{"findings": [{"kind": "unhandled", "severity": "error", "message": "no ticks"}, {"kind": "incomplete"}]}`)
+			fmt.Fprintf(w, `{"findings": [{"kind": "unhandled", "severity": "error", "message": "no ticks"}, {"kind": "incomplete"}],
+				"errorsCertain": %t}`, certain.Load())
 			return
 		}
 		r.Close = true
 		httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)
 	})
 	s.apply(s.manifest("a", "null", "orders"), "--prune", true, "WARNING: no ticks", "1 created")
+	certain.Store(true)
+	s.apply(s.manifest("a", "null", "orders"), "--prune", false, "REFUSED: no ticks")
 }
 
 func TestPlanOfTwoApplicationsWithOneSource(t *testing.T) {
@@ -443,4 +448,73 @@ func TestPrintedKeepGroupsCanBePasted(t *testing.T) {
 	const keep = `keepGroups: {api/billing.js: "api/a,b.js"}`
 	s.refuses(s.manifest("a", "null", "billing"), keep)
 	s.passes(s.manifest("a", "null", "billing") + "  " + keep)
+}
+
+func TestPlanOfStartAtTheEnd(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "null", "orders"))
+	s.order("")
+	s.refuses(s.manifest("a", "null", "billing"), "`start: end` for this apply only")
+	s.passes(s.manifest("a", "null", "billing")+"  start: end", "skips 1 stored message")
+
+	const trigger = `"api/%s.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": %q}]}`
+	entry := func(triggers ...string) string {
+		return fmt.Sprintf("- file: %s\n  app: %s/a\n", clitest.File(t, `{"functions": {`+strings.Join(triggers, ",")+"}}"), s.app)
+	}
+	const head, fromEnd = "source: shop\nstrict: true\nvercel:\n", "  start: end\n"
+	billing, mail := fmt.Sprintf(trigger, "billing", "orders"), fmt.Sprintf(trigger, "mail", "mail")
+	s.must("send", "mail", "m", "--delay", "1h")
+	s.apply(head+entry(billing, mail)+fromEnd, "--prune --dry-run", true)
+	s.must("send", "mail", "m")
+	s.must("send", "mail", "m")
+	s.refuses(head+entry(billing, mail)+fromEnd, "api/mail.js skips 2 stored messages", "remove `start: end`")
+	s.refuses(head+entry(mail)+fromEnd, "skips 2 stored messages")
+	s.apply(head+entry(billing)+entry(mail)+fromEnd, "--prune --dry-run", true, "note: ", "skips 2 stored messages")
+	s.passes(head + entry(billing, mail))
+	s.awaitGroup("mail", "api_Smail_Djs", func(g wire.Group) bool { return g.Acknowledged == 2 })
+}
+
+func TestPlanOfTwoPinnedServicesOnATopic(t *testing.T) {
+	s := newSite(t)
+	web := s.manifest("web", "w1", "audit")
+	s.apply(web+s.entry("worker", "k1", "orders"), "--dry-run", true, "WARNING",
+		"k1 never gets the messages of w1 in group api/orders.js", "w1 never gets the messages of k1", "the same deploymentId")
+	s.apply(web+s.entry("worker", "null", "orders"), "--dry-run", true, "w1 never gets the messages of the unpinned deployment")
+	if said := s.apply(web+s.entry("worker", "w1", "orders"), "--dry-run", true); strings.Contains(said, "never gets") {
+		t.Error(said)
+	}
+	s.passes(web+s.entry("canary", "w2", "audit"), "w2 never gets the messages of w1")
+}
+
+func TestDrainCountsWhatIsDueAtTheDeploymentsURL(t *testing.T) {
+	s := newSite(t)
+	j := newJob(t, s.url)
+	s.passes(s.manifest("blue", "d1", "orders"))
+	s.order("--deployment d1 --delay 72h")
+	s.passes(s.manifest("green", "d2", "orders"))
+	s.passes(s.manifest("blue", "d3", "orders"))
+	j.run(cli.ExitPrecondition, "subscription drain d3", "d3 has yet to finish messages of d1: 1 delayed")
+	s.passes(s.manifest("green", "d4", "orders"))
+	j.run(0, "subscription drain d2", "nothing is left")
+	s.passMinutes(71 * 60)
+	j.run(cli.ExitPrecondition, "subscription drain d3", "1 delayed")
+	s.prints("doctor", "d3 is retiring and has 1 delayed")
+	s.order("--deployment d3") // as the handler of d1's message might
+	s.passMinutes(90)
+	s.awaitGroup("orders", "api_Sorders_Djs", func(g wire.Group) bool { return g.Acknowledged == 2 })
+	j.run(0, "subscription drain d3", "nothing is left")
+}
+
+func TestPlanOfAChangedOnlyTopic(t *testing.T) {
+	s, other := newSite(t), serveApp(t, http.NotFound)
+	manifest := func(topic, app, more string) string {
+		return fmt.Sprintf("source: web\nstrict: true\nsubscriptions: [{topic: %s, consumerGroup: g, url: %q, %s}]", topic, app, more)
+	}
+	secret := "secret: whsec_" + strings.Repeat("a", 32)
+	s.passes(manifest("orders", s.app, secret))
+	s.refuses(manifest("mail", s.app, "secret: whsec_"+strings.Repeat("b", 32)), "none of its topics")
+	s.refuses(manifest("mail", other, "deploymentId: d1"), "none of its topics")
+	s.apply(manifest("mail", other, "deploymentId: d1, "+secret), "--prune --dry-run", true)
+	s.apply(manifest("mail", s.app, ""), "--prune --dry-run", true)
+	s.apply(manifest("mail", s.app, secret), "--prune", true, "1 created, 0 changed, 1 deleted")
 }

@@ -387,8 +387,8 @@ func (a *app) subscriptionDrain() *cobra.Command {
 undelivered, unacknowledged and parked. The exit code is 4 while any remain. It is safe to stop a deployment
 once nothing publishes to it and none remain. --wait ends early if only dead letters remain.
 
-For a deployment from a manifest with a source, polling groups count too, and the exit code is 0 once it has
-retired.`,
+For a deployment from a manifest with a source, polling groups count too, as do other deployments' messages
+that are pushed to its URL. Its own no longer count once it has retired.`,
 		Example: cli.Examples(`
 			tercet subscription drain dpl_1
 			tercet subscription drain dpl_1 -o json | jq .groups
@@ -397,7 +397,7 @@ retired.`,
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			until := time.Now().Add(wait)
 			d, err := cl.DrainDeployment(ctx, args[0])
-			for err == nil && !d.Drained && !onlyParked(&d) && d.State != wire.DeploymentRetired && time.Now().Before(until) {
+			for err == nil && !d.Drained && !onlyParked(&d) && !unneeded(&d) && time.Now().Before(until) {
 				if !syncutil.Sleep(ctx, time.Second) {
 					return context.Cause(ctx)
 				}
@@ -415,14 +415,14 @@ retired.`,
 					return err
 				}
 				rows := [][]string{{"TOPIC", "GROUP", "DELAYED", "NEVER DELIVERED", "NOT ACKNOWLEDGED", "PARKED"}}
-				for _, g := range d.Groups {
+				for _, g := range d.AllGroups() {
 					rows = append(rows, []string{g.Topic, routefile.Label(g.ConsumerGroup),
 						strconv.FormatUint(g.Delayed, 10), strconv.FormatUint(g.Ready, 10), strconv.FormatUint(g.Unsettled, 10), strconv.FormatUint(g.Parked, 10)})
 				}
 				return cli.Table(w, rows)
 			})
 			a.showFindings(d.Findings)
-			if d.State == wire.DeploymentRetired {
+			if unneeded(&d) {
 				a.Note("%s has retired", args[0])
 			} else if err == nil && !d.Drained {
 				err = cli.WithExit(cli.ExitPrecondition, errNotDrained)
@@ -444,8 +444,14 @@ func retired(before, after *wire.DeploymentDrain) bool {
 	})
 }
 
+// unneeded reports whether a deployment has retired, and no message of another is due at its URL.
+func unneeded(d *wire.DeploymentDrain) bool {
+	return d.State == wire.DeploymentRetired && len(d.Hosted) == 0
+}
+
 func onlyParked(d *wire.DeploymentDrain) bool {
-	return len(d.Groups) > 0 && !slices.ContainsFunc(d.Groups, func(g wire.DrainGroup) bool { return g.Delayed+g.Ready+g.Unsettled > 0 })
+	groups := d.AllGroups()
+	return len(groups) > 0 && !slices.ContainsFunc(groups, func(g wire.DrainGroup) bool { return g.Delayed+g.Ready+g.Unsettled > 0 })
 }
 
 // isNotFound reports an answer that says there is no such thing.
