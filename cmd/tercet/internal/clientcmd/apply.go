@@ -130,6 +130,7 @@ type manifestVercel struct {
 	KeepGroups           map[string]string       `yaml:"keepGroups"`
 	DeploymentID         string                  `yaml:"deploymentId"`
 	RetryAfterMaxSeconds *int64                  `yaml:"retryAfterMaxSeconds"`
+	LeaseSeconds         *int64                  `yaml:"leaseSeconds"`
 	Start                string                  `yaml:"start"`
 	BearerToken          secret                  `yaml:"bearerToken"`
 	Headers              manifestHeaders         `yaml:"headers"`
@@ -254,7 +255,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		headers, err := v.Headers.read(file, dir, getenv)
 		invalid.Add(err)
 		for j := range more {
-			more[j].Headers = headers
+			more[j].Headers, more[j].LeaseSeconds = headers, v.LeaseSeconds
 			more[j].BearerToken, more[j].Secret, more[j].RetryAfterMaxSeconds, more[j].Start = token, signing, v.RetryAfterMaxSeconds, v.Start
 			item.label = groupLabel(more[j].Topic, more[j].ConsumerGroup)
 			want.subscriptionItems = append(want.subscriptionItems, item)

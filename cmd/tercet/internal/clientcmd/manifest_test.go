@@ -161,3 +161,9 @@ func TestScheduleRunCountsAgainstTheTokensQuota(t *testing.T) {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
 }
+
+func TestVercelEntrySetsTheLease(t *testing.T) {
+	s := newSite(t)
+	s.passes(s.manifest("a", "null", "orders") + "  leaseSeconds: 30")
+	s.prints("subscription list -o json", `"leaseSeconds":30`)
+}
