@@ -166,8 +166,9 @@ groups:
           summary: "More than 1 % of HTTP requests fail as unavailable or with an unknown outcome."
           runbook_url: docs/monitoring.md#tercetrequesterrors
 
+      # The alerts on groups and pushes leave out previews, which are often stopped.
       - alert: TercetGroupBehind
-        expr: time() - min by (cluster, topic, group) (tercet_group_oldest_message_timestamp_seconds > 0) > 900
+        expr: time() - min by (cluster, topic, group) (tercet_group_oldest_message_timestamp_seconds{topic!~"preview__.*"} > 0) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -175,7 +176,7 @@ groups:
           runbook_url: docs/monitoring.md#tercetgroupbehind
 
       - alert: TercetDeadLetters
-        expr: max by (cluster, topic, group) (delta(tercet_group_messages{state="parked"}[15m])) > 0
+        expr: max by (cluster, topic, group) (delta(tercet_group_messages{state="parked", topic!~"preview__.*"}[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has new dead letters."
@@ -183,7 +184,7 @@ groups:
 
       # Three days cover a weekend.
       - alert: TercetDeadLettersExpiring
-        expr: min by (cluster, topic, group) (tercet_group_parked_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+        expr: min by (cluster, topic, group) (tercet_group_parked_expiry_timestamp_seconds{topic!~"preview__.*"} > 0) - time() < 3 * 86400
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -191,7 +192,7 @@ groups:
           runbook_url: docs/monitoring.md#tercetdeadlettersexpiring
 
       - alert: TercetDeadLetterLimit
-        expr: max by (cluster, topic, group) (tercet_group_parked_undelivered_ratio) >= 0.8
+        expr: max by (cluster, topic, group) (tercet_group_parked_undelivered_ratio{topic!~"preview__.*"}) >= 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -199,14 +200,19 @@ groups:
           runbook_url: docs/monitoring.md#tercetdeadletterlimit
 
       - alert: TercetMessagesLost
-        expr: max by (cluster, topic, group, reason) (increase(tercet_group_lost_total{reason!~"purged|skipped|dropped"}[15m])) > 0
+        expr: >-
+          max by (cluster, topic, group, reason)
+          (increase(tercet_group_lost_total{reason!~"purged|skipped|dropped", topic!~"preview__.*"}[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has lost messages: {{ $labels.reason }}."
           runbook_url: docs/monitoring.md#tercetmessageslost
 
       - alert: TercetPushFailing
-        expr: sum by (cluster) (tercet_push_subscriptions{state=~"failing|blocked"}) > 0
+        expr: >-
+          sum by (cluster) (
+            tercet_push_subscriptions{state=~"failing|blocked"} - (tercet_push_preview_subscriptions or 0 * tercet_push_subscriptions)
+          ) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

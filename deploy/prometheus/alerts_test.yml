@@ -241,6 +241,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tercet_group_oldest_message_timestamp_seconds{topic="t",group="g"}', values: 0x10 600x60}
+      - {series: 'tercet_group_oldest_message_timestamp_seconds{topic="preview__a__t",group="g"}', values: 0x10 600x60}
       - {series: 'tercet_group_oldest_message_timestamp_seconds{topic="t",group="empty"}', values: 0x70}
     alert_rule_test:
       - {alertname: TercetGroupBehind, eval_time: 10m}
@@ -255,6 +256,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tercet_group_messages{topic="t",group="g",state="parked"}', values: 4x50 5x20}
+      - {series: 'tercet_group_messages{topic="preview__a__t",group="g",state="parked"}', values: 4x50 5x20}
     alert_rule_test:
       - {alertname: TercetDeadLetters, eval_time: 10m}
       - alertname: TercetDeadLetters
@@ -268,6 +270,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tercet_group_lost_total{topic="t",group="g",reason="max_deliveries"}', values: 4x50 204x40}
+      - {series: 'tercet_group_lost_total{topic="preview__a__t",group="g",reason="max_deliveries"}', values: 4x50 204x40}
       - {series: 'tercet_group_lost_total{topic="t",group="g",reason="purged"}', values: 0x50 900x40}
     alert_rule_test:
       - {alertname: TercetMessagesLost, eval_time: 10m}
@@ -283,6 +286,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tercet_group_parked_undelivered_ratio{topic="t",group="g"}', values: 0.7x20 0.8x50}
+      - {series: 'tercet_group_parked_undelivered_ratio{topic="preview__a__t",group="g"}', values: 0.7x20 0.8x50}
     alert_rule_test:
       - {alertname: TercetDeadLetterLimit, eval_time: 10m}
       - alertname: TercetDeadLetterLimit
@@ -297,6 +301,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tercet_group_parked_expiry_timestamp_seconds{topic="t",group="g"}', values: 261000x70 0x20}
+      - {series: 'tercet_group_parked_expiry_timestamp_seconds{topic="preview__a__t",group="g"}', values: 261000x70 0x20}
     alert_rule_test:
       - {alertname: TercetDeadLettersExpiring, eval_time: 20m}
       - alertname: TercetDeadLettersExpiring
@@ -311,6 +316,8 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tercet_push_subscriptions{cluster="c",state="failing"}', values: 0x10 1x60}
+      - {series: 'tercet_push_subscriptions{cluster="d",state="failing"}', values: 1x70}
+      - {series: 'tercet_push_preview_subscriptions{cluster="d",state="failing"}', values: 1x70}
       - {series: 'tercet_push_subscriptions{cluster="c",state="active"}', values: 2x70}
     alert_rule_test:
       - {alertname: TercetPushFailing, eval_time: 10m}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"tercet.dev/tercet/internal/contract/preview"
 )
 
 // metrics are the dispatcher's Prometheus metrics. None has a user-chosen label; GET /v1/subscriptions/{id} has the figures for one
@@ -56,6 +58,9 @@ var (
 	stalledDesc       = prometheus.NewDesc("tercet_push_requests_stalled", "Requests still without a response after their message's lease ended. They hold no concurrency slot.", nil, nil)
 	oldestDesc        = prometheus.NewDesc("tercet_push_request_oldest_seconds", "Age of the oldest request that awaits a response; 0 without any.", nil, nil)
 	workersDesc       = prometheus.NewDesc("tercet_push_topics", "Topics that this node pushes, counted once for each subscription.", nil, nil)
+
+	previewsDesc = prometheus.NewDesc("tercet_push_preview_subscriptions",
+		"The part of tercet_push_subscriptions that belongs to previews.", []string{"state"}, nil)
 )
 
 type stateCollector struct{ d *Dispatcher }
@@ -63,6 +68,7 @@ type stateCollector struct{ d *Dispatcher }
 // Describe implements prometheus.Collector.
 func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- subscriptionsDesc
+	ch <- previewsDesc
 	ch <- stalledDesc
 	ch <- oldestDesc
 	ch <- workersDesc
@@ -71,6 +77,7 @@ func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	count := map[string]int{"active": 0, "paused": 0, "throttled": 0, "failing": 0, "blocked": 0}
+	previews := map[string]int{}
 	c.d.mu.Lock()
 	workers := c.d.workers
 	runners := slices.Collect(maps.Values(c.d.runners))
@@ -79,6 +86,9 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, f := range runners {
 		s, _ := c.d.snapshotOf(f)
 		count[s.state]++
+		if preview.Has(f.sub.Topic) {
+			previews[s.state]++
+		}
 		stalled += s.stalled
 		if begun := f.http.oldest(); !begun.IsZero() {
 			oldest = max(oldest, time.Since(begun))
@@ -88,6 +98,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(oldestDesc, prometheus.GaugeValue, oldest.Seconds())
 	for state, n := range count {
 		ch <- prometheus.MustNewConstMetric(subscriptionsDesc, prometheus.GaugeValue, float64(n), state)
+		ch <- prometheus.MustNewConstMetric(previewsDesc, prometheus.GaugeValue, float64(previews[state]), state)
 	}
 	ch <- prometheus.MustNewConstMetric(workersDesc, prometheus.GaugeValue, float64(workers))
 }

@@ -117,6 +117,18 @@ paths:
         "200": {description: What was handed over., content: {application/json: {schema: {$ref: "#/components/schemas/HandOverResult"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/applications:
+    get:
+      tags: [subscriptions]
+      operationId: listPreviewSources
+      summary: The sources that were applied as a preview.
+      description: A token needs the scope admin or monitor for the preview's prefix.
+      parameters:
+        - {name: preview, in: query, required: true, schema: {type: string}, description: The preview's name.}
+      responses:
+        "200":
+          description: The sources, with the preview's prefix.
+          content: {application/json: {schema: {$ref: "#/components/schemas/PreviewSources"}}}
+        default: {$ref: "#/components/responses/Error"}
     delete:
       tags: [subscriptions]
       operationId: forgetPreview
@@ -257,6 +269,11 @@ components:
         unrouted: {type: array, description: The messages that no group is owed., items: {$ref: "#/components/schemas/DrainGroup"}}
         groups: {type: array, items: {$ref: "#/components/schemas/DrainGroup"}}
         findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
+    PreviewSources:
+      type: object
+      required: [sources]
+      properties:
+        sources: {type: array, items: {type: string}}
     HostedMessages:
       type: object
       required: [deploymentId, groups]

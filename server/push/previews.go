@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/wire"
 )
 
 // checkPreviews refuses a subscription with which two applications would share a preview's topics. A
@@ -41,24 +42,41 @@ func allowsSource(call *server.Call, source, topic string) error {
 		name, prefix)
 }
 
-// serveForgetPreview deletes the records of a preview. Without pinning they would stay for ever.
-func (d *Dispatcher) serveForgetPreview(call *server.Call) (int, any, error) {
+// previewRecords returns the names of the records of the preview that a request names.
+func (d *Dispatcher) previewRecords(call *server.Call, access server.Access) ([]string, error) {
 	prefix, err := preview.Prefix(call.Query().Get("preview"))
 	if err != nil {
-		return 0, nil, errs.New(errs.BadRequest, "%v", err)
+		return nil, errs.New(errs.BadRequest, "%v", err)
 	}
-	if err := call.Allows(server.Admin, prefix+"*"); err != nil {
-		return 0, nil, err
+	if err := call.Allows(access, prefix+"*"); err != nil {
+		return nil, err
 	}
 	c, err := load(call.Context(), d.backend)
 	if err != nil {
+		return nil, err
+	}
+	names := []string{}
+	for _, r := range c.records {
+		if strings.HasPrefix(r.Name, prefix) {
+			names = append(names, r.Name)
+		}
+	}
+	return names, nil
+}
+
+func (d *Dispatcher) servePreviewSources(call *server.Call) (int, any, error) {
+	sources, err := d.previewRecords(call, readAccess)
+	return http.StatusOK, wire.PreviewSources{Sources: sources}, err
+}
+
+// serveForgetPreview deletes the records of a preview. Without pinning they would stay for ever.
+func (d *Dispatcher) serveForgetPreview(call *server.Call) (int, any, error) {
+	names, err := d.previewRecords(call, server.Admin)
+	if err != nil {
 		return 0, nil, err
 	}
-	for _, r := range c.records {
-		if !strings.HasPrefix(r.Name, prefix) {
-			continue
-		}
-		_, err := apply(call.Context(), d.backend, &engine.Document{Table: Table, Key: recordPrefix + r.Name, Delete: true})
+	for _, name := range names {
+		_, err := apply(call.Context(), d.backend, &engine.Document{Table: Table, Key: recordPrefix + name, Delete: true})
 		if err != nil && errs.CodeOf(err) != errs.NotFound {
 			return 0, nil, err
 		}

@@ -72,6 +72,7 @@ func (d *Dispatcher) Extension() server.Extension {
 		route("GET", "/v1/deployments/{deployment}/drain", d.serveDrain),
 		route("GET", "/v1/deployments/{deployment}/hand-over", d.serveHandOver),
 		route("POST", "/v1/deployments/{deployment}/hand-over", d.serveHandOver),
+		route("GET", "/v1/applications", d.servePreviewSources),
 		route("DELETE", "/v1/applications", d.serveForgetPreview),
 		route("POST", "/v1/applications", d.serveApplication),
 		route("POST", "/v1/plan", d.servePlan),

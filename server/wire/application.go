@@ -45,3 +45,8 @@ type HandOverResult struct {
 	// Findings say what runs again, and what becomes of the skipped messages.
 	Findings []Finding `json:"findings,omitempty"`
 }
+
+// PreviewSources is the response to GET /v1/applications: the sources that were applied as one preview, with its prefix.
+type PreviewSources struct {
+	Sources []string `json:"sources"`
+}

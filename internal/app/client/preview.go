@@ -27,3 +27,10 @@ func (c *Client) TopicsOfAllCells(ctx context.Context, after string, limit int) 
 func (c *Client) ForgetPreview(ctx context.Context, name string) error {
 	return c.json(ctx, request{method: http.MethodDelete, path: "/v1/applications?preview=" + url.QueryEscape(name), repeatable: true}, nil)
 }
+
+// PreviewSources returns the sources that were applied as a preview.
+func (c *Client) PreviewSources(ctx context.Context, name string) ([]string, error) {
+	var out wire.PreviewSources
+	err := c.json(ctx, request{method: http.MethodGet, path: "/v1/applications?preview=" + url.QueryEscape(name)}, &out)
+	return out.Sources, err
+}

@@ -85,8 +85,9 @@ func Diagnose(f *Facts) (findings []Finding) {
 	findings = append(findings, diagnoseValkey(f)...)
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
-			findings = append(findings, Finding{Check: "schedules", Status: Failure, Topic: s.Topic, Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),
-				Fix: "remove the cause, and it resumes by itself; see " + shell.Code("tercet schedule show %s", s.Name)})
+			findings = append(findings, Finding{Check: "schedules", Status: failureIn(s.Topic), Topic: s.Topic,
+				Message: fmt.Sprintf("schedule %q cannot publish: %s", s.Name, s.Error),
+				Fix:     "remove the cause, and it resumes by itself; see " + shell.Code("tercet schedule show %s", s.Name)})
 		}
 	}
 	return findings
@@ -320,7 +321,7 @@ func checkGroups(f *Facts, report report) string {
 		case g.RateLimited:
 			report(Warning, fmt.Sprintf("group %q of topic %q is behind at its delivery rate limit: %s", g.Name, g.Topic, backlog), "raise the group's rate or keyRate"+show)
 		case g.Ready > 0 && g.Inflight == 0 && (g.Rates == nil || g.Rates.DrainPerSecond == 0):
-			report(Failure, fmt.Sprintf("group %q of topic %q is stuck: nothing consumes its %s", g.Name, g.Topic, backlog), "start a consumer, or pause or delete the group if it is unused"+show)
+			report(failureIn(g.Topic), fmt.Sprintf("group %q of topic %q is stuck: nothing consumes its %s", g.Name, g.Topic, backlog), "start a consumer, or pause or delete the group if it is unused"+show)
 		case g.Ready > 0:
 			report(Warning, fmt.Sprintf("group %q of topic %q is behind: %s", g.Name, g.Topic, backlog), "add consumers, or raise the group's maxConcurrency"+show)
 		default:
@@ -345,9 +346,9 @@ func checkEndpoints(f *Facts, report report) string {
 		switch state := s.State; {
 		case state.State == "paused":
 		case state.State == "failing":
-			report(Failure, fmt.Sprintf("%s is failing: %q", name, state.LastError), "repair the endpoint or correct its URL; delivery resumes by itself"+show)
+			report(failureIn(s.Topic), fmt.Sprintf("%s is failing: %q", name, state.LastError), "repair the endpoint or correct its URL; delivery resumes by itself"+show)
 		case state.State == "blocked":
-			report(Failure, fmt.Sprintf("%s is blocked: %s", name, state.BlockedReason), "acknowledge or drop messages until the group is below the limit"+show)
+			report(failureIn(s.Topic), fmt.Sprintf("%s is blocked: %s", name, state.BlockedReason), "acknowledge or drop messages until the group is below the limit"+show)
 		case state.State == "throttled":
 			report(Warning, name+" is throttled by its endpoint", "scale the endpoint, or lower maxConcurrency"+show)
 		case state.RecentFailed > 1 && 4*state.RecentFailed >= state.RecentRequests:

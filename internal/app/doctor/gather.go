@@ -50,6 +50,8 @@ type Facts struct {
 	Installation *Installation
 	// cell is the number of the cell that Cluster is, or empty.
 	cell string
+	// omitsPreviews is set by OmitPreviews.
+	omitsPreviews bool
 	// GroupsErr, SubscriptionsErr and RegionsErr say why those could not be read.
 	GroupsErr, SubscriptionsErr, RegionsErr error
 }

@@ -38,6 +38,9 @@ func DiagnoseProduction(ctx context.Context, c *client.Client, f *Facts) []Findi
 	if len(f.Subscriptions) > 0 {
 		f.Subscriptions, f.SubscriptionsErr = c.ListSubscriptions(ctx, true)
 	}
+	if f.omitsPreviews {
+		f.OmitPreviews()
+	}
 	cells := []CellFacts{{Facts: f, URL: c.Server()}}
 	if f.Installation != nil {
 		cells = f.Installation.PerCell

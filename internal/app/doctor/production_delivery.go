@@ -22,7 +22,7 @@ func (f *Facts) requireOfSubscriptions(report report, bad func(wire.Subscription
 	}
 	for _, s := range f.Subscriptions {
 		if !s.Retiring && bad(s) {
-			report(Failure, fmt.Sprintf("subscription %s (topic %q, group %q) %s", s.ID, s.Topic, routefile.Label(s.ConsumerGroup), problem), fix)
+			report(failureIn(s.Topic), fmt.Sprintf("subscription %s (topic %q, group %q) %s", s.ID, s.Topic, routefile.Label(s.ConsumerGroup), problem), fix)
 		}
 	}
 	return ok
@@ -63,9 +63,9 @@ func checkParking(f *Facts, report report) string {
 		switch {
 		case f.isOutbox(g.Topic):
 		case g.Settings.Park:
-			report(Failure, subject+" keeps a dead letter only until its message expires", fix)
+			report(failureIn(g.Topic), subject+" keeps a dead letter only until its message expires", fix)
 		case g.Settings.MaxDeliveries > 0 || !streams:
-			report(Failure, subject+" loses the messages that keep failing", fix)
+			report(failureIn(g.Topic), subject+" loses the messages that keep failing", fix)
 		case http: // entries of XADD do not expire, and the group does not say which kind it gets
 			report(Unchecked, subject+" has no park, which it needs if its messages have a retention", fix)
 		}

@@ -55,6 +55,12 @@ func Of(text string) (name, prefix string) {
 	return name, prefix
 }
 
+// Has reports whether a source or topic belongs to a preview.
+func Has(text string) bool {
+	_, prefix := Of(text)
+	return prefix != ""
+}
+
 // A Use is the source and the topic or pattern of a subscription or schedule.
 type Use struct{ Source, Topic string }
 

@@ -37,10 +37,7 @@ func (c *change) sourceCollision() []wire.Finding {
 }
 
 // isPreview reports whether the source is a preview's, each of whose deployments may have a new host and secret.
-func (c *change) isPreview() bool {
-	_, prefix := preview.Of(c.Source)
-	return prefix != ""
-}
+func (c *change) isPreview() bool { return preview.Has(c.Source) }
 
 // keepsEndpoint reports whether the manifest has a stored subscription's host and secret, as far as a rollout keeps those.
 func (c *change) keepsEndpoint(old *Subscription) bool {

@@ -262,6 +262,9 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 		}
 		subs = append(subs, more...)
 	}
+	if prefix != "" && len(want.application.Deployments) == 0 {
+		want.addRoutes("", "") // without subscriptions, only the record tells `preview delete` whose preview this is
+	}
 	lines := map[[3]string]int{}
 	for i, s := range subs {
 		key, item := [3]string{s.Topic, s.ConsumerGroup, s.DeploymentID}, want.subscriptionItems[i]

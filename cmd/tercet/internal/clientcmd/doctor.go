@@ -18,7 +18,7 @@ import (
 func (a *app) doctorCommand() *cobra.Command {
 	var conn cli.Connection
 	var stuckAfter time.Duration
-	var production bool
+	var production, noPreviews bool
 	cmd := &cobra.Command{
 		Use:     "doctor",
 		Short:   "Check a running cluster and name the fix for each problem",
@@ -43,6 +43,9 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 			if err != nil {
 				return err
 			}
+			if noPreviews {
+				facts.OmitPreviews()
+			}
 			var findings []doctor.Finding
 			if production {
 				findings = doctor.DiagnoseProduction(ctx, cl, facts)
@@ -66,6 +69,7 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 	}
 	conn.Register(cmd)
 	cmd.Flags().BoolVar(&production, "production", false, "also check the production checklist")
+	cmd.Flags().BoolVar(&noPreviews, "no-previews", false, "leave out previews, whose problems are otherwise warnings")
 	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", doctor.StuckAfter, "report groups whose oldest unacknowledged message is this old")
 	return cmd
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -196,4 +197,58 @@ schedules: [{name: s, topic: t, cron: "0 0 29 2 *", headers: {env: NAME}, messag
 	}
 	j.run(cli.ExitUsage, "apply -f "+clitest.File(t, "source: ${NAME}"), "{env: NAME}")
 	j.run(cli.ExitUsage, "apply -f "+clitest.File(t, "source: {env: $NAME}"), "as in {env: NAME}")
+}
+
+func TestPreviewIsDeletedOnlyByItsProject(t *testing.T) {
+	cleanup := newJob(t, wholeNode(t).url)
+	build := cleanup.with("APP_URL", serveApp(t, http.NotFound)).with("TERCET_PREVIEW", "pr-12")
+	t.Chdir(t.TempDir())
+	inProject := func(source string) {
+		if err := os.WriteFile("tercet.yaml", []byte("source: "+source+"\nvercel: [{app: {env: APP_URL}}]"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const remove = "preview delete pr-12 --confirm pr-12"
+	workers := clitest.File(t, "source: shop\ngroups: [{topic: jobs, name: worker}]")
+	for _, apply := range []string{applyEverything(t, "shop"), "apply --prune -f " + workers} {
+		build.run(0, apply)
+		inProject("blog")
+		cleanup.run(cli.ExitPrecondition, remove, `belongs to the source "shop", and this project is "blog"`)
+		cleanup.run(cli.ExitUsage, remove+" -f missing.yaml", "missing.yaml")
+		cleanup.run(cli.ExitUsage, "preview delete pr-12 -f "+workers, "would delete topic")
+		inProject("{env: NAME}")
+		cleanup.with("NAME", "blog").run(cli.ExitPrecondition, remove)
+		cleanup.run(cli.ExitUsage, "preview delete pr-12", "cannot check", "would delete topic")
+		build.run(0, apply, "0 created, 0 changed")
+		inProject("shop")
+		cleanup.run(0, remove, "deleted topic")
+	}
+}
+
+func TestStoppedPreviewIsOnlyAWarning(t *testing.T) {
+	s := newSite(t)
+	j := newJob(t, s.url)
+	apply := "apply -f " + clitest.File(t, s.manifest("broken", "d1", "orders")+"groups: [{topic: orders, name: worker}]")
+	fail := func(topic string) {
+		s.pipe(strings.Repeat("1\n", 12), "send", topic, "--jsonl", "--deployment", "d1")
+		s.awaitGroup(topic, "api_Sorders_Djs", func(g wire.Group) bool { return g.Parked == 12 })
+	}
+	j.with("TERCET_PREVIEW", "pr-1").run(0, apply)
+	fail("preview__pr-1__orders")
+	j.run(0, "doctor --stuck-after=-1h", "is failing", "is stuck", "12 dead letters")
+	if out := j.run(cli.ExitFailure, "doctor --production"); regexp.MustCompile(`(?m)^fail .*preview__`).MatchString(out) {
+		t.Errorf("a preview fails the checklist:\n%s", out)
+	}
+	if out := j.run(cli.ExitFailure, "doctor --production --stuck-after=-1h --no-previews"); strings.Contains(out, "preview__") {
+		t.Errorf("a preview is reported:\n%s", out)
+	}
+	j.run(0, apply)
+	fail("orders")
+	j.run(cli.ExitFailure, "doctor --no-previews", "is failing")
+	_, metrics := s.request("GET", "/metrics", "")
+	for _, want := range []string{`tercet_push_subscriptions{state="failing"} 2`, `tercet_push_preview_subscriptions{state="failing"} 1`} {
+		if !strings.Contains(metrics, want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
 }

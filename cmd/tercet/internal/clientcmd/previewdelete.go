@@ -20,20 +20,22 @@ import (
 
 func (a *app) previewCommand() *cobra.Command {
 	const examples = `
-			tercet preview delete pr-12
-			tercet preview delete pr-12 --confirm pr-12
+			tercet preview delete shop-pr-12
+			tercet preview delete shop-pr-12 --confirm shop-pr-12
 			tercet preview delete fix/cart --confirm fix/cart -o json`
-	var again string
+	var again, file string
 	return a.noun("preview", "Delete the preview of a closed branch", examples,
 		a.verb("delete NAME", "Delete a preview with its topics",
 			`Lists the tokens, schedules, subscriptions and topics of a preview, and with --confirm deletes them.
 NAME is the value that TERCET_PREVIEW had for 'tercet apply'; this command does not read that variable.
+It deletes nothing, and exits 4, if the project's manifest has another source than the preview.
 If it is interrupted, run it again. The exit code is 3 if nothing is left. See docs/nextjs.md.`, examples, cobra.ExactArgs(1),
 			func(f *pflag.FlagSet) {
 				f.StringVar(&again, "confirm", "", "repeat the preview's `name`; this cannot be undone")
+				f.StringVarP(&file, "file", "f", "", "manifest `file` of the project (default: tercet.yaml or tercet.yml, if it is here)")
 			},
 			func(ctx context.Context, cl *client.Client, args []string) error {
-				return a.deletePreview(ctx, cl, args[0], again)
+				return a.deletePreview(ctx, cl, args[0], again, file)
 			}))
 }
 
@@ -48,7 +50,7 @@ type previewPart struct {
 	delete func(ctx context.Context, name string) error
 }
 
-func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again string) error {
+func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again, file string) error {
 	prefix, err := preview.Prefix(name)
 	if err != nil {
 		return cli.Usage(err)
@@ -63,6 +65,9 @@ func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again 
 				fmt.Errorf("nothing was deleted: %s %s of the source %q uses the preview's topics; delete it first", p.Kind, p.Name, p.source))
 		}
 	}
+	if err := a.checkPreviewOwner(ctx, cl, name, file, users); err != nil {
+		return err
+	}
 	topics, err := previewTopics(ctx, cl, prefix)
 	if err != nil {
 		return err
@@ -71,7 +76,7 @@ func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again 
 	for _, parts := range [][]previewPart{users, topics} {
 		// The first call keeps a hand-over from subscribing again, and the second waits for the pushes to stop.
 		if unconfirmed == nil {
-			if err := forgetPreview(ctx, cl, name); err != nil {
+			if err := unlessOlderRelease(cl.ForgetPreview(ctx, name)); err != nil {
 				return err
 			}
 		}
@@ -85,10 +90,10 @@ func (a *app) deletePreview(ctx context.Context, cl *client.Client, name, again 
 	return unconfirmed
 }
 
-func forgetPreview(ctx context.Context, cl *client.Client, name string) error {
-	err := cl.ForgetPreview(ctx, name)
+// unlessOlderRelease ignores the error of a node that lacks a route.
+func unlessOlderRelease(err error) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && (e.Status == http.StatusMethodNotAllowed || e.Status == http.StatusNotFound) {
-		return nil // an older release keeps the record, or has none
+		return nil
 	}
 	return err
 }
