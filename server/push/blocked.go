@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"fmt"
 
 	"tercet.dev/tercet/engine"
@@ -14,7 +15,7 @@ func (d *Dispatcher) snapshotOf(f *runner) (s snapshot, reason string) {
 			s.state = "blocked"
 		}
 	}
-	return s, reason
+	return s, cmp.Or(reason, f.pausedBy)
 }
 
 func (d *Dispatcher) blockedBy(f *runner) string {

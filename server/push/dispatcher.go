@@ -58,6 +58,8 @@ type Options struct {
 	BodyBytes int64
 	// Schedules, if set, lists the schedules, so that plans can say who gets their ticks.
 	Schedules func(context.Context) ([]wire.PlanSchedule, error)
+	// Rehearsal is set on a copy of production. A subscription for whose URL it returns false is paused, so it uses up no delivery.
+	Rehearsal func(url string) bool
 }
 
 const (
@@ -94,6 +96,7 @@ type Dispatcher struct {
 	retirer    retirer
 	unrouted   unroutedWatch
 	schedules  func(context.Context) ([]wire.PlanSchedule, error)
+	rehearsal  func(url string) bool
 
 	// life is canceled by Close, which aborts the requests in progress.
 	life   context.Context
@@ -128,6 +131,8 @@ type runner struct {
 	// open their leases to a receive by ID, so the test push cannot take one over by mistake. The lock also keeps the circuit breaker's
 	// probe from using up the deployment's maxConcurrency.
 	claiming sync.RWMutex
+	// pausedBy says why this node pauses the subscription, if it does.
+	pausedBy string
 	// overLimit is set while some of the subscription's topics have no worker because the node is at workersMax.
 	overLimit atomic.Bool
 	// refusedSize is the size of a payload that got a 413 and was then received by ID, or 0. Payloads from that size are pushed by ID.
@@ -148,7 +153,7 @@ func New(o Options) (*Dispatcher, error) {
 	d := &Dispatcher{
 		backend: o.Backend, log: o.Logger, region: cmp.Or(o.Region, regionDefault), agent: "tercet/" + o.Version, pool: pool{free: poolMax},
 		loads: semaphore.NewWeighted(loadsMax), bodies: semaphore.NewWeighted(o.BodyBytes), share: o.BodyBytes / bodyShare,
-		runners: make(map[string]*runner), stuckAfter: canaryGap, schedules: o.Schedules,
+		runners: make(map[string]*runner), stuckAfter: canaryGap, schedules: o.Schedules, rehearsal: o.Rehearsal,
 	}
 	nodes := func() []raft.NodeStatus { return slices.Concat(d.backend.Status().Nodes, d.cells().OtherNodes()) }
 	own := ownAddresses{nodes: nodes, lookup: net.DefaultResolver.LookupNetIP}
@@ -333,6 +338,9 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 
 func (d *Dispatcher) newRunner(s *Subscription) *runner {
 	f := &runner{sub: s.target(), http: newRequester(s, d.guard, requestsMax), workers: make(map[string]*topicWorker)}
+	if d.rehearsal != nil && !d.rehearsal(s.URL) {
+		f.sub.Paused, f.pausedBy = true, "this node is a rehearsal, and the endpoint is not under its --rehearsal-url"
+	}
 	f.ep = newEndpoint(f.sub, &d.pool)
 	f.ctx, f.cancel = context.WithCancel(d.life)
 	d.loop.Go((&canaries{d: d, runner: f}).run)

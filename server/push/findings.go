@@ -60,7 +60,9 @@ func (d *Dispatcher) servePlan(call *server.Call) (int, any, error) {
 		after.Apply(a, 1)
 	}
 	read := d.newPlanReader(call.Context())
-	findings := c.routing(read.schedules()).Apply(m, after, read)
+	routing := c.routing(read.schedules())
+	routing.Rehearsal = d.rehearsal
+	findings := routing.Apply(m, after, read)
 	return http.StatusOK, wire.Plan{Findings: readable(call, append(findings, read.incomplete()...)), ErrorsCertain: true}, nil
 }
 

@@ -84,6 +84,8 @@ func TestCellBackup(t *testing.T) {
 	runCLI(t, 0, "backup create %s --server %s", dest, b.URL())
 	runCLI(t, 0, "backup verify %s", dest)
 	runCLI(t, 2, "backup restore %s --data %s", dest, t.TempDir())
+	runCLI(t, 4, "backup restore %s --data %s --rehearsal", dest, t.TempDir())
+	runCLI(t, 4, "backup restore %s --data %s --rehearsal --cell 0", dest, t.TempDir())
 
 	// A restored cell listens at new addresses.
 	restore := func(old *harness.Node, cell int) *harness.Node {

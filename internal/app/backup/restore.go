@@ -9,12 +9,28 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/nodecert"
+	"tercet.dev/tercet/internal/app/rehearsal"
 	"tercet.dev/tercet/raft"
 )
 
 // Restore makes dir, which must be empty, the data directory of a new single-node cluster with the backup's state. It
 // returns the new cluster's ID. If the state holds a cluster CA, the node gets a certificate from it. An encrypted backup must be unlocked.
 func Restore(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress) (clusterID string, err error) {
+	return restore(ctx, s, m, dir, node, progress, false)
+}
+
+// ErrRehearsalOfCell refuses a rehearsal of a cell, which serves nothing without the other cells.
+var ErrRehearsalOfCell = errors.New("--rehearsal cannot restore cells; restore them without it, on a network that cannot reach production")
+
+// RestoreRehearsal is Restore for a copy that must not act on production. The directory has its mark before a node can start from it.
+func RestoreRehearsal(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress) (clusterID string, err error) {
+	if m.Cell != nil {
+		return "", ErrRehearsalOfCell
+	}
+	return restore(ctx, s, m, dir, node, progress, true)
+}
+
+func restore(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress, mark bool) (clusterID string, err error) {
 	if m.FeatureLevel > engine.LevelMax() {
 		return "", fmt.Errorf("the backup needs feature level %d, and this release supports %d: use tercet %s or later", m.FeatureLevel, engine.LevelMax(), m.Version)
 	}
@@ -23,8 +39,15 @@ func Restore(ctx context.Context, s Store, m *Manifest, dir, node string, progre
 	}
 	return raft.Restore(raft.RestoreOptions{
 		Dir: dir, Name: node, Index: m.Index, Term: m.Term,
-		Copy:    func(create func(string) (io.WriteCloser, error)) error { return copyFiles(ctx, s, m, create, progress) },
-		Prepare: func(e *engine.Engine) error { return nodecert.IssueFromState(dir, node, e) },
+		Copy: func(create func(string) (io.WriteCloser, error)) error { return copyFiles(ctx, s, m, create, progress) },
+		Prepare: func(e *engine.Engine) error {
+			if mark {
+				if err := rehearsal.Mark(dir); err != nil {
+					return err
+				}
+			}
+			return nodecert.IssueFromState(dir, node, e)
+		},
 	})
 }
 

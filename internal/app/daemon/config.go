@@ -41,6 +41,7 @@ type Config struct {
 	PublicHosts        []string
 	Region             string
 	PushAllow          []string
+	RehearsalURLs      []string
 	Durability         string
 	ZoneTimeout        time.Duration
 	DrainGrace         time.Duration
@@ -168,6 +169,7 @@ func (o *Config) Raft() (raft.Config, error) {
 	if _, err := push.ParseAllow(o.PushAllow); err != nil {
 		invalid.Addf("--push-allow: %w", err)
 	}
+	invalid.Wrap("--rehearsal-url", o.checkRehearsal())
 	return cfg, invalid.Err()
 }
 

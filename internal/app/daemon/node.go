@@ -57,6 +57,8 @@ type Node struct {
 	cells    *cell.Router
 	large    largeMemory
 	valkey   *valkeyPort
+	// rehearsal is nil unless the data directory is a rehearsal's. It reports whether an endpoint may get pushes.
+	rehearsal func(url string) bool
 	// credentials saves the tokens and users.
 	credentials *credentials.Store
 	// httpLimits are set by limitConnections.
@@ -91,6 +93,9 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(n.security.Close)
+	if err := n.openRehearsal(&cfg); err != nil {
+		return err
+	}
 	regions, err := c.regionOptions()
 	if err != nil {
 		return err
@@ -116,6 +121,7 @@ func (n *Node) start(ctx context.Context) error {
 	if cfg.PeerListeners, err = n.listen(ctx, "--peer", c.Peer, &cfg.PeerAddr); err != nil {
 		return err
 	}
+	cfg.PeerListeners = n.guardPeers(cfg.PeerListeners)
 	n.HTTPAddr, n.ValkeyAddr, n.peerAddr = cfg.HTTPAddr, cfg.ValkeyAddr, cfg.PeerAddr
 	keeper, err := n.openPeerTLS(ctx, &cfg)
 	if err != nil {
@@ -247,7 +253,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	}
 	scheduler := schedule.New(n.cells, n.log.Named("schedule"))
 	n.pusher, err = push.New(push.Options{Backend: n.cells.Local(), Region: c.Region, Allow: allow, Version: c.Version,
-		Logger: n.log.Named("push"), Registerer: n.registry, Schedules: scheduler.Targets})
+		Logger: n.log.Named("push"), Registerer: n.registry, Schedules: scheduler.Targets, Rehearsal: n.rehearsal})
 	if err != nil {
 		return err
 	}
@@ -287,7 +293,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 		debug.Extension(n.cfg.Flags),
 		n.cells.AtRoot(n.regions.Extension(), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 		n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
-		n.cells.Extension(),
+		n.guardCells(n.cells.Extension()),
 	}
 }
 

@@ -65,7 +65,7 @@ func (r *Routing) Apply(m *wire.PlanRequest, record *application.Record, read Re
 	}
 	// Repeats take the longest to count, so they get the time that is left.
 	others := slices.Concat(c.stranded(), c.skipped(), c.unrouted(), c.pinnedApart(), c.ticks(), c.dropped(),
-		c.shared(), c.secrets(), c.keepRunning())
+		c.outsideRehearsal(), c.shared(), c.secrets(), c.keepRunning())
 	return slices.Concat(c.sourceCollision(), c.repeats(), others)
 }
 

@@ -52,6 +52,9 @@ func (s *Subscription) finding(kind, severity, message, fix string) wire.Finding
 
 // A Routing says which code gets each message.
 type Routing struct {
+	// Rehearsal is push.Options.Rehearsal.
+	Rehearsal func(url string) bool
+
 	subs      []*Subscription
 	schedules []wire.PlanSchedule
 	records   map[string]*application.Record

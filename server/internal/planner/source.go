@@ -13,6 +13,9 @@ import (
 // sourceCollision finds a manifest that seems to have another application's source, as when two projects have the
 // same package name. It would delete or replace that application's subscriptions.
 func (c *change) sourceCollision() []wire.Finding {
+	if c.before.Rehearsal != nil {
+		return nil // the copy of the application has its own host and secret
+	}
 	report := func(s *Subscription, evidence string) []wire.Finding {
 		message := fmt.Sprintf("the source %q may belong to another application, which would get no more messages: %s", c.Source, evidence)
 		return []wire.Finding{s.finding(wire.FindingShared, wire.SeverityError, message,

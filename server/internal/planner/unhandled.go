@@ -145,6 +145,21 @@ func (c *change) pinnedApart() (findings []wire.Finding) {
 	return findings
 }
 
+// outsideRehearsal finds the application's subscriptions that a rehearsal's node will not push.
+func (c *change) outsideRehearsal() (findings []wire.Finding) {
+	pushes := c.before.Rehearsal
+	for _, s := range where(c.after.subs, func(s *Subscription) bool { return pushes != nil && c.owns(s) && !pushes(s.URL) }) {
+		fix := "give the manifest and the node's --rehearsal-url the same test URL"
+		if !s.listed {
+			fix = "to give its messages to the new code, apply with `handOver: true` and --prune"
+		}
+		message := fmt.Sprintf("the rehearsal does not push the messages%s in group %s, whose URL is not under --rehearsal-url",
+			of(s), label(s.ConsumerGroup))
+		findings = append(findings, s.finding(wire.FindingUnhandled, wire.SeverityWarning, message, fix))
+	}
+	return findings
+}
+
 // ticks finds the schedules whose messages the application's routes will not get.
 func (c *change) ticks() (findings []wire.Finding) {
 	for _, s := range c.after.schedules {

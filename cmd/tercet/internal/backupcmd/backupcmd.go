@@ -82,7 +82,7 @@ func (a *app) withStore(f func(context.Context, backup.Store) error) func(*cobra
 func withExitCode(err error) error {
 	_, refused := errors.AsType[*raft.StartError](err)
 	switch {
-	case refused, errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrArchived),
+	case refused, errors.Is(err, backup.ErrRehearsalOfCell), errors.Is(err, backup.ErrDamaged), errors.Is(err, backup.ErrArchived),
 		errors.Is(err, backup.ErrNodeDamaged), errors.Is(err, backup.ErrIdentity), errors.Is(err, backup.ErrPlaintext):
 		return cli.WithExit(cli.ExitPrecondition, err)
 	case errors.Is(err, backup.ErrCellRequired), errors.Is(err, backup.ErrIDRequired):
@@ -293,21 +293,32 @@ else all of them, and exits with 4.`,
 	return cmd
 }
 
+const (
+	resumesNote = "WARNING: once started, the node resumes the backup's schedules and pushes to its real endpoints, " +
+		"which get again what they have handled since. For a test, restore with --rehearsal instead"
+	rehearsalNote = "this is a rehearsal: the node pushes nothing until you start it with --rehearsal-url URL, " +
+		"and apply your manifest with that URL; see docs/backup.md"
+)
+
 func (a *app) restore() *cobra.Command {
 	var id, data, node string
 	var cell int
+	var rehearsal bool
 	var identity identityFiles
 	cmd := &cobra.Command{
 		Use:   "restore DEST --data DIR",
 		Short: "Create the data directory of a new cluster from a backup",
 		Long: `Writes a data directory that 'tercet server' starts as a new single-node cluster, which other nodes can then join.
-DIR must be empty or absent. The new cluster resumes the push subscriptions in the backup as soon as it starts.
+DIR must be empty or absent. The new cluster resumes the backup's push subscriptions and schedules as soon as it starts.
+
+With --rehearsal, the node stays alone, contacts no region, and pushes only to endpoints under its --rehearsal-url.
 
 Cells are restored one at a time, with --cell. Add each again afterwards with 'tercet cell add', the first cell first.`,
 		Example: cli.Examples(`
 			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet
 			tercet backup restore s3://acme-backups/tercet --data /var/lib/tercet --id 20270114T020000.000Z --identity backup.key
 			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --node-id tercet-0
+			tercet backup restore /mnt/backups/tercet --data rehearsal --rehearsal
 			tercet backup restore /mnt/backups/tercet --data /var/lib/tercet --cell 2`),
 		Args: cobra.ExactArgs(1),
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
@@ -327,18 +338,26 @@ Cells are restored one at a time, with --cell. Add each again afterwards with 't
 				return err
 			}
 			m, err := backup.Select(ctx, s, id, cell)
+			if rehearsal && errors.Is(err, backup.ErrCellRequired) {
+				return backup.ErrRehearsalOfCell
+			}
 			if err == nil {
 				err = m.Unlock(identities)
 			}
 			if err != nil {
 				return err
 			}
+			restore, note := backup.Restore, resumesNote
+			if rehearsal {
+				restore, note = backup.RestoreRehearsal, rehearsalNote
+			}
 			bar := newBar(a.App, "restoring")
-			cluster, err := backup.Restore(ctx, s, m, data, node, bar.update)
+			cluster, err := restore(ctx, s, m, data, node, bar.update)
 			bar.end()
 			if err != nil {
 				return err
 			}
+			a.Note("%s", note)
 			out := map[string]any{"id": m.ID(), "node": node, "clusterId": cluster}
 			if m.Cell != nil {
 				out["cell"] = *m.Cell
@@ -351,6 +370,7 @@ Cells are restored one at a time, with --cell. Add each again afterwards with 't
 	cmd.Flags().StringVar(&data, "data", "", "new data `directory` (required)")
 	cmd.Flags().StringVar(&id, "id", "", "`ID` of the backup or backup set (default: the newest backup, if all are of one cluster)")
 	cmd.Flags().IntVar(&cell, "cell", 0, "`number` of the cell to restore, if DEST holds backups of cells")
+	cmd.Flags().BoolVar(&rehearsal, "rehearsal", false, "make a copy for tests, which does not push to production")
 	cmd.Flags().StringVar(&node, "node-id", "n1", "`ID` of the new cluster's first node")
 	identity.register(cmd)
 	return cmd
