@@ -54,6 +54,17 @@ func stillPushed(s *Subscription, host string) wire.Finding {
 	return s.finding(wire.FindingKeepRunning, wire.SeverityInfo, message, untilDrained(host, s.DeploymentID))
 }
 
+// hosting describes another deployment's messages that are pushed to a host's URL.
+func hosting(host string, h wire.HostedMessages) wire.Finding {
+	f := groupFinding(wire.FindingKeepRunning, host, h.Groups[0])
+	f.Severity, f.Fix = wire.SeverityInfo, untilDrained(host, host)
+	f.Message = fmt.Sprintf("%s has yet to finish messages of %s: %s", host, name(h.DeploymentID), wire.DescribeGroups(h.Groups...))
+	if slices.ContainsFunc(h.Groups, func(g wire.DrainGroup) bool { return g.Parked > 0 }) {
+		f.Fix += "; redrive or drop the dead letters"
+	}
+	return f
+}
+
 // polled describes a pruned deployment's messages in a polling group. It is urgent if nothing else keeps the deployment running.
 func polled(deployment string, g wire.DrainGroup, urgent bool) wire.Finding {
 	f := groupFinding(wire.FindingKeepRunning, deployment, g)
@@ -106,15 +117,7 @@ func (r *Routing) Deployment(left *wire.DeploymentDrain) (findings []wire.Findin
 		return findings
 	}
 	for _, h := range left.Hosted {
-		for _, g := range h.Groups {
-			f := groupFinding(wire.FindingKeepRunning, id, g)
-			f.Severity, f.Fix = wire.SeverityInfo, untilDrained(id, id)
-			f.Message = fmt.Sprintf("%s has yet to finish messages of %s: %s", id, name(h.DeploymentID), wire.DescribeGroups(g))
-			if g.Parked > 0 {
-				f.Fix += "; redrive or drop the dead letters"
-			}
-			findings = append(findings, f)
-		}
+		findings = append(findings, hosting(id, h))
 	}
 	for _, s := range where(r.subs, func(s *Subscription) bool { return s.Source == app.Name && s.DeploymentID != id }) {
 		if d != nil && d.PrunedAt > 0 && r.host(s) == d && r.works(s) {
