@@ -29,7 +29,8 @@ func MissingFiles(data []byte, project fs.FS) (missing []MissingFile) {
 }
 
 // gone reports whether the project has routes of a file's kind, but not that one. It is false for a vercel.json that was copied without
-// its source, and for a file that keeps its route with another extension or on the other side of src/.
+// its source, and for a file that keeps its route with another extension or on the other side of src/. A name without an extension is
+// a route that no file defines, as in FastAPI and Django.
 func gone(file string, project fs.FS) bool {
 	mayExist := func(name string) bool {
 		return slices.ContainsFunc([]string{name, "src/" + name}, func(name string) bool {
@@ -42,7 +43,7 @@ func gone(file string, project fs.FS) bool {
 	if root, _, _ := strings.Cut(file, "/"); !slices.Contains(roots, root) {
 		roots = []string{root}
 	}
-	if mayExist(file) || !slices.ContainsFunc(roots, mayExist) {
+	if path.Ext(file) == "" || mayExist(file) || !slices.ContainsFunc(roots, mayExist) {
 		return false
 	}
 	stem := strings.TrimSuffix(file, path.Ext(file))

@@ -1,0 +1,113 @@
+"""Verifies a push with TERCET_WEBHOOK_SECRET, and runs its handler.
+
+A push names a message, which is received before the handler starts. From then on the
+lease decides, so a proxy's timeout does not repeat a long job.
+"""
+
+import base64
+import hmac
+import inspect
+import json
+import os
+import re
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from urllib.parse import quote
+
+from vercel.queue import RetryAfter
+
+from .client import TercetError, client, full_name, log
+from .failure import describe
+from .handler import Delivery, Handler, handlers, parse_time
+from .leases import Leases
+
+BODY_BYTES_MAX = 1 << 16
+ERROR_BYTES_MAX = 200
+
+Headers = Mapping[str, str]
+Response = tuple[str, int, dict[str, str]]  # body, status and headers
+RunAsync = Callable[..., object]  # takes an asynchronous function and its argument
+
+
+def handle_push(headers: Headers, body: bytes, run_async: RunAsync) -> Response:
+    """Block until a push is handled."""
+    if len(body) > BODY_BYTES_MAX or "ce-type" in headers:
+        return _failure(400, "this route takes only pushes of the type queue/v1beta")
+    if problem := _signature_problem(headers, body):
+        return _failure(401, problem)
+    try:
+        event = json.loads(body)["data"]
+        topic, group = event["queueName"], event["consumerGroup"]
+        for handler in handlers.values():
+            if (full_name(handler.topic), handler.group) == (topic, group):
+                _handle(handler, event["messageId"], run_async)
+                return "", 204, {}
+    except Exception as error:  # noqa: BLE001 - Tercet records it and retries
+        log.exception("message %s failed", headers["webhook-id"])
+        return _failure(500, describe(error, ERROR_BYTES_MAX))
+    return _failure(421, f"this deployment has no handler for group {group} of {topic}")
+
+
+def _handle(handler: Handler, message_id: str, run_async: RunAsync) -> None:
+    leases = Leases(handler)
+    try:
+        delivery = _receive(leases, message_id)
+    except TercetError as error:
+        if error.code in ("already_acknowledged", "leased_elsewhere"):
+            return  # a repeated push
+        raise
+    leases.held[delivery] = time.monotonic()
+    try:
+        with leases.renewing(lost=lambda _: None):
+            result = handler(delivery)
+            if inspect.isawaitable(result):
+                run_async(_wait, result)
+    except RetryAfter as retry:
+        reason = describe(retry, ERROR_BYTES_MAX)
+        leases.release(delivery, retry.timeout_seconds, reason)
+    else:
+        leases.acknowledge([delivery])
+
+
+async def _wait(result: Awaitable[object]) -> None:
+    await result
+
+
+def _receive(leases: Leases, message_id: str) -> Delivery:
+    path = f"{leases.path}/id/{quote(message_id, safe='')}"
+    headers = {
+        "Accept": "application/json",
+        "Vqs-Visibility-Timeout-Seconds": str(leases.seconds),
+    }
+    (message,) = client().post(path, headers=headers)["messages"]
+    return Delivery(
+        id=message_id,
+        receipt=message["receiptHandle"],
+        count=message["deliveryCount"],
+        created_at=parse_time(message["timestamp"]),
+        expires_at=parse_time(message["expiresAt"]) if "expiresAt" in message else None,
+        content_type=message["contentType"],
+        body=base64.b64decode(message["body"]),
+    )
+
+
+def _signature_problem(headers: Headers, body: bytes) -> str | None:
+    """Verify a Standard Webhooks signature, and return None for a valid one."""
+    secret = os.getenv("TERCET_WEBHOOK_SECRET") or os.getenv("WEBHOOK_SECRET") or ""
+    match = re.fullmatch(r"whsec_([A-Za-z0-9+/]{32,}=*)", secret.strip())
+    if not match or len(match[1]) % 4:
+        return "the application has no valid TERCET_WEBHOOK_SECRET"
+    timestamp = headers.get("webhook-timestamp", "")
+    signed = f"{headers.get('webhook-id')}.{timestamp}.".encode() + body
+    digest = hmac.digest(base64.b64decode(match[1]), signed, "sha256")
+    expected = b"v1," + base64.b64encode(digest)
+    signatures = headers.get("webhook-signature", "").encode().split()
+    if not any(hmac.compare_digest(expected, signature) for signature in signatures):
+        return "the push is not signed with the application's TERCET_WEBHOOK_SECRET"
+    if abs(time.time() - int(timestamp)) > 300:
+        return "the push's timestamp is over 5 minutes from the application's clock"
+    return None
+
+
+def _failure(status: int, error: str) -> Response:
+    return error, status, {"Content-Type": "text/plain", "Tercet-Error": quote(error)}
