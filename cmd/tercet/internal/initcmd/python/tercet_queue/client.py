@@ -12,6 +12,7 @@ from urllib.parse import quote
 import httpx2
 
 FIRST_ATTEMPT = "Tercet-First-Attempt"  # lets any cell take a new generated key
+THROTTLED = {"concurrency_limit", "delivery_rate_limit", "paused", "unsettled_limit"}
 
 log = logging.getLogger("tercet")
 
@@ -27,7 +28,7 @@ class TercetError(Exception):
 class Client:
     def __init__(self) -> None:
         urls = os.environ.get("TERCET_URL", "http://127.0.0.1:7301")
-        self.urls = [url.strip().rstrip("/") for url in urls.split(",")]
+        self.urls = [url.strip().rstrip("/") for url in urls.strip(", ").split(",")]
         if not all(re.fullmatch(r"https?://\S+", url) for url in self.urls):
             raise ValueError("TERCET_URL must be http(s) URLs, separated by commas")
         token = os.environ.get("TERCET_TOKEN", "").strip()
@@ -56,27 +57,34 @@ class Client:
             unknown = error.outcome_unknown = unknown or error.outcome_unknown
             if not error.retryable or time.monotonic() + pause > deadline:
                 raise error
-            request.get("headers", {}).pop(FIRST_ATTEMPT, None)
+            if unknown:
+                request.get("headers", {}).pop(FIRST_ATTEMPT, None)
             time.sleep(pause)
             pause = min(2 * pause, 1)
 
     def failed(self, url: str, cause: Exception) -> TercetError:
         """Move a node to the end of the list, and return the error of its request."""
-        self.urls = sorted(self.urls, key=lambda other: other == url)
-        if not isinstance(cause, httpx2.HTTPStatusError):
-            error = TercetError(f"{url}: {type(cause).__name__}: {cause}")
-            unsent = (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.PoolTimeout)
-            error.outcome_unknown = not isinstance(cause, unsent)
-            return error
-        status = cause.response.status_code
-        try:
-            body = cause.response.json()
-            error = TercetError(f"{body['error']} ({body['code']})")
-            error.code, error.outcome_unknown = body["code"], body["outcome"] != "none"
-            error.retryable = status in (408, 429) or status >= 500
-        except (ValueError, KeyError, TypeError):  # a proxy's response
-            error = TercetError(f"{url}: HTTP {status}")
+        error = _explain(url, cause)
+        if error.code not in THROTTLED:  # those are the same at every node
+            self.urls = sorted(self.urls, key=lambda other: other == url)
         return error
+
+
+def _explain(url: str, cause: Exception) -> TercetError:
+    if not isinstance(cause, httpx2.HTTPStatusError):
+        error = TercetError(f"{url}: {type(cause).__name__}: {cause}")
+        unsent = (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.PoolTimeout)
+        error.outcome_unknown = not isinstance(cause, unsent)
+        return error
+    status = cause.response.status_code
+    try:
+        body = cause.response.json()
+        error = TercetError(f"{body['error']} ({body['code']})")
+        error.code, error.outcome_unknown = body["code"], body["outcome"] != "none"
+        error.retryable = status in (408, 429) or status >= 500
+    except (ValueError, KeyError, TypeError):  # a proxy's response
+        error = TercetError(f"{url}: HTTP {status}")
+    return error
 
 
 def client() -> Client:

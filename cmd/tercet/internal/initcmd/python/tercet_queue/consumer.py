@@ -9,14 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx2
 from vercel.queue import RetryAfter
 
-from .client import TercetError, client, log
+from .client import THROTTLED, TercetError, client, log
 from .failure import describe
 from .handler import Delivery, Handler
 from .leases import BATCH_MAX, Leases
 from .poll import poll
 
 FATAL = {"unauthorized", "forbidden", "invalid_name"}
-THROTTLED = {"concurrency_limit", "delivery_rate_limit", "paused", "unsettled_limit"}
 RETRY_SECONDS_MAX = 300
 REASON_BYTES_MAX = 1024
 

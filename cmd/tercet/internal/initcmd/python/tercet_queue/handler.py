@@ -1,6 +1,7 @@
 """Registers handlers, and gives each the argument that its annotation asks for."""
 
 import inspect
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
@@ -30,6 +31,7 @@ class Handler:
     group: str
     concurrency: int
     lease: int
+    deployment: str | None
 
     def __post_init__(self) -> None:
         signature = inspect.signature(self.function)
@@ -67,23 +69,32 @@ handlers: dict[tuple[str, str], Handler] = {}
 
 
 def subscribe(
-    *, topic: str, consumer_group: str, concurrency: int = 10, lease: int = 60
+    *,
+    topic: str,
+    consumer_group: str,
+    concurrency: int = 10,
+    lease: int = 60,
+    deployment: str | None = None,
 ) -> Callable[[F], F]:
     """Register a function, synchronous or asynchronous, for a topic's messages.
 
     A worker runs up to `concurrency` calls at once. After a crash, a message is
     redelivered within `lease` seconds; a running handler's lease is renewed.
+    With `deployment`, a worker gets only the messages that were sent with it.
     """
     if not topic or not consumer_group:
         raise ValueError("topic and consumer_group must not be empty")
+    if deployment and not re.fullmatch(r"[A-Za-z0-9_-]{1,256}", deployment):
+        raise ValueError("deployment must be 1 to 256 letters, digits, - or _")
     if concurrency < 1 or not isinstance(lease, int) or not 1 <= lease <= 3600:
         raise ValueError("concurrency must be positive, and lease 1 to 3600 seconds")
 
     def register(function: F) -> F:
         if (topic, consumer_group) in handlers:
             raise ValueError(f"group {consumer_group} of {topic} already has a handler")
-        handler = Handler(function, topic, consumer_group, concurrency, lease)
-        handlers[topic, consumer_group] = handler
+        handlers[topic, consumer_group] = Handler(
+            function, topic, consumer_group, concurrency, lease, deployment
+        )
         return function
 
     return register

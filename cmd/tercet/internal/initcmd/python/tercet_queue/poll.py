@@ -18,6 +18,8 @@ async def poll(http: httpx2.AsyncClient, handler: Handler, most: int) -> list[De
         "Vqs-Max-Messages": str(most),
         "Vqs-Visibility-Timeout-Seconds": str(handler.lease),
     }
+    if handler.deployment:
+        headers["Vqs-Deployment-Id"] = handler.deployment
     timeout = httpx2.Timeout(5, read=WAIT_SECONDS + 10)
     try:
         response = await http.post(url + path, headers=headers, timeout=timeout)

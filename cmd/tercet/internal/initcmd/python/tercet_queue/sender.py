@@ -21,15 +21,19 @@ class SendOptions(TypedDict, total=False):
     key: str | None
     debounce_key: str | None
     debounce_max_wait: Duration | None
+    deployment: str | None
 
 
-HEADERS = {
+DURATIONS = {
     "delay": "Vqs-Delay-Seconds",
     "retention": "Vqs-Retention-Seconds",
+    "debounce_max_wait": "Tercet-Debounce-Max-Wait-Seconds",
+}
+KEYS = {
     "idempotency_key": "Vqs-Idempotency-Key",
     "key": "Tercet-Key",
     "debounce_key": "Tercet-Debounce-Key",
-    "debounce_max_wait": "Tercet-Debounce-Max-Wait-Seconds",
+    "deployment": "Vqs-Deployment-Id",
 }
 
 
@@ -49,10 +53,14 @@ def send(topic: str, payload: object, **options: Unpack[SendOptions]) -> str | N
         options["idempotency_key"] = f"tercet-generated-{uuid.uuid4().hex}"
         headers[FIRST_ATTEMPT] = b"true"
     for name, value in options.items():
-        if name not in HEADERS:
+        if value is None:
+            continue
+        if name in DURATIONS:
+            headers[DURATIONS[name]] = _seconds(value)
+        elif name in KEYS:
+            headers[KEYS[name]] = _key(value)
+        else:
             raise TypeError(f"send() has no option {name!r}")
-        if value is not None:
-            headers[HEADERS[name]] = _key(value) if "key" in name else _seconds(value)
     response = client().post(topic_path(topic), content=body, headers=headers)
     return None if response.get("deferred") else str(response["messageId"])
 

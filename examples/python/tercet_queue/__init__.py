@@ -1,0 +1,13 @@
+"""Sends and handles Tercet's messages. Written by `tercet init`.
+
+TERCET_URL      the nodes' URLs, separated by commas; by default, `tercet dev`
+TERCET_TOKEN    a token with the scopes publish and receive
+TERCET_CA       with a private CA, the file of its certificate
+TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
+"""
+
+from .client import TercetError
+from .handler import subscribe
+from .sender import send, send_async
+
+__all__ = ["TercetError", "send", "send_async", "subscribe"]

@@ -1,0 +1,43 @@
+"""Describes a handler's exception in one line, which Tercet keeps with the message."""
+
+import os
+import traceback
+
+
+def describe(error: BaseException, size: int) -> str:
+    """Return the error, its root cause and your code's line, in `size` bytes."""
+    root = error
+    for _ in range(10):
+        context = None if root.__suppress_context__ else root.__context__
+        grouped = getattr(root, "exceptions", None)  # as from a TaskGroup
+        first = grouped[0] if isinstance(grouped, tuple) and grouped else None
+        root = root.__cause__ or first or context or root
+    cause = "" if root is error else _shorten(f"; cause: {_summary(root)}", size // 3)
+    suffix = cause + _shorten(_place(error) or _place(root), size // 2)
+    return _shorten(_summary(error), size - len(suffix.encode())) + suffix
+
+
+def _summary(error: BaseException) -> str:
+    lines = traceback.format_exception_only(error)
+    return " ".join("".join(lines).split())
+
+
+def _place(error: BaseException) -> str:
+    """Name the innermost frame outside of libraries, or else the handler's."""
+    skipped = os.path.dirname(__file__) + os.sep, "<"
+    stack = traceback.extract_tb(error.__traceback__)
+    frames = [f for f in stack if not f.filename.startswith(skipped)]
+    stdlib = os.path.dirname(os.__file__) + os.sep
+    packages = [f for f in frames if "-packages" + os.sep in f.filename]
+    own = [f for f in frames if f not in packages and not f.filename.startswith(stdlib)]
+    for frame in own[-1:] or packages[:1]:
+        file = frame.filename.split("-packages" + os.sep)[-1]
+        return f" (at {file.removeprefix(os.getcwd() + os.sep)[-60:]}:{frame.lineno})"
+    return ""
+
+
+def _shorten(text: str, size: int) -> str:
+    data = text.encode(errors="replace")
+    if len(data) <= size:
+        return data.decode()
+    return data[: size - 3].decode(errors="ignore") + "..."

@@ -1,0 +1,89 @@
+"""Renews, acknowledges and releases the leases of one handler."""
+
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from .client import TercetError, client, group_path, log
+from .handler import Delivery, Handler
+
+BATCH_MAX = 100
+
+
+class Leases:
+    def __init__(self, handler: Handler) -> None:
+        self.path = group_path(handler.topic, handler.group)
+        self.seconds = handler.lease
+        self.held: dict[Delivery, float] = {}  # to renew, with the time of receipt
+
+    @contextmanager
+    def renewing(self, lost: Callable[[Delivery], object]) -> Iterator[None]:
+        """Renew the held leases in a thread, which no busy event loop can delay."""
+        done = threading.Event()
+        threading.Thread(target=self._renew, args=(done, lost), daemon=True).start()
+        try:
+            yield
+        finally:
+            done.set()
+
+    def acknowledge(self, batch: list[Delivery]) -> None:
+        try:
+            for delivery, code in self._post("/acknowledge", batch).items():
+                if code != "message_not_found":  # as when an earlier attempt succeeded
+                    log.warning("message %s may run again: %s", delivery.id, code)
+        except TercetError as error:
+            log.warning("cannot acknowledge %d messages: %s", len(batch), error)
+
+    def release(self, delivery: Delivery, delay: int, reason: str) -> None:
+        try:
+            self._set_timeout([delivery], delay, release=True, reason=reason)
+        except TercetError as error:
+            log.warning("cannot release message %s: %s", delivery.id, error)
+
+    def _renew(self, done: threading.Event, lost: Callable[[Delivery], object]) -> None:
+        period = self.seconds / 3
+        began = renewed = time.monotonic()
+        while not done.wait(began + period - time.monotonic()):
+            began, held = time.monotonic(), self.held.copy()
+            try:
+                ended = self._set_timeout(list(held), self.seconds, retry_for=period)
+                renewed = began
+            except TercetError as error:
+                cutoff = time.monotonic() - self.seconds
+                ended = {d: str(error) for d in held if max(held[d], renewed) < cutoff}
+            for delivery, cause in ended.items():
+                if self.held.pop(delivery, None) is not None:
+                    log.warning("message %s lost its lease: %s", delivery.id, cause)
+                    lost(delivery)
+
+    def _set_timeout(
+        self, batch: list[Delivery], seconds: int, **rest: Any
+    ) -> dict[Delivery, str]:
+        """Set a lease or a retry delay, shortened if the message expires first."""
+        failed = self._post("/extend", batch, visibilityTimeoutSeconds=seconds, **rest)
+        for delivery in [d for d in failed if failed[d] == "extend_past_expiry"]:
+            del failed[delivery]
+            expiry = delivery.expires_at.timestamp() if delivery.expires_at else 0
+            left = math.floor(expiry - time.time()) - 1
+            if left > 0:
+                self._post("/extend", [delivery], visibilityTimeoutSeconds=left, **rest)
+        return failed
+
+    def _post(
+        self, action: str, batch: list[Delivery], retry_for: float = 30, **body: Any
+    ) -> dict[Delivery, str]:
+        """Change leases, and return the error code of each that failed."""
+        failed: dict[Delivery, str] = {}
+        for start in range(0, len(batch), BATCH_MAX):
+            part = {d.receipt: d for d in batch[start : start + BATCH_MAX]}
+            response = client().post(
+                self.path + action,
+                json={"receiptHandles": list(part), **body},
+                retry_for=retry_for,
+                timeout=min(self.seconds / 3, 10),  # leaves time for another node
+            )
+            failed |= {part[f["receiptHandle"]]: f["code"] for f in response["failed"]}
+        return failed

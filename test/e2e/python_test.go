@@ -1,0 +1,132 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/test/harness"
+)
+
+// newPythonProject returns a project whose environment has the packages of test/python.
+func newPythonProject(t *testing.T, files map[string]string) project {
+	testenv.Integration(t)
+	beside(t)
+	p := newProject(t, t.TempDir(), files)
+	return p.with(strings.Replace(p.env[0], "PATH=", "PATH="+harness.PythonBin(t, "test/python")+":", 1), "HOME="+t.TempDir())
+}
+
+// startGroup runs commands in a shell, and kills their processes with the test.
+func (p project) startGroup(commands ...string) *harness.Process {
+	shell := p.start(commands...)
+	p.t.Cleanup(func() { _ = syscall.Kill(-shell.PID, syscall.SIGKILL) })
+	return shell
+}
+
+// handleFirstOrder runs `tercet dev` on free ports, and sends a message once its output matches ready.
+func (p project) handleFirstOrder(command, ready, send string) {
+	port := harness.FreePorts(p.t, 6)
+	dev := p.with(fmt.Sprint("TERCET_HTTP_PORT=", port), fmt.Sprint("TERCET_PEER_PORT=", port+3), "TERCET_VALKEY_PORT=0").start("exec " + command)
+	defer p.interrupt(dev)
+	p.await(dev, ready)
+	p.await(dev, "order 1, message "+p.with(fmt.Sprint("TERCET_SERVER=http://127.0.0.1:", port)).run(send))
+}
+
+// unittest runs modules of test/python in the project, against a new node.
+func (p project) unittest(modules string) {
+	url := harness.Start(p.t, harness.Options{Nodes: 1, Args: pushArgs}).Leader().URL()
+	tests, _ := filepath.Abs("../python")
+	p = p.with("TERCET_URL="+url, "TERCET_SERVER="+url, "TERCET_WEBHOOK_SECRET="+pushSecret, "TESTS="+tests)
+	if out := p.run(`cp "$TESTS"/*.py .`, "python -m unittest "+modules); strings.Contains(out, "Ran 0 tests") {
+		p.t.Error(out)
+	}
+}
+
+// TestPythonPage runs the commands of docs/python.md in an empty project, and edits no file.
+func TestPythonPage(t *testing.T) {
+	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'\ndependencies = ['vercel-queue[typed]']\n"})
+	page, err := os.ReadFile("../../docs/python.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var blocks [][]string
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindAllStringSubmatch(string(page), -1) {
+		blocks = append(blocks, regexp.MustCompile(`\n|;|&&`).Split(regexp.MustCompile(` +# .*`).ReplaceAllString(block[1], ""), -1))
+	}
+	first, deploy := blocks[0], blocks[1]
+	if len(first) != 3 || len(deploy) > 6 {
+		t.Fatalf("want three commands, and at most six steps: %q", blocks)
+	}
+	printed := p.run(first[0])
+	for _, command := range append(deploy[1:], first[1:]...) {
+		if !strings.Contains(printed, command) {
+			t.Errorf("tercet init does not print %q:\n%s", command, printed)
+		}
+	}
+	p.handleFirstOrder(first[1], "receiving orders", first[2])
+
+	certificates := harness.NewCertificates(t, t.TempDir())
+	url := harness.Start(t, harness.Options{Nodes: 1, TLS: certificates}).Leader().URL()
+	p = p.with("ROOT="+filepath.Join(t.TempDir(), "token"), "NODE_URL="+url, "TERCET_CA="+certificates.CA)
+	p.run(`tercet token create root --scope admin,publish,receive --server "$NODE_URL" >"$ROOT"`,
+		`tercet context set prod --server "$NODE_URL" --token-file "$ROOT" --ca "$TERCET_CA"`, "tercet context use prod")
+	worker := p.startGroup(regexp.MustCompile(`https://[\w.]+`).ReplaceAllString(strings.Join(deploy, "\n"), url))
+	p.await(worker, "receiving orders")
+	p.await(worker, "order 2, message "+p.run(`tercet send orders '{"id": 2}'`))
+	if strings.Contains(worker.Log(), "WARNING") {
+		t.Error(worker.Log())
+	}
+	p.run("tercet group set orders process-order --max-deliveries 1", "tercet send orders {}")
+	p.await(p.startGroup("while tercet parked list orders process-order; do sleep 0.2; done"), `KeyError: 'id' \(at queue_handlers.py:\d+\)`)
+}
+
+func TestPythonSenderAndWorker(t *testing.T) {
+	p := newPythonProject(t, map[string]string{"requirements.txt": ""})
+	p.run("tercet init")
+	p.unittest("test_sender test_worker")
+}
+
+// TestPythonDjangoWorker also has the files inside the project's package.
+func TestPythonDjangoWorker(t *testing.T) {
+	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'", "handler": `
+from django.contrib.auth.models import User
+from django.db import connection
+
+@subscribe(topic="users", consumer_group="g", concurrency=1)
+def add_user(name: str):
+    print("added", User.objects.create(username=name), flush=True)
+    connection.connection.close()  # as when the database restarts
+`})
+	url := harness.Start(t, harness.Options{Nodes: 1}).Leader().URL()
+	p = p.with("TERCET_URL="+url, "TERCET_SERVER="+url)
+	out := p.run("django-admin startproject shop .", "python manage.py migrate", "tercet init", "cat handler >>shop/queue_handlers.py",
+		"tercet send users ada", "tercet send users bob")
+	p.await(p.startGroup(regexp.MustCompile(`python -m .*`).FindString(out)), "added ada\nadded bob")
+}
+
+func TestPythonPush(t *testing.T) {
+	for framework, c := range map[string]struct{ create, mount, portFlag, server string }{
+		"fastapi": {
+			`printf 'from fastapi import FastAPI\napp = FastAPI()\n' >main.py`,
+			`sed -n 's/^  \(.*queue_router.*\)/\1/p' printed >>main.py`, " --port ", "uvicorn --fd {} main:app",
+		},
+		"django": {
+			`django-admin startproject shop . && echo 'MIDDLEWARE += ["django.contrib.auth.middleware.LoginRequiredMiddleware"]' >>shop/settings.py`,
+			`echo "from django.urls import include; urlpatterns += [$(grep '^  path' printed)]" >>shop/urls.py`, " ", "gunicorn -w2 -bfd://{} shop.wsgi",
+		},
+	} {
+		t.Run(framework, func(t *testing.T) {
+			p := newPythonProject(t, map[string]string{"requirements.txt": framework})
+			p.run(c.create, "mkdir api", "tercet init --push >printed", c.mount)
+			port := fmt.Sprint(harness.FreePorts(t, 1))
+			dev := strings.Replace(p.run("grep 'tercet dev' printed"), "8000", port, 1) + c.portFlag + port
+			p.with("PYTHONUNBUFFERED=1").handleFirstOrder(dev, "Uvicorn running|Quit the server", p.run("grep 'tercet send' printed"))
+			p.with("SERVER=" + c.server).unittest("test_push")
+		})
+	}
+}

@@ -1,0 +1,34 @@
+from tercet_queue import send
+
+from queue_handlers import Order
+from support import await_output, receive
+
+
+class HandlerCases:
+    """What a handler does in a worker and in a route alike."""
+
+    def story(self, topic, payload, text):
+        return await_output(text, "message", "show", topic, send(topic, payload))
+
+    def test_payloads(self):
+        for topic, payload, result in [
+            ("typed", Order(7), "Order(id=7)"),
+            ("binary", b"", "0"),
+            ("binary", b"\xff" * 5_000_000, "5000000"),
+            ("wrapped", "Łódź", "Łódź"),
+        ]:
+            self.story(topic, payload, "acknowledged")
+            self.assertEqual(receive(topic + "-out")[0]["body"], result)
+
+    def test_invalid_payload(self):
+        self.story("typed", {"id": "x"}, "should be a valid integer")
+
+    def test_failure_has_cause_and_frame(self):
+        self.assertRegex(
+            self.story("failing", "chained", "LookupError: Łódź Łódź"),
+            r"cause: json.decoder.JSONDecodeError.* \(at queue_handlers.py:\d+\)",
+        )
+
+    def test_retry_after(self):
+        self.assertIn("waiting", self.story("later", 600, "not yet"))
+        self.story("later", 30 * 86400, "waiting")  # beyond the retention

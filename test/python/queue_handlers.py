@@ -1,0 +1,63 @@
+"""The handlers of a worker and of both routes. TOPIC's results go to TOPIC-out."""
+
+import json
+import sys
+import time
+from dataclasses import dataclass
+
+from tercet_queue import send, send_async, subscribe
+from vercel.queue import Message, RetryAfter
+
+
+@dataclass
+class Order:
+    id: int
+
+
+def on(topic, **options):
+    return subscribe(topic=topic, consumer_group="a_group", **options)
+
+
+@on("typed")
+async def typed(order: Order):
+    await send_async("typed-out", repr(order))
+
+
+@on("binary")
+def binary(body: bytes):
+    send("binary-out", len(body))
+
+
+@on("wrapped")
+def wrapped(text: str):
+    """Return a coroutine, as a decorator around an `async def` may."""
+    return send_async("wrapped-out", text)
+
+
+@on("later")
+def later(seconds):
+    raise RetryAfter(seconds, "not yet")
+
+
+@on("slow", lease=6)
+def slow(message: Message[str]):
+    send("slow-out", "started")
+    time.sleep(8)
+    send("slow-out", message.metadata.delivery_count)
+
+
+@on("pinned", deployment="mine")
+def pinned(text: str):
+    send("pinned-out", text)
+
+
+@on("failing")
+def failing(how: str):
+    if how == "exit":
+        sys.exit(3)
+    if how == "next":
+        next(iter([]))
+    try:
+        json.loads("{")
+    except ValueError as error:
+        raise LookupError("Łódź\n" * 999) from error

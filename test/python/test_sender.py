@@ -1,0 +1,60 @@
+import hashlib
+import os
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from unittest.mock import patch
+
+from tercet_queue import TercetError, send
+from vercel.queue.sync import ALL_DEPLOYMENTS, QueueClient
+
+from support import http, receive, serve
+
+
+class Sender(unittest.TestCase):
+    def test_forked_senders_get_their_own_responses(self):
+        url = serve("gunicorn", "--preload", "-w4", "-bfd://{}", "forking_app")
+        bodies = [str(n) for n in range(200)]
+        with ThreadPoolExecutor(8) as pool:
+            ids = list(pool.map(lambda body: http.get(f"{url}?{body}").text, bodies))
+        stored = {}
+        while batch := receive("after-fork", most=10, wait=0):
+            stored |= {m["messageId"]: m["body"] for m in batch}
+        self.assertTrue(stored == dict(zip(ids, bodies, strict=True)))
+
+    def test_keys_of_any_text(self):
+        plain, hashed = ["Łódź", "é", "😀 à"], [" a", "a ", "a\r\nb: c", "ż" * 200]
+        for key in plain + hashed:
+            send("keys", "first", key=key, idempotency_key=key)
+            send("keys", "repeat", key=key, idempotency_key=key)
+            (message,) = receive("keys", most=10)
+            want = key if key in plain else hashlib.sha256(key.encode()).hexdigest()
+            self.assertEqual(message["headers"]["tercet-key"], want)
+            send("edits", "old", debounce_key=key, delay=timedelta(hours=1))
+            send("edits", "new", debounce_key=key, delay=600, debounce_max_wait=900)
+        delayed = http.get("/v1/topics/edits/messages?state=delayed").json()
+        self.assertEqual(len(delayed["messages"]), len(plain + hashed))
+
+    def test_errors(self):
+        with self.assertRaisesRegex(TercetError, "invalid_name") as caught:
+            send("a/batch", {})
+        self.assertFalse(caught.exception.outcome_unknown)
+        self.assertRaisesRegex(TercetError, "Retention", send, "a", {}, retention=1)
+        self.assertRaisesRegex(TypeError, "countdown", send, "a", {}, countdown=1)
+
+    def test_a_pinned_poller_of_the_sdk_sees_no_other_messages(self):
+        variables = {
+            "VERCEL_QUEUE_BASE_URL": os.environ["TERCET_URL"],
+            "VERCEL_QUEUE_TOKEN": "none",
+            "VERCEL_REGION": "iad1",
+        }
+        send("sdk", 1)
+        send("sdk", 2, deployment="old")
+        with patch.dict(os.environ, variables, VERCEL_DEPLOYMENT_ID="new"):
+            self.assertEqual(list(QueueClient().poll("sdk", "g")), [])
+        with patch.dict(os.environ, variables):
+            client, payloads = QueueClient(deployment=ALL_DEPLOYMENTS), []
+            for delivery in client.poll("sdk", "g", limit=10):
+                with delivery as message:
+                    payloads.append(message.payload)
+        self.assertCountEqual(payloads, [1, 2])
