@@ -47,6 +47,9 @@ func (x *Context) Fail(e *errs.Error) {
 	}
 	st := Status(e, x.Op.Publishes())
 	x.Outcome = outcomeOf(e, st)
+	if x.LongPoll && errors.Is(x.R.Context().Err(), context.Canceled) {
+		x.Outcome = OutcomeGone // every worker that stops abandons one
+	}
 	if x.Outcome == OutcomeUnknown && x.R.Context().Err() == nil {
 		x.Log.Warn("request ended with an unknown outcome", "op", x.Op.String(), "code", e.Code.String(),
 			"request_id", x.RequestID(), "error", e.Error())

@@ -56,7 +56,7 @@ const (
 	OutcomeUnavailable
 	// OutcomeUnknown means that the request may have taken effect.
 	OutcomeUnknown
-	// OutcomeGone means that the response could not be written completely.
+	// OutcomeGone means that the response could not be written completely, or that the client left a long poll.
 	OutcomeGone
 	OutcomeCount
 )
