@@ -109,4 +109,6 @@ func (e *outputEnds) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (e *outputEnds) String() string { return strings.TrimSpace(string(e.head) + e.gap + string(e.tail)) }
+func (e *outputEnds) String() string {
+	return strings.TrimSpace(string(e.head) + e.gap + string(e.tail))
+}
