@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/internal/sentinel"
 	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/node/access/need"
 )
@@ -217,6 +218,9 @@ func init() {
 	}
 }
 
+// A queryNoter is a backend that remembers which streams clients read.
+type queryNoter interface{ NoteQuery(*engine.Query) }
+
 func streamHandler(cmd streamcmd.Command) handler {
 	if cmd.Help != nil {
 		return handler{needs: need.Local, local: func(c *conn, a [][]byte) { render.Help(&c.w, a[0], cmd.Help()) }}
@@ -225,6 +229,9 @@ func streamHandler(cmd streamcmd.Command) handler {
 		op, err := cmd.Parse(&c.streams, a)
 		if err != nil {
 			return c.fail(err.Error())
+		}
+		if readers, ok := c.s.backend.(queryNoter); ok && op.Query != nil {
+			readers.NoteQuery(op.Query)
 		}
 		return op, true
 	}}

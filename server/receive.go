@@ -94,6 +94,11 @@ func parseReceive(h http.Header, byID bool) (d receiveOptions, e *errs.Error) {
 	return d, nil
 }
 
+// A receiveNoter is a backend that remembers what consumers ask for.
+type receiveNoter interface {
+	NoteReceive(topic, group, deployment string)
+}
+
 // receive handles POST /api/v3/topic/{topic}/consumer/{group}.
 func (x *exchange) receive() *errs.Error {
 	d, e := parseReceive(x.R.Header, false)
@@ -102,6 +107,9 @@ func (x *exchange) receive() *errs.Error {
 	}
 	if d.visibility == 0 {
 		return x.peek(d, engine.Query{Kind: engine.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
+	}
+	if readers, ok := x.s.backend.(receiveNoter); ok {
+		readers.NoteReceive(x.Topic, x.Group, d.deployment)
 	}
 	receive := engine.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,

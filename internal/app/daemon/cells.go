@@ -7,6 +7,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/app/credentials"
+	"tercet.dev/tercet/internal/app/readers"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/app/schedule"
 	"tercet.dev/tercet/internal/contract/keyread"
@@ -47,10 +48,11 @@ type valkeyBackend struct {
 	largeMemory
 	access.Store
 	keyread.Direct
+	*readers.Table
 }
 
 func (n *Node) valkeyBackend() valkeyBackend {
-	return valkeyBackend{n.Raft, n.cells, n.large, n.credentials, keyread.Direct{}}
+	return valkeyBackend{n.Raft, n.cells, n.large, n.credentials, keyread.Direct{}, &n.readers}
 }
 
 // RefuseValkey returns an error if the keyspace is in another cell.

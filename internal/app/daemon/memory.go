@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/internal/app/cell"
+	"tercet.dev/tercet/internal/app/readers"
 	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/internal/node/budget"
 )
@@ -38,6 +39,7 @@ type httpBackend struct {
 	*cell.Router
 	largeMemory
 	access.Store
+	*readers.Table
 }
 
 // The ports find these by type assertion, which fails silently if two embedded types share a method name.

@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/internal/app/credentials"
 	"tercet.dev/tercet/internal/app/debug"
 	"tercet.dev/tercet/internal/app/nodecert"
+	"tercet.dev/tercet/internal/app/readers"
 	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/app/schedule"
 	"tercet.dev/tercet/internal/buildinfo"
@@ -57,6 +58,7 @@ type Node struct {
 	cells    *cell.Router
 	large    largeMemory
 	valkey   *valkeyPort
+	readers  readers.Table
 	// rehearsal is nil unless the data directory is a rehearsal's. It reports whether an endpoint may get pushes.
 	rehearsal func(url string) bool
 	// credentials saves the tokens and users.
@@ -262,7 +264,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)
 	n.http, err = server.New(server.Options{
-		Backend: httpBackend{n.cells, n.large, credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells}},
+		Backend: httpBackend{n.cells, n.large, credentials.Shared{Store: n.credentials, AskCells: n.cells.AskCells}, &n.readers},
 		Spool:   c.Data, Version: c.Version, Logger: n.log.Named("http"), Registerer: n.registry, Gatherer: n.registry,
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.cells, c.Contact),
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
@@ -291,6 +293,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 		nodecert.Extension(n.Raft),
 		backup.Extension(n.Raft),
 		debug.Extension(n.cfg.Flags),
+		readers.Extension(&n.readers, n.cells),
 		n.cells.AtRoot(n.regions.Extension(), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 		n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
 		n.guardCells(n.cells.Extension()),

@@ -82,7 +82,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 	if len(f.Deployments.Deployments)+len(f.Deployments.Findings) > 0 || f.DeploymentsErr != nil {
 		findings = append(findings, run(f, check{name: "deployments", run: checkDeployments})...)
 	}
-	findings = append(findings, diagnoseValkey(f)...)
+	findings = slices.Concat(findings, diagnoseUnread(f), diagnoseValkey(f))
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
 			findings = append(findings, Finding{Check: "schedules", Status: failureIn(s.Topic), Topic: s.Topic,
@@ -314,13 +314,21 @@ func checkGroups(f *Facts, report report) string {
 		if f.isOutbox(g.Topic) || g.Name == census.UnroutedGroup { // other checks report these
 			continue
 		}
+		unasked, unpin := f.unaskedFor(&g)
 		g.Name = routefile.Label(g.Name)
 		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)
 		show := "; see " + shell.Code("tercet group show %s %s", g.Topic, g.Name)
+		stuck := g.Ready > 0 && g.Inflight == 0 && (g.Rates == nil || g.Rates.DrainPerSecond == 0)
 		switch {
+		case unasked != "":
+			status := Warning
+			if stuck {
+				status = failureIn(g.Topic)
+			}
+			report(status, fmt.Sprintf("group %q of topic %q %s: %s", g.Name, g.Topic, unasked, backlog), unpin+show)
 		case g.RateLimited:
 			report(Warning, fmt.Sprintf("group %q of topic %q is behind at its delivery rate limit: %s", g.Name, g.Topic, backlog), "raise the group's rate or keyRate"+show)
-		case g.Ready > 0 && g.Inflight == 0 && (g.Rates == nil || g.Rates.DrainPerSecond == 0):
+		case stuck:
 			report(failureIn(g.Topic), fmt.Sprintf("group %q of topic %q is stuck: nothing consumes its %s", g.Name, g.Topic, backlog), "start a consumer, or pause or delete the group if it is unused"+show)
 		case g.Ready > 0:
 			report(Warning, fmt.Sprintf("group %q of topic %q is behind: %s", g.Name, g.Topic, backlog), "add consumers, or raise the group's maxConcurrency"+show)

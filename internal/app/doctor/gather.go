@@ -35,6 +35,8 @@ type Facts struct {
 	ParkedGroups []wire.Group
 	// UnparkedGroups are the polling groups whose settings can lose a failed message.
 	UnparkedGroups []wire.Group
+	// Unread are the topics and old groups whose messages nobody asks for.
+	Unread []Unread
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
 	// Deployments is empty from an older release.
@@ -100,6 +102,9 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 		return f, nil
 	}
 	f.GroupsErr = f.gatherGroups(ctx, c, f.Time.Add(-stuckAfter))
+	if f.GroupsErr == nil {
+		f.gatherUnread(ctx, c, stuckAfter)
+	}
 	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
 	f.gatherDeployments(ctx, c)
 	f.Schedules, _ = c.Schedules(ctx)
