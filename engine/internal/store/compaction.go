@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -31,6 +32,8 @@ type compactions struct {
 	failedAt atomic.Pointer[time.Time]
 	// headroom is the number of flushes after which level 0 may be too deep.
 	headroom atomic.Int32
+	// rewriting is the name of the input of the latest rewrite of a blob file.
+	rewriting atomic.Pointer[string]
 }
 
 // sinceFailure returns the time since a compaction has met corruption, at most failingFor.
@@ -39,6 +42,15 @@ func (c *compactions) sinceFailure() time.Duration {
 		return min(time.Since(*at), failingFor)
 	}
 	return failingFor
+}
+
+// blobGarbageRatio returns the share of garbage at which blob files are rewritten. After a failure they are not, because Pebble
+// would retry at once, and may leave a file behind each time.
+func (st *Store) blobGarbageRatio() float64 {
+	if st.Err() != nil || st.compactions.sinceFailure() < failingFor {
+		return 1
+	}
+	return 0.3
 }
 
 // listener returns the handlers of Pebble's events.
@@ -51,6 +63,14 @@ func (st *Store) listener() *pebble.EventListener {
 		TableCreated: func(info pebble.TableCreateInfo) {
 			if info.Reason == "compacting" {
 				pause()
+			}
+		},
+		BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) {
+			st.compactions.rewriting.Store(new(info.Input.DiskFileNum.String() + ".blob"))
+		},
+		BlobFileRewriteEnd: func(info pebble.BlobFileRewriteInfo) { // its error is no BackgroundError
+			if info.Err != nil && !errors.Is(info.Err, pebble.ErrCancelledCompaction) {
+				st.onBackgroundError(info.Err)
 			}
 		},
 		FlushEnd: func(pebble.FlushInfo) {
@@ -77,7 +97,7 @@ func (st *Store) onBackgroundError(err error) {
 
 // CompactionError returns a compaction's error, unless it is corruption that the engine tolerates.
 func (st *Store) CompactionError(err error) error {
-	if _, rebuilds := st.Config.Peers.(integrity.TableWatcher); rebuilds && st.Err() == nil && pebble.IsCorruptionError(err) {
+	if _, rebuilds := st.Config.Peers.(integrity.TableWatcher); rebuilds && st.Err() == nil && isCorruption(err) {
 		return nil
 	}
 	return err

@@ -25,7 +25,7 @@ func (e *CorruptError) Error() string {
 	return text
 }
 
-// RecoverCorruption must be deferred. It turns a panic into a *CorruptError and stops the engine. Pebble panics on some damaged blob files. Use
+// RecoverCorruption must be deferred. It turns a panic into a *CorruptError and stops the engine. Pebble may panic on a damaged file. Use
 // it only around store reads, so that it hides no other panic.
 func (st *Store) RecoverCorruption(err *error) {
 	if p := recover(); p != nil {
@@ -39,7 +39,7 @@ func (st *Store) RecoverCorruption(err *error) {
 // CheckRead stops the engine if err, the result of reading rows, is corruption. Every read passes
 // its error here, because Pebble's events do not tell a read from a compaction.
 func (st *Store) CheckRead(err error) {
-	if err != nil && pebble.IsCorruptionError(err) {
+	if err != nil && isCorruption(err) {
 		st.Fail(st.AsCorruption(st.Gen, err))
 	}
 }
@@ -50,7 +50,7 @@ func (st *Store) corruption(err error) error {
 		return &CorruptError{File: info.Path, Detail: fmt.Sprint(info.Details), Remedy: RemedyReplace}
 	}
 	if _, known := errors.AsType[*CorruptError](err); !known && pebble.IsCorruptionError(err) {
-		return &CorruptError{File: st.Config.Dir, Detail: err.Error(), Remedy: RemedyReplace} // in a blob file
+		return &CorruptError{File: st.Config.Dir, Detail: err.Error(), Remedy: RemedyReplace}
 	}
 	return err
 }

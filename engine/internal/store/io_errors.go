@@ -32,12 +32,16 @@ type reportingFS struct {
 }
 
 // Open implements vfs.FS.
-func (r *reportingFS) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
-	f, err := r.FS.Open(name, options...)
+func (r *reportingFS) Open(name string, options ...vfs.OpenOption) (f vfs.File, err error) {
 	switch {
-	case !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob"):
-		return f, err
-	case err != nil:
+	case strings.HasSuffix(name, ".blob"):
+		f, err = openBlobFile(r.FS, name, checkBlobFooter, options...)
+	case strings.HasSuffix(name, ".sst"):
+		f, err = r.FS.Open(name, options...)
+	default:
+		return r.FS.Open(name, options...)
+	}
+	if err != nil {
 		r.st.logReadError(name, err)
 		return nil, err
 	}
@@ -64,6 +68,11 @@ func (f tableFile) ReadAt(p []byte, offset int64) (int, error) {
 
 // Create implements vfs.FS.
 func (r *reportingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == rewriteCategory {
+		if err := r.st.checkRewrite(r.PathDir(name)); err != nil {
+			return nil, err
+		}
+	}
 	f, err := r.FS.Create(name, category)
 	if err == nil && strings.HasPrefix(r.PathBase(name), "marker.") {
 		r.marked.Store(r.PathDir(name), nil)

@@ -79,7 +79,8 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 	// Store delayed payloads in blob files, so that compactions do not rewrite them. Compression is off, because its CPU cost per message
 	// outweighs the disk space saved.
 	o.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
-		return pebble.ValueSeparationPolicy{Enabled: true, MinimumSize: 1 << 10, MaxBlobReferenceDepth: 10, RewriteMinimumAge: 30 * time.Second, TargetGarbageRatio: 0.3}
+		return pebble.ValueSeparationPolicy{Enabled: true, MinimumSize: 1 << 10, MaxBlobReferenceDepth: 10, RewriteMinimumAge: 30 * time.Second,
+			TargetGarbageRatio: st.blobGarbageRatio()}
 	}
 	// Keep keyspace values inline in their tables, so that a read needs one block and Pebble can account for the space that deletions free.
 	o.Experimental.SpanPolicyFunc = pebble.MakeStaticSpanPolicyFunc(bytes.Compare, pebble.KeyRange{Start: []byte{RowKeyspace}, End: []byte{RowKeyspace + 1}},
