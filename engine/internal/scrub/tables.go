@@ -1,7 +1,6 @@
 package scrub
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -83,11 +82,8 @@ func (t *tableScrub) run() error {
 	if err != nil {
 		return err
 	}
-	options := store.ReaderOptions(t.copy)
-	blobs := false
 	for _, name := range names {
-		isTable, isBlob := strings.HasSuffix(name, ".sst"), strings.HasSuffix(name, ".blob")
-		if !isTable && !isBlob {
+		if !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob") {
 			continue
 		}
 		f, err := files.Open(files.PathJoin(t.dir, name), vfs.SequentialReadsOption)
@@ -97,18 +93,16 @@ func (t *tableScrub) run() error {
 		if info, err := f.Stat(); err == nil {
 			pack.EvictFile(f, info.Size())
 		}
-		if blobs = blobs || isBlob; isTable {
-			err = t.checkTable(f, options)
-		}
+		err = t.checkFile(name, f)
 		_ = f.Close() // read only
 		if err != nil {
 			return t.damage(name, err)
 		}
 	}
-	return t.damage("", t.checkDatabase(blobs))
+	return t.damage("", t.checkDatabase())
 }
 
-// pacedFile is a table whose reads are rate-limited. Closing it does not close the file.
+// pacedFile is a file whose reads are rate-limited. Closing it does not close the file.
 type pacedFile struct {
 	vfs.File
 	t *tableScrub
@@ -123,23 +117,21 @@ func (f pacedFile) ReadAt(p []byte, off int64) (int, error) {
 
 func (pacedFile) Close() error { return nil }
 
-// checkTable verifies all blocks of a table, filters and indexes included.
-func (t *tableScrub) checkTable(f vfs.File, o sstable.ReaderOptions) (err error) {
+// checkFile verifies all blocks of a table or blob file.
+func (t *tableScrub) checkFile(name string, f vfs.File) (err error) {
 	defer t.copy.RecoverCorruption(&err)
 	readable, err := sstable.NewSimpleReadable(pacedFile{f, t})
 	if err != nil {
 		return err
 	}
-	r, err := sstable.NewReader(context.Background(), readable, o)
-	if err != nil {
-		return err
+	if strings.HasSuffix(name, ".blob") {
+		return store.CheckBlobFile(readable)
 	}
-	return errors.Join(r.ValidateBlockChecksums(), r.Close())
+	return checkTable(readable, store.ReaderOptions(t.copy))
 }
 
-// checkDatabase opens the copy, which checks the manifest, and looks for the durable checkpoint. With blobs it reads every value that can be
-// in a blob file, because Pebble has no validator for those.
-func (t *tableScrub) checkDatabase(blobs bool) (err error) {
+// checkDatabase opens the copy, which checks the manifest, and looks for the durable checkpoint.
+func (t *tableScrub) checkDatabase() (err error) {
 	st := t.copy
 	if st.DB, err = st.OpenDB(t.dir, store.ReadOnly); err != nil {
 		return err
@@ -153,23 +145,5 @@ func (t *tableScrub) checkDatabase(blobs bool) (err error) {
 	if err == nil && state.Index < t.durable {
 		err = fmt.Errorf("the manifest leads to the checkpoint at index %d instead of %d", state.Index, t.durable)
 	}
-	if err != nil || !blobs {
-		return err
-	}
-	it, err := st.DB.NewIter(&pebble.IterOptions{UpperBound: []byte{store.RowKeyspace}})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
-	defer st.RecoverCorruption(&err)
-	for it.First(); it.Valid(); it.Next() {
-		value, err := it.ValueAndErr()
-		if err != nil {
-			return err
-		}
-		if t.stopped = t.pace(len(it.Key()) + len(value)); t.stopped != nil {
-			return t.stopped
-		}
-	}
-	return nil
+	return err
 }
