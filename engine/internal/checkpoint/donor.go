@@ -25,7 +25,8 @@ type donor struct {
 	// listed has the packs of the open store, and is nil for any other.
 	listed map[uint64]pack.File
 	links  map[uint64]*link
-	// index is set once a read of the database has failed: see reindex.
+	// index replaces the database once a read of that has failed: see reindex. Each further failure could
+	// take seconds, because Pebble searches the damaged block for a flipped bit.
 	index    *store.Store
 	indexDir string
 }
@@ -88,6 +89,8 @@ func (d *donor) find(it *item) (at pack.Place, err error) {
 	switch {
 	case it.id.Index > d.through:
 		return at, nil
+	case d.index != nil:
+		return d.findInIndex(it)
 	case d.st.DB == nil:
 		return at, store.ErrClosed
 	}

@@ -243,13 +243,11 @@ func (g *gathering) locate(it *item) error {
 			break
 		}
 		at, err := d.find(it)
-		if err != nil && d.setAside() {
-			if d.index == nil {
-				if err := g.reindex(d, g.v.Store.IndexDir(i)); err != nil {
-					return err
-				}
+		if err != nil && d.setAside() && d.index == nil {
+			if err := g.reindex(d, g.v.Store.IndexDir(i)); err != nil {
+				return err
 			}
-			at, err = d.findInIndex(it)
+			at, err = d.find(it)
 		}
 		if err != nil {
 			return fmt.Errorf("reading this node's store: %s", err.Error()) // not the snapshot's corruption

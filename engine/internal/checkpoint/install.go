@@ -86,6 +86,8 @@ func CommitRows(in *Install, m proto.Meta, sources integrity.Sources) (integrity
 	if in.done {
 		return integrity.Transfer{}, errors.New("engine: the install has ended")
 	}
+	stopKeepAlive := keepAlive(sh.Store, sources)
+	defer stopKeepAlive()
 	// Only a checkpoint's payloads are durable, and so can be reused.
 	if sh.Store.AppliedSeen() > sh.Store.DurableMeta().Index {
 		if _, err := checkpointLocked(sh); err != nil {
@@ -106,6 +108,7 @@ func CommitRows(in *Install, m proto.Meta, sources integrity.Sources) (integrity
 	if err != nil {
 		return integrity.Transfer{}, fmt.Errorf("engine: gathering the snapshot's payloads: %w", err)
 	}
+	stopKeepAlive() // the verification needs nothing from the sender
 	g.RowBytes = rowBytes
 	return g.Transfer, in.commit(m, func(at pack.Place) bool { return g.linked[at.Pack] || at.IsPlaceholder() })
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"syscall"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"tercet.dev/tercet/engine/internal/pack"
 	"tercet.dev/tercet/internal/contract/integrity"
 )
@@ -101,6 +103,15 @@ func (st *Store) ScrubDir(n uint64) string {
 // IndexDir is like ScrubDir, for the temporary index of a damaged store's payloads.
 func (st *Store) IndexDir(n int) string {
 	return st.Config.FS.PathJoin(st.Config.Dir, fmt.Sprintf("%sindex-%d", exportPrefix, n))
+}
+
+// ProbeDisk writes and deletes a file, and so blocks while the disk hangs. A disk that returns an error does not hang.
+func (st *Store) ProbeDisk() {
+	fs := st.Config.FS
+	name := fs.PathJoin(st.Config.Dir, exportPrefix+"probe")
+	if f, err := fs.Create(name, vfs.WriteCategoryUnspecified); err == nil {
+		_ = errors.Join(f.Sync(), f.Close(), fs.Remove(name)) // the next start deletes what is left
+	}
 }
 
 // AppliedSeen returns, without waiting for Apply, an index up to which all rows and payloads are readable.

@@ -1,6 +1,9 @@
 package integrity
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+)
 
 // Sources says where a node finds the payloads of a snapshot that carries only rows.
 type Sources struct {
@@ -8,6 +11,9 @@ type Sources struct {
 	Ask func(request []byte) ([]byte, error)
 	// AskRows sends a request for rows. It is set if the snapshot has carried no tables either.
 	AskRows func(request []byte) ([]byte, error)
+	// KeepAlive, if not zero, is the interval of empty requests that tell the sender that this node is
+	// still working. They are concurrent with other calls of Ask.
+	KeepAlive time.Duration
 	// Donors are the directories of earlier stores of this node, which may be damaged. They are
 	// only read. The open store is always a donor.
 	Donors []string

@@ -21,8 +21,11 @@ const Subject = "rebuild-snapshot"
 const (
 	// chunkBytes is the size of a response to a read.
 	chunkBytes = 1 << 20
-	// idleMax is how long an export waits for the next read.
-	idleMax = 30 * time.Second
+	// idleMax is how long an export stays open without a request. The replica releases its files earlier,
+	// after a timeout that grows if the receiver turns out to be only slow.
+	idleMax = 10 * time.Minute
+	// applyTimeout limits a leader's wait for its own committed entries.
+	applyTimeout = 30 * time.Second
 )
 
 // request opens an export, or reads or closes an open one.
@@ -102,7 +105,7 @@ func (s *Source) open(q request) ([]byte, error) {
 	}
 	if q.LogFirst == 0 {
 		// The lost snapshot may have come from a follower that had applied more than this leader.
-		ctx, cancel := context.WithTimeout(context.Background(), idleMax)
+		ctx, cancel := context.WithTimeout(context.Background(), applyTimeout)
 		defer cancel()
 		if err := r.WaitApplied(ctx, r.Raft.CommitIndex()); err != nil {
 			return nil, err

@@ -34,6 +34,8 @@ const DeltaBytesMin = 16 << 20
 const (
 	// statusWait is how long the leader waits for the first status of a snapshot's receiver.
 	statusWait = time.Second
+	// keepAliveEvery is well below the shortest time for which a sender waits.
+	keepAliveEvery = LowDiskTimeout / 5
 	// supplyTimeout limits one request for payloads.
 	supplyTimeout = 30 * time.Second
 	// shortageRetry is how long the leader holds a snapshot back from a follower that has no room for
@@ -182,7 +184,8 @@ func (k *sink) commit() (integrity.Transfer, error) {
 			return k.origin.Supply(slices.Concat(binary.AppendUvarint(nil, k.got.Index), flag, request))
 		}
 	}
-	sources := integrity.Sources{Ask: ask(), Donors: k.origin.Donors, Room: k.s.room, Placeholders: k.origin.Placeholders}
+	sources := integrity.Sources{Ask: ask(), Donors: k.origin.Donors, Room: k.s.room, Placeholders: k.origin.Placeholders,
+		KeepAlive: keepAliveEvery}
 	if k.origin.Redundant != nil {
 		sources.Redundant = func(keepAlive func() error) error { return k.origin.Redundant(k.got, keepAlive) }
 	}
