@@ -7,8 +7,10 @@ import (
 	"context"
 	"crypto/md5"
 	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"path"
@@ -85,11 +87,22 @@ func (s *Store) wrap(name string, err error) error {
 func (s *Store) Put(ctx context.Context, name string, data []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	sum := md5.Sum(data) // the one upload checksum that every S3 server verifies
-	_, err := s.client.PutObject(ctx, &s3.PutObjectInput{
-		Bucket: &s.bucket, Key: s.key(name), Body: bytes.NewReader(data), ContentMD5: aws.String(base64.StdEncoding.EncodeToString(sum[:])),
-	})
+	in := &s3.PutObjectInput{Bucket: &s.bucket, Key: s.key(name), Body: bytes.NewReader(data)}
+	// Directory buckets do not take Content-MD5, and many compatible servers verify nothing else.
+	if s.isDirectoryBucket() {
+		sum := binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(data))
+		in.ChecksumCRC32 = aws.String(base64.StdEncoding.EncodeToString(sum))
+	} else {
+		sum := md5.Sum(data)
+		in.ContentMD5 = aws.String(base64.StdEncoding.EncodeToString(sum[:]))
+	}
+	_, err := s.client.PutObject(ctx, in)
 	return s.wrap(name, err)
+}
+
+// isDirectoryBucket recognises a directory bucket or its access point by the reserved suffix, as the SDK does.
+func (s *Store) isDirectoryBucket() bool {
+	return strings.HasSuffix(s.bucket, "--x-s3") || strings.HasSuffix(s.bucket, "--xa-s3")
 }
 
 // Get implements backup.Store.
