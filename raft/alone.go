@@ -65,6 +65,17 @@ func (n *Node) bootstrapAlone(ctx context.Context) error {
 	return n.replica.Bootstrap(hraft.Configuration{Servers: []hraft.Server{self}})
 }
 
+// warnOfIgnoredPeers warns if the configuration expects a cluster, and the data directory makes this node the only member.
+func (n *Node) warnOfIgnoredPeers() {
+	members := n.replica.Configuration().Servers
+	if len(members) != 1 || members[0].ID != hraft.ServerID(n.id) || len(n.cfg.Peers) < 2 && len(n.cfg.Join) == 0 {
+		return
+	}
+	n.log.Warn("--peers and --join are ignored: the data directory holds a cluster of one, so publishes are confirmed with one copy",
+		"data", n.cfg.Dir, "remedy", "to keep its data, add each other node with: tercet cluster add NODE (docs/operating.md#add-or-remove-a-node); "+
+			"otherwise move the directory aside, and restart this node and those that wait for it")
+}
+
 func describeMisdial(h peer.Hello) string {
 	return fmt.Sprintf("%s dials this node as the member %s of cluster %s", h.ID.Name(), h.Target, h.Cluster)
 }

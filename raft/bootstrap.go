@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -87,6 +88,8 @@ type introduction struct {
 	Committed uint64 `json:"committed,omitempty"`
 	// Diverged is the reason for which the requesting node has stopped as diverged.
 	Diverged string `json:"diverged,omitempty"`
+	// Rebuild is set by a node that is being rebuilt, and so sends no status messages.
+	Rebuild repairlog.Rebuild `json:"rebuild,omitzero"`
 }
 
 // bootstrapView holds the peer identities that a node has collected during bootstrap.
@@ -152,6 +155,9 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	if from.Cluster == a.Cluster && q.Diverged != "" {
 		n.log.Error("a member has diverged and stopped", "member", q.ID, "reason", q.Diverged)
 		n.directory.PutDiverged(q.ID, q.Diverged, n.now())
+	}
+	if from.Cluster == a.Cluster && q.Rebuild.Attempts > 0 {
+		n.directory.PutRebuild(q.ID, q.Rebuild)
 	}
 	a.Members = make(map[engine.NodeID]string, len(config.Servers))
 	for _, s := range config.Servers {
@@ -246,6 +252,7 @@ func (n *Node) enterCluster(ctx context.Context) error {
 			// node would reject a leader that those entries do not list.
 			return n.join(ctx, members)
 		}
+		n.warnOfIgnoredPeers()
 		return nil
 	}
 	switch {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -56,6 +57,17 @@ func (n *Node) rebuildOptions() rebuild.Options {
 	log.OnFatal, store.OnFatal = nil, nil // during a repair, errors are returned instead of stopping the node
 	return rebuild.Options{Dir: n.dir, Cluster: rebuildPeers{n}, WAL: log, Store: store, Checkpoint: n.storedCheckpoint,
 		Patience: cmp.Or(n.cfg.test.repairPatience, rebuild.Patience), Logger: n.log}
+}
+
+// rebuildHint describes the members that are out of sync because of a rebuild. It is empty if there are none.
+func rebuildHint(nodes []NodeStatus) string {
+	var hints []string
+	for _, node := range nodes {
+		if node.RepairAttempts > 0 && !node.InSync {
+			hints = append(hints, fmt.Sprintf("%s has left to repair damage (attempt %d)", node.ID, node.RepairAttempts))
+		}
+	}
+	return strings.Join(hints, "; ")
 }
 
 // storedCheckpoint returns the last entry of the closed store, or zero if the store does not open.
@@ -125,7 +137,7 @@ func (c rebuildPeers) Survey(ctx context.Context) ([]rebuild.Peer, error) {
 			continue
 		}
 		asked[addr] = true
-		a, err := n.ask(ctx, addr, introduction{Want: "history"})
+		a, err := n.ask(ctx, addr, introduction{Want: "history", Rebuild: n.dir.Repairs.Record().Rebuild})
 		if err != nil || a.Cluster != n.dir.Identity.Cluster || slices.ContainsFunc(peers, func(p rebuild.Peer) bool { return p.ID == a.ID }) {
 			continue
 		}

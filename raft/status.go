@@ -43,6 +43,7 @@ func (n *Node) Status() Status {
 		node.PortClosed = node.Unreachable && n.directory.Refusing(id)
 		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
 		node.InSync, node.Divergence = node.InSync && c.Diverged == "", n.divergenceOf(id)
+		node.Repair, node.RepairAttempts = c.Rebuild.String(), c.Rebuild.Attempts
 		if n.now().Sub(at) < diskStatusAgeMax {
 			node.DiskFree, node.DiskFull = c.Free, c.DiskFull()
 		}
@@ -76,7 +77,7 @@ func (n *Node) Status() Status {
 	slices.Sort(s.InSync)
 	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int { return cmp.Compare(a.ID, b.ID) })
 	s.Health, s.Hint = q.health(len(s.InSync), s.IntendedZones)
-	for _, hint := range []string{n.catchUpHint(), cmp.Or(n.pinnedDiskHint(), fullDiskHint(s.Nodes))} {
+	for _, hint := range []string{rebuildHint(s.Nodes), n.catchUpHint(), cmp.Or(n.pinnedDiskHint(), fullDiskHint(s.Nodes))} {
 		if hint == "" {
 			continue
 		}

@@ -217,6 +217,9 @@ type NodeStatus struct {
 	Divergence string
 	// Sentinel is the address of the member's separate Sentinel port, or empty.
 	Sentinel string
+	// Repair, if not empty, describes an unfinished repair of the member's store or log. RepairAttempts counts its starts.
+	Repair         string
+	RepairAttempts int
 }
 
 // Errors that keep a node from starting, found with errors.Is in a *StartError.

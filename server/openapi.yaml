@@ -642,6 +642,8 @@ components:
         matchIndex: {type: integer, format: int64}
         diskFree: {type: integer, format: int64, description: Free bytes as last reported; 0 if unknown.}
         diskFull: {type: boolean, description: Set when the free space is below the member's reserve.}
+        repair: {type: string, description: An unfinished repair of the member's store or log; absent unless there is one.}
+        repairAttempts: {type: integer, description: How often that repair has started.}
         divergence: {type: string, description: How the member's replica differs from others; absent unless it does.}
         featureLevelMax: {type: integer, format: int32, description: The highest level the member's release supports; 0 if unknown.}
         unreachable: {type: boolean, description: Set when the responding node cannot reach the member.}

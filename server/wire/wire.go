@@ -237,6 +237,9 @@ type ClusterNode struct {
 	Unreachable bool `json:"unreachable,omitempty"`
 	// LacksRevocation is set until the member has confirmed a revocation that it missed.
 	LacksRevocation bool `json:"lacksRevocation,omitempty"`
+	// Repair, if not empty, describes an unfinished repair of the member's store or log. RepairAttempts counts its starts.
+	Repair         string `json:"repair,omitempty"`
+	RepairAttempts int    `json:"repairAttempts,omitempty"`
 }
 
 // Member names a node in a membership request.

@@ -140,6 +140,7 @@ func checkNodes(f *Facts, report report) string {
 		}
 	}
 	checkMemory(f, report)
+	checkNonMembers(f, report)
 	for _, n := range f.Nodes {
 		switch {
 		case n.Unreachable && n.Divergence != "":

@@ -27,6 +27,8 @@ type Facts struct {
 	Nodes   []Node
 	// OtherClusters respond where a node of Cluster was expected.
 	OtherClusters []OtherCluster
+	// FailedURLs has the error of each given URL or member's address that reports no cluster.
+	FailedURLs map[string]error
 	// OldGroups are the active groups whose oldest unacknowledged message has reached the age given to Gather, with their rates.
 	OldGroups []wire.Group
 	// LossyGroups are the groups that have ever lost a message, or are near their limit on undelivered dead letters.
@@ -119,7 +121,7 @@ func (f *Facts) gatherNodes(ctx context.Context, c *client.Client, urls, known [
 		wg.Go(func() { f.Nodes[i] = scrapeMember(ctx, c, member, f.cell) })
 	}
 	wg.Go(func() { f.Scrubs, _ = c.Scrubs(ctx) })
-	f.OtherClusters = otherClusters(ctx, c, &f.Cluster, urls, known)
+	f.OtherClusters, f.FailedURLs = otherClusters(ctx, c, &f.Cluster, urls, known)
 	wg.Wait()
 }
 

@@ -17,10 +17,12 @@ const (
 )
 
 func checkScrubs(f *Facts, report report) string {
-	var states []string
+	checkRebuilds(f, report)
+	var states, unchecked []string
 	for _, n := range f.Scrubs.Nodes {
 		if n.Error != "" {
-			continue // checkNodes and checkVersions report why
+			unchecked = append(unchecked, n.ID) // checkNodes and checkVersions report why
+			continue
 		}
 		damage := strings.Join(n.DamagedPacks, "; ")
 		if n.Last == nil {
@@ -65,5 +67,22 @@ func checkScrubs(f *Facts, report report) string {
 	if len(states) == 0 {
 		return "not reported"
 	}
-	return "no damage found; last complete scrub: " + strings.Join(states, ", ")
+	verdict := "no damage found"
+	if len(unchecked) > 0 {
+		verdict = "no report from " + strings.Join(unchecked, ", ")
+	}
+	return verdict + "; last complete scrub: " + strings.Join(states, ", ")
+}
+
+// checkRebuilds reports the unfinished repairs of stores and logs. Their nodes may not respond, so it relies on the others.
+func checkRebuilds(f *Facts, report report) {
+	const fix = "see its log and docs/operating.md#damaged-store-or-log; if you have put its files back, run `tercet cluster scrub`"
+	for _, n := range f.Cluster.Nodes {
+		switch {
+		case n.RepairAttempts > 1:
+			report(Failure, fmt.Sprintf("node %s has started its repair %d times without finishing: %s", n.ID, n.RepairAttempts, n.Repair), fix)
+		case n.RepairAttempts == 1:
+			report(Warning, fmt.Sprintf("node %s has not finished its repair: %s", n.ID, n.Repair), "wait, or "+fix)
+		}
+	}
 }

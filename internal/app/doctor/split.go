@@ -18,8 +18,8 @@ type OtherCluster struct {
 }
 
 // otherClusters asks every given URL and every member for its cluster, and returns each cluster other than home and the
-// known ones once.
-func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster, urls, known []string) (others []OtherCluster) {
+// known ones once, and the errors of the URLs that report none.
+func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster, urls, known []string) ([]OtherCluster, map[string]error) {
 	scheme, _, _ := strings.Cut(c.Server(), "://")
 	for _, member := range home.Nodes {
 		if url := scheme + "://" + member.HTTP; member.HTTP != "" && !slices.Contains(urls, url) {
@@ -28,20 +28,25 @@ func otherClusters(ctx context.Context, c *client.Client, home *wire.Cluster, ur
 	}
 	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
 	defer cancel()
-	views := make([]wire.Cluster, len(urls))
+	views, failures := make([]wire.Cluster, len(urls)), make([]error, len(urls))
 	var wg sync.WaitGroup
 	for i, url := range urls {
-		wg.Go(func() { views[i], _ = c.ClusterAt(ctx, url) }) // checkNodes reports members that do not respond
+		wg.Go(func() { views[i], failures[i] = c.ClusterAt(ctx, url) })
 	}
 	wg.Wait()
 	seen := map[string]bool{"": true, home.ClusterID: true}
+	var others []OtherCluster
+	failed := map[string]error{}
 	for i, view := range views {
+		if failures[i] != nil {
+			failed[urls[i]] = failures[i]
+		}
 		if home.ClusterID != "" && !seen[view.ClusterID] && !slices.Contains(known, view.ClusterID) {
 			seen[view.ClusterID] = true
 			others = append(others, OtherCluster{urls[i], view})
 		}
 	}
-	return others
+	return others, failed
 }
 
 // survivor returns the member of old that `cluster recover` has moved to recovered: both list its data directory, and only recovered

@@ -68,6 +68,8 @@ type Record struct {
 	// Repairs holds the latest RepairsMax repairs, oldest first. Totals counts all of them.
 	Repairs []Repair       `json:"repairs,omitempty"`
 	Totals  map[Kind]int64 `json:"totals,omitempty"`
+	// Rebuild is set from the start of a rebuild until one succeeds, or a later pass finds no damage.
+	Rebuild Rebuild `json:"rebuild,omitzero"`
 }
 
 const (
@@ -116,6 +118,9 @@ func (j *Journal) Add(r Repair) error {
 			totals[kind] += n
 		}
 		record.Totals = totals
+		if r.Kind == Store || r.Kind == Log {
+			record.Rebuild = Rebuild{}
+		}
 	})
 }
 
@@ -126,6 +131,9 @@ func (j *Journal) SetScrub(s Scrub) error {
 		if !s.Finished.IsZero() {
 			s.Cursor = nil
 			record.LastScrub, record.Current = s, Scrub{}
+			if s.Damaged == 0 && s.Started.After(record.Rebuild.Updated) {
+				record.Rebuild = Rebuild{}
+			}
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -60,6 +61,8 @@ type Status struct {
 	Points []divergence.Point `json:"points,omitempty"`
 	// Diverged is the reason for which the node has stopped as diverged. PutDiverged sets it.
 	Diverged string `json:"diverged,omitempty"`
+	// Rebuild is the node's unfinished rebuild.
+	Rebuild repairlog.Rebuild `json:"rebuild,omitzero"`
 }
 
 // LevelKnown reports whether the node has reported its feature level.
@@ -146,6 +149,15 @@ func (d *Directory) PutDiverged(id engine.NodeID, reason string, now time.Time) 
 	c := d.statuses[id]
 	c.ID, c.Diverged, c.Leads, c.at = id, reason, 0, now
 	d.statuses[id], d.dirty = c, true
+}
+
+// PutRebuild records the state of a node's rebuild, until it sends status messages again.
+func (d *Directory) PutRebuild(id engine.NodeID, r repairlog.Rebuild) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c := d.statuses[id]
+	c.ID, c.Rebuild = id, r
+	d.statuses[id] = c
 }
 
 // PutLevel records the highest feature level that a node reported in a bootstrap or join request.

@@ -111,6 +111,7 @@ var errDiverged = errors.New("this node has diverged")
 func Run(ctx context.Context, o Options, p *Plan) error {
 	r := &repair{Options: o, plan: p, tablesIntact: p.Kind == repairlog.Log, deadline: time.Now().Add(o.Patience)}
 	o.Logger.Warn("repairing damage", "kind", p.Kind, "damage", p.Detail)
+	r.recorded(o.Dir.Repairs.BeginRebuild(p.Detail))
 	err := r.prepare(ctx)
 	if r.wal != nil {
 		err = errors.Join(err, r.wal.Close())
@@ -128,6 +129,7 @@ func Run(ctx context.Context, o Options, p *Plan) error {
 		// The repair failed, so delete its plan. The next start then opens the old files again, and can serve whatever is intact.
 		err = errors.Join(err, discard(o.Dir))
 	}
+	r.recorded(o.Dir.Repairs.FailRebuild(err))
 	what := "store"
 	if p.Kind == repairlog.Log {
 		what = "write-ahead log"
@@ -145,6 +147,13 @@ func Run(ctx context.Context, o Options, p *Plan) error {
 	}
 	return &datadir.StartError{Kind: datadir.ErrDamaged, Cause: err, Message: fmt.Sprintf("the %s is damaged (%s) and was not repaired", what, p.Detail),
 		Remedy: remedy}
+}
+
+// recorded takes the result of a write to the journal, which the repair does not need.
+func (r *repair) recorded(err error) {
+	if err != nil {
+		r.Logger.Warn("cannot record the state of the repair", "error", err)
+	}
 }
 
 // prepare takes the repair up to its commit point.
@@ -182,6 +191,7 @@ func (r *repair) prepare(ctx context.Context) error {
 		if err.Error() != logged {
 			logged = err.Error()
 			r.Logger.Warn("the repair is waiting", "reason", err)
+			r.recorded(r.Dir.Repairs.FailRebuild(err))
 		}
 		if !syncutil.Sleep(ctx, retryEvery) {
 			return err
@@ -310,7 +320,9 @@ func (r *repair) download(ctx context.Context, from Peer) error {
 	if err := r.checkRoom(r.roomFor(&d.offer), 0); err != nil {
 		return err
 	}
-	r.downloads++
+	if r.downloads++; r.downloads > 1 {
+		r.recorded(r.Dir.Repairs.BeginRebuild(r.plan.Detail))
+	}
 	defer func() { r.deadline = time.Now().Add(r.Patience) }()
 	if err := replica.CreateStore(store, r.wal, &d.Meta, &d, d.origin(append([]string{r.Store.Dir}, Donors(r.Dir)...))); err != nil {
 		return err

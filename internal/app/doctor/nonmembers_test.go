@@ -1,0 +1,32 @@
+package doctor
+
+import (
+	"io"
+	"testing"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/wire"
+)
+
+func TestNonMembers(t *testing.T) {
+	up := Node{ClusterNode: wire.ClusterNode{ID: "n1", HTTP: "n1:7300", InSync: true}, URL: "http://forwarded"}
+	down := Node{ClusterNode: wire.ClusterNode{ID: "n2", HTTP: "n2:7300", Unreachable: true}, Err: io.EOF}
+	for name, k := range map[string]struct {
+		nodes []Node
+		url   string
+		err   error
+		want  Status
+	}{
+		"down, beside a single member":  {[]Node{up}, "http://other", io.EOF, Failure},
+		"down, beside several":          {[]Node{up, up}, "http://other", io.EOF, Warning},
+		"waiting for admission":         {[]Node{up, up}, "http://other", errs.Of(errs.NoLeader), Failure},
+		"a member's private address":    {[]Node{up}, "http://n1:7300", io.EOF, OK},
+		"perhaps a member that is down": {[]Node{up, down}, "http://other", io.EOF, OK},
+	} {
+		got := OK
+		checkNonMembers(&Facts{Nodes: k.nodes, FailedURLs: map[string]error{k.url: k.err}}, func(s Status, _, _ string) { got = s })
+		if got != k.want {
+			t.Errorf("%s: %s, want %s", name, got, k.want)
+		}
+	}
+}
