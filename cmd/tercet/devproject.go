@@ -42,7 +42,7 @@ func exists(file string) bool {
 func secretVariables(dir string) []string {
 	const own = "TERCET_WEBHOOK_SECRET"
 	var text []byte
-	for _, folder := range []string{"lib", "src/lib", "server/lib", "src/lib/server"} {
+	for _, folder := range []string{"lib", "src/lib"} {
 		for _, name := range []string{"tercet.ts", "tercet.js"} {
 			if text == nil {
 				text, _ = userfile.Read(filepath.Join(dir, folder, name))

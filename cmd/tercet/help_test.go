@@ -125,6 +125,7 @@ func TestWrittenCommands(t *testing.T) {
 	flag := regexp.MustCompile(`(?:--server-arg )?--([a-z][a-z0-9-]*)`)
 	found := 0
 	for where, text := range texts {
+		text = strings.ReplaceAll(text, " -- ", "\n") // what follows is another command
 		for _, m := range command.FindAllStringSubmatch(text, -1) {
 			line, _, _ := strings.Cut(m[1], "&&")
 			if line == "help" {
