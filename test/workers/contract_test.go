@@ -9,6 +9,7 @@
 package workers
 
 import (
+	"slices"
 	"sync"
 	"testing"
 
@@ -29,6 +30,8 @@ type program struct {
 	cancels bool
 	// previewByOption is set if the preview's name is an option, for which empty means production.
 	previewByOption bool
+	// only, if set, names the scenarios of a variant that shares the rest of its code with another implementation.
+	only []string
 }
 
 // implementations has the function that prepares each one. Each language's file adds its own.
@@ -57,7 +60,7 @@ var scenarios = []struct {
 }
 
 // scenariosAtOnce bounds the processes of one implementation.
-const scenariosAtOnce = 3
+const scenariosAtOnce = 5
 
 // The subtests mostly wait, and must overlap to share the faults, so they run in goroutines and not within the limit of -parallel.
 func TestContract(t *testing.T) {
@@ -67,8 +70,8 @@ func TestContract(t *testing.T) {
 	shared := &faults{cluster: startCluster(t, harness.Options{}), over: make(chan struct{}), ledgers: map[*rig]*ledger{}}
 	var running, joining sync.WaitGroup
 	defer running.Wait()
+	joining.Add(len(implementations))
 	for name, prepare := range implementations {
-		joining.Add(1)
 		joined := sync.OnceFunc(joining.Done)
 		running.Go(func() {
 			defer joined()
@@ -80,8 +83,12 @@ func TestContract(t *testing.T) {
 					defer joined()
 					t.Run("faults", func(t *testing.T) { shared.endure(newRig(t, shared.cluster, p), joined) })
 				})
+				joining.Wait() // the cluster's faults take longest, so they begin first
 				turns := make(chan struct{}, scenariosAtOnce)
 				for _, s := range scenarios {
+					if p.only != nil && !slices.Contains(p.only, s.name) {
+						continue
+					}
 					turns <- struct{}{}
 					subtests.Go(func() {
 						defer func() { <-turns }()

@@ -15,7 +15,7 @@ import (
 
 const (
 	quorumOutage = 15 * time.Second
-	sendInterval = 200 * time.Millisecond
+	sendInterval = 300 * time.Millisecond
 	// handlerDuration exceeds sendInterval, so that a fault meets a running handler.
 	handlerDuration = 400 * time.Millisecond
 )

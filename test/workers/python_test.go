@@ -19,10 +19,14 @@ func init() {
 			if out, err := exec.Command(harness.Binary(t), "init", dir).CombinedOutput(); err != nil {
 				t.Fatalf("tercet init: %v\n%s", err, out)
 			}
-			return program{
+			p := program{
 				dir: dir, worker: []string{python, "contract_worker.py", kind}, sender: []string{python, "contract_sender.py", kind},
 				frame: "contract_worker.py:", parsesJSON: true, cancels: kind == "async",
 			}
+			if kind == "sync" {
+				p.only = []string{"long-handler", "lost-lease", "concurrency", "failures", "shutdown-timeout", "retried-send"}
+			}
+			return p
 		}
 	}
 }

@@ -97,6 +97,7 @@ func await[T any](r *rig, what string, from <-chan T) (value T) {
 func (r *rig) environment(token string) []string {
 	return slices.Concat(r.env, []string{
 		"TERCET_URL=" + strings.Join(r.urls, ","), "TERCET_TOKEN=" + token, "CONTRACT_TOPIC=" + r.topic, "VERCEL_DEPLOYMENT_ID=dpl_decoy",
+		"SSL_CERT_FILE=", "SSL_CERT_DIR=", "NODE_EXTRA_CA_CERTS=", // nothing here uses TLS, and loading CAs slows every start
 	})
 }
 
