@@ -167,6 +167,9 @@ func TestNextJSPage(t *testing.T) {
 		return app
 	}
 	production, branch := deploy("Deploy", "1 created, 0 changed"), deploy("Preview a branch", "1 created, 0 changed")
+	syscall.Kill(-branch.PID, syscall.SIGKILL)
+	branch.WaitExit(time.Minute)
+	branch = deploy("Preview a branch", "0 created, 1 changed")
 	p.await(production, "order 2, message "+p.run(`tercet send orders '{"id": 2}'`))
 	p.await(branch, "order 3, message "+p.run(`tercet send preview__shop-pr-12__orders '{"id": 3}'`))
 	pushUnsigned(t, fmt.Sprintf("http://127.0.0.1:%d/api/queues/process-order/", port), nil)

@@ -122,7 +122,10 @@ func TestProjects(t *testing.T) {
 		"hono --push":       {files{"package.json": depends(hono), "src/index.js": "x"}, files{"src/worker.js": ""}, "processOrder(c.req.raw)"},
 		"sveltekit --push":  {files{"package.json": depends(svelteKit)}, files{triggersFile: "src/routes/"}, ":5173 -- npx vite dev"},
 		"sveltekit trigger": {files{"package.json": depends(svelteKit), triggersFile: trigger}, nil, `"consumer": "app_Sq_Sroute_Djs"`},
-		"nuxt --push":       {files{"package.json": depends(nuxt), "server/middleware/auth.ts": "x"}, nil, "If server/middleware/auth.ts"},
+		"nuxt --push": {
+			files{"package.json": depends(nuxt), "server/middleware/auth.ts": "x"},
+			files{"server/lib/tercet.js": "export", triggersFile: "server/api/queues/process-order.post.js"}, "If server/middleware/auth.ts",
+		},
 		"next --worker": {
 			files{"package.json": next, "tsconfig.json": "{}"},
 			files{"worker.ts": `"./lib/tercet/consume"`, "lib/tercet.ts": ""}, "npm add tsx @types/node\n  tercet dev -- node --import tsx worker.ts",

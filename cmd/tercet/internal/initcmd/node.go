@@ -36,7 +36,7 @@ type nodeProject struct {
 	typeScript bool
 	// bundled is set if the framework compiles the code and resolves its imports.
 	bundled bool
-	// root is "src/" if the code is there.
+	// root is the folder of the server's code, such as "src/".
 	root string
 }
 
@@ -61,7 +61,10 @@ func readNodeProject(dir project) (*nodeProject, error) {
 	p.bundled = p.framework == next || p.framework == nuxt || p.framework == svelteKit
 	switch {
 	case p.framework == next && p.has("app", "pages"): // Next.js then ignores src/app and src/pages
-	case p.framework == nuxt && !p.has("src/server"):
+	case p.framework == nuxt && p.has("src/server"):
+		p.root = "src/server/"
+	case p.framework == nuxt: // in development, its server fails to import JavaScript from other folders
+		p.root = "server/"
 	case p.framework == svelteKit || p.has("src"):
 		p.root = "src/"
 	}

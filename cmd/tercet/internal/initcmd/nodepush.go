@@ -61,7 +61,7 @@ func (p *nodeProject) middlewareAdvice(routes []string) (advice []string) {
 	case svelteKit:
 		patterns = []string{"hooks.server.[jt]s"}
 	case nuxt:
-		patterns = []string{"server/middleware/*.[jt]s"}
+		patterns = []string{"middleware/*.[jt]s"}
 	}
 	for _, pattern := range patterns {
 		names, _ := fs.Glob(os.DirFS(p.dir), p.root+pattern) // the patterns are valid

@@ -31,7 +31,7 @@ func (p *nodeProject) route() route {
 	case svelteKit:
 		return route{module: "routes/" + sampleRoute + "/+server", callback: web, declaration: "export const POST ="}
 	case nuxt:
-		return route{module: "server/" + sampleRoute + ".post", callback: web, declaration: "const handle =",
+		return route{module: sampleRoute + ".post", callback: web, declaration: "const handle =",
 			end: "\nexport default fromWebHandler(handle);\n"}
 	case hono:
 		return route{module: sampleRoute, callback: web, declaration: "export const processOrder =",

@@ -18,6 +18,9 @@ export class TercetError extends Error {
   retryable = true;
 }
 
+// With these codes the node is well, and the group may take no message for now.
+export const GROUP_LIMITS = ["concurrency_limit", "unsettled_limit", "delivery_rate_limit", "paused"];
+
 let failovers = 0;
 
 // post makes one attempt. After a failure that another node may not have, all requests go to the next node.
@@ -37,7 +40,7 @@ export async function post(request, parse, signal) {
   } catch (cause) {
     const error = cause instanceof TercetError ? cause : networkError(cause);
     error.message = `${url.host}: ${error.message}`;
-    if (error.retryable && failovers === before) failovers++;
+    if (error.retryable && !signal?.aborted && failovers === before) failovers++;
     throw error;
   }
 }
@@ -119,7 +122,7 @@ function exchange(outgoing, body) {
 function httpError(status, body) {
   try {
     const { error, code, outcome } = JSON.parse(body.toString());
-    const retryable = status >= 500 || status === 408 || status === 429;
+    const retryable = status >= 500 || status === 408 || (status === 429 && !GROUP_LIMITS.includes(code));
     if (code && outcome) return Object.assign(new TercetError(error), { code, outcome, retryable });
   } catch {
     // The response is a proxy's.

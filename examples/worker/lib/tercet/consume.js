@@ -1,5 +1,5 @@
 // Runs a handler for each message of a consumer group. Written by `tercet init`.
-import { TercetError } from "./client.js";
+import { GROUP_LIMITS, TercetError } from "./client.js";
 import { describe } from "./describe.js";
 import { hold } from "./lease.js";
 import { receive } from "./receive.js";
@@ -20,7 +20,6 @@ import { receive } from "./receive.js";
  */
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
-const LIMITED = ["concurrency_limit", "unsettled_limit", "delivery_rate_limit", "paused"];
 
 // consume runs until options.signal is aborted. It outlasts outages, and throws only for a wrong token, name or setting.
 /** @type {<T>(topic: string, group: string, handler: Handler<T>, options?: ConsumeOptions) => Promise<void>} */
@@ -50,7 +49,7 @@ export async function consume(topic, group, handler, options = {}) {
       return await receive(source, concurrency - running.size, signal);
     } catch (error) {
       if (!(error instanceof TercetError) || REJECTED.includes(error.code)) throw error;
-      if (!signal?.aborted && !LIMITED.includes(error.code) && performance.now() >= quietUntil) {
+      if (!signal?.aborted && !GROUP_LIMITS.includes(error.code) && performance.now() >= quietUntil) {
         console.warn(`tercet: cannot receive from ${topic}, and keeps trying: ${error.message}`);
         quietUntil = performance.now() + 10_000;
       }
@@ -125,7 +124,8 @@ async function shutDown(running, seconds) {
 // within waits for promises, but no longer than some seconds.
 /** @type {(seconds: number, promises: Iterable<Promise<unknown>>) => Promise<void>} */
 async function within(seconds, promises) {
+  const delay = Math.min(seconds * 1000, 2 ** 31 - 1); // a longer timer would fire at once
   let timer;
-  await Promise.race([Promise.all(promises), new Promise((resolve) => (timer = setTimeout(resolve, seconds * 1000)))]);
+  await Promise.race([Promise.all(promises), new Promise((resolve) => (timer = setTimeout(resolve, delay)))]);
   clearTimeout(timer);
 }
