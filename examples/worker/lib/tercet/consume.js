@@ -30,13 +30,20 @@ export async function consume(topic, group, handler, options = {}) {
   const source = { topic, name: group, leaseSeconds, deploymentId };
   /** @type {Map<Lease, Promise<void>>} */
   const running = new Map();
+  let busy = 0;
   let wake = () => {};
   let quietUntil = 0;
+  // A handler is idle once it returns, so the next receive overlaps one round of acknowledgements.
+  const idle = () => Math.min(concurrency - busy, 2 * concurrency - running.size);
 
   /** @type {(message: Message) => void} */
   function start(message) {
     const lease = hold(source, message);
-    const done = handle(message, lease, handler, options).then(() => {
+    busy++;
+    const done = handle(message, lease, handler, options).then(async (endLease) => {
+      busy--;
+      wake();
+      await endLease();
       running.delete(lease);
       wake();
     });
@@ -46,7 +53,7 @@ export async function consume(topic, group, handler, options = {}) {
   /** @type {() => Promise<Message[]>} */
   async function poll() {
     try {
-      return await receive(source, concurrency - running.size, signal);
+      return await receive(source, idle(), signal);
     } catch (error) {
       if (!(error instanceof TercetError) || REJECTED.includes(error.code)) throw error;
       if (!signal?.aborted && !GROUP_LIMITS.includes(error.code) && performance.now() >= quietUntil) {
@@ -60,7 +67,7 @@ export async function consume(topic, group, handler, options = {}) {
   try {
     while (!signal?.aborted) {
       // Nothing is prefetched, so no lease runs out in a buffer.
-      const messages = running.size < concurrency ? await poll() : [];
+      const messages = idle() > 0 ? await poll() : [];
       messages.forEach(start);
       if (messages.length === 0) await within(0.25, [new Promise((resolve) => (wake = () => resolve(null)))]);
     }
@@ -69,7 +76,8 @@ export async function consume(topic, group, handler, options = {}) {
   }
 }
 
-/** @type {<T>(message: Message, lease: Lease, handler: Handler<T>, options: ConsumeOptions) => Promise<void>} */
+// handle runs the handler, and returns the function that ends its lease.
+/** @type {<T>(message: Message, lease: Lease, handler: Handler<T>, options: ConsumeOptions) => Promise<() => Promise<void>>} */
 async function handle(message, lease, handler, options) {
   const { metadata } = message;
   try {
@@ -82,9 +90,9 @@ async function handle(message, lease, handler, options) {
   } catch (error) {
     console.error(`tercet: delivery ${metadata.deliveryCount} of message ${metadata.messageId} failed:`, error);
     const retry = lease.cancel.signal.aborted ? { afterSeconds: 0 } : chooseRetry(error, metadata, options);
-    if ("afterSeconds" in retry) return lease.release(Math.ceil(retry.afterSeconds), describe(error));
+    if ("afterSeconds" in retry) return () => lease.release(Math.ceil(retry.afterSeconds), describe(error));
   }
-  return lease.acknowledge();
+  return lease.acknowledge;
 }
 
 const utf8 = new TextDecoder("utf-8", { fatal: true });
