@@ -10,13 +10,13 @@ import (
 	"testing"
 )
 
-// TestDependenciesAreDocumented compares go.mod's direct requirements with docs/dependencies.md.
+// TestDependenciesAreDocumented compares go.mod's direct requirements with docs/development/dependencies.md.
 func TestDependenciesAreDocumented(t *testing.T) {
 	mod, err := os.ReadFile("../../go.mod")
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../../docs/dependencies.md")
+	doc, err := os.ReadFile("../../docs/development/dependencies.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestDependenciesAreDocumented(t *testing.T) {
 	slices.Sort(required)
 	slices.Sort(documented)
 	if !slices.Equal(required, documented) {
-		t.Errorf("go.mod requires\n%v\ndocs/dependencies.md explains\n%v", required, documented)
+		t.Errorf("go.mod requires\n%v\ndocs/development/dependencies.md explains\n%v", required, documented)
 	}
 }
 

@@ -151,7 +151,7 @@ func TestPeerTokenFileGone(t *testing.T) {
 
 // TestExampleConfig: the commented configuration file names every setting, and is accepted.
 func TestExampleConfig(t *testing.T) {
-	const path = "../../examples/tercet.yaml"
+	const path = "../../examples/node.yaml"
 	var o serverOptions
 	flags := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	o.register(flags)

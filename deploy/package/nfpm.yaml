@@ -16,10 +16,12 @@ contents:
   - {src: examples/tercet-backup.timer, dst: /usr/lib/systemd/system/tercet-backup.timer, file_info: {mode: 0644}}
   - {src: deploy/package/tercet.yaml, dst: /etc/tercet.yaml, type: config|noreplace, file_info: {mode: 0640, group: tercet}}
   - {dst: /etc/tercet, type: dir, file_info: {mode: 0750, group: tercet}}
-  - {src: examples/tercet.yaml, dst: /usr/share/doc/tercet/examples/tercet.yaml, file_info: {mode: 0644}}
+  - {src: examples/node.yaml, dst: /usr/share/doc/tercet/examples/tercet.yaml, file_info: {mode: 0644}}
   - {src: deploy/prometheus/*.yml, dst: /usr/share/tercet/prometheus/, file_info: {mode: 0644}}
   - {src: deploy/grafana/*.json, dst: /usr/share/tercet/grafana/, file_info: {mode: 0644}}
   - {src: docs/*.md, dst: /usr/share/doc/tercet/, file_info: {mode: 0644}}
+  - {src: docs/development/*.md, dst: /usr/share/doc/tercet/development/, file_info: {mode: 0644}}
+  - {src: internal/feature/DESIGN.md, dst: /usr/share/doc/tercet/feature-levels.md, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/tercet/copyright, file_info: {mode: 0644}}
 scripts:
   preinstall: deploy/package/preinstall.sh

@@ -1,5 +1,5 @@
 // Package e2e tests the product as its users meet it: three real processes, real clients, real faults. See
-// docs/testing.md for how to run one test, a campaign, or a seed again.
+// docs/development/testing.md for how to run one test, a campaign, or a seed again.
 //
 // Tests that mostly wait, for leases, time-outs and zones, run beside each other, and so do those that break nodes under load
 // unless they are a campaign: then they have the machine to themselves, so that the gaps they log mean something.

@@ -36,8 +36,13 @@ func TestRecipes(t *testing.T) {
 	followPage(t, "recipes.md")
 }
 
-// followPage runs a page's commands in one shell and compares their output with the page's. It starts the cluster of `make run`
-// itself, on free ports.
+func TestTestingPage(t *testing.T) {
+	testenv.Integration(t)
+	followPage(t, "testing-applications.md")
+}
+
+// followPage runs a page's commands in one shell and compares their output with the page's. It starts the cluster of the first
+// step itself, on free ports.
 func followPage(t *testing.T, name string) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/" + name)
@@ -45,8 +50,15 @@ func followPage(t *testing.T, name string) {
 		t.Fatal(err)
 	}
 	steps := tutorialStep.FindAllStringSubmatch(string(page), -1)
-	if len(steps) < 2 || steps[0][1] != "make run\n" {
-		t.Fatalf("the page does not begin with make run: %q", steps)
+	if len(steps) < 2 {
+		t.Fatalf("the page has too few steps: %q", steps)
+	}
+	var script string
+	flags := []string{"-o", "json"}
+	if rest, installed := strings.CutPrefix(steps[0][1], "tercet dev "); installed {
+		script, flags = "export PATH=\"$PWD/bin:$PATH\"\n", append(flags, strings.Fields(rest)...)
+	} else if steps[0][1] != "make run\n" {
+		t.Fatalf("the page does not begin by starting a cluster: %q", steps[0][1])
 	}
 	steps = steps[1:]
 
@@ -57,11 +69,10 @@ func followPage(t *testing.T, name string) {
 	if err := os.Symlink(harness.Binary(t), filepath.Join(dir, "bin", "tercet")); err != nil {
 		t.Fatal(err)
 	}
-	args, port := devArguments(t, filepath.Join(dir, "tercet-data"), "-o", "json")
+	args, port := devArguments(t, filepath.Join(dir, "tercet-data"), flags...)
 	nodes := document(t, startDev(t, args)).Nodes
 
 	const separator = "--- exit status"
-	var script string
 	for _, step := range steps {
 		script += step[1] + "echo \"" + separator + " $?\"\n"
 	}

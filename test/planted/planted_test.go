@@ -1,5 +1,5 @@
 // Package planted is a mutation test of the swarm and the differential tests. Each patch in testdata
-// is a bug that they should find. docs/testing.md has the method and the score.
+// is a bug that they should find. docs/development/testing.md has the method and the score.
 package planted
 
 import (
