@@ -89,7 +89,11 @@ func pebbleOptions(st *Store, mode OpenMode) *pebble.Options {
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sblock.NoCompression }
 		o.TargetFileSizes[i] = max(16<<20, int64(2<<20)<<i) // a lookup is cheaper if its iterator stays in one table
 		o.Levels[i].IndexBlockSize = 128 << 10              // spares most tables a second index level
-		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)   // creating a Valkey key starts with a lookup that misses
+		// Creating a Valkey key starts with a lookup that misses. A read-only store may be a repair's donor, and does without filters:
+		// they are the largest blocks, and Pebble would search a damaged one for a flipped bit.
+		if mode&ReadOnly == 0 {
+			o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
+		}
 	}
 	o.EventListener = st.listener()
 	return o
