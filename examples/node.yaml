@@ -103,6 +103,9 @@ await-cell: false
 # Lets POST /v1/clock/advance move the cluster's time. For tests.
 virtual-clock: false
 
+# After `tercet backup restore --rehearsal`: the only URLs under which to push.
+# rehearsal-url: [http://127.0.0.1:3000]
+
 # Routes of the contact-form template (/api/messages/…): its stream and consumer group, the form's required fields, and the lease time.
 # contact-stream: contact-messages
 # contact-group: contact-processors
