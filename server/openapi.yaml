@@ -18,9 +18,11 @@ tags:
   - {name: messages, description: Stored messages and dead letters.}
   - {name: topics}
   - {name: groups}
+  - {name: subscriptions}
   - {name: schedules}
   - {name: cluster}
   - {name: tokens}
+  - {name: acl, description: Users of the Valkey port.}
   - {name: node}
   - {name: console, description: Serves the web console and may change between releases.}
 paths:
@@ -31,7 +33,7 @@ paths:
       summary: This document, as YAML.
       security: [{}]
       responses:
-        "200": {description: The document., content: {application/yaml: {schema: {type: string}}}}
+        "200": {description: The document., content: {application/yaml: {}}}
   /v1/openapi.json:
     get:
       tags: [node]
@@ -602,7 +604,7 @@ components:
         error: {type: string, description: Why the node did not report.}
         now: {type: string, format: date-time, description: "When the node got the request. All times are by its clock."}
         repairEnabled: {type: boolean}
-        storedBytes: {type: integer, description: An upper estimate of what a pass reads.}
+        storedBytes: {type: integer, format: int64, description: An upper estimate of what a pass reads.}
         current: {$ref: "#/components/schemas/ScrubPass"}
         last: {$ref: "#/components/schemas/ScrubPass"}
         damagedPacks: {type: array, items: {type: string}, description: Payload files with damage that is not repaired yet.}
@@ -613,7 +615,7 @@ components:
       properties:
         startedAt: {type: string, format: date-time}
         finishedAt: {type: string, format: date-time}
-        bytes: {type: integer}
+        bytes: {type: integer, format: int64}
         repaired: {type: integer, description: Files that were repaired.}
         damaged: {type: integer, description: Files that are still damaged or could not be checked.}
         lost: {type: integer, description: Messages without an intact copy. Only the leader counts them.}
@@ -823,7 +825,7 @@ components:
       additionalProperties: false
       required: [delaySeconds]
       properties:
-        delaySeconds: {type: integer, format: int64, minimum: 0, description: From now.}
+        delaySeconds: {type: integer, format: int64, minimum: 0, maximum: 31622400, description: From now.}
     Story:
       type: object
       required: [messageId, topic, state, offset, publishedAt, contentType, bytes, crc32c, groups]

@@ -19,22 +19,10 @@ paths:
           in: header
           schema: {type: string, minLength: 1, maxLength: 256}
           description: At most 256 bytes. Until the original expires, a repeat in the same topic and deployment gets its own ID and is dropped.
-        - name: Tercet-Key
-          in: header
-          schema: {type: string, minLength: 1, maxLength: 256}
-          description: The message key, by which ordered and fair groups schedule deliveries. At most 256 bytes.
-        - name: Tercet-Debounce-Key
-          in: header
-          schema: {type: string, minLength: 1, maxLength: 256}
-          description: Replaces the message of this topic, deployment and debounce key that is not due yet. Needs a delay.
-        - name: Tercet-Debounce-Max-Wait-Seconds
-          in: header
-          schema: {type: integer, minimum: 1, maximum: 31622400}
-          description: The latest due time, counted from the first message of a series of replacements. At least the delay.
-        - name: Vqs-Experimental-Concurrency-Key
-          in: header
-          schema: {type: string, minLength: 1, maxLength: 256}
-          description: A message key that also coalesces. While a message with it is leased, that delivery covers the further ones.
+        - {$ref: "#/components/parameters/key"}
+        - {$ref: "#/components/parameters/debounceKey"}
+        - {$ref: "#/components/parameters/debounceMaxWait"}
+        - {$ref: "#/components/parameters/concurrencyKey"}
         - name: Vqs-Hold-Consumer-Group
           in: header
           schema: {$ref: "#/components/schemas/Name"}
@@ -63,7 +51,7 @@ paths:
           description: The home region is unavailable, and a neighbouring region has stored the message. It has no ID yet.
           headers:
             Tercet-Warning: {$ref: "#/components/headers/Warning"}
-          content: {application/json: {schema: {type: object, required: [deferred], properties: {deferred: {type: boolean, enum: [true]}}}}}
+          content: {application/json: {schema: {type: object, required: [deferred], properties: {deferred: {type: boolean, description: Always true.}}}}}
         "400": {$ref: "#/components/responses/Invalid"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "429": {$ref: "#/components/responses/SendLater"}
@@ -83,6 +71,10 @@ paths:
         - {$ref: "#/components/parameters/sendDeployment"}
         - {$ref: "#/components/parameters/durability"}
         - {$ref: "#/components/parameters/residency"}
+        - {$ref: "#/components/parameters/key"}
+        - {$ref: "#/components/parameters/debounceKey"}
+        - {$ref: "#/components/parameters/debounceMaxWait"}
+        - {$ref: "#/components/parameters/concurrencyKey"}
       requestBody:
         required: true
         content:
@@ -210,7 +202,7 @@ paths:
           description: Changed. Unless the message was released, its receipt handle stays valid.
           headers:
             Vqs-Experimental-Handoff: {schema: {type: string, enum: [accepted, not_immediate, limit_reached]}, description: The outcome of a handoff.}
-          content: {application/json: {schema: {type: object, required: [success], properties: {success: {type: boolean, enum: [true]}}}}}
+          content: {application/json: {schema: {type: object, required: [success], properties: {success: {type: boolean, description: Always true.}}}}}
         "400": {$ref: "#/components/responses/Invalid"}
         "404": {$ref: "#/components/responses/NoMessage"}
         "409":
@@ -237,7 +229,11 @@ paths:
         required: true
         content:
           application/json:
-            schema: {type: object, required: [receiptHandles], properties: {receiptHandles: {type: array, minItems: 1, maxItems: 100, items: {type: string}}}}
+            schema:
+              type: object
+              additionalProperties: false
+              required: [receiptHandles]
+              properties: {receiptHandles: {type: array, minItems: 1, maxItems: 100, items: {type: string}}}
       responses:
         "200": {$ref: "#/components/responses/Settled"}
         "400": {$ref: "#/components/responses/Invalid"}
@@ -279,6 +275,26 @@ components:
       in: header
       schema: {type: integer, minimum: 0, maximum: 31622400, default: 0}
       description: The time until the message is visible, at most its retention.
+    key:
+      name: Tercet-Key
+      in: header
+      schema: {type: string, minLength: 1, maxLength: 256}
+      description: The message key, by which ordered and fair groups schedule deliveries. At most 256 bytes.
+    debounceKey:
+      name: Tercet-Debounce-Key
+      in: header
+      schema: {type: string, minLength: 1, maxLength: 256}
+      description: Replaces the message of this topic, deployment and debounce key that is not due yet. Needs a delay.
+    debounceMaxWait:
+      name: Tercet-Debounce-Max-Wait-Seconds
+      in: header
+      schema: {type: integer, minimum: 1, maximum: 31622400}
+      description: The latest due time, counted from the first message of a series of replacements. At least the delay.
+    concurrencyKey:
+      name: Vqs-Experimental-Concurrency-Key
+      in: header
+      schema: {type: string, minLength: 1, maxLength: 256}
+      description: A message key that also coalesces. While a message with it is leased, that delivery covers the further ones.
     sendDeployment: {name: Vqs-Deployment-Id, in: header, schema: {$ref: "#/components/schemas/Name"}, description: The message's deployment.}
     receiveDeployment: {name: Vqs-Deployment-Id, in: header, schema: {$ref: "#/components/schemas/Name"}, description: Only messages of this deployment.}
     durability:
@@ -432,6 +448,7 @@ components:
         reason: &reason {type: string, maxLength: 1024, description: "With release, becomes the message's last error. At most 1024 bytes."}
     Leases:
       type: object
+      additionalProperties: false
       required: [receiptHandles]
       properties:
         receiptHandles: {type: array, minItems: 1, maxItems: 100, items: {type: string}}

@@ -356,6 +356,12 @@ func TestOpenAPIQueueHeaders(t *testing.T) {
 		}
 	}
 
+	for _, name := range []string{wire.HeaderKey, wire.HeaderConcurrencyKey, wire.HeaderDebounceKey, wire.HeaderDebounceMaxWait} {
+		if s.operations["sendBatch"].headers[name] == nil {
+			t.Errorf("sendBatch lacks the header %s", name)
+		}
+	}
+
 	const year = "31622400"
 	call(t, "PUT", s.base+"/v1/topics/t", []byte(`{"retentionMaxSeconds":`+year+`}`))
 	bodies := map[string]string{"sendBatch": string(wire.AppendFrame(nil, nil, nil)), "acknowledgeBatch": `{"receiptHandles":["r"]}`,

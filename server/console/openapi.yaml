@@ -26,7 +26,7 @@ paths:
         - &group {name: group, in: query, schema: {type: string}}
         - {name: seconds, in: query, schema: {type: integer, minimum: 60, maximum: 3600}, description: "Default: the shortest of 300, 900 and 3600 that covers all points."}
         - {name: width, in: query, schema: {type: integer, minimum: 120, maximum: 4000}, description: Adds SVG charts of this width in pixels.}
-        - {name: utcOffsetMinutes, in: query, schema: {type: integer, default: 0}, description: The time zone of the charts' labels.}
+        - {name: utcOffsetMinutes, in: query, schema: {type: integer, minimum: -1440, maximum: 1440, default: 0}, description: The time zone of the charts' labels.}
       responses: *responses
   /v1/console/topics:
     get:
@@ -40,7 +40,7 @@ paths:
           in: query
           schema: {type: string, default: name, enum: [name, ackRate, backlog, dead, delayed, drain, inflight, lost, oldest, publishRate, ready, retrying, state, storedBytes]}
         - &order {name: order, in: query, schema: {type: string, default: asc, enum: [asc, desc]}}
-        - &offset {name: offset, in: query, schema: {type: integer, minimum: 0, default: 0}}
+        - &offset {name: offset, in: query, schema: {type: integer, minimum: 0, maximum: 2147483647, default: 0}}
         - &limit {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 50}}
       responses: *responses
   /v1/console/groups:

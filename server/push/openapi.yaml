@@ -85,7 +85,7 @@ paths:
         default: {$ref: "#/components/responses/Error"}
   /v1/deployments/{deployment}/drain:
     parameters:
-      - {name: deployment, in: path, required: true, schema: {type: string}}
+      - {name: deployment, in: path, required: true, schema: {$ref: "#/components/schemas/Name"}}
     get:
       tags: [subscriptions]
       operationId: drainDeployment
@@ -95,7 +95,7 @@ paths:
         default: {$ref: "#/components/responses/Error"}
   /v1/deployments/{deployment}/hand-over:
     parameters:
-      - {name: deployment, in: path, required: true, schema: {type: string}}
+      - {name: deployment, in: path, required: true, schema: {$ref: "#/components/schemas/Name"}}
     get:
       tags: [subscriptions]
       operationId: planHandOver
@@ -204,7 +204,7 @@ components:
         hasBearerToken: {type: boolean, readOnly: true}
         createdAt: {type: string, format: date-time, readOnly: true}
         changedAt: {type: string, format: date-time, readOnly: true}
-        revision: {type: integer, readOnly: true}
+        revision: {type: integer, format: int64, readOnly: true}
         retiring: {type: boolean, readOnly: true}
         effective: {$ref: "#/components/schemas/GroupSettings"}
         state: {$ref: "#/components/schemas/SubscriptionState"}
@@ -223,9 +223,9 @@ components:
         limit: {type: integer}
         stalled: {type: integer, description: "Requests still without a response after their lease ended; not counted in inflight."}
         topics: {type: integer}
-        requests: {type: integer}
-        succeeded: {type: integer}
-        failed: {type: integer}
+        requests: {type: integer, format: int64}
+        succeeded: {type: integer, format: int64}
+        failed: {type: integer, format: int64}
         recentRequests: {type: integer, description: "The latest results, up to 50, by which the endpoint is judged. Absent after an hour without one."}
         recentFailed: {type: integer, description: The failures among them.}
         lastError: {type: string}

@@ -53,6 +53,6 @@ components:
         created: {type: string, format: date-time, description: When the backup started.}
         clusterId: {type: string}
         node: {type: string, description: The node that was read.}
-        bytes: {type: integer}
+        bytes: {type: integer, format: int64}
         encrypted: {type: boolean}
         destination: {type: string}

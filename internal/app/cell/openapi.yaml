@@ -63,7 +63,7 @@ paths:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/TopicRoutes"}}}}
         default: *error
   /v1/topics/{topic}/route:
-    parameters: &topic [{$ref: "#/components/parameters/topic"}]
+    parameters: &topic [{$ref: "#/components/parameters/queueTopic"}]
     get:
       tags: [topics]
       operationId: showRoute
@@ -191,10 +191,10 @@ components:
       properties:
         cell: {type: integer}
         up: {type: boolean}
-        stored: {type: integer}
+        stored: {type: integer, format: int64}
         delayed: {type: integer}
-        firstOffset: {type: integer, description: "The lowest offset that the cell may still store. Offsets include the cell's number."}
-        nextOffset: {type: integer}
+        firstOffset: {type: integer, format: int64, description: "The lowest offset that the cell may still store. Offsets include the cell's number."}
+        nextOffset: {type: integer, format: int64}
         oldestAt: {type: string, format: date-time}
     TopicRoutes:
       type: object
@@ -204,6 +204,7 @@ components:
         next: {type: string}
     TopicMove:
       type: object
+      additionalProperties: false
       required: [cell]
       properties:
         cell: {type: integer}

@@ -55,7 +55,9 @@ paths:
       summary: Sets the topic's residency and tells the neighbours.
       requestBody:
         required: true
-        content: {application/json: {schema: {type: object, required: [residency], properties: {residency: {type: string, enum: [failover, strict]}}}}}
+        content:
+          application/json:
+            schema: {type: object, additionalProperties: false, required: [residency], properties: {residency: {type: string, enum: [failover, strict]}}}
       responses:
         "200": {description: The residency in force., content: {application/json: {schema: {$ref: "#/components/schemas/Residency"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -89,6 +91,6 @@ components:
         deferred: {type: integer, description: Messages waiting for relocation.}
         parked: {type: integer, description: Messages that it refused.}
         oldestAt: {type: string, format: date-time, description: When the oldest waiting message was published.}
-        deferredBytes: {type: integer}
-        quotaBytes: {type: integer}
+        deferredBytes: {type: integer, format: int64}
+        quotaBytes: {type: integer, format: int64}
         relocationError: {type: string, description: Why relocation is delayed.}
