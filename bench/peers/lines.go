@@ -25,6 +25,8 @@ type line struct {
 	Backlog int64 `json:"backlog,omitempty"`
 	// BullMQ runs BullMQ jobs under Node.js instead of publishing.
 	BullMQ bool `json:"bullmq,omitempty"`
+	// Worker, if set, is the language of a worker process that drains W.Messages with W.Consumers handlers.
+	Worker string `json:"worker,omitempty"`
 	// List, if set, names the workload of Valkey list commands that the clients run instead of publishing.
 	List string `json:"list,omitempty"`
 	// Keys, if set, is the command, SET or GET, that the clients send instead of publishing, in pipelines of W.Batch. Each
@@ -42,10 +44,11 @@ type line struct {
 
 // The named sets of workloads.
 const (
-	setReport = "report"
-	setLists  = "lists" // workloads of Valkey list commands; the report includes them too
-	setValkey = "valkey"
-	setExtra  = "extra" // workloads that run only when requested by name
+	setReport  = "report"
+	setLists   = "lists"   // workloads of Valkey list commands; the report includes them too
+	setWorkers = "workers" // the report includes these too
+	setValkey  = "valkey"
+	setExtra   = "extra" // workloads that run only when requested by name
 )
 
 // The names of the systems. A suffix that starts with + names a variant of the same program.
@@ -166,6 +169,7 @@ func listOf(mode string) func(*line, *bench.Workload) {
 func (s shape) lines() []line {
 	t := &lineTable{shape: s}
 	t.report()
+	t.workers()
 	t.valkey()
 	t.extra()
 	return t.lines

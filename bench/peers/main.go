@@ -29,6 +29,7 @@ const usage = `want a command:
   soak     30 minutes (-duration) at half load: do memory, disk, file descriptors and p99 level off?
   smoke    a short run of every driver and of faults, which checks that they work and never how fast
   lists    the report's list workloads alone
+  workers  the report's workers alone: JavaScript beside BullMQ, and Python beside Celery
   valkey   XADD and XREADGROUP by size, clients and pipeline depth, beside Valkey
   gateway  the cost of the gateway, the bridge and the pass-through
   core     tercet bench for latency, throughput, failover, memory and restart time
@@ -81,7 +82,7 @@ func run(ctx context.Context, args []string) error {
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
 	f.BoolVar(&o.noGrowth, "no-growth", false, "with report: leave out growth, which growth -again adds later")
-	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth: replace that part of the existing report; -lines needs a report of the same commit")
+	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth or workers: replace that part of the existing report; -lines needs a report of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
@@ -106,6 +107,8 @@ func run(ctx context.Context, args []string) error {
 		return growthAlone(ctx, o)
 	case setLists, setValkey:
 		return compare(ctx, o, command)
+	case setWorkers:
+		return workersAlone(ctx, o)
 	case "core":
 		return runAll(ctx, o, command, coreCommands(o))
 	case "queue":
@@ -202,7 +205,7 @@ func without(lines []line, drop func(contender) bool) []line {
 }
 
 func list(o options) error {
-	lines, err := o.chosen(o.shape(), setReport, setLists, setValkey, setExtra)
+	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setValkey, setExtra)
 	if err != nil {
 		return err
 	}
@@ -283,7 +286,7 @@ func (r *runner) finish(o options, err error) error {
 }
 
 func report(ctx context.Context, o options) error {
-	lines, err := o.chosen(o.shape(), setReport, setLists)
+	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers)
 	if err != nil {
 		return err
 	}

@@ -108,9 +108,16 @@ func (r *results) resume(run *results) error {
 	return nil
 }
 
-// resumeGrowth notes that run replaces the growth rows. They are compared with nothing else, so they may be of another commit.
 func (r *results) resumeGrowth(run *results) error {
-	const prefix = "Growth was measured at "
+	return r.resumePart(run, "Growth was measured at ")
+}
+
+func (r *results) resumeWorkers(run *results) error {
+	return r.resumePart(run, "The workers were measured at ")
+}
+
+// resumePart notes that run replaces rows that are compared with no others, so they may be of another commit.
+func (r *results) resumePart(run *results, prefix string) error {
 	r.Notes = slices.DeleteFunc(r.Notes, func(note string) bool { return strings.HasPrefix(note, prefix) })
 	r.Notes = append(r.Notes, fmt.Sprintf("%s%s with `%s`, on %s.", prefix, run.commit(), run.Command, bench.ThisMachine(".").CPU))
 	return nil

@@ -361,6 +361,12 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 			run = func(hooks bench.Hooks) (*bench.Result, error) {
 				return runBullMQ(ctx, c, w, who.Way, func(pid int) { pids[clientProcess] = pid }, hooks)
 			}
+		case l.Worker != "":
+			pids = maps.Clone(pids)
+			run = func(hooks bench.Hooks) (*bench.Result, error) {
+				return runWorker(ctx, c, l.Worker, w, func(pid int) { pids[clientProcess] = pid }, hooks)
+			}
+			fallthrough
 		default:
 			defer func() { err = errors.Join(err, c.clean(ctx, w)) }()
 		}

@@ -23,7 +23,7 @@ func smoke(ctx context.Context, o options) error {
 		return err
 	}
 	defer os.RemoveAll(out)
-	lines, err := o.chosen(smokeShape, setReport, setLists, setExtra)
+	lines, err := o.chosen(smokeShape, setReport, setLists, setWorkers, setExtra)
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,11 @@ func smoke(ctx context.Context, o options) error {
 	}
 	noBullMQ := bullMQMissing()
 	if noBullMQ != nil {
-		lines = slices.DeleteFunc(lines, func(l line) bool { return l.BullMQ })
+		lines = slices.DeleteFunc(lines, func(l line) bool { return l.BullMQ || l.Worker == javaScript })
+	}
+	_, noCelery := workerCommand(ctx, python)
+	if noCelery != nil {
+		lines = slices.DeleteFunc(lines, func(l line) bool { return l.Worker == python })
 	}
 	o.budget = cmp.Or(o.budget, time.Hour)
 	r, ctx, cancel := newRunner(ctx, o)
@@ -55,6 +59,9 @@ func smoke(ctx context.Context, o options) error {
 	}
 	if noBullMQ != nil {
 		res.Systems = append(res.Systems, systemResult{Name: "BullMQ", Skipped: noBullMQ.Error()})
+	}
+	if noCelery != nil {
+		res.Systems = append(res.Systems, systemResult{Name: "Celery", Skipped: noCelery.Error()})
 	}
 	fmt.Println(res.outcome(time.Since(res.At)))
 	return nil
