@@ -76,14 +76,14 @@ class Leases:
         self, action: str, batch: list[Delivery], retry_for: float = 30, **body: Any
     ) -> dict[Delivery, str]:
         """Change leases, and return the error code of each that failed."""
-        failed: dict[Delivery, str] = {}
+        codes: dict[str, str] = {}
         for start in range(0, len(batch), BATCH_MAX):
-            part = {d.receipt: d for d in batch[start : start + BATCH_MAX]}
-            response = client().post(
+            receipts = [d.receipt for d in batch[start : start + BATCH_MAX]]
+            codes |= client().post(
                 self.path + action,
-                json={"receiptHandles": list(part), **body},
+                lambda r: {f["receiptHandle"]: f["code"] for f in r["failed"]},
+                json={"receiptHandles": receipts, **body},
                 retry_for=retry_for,
                 timeout=min(self.seconds / 3, 10),  # leaves time for another node
             )
-            failed |= {part[f["receiptHandle"]]: f["code"] for f in response["failed"]}
-        return failed
+        return {d: codes[d.receipt] for d in batch if d.receipt in codes}

@@ -61,8 +61,7 @@ def send(topic: str, payload: object, **options: Unpack[SendOptions]) -> str | N
             headers[KEYS[name]] = _key(value)
         else:
             raise TypeError(f"send() has no option {name!r}")
-    response = client().post(topic_path(topic), content=body, headers=headers)
-    return None if response.get("deferred") else str(response["messageId"])
+    return client().post(topic_path(topic), _message_id, content=body, headers=headers)
 
 
 async def send_async(
@@ -70,6 +69,10 @@ async def send_async(
 ) -> str | None:
     """Call `send` without blocking the event loop."""
     return await asyncio.to_thread(send, topic, payload, **options)
+
+
+def _message_id(response: dict[str, str]) -> str | None:
+    return None if "deferred" in response else response["messageId"]
 
 
 def _key(value: object) -> bytes:

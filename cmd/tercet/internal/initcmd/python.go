@@ -20,7 +20,9 @@ func planPython(dir project, m mode) (*scaffold, error) {
 		return nil, err
 	}
 	s := newScaffold(dir, p.name)
-	s.Next = p.installSteps()
+	if s.Next = p.installSteps(); s.Next != nil && p.tool == "" {
+		s.Edits = append(s.Edits, "Add "+pythonSDK+" to the project's dependencies.")
+	}
 	p.addLibrary(s, "__init__", "client", "sender", "handler", "failure", "leases")
 	if m == push {
 		return s, p.addRoute(s)

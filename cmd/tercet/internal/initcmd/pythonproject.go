@@ -76,7 +76,7 @@ func (p *pythonProject) installSteps() []string {
 	case p.tool != "":
 		return []string{shell.Line(p.tool, "add", pythonSDK)}
 	}
-	return []string{shell.Line("pip", "install", pythonSDK) + "  # and add it to your dependencies"}
+	return []string{shell.Line("pip", "install", pythonSDK)}
 }
 
 // command runs a program in the project's environment.

@@ -6,14 +6,18 @@ import os
 import re
 import ssl
 import time
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 import httpx2
 
 FIRST_ATTEMPT = "Tercet-First-Attempt"  # lets any cell take a new generated key
 THROTTLED = {"concurrency_limit", "delivery_rate_limit", "paused", "unsettled_limit"}
+# The errors of the network, and of a response that cannot be parsed.
+NODE_FAILURES = (httpx2.HTTPError, OSError, ValueError, LookupError, TypeError)
 
+T = TypeVar("T")
 log = logging.getLogger("tercet")
 
 
@@ -40,19 +44,23 @@ class Client:
             "verify": ssl.create_default_context(cafile=ca) if ca else True,
             "trust_env": False,
         }
-        self.http = httpx2.Client(**self.options)
+        self.http = httpx2.Client(timeout=10, **self.options)
 
     def post(
-        self, path: str, *, retry_for: float = 15, timeout: float = 10, **request: Any
-    ) -> Any:
-        """Return the JSON response to a request that is safe to repeat."""
+        self,
+        path: str,
+        parse: Callable[[Any], T],
+        retry_for: float = 15,
+        **request: Any,
+    ) -> T:
+        """Make a request that is safe to repeat, and parse its JSON response."""
         deadline, pause, unknown = time.monotonic() + retry_for, 0.05, False
         while True:
             url = self.urls[0]
             try:
-                response = self.http.post(url + path, timeout=timeout, **request)
-                return response.raise_for_status().json()
-            except (httpx2.HTTPError, ValueError) as cause:
+                response = self.http.post(url + path, **request)
+                return parse(response.raise_for_status().json())
+            except NODE_FAILURES as cause:
                 error = self.failed(url, cause)
             unknown = error.outcome_unknown = unknown or error.outcome_unknown
             if not error.retryable or time.monotonic() + pause > deadline:

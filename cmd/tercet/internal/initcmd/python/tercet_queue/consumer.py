@@ -115,6 +115,8 @@ class Consumer:
     async def _acknowledge(self) -> None:
         """Acknowledge together whatever succeeds during the previous request."""
         async with self.acknowledging:
+            if self.running:  # a request costs more than quick handlers do
+                await asyncio.sleep(0.002)
             batch, self.succeeded = self.succeeded, []
             await self._request(lambda: self.leases.acknowledge(batch))
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import httpx2
 
-from .client import client, group_path
+from .client import NODE_FAILURES, client, group_path
 from .handler import Delivery, Handler, parse_time
 
 WAIT_SECONDS = 20
@@ -24,7 +24,7 @@ async def poll(http: httpx2.AsyncClient, handler: Handler, most: int) -> list[De
     try:
         response = await http.post(url + path, headers=headers, timeout=timeout)
         return list(_parse_frames(response.raise_for_status().content))
-    except (httpx2.HTTPError, OSError, ValueError, LookupError) as cause:
+    except NODE_FAILURES as cause:
         raise client().failed(url, cause) from None
 
 

@@ -79,7 +79,7 @@ def _receive(leases: Leases, message_id: str) -> Delivery:
         "Accept": "application/json",
         "Vqs-Visibility-Timeout-Seconds": str(leases.seconds),
     }
-    (message,) = client().post(path, headers=headers)["messages"]
+    message = client().post(path, lambda r: r["messages"][0], headers=headers)
     return Delivery(
         id=message_id,
         receipt=message["receiptHandle"],
