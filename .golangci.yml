@@ -23,7 +23,7 @@ linters:
   settings:
     depguard:
       rules:
-        # The table in docs/architecture.md, from the top down: each layer is denied those above it. Tests may import upwards, except in
+        # The table in docs/development/architecture.md, from the top down: each layer is denied those above it. Tests may import upwards, except in
         # engine and wal. The rules "commands" and "consensus" cover cmd and the Raft library.
         layer-api:
           files: ["${config-path}/server/node/**", "${config-path}/server/client/**", "!$test"]

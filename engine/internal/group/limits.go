@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 )
 
-// Unacknowledged messages take memory on every node, so large groups share one limit (decision 17 in docs/decisions.md). While that limit
+// Unacknowledged messages take memory on every node, so large groups share one limit (decision 17 in docs/development/decisions.md). While that limit
 // is reached, a group receives new messages only up to a small guaranteed allowance.
 
 // shardLimit counts the unacknowledged messages of all groups in a shard.

@@ -68,7 +68,7 @@ func (o *Outcome) set(r *proto.Result) {
 	}
 	if proto.HasUnrecordedReads(r.Stream) {
 		// The results of a transaction's reads cannot be reproduced later, so a retry gets an unknown outcome
-		// (decision 12 in docs/decisions.md).
+		// (decision 12 in docs/development/decisions.md).
 		o.more = &outcomeMore{result: &proto.Result{Code: errs.OutcomeUnknown}}
 		return
 	}

@@ -1,4 +1,4 @@
-// Package testenv decides which tests run and with which random seeds. docs/testing.md describes the tiers.
+// Package testenv decides which tests run and with which random seeds. docs/development/testing.md describes the tiers.
 package testenv
 
 import (

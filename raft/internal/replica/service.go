@@ -53,7 +53,7 @@ func (r *Replica) incomplete() string {
 }
 
 // refuse says why a command must not be proposed now: the feature level is too low, a required zone is missing, or memory or a disk is full
-// (decisions 10 and 26 in docs/decisions.md).
+// (decisions 10 and 26 in docs/development/decisions.md).
 func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, require proposal.Require) *errs.Error {
 	if err := r.belowLevel(kind); err != nil {
 		return err
