@@ -46,7 +46,8 @@ func (c *change) isPreview() bool { return preview.Has(c.Source) }
 func (c *change) keepsEndpoint(old *Subscription) bool {
 	return slices.ContainsFunc(c.listed, func(s *Subscription) bool {
 		if urlHost(s) == urlHost(old) {
-			return s.Secret == "" || s.Secret == old.Secret || c.isPreview()
+			// Without a secret, only the URL tells two applications on one host apart.
+			return s.Secret == "" && s.URL == old.URL || s.Secret == old.Secret || c.isPreview()
 		}
 		return (s.DeploymentID != "" || c.isPreview()) && s.Secret == old.Secret
 	})

@@ -513,6 +513,7 @@ func TestPlanOfAChangedOnlyTopic(t *testing.T) {
 	secret := "secret: whsec_" + strings.Repeat("a", 32)
 	s.passes(manifest("orders", s.app, secret))
 	s.refuses(manifest("mail", s.app, "secret: whsec_"+strings.Repeat("b", 32)), "none of its topics")
+	s.refuses(manifest("mail", s.app+"/billing", ""), "none of its topics")
 	s.refuses(manifest("mail", other, "deploymentId: d1"), "none of its topics")
 	s.apply(manifest("mail", other, "deploymentId: d1, "+secret), "--prune --dry-run", true)
 	s.apply(manifest("mail", s.app, ""), "--prune --dry-run", true)
