@@ -39,7 +39,7 @@ func (n *Node) Status() Status {
 		name, incarnation := datadir.SplitID(id)
 		c, at := n.directory.Get(id)
 		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.Zone(id), Peer: n.addressOf(server),
-			HTTP: c.HTTP, Valkey: c.Valkey, Sentinel: c.Sentinel, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
+			HTTP: c.HTTP, Valkey: c.Valkey, Sentinel: c.Sentinel, Version: c.Version, Role: Follower, Unreachable: slices.Contains(q.unreachable, id)}
 		node.PortClosed = node.Unreachable && n.directory.Refusing(id)
 		node.InSync = slices.Contains(set.Nodes, id) && (!node.Unreachable || !q.lost())
 		node.InSync, node.Divergence = node.InSync && c.Diverged == "", n.divergenceOf(id)
@@ -49,7 +49,7 @@ func (n *Node) Status() Status {
 		}
 		switch {
 		case id == n.id:
-			node.LevelMax = n.levelMax()
+			node.LevelMax, node.Version = n.levelMax(), n.cfg.Version
 		case c.LevelKnown():
 			node.LevelMax = *c.Level
 		}

@@ -207,6 +207,8 @@ type NodeStatus struct {
 	PortClosed bool
 	// MatchIndex is the last entry the member is known to have on disk. Only the leader knows it for other members.
 	MatchIndex uint64
+	// Version is the member's release, or empty if unknown.
+	Version string
 	// LevelMax is the highest feature level that the member's release supports, or 0 if unknown.
 	LevelMax uint32
 	// DiskFree is the free space that the member last reported, in bytes, or 0 if unknown.

@@ -4,10 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 )
 
@@ -44,13 +47,33 @@ func (s *Subscription) setHeaders(given map[string]string) error {
 	return nil
 }
 
+// withoutHeaders matches the versions that push without a subscription's headers, and drop them when they rewrite it.
+var withoutHeaders = regexp.MustCompile(`^v?0\.[1-7]\.`)
+
+// checkHeaderSupport refuses headers during a rolling upgrade from such a version.
+func (s *Subscription) checkHeaderSupport(nodes []raft.NodeStatus) error {
+	for _, n := range nodes {
+		if len(s.Headers) > 0 && withoutHeaders.MatchString(n.Version) {
+			return errs.New(errs.Unsupported, "node %s runs %s, which sends no headers: upgrade all nodes first", n.ID, n.Version)
+		}
+	}
+	return nil
+}
+
 // hiddenBytesMin is the length from which a header's value is hidden. A shorter one, such as 1 or true, would match unrelated text.
 const hiddenBytesMin = 8
 
 // hideHeaders removes the headers' values from an endpoint's error, which may echo the request.
 func (s *target) hideHeaders(text string) string {
 	const hidden = "(hidden)"
-	for _, value := range s.Headers {
+	var secrets []string
+	for _, value := range s.Headers { // the secret of "Bearer x" or "name=x" is a part
+		for _, part := range append(strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(" =;", r) }), value) {
+			secrets = append(secrets, part, url.QueryEscape(part))
+		}
+	}
+	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
+	for _, value := range secrets {
 		if len(value) < hiddenBytesMin {
 			continue
 		}

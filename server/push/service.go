@@ -58,6 +58,9 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 				return out, false, false, err
 			}
 		}
+		if err := s.checkHeaderSupport(d.backend.Status().Nodes); err != nil {
+			return out, false, false, err
+		}
 		if err := d.checkPreviews(ctx, s); err != nil {
 			return out, false, false, err
 		}
