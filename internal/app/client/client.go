@@ -147,8 +147,12 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 // Server returns the base URL of the server in use.
 func (c *Client) Server() string { return c.bases[c.index()].String() }
 
-// NextServer moves on to the next server, after a failure that the Client does not retry itself.
-func (c *Client) NextServer() { c.current.Add(1) }
+// Leaver returns a function that moves on from the server in use now, after a failure that the Client does not retry itself.
+// Callers that fail together move on only once.
+func (c *Client) Leaver() func() {
+	at := c.current.Load()
+	return func() { c.current.CompareAndSwap(at, at+1) }
+}
 
 func (c *Client) index() int { return int(c.current.Load() % uint32(len(c.bases))) }
 

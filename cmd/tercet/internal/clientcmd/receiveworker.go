@@ -62,7 +62,11 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			defer context.AfterFunc(aborted, cancel)()
-			return worker.Backoff(int(d.Count)), runHandler(ctx, a.execProcess(ctx, o, topic, d))
+			err := runHandler(ctx, a.execProcess(ctx, o, topic, d))
+			if aborted.Err() != nil {
+				return 0, err
+			}
+			return worker.Backoff(int(d.Count)), err
 		},
 	}
 	return w.Run(ctx)

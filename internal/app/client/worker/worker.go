@@ -73,6 +73,7 @@ func (w *Worker) receive(ctx context.Context, busy slots, start func(*client.Del
 			return nil
 		}
 		next := time.Now().Add(pollInterval)
+		leave := w.Client.Leaver()
 		var messages []*client.Delivery
 		options := client.ReceiveOptions{Max: free, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest}
 		response, err := w.Client.Receive(ctx, w.Topic, w.Group, options)
@@ -94,7 +95,7 @@ func (w *Worker) receive(ctx context.Context, busy slots, start func(*client.Del
 			return err
 		default:
 			w.Log.Warn("tercet: receive failed; retrying", "error", err)
-			w.Client.NextServer()
+			leave()
 			next = time.Now().Add(failurePause)
 		}
 		syncutil.Sleep(ctx, time.Until(next))
