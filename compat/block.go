@@ -171,7 +171,7 @@ func (c *conn) finishWait(e ending) {
 	case isolated:
 		c.w.Error(render.ErrorText(cmp.Or[error](lostQuorum(c.s.backend), errs.Of(errs.NoLeader))))
 	case unfinished:
-		c.w.Error(render.ErrorText(errs.New(errs.Overloaded, "the group is still working through a change of its backlog")))
+		c.w.Error(render.ErrorText(errs.New(errs.Overloaded, "the leader has not finished the read; the group may still be working through its backlog")))
 	case unblockedNull:
 		c.w.NullArray()
 	default:

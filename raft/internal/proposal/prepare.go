@@ -141,10 +141,13 @@ func (p *preparer) hold(o *command.Op) bool {
 	if p.mayReorder(o) {
 		p.reorders++
 	}
-	if !o.Is(trait.Waits) || o.Ordered || o.Urgent || o.Dropped.Load() {
+	if !o.Is(trait.Waits) {
 		return false
 	}
-	step := p.stepBefore(o)
+	var step engine.Command
+	if !o.Ordered && !o.Urgent && !o.Dropped.Load() {
+		step = p.stepBefore(o)
+	}
 	if step == nil {
 		o.PreparedUntil = 0
 		p.noteChange(o)

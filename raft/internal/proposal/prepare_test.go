@@ -198,7 +198,9 @@ func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
 	for i, c := range commands("") {
 		g, now, kind := &largeGroup{}, int64(0), c.Kind()
 		p := &preparer{indexes: g, now: func() int64 { return now }, enqueue: func(*command.Op) {}}
-		for _, o := range []*command.Op{op(0, "t"), op(0, "small"), op(i, "small")} {
+		seek := op(0, "t")
+		seek.Ordered = i%2 == 0
+		for _, o := range []*command.Op{seek, op(0, "small"), op(i, "small")} {
 			if held := p.hold(o); held {
 				t.Fatalf("command %v of topic %s waits", o.Kind, o.Topic)
 			}
