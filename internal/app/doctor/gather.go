@@ -39,6 +39,8 @@ type Facts struct {
 	UnparkedGroups []wire.Group
 	// Unread are the topics and old groups whose messages nobody asks for.
 	Unread []Unread
+	// UnreadIncomplete is set if that search ended early.
+	UnreadIncomplete bool
 	// Subscriptions are all push subscriptions.
 	Subscriptions []wire.Subscription
 	// Deployments is empty from an older release.

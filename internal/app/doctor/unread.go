@@ -58,6 +58,7 @@ func (f *Facts) gatherUnread(ctx context.Context, c *client.Client, stuckAfter t
 		})
 	}
 	_ = workers.Wait() // none fails
+	f.UnreadIncomplete = f.UnreadIncomplete || ctx.Err() != nil && len(candidates) > 0
 	f.Unread = slices.DeleteFunc(candidates, func(u Unread) bool { return u.Topic == "" })
 }
 
@@ -71,10 +72,11 @@ func (f *Facts) topicsWithoutGroups(ctx context.Context, c *client.Client) []Unr
 		if httpName.MatchString(t.Name) {
 			list = &topics
 		}
-		if t.Groups == 0 && t.Stored > 0 && !f.isOutbox(t.Name) && len(*list) < unreadChecksMax {
+		if t.Groups == 0 && t.Stored > 0 && !f.isOutbox(t.Name) && len(*list) <= unreadChecksMax {
 			*list = append(*list, Unread{Topic: t.Name, Stored: t.Stored})
 		}
 	})
+	f.UnreadIncomplete = len(topics) > unreadChecksMax
 	topics = append(topics, streams...)
 	return topics[:min(len(topics), unreadChecksMax)]
 }
@@ -123,6 +125,12 @@ func (u *Unread) caveat() string {
 
 // diagnoseUnread warns of the topics whose messages will expire unread, the most urgent first. No group would count that loss.
 func diagnoseUnread(f *Facts) (findings []Finding) {
+	if f.UnreadIncomplete {
+		findings = append(findings, Finding{
+			Check: "topics", Status: Warning, Fix: "look for topics without groups in `tercet topic list`",
+			Message: fmt.Sprintf("not all topics were checked for readers: the check ends after %d topics or %s", unreadChecksMax, unreadTimeout),
+		})
+	}
 	topics := slices.DeleteFunc(slices.Clone(f.Unread), func(u Unread) bool { return u.Group != "" })
 	slices.SortStableFunc(topics, func(a, b Unread) int { return a.ExpiresAt.Compare(b.ExpiresAt) })
 	for i, u := range topics {
