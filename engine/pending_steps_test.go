@@ -194,6 +194,7 @@ func TestWhichCommandsWaitForALargeGroup(t *testing.T) {
 	cleaning.close()
 	cleaning.open()
 	overdue := openBacklog(t, feature.Level8, Options{scanLimit: 400}, GroupSettings{})
+	overdue.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true}})
 	overdue.fail(1000, time.Hour, -1)
 	overdue.pass(time.Minute)
 	for waits, commands := range map[[2]bool][]Command{
@@ -207,7 +208,7 @@ func TestWhichCommandsWaitForALargeGroup(t *testing.T) {
 			&Parked{Topic: "t", Group: "g"},
 			&Purge{Topic: "t"},
 		},
-		{false, true}: {&StreamTrim{Key: "t"}},
+		{false, true}: {&StreamTrim{Key: "t"}, &Publish{Topic: "t"}},
 		{false, false}: {
 			&StreamClaim{Key: "t", Group: "small"},
 			&StreamClaim{Key: "other", Group: "g", Consumer: "t"},

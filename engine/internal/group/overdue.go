@@ -71,11 +71,16 @@ func (gs *Set) BusyTopics(now int64) (topics []string) {
 // MustWait reports whether a command uses a group that has steps left for which it waits. One that names no group uses all of its topic.
 func (gs *Set) MustWait(use trait.Use, at int64) bool {
 	return slices.ContainsFunc(gs.large.groups, func(g *Group) bool {
-		if use.Named && use.Group != g.Name || !use.Names(g.Topic.Name) {
+		if use.Named && use.Group != g.Name || !use.Names(g.Topic.Name) || use.Traits.Has(trait.Appends) && !g.foldsOnAppend() {
 			return false
 		}
 		return use.Traits.Has(trait.WaitsForCleanup) && g.CleaningUp() || use.Traits.Has(trait.WaitsForFold) && gs.Overdue(g, at)
 	})
+}
+
+// foldsOnAppend reports whether a publish to the group's topic may fold it.
+func (g *Group) foldsOnAppend() bool {
+	return g.Keyed() || g.aside != nil || len(g.roster.foreign) > 0 || g.Topic.Settings.DropAcknowledged
 }
 
 // FoldOverdue folds the overdue groups of a topic, or with "" of all, for a reader that would otherwise visit all their due entries.

@@ -55,7 +55,7 @@ func init() {
 		CmdOpenIntake: {Decode: decodeLayout[OpenIntake]},
 		CmdTick:       {Decode: decodeLayout[Tick]},
 		CmdPublish: {Decode: decodePublish, inspect: inspectPublish, level: 1, Stores: always, InExec: true,
-			traits: trait.Appends | trait.CreatesTopic | trait.ChangesTopic},
+			traits: trait.Appends | trait.CreatesTopic | trait.WaitsForFold | trait.ChangesTopic},
 		CmdReceive: {Decode: decodeReceive, inspect: inspectReceive, level: 1,
 			traits: receives | trait.Blocks | trait.ConsumerLoop},
 		CmdReceiveID: {Decode: decodeReceiveID, inspect: inspectReceiveID, level: 1, traits: receives},

@@ -82,7 +82,7 @@ func (p *preparer) noteChange(o *command.Op) {
 // stepBefore returns the step for which a command must wait, or nil.
 func (p *preparer) stepBefore(o *command.Op) engine.Command {
 	var use trait.Use
-	if len(p.changed)+len(p.busy) > 0 {
+	if len(p.changed)+len(p.busy) > 0 && (!o.Is(trait.Appends) || slices.Contains(p.busy, string(o.Topic))) {
 		use = useOf(o)
 	}
 	changed := func(topic string) bool { return p.changed[topic] != 0 }
