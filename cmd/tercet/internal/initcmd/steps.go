@@ -12,7 +12,7 @@ import (
 // addWorker adds the manifest and the steps of a worker that runs as command.
 func (s *scaffold) addWorker(command ...string) {
 	s.addManifest(render("worker-manifest"), "groups")
-	s.Next = append(s.Next, "tercet dev -- "+shell.Line(command...))
+	s.Next = append(s.Next, shell.Line(append([]string{"tercet", "dev", "--"}, command...)...))
 	s.deploy = render("worker-deploy", "$SOURCE", shell.Word(s.source), "$COMMAND", shell.Line(command...))
 }
 
