@@ -179,6 +179,10 @@ func specFields(doc map[string]any, path string, v any, depth int) (fields []str
 			for _, choice := range value.([]any) {
 				fields = append(fields, fmt.Sprint(path, "=", choice))
 			}
+		case "type":
+			if value == "boolean" && object["enum"] == nil {
+				fields = append(fields, path+"=true", path+"=false")
+			}
 		case "items":
 			descend(path+"[]", value)
 		case "requestBody":
