@@ -50,6 +50,27 @@ func TestParkedReceiveRidesBehindThePublish(t *testing.T) {
 	c.agree()
 }
 
+// A long poll that waits at a concurrency limit gets its message in the entry that frees the slot.
+func TestParkedReceiveRidesBehindTheAcknowledgement(t *testing.T) {
+	c := ruled(t, func(cfg *Config) { cfg.test.parkSlice = time.Hour })
+	lead := c.node(c.leader())
+	for _, via := range founders {
+		topic := "t-" + via
+		for _, body := range []string{"first", "second"} {
+			must(t, lead, Proposal{Command: publishCommand(topic, body)})
+		}
+		limited := (&engine.Receive{Topic: topic, Group: "g", Max: 10, Visibility: time.Hour, MaxConcurrency: 1}).AppendTo(nil)
+		first := must(t, lead, Proposal{Command: limited})
+		got := propose(t, c.node(via), Proposal{Command: limited, Wait: time.Hour})
+		c.eventually("a parked receive", func() bool { return c.parked() == 1 })
+		ack := must(t, lead, Proposal{Command: ackCommand(topic, "g", first.Deliveries...)})
+		if r := <-got; len(r.Deliveries) != 1 || string(r.Deliveries[0].Body) != "second" || r.Index != ack.Index {
+			t.Fatalf("through %s: acknowledged in entry %d, and then %+v", via, ack.Index, r)
+		}
+	}
+	c.agree()
+}
+
 // A follower that misses heartbeats forgets its leader, and then sends its commands to the same one again.
 func TestResentLongPollWaitsOnce(t *testing.T) {
 	c := ruled(t, func(cfg *Config) { cfg.test.parkSlice = time.Hour })

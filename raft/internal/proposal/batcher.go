@@ -1,6 +1,7 @@
 package proposal
 
 import (
+	"bytes"
 	"runtime"
 	"slices"
 	"sync"
@@ -594,21 +595,37 @@ func (c *batcher) guarded(o *command.Op) []byte {
 
 // takeForPublishes appends the long polls that an entry's publishes can serve.
 func (c *batcher) takeForPublishes(ops, woken []*command.Op) []*command.Op {
-	topicOf := func(o *command.Op) string { return unsafe.String(unsafe.SliceData(o.Topic), len(o.Topic)) }
 	for _, o := range ops {
 		if o.Is(trait.Appends) {
-			c.published[topicOf(o)] += o.Messages
+			c.published[borrow(o.Topic)] += o.Messages
 		}
 	}
 	budget := longpoll.AttachedBytesMax
 	for _, o := range ops {
-		if messages, ok := c.published[topicOf(o)]; ok {
-			delete(c.published, topicOf(o))
-			woken, budget = c.polls.TakeForPublish(topicOf(o), messages, budget, woken)
+		if messages, ok := c.published[borrow(o.Topic)]; ok {
+			delete(c.published, borrow(o.Topic))
+			woken, budget = c.polls.TakeForPublish(borrow(o.Topic), messages, budget, woken)
 		}
 	}
 	return woken
 }
+
+// takeForSettles appends the long polls that can use the room which an entry's acknowledgements and releases make in their groups.
+func (c *batcher) takeForSettles(ops, woken []*command.Op) (_ []*command.Op, err error) {
+	var last *command.Op
+	for _, o := range ops {
+		if o.Kind != engine.CmdSettle || last != nil && bytes.Equal(o.Group, last.Group) && bytes.Equal(o.Topic, last.Topic) {
+			continue
+		}
+		last = o
+		if woken, err = c.polls.TakeForSettle(c.env.eng, borrow(o.Topic), borrow(o.Group), c.env.stamp(), woken); err != nil {
+			break
+		}
+	}
+	return woken, err
+}
+
+func borrow(name []byte) string { return unsafe.String(unsafe.SliceData(name), len(name)) }
 
 // build encodes a log entry and registers it as in flight. It returns nil if no command is left to propose.
 func (c *batcher) build(ops, woken []*command.Op) *Batch {
@@ -652,7 +669,10 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 		keep(o)
 	}
 	if c.polls.Len() > 0 {
-		woken = c.takeForPublishes(kept, woken)
+		var err error
+		if woken, err = c.takeForSettles(kept, c.takeForPublishes(kept, woken)); err != nil {
+			c.env.fatal(err)
+		}
 	}
 	woken = c.pops.TakeForPushes(kept, woken)
 	c.pops.EndEntry()

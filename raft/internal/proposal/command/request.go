@@ -26,8 +26,8 @@ type Request struct {
 	Stores, WritesKeys bool
 	// manages is engine.CommandInfo.Manages.
 	manages bool
-	// Topic is the name of the command's topic. It points into Bytes.
-	Topic []byte
+	// Topic and Group name the command's topic and consumer group. They point into Bytes.
+	Topic, Group []byte
 	// Groups lists the groups that a long poll waits on. The poll is served by whichever group has a message first.
 	Groups []engine.GroupRef
 	// Messages is the number of messages in a publish.
@@ -67,7 +67,7 @@ func (q *Request) Inspect() error {
 	if inner := seal.Inner(q.Bytes); len(inner) > 0 {
 		q.Kind, q.sealed = engine.Kind(inner[0]), true
 	}
-	switch q.Topic = info.Topic; q.Kind {
+	switch q.Topic, q.Group = info.Topic, info.Group; q.Kind {
 	case engine.CmdPublish, engine.CmdStreamAdd:
 		q.Messages = info.Messages
 	case engine.CmdStreamReadGroup, engine.CmdStreamAutoClaim:

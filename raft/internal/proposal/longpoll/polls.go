@@ -21,7 +21,7 @@ import (
 //     touches the group.
 //  4. A group's ready mark is cleared before the engine is asked whether it has a message, so that an apply in between sets it again.
 //
-// A woken receive is attached to an entry, after the publish that woke it or by itself. If it finds nothing after all, it returns to
+// A woken receive is attached to an entry, after the publish or acknowledgement that woke it, or by itself. If it finds nothing after all, it returns to
 // its place in the queue, which is ordered by the start of the wait. A receive for several groups is in each group's queue, and leaves
 // them all together.
 //
@@ -42,6 +42,10 @@ type Polls struct {
 	Held func(topic string) bool
 	// Liveness decides whether a long poll from another node may get a message's last delivery.
 	Liveness *Liveness
+
+	// heads and probe are TakeForSettle's buffers.
+	heads []*command.Op
+	probe engine.Receive
 
 	mu     sync.Mutex
 	closed bool
@@ -307,6 +311,42 @@ func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*comm
 		})
 	}
 	return woken, budget
+}
+
+// TakeForSettle appends to woken the first long poll of each of a group's queues that waits at a limit of messages in flight. It can then
+// lease what an acknowledgement or release frees, in the same entry. Polls that need a liveness check are left to the wake-up.
+func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp, woken []*command.Op) ([]*command.Op, error) {
+	l.mu.Lock()
+	l.heads = l.heads[:0]
+	for _, w := range l.topics[topic] {
+		if w.ref.Group == group && w.bound >= 0 && w.ops[0].Node == "" && len(l.heads) < WakeBatch {
+			l.heads = append(l.heads, w.ops[0])
+		}
+	}
+	l.mu.Unlock()
+	defer clear(l.heads)
+	for _, head := range l.heads {
+		l.probe = *head.Receive
+		l.probe.Park = false // such a receive cannot wait at a limit
+		idle, err := eng.Park(&l.probe, now, nil)
+		if err != nil {
+			return woken, err
+		}
+		if idle || l.Held(topic) || !eng.HasTopic(topic) {
+			continue
+		}
+		l.mu.Lock()
+		if w := l.queueLocked(head.Groups[0], head); w != nil {
+			woken = l.takeLocked(w, woken, func(o *command.Op) verdict {
+				if o == head {
+					return serve
+				}
+				return await
+			})
+		}
+		l.mu.Unlock()
+	}
+	return woken, nil
 }
 
 // takeBatchLocked moves up to WakeBatch long polls of a group that has a message to woken.

@@ -145,6 +145,49 @@ func TestPollsAsksForEachBound(t *testing.T) {
 	}
 }
 
+// atLimit is an engine whose groups have nothing to deliver. One of them is at its limit.
+type atLimit struct {
+	fakeDues
+	group string
+}
+
+func (a atLimit) Park(r *engine.Receive, _ engine.Stamp, _ func()) (bool, error) {
+	return r.Park || r.Group != a.group, nil
+}
+
+func TestSettleTakesOnePollThatWaitsAtALimit(t *testing.T) {
+	l := NewPolls(func() {})
+	l.Open()
+	add := func(group string, node engine.NodeID) *command.Op {
+		receive := &engine.Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Second, Park: true}
+		o := &command.Op{Request: command.Request{Bytes: receive.AppendTo(nil)}, WaitUntil: time.Now().Add(time.Hour), Node: node}
+		if err := o.Inspect(); err != nil || l.Add(o) != Waiting {
+			t.Fatalf("adding a receive: %v", err)
+		}
+		t.Cleanup(func() { l.Done(o) })
+		return o
+	}
+	first := add("full", "")
+	add("full", "")
+	add("idle", "")
+	add("remote", "n2")
+	for _, c := range []struct {
+		settled, limited string
+		held             bool
+		want             []*command.Op
+	}{
+		{settled: "idle", limited: "full"},
+		{settled: "remote", limited: "remote"},
+		{settled: "full", limited: "full", held: true},
+		{settled: "full", limited: "full", want: []*command.Op{first}},
+	} {
+		l.Held = func(string) bool { return c.held }
+		if got, err := l.TakeForSettle(atLimit{group: c.limited}, "t", c.settled, engine.Stamp{}, nil); err != nil || !slices.Equal(got, c.want) {
+			t.Errorf("%+v: took %d polls, %v", c, len(got), err)
+		}
+	}
+}
+
 // BenchmarkPollsRefresh is a step of the batcher while receives of n groups wait for leases to end.
 func BenchmarkPollsRefresh(b *testing.B) {
 	for _, n := range []int{10, 10_000} {
