@@ -111,6 +111,8 @@ type endpoint struct {
 	mu       sync.Mutex
 	limit    float64
 	maxLimit int
+	// enforced is set if the engine leases at most maxLimit messages at a time, one for each request.
+	enforced bool
 	inflight int
 	// stalled counts the running requests that are no longer expected to succeed. They do not count against the concurrency limit.
 	stalled int
@@ -160,7 +162,10 @@ func (e *endpoint) bound(s *target, effective settings.Effective) {
 	most := min(cmp.Or(effective.MaxConcurrency, requestsMax), requestsMax)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if most == e.maxLimit || s.Topic[len(s.Topic)-1] == '*' {
+	if s.Topic[len(s.Topic)-1] == '*' {
+		return
+	}
+	if e.enforced = most == effective.GroupConcurrency && s.BatchSize == 0; most == e.maxLimit {
 		return
 	}
 	if !e.slowStartOver {
@@ -175,7 +180,7 @@ func (e *endpoint) bound(s *target, effective settings.Effective) {
 // workers, so needless wake-ups matter.
 func (e *endpoint) notifyLocked() {
 	e.wakeCanariesLocked()
-	if e.breaker == breakerClosed && e.freeSlotsLocked() <= 0 {
+	if e.breaker == breakerClosed && e.freeSlotsLocked() <= 0 && !e.aheadLocked() {
 		return
 	}
 	close(e.changed)
@@ -190,10 +195,18 @@ func (e *endpoint) slotsLocked() int {
 // freeSlotsLocked returns how many more requests the concurrency limit allows, after those that are already queued.
 func (e *endpoint) freeSlotsLocked() int { return e.slotsLocked() - e.inflight - len(e.waiters) }
 
+// aheadLocked reports whether the worker may receive without a free slot. That is so while only the engine's limit holds a healthy
+// endpoint back: the receive then gets a message when a handler has settled one, and is about to respond.
+func (e *endpoint) aheadLocked() bool {
+	return e.enforced && int(e.limit) == e.maxLimit && e.failures == 0 && e.stalled == 0 && len(e.waiters) < e.maxLimit
+}
+
 // permit is a worker's permission to receive messages, granted by the endpoint's circuit breaker and concurrency limit.
 type permit struct {
 	// slots is how many more concurrent requests the endpoint allows, or 0 if the wait was canceled.
 	slots int
+	// ahead is set if slots includes those in use (see aheadLocked).
+	ahead bool
 	// probe is set if this worker may send the one probe request of an open circuit breaker. If it finds no message, it must call
 	// cancelProbe.
 	probe bool
@@ -213,8 +226,11 @@ func (e *endpoint) await(ctx context.Context, notBefore time.Time) (permit, erro
 		case now.Before(e.notBefore):
 			until = e.notBefore
 		case e.breaker == breakerClosed:
-			if room := e.freeSlotsLocked(); room > 0 {
-				t := permit{slots: room, interrupted: e.opened}
+			t := permit{slots: e.freeSlotsLocked(), ahead: e.aheadLocked(), interrupted: e.opened}
+			if t.ahead {
+				t.slots = e.maxLimit
+			}
+			if t.slots > 0 {
 				e.mu.Unlock()
 				return t, nil
 			}

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -117,6 +118,9 @@ func (p *push) releaseIfPostponed(handlerError string) {
 // has expired, or the query failed.
 func (p *push) currentLease() (r engine.Receipt, left time.Duration, ok bool) {
 	r = p.delivery.Receipt
+	if a, err := p.peekLease(); err == nil && a.Story == nil {
+		return r, 0, false // the usual case after a success, which needs no quorum check
+	}
 	a, err := p.queryLease()
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
 		return r, 0, false
@@ -175,7 +179,7 @@ func (p *push) handlerRunning() bool { return p.leaseHolder() != heldByPush }
 
 // leaseEnded reports whether the push is known to have lost its lease.
 func (p *push) leaseEnded() bool {
-	a, err := p.queryLease()
+	a, err := p.peekLease()
 	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Story.Groups[0].State == engine.StateParked)
 }
 
@@ -183,7 +187,21 @@ func (p *push) leaseEnded() bool {
 func (p *push) queryLease() (engine.Answer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	return p.d.backend.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: p.topic, Group: p.runner.sub.Group, From: p.delivery.Receipt.Offset})
+	return p.d.backend.Query(ctx, p.leaseQuery())
+}
+
+// peekLease is queryLease without the quorum check while this node leads. Its state then has every change that it has confirmed.
+func (p *push) peekLease() (engine.Answer, error) {
+	if b, ok := p.d.backend.(request.StaleReader); ok {
+		if _, leading := p.d.backend.Leading(); leading {
+			return b.StaleQuery(p.leaseQuery())
+		}
+	}
+	return p.queryLease()
+}
+
+func (p *push) leaseQuery() engine.Query {
+	return engine.Query{Kind: engine.QueryGrant, Topic: p.topic, Group: p.runner.sub.Group, From: p.delivery.Receipt.Offset}
 }
 
 // waitForSlot waits for a concurrency slot, extending the lease meanwhile, and reports whether to send the request. If the subscription changes,

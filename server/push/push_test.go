@@ -341,7 +341,12 @@ func TestPoison(t *testing.T) {
 		if string(p.body) == "poison" {
 			poison++
 			p.reply(500)
-			r.settled()
+			until(t, "the failure to be recorded", func() error {
+				if g := r.group("orders", "g"); int(g.Redelivered+g.Lost.Total())+g.Unsettled-g.Inflight < poison {
+					return fmt.Errorf("%+v", g)
+				}
+				return nil
+			})
 			r.advance(2 * time.Second)
 			continue
 		}

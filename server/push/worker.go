@@ -135,6 +135,9 @@ func (l *topicWorker) step() error {
 	if t.probe {
 		size = 1
 	}
+	if t.ahead {
+		l.want = receiveMax // the engine decides how many
+	}
 	// want and asked count HTTP requests, not messages; each request carries up to size messages.
 	want := min(l.want, (room+size-1)/size)
 	asked := min(want, t.slots)
