@@ -133,7 +133,7 @@ func (s *Subject) leaderNode(ctx context.Context) (SubjectNode, error) {
 }
 
 // Push benchmarks pushes to an endpoint in this process, at each concurrency. It first runs at full speed to find the rate, then at half
-// that rate to measure the latency from publish to callback. w sets the duration of each run.
+// that rate to measure the latency from publish to callback. Last, it drains a backlog by push and by polling. w sets the duration of each part.
 func Push(ctx context.Context, s *Subject, w Workload, concurrencies []int, progress func(published, acknowledged int64)) (*QueueReport, error) {
 	r := newQueueReport(s)
 	leader, err := s.leaderNode(ctx)
@@ -167,7 +167,9 @@ func Push(ctx context.Context, s *Subject, w Workload, concurrencies []int, prog
 			r.Rows = append(r.Rows, row)
 		}
 	}
-	return r, nil
+	drained, err := drainRows(ctx, leader, w, concurrencies, progress)
+	r.Rows = append(r.Rows, drained...)
+	return r, err
 }
 
 // disruptedPushRate is the push rate during a fault, in messages per second. It is high enough to measure an outage to within a few

@@ -38,7 +38,8 @@ func (a *app) benchPushCommand() *cobra.Command {
 		Short: "Measure the rate and latency of push delivery",
 		Long: `Publishes over HTTP and pushes the messages to an endpoint in this process, which acknowledges each one.
 For each concurrency (the subscription's maxConcurrency) it measures the maximum rate, and then the
-latency from publish to callback at half that rate.
+latency from publish to callback at half that rate. Last, it drains a stored backlog by push, and by as
+many pollers that receive one message each, in three alternating rounds.
 
 --kill instead pushes 500 messages a second, kills, terminates or pauses the leader, and reports the
 longest gap between pushes.`,
