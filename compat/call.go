@@ -84,6 +84,8 @@ func rowBuilder(spec *command.Spec, row *kv.Command) func(*conn, [][]byte) (oper
 		switch {
 		case row.ListsKeys && !c.user.AllKeys():
 			op.Format = formatKeysFor(c.user)
+		case row.Correct != nil:
+			op.Format = formatCorrected(row)
 		case reads:
 			op.Runs = len(a) <= runArgumentsMax
 		case row.Name == "set":
@@ -133,6 +135,19 @@ func formatKeysFor(user *acl.User) render.Func {
 			permit.HideKeys(&v, user)
 			writeValue(w, &v)
 		}
+	}
+}
+
+// formatCorrected returns formatCall for a write with kv.Command.Correct.
+func formatCorrected(row *kv.Command) render.Func {
+	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		if r.Code == errs.OK && r.Stream != nil {
+			if v, err := kv.Decode(r.Stream.Value); err == nil {
+				writeValue(w, new(row.Correct(v)))
+				return
+			}
+		}
+		formatCall(w, r, a)
 	}
 }
 

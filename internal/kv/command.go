@@ -33,6 +33,9 @@ type Command struct {
 
 	// Run implements the command. Callers use Keyspace.Run.
 	Run func(k *Keyspace, args [][]byte) Value
+	// Correct, if set, changes a reply of Run on its way to a client or a script. Run's own reply is in the state hash, so a
+	// correction there would need a feature level.
+	Correct func(reply Value) Value
 	// Awaits is set for a blocking command: the kind of key that can serve it. Run never blocks; see Wait.
 	Awaits Kind
 

@@ -119,7 +119,7 @@ func cmdIncrEx(k *Keyspace, args [][]byte) Value {
 	if !options.allows(o.kind != KindNone) || next != sum && !options.saturate {
 		unchanged := options.reply(k, old, longDoubleOf(0))
 		if o.kind == KindNone && options.condition == "xx" {
-			unchanged.Items[0] = Null
+			unchanged.Items[0] = Null // see correctIncrEx
 		}
 		return unchanged
 	}
@@ -133,5 +133,13 @@ func cmdIncrEx(k *Keyspace, args [][]byte) Value {
 	}
 	k.putString(o, formatLongDouble(next), expiry)
 	k.notifyString(event, o, timed)
+	return reply
+}
+
+// correctIncrEx reports a key that XX did not find as 0, like its change.
+func correctIncrEx(reply Value) Value {
+	if len(reply.Items) == 2 && reply.Items[0].IsNull() {
+		return Array([]Value{reply.Items[1], reply.Items[1]})
+	}
 	return reply
 }

@@ -185,6 +185,9 @@ func dataCommand(cmd *kv.Command) scriptCommand {
 		if err != nil {
 			return r.refusal(err)
 		}
+		if cmd.Correct != nil {
+			reply = cmd.Correct(reply)
+		}
 		if cmd.ListsKeys && !r.caller.AllKeys() {
 			permit.HideKeys(&reply, r.caller)
 		}
