@@ -33,6 +33,10 @@ func (c *conn) formatResult(format render.Func, r *engine.Result, err error) {
 			}
 		}
 	}
+	if c.replies.Command().Adds && render.IsUnknown(r, err) {
+		c.w.Error(render.ErrUnknownAdd)
+		return
+	}
 	render.Outcome(&c.w, format, r, err)
 }
 

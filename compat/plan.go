@@ -110,6 +110,7 @@ func (c *conn) mayUseRunner() bool {
 
 // execute takes a command on keys or streams along its route.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stale bool) {
+	_, c.replies.Command().Adds = op.Command.(*engine.StreamAdd)
 	e := refine(handlers[spec.ID].effects, op)
 	if c.waitsAlone(op.Command) {
 		e |= pipeline.Exclusive

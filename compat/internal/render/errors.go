@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -18,7 +19,18 @@ const (
 )
 
 // ErrUnknownOutcome is the reply to a write that may or may not have been applied. The connection stays open.
-const ErrUnknownOutcome = "ERR outcome unknown, retry with IDMP"
+const ErrUnknownOutcome = "ERR outcome unknown, the command may have been applied"
+
+// ErrUnknownAdd replaces it for XADD, which has a safe way to retry.
+const ErrUnknownAdd = "ERR outcome unknown, retry with IDMP"
+
+// IsUnknown reports whether a command with this result or error may or may not have been applied.
+func IsUnknown(r *engine.Result, err error) bool {
+	if err != nil {
+		return ErrorText(err) == ErrUnknownOutcome
+	}
+	return r.Code != errs.OK && CodeText(r.Code) == ErrUnknownOutcome
+}
 
 // ErrWatchTooOld is an error because clients take a null reply as proof that a key has changed.
 var ErrWatchTooOld = errors.New("ERR too many keys were deleted since WATCH to tell whether a missing key has changed, try again")

@@ -119,13 +119,15 @@ func (q *Queue) Current() *resp.Buffer { return q.w }
 // Held returns the memory that is reserved for the current reply until Emit.
 func (q *Queue) Held() *int64 { return &q.held }
 
-// Command is what the queue does with a command's reply beside sending it. Each field may be nil.
+// Command is what the queue does with a command's reply beside sending it. Each field may be zero.
 type Command struct {
 	Stats   *cmdstats.Command
 	Receipt Receipt
 	// After appends the pushes that follow the reply in the same write. It runs under the queue's lock,
 	// in reply order. Of merged commands, only the last one's runs.
 	After func(out *resp.Buffer)
+	// Adds is set for XADD; see render.ErrUnknownAdd.
+	Adds bool
 }
 
 // Command returns the description of the running command, which the reader sets.
@@ -282,12 +284,14 @@ func (q *Queue) drainLocked() {
 			q.out.B = s.raw
 		case s.format == nil || s.raw != nil:
 			q.out.B = codec.Append(q.out.B, s.raw)
-		default:
-			if s.run > 0 {
-				s.formatRun(&q.out, s.run, &s.reply.Result, s.err)
-			} else {
-				render.Outcome(&q.out, s.format, &s.reply.Result, s.err)
+		case s.command.Adds && render.IsUnknown(&s.reply.Result, s.err):
+			for range max(s.run, 1) {
+				q.out.Error(render.ErrUnknownAdd)
 			}
+		case s.run > 0:
+			s.formatRun(&q.out, s.run, &s.reply.Result, s.err)
+		default:
+			render.Outcome(&q.out, s.format, &s.reply.Result, s.err)
 		}
 		s.command.Stats.Replied(q.out.B[before:], max(s.run, 1))
 		q.queuedLocked(s.command.Receipt)
