@@ -32,7 +32,7 @@ const (
 	clientGone
 	// reconfigured interrupts a pop, which then waits again under the new held.Patterns.
 	reconfigured
-	// stopped ends a wait without a timeout because the server stops.
+	// stopped ends a wait without a timeout because the server stops, or any wait of a client that has missed a message.
 	stopped
 	// isolated ends a wait so that a Sentinel client leaves a node without a quorum.
 	isolated
@@ -135,6 +135,8 @@ func (b *wait) next() ending {
 		return clientGone
 	case <-b.c.replies.Done():
 		return clientGone
+	case <-b.c.replies.Missed():
+		return stopped
 	case <-b.c.s.draining:
 		if b.time == nil {
 			return stopped

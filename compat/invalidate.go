@@ -2,6 +2,7 @@ package compat
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -87,6 +88,12 @@ func (c *conn) register() {
 	}
 	t.tracker, b.by[c] = k, k
 	b.count.Store(int64(len(b.by)))
+}
+
+func (b *trackers) list() []*conn {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Collect(maps.Keys(b.by))
 }
 
 func (b *trackers) remove(c *conn) {

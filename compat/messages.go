@@ -27,14 +27,25 @@ func (s *Server) newFeed() *pubsub.Feed {
 	if !ok {
 		return nil
 	}
-	warn, total := &rate.Sometimes{Interval: time.Minute}, 0
-	return pubsub.NewFeed(s.relay, log, func(messages int) {
-		total += messages
-		s.metrics.dropped.Add(float64(messages))
-		warn.Do(func() {
-			s.log.Warn("dropped pub/sub messages: this node cannot deliver them as fast as they are committed", "total", total)
-		})
-	})
+	return pubsub.NewFeed(s.relay, log, func(messages int) { s.metrics.dropped.Add(float64(messages)) })
+}
+
+// subscriberCloser returns the function that disconnects all subscribers and all clients with tracked keys, for when
+// they may have missed a message. Clients take that as the signal to empty their caches.
+func (s *Server) subscriberCloser() func(cause string) {
+	warn := &rate.Sometimes{Interval: 10 * time.Second}
+	return func(cause string) {
+		clients := s.trackers.list()
+		for _, member := range s.bus.Members() {
+			clients = append(clients, member.(listener).c)
+		}
+		for _, c := range clients {
+			c.replies.Miss()
+		}
+		if len(clients) > 0 {
+			warn.Do(func() { s.log.Warn("disconnected the subscribers, which may have missed a message", "cause", cause) })
+		}
+	}
 }
 
 // logsMessages reports whether the messages of a transaction with the effects e go through the log. If

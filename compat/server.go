@@ -232,6 +232,7 @@ func New(o Options) (*Server, error) {
 	s.bus, s.policy = pubsub.NewBus(), permit.Policy{ReserveOutboxes: o.ReserveOutboxes}
 	others, _ := o.Backend.(pubsub.Transport)
 	s.relay = pubsub.NewRelay(s.bus, others, s.large)
+	s.relay.Missed = s.subscriberCloser()
 	if node, ok := o.Backend.(localKeys); ok {
 		_, unwrapped := node.(*raft.Node)
 		s.keys, s.readsDirectly = node.LocalKeys(), unwrapped || keyread.IsDirect(node)

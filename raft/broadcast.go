@@ -6,12 +6,14 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/fanout"
 	"tercet.dev/tercet/raft/peer"
 )
 
 // kindBroadcast carries a message from a front end to the front ends of the other nodes. It is not stored.
-const kindBroadcast = peer.KindUser + 49
+const kindBroadcast = fanout.KindMessage
 
 // kindAsk carries a front end's request to the front end on the leader, and the response back. The request is the subject's length in
 // one byte, the subject, and the payload.
@@ -23,6 +25,9 @@ func (n *Node) OnBroadcast(answer func(payload []byte) []byte) { n.broadcast.Sto
 // Broadcast sends payload to all other connected nodes and returns their responses. It is best effort: a node that is down, or does
 // not respond before ctx ends, is omitted. Two broadcasts arrive in order if the second starts after the first has returned.
 func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
+	if notify.CarriesMessages(ctx) {
+		return n.fanout.Send(ctx, payload)
+	}
 	var (
 		mu      sync.Mutex
 		wg      sync.WaitGroup

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -53,4 +55,23 @@ func TestAskLeader(t *testing.T) {
 			t.Errorf("%s is answered %q to a question that nobody answers", name, got)
 		}
 	}
+}
+
+// A snapshot replaces entries whose messages the node has not delivered.
+func TestSnapshotCountsAsMissedMessages(t *testing.T) {
+	w := newNetwork(t)
+	c := ruled(t, w.use)
+	behind := c.node("n3")
+	var installed atomic.Bool
+	behind.replica.OnMissed(func(cause string) {
+		if strings.Contains(cause, "snapshot") {
+			installed.Store(true)
+		}
+	})
+	c.elect("n2", "n1")
+	w.hold(link{"n2", "n3"}, link{"n1", "n3"})
+	c.elect("n1", "n2") // a new leader sends no entries until the node has responded
+	c.outrun(c.node("n1"), c.node("n1").replica.Log.Last()+2)
+	w.hold()
+	c.eventually("the report", installed.Load)
 }

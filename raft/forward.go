@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/fanout"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -65,6 +66,9 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 		return n.serveStatus(engine.NodeID(from.ID), body)
 	case kindBroadcast:
 		return n.serveBroadcast(body)
+	case fanout.KindMissed:
+		n.replica.Missed("a message from " + from.ID.Name() + " did not arrive")
+		return nil, nil
 	case kindAsk:
 		return n.serveAsk(body)
 	case kindAdmin:

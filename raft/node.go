@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
+	"tercet.dev/tercet/raft/internal/fanout"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/rebuild"
@@ -132,6 +133,8 @@ type Node struct {
 
 	// broadcast is the handler set by OnBroadcast.
 	broadcast atomic.Pointer[func([]byte) []byte]
+	// fanout sends the broadcasts that carry pub/sub messages.
+	fanout *fanout.Sender
 	// asked holds the handlers for other nodes' requests (see OnAsk), by subject.
 	asked sync.Map // string → func([]byte) ([]byte, error)
 
@@ -284,6 +287,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.mesh = peer.New(peer.Options{ID: peerID(n.id), Zone: cfg.Zone, Cluster: n.dir.Identity.Cluster, Listener: listener,
 		TLS: cfg.PeerTLS, Enrol: cfg.Enrol, Divert: cfg.Divert, Admit: admitPeer, Dial: cfg.test.dial, Told: n.alternativeAddr, Logger: n.log, Observe: n.observe, Take: n.take, Forward: n.forward, Introduce: n.introduce,
 		Misdialled: n.misdialled, ForwardMax: cfg.test.forwardMax})
+	n.fanout = fanout.NewSender(n.mesh, n.tasks, n.dir.FS, n.dir.Join(datadir.MissedName), n.log)
 	if plan != nil && cfg.Repair {
 		return n.rebuild(ctx, plan)
 	}
@@ -317,6 +321,8 @@ func (n *Node) start(ctx context.Context) error {
 	n.tasks.Go(n.tick)
 	n.tasks.Go(n.exchange)
 	n.tasks.Go(n.saveDirectory)
+	n.tasks.Go(n.fanout.Run)
+	n.tasks.Go(n.watchPartitions)
 	n.tasks.Go(n.watchRemoval)
 	n.tasks.Go(n.sweep)
 	if alone {
@@ -428,6 +434,7 @@ func (n *Node) observe(e peer.Event) {
 	case peer.Up:
 		n.directory.SetRefusing(id, false)
 		n.reached(e.Peer, e.Address)
+		n.fanout.Wake()
 		if e.Purpose == peer.Forward {
 			n.exchangeNow()
 		}

@@ -37,12 +37,13 @@ func TestKeyEventsSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 	settled(t, leader.Valkey, "PING")
 	late := dial(t, leader.Valkey)
 	late.must(t, "PSUBSCRIBE __keyevent@0__:*")
-	subscribers := []*conn{late}
 	for _, n := range followers {
 		n.Start()
 	}
 	c.WaitInSync(c.Zones()...)
-	for _, n := range followers {
+	late.wantClosed(t) // its node cannot tell whether the events that it catches up on are older than the subscription
+	var subscribers []*conn
+	for _, n := range c.Nodes {
 		k := subscribe(t, n)
 		k.must(t, "PSUBSCRIBE __keyevent@0__:*")
 		subscribers = append(subscribers, k)

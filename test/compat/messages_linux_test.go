@@ -108,11 +108,9 @@ func TestMessagesSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 	if got := settled(t, leader.Valkey, "PUBLISH c 1"); got != "1" {
 		t.Errorf("PUBLISH without a quorum: %s", got)
 	}
+	// The node cannot tell whether the messages that it catches up on are older than the subscription.
 	followers[0].Start()
-	settled(t, leader.Valkey, "SET n 1")
-	settled(t, leader.Valkey, publishNext)
-	total, _ = strconv.Atoi(settled(t, leader.Valkey, publishEnd))
-	wantCounted(t, late.numbersUntilEnd(t), total)
+	late.wantClosed(t, "[message c 1]")
 }
 
 func TestMessagesArriveOnceDuringAnUpgrade(t *testing.T) {

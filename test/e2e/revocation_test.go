@@ -321,6 +321,12 @@ func TestPartitionedNodeServesItsUpstreamAndChannels(t *testing.T) {
 			client(s.follower, "ACL SETUSER app on >old ~* &* +@all")
 			listener := client(s.follower, login, "SUBSCRIBE news")
 			s.revoke(func() { client(s.leader, "ACL DELUSER app") })
+			if args == nil { // the node disconnects its own subscribers once, when it notices the partition
+				if r, err := resptest.Read(listener.In); !errors.Is(err, io.EOF) {
+					t.Fatalf("the subscriber from before the partition: %+v, %v", r, err)
+				}
+				listener = client(s.follower, login, "SUBSCRIBE news")
+			}
 
 			client(s.follower, login, "PUBLISH news alone", "CLIENT LIST", "READONLY", "CLIENT CAPA stale", "XLEN jobs:1")
 			if args != nil {

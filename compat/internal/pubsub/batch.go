@@ -29,7 +29,7 @@ func (r *Relay) PublishAll(messages []Message, batched bool) []int {
 	}
 	// A node delivers the whole batch before it responds. If the wait ended early, the next batch
 	// could overtake this one.
-	for _, response := range r.ask(min(timeout*time.Duration(len(messages)), partTimeout), payload) {
+	for _, response := range r.ask(carrying, min(timeout*time.Duration(len(messages)), partTimeout), payload) {
 		in := codec.Reader{Rest: response}
 		for i := range recipients {
 			recipients[i] += int(in.UpTo(math.MaxInt32))

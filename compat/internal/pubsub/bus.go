@@ -157,6 +157,13 @@ func (b *Bus) Clients() int {
 	return len(b.members)
 }
 
+// Members returns the clients that have subscriptions.
+func (b *Bus) Members() []Client {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return slices.Collect(maps.Keys(b.members))
+}
+
 // Sizes counts the channels, patterns and shard channels that have subscribers.
 func (b *Bus) Sizes() (channels, patterns, shard int) {
 	b.mu.RLock()

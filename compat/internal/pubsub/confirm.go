@@ -86,7 +86,7 @@ func (f *Feed) confirm(r round) {
 		}
 	}
 	others := make(chan [][]byte, 1)
-	go func() { others <- f.relay.ask(patience, request) }()
+	go func() { others <- f.relay.ask(asking, patience, request) }()
 	here := f.relay.Serve(request)
 	for _, response := range append(<-others, here) {
 		in := codec.Reader{Rest: response}

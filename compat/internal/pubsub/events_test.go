@@ -34,6 +34,8 @@ func TestEventBacklogIsBoundedAndDropsAreCounted(t *testing.T) {
 	const entries, each = 2000, 100
 	relay, client, dropped := NewRelay(NewBus(), nil, budget.New(1<<30)), &stalled{resume: make(chan struct{})}, 0
 	f := NewFeed(relay, appliedLog{}, func(n int) { dropped += n })
+	missed := 0
+	relay.Missed = func(string) { missed++ }
 	relay.bus.Add(client, Pattern, "*")
 	events := bytes.Repeat(keyevent.Append(nil, keyevent.Keyevent, "expired", 0, strings.Repeat("k", 200)), each)
 	for index := range uint64(entries) {
@@ -47,6 +49,9 @@ func TestEventBacklogIsBoundedAndDropsAreCounted(t *testing.T) {
 	f.serveConfirm(binary.AppendUvarint(nil, entries+1))
 	if dropped == 0 || dropped%each != 0 || client.messages+dropped != entries*each+1 || client.writes > entries {
 		t.Errorf("%d messages in %d writes, and %d dropped", client.messages, client.writes, dropped)
+	}
+	if missed != dropped/each {
+		t.Errorf("%d of %d dropped entries were reported as missed", missed, dropped/each)
 	}
 	if held, _ := relay.account.Held(); held != 0 {
 		t.Errorf("%d bytes remain", held)

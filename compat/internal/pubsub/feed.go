@@ -59,7 +59,10 @@ func NewFeed(r *Relay, log notify.Log, dropped func(messages int)) *Feed {
 }
 
 // Start begins the deliveries.
-func (f *Feed) Start() { f.log.OnMessages(f.applied) }
+func (f *Feed) Start() {
+	f.log.OnMissed(f.relay.Missed)
+	f.log.OnMessages(f.applied)
+}
 
 // Available reports whether messages can go through the log. f may be nil.
 func (f *Feed) Available() bool { return f != nil && f.log.LogsMessages() }
@@ -86,6 +89,7 @@ func (f *Feed) applied(index uint64, messages []Message) {
 	}
 	if dropped > 0 {
 		f.dropped(dropped)
+		f.relay.Missed("this node cannot deliver messages as fast as they are committed")
 	}
 	if len(e.messages) == 0 {
 		return

@@ -12,6 +12,7 @@ import (
 	"unsafe"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/budget"
 )
@@ -46,6 +47,9 @@ const (
 // Relay delivers messages to the subscribers of all nodes, at most once. It counts the large
 // messages that this node holds against the memory budget.
 type Relay struct {
+	// Missed is called when this node's subscribers may have missed a message. It must not block.
+	Missed func(cause string)
+
 	bus     *Bus
 	others  Transport
 	account *budget.Account
@@ -61,14 +65,16 @@ type Relay struct {
 // arrival is a message of which some parts have arrived.
 type arrival struct {
 	channel string
-	message []byte
-	expiry  *time.Timer
+	// message is nil if nobody wants it. received counts its bytes in either case.
+	message  []byte
+	received int
+	expiry   *time.Timer
 }
 
 // NewRelay returns the relay of a bus. others is nil if there are no other nodes.
 func NewRelay(bus *Bus, others Transport, memory *budget.Pool) *Relay {
 	return &Relay{bus: bus, others: others, account: memory.NewAccount("Valkey subscribers"), limit: memory.Limit(),
-		arriving: map[uint64]*arrival{}, readers: map[*byte]int{}}
+		arriving: map[uint64]*arrival{}, readers: map[*byte]int{}, Missed: func(string) {}}
 }
 
 func appendChannel(b []byte, shard bool, channel []byte) []byte {
@@ -81,17 +87,20 @@ func appendChannel(b []byte, shard bool, channel []byte) []byte {
 
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-func (r *Relay) ask(timeout time.Duration, payload []byte) [][]byte {
+// A broadcast either asks something or carries messages. Only a node that misses the second kind is told so.
+var asking, carrying = context.Background(), notify.WithMessages(context.Background())
+
+func (r *Relay) ask(ctx context.Context, timeout time.Duration, payload []byte) [][]byte {
 	if r.others == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return r.others.Broadcast(ctx, payload)
 }
 
-func (r *Relay) broadcast(timeout time.Duration, payload []byte) (subscribers int, full bool) {
-	for _, response := range r.ask(timeout, payload) {
+func (r *Relay) broadcast(ctx context.Context, timeout time.Duration, payload []byte) (subscribers int, full bool) {
+	for _, response := range r.ask(ctx, timeout, payload) {
 		in := codec.Reader{Rest: response}
 		subscribers += int(in.UpTo(math.MaxInt32))
 		full = full || in.Bool()
@@ -105,14 +114,14 @@ func (r *Relay) Publish(shard bool, channel, message []byte) int {
 	here, there := r.bus.Deliver(shard, view(channel), view(message)), 0
 	if size := len(channel) + len(message); size <= limits.BroadcastBytesMax {
 		payload := appendChannel(make([]byte, 0, size+12), shard, channel)
-		there, _ = r.broadcast(timeout, append(payload, message...))
+		there, _ = r.broadcast(carrying, timeout, append(payload, message...))
 		return here + there
 	}
 	id, offset := rand.Uint64(), 0
 	for part := range slices.Chunk(message, partBytes) {
 		b := binary.LittleEndian.AppendUint64(appendChannel(append([]byte(magic), opPart), shard, channel), id)
 		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(len(message))), uint64(offset))
-		there, _ = r.broadcast(partTimeout, append(b, part...))
+		there, _ = r.broadcast(carrying, partTimeout, append(b, part...))
 		channel, offset = nil, offset+len(part)
 	}
 	return here + there
@@ -122,7 +131,7 @@ func (r *Relay) Publish(shard bool, channel, message []byte) int {
 // whose unread large messages exceed its budget.
 func (r *Relay) Count(shard bool, channel []byte) (subscribers int, full bool) {
 	here, fullHere := r.countHere(shard, view(channel))
-	there, fullThere := r.broadcast(timeout, appendChannel(append([]byte(magic), opCount), shard, channel))
+	there, fullThere := r.broadcast(asking, timeout, appendChannel(append([]byte(magic), opCount), shard, channel))
 	return here + there, fullHere || fullThere
 }
 
@@ -178,7 +187,10 @@ func (r *Relay) Serve(payload []byte) []byte {
 		return codec.AppendBool(binary.AppendUvarint(nil, uint64(n)), full)
 	case extended:
 		id := in.Uint64()
-		whole := r.addPart(id, shard, channel, &in)
+		whole, lost := r.addPart(id, shard, channel, &in)
+		if lost {
+			r.Missed("a large message found no memory, or lacks a part")
+		}
 		if whole == nil {
 			return nil
 		}
@@ -188,34 +200,41 @@ func (r *Relay) Serve(payload []byte) []byte {
 	return binary.AppendUvarint(nil, uint64(r.bus.Deliver(shard, channel, view(message))))
 }
 
-// addPart returns a message once it is complete. One that lacks a part expires.
-func (r *Relay) addPart(id uint64, shard bool, channel string, in *codec.Reader) *arrival {
+// addPart returns a message once it is complete, or reports that it is lost. One whose sender stops expires.
+func (r *Relay) addPart(id uint64, shard bool, channel string, in *codec.Reader) (whole *arrival, lost bool) {
 	size, offset := int(in.UpTo(limits.LargeValueBytesMax)), in.Uvarint()
 	if in.Failed || len(in.Rest) == 0 {
-		return nil
+		return nil, false
 	}
-	subscribers := 0
+	wanted := false
 	var grant budget.Grant
 	defer grant.Release()
-	if offset == 0 && grant.Reserve(budget.Buffer(size)) == nil {
-		subscribers, _ = r.countHere(shard, channel)
+	if offset == 0 {
+		subscribers, _ := r.countHere(shard, channel)
+		lost = subscribers > 0 && grant.Reserve(budget.Buffer(size)) != nil
+		wanted = subscribers > 0 && !lost
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	a := r.arriving[id]
-	if a == nil && subscribers > 0 {
-		a = &arrival{channel, make([]byte, 0, size), time.AfterFunc(3*partTimeout, func() { r.forget(id) })}
-		r.arriving[id] = a
-		r.account.Charge(int64(size))
+	if a == nil && offset == 0 {
+		a = &arrival{channel: channel, expiry: time.AfterFunc(3*partTimeout, func() { r.forget(id) })}
+		if r.arriving[id] = a; wanted {
+			a.message = make([]byte, 0, size)
+			r.account.Charge(int64(size))
+		}
 	}
-	if a == nil || offset != uint64(len(a.message)) || len(in.Rest) > cap(a.message)-len(a.message) {
-		return nil
+	if a == nil || offset != uint64(a.received) || a.message != nil && len(in.Rest) > cap(a.message)-a.received {
+		return nil, true
 	}
 	a.expiry.Reset(3 * partTimeout)
-	if a.message = append(a.message, in.Rest...); len(a.message) < cap(a.message) {
-		return nil
+	if a.received += len(in.Rest); a.message == nil {
+		return nil, lost
 	}
-	return a
+	if a.message = append(a.message, in.Rest...); len(a.message) < cap(a.message) {
+		return nil, false
+	}
+	return a, false
 }
 
 func (r *Relay) forget(id uint64) {

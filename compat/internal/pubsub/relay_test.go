@@ -35,6 +35,29 @@ func TestUnreadMessagesCountOnceAndDelayPublishers(t *testing.T) {
 	}
 }
 
+func TestOnlyAGapInALargeMessageIsAMiss(t *testing.T) {
+	const first, unwanted = "\x01c12345678\x06\x00ab", "\x01d12345678\x06\x00ab"
+	const second, third = "\x0012345678\x06\x02cd", "\x0012345678\x06\x04ef"
+	for _, test := range []struct {
+		parts  []string
+		missed bool
+	}{
+		{[]string{first, second, third}, false},
+		{[]string{unwanted, second, third}, false},
+		{[]string{first, third}, true},
+		{[]string{second}, true},
+	} {
+		r, missed := subscribedRelay(), false
+		r.Missed = func(string) { missed = true }
+		for _, part := range test.parts {
+			r.Serve([]byte(magic + "\x01\x00" + part))
+		}
+		if missed != test.missed {
+			t.Errorf("%q: missed is %v", test.parts, missed)
+		}
+	}
+}
+
 func FuzzServe(f *testing.F) {
 	f.Add([]byte(magic+"\x01\x00\x01c12345678\x04\x00ab"), []byte(magic+"\x01\x00\x0012345678\x04\x02cd"))
 	f.Add([]byte(magic+"\x00\x00\x01c"), []byte("\x00\x01cmessage"))

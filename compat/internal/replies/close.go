@@ -23,6 +23,20 @@ func (q *Queue) Finish(reason string) {
 	q.Flush()
 }
 
+// Miss is Finish for a client that may have missed a message. It gets no further ones, which would hide the gap.
+func (q *Queue) Miss() {
+	q.mu.Lock()
+	if !q.missing {
+		q.missing = true
+		close(q.missed)
+	}
+	q.mu.Unlock()
+	q.Finish("missed")
+}
+
+// Missed is closed by Miss. A blocking command must then end, or it would keep the connection open.
+func (q *Queue) Missed() <-chan struct{} { return q.missed }
+
 // Kill closes the connection at once.
 func (q *Queue) Kill(reason string) {
 	q.mu.Lock()

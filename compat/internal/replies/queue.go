@@ -93,6 +93,7 @@ type Queue struct {
 	upDue, upWhole int
 	hasDeadline    bool
 	finishing      bool
+	missing        bool
 	dead           bool
 	reason         string
 
@@ -101,11 +102,13 @@ type Queue struct {
 	delayed delayedFlush
 	stall   stall
 	done    chan struct{} // closed when the connection is closed
+	missed  chan struct{} // closed when missing is set
 }
 
 // New returns the queue of a connection whose commands write their replies into w.
 func New(config *Config, nc net.Conn, account *memory.Client, w *resp.Buffer) *Queue {
-	q := &Queue{config: config, nc: nc, memory: account, observer: unobserved{}, w: w, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	q := &Queue{config: config, nc: nc, memory: account, observer: unobserved{}, w: w, wake: make(chan struct{}, 1),
+		done: make(chan struct{}), missed: make(chan struct{})}
 	q.in.src, q.in.memory = nc, account
 	q.changed.L, q.in.changed.L = &q.mu, &q.in.mu
 	q.direct.open(nc)
@@ -254,7 +257,7 @@ func (q *Queue) pushLocked(p []byte) {
 		q.memory.AddSubscriber(q.nc, func() { q.Kill("memory") })
 	}
 	switch {
-	case q.dead:
+	case q.dead, q.missing:
 	case len(p) <= memory.LargeBytes:
 		q.out.B = append(q.out.B, p...)
 		q.accountLocked()

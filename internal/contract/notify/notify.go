@@ -3,6 +3,7 @@
 package notify
 
 import (
+	"context"
 	"encoding/binary"
 	"math"
 	"sync/atomic"
@@ -47,8 +48,10 @@ type Log interface {
 	LogsMessages() bool
 	// OnMessages sets the function that gets the messages of each applied entry. It must not block, or keep them.
 	OnMessages(applied func(index uint64, messages []Message))
+	// OnMissed sets the function that is called when the node may have missed a message, of the log or of a broadcast. It must not block.
+	OnMissed(missed func(cause string))
 	// Horizon returns the index up to which entries are known to be committed. A subscription that begins now
-	// gets no message of those. Without a leader the value is Unknown, until the node hears of a commit.
+	// gets no message of those. After a start or a partition the value is Unknown, until the node hears of a commit.
 	Horizon() *atomic.Uint64
 	// NoteCommitted tells the node that an entry is committed.
 	NoteCommitted(index uint64)
@@ -58,3 +61,13 @@ type Log interface {
 
 // Unknown is above the index of every entry.
 const Unknown = math.MaxInt64
+
+type messagesKey struct{}
+
+// WithMessages marks the context of a broadcast that carries messages. A node that it fails to reach is told so later; see Log.OnMissed.
+func WithMessages(ctx context.Context) context.Context {
+	return context.WithValue(ctx, messagesKey{}, true)
+}
+
+// CarriesMessages reports whether WithMessages has marked a context.
+func CarriesMessages(ctx context.Context) bool { return ctx.Value(messagesKey{}) != nil }

@@ -29,6 +29,7 @@ import (
 //	node.json     the node's identity: written at creation, and again when the cluster ID is known
 //	members.json  a cache of the other members' zones and addresses; safe to lose
 //	repairs.json  the record of scrubs and repairs; safe to lose
+//	missed.json   the members that have yet to be told that they missed a pub/sub message
 //	removed       empty; exists once the node has learned of its removal from the cluster
 //	diverged      the reason for which the node stopped as diverged; it prevents every start
 //	wal/          the write-ahead log
@@ -40,6 +41,7 @@ const (
 	IdentityName = "node.json"
 	MembersName  = "members.json"
 	RepairsName  = "repairs.json"
+	MissedName   = "missed.json"
 	RemovedName  = "removed"
 	DivergedName = "diverged"
 	WALDirName   = "wal"

@@ -156,6 +156,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	m.r.noteEffects(&engine.Effects{InSync: true, Configuration: true})
 	m.r.loadZones()
 	m.r.Watches.signalAll()
+	m.r.Missed("a snapshot has replaced log entries")
 	m.r.applied()
 	return nil
 }

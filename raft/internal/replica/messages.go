@@ -16,10 +16,12 @@ var _ notify.Log = (*Replica)(nil)
 type horizon struct {
 	mu    sync.Mutex
 	known uint64
-	// current is set from a leader's commit index until the node has no leader. Meanwhile subscriptions
-	// share pending.
+	// current is set from a leader's commit index until the node is cut off. While it is not set,
+	// subscriptions share pending.
 	current bool
 	pending *atomic.Uint64
+	// guessed is the index that pending has taken. Entries up to it may have been committed after those subscriptions began.
+	guessed atomic.Uint64
 }
 
 // LeaderCommitted takes a leader's commit index, before this node can apply it.
@@ -30,15 +32,18 @@ func (h *horizon) LeaderCommitted(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.known, h.current = max(h.known, index), true; h.pending != nil {
+		h.guessed.Store(h.known)
 		h.pending.Store(h.known)
 		h.pending = nil
 	}
 }
 
-func (h *horizon) leaderLost() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.current = false
+// CutOff takes note of a network partition.
+func (r *Replica) CutOff() {
+	r.horizon.mu.Lock()
+	r.horizon.current = false
+	r.horizon.mu.Unlock()
+	r.Missed("this node is cut off from another")
 }
 
 // reportedLog is the log as the transport sees it.
@@ -76,10 +81,26 @@ func (r *Replica) LogsMessages() bool { return r.Engine.Level() >= notify.Level 
 // OnMessages implements notify.Log.
 func (r *Replica) OnMessages(applied func(uint64, []notify.Message)) { r.onMessages.Store(&applied) }
 
-func (r *Replica) reportMessages(index uint64, fx *engine.Effects) {
-	if messages, f := fx.Messages, r.onMessages.Load(); len(messages) > 0 && f != nil {
-		(*f)(index, messages)
+// OnMissed implements notify.Log.
+func (r *Replica) OnMissed(missed func(cause string)) { r.onMissed.Store(&missed) }
+
+// Missed tells the front end that its subscribers may have missed a message.
+func (r *Replica) Missed(cause string) {
+	if f := r.onMissed.Load(); f != nil {
+		(*f)(cause)
 	}
+}
+
+func (r *Replica) reportMessages(index uint64, fx *engine.Effects) {
+	f := r.onMessages.Load()
+	if len(fx.Messages) == 0 || f == nil {
+		return
+	}
+	if guessed := r.horizon.guessed.Load(); index <= guessed {
+		r.horizon.guessed.CompareAndSwap(guessed, 0)
+		r.Missed("messages were committed while this node was away")
+	}
+	(*f)(index, fx.Messages)
 }
 
 // AwaitApplied implements notify.Log.

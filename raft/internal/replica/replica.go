@@ -128,6 +128,7 @@ type Replica struct {
 
 	horizon    horizon
 	onMessages atomic.Pointer[func(uint64, []notify.Message)]
+	onMissed   atomic.Pointer[func(cause string)]
 
 	boundariesChanged chan struct{}
 	// bootstrapped is set if this process wrote the first configuration.

@@ -42,9 +42,7 @@ func (r *Replica) watchLeader() {
 		r.policyMu.Unlock()
 	}
 	if leader != r.shownLeader {
-		if r.shownLeader = leader; leader == "" {
-			r.horizon.leaderLost()
-		}
+		r.shownLeader = leader
 		r.Watches.signal(WatchLeader, "")
 	}
 }

@@ -1,0 +1,116 @@
+package fanout
+
+import (
+	"context"
+	"net"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/raft/internal/tasks"
+	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/wal/disk"
+)
+
+// A link is a sender and the node that it sends to. The test answers that node's requests.
+type link struct {
+	*testing.T
+	mesh     *peer.Mesh
+	path     string
+	sender   *Sender
+	requests chan *peer.Request
+}
+
+const receiver peer.ID = "b.1"
+
+func newLink(t *testing.T) *link {
+	l := &link{T: t, path: filepath.Join(t.TempDir(), "missed.json"), requests: make(chan *peer.Request, 8)}
+	start := func(id peer.ID) *peer.Mesh {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := peer.New(peer.Options{ID: id, Cluster: "c", Listener: listener,
+			Take:    func(r *peer.Request) bool { l.requests <- r; return true },
+			Forward: func(context.Context, peer.Remote, peer.Kind, []byte) ([]byte, error) { return nil, nil }})
+		m.Start()
+		t.Cleanup(func() { m.Close() })
+		return m
+	}
+	l.mesh = start("a.1")
+	l.mesh.SetPeers(map[peer.ID]string{receiver: start(receiver).Addr().String()})
+	testenv.Eventually(t, "the connection", func() bool { return l.mesh.Connected(receiver) })
+	l.restart()
+	return l
+}
+
+func (l *link) restart() {
+	group := tasks.New()
+	l.Cleanup(func() { group.Stop(); group.Wait() })
+	l.sender = NewSender(l.mesh, group, disk.OS(), l.path, hclog.NewNullLogger())
+}
+
+// send sends a message, and checks whether a notice precedes it. handle gets the message, and the function that ends the wait for it.
+func (l *link) send(notice bool, handle func(r *peer.Request, giveUp func())) {
+	l.Helper()
+	ctx, giveUp := context.WithCancel(l.Context())
+	defer giveUp()
+	done := make(chan struct{})
+	go func() {
+		l.sender.Send(ctx, []byte("m"))
+		close(done)
+	}()
+	r := <-l.requests
+	if (r.Kind == KindMissed) != notice {
+		l.Fatalf("got kind %d; want a notice: %v", r.Kind, notice)
+	}
+	if notice {
+		r.Reply()
+		r = <-l.requests
+	}
+	handle(r, giveUp)
+	<-done
+}
+
+func confirm(r *peer.Request, _ func()) { r.Reply() }
+
+func TestFailedMessageIsReportedOnceBeforeTheNext(t *testing.T) {
+	l := newLink(t)
+	for _, fail := range []func(*peer.Request, func()){
+		func(r *peer.Request, _ func()) { r.Fail(peer.CodeBusy, "full") },
+		func(r *peer.Request, _ func()) { r.Session.Close(net.ErrClosed) },
+	} {
+		l.send(false, fail)
+		l.send(true, confirm)
+		l.send(false, confirm)
+	}
+}
+
+func TestLateMessageIsReportedOnlyIfItFails(t *testing.T) {
+	l := newLink(t)
+	var late *peer.Request
+	delay := func(r *peer.Request, giveUp func()) { late = r; giveUp() }
+	settled := func() bool { return l.sender.doubt(receiver).late == 0 }
+
+	l.send(false, delay)
+	late.Reply()
+	testenv.Eventually(t, "the response", settled)
+	l.send(false, delay)
+	late.Session.Close(net.ErrClosed)
+	testenv.Eventually(t, "the failure", settled)
+	l.send(true, confirm)
+}
+
+func TestRestartReportsALateMessage(t *testing.T) {
+	l := newLink(t)
+	l.send(false, func(_ *peer.Request, giveUp func()) { giveUp() })
+	l.sender.tasks.Stop()
+	l.sender.tasks.Wait()
+	l.restart()
+	l.sender.tasks.Go(l.sender.Run)
+	if r := <-l.requests; r.Kind != KindMissed {
+		t.Errorf("got kind %d", r.Kind)
+	}
+}
