@@ -59,11 +59,11 @@ func startBullMQ(ctx context.Context, c cluster, way, file string, args ...strin
 	if err := bullMQMissing(); err != nil {
 		return nil, err
 	}
-	addr, _, err := c.(respServer).respAddr(ctx, way)
+	url, err := bullMQURL(ctx, c, way)
 	if err != nil {
 		return nil, err
 	}
-	args = append([]string{filepath.Join(bullMQPackage, file), "redis://" + addr}, args...)
+	args = append([]string{filepath.Join(bullMQPackage, file), url}, args...)
 	s := &bullMQScript{Cmd: exec.CommandContext(ctx, "node", args...)}
 	s.Stderr = &s.stderr
 	if s.in, err = s.StdinPipe(); err != nil {
@@ -75,6 +75,14 @@ func startBullMQ(ctx context.Context, c cluster, way, file string, args ...strin
 	}
 	s.out = bufio.NewReader(out)
 	return s, s.Start()
+}
+
+func bullMQURL(ctx context.Context, c cluster, way string) (string, error) {
+	if c, ok := c.(*postgresCluster); ok {
+		return fmt.Sprint(c.url(), "?max=", postgresPool), nil
+	}
+	addr, _, err := c.(respServer).respAddr(ctx, way)
+	return "redis://" + addr, err
 }
 
 func (s *bullMQScript) ask(words ...any) (jobs int64, err error) {

@@ -142,23 +142,14 @@ func (r *runner) growth(ctx context.Context, o options, s shape) error {
 	if r.results.Sync == 0 {
 		r.probe(ctx)
 	}
-	r.results.Growth, r.results.Jobs = nil, nil
+	r.results.Growth = nil
 	if o.selects(sysTercet) {
 		err = errors.Join(r.grow(ctx, sysTercet, r.messageStore, s.growth), r.grow(ctx, sysTercet, keyStore, s.growth))
 	}
 	if o.selects(sysKvrocks) {
 		err = errors.Join(err, r.grow(ctx, sysKvrocks, keyStore, s.growth))
 	}
-	if missing := bullMQMissing(); missing != nil {
-		r.view.note("  the BullMQ backlog is left out: %v", missing)
-		return err
-	}
-	for _, system := range []string{sysSmall, sysValkey} {
-		if o.selects(system) {
-			err = errors.Join(err, r.jobBacklog(ctx, system, s.jobs))
-		}
-	}
-	return err
+	return errors.Join(err, r.jobBacklogs(ctx, o, s.jobs))
 }
 
 // grow fills one store of a new cluster to each size in turn.
@@ -289,7 +280,7 @@ func awaitIdle(ctx context.Context, c cluster) error {
 // largestUsage returns the largest resident memory, and the most bytes written to disk, among a cluster's nodes.
 func largestUsage(c cluster) (largest bench.ProcessUsage, _ error) {
 	for _, pid := range c.pids() {
-		usage, err := bench.ReadProcess(pid)
+		usage, err := familyUsage(pid)
 		if err != nil {
 			return largest, err
 		}

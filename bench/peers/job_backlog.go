@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -26,7 +27,35 @@ type jobStep struct {
 	RSS     int64 `json:"rss"`
 }
 
-// jobBacklog measures BullMQ on a new cluster with a tenth of jobs waiting, and then with all of them.
+// jobsAlone measures the report's BullMQ rows and prints them. With -again it adds or replaces them in the report instead.
+func jobsAlone(ctx context.Context, o options) error {
+	o.lines = lineBullMQ
+	return measurePart(ctx, o, "jobs", (*results).resumeJobs, func(r *runner) error {
+		closeAll, err := r.open()
+		if err != nil {
+			return err
+		}
+		defer closeAll()
+		return r.jobBacklogs(ctx, o, o.shape().jobs)
+	})
+}
+
+// jobBacklogs measures the BullMQ backlog of each system that o selects.
+func (r *runner) jobBacklogs(ctx context.Context, o options, jobs int64) (err error) {
+	r.results.Jobs = nil
+	if missing := bullMQMissing(); missing != nil {
+		r.view.note("  the BullMQ backlog is left out: %v", missing)
+		return nil
+	}
+	for _, system := range []string{sysSmall, sysValkey, sysPostgres} {
+		if o.selects(system) {
+			err = errors.Join(err, r.jobBacklog(ctx, system, jobs))
+		}
+	}
+	return err
+}
+
+// jobBacklog measures BullMQ on a new cluster with a tenth of jobs waiting, three tenths, and all of them.
 func (r *runner) jobBacklog(ctx context.Context, system string, jobs int64) error {
 	if err := bench.Fits(r.dir, bench.Workload{Size: 2 * jobBytes, Messages: jobs, Retention: time.Hour}, 3); err != nil {
 		return err
@@ -64,7 +93,7 @@ func (q *jobQueue) measure(jobs int64) error {
 		}
 	}
 	sample := jobs / 10
-	for _, waiting := range []int64{sample, jobs} {
+	for _, waiting := range []int64{sample, 3 * sample, jobs} {
 		step, err := q.growTo(waiting, sample)
 		if err != nil {
 			return fmt.Errorf("%s with %s jobs: %w", q.system, countText(waiting), err)
@@ -128,7 +157,7 @@ func (p *page) jobBacklog() {
 	}
 	if len(cells) > 0 {
 		p.paragraph("## A BullMQ backlog\n\nOne run, with random job IDs and 1 KiB of random data. Tercet has `--memory 256MiB`. " +
-			"It waits for three disks, and Valkey for one.\nCPU time is the sum over the three nodes.")
+			"It and Postgres wait for three disks, and Valkey for one.\nJobs are added with `addBulk`. CPU time is the sum over the three nodes.")
 		p.table("--:", []string{
 			"waiting jobs", "added/s", "CPU per job added", "completed/s", "CPU per job completed", "a node's memory", "its writes per job added",
 		}, cells)

@@ -59,6 +59,7 @@ const (
 	sysDefault  = "jetstream-default"
 	sysValkey   = "valkey"
 	sysKvrocks  = "kvrocks"
+	sysPostgres = "postgres"
 	sysRabbit   = "rabbitmq"
 	sysFloor    = "floor"
 	sysSmall    = "tercet+256MiB"
@@ -205,8 +206,11 @@ func (t *lineTable) report() {
 	t.add("rtt-256", "1 ms between nodes: publish, 256 clients", []contender{{sysTercet + zoned, wayRESP}, {sysValkey + zoned, wayNative}}, clients(256))
 }
 
-// noWaitContenders holds the contenders of the workloads without WAIT, in the order of the report's CPU table.
+// noWaitContenders holds the contenders of the workloads without WAIT.
 var noWaitContenders = append(both(sysTercet), native(sysValkey, sysKvrocks)...)
+
+// lineBullMQ is the name of the workload that adds and completes BullMQ jobs.
+const lineBullMQ = "bullmq"
 
 // noWait adds the workloads of applications that send no WAIT. Those with a keyspace come last, because it stays loaded.
 func (t *lineTable) noWait() {
@@ -217,9 +221,9 @@ func (t *lineTable) noWait() {
 		})
 	}
 	keys := func(command string) func(*line) { return func(l *line) { l.Keys, l.Keyspace = command, t.keys } }
-	add("bullmq", "BullMQ jobs, added and completed", 1, func(l *line) {
+	add(lineBullMQ, "BullMQ jobs, added and completed", 1, func(l *line) {
 		// BullMQ refuses Kvrocks, which reports itself as Redis 4.
-		l.BullMQ, l.Contenders = true, append(both(sysTercet), native(sysValkey)...)
+		l.BullMQ, l.Contenders = true, append(both(sysTercet), native(sysValkey, sysPostgres)...)
 	})
 	add("lpush", "LPUSH, 50 clients", 1, func(l *line) { l.List = listPush })
 	add("get", "GET, 50 clients", 1, keys(keysGet))

@@ -30,6 +30,7 @@ const usage = `want a command:
   smoke    a short run of every driver and of faults, which checks that they work and never how fast
   lists    the report's list workloads alone
   workers  the report's workers alone: JavaScript beside BullMQ, and Python beside Celery
+  jobs     the report's BullMQ rows alone, beside Valkey and Postgres
   valkey   XADD and XREADGROUP by size, clients and pipeline depth, beside Valkey
   gateway  the cost of the gateway, the bridge and the pass-through
   core     tercet bench for latency, throughput, failover, memory and restart time
@@ -82,7 +83,7 @@ func run(ctx context.Context, args []string) error {
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
 	f.BoolVar(&o.noGrowth, "no-growth", false, "with report: leave out growth, which growth -again adds later")
-	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth or workers: replace that part of the existing report; -lines needs a report of the same commit")
+	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth, workers or jobs: replace that part of the existing report; -lines needs a report of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
@@ -106,9 +107,11 @@ func run(ctx context.Context, args []string) error {
 	case "growth":
 		return growthAlone(ctx, o)
 	case setLists, setValkey:
-		return compare(ctx, o, command)
+		return measurePart(ctx, o, command, nil, nil)
 	case setWorkers:
 		return workersAlone(ctx, o)
+	case "jobs":
+		return jobsAlone(ctx, o)
 	case "core":
 		return runAll(ctx, o, command, coreCommands(o))
 	case "queue":
@@ -143,6 +146,7 @@ func allSystems(bin string) []system {
 	}
 	return append(slices.Concat(at("", 0), at(zoned, zoneRTT)),
 		kvrocks{},
+		postgres{},
 		tercet{as: sysFar, binary: own, valkey: true, rtt: pathStep, says: all + ", each round trip 5 ms longer"},
 		variant(sysSlow1, all+", each fsync 1 ms longer", "--emulate-sync", "1ms"),
 		variant(sysSlow5, all+", each fsync 5 ms longer", "--emulate-sync", pathStep.String()),
@@ -328,15 +332,29 @@ func growthAlone(ctx context.Context, o options) error {
 	return errors.Join(err, o.print("growth", markdown(r.results, nil)))
 }
 
-// compare measures one named set of workloads and prints the table of results.
-func compare(ctx context.Context, o options, set string) error {
+// measurePart measures one named set of workloads, calls then unless it is nil, and prints the results. With -again and a function to
+// resume the report, it replaces them there instead.
+func measurePart(ctx context.Context, o options, set string, resume func(stored, run *results) error, then func(*runner) error) error {
 	lines, err := o.chosen(o.shape(), set)
 	if err != nil {
 		return err
 	}
 	r, ctx, cancel := newRunner(ctx, o)
 	defer cancel()
-	err = r.run(ctx, lines)
+	if o.again = o.again && resume != nil; o.again {
+		o.out = cmp.Or(o.out, reportDir)
+		if err := r.saveTo(o, resume); err != nil {
+			return err
+		}
+	}
+	fsync := r.results.Sync
+	if err = r.run(ctx, lines); err == nil && then != nil {
+		err = then(r)
+	}
+	if o.again {
+		r.results.Sync = fsync // the report's heading describes its main run
+		return r.finish(o, err)
+	}
 	r.results.Took = time.Since(r.results.At)
 	return errors.Join(err, o.print(set, markdown(r.results, nil)))
 }

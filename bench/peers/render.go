@@ -115,7 +115,7 @@ func (p *page) noWait() {
 	for i := range p.Lines {
 		if l := &p.Lines[i]; l.NoWait {
 			texts := []string{l.Title}
-			for _, c := range noWaitContenders {
+			for _, c := range append(both(sysTercet), native(sysValkey, sysKvrocks, sysPostgres)...) {
 				texts = append(texts, l.spread(c, serverCPU).text(microsText))
 			}
 			cells = append(cells, texts)
@@ -126,9 +126,9 @@ func (p *page) noWait() {
 	}
 	p.paragraph("## The rows “no WAIT”\n\nThe guarantees differ in these rows. Tercet replies to a write when all three nodes have fsynced it, " +
 		"and its reads are linearizable at every node.\nValkey and Kvrocks reply when the primary has fsynced it. They do not wait for " +
-		"their two replicas, so a failover can lose the write,\nand the primary serves reads without checking that it is still the primary.")
+		"their two replicas, so a failover can lose the write,\nand the primary serves reads without checking that it is still the primary. Postgres, like Tercet, waits for three disks.")
 	p.paragraph("CPU time per command or job, summed over the three servers:")
-	p.table("--:", []string{"workload", "Tercet, leader", "Tercet, follower", "Valkey", "Kvrocks"}, cells)
+	p.table("--:", []string{"workload", "Tercet, leader", "Tercet, follower", "Valkey", "Kvrocks", "Postgres"}, cells)
 	p.paragraph("%s", p.charts[chartNoWait])
 }
 

@@ -116,6 +116,10 @@ func (r *results) resumeWorkers(run *results) error {
 	return r.resumePart(run, "The workers were measured at ")
 }
 
+func (r *results) resumeJobs(run *results) error {
+	return r.resumePart(run, "BullMQ's jobs and backlog were measured at ")
+}
+
 // resumePart notes that run replaces rows that are compared with no others, so they may be of another commit.
 func (r *results) resumePart(run *results, prefix string) error {
 	r.Notes = slices.DeleteFunc(r.Notes, func(note string) bool { return strings.HasPrefix(note, prefix) })

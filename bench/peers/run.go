@@ -9,8 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"tercet.dev/tercet/bench"
@@ -147,7 +145,7 @@ func (r *runner) cluster(ctx context.Context, name string) cluster {
 
 // prime warms up a newly started system. Tercet's warm-up is longer, to reach the steady state in which its log reuses segments.
 func (r *runner) prime(ctx context.Context, name string, c cluster) {
-	if r.smoke {
+	if r.smoke || name == sysPostgres { // Postgres runs only BullMQ, which has its own warm-up
 		return
 	}
 	w := bench.Workload{Topic: "prime", Size: 1024, Batch: 1, Publishers: 16, Duration: time.Second, Retention: time.Minute}
@@ -381,9 +379,8 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 func withKernelThreads(pids map[string]int) map[string]int {
 	pids = maps.Clone(pids)
 	if name, _ := os.ReadFile("/proc/2/comm"); string(name) == "kthreadd\n" { // pid 2 is kthreadd only outside a container
-		children, _ := os.ReadFile("/proc/2/task/2/children") // if this fails, kernel threads count as other work
-		for _, child := range strings.Fields(string(children)) {
-			pids["kernel-"+child], _ = strconv.Atoi(child)
+		for _, child := range childrenOf(2) {
+			pids[fmt.Sprint("kernel-", child)] = child
 		}
 	}
 	return pids
@@ -397,12 +394,18 @@ func (r *runner) metered(pids map[string]int, w bench.Workload, run func(bench.H
 	var meter *bench.Meter
 	var cpu bench.CPUReport
 	var meterErr error
+	var children time.Duration
 	res, err := run(bench.Hooks{
 		Progress: r.view.progress,
-		Begin:    func() { meter, meterErr = bench.StartMeter(withKernelThreads(pids)) },
+		Begin: func() {
+			meter, meterErr = bench.StartMeter(withKernelThreads(pids))
+			children = -childrenCPU(pids)
+		},
 		End: func() {
 			if meterErr == nil {
+				children += childrenCPU(pids)
 				cpu, meterErr = meter.Stop()
+				cpu.Others = max(0, cpu.Others-children)
 			}
 		},
 	})
@@ -432,6 +435,6 @@ func (r *runner) metered(pids map[string]int, w bench.Workload, run func(bench.H
 	m.Rate, m.P50, m.P99, m.LostCores = float64(done)/res.Elapsed.Seconds(), p.P50, p.P99, cpu.LostCores()
 	perMessage := func(d time.Duration) float64 { return float64(d.Microseconds()) / float64(done) }
 	client := cpu.Processes[clientProcess].CPU()
-	m.Elapsed, m.ServerMicros, m.ClientMicros = res.Elapsed, perMessage(cpu.Servers()-client), perMessage(cpu.Client.CPU()+client)
+	m.Elapsed, m.ServerMicros, m.ClientMicros = res.Elapsed, perMessage(cpu.Servers()+children-client), perMessage(cpu.Client.CPU()+client)
 	return m, nil
 }

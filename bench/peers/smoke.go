@@ -123,7 +123,7 @@ func checkDurability(r *bench.DurabilityReport) error {
 }
 
 // packaged lists the systems installed from OS packages, which may be unavailable. The others are built with this program.
-var packaged = []string{sysValkey, sysKvrocks, sysRabbit}
+var packaged = []string{sysValkey, sysKvrocks, sysPostgres, sysRabbit}
 
 // check returns an error for each required system that was skipped, and each system and client type without a result.
 func check(res *results) error {

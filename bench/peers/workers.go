@@ -119,21 +119,5 @@ func (c *tercetCluster) publishJSON(ctx context.Context, w bench.Workload, body 
 
 // workersAlone measures the workers and prints their rows. With -again it adds or replaces them in the report instead.
 func workersAlone(ctx context.Context, o options) error {
-	if !o.again {
-		return compare(ctx, o, setWorkers)
-	}
-	lines, err := o.chosen(o.shape(), setWorkers)
-	if err != nil {
-		return err
-	}
-	r, ctx, cancel := newRunner(ctx, o)
-	defer cancel()
-	o.out = cmp.Or(o.out, reportDir)
-	if err := r.saveTo(o, (*results).resumeWorkers); err != nil {
-		return err
-	}
-	fsync := r.results.Sync // the report's heading describes its main run
-	err = r.run(ctx, lines)
-	r.results.Sync = fsync
-	return r.finish(o, err)
+	return measurePart(ctx, o, setWorkers, (*results).resumeWorkers, nil)
 }

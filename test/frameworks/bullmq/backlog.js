@@ -4,9 +4,11 @@
 import { randomBytes, randomUUID } from "node:crypto";
 import { createInterface } from "node:readline";
 import { Queue, Worker } from "bullmq";
+import { connectTo } from "./backend.js";
 
 const [url, name, size] = process.argv.slice(2);
-const queue = new Queue(name, { connection: { url }, defaultJobOptions: { removeOnComplete: true } });
+const connection = connectTo(url);
+const queue = new Queue(name, { connection, defaultJobOptions: { removeOnComplete: true } });
 const producers = 2;
 const bulk = 500;
 const concurrency = 50;
@@ -32,7 +34,7 @@ async function add(jobs) {
 
 /** @param {number} jobs @returns {Promise<number>} */
 async function work(jobs) {
-  const worker = new Worker(name, async () => {}, { connection: { url }, concurrency });
+  const worker = new Worker(name, async () => {}, { connection, concurrency });
   let completed = 0;
   await new Promise((resolve, reject) => {
     worker.on("error", reject).on("completed", () => {

@@ -4,12 +4,14 @@
 // many are complete, the script prints how many are.
 import { createInterface } from "node:readline";
 import { Queue, Worker } from "bullmq";
+import { connectTo } from "./backend.js";
 
 const [url, name] = process.argv.slice(2);
 const [concurrency, size] = process.argv.slice(4).map(Number);
 const data = { text: "x".repeat(size) };
-const queue = new Queue(name, { connection: { url }, defaultJobOptions: { removeOnComplete: true } });
-const worker = new Worker(name, async () => {}, { connection: { url }, concurrency });
+const connection = connectTo(url);
+const queue = new Queue(name, { connection, defaultJobOptions: { removeOnComplete: true } });
+const worker = new Worker(name, async () => {}, { connection, concurrency });
 
 // Producers wait at this many unfinished jobs, so that jobs are added as fast as they are completed.
 const unfinishedMax = 4 * concurrency;
