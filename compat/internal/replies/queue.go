@@ -93,6 +93,7 @@ type Queue struct {
 	upDue, upWhole int
 	hasDeadline    bool
 	finishing      bool
+	missing        bool
 	dead           bool
 	reason         string
 
@@ -101,11 +102,13 @@ type Queue struct {
 	delayed delayedFlush
 	stall   stall
 	done    chan struct{} // closed when the connection is closed
+	missed  chan struct{} // closed when missing is set
 }
 
 // New returns the queue of a connection whose commands write their replies into w.
 func New(config *Config, nc net.Conn, account *memory.Client, w *resp.Buffer) *Queue {
-	q := &Queue{config: config, nc: nc, memory: account, observer: unobserved{}, w: w, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	q := &Queue{config: config, nc: nc, memory: account, observer: unobserved{}, w: w, wake: make(chan struct{}, 1),
+		done: make(chan struct{}), missed: make(chan struct{})}
 	q.in.src, q.in.memory = nc, account
 	q.changed.L, q.in.changed.L = &q.mu, &q.in.mu
 	q.direct.open(nc)
@@ -119,13 +122,15 @@ func (q *Queue) Current() *resp.Buffer { return q.w }
 // Held returns the memory that is reserved for the current reply until Emit.
 func (q *Queue) Held() *int64 { return &q.held }
 
-// Command is what the queue does with a command's reply beside sending it. Each field may be nil.
+// Command is what the queue does with a command's reply beside sending it. Each field may be zero.
 type Command struct {
 	Stats   *cmdstats.Command
 	Receipt Receipt
 	// After appends the pushes that follow the reply in the same write. It runs under the queue's lock,
 	// in reply order. Of merged commands, only the last one's runs.
 	After func(out *resp.Buffer)
+	// Adds is set for XADD; see render.ErrUnknownAdd.
+	Adds bool
 }
 
 // Command returns the description of the running command, which the reader sets.
@@ -252,7 +257,7 @@ func (q *Queue) pushLocked(p []byte) {
 		q.memory.AddSubscriber(q.nc, func() { q.Kill("memory") })
 	}
 	switch {
-	case q.dead:
+	case q.dead, q.missing:
 	case len(p) <= memory.LargeBytes:
 		q.out.B = append(q.out.B, p...)
 		q.accountLocked()
@@ -282,12 +287,14 @@ func (q *Queue) drainLocked() {
 			q.out.B = s.raw
 		case s.format == nil || s.raw != nil:
 			q.out.B = codec.Append(q.out.B, s.raw)
-		default:
-			if s.run > 0 {
-				s.formatRun(&q.out, s.run, &s.reply.Result, s.err)
-			} else {
-				render.Outcome(&q.out, s.format, &s.reply.Result, s.err)
+		case s.command.Adds && render.IsUnknown(&s.reply.Result, s.err):
+			for range max(s.run, 1) {
+				q.out.Error(render.ErrUnknownAdd)
 			}
+		case s.run > 0:
+			s.formatRun(&q.out, s.run, &s.reply.Result, s.err)
+		default:
+			render.Outcome(&q.out, s.format, &s.reply.Result, s.err)
 		}
 		s.command.Stats.Replied(q.out.B[before:], max(s.run, 1))
 		q.queuedLocked(s.command.Receipt)
