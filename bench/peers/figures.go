@@ -129,7 +129,7 @@ func (r *results) rows() []row {
 	var all []row
 	for i := range r.Lines {
 		l := &r.Lines[i]
-		if l.Set == setExtra {
+		if l.Set == setExtra || l.Set == setPush {
 			continue
 		}
 		figures := []figure{rate}

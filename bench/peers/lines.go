@@ -47,6 +47,7 @@ const (
 	setReport  = "report"
 	setLists   = "lists"   // workloads of Valkey list commands; the report includes them too
 	setWorkers = "workers" // the report includes these too
+	setPush    = "push"    // and these
 	setValkey  = "valkey"
 	setExtra   = "extra" // workloads that run only when requested by name
 )
@@ -171,6 +172,7 @@ func (s shape) lines() []line {
 	t := &lineTable{shape: s}
 	t.report()
 	t.workers()
+	t.push()
 	t.valkey()
 	t.extra()
 	return t.lines

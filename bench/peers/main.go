@@ -30,6 +30,7 @@ const usage = `want a command:
   smoke    a short run of every driver and of faults, which checks that they work and never how fast
   lists    the report's list workloads alone
   workers  the report's workers alone: JavaScript beside BullMQ, and Python beside Celery
+  push     the report's pushes alone, beside polling
   jobs     the report's BullMQ rows alone, beside Valkey and Postgres
   valkey   XADD and XREADGROUP by size, clients and pipeline depth, beside Valkey
   gateway  the cost of the gateway, the bridge and the pass-through
@@ -83,7 +84,7 @@ func run(ctx context.Context, args []string) error {
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
 	f.BoolVar(&o.noGrowth, "no-growth", false, "with report: leave out growth, which growth -again adds later")
-	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth, workers or jobs: replace that part of the existing report; -lines needs a report of the same commit")
+	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth, workers, push or jobs: replace that part of the existing report; -lines needs a report of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
@@ -110,6 +111,8 @@ func run(ctx context.Context, args []string) error {
 		return measurePart(ctx, o, command, nil, nil)
 	case setWorkers:
 		return workersAlone(ctx, o)
+	case setPush:
+		return measurePart(ctx, o, setPush, (*results).resumePush, nil)
 	case "jobs":
 		return jobsAlone(ctx, o)
 	case "core":
@@ -209,7 +212,7 @@ func without(lines []line, drop func(contender) bool) []line {
 }
 
 func list(o options) error {
-	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setValkey, setExtra)
+	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setPush, setValkey, setExtra)
 	if err != nil {
 		return err
 	}
@@ -290,7 +293,7 @@ func (r *runner) finish(o options, err error) error {
 }
 
 func report(ctx context.Context, o options) error {
-	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers)
+	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setPush)
 	if err != nil {
 		return err
 	}

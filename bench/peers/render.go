@@ -53,6 +53,7 @@ func markdown(r *results, charts map[string]string) string {
 		p.noWait()
 		p.slower(rows)
 	}
+	p.push()
 	p.jobBacklog()
 	p.path()
 	p.growth()

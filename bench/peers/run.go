@@ -347,6 +347,9 @@ func (r *runner) measure(ctx context.Context, l line, who contender) (m measurem
 		case l.Backlog > 0:
 			w.Topic, w.Group = r.backlogs[who.System].Topic, w.Topic
 			run = func(hooks bench.Hooks) (*bench.Result, error) {
+				if l.Set == setPush {
+					return runPush(ctx, c.(*tercetCluster), w, r.backlogs[who.System].Messages, who.Way, hooks)
+				}
 				return runDrain(ctx, c, w, r.backlogs[who.System].Messages, who.Way, hooks)
 			}
 		case l.List != "":
