@@ -166,6 +166,7 @@ type push struct {
 	Data    json.RawMessage
 	Count   int `json:"vqsdeliverycount"`
 	receipt string
+	batched bool
 }
 
 // ServeHTTP is the handler of all subscriptions.
@@ -218,7 +219,7 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	var results []object
 	reply := e.reply
 	for _, p := range pushes {
-		if a.handle(e, p) {
+		if p.batched = batched; a.handle(e, p) {
 			results, reply = append(results, object{"id": p.ID, "status": "ack"}), "ack"
 		} else if e.reply == "ack" || e.reply == "postpone" { // the other handlers give no result for a failure
 			results = append(results, object{"id": p.ID, "status": "retry", "retryAfterSeconds": postponement})
@@ -242,6 +243,8 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 // handle does what the SDK would, and reports whether the handler succeeded.
 func (a *app) handle(e *endpoint, p push) bool {
 	g, c := e.group, a.client()
+	// Once a handler has received its message by ID, a 503 may be a proxy's, and the lease decides.
+	releases := e.reply == "500" || e.reply == "503" && (p.batched || p.Body != nil)
 	if p.Data != nil {
 		p.Body = p.Data
 	} else if p.Body == nil {
@@ -264,7 +267,7 @@ func (a *app) handle(e *endpoint, p push) bool {
 		return false
 	}
 	if e.reply != "ack" && m.number%e.failsEvery == 0 && !a.auditing && e.pushes <= failuresMax && g.fate(m).deliveries <= failuresOfMessageMax {
-		if a.attempted(g, m); p.Count == 1 && (e.reply == "500" || e.reply == "503") {
+		if a.attempted(g, m); p.Count == 1 && releases {
 			a.failedPush = &failedPush{g, m}
 		}
 		return false

@@ -131,7 +131,8 @@ func (c *campaign) run(seed uint64, s scenario) {
 		if _, done := c.shrunk.LoadOrStore(v.rule, true); c.shrinks && !done {
 			short, v = shrinkViolation(t, s, v)
 		}
-		t.Errorf("seed %d: %v\n%s", seed, v, save(t, fmt.Sprintf("%s-%d.txt", v.rule, seed), short, v))
+		// The violation comes last, because a long scenario may be cut from the top of a log.
+		t.Errorf("%s\nseed %d, shape %s: %v", save(t, fmt.Sprintf("%s-%d.txt", v.rule, seed), short, v), seed, s.shape, v)
 	}
 }
 
