@@ -51,8 +51,8 @@ type Route struct {
 	// Needs says whether the route works without a quorum. It is not for applications: their routes work
 	// as far as they need no leader, once the node has loaded its tokens.
 	Needs need.Need
-	// Handle serves the request. The document is sent as JSON with the status, unless it is a Stream or the status is 204. An error is
-	// sent as an error response.
+	// Handle serves the request. The document is sent as JSON with the status, unless it is a Stream or the status is 204. A document
+	// that is an http.Handler writes the whole response. An error is sent as an error response.
 	Handle func(*Call) (status int, document any, err error)
 }
 
@@ -140,11 +140,14 @@ func (r *Route) serve(x *exchange) *errs.Error {
 	defer cancel()
 	x.R = x.R.WithContext(ctx)
 	status, document, err := r.Handle(&Call{&x.Context, &x.s.dropped})
+	handler, handles := document.(http.Handler)
 	switch stream, streamed := document.(Stream); {
 	case err != nil:
 		x.fail(errs.From(err)) // before cancel, which Fail would take for a disconnect
 	case streamed:
 		x.respondStream(parent, status, stream)
+	case handles:
+		handler.ServeHTTP(x.W, x.R)
 	case status == http.StatusNoContent:
 		x.WriteNoContent()
 	default:

@@ -175,6 +175,15 @@ groups:
           summary: "Group {{ $labels.group }} of topic {{ $labels.topic }} has an unacknowledged message older than 15 minutes."
           runbook_url: docs/monitoring.md#tercetgroupbehind
 
+      # Paused queues do not count. The series has no queue name, which the monitor scope may not list.
+      - alert: TercetJobsWaiting
+        expr: max by (cluster, framework) (tercet_jobs_oldest_waiting_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A queue of {{ $labels.framework }} has a job that has waited for over 15 minutes."
+          runbook_url: docs/monitoring.md#tercetjobswaiting
+
       - alert: TercetDeadLetters
         expr: max by (cluster, topic, group) (delta(tercet_group_messages{state="parked", topic!~"preview__.*"}[15m])) > 0
         labels: {severity: warning}

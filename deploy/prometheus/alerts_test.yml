@@ -253,6 +253,22 @@ tests:
               summary: "Group g of topic t has an unacknowledged message older than 15 minutes."
               runbook_url: docs/monitoring.md#tercetgroupbehind
 
+  # The second node has restarted, and knows a lower bound only.
+  - interval: 1m
+    input_series:
+      - {series: 'tercet_jobs_oldest_waiting_seconds{cluster="c",instance="n1",framework="celery"}', values: 0+60x60}
+      - {series: 'tercet_jobs_oldest_waiting_seconds{cluster="c",instance="n2",framework="celery"}', values: 0+60x49 0+60x10}
+      - {series: 'tercet_jobs_oldest_waiting_seconds{cluster="c",instance="n1",framework="bullmq"}', values: 30x60}
+    alert_rule_test:
+      - {alertname: TercetJobsWaiting, eval_time: 15m}
+      - alertname: TercetJobsWaiting
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, framework: celery}
+            exp_annotations:
+              summary: "A queue of celery has a job that has waited for over 15 minutes."
+              runbook_url: docs/monitoring.md#tercetjobswaiting
+
   - interval: 1m
     input_series:
       - {series: 'tercet_group_messages{topic="t",group="g",state="parked"}', values: 4x50 5x20}

@@ -1,4 +1,4 @@
-# Scrapes the cluster that `make run` starts. For production, replace the targets and the cluster label, and add to both jobs:
+# Scrapes the cluster that `make run` starts. For production, replace the targets and the cluster label, and add to each job:
 #
 #   scheme: https
 #   tls_config: {ca_file: /etc/prometheus/tercet-ca.pem}              # only for a private CA
@@ -21,4 +21,10 @@ scrape_configs:
   - job_name: tercet-topics
     metrics_path: /metrics/topics
     params: {match: ["*"]}
+    static_configs: *nodes
+
+  # Series per job queue, for the dashboard. With a monitor token, name the queues: params: {queue: ["bull:mail", "celery"]}.
+  # Remove this job if you use no job framework.
+  - job_name: tercet-job-queues
+    metrics_path: /v1/job-queues/metrics
     static_configs: *nodes

@@ -52,7 +52,7 @@ func visibleTo(p *auth.Principal, findings []finding.Finding) (visible []linkedF
 // checkPages has the page of each check that does not concern the cluster's nodes.
 var checkPages = map[string]string{
 	"groups": "topics", "losses": "topics", "endpoints": "subscriptions", "deployments": "subscriptions", "schedules": "schedules",
-	"dead-letters": "dead-letters", "cells": "cells", "balancer": "cells", "routes": "cells", "valkey": "valkey",
+	"dead-letters": "dead-letters", "cells": "cells", "balancer": "cells", "routes": "cells", "valkey": "valkey", "jobs": "jobs",
 }
 
 func linkTo(f finding.Finding) string {

@@ -430,3 +430,24 @@ interface Column<T> {
 interface Window {
   trustedTypes?: { createPolicy(name: string, rules: { createHTML(text: string): string }): { createHTML(text: string): string } };
 }
+
+interface JobQueue {
+  framework: string;
+  db: number;
+  name?: string;
+  paused: boolean;
+  waiting?: number;
+  running?: number;
+  delayed?: number;
+  failed?: number;
+  oldestSeconds?: number;
+  oldestIsMinimum?: boolean;
+}
+
+interface JobQueues {
+  partial?: boolean;
+  namesHidden?: boolean;
+  total: number;
+  totals: { waiting: number; running: number; delayed: number; failed: number };
+  queues: JobQueue[];
+}

@@ -17,6 +17,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"tercet.dev/tercet/internal/testing/resptest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
@@ -115,6 +116,13 @@ func TestQueriesReturnData(t *testing.T) {
 		}
 	}
 
+	valkey := resptest.Dial(t, c.Nodes[0].Valkey)
+	harness.Until(t, time.Minute, "a queue of RQ", func() error {
+		if reply, err := valkey.Do("SADD", "rq:queues", "rq:queue:default"); err != nil || reply.Kind == '-' {
+			return fmt.Errorf("%v, %w", reply, err)
+		}
+		return nil
+	})
 	client := c.Nodes[0].NewClient()
 	defer client.Close()
 	expectData := func(ofCells bool) {

@@ -77,7 +77,7 @@ type handler = func(*server.Call) (int, any, error)
 
 func (r *Router) atRoot(handle handler, table string, needs need.Need) handler {
 	return func(c *server.Call) (int, any, error) {
-		if needs.Alone() && !known(r.net.View()) && !r.net.HasQuorum() { // loading the view needs a quorum
+		if needs.For(c.Query().Get("stale") == "true").Alone() && !known(r.net.View()) && !r.net.HasQuorum() { // loading the view needs a quorum
 			return handle(c)
 		}
 		v, err := r.view(c.Context(), 0)

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/credentials"
 	"tercet.dev/tercet/internal/app/debug"
+	"tercet.dev/tercet/internal/app/jobqueues"
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/app/readers"
 	"tercet.dev/tercet/internal/app/region"
@@ -59,6 +60,8 @@ type Node struct {
 	large    largeMemory
 	valkey   *valkeyPort
 	readers  readers.Table
+	// jobQueues counts the jobs of job frameworks.
+	jobQueues *jobqueues.Monitor
 	// rehearsal is nil unless the data directory is a rehearsal's. It reports whether an endpoint may get pushes.
 	rehearsal func(url string) bool
 	// credentials saves the tokens and users.
@@ -152,6 +155,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.openConsole()
+	n.openJobQueues()
 	if err := n.serveHTTP(httpListeners); err != nil {
 		return err
 	}
@@ -294,6 +298,7 @@ func (n *Node) extensions(scheduler *schedule.Scheduler) []server.Extension {
 		backup.Extension(n.Raft),
 		debug.Extension(n.cfg.Flags),
 		readers.Extension(&n.readers, n.cells),
+		n.cells.AtRoot(n.jobQueues.Extension(), "", jobqueues.ListPath),
 		n.cells.AtRoot(n.regions.Extension(), region.ResidencyTable, "/v1/regions", "/v1/topics/{topic}/residency"),
 		n.cells.AtRoot(n.cells.GuardCredentials(compat.UsersExtension(n.valkeyBackend(), n.cfg.Valkey.ACL)), ""),
 		n.guardCells(n.cells.Extension()),

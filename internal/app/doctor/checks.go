@@ -82,7 +82,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 	if len(f.Deployments.Deployments)+len(f.Deployments.Findings) > 0 || f.DeploymentsErr != nil {
 		findings = append(findings, run(f, check{name: "deployments", run: checkDeployments})...)
 	}
-	findings = slices.Concat(findings, diagnoseUnread(f), diagnoseValkey(f))
+	findings = slices.Concat(findings, diagnoseUnread(f), run(f, check{name: "jobs", run: checkJobs}), diagnoseValkey(f))
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
 			findings = append(findings, Finding{Check: "schedules", Status: failureIn(s.Topic), Topic: s.Topic,

@@ -52,6 +52,8 @@ type Facts struct {
 	Regions wire.Regions
 	// Schedules is empty if they could not be read, as from an older release.
 	Schedules []wire.Schedule
+	// Jobs is empty from an older release, and without a leader.
+	Jobs Jobs
 	// Installation is nil for a single cluster. If it is set, it has each cell's own facts, and Nodes are those of all cells.
 	Installation *Installation
 	// cell is the number of the cell that Cluster is, or empty.
@@ -112,6 +114,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
 	f.gatherDeployments(ctx, c)
 	f.Schedules, _ = c.Schedules(ctx)
+	f.gatherJobs(ctx, c, stuckAfter)
 	return f, ctx.Err()
 }
 

@@ -529,6 +529,24 @@ test("Valkey keys, clients and refused commands", async (t) => {
   await seeMarkupAsText(page.getByRole("heading", { level: 1 }));
 });
 
+test("job queues are on the overview, and an old job is a warning unless its queue is paused", async (t) => {
+  const job = (queue, hours) => JSON.stringify({ jid: "1", queue, args: ["secret payload"], enqueued_at: Date.now() - hours * 3_600_000 });
+  const socket = await valkey(["SELECT", "4"], ["SADD", "queues", markup, "held"], ["SADD", "paused", "held"], ["LPUSH", "queue:held", job("held", 5)],
+    ["LPUSH", `queue:${markup}`, ...Array(80).fill(job(markup, 2))], ["ZADD", "dead", "1", job(markup, 9)]);
+  t.after(() => socket.destroy());
+  await open("");
+  await region("Job queues").getByRole("row", { name: `queue:${markup} Sidekiq 4 80 0 0 1 2 h` }).waitFor();
+  await seeMarkupAsText(region("Job queues"));
+  await see("has a job that has waited for 2h", region("Checks"));
+  assert.doesNotMatch(await page.getByRole("main").innerText(), /waited for 5h|secret payload/);
+  await screenshot("overview-jobs");
+  await region("Checks").getByRole("link", { name: /has a job that has waited/ }).click();
+  await page.getByLabel("Search queues, or a glob").fill("held");
+  await see("1 queue,");
+  await region("Job queues").getByRole("row", { name: "queue:held Sidekiq Paused 4 1 0 0 0 5 h" }).waitFor();
+  (await valkey(["SELECT", "4"], ["SADD", "paused", markup])).destroy();
+});
+
 test("scopes hide topics and actions", async () => {
   const viewer = await newPage();
   await open("topics", viewer);
@@ -564,7 +582,7 @@ test("charts are there on opening, and pages fit a phone", async () => {
   await open("");
   await page.getByRole("img", { name: /^Backlog over the last/ }).hover();
   await page.locator(".cursor").waitFor();
-  for (const [path, text] of [["", "Busiest topics"], ["topics", "Ready"], ["topics/orders", "Settings"], ["topics/orders/messages?text=order", "Searched"], [`topics/orders/messages/${failed}`, "Timeline"], ["cluster", "Elections"], ["valkey", "Refused"]]) {
+  for (const [path, text] of [["", "Busiest topics"], ["topics", "Ready"], ["topics/orders", "Settings"], ["topics/orders/messages?text=order", "Searched"], [`topics/orders/messages/${failed}`, "Timeline"], ["jobs", "queue:held"], ["cluster", "Elections"], ["valkey", "Refused"]]) {
     await open(path);
     await see(text, page.getByRole("main"));
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, path);

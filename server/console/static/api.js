@@ -68,7 +68,7 @@ export function get(path, query = {}) {
 }
 
 /**
- * Reads from /v1/topics. Without a leader it asks for this node's copy, and while a cell is down for what the others have.
+ * Reads from /v1/topics or /v1/job-queues. Without a leader it asks for this node's copy, and while a cell is down for what the others have.
  * @template T
  * @param {Route} route
  * @param {string} path

@@ -6,6 +6,7 @@ import { clusterPage } from "./cluster.js";
 import { deadLetterGroupsPage, deadLettersPage } from "./deadletters.js";
 import { byId, h, icon, patch } from "./dom.js";
 import { time } from "./format.js";
+import { jobsPage } from "./jobs.js";
 import { current } from "./location.js";
 import { loginForm, logOut } from "./login.js";
 import { messagePage } from "./message.js";
@@ -26,6 +27,7 @@ const sections = [
   { label: "Dead letters", path: "dead-letters", needs: "observe", outline: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.01" },
   { label: "Subscriptions", path: "subscriptions", needs: "subscriptions", outline: "M14 2L2 7l4.5 2.5L9 14zM14 2L6.5 9.5" },
   { label: "Schedules", path: "schedules", needs: "subscriptions", outline: "M8 2a6 6 0 100 12A6 6 0 008 2zM8 4.5V8l2.5 1.5" },
+  { label: "Job queues", path: "jobs", needs: "cluster", outline: "M2 4h12M2 8h12M2 12h7" },
   { label: "Cells", path: "cells", needs: "cluster", cells: true, outline: "M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z" },
   { label: "Cluster", path: "cluster", needs: "cluster", outline: "M6 2h4v4H6zM1.5 10h4v4h-4zM10.5 10h4v4h-4zM8 6v2M3.5 10V8h9v2" },
   { label: "Valkey", path: "valkey", needs: "cluster", outline: "M2 3h12v10H2zM5 6.5l2 1.5-2 1.5M8.5 10H11" },
@@ -47,6 +49,7 @@ const routes = [
   { pattern: "subscriptions", section: "subscriptions", page: subscriptionsPage },
   { pattern: "schedules", section: "schedules", page: schedulesPage },
   { pattern: "schedules/*", section: "schedules", page: schedulePage },
+  { pattern: "jobs", section: "jobs", page: jobsPage },
   { pattern: "cells", section: "cells", page: cellsPage },
   { pattern: "cluster", section: "cluster", page: clusterPage, pollMs: 500 },
   { pattern: "valkey", section: "valkey", page: valkeyPage },

@@ -5,6 +5,7 @@ import { charts, loadSeries } from "./charts.js";
 import { h } from "./dom.js";
 import { columns, countTiles } from "./figures.js";
 import { count, plural } from "./format.js";
+import { jobsSummary } from "./jobs.js";
 import { withQuery } from "./location.js";
 import { noTopics } from "./topics.js";
 import { badge, card, empty, footer, heading, notice, prose, table, tiles } from "./ui.js";
@@ -46,11 +47,12 @@ export async function overviewPage(route) {
     return [heading("Overview"), healthNotice(status),
       empty("This token can only publish", "The console needs a token with the scope monitor, receive or admin.", "tercet token create console --scope monitor")];
   }
-  /** @type {[Overview, Series]} */
-  const [o, series] = await Promise.all([get("v1/console/overview"), loadSeries(route)]);
+  /** @type {[Overview, Series, Child]} */
+  const [o, series, jobs] = await Promise.all([get("v1/console/overview"), loadSeries(route), jobsSummary(route)]);
   const top = [heading("Overview", { note: `${plural(o.topics, "topic")}, ${plural(o.groups, "consumer group")}` }),
     !status.health.link && healthNotice(status), // the card lists every finding
-    checksCard(o, route.query.has("checks"))];
+    checksCard(o, route.query.has("checks")),
+    h("div", { class: "stack" }, jobs, jobs && h("h2", {}, "Topics and consumer groups"))];
   if (o.topics === 0) return [top, h("div", { class: "card" }, noTopics())];
   const { attention, busiest } = o;
   return [

@@ -124,6 +124,12 @@ export function search(label, name = "search") {
 }
 
 /**
+ * Returns the glob pattern for the text of a search field, which may be one already.
+ * @param {string} text
+ */
+export const globOf = (text) => (text === "" || /[*?[]/.test(text) ? text : `*${text}*`);
+
+/**
  * Returns the API parameters of a searched, sorted and paged list.
  * @param {URLSearchParams} query
  * @param {string} [sort] the default sort key

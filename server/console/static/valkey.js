@@ -7,7 +7,7 @@ import { nameLink } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
 import { withQuery } from "./location.js";
 import { commandLine } from "./shell.js";
-import { badge, card, empty, footer, heading, linkButton, muted, notice, search, table, tabs, tiles } from "./ui.js";
+import { badge, card, empty, footer, globOf, heading, linkButton, muted, notice, search, table, tabs, tiles } from "./ui.js";
 import { keyLength } from "./value.js";
 
 /**
@@ -30,7 +30,7 @@ async function keysCard({ query, status }, cli, databases) {
   const cursor = query.get("cursor");
   const db = Number(query.get("db") ?? databases[0]?.db ?? 0);
   /** @type {Keys} */
-  const { keys, next } = await get("v1/console/valkey/keys", { db, match: text === "" || /[*?[]/.test(text) ? text : `*${text}*`, cursor });
+  const { keys, next } = await get("v1/console/valkey/keys", { db, match: globOf(text), cursor });
   const none = text || cursor ? empty(next ? "No match so far" : "No key matches") : empty("No keys", undefined, `${cli} XADD events '*' type signup`);
   return card("Keys", search("Search keys, or a glob", "match"),
     databases.some((d) => d.db !== db || db !== 0) && h("header", {},

@@ -21,7 +21,7 @@ func Commands(shared *cli.App, offline ...*cobra.Command) []*cobra.Command {
 	commands := []*cobra.Command{
 		a.sendCommand(), a.receiveCommand(), a.ackCommand(), a.releaseCommand(), a.extendCommand(), a.peekCommand(), a.tailCommand(),
 		a.topicCommand(), a.groupCommand(), a.messageCommand(), a.parkedCommand(), a.subscriptionCommand(), a.scheduleCommand(), a.applyCommand(),
-		a.clusterCommand(offline), a.cellCommand(), a.regionCommand(), a.tokenCommand(), a.userCommand(), a.doctorCommand(), a.debugCommand(),
+		a.clusterCommand(offline), a.cellCommand(), a.regionCommand(), a.tokenCommand(), a.userCommand(), a.doctorCommand(), a.jobsCommand(), a.debugCommand(),
 		a.contextCommand(), a.previewCommand(),
 	}
 	for _, cmd := range commands {

@@ -24,9 +24,9 @@ func (a *app) doctorCommand() *cobra.Command {
 		Short:   "Check a running cluster and name the fix for each problem",
 		GroupID: cli.GroupDiagnose,
 		Long: `Checks that all URLs belong to one cluster, then quorum, replication lag, disk space, fsync latency, scrubs, clock skew, certificate
-expiry, mixed versions, ports without authentication, stuck consumer groups, dead letters, failing push endpoints and messages deferred for
-other regions, failing schedules, and the age of the last backup. With cells it checks each of them, the balancer and route
-changes. It changes nothing and needs the monitor scope.
+expiry, mixed versions, ports without authentication, stuck consumer groups and job queues, dead letters, failing push endpoints and
+messages deferred for other regions, failing schedules, and the age of the last backup. With cells it checks each of them, the balancer
+and route changes. It changes nothing and needs the monitor scope.
 
 With --production it also fails on each item of the production checklist that the cluster can check, and lists the others as
 todo. Checking the tokens needs the admin scope.
@@ -70,7 +70,7 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 	conn.Register(cmd)
 	cmd.Flags().BoolVar(&production, "production", false, "also check the production checklist")
 	cmd.Flags().BoolVar(&noPreviews, "no-previews", false, "leave out previews, whose problems are otherwise warnings")
-	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", doctor.StuckAfter, "report groups whose oldest unacknowledged message is this old")
+	cmd.Flags().DurationVar(&stuckAfter, "stuck-after", doctor.StuckAfter, "report groups and job queues whose oldest message or waiting job is this old")
 	return cmd
 }
 

@@ -1,0 +1,74 @@
+package clientcmd
+
+import (
+	"context"
+	"io"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/wire"
+)
+
+func (a *app) jobsCommand() *cobra.Command {
+	var pattern string
+	cmd := a.verb("jobs [QUEUE...]", "List the queues of BullMQ, Bull, Sidekiq, Celery, RQ and Asynq", `Lists the queues that job frameworks keep in Valkey keys, in all databases, those with the oldest
+waiting job first. A dash is a number that the keys do not tell. A queue is named by its key, or by
+the common prefix of its keys, such as bull:mail, queue:default or celery.
+
+Listing the names needs the admin scope. With the monitor scope, give them as arguments.
+See docs/monitoring.md.`, `
+			tercet jobs
+			tercet jobs bull:mail queue:default
+			tercet jobs --match 'bull:*' -o json | jq .totals.waiting`, cobra.ArbitraryArgs,
+		func(flags *pflag.FlagSet) {
+			flags.StringVar(&pattern, "match", "", "list only the queues whose names match this glob `pattern`")
+		},
+		func(ctx context.Context, cl *client.Client, names []string) error {
+			list, err := cl.JobQueues(ctx, names, pattern, math.MaxInt32)
+			if err != nil {
+				return err
+			}
+			if list.Partial {
+				a.Note("warning: queues may be missing: the node is still searching its keys, or has too many queues")
+			}
+			if list.NamesHidden && list.Total > 0 {
+				a.Note("the names are hidden: listing them needs the admin scope")
+			}
+			return a.Print(list, func(w io.Writer) error {
+				if list.Total == 0 {
+					a.Note("no job queues found")
+					return nil
+				}
+				return printJobQueues(w, list.Queues)
+			})
+		})
+	cmd.GroupID = cli.GroupDiagnose
+	return cmd
+}
+
+func printJobQueues(w io.Writer, queues []wire.JobQueue) error {
+	count := func(n *int64) string {
+		if n == nil {
+			return "-"
+		}
+		return strconv.FormatInt(*n, 10)
+	}
+	rows := [][]string{{"QUEUE", "FRAMEWORK", "DB", "WAITING", "RUNNING", "DELAYED", "FAILED", "OLDEST", "STATE"}}
+	for _, q := range queues {
+		oldest := "-"
+		if q.OldestSeconds != nil && *q.OldestSeconds > 0 {
+			if oldest = (time.Duration(*q.OldestSeconds) * time.Second).String(); q.OldestIsMinimum {
+				oldest = ">=" + oldest
+			}
+		}
+		rows = append(rows, []string{orDash(printable(q.Name)), q.Framework, strconv.Itoa(q.DB),
+			count(q.Waiting), count(q.Running), count(q.Delayed), count(q.Failed), oldest, stateOf(q.Paused)})
+	}
+	return cli.Table(w, rows)
+}

@@ -1,0 +1,181 @@
+package jobqueues
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/sys/hostclock"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+// A census is reused for censusRestFactor times as long as it took, and at least for censusRestMin.
+const (
+	censusRestFactor = 20
+	censusRestMin    = time.Second
+)
+
+// Options configure a Monitor. Node is required.
+type Options struct {
+	Node *raft.Node
+	// OnUpstream, if set, reports whether clients find a key on another server.
+	OnUpstream func(db int, key string) bool
+}
+
+// A Monitor counts the jobs in a node's own replica. It does nothing until it is asked, and all who ask share its work.
+type Monitor struct {
+	search search
+	stop   context.CancelFunc
+
+	// turn is a mutex for the fields below that a request can stop waiting for.
+	turn chan struct{}
+	last *census
+	due  time.Time
+	// firstSeen has the time of the first census that saw each undated job, by database and fingerprint.
+	firstSeen map[sighting]time.Time
+}
+
+type sighting struct {
+	db          uint8
+	fingerprint uint64
+}
+
+// A census is the result of counting all known queues once. It is immutable.
+type census struct {
+	at time.Time
+	// queues are in the order of byUrgency.
+	queues []wire.JobQueue
+	// partial is set if there may be more queues.
+	partial bool
+}
+
+// New returns a Monitor. Close it before the node.
+func New(o Options) *Monitor {
+	ctx, stop := context.WithCancel(context.Background())
+	return &Monitor{search: search{Options: &o, ctx: ctx, sites: map[site]bool{}}, stop: stop, turn: make(chan struct{}, 1)}
+}
+
+// Close ends a search that is in progress.
+func (m *Monitor) Close() {
+	m.search.mu.Lock()
+	m.stop()
+	m.search.mu.Unlock()
+	m.search.running.Wait()
+}
+
+// current returns a recent census. It looks up the named queues directly, in case the search has not found them yet.
+func (m *Monitor) current(ctx context.Context, names []string) (*census, error) {
+	m.search.refresh(ctx)
+	select {
+	case m.turn <- struct{}{}:
+		defer func() { <-m.turn }()
+	case <-ctx.Done():
+		return nil, errs.Of(errs.RequestTimeout).With(ctx.Err())
+	}
+	found := len(names) > 0 && m.search.guess(func(f *framework) (roots []string) {
+		for _, name := range names {
+			if root, ok := f.rootOfQueue(name); ok {
+				roots = append(roots, root)
+			}
+		}
+		return roots
+	})
+	if start := time.Now(); found || !start.Before(m.due) {
+		m.search.guess(func(f *framework) []string { return f.defaults })
+		m.last = m.count(hostclock.Wall())
+		m.due = time.Now().Add(max(censusRestFactor*time.Since(start), censusRestMin))
+	}
+	return m.last, nil
+}
+
+// count reads the queues at all sites.
+func (m *Monitor) count(now time.Time) *census {
+	sites, complete := m.search.found()
+	c := &census{at: now, partial: !complete}
+	var databases [kv.Databases]keys
+	for db := range databases {
+		databases[db] = keys{Options: m.search.Options, db: uint8(db), now: now}
+	}
+	// A Celery queue is at the site of each exchange that it is bound to. The order decides which of them is shown, and what is left out.
+	slices.SortFunc(sites, func(a, b site) int { return cmp.Or(cmp.Compare(a.db, b.db), cmp.Compare(a.root, b.root)) })
+	listed, firstSeen := map[site]bool{}, map[sighting]time.Time{}
+	for _, at := range sites {
+		if len(c.queues) == queuesMax || m.search.ctx.Err() != nil {
+			c.partial = true
+			break
+		}
+		queues := at.framework.read(&databases[at.db], at.root)
+		if len(queues) == 0 {
+			m.search.forget(at)
+		}
+		c.partial = c.partial || databases[at.db].tooMany
+		for _, q := range queues {
+			id := site{at.framework, at.db, displayName(q.name)}
+			if listed[id] {
+				continue
+			}
+			if len(c.queues) == queuesMax || len(q.name) > nameBytesMax {
+				c.partial = true
+				continue
+			}
+			listed[id] = true
+			for _, fingerprint := range q.undated {
+				seen := sighting{at.db, fingerprint}
+				if firstSeen[seen] = cmp.Or(m.firstSeen[seen], now); firstSeen[seen].Before(now) {
+					q.note(job{since: firstSeen[seen]})
+				}
+			}
+			c.queues = append(c.queues, q.describe(id, now))
+		}
+	}
+	m.firstSeen = firstSeen
+	slices.SortFunc(c.queues, byUrgency)
+	return c
+}
+
+// displayName quotes a name that JSON and Prometheus cannot carry.
+func displayName(name string) string {
+	if utf8.ValidString(name) {
+		return name
+	}
+	return strconv.Quote(name)
+}
+
+func (q *queue) describe(id site, now time.Time) wire.JobQueue {
+	out := wire.JobQueue{Framework: id.framework.name, DB: int(id.db), Name: id.root, Paused: q.paused,
+		Waiting: q.waiting, Running: q.running, Delayed: q.delayed, Failed: q.failed}
+	switch {
+	case !q.since.IsZero():
+		out.OldestSeconds, out.OldestIsMinimum = new(float64(max(now.Sub(q.since).Milliseconds(), 0))/1000), q.inexact
+	case q.waiting != nil && *q.waiting == 0:
+		out.OldestSeconds = new(0.0)
+	}
+	return out
+}
+
+// byUrgency puts the queues first whose jobs have waited longest without a pause, and then the fullest.
+func byUrgency(a, b wire.JobQueue) int {
+	return cmp.Or(cmp.Compare(unpausedAge(&b), unpausedAge(&a)), cmp.Compare(orZero(b.Waiting), orZero(a.Waiting)), cmp.Compare(orZero(b.Failed), orZero(a.Failed)),
+		cmp.Compare(a.Name, b.Name), cmp.Compare(a.DB, b.DB), cmp.Compare(a.Framework, b.Framework))
+}
+
+func orZero(n count) int64 {
+	if n == nil {
+		return 0
+	}
+	return *n
+}
+
+// unpausedAge is the age in seconds of the oldest waiting job, or 0 if it is unknown or the queue is paused.
+func unpausedAge(q *wire.JobQueue) float64 {
+	if q.Paused || q.OldestSeconds == nil {
+		return 0
+	}
+	return *q.OldestSeconds
+}

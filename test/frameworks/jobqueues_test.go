@@ -1,0 +1,127 @@
+//go:build integration
+
+package frameworks
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/test/harness"
+)
+
+// ownCounts is what a framework says of one queue. Since is the Unix time at which its oldest job began to wait, if that is recorded.
+type ownCounts struct {
+	wire.JobQueue
+	Since float64
+}
+
+// TestJobQueuesMatchTheFrameworksOwnCounts gives each framework a database, and asks a follower. The programs also use Bull Board and
+// Sidekiq's web pages.
+func TestJobQueuesMatchTheFrameworksOwnCounts(t *testing.T) {
+	harness.InstallPackages(t, "bullmq")
+	asynq := filepath.Join(t.TempDir(), "counts")
+	output(t, nil, "go", "build", "-C", "asynq", "-o", asynq, "./counts")
+	followers, leader := harness.Start(t, harness.Options{}).Followers()
+	for db, c := range []struct {
+		name, framework string
+		argv            []string
+	}{
+		{"BullMQ", "bullmq", []string{"node", "bullmq/counts.js", "bullmq"}},
+		{"Bull", "bull", []string{"node", "bullmq/counts.js", "bull"}},
+		{"Sidekiq8", "sidekiq", current(t, "ruby", "sidekiq/counts.rb")},
+		{"Sidekiq6", "sidekiq", []string{"ruby", "sidekiq/counts.rb"}},
+		{"Celery", "celery", current(t, "python", "-B", "python/celery_counts.py", "{}")},
+		{"CeleryWithOptions", "celery", current(t, "python", "-B", "python/celery_counts.py",
+			`{"global_keyprefix": "shop_", "sep": ":", "priority_steps": [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]}`)},
+		{"RQ", "rq", current(t, "python", "-B", "python/rq_counts.py")},
+		{"RQSuspended", "rq", current(t, "python", "-B", "python/rq_counts.py", "suspend")},
+		{"Asynq", "asynq", []string{asynq}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			want := askFramework(t, url(leader.Valkey, db), c.argv)
+			harness.Until(t, time.Minute, "the same counts", func() error {
+				var got wire.JobQueues
+				text, err := exec.Command(harness.Binary(t), "jobs", "-o", "json", "--server", followers[0].URL()).Output()
+				if err := errors.Join(err, json.Unmarshal(text, &got)); err != nil {
+					return err
+				}
+				return compareJobQueues(got, c.framework, db, want)
+			})
+			if c.name == "BullMQ" {
+				report := doctor(t, followers[1])
+				stuck := regexp.MustCompile(`warn +jobs +bullmq queue "bull:mail" has a job that has waited for (at least )?2h.*waiting: 802, running: 1`)
+				if !stuck.MatchString(report) || strings.Contains(report, `queue "{app}:jobs:paused"`) {
+					t.Error(report)
+				}
+			}
+		})
+	}
+}
+
+// askFramework starts a program that prints "queue JSON" for each queue, and then keeps its jobs running until the test ends.
+func askFramework(t *testing.T, url string, argv []string) map[string]ownCounts {
+	p := harness.StartProcess(t, filepath.Join(t.TempDir(), "log"), "", []string{"VALKEY_URL=" + url}, argv...)
+	t.Cleanup(func() { killGroup(p) })
+	harness.Until(t, 2*time.Minute, "the framework's counts", func() error {
+		if !p.Alive() {
+			t.Fatal(p.Log())
+		}
+		if !strings.Contains(p.Log(), "counted all\n") {
+			return errors.New(p.Log())
+		}
+		return nil
+	})
+	queues := map[string]ownCounts{}
+	for line := range strings.Lines(p.Log()) {
+		if text, ok := strings.CutPrefix(line, "queue "); ok {
+			var q ownCounts
+			if err := json.Unmarshal([]byte(text), &q); err != nil {
+				t.Fatal(err)
+			}
+			t.Log(strings.TrimSpace(text))
+			queues[q.Name] = q
+		}
+	}
+	if len(queues) < 3 {
+		t.Fatal(p.Log())
+	}
+	return queues
+}
+
+func compareJobQueues(all wire.JobQueues, framework string, db int, want map[string]ownCounts) error {
+	found := 0
+	for _, got := range all.Queues {
+		if got.DB != db {
+			continue
+		}
+		found++
+		own := want[got.Name]
+		own.Framework, own.DB, own.OldestSeconds, own.OldestIsMinimum = framework, db, got.OldestSeconds, got.OldestIsMinimum
+		text, _ := json.Marshal(got)
+		if !reflect.DeepEqual(got, own.JobQueue) || got.OldestSeconds == nil {
+			return fmt.Errorf("got %s", text)
+		}
+		// The frameworks report an age, which they subtract from a later time.
+		since := float64(all.CountedAt.UnixMilli())/1000 - *got.OldestSeconds
+		switch {
+		case own.Since != 0 && math.Abs(since-own.Since) > 2:
+			return fmt.Errorf("got %s, which has waited since %f", text, since)
+		case own.Since == 0 && *got.Waiting > 0 && (!got.OldestIsMinimum || *got.OldestSeconds > time.Hour.Seconds()):
+			return fmt.Errorf("got %s for a job without a time", text)
+		}
+	}
+	if found != len(want) {
+		return fmt.Errorf("%d queues in database %d, want %d", found, db, len(want))
+	}
+	return nil
+}

@@ -1,0 +1,45 @@
+"""Fills queues and prints Celery's own counts for ../jobqueues_test.go. Its argument is transport options in JSON."""
+
+import json
+import os
+import subprocess
+import sys
+import time
+
+from celery import Celery
+from kombu import Exchange, Queue
+
+options = json.loads(sys.argv[1])
+app = Celery("jobs", broker=os.environ["VALKEY_URL"])
+app.conf.broker_transport_options = options
+app.conf.task_queues = [Queue("celery"), Queue("timed"), Queue("feeds", Exchange("news", "topic"), "feed.#")]
+
+
+@app.task(name="job")
+def job():
+    pass
+
+
+if sys.argv[2:] == ["work"]:
+    app.worker_main(["--quiet", "worker", "--pool=solo", "--without-mingle", "--queues=timed"])
+
+for priority in [*range(10), None, 9, 200]:
+    job.apply_async(priority=priority)
+job.apply_async(queue="images", priority=5)
+job.apply_async(exchange="news", routing_key="feed.eu")
+for _ in range(3):
+    job.apply_async(queue="timed", countdown=1800)
+worker = subprocess.Popen([sys.executable, "-B", *sys.argv, "work"])
+scheduled = []
+while len(scheduled) < 3:
+    scheduled = sum((app.control.inspect().scheduled() or {}).values(), [])
+
+with app.connection() as connection:
+    for name in ("celery", "images", "feeds", "timed"):
+        print("queue", json.dumps({
+            "name": options.get("global_keyprefix", "") + name,
+            "waiting": connection.default_channel.queue_declare(name).message_count,
+            "delayed": sum(task["request"]["delivery_info"]["routing_key"] == name for task in scheduled),
+        }))
+print("counted all", flush=True)
+time.sleep(3600)
