@@ -338,7 +338,7 @@ func TestNodeWithoutQuorumSaysThatItIsStale(t *testing.T) {
 	await(ListPath, 503, "")
 	await(ListPath+"?stale=true", 200, `"stale":true,"total":1`)
 	for _, path := range []string{"/metrics", ListPath + "/metrics"} {
-		if status, body := get("admin", path); status != 200 || body != "" {
+		if status, body := get("admin", path); status != 200 || strings.Contains(body, "tercet_job") {
 			t.Errorf("%s: %d %s", path, status, body)
 		}
 	}

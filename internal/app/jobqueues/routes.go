@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/glob"
 	"tercet.dev/tercet/internal/node/access/need"
@@ -84,8 +85,14 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 		}
 	}
 	notReady := m.search.Node.Ready()
-	if notReady != nil && c.Query().Get("stale") != "true" {
-		return 0, nil, notReady
+	if c.Query().Get("stale") != "true" {
+		if notReady != nil {
+			return 0, nil, notReady
+		}
+		// A follower answers this once it has applied all acknowledged writes.
+		if _, err := m.search.Node.Query(c.Context(), engine.Query{Kind: engine.QueryDBSize}); err != nil {
+			return 0, nil, err
+		}
 	}
 	census, err := m.current(c.Context(), s.names)
 	if err != nil {

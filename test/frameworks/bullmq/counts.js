@@ -59,8 +59,8 @@ async function fillBull() {
   const [mail, paused, ranked, retried] = [open("mail"), open("paused:eu", "app"), open("ranked"), open("retried")];
   const run = async (queue, options) => (await queue.add({}, options), queue.getNextJob());
 
-  await (await run(mail)).moveToCompleted(null, true, true);
-  for (let i = 0; i < 3; i++) await (await run(mail)).moveToFailed(new Error("no"), true);
+  await (await run(mail)).moveToCompleted(null, false, true);
+  for (let i = 0; i < 3; i++) await (await run(mail)).moveToFailed(new Error("no"));
   await run(mail);
   await mail.add({}, { delay: hour });
   await mail.addBulk(Array.from({ length: 50 }, () => ({ data: {}, opts: aged(2) })));
@@ -69,7 +69,7 @@ async function fillBull() {
   await paused.add({});
   for (const [priority, hours] of [[5, 4], [1, 1]]) await ranked.add({}, aged(hours, { priority }));
   const failed = await run(retried, aged(9));
-  await failed.moveToFailed(new Error("no"), true);
+  await failed.moveToFailed(new Error("no"));
   await failed.retry();
 
   return Promise.all([[mail, 2], [paused, 3], [ranked, 4], [retried]].map(async ([queue, hours]) => {

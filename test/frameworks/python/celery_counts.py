@@ -26,7 +26,7 @@ if sys.argv[2:] == ["work"]:
 for priority in [*range(10), None, 9, 200]:
     job.apply_async(priority=priority)
 job.apply_async(queue="images", priority=5)
-job.apply_async(exchange="news", routing_key="feed.eu")
+job.apply_async(queue="feeds", routing_key="feed.eu")
 for _ in range(3):
     job.apply_async(queue="timed", countdown=1800)
 worker = subprocess.Popen([sys.executable, "-B", *sys.argv, "work"])
