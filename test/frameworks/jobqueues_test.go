@@ -49,7 +49,7 @@ func TestJobQueuesMatchTheFrameworksOwnCounts(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			want := askFramework(t, url(leader.Valkey, db), c.argv)
-			harness.Until(t, 20*time.Second, "the same counts", func() error {
+			harness.Until(t, 10*time.Second, "the same counts", func() error {
 				var got wire.JobQueues
 				text, err := exec.Command(harness.Binary(t), "jobs", "-o", "json", "--server", followers[0].URL()).Output()
 				if err := errors.Join(err, json.Unmarshal(text, &got)); err != nil {
@@ -72,7 +72,7 @@ func TestJobQueuesMatchTheFrameworksOwnCounts(t *testing.T) {
 func askFramework(t *testing.T, url string, argv []string) map[string]ownCounts {
 	p := harness.StartProcess(t, filepath.Join(t.TempDir(), "log"), "", []string{"VALKEY_URL=" + url}, argv...)
 	t.Cleanup(func() { killGroup(p) })
-	harness.Until(t, time.Minute, "the framework's counts", func() error {
+	harness.Until(t, 20*time.Second, "the framework's counts", func() error {
 		if !p.Alive() {
 			t.Fatal(p.Log())
 		}

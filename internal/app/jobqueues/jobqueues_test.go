@@ -216,6 +216,7 @@ func TestKeysOnTheUpstreamAreUnknown(t *testing.T) {
 }
 
 func TestTooManyQueues(t *testing.T) {
+	testenv.Integration(t)
 	r := newRig(t)
 	for first := 0; first <= queuesMax; first += 250 {
 		add := []string{"sadd", "rq:queues"}
@@ -244,7 +245,8 @@ func (r *rig) serve() func(scope, path string) (int, string) {
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(r.Monitor)
-	srv, err := server.New(server.Options{Backend: r.node, Authorizer: authenticator, Gatherer: registry, Extensions: []server.Extension{r.Extension()}})
+	srv, err := server.New(server.Options{Backend: r.node, Authorizer: authenticator, Registerer: registry, Gatherer: registry,
+		Extensions: []server.Extension{r.Extension()}})
 	if err != nil {
 		r.tb.Fatal(err)
 	}
@@ -278,7 +280,7 @@ func TestRoutesShowNamesOnlyToAdmins(t *testing.T) {
 		{"monitor", ListPath + "?match=b*", 403, "admin", "default"},
 		{"monitor", ListPath + "/metrics", 403, "admin", "default"},
 		{"monitor", ListPath + "/metrics?queue=bull:mail", 200, `tercet_job_queue_jobs{db="0",framework="bullmq",queue="bull:mail",state="waiting"} 1`, "default"},
-		{"monitor", "/metrics", 200, `tercet_jobs{framework="sidekiq",state="waiting"} 1`, "mail default"},
+		{"monitor", "/metrics", 200, `tercet_jobs{framework="sidekiq",state="waiting"} 1`, "mail queue:default"},
 		{"receive", ListPath, 403, "", "mail"},
 		{"admin:bull*", ListPath, 403, "", "mail"},
 	} {
@@ -319,6 +321,7 @@ func TestQueuesBeforeTheSearchHasEnded(t *testing.T) {
 }
 
 func TestNodeWithoutQuorumSaysThatItIsStale(t *testing.T) {
+	testenv.Integration(t)
 	nodes := servertest.Nodes(t, 3)
 	r := rigOn(t, nodes[0])
 	r.script(sidekiqQueue)
