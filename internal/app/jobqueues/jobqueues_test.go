@@ -320,6 +320,29 @@ func TestQueuesBeforeTheSearchHasEnded(t *testing.T) {
 	}
 }
 
+func TestSlowCensusDelaysNoRequestThatHasARecentOne(t *testing.T) {
+	r := newRig(t)
+	r.script(sidekiqQueue)
+	first, err := r.current(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.search.running.Wait()
+	release := make(chan struct{})
+	defer close(release)
+	r.search.OnUpstream = func(int, string) bool { <-release; return false }
+	r.search.due, r.due = time.Now().Add(time.Hour), time.Now()
+	if c, err := r.current(t.Context(), nil); c != first {
+		t.Errorf("got %v, %v", c, err)
+	}
+	r.mu.Lock()
+	r.due = time.Now().Add(-censusOverdueMax)
+	r.mu.Unlock()
+	if _, impatient := r.recount(); impatient != nil {
+		t.Error("an old census would be served")
+	}
+}
+
 func TestNodeWithoutQuorumSaysThatItIsStale(t *testing.T) {
 	testenv.Integration(t)
 	nodes := servertest.Nodes(t, 3)

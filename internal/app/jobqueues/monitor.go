@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -15,10 +16,13 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// A census is reused for censusRestFactor times as long as it took, and at least for censusRestMin.
 const (
+	// A census is reused for censusRestFactor times as long as it took, and at least for censusRestMin.
 	censusRestFactor = 20
 	censusRestMin    = time.Second
+	// When the next has run for censusPatience, requests get the last, unless that was due censusOverdueMax ago.
+	censusPatience   = 500 * time.Millisecond
+	censusOverdueMax = time.Minute
 )
 
 // Options configure a Monitor. Node is required.
@@ -33,11 +37,15 @@ type Monitor struct {
 	search search
 	stop   context.CancelFunc
 
-	// turn is a mutex for the fields below that a request can stop waiting for.
-	turn chan struct{}
+	mu   sync.Mutex
 	last *census
 	due  time.Time
-	// firstSeen has the time of the first census that saw each undated job, by database and fingerprint.
+	// counted is closed at the end of the census in progress, which started at began. It is nil if there is none.
+	counted  chan struct{}
+	began    time.Time
+	counting sync.WaitGroup
+
+	// firstSeen has the time of the first census that saw each undated job. Only the census in progress uses it.
 	firstSeen map[sighting]time.Time
 }
 
@@ -58,40 +66,91 @@ type census struct {
 // New returns a Monitor. Close it before the node.
 func New(o Options) *Monitor {
 	ctx, stop := context.WithCancel(context.Background())
-	return &Monitor{search: search{Options: &o, ctx: ctx, sites: map[site]bool{}}, stop: stop, turn: make(chan struct{}, 1)}
+	return &Monitor{search: search{Options: &o, ctx: ctx, sites: map[site]bool{}}, stop: stop}
 }
 
-// Close ends a search that is in progress.
+// Close ends the work in progress.
 func (m *Monitor) Close() {
+	m.mu.Lock()
 	m.search.mu.Lock()
 	m.stop()
 	m.search.mu.Unlock()
+	m.mu.Unlock()
 	m.search.running.Wait()
+	m.counting.Wait()
 }
 
 // current returns a recent census. It looks up the named queues directly, in case the search has not found them yet.
 func (m *Monitor) current(ctx context.Context, names []string) (*census, error) {
 	m.search.refresh(ctx)
-	select {
-	case m.turn <- struct{}{}:
-		defer func() { <-m.turn }()
-	case <-ctx.Done():
-		return nil, errs.Of(errs.RequestTimeout).With(ctx.Err())
-	}
-	found := len(names) > 0 && m.search.guess(func(f *framework) (roots []string) {
+	if len(names) > 0 && m.search.guess(func(f *framework) (roots []string) {
 		for _, name := range names {
 			if root, ok := f.rootOfQueue(name); ok {
 				roots = append(roots, root)
 			}
 		}
 		return roots
-	})
-	if start := time.Now(); found || !start.Before(m.due) {
-		m.search.guess(func(f *framework) []string { return f.defaults })
-		m.last = m.count(hostclock.Wall())
-		m.due = time.Now().Add(max(censusRestFactor*time.Since(start), censusRestMin))
+	}) {
+		if err := m.expire(ctx); err != nil {
+			return nil, err
+		}
+	}
+	counted, impatient := m.recount()
+	if err := await(ctx, counted, impatient); err != nil {
+		return nil, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.search.ctx.Err() != nil {
+		return nil, errs.Of(errs.Draining)
 	}
 	return m.last, nil
+}
+
+// expire makes the last census unusable, after waiting for one in progress.
+func (m *Monitor) expire(ctx context.Context) error {
+	m.mu.Lock()
+	counted := m.counted
+	m.mu.Unlock()
+	err := await(ctx, counted, nil)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.due = time.Time{}
+	return err
+}
+
+// recount starts a census if one is due. counted is nil if none is in progress, and impatient if the last one cannot stand in for it.
+func (m *Monitor) recount() (counted <-chan struct{}, impatient <-chan time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	overdue := time.Since(m.due)
+	if m.counted == nil && overdue >= 0 && m.search.ctx.Err() == nil {
+		m.counted, m.began = make(chan struct{}), time.Now()
+		m.counting.Go(func() {
+			m.search.guess(func(f *framework) []string { return f.defaults })
+			c := m.count(hostclock.Wall())
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			close(m.counted)
+			m.last, m.counted, m.due = c, nil, time.Now().Add(max(censusRestFactor*time.Since(m.began), censusRestMin))
+		})
+	}
+	if m.counted != nil && overdue < censusOverdueMax {
+		impatient = time.After(time.Until(m.began.Add(censusPatience)))
+	}
+	return m.counted, impatient
+}
+
+func await(ctx context.Context, counted <-chan struct{}, impatient <-chan time.Time) error {
+	if counted != nil {
+		select {
+		case <-counted:
+		case <-impatient:
+		case <-ctx.Done():
+			return errs.Of(errs.RequestTimeout).With(ctx.Err())
+		}
+	}
+	return nil
 }
 
 // count reads the queues at all sites.
