@@ -100,30 +100,36 @@ func TestUnauthenticated(t *testing.T) {
 }
 
 // fromAfar makes connections look as if they came from another machine.
-type fromAfar struct{ net.Listener }
+type fromAfar struct {
+	net.Listener
+	ip string
+}
 
-type farConn struct{ net.Conn }
+type farConn struct {
+	net.Conn
+	ip string
+}
 
-func (farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 40000} }
+func (c farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip), Port: 40000} }
 
 func (l fromAfar) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return farConn{c}, nil
+	return farConn{c, l.ip}, nil
 }
 
 // TestProtectedMode: while nobody needs a password, only clients of this machine are let in, unless told otherwise; once the
 // default user is off, others may come to log in.
 func TestProtectedMode(t *testing.T) {
-	afar := func(s *Server) *client {
+	from := func(s *Server, ip string) *client {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		ended := make(chan error, 1)
-		go func() { ended <- s.Serve(fromAfar{l}) }()
+		go func() { ended <- s.Serve(fromAfar{l, ip}) }()
 		t.Cleanup(func() {
 			s.Close()
 			if err := <-ended; err != nil {
@@ -132,7 +138,9 @@ func TestProtectedMode(t *testing.T) {
 		})
 		return dial(t, l.Addr().String())
 	}
+	afar := func(s *Server) *client { return from(s, "192.0.2.7") }
 	s, addr := start(t, Options{})
+	from(s, "10.0.0.7").closed(strings.TrimSuffix(errProtected, "\r\n") + "|")
 	afar(s).closed(strings.TrimSuffix(errProtected, "\r\n") + "|")
 	near := dial(t, addr)
 	near.want("PING", "+PONG")
@@ -145,6 +153,14 @@ func TestProtectedMode(t *testing.T) {
 
 	s, _ = start(t, Options{Insecure: true})
 	afar(s).want("PING", "+PONG")
+
+	s, _ = start(t, Options{PrivateNetworks: true})
+	for _, ip := range []string{"10.0.0.7", "172.17.0.1", "::ffff:192.168.1.2", "fd00::7", "::1"} {
+		from(s, ip).want("PING", "+PONG")
+	}
+	for _, ip := range []string{"192.0.2.7", "172.32.0.1", "2001:db8::7"} {
+		from(s, ip).closed(strings.TrimSuffix(errPublic, "\r\n") + "|")
+	}
 }
 
 // TestUsersAsDocuments: users that are set are users at once; one that is deleted is cut off.

@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"strings"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/engine"
 )
 
 // SetDefaultPassword replaces the passwords of the replicated user default, as Valkey's requirepass does. An empty password is none.
@@ -23,4 +25,17 @@ func SetDefaultPassword(ctx context.Context, b UserDocuments, password string) e
 		return u.Set("resetpass", rule)
 	})
 	return err
+}
+
+// HasDefaultPassword reports whether the replicated user default needs a password.
+func HasDefaultPassword(ctx context.Context, b UserDocuments) (bool, error) {
+	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Key: acl.DefaultName})
+	if err != nil || len(a.Documents) == 0 {
+		return false, err
+	}
+	u, err := acl.NewUser(acl.DefaultName).Set(strings.Fields(string(a.Documents[0].Value))...)
+	if err != nil {
+		return false, fmt.Errorf("the stored rules of the user default are invalid: %w", err)
+	}
+	return !u.NoPassword, nil
 }

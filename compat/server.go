@@ -63,6 +63,8 @@ type Options struct {
 	UsersFrom string
 	// Insecure accepts remote clients even if the default user needs no password.
 	Insecure bool
+	// PrivateNetworks is Insecure for clients with private addresses only (RFC 1918 and RFC 4193).
+	PrivateNetworks bool
 	// TLS, if set, is required on every connection. ClientCertificates says that it requires a client certificate.
 	TLS                *tls.Config
 	ClientCertificates bool
@@ -334,11 +336,13 @@ func (s *Server) begin() {
 	s.wg.Go(func() { s.clients.evictOnShortage(s.memory, s.ctx.Done()) })
 }
 
-// errTooMany and errProtected are the replies to a rejected connection.
+// errTooMany, errProtected and errPublic are the replies to a rejected connection.
 const (
 	errTooMany   = "-ERR max number of clients reached\r\n"
 	errProtected = "-DENIED Tercet is running in protected mode: no user with a password is configured, so only connections from " +
 		"this machine are accepted. Configure users with --valkey-acl or ACL SETUSER, or start the node with --insecure.\r\n"
+	errPublic = "-DENIED Tercet has no password, so only connections from loopback and private addresses are accepted. " +
+		"Start it with --requirepass PASSWORD.\r\n"
 )
 
 // accept starts serving a connection, or rejects it.
@@ -362,7 +366,11 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		s.warnOnce.Do(func() {
 			s.log.Warn("protected mode refused a remote client; give the default user a password or turn it off", "client", nc.RemoteAddr().String())
 		})
-		refuse("protected", errProtected)
+		reply := errProtected
+		if s.opts.PrivateNetworks {
+			reply = errPublic
+		}
+		refuse("protected", reply)
 		return
 	}
 	if s.opts.TLS != nil {
@@ -406,7 +414,8 @@ func (s *Server) protected(nc net.Conn) bool {
 		return false
 	}
 	addr, ok := nc.RemoteAddr().(*net.TCPAddr)
-	return !ok || !addr.IP.IsLoopback()
+	trusted := ok && (addr.IP.IsLoopback() || s.opts.PrivateNetworks && addr.IP.IsPrivate())
+	return !trusted
 }
 
 // Drain ends blocked commands as if they had timed out. It disconnects the clients that wait without a timeout.
