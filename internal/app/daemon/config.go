@@ -64,6 +64,8 @@ type Config struct {
 	Majority  bool
 	// ConsoleKill lets the console kill the process. `tercet dev` sets it.
 	ConsoleKill bool
+	// Container is for a node that runs in place of valkey-server.
+	Container ContainerConfig
 
 	// Flags are the settings that `tercet debug` collects. They hold no secrets.
 	Flags map[string]string

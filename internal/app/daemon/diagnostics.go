@@ -34,7 +34,7 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 	port := func(name, addr string, open func() bool) {
 		bind := "loopback"
 		// Without --insecure, a port that lacks authentication turns away other machines or does not open at all.
-		if public, _ := server.CheckBind(addr, true, false); public && n.cfg.Insecure {
+		if public, _ := server.CheckBind(addr, true, false); public && (n.cfg.Insecure || name == "valkey" && n.cfg.Valkey.PrivateNetworks) {
 			bind = "network"
 		}
 		gauge("tercet_port_unauthenticated", "1 while the port serves clients without credentials. bind is where such clients can come from: loopback or network.",

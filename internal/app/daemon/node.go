@@ -105,13 +105,13 @@ func (n *Node) start(ctx context.Context) error {
 	n.logExposure()
 	n.limitConnections()
 
-	httpListeners, err := n.listen(ctx, "--http", c.HTTP, &cfg.HTTPAddr)
+	httpListeners, err := n.listenHTTP(ctx, &cfg.HTTPAddr)
 	if err != nil {
 		return err
 	}
 	var valkeyListeners, sentinelListeners []net.Listener
 	if c.Valkey.Addr != "" {
-		if valkeyListeners, err = n.listen(ctx, "--valkey", c.Valkey.Addr, &cfg.ValkeyAddr); err != nil {
+		if valkeyListeners, err = n.listenValkey(ctx, &cfg.ValkeyAddr); err != nil {
 			return err
 		}
 	}
@@ -120,10 +120,9 @@ func (n *Node) start(ctx context.Context) error {
 			return err
 		}
 	}
-	if cfg.PeerListeners, err = n.listen(ctx, "--peer", c.Peer, &cfg.PeerAddr); err != nil {
+	if cfg.PeerListeners, err = n.listenPeers(ctx, &cfg.PeerAddr); err != nil {
 		return err
 	}
-	cfg.PeerListeners = n.guardPeers(cfg.PeerListeners)
 	n.HTTPAddr, n.ValkeyAddr, n.peerAddr = cfg.HTTPAddr, cfg.ValkeyAddr, cfg.PeerAddr
 	keeper, err := n.openPeerTLS(ctx, &cfg)
 	if err != nil {
@@ -204,7 +203,7 @@ func (n *Node) logExposure() {
 	if public && n.security.TLS == nil {
 		n.log.Warn("--http can be reached from other machines without TLS: tokens and messages cross the network in clear text", "address", c.HTTP)
 	}
-	if !public && !c.Security.Authenticated() {
+	if !public && !c.Security.Authenticated() && c.Security.LocalToken == "" {
 		n.log.Info("no tokens, issuers or client certificates are configured: HTTP is bound to the loopback interface only", "address", c.HTTP)
 	}
 }

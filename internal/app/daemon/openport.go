@@ -17,6 +17,8 @@ func (n *Node) openPortWarning() string {
 	who, remedy := "local clients", "create a user and turn off the user default (tercet user set default off)"
 	if n.cfg.Insecure {
 		who = "anyone who can reach it"
+	} else if n.cfg.Valkey.PrivateNetworks {
+		who = "clients with private addresses"
 	}
 	if n.cfg.Valkey.ACL != "" {
 		remedy = "give the user default a password in " + n.cfg.Valkey.ACL
@@ -30,7 +32,7 @@ func (n *Node) warnOfOpenPort(ctx context.Context) {
 	defer tick.Stop()
 	for logged := ""; ; {
 		warning := ""
-		if tokens := n.security.Tokens; tokens.Ready() == nil && tokens.Required() {
+		if tokens := n.security.Tokens; tokens.Ready() == nil && tokens.Required() && n.cfg.Security.LocalToken == "" {
 			warning = n.openPortWarning()
 		}
 		if warning != "" && warning != logged {

@@ -48,11 +48,15 @@ func (n *Node) openRehearsal(cfg *raft.Config) error {
 }
 
 // guardPeers makes a rehearsal refuse the connections of other nodes.
-func (n *Node) guardPeers(listeners []net.Listener) (guarded []net.Listener) {
+func (n *Node) guardPeers(listeners []net.Listener) []net.Listener {
 	if n.rehearsal == nil {
 		return listeners
 	}
-	warn := sync.OnceFunc(func() { n.log.Warn("refusing connections to the peer port: no node can join a rehearsal") })
+	return n.refusePeers(listeners, "no node can join a rehearsal")
+}
+
+func (n *Node) refusePeers(listeners []net.Listener, reason string) (guarded []net.Listener) {
+	warn := sync.OnceFunc(func() { n.log.Warn("refusing connections to the peer port: " + reason) })
 	for _, l := range listeners {
 		guarded = append(guarded, refusingListener{l, warn})
 	}

@@ -50,6 +50,8 @@ type SecurityConfig struct {
 	DropHeaders []string
 	from        authSettings
 	Alone       bool // no cluster keeps further tokens
+	// LocalToken, if set, is an admin token beside those of File. It does not count as Authenticated.
+	LocalToken string
 }
 
 // Check reads what the configuration file says of tokens, and checks that the flags fit together.
@@ -69,7 +71,7 @@ func (o *SecurityConfig) Check() error {
 }
 
 func (o *SecurityConfig) options() auth.Options {
-	return auth.Options{Tokens: o.from.Tokens, Issuers: o.from.OIDC, Stored: !o.Alone}
+	return auth.Options{Tokens: o.withLocalToken(o.from.Tokens), Issuers: o.from.OIDC, Stored: !o.Alone}
 }
 
 // Authenticated reports whether requests are asked who they come from whatever the cluster's own tokens are.
@@ -135,7 +137,7 @@ func (o *SecurityConfig) reload(log hclog.Logger, reloader *certs.Reloader, toke
 	}
 	from, err := readAuth(o.File)
 	if err == nil {
-		err = tokens.SetConfigured(from.Tokens)
+		err = tokens.SetConfigured(o.withLocalToken(from.Tokens))
 	}
 	if err != nil {
 		log.Warn("SIGHUP: the tokens of the configuration stay as they are", "error", err)

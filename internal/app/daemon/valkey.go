@@ -28,6 +28,8 @@ import (
 type ValkeyConfig struct {
 	Addr, Announce string
 	Mode           string
+	// MoreAddrs are further addresses of the same port.
+	MoreAddrs []string
 	// Sentinel is the address of a further port that is only a Sentinel.
 	Sentinel string
 	// MasterNames are the names that SENTINEL MASTERS lists.
@@ -39,6 +41,10 @@ type ValkeyConfig struct {
 	FlushDatabases []string
 	// Password, unless nil, replaces those of the user default before the port serves. An empty one is none.
 	Password *string
+	// Passwordless says that no password was given. A stored one then stops the start.
+	Passwordless bool
+	// PrivateNetworks admits clients with private addresses while no password is needed.
+	PrivateNetworks bool
 	// KeyEvents, unless nil, likewise replaces the setting of keyspace notifications.
 	KeyEvents *keyevent.Flags
 	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
@@ -118,6 +124,14 @@ func (o *ValkeyConfig) storeSettings(ctx context.Context, node valkeyBackend) er
 }
 
 func (o *ValkeyConfig) storePassword(ctx context.Context, users compat.UserDocuments) error {
+	if o.Passwordless {
+		stored, err := compat.HasDefaultPassword(ctx, users)
+		if stored {
+			return SetupError{errors.New("the volume has a password, but none is set\nhint: add --requirepass PASSWORD\n" +
+				"hint: to remove the password, start once with TERCET_INSECURE=true")}
+		}
+		return err
+	}
 	if o.Password == nil {
 		return nil
 	}
@@ -163,6 +177,7 @@ func (o *ValkeyConfig) open(node valkeyBackend, listeners, sentinels []net.Liste
 		Limits: compat.Limits{MemoryBytes: valkeyMemory(node.MemoryBudget())}, FlushAllowed: o.FlushAllowed, Insecure: insecure, TLS: secured.TLS, ClientCertificates: clientCerts, CertificateUsers: o.CertUsers,
 	}
 	options.MasterNames, options.Limits.Connections = o.MasterNames, o.connections
+	options.PrivateNetworks = o.PrivateNetworks
 	options.FlushDatabases, _ = o.flushDatabases() // check has passed them
 	options.Upstream, options.UpstreamKeep, options.ReserveOutboxes = o.Upstream, o.UpstreamKeep, o.reserveOutboxes
 	if o.ACL != "" {
