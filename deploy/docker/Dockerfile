@@ -24,9 +24,9 @@ RUN cd /usr/local/bin \
  && ln -sf docker-entrypoint.sh valkey-server \
  && ln -sf docker-entrypoint.sh redis-server \
  && ln -sf valkey-cli redis-cli \
- && mkdir -p /data && chown 999:999 /data
+ && mkdir -p /data && chown 999:999 /data && chmod 1777 /data
 ENV TERCET_IN_IMAGE=true
-USER 999:999
+# No USER: valkey-server starts as root, takes over a new bind mount, and then becomes user 999.
 WORKDIR /data
 VOLUME /data
 # Not HTTP, which may be on loopback: Testcontainers and GitLab wait for exposed ports.

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tercet.dev/tercet/cmd/tercet/internal/localnode"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/node/certs"
@@ -142,6 +143,9 @@ func (c *Connection) newClient(a *App, serversName string) (*client.Client, erro
 	if len(c.failover) > 0 && c.region == "" && c.flags.Lookup("failover") != nil {
 		return nil, usageError{errors.New("--failover needs --region, the home region of the messages")}
 	}
+	if a.InImage() {
+		token = c.useLocalNode(token)
+	}
 	if len(c.failover) == 0 && c.region == "" && slices.Equal(c.servers, localServers) {
 		c.failover = localNeighbours // used only if they list localServers as a neighbour
 	}
@@ -157,6 +161,23 @@ func (c *Connection) newClient(a *App, serversName string) (*client.Client, erro
 		return nil, usageError{fmt.Errorf("%s: %w", serversName, err)}
 	}
 	return cl, nil
+}
+
+// useLocalNode makes the node that valkey-server runs in this container the default server. It returns that node's token if the
+// user gave none and the requests go nowhere else.
+func (c *Connection) useLocalNode(token string) string {
+	var node localnode.Node
+	if slices.Equal(c.servers, localServers) {
+		if node = localnode.Await(append([]string{imageServer}, localServers...)); node.URL != "" {
+			c.servers = []string{node.URL}
+		}
+	} else {
+		node = localnode.Find()
+	}
+	if token == "" && node.Serves(c.servers) {
+		return node.Token
+	}
+	return token
 }
 
 // ErrInterrupted is the cause of a context that a signal ended.

@@ -1,163 +1,135 @@
-// Package dropin lets a node start in place of valkey-server in a container: it reads that program's
-// options, and checks the volume that it would have used.
+// Package dropin lets a node start in place of valkey-server in a container: it reads that program's options and
+// configuration file, and finds and checks the volume that it would have used.
 package dropin
 
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
-	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/input/problems"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
-// Options are those of a valkey-server command line. A field is empty if its option is absent.
+// Options are the settings of valkey-server. A field is empty if its directive is absent.
 type Options struct {
-	Password, Host, Port, Dir string
+	// File is the configuration file.
+	File                string
+	Password, Port, Dir string
+	// PasswordAt is where Password is set, even if it is empty.
+	PasswordAt string
+	// Bind has the hosts to listen on. A leading - marks one that may be unavailable.
+	Bind []string
+	// Protected is protected-mode yes.
+	Protected bool
 	// LogLevel is one of Tercet's levels.
 	LogLevel  string
 	KeyEvents *keyevent.Flags
-	// ignored names the options that have no effect, in the order of their first use.
-	ignored []string
+	// DataFiles are the names given to Valkey's data files.
+	DataFiles []string
+	// Malformed has the options that valkey-server would refuse. Tercet 0.7.0 accepted them, but they can hide a
+	// misquoted --requirepass.
+	Malformed problems.List
+	// ignored has the first use of each directive that has no effect.
+	ignored []directive
 }
 
-const (
-	alwaysSynced  = "every write is on disk before its reply"
-	neverEvicted  = "keys are stored on disk and never evicted"
-	neverTimedOut = "idle connections stay open, and dead ones are detected"
-)
-
-// withoutEffect gives the reason for each option that is accepted and ignored.
-var withoutEffect = map[string]string{
-	"appendonly": alwaysSynced, "appendfsync": alwaysSynced, "save": alwaysSynced, "stop-writes-on-bgsave-error": alwaysSynced,
-	"maxmemory": neverEvicted, "maxmemory-policy": neverEvicted,
-	"timeout": neverTimedOut, "tcp-keepalive": neverTimedOut,
-	"protected-mode": "only TERCET_INSECURE=true allows use without a password",
-	"databases":      fmt.Sprintf("there are always %d", kv.Databases),
+// directive is an option, or a line of a configuration file.
+type directive struct {
+	name   string
+	values []string
+	// file is empty for an option.
+	file string
+	line int
 }
 
-var logLevels = map[string]string{"debug": "debug", "verbose": "info", "notice": "info", "warning": "warn", "nothing": "error"}
+// label names the directive in a message. It stops at a character that no name has, since a password may follow.
+func (d directive) label() string {
+	name := d.name
+	if end := strings.IndexFunc(name, notInName); end >= 0 {
+		name = name[:end]
+	}
+	if d.file == "" {
+		return "--" + name
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%s:%d: %s", d.file, d.line, name), ": ")
+}
 
-// Parse reads the arguments of valkey-server. Its errors name every option that it refuses, and show no password.
+func notInName(r rune) bool {
+	return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '_'
+}
+
+// parser applies directives in order, so that the last one wins.
+type parser struct {
+	Options
+	invalid problems.List
+	// files counts the configuration files read.
+	files int
+}
+
+// Parse reads the arguments of valkey-server: a configuration file or - for standard input, then options. Its errors name every
+// directive that it refuses, and show no password.
 func Parse(args []string) (Options, error) {
-	var o Options
-	var directives [][]string
+	var p parser
+	if len(args) > 0 && !strings.HasPrefix(args[0], "--") {
+		p.File, args = args[0], args[1:]
+		p.invalid.Add(p.readFile(p.File))
+	}
+	var options []directive
 	for _, arg := range args {
-		switch last := len(directives) - 1; {
+		switch last := len(options) - 1; {
 		case strings.HasPrefix(arg, "--"):
 			words, err := split(arg)
 			if err != nil {
-				return o, err
+				return p.Options, fmt.Errorf("%s: %w", directive{name: strings.ToLower(arg[2:])}.label(), err)
 			}
-			directives = append(directives, words)
+			options = append(options, directive{name: strings.ToLower(words[0][2:]), values: words[1:]})
 		case last < 0:
-			return o, fmt.Errorf("the configuration file %q is not supported\nhint: pass its settings as options, such as --requirepass PASSWORD", arg)
+			return p.Options, errors.New("only options may follow the configuration file, as in: valkey-server FILE --port 6380")
 		default:
-			directives[last] = append(directives[last], arg)
+			options[last].values = append(options[last].values, arg)
 		}
 	}
-	var invalid problems.List
-	for _, words := range directives {
-		name, _, assigned := strings.Cut(strings.ToLower(words[0][2:]), "=")
-		if assigned {
-			invalid.Addf("--%s: write a space before the value, not =", name)
-		} else {
-			invalid.Wrap("--"+name, o.set(name, words[1:]))
-		}
+	for _, d := range options {
+		p.apply(d)
 	}
-	return o, invalid.Err()
+	return p.Options, p.invalid.Err()
 }
 
-// split divides an argument such as `--requirepass "a b"`, which Testcontainers passes, by the rules of an inline command.
-func split(arg string) (words []string, _ error) {
-	parsed, err := resp.NewReader(strings.NewReader(strings.ReplaceAll(arg, "\n", " ")+"\n"), func(int) bool { return true }).Next()
-	if err != nil {
-		name, _, _ := strings.Cut(strings.Fields(arg)[0], "=")
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	for _, word := range parsed {
-		words = append(words, string(word))
-	}
-	return words, nil
-}
-
-func (o *Options) set(name string, values []string) error {
-	value := strings.Join(values, " ")
-	switch name {
-	case "requirepass": // Compose leaves no value for an empty variable
-		if len(values) > 1 {
-			return errors.New("want one value; quote a password that has spaces")
-		}
-		o.Password = value
-	case "port":
-		if port, err := strconv.ParseUint(value, 10, 16); err != nil || port == 0 {
-			return errors.New("want a number from 1 to 65535")
-		}
-		o.Port = value
-	case "bind":
-		return o.bind(strings.Fields(value))
-	case "dir":
-		if len(values) != 1 || value == "" {
-			return errors.New("want one directory")
-		}
-		o.Dir = value
-	case "loglevel":
-		o.LogLevel = logLevels[strings.ToLower(value)]
-		if o.LogLevel == "" {
-			return errors.New("want debug, verbose, notice, warning or nothing")
-		}
-	case keyevent.Parameter:
-		flags, err := keyevent.Parse(value)
-		o.KeyEvents = &flags
-		return err
-	case "databases":
-		if n, err := strconv.Atoi(value); err != nil || n < 1 || n > kv.Databases {
-			return fmt.Errorf("want a number from 1 to %d", kv.Databases)
-		}
-		fallthrough
-	default:
-		if withoutEffect[name] == "" {
-			return errors.New("this option of valkey-server is not supported")
-		}
-		if !slices.Contains(o.ignored, name) {
-			o.ignored = append(o.ignored, name)
-		}
-	}
-	return nil
-}
-
-func (o *Options) bind(hosts []string) error {
-	if slices.Contains(hosts, "*") || slices.Contains(hosts, "0.0.0.0") {
-		hosts = []string{"0.0.0.0"}
-	}
-	o.Host = strings.Join(hosts, " ")
-	if _, err := netip.ParseAddr(o.Host); err != nil {
-		return errors.New("want one IP address, or 0.0.0.0 for all")
-	}
-	return nil
-}
-
-// Notice says which of the options have no effect and why, or returns "".
+// Notice says which directives have no effect and why, or returns "".
 func (o *Options) Notice() string {
 	var reasons []string
-	flags := map[string][]string{}
-	for _, name := range o.ignored {
-		reason := withoutEffect[name]
-		if flags[reason] == nil {
+	labels := map[string][]string{}
+	file := ""
+	for _, d := range o.ignored {
+		reason := table[d.name].ignored
+		if labels[reason] == nil {
 			reasons = append(reasons, reason)
 		}
-		flags[reason] = append(flags[reason], "--"+name)
+		if file == "" {
+			file = d.file
+		}
+		label := d.label()
+		if d.file != "" && d.file == file {
+			label = fmt.Sprintf("%s in line %d", d.name, d.line)
+		}
+		labels[reason] = append(labels[reason], label)
 	}
 	if reasons == nil {
 		return ""
 	}
 	for i, reason := range reasons {
-		reasons[i] = strings.Join(flags[reason], ", ") + " (" + reason + ")"
+		reasons[i] = strings.Join(labels[reason], ", ") + " (" + reason + ")"
 	}
-	return "these options have no effect in Tercet: " + strings.Join(reasons, "; ")
+	what := "options"
+	if file != "" {
+		what = "directives of " + file
+	}
+	return "these " + what + " have no effect in Tercet: " + strings.Join(reasons, "; ")
+}
+
+// obeyProtectedMode removes protected-mode from the notice.
+func (o *Options) obeyProtectedMode() {
+	o.ignored = slices.DeleteFunc(o.ignored, func(d directive) bool { return d.name == "protected-mode" })
 }

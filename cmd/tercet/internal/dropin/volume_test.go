@@ -1,0 +1,55 @@
+package dropin
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestCheck(t *testing.T) {
+	const identity = `{"format": 1, "name": "n1", "incarnation": "a", "cluster": "c"}`
+	// The files are written in this order.
+	for files, want := range map[string]string{
+		"lost+found/a":                  "<nil> []",
+		"dump.rdb":                      "--renew-anon-volumes",
+		"appendonlydir/a":               "tercet valkey copy",
+		"appendonly.aof":                "tercet valkey copy",
+		"custom":                        "tercet valkey copy",
+		"data/node.json":                "TERCET_DATA=",
+		"tercet/node.json tercet/wal/1": "<nil> []",
+		"tercet/node.json dump.rdb":     "outdated data",
+		"appendonlydir/a tercet/node.json appendonlydir/b": "outdated data",
+		"tercet/node.json dump.rdb tercet/wal/1":           "older than Tercet's data",
+	} {
+		dir := t.TempDir()
+		for i, name := range strings.Fields(files) {
+			os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700)
+			os.Chtimes(writeConf(t, dir, name, identity), time.Time{}, time.Unix(int64(1000+i), 0))
+		}
+		v, err := FindVolume(&Options{Dir: dir, DataFiles: []string{"custom"}}, "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := v.Check(); !strings.Contains(fmt.Sprint(err, v.Warnings), want) {
+			t.Errorf("%s: %v, %q", files, err, v.Warnings)
+		}
+	}
+}
+
+func TestTemporaryMounts(t *testing.T) {
+	id := strings.Repeat("0a", 32)
+	for source, want := range map[string]bool{
+		"/var/lib/docker/volumes/" + id + "/_data":                true,
+		"/var/lib/containerd/containers/" + id + "/volumes/" + id: true,
+		"/var/lib/docker/volumes/app_jobs/_data":                  false,
+		"/home/me/data":                                           false,
+	} {
+		mounts := parseMounts("1 0 0:1 / / rw - overlay overlay rw\n2 1 8:1 " + source + " /data rw,relatime master:1 - ext4 /dev/sda1 rw\n")
+		if mounts.holding("/data/tercet").temporary() != want || !mounts.holding("/database").temporary() {
+			t.Errorf("%s: %+v", source, mounts)
+		}
+	}
+}

@@ -1,0 +1,180 @@
+// Package localnode lets the CLI find the node that valkey-server runs in the same container, and authenticate to it.
+//
+// The node keeps its URL and a token, which is new at each start, in a file of its data directory. A sidecar shares the network
+// but cannot read that file. The node locks the file while it runs, so the CLI ignores one that a crash has left.
+package localnode
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const (
+	// Volume is where Valkey's image keeps its data, and User its user and group ID.
+	Volume = "/data"
+	User   = 999
+
+	fileName    = "cli.json"
+	defaultFile = Volume + "/tercet/" + fileName
+	// startWait bounds the wait for a node that has not opened its HTTP port yet.
+	startWait = 3 * time.Second
+)
+
+// Node says how to reach the node. Token is empty if the node has the user's authentication, or none.
+type Node struct {
+	URL   string `json:"url"`
+	Token string `json:"token,omitempty"`
+}
+
+// Serves reports whether all of the URLs are the node's.
+func (n Node) Serves(servers []string) bool {
+	own, err := url.Parse(n.URL)
+	return err == nil && n.URL != "" && !slices.ContainsFunc(servers, func(server string) bool {
+		if !strings.Contains(server, "://") {
+			server = "http://" + server
+		}
+		u, err := url.Parse(server)
+		return err != nil || u.Port() != own.Port() || u.Hostname() != own.Hostname() && u.Hostname() != "localhost"
+	})
+}
+
+// link returns the path of a symbolic link to a file that is not defaultFile. Only /dev/shm is writable in every container. A pod's
+// containers share it, so the name includes the mount namespace.
+func link() string {
+	namespace, _ := os.Readlink("/proc/self/ns/mnt")
+	return "/dev/shm/tercet-" + strings.Trim(namespace, "mnt:[]")
+}
+
+// File is the node's side.
+type File struct {
+	f      *os.File
+	linked bool
+}
+
+// Create locks and empties the file, which tells the CLI that the node is starting.
+func Create(data string) (*File, error) {
+	path, err := filepath.Abs(filepath.Join(data, fileName))
+	if err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if err = syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}); err != nil {
+		err = fmt.Errorf("%s is in use by another node: %w", data, err)
+	} else {
+		err = f.Truncate(0)
+	}
+	if err != nil {
+		f.Close()
+		return nil, err
+	}
+	file := &File{f: f}
+	if path != defaultFile {
+		os.Remove(link())
+		file.linked = os.Symlink(path, link()) == nil // without it the node serves, and the CLI asks for a token
+	}
+	return file, nil
+}
+
+// Publish tells the CLI how to reach the node.
+func (f *File) Publish(n Node) error {
+	text, err := json.Marshal(n)
+	if err == nil {
+		_, err = f.f.WriteAt(text, 0)
+	}
+	if err == nil {
+		err = f.f.Truncate(int64(len(text)))
+	}
+	return err
+}
+
+// Close removes the file.
+func (f *File) Close() {
+	if f.linked {
+		os.Remove(link())
+	}
+	os.Remove(f.f.Name())
+	f.f.Close()
+}
+
+// Find returns the container's node, or the zero Node.
+func Find() Node {
+	n, _ := find()
+	return n
+}
+
+// Await is Find for a command that may have overtaken the container's start. It does not wait if another kind of node listens
+// at one of the other URLs.
+func Await(others []string) Node {
+	if _, err := os.Stat(Volume); err != nil {
+		return Find()
+	}
+	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		n, running := find()
+		if !running && slices.ContainsFunc(others, accepts) {
+			if n, running = find(); !running { // a node locks its file before it listens
+				return n
+			}
+		}
+		if n.URL != "" || time.Since(began) > startWait {
+			return n
+		}
+	}
+}
+
+func accepts(server string) bool {
+	conn, err := net.DialTimeout("tcp", strings.TrimPrefix(server, "http://"), time.Second)
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+func find() (n Node, running bool) {
+	if target, err := os.Readlink(link()); err == nil {
+		if n, running = read(target); running {
+			return n, true
+		}
+	}
+	return read(defaultFile)
+}
+
+func read(path string) (n Node, running bool) {
+	f, err := open(path)
+	if err != nil {
+		return n, false
+	}
+	defer f.Close()
+	lock := syscall.Flock_t{Type: syscall.F_RDLCK}
+	if syscall.FcntlFlock(f.Fd(), syscall.F_GETLK, &lock) != nil || lock.Type == syscall.F_UNLCK {
+		return n, false
+	}
+	if json.NewDecoder(io.LimitReader(f, 4096)).Decode(&n) != nil {
+		return Node{}, true
+	}
+	return n, true
+}
+
+// open also works for a root whose container has dropped CAP_DAC_OVERRIDE.
+func open(path string) (*os.File, error) {
+	const flags = os.O_RDONLY | syscall.O_NONBLOCK
+	f, err := os.OpenFile(path, flags, 0)
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() == 0 && syscall.Seteuid(User) == nil {
+		f, err = os.OpenFile(path, flags, 0)
+		err = errors.Join(err, syscall.Seteuid(0))
+	}
+	return f, err
+}
