@@ -30,19 +30,31 @@ func childrenOf(pid int) (children []int) {
 // childrenCPU returns the CPU time of the processes' children, including those that have exited.
 func childrenCPU(pids map[string]int) (sum time.Duration) {
 	for _, pid := range pids {
-		for _, child := range childrenOf(pid) {
-			usage, _ := bench.ReadProcess(child) // one that has just exited counts below
-			sum += usage.CPU()
+		// Read again if a child has exited meanwhile, because it may have counted twice or not at all.
+		var exited, running time.Duration
+		for again := true; again; again = exitedCPU(pid) != exited {
+			exited, running = exitedCPU(pid), 0
+			for _, child := range childrenOf(pid) {
+				usage, _ := bench.ReadProcess(child)
+				running += usage.CPU()
+			}
 		}
-		// Fields 16 and 17 are the ticks of exited children. Field 3 is the first after the command.
-		stat := procFile(pid, "stat")
-		if fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:]); len(fields) > 17-3 {
-			user, _ := strconv.Atoi(fields[16-3])
-			system, _ := strconv.Atoi(fields[17-3])
-			sum += time.Duration(user+system) * 10 * time.Millisecond
-		}
+		sum += exited + running
 	}
 	return sum
+}
+
+// exitedCPU returns the CPU time of the children that a process has waited for.
+func exitedCPU(pid int) time.Duration {
+	const user, system = 16 - 3, 17 - 3 // the first field after the command is field 3 of proc(5)
+	stat := procFile(pid, "stat")
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	if len(fields) <= system {
+		return 0
+	}
+	userTicks, _ := strconv.Atoi(fields[user])
+	systemTicks, _ := strconv.Atoi(fields[system])
+	return time.Duration(userTicks+systemTicks) * 10 * time.Millisecond
 }
 
 // familyUsage returns the disk writes and memory of a process and its children. Memory that they share counts once.

@@ -19,10 +19,10 @@ import (
 type postgres struct{}
 
 // postgresPool is the number of connections of BullMQ's queue, and of its worker. bench/README.md explains it and postgresSettings.
-const postgresPool = 10
+const postgresPool = 25
 
 var postgresSettings = []string{
-	"listen_addresses=127.0.0.1", "unix_socket_directories=",
+	"listen_addresses=127.0.0.1", "unix_socket_directories=", "shared_buffers=1GB", "max_wal_size=8GB",
 }
 
 // nobody is the user and group as which root runs Postgres.
