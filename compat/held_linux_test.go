@@ -69,26 +69,10 @@ func TestJobPassesTheOtherConnectionsOfASilentHost(t *testing.T) {
 	h.awaitReport("connection", 1)
 }
 
-func TestResetByJedisConfirmsAnAcknowledgedReply(t *testing.T) {
+// Package test/frameworks runs the real libraries, which cannot be made to lose a reply.
+func TestResetDoesNotConfirmAnUnacknowledgedReply(t *testing.T) {
 	h := startHolding(t, servertest.Nodes(t, 1)[0])
-	// Jedis sends these two commands together, and closes with SO_LINGER 0 and no QUIT.
-	connect := func(library string, exchanges int) *client {
-		w := h.worker("CLIENT SETINFO LIB-NAME "+library, "CLIENT SETINFO LIB-VER 5.2.0")
-		for range exchanges { // after some, a host delays its acknowledgements
-			w.do("PING")
-		}
-		return w
-	}
-	for library, left := range map[string]string{"jedis": ":0", "jedis(spring-data-redis_v4.0.0)": ":0", "jedi": ":1"} {
-		for size, exchanges := range map[int]int{1: 20, 2: 0, 600: 20, 100_000: 20} {
-			h.do("RPUSH", "q", strings.Repeat("x", size))
-			w := connect(library, exchanges)
-			w.do("RPOP", "q")
-			w.reset()
-			h.wantSettled("DEL q", left)
-		}
-	}
-	w := connect("jedis", 20)
+	w := h.worker("CLIENT SETINFO LIB-NAME jedis")
 	w.blockOn(h.s, 1, "BRPOP q 0")
 	w.silence()
 	h.want("RPUSH q a", ":1")

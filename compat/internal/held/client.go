@@ -85,7 +85,7 @@ func (h *Holder) NewClient(nc net.Conn, in io.Reader, kill func(reason string)) 
 // SetLibrary takes the name from CLIENT SETINFO. A framework adds its own in parentheses.
 func (c *Client) SetLibrary(name string) {
 	library, _, _ := strings.Cut(name, "(")
-	c.resets.Store(library == "jedis")
+	c.resets.Store(library == "jedis" || library == "valkey-java")
 }
 
 // WantsAck reports whether the client's host should acknowledge the next write without the usual delay.
