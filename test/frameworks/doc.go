@@ -1,4 +1,4 @@
-// Package frameworks runs BullMQ, Bull, Asynq, Celery, RQ and Sidekiq, unmodified, against three real nodes.
+// Package frameworks runs job frameworks and Sentinel clients, unmodified, against three real nodes.
 //
 // Each framework has a driver in its own language, which connects to $VALKEY_URL, or through Sentinel to the comma-separated
 // addresses in $VALKEY_NODES if that is set, with $VALKEY_PASSWORD and $SENTINEL_PASSWORD. It has two roles:
@@ -9,4 +9,6 @@
 //     attempt of the job retried prints "failed retried" and fails.
 //
 // The driver of a plain Sentinel client has only a producer, which reads and then sets the key NAME.
+//
+// The Java drivers also have the role transcript, which uses many of a library's features and prints each result as "= WHAT: VALUE".
 package frameworks

@@ -19,7 +19,7 @@ func TestDocumentedLines(t *testing.T) {
 	}
 	for language, pattern := range map[string]string{
 		"js": "bullmq/*.js", "go": "asynq/*.go", "python": "python/*.py", "ruby": "sidekiq/*.rb", "php": "php/*.php",
-		"perl": "perl/*.pl",
+		"perl": "perl/*.pl", "java": "java/drivers/*.java", "properties": "java/resources/*.properties",
 	} {
 		var source []byte
 		files, _ := filepath.Glob(pattern)

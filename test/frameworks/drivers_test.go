@@ -95,6 +95,20 @@ var frameworks = []framework{
 	}},
 }
 
+// pypiDriver is for the frameworks in python/requirements.txt.
+func pypiDriver(file string) func(testing.TB, int) (producer, worker []string) {
+	return func(tb testing.TB, _ int) (producer, worker []string) {
+		return roles(filepath.Join(harness.PythonBin(tb, "test/frameworks/python"), "python"), "-B", "python/"+file)
+	}
+}
+
+// The jobs of these drivers take no options, so they are not in frameworks.
+var (
+	huey     = framework{name: "Huey", pops: true, commands: pypiDriver("huey_driver.py")}
+	djangoRQ = framework{name: "django-rq", pops: true, processes: harness.Scale(2, crashConcurrency), commands: pypiDriver("django_rq_driver.py")}
+	redisson = framework{name: "Redisson", pops: true, commands: javaDriver("Redisson")}
+)
+
 // output runs a command to its end.
 func output(tb testing.TB, env []string, argv ...string) string {
 	tb.Helper()

@@ -57,9 +57,9 @@ type sentinelClient struct {
 	wrote, ran time.Duration
 }
 
-func startFailover(t *testing.T, ownPort bool) *failover {
+func startFailover(t *testing.T, ownPort bool, rules ...string) *failover {
 	f := &failover{t: t, network: harness.NewNetwork(t), sentinels: map[string]string{}}
-	o := harness.Options{Args: []string{"--valkey-acl", manualUsers(t), "--valkey-master-name", "other,mymaster"}}
+	o := harness.Options{Args: []string{"--valkey-acl", manualUsers(t, rules...), "--valkey-master-name", "other,mymaster"}}
 	if ownPort {
 		o.NodeArgs = func(id string) []string { return []string{"--valkey-sentinel", f.sentinels[id]} }
 	}
@@ -107,7 +107,7 @@ func (f *failover) awaitJobs() (times string) {
 		var waiting []string
 		elapsed := time.Since(start)
 		for _, c := range f.clients {
-			if c.read(); c.works && c.name == "RQ" { // its worker exits on connection errors
+			if c.read(); c.works && (c.name == "RQ" || c.name == "django-rq") { // its worker exits on connection errors
 				c.superviseWorkers()
 			}
 			accepted := len(c.added) > 0 && c.events["accepted "+c.added[len(c.added)-1]] > 0
@@ -218,4 +218,14 @@ func TestSentinelClientsSurviveTheLeader(t *testing.T) {
 			heal()
 		}
 	})
+}
+
+// TestHueyAndDjangoRQSurviveTheLeader has the faults that TestCrashes lacks.
+func TestHueyAndDjangoRQSurviveTheLeader(t *testing.T) {
+	f := startFailover(t, false)
+	f.start([]framework{huey, djangoRQ}, f.Leader(), true, "")
+	for _, fault := range []string{"pause", "partition"} {
+		_, heal := f.survive(fault)
+		heal()
+	}
 }

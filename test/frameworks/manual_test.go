@@ -22,12 +22,13 @@ func inManual(t *testing.T, page, pattern string) [][]string {
 	return matches
 }
 
-// manualUsers returns an ACL file with the users of the manual.
-func manualUsers(t *testing.T) string {
+// manualUsers returns an ACL file with the users of the manual. The last, sentinel, gets the further rules.
+func manualUsers(t *testing.T, rules ...string) string {
 	users, file := "", filepath.Join(t.TempDir(), "users.acl")
 	for _, m := range inManual(t, "sentinel.md", `(?m)^ACL SETUSER( .*\n)`) {
 		users += "user" + m[1]
 	}
+	users = strings.Join(append([]string{strings.TrimSpace(users)}, rules...), " ") + "\n"
 	if err := os.WriteFile(file, []byte(users), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -42,6 +43,9 @@ func sentinelEnv(sentinels ...string) []string {
 // holdPops sets the manual's patterns on a cluster that has its users.
 func holdPops(t *testing.T, c *harness.Cluster) {
 	patterns := inManual(t, "job-frameworks.md", `CONFIG SET at-least-once-pops "(.+)"`)[0][1]
+	for _, m := range inManual(t, "job-frameworks.md", "Add `(\\S+)` to `at-least-once-pops`") {
+		patterns += " " + m[1]
+	}
 	awaitText(t, "OK", func() string {
 		return ask("default:SECRET@"+c.Leader().Valkey, "CONFIG", "SET", "at-least-once-pops", patterns)
 	})
