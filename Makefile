@@ -102,7 +102,7 @@ test-integration: TIMEOUT = 1h
 test-integration: deps build ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
 	$(USE_BUILD) .ci/integration -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
 
-test-containers: build ## the image, Compose and the Helm chart on a private Docker and Kubernetes (5 minutes)
+test-containers: build ## the image, Compose and the Helm chart on a private Docker and Kubernetes
 	.ci/deps containers
 	PATH="$${XDG_CACHE_HOME:-$$HOME/.cache}/tercet/kubernetes/bin:$$PATH" $(USE_BUILD) \
 		$(GOTEST) -count=1 -tags integration -run '^TestContainersOn' ./test/deploy -containers
