@@ -66,7 +66,7 @@ func (r *runner) jobBacklog(ctx context.Context, system string, jobs int64) erro
 	}
 	defer r.stop(system)
 	r.view.line(0, 1, line{Name: "growth", Title: countText(jobs) + " BullMQ jobs in " + system})
-	ctx, cancel := context.WithTimeout(ctx, 2*r.loadLimit+4*phaseLimit)
+	ctx, cancel := context.WithTimeout(ctx, 4*r.loadLimit+4*phaseLimit)
 	defer cancel()
 	script, err := startBullMQ(ctx, c, wayRESP, "backlog.js", "backlog", strconv.Itoa(jobBytes))
 	if err != nil {
