@@ -104,6 +104,9 @@ const notReceived = "responded without receiving the message by ID"
 // releaseIfPostponed releases a message for the rest of its lease if the handler asked for a later delivery. The SDK asks by extending the lease, which
 // would occupy a concurrency slot while no handler is running. The release also records the handler's error.
 func (p *push) releaseIfPostponed(handlerError string) {
+	if a, err := p.peekLease(); err == nil && a.Story == nil {
+		return // acknowledged, as usual
+	}
 	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 && handlerError == "" {
 		return
 	}
@@ -118,9 +121,6 @@ func (p *push) releaseIfPostponed(handlerError string) {
 // has expired, or the query failed.
 func (p *push) currentLease() (r engine.Receipt, left time.Duration, ok bool) {
 	r = p.delivery.Receipt
-	if a, err := p.peekLease(); err == nil && a.Story == nil {
-		return r, 0, false // the usual case after a success, which needs no quorum check
-	}
 	a, err := p.queryLease()
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
 		return r, 0, false
