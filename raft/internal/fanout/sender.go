@@ -101,7 +101,7 @@ func (s *Sender) send(ctx context.Context, id peer.ID, payload []byte) (response
 	})
 	select {
 	case err := <-done:
-		if err != nil {
+		if lost(err) {
 			s.update(id, func(d *doubt) { d.failed++ })
 		}
 		return body, err == nil
@@ -110,7 +110,7 @@ func (s *Sender) send(ctx context.Context, id peer.ID, payload []byte) (response
 		go func() {
 			err := <-done
 			s.update(id, func(d *doubt) {
-				if d.late--; err != nil {
+				if d.late--; lost(err) {
 					d.failed++
 				}
 			})
@@ -131,14 +131,19 @@ func (s *Sender) prepare(ctx context.Context, id peer.ID) *peer.Conn {
 		return nil
 	}
 	if before := s.doubt(id); before.failed > before.reported {
-		_, err := conn.Call(ctx, KindMissed, 0)
-		// CodeFailed is from an older release, or from a node that is starting or stopping and so has no subscribers.
-		if remote, ok := errors.AsType[*peer.RemoteError](err); err != nil && (!ok || remote.Code != peer.CodeFailed) {
+		if _, err := conn.Call(ctx, KindMissed, 0); lost(err) {
 			return nil
 		}
 		s.update(id, func(d *doubt) { d.reported = max(d.reported, before.failed) })
 	}
 	return conn
+}
+
+// lost reports whether a request may have failed to reach subscribers. CodeFailed is from an older release, or from a node that is
+// starting, repairing itself or stopping, and so has none.
+func lost(err error) bool {
+	remote, ok := errors.AsType[*peer.RemoteError](err)
+	return err != nil && (!ok || remote.Code != peer.CodeFailed)
 }
 
 func (s *Sender) doubt(id peer.ID) doubt {

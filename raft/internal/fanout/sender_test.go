@@ -114,3 +114,10 @@ func TestRestartReportsALateMessage(t *testing.T) {
 		t.Errorf("got kind %d", r.Kind)
 	}
 }
+
+// Otherwise every PUBLISH would send a notice and rewrite the file, for as long as the other node's repair takes.
+func TestNodeThatIsNotRunningMissesNothing(t *testing.T) {
+	l := newLink(t)
+	l.send(false, func(r *peer.Request, _ func()) { r.Fail(peer.CodeFailed, "the node is starting or stopping") })
+	l.send(false, confirm)
+}
