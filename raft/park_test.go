@@ -59,8 +59,8 @@ func TestParkedReceiveRidesBehindTheAcknowledgement(t *testing.T) {
 		for _, body := range []string{"first", "second"} {
 			must(t, lead, Proposal{Command: publishCommand(topic, body)})
 		}
-		limited := (&engine.Receive{Topic: topic, Group: "g", Max: 10, Visibility: time.Hour, MaxConcurrency: 1}).AppendTo(nil)
-		first := must(t, lead, Proposal{Command: limited})
+		limited := (&engine.Receive{Topic: topic, Group: "g", Max: 10, Visibility: time.Hour, MaxConcurrency: 1, Existing: true}).AppendTo(nil)
+		first := must(t, lead, Proposal{Command: receiveCommand(topic, "g", 1)})
 		got := propose(t, c.node(via), Proposal{Command: limited, Wait: time.Hour})
 		c.eventually("a parked receive", func() bool { return c.parked() == 1 })
 		ack := must(t, lead, Proposal{Command: ackCommand(topic, "g", first.Deliveries...)})

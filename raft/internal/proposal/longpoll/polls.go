@@ -314,13 +314,14 @@ func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*comm
 }
 
 // TakeForSettle appends to woken the first long poll of each of a group's queues that waits at a limit of messages in flight. It can then
-// lease what an acknowledgement or release frees, in the same entry. Polls that need a liveness check are left to the wake-up.
+// lease what an acknowledgement or release frees, in the same entry. It leaves to the wake-up the polls that need a liveness check,
+// and those that would create the topic if the entry also deletes it.
 func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp, woken []*command.Op) ([]*command.Op, error) {
 	l.mu.Lock()
 	l.heads = l.heads[:0]
 	for _, w := range l.topics[topic] {
-		if w.ref.Group == group && w.bound >= 0 && w.ops[0].Node == "" && len(l.heads) < WakeBatch {
-			l.heads = append(l.heads, w.ops[0])
+		if head := w.ops[0]; w.ref.Group == group && head.Receive.Existing && head.Node == "" && len(l.heads) < WakeBatch {
+			l.heads = append(l.heads, head)
 		}
 	}
 	l.mu.Unlock()
@@ -332,7 +333,7 @@ func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp,
 		if err != nil {
 			return woken, err
 		}
-		if idle || l.Held(topic) || !eng.HasTopic(topic) {
+		if idle || l.Held(topic) {
 			continue
 		}
 		l.mu.Lock()

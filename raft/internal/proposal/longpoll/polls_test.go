@@ -159,7 +159,7 @@ func TestSettleTakesOnePollThatWaitsAtALimit(t *testing.T) {
 	l := NewPolls(func() {})
 	l.Open()
 	add := func(group string, node engine.NodeID) *command.Op {
-		receive := &engine.Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Second, Park: true}
+		receive := &engine.Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Second, Park: true, Existing: group != "creating"}
 		o := &command.Op{Request: command.Request{Bytes: receive.AppendTo(nil)}, WaitUntil: time.Now().Add(time.Hour), Node: node}
 		if err := o.Inspect(); err != nil || l.Add(o) != Waiting {
 			t.Fatalf("adding a receive: %v", err)
@@ -171,12 +171,14 @@ func TestSettleTakesOnePollThatWaitsAtALimit(t *testing.T) {
 	add("full", "")
 	add("idle", "")
 	add("remote", "n2")
+	add("creating", "")
 	for _, c := range []struct {
 		settled, limited string
 		held             bool
 		want             []*command.Op
 	}{
 		{settled: "idle", limited: "full"},
+		{settled: "creating", limited: "creating"},
 		{settled: "remote", limited: "remote"},
 		{settled: "full", limited: "full", held: true},
 		{settled: "full", limited: "full", want: []*command.Op{first}},
