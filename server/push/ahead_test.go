@@ -40,11 +40,15 @@ func TestNextMessageIsLeasedBeforeTheResponse(t *testing.T) {
 func TestOnlyAHealthyEndpointReceivesAhead(t *testing.T) {
 	for name, c := range map[string]struct {
 		batch, ofGroup int
+		deliveries     uint32
+		park           bool
 		before         func(*testing.T, *endpoint)
 		ahead          bool
 	}{
 		"healthy":           {ofGroup: 1, ahead: true},
 		"shared group":      {ofGroup: 2},
+		"could lose one":    {ofGroup: 1, deliveries: 1},
+		"dead letters":      {ofGroup: 1, deliveries: 1, park: true, ahead: true},
 		"batches":           {ofGroup: 1, batch: 10},
 		"after an overload": {ofGroup: 1, before: func(t *testing.T, e *endpoint) { fail(t, e, 1) }},
 		"stalled":           {ofGroup: 1, before: func(_ *testing.T, e *endpoint) { e.enter(false).stall("stalled") }},
@@ -53,7 +57,7 @@ func TestOnlyAHealthyEndpointReceivesAhead(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := Subscription{Topic: "orders", MaxConcurrency: 1, BatchSize: int64(c.batch)}
 			e := testEndpoint(s)
-			e.bound(s.target(), settings.Effective{Group: settings.Group{MaxConcurrency: 1}, GroupConcurrency: c.ofGroup})
+			e.bound(s.target(), settings.Effective{Group: settings.Group{MaxConcurrency: 1, MaxDeliveries: c.deliveries, Park: c.park}, GroupConcurrency: c.ofGroup})
 			if c.before != nil {
 				c.before(t, e)
 			}

@@ -111,9 +111,9 @@ type endpoint struct {
 	mu       sync.Mutex
 	limit    float64
 	maxLimit int
-	// enforced is set if the engine leases at most maxLimit messages at a time, one for each request.
-	enforced bool
-	inflight int
+	// mayReceiveAhead is set if the engine leases at most maxLimit messages at a time, one for each request, and a wasted delivery loses none.
+	mayReceiveAhead bool
+	inflight        int
 	// stalled counts the running requests that are no longer expected to succeed. They do not count against the concurrency limit.
 	stalled int
 	// pooled counts the requests that hold a slot of the shared concurrency pool, offered the slots granted but not yet used.
@@ -165,7 +165,8 @@ func (e *endpoint) bound(s *target, effective settings.Effective) {
 	if s.Topic[len(s.Topic)-1] == '*' {
 		return
 	}
-	if e.enforced = most == effective.GroupConcurrency && s.BatchSize == 0; most == e.maxLimit {
+	e.mayReceiveAhead = most == effective.GroupConcurrency && s.BatchSize == 0 && (effective.MaxDeliveries == 0 || effective.Park)
+	if most == e.maxLimit {
 		return
 	}
 	if !e.slowStartOver {
@@ -198,7 +199,7 @@ func (e *endpoint) freeSlotsLocked() int { return e.slotsLocked() - e.inflight -
 // aheadLocked reports whether the worker may receive without a free slot. That is so while only the engine's limit holds a healthy
 // endpoint back: the receive then gets a message when a handler has settled one, and is about to respond.
 func (e *endpoint) aheadLocked() bool {
-	return e.enforced && int(e.limit) == e.maxLimit && e.failures == 0 && e.stalled == 0 && len(e.waiters) < e.maxLimit
+	return e.mayReceiveAhead && int(e.limit) == e.maxLimit && e.failures == 0 && e.stalled == 0 && len(e.waiters) < e.maxLimit
 }
 
 // permit is a worker's permission to receive messages, granted by the endpoint's circuit breaker and concurrency limit.
