@@ -16,6 +16,14 @@ const user = localnode.User
 // Open checks the volume and creates the data directory. A process that is root first gives the volume to user 999, and becomes
 // that user. It stays root only if that user could not run the node. files are those that the node will read.
 func (v *Volume) Open(files []string) error {
+	err := v.open(files)
+	if err == nil {
+		v.mark()
+	}
+	return err
+}
+
+func (v *Volume) open(files []string) error {
 	if os.Geteuid() != 0 {
 		return v.prepare()
 	}

@@ -78,13 +78,23 @@ func (v *Volume) Check() error {
 	case !hasData(v.Data):
 		return v.checkNew(list)
 	case files == nil:
-	case written.After(lastWrite(v.Data)):
+	case exists(v.marker()) || written.After(lastWrite(filepath.Join(v.Data, "wal"))):
 		return fmt.Errorf("Valkey or Redis has used %s after Tercet, so Tercet would serve outdated data; nothing was changed\n"+ //nolint:staticcheck // a name
 			"hint: for Valkey's keys, %s\nhint: for Tercet's older keys, move %s out of the volume%s", v.Dir, copyHint, list, v.anonymousHint())
 	default:
 		v.warn("%s holds files of Valkey or Redis (%s), which are older than Tercet's data and are not read", v.Dir, list)
 	}
 	return nil
+}
+
+// marker returns the path of a file that says that the node has started without any of Valkey's files. All of those are then newer,
+// whatever times a copy has given them. Only a volume that 0.7.0 has left lacks it.
+func (v *Volume) marker() string { return filepath.Join(v.Data, "no-valkey-files") }
+
+func (v *Volume) mark() {
+	if files, _, err := v.valkeyFiles(); err == nil && files == nil && !exists(v.marker()) {
+		_ = os.WriteFile(v.marker(), nil, 0o600) // without it, as on a full disk, the files' times decide
+	}
 }
 
 const copyHint = "give Tercet a new volume, run the old server on this one beside it, and copy the keys with " +
@@ -94,6 +104,11 @@ func (v *Volume) checkNew(files string) error {
 	for _, data := range []string{v.Dir, filepath.Join(v.Dir, "data")} {
 		if raft.Belongs(data) {
 			return fmt.Errorf("%s holds Tercet's data, and this node would start empty in %s\nhint: set TERCET_DATA=%[1]s", data, v.Data)
+		}
+	}
+	for _, dir := range v.mounts.other() {
+		if hasData(dataIn(dir)) {
+			return fmt.Errorf("%s holds Tercet's data, and this node would start empty in %s\nhint: add --dir %s", dataIn(dir), v.Data, dir)
 		}
 	}
 	if files == "" {

@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
+const identity = `{"format": 1, "name": "n1", "incarnation": "a", "cluster": "c"}`
+
 func TestCheck(t *testing.T) {
-	const identity = `{"format": 1, "name": "n1", "incarnation": "a", "cluster": "c"}`
 	// The files are written in this order.
 	for files, want := range map[string]string{
 		"lost+found/a":                  "<nil> []",
@@ -24,12 +25,7 @@ func TestCheck(t *testing.T) {
 		"appendonlydir/a tercet/node.json appendonlydir/b": "outdated data",
 		"tercet/node.json dump.rdb tercet/wal/1":           "older than Tercet's data",
 	} {
-		dir := t.TempDir()
-		for i, name := range strings.Fields(files) {
-			os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700)
-			os.Chtimes(writeConf(t, dir, name, identity), time.Time{}, time.Unix(int64(1000+i), 0))
-		}
-		v, err := FindVolume(&Options{Dir: dir, DataFiles: []string{"custom"}}, "", nil)
+		v, err := FindVolume(&Options{Dir: volumeWith(t, t.TempDir(), files), DataFiles: []string{"custom"}}, "", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,6 +33,42 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s: %v, %q", files, err, v.Warnings)
 		}
 	}
+}
+
+// volumeWith returns a directory with the files, written in that order.
+func volumeWith(t *testing.T, dir, files string) string {
+	for i, name := range strings.Fields(files) {
+		os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700)
+		os.Chtimes(writeConf(t, dir, name, identity), time.Time{}, time.Unix(int64(1000+i), 0))
+	}
+	return dir
+}
+
+func wantRefused(t *testing.T, v *Volume, text string) {
+	t.Helper()
+	if err := v.Check(); err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want %q", err, text)
+	}
+}
+
+func TestValkeysFilesAreNewerWhateverTheirTimes(t *testing.T) {
+	dir := volumeWith(t, t.TempDir(), "tercet/node.json")
+	v := &Volume{Dir: dir, Data: dataIn(dir)}
+	v.mark()
+	volumeWith(t, dir, "dump.rdb tercet/wal/1")
+	wantRefused(t, v, "outdated data")
+}
+
+func TestValkeysFilesInTheDataDirectory(t *testing.T) {
+	dir := volumeWith(t, t.TempDir(), "node.json wal/1 dump.rdb")
+	wantRefused(t, &Volume{Dir: dir, Data: dir}, "outdated data")
+}
+
+func TestNoEmptyStartBesideDataAtAnotherMountPoint(t *testing.T) {
+	dir, other := t.TempDir(), volumeWith(t, t.TempDir(), "tercet/node.json")
+	defer func(before []string) { otherVolumes = before }(otherVolumes)
+	otherVolumes = []string{other}
+	wantRefused(t, &Volume{Dir: dir, Data: dataIn(dir), mounts: Mounts{{point: other}}}, "--dir "+other)
 }
 
 func TestTemporaryMounts(t *testing.T) {
