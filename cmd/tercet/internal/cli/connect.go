@@ -174,7 +174,7 @@ func (c *Connection) useLocalNode(token string) string {
 	} else {
 		node = localnode.Find()
 	}
-	if token == "" && node.Serves(c.servers) {
+	if token == "" && node.Serves(slices.Concat(c.servers, c.failover)) {
 		return node.Token
 	}
 	return token

@@ -144,12 +144,19 @@ func accepts(server string) bool {
 }
 
 func find() (n Node, running bool) {
-	if target, err := os.Readlink(link()); err == nil {
-		if n, running = read(target); running {
-			return n, true
-		}
+	if n, running = read(defaultFile); running {
+		return n, true
 	}
-	return read(defaultFile)
+	if target, err := os.Readlink(link()); err == nil {
+		return read(target)
+	}
+	return n, false
+}
+
+// shared reports whether a file is beside the link, where a sidecar could have written it to get the user's requests.
+func shared(f *os.File) bool {
+	var file, dir syscall.Stat_t
+	return syscall.Fstat(int(f.Fd()), &file) != nil || syscall.Stat(filepath.Dir(link()), &dir) == nil && file.Dev == dir.Dev
 }
 
 func read(path string) (n Node, running bool) {
@@ -159,7 +166,7 @@ func read(path string) (n Node, running bool) {
 	}
 	defer f.Close()
 	lock := syscall.Flock_t{Type: syscall.F_RDLCK}
-	if syscall.FcntlFlock(f.Fd(), syscall.F_GETLK, &lock) != nil || lock.Type == syscall.F_UNLCK {
+	if syscall.FcntlFlock(f.Fd(), syscall.F_GETLK, &lock) != nil || lock.Type == syscall.F_UNLCK || path != defaultFile && shared(f) {
 		return n, false
 	}
 	if json.NewDecoder(io.LimitReader(f, 4096)).Decode(&n) != nil {

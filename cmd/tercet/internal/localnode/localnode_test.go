@@ -1,6 +1,8 @@
 package localnode
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -17,5 +19,22 @@ func TestServes(t *testing.T) {
 		if got := (Node{URL: "http://127.0.0.1:7300"}).Serves(strings.Fields(servers)); got != want {
 			t.Errorf("%s: %t", servers, got)
 		}
+	}
+}
+
+func TestFileBesideTheLinkIsShared(t *testing.T) {
+	beside, err := os.CreateTemp(filepath.Dir(link()), "tercet-test")
+	if err != nil {
+		t.Skip("this system has no /dev/shm: ", err)
+	}
+	defer os.Remove(beside.Name())
+	defer beside.Close()
+	elsewhere, err := os.Open("localnode.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer elsewhere.Close()
+	if !shared(beside) || shared(elsewhere) {
+		t.Errorf("beside the link: %t; elsewhere: %t", shared(beside), shared(elsewhere))
 	}
 }
