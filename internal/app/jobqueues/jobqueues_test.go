@@ -213,6 +213,12 @@ func TestKeysOnTheUpstreamAreUnknown(t *testing.T) {
 	r.search.OnUpstream = func(_ int, key string) bool { return !strings.HasPrefix(key, "queue") }
 	r.script(sidekiqQueue + bullMQQueue)
 	r.expect(noon, "sidekiq queue:default 1 ? ? ? 119.5")
+	get := r.serve()
+	for name, known := range map[string]bool{"queue:default": true, "queue:empty": true, "bull:mail": false} {
+		if status, body := get("admin", ListPath+"?queue="+name); status != 200 || strings.Contains(body, `"depth"`) != known {
+			t.Errorf("%s: %d %s", name, status, body)
+		}
+	}
 }
 
 func TestTooManyQueues(t *testing.T) {

@@ -1,8 +1,10 @@
 package jobqueues
 
 import (
+	"context"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -54,13 +56,18 @@ func (m *Monitor) Describe(out chan<- *prometheus.Desc) {
 	out <- partialDesc
 }
 
+// scrapeWaitMax keeps a slow census from failing the scrape of all the node's metrics.
+const scrapeWaitMax = 5 * time.Second
+
 // Collect implements prometheus.Collector, with the sums per framework. A node that is not ready exports none, because the jobs in its
 // replica would seem to grow old.
 func (m *Monitor) Collect(out chan<- prometheus.Metric) {
 	if m.search.Node.Ready() != nil {
 		return
 	}
-	c, err := m.current(m.search.ctx, nil)
+	ctx, cancel := context.WithTimeout(m.search.ctx, scrapeWaitMax)
+	defer cancel()
+	c, err := m.current(ctx, nil)
 	if err != nil {
 		return
 	}

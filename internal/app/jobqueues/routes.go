@@ -110,7 +110,10 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 	missing := func(name string) bool {
 		return !slices.ContainsFunc(queues, func(q wire.JobQueue) bool { return q.Name == name })
 	}
-	if !census.partial || len(s.names) > 0 && !slices.ContainsFunc(s.names, missing) {
+	unknown := func(name string) bool {
+		return missing(name) && (census.partial || m.search.OnUpstream != nil && m.search.OnUpstream(0, name))
+	}
+	if (!census.partial || len(s.names) > 0) && !slices.ContainsFunc(s.names, unknown) {
 		out.Depth = depthOf(queues)
 	}
 	if s.hidesNames {
