@@ -10,8 +10,9 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
-// takeForPublishes appends the long polls that an entry's publishes can serve.
-func (c *batcher) takeForPublishes(ops, woken []*command.Op) []*command.Op {
+// takePolls appends the long polls that an entry's publishes can serve, and those that can use the room which its acknowledgements and
+// releases make in their groups.
+func (c *batcher) takePolls(ops, woken []*command.Op) (_ []*command.Op, err error) {
 	for _, o := range ops {
 		if o.Is(trait.Appends) {
 			c.published[borrow(o.Topic)] += o.Messages
@@ -24,18 +25,13 @@ func (c *batcher) takeForPublishes(ops, woken []*command.Op) []*command.Op {
 			woken, budget = c.polls.TakeForPublish(borrow(o.Topic), messages, budget, woken)
 		}
 	}
-	return woken
-}
-
-// takeForSettles appends the long polls that can use the room which an entry's acknowledgements and releases make in their groups.
-func (c *batcher) takeForSettles(ops, woken []*command.Op) (_ []*command.Op, err error) {
 	var last *command.Op
 	for _, o := range ops {
 		if o.Kind != engine.CmdSettle || last != nil && bytes.Equal(o.Group, last.Group) && bytes.Equal(o.Topic, last.Topic) {
 			continue
 		}
 		last = o
-		if woken, err = c.polls.TakeForSettle(c.env.eng, borrow(o.Topic), borrow(o.Group), c.env.stamp(), woken); err != nil {
+		if woken, budget, err = c.polls.TakeForSettle(c.env.eng, borrow(o.Topic), borrow(o.Group), c.env.stamp(), budget, woken); err != nil {
 			break
 		}
 	}

@@ -635,7 +635,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	}
 	if c.polls.Len() > 0 {
 		var err error
-		if woken, err = c.takeForSettles(kept, c.takeForPublishes(kept, woken)); err != nil {
+		if woken, err = c.takePolls(kept, woken); err != nil {
 			c.env.fatal(err)
 		}
 	}

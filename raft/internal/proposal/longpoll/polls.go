@@ -115,7 +115,7 @@ func (l *Polls) setDueLocked(w *waitQueue, due int64) {
 	}
 }
 
-// AttachedBytesMax limits the total size of the long polls that are added to one log entry to receive its publishes.
+// AttachedBytesMax limits the total size of the long polls that are added to one log entry because of its publishes and acknowledgements.
 const AttachedBytesMax = 64 << 10
 
 // WakeBatch is how many of a group's long polls are proposed together when an unknown number of messages becomes deliverable, as when
@@ -314,9 +314,9 @@ func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*comm
 }
 
 // TakeForSettle appends to woken the first long poll of each of a group's queues that waits at a limit of messages in flight. It can then
-// lease what an acknowledgement or release frees, in the same entry. It leaves to the wake-up the polls that need a liveness check,
-// and those that would create the topic if the entry also deletes it.
-func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp, woken []*command.Op) ([]*command.Op, error) {
+// lease what an acknowledgement or release frees, in the same entry. It leaves to the wake-up the polls that exceed budget bytes, those that
+// need a liveness check, and those that would create the topic if the entry also deletes it. It returns the remaining budget.
+func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp, budget int, woken []*command.Op) ([]*command.Op, int, error) {
 	l.mu.Lock()
 	l.heads = l.heads[:0]
 	for _, w := range l.topics[topic] {
@@ -327,15 +327,19 @@ func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp,
 	l.mu.Unlock()
 	defer clear(l.heads)
 	for _, head := range l.heads {
+		if len(head.Bytes) > budget {
+			continue
+		}
 		l.probe = *head.Receive
 		l.probe.Park = false // such a receive cannot wait at a limit
 		idle, err := eng.Park(&l.probe, now, nil)
 		if err != nil {
-			return woken, err
+			return woken, budget, err
 		}
 		if idle || l.Held(topic) {
 			continue
 		}
+		budget -= len(head.Bytes)
 		l.mu.Lock()
 		if w := l.queueLocked(head.Groups[0], head); w != nil {
 			woken = l.takeLocked(w, woken, func(o *command.Op) verdict {
@@ -347,7 +351,7 @@ func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp,
 		}
 		l.mu.Unlock()
 	}
-	return woken, nil
+	return woken, budget, nil
 }
 
 // takeBatchLocked moves up to WakeBatch long polls of a group that has a message to woken.

@@ -175,17 +175,24 @@ func TestSettleTakesOnePollThatWaitsAtALimit(t *testing.T) {
 	for _, c := range []struct {
 		settled, limited string
 		held             bool
+		missing          int // bytes by which the budget is too small
 		want             []*command.Op
 	}{
 		{settled: "idle", limited: "full"},
 		{settled: "creating", limited: "creating"},
 		{settled: "remote", limited: "remote"},
 		{settled: "full", limited: "full", held: true},
+		{settled: "full", limited: "full", missing: 1},
 		{settled: "full", limited: "full", want: []*command.Op{first}},
 	} {
 		l.Held = func(string) bool { return c.held }
-		if got, err := l.TakeForSettle(atLimit{group: c.limited}, "t", c.settled, engine.Stamp{}, nil); err != nil || !slices.Equal(got, c.want) {
-			t.Errorf("%+v: took %d polls, %v", c, len(got), err)
+		budget := AttachedBytesMax
+		if c.missing > 0 {
+			budget = len(first.Bytes) - c.missing
+		}
+		got, left, err := l.TakeForSettle(atLimit{group: c.limited}, "t", c.settled, engine.Stamp{}, budget, nil)
+		if err != nil || !slices.Equal(got, c.want) || left != budget-len(got)*len(first.Bytes) {
+			t.Errorf("%+v: took %d polls and %d bytes, %v", c, len(got), budget-left, err)
 		}
 	}
 }
