@@ -54,6 +54,19 @@ func TestProxyResponseLeavesARunningHandlerItsLease(t *testing.T) {
 	}
 }
 
+func TestOverloadAfterAReleaseCounts(t *testing.T) {
+	r, app := newRig(t), newEndpointServer(t)
+	s := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, MaxDeliveries: n64(1)})
+	r.publish("t", "m")
+	p := app.next()
+	r.lease(p, http.MethodPatch, `{"visibilityTimeoutSeconds":0}`)
+	p.reply(503)
+	r.settled()
+	if state := r.d.runnerOf(s.ID).ep.snapshot(); state.failed != 1 || state.limit >= startLimit {
+		t.Errorf("%d failed, limit %d", state.failed, state.limit)
+	}
+}
+
 func TestCrashOrHangBehindAProxy(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
 	s := r.create(wire.Subscription{Topic: "t", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1)})

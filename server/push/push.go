@@ -3,6 +3,7 @@ package push
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -139,9 +140,9 @@ type leaseHolder uint8
 const (
 	// heldByPush: no handler has touched the lease.
 	heldByPush leaseHolder = iota
-	// heldByHandler: a handler has extended the lease, received the message by ID, or finished it.
+	// heldByHandler: a handler has extended the lease, received the message by ID, or acknowledged it.
 	heldByHandler
-	// holderUnknown: the lease has expired or cannot be read.
+	// holderUnknown: the lease has expired, was released, or cannot be read.
 	holderUnknown
 )
 
@@ -151,7 +152,7 @@ func (p *push) leaseHolder() leaseHolder {
 	}
 	a, err := p.queryLease()
 	switch {
-	case err != nil, a.Story == nil && p.ticket.hasStalled():
+	case err != nil, a.Story == nil && (p.ticket.hasStalled() || !p.acknowledged()):
 		return holderUnknown
 	case a.Story == nil:
 		return heldByHandler
@@ -172,6 +173,16 @@ func (p *push) leaseHolder() leaseHolder {
 		return heldByPush
 	}
 	return heldByHandler
+}
+
+// acknowledged reports whether the group is known to have acknowledged the message.
+func (p *push) acknowledged() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	defer cancel()
+	a, err := p.d.backend.Query(ctx, engine.Query{Kind: engine.QueryStory, Topic: p.topic, ID: p.delivery.ID.Original(), Max: 1})
+	return err == nil && a.Story != nil && slices.ContainsFunc(a.Story.Groups, func(g engine.GroupStory) bool {
+		return g.Group == p.runner.sub.Group && g.State == engine.StateAcknowledged
+	})
 }
 
 // handlerRunning reports whether a handler may be working on the message although its request has failed.
