@@ -53,10 +53,12 @@ func TestRecordedRedirectNamesItsTarget(t *testing.T) {
 	for location, want := range map[string]string{
 		"/login?token=secret": "HTTP 307: redirects are not followed (to /login)",
 		strings.Replace(app.URL, "//", "//me:secret@", 1) + "/sso#secret": "(to " + app.URL + "/sso)",
-		"?secret":     "are not followed",
-		"/%zz?secret": "/%zz",
+		"https://www.example.com/hooks/secret":                            "(to https://www.example.com/...)",
+		"/en/hooks/secret/":                                               "(to /en/...)",
+		"?secret":                                                         "are not followed",
+		"/%zz?secret":                                                     "/%zz",
 	} {
-		req, _ := http.NewRequest(http.MethodPost, app.URL+"/q", nil)
+		req, _ := http.NewRequest(http.MethodPost, app.URL+"/hooks/secret", nil)
 		req.Header.Set("To", location)
 		res, err := app.Client().Do(req)
 		if got := classify(res, err, time.Now()).reason; !strings.HasSuffix(got, want) || strings.Contains(got, "secret") {

@@ -237,7 +237,7 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 	a.reason = fmt.Sprintf("HTTP %d", res.StatusCode)
 	switch text := cmp.Or(a.handlerError, clean(head)); {
 	case res.StatusCode >= 300 && res.StatusCode < 400:
-		a.reason += ": redirects are not followed" + redirectTarget(res.Header.Get("Location"))
+		a.reason += ": redirects are not followed" + redirectTarget(res)
 	case text != "":
 		a.reason += ": " + text
 	}
@@ -251,13 +251,19 @@ func fromProxy(res *http.Response) bool {
 	return gaveUp && res.Header[errorHeader] == nil && res.Header["Retry-After"] == nil
 }
 
-// redirectTarget describes a Location without its user, query and fragment, which may hold credentials.
-func redirectTarget(location string) string {
-	u, err := url.Parse(location)
+// redirectTarget describes a response's Location without what may hold credentials: its user, query and fragment, and the endpoint's own path.
+// Tokens that cannot list subscriptions can read a message's last error.
+func redirectTarget(res *http.Response) string {
+	u, err := url.Parse(res.Header.Get("Location"))
 	if err != nil || u.Host+u.Path == "" {
 		return ""
 	}
-	target := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path, RawPath: u.RawPath}
+	target := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
+	if own := strings.TrimSuffix(res.Request.URL.Path, "/"); own != "" {
+		if before, _, found := strings.Cut(u.Path+"/", own+"/"); found {
+			target.Path = before + "/..."
+		}
+	}
 	return " (to " + clean([]byte(target.String())) + ")"
 }
 
