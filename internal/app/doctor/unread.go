@@ -125,13 +125,15 @@ func (u *Unread) caveat() string {
 
 // diagnoseUnread warns of the topics whose messages will expire unread, the most urgent first. No group would count that loss.
 func diagnoseUnread(f *Facts) (findings []Finding) {
-	if f.UnreadIncomplete {
-		findings = append(findings, Finding{
-			Check: "topics", Status: Warning, Fix: "look for topics without groups in `tercet topic list`",
-			Message: fmt.Sprintf("not all topics were checked for readers: the check ends after %d topics or %s", unreadChecksMax, unreadTimeout),
-		})
-	}
 	topics := slices.DeleteFunc(slices.Clone(f.Unread), func(u Unread) bool { return u.Group != "" })
+	if f.UnreadIncomplete {
+		partial := Finding{Check: "topics", Status: OK, // thousands of streams without groups are no fault
+			Message: fmt.Sprintf("not all topics were checked for readers: the check ends after %d topics or %s", unreadChecksMax, unreadTimeout)}
+		if len(topics) > 0 {
+			partial.Status, partial.Fix = Warning, "look for topics without groups in `tercet topic list`"
+		}
+		findings = append(findings, partial)
+	}
 	slices.SortStableFunc(topics, func(a, b Unread) int { return a.ExpiresAt.Compare(b.ExpiresAt) })
 	for i, u := range topics {
 		if i == unreadFindingsMax {

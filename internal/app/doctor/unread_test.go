@@ -43,3 +43,11 @@ func TestTheMostUrgentUnreadTopicsAreNamed(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestIncompleteCheckWarnsOnlyBesideAnUnreadTopic(t *testing.T) {
+	for want, unread := range map[Status][]Unread{OK: nil, Warning: {{Topic: "t"}}} {
+		if got := diagnoseUnread(&Facts{UnreadIncomplete: true, Unread: unread})[0]; got.Status != want || !strings.HasPrefix(got.Message, "not all topics") {
+			t.Errorf("with %d unread topics: %+v", len(unread), got)
+		}
+	}
+}
