@@ -326,6 +326,12 @@ func TestQueuesBeforeTheSearchHasEnded(t *testing.T) {
 	}
 }
 
+func TestSearchWithoutQueuesRestsLonger(t *testing.T) {
+	if without, with := restAfter(time.Minute, 0), restAfter(time.Minute, 1); without != 100*time.Minute || with != searchRestMax {
+		t.Errorf("rests %s without queues and %s with one", without, with)
+	}
+}
+
 func TestSlowCensusDelaysNoRequestThatHasARecentOne(t *testing.T) {
 	r := newRig(t)
 	r.script(sidekiqQueue)

@@ -56,8 +56,8 @@ func (m *Monitor) Describe(out chan<- *prometheus.Desc) {
 	out <- partialDesc
 }
 
-// scrapeWaitMax keeps a slow census from failing the scrape of all the node's metrics.
-const scrapeWaitMax = 5 * time.Second
+// scrapeWaitMax keeps a slow census from failing the scrape of all the node's metrics. `tercet doctor` waits 3 s for one.
+const scrapeWaitMax = 2 * time.Second
 
 // Collect implements prometheus.Collector, with the sums per framework. A node that is not ready exports none, because the jobs in its
 // replica would seem to grow old.

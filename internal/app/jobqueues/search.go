@@ -25,7 +25,8 @@ const (
 	// A search runs without a pause for searchSprint. After that it pauses for searchPauseFactor times as long as it works.
 	searchSprint      = 500 * time.Millisecond
 	searchPauseFactor = 9
-	// Between two searches lie searchRestFactor times the work of the first, within these bounds.
+	// Between two searches lie searchRestFactor times the work of the first, within these bounds. The upper one applies only once a site is
+	// known, so that a cluster without job queues pays little for being scraped.
 	searchRestFactor             = 100
 	searchRestMin, searchRestMax = time.Second, 10 * time.Minute
 )
@@ -90,7 +91,15 @@ func (s *search) run(endSprint func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.complete, s.sprinted = complete && len(s.sites) < queuesMax, nil
-	s.due = time.Now().Add(min(max(searchRestFactor*work, searchRestMin), searchRestMax))
+	s.due = time.Now().Add(restAfter(work, len(s.sites)))
+}
+
+func restAfter(work time.Duration, sites int) time.Duration {
+	rest := max(searchRestFactor*work, searchRestMin)
+	if sites > 0 {
+		return min(rest, searchRestMax)
+	}
+	return rest
 }
 
 // scan examines all keys, and calls proceed after each step. It reports whether it has reached the end.
