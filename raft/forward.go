@@ -32,6 +32,11 @@ const kindReadIndex = peer.KindUser + 51
 // take is called for each request that another node forwards, in arrival order. It passes commands to the leader's proposal queue in that
 // order, and reports whether it handled the request.
 func (n *Node) take(r *peer.Request) bool {
+	if r.Kind == fanout.KindMissed && n.running() {
+		n.replica.Missed("a message from " + r.Session.Remote().ID.Name() + " did not arrive")
+		r.Reply()
+		return true
+	}
 	if r.Kind == kindQuery {
 		if q, err := engine.DecodeQuery(r.Body); err == nil && q.Wait > 0 {
 			r.Rest() // like a long poll, a waiting query does not count against the limit on forwarded requests
@@ -66,9 +71,6 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 		return n.serveStatus(engine.NodeID(from.ID), body)
 	case kindBroadcast:
 		return n.serveBroadcast(body)
-	case fanout.KindMissed:
-		n.replica.Missed("a message from " + from.ID.Name() + " did not arrive")
-		return nil, nil
 	case kindAsk:
 		return n.serveAsk(body)
 	case kindAdmin:

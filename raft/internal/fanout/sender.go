@@ -23,11 +23,11 @@ import (
 const (
 	// KindMessage carries a payload for the other node's front end.
 	KindMessage = peer.KindUser + 49
-	// KindMissed, the notice, tells a node that a message may not have reached it. It has no body.
+	// KindMissed, the notice, tells a node that a message may not have reached it. It has no body, and must be handled before later requests.
 	KindMissed = peer.KindUser + 52
 )
 
-// patience bounds the wait for a notice's response and for the disk. It is also the interval between attempts.
+// patience bounds the wait for a connection and for the disk. It is also the interval between attempts.
 const patience = 500 * time.Millisecond
 
 // Sender sends messages, and keeps track of the nodes that may have missed one.
@@ -42,11 +42,14 @@ type Sender struct {
 	path   string
 	saving sync.Mutex
 
+	// notifying keeps a message from overtaking the notice that another publisher is sending.
+	notifying sync.Mutex
+
 	mu     sync.Mutex
 	doubts map[peer.ID]doubt
 }
 
-// doubt counts the messages that a node has not confirmed.
+// doubt counts the messages and notices that a node has not confirmed.
 type doubt struct {
 	// late ones are still on their way, though their publisher has stopped waiting. A slow node is therefore not told of a loss.
 	late int
@@ -107,20 +110,13 @@ func (s *Sender) send(ctx context.Context, id peer.ID, payload []byte) (response
 		return body, err == nil
 	case <-ctx.Done():
 		s.update(id, func(d *doubt) { d.late++ })
-		go func() {
-			err := <-done
-			s.update(id, func(d *doubt) {
-				if d.late--; lost(err) {
-					d.failed++
-				}
-			})
-		}()
+		go func() { s.endLate(id, <-done) }()
 		return nil, false
 	}
 }
 
 // prepare returns a connection to a node, after sending any notice that is due, so that its subscribers see no message
-// behind a gap. It returns nil if either fails.
+// behind a gap. It returns nil if there is no connection.
 func (s *Sender) prepare(ctx context.Context, id peer.ID) *peer.Conn {
 	link, err := s.mesh.Link(id, peer.Forward)
 	if err != nil || !s.mesh.Connected(id) {
@@ -130,13 +126,22 @@ func (s *Sender) prepare(ctx context.Context, id peer.ID) *peer.Conn {
 	if err != nil {
 		return nil
 	}
-	if before := s.doubt(id); before.failed > before.reported {
-		if _, err := conn.Call(ctx, KindMissed, 0); lost(err) {
-			return nil
-		}
-		s.update(id, func(d *doubt) { d.reported = max(d.reported, before.failed) })
+	s.notifying.Lock()
+	defer s.notifying.Unlock()
+	if d := s.doubt(id); d.failed > d.reported {
+		s.update(id, func(d *doubt) { d.late, d.reported = d.late+1, d.failed })
+		conn.Go(KindMissed, 0, nil, func(_ []byte, err error) { s.endLate(id, err) })
 	}
 	return conn
+}
+
+// endLate records the outcome of a late request. The doubt is already open, so it does not wait for the file.
+func (s *Sender) endLate(id peer.ID, err error) {
+	s.update(id, func(d *doubt) {
+		if d.late--; lost(err) {
+			d.failed++
+		}
+	})
 }
 
 // lost reports whether a request may have failed to reach subscribers. CodeFailed is from an older release, or from a node that is

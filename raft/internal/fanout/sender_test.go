@@ -103,6 +103,21 @@ func TestLateMessageIsReportedOnlyIfItFails(t *testing.T) {
 	l.send(true, confirm)
 }
 
+func TestSlowNodeGetsOneNoticeAndEveryMessage(t *testing.T) {
+	l := newLink(t)
+	l.send(false, func(r *peer.Request, _ func()) { r.Fail(peer.CodeBusy, "full") })
+	ctx, giveUp := context.WithCancel(t.Context())
+	go l.sender.Send(ctx, []byte("m"))
+	notice, message := <-l.requests, <-l.requests
+	if giveUp(); notice.Kind != KindMissed || message.Kind != KindMessage {
+		t.Fatalf("got kinds %d and %d", notice.Kind, message.Kind)
+	}
+	l.send(false, confirm)
+	notice.Fail(peer.CodeBusy, "full")
+	testenv.Eventually(t, "the failure", func() bool { return l.sender.doubt(receiver).failed == 2 })
+	l.send(true, confirm)
+}
+
 func TestRestartReportsALateMessage(t *testing.T) {
 	l := newLink(t)
 	l.send(false, func(_ *peer.Request, giveUp func()) { giveUp() })
