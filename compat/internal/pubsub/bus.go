@@ -47,8 +47,9 @@ type Bus struct {
 
 	mu   sync.RWMutex
 	subs [Kinds]map[string]subscribers
-	// members are the connections with any subscription.
-	members map[Client]struct{}
+	// members are the connections with any subscription. A change holds both locks, so that Members need not wait for a delivery.
+	members   map[Client]struct{}
+	membersMu sync.Mutex
 	// occupied is set while there are any. It needs no lock, which a long delivery may hold.
 	occupied  atomic.Bool
 	occupancy chan struct{}
@@ -78,6 +79,8 @@ func (b *Bus) Add(c Client, kind int, name string) {
 	} else if set[c] == nil {
 		set[c] = b.horizon()
 	}
+	b.membersMu.Lock()
+	defer b.membersMu.Unlock()
 	b.members[c] = struct{}{}
 }
 
@@ -104,6 +107,8 @@ func (b *Bus) Leave(c Client, names *[Kinds]map[string]struct{}) {
 			b.removeLocked(c, kind, name)
 		}
 	}
+	b.membersMu.Lock()
+	defer b.membersMu.Unlock()
 	delete(b.members, c)
 	b.setOccupied(len(b.members) > 0)
 }
@@ -159,8 +164,8 @@ func (b *Bus) Clients() int {
 
 // Members returns the clients that have subscriptions.
 func (b *Bus) Members() []Client {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
+	b.membersMu.Lock()
+	defer b.membersMu.Unlock()
 	return slices.Collect(maps.Keys(b.members))
 }
 
