@@ -48,7 +48,6 @@ func wantMissed(t *testing.T, want int, nodes ...*harness.Node) {
 }
 
 func startWithNetwork(t *testing.T) (*harness.Network, *harness.Cluster) {
-	testenv.Integration(t)
 	t.Parallel()
 	network := harness.NewNetwork(t)
 	c := network.NewCluster("m", harness.Options{})
@@ -71,6 +70,7 @@ func awaitDisconnection(t *testing.T, from, to *harness.Node) {
 }
 
 func TestCutOffNodeClosesItsSubscribers(t *testing.T) {
+	testenv.Integration(t)
 	network, c := startWithNetwork(t)
 	followers, leader := c.Followers()
 	victim := followers[0]
@@ -111,6 +111,7 @@ func TestCutOffNodeClosesItsSubscribers(t *testing.T) {
 }
 
 func TestNodesThatAreCutOffFromEachOtherKeepClosingTheirSubscribers(t *testing.T) {
+	testenv.Integration(t)
 	network, c := startWithNetwork(t)
 	followers, leader := c.Followers()
 	between := subscribe(t, leader)
@@ -125,6 +126,7 @@ func TestNodesThatAreCutOffFromEachOtherKeepClosingTheirSubscribers(t *testing.T
 }
 
 func TestRestartedPublisherReportsWhatItFailedToSend(t *testing.T) {
+	testenv.Integration(t)
 	network, c := startWithNetwork(t)
 	followers, leader := c.Followers()
 	sender := followers[0]

@@ -15,7 +15,6 @@ import (
 
 // newPythonProject returns a project whose environment has the packages of test/python.
 func newPythonProject(t *testing.T, files map[string]string) project {
-	testenv.Integration(t)
 	beside(t)
 	p := newProject(t, t.TempDir(), files)
 	return p.with(strings.Replace(p.env[0], "PATH=", "PATH="+harness.PythonBin(t, "test/python")+":", 1), "HOME="+t.TempDir())
@@ -49,6 +48,7 @@ func (p project) unittest(modules string) {
 
 // TestPythonPage runs the commands of docs/python.md in an empty project, and edits no file.
 func TestPythonPage(t *testing.T) {
+	testenv.Integration(t)
 	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'\ndependencies = ['vercel-queue[typed]']\n"})
 	page, err := os.ReadFile("../../docs/python.md")
 	if err != nil {
@@ -86,6 +86,7 @@ func TestPythonPage(t *testing.T) {
 }
 
 func TestPythonSenderAndWorker(t *testing.T) {
+	testenv.Integration(t)
 	p := newPythonProject(t, map[string]string{"requirements.txt": ""})
 	p.run("tercet init")
 	p.unittest("test_sender test_worker")
@@ -93,6 +94,7 @@ func TestPythonSenderAndWorker(t *testing.T) {
 
 // TestPythonDjangoWorker also has the files inside the project's package.
 func TestPythonDjangoWorker(t *testing.T) {
+	testenv.Integration(t)
 	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'", "handler": `
 from django.contrib.auth.models import User
 from django.db import connection
@@ -110,6 +112,7 @@ def add_user(name: str):
 }
 
 func TestPythonPush(t *testing.T) {
+	testenv.Integration(t)
 	for framework, c := range map[string]struct{ create, mount, portFlag, server string }{
 		"fastapi": {
 			`printf 'from fastapi import FastAPI\napp = FastAPI()\n' >main.py`,

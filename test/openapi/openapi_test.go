@@ -23,7 +23,6 @@ type object = map[string]any
 
 // startNode returns a new node's URL and its document, which names only that server.
 func startNode(t *testing.T) (url string, document object) {
-	testenv.Integration(t)
 	url = harness.Start(t, harness.Options{Nodes: 1}).Leader().URL()
 	res, err := http.Get(url + "/v1/openapi.json")
 	if err != nil {
@@ -57,6 +56,7 @@ func workIn(t *testing.T, document object) func(argv ...string) string {
 }
 
 func TestSchemathesis(t *testing.T) {
+	testenv.Integration(t)
 	url, document := startNode(t)
 	// Other changes take a URL or an address, which the node would contact, or would lock the test out.
 	mayChange := regexp.MustCompile(`^/api/v3/|^/v1/(topics|schedules|acl)/`)
@@ -83,6 +83,7 @@ func TestSchemathesis(t *testing.T) {
 
 // TestJavaClient generates and compiles a client for the whole document, with OpenAPI Generator's default library.
 func TestJavaClient(t *testing.T) {
+	testenv.Integration(t)
 	url, document := startNode(t)
 	run := workIn(t, document)
 	const plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"
