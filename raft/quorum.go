@@ -99,7 +99,7 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 	case q.voters < intended:
 		return Degraded, replica.MissingZones(q.voters, intended)
 	case inSync < intended:
-		return Degraded, fmt.Sprintf("%d of %d zones are in sync; a node returns to the in-sync set when it has caught up", inSync, intended)
+		return Degraded, fmt.Sprintf("%d of %d zones are in sync; a node returns to the in-sync set when it has kept up for 2 s, or up to 60 s after repeated drop-outs", inSync, intended)
 	}
 	return Healthy, ""
 }

@@ -91,6 +91,33 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 	c.eventually("nothing waiting for the lost zone", func() bool { n.replica.Service.Advance(); return n.sessions.Outstanding() == 0 })
 }
 
+func TestReplayedDropsDoNotDelayAZone(t *testing.T) {
+	c := ruled(t, func(cfg *Config) { cfg.ZoneTimeout = time.Hour })
+	leader := c.node("n1")
+	c.inSync(3)
+	probe(leader).Policy((*insync.Policy).Follow)
+	flapping := c.node("n3").id
+	for i := range 7 {
+		epoch := leader.replica.Engine.InSync().Epoch
+		changes := []engine.Command{&engine.Shrink{Node: flapping, Epoch: epoch}, &engine.Expand{Node: flapping, Epoch: epoch}}
+		leader.replica.Service.Urge(changes[i%2], nil)
+		c.eventually("the change", func() bool { return c.node("n2").replica.Engine.InSync().Epoch > epoch })
+	}
+	must(t, leader, Proposal{Command: publishCommand("a", "records that the changes are committed")})
+	c.stop("n2")
+	c.start("n2")
+	c.eventually("the replay", func() bool { return c.node("n2").replica.Engine.InSync().Epoch == leader.replica.Engine.InSync().Epoch })
+	probe(c.node("n2")).Policy(func(p *insync.Policy) {
+		defer p.Follow()
+		now, self, voters := time.Now(), c.node("n2").id, []insync.Voter{{ID: flapping, Match: 1, Connected: true}}
+		p.Lead(now, nil, nil)
+		p.Step(now, self, 1, voters)
+		if change, _ := p.Step(now.Add(2*time.Second), self, 1, voters); change.Node != flapping {
+			t.Errorf("after 2 s: %+v", change)
+		}
+	})
+}
+
 // Durability all as the node's default.
 func TestDurabilityAll(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) { cfg.Durability = All })

@@ -125,6 +125,9 @@ func (p *Policy) Observe(now time.Time, set engine.InSync) {
 	p.set = engine.InSync{Epoch: set.Epoch, Nodes: slices.Clone(set.Nodes)}
 }
 
+// ForgetDrops forgets the drop-outs so far. Those of a replayed log would all seem to have just happened.
+func (p *Policy) ForgetDrops() { clear(p.drops) }
+
 // Lead starts a term of leadership. since gives, for some voters, the time from which their timeout for dropping out of the in-sync set
 // runs, such as the last contact with the former leader. For the other voters the timeout runs from now.
 func (p *Policy) Lead(now time.Time, voters []engine.NodeID, since map[engine.NodeID]time.Time) {
