@@ -70,7 +70,7 @@ cluster runs.`,
 				if err != nil {
 					return err
 				}
-				a.Note("valid once, for %s, until %s; also run: %s (or replace, if it was a member)",
+				a.Note("valid once, for %s, until %s; unless you have added or replaced the node, also run: %s",
 					created.Node, created.ExpiresAt.Format(time.RFC3339), shell.Command("tercet cluster add %s", created.Node))
 				return a.Printf(created, "%s\n", created.Token)
 			})(cmd, args)
