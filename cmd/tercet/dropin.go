@@ -174,7 +174,7 @@ func (o *dropInOptions) openVolume(data string) (*localnode.File, error) {
 	file, err := localnode.Create(volume.Data)
 	o.Container.Listening = func(addr string) {
 		if err := file.Publish(localnode.Node{URL: o.localURL(addr), Token: security.LocalToken}); err != nil {
-			o.Logger.Warn("the CLI in this container will not find the node's token", "error", err)
+			o.Logger.Warn("the CLI in this container cannot find the node's token yet; retrying", "error", err)
 		}
 	}
 	return file, err

@@ -5,6 +5,7 @@
 package localnode
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,8 +17,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
+
+	"tercet.dev/tercet/internal/syncutil"
 )
 
 const (
@@ -29,6 +33,8 @@ const (
 	defaultFile = Volume + "/tercet/" + fileName
 	// startWait bounds the wait for a node that has not opened its HTTP port yet.
 	startWait = 3 * time.Second
+	// retryInterval is the time between two attempts to write the file.
+	retryInterval = time.Second
 )
 
 // Node says how to reach the node. Token is empty if the node has the user's authentication, or none.
@@ -58,30 +64,25 @@ func link() string {
 
 // File is the node's side.
 type File struct {
-	f      *os.File
-	linked bool
+	path string
+	// f is nil until the disk has room for the file.
+	f        *os.File
+	linked   bool
+	cancel   context.CancelFunc
+	retrying sync.WaitGroup
 }
 
-// Create locks and empties the file, which tells the CLI that the node is starting.
+// Create locks and empties the file, which tells the CLI that the node is starting. On a full disk it leaves that to Publish,
+// because the node may free space as it starts.
 func Create(data string) (*File, error) {
 	path, err := filepath.Abs(filepath.Join(data, fileName))
 	if err != nil {
 		return nil, err
 	}
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
-	if err != nil {
+	file := &File{path: path}
+	if err := file.lock(); err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
 		return nil, err
 	}
-	if err = syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}); err != nil {
-		err = fmt.Errorf("%s is in use by another node: %w", data, err)
-	} else {
-		err = f.Truncate(0)
-	}
-	if err != nil {
-		f.Close()
-		return nil, err
-	}
-	file := &File{f: f}
 	if path != defaultFile {
 		os.Remove(link())
 		file.linked = os.Symlink(path, link()) == nil // without it the node serves, and the CLI asks for a token
@@ -89,9 +90,50 @@ func Create(data string) (*File, error) {
 	return file, nil
 }
 
-// Publish tells the CLI how to reach the node.
+func (f *File) lock() error {
+	if f.f != nil {
+		return nil
+	}
+	opened, err := os.OpenFile(f.path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return err
+	}
+	if err = syscall.FcntlFlock(opened.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}); err != nil {
+		err = fmt.Errorf("%s is in use by another node: %w", filepath.Dir(f.path), err)
+	} else {
+		err = opened.Truncate(0)
+	}
+	if err != nil {
+		opened.Close()
+		return err
+	}
+	f.f = opened
+	return nil
+}
+
+// Publish tells the CLI how to reach the node. If that fails, it returns the error and retries in the background until Close.
 func (f *File) Publish(n Node) error {
+	f.stopRetrying()
+	err := f.write(n)
+	if err != nil {
+		ctx, cancel := context.WithCancel(context.Background())
+		f.cancel = cancel
+		f.retrying.Go(func() {
+			for syncutil.Sleep(ctx, retryInterval) {
+				if f.write(n) == nil {
+					return
+				}
+			}
+		})
+	}
+	return err
+}
+
+func (f *File) write(n Node) error {
 	text, err := json.Marshal(n)
+	if err == nil {
+		err = f.lock()
+	}
 	if err == nil {
 		_, err = f.f.WriteAt(text, 0)
 	}
@@ -103,11 +145,21 @@ func (f *File) Publish(n Node) error {
 
 // Close removes the file.
 func (f *File) Close() {
+	f.stopRetrying()
 	if f.linked {
 		os.Remove(link())
 	}
-	os.Remove(f.f.Name())
-	f.f.Close()
+	if f.f != nil {
+		os.Remove(f.path)
+		f.f.Close()
+	}
+}
+
+func (f *File) stopRetrying() {
+	if f.cancel != nil {
+		f.cancel()
+		f.retrying.Wait()
+	}
 }
 
 // Find returns the container's node, or the zero Node.
