@@ -24,12 +24,17 @@ func (a *app) findTriggers() string {
 	if !exists(triggersFile) {
 		return vercelFile
 	}
-	data, _ := userfile.Read(vercelFile) // a file that cannot be read has no triggers
-	if consumers, _ := vercel.Parse(data, os.DirFS(".")); len(consumers) == 0 {
+	if !hasTriggers(vercelFile) {
 		return triggersFile
 	}
 	a.Note("WARNING: %s is ignored, because %s has triggers; move them to %[1]s and start again", triggersFile, vercelFile)
 	return vercelFile
+}
+
+func hasTriggers(file string) bool {
+	data, _ := userfile.Read(file) // a file that cannot be read has no triggers
+	consumers, _ := vercel.Parse(data, os.DirFS(filepath.Dir(file)))
+	return len(consumers) > 0
 }
 
 func exists(file string) bool {

@@ -66,3 +66,30 @@ func TestWorkerFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestDevNeedsAppInAPushProject(t *testing.T) {
+	const (
+		triggers = `{"functions": {"api/a.js": {"experimentalTriggers": [{"type": "queue/v2beta", "topic": "a"}]}}}`
+		groups   = "groups: [{topic: orders, name: billing}]\n"
+	)
+	for _, test := range []struct {
+		files      map[string]string
+		vercelJSON string
+		refused    bool
+	}{
+		{files: map[string]string{manifestFile: "vercel: [{app: {env: UNSET}}]"}, refused: true},
+		{files: map[string]string{manifestFile: "subscriptions: [{topic: a}]\ngroups: []"}, refused: true},
+		{files: map[string]string{vercelFile: triggers}, refused: true},
+		{files: map[string]string{triggersFile: triggers, manifestFile: "topics: [{name: a}]"}, refused: true},
+		{files: map[string]string{"other.json": triggers}, vercelJSON: "other.json", refused: true},
+		{files: map[string]string{triggersFile: triggers, manifestFile: groups + "vercel: [{app: {env: UNSET}}]"}},
+		{files: map[string]string{vercelFile: "{}"}},
+	} {
+		enterProject(t, test.files)
+		o := devOptions{command: []string{"sh"}, vercelJSON: test.vercelJSON}
+		err := o.checkWorker(func(string) (string, bool) { return "", false })
+		if (err != nil) != test.refused || err != nil && !strings.Contains(err.Error(), "a command needs --app") {
+			t.Errorf("%v: %v", test.files, err)
+		}
+	}
+}

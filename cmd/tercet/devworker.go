@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"strings"
 	"sync"
 
@@ -9,13 +11,23 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 )
 
-// checkWorker reports a mistake in the manifest before any node starts.
+// checkWorker reports a mistake in the manifest, or a forgotten --app, before any node starts.
 func (o *devOptions) checkWorker(getenv func(string) (string, bool)) error {
-	if o.app != "" || len(o.command) == 0 || !exists(manifestFile) {
+	if o.app != "" || len(o.command) == 0 {
 		return nil
 	}
-	_, err := clientcmd.ReadLocalManifest(manifestFile, getenv, func(string, ...any) {})
-	return err
+	pushed := slices.ContainsFunc([]string{o.vercelJSON, triggersFile, vercelFile}, hasTriggers)
+	if exists(manifestFile) {
+		m, err := clientcmd.ReadLocalManifest(manifestFile, getenv, func(string, ...any) {})
+		if err != nil || m.HasGroups {
+			return err
+		}
+		pushed = pushed || m.HasSubscriptions
+	}
+	if pushed {
+		return errors.New("a command needs --app, the URL at which it listens\nhint: if it is a worker, list its group under groups in " + manifestFile)
+	}
+	return nil
 }
 
 // followManifest runs the worker, and keeps the topics, groups and schedules what the manifest says, until ctx ends.

@@ -14,7 +14,12 @@ import (
 )
 
 // A LocalManifest is what `tercet dev` applies of a manifest: its topics, groups and schedules.
-type LocalManifest struct{ want desired }
+type LocalManifest struct {
+	// HasGroups and HasSubscriptions report whether the file declares any.
+	HasGroups, HasSubscriptions bool
+
+	want desired
+}
 
 // ReadLocalManifest reads and checks those parts. It skips the subscriptions, whose URLs, secrets and variables are production's.
 func ReadLocalManifest(file string, getenv func(string) (string, bool), warn warnFunc) (*LocalManifest, error) {
@@ -27,8 +32,13 @@ func ReadLocalManifest(file string, getenv func(string) (string, bool), warn war
 		return nil, err
 	}
 	root = cmp.Or(root, &yaml.Node{Kind: yaml.MappingNode})
+	var local LocalManifest
 	for i := len(root.Content) - 2; i >= 0 && root.Kind == yaml.MappingNode; i -= 2 {
-		if slices.Contains([]string{"subscriptions", "vercel", "source", "strict", "handOver"}, root.Content[i].Value) {
+		switch root.Content[i].Value {
+		case "subscriptions", "vercel":
+			local.HasSubscriptions = local.HasSubscriptions || len(root.Content[i+1].Content) > 0
+			fallthrough
+		case "source", "strict", "handOver":
 			root.Content = slices.Delete(root.Content, i, i+2)
 		}
 	}
@@ -45,7 +55,8 @@ func ReadLocalManifest(file string, getenv func(string) (string, bool), warn war
 	}
 	settings, settingsErr := readSettings(file, &m, &nodes)
 	schedules, schedulesErr := readSchedules(file, m.Source, &m, &nodes, warn)
-	return &LocalManifest{desired{source: m.Source, settings: settings, schedules: schedules}}, errors.Join(settingsErr, schedulesErr)
+	local.HasGroups, local.want = len(m.Groups) > 0, desired{source: m.Source, settings: settings, schedules: schedules}
+	return &local, errors.Join(settingsErr, schedulesErr)
 }
 
 // Apply makes the changes, deletes the schedules that an earlier version of the file had, and notes each change.
