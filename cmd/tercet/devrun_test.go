@@ -1,11 +1,13 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/internal/app/client"
 )
 
 func TestDevChecksItsCommand(t *testing.T) {
@@ -27,5 +29,27 @@ func TestDevSaysHowToRestartItsCommand(t *testing.T) {
 	notes := stderr.String()
 	if out.String() != "4000 d\n" || !strings.Contains(notes, "exit status 3") || !strings.Contains(notes, "WEBHOOK_SECRET='whsec_a='") {
 		t.Errorf("%s%s", out.String(), notes)
+	}
+}
+
+// The push helper accepts only one URL.
+func TestDevGivesAWorkerOneURL(t *testing.T) {
+	enterProject(t, nil)
+	cl, err := client.New(client.Options{Servers: []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out, stderr clitest.Buffer
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		newApp(nil, &out, &stderr, nil).followManifest(ctx, cl, devOptions{command: []string{"sh", "-c", "echo $TERCET_URL $TERCET_SERVER"}})
+	}()
+	clitest.Await(t, "the worker", func() bool { return out.String() != "" })
+	cancel()
+	<-done
+	if got := out.String(); got != "http://127.0.0.1:1 http://127.0.0.1:1,http://127.0.0.1:2\n" {
+		t.Error(got)
 	}
 }

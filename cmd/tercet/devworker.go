@@ -35,9 +35,10 @@ func (a *app) followManifest(ctx context.Context, cl *client.Client, o devOption
 	var running sync.WaitGroup
 	defer running.Wait()
 	// TERCET_SERVER keeps the tercet commands of a handler away from the current context, which may be production.
-	urls := strings.Join(cl.Servers(), ",")
+	// TERCET_URL names one node, because a worker may import the push helper, which rejects a list.
+	variables := []string{"TERCET_URL=" + cl.Servers()[0], "TERCET_SERVER=" + strings.Join(cl.Servers(), ",")}
 	start := sync.OnceFunc(func() {
-		running.Go(func() { a.runApp(ctx, o, []string{"TERCET_URL=" + urls, "TERCET_SERVER=" + urls}) })
+		running.Go(func() { a.runApp(ctx, o, variables) })
 	})
 	if !exists(manifestFile) {
 		a.Note("there is no %s, so groups have no dead letters; `tercet init --worker` writes one", manifestFile)
