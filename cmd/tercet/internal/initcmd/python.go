@@ -24,7 +24,7 @@ func planPython(dir project, m mode) (*scaffold, error) {
 		s.Edits = append(s.Edits, "Add "+pythonSDK+" to the project's dependencies.")
 	}
 	p.addLibrary(s, "__init__", "client", "sender", "handler", "failure", "leases")
-	if m == push {
+	if m == push || m == usual && p.has(path.Join(p.packageDir, "tercet_queue/push.py")) { // from an earlier run
 		return s, p.addRoute(s)
 	}
 	p.addLibrary(s, "poll", "consumer", "worker")

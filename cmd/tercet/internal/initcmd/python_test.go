@@ -45,6 +45,9 @@ func TestPythonProjects(t *testing.T) {
 			if code, out, stderr := run(dir, c.flag); code != 0 || !strings.Contains(strings.ReplaceAll(out, dir, "DIR"), c.output) {
 				t.Errorf("exit %d, want %q in:\n%s%s", code, c.output, out, stderr)
 			}
+			if code, out, stderr := run(dir); code != 0 || strings.Contains(out, "created") {
+				t.Errorf("again: exit %d: %s%s", code, out, stderr)
+			}
 			for file, want := range c.want {
 				if got := content(dir, file); !strings.Contains(got, want) {
 					t.Errorf("%s lacks %q:\n%s", file, want, got)
