@@ -52,6 +52,7 @@ var scenarios = []struct {
 	{"failures", failures},
 	{"unparsable-body", unparsableBody},
 	{"acknowledgements", acknowledgements},
+	{"coalesced", coalesced},
 	{"shutdown-timeout", shutdownTimeout},
 	{"broken-node", brokenNode},
 	{"retried-send", retriedSend},

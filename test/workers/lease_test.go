@@ -1,10 +1,14 @@
 package workers
 
 import (
+	"fmt"
 	"net/http"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/test/harness"
 )
 
 // A handler outlasts its lease, a failed renewal and SIGTERM, and its message is delivered once.
@@ -99,6 +103,31 @@ func acknowledgements(r *rig) {
 	r.expect(id, 1).succeed()
 	r.complete(id, 2)
 	r.stop(worker)
+}
+
+// A message into which another was coalesced runs again before its lease ends.
+func coalesced(r *rig) {
+	r.intercept(func(q *request) {
+		if q.op == opSend {
+			q.Header.Set(wire.HeaderConcurrencyKey, "k")
+		}
+		q.forward()
+	})
+	send := r.startSender()
+	r.startWorker(settings{concurrency: 2})
+	r.must(send(0))
+	first := r.next()
+	r.must(send(1))
+	harness.Until(r, patience, "the coalescing", func() error {
+		g, err := r.admin.Group(r.Context(), r.topic, group)
+		if err == nil && g.Ready > 0 {
+			err = fmt.Errorf("%+v", g)
+		}
+		return err
+	})
+	first.succeed()
+	r.expect(first.id, 2).succeed()
+	r.awaitEmpty()
 }
 
 // After the shutdown timeout the worker exits, and another can take the message at once.

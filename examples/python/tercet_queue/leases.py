@@ -32,7 +32,9 @@ class Leases:
     def acknowledge(self, batch: list[Delivery]) -> None:
         try:
             for delivery, code in self._post("/acknowledge", batch).items():
-                if code != "message_not_found":  # as when an earlier attempt succeeded
+                if code == "concurrency_coalesced_pending":  # it has to run again
+                    self.release(delivery, 0, "more messages with its key have arrived")
+                elif code != "message_not_found":  # an earlier attempt succeeded
                     log.warning("message %s may run again: %s", delivery.id, code)
         except TercetError as error:
             log.warning("cannot acknowledge %d messages: %s", len(batch), error)
