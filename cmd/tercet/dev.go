@@ -62,7 +62,8 @@ A node that dies is restarted after 2 seconds, and Ctrl-C stops them all. The da
 run. If the cluster has tokens, set TERCET_TOKEN.
 
 A COMMAND after -- runs a worker, with TERCET_URL set. The topics, groups and schedules of tercet.yaml
-are applied before it starts and whenever that file changes, but never its subscriptions.
+are applied before it starts and whenever that file changes, but never its subscriptions. After Ctrl-C,
+the worker has 40 seconds to finish, or until a second Ctrl-C.
 
 With --app, messages are pushed to a local application instead: each function with a queue trigger in
 tercet.triggers.json or vercel.json gets the messages of its topic. Failed pushes are printed, and messages
@@ -244,9 +245,12 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 		case <-slow.C:
 			a.Note("still waiting for all zones to come in sync; the logs are in %s", o.data)
 		case <-a.Signals:
-			a.Note("stopping; press Ctrl-C again to kill the nodes")
+			if len(o.command) > 0 {
+				a.Note("stopping %s; press Ctrl-C again to kill it", shell.Word(o.command[0]))
+			}
 			cancel()
 			following.Wait()
+			a.Note("stopping; press Ctrl-C again to kill the nodes")
 			return a.stopDev(clusters)
 		}
 	}

@@ -62,7 +62,7 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			defer context.AfterFunc(aborted, cancel)()
-			err := runHandler(ctx, a.execProcess(ctx, o, topic, d))
+			err := runHandler(ctx, a.execProcess(ctx, o, topic, d), aborted.Done())
 			if aborted.Err() != nil {
 				return 0, err
 			}
@@ -72,15 +72,23 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 	return w.Run(ctx)
 }
 
+// abortPatience is how long a command has between SIGTERM and SIGKILL after a second signal. `tercet dev` kills the worker soon after.
+const abortPatience = time.Second
+
 // runHandler runs a command whose context is ctx, and returns its failure with its stderr. The command has its own process group,
 // so Ctrl-C lets it finish, and a cancellation reaches the shell's children.
-func runHandler(ctx context.Context, cmd *exec.Cmd) error {
+func runHandler(ctx context.Context, cmd *exec.Cmd, aborted <-chan struct{}) error {
 	var stderr outputEnds
 	cmd.Stderr = io.MultiWriter(&stderr, cmd.Stderr)
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	p, err := launch.Start(cmd, "")
 	if err != nil {
 		return err
+	}
+	select {
+	case <-p.Done():
+	case <-aborted:
+		defer time.AfterFunc(abortPatience, func() { _ = syscall.Kill(-p.PID, syscall.SIGKILL) }).Stop()
 	}
 	state, err := p.Wait()
 	if ctx.Err() != nil {
