@@ -182,3 +182,22 @@ func TestInvalidProjectGetsNoFile(t *testing.T) {
 		}
 	}
 }
+
+func TestMonorepoRootNeedsWorkerFlag(t *testing.T) {
+	for _, given := range []files{
+		{"package.json": `{"workspaces": ["apps/*"]}`},
+		{"package.json": `{"workspaces": {"packages": ["apps/*"]}}`},
+		{"package.json": "{}", "pnpm-workspace.yaml": "packages: [apps/*]"},
+	} {
+		dir := writeFiles(t, t.TempDir(), given)
+		code, _, stderr := run(dir)
+		if entries, _ := os.ReadDir(dir); code != cli.ExitUsage || !strings.Contains(stderr, "in a monorepo name") || len(entries) != len(given) {
+			t.Errorf("%v: exit %d, %d files: %s", given, code, len(entries), stderr)
+		}
+		for _, args := range [][]string{{dir, "--worker"}, {dir}} {
+			if code, out, stderr := run(args...); code != 0 || !strings.Contains(out, "node worker.js") {
+				t.Errorf("%v, %v: exit %d: %s%s", given, args, code, out, stderr)
+			}
+		}
+	}
+}

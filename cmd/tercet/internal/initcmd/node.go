@@ -30,6 +30,7 @@ const helperModule = "lib/tercet"
 type nodeProject struct {
 	Name, Type, Main                       string
 	Scripts, Dependencies, DevDependencies map[string]any
+	Workspaces                             any
 
 	project
 	framework  string
@@ -72,6 +73,10 @@ func readNodeProject(dir project) (*nodeProject, error) {
 }
 
 func (p *nodeProject) plan(m mode) (*scaffold, error) {
+	monorepo := p.Workspaces != nil || p.has("pnpm-workspace.yaml")
+	if m == usual && monorepo && p.framework == "" && !p.has(p.root+helperModule) {
+		return nil, errors.New("this is the root of a workspace; in a monorepo name the application's directory, or add --worker")
+	}
 	if cmp.Or(m, p.usualMode()) == worker {
 		return p.planWorker(), nil
 	}
