@@ -75,8 +75,10 @@ export function handleNodeCallback<T = unknown>(handler: MessageHandler<T>, opti
       else if ("readableDidRead" in req && !req.readableDidRead) response = await handle(headers, await readBody(req));
       else {
         // A parsed body passes only if JSON.stringify restores the signed bytes, as it does for the messages of send.
-        response = await handle(headers, Buffer.from(JSON.stringify(req.body) ?? ""));
-        if (response.status === 401) {
+        const body = Buffer.from(JSON.stringify(req.body) ?? "");
+        const altered = body.length !== Number(headers.get("content-length"));
+        response = await handle(headers, body);
+        if (response.status === 401 && altered && signatureProblem(headers, body).includes("not signed")) {
           response = failure(500, "the signature needs the raw body: mount this route before express.json(), or set bodyParser: false");
         }
       }

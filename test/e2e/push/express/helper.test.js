@@ -100,6 +100,10 @@ test("a wrong variable is named, and no handler runs", async () => {
 test("a body parser before the route is named", async () => {
   assert.match(await push(never, { parsers: [express.json()] }), /before express.json/);
   assert.equal(await push(() => {}, { parsers: [express.raw({ type: "*/*" })] }), "acknowledged");
+  const restored = { parsers: [express.json()], body: '{"id":1}' };
+  assert.match(await push(never, { ...restored, secret: "whsec_" + "A".repeat(32) }), /401: .*not signed/);
+  process.env.WEBHOOK_SECRET = "";
+  assert.match(await push(never, { parsers: [express.json()] }), /401: .*no valid TERCET_WEBHOOK_SECRET/);
 });
 
 test("a preview uses only its own topics", async () => {
