@@ -40,7 +40,7 @@ export async function post(request, parse, signal) {
   } catch (cause) {
     const error = cause instanceof TercetError ? cause : networkError(cause);
     error.message = `${url.host}: ${error.message}`;
-    if (error.retryable && !signal?.aborted && failovers === before) failovers++;
+    if (!GROUP_LIMITS.includes(error.code) && !signal?.aborted && failovers === before) failovers++;
     throw error;
   }
 }

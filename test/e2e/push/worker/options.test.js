@@ -84,11 +84,17 @@ test("a wrong setting is named", async () => {
   await assert.rejects(take("t", 1), /TERCET_URL/);
 });
 
-test("a refusal after a lost response has an unknown outcome", async (t) => {
+test("a refusal has an unknown outcome after a lost response, and causes a failover", async (t) => {
   let requests = 0;
   const refusal = JSON.stringify({ error: "no", code: "forbidden", outcome: "none" });
   await mockNode(t, (response) => (requests++ ? response.writeHead(403).end(refusal) : response.destroy()));
   await assert.rejects(send("t", 1), { code: "forbidden", outcome: "unknown" });
+
+  const first = process.env.TERCET_URL;
+  await mockNode(t, (response) => response.writeHead(400).end(JSON.stringify({ error: "no", code: "misdirected_host", outcome: "none" })));
+  process.env.TERCET_URL += `,${first}`;
+  const code = () => send("t", 1).catch((error) => error.code);
+  assert.deepEqual([await code(), await code()].sort(), ["forbidden", "misdirected_host"]);
 });
 
 test("a damaged batch gives messages or a retryable error", async (t) => {
