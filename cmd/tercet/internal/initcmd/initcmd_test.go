@@ -134,6 +134,10 @@ func TestProjects(t *testing.T) {
 			files{"package.json": express, "worker.js": "x", manifestFile: "vercel: []"},
 			files{"tercet-worker.js": `"./lib/tercet/consume.js"`}, "Add to tercet.yaml:\n\ntopics:",
 		},
+		"own topics --worker": {
+			files{"package.json": express, manifestFile: "topics:\n  - name: mail"}, nil,
+			"604800\n\nAdd to tercet.yaml:\n\ngroups:",
+		},
 		"own helper and manifest": {files{"package.json": next, "lib/tercet.js": "x", "tercet.yaml": "x"}, nil, "kept tercet.yaml"},
 		"own server": {
 			files{"package.json": express, "tsconfig.json": `{"allowImportingTsExtensions": true}`, "src/index.ts": "x"},

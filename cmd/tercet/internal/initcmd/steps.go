@@ -19,9 +19,17 @@ func (s *scaffold) addWorker(command ...string) {
 // addManifest adds a manifest with these entries. If the project has one without their list, the user has to add them.
 func (s *scaffold) addManifest(entries, list string) {
 	s.add(manifestFile, render("manifest-head", "$SOURCE", strconv.Quote(s.source), "$PREVIEW", s.samplePreview())+entries)
-	if old, err := s.project.read(manifestFile); err == nil && !strings.Contains("\n"+string(old), "\n"+list+":") {
-		s.Edits = append(s.Edits, fmt.Sprintf("Add to %s:\n\n%s", manifestFile, strings.TrimSpace(entries)))
+	old, err := s.project.read(manifestFile)
+	has := func(key string) bool { return strings.Contains("\n"+string(old), "\n"+key+":") }
+	if err != nil || has(list) {
+		return
 	}
+	if rest, ok := strings.CutPrefix(entries, "topics:\n"); ok && has("topics") {
+		topic, others, _ := strings.Cut(rest, "\n"+list+":")
+		s.Edits = append(s.Edits, fmt.Sprintf("Add to the topics of %s, unless they include %s:\n\n%s", manifestFile, sampleTopic, topic))
+		entries = list + ":" + others
+	}
+	s.Edits = append(s.Edits, fmt.Sprintf("Add to %s:\n\n%s", manifestFile, strings.TrimSpace(entries)))
 }
 
 // samplePreview returns a preview's name that differs between the repositories of a cluster.
