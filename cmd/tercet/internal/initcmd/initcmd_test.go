@@ -138,6 +138,9 @@ func TestProjects(t *testing.T) {
 			files{"package.json": express, manifestFile: "topics:\n  - name: mail"}, nil,
 			"604800\n\nAdd to tercet.yaml:\n\ngroups:",
 		},
+		"Python tools":            {files{"package.json": "{}", "pyproject.toml": "[tool.ruff]"}, files{"queue_worker.py": ""}, "node worker.js"},
+		"Python assets":           {files{"package.json": "{}", "pyproject.toml": "[project]"}, files{"worker.js": ""}, "python -m"},
+		"Django assets":           {files{"package.json": "{}", "pyproject.toml": "[tool.ruff]", "manage.py": "x"}, files{"worker.js": ""}, "python -m"},
 		"own helper and manifest": {files{"package.json": next, "lib/tercet.js": "x", "tercet.yaml": "x"}, nil, "kept tercet.yaml"},
 		"own server": {
 			files{"package.json": express, "tsconfig.json": `{"allowImportingTsExtensions": true}`, "src/index.ts": "x"},

@@ -38,7 +38,7 @@ func (p project) plan(m mode) (*scaffold, error) {
 			return nil, err
 		}
 		// Many Python projects have a package.json for their assets.
-		if node.framework != "" || !python {
+		if node.framework != "" || !python || p.onlyConfiguresPythonTools() {
 			return node.plan(m)
 		}
 	}
@@ -52,6 +52,12 @@ func (p project) plan(m mode) (*scaffold, error) {
 	s.addWorker("tercet", "receive", sampleTopic, "--group", sampleGroup, "--worker", "--exec", "cat")
 	s.Edits = append(s.Edits, "Replace cat below with your command. It gets each message on standard input, and acknowledges it by exiting with 0.")
 	return s, nil
+}
+
+// onlyConfiguresPythonTools reports whether pyproject.toml declares no project, and no other file does.
+func (p project) onlyConfiguresPythonTools() bool {
+	return !p.has("requirements.txt", "requirements", "setup.py", "Pipfile", "manage.py") &&
+		firstGroup(`(?m)^\s*\[ *(project|build-system|tool\.poetry)\b`, p.text("pyproject.toml")) == ""
 }
 
 func (p project) read(name string) ([]byte, error) { return userfile.Read(filepath.Join(p.dir, name)) }
