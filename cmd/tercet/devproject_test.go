@@ -93,3 +93,17 @@ func TestDevNeedsAppInAPushProject(t *testing.T) {
 		}
 	}
 }
+
+func TestWorkerNamesAnInvalidURL(t *testing.T) {
+	for _, url := range []string{"", "ftp://127.0.0.1:1"} {
+		var out clitest.Buffer
+		a := newApp(nil, &out, &out, nil)
+		a.Getenv = func(name string) (string, bool) {
+			value, set := map[string]string{"TERCET_URL": url}[name]
+			return value, set
+		}
+		if code := a.run(strings.Fields("receive orders --group g --worker --exec cat")); code != cli.ExitUsage || !strings.Contains(out.String(), "TERCET_URL: ") {
+			t.Errorf("%q: exit %d, %s", url, code, out.String())
+		}
+	}
+}

@@ -39,7 +39,9 @@ type Connection struct {
 	failover      []string
 	// contextToken says that the context has a token file, which takes precedence over TERCET_TOKEN.
 	contextToken bool
-	flags        *pflag.FlagSet
+	// serversVariable is the environment variable that replaced --server, if one did.
+	serversVariable string
+	flags           *pflag.FlagSet
 }
 
 // Register adds the flags to cmd.
@@ -103,7 +105,7 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 	if err := c.applyContext(a); err != nil {
 		return nil, err
 	}
-	return c.newClient(a, "--server")
+	return c.newClient(a, cmp.Or(c.serversVariable, "--server"))
 }
 
 // Credentials are the files with which a client authenticates to a cluster and verifies it.

@@ -8,6 +8,7 @@ func (c *Connection) PreferWorkerURL(getenv func(string) (string, bool)) {
 	value, set := getenv("TERCET_URL")
 	if set && c.context == "" && !c.onCommandLine("server") {
 		c.servers = strings.Fields(strings.ReplaceAll(value, ",", " "))
+		c.serversVariable = "TERCET_URL"
 		c.flags.Lookup("server").Changed = true
 	}
 }
