@@ -36,10 +36,15 @@ func (p *parser) apply(d directive) {
 	p.invalid.Wrap(d.label(), err)
 }
 
+func isDirective(name string) bool {
+	_, known := table[name]
+	return known || slices.Contains(obeyed, name)
+}
+
 func unknown(name string) error {
 	if end := strings.IndexFunc(name, notInName); end == 0 {
 		return errors.New("want a directive, such as: port 6379; a comment starts with #")
-	} else if end > 0 {
+	} else if end > 0 && isDirective(name[:end]) {
 		return fmt.Errorf("write a space before the value, not %+q", []rune(name[end:])[0])
 	}
 	if similar := userfile.Similar(name, append(slices.Sorted(maps.Keys(table)), obeyed...)); similar != "" {

@@ -45,6 +45,7 @@ type directive struct {
 }
 
 // label names the directive in a message. It stops at a character that no name has, since a password may follow.
+// It omits an unknown name in a file, which may be a password on its own line.
 func (d directive) label() string {
 	name := d.name
 	if end := strings.IndexFunc(name, notInName); end >= 0 {
@@ -53,7 +54,10 @@ func (d directive) label() string {
 	if d.file == "" {
 		return "--" + name
 	}
-	return strings.TrimSuffix(fmt.Sprintf("%s:%d: %s", d.file, d.line, name), ": ")
+	if !isDirective(name) {
+		return fmt.Sprintf("%s:%d", d.file, d.line)
+	}
+	return fmt.Sprintf("%s:%d: %s", d.file, d.line, name)
 }
 
 func notInName(r rune) bool {
