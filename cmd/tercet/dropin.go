@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
@@ -162,8 +163,7 @@ func (o *dropInOptions) openVolume(data string) (*localnode.File, error) {
 			"hint: use that image; or run this one as user 65532, with TERCET_DATA=%[1]s", standaloneData, volume.Data)
 	}
 	volume.WarnOfLoss()
-	security, peers := &o.Security, &o.PeerTLS
-	err = volume.Open([]string{security.File, security.Files.Cert, security.Files.Key, security.Files.ClientCA, o.Valkey.ACL, peers.Cert, peers.Key, peers.CA})
+	err = volume.Open(o.files())
 	if err == nil {
 		err = o.flags.Set("data", volume.Data)
 	}
@@ -173,11 +173,22 @@ func (o *dropInOptions) openVolume(data string) (*localnode.File, error) {
 	o.warnings = append(o.warnings, volume.Warnings...)
 	file, err := localnode.Create(volume.Data)
 	o.Container.Listening = func(addr string) {
-		if err := file.Publish(localnode.Node{URL: o.localURL(addr), Token: security.LocalToken}); err != nil {
+		if err := file.Publish(localnode.Node{URL: o.localURL(addr), Token: o.Security.LocalToken}); err != nil {
 			o.Logger.Warn("the CLI in this container cannot find the node's token yet; retrying", "error", err)
 		}
 	}
 	return file, err
+}
+
+// files returns those that the node reads after it has changed its user.
+func (o *dropInOptions) files() []string {
+	security, peers := &o.Security, &o.PeerTLS
+	files := []string{security.File, security.Files.Cert, security.Files.Key, security.Files.ClientCA, o.Valkey.ACL, peers.Cert, peers.Key, peers.CA}
+	for _, entry := range slices.Concat(o.Failover.TokenFiles, o.Failover.CAFiles) {
+		_, file, _ := strings.Cut(entry, "=")
+		files = append(files, file)
+	}
+	return append(files, o.Failover.CertFile, o.Failover.KeyFile)
 }
 
 // localURL returns the URL at which the CLI in this container reaches an HTTP address.
