@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"strings"
 	"sync"
 
@@ -9,13 +11,23 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 )
 
-// checkWorker reports a mistake in the manifest before any node starts.
+// checkWorker reports a mistake in the manifest, or a forgotten --app, before any node starts.
 func (o *devOptions) checkWorker(getenv func(string) (string, bool)) error {
-	if o.app != "" || len(o.command) == 0 || !exists(manifestFile) {
+	if o.app != "" || len(o.command) == 0 {
 		return nil
 	}
-	_, err := clientcmd.ReadLocalManifest(manifestFile, getenv, func(string, ...any) {})
-	return err
+	pushed := slices.ContainsFunc([]string{o.vercelJSON, triggersFile, vercelFile}, hasTriggers)
+	if exists(manifestFile) {
+		m, err := clientcmd.ReadLocalManifest(manifestFile, getenv, func(string, ...any) {})
+		if err != nil || m.HasGroups {
+			return err
+		}
+		pushed = pushed || m.HasSubscriptions
+	}
+	if pushed {
+		return errors.New("a command needs --app, the URL at which it listens\nhint: if it is a worker, list its group under groups in " + manifestFile)
+	}
+	return nil
 }
 
 // followManifest runs the worker, and keeps the topics, groups and schedules what the manifest says, until ctx ends.
@@ -23,9 +35,10 @@ func (a *app) followManifest(ctx context.Context, cl *client.Client, o devOption
 	var running sync.WaitGroup
 	defer running.Wait()
 	// TERCET_SERVER keeps the tercet commands of a handler away from the current context, which may be production.
-	urls := strings.Join(cl.Servers(), ",")
+	// TERCET_URL names one node, because a worker may import the push helper, which rejects a list.
+	variables := []string{"TERCET_URL=" + cl.Servers()[0], "TERCET_SERVER=" + strings.Join(cl.Servers(), ",")}
 	start := sync.OnceFunc(func() {
-		running.Go(func() { a.runApp(ctx, o, []string{"TERCET_URL=" + urls, "TERCET_SERVER=" + urls}) })
+		running.Go(func() { a.runApp(ctx, o, variables) })
 	})
 	if !exists(manifestFile) {
 		a.Note("there is no %s, so groups have no dead letters; `tercet init --worker` writes one", manifestFile)

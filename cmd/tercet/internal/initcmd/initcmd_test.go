@@ -134,6 +134,13 @@ func TestProjects(t *testing.T) {
 			files{"package.json": express, "worker.js": "x", manifestFile: "vercel: []"},
 			files{"tercet-worker.js": `"./lib/tercet/consume.js"`}, "Add to tercet.yaml:\n\ntopics:",
 		},
+		"own topics --worker": {
+			files{"package.json": express, manifestFile: "topics:\n  - name: mail"}, nil,
+			"604800\n\nAdd to tercet.yaml:\n\ngroups:",
+		},
+		"Python tools":            {files{"package.json": "{}", "pyproject.toml": "[tool.ruff]"}, files{"queue_worker.py": ""}, "node worker.js"},
+		"Python assets":           {files{"package.json": "{}", "pyproject.toml": "[project]"}, files{"worker.js": ""}, "python -m"},
+		"Django assets":           {files{"package.json": "{}", "pyproject.toml": "[tool.ruff]", "manage.py": "x"}, files{"worker.js": ""}, "python -m"},
 		"own helper and manifest": {files{"package.json": next, "lib/tercet.js": "x", "tercet.yaml": "x"}, nil, "kept tercet.yaml"},
 		"own server": {
 			files{"package.json": express, "tsconfig.json": `{"allowImportingTsExtensions": true}`, "src/index.ts": "x"},
@@ -179,6 +186,25 @@ func TestInvalidProjectGetsNoFile(t *testing.T) {
 		code, _, stderr := run(dir, "--push")
 		if entries, _ := os.ReadDir(dir); code != cli.ExitUsage || !strings.Contains(stderr, want) || len(entries) != len(given) {
 			t.Errorf("exit %d, %d files: %swant %s", code, len(entries), stderr, want)
+		}
+	}
+}
+
+func TestMonorepoRootNeedsWorkerFlag(t *testing.T) {
+	for _, given := range []files{
+		{"package.json": `{"workspaces": ["apps/*"]}`},
+		{"package.json": `{"workspaces": {"packages": ["apps/*"]}}`},
+		{"package.json": "{}", "pnpm-workspace.yaml": "packages: [apps/*]"},
+	} {
+		dir := writeFiles(t, t.TempDir(), given)
+		code, _, stderr := run(dir)
+		if entries, _ := os.ReadDir(dir); code != cli.ExitUsage || !strings.Contains(stderr, "in a monorepo name") || len(entries) != len(given) {
+			t.Errorf("%v: exit %d, %d files: %s", given, code, len(entries), stderr)
+		}
+		for _, args := range [][]string{{dir, "--worker"}, {dir}} {
+			if code, out, stderr := run(args...); code != 0 || !strings.Contains(out, "node worker.js") {
+				t.Errorf("%v, %v: exit %d: %s%s", given, args, code, out, stderr)
+			}
 		}
 	}
 }
