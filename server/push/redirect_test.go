@@ -53,8 +53,12 @@ func TestRecordedRedirectNamesItsTarget(t *testing.T) {
 	for location, want := range map[string]string{
 		"/login?token=secret": "HTTP 307: redirects are not followed (to /login)",
 		strings.Replace(app.URL, "//", "//me:secret@", 1) + "/sso#secret": "(to " + app.URL + "/sso)",
-		"https://www.example.com/hooks/secret":                            "(to https://www.example.com/...)",
-		"/en/hooks/secret/":                                               "(to /en/...)",
+		"https://www.example.com/hooks/secret":                            "(to https://www.example.com/.../...)",
+		"/en/hooks/secret/":                                               "(to /en/.../.../)",
+		"/v2/secret":                                                      "(to /v2/...)",
+		"secret.php":                                                      "(to ...)",
+		"/hooks/SECRET/login":                                             "(to /.../.../login)",
+		"/":                                                               "(to /)",
 		"?secret":                                                         "are not followed",
 		"/%zz?secret":                                                     "/%zz",
 	} {

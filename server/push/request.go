@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -251,19 +252,21 @@ func fromProxy(res *http.Response) bool {
 	return gaveUp && res.Header[errorHeader] == nil && res.Header["Retry-After"] == nil
 }
 
-// redirectTarget describes a response's Location without what may hold credentials: its user, query and fragment, and the endpoint's own path.
-// Tokens that cannot list subscriptions can read a message's last error.
+// redirectTarget describes a response's Location without what may hold credentials: its user, query and fragment, and each segment of the
+// endpoint's own path. Tokens that cannot list subscriptions can read a message's last error.
 func redirectTarget(res *http.Response) string {
 	u, err := url.Parse(res.Header.Get("Location"))
 	if err != nil || u.Host+u.Path == "" {
 		return ""
 	}
-	target := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
-	if own := strings.TrimSuffix(res.Request.URL.Path, "/"); own != "" {
-		if before, _, found := strings.Cut(u.Path+"/", own+"/"); found {
-			target.Path = before + "/..."
+	own, segments := strings.Split(strings.ToLower(res.Request.URL.Path), "/"), strings.Split(u.Path, "/")
+	for i, segment := range segments {
+		segment = strings.ToLower(segment)
+		if slices.ContainsFunc(own, func(s string) bool { return s != "" && strings.Contains(segment, s) }) {
+			segments[i] = "..."
 		}
 	}
+	target := url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.Join(segments, "/")}
 	return " (to " + clean([]byte(target.String())) + ")"
 }
 
