@@ -311,7 +311,7 @@ func TestQueuesBeforeTheSearchHasEnded(t *testing.T) {
 	r := newRig(t)
 	r.db = 15
 	r.script(bullMQQueue + sidekiqQueue)
-	r.search.due = time.Now().Add(time.Hour)
+	r.search.ended, r.search.rest = time.Now(), time.Hour
 	get := r.serve()
 	for _, c := range []struct {
 		query    string
@@ -326,16 +326,40 @@ func TestQueuesBeforeTheSearchHasEnded(t *testing.T) {
 	}
 }
 
-func TestSearchWithoutQueuesRestsLonger(t *testing.T) {
-	if without, with := restAfter(time.Minute, 0), restAfter(time.Minute, 1); without != 100*time.Minute || with != searchRestMax {
-		t.Errorf("rests %s without queues and %s with one", without, with)
+func TestOnlyScrapesWithoutQueuesRestLonger(t *testing.T) {
+	first := newRig(t)
+	first.script(bullMQQueue + "\nhset bull:known:meta opts.maxLenEvents 10000")
+	for _, c := range []struct {
+		path         string
+		rested       time.Duration
+		known, finds bool
+		has          string
+	}{
+		{path: ListPath, rested: time.Minute},
+		{path: ListPath, rested: searchRestMax, finds: true},
+		{path: "/metrics", rested: searchRestMax, has: "tercet_jobs_partial 0\n"},
+		{path: "/metrics", rested: time.Hour, has: "tercet_jobs_partial 1\n"},
+		{path: ListPath + "/metrics", rested: time.Hour},
+		{path: "/metrics", rested: 2 * time.Hour, finds: true},
+		{path: "/metrics", rested: searchRestMax, known: true, finds: true},
+	} {
+		r := rigOn(t, first.node)
+		r.search.ended, r.search.rest, r.search.complete = time.Now().Add(-c.rested), 2*time.Hour, true
+		if c.known {
+			r.search.guess(func(*framework) []string { return []string{"bull:known"} })
+		}
+		status, body := r.serve()("admin", c.path)
+		r.search.running.Wait()
+		if sites, _ := r.search.found(); status != http.StatusOK || (len(sites) == 2) != c.finds || !strings.Contains(body, c.has) {
+			t.Errorf("%+v: %d sites after %d %s", c, len(sites), status, body)
+		}
 	}
 }
 
 func TestSlowCensusDelaysNoRequestThatHasARecentOne(t *testing.T) {
 	r := newRig(t)
 	r.script(sidekiqQueue)
-	first, err := r.current(t.Context(), nil)
+	first, err := r.current(t.Context(), byClient, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -343,8 +367,8 @@ func TestSlowCensusDelaysNoRequestThatHasARecentOne(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	r.search.OnUpstream = func(int, string) bool { <-release; return false }
-	r.search.due, r.due = time.Now().Add(time.Hour), time.Now()
-	if c, err := r.current(t.Context(), nil); c != first {
+	r.search.rest, r.due = time.Hour, time.Now()
+	if c, err := r.current(t.Context(), byClient, nil); c != first {
 		t.Errorf("got %v, %v", c, err)
 	}
 	r.mu.Lock()

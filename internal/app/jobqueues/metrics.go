@@ -22,7 +22,7 @@ var (
 	oldestDesc = prometheus.NewDesc("tercet_jobs_oldest_waiting_seconds",
 		"How long the oldest waiting job of a job framework has waited, in queues that are not paused.", []string{"framework"}, nil)
 	partialDesc = prometheus.NewDesc("tercet_jobs_partial",
-		"1 while job queues may be missing: the node is still searching its keys, or there are too many.", nil, nil)
+		"1 while job queues may be missing: the node has not searched all its keys recently, or there are too many.", nil, nil)
 
 	queueLabels   = []string{"framework", "db", "queue"}
 	queueJobsDesc = prometheus.NewDesc("tercet_job_queue_jobs",
@@ -67,7 +67,7 @@ func (m *Monitor) Collect(out chan<- prometheus.Metric) {
 	}
 	ctx, cancel := context.WithTimeout(m.search.ctx, scrapeWaitMax)
 	defer cancel()
-	c, err := m.current(ctx, nil)
+	c, err := m.current(ctx, byScrape, nil)
 	if err != nil {
 		return
 	}
@@ -100,7 +100,7 @@ func (m *Monitor) serveMetrics(c *server.Call) (int, any, error) {
 	}
 	registry := prometheus.NewRegistry()
 	if m.search.Node.Ready() == nil {
-		census, err := m.current(c.Context(), s.names)
+		census, err := m.current(c.Context(), byScrape, s.names)
 		if err != nil {
 			return 0, nil, err
 		}

@@ -81,8 +81,8 @@ func (m *Monitor) Close() {
 }
 
 // current returns a recent census. It looks up the named queues directly, in case the search has not found them yet.
-func (m *Monitor) current(ctx context.Context, names []string) (*census, error) {
-	m.search.refresh(ctx)
+func (m *Monitor) current(ctx context.Context, by requester, names []string) (*census, error) {
+	m.search.refresh(ctx, by)
 	if len(names) > 0 && m.search.guess(func(f *framework) (roots []string) {
 		for _, name := range names {
 			if root, ok := f.rootOfQueue(name); ok {

@@ -94,7 +94,7 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 			return 0, nil, err
 		}
 	}
-	census, err := m.current(c.Context(), s.names)
+	census, err := m.current(c.Context(), byClient, s.names)
 	if err != nil {
 		return 0, nil, err
 	}

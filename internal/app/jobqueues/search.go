@@ -25,8 +25,8 @@ const (
 	// A search runs without a pause for searchSprint. After that it pauses for searchPauseFactor times as long as it works.
 	searchSprint      = 500 * time.Millisecond
 	searchPauseFactor = 9
-	// Between two searches lie searchRestFactor times the work of the first, within these bounds. The upper one applies only once a site is
-	// known, so that a cluster without job queues pays little for being scraped.
+	// Between two searches lie searchRestFactor times the work of the first, within these bounds. A scrape ignores the upper one while no site
+	// is known, so that a cluster without job queues pays little for being monitored.
 	searchRestFactor             = 100
 	searchRestMin, searchRestMax = time.Second, 10 * time.Minute
 )
@@ -48,19 +48,32 @@ type search struct {
 	sites map[site]bool
 	// sprinted is closed when the search in progress ends or begins to pause. It is nil between searches.
 	sprinted chan struct{}
-	due      time.Time
+	// ended is when the last search ended, and rest the time until the next, without its upper bound.
+	ended time.Time
+	rest  time.Duration
 	// complete is set if a recent search has examined all keys and had room for all sites.
 	complete bool
 }
 
+// A requester is who asks for the queues.
+type requester uint8
+
+const (
+	byClient requester = iota
+	byScrape
+)
+
 // refresh starts a search if one is due, and waits for it as long as it does not pause.
-func (s *search) refresh(ctx context.Context) {
+func (s *search) refresh(ctx context.Context, by requester) {
 	s.mu.Lock()
-	if overdue := time.Since(s.due); s.sprinted == nil && overdue >= 0 && s.ctx.Err() == nil {
+	rested := time.Since(s.ended)
+	if overdue := rested - min(s.rest, searchRestMax); s.sprinted == nil && overdue >= 0 && s.ctx.Err() == nil {
 		s.complete = s.complete && overdue < searchRestMax
-		s.sprinted = make(chan struct{})
-		sprinted := s.sprinted
-		s.running.Go(func() { s.run(sync.OnceFunc(func() { close(sprinted) })) })
+		if by == byClient || len(s.sites) > 0 || rested >= s.rest {
+			s.sprinted = make(chan struct{})
+			sprinted := s.sprinted
+			s.running.Go(func() { s.run(sync.OnceFunc(func() { close(sprinted) })) })
+		}
 	}
 	sprinted := s.sprinted
 	s.mu.Unlock()
@@ -91,15 +104,7 @@ func (s *search) run(endSprint func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.complete, s.sprinted = complete && len(s.sites) < queuesMax, nil
-	s.due = time.Now().Add(restAfter(work, len(s.sites)))
-}
-
-func restAfter(work time.Duration, sites int) time.Duration {
-	rest := max(searchRestFactor*work, searchRestMin)
-	if sites > 0 {
-		return min(rest, searchRestMax)
-	}
-	return rest
+	s.ended, s.rest = time.Now(), max(searchRestFactor*work, searchRestMin)
 }
 
 // scan examines all keys, and calls proceed after each step. It reports whether it has reached the end.
