@@ -67,7 +67,7 @@ var httpName = regexp.MustCompile(`^[\w-]+$`)
 // topicsWithoutGroups prefers the names that HTTP allows, because entries of XADD rarely expire.
 func (f *Facts) topicsWithoutGroups(ctx context.Context, c *client.Client) []Unread {
 	var topics, streams []Unread
-	_ = eachTopic(ctx, c, func(t wire.Topic) { // checkGroups reports a cluster that cannot be listed
+	err := eachTopic(ctx, c, func(t wire.Topic) {
 		list := &streams
 		if httpName.MatchString(t.Name) {
 			list = &topics
@@ -76,7 +76,7 @@ func (f *Facts) topicsWithoutGroups(ctx context.Context, c *client.Client) []Unr
 			*list = append(*list, Unread{Topic: t.Name, Stored: t.Stored})
 		}
 	})
-	f.UnreadIncomplete = len(topics) > unreadChecksMax
+	f.UnreadIncomplete = err != nil || len(topics) > unreadChecksMax
 	topics = append(topics, streams...)
 	return topics[:min(len(topics), unreadChecksMax)]
 }
@@ -128,7 +128,7 @@ func diagnoseUnread(f *Facts) (findings []Finding) {
 	topics := slices.DeleteFunc(slices.Clone(f.Unread), func(u Unread) bool { return u.Group != "" })
 	if f.UnreadIncomplete {
 		partial := Finding{Check: "topics", Status: OK, // thousands of streams without groups are no fault
-			Message: fmt.Sprintf("not all topics were checked for readers: the check ends after %d topics or %s", unreadChecksMax, unreadTimeout)}
+			Message: fmt.Sprintf("not all topics were checked for readers: the check ends after %d topics, %s or an error", unreadChecksMax, unreadTimeout)}
 		if len(topics) > 0 {
 			partial.Status, partial.Fix = Warning, "look for topics without groups in `tercet topic list`"
 		}

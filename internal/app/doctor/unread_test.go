@@ -2,10 +2,13 @@ package doctor
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -49,5 +52,20 @@ func TestIncompleteCheckWarnsOnlyBesideAnUnreadTopic(t *testing.T) {
 		if got := diagnoseUnread(&Facts{UnreadIncomplete: true, Unread: unread})[0]; got.Status != want || !strings.HasPrefix(got.Message, "not all topics") {
 			t.Errorf("with %d unread topics: %+v", len(unread), got)
 		}
+	}
+}
+
+func TestCheckThatCannotListTopicsIsIncomplete(t *testing.T) {
+	web := httptest.NewServer(http.NotFoundHandler())
+	defer web.Close()
+	c, err := client.New(client.Options{Servers: []string{web.URL}, Patience: -1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var f Facts
+	f.gatherUnread(t.Context(), c, StuckAfter)
+	if got := diagnoseUnread(&f); len(got) != 1 || !strings.HasPrefix(got[0].Message, "not all topics") {
+		t.Errorf("%+v", got)
 	}
 }
