@@ -330,7 +330,11 @@ func (a *app) poll(x args) (n int, ok bool) {
 	a.open(g)
 	messages := make([]*message, len(deliveries))
 	for i, d := range deliveries {
-		if messages[i] = a.delivered(g, d.Body, x["deployment"]); messages[i] == nil {
+		pin := x["deployment"]
+		if r.ID != "" && g.pushed && strings.HasSuffix(d.Receipt, wire.HandedOver) {
+			pin = "" // it took a push's lease over, and any deployment may be behind a subscription's URL
+		}
+		if messages[i] = a.delivered(g, d.Body, pin); messages[i] == nil {
 			return 0, true
 		}
 		a.leased(g, messages[i], began, r.Visibility)
