@@ -18,7 +18,7 @@ const (
 	Level6 = 6
 	// Level7 is the highest level of release 0.6.0.
 	Level7 = 7
-	// Level8 is the highest level of release 0.7.0. New replicated behaviour needs a new level.
+	// Level8 is the highest level of releases 0.7.0 and 0.8.0. New replicated behaviour needs a new level.
 	Level8 = 8
 
 	// Max is the highest level that this build supports.
