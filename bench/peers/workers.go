@@ -73,7 +73,7 @@ func runWorker(ctx context.Context, c cluster, language string, w bench.Workload
 	}
 	var stderr bytes.Buffer
 	cmd.Args = append(cmd.Args, url, w.Topic, fmt.Sprint(textBytes), fmt.Sprint(w.Consumers), fmt.Sprint(total/5), fmt.Sprint(total))
-	cmd.Env, cmd.Stderr = append(launch.Environment(), "PYTHONPATH=examples/python"), &stderr
+	cmd.Env, cmd.Stderr = append(launch.Environment(), "PYTHONPATH=clients/python/src"), &stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()

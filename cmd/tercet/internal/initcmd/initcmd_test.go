@@ -38,9 +38,9 @@ func run(args ...string) (code int, stdout, stderr string) {
 }
 
 func TestExamplesAreTheOutputOfInit(t *testing.T) {
-	for name, count := range map[string]int{"nextjs": 4, "express": 5, "worker": 8, "python": 12} {
+	for name, count := range map[string]int{"nextjs": 4, "express": 5, "worker": 8} {
 		example, dir := "../../../../examples/"+name, t.TempDir()
-		for _, input := range []string{"package.json", "tsconfig.json", "pyproject.toml"} {
+		for _, input := range []string{"package.json", "tsconfig.json"} {
 			if text := content(example, input); text != "" {
 				writeFiles(t, dir, files{input: text})
 			}

@@ -4,13 +4,16 @@ import (
 	"embed"
 	"errors"
 	"fmt"
+	"io/fs"
 	"path"
 	"strings"
+
+	"tercet.dev/tercet/clients"
 )
 
 // pythonSources are plain Python files, so that Ruff and mypy can check them.
 //
-//go:embed python/*.py python/tercet_queue/*.py
+//go:embed python/*.py
 var pythonSources embed.FS
 
 // planPython gives a project the package tercet_queue, a sample handler, and a worker or a route.
@@ -23,11 +26,10 @@ func planPython(dir project, m mode) (*scaffold, error) {
 	if s.Next = p.installSteps(); s.Next != nil && p.tool == "" {
 		s.Edits = append(s.Edits, "Add "+pythonSDK+" to the project's dependencies.")
 	}
-	p.addLibrary(s, "__init__", "client", "sender", "handler", "failure", "leases")
-	if m == push || m == usual && p.has(path.Join(p.packageDir, "tercet_queue/push.py")) { // from an earlier run
+	p.addLibrary(s)
+	if m == push || m == usual && p.has(path.Join(p.packageDir, "queue_route.py")) { // from an earlier run
 		return s, p.addRoute(s)
 	}
-	p.addLibrary(s, "poll", "consumer", "worker")
 	p.addModule(s, "queue_handlers", "queue_handlers")
 	if p.djangoSettings != "" {
 		p.addModule(s, "queue_worker", "django_worker", "$SETTINGS", p.djangoSettings)
@@ -51,7 +53,6 @@ func (p *pythonProject) addRoute(s *scaffold) error {
 	default:
 		return errors.New("--push needs FastAPI or Django among the project's dependencies; without it, tercet init writes a worker")
 	}
-	p.addLibrary(s, "push")
 	p.addModule(s, "queue_handlers", "queue_handlers", manifestFile, triggersFile)
 	p.addModule(s, "queue_route", source)
 	s.Edits = append(s.Edits, edit, "If middleware asks for a login or redirects, exempt /api/queues. The route verifies a push's signature instead.")
@@ -61,9 +62,14 @@ func (p *pythonProject) addRoute(s *scaffold) error {
 	return nil
 }
 
-func (p *pythonProject) addLibrary(s *scaffold, names ...string) {
-	for _, name := range names {
-		p.addModule(s, "tercet_queue/"+name, "tercet_queue/"+name)
+func (p *pythonProject) addLibrary(s *scaffold) {
+	modules, _ := fs.Glob(clients.Files, "python/src/tercet_queue/*.py")
+	for _, module := range modules {
+		text, err := clients.Files.ReadFile(module)
+		if err != nil {
+			panic(err)
+		}
+		s.add(path.Join(p.packageDir, "tercet_queue", path.Base(module)), string(text))
 	}
 }
 

@@ -1,4 +1,4 @@
-"""Sends and handles Tercet's messages. Written by `tercet init`.
+"""Sends and handles Tercet's messages.
 
 TERCET_URL      the nodes' URLs, separated by commas; by default, `tercet dev`
 TERCET_TOKEN    a token with the scopes publish and receive

@@ -1,0 +1,9 @@
+// Package clients embeds the client libraries that `tercet init` copies into a project.
+package clients
+
+import "embed"
+
+// Files holds the libraries' modules, by their paths in this directory.
+//
+//go:embed python/src/tercet_queue/*.py
+var Files embed.FS
