@@ -19,11 +19,11 @@ func shellBlocks(t *testing.T, readme string, headings ...string) string {
 	t.Helper()
 	var script strings.Builder
 	for _, h := range headings {
-		_, section, ok := strings.Cut(readme, "\n## "+h+"\n")
+		_, section, ok := strings.Cut(readme, "## "+h+"\n")
 		if !ok {
 			t.Fatalf("the README has no section %q", h)
 		}
-		section, _, _ = strings.Cut(section, "\n## ")
+		section, _, _ = strings.Cut(section, "\n##")
 		blocks := strings.Split(section, "```")
 		for i := 1; i < len(blocks); i += 2 {
 			if code, ok := strings.CutPrefix(blocks[i], "sh\n"); ok {
@@ -47,7 +47,8 @@ func TestReadme(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := shellBlocks(t, string(text), "Send and receive", "Kill a node", "Real input")
+	script := `export PATH="$PWD/bin:$PATH"` + "\n" // as in the section "Install"
+	script += shellBlocks(t, string(text), "Send and receive", "Kill a node", "Real input")
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "bin"), 0o700); err != nil {
 		t.Fatal(err)
