@@ -155,6 +155,9 @@ func TestFailedDelivery(t *testing.T) {
 		if got := p.Header.Get("ce-vqsdeliverycount"); got != fmt.Sprint(i+1) {
 			t.Errorf("delivery count %s, want %d", got, i+1)
 		}
+		if got := p.Header.Get("tercet-retry-after-seconds"); got != "300" {
+			t.Errorf("the announced retry delay is %q", got)
+		}
 		p.reply(status, "Location", app.URL+"/elsewhere")
 		r.settled()
 		r.advance(290 * time.Second)

@@ -72,6 +72,9 @@ func (e *event) request(ctx context.Context) (*http.Request, error) {
 	set := func(name, value string) { h[name] = []string{value} }
 	source := "/topic/" + e.topic + "/consumer/" + e.sub.Group
 	published := string(wire.AppendTime(nil, e.delivery.PublishedAt))
+	// A handler that fails after its proxy has timed out releases the message itself, and needs the delay for that.
+	retryDelay := e.sub.retryDelay(attempts(e.delivery), e.delivery.Receipt.Offset)
+	set("tercet-retry-after-seconds", strconv.Itoa(int(retryDelay/time.Second)))
 	if e.sub.Type == wire.PushV1Beta {
 		var err error
 		body, err = json.Marshal(map[string]any{
