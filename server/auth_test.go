@@ -46,6 +46,7 @@ func TestScopes(t *testing.T) {
 	backend := &fakeBackend{status: fakeStatus}
 	_, base := start(t, Options{Backend: backend, Authorizer: a})
 	receipt := engine.NewSealer(fakeSecret).Receipt(engine.Receipt{Topic: 1, Group: 1, Epoch: 1})
+	id := engine.NewSealer(fakeSecret).MessageID(engine.MessageID{})
 	for _, c := range []struct {
 		method, path, body string
 		allowed            string
@@ -61,6 +62,9 @@ func TestScopes(t *testing.T) {
 		{"GET", "/v1/groups", "", "all rec one adm mon few"},
 		{"GET", "/v1/topics/orders-2/groups", "", "all rec adm mon few"},
 		{"GET", "/v1/topics/orders-2/messages", "", "all rec"},
+		{"DELETE", "/v1/topics/orders-1/messages/" + id, "", "all one adm"},
+		{"DELETE", "/v1/topics/orders-2/messages/" + id, "", "all adm"},
+		{"PATCH", "/v1/topics/orders-1/messages/" + id, `{"delaySeconds":1}`, "all one adm"},
 		{"GET", "/v1/cluster", "", "all mon"},
 		{"GET", "/v1/node", "", "all mon"},
 		{"GET", "/v1/tokens", "", "all"},

@@ -486,7 +486,7 @@ paths:
       operationId: moveDelayed
       summary: Moves a delayed message to another time.
       description: >-
-        409 if it is already visible.
+        409 if it is already visible. Needs the scope admin, or both publish and receive.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Move"}}}
@@ -498,7 +498,7 @@ paths:
       operationId: cancelDelayed
       summary: Cancels a delayed message.
       description: >-
-        409 if it is already visible.
+        409 if it is already visible. Needs the scope admin, or both publish and receive.
       responses:
         "204": {description: Done.}
         default: {$ref: "#/components/responses/Error"}

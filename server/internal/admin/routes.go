@@ -88,8 +88,8 @@ func Routes(o Options) []Route {
 
 		{"GET", "/v1/topics/{topic}/messages", auth.Receive, need.Read, listMessages},
 		{"GET", "/v1/topics/{topic}/messages/{messageId}", auth.Receive, need.Read, showTimeline},
-		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, need.Leader, moveDelayed},
-		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", auth.Admin, need.Leader, cancelDelayed},
+		{"PATCH", "/v1/topics/{topic}/messages/{messageId}", delayedScopes, need.Leader, moveDelayed},
+		{"DELETE", "/v1/topics/{topic}/messages/{messageId}", delayedScopes, need.Leader, cancelDelayed},
 	}
 }
 

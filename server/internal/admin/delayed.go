@@ -1,0 +1,60 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire"
+)
+
+// delayedScopes admit a request to changeDelayed, which then requires admin or both of the others. A token with both
+// can already discard a message once it is due, and publish it again with another delay.
+const delayedScopes = auth.Admin | auth.Publish | auth.Receive
+
+// cancelDelayed handles DELETE /v1/topics/{topic}/messages/{messageId}.
+func cancelDelayed(x *request.Context) (any, *errs.Error) {
+	return changeDelayed(x, engine.Delayed{Cancel: true})
+}
+
+// moveDelayed handles PATCH /v1/topics/{topic}/messages/{messageId} {"delaySeconds"}.
+func moveDelayed(x *request.Context) (any, *errs.Error) {
+	var in wire.Move
+	if e := x.ReadJSON(&in); e != nil {
+		return nil, e
+	}
+	const longest = int64(limits.RaisedRetentionMax / time.Second)
+	if in.DelaySeconds == nil || *in.DelaySeconds < 0 || *in.DelaySeconds > longest {
+		return nil, errs.New(errs.InvalidBody, "delaySeconds must be from 0 to %d", longest)
+	}
+	return changeDelayed(x, engine.Delayed{Delay: time.Duration(*in.DelaySeconds) * time.Second})
+}
+
+func changeDelayed(x *request.Context, change engine.Delayed) (any, *errs.Error) {
+	has := func(scope auth.Access) bool { return x.Principal.Allows(scope, x.Topic) }
+	if allowed := has(auth.Admin) || has(auth.Publish) && has(auth.Receive); !allowed {
+		return nil, errs.New(errs.Forbidden, "the token needs the scope admin, or both publish and receive, for topic %s", x.Topic)
+	}
+	id, _, e := x.ParseMessageID(x.Param("messageId"))
+	if e != nil {
+		return nil, e
+	}
+	change.Topic, change.ID = x.Topic, id.Original()
+	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
+		e := apply(ctx, x, &change)
+		switch {
+		case e == nil:
+		case e.Code == errs.Conflict:
+			e = errs.New(errs.Conflict, "the message is already visible; only delayed messages can be moved or cancelled")
+			e.Hint = "acknowledge it in each group that should skip it"
+		case e.Code == errs.BadRequest:
+			e = errs.New(errs.BadRequest, "the message would expire before it is visible")
+			e.Hint = "choose a shorter delay"
+		}
+		return nil, e
+	})
+}
