@@ -1,0 +1,69 @@
+// Finds, cancels and reschedules a message by its ID.
+import { post, retry, RETRY_SECONDS, TercetError } from "./client.js";
+import type { Request } from "./client.js";
+import { topicSegment } from "./config.js";
+import { shared } from "./hooks.js";
+import { sendLimit } from "./http.js";
+import type { Reply } from "./http.js";
+import { delayOf } from "./outgoing.js";
+
+const STATES = ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "replaced"] as const;
+const NOT_FOUND = ["message_not_found", "topic_not_found"];
+
+export type Status = {
+  /** "unknown" if the cluster no longer has the message, or cannot tell what the group did with it. */
+  state: (typeof STATES)[number] | "unknown";
+  deliveries: number;
+  lastError?: string;
+};
+
+export async function status(topic: string, messageId: string, group: string): Promise<Status> {
+  if (typeof group !== "string" || !group) throw new TypeError("status needs a message's ID and a group");
+  const path = messagePath(topic, messageId);
+  if (shared.capture) return shared.capture.status(topic, messageId);
+  try {
+    return await call({ method: "GET", path }, (body) => {
+      const timeline = JSON.parse(body.toString());
+      const { state, deliveries = 0, lastError } = timeline.groups.find((g: { group: string }) => g.group === group) ?? timeline;
+      return { state: STATES.includes(state) ? state : "unknown", deliveries, ...(lastError && { lastError }) };
+    });
+  } catch (error) {
+    if (error instanceof TercetError && NOT_FOUND.includes(error.code)) return { state: "unknown", deliveries: 0 };
+    throw error;
+  }
+}
+
+export async function cancel(topic: string, messageId: string): Promise<boolean> {
+  const path = messagePath(topic, messageId);
+  return shared.capture?.reschedule(topic, messageId) ?? change({ method: "DELETE", path });
+}
+
+export async function reschedule(topic: string, messageId: string, when: number | Date): Promise<boolean> {
+  const path = messagePath(topic, messageId);
+  if (!Number.isFinite(when?.valueOf())) throw new TypeError("reschedule needs a number of seconds or a Date");
+  const body = JSON.stringify({ delaySeconds: delayOf(typeof when === "number" ? { delaySeconds: when } : { deliverAt: when }) });
+  return shared.capture?.reschedule(topic, messageId, when) ?? change({ method: "PATCH", path, body });
+}
+
+async function change(request: Request): Promise<boolean> {
+  try {
+    return await call(request, (_, reply) => {
+      if (reply.status !== 204) throw new Error(`unexpected HTTP ${reply.status}`);
+      return true;
+    });
+  } catch (error) {
+    // After an unknown outcome, an earlier attempt may be the reason why the message is no longer delayed.
+    if (error instanceof TercetError && error.outcome === "none" && [...NOT_FOUND, "conflict"].includes(error.code)) return false;
+    throw error;
+  }
+}
+
+function call<T>(request: Request, parse: (body: Buffer, reply: Reply) => T): Promise<T> {
+  return retry(RETRY_SECONDS, () => sendLimit.run(() => post(request, parse)));
+}
+
+// An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
+function messagePath(topic: string, messageId: string): string {
+  if (typeof messageId !== "string" || /^\.*$/.test(messageId)) throw new TypeError(`${JSON.stringify(messageId)} is not a message's ID`);
+  return `/v1/topics/${topicSegment(topic)}/messages/${encodeURIComponent(messageId)}`;
+}

@@ -1,0 +1,116 @@
+// Makes one HTTP request to one node.
+import { request as http } from "node:http";
+import { request as https } from "node:https";
+import type { ClientRequest, IncomingHttpHeaders } from "node:http";
+
+export type Exchange = {
+  url: string;
+  method: string;
+  headers: Record<string, string>;
+  body: Buffer;
+  /** How long the request may make no progress. */
+  timeoutSeconds: number;
+  signal?: AbortSignal | undefined;
+  /** Ends a long poll. Unlike `signal`, it still reads a response that is on its way. */
+  stop?: AbortSignal | undefined;
+};
+export type Reply = { status: number; headers: IncomingHttpHeaders; body: Buffer };
+
+// The timeout is counted in ticks, so that time in which the event loop was blocked is not blamed on the node.
+// The socket's own timeout would not do that, and on Bun it reports no error.
+const TICKS = 5;
+const CHUNK_BYTES = 256 << 10;
+// A poll that is younger than this may be about to return messages, which a proxy would drop once it is closed.
+const POLL_GRACE_MS = 250;
+
+export function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }: Exchange): Promise<Reply> {
+  const began = performance.now();
+  const options = { method, headers: { ...headers, "content-length": body.length } };
+  const outgoing = (url.startsWith("https:") ? https : http)(url, options);
+  return new Promise((resolve, reject) => {
+    let idleTicks = 0;
+    let responding = false;
+    let closing: ReturnType<typeof setTimeout> | undefined;
+    const ticker = setInterval(() => {
+      if (++idleTicks >= TICKS) fail(new Error("no response in time"));
+    }, (timeoutSeconds * 1000) / TICKS);
+
+    function finish(): void {
+      clearInterval(ticker);
+      clearTimeout(closing);
+      signal?.removeEventListener("abort", abort);
+      stop?.removeEventListener("abort", halfClose);
+    }
+    function fail(error: Error): void {
+      finish();
+      reject(error);
+      outgoing.destroy();
+    }
+    function abort(): void {
+      fail(new Error("the request was aborted"));
+    }
+    // The node then ends the poll, and takes back any message that it has leased but not sent.
+    function halfClose(): void {
+      closing = setTimeout(() => {
+        if (responding) return;
+        outgoing.shouldKeepAlive = false;
+        outgoing.socket?.end();
+        closing = setTimeout(() => responding || abort(), 2000);
+      }, Math.max(0, began + POLL_GRACE_MS - performance.now()));
+    }
+
+    outgoing.on("error", fail);
+    outgoing.on("response", (response) => {
+      const chunks: Buffer[] = [];
+      responding = true;
+      response.on("error", fail);
+      response.on("data", (chunk) => {
+        idleTicks = 0;
+        chunks.push(chunk);
+      });
+      response.on("end", () => {
+        finish();
+        resolve({ status: response.statusCode ?? 0, headers: response.headers, body: Buffer.concat(chunks) });
+        if (!outgoing.writableEnded) outgoing.destroy(); // the body was refused before its end
+      });
+    });
+    if (signal?.aborted || stop?.aborted) return abort();
+    signal?.addEventListener("abort", abort);
+    stop?.addEventListener("abort", halfClose);
+    write(outgoing, body, () => (idleTicks = 0));
+  });
+}
+
+function write(outgoing: ClientRequest, body: Buffer, progress: () => void): void {
+  if (body.length <= CHUNK_BYTES) return void outgoing.end(body);
+  outgoing.write(body.subarray(0, CHUNK_BYTES), (error) => {
+    progress();
+    if (!error) write(outgoing, body.subarray(CHUNK_BYTES), progress);
+  });
+}
+
+/** Bounds the number of requests in flight, and so of connections. The others wait in order. */
+export class Limit {
+  private free: number;
+  private arrivals: (() => void)[] = [];
+  private next: (() => void)[] = []; // the earliest is last, because Array.shift is slow on a long array
+
+  constructor(size: number) {
+    this.free = size;
+  }
+
+  async run<T>(request: () => Promise<T>): Promise<T> {
+    if (this.free-- <= 0) await new Promise<void>((resolve) => this.arrivals.push(resolve));
+    try {
+      return await request();
+    } finally {
+      this.free++;
+      if (this.next.length === 0) this.next = this.arrivals.splice(0).reverse();
+      this.next.pop()?.();
+    }
+  }
+}
+
+// Separate limits keep a burst of sends from delaying a renewal. Polls count towards neither.
+export const sendLimit: Limit = new Limit(32);
+export const leaseLimit: Limit = new Limit(32);

@@ -1,0 +1,14 @@
+// Sends and handles Tercet's messages. Pushed routes are in ./push, and the tools for unit tests in ./testing.
+export { BatchError } from "./batcher.js";
+export { TercetError } from "./client.js";
+export { setHooks } from "./hooks.js";
+export { topic } from "./topic.js";
+export { runWorker } from "./worker.js";
+export type { Status } from "./delayed.js";
+export type { Context, Handler, HandlerOptions, Retry } from "./handler.js";
+export type { Hooks } from "./hooks.js";
+export type { SendOptions } from "./outgoing.js";
+export type { Sent } from "./publish.js";
+export type { Metadata } from "./receive.js";
+export type { Topic } from "./topic.js";
+export type { WorkerOptions } from "./worker.js";

@@ -1,0 +1,41 @@
+// Runs a handler for one leased message, and decides how the lease ends.
+import { describe } from "./describe.js";
+import { field, storedHeaders } from "./frames.js";
+import { invoke } from "./handler.js";
+import type { Handler, Retry } from "./handler.js";
+import type { Lease } from "./lease.js";
+import type { Delivery } from "./receive.js";
+
+/** Returns the function that ends the lease. It never rejects. */
+export async function runJob(
+  handler: Handler,
+  message: Delivery,
+  lease: Lease,
+  onStuck: (ended: Promise<unknown>) => void,
+): Promise<() => Promise<void>> {
+  const { metadata, head, body } = message;
+  const { cancel } = lease;
+  try {
+    const call = { metadata, headers: storedHeaders(head), cancel, timeoutSeconds: handler.options.timeoutSeconds, onStuck };
+    await invoke(call, (context) => handler.run(body, field(head, "Content-Type: ") ?? "", context));
+  } catch (error) {
+    console.error(`tercet: delivery ${metadata.deliveryCount} of message ${metadata.messageId} failed:`, error);
+    const interrupted = cancel.signal.aborted && cancel.signal.reason.name !== "TimeoutError";
+    const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
+    if ("afterSeconds" in retry) return () => lease.release(Math.ceil(retry.afterSeconds), describe(error));
+  }
+  return lease.acknowledge;
+}
+
+/** By default, the delay starts at a second and doubles up to five minutes. */
+function chooseRetry({ options }: Handler, { metadata, head }: Delivery, error: unknown): Retry {
+  try {
+    const { acknowledge, afterSeconds } = Object(options.retry?.(error, metadata));
+    if (acknowledge === true) return { acknowledge };
+    if (afterSeconds >= 0) return { afterSeconds };
+  } catch (failure) {
+    console.error("tercet: the retry function failed:", failure);
+  }
+  const attempts = metadata.deliveryCount - Number(field(head, "Vqs-Experimental-Handoff-Count: ") ?? 0);
+  return { afterSeconds: Math.min(2 ** (attempts - 1), 300) };
+}

@@ -1,0 +1,86 @@
+// Converts between values and the bodies of messages. For a typed topic, a value arrives as it was sent or is refused.
+import { isDeepStrictEqual } from "node:util";
+
+type Issue = { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined };
+type Validation<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
+
+/** A schema of Zod, Valibot, ArkType or any other library that implements Standard Schema. */
+export type Schema<Input = unknown, Output = Input> = {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined;
+  };
+};
+
+const utf8 = new TextDecoder("utf-8", { fatal: true });
+
+export function toJSON(payload: unknown): string {
+  const body = JSON.stringify(payload);
+  if (body === undefined) throw new TypeError("the payload cannot be written as JSON");
+  return body;
+}
+
+export function fromJSON(body: Buffer, check?: (text: string) => void): unknown {
+  try {
+    const text = utf8.decode(body);
+    const value = JSON.parse(text);
+    check?.(text);
+    return value;
+  } catch (error) {
+    throw Object.assign(new Error("the message cannot be read as JSON"), { cause: error });
+  }
+}
+
+/** Returns the body for a typed topic. The schema checks what the handler will get, which has been through JSON. */
+export function encode(schema: Schema | undefined, payload: unknown): string | Promise<string> {
+  const body = toJSON(payload);
+  function checked(arrives: unknown): string {
+    const change = findChange(payload, arrives);
+    if (!change) return body;
+    throw new TypeError(`payload${change}, which JSON would change; convert it, or let the topic's schema restore it`);
+  }
+  return schema ? validate(schema, JSON.parse(body)).then(checked) : checked(undefined);
+}
+
+/** Returns the payload for a typed topic's handler. */
+export function decode(schema: Schema | undefined, body: Buffer, contentType: string): unknown {
+  const value = /^text\/plain\b/i.test(contentType) ? utf8.decode(body) : fromJSON(body, checkIntegers);
+  return schema ? validate(schema, value) : value;
+}
+
+async function validate(schema: Schema, value: unknown): Promise<unknown> {
+  const result = await schema["~standard"].validate(value);
+  if (!result.issues) return result.value;
+  const problems = result.issues.slice(0, 5).map(({ path = [], message }) => {
+    const keys = Array.from(path, (step) => `.${String(typeof step === "object" ? step.key : step)}`);
+    return `payload${keys.join("")}: ${message}`;
+  });
+  throw new TypeError(`the message's JSON does not match the topic's schema: ${problems.join("; ")}`);
+}
+
+/** Describes the first part of a value that JSON cannot hold and the schema has not restored, such as ".at is Date". */
+function findChange(sent: unknown, arrives: unknown): string {
+  if (sent === null || typeof sent === "string" || typeof sent === "boolean" || Number.isFinite(sent)) return "";
+  const fields = Object(sent);
+  const type = Object.prototype.toString.call(sent).slice(8, -1);
+  if ((type !== "Object" && type !== "Array") || typeof fields.toJSON === "function") {
+    if (sent !== undefined && isDeepStrictEqual(sent, arrives)) return "";
+    return ` is ${typeof sent === "number" || sent === undefined ? sent : `of type ${fields.constructor?.name ?? type}`}`;
+  }
+  for (const key of Array.isArray(sent) ? Array.from(sent.keys()) : Object.keys(fields)) {
+    if (fields[key] === undefined && type === "Object") continue; // it reads the same as an absent field
+    const change = findChange(fields[key], (arrives as Record<string, unknown> | undefined)?.[key]);
+    if (change) return `.${key}${change}`;
+  }
+  return "";
+}
+
+/** Other languages have integers that JSON.parse would round in silence. */
+function checkIntegers(json: string): void {
+  if (!/\d\d\d\d\d\d\d\d{9}/.test(json)) return; // written out, because V8 then skips ahead
+  for (const number of json.replace(/\\./g, "").replace(/"[^"]*"/g, "").match(/[\d.eE+-]{16,}/g) ?? []) {
+    if (/^-?\d+$/.test(number) && String(Number(number)) !== number) {
+      throw new RangeError(`JavaScript would round the integer ${number}; send it as a string`);
+    }
+  }
+}

@@ -1,0 +1,124 @@
+// Stores a list of messages in one topic, with as many requests as it takes. Each message gets its own result.
+import { backOff, origins, post, RETRY_SECONDS, TercetError } from "./client.js";
+import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
+import { sendLimit } from "./http.js";
+import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
+import type { Outgoing } from "./outgoing.js";
+
+/** A message that another region has deferred has no ID yet. */
+export type Sent = { messageId: string | null };
+
+export type Pending = {
+  message: Outgoing;
+  /** Set once an attempt may have stored the message. */
+  uncertain: boolean;
+  resolve(sent: Sent): void;
+  reject(error: unknown): void;
+};
+
+const BATCH_BYTES_MAX = 3 << 20;
+/** These refuse a whole batch, although a part of it may be accepted. */
+const PARTIAL = ["topic_full", "quota_exceeded", "deferred_quota_exceeded", "cell_unavailable", "region_unavailable", "memory_limit"];
+/** These would refuse every message. */
+const TOTAL = ["unauthorized", "forbidden", "invalid_name"];
+
+/**
+ * Makes one request at a time, and gives up after RETRY_SECONDS without progress. It never rejects.
+ * If the messages are `ordered`, none is sent before an earlier one that is still to be retried.
+ */
+export async function publish(path: string, messages: Pending[], ordered: boolean): Promise<void> {
+  const stack = messages.slice().reverse();
+  let most = BATCH_MAX;
+  let failures = 0;
+  let deadline = Infinity;
+  while (stack.length > 0) {
+    const batch = take(stack, most);
+    const again: Pending[] = [];
+    let failure: unknown;
+    try {
+      const results = await sendLimit.run(() => {
+        deadline = Math.min(deadline, performance.now() + RETRY_SECONDS * 1000);
+        return request(path, batch);
+      });
+      batch.forEach((pending, i) => {
+        const result = results[i] as Sent | TercetError;
+        if (!(result instanceof TercetError)) return pending.resolve(result);
+        pending.uncertain ||= result.outcome === "unknown";
+        if (!result.retryable) return fail([pending], result);
+        again.push(pending);
+        failure = result;
+      });
+      most = Math.min(2 * most, BATCH_MAX);
+    } catch (error) {
+      if (!(error instanceof TercetError) || TOTAL.includes(error.code)) return fail(batch.concat(stack), error);
+      for (const pending of batch) pending.uncertain ||= error.outcome === "unknown";
+      if (batch.length > 1 && mayPassInPart(error)) {
+        most = batch.length >> 1;
+        stack.push(...batch.reverse());
+        continue;
+      }
+      if (error.retryable) again.push(...batch);
+      else fail(batch, error);
+      failure = error;
+    }
+    if (ordered) stack.push(...again.reverse());
+    else stack.unshift(...again.reverse());
+    if (again.length < batch.length) [failures, deadline] = [0, Infinity];
+    else if (performance.now() >= deadline) return fail(stack, failure);
+    else await backOff(failures++);
+  }
+}
+
+/** Removes the messages of the next request. */
+function take(stack: Pending[], most: number): Pending[] {
+  const batch: Pending[] = [];
+  let bytes = 0;
+  while (stack.length > 0 && batch.length < most) {
+    const { kind, headBytes, bodyBytes } = (stack[stack.length - 1] as Pending).message;
+    bytes += FRAME_OVERHEAD + headBytes + bodyBytes;
+    if (batch[0] && (kind === undefined || kind !== batch[0].message.kind || bytes > BATCH_BYTES_MAX)) break;
+    batch.push(stack.pop() as Pending);
+  }
+  return batch;
+}
+
+// A proxy may limit the size of a request, or look for a header that a batch has only in its frames.
+function mayPassInPart(error: TercetError): boolean {
+  if (error.code) return !error.retryable || PARTIAL.includes(error.code);
+  const { reply, cause } = origins.get(error) ?? {};
+  return reply ? reply.status < 500 && reply.status !== 429 : Object(cause).syscall === "write";
+}
+
+function fail(messages: Pending[], error: unknown): void {
+  if (!(error instanceof TercetError)) return messages.forEach((pending) => pending.reject(error));
+  const { code, retryable } = error;
+  const [none, unknown] = ["none", "unknown"].map((outcome) => Object.assign(new TercetError(error.message), { code, outcome, retryable }));
+  for (const pending of messages) pending.reject(pending.uncertain ? unknown : none);
+}
+
+function request(path: string, batch: Pending[]): Promise<(Sent | TercetError)[]> {
+  const { headers: own, body } = (batch[0] as Pending).message;
+  // While no cell can have the generated keys, any cell may take their messages.
+  const isNew = ({ message, uncertain }: Pending): boolean =>
+    !uncertain && (message.generated || !message.headers[IDEMPOTENCY_KEY]?.startsWith(GENERATED_PREFIX));
+  const headers: Record<string, unknown> = {};
+  if (batch.every(isNew) && batch.some(({ message }) => message.generated)) headers["tercet-first-attempt"] = true;
+  if (batch.length === 1) {
+    return post({ path, body, headers: { ...own, ...headers } }, (reply) => [parseResult(JSON.parse(reply.toString()))]);
+  }
+  for (const name of REQUEST_HEADERS) headers[name] = own[name];
+  const frames = writeFrames(batch.map(({ message }) => message));
+  return post({ path: `${path}/batch`, body: frames, headers, rawHeaders: { "content-type": BATCH_TYPE } }, (reply) => {
+    const { results } = JSON.parse(reply.toString());
+    if (results?.length !== batch.length) throw new Error("the response does not have one result for each message");
+    return results.map(parseResult);
+  });
+}
+
+function parseResult({ messageId, deferred, status, statusCode, code, error, retryable }: Record<string, unknown>): Sent | TercetError {
+  if (typeof messageId === "string" && messageId) return { messageId };
+  if (deferred || status === "deferred") return { messageId: null };
+  if (status !== "failed") throw new Error("the response has no message ID");
+  const outcome = Number(statusCode) < 500 || statusCode === 501 || statusCode === 503 ? "none" : "unknown";
+  return Object.assign(new TercetError(String(error)), { code, outcome, retryable: retryable && statusCode !== 501 });
+}

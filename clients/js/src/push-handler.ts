@@ -1,0 +1,126 @@
+// Handles a push with @vercel/queue, after verifying it, and reports the handler's error to Tercet.
+import { AsyncLocalStorage } from "node:async_hooks";
+import { BufferTransport, JsonTransport, parseCallback, QueueClient } from "@vercel/queue";
+import type { MessageMetadata } from "@vercel/queue";
+import { previewPrefix } from "./config.js";
+import { shorten } from "./describe.js";
+import { invoke } from "./handler.js";
+import type { Context, Handler } from "./handler.js";
+import { pushedDetails, receivedDetails } from "./push-delivery.js";
+import type { Details } from "./push-delivery.js";
+import { describe, ERROR_BYTES_MAX, summary } from "./push-describe.js";
+import { PushLease } from "./push-lease.js";
+import { signatureProblem } from "./push-signature.js";
+import { callTercet, clientOptions, connect } from "./push-transport.js";
+
+export type CallbackOptions = (Parameters<QueueClient["handleCallback"]>[1] & { timeoutSeconds?: number }) | undefined;
+export type HandlerFunction<T> = (payload: T, context: MessageMetadata & Context) => unknown;
+export type PushedHandler<T> = HandlerFunction<T> | Handler;
+
+/** The SDK's response hides what happened to a push, so that is collected here. */
+type Push = { headers: Headers; details: Details; errors: unknown[]; lease?: PushLease; directive?: unknown };
+
+const pushes = new AsyncLocalStorage<Push>();
+
+class ReportingTransport extends JsonTransport {
+  override deserialize(stream: ReadableStream<Uint8Array>): Promise<unknown> {
+    return super.deserialize(stream).catch((error) => {
+      pushes.getStore()?.errors.push(`the message cannot be read as JSON: ${summary(error)}`);
+      throw error;
+    });
+  }
+}
+
+export function pushHandler<T>(
+  handler: PushedHandler<T>,
+  options: CallbackOptions,
+): (headers: Headers, body: Buffer | null) => Promise<Response> {
+  let sdk: ((request: Request) => Promise<Response>) | undefined;
+  let lastSucceeded = false;
+  return async (headers, body) => {
+    if (!body) return failure(413, "the request is too large");
+    const unsigned = signatureProblem(headers, body);
+    if (unsigned) return failure(401, unsigned);
+    try {
+      const request = (): Request => new Request("http://localhost", { method: "POST", headers, body: new Uint8Array(body) });
+      const { queueName, consumerGroup } = await parseCallback(request());
+      if ((/^preview__.+?__/.exec(queueName)?.[0] ?? "") !== previewPrefix()) {
+        return failure(421, `TERCET_PREVIEW is ${process.env.TERCET_PREVIEW ?? "not set"} here, so ${queueName} is for another deployment`);
+      }
+      if (typeof handler !== "function" && queueName !== previewPrefix() + handler.topic) {
+        return failure(421, `this route handles the topic ${handler.topic}, and not ${queueName}`);
+      }
+      const denied = lastSucceeded ? "" : await tokenProblem(queueName, consumerGroup);
+      if (denied) return failure(500, denied);
+      sdk ??= sdkHandler(handler, typeof handler === "function" ? options : { ...handler.options, ...options });
+      const push: Push = { headers, details: pushedDetails(headers), errors: [] };
+      const response = await pushes.run(push, sdk, request());
+      lastSucceeded = response.ok && push.errors.length === 0;
+      if (push.errors.length === 0) return response;
+      const cause = await describe(push.errors[0]);
+      const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
+      if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) await push.lease?.reportFailure(cause, afterSeconds);
+      return withError(response, cause);
+    } catch (error) {
+      console.error(error);
+      return failure(500, await describe(error));
+    }
+  };
+}
+
+function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {}): (request: Request) => Promise<Response> {
+  // In development, the application's own QueueClient can call the handler without a push.
+  const current = (): Push => pushes.getStore() ?? { headers: new Headers(), details: pushedDetails(new Headers()), errors: [] };
+  const transport = typeof handler === "function" ? new ReportingTransport() : new BufferTransport();
+  const client = connect(new QueueClient({ ...clientOptions(), transport }), (reply) => {
+    receivedDetails(reply, (details) => (current().details = details));
+  });
+
+  const handle = withoutPrefix((payload: unknown, metadata) => {
+    const push = current();
+    const { receipt, contentType, headers } = push.details;
+    const run = (context: Context): unknown =>
+      typeof handler === "function" ? handler(payload as T, context) : handler.run(payload as Buffer, contentType, context);
+    push.lease ??= new PushLease(push.headers, { receipt, metadata });
+    return push.lease.during(() => invoke({ metadata, headers, cancel: new AbortController(), timeoutSeconds: options.timeoutSeconds }, run));
+  });
+  const retry = withoutPrefix((error: unknown, metadata) => {
+    current().errors.push(error);
+    return (current().directive = options.retry?.(error, metadata));
+  });
+
+  // In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads
+  // tercet.triggers.json, and Vercel removes the public URL of a route with a trigger.
+  const { warn } = console;
+  console.warn = () => {};
+  try {
+    return client.handleCallback(handle, { ...options, retry });
+  } finally {
+    console.warn = warn;
+  }
+}
+
+/** Gives a callback the same topic names in a preview as in production. */
+export function withoutPrefix<T, R>(callback: (value: T, metadata: MessageMetadata) => R): typeof callback {
+  return (value, metadata) => callback(value, { ...metadata, topicName: metadata.topicName.slice(previewPrefix().length) });
+}
+
+/** Acknowledges no message, to test the token. A handler that cannot acknowledge would repeat its work on every retry. */
+async function tokenProblem(topic: string, group: string): Promise<string> {
+  const path = `/api/v3/topic/${encodeURIComponent(topic)}/consumer/${encodeURIComponent(group)}/acknowledge`;
+  try {
+    const response = await callTercet(path, JSON.stringify({ receiptHandles: ["none"] }));
+    return response.status === 401 || response.status === 403 ? `TERCET_TOKEN: ${JSON.parse(await response.text()).error}` : "";
+  } catch (error) {
+    return `TERCET_URL: ${await describe(error)}`;
+  }
+}
+
+export function failure(status: number, error: string): Response {
+  return withError(Response.json({ error }, { status }), error);
+}
+
+function withError(response: Response, error: string): Response {
+  response.headers.set("Tercet-Error", encodeURIComponent(shorten(error, ERROR_BYTES_MAX)));
+  return response;
+}

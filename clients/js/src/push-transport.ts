@@ -1,0 +1,91 @@
+// Gives the clients of @vercel/queue this package's transport, with its failover and its limits on connections.
+import { randomUUID } from "node:crypto";
+import { PollingQueueClient } from "@vercel/queue";
+import { origins, post, TercetError } from "./client.js";
+import { defaultURL, nodeURLs, token } from "./config.js";
+import { leaseLimit, sendLimit } from "./http.js";
+import type { Reply } from "./http.js";
+import { GENERATED_PREFIX } from "./outgoing.js";
+
+type Observer = (reply: Reply) => void;
+/** The part of a client that makes its requests. The SDK's only option for this needs the package undici. */
+type ApiClient = { fetch(url: string, init: RequestInit): Promise<Response>; withRegion(region: string): ApiClient };
+
+/** The timeout of `fetch`. It applies when no other node is left to try. */
+const FETCH_SECONDS = 300;
+const NODE_FAILURES = ["", "no_leader", "not_leader", "draining", "overloaded", "outcome_unknown", "intake_closed", "internal"];
+
+export function pushNodes(): string[] {
+  return nodeURLs(process.env.TERCET_URL || defaultURL());
+}
+
+export function pinnedDeployment(): string | undefined {
+  return process.env.DEPLOYMENT_ID || undefined;
+}
+
+/** Returns an idempotency key if a send may be repeated at another node. */
+export function failoverKey(): string | undefined {
+  return pushNodes().length > 1 ? GENERATED_PREFIX + randomUUID() : undefined;
+}
+
+export function clientOptions(): ConstructorParameters<typeof PollingQueueClient>[0] {
+  const url = new URL(pushNodes()[0] as string);
+  return { region: "iad1", resolveBaseUrl: () => url, token: token(), deploymentId: pinnedDeployment() ?? null };
+}
+
+/** Senders use this client too: in development, QueueClient would also run the handlers in this process. */
+export function pollingClient(observe?: Observer): PollingQueueClient {
+  return connect(new PollingQueueClient(clientOptions()), observe);
+}
+
+export function connect<Client extends object>(client: Client, observe?: Observer): Client {
+  function redirect(api: ApiClient): ApiClient {
+    const withRegion = api.withRegion.bind(api);
+    api.withRegion = (region) => redirect(withRegion(region));
+    api.fetch = (url, init) => fetchFromAnyNode(url.slice(url.lastIndexOf("/api/v3/topic/")), init, FETCH_SECONDS, observe);
+    return api;
+  }
+  const api = Object(client)[Symbol.for("@vercel/queue.apiClient")];
+  if (api?.fetch && api.withRegion) redirect(api);
+  else if (pushNodes().length > 1) throw new Error("a list in TERCET_URL needs @vercel/queue 0.11");
+  return client;
+}
+
+export function callTercet(path: string, body?: string, headers: Record<string, string> = {}): Promise<Response> {
+  return fetchFromAnyNode(path, { method: body ? "POST" : "GET", headers, body: body ?? null }, 10);
+}
+
+/** Tries each node once, and has the results and errors of `fetch`. */
+async function fetchFromAnyNode(path: string, init: RequestInit, lastTimeout: number, observe?: Observer): Promise<Response> {
+  const nodes = pushNodes();
+  const method = init.method ?? "GET";
+  const body = init.body ? Buffer.from(await new Response(init.body).arrayBuffer()) : "";
+  const rawHeaders: Record<string, string> = {};
+  new Headers(init.headers).forEach((value, name) => (rawHeaders[name] = value));
+  const isSend = !/^\/api\/v3\/topic\/[^/]+\/consumer\//.test(path);
+  let uncertain: TercetError | undefined;
+  for (let left = nodes.length - 1; ; left--) {
+    const headers = { "Tercet-First-Attempt": isSend && nodes.length > 1 && !uncertain ? true : undefined };
+    const request = { nodes, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
+    try {
+      const reply = await (isSend ? sendLimit : leaseLimit).run(() => post(request, (_, reply) => reply));
+      observe?.(reply);
+      return toResponse(reply);
+    } catch (error) {
+      if (!(error instanceof TercetError)) throw error;
+      // An earlier attempt has acknowledged the message.
+      if (uncertain && method === "DELETE" && error.code === "message_not_found") return new Response(null, { status: 204 });
+      if (error.outcome === "unknown") uncertain = error;
+      if (left > 0 && NODE_FAILURES.includes(error.code)) continue;
+      // A refusal would tell the caller that nothing has happened.
+      const { reply, cause } = origins.get(uncertain ?? error) ?? {};
+      if (reply) return toResponse(reply);
+      throw Object.assign(new TypeError("fetch failed"), { cause });
+    }
+  }
+}
+
+function toResponse({ status, headers, body }: Reply): Response {
+  const fields = Object.entries(headers).map(([name, value]): [string, string] => [name, String(value)]);
+  return new Response(body.length > 0 ? new Uint8Array(body) : null, { status, headers: fields });
+}

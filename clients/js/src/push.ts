@@ -1,0 +1,52 @@
+// The entry point for an application with pushed routes. Import these functions instead of those of @vercel/queue.
+// Besides the variables of config.ts, it reads:
+//
+//   TERCET_WEBHOOK_SECRET  the signing secret
+//   DEPLOYMENT_ID          only if messages are pinned to the deployment that sent them
+import type { ReceiveOptions, ReceiveResult } from "@vercel/queue";
+import { previewPrefix } from "./config.js";
+import { invoke } from "./handler.js";
+import type { Schema } from "./payload.js";
+import { receivedDetails } from "./push-delivery.js";
+import type { Details } from "./push-delivery.js";
+import { withoutPrefix } from "./push-handler.js";
+import type { HandlerFunction } from "./push-handler.js";
+import { pinnedDeployment, pollingClient } from "./push-transport.js";
+import { topic as unpinnedTopic } from "./topic.js";
+import type { Topic } from "./topic.js";
+
+export { BatchError } from "./batcher.js";
+export { TercetError } from "./client.js";
+export { setHooks } from "./hooks.js";
+export { handleCallback, handleNodeCallback } from "./push-route.js";
+export { send, sendBatch } from "./push-send.js";
+export type { Context, Handler } from "./handler.js";
+export type { Topic };
+
+/** Defines a typed topic. Like those of `send`, its messages are pinned to DEPLOYMENT_ID if that is set. */
+export function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output> {
+  const plain = unpinnedTopic(name, schema);
+  const pin = <Options>(options: Options): Options => (pinnedDeployment() ? { deploymentId: pinnedDeployment(), ...options } : options);
+  return {
+    ...plain,
+    send: (payload, options) => plain.send(payload, pin(options)),
+    sendBatch: async (messages) => plain.sendBatch(messages.map(pin)),
+  };
+}
+
+/** Polls once, as the SDK's PollingQueueClient does. */
+export async function receive<T = unknown>(
+  topic: string,
+  group: string,
+  handler: HandlerFunction<T>,
+  options?: ReceiveOptions,
+): Promise<ReceiveResult> {
+  const received = new Map<string, Details>();
+  const client = pollingClient((reply) => receivedDetails(reply, (details, id) => received.set(id, details)));
+  const handle = withoutPrefix(async (payload: T, metadata) => {
+    const headers = received.get(metadata.messageId)?.headers ?? {};
+    await invoke({ metadata, headers, cancel: new AbortController(), timeoutSeconds: undefined }, (context) => handler(payload, context));
+  });
+  const retry = withoutPrefix((error: unknown, metadata) => options?.retry?.(error, metadata));
+  return client.receive(previewPrefix() + topic, group, handle, { ...options, retry });
+}

@@ -1,0 +1,58 @@
+// Receives a batch of messages.
+import { post, topicPath } from "./client.js";
+import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
+
+export { BATCH_MAX };
+
+/** The fields of @vercel/queue's metadata, so that the same handler serves a worker and a pushed route. */
+export type Metadata = {
+  messageId: string;
+  deliveryCount: number;
+  createdAt: Date;
+  expiresAt: Date;
+  topicName: string;
+  consumerGroup: string;
+  region: string;
+};
+export type Message = { receipt: string; body: Buffer; metadata: Metadata };
+export type Delivery = Message & { head: string };
+export type Group = { topic: string; name: string; leaseSeconds: number; deploymentId: string | undefined };
+
+const WAIT_SECONDS = 10;
+const NEVER = "9999-12-31";
+
+export function groupPath(group: Group): string {
+  return `${topicPath(group.topic)}/consumer/${encodeURIComponent(group.name)}`;
+}
+
+/** Makes one request, by default a long poll. After `stop` it still returns the messages that were on their way. */
+export function receive(group: Group, count: number, stop?: AbortSignal, wait = true): Promise<Delivery[]> {
+  const headers = {
+    Accept: BATCH_TYPE,
+    "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
+    "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
+    "Vqs-Deployment-Id": group.deploymentId,
+    "Tercet-Wait-Seconds": wait ? WAIT_SECONDS : 0,
+  };
+  const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? 2 : 1) * WAIT_SECONDS, stop };
+  return post(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)));
+}
+
+function toDelivery(group: Group, head: string, body: Buffer): Delivery {
+  const metadata = {
+    messageId: required(head, "Vqs-Message-Id: "),
+    deliveryCount: Number(required(head, "Vqs-Delivery-Count: ")),
+    createdAt: new Date(required(head, "Vqs-Timestamp: ")),
+    expiresAt: new Date(field(head, "Vqs-Expires-At: ") ?? NEVER),
+    topicName: group.topic,
+    consumerGroup: group.name,
+    region: "iad1",
+  };
+  return { receipt: required(head, "Vqs-Receipt-Handle: "), body, metadata, head };
+}
+
+function required(head: string, label: string): string {
+  const value = field(head, label);
+  if (value === undefined) throw new Error(`the response has a message without ${label.slice(0, -2)}`);
+  return value;
+}

@@ -1,0 +1,233 @@
+// Shares a worker's slots between its handlers. A slot runs one handler at a time.
+//
+// A group with a backlog reserves free slots and receives that many messages, so no message waits in a buffer while
+// another worker is idle. Such groups take turns. An idle group must not reserve slots for the length of a long poll,
+// unless it is the only one. It polls for one message, which gets the next free slot and is renewed until then.
+import { setMaxListeners } from "node:events";
+import { GROUP_LIMITS, isUntrusted, origins, TercetError } from "./client.js";
+import { nodeURLs } from "./config.js";
+import { within } from "./handler.js";
+import type { Handler } from "./handler.js";
+import { runJob } from "./job.js";
+import { hold } from "./lease.js";
+import type { Lease } from "./lease.js";
+import { warnWithoutDeadLetters } from "./manifest.js";
+import { BATCH_MAX, receive } from "./receive.js";
+import type { Delivery, Group } from "./receive.js";
+
+const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
+/** The receives that a group with a backlog has in flight. */
+const RECEIVES_MAX = 2;
+/** The pause after a poll without messages. */
+const PAUSE_MS = 250;
+/** After handlers have kept the event loop for this long, it reads sockets and signals before the next one starts. */
+const TURN_MS = 50;
+
+type Source = {
+  handler: Handler;
+  group: Group;
+  limit: number;
+  /** The messages that are requested, waiting or running. */
+  used: number;
+  stuck: number;
+  receives: number;
+  backlog: boolean;
+  pause: ReturnType<typeof setTimeout> | undefined;
+  quietUntil: number;
+};
+type Job = { source: Source; message: Delivery; lease: Lease };
+
+export type Health = { status: "ok" | "stopping"; running: number; stuck: number; connected: boolean };
+
+export class Scheduler {
+  readonly health: Health = { status: "ok", running: 0, stuck: 0, connected: false };
+  private readonly slots: number;
+  /** In the order of their turns. */
+  private readonly sources: Source[];
+  private readonly stopping = new AbortController();
+  /** The jobs whose leases have not ended. */
+  private readonly jobs = new Set<Job>();
+  private readonly waiting: Job[] = [];
+  /** The nodes whose certificates were refused. It is unset once any node has responded. */
+  private untrusted: Set<string> | undefined = new Set();
+  private free: number;
+  private planned = false;
+  private failure: unknown;
+  private onDrained = (): void => {};
+
+  constructor(handlers: readonly Handler[], slots: number) {
+    this.free = this.slots = slots;
+    this.sources = handlers.map((handler) => {
+      const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId } = handler.options;
+      const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId };
+      const limit = Math.floor(concurrency);
+      return { handler, group, limit, used: 0, stuck: 0, receives: 0, backlog: false, pause: undefined, quietUntil: 0 };
+    });
+    setMaxListeners(Infinity, this.stopping.signal);
+  }
+
+  /** Handles messages until the signal is aborted. It throws for a wrong setting, and if all slots are stuck. */
+  async run(signal: AbortSignal | undefined, shutdownSeconds: number): Promise<void> {
+    if (signal?.aborted) return;
+    const stop = (): void => this.stop();
+    const stopped = new Promise((resolve) => this.stopping.signal.addEventListener("abort", resolve));
+    const drained = new Promise<void>((resolve) => (this.onDrained = resolve));
+    signal?.addEventListener("abort", stop);
+    this.plan();
+    for (const { group } of this.sources) {
+      void warnWithoutDeadLetters(group, this.stopping.signal).then((responded) => responded && this.noteResponse());
+    }
+    await stopped;
+    signal?.removeEventListener("abort", stop);
+
+    // Wait for the handlers, then cancel them, and at last release the messages of those that ignore it.
+    const reason = new Error("the worker stopped before the handler finished");
+    await within(shutdownSeconds, drained);
+    this.jobs.forEach(({ lease }) => lease.cancel.abort(reason));
+    await within(2, drained);
+    this.jobs.forEach((job) => this.end(job, job.lease.release(0, reason.message)));
+    await within(5, drained);
+    if (this.failure) throw this.failure;
+  }
+
+  private stop(failure?: unknown): void {
+    if (this.health.status === "stopping") return;
+    this.failure = failure;
+    this.health.status = "stopping";
+    this.stopping.abort();
+    this.planSoon();
+  }
+
+  /** Waits for the end of this turn of the event loop, so that one receive fills all the slots that it frees. */
+  private planSoon(): void {
+    if (!this.planned) setImmediate(() => this.plan());
+    this.planned = true;
+  }
+
+  private plan(): void {
+    this.planned = false;
+    if (this.health.status === "stopping") {
+      for (const job of this.waiting.splice(0)) this.end(job, job.lease.giveBack());
+      for (const source of this.sources) clearTimeout(source.pause);
+      if (this.jobs.size === 0 && this.sources.every((source) => source.receives === 0)) this.onDrained();
+      return;
+    }
+    this.startAll(this.waiting.splice(0, this.free));
+    const alone = this.sources.length === 1;
+    const ready = this.sources.filter((s) => !s.pause && s.used < s.limit && s.receives < (s.backlog ? RECEIVES_MAX : 1));
+    let sharing = ready.filter((source) => alone || source.backlog).length;
+    for (const source of ready) {
+      if (!alone && !source.backlog) {
+        if (!this.waiting.some((job) => job.source === source)) void this.poll(source, 0, true);
+        continue;
+      }
+      // A slot is free once its handler returns, so a receive overlaps one round of acknowledgements.
+      const room = Math.min(this.free, 2 * this.slots - this.jobs.size);
+      const count = Math.min(Math.ceil(room / sharing--), source.limit - source.used, BATCH_MAX);
+      if (count <= 0) continue;
+      this.sources.push(...this.sources.splice(this.sources.indexOf(source), 1));
+      void this.poll(source, count, alone);
+      if (this.free > 0) this.planSoon();
+    }
+  }
+
+  private async poll(source: Source, reserved: number, wait: boolean): Promise<void> {
+    const count = reserved || 1;
+    let messages: Delivery[] = [];
+    this.free -= reserved;
+    source.used += count;
+    source.receives++;
+    try {
+      messages = await receive(source.group, count, this.stopping.signal, wait);
+      this.noteResponse();
+    } catch (error) {
+      this.noteFailure(source, error);
+    }
+    this.free += reserved;
+    source.used -= count - messages.length;
+    source.receives--;
+    source.backlog = wait ? messages.length === count : messages.length > 0;
+    if (wait && messages.length === 0) source.pause ??= setTimeout(() => this.resume(source), PAUSE_MS);
+    const jobs = messages.map((message) => ({ source, message, lease: hold(source.group, message) }));
+    for (const job of jobs) this.jobs.add(job);
+    if (reserved) this.startAll(jobs);
+    else this.waiting.push(...jobs);
+    this.planSoon();
+  }
+
+  private resume(source: Source): void {
+    clearTimeout(source.pause);
+    source.pause = undefined;
+    this.planSoon();
+  }
+
+  // Each handler starts in a callback of its own, so that one that blocks has ended before the next one starts.
+  private startAll(jobs: Job[]): void {
+    let turnBegan = 0;
+    const start = (job: Job, i: number): void => {
+      if (i >= jobs.length) return;
+      if (i === 0) turnBegan = performance.now();
+      if (i === 0 || performance.now() - turnBegan < TURN_MS) return void this.start(job);
+      this.free += jobs.length - i;
+      this.startAll(jobs.splice(i));
+    };
+    this.free -= jobs.length;
+    jobs.forEach((job, i) => setImmediate(start, job, i));
+  }
+
+  private async start(job: Job): Promise<void> {
+    const { source, message, lease } = job;
+    if (this.health.status === "stopping" || lease.isLost()) {
+      this.end(job, lease.giveBack());
+    } else {
+      let stuck: Promise<unknown> | undefined;
+      this.health.running++;
+      const endLease = await runJob(source.handler, message, lease, (ended) => (stuck = ended));
+      this.end(job, endLease());
+      if (stuck) await this.waitForStuck(source, stuck);
+      this.health.running--;
+    }
+    this.free++;
+    source.used--;
+    this.planSoon();
+  }
+
+  private end(job: Job, leaseEnded: Promise<void>): void {
+    void leaseEnded.then(() => {
+      this.jobs.delete(job);
+      this.resume(job.source); // the group may have been at its limit of leases
+    });
+  }
+
+  private async waitForStuck(source: Source, ended: Promise<unknown>): Promise<void> {
+    source.stuck++;
+    this.health.stuck++;
+    if (source.stuck >= source.limit || this.health.stuck >= this.slots) {
+      this.stop(new Error(`all slots for ${source.group.topic} are stuck: their handlers ignore the time limit's signal`));
+    }
+    await ended;
+    source.stuck--;
+    this.health.stuck--;
+  }
+
+  private noteResponse(): void {
+    this.health.connected = true;
+    this.untrusted = undefined;
+  }
+
+  private noteFailure(source: Source, error: unknown): void {
+    if (!(error instanceof TercetError) || REJECTED.includes(error.code)) return this.stop(error);
+    if (GROUP_LIMITS.includes(error.code)) return this.noteResponse();
+    if (this.health.status === "stopping") return;
+    this.health.connected = false;
+    // Once a certificate has worked, the same error is an outage, such as an expired certificate.
+    const { node = "", cause } = origins.get(error) ?? {};
+    if (isUntrusted(cause) && this.untrusted?.add(node).size === new Set(nodeURLs()).size) {
+      error.message += "; for a private CA, set NODE_EXTRA_CA_CERTS";
+      return this.stop(error);
+    }
+    if (performance.now() < source.quietUntil) return;
+    console.warn(`tercet: cannot receive from ${source.group.topic}, and keeps trying: ${error.message}`);
+    source.quietUntil = performance.now() + 10_000;
+  }
+}

@@ -1,0 +1,84 @@
+// A topic's definition, which types its senders and its handlers.
+import { sendMany, sendOne } from "./batcher.js";
+import { cancel, reschedule, status } from "./delayed.js";
+import type { Status } from "./delayed.js";
+import { checkOptions } from "./handler.js";
+import type { Context, Handler, HandlerOptions } from "./handler.js";
+import type { SendOptions } from "./outgoing.js";
+import { decode, encode } from "./payload.js";
+import type { Schema } from "./payload.js";
+import type { Sent } from "./publish.js";
+
+export type Topic<Input, Output = Input> = {
+  readonly name: string;
+  /** Stores a message, once, however many attempts that takes. */
+  send(payload: Input, options?: SendOptions): Promise<Sent>;
+  /** Stores any number of messages, in order. If some fail, it throws a BatchError. */
+  sendBatch(messages: readonly ({ payload: Input } & SendOptions)[]): Promise<Sent[]>;
+  /** Removes a delayed message. It returns false if the message is already due, or gone. */
+  cancel(messageId: string): Promise<boolean>;
+  /** Moves a delayed message to a date, or to some seconds from now. It returns false as `cancel` does. */
+  reschedule(messageId: string, when: number | Date): Promise<boolean>;
+  /** Returns what a consumer group has done with a message. */
+  status(messageId: string, group: string): Promise<Status>;
+  /** Defines a consumer group's handler. If it returns, the message is acknowledged. If it throws, it is retried. */
+  handler(group: string, handle: (payload: Output, context: Context) => unknown, options?: HandlerOptions): Handler<Input>;
+};
+
+const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "retentionSeconds", "debounce", "headers", "deploymentId"];
+const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
+const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
+
+/** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
+export function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output> {
+  checkName("topic", name);
+  if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
+    throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
+  }
+  return {
+    name,
+    async send(payload, options = {}) {
+      checkFields("send", options, SEND_OPTIONS);
+      const body = encode(schema, payload);
+      return sendOne(name, typeof body === "string" ? body : await body, options);
+    },
+    async sendBatch(messages) {
+      return sendMany(name, messages, (message) => {
+        checkFields("a message of sendBatch", message, BATCH_FIELDS);
+        return encode(schema, message.payload);
+      });
+    },
+    cancel: (messageId) => cancel(name, messageId),
+    reschedule: (messageId, when) => reschedule(name, messageId, when),
+    status: (messageId, group) => status(name, messageId, group),
+    handler(group, handle, options = {}) {
+      checkName("group", group);
+      if (typeof handle !== "function") throw new TypeError("handler needs a group and a function");
+      checkFields("handler", options, HANDLER_OPTIONS);
+      checkOptions(options);
+      return {
+        topic: name,
+        group,
+        options,
+        encode: (payload) => encode(schema, payload),
+        run(body, contentType, context) {
+          const payload = decode(schema, body, contentType);
+          return schema ? (payload as Promise<Output>).then((valid) => handle(valid, context)) : handle(payload as Output, context);
+        },
+      };
+    },
+  };
+}
+
+function checkName(kind: string, name: string): void {
+  if (typeof name !== "string" || !/^[\w-]{1,256}$/.test(name)) {
+    throw new TypeError(`a ${kind}'s name has 1 to 256 characters from A-Z a-z 0-9 _ -, unlike ${JSON.stringify(name)}`);
+  }
+}
+
+/** Without this, a misspelled option such as `delay` would be ignored in silence. */
+export function checkFields(what: string, options: object, known: string[]): void {
+  for (const name in options) {
+    if (!known.includes(name)) throw new TypeError(`${what} has no option ${name}; it has ${known.join(", ")}`);
+  }
+}

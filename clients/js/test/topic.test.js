@@ -1,0 +1,97 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createRequire } from "node:module";
+import { afterEach, beforeEach, test } from "node:test";
+import { runWorker, setHooks, topic } from "tercet-queue";
+import * as push from "tercet-queue/push";
+import { captureSends, runHandler } from "tercet-queue/testing";
+import { z } from "zod";
+import { decode } from "../dist/esm/payload.js";
+
+process.env.TERCET_URL = "no server";
+let sent;
+beforeEach(() => (sent = captureSends()));
+afterEach(() => {
+  sent.restore();
+  setHooks({});
+});
+const any = topic("any");
+
+test("a value that JSON would change is refused", async () => {
+  for (const value of [NaN, Infinity, new Date(), new Map(), new Set(), Buffer.from("x"), undefined, () => {}, /x/, new Error()]) {
+    await assert.rejects(any.send({ list: [value] }), /payload\.list\.0 is /);
+  }
+  await assert.rejects(topic("t", z.object({ at: z.date() })).send({ at: new Date() }), /payload\.at: /);
+  await assert.rejects(topic("t", z.object({ at: z.any() })).send({ at: new Date() }), /payload\.at is of type Date/);
+  assert.deepEqual(sent.messages, []);
+});
+
+test("a schema restores a date, and transforms once", async () => {
+  const at = new Date();
+  const events = topic("t", z.object({ at: z.coerce.date(), n: z.number().transform((n) => n + 1) }));
+  let got;
+  await runHandler(events.handler("g", (event) => (got = event)), { at, n: 1, absent: undefined });
+  assert.deepEqual(got, { at, n: 2 });
+});
+
+test("an integer is never rounded", () => {
+  const read = (json) => decode(undefined, Buffer.from(json), "application/json");
+  for (const json of ["9007199254740993", '["\\\\", -9007199254740993]']) assert.throws(() => read(json), /JSON/);
+  for (const json of ["9007199254740991", '"\\"9007199254740993"', "0.90071992547409931", "100000000000000000000"]) {
+    assert.equal(read(json), JSON.parse(json));
+  }
+});
+
+test("a mistake is named", async () => {
+  assert.throws(() => topic("a b"), /name/);
+  assert.throws(() => topic("t", {}), /Standard Schema/);
+  assert.throws(() => any.handler("g", () => {}, { timeout: 1 }), /no option timeout/);
+  assert.throws(() => any.handler("g", () => {}, { timeoutSeconds: 0 }), /timeoutSeconds/);
+  await assert.rejects(any.send(1, { delay: 5 }), /no option delay/);
+  await assert.rejects(any.send(1, { deliverAt: new Date(NaN) }), /deliverAt/);
+  await assert.rejects(any.send(1, { headers: { a: "1\nvqs-delay-seconds: 9" } }), /Invalid character/);
+  await assert.rejects(any.sendBatch([{ id: 1 }]), /no option id/);
+  await assert.rejects(any.cancel(".."), /not a message's ID/);
+  const handler = any.handler("g", () => {});
+  await assert.rejects(runWorker([handler, handler], { signal: AbortSignal.abort() }), /two handlers/);
+});
+
+test("every entry point's sends pass the hook and are captured", async () => {
+  setHooks({ send: ({ topic, headers }, next) => Object.assign(headers, { via: topic, own: "hook" }) && next() });
+  const options = { headers: { own: "caller" } };
+  const commonJS = createRequire(import.meta.url)("tercet-queue/send");
+  for (const { send, sendBatch } of [commonJS, push]) {
+    await send("any", 1, options);
+    await sendBatch("any", [{ payload: 1, ...options }]);
+  }
+  await any.send(1, options);
+  assert.deepEqual(sent.messages.map((m) => m.headers), Array(5).fill({ via: "any", own: "caller" }));
+});
+
+test("a captured message can be rescheduled and cancelled", async () => {
+  const { messageId } = await any.send(1, { delaySeconds: 60 });
+  assert(await any.reschedule(messageId, 90));
+  assert.equal(sent.messages[0].delaySeconds, 90);
+  assert.deepEqual([await any.cancel(messageId), await any.cancel(messageId), sent.messages], [true, false, []]);
+});
+
+test("only a pushed application's topic is pinned by DEPLOYMENT_ID", async (t) => {
+  process.env.DEPLOYMENT_ID = "dpl_1";
+  t.after(() => delete process.env.DEPLOYMENT_ID);
+  await push.topic("t").send(1);
+  await push.topic("t").sendBatch([{ payload: 1 }]);
+  await any.send(1);
+  assert.deepEqual(sent.messages.map((m) => m.deploymentId), ["dpl_1", "dpl_1", undefined]);
+});
+
+test("a hook cannot turn a failure into a success", async () => {
+  const failing = any.handler("g", async () => assert.fail("out of stock"));
+  for (const [handle, want] of [[(_, next) => next().catch(() => {}), /stock/], [(_, next) => void next(), /stock/], [() => {}, /next/]]) {
+    setHooks({ handle });
+    await assert.rejects(runHandler(failing, 1), want);
+  }
+});
+
+test("a handler that returns at its time limit has failed", async () => {
+  await assert.rejects(runHandler(any.handler("g", (_, { signal }) => once(signal, "abort"), { timeoutSeconds: 0.01 }), 1), /time limit/);
+});
