@@ -5,5 +5,5 @@ import "embed"
 
 // Files holds the libraries' modules, by their paths in this directory.
 //
-//go:embed python/src/tercet_queue/*.py
+//go:embed python/src/tercet_queue/*.py js/src/*.ts js/dist
 var Files embed.FS

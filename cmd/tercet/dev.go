@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/initcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/sys/launch"
@@ -167,6 +168,9 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	}
 	if err := errors.Join(o.checkApp(a.Getenv), o.checkWorker(a.Getenv), o.checkRegions(), o.checkCells()); err != nil {
 		return cli.Usage(err)
+	}
+	if initcmd.Outdated(filepath.Dir(o.vercelJSON)) {
+		a.Note("the project's copy of the client library is outdated; `tercet init --update` replaces it")
 	}
 	args := []string{"--durability", o.durability, "--console-kill", "--push-allow", "127.0.0.0/8,::1/128"}
 	valkeyArgs := []string{"--valkey-mode", o.valkeyMode, "--flush-allowed"}

@@ -39,6 +39,9 @@ func Read(version string) Build {
 //go:embed VERSION
 var sourceVersion string
 
+// SourceVersion returns the version of this source tree, without a commit. The client libraries have the same one.
+func SourceVersion() string { return strings.TrimSpace(sourceVersion) }
+
 // pseudoVersion matches the version that the go command gives a commit without a tag.
 var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{8})[0-9a-f]{4}(\+dirty)?$`)
 
@@ -49,7 +52,7 @@ func Version() string {
 	if !ok {
 		info = new(debug.BuildInfo)
 	}
-	return versionIn(info, strings.TrimSpace(sourceVersion))
+	return versionIn(info, SourceVersion())
 }
 
 func versionIn(info *debug.BuildInfo, source string) string {

@@ -215,6 +215,7 @@ func application(t *testing.T, name string) string {
 			t.Fatal(err)
 		}
 	}
+	newProject(t, dir, nil).run("tercet init") // an example has no copy of the client
 	return dir
 }
 

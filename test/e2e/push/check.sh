@@ -1,11 +1,17 @@
 #!/bin/sh
-# Lints and type-checks the output of `tercet init`, in a copy from which the installed packages resolve.
+# Lints and type-checks the examples, in a copy from which the installed packages and the client resolve.
 set -eu
 mkdir -p .app
 copy=$(mktemp -d .app/check-XXXXXX)
 trap 'rm -r "$copy"' EXIT
-(cd ../../../examples && tar cf - nextjs/app nextjs/lib express/api express/lib express/server.js worker/lib worker/worker.js) | tar xf - -C "$copy"
-cp ../../workers/testdata/javascript/*.js "$copy"
+(cd ../../../examples && tar cf - nextjs/app express/api express/server.js worker/*.js) | tar xf - -C "$copy"
+cp ../../workers/testdata/javascript/*.js ../clients/*.js "$copy"
 eslint "$copy" express/helper.test.js worker/options.test.js eslint.config.js
+for example in nextjs express worker; do
+	mkdir -p "$copy/$example/lib/tercet"
+	cp ../../../clients/js/dist/esm/*.d.ts "$copy/$example/lib/tercet"
+	echo 'export * from "./tercet/push.js";' >"$copy/$example/lib/tercet.d.ts"
+done
+ln -s "$PWD/../clients/node_modules" "$copy/worker/node_modules"
 tsc --noEmit --strict --noUncheckedIndexedAccess --noImplicitOverride --exactOptionalPropertyTypes --allowJs --checkJs --skipLibCheck \
-	--target es2022 --lib es2022 --types node --module preserve $(find "$copy" -type f ! -name "contract-*")
+	--target es2022 --lib es2022 --types node --module preserve $(find "$copy" -mindepth 2 -type f ! -name "*.test.js" ! -name "*.d.ts")

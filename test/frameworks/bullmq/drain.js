@@ -1,6 +1,6 @@
 // The JavaScript workers of `tercet-peers workers`; bench/peers/workers.go describes the arguments.
 import { Queue, Worker } from "bullmq";
-import { consume } from "../../../examples/worker/lib/tercet/consume.js";
+import { consume } from "../../../clients/js/dist/esm/consume.js";
 
 const [url, name] = process.argv.slice(2);
 const [payloadBytes, concurrency, warmup, total] = process.argv.slice(4).map(Number);

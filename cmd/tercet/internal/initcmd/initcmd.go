@@ -12,7 +12,7 @@ import (
 
 // Command returns `tercet init`.
 func Command(a *cli.App) *cobra.Command {
-	var wantWorker, wantPush bool
+	var wantWorker, wantPush, wantUpdate, force bool
 	cmd := &cobra.Command{
 		Use:     "init [DIRECTORY]",
 		Short:   "Give a project a worker or a pushed route",
@@ -25,15 +25,25 @@ No existing file is changed, and no file holds a secret.
   Python               a worker; with --push, a route for FastAPI or Django
   anything else        with --worker, the manifest and a line for tercet receive --exec
 
+Unless the project depends on the package tercet-queue, it gets a copy of that client library. --update replaces the
+copy with this version's, and changes nothing if you have edited it.
+
 docs/workers.md says which to choose, and leads from here to production.`,
 		Example: cli.Examples(`
 			tercet init
 			tercet init apps/shop --worker
+			tercet init --update
 			tercet init -o json | jq -r '.files[].path'`),
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			m := usual
+			dir, m := cmp.Or(cmp.Or(args...), "."), usual
 			switch {
+			case wantUpdate && (wantWorker || wantPush):
+				return cli.Usage(errors.New("--update replaces the copy that the project has, so it takes neither --worker nor --push"))
+			case wantUpdate:
+				return updateCopies(a, dir, force)
+			case force:
+				return cli.Usage(errors.New("--force needs --update"))
 			case wantWorker && wantPush:
 				return cli.Usage(errors.New("choose either --worker or --push"))
 			case wantWorker:
@@ -41,12 +51,26 @@ docs/workers.md says which to choose, and leads from here to production.`,
 			case wantPush:
 				m = push
 			}
-			return initialize(a, cmp.Or(cmp.Or(args...), "."), m)
+			return initialize(a, dir, m)
 		},
 	}
 	cmd.Flags().BoolVar(&wantWorker, "worker", false, "write a worker, a process that polls for messages")
 	cmd.Flags().BoolVar(&wantPush, "push", false, "write a route to which the cluster pushes messages")
+	cmd.Flags().BoolVar(&wantUpdate, "update", false, "replace the project's copy of the client library with this version's")
+	cmd.Flags().BoolVar(&force, "force", false, "with --update, also replace files that were edited")
 	return cmd
+}
+
+func updateCopies(a *cli.App, dir string, force bool) error {
+	p, err := openProject(dir)
+	if err != nil {
+		return cli.Usage(err)
+	}
+	s, err := p.update(force)
+	if err != nil {
+		return err
+	}
+	return a.Printf(s, "%s", s.fileList())
 }
 
 func initialize(a *cli.App, dir string, m mode) error {

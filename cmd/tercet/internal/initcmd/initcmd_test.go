@@ -5,6 +5,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,7 +39,7 @@ func run(args ...string) (code int, stdout, stderr string) {
 }
 
 func TestExamplesAreTheOutputOfInit(t *testing.T) {
-	for name, count := range map[string]int{"nextjs": 4, "express": 5, "worker": 8} {
+	for name, count := range map[string]int{"nextjs": 3, "express": 4} {
 		example, dir := "../../../../examples/"+name, t.TempDir()
 		for _, input := range []string{"package.json", "tsconfig.json"} {
 			if text := content(example, input); text != "" {
@@ -47,7 +48,9 @@ func TestExamplesAreTheOutputOfInit(t *testing.T) {
 		}
 		var s scaffold
 		_, out, stderr := run(dir, "-o", "json")
-		if json.Unmarshal([]byte(out), &s) != nil || len(s.Files) != count || len(s.Edits) > 0 || strings.Contains(out, "@vercel/queue") {
+		err := json.Unmarshal([]byte(out), &s)
+		s.Files = slices.DeleteFunc(s.Files, func(f file) bool { return strings.HasPrefix(f.Path, helperModule) })
+		if err != nil || len(s.Files) != count || len(s.Edits) > 0 || strings.Contains(out, "@vercel/queue") {
 			t.Fatal(out, stderr)
 		}
 		for _, f := range s.Files {
@@ -73,12 +76,12 @@ func TestProjects(t *testing.T) {
 	}{
 		"src": {
 			files{"package.json": clitest.UTF16(next), "tsconfig.json": "{}", "src/app/page.tsx": "x", "pnpm-lock.yaml": "x"},
-			files{"src/lib/tercet.ts": "import type", "vercel.json": "", triggersFile: `"src/app/api/queues/process-order/route.ts"`, "tercet.yaml": `"acme-shop"`},
+			files{"src/lib/tercet.ts": `"./tercet/push"`, "vercel.json": "", triggersFile: `"src/app/api/queues/process-order/route.ts"`, "tercet.yaml": `"acme-shop"`},
 			"pnpm add @vercel/queue",
 		},
 		"pages beside src": {
 			files{"package.json": next, "pages/index.js": "x", "src/db.js": "x"},
-			files{"pages/api/queues/process-order.js": "bodyParser: false", "lib/tercet.js": "export function"},
+			files{"pages/api/queues/process-order.js": "bodyParser: false", "lib/tercet.js": "export *"},
 			"-- npx next dev",
 		},
 		"own port": {
@@ -128,11 +131,27 @@ func TestProjects(t *testing.T) {
 		},
 		"next --worker": {
 			files{"package.json": next, "tsconfig.json": "{}"},
-			files{"worker.ts": `"./lib/tercet/consume"`, "lib/tercet.ts": ""}, "npm add tsx @types/node\n  tercet dev -- node --import tsx worker.ts",
+			files{"worker.ts": `"./lib/tercet/index"`, "lib/tercet.ts": ""}, "npm add tsx @types/node\n  tercet dev -- node --import tsx worker.ts",
 		},
 		"own worker and manifest --worker": {
 			files{"package.json": express, "worker.js": "x", manifestFile: "vercel: []"},
-			files{"tercet-worker.js": `"./lib/tercet/consume.js"`}, "Add to tercet.yaml:\n\ntopics:",
+			files{"tercet-worker.js": `"./lib/tercet/index.js"`}, "Add to tercet.yaml:\n\ntopics:",
+		},
+		"own jobs": {files{"package.json": "{}", "jobs/index.js": "x"}, files{"jobs.js": "", "worker.js": "./tercet-jobs"}, "node worker.js"},
+		"outdated copy": {
+			files{"package.json": "{}", "worker.js": "./lib/tercet/consume", "lib/tercet/consume.js": "x"},
+			files{"jobs.js": ""}, "tercet init --update\n  tercet dev",
+		},
+		"package --worker": {
+			files{"package.json": `{"dependencies": {"express": "5", "tercet-queue": "file:a.tgz"}}`},
+			files{"jobs.js": `require("tercet-queue")`, "lib/tercet/index.js": ""}, "node worker.js",
+		},
+		"package --push": {
+			files{"package.json": `{"dependencies": {"express": "5", "tercet-queue": "file:a.tgz"}}`},
+			files{"api/queues/process-order.js": `"tercet-queue/push"`, "lib/tercet.js": ""}, "node server.js",
+		},
+		"wheel": {
+			files{"requirements.txt": "./vendor/tercet_queue-0.9.0-py3-none-any.whl"}, files{"tercet_queue/client.py": ""}, "python -m",
 		},
 		"own topics --worker": {
 			files{"package.json": express, manifestFile: "topics:\n  - name: mail"}, nil,

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 
@@ -23,8 +24,8 @@ const (
 	fastify   = "fastify"
 )
 
-// helperModule is the helper of pushed routes, and also the folder of a worker's modules.
-const helperModule = "lib/tercet"
+// helperModule is the helper of pushed routes, and also the folder of the client's modules.
+const helperModule = clientcopy.JavaScriptFolder
 
 // A nodeProject is a JavaScript or TypeScript application. Its exported fields are those of package.json.
 type nodeProject struct {
@@ -92,7 +93,8 @@ func (p *nodeProject) usualMode() mode {
 	switch {
 	case p.framework != "" && p.has(triggersFile, p.codeFile(helperModule)):
 		return push
-	case (p.framework == next || p.framework == express) && !p.has(p.root+helperModule):
+	case (p.framework == next || p.framework == express) && !p.has(p.root+helperModule) &&
+		!strings.Contains(p.text(p.codeFile("worker")), clientcopy.Package):
 		return push
 	}
 	return worker
@@ -124,11 +126,13 @@ func (p *nodeProject) script(name string) string {
 }
 
 // codeFile returns the path of a module in the project.
-func (p *nodeProject) codeFile(module string) string {
+func (p *nodeProject) codeFile(module string) string { return p.root + module + p.extension() }
+
+func (p *nodeProject) extension() string {
 	if p.typeScript {
-		return p.root + module + ".ts"
+		return ".ts"
 	}
-	return p.root + module + ".js"
+	return ".js"
 }
 
 // importPath returns a module's relative path with the extension that the project's imports need.

@@ -8,13 +8,14 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
 	"tercet.dev/tercet/internal/app/vercel"
 )
 
 // planPush gives the project the helper for @vercel/queue, and a route unless it has one.
 func (p *nodeProject) planPush() (*scaffold, error) {
 	s := newScaffold(p.project, p.Name)
-	s.add(p.codeFile(helperModule), p.code("helper"))
+	p.addLibrary(s, push)
 	consumers, err := s.findTriggers()
 	if err != nil {
 		return nil, err
@@ -38,9 +39,13 @@ func (p *nodeProject) planPush() (*scaffold, error) {
 		}
 	}
 	s.addManifest(render("manifest", "$SECRET", s.secretVariable(), "$RETRYMAX", fmt.Sprint(retryMax)), "vercel")
+	helper := p.codeFile(helperModule)
+	if p.hasPackage() {
+		helper = clientcopy.Package + "/push"
+	}
 	for _, name := range sdkUsers(p) {
 		s.Edits = append(s.Edits, fmt.Sprintf("In %s, use the functions of %s instead of @vercel/queue, "+
-			"which verifies no signature and knows no preview.", name, p.codeFile(helperModule)))
+			"which verifies no signature and knows no preview.", name, helper))
 	}
 	s.Edits = append(s.Edits, p.middlewareAdvice(slices.Compact(routes))...)
 	if missingOrOld := regexp.MustCompile(`^$|^[~^=]?0\.(\d|10)\b`); missingOrOld.MatchString(p.version("@vercel/queue")) {
@@ -81,7 +86,7 @@ func sdkUsers(p *nodeProject) (names []string) {
 	_ = fs.WalkDir(os.DirFS(p.dir), ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil: // the list is advice, so what cannot be read is left out
-		case d.IsDir() && skipped.MatchString(d.Name()):
+		case d.IsDir() && (skipped.MatchString(d.Name()) || name == p.root+helperModule):
 			return fs.SkipDir
 		case d.Type().IsRegular() && code.MatchString(name) && name != p.codeFile(helperModule):
 			if text, _ := p.read(name); strings.Contains(string(text), "@vercel/queue") && imports.Match(text) {

@@ -13,8 +13,8 @@ const sampleRoute = "api/queues/process-order"
 type route struct {
 	// callback is the helper's function, and declaration takes its result.
 	module, callback, declaration string
-	// imports and end are further code before and after the handler.
-	imports, end string
+	// end is further code after the handler.
+	end string
 	// mount is the line that a server needs, unless the framework finds the route by its file.
 	mount string
 }
@@ -38,8 +38,7 @@ func (p *nodeProject) route() route {
 			mount: `app.post("/` + sampleRoute + `", (c) => processOrder(c.req.raw));`}
 	case fastify:
 		return route{module: sampleRoute, callback: node, declaration: "const handle =",
-			imports: "/** @import { FastifyInstance } from \"fastify\" */\n«import type { FastifyInstance } from \"fastify\";\n»",
-			end:     render("fastify-plugin"), mount: "app.register(processOrder);"}
+			end: p.sample("fastify-plugin"), mount: "app.register(processOrder);"}
 	}
 	return route{module: sampleRoute, callback: node, declaration: "export const processOrder =",
 		mount: `app.post("/` + sampleRoute + `", processOrder);`}
@@ -54,8 +53,8 @@ func svelteKitTrigger(group string) string {
 // addSample adds a route and its trigger, and a server if the project has none. It returns the packages that they lack.
 func (s *scaffold) addSample(p *nodeProject) (packages []string) {
 	r := p.route()
-	helper := p.importPath(strings.Repeat("../", strings.Count(r.module, "/")) + helperModule)
-	code := render("route", "$HELPER", helper, "$CALLBACK", r.callback, "$DECLARATION", r.declaration, "$IMPORTS", r.imports)
+	helper := p.libraryImport("/push", strings.Repeat("../", strings.Count(r.module, "/"))+helperModule)
+	code := p.sample("route", "$HELPER", helper, "$CALLBACK", r.callback, "$DECLARATION", r.declaration)
 	s.add(p.codeFile(r.module), p.translate(code+r.end))
 	kind := fmt.Sprintf(`"type": %q`, vercel.V2Beta)
 	if p.framework == svelteKit {

@@ -2,21 +2,29 @@ package initcmd
 
 import (
 	"fmt"
-	"strings"
+	"regexp"
+
+	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
 )
 
 // planWorker gives the project a sender and a worker, which depend on no package.
 func (p *nodeProject) planWorker() *scaffold {
 	s := newScaffold(p.project, p.Name)
 	p.bundled = p.bundled && p.typeScript // tsx resolves imports as a bundler does, and Node.js does not
-	entry := p.codeFile("worker")
-	if p.has(entry) && !strings.Contains(p.text(entry), "tercet/consume") {
+	entry, jobs := p.codeFile("worker"), "jobs"
+	usesClient := regexp.MustCompile(`tercet/(consume|index)|["']` + clientcopy.Package).MatchString
+	if p.has(entry) && !usesClient(p.text(entry)) {
 		entry = p.codeFile("tercet-worker")
 	}
-	s.add(entry, p.code("worker/main"))
-	for _, module := range []string{"send", "consume", "receive", "lease", "describe", "client"} {
-		s.add(p.codeFile(helperModule+"/"+module), p.code("worker/"+module))
+	if p.has(p.root+"jobs", p.root+"jobs.js", p.root+"jobs.ts") && !usesClient(p.text(p.codeFile(jobs))) {
+		jobs = "tercet-jobs"
 	}
+	library := p.libraryImport("", "./"+helperModule+"/index")
+	if !p.has(entry) || p.has(p.codeFile(jobs)) { // an existing worker may have its handlers elsewhere
+		s.add(p.codeFile(jobs), p.translate(p.sample("jobs", "$LIBRARY", library)))
+	}
+	s.add(entry, p.translate(render("worker", "$LIBRARY", library, "$JOBS", p.importPath("./"+jobs))))
+	p.addLibrary(s, worker)
 	if p.typeScript {
 		s.Next = p.install(p.missing("tsx", "@types/node"))
 		s.addWorker("node", "--import", "tsx", entry)

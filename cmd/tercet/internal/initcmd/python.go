@@ -4,11 +4,10 @@ import (
 	"embed"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"strings"
 
-	"tercet.dev/tercet/clients"
+	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
 )
 
 // pythonSources are plain Python files, so that Ruff and mypy can check them.
@@ -23,10 +22,12 @@ func planPython(dir project, m mode) (*scaffold, error) {
 		return nil, err
 	}
 	s := newScaffold(dir, p.name)
-	if s.Next = p.installSteps(); s.Next != nil && p.tool == "" {
-		s.Edits = append(s.Edits, "Add "+pythonSDK+" to the project's dependencies.")
+	if !p.hasPackage() {
+		if s.Next = p.installSteps(); s.Next != nil && p.tool == "" {
+			s.Edits = append(s.Edits, "Add "+pythonSDK+" to the project's dependencies.")
+		}
+		s.addLibrary(p.packageDir, clientcopy.Python())
 	}
-	p.addLibrary(s)
 	if m == push || m == usual && p.has(path.Join(p.packageDir, "queue_route.py")) { // from an earlier run
 		return s, p.addRoute(s)
 	}
@@ -62,17 +63,6 @@ func (p *pythonProject) addRoute(s *scaffold) error {
 	return nil
 }
 
-func (p *pythonProject) addLibrary(s *scaffold) {
-	modules, _ := fs.Glob(clients.Files, "python/src/tercet_queue/*.py")
-	for _, module := range modules {
-		text, err := clients.Files.ReadFile(module)
-		if err != nil {
-			panic(err)
-		}
-		s.add(path.Join(p.packageDir, "tercet_queue", path.Base(module)), string(text))
-	}
-}
-
 // addModule adds one of pythonSources under a name, with the pairs of old and new text replaced.
 func (p *pythonProject) addModule(s *scaffold, name, source string, pairs ...string) {
 	text, err := pythonSources.ReadFile("python/" + source + ".py")
@@ -80,7 +70,10 @@ func (p *pythonProject) addModule(s *scaffold, name, source string, pairs ...str
 		panic(err)
 	}
 	if p.packageDir != "" {
-		pairs = append(pairs, "from tercet_queue", "from .tercet_queue", "import queue_handlers", "from . import queue_handlers")
+		pairs = append(pairs, "import queue_handlers", "from . import queue_handlers")
+		if !p.hasPackage() {
+			pairs = append(pairs, "from tercet_queue", "from .tercet_queue")
+		}
 	}
 	s.add(path.Join(p.packageDir, name+".py"), strings.NewReplacer(pairs...).Replace(string(text)))
 }

@@ -66,6 +66,12 @@ func (p *pythonProject) requires(pattern string) bool {
 	return regexp.MustCompile(`(?im)(^\s*|["'])` + pattern + `\s*($|[\[<>=~!;@("'])`).MatchString(p.dependencies)
 }
 
+// hasPackage reports whether the project depends on the client's package, by its name or by the path of its wheel.
+// A tool's settings may name the folder of a copy, which has an underscore.
+func (p *pythonProject) hasPackage() bool {
+	return p.requires(`tercet-queue`) || firstGroup(`(tercet_queue)(?:-\S+\.whl| *@)`, p.dependencies) != ""
+}
+
 // installSteps returns the command that installs the SDK, unless the project has a recent one with Pydantic.
 func (p *pythonProject) installSteps() []string {
 	sdk := firstGroup(`(?i)(vercel[-_]queue[^,\n]*)`, p.dependencies)

@@ -6,9 +6,6 @@ import (
 	"strings"
 )
 
-// A template of source code serves TypeScript and JavaScript: what is «quoted so» is for TypeScript
-// alone, and JSDoc comments are for JavaScript alone.
-//
 //go:embed templates
 var templates embed.FS
 
@@ -22,29 +19,22 @@ func render(name string, pairs ...string) string {
 	return strings.NewReplacer(pairs...).Replace(string(text))
 }
 
-// code returns a template of source code as the project needs it.
-func (p *nodeProject) code(name string) string {
-	return p.translate(render(name, "$EXT", p.importPath(""), "$DEBOUNCEKEY\n", render("debounce-key")))
+// sample renders a template that exists in both languages.
+func (p *nodeProject) sample(name string, pairs ...string) string {
+	return render(name+p.extension(), pairs...)
 }
 
-// translate returns source code in the project's language and module system.
+// translate returns a sample in the project's module system.
 func (p *nodeProject) translate(code string) string {
-	replace := func(pattern, with string) { code = regexp.MustCompile(pattern).ReplaceAllString(code, with) }
-	if p.typeScript {
-		replace(`(?m)^/\*\*\n( \*.*\n)+|^ */\*\* @.*\*/\n|/\*\* @.*?\*/ |[«»]`, "")
-		return code
-	}
-	replace(`«[^»]*»`, "")
-	if p.bundled || p.Type == "module" {
+	if p.typeScript || p.bundled || p.Type == "module" {
 		return code
 	}
 	var names []string
 	for _, m := range regexp.MustCompile(`(?m)^export (?:async )?\w+ (\w+)`).FindAllStringSubmatch(code, -1) {
 		names = append(names, m[1])
 	}
-	replace(`(?m)^(import \{ \w+) as `, "$1: ")
-	replace(`(?m)^import (.+) from (".+");`, "const $1 = require($2);")
-	replace(`(?m)^export `, "")
+	code = regexp.MustCompile(`(?m)^import (.+) from (".+");`).ReplaceAllString(code, "const $1 = require($2);")
+	code = regexp.MustCompile(`(?m)^export `).ReplaceAllString(code, "")
 	if len(names) > 0 {
 		code += "\nmodule.exports = { " + strings.Join(names, ", ") + " };\n"
 	}

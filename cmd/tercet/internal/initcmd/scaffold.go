@@ -5,9 +5,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
 )
 
 const (
@@ -40,10 +43,32 @@ func newScaffold(p project, name string) *scaffold {
 
 type file struct {
 	Path string `json:"path"`
-	// Change is created, unchanged, or kept for an existing file with other content.
+	// Change is created, unchanged, or kept for an existing file with other content. With --update, it can also be
+	// updated or removed.
 	Change string `json:"change"`
 
 	content string
+	// library is set for the files of a client library's copy.
+	library bool
+}
+
+func (f *file) isCurrent(p project) bool {
+	return strings.ReplaceAll(p.text(f.Path), "\r\n", "\n") == f.content
+}
+
+// libraryFolder returns the library's own folder, or "" if the file is not in one.
+func (f *file) libraryFolder() string {
+	folder := path.Dir(f.Path)
+	if f.library && (strings.HasSuffix(folder, clientcopy.JavaScriptFolder) || strings.HasSuffix(folder, clientcopy.PythonFolder)) {
+		return folder
+	}
+	return ""
+}
+
+func (s *scaffold) addLibrary(root string, files []clientcopy.File) {
+	for _, f := range files {
+		s.Files = append(s.Files, file{Path: path.Join(root, f.Path), content: f.Content, library: true})
+	}
 }
 
 func (s *scaffold) add(path, content string) {
@@ -59,7 +84,7 @@ func (f *file) write(p project) error {
 	out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
 	if errors.Is(err, fs.ErrExist) {
 		f.Change = "kept"
-		if old, _ := p.read(f.Path); strings.ReplaceAll(string(old), "\r\n", "\n") == f.content {
+		if f.isCurrent(p) {
 			f.Change = "unchanged"
 		}
 		return nil

@@ -54,6 +54,9 @@ func (s *scaffold) secretVariable() string {
 
 // completeSteps adds the first and the last command, which depend on where `tercet init` runs.
 func (s *scaffold) completeSteps(dir string, nameServer bool) {
+	if slices.ContainsFunc(s.Files, func(f file) bool { return f.library && f.Change == "kept" }) {
+		s.Next = slices.Insert(s.Next, 0, "tercet init --update")
+	}
 	if dir != "." {
 		s.Next = slices.Insert(s.Next, 0, shell.Line("cd", dir))
 	}
@@ -64,15 +67,29 @@ func (s *scaffold) completeSteps(dir string, nameServer bool) {
 	s.Next = append(s.Next, send)
 }
 
+// fileList has one line for each file, and one for all of a library's modules that had the same change.
+func (s *scaffold) fileList() string {
+	var b strings.Builder
+	listed := map[string]bool{}
+	for _, f := range s.Files {
+		line := f.Change + " " + f.Path
+		if folder := f.libraryFolder(); folder != "" && f.Change != "removed" {
+			line = f.Change + " files of the client library in " + folder
+		}
+		if f.Change == "kept" && !f.library {
+			line += ", which differs; to get a new one, move it away and run tercet init again"
+		}
+		if !listed[line] {
+			b.WriteString(line + "\n")
+		}
+		listed[line] = true
+	}
+	return b.String()
+}
+
 func (s *scaffold) text() string {
 	var b strings.Builder
-	for _, f := range s.Files {
-		fmt.Fprintf(&b, "%s %s", f.Change, f.Path)
-		if f.Change == "kept" {
-			b.WriteString(", which differs; to get a new one, move it away and run tercet init again")
-		}
-		b.WriteString("\n")
-	}
+	b.WriteString(s.fileList())
 	for _, edit := range s.Edits {
 		fmt.Fprintf(&b, "\n%s\n", edit)
 	}
