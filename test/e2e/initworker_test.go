@@ -28,7 +28,7 @@ func TestWorkersPage(t *testing.T) {
 			t.Parallel()
 			node := harness.Start(t, harness.Options{Nodes: 1}).Leader()
 			down := fmt.Sprint("http://127.0.0.1:", harness.FreePorts(t, 1))
-			page := strings.NewReplacer("https://q1.example.com", down, "https://q2.example.com", node.URL(), "https://q3.example.com", down,
+			page := strings.NewReplacer("https://q1.example.com:7300", down, "https://q2.example.com:7300", node.URL(), "https://q3.example.com:7300", down,
 				"node worker.js", c.command).Replace(repositoryFile(t, "docs/workers.md"))
 			p := newProject(t, applicationDir(t, "worker"), c.files)
 
