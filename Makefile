@@ -60,7 +60,7 @@ build: ## build bin/tercet
 	@echo 'building bin/tercet; the first time takes a few minutes'
 	@$(GO) build -toolexec '$(TOOLEXEC)' -trimpath -ldflags '$(LDFLAGS)' -o bin/tercet ./cmd/tercet
 
-dist: ## archives, .deb and .rpm packages and checksums, into dist/ (PLATFORMS=linux/amd64 for one)
+dist: ## archives, .deb and .rpm packages, client libraries and checksums, into dist/ (PLATFORMS=linux/amd64 for one)
 	GO='$(GO)' deploy/package/build '$(VERSION)' $(PLATFORMS)
 
 deps: ## install what the integration tests need, or print the command that does
@@ -193,5 +193,5 @@ bench-compare: ## the Go benchmarks of wal, codec, engine and RESP, here and at 
 	.ci/bench-compare $(BASE)
 
 clean: ## remove what the other targets made, the data of `make run` included
-	rm -rf bin dist tercet-data {test/e2e/sdk,test/e2e/push,test/compat/node,test/frameworks/bullmq,test/deploy/*,server/console,examples/contact-form,examples/workflow}/node_modules \
+	rm -rf bin dist tercet-data {clients/js,test/e2e/clients,test/e2e/sdk,test/e2e/push,test/compat/node,test/frameworks/bullmq,test/deploy/*,server/console,examples/contact-form,examples/workflow}/node_modules \
 		examples/workflow/{.swc,.well-known}

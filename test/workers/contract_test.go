@@ -102,3 +102,21 @@ func TestContract(t *testing.T) {
 	joining.Wait()
 	shared.inject(t)
 }
+
+// TestRenewalsAndRetries is the part of TestContract that every CI run has.
+func TestRenewalsAndRetries(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	c := startCluster(t, harness.Options{Nodes: 1})
+	var running sync.WaitGroup
+	defer running.Wait()
+	for name, prepare := range implementations {
+		running.Go(func() {
+			t.Run(name, func(t *testing.T) {
+				p := prepare(t)
+				t.Run("long-handler", func(t *testing.T) { longHandler(newRig(t, c, p)) })
+				t.Run("retried-send", func(t *testing.T) { retriedSend(newRig(t, c, p)) })
+			})
+		})
+	}
+}

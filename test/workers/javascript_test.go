@@ -3,6 +3,7 @@ package workers
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -23,5 +24,16 @@ func init() {
 			dir: dir, worker: []string{"node", "contract-worker.js"}, sender: []string{"node", "contract-sender.js"},
 			frame: "contract-worker.js:", parsesJSON: true, cancels: true,
 		}
+	}
+	implementations["bun"] = func(t *testing.T) program {
+		harness.InstallPackages(t, "../e2e/clients")
+		bun, err := filepath.Abs("../e2e/clients/node_modules/.bin/bun")
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := implementations["javascript"](t)
+		p.worker[0], p.sender[0], p.env = bun, bun, []string{"DO_NOT_TRACK=1"}
+		p.only = []string{"silent-node", "drain", "long-handler", "retried-send"}
+		return p
 	}
 }
