@@ -8,6 +8,20 @@ TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
 
 from .client import TercetError
 from .handler import subscribe
+from .hooks import set_hooks
+from .message import Message
 from .sender import send, send_async
+from .status import Status
+from .topic import BatchItem, Topic
 
-__all__ = ["TercetError", "send", "send_async", "subscribe"]
+__all__ = [
+    "BatchItem",
+    "Message",
+    "Status",
+    "TercetError",
+    "Topic",
+    "send",
+    "send_async",
+    "set_hooks",
+    "subscribe",
+]

@@ -1,6 +1,5 @@
 """Makes HTTP requests to the cluster, with failover between its nodes."""
 
-import functools
 import logging
 import os
 import re
@@ -12,7 +11,8 @@ from urllib.parse import quote
 
 import httpx2
 
-FIRST_ATTEMPT = "Tercet-First-Attempt"  # lets any cell take a new generated key
+BATCH_MAX = 100  # messages or leases in one request
+REJECTED = {"unauthorized", "forbidden", "invalid_name"}
 THROTTLED = {"concurrency_limit", "delivery_rate_limit", "paused", "unsettled_limit"}
 # The errors of the network, and of a response that cannot be parsed.
 NODE_FAILURES = (httpx2.HTTPError, OSError, ValueError, LookupError, TypeError)
@@ -27,6 +27,35 @@ class TercetError(Exception):
     code = ""  # empty if no node responded
     retryable = True
     outcome_unknown = True
+
+
+def error_of(
+    text: str, code: str, *, retryable: bool = False, unknown: bool = False
+) -> TercetError:
+    error = TercetError(text)
+    error.code, error.retryable, error.outcome_unknown = code, retryable, unknown
+    return error
+
+
+def is_retryable(status: int) -> bool:
+    return status in (408, 429) or (status >= 500 and status != 501)
+
+
+class Backoff:
+    """The pauses between the attempts at one operation."""
+
+    def __init__(self, seconds: float = 15) -> None:
+        self.seconds = seconds
+        self.deadline: float | None = None
+        self.pause = 0.025
+
+    def after(self, error: TercetError, began: float) -> float:
+        """Return the pause after an attempt, or raise its error if it was the last."""
+        self.deadline = self.deadline or began + self.seconds
+        self.pause = min(2 * self.pause, 1)
+        if not error.retryable or time.monotonic() + self.pause > self.deadline:
+            raise error
+        return self.pause
 
 
 class Client:
@@ -46,34 +75,33 @@ class Client:
         }
         self.http = httpx2.Client(timeout=10, **self.options)
 
-    def post(
+    def request(
         self,
+        method: str,
         path: str,
         parse: Callable[[Any], T],
         retry_for: float = 15,
         **request: Any,
     ) -> T:
         """Make a request that is safe to repeat, and parse its JSON response."""
-        deadline, pause, unknown = time.monotonic() + retry_for, 0.05, False
+        backoff, unknown = Backoff(retry_for), False
         while True:
-            url = self.urls[0]
+            url, began = self.urls[0], time.monotonic()
             try:
-                response = self.http.post(url + path, **request)
-                return parse(response.raise_for_status().json())
+                response = self.http.request(method, url + path, **request)
+                response.raise_for_status()
+                return parse(None if response.status_code == 204 else response.json())
             except NODE_FAILURES as cause:
                 error = self.failed(url, cause)
             unknown = error.outcome_unknown = unknown or error.outcome_unknown
-            if not error.retryable or time.monotonic() + pause > deadline:
-                raise error
-            if unknown:
-                request.get("headers", {}).pop(FIRST_ATTEMPT, None)
-            time.sleep(pause)
-            pause = min(2 * pause, 1)
+            time.sleep(backoff.after(error, began))
 
     def failed(self, url: str, cause: Exception) -> TercetError:
         """Move a node to the end of the list, and return the error of its request."""
         error = _explain(url, cause)
-        if error.code not in THROTTLED:  # those are the same at every node
+        error.__cause__ = cause
+        # Throttling and a missing message or group are the same at every node.
+        if error.code not in THROTTLED and not error.code.endswith("_not_found"):
             self.urls = sorted(self.urls, key=lambda other: other == url)
         return error
 
@@ -89,20 +117,24 @@ def _explain(url: str, cause: Exception) -> TercetError:
         body = cause.response.json()
         error = TercetError(f"{body['error']} ({body['code']})")
         error.code, error.outcome_unknown = body["code"], body["outcome"] != "none"
-        error.retryable = status in (408, 429) or status >= 500
+        error.retryable = is_retryable(status)
     except (ValueError, KeyError, TypeError):  # a proxy's response
         error = TercetError(f"{url}: HTTP {status}")
     return error
 
 
-def client() -> Client:
-    """Return this process's client. A forked child must not share its connections."""
-    return _client_of(os.getpid())
+def per_process(create: Callable[[], T]) -> Callable[[], T]:
+    """Cache a value. A forked child gets its own connections, threads and locks."""
+    values: dict[int, T] = {}
+
+    def get() -> T:
+        pid = os.getpid()
+        return values[pid] if pid in values else values.setdefault(pid, create())
+
+    return get
 
 
-@functools.cache
-def _client_of(pid: int) -> Client:
-    return Client()
+client = per_process(Client)
 
 
 def full_name(topic: str) -> str:
@@ -118,6 +150,13 @@ def full_name(topic: str) -> str:
 
 def topic_path(topic: str) -> str:
     return f"/api/v3/topic/{quote(full_name(topic), safe='')}"
+
+
+def admin_path(topic: str, collection: str, name: str) -> str:
+    if not isinstance(name, str) or not name.strip("."):  # would name another resource
+        raise ValueError(f"{name!r} cannot identify one of a topic's {collection}")
+    parts = full_name(topic), collection, name
+    return "/v1/topics/" + "/".join(quote(part, safe="") for part in parts)
 
 
 def group_path(topic: str, group: str) -> str:

@@ -1,135 +1,79 @@
-"""Receives and handles the messages of one handler."""
+"""Receives the messages of one handler."""
 
-import asyncio
-import inspect
+import ssl
+import threading
 import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 
-import httpx2
-from vercel.queue import RetryAfter
+from .client import BATCH_MAX, REJECTED, THROTTLED, TercetError, client, log
+from .jobs import Jobs
+from .message import Delivery
+from .poll import Poller
 
-from .client import THROTTLED, TercetError, client, log
-from .failure import describe
-from .handler import Delivery, Handler
-from .leases import BATCH_MAX, Leases
-from .poll import poll
-
-FATAL = {"unauthorized", "forbidden", "invalid_name"}
-RETRY_SECONDS_MAX = 300
-REASON_BYTES_MAX = 1024
+WAIT_SECONDS = 20
 
 
 class Consumer:
-    def __init__(self, handler: Handler, cleanup: Callable[[], object]) -> None:
-        self.handler = handler
-        self.cleanup = cleanup
-        self.is_async = inspect.iscoroutinefunction(handler.function)
-        self.leases = Leases(handler)
-        self.loop = asyncio.get_running_loop()
-        self.handler_threads = ThreadPoolExecutor(handler.concurrency)
-        self.request_threads = ThreadPoolExecutor(handler.concurrency)
-        self.tasks: dict[Delivery, asyncio.Task[None]] = {}
-        self.running: set[Delivery] = set()  # those whose handler has not returned
-        self.task_ended = asyncio.Event()
-        self.succeeded: list[Delivery] = []
-        self.next_batch: asyncio.Task[None]
-        self.acknowledging = asyncio.Lock()
-        self.aborted = False
+    def __init__(self, jobs: Jobs, competes: bool, stopping: threading.Event) -> None:
+        self.jobs = jobs
+        self.competes = competes  # with other handlers, for the worker's slots
+        self.stopping = stopping
+        self.poller = Poller(jobs.handler)
+        self.connected = False
+        self.ever_connected = False
+        self.tried: set[str] = set()
 
-    async def receive(self, stop: asyncio.Event) -> None:
-        """Lease a message for each idle handler, until `stop` or a fatal error."""
-        async with httpx2.AsyncClient(**client().options) as http:
-            while not stop.is_set():
-                idle = self.handler.concurrency - len(self.tasks)
-                if not idle:
-                    self.task_ended.clear()
-                    await self.task_ended.wait()
-                    continue
-                batch, not_before = [], time.monotonic() + 0.25
-                try:
-                    batch = await poll(http, self.handler, min(idle, BATCH_MAX))
-                except TercetError as error:
-                    if error.code in FATAL:
-                        raise
-                    if error.code not in THROTTLED:
-                        log.warning("cannot receive %s: %s", self.handler.topic, error)
-                        not_before += 0.75
-                for delivery in batch:
-                    self.leases.held[delivery] = time.monotonic()
-                    self.tasks[delivery] = asyncio.create_task(self._process(delivery))
-                if not batch:
-                    await asyncio.sleep(not_before - time.monotonic())
+    def receive(self) -> None:
+        """Lease messages until the worker stops, or raise a fatal error.
 
-    def lease_lost(self, delivery: Delivery) -> None:
-        if self.is_async:  # a thread cannot be cancelled, so it keeps its slot
-            self.loop.call_soon_threadsafe(self._cancel, delivery)
+        A long poll must not hold slots that other handlers could use. So with a backlog
+        this reserves slots and does not wait, and otherwise it waits for one message,
+        which then waits for a slot.
+        """
+        slots, backlog = self.jobs.slots, False
+        while room := min(self.jobs.wait_for_room(), BATCH_MAX):
+            reserved = slots.reserve(room) if backlog or not self.competes else 0
+            if reserved and self.competes:
+                wait = 0
+            else:  # a short poll soon tells the health check about a connection
+                wait = WAIT_SECONDS if self.connected else 1
+            batch, not_before = self._poll(reserved or 1, wait)
+            backlog = len(batch) == (reserved or 1)
+            self.jobs.add(batch)
+            if reserved:
+                slots.release(reserved - len(batch))
+            elif batch:
+                granted = slots.request()
+                while not granted.wait(0.1):
+                    if self.stopping.is_set():
+                        return
+            self.jobs.start(batch)
+            if not batch:
+                self.stopping.wait(not_before - time.monotonic())
 
-    def abort(self) -> None:
-        """Give up on the running handlers, so that other workers get their messages."""
-        for delivery in self.running:
-            self.aborted = True
-            self._cancel(delivery)
-
-    def _cancel(self, delivery: Delivery) -> None:
-        if delivery in self.running:
-            self.tasks[delivery].cancel()
-
-    async def _process(self, delivery: Delivery) -> None:
+    def _poll(self, most: int, wait: int) -> tuple[list[Delivery], float]:
+        """Return messages, and the time of the next poll if there are none."""
+        url, began, batch = client().urls[0], time.monotonic(), []
+        if not self.ever_connected:
+            url = next((u for u in client().urls if u not in self.tried), url)
+            self.tried.add(url)
         try:
-            await self._call(delivery)
-        except BaseException as error:  # noqa: BLE001 - no handler ends the worker
-            await self._release(delivery, error)
-        else:
-            if not self.succeeded:
-                self.next_batch = asyncio.create_task(self._acknowledge())
-            self.succeeded.append(delivery)
-            await self.next_batch
-        finally:
-            del self.tasks[delivery]
-            self.task_ended.set()
+            batch = self.poller.poll(url, most, wait)
+        except TercetError as error:
+            if self.stopping.is_set():
+                return [], began
+            if error.code in REJECTED or self._trusts_no_node(error):
+                raise
+            if error.code not in THROTTLED:
+                log.warning("cannot receive %s: %s", self.jobs.handler.topic, error)
+                self.connected = False
+                return [], began + 1
+        self.connected = self.ever_connected = True
+        return batch, began + (0.25 if wait else 0)
 
-    async def _call(self, delivery: Delivery) -> None:
-        self.running.add(delivery)
-        try:
-            if self.is_async:
-                result = self.handler(delivery)
-            else:
-                result = await self.loop.run_in_executor(
-                    self.handler_threads, self._call_sync, delivery
-                )
-            if inspect.isawaitable(result):
-                await result
-        finally:
-            self.running.remove(delivery)
-            self.leases.held.pop(delivery, None)
-
-    def _call_sync(self, delivery: Delivery) -> object:
-        try:
-            return self.handler(delivery)
-        except StopIteration as error:  # which a Future cannot hold
-            raise RuntimeError("the handler raised StopIteration") from error
-        finally:
-            self.cleanup()
-
-    async def _acknowledge(self) -> None:
-        """Acknowledge together whatever succeeds during the previous request."""
-        async with self.acknowledging:
-            if self.running:  # a request costs more than quick handlers do
-                await asyncio.sleep(0.002)
-            batch, self.succeeded = self.succeeded, []
-            await self._request(lambda: self.leases.acknowledge(batch))
-
-    async def _release(self, delivery: Delivery, error: BaseException) -> None:
-        reason = describe(error, REASON_BYTES_MAX)
-        if self.aborted:
-            delay, reason = 0, "the worker stopped before the handler finished"
-        elif isinstance(error, RetryAfter):
-            delay = error.timeout_seconds
-        else:
-            delay = min(2 ** (delivery.count - 1), RETRY_SECONDS_MAX)
-            log.error("message %s failed", delivery.id, exc_info=error)
-        await self._request(lambda: self.leases.release(delivery, delay, reason))
-
-    async def _request(self, request: Callable[[], None]) -> None:
-        await self.loop.run_in_executor(self.request_threads, request)
+    def _trusts_no_node(self, error: BaseException | None) -> bool:
+        """At the start, an untrusted certificate is a wrong setting, not an outage."""
+        if self.ever_connected or self.tried != set(client().urls):
+            return False
+        while error and not isinstance(error, ssl.SSLCertVerificationError):
+            error = error.__cause__ or error.__context__
+        return error is not None

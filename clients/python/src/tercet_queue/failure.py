@@ -3,8 +3,10 @@
 import os
 import traceback
 
+REASON_BYTES_MAX = 1024
 
-def describe(error: BaseException, size: int) -> str:
+
+def describe(error: BaseException, size: int = REASON_BYTES_MAX) -> str:
     """Return the error, its root cause and your code's line, in `size` bytes."""
     root = error
     for _ in range(10):

@@ -1,60 +1,78 @@
 """Registers handlers, and gives each the argument that its annotation asks for."""
 
+import asyncio
 import inspect
 import re
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
 from pydantic import TypeAdapter
-from vercel.queue import Message, MessageMetadata, SanitizedName
+from vercel import queue as sdk
+
+from . import hooks
+from .codec import Codec
+from .message import Delivery, Message
 
 F = TypeVar("F", bound=Callable[..., object])
+RunAsync = Callable[..., object]  # takes an asynchronous function and its argument
+CONCURRENCY = 10
 
 
 @dataclass(eq=False)
-class Delivery:
-    id: str
-    receipt: str
-    count: int
-    created_at: datetime
-    expires_at: datetime | None
-    content_type: str
-    body: bytes
-
-
-@dataclass
 class Handler:
-    function: Callable[..., object]
+    function: Callable[..., Any]
     topic: str
     group: str
-    concurrency: int
+    concurrency: int | None
     lease: int
     deployment: str | None
+    timeout: float | None
+    codec: Codec | None  # without one, the annotation selects the parser
 
     def __post_init__(self) -> None:
+        self.is_async = inspect.iscoroutinefunction(self.function)
         signature = inspect.signature(self.function)
         (parameter,) = signature.bind("the payload").arguments
         hint = get_type_hints(self.function, include_extras=True).get(parameter, Any)
-        self.takes_message = Message in (hint, get_origin(hint))
-        if self.takes_message:
+        self.takes = get_origin(hint) or hint
+        if self.takes in (Message, sdk.Message):
             (hint,) = get_args(hint) or (Any,)
-        self.parse: Callable[[bytes], object]
-        if hint is bytes:
-            self.parse = bytes
-        elif hint is str:
-            self.parse = bytes.decode
-        else:
-            self.parse = TypeAdapter(hint).validate_json
+        self.parse = self.codec.decode if self.codec else _parser(hint)
 
-    def __call__(self, delivery: Delivery) -> object:
+    def call(self, delivery: Delivery, run_async: RunAsync) -> None:
+        """Run any handler to its end. A decorated `async def` looks like a `def`."""
+        with hooks.around_handler(lambda: self._message(delivery, delivery.body)):
+            result = self.function(self._argument(delivery))
+            if inspect.isawaitable(result):
+                error = run_async(delivery.run_cancellable, result)
+                if isinstance(error, BaseException):
+                    raise error
+
+    async def call_async(self, delivery: Delivery) -> None:
+        with hooks.around_handler(lambda: self._message(delivery, delivery.body)):
+            await self.function(self._argument(delivery))
+
+    def timeout_error(self) -> TimeoutError:
+        return TimeoutError(f"the handler exceeded its time limit of {self.timeout} s")
+
+    def _argument(self, delivery: Delivery) -> object:
         payload = self.parse(delivery.body)
-        if not self.takes_message:
-            return self.function(payload)
-        metadata = MessageMetadata(
+        if self.takes is Message:
+            return self._message(delivery, payload)
+        if self.takes is sdk.Message:
+            return sdk.Message(payload=payload, metadata=self._metadata(delivery))
+        return payload
+
+    def _message(self, delivery: Delivery, payload: object) -> Message[Any]:
+        metadata = self._metadata(delivery)
+        return Message(payload=payload, metadata=metadata, _delivery=delivery)
+
+    def _metadata(self, delivery: Delivery) -> sdk.MessageMetadata:
+        return sdk.MessageMetadata(
             topic=self.topic,
-            consumer_group=SanitizedName(self.group),
+            consumer_group=sdk.SanitizedName(self.group),
             message_id=delivery.id,
             receipt_handle=delivery.receipt,
             delivery_count=delivery.count,
@@ -62,7 +80,16 @@ class Handler:
             expires_at=delivery.expires_at,
             content_type=delivery.content_type,
         )
-        return self.function(Message(payload=payload, metadata=metadata))
+
+
+def on_loop(loop: asyncio.AbstractEventLoop) -> RunAsync:
+    return lambda f, value: asyncio.run_coroutine_threadsafe(f(value), loop).result()
+
+
+def _parser(hint: Any) -> Callable[[bytes], object]:
+    if hint is bytes:
+        return bytes
+    return bytes.decode if hint is str else TypeAdapter(hint).validate_json
 
 
 handlers: dict[tuple[str, str], Handler] = {}
@@ -72,33 +99,54 @@ def subscribe(
     *,
     topic: str,
     consumer_group: str,
-    concurrency: int = 10,
+    concurrency: int = CONCURRENCY,
     lease: int = 60,
     deployment: str | None = None,
+    timeout: float | None = None,
 ) -> Callable[[F], F]:
     """Register a function, synchronous or asynchronous, for a topic's messages.
 
     A worker runs up to `concurrency` calls at once. After a crash, a message is
     redelivered within `lease` seconds; a running handler's lease is renewed.
     With `deployment`, a worker gets only the messages that were sent with it.
+    A call that takes over `timeout` seconds is cancelled, and fails.
     """
+    return registrar(topic, consumer_group, concurrency, lease, deployment, timeout)
+
+
+def registrar(
+    topic: str,
+    consumer_group: str,
+    concurrency: int | None,
+    lease: int,
+    deployment: str | None,
+    timeout: float | None,
+    codec: Codec | None = None,
+) -> Callable[[F], F]:
+    """Check a handler's options, and return the decorator that registers it."""
     if not topic or not consumer_group:
         raise ValueError("topic and consumer_group must not be empty")
     if deployment and not re.fullmatch(r"[A-Za-z0-9_-]{1,256}", deployment):
         raise ValueError("deployment must be 1 to 256 letters, digits, - or _")
-    if concurrency < 1 or not isinstance(lease, int) or not 1 <= lease <= 3600:
+    if timeout is not None and not 0 < timeout < threading.TIMEOUT_MAX:
+        raise ValueError("timeout must be a positive number of seconds, or None")
+    no_slots = concurrency is not None and concurrency < 1
+    if no_slots or not isinstance(lease, int) or not 1 <= lease <= 3600:
         raise ValueError("concurrency must be positive, and lease 1 to 3600 seconds")
 
     def register(function: F) -> F:
         if (topic, consumer_group) in handlers:
             raise ValueError(f"group {consumer_group} of {topic} already has a handler")
         handlers[topic, consumer_group] = Handler(
-            function, topic, consumer_group, concurrency, lease, deployment
+            function,
+            topic,
+            consumer_group,
+            concurrency,
+            lease,
+            deployment,
+            timeout,
+            codec,
         )
         return function
 
     return register
-
-
-def parse_time(text: str) -> datetime:
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))

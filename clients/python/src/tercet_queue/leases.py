@@ -3,14 +3,14 @@
 import math
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+from urllib.parse import quote
 
-from .client import TercetError, client, group_path, log
-from .handler import Delivery, Handler
-
-BATCH_MAX = 100
+from .client import BATCH_MAX, TercetError, client, group_path, log
+from .handler import Handler
+from .message import Delivery
 
 
 class Leases:
@@ -20,10 +20,15 @@ class Leases:
         self.held: dict[Delivery, float] = {}  # to renew, with the time of receipt
 
     @contextmanager
-    def renewing(self, lost: Callable[[Delivery], object]) -> Iterator[None]:
-        """Renew the held leases in a thread, which no busy event loop can delay."""
+    def renewing(self, interrupt: bool) -> Iterator[None]:
+        """Renew the held leases in a thread, which no busy event loop can delay.
+
+        With `interrupt`, the loss of a lease cancels its handler's task.
+        """
         done = threading.Event()
-        threading.Thread(target=self._renew, args=(done, lost), daemon=True).start()
+        threading.Thread(
+            target=self._renew, args=(done, interrupt), daemon=True
+        ).start()
         try:
             yield
         finally:
@@ -45,7 +50,24 @@ class Leases:
         except TercetError as error:
             log.warning("cannot release message %s: %s", delivery.id, error)
 
-    def _renew(self, done: threading.Event, lost: Callable[[Delivery], object]) -> None:
+    def hand_back(self, delivery: Delivery) -> None:
+        """Release a message whose handler never started, without using a delivery."""
+        try:
+            client().request(
+                "PATCH",
+                f"{self.path}/lease/{quote(delivery.receipt, safe='')}",
+                lambda response: response["success"],
+                json={"visibilityTimeoutSeconds": 0, "release": True},
+                headers={"Vqs-Experimental-Handoff": "1"},
+                timeout=3,
+            )
+        except TercetError as error:
+            if error.code == "unsupported":  # the gateway has no handoffs
+                self.release(delivery, 0, "")
+            else:
+                log.warning("cannot release message %s: %s", delivery.id, error)
+
+    def _renew(self, done: threading.Event, interrupt: bool) -> None:
         period = self.seconds / 3
         began = renewed = time.monotonic()
         while not done.wait(began + period - time.monotonic()):
@@ -59,7 +81,7 @@ class Leases:
             for delivery, cause in ended.items():
                 if self.held.pop(delivery, None) is not None:
                     log.warning("message %s lost its lease: %s", delivery.id, cause)
-                    lost(delivery)
+                    delivery.cancel("the lease was lost", interrupt)
 
     def _set_timeout(
         self, batch: list[Delivery], seconds: int, **rest: Any
@@ -81,7 +103,8 @@ class Leases:
         codes: dict[str, str] = {}
         for start in range(0, len(batch), BATCH_MAX):
             receipts = [d.receipt for d in batch[start : start + BATCH_MAX]]
-            codes |= client().post(
+            codes |= client().request(
+                "POST",
                 self.path + action,
                 lambda r: {f["receiptHandle"]: f["code"] for f in r["failed"]},
                 json={"receiptHandles": receipts, **body},

@@ -4,29 +4,31 @@ A push names a message, which is received before the handler starts. From then o
 lease decides, so a proxy's timeout does not repeat a long job.
 """
 
+import asyncio
 import base64
 import hmac
-import inspect
 import json
 import os
 import re
+import threading
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from urllib.parse import quote
 
 from vercel.queue import RetryAfter
 
 from .client import TercetError, client, full_name, log
 from .failure import describe
-from .handler import Delivery, Handler, handlers, parse_time
+from .handler import Handler, RunAsync, handlers
 from .leases import Leases
+from .message import Delivery, parse_time
 
 BODY_BYTES_MAX = 1 << 16
 ERROR_BYTES_MAX = 200
+LATE_SECONDS = 1  # after this, a proxy may no longer pass the response on
 
 Headers = Mapping[str, str]
 Response = tuple[str, int, dict[str, str]]  # body, status and headers
-RunAsync = Callable[..., object]  # takes an asynchronous function and its argument
 
 
 def handle_push(headers: Headers, body: bytes, run_async: RunAsync) -> Response:
@@ -40,16 +42,23 @@ def handle_push(headers: Headers, body: bytes, run_async: RunAsync) -> Response:
         topic, group = event["queueName"], event["consumerGroup"]
         for handler in handlers.values():
             if (full_name(handler.topic), handler.group) == (topic, group):
-                _handle(handler, event["messageId"], run_async)
+                _handle(handler, event["messageId"], _retry_delay(headers), run_async)
                 return "", 204, {}
-    except Exception as error:  # noqa: BLE001 - Tercet records it and retries
+    except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001
         log.exception("message %s failed", headers["webhook-id"])
         return _failure(500, describe(error, ERROR_BYTES_MAX))
     return _failure(421, f"this deployment has no handler for group {group} of {topic}")
 
 
-def _handle(handler: Handler, message_id: str, run_async: RunAsync) -> None:
-    leases = Leases(handler)
+def _retry_delay(headers: Headers) -> int:
+    seconds = headers.get("tercet-retry-after-seconds", "")
+    return int(seconds) if re.fullmatch(r"[0-9]{1,8}", seconds) else 60
+
+
+def _handle(
+    handler: Handler, message_id: str, retry_delay: int, run_async: RunAsync
+) -> None:
+    leases, began = Leases(handler), time.monotonic()
     try:
         delivery = _receive(leases, message_id)
     except TercetError as error:
@@ -57,20 +66,37 @@ def _handle(handler: Handler, message_id: str, run_async: RunAsync) -> None:
             return  # a repeated push
         raise
     leases.held[delivery] = time.monotonic()
+    settling = threading.Lock()  # taken once, by the time limit or the handler's end
+
+    def time_out() -> None:
+        if settling.acquire(blocking=False):
+            leases.held.clear()
+            delivery.cancel(str(handler.timeout_error()))
+            leases.release(delivery, retry_delay, describe(handler.timeout_error()))
+
+    timer = threading.Timer(handler.timeout or 0, time_out)
+    if handler.timeout:
+        timer.start()
+    failure = None
     try:
-        with leases.renewing(lost=lambda _: None):
-            result = handler(delivery)
-            if inspect.isawaitable(result):
-                run_async(_wait, result)
-    except RetryAfter as retry:
-        reason = describe(retry, ERROR_BYTES_MAX)
-        leases.release(delivery, retry.timeout_seconds, reason)
-    else:
+        with leases.renewing(interrupt=False):
+            handler.call(delivery, run_async)
+    except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - raised below
+        failure = error
+    finally:
+        timer.cancel()
+
+    if not settling.acquire(blocking=False):
+        timer.join()
+        raise handler.timeout_error()
+    if failure is None:
         leases.acknowledge([delivery])
-
-
-async def _wait(result: Awaitable[object]) -> None:
-    await result
+    elif isinstance(failure, RetryAfter):
+        leases.release(delivery, failure.timeout_seconds, describe(failure))
+    else:
+        if time.monotonic() - began > LATE_SECONDS:
+            leases.release(delivery, retry_delay, describe(failure))
+        raise failure
 
 
 def _receive(leases: Leases, message_id: str) -> Delivery:
@@ -79,7 +105,9 @@ def _receive(leases: Leases, message_id: str) -> Delivery:
         "Accept": "application/json",
         "Vqs-Visibility-Timeout-Seconds": str(leases.seconds),
     }
-    message = client().post(path, lambda r: r["messages"][0], headers=headers)
+    message = client().request(
+        "POST", path, lambda r: r["messages"][0], headers=headers
+    )
     return Delivery(
         id=message_id,
         receipt=message["receiptHandle"],
@@ -88,6 +116,7 @@ def _receive(leases: Leases, message_id: str) -> Delivery:
         expires_at=parse_time(message["expiresAt"]) if "expiresAt" in message else None,
         content_type=message["contentType"],
         body=base64.b64decode(message["body"]),
+        headers=message.get("headers", {}),
     )
 
 

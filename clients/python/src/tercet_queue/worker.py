@@ -1,82 +1,191 @@
-"""Runs the registered handlers until SIGTERM or SIGINT."""
+"""Runs the registered handlers until SIGTERM or SIGINT.
+
+The main thread's event loop runs only `async def` handlers. Polls, acknowledgements,
+renewals, time limits and the shutdown have threads, so a handler cannot block them.
+"""
 
 import asyncio
 import logging
 import os
 import signal
 import sys
+import threading
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from .client import TercetError, full_name, log
 from .consumer import Consumer
-from .handler import handlers
+from .handler import CONCURRENCY, handlers
+from .health import serve_health
+from .jobs import Jobs
+from .manifest import check_dead_letters
+from .slots import Slots
+
+__all__ = ["run"]
+
+TICK_SECONDS = 0.05
+EXIT_SECONDS = 4  # after the shutdown timeout, to release messages and exit
+POLL_END_SECONDS = 5  # for a node to end an interrupted poll
 
 
 def run(
-    *, shutdown_timeout: float = 30, cleanup: Callable[[], object] = lambda: None
+    *,
+    concurrency: int | None = None,
+    shutdown_timeout: float = 30,
+    health_port: int | None = None,
+    cleanup: Callable[[], object] = lambda: None,
 ) -> None:
-    """Handle messages. After a signal, handlers have `shutdown_timeout` seconds.
+    """Handle messages until a signal, and then exit the process.
 
+    At most `concurrency` handlers run at once, of all topics together. After a signal
+    they have `shutdown_timeout` seconds, and the process ends within five more.
     `cleanup` is called after each synchronous handler, in its thread.
     """
+    if concurrency is not None and not (type(concurrency) is int and concurrency > 0):
+        raise ValueError("concurrency must be a positive integer")
+    if not shutdown_timeout >= 0:
+        raise ValueError("shutdown_timeout must not be negative")
+    if health_port is not None and health_port not in range(1, 65536):
+        raise ValueError("health_port must be an integer from 1 to 65535")
     if not handlers:
-        sys.exit("no handler is registered with tercet_queue's @subscribe")
+        sys.exit("no handler is registered: import your handlers before run()")
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     log.setLevel(log.level or logging.INFO)
-    sys.exit(asyncio.run(_serve(shutdown_timeout, cleanup)))
+
+    async def serve() -> int:
+        worker = _Worker(concurrency, shutdown_timeout, cleanup)
+        if health_port is not None:
+            serve_health(health_port, worker.health)
+        return await worker.serve()
+
+    sys.exit(asyncio.run(serve()))
 
 
-async def _serve(shutdown_timeout: float, cleanup: Callable[[], object]) -> int:
-    stop, status = _stop_on_signal(), 0
-    consumers = [Consumer(handler, cleanup) for handler in handlers.values()]
+class _Worker:
+    def __init__(
+        self,
+        concurrency: int | None,
+        shutdown_timeout: float,
+        cleanup: Callable[[], object],
+    ) -> None:
+        self.shutdown_timeout = shutdown_timeout
+        self.loop, self.pid = asyncio.get_running_loop(), os.getpid()
+        self.stopping, self.finished = threading.Event(), asyncio.Event()
+        self.signalled = False
+        self.exit_status = 0
 
-    async def receive(consumer: Consumer) -> None:
-        nonlocal status
-        name = f"{full_name(consumer.handler.topic)} as group {consumer.handler.group}"
+        default = concurrency or CONCURRENCY
+        limits = {h: h.concurrency or default for h in handlers.values()}
+        self.limit = concurrency or sum(limits.values())
+        limits = {h: min(limit, self.limit) for h, limit in limits.items()}
+        slots, competes = Slots(self.limit), sum(limits.values()) > self.limit
+        # Sharing threads also limits what each of them holds: database connections.
+        shared = ThreadPoolExecutor(concurrency) if concurrency else None
+        self.jobs = [
+            Jobs(handler, limit, slots, shared or ThreadPoolExecutor(limit), cleanup)
+            for handler, limit in limits.items()
+        ]
+        self.consumers = [Consumer(j, competes, self.stopping) for j in self.jobs]
+
+    async def serve(self) -> int:
+        signal.signal(signal.SIGINT, self._on_signal)
+        signal.signal(signal.SIGTERM, self._on_signal)
+        with ExitStack() as stack:
+            for jobs in self.jobs:
+                stack.enter_context(jobs.leases.renewing(jobs.handler.is_async))
+                _start(check_dead_letters, jobs.handler)
+            # No daemons, which the threads that handlers start would inherit.
+            receivers = [_start(self._receive, c, daemon=False) for c in self.consumers]
+            _start(self._supervise, receivers)
+            try:
+                await self.finished.wait()
+            except asyncio.CancelledError:  # a task has ended the loop, as by sys.exit
+                self.exit_status = 1
+                await self.finished.wait()
+        return self.exit_status
+
+    def health(self) -> dict[str, object]:
+        return {
+            "status": "stopping" if self.stopping.is_set() else "ok",
+            "running": sum(len(jobs.running) for jobs in self.jobs),
+            "stuck": sum(len(jobs.stuck()) for jobs in self.jobs),
+            "connected": all(consumer.connected for consumer in self.consumers),
+        }
+
+    def _on_signal(self, number: int, frame: object) -> None:
+        if os.getpid() != self.pid:  # a handler's child, as of multiprocessing
+            os._exit(128 + number)
+        self.signalled = True
+
+    def _receive(self, consumer: Consumer) -> None:
+        handler = consumer.jobs.handler
+        name = f"{full_name(handler.topic)} as group {handler.group}"
         log.info("receiving %s", name)
         try:
-            await consumer.receive(stop)
+            with consumer.poller.http:
+                consumer.receive()
         except Exception as error:  # noqa: BLE001 - the other handlers finish first
             trace = not isinstance(error, TercetError)
             log.error("cannot receive %s: %s", name, error, exc_info=trace)
-            status = 1
-            stop.set()
+            self.exit_status = 1
 
-    async def wait_for_handlers(timeout: float) -> None:
-        if tasks := [task for c in consumers for task in c.tasks.values()]:
-            await asyncio.wait(tasks, timeout=timeout)
+    def _supervise(self, receivers: list[threading.Thread]) -> None:
+        while not self.signalled and not self.exit_status:
+            self._tick()
+            if what := self._exhausted():
+                log.error("handlers that ignore their time limit hold %s", what)
+                self.exit_status = 1
+        deadline = time.monotonic() + self.shutdown_timeout
+        self._drain(receivers, deadline)
+        if any(jobs.count() for jobs in self.jobs):
+            log.warning("exiting before all messages are finished")
+        elif not any(receiver.is_alive() for receiver in receivers):
+            self.loop.call_soon_threadsafe(self.finished.set)
+            # The main thread now exits, unless a handler has left a thread behind.
+            while time.monotonic() < deadline + EXIT_SECONDS:
+                time.sleep(TICK_SECONDS)
+        _start(sys.stdout.flush).join(0.5)  # a full pipe must not prevent the exit
+        os._exit(self.exit_status)  # a normal exit would wait for the threads
 
-    with ExitStack() as stack:
-        for consumer in consumers:
-            stack.enter_context(consumer.leases.renewing(consumer.lease_lost))
-        receivers = [asyncio.create_task(receive(c)) for c in consumers]
-        await stop.wait()
-        # A response may be on its way, with messages that are already leased.
-        await asyncio.wait(receivers, timeout=0.25)
-        for receiver in receivers:
-            receiver.cancel()
-        await asyncio.wait(receivers)
-        await wait_for_handlers(shutdown_timeout)
-        for consumer in consumers:
-            consumer.abort()
-        await wait_for_handlers(5)
-    if any(c.aborted or c.tasks for c in consumers):
-        log.warning("not all messages were finished in %s s", shutdown_timeout)
-        sys.stdout.flush()
-        os._exit(status)  # a normal exit would wait for the handlers' threads
-    return status
+    def _tick(self) -> None:
+        time.sleep(TICK_SECONDS)
+        for jobs in self.jobs:
+            jobs.enforce_time_limit()
+
+    def _exhausted(self) -> str | None:
+        """Name what stuck handlers have used up, if a job type can no longer run."""
+        total, on_loop = 0, asyncio.current_task(self.loop)
+        for jobs in self.jobs:
+            stuck = jobs.stuck()
+            total += len(stuck)
+            if len(stuck) >= jobs.concurrency:
+                return f"all slots of group {jobs.handler.group}"
+            if on_loop and any(delivery.task is on_loop for delivery in stuck):
+                return "the event loop"
+        return "all slots" if total >= self.limit else None
+
+    def _drain(self, receivers: list[threading.Thread], deadline: float) -> None:
+        for jobs in self.jobs:
+            jobs.stop()
+        self.stopping.set()
+        log.info("stopping; running handlers have %s s", self.shutdown_timeout)
+        polls_end = time.monotonic() + POLL_END_SECONDS
+        while (now := time.monotonic()) < deadline + EXIT_SECONDS:
+            polling = now < polls_end and any(r.is_alive() for r in receivers)
+            if not polling and all(jobs.drained() for jobs in self.jobs):
+                return
+            for consumer in self.consumers:
+                consumer.poller.interrupt()
+                if now >= deadline:
+                    consumer.jobs.abort()
+            self._tick()
 
 
-def _stop_on_signal() -> asyncio.Event:
-    stop, loop, pid = asyncio.Event(), asyncio.get_running_loop(), os.getpid()
-
-    def on_signal(number: int, frame: object) -> None:
-        if os.getpid() != pid:  # a handler's child, as of multiprocessing
-            os._exit(128 + number)
-        if not stop.is_set():
-            loop.call_soon_threadsafe(stop.set)
-
-    signal.signal(signal.SIGINT, on_signal)
-    signal.signal(signal.SIGTERM, on_signal)
-    return stop
+def _start(
+    function: Callable[..., object], *args: object, daemon: bool = True
+) -> threading.Thread:
+    thread = threading.Thread(target=function, args=args, daemon=daemon)
+    thread.start()
+    return thread

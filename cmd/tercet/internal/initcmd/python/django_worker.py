@@ -12,4 +12,5 @@ if __name__ == "__main__":
     django.setup()
     import queue_handlers  # noqa: F401 - the handlers may import models
 
-    run(cleanup=close_old_connections)
+    # After SIGTERM the process ends within 25 s. Kubernetes kills it after 30 s.
+    run(concurrency=10, shutdown_timeout=20, cleanup=close_old_connections)

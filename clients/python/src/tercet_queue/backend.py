@@ -1,0 +1,64 @@
+"""A sender's operations on the cluster. `testing.capture` replaces them."""
+
+import asyncio
+import time
+
+from .batcher import batcher
+from .client import Backoff, TercetError, admin_path, client
+from .outgoing import Delay, Outgoing, delay_seconds
+from .publish import Results, store_in_order
+from .status import Status, parse_status
+
+NOT_FOUND = ("message_not_found", "topic_not_found")
+
+
+class Backend:
+    def send(self, message: Outgoing) -> str | None:
+        backoff = Backoff()
+        while True:
+            result = batcher().submit(message, may_block=True).result()
+            if not isinstance(result, TercetError):
+                return result
+            time.sleep(backoff.after(result, message.attempted_at))
+
+    async def send_async(self, message: Outgoing) -> str | None:
+        backoff = Backoff()
+        while True:
+            future = batcher().submit(message, may_block=False)
+            result = await asyncio.wrap_future(future)
+            if not isinstance(result, TercetError):
+                return result
+            await asyncio.sleep(backoff.after(result, message.attempted_at))
+
+    def send_batch(self, messages: list[Outgoing]) -> Results:
+        return store_in_order(messages)
+
+    def cancel(self, topic: str, message_id: str) -> bool:
+        return _change_delayed("DELETE", topic, message_id, None)
+
+    def reschedule(self, topic: str, message_id: str, delay: Delay) -> bool:
+        body = {"delaySeconds": delay_seconds(delay)}
+        return _change_delayed("PATCH", topic, message_id, body)
+
+    def status(self, topic: str, message_id: str, group: str) -> Status:
+        path = admin_path(topic, "messages", message_id)
+        try:
+            return client().request("GET", path, lambda m: parse_status(m, group))
+        except TercetError as error:
+            if error.code in NOT_FOUND:
+                return Status("unknown")
+            raise
+
+
+def _change_delayed(method: str, topic: str, message_id: str, body: object) -> bool:
+    path = admin_path(topic, "messages", message_id)
+    try:
+        return client().request(method, path, lambda _: True, json=body)
+    except TercetError as error:
+        # After an unknown outcome, the refusal may be the effect of our own attempt.
+        if error.code in (*NOT_FOUND, "conflict") and not error.outcome_unknown:
+            return False
+        raise
+
+
+current = Backend()

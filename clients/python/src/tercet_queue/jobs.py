@@ -1,0 +1,208 @@
+"""Runs and settles the messages that one handler has received.
+
+A job moves from `unstarted` to `running`. It is settled once: by its handler's end, or
+before that by its time limit or the shutdown. It counts towards the handler's
+concurrency until it is settled and its handler has ended.
+"""
+
+import asyncio
+import contextvars
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+from vercel.queue import RetryAfter
+
+from . import django_connections
+from .client import log
+from .failure import describe
+from .handler import Handler, on_loop
+from .leases import Leases
+from .message import Delivery
+from .slots import Slots
+
+RETRY_SECONDS_MAX = 300
+STUCK_SECONDS = 5  # after the time limit, for a cancelled handler to clean up
+
+
+class Jobs:
+    def __init__(
+        self,
+        handler: Handler,
+        concurrency: int,
+        slots: Slots,
+        threads: ThreadPoolExecutor,
+        cleanup: Callable[[], object],
+    ) -> None:
+        self.handler, self.concurrency, self.cleanup = handler, concurrency, cleanup
+        self.slots, self.threads = slots, threads
+        self.leases = Leases(handler)
+        self.loop, self.context = asyncio.get_running_loop(), contextvars.copy_context()
+        self.tasks: set[asyncio.Task[None]] = set()  # the loop's references are weak
+        self.acknowledger = ThreadPoolExecutor(1, "tercet-acknowledge")
+        self.releasers = ThreadPoolExecutor(8, "tercet-release")
+
+        self.changed = threading.Condition()  # guards the rest
+        self.unstarted: set[Delivery] = set()
+        self.running: dict[Delivery, float] = {}  # with the time of the start
+        self.abandoned: set[Delivery] = set()  # running, but no longer ours to settle
+        self.succeeded: list[Delivery] = []
+        self.settling = 0
+        self.stopping = False
+
+    def count(self) -> int:
+        with self.changed:
+            return len(self.unstarted) + len(self.running) + self.settling
+
+    def wait_for_room(self) -> int:
+        """Return how many more jobs the handler can take, or 0 after `stop`."""
+        with self.changed:
+            while not self.stopping and self.count() >= self.concurrency:
+                self.changed.wait()
+            return 0 if self.stopping else self.concurrency - self.count()
+
+    def add(self, batch: list[Delivery]) -> None:
+        """Renew the leases of received messages from now on."""
+        with self.changed:
+            self.unstarted.update(batch)
+            self.leases.held.update(dict.fromkeys(batch, time.monotonic()))
+            if self.stopping:
+                self.stop()
+
+    def start(self, batch: list[Delivery]) -> None:
+        """Run added messages, each of which has a slot."""
+        if self.stopping:
+            return
+        if self.handler.is_async:
+            self.loop.call_soon_threadsafe(self._spawn, batch, context=self.context)
+        else:
+            for delivery in batch:
+                self.threads.submit(self._run, delivery)
+
+    def stop(self) -> None:
+        """Start no more handlers, and give their messages back."""
+        with self.changed:
+            self.stopping = True
+            while self.unstarted:
+                self._settle(self.leases.hand_back, self.unstarted.pop())
+            self.changed.notify()
+
+    def abort(self) -> None:
+        """Give up on the running handlers, so that other workers get their messages."""
+        reason = "the worker stopped before the handler finished"
+        with self.changed:
+            for delivery in self.running.keys() - self.abandoned:
+                self.abandoned.add(delivery)
+                delivery.cancel(reason)
+                self._settle(self.leases.release, delivery, 0, reason)
+
+    def enforce_time_limit(self) -> None:
+        with self.changed:
+            for delivery in self._overdue(0) - self.abandoned:
+                error = self.handler.timeout_error()
+                self.abandoned.add(delivery)
+                delivery.cancel(str(error))
+                self._settle(self._fail, delivery, error)
+
+    def stuck(self) -> set[Delivery]:
+        """Return the jobs whose handlers ignore their time limit."""
+        return self._overdue(STUCK_SECONDS)
+
+    def drained(self) -> bool:
+        """Report whether all is settled, and no handler is worth waiting for."""
+        with self.changed:
+            threads = {delivery for delivery in self.abandoned if not delivery.task}
+            return self.count() == len(threads | self.stuck())
+
+    def _overdue(self, seconds: float) -> set[Delivery]:
+        if self.handler.timeout is None:
+            return set()
+        cutoff = time.monotonic() - self.handler.timeout - seconds
+        with self.changed:
+            return {d for d, started in self.running.items() if started < cutoff}
+
+    def _spawn(self, batch: list[Delivery]) -> None:
+        for delivery in batch:
+            task = self.loop.create_task(self._run_async(delivery))
+            self.tasks.add(task)
+            task.add_done_callback(self.tasks.remove)
+
+    async def _run_async(self, delivery: Delivery) -> None:
+        await django_connections.close_broken_async()
+        if self._begin(delivery):
+            call = self.handler.call_async(delivery)
+            self._end(delivery, await delivery.run_cancellable(call))
+
+    def _run(self, delivery: Delivery) -> None:
+        if not self._begin(delivery):
+            return
+        try:
+            try:
+                django_connections.close_broken()
+                self.handler.call(delivery, on_loop(self.loop))
+            finally:
+                self.cleanup()
+        except BaseException as error:  # noqa: BLE001 - no handler ends the worker
+            self._end(delivery, error)
+        else:
+            self._end(delivery, None)
+
+    def _begin(self, delivery: Delivery) -> bool:
+        with self.changed:
+            self.unstarted.discard(delivery)
+            if self.stopping or delivery.cancelled:  # given back, or its lease was lost
+                self.slots.release(1)
+                self.changed.notify()
+                return False
+            self.running[delivery] = time.monotonic()
+            return True
+
+    def _end(self, delivery: Delivery, error: BaseException | None) -> None:
+        with self.changed:
+            del self.running[delivery]
+            self.slots.release(1)
+            if delivery in self.abandoned:
+                self.abandoned.remove(delivery)
+                self.changed.notify()
+            elif error is not None:
+                self._settle(self._fail, delivery, error)
+            else:
+                self.leases.held.pop(delivery, None)
+                self.settling += 1
+                self.succeeded.append(delivery)
+                if len(self.succeeded) == 1:
+                    self.acknowledger.submit(self._acknowledge)
+
+    def _acknowledge(self) -> None:
+        """Acknowledge together whatever has succeeded during the previous request."""
+        if self.running or self.unstarted:  # a request costs more than quick handlers
+            time.sleep(0.002)
+        with self.changed:
+            batch, self.succeeded = self.succeeded, []
+        try:
+            self.leases.acknowledge(batch)
+        finally:
+            self._settled(len(batch))
+
+    def _fail(self, delivery: Delivery, error: BaseException) -> None:
+        if isinstance(error, RetryAfter):
+            delay = error.timeout_seconds
+        else:
+            failures = max(delivery.count - delivery.handoffs, 1)
+            delay = min(2 ** (failures - 1), RETRY_SECONDS_MAX)
+            log.error("message %s failed", delivery.id, exc_info=error)
+        self.leases.release(delivery, delay, describe(error))
+
+    def _settle(
+        self, release: Callable[..., None], delivery: Delivery, *args: object
+    ) -> None:
+        self.leases.held.pop(delivery, None)
+        self.settling += 1
+        future = self.releasers.submit(release, delivery, *args)
+        future.add_done_callback(lambda _: self._settled(1))
+
+    def _settled(self, count: int) -> None:
+        with self.changed:
+            self.settling -= count
+            self.changed.notify()

@@ -1,0 +1,83 @@
+"""A received message, as the library holds it and as a handler sees it."""
+
+import asyncio
+from collections.abc import Awaitable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, TypeVar
+
+from vercel import queue as sdk
+
+T = TypeVar("T")
+
+
+@dataclass(eq=False)
+class Delivery:
+    id: str
+    receipt: str
+    count: int
+    created_at: datetime
+    expires_at: datetime | None
+    content_type: str
+    body: bytes
+    headers: dict[str, str]
+    handoffs: int = 0  # the deliveries in `count` that did not fail
+    cancelled: str = ""  # the reason
+    task: asyncio.Task[Any] | None = None
+
+    def cancel(self, reason: str, interrupt: bool = True) -> None:
+        """Ask the handler to stop. Any thread may call this."""
+        self.cancelled = reason
+        if interrupt and (task := self.task):
+            task.get_loop().call_soon_threadsafe(self._cancel_task)
+
+    def _cancel_task(self) -> None:
+        if self.task:
+            self.task.cancel(self.cancelled)
+
+    async def run_cancellable(self, call: Awaitable[object]) -> BaseException | None:
+        """Await a handler and return its error: SystemExit would end the event loop."""
+        self.task = asyncio.current_task()
+        if self.cancelled:
+            self.cancel(self.cancelled)
+        try:
+            await call
+        except BaseException as error:  # noqa: BLE001
+            return error
+        finally:
+            self.task = None
+        return None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Message(sdk.Message[T]):
+    """The `payload`, `message_id` and `metadata` of Vercel's SDK, and the headers."""
+
+    _delivery: Delivery = field(repr=False)
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        """The stored headers, with names in lower case."""
+        return self._delivery.headers
+
+    @property
+    def key(self) -> str | None:
+        return self.headers.get("tercet-key")
+
+    @property
+    def due_at(self) -> datetime | None:
+        """The time of the tick, if a schedule sent the message."""
+        due = self.headers.get("tercet-schedule-due")
+        return parse_time(due) if due else None
+
+    def raise_if_cancelled(self) -> None:
+        """Raise CancelledError after the time limit, a lost lease or a forced stop.
+
+        A thread cannot be interrupted, so a long `def` calls this between its steps.
+        """
+        if self._delivery.cancelled:
+            raise asyncio.CancelledError(self._delivery.cancelled)
+
+
+def parse_time(text: str) -> datetime:
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))

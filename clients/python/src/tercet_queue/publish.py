@@ -1,0 +1,178 @@
+"""Stores batches of messages, and gives each message its own result."""
+
+import threading
+import time
+from collections import deque
+from typing import Any
+
+import httpx2
+
+from . import frames
+from .client import (
+    BATCH_MAX,
+    REJECTED,
+    Backoff,
+    TercetError,
+    client,
+    error_of,
+    is_retryable,
+    per_process,
+    topic_path,
+)
+from .outgoing import Outgoing
+
+BATCH_BYTES_MAX = 3 << 20
+SHARED_BYTES_MAX = 1 << 20  # a larger message goes alone
+CONNECTIONS = 16
+# These refuse a whole batch, even if there is room for a part of it.
+NO_ROOM = {
+    "topic_full",
+    "rate_limited",
+    "quota_exceeded",
+    "deferred_quota_exceeded",
+    "memory_limit",
+}
+
+Result = str | None | TercetError  # None if another region deferred the message
+Results = dict[Outgoing, Result]
+
+_connections = per_process(lambda: threading.Semaphore(CONNECTIONS))
+
+
+def take_batch(queue: deque[Outgoing]) -> list[Outgoing]:
+    """Remove and return the first messages that can share a request."""
+    first = queue.popleft()
+    batch, size = [first], first.size
+    while queue and len(batch) < BATCH_MAX:
+        size += queue[0].size
+        large = max(first.size, queue[0].size) > SHARED_BYTES_MAX
+        differs = queue[0].request_headers != first.request_headers
+        if size > BATCH_BYTES_MAX or large or differs:
+            break
+        batch.append(queue.popleft())
+    return batch
+
+
+def store_in_order(messages: list[Outgoing]) -> Results:
+    """Store a topic's messages, and retry until none has been stored for 15 s."""
+    queue, backoff = deque(messages), Backoff()
+    results: Results = {}
+    while queue:
+        batch = take_batch(queue)
+        results |= attempt(batch, ordered=True)
+        errors = {m: e for m in batch if (e := _retryable_error(results[m]))}
+        if len(errors) < len(batch):
+            backoff = Backoff()
+        if errors:
+            first = next(iter(errors))
+            try:
+                time.sleep(backoff.after(errors[first], first.attempted_at))
+            except TercetError as error:
+                return results | {m: not_sent(m, error) for m in queue}
+            queue.extendleft(reversed(errors))
+    return results
+
+
+def attempt(batch: list[Outgoing], ordered: bool) -> Results:
+    """Try each message once. A refused batch is halved, to store what fits.
+
+    With `ordered`, no message overtakes one with its key that will be retried.
+    """
+    results: Results = {}
+    parts = [batch]
+    while parts:
+        if not (part := [m for m in parts.pop() if m not in results]):
+            continue
+        try:
+            outcomes = _post(part)
+        except TercetError as error:
+            if len(part) > 1 and _may_pass_in_parts(error):
+                parts += part[len(part) // 2 :], part[: len(part) // 2]
+                continue
+            outcomes = [error] * len(part)
+        for message, outcome in zip(part, outcomes, strict=True):
+            results[message] = outcome
+            if not isinstance(outcome, TercetError):
+                continue
+            message.outcome_unknown |= outcome.outcome_unknown
+            results[message] = _own_error(message, outcome, str(outcome))
+            for later in (m for rest in parts for m in rest if m not in results):
+                if _must_wait(later, message, outcome, ordered):
+                    later.attempted_at = message.attempted_at
+                    results[later] = not_sent(later, outcome)
+    return results
+
+
+def not_sent(message: Outgoing, cause: TercetError) -> TercetError:
+    return _own_error(message, cause, f"an earlier send failed: {cause}")
+
+
+def _own_error(message: Outgoing, cause: TercetError, text: str) -> TercetError:
+    unknown = message.outcome_unknown
+    return error_of(text, cause.code, retryable=cause.retryable, unknown=unknown)
+
+
+def _retryable_error(result: Result) -> TercetError | None:
+    return result if isinstance(result, TercetError) and result.retryable else None
+
+
+def _must_wait(
+    later: Outgoing, failed: Outgoing, error: TercetError, ordered: bool
+) -> bool:
+    """Report whether a later message would overtake a failed one, or fail like it."""
+    if not error.retryable:
+        return False
+    if ordered and later.key:  # even with another key, whose predecessor may wait
+        return True
+    if error.code in NO_ROOM:
+        size_matters = error.code != "topic_full"
+        return later.adds_depth and not (size_matters and later.size < failed.size)
+    return not _may_pass_in_parts(error)
+
+
+def _may_pass_in_parts(error: TercetError) -> bool:
+    cause = error.__cause__
+    if isinstance(cause, httpx2.HTTPStatusError) and cause.response.status_code == 413:
+        return True  # also from a proxy
+    if error.outcome_unknown or error.code in REJECTED:
+        return False
+    return error.code in (*NO_ROOM, "cell_unavailable") or not error.retryable
+
+
+def _post(batch: list[Outgoing]) -> list[Result]:
+    first = batch[0]
+    path, headers = topic_path(first.topic), dict(first.request_headers)
+    if all(message.first_attempt for message in batch):
+        headers["tercet-first-attempt"] = b"true"
+    # Outside a frame, a header such as Authorization would change the request.
+    framed = len(batch) > 1 or first.own_headers
+    if framed:
+        path, headers["content-type"] = path + "/batch", frames.MEDIA_TYPE.encode()
+        body = b"".join(frames.encode(m.headers, m.body) for m in batch)
+    else:
+        headers, body = headers | first.headers, first.body
+
+    def parse(response: Any) -> list[Result]:
+        if not framed:
+            return [None if "deferred" in response else response["messageId"]]
+        return [_result(r) for r, _ in zip(response["results"], batch, strict=True)]
+
+    with _connections():
+        cluster = client()  # whose creation must not use up the time for retries
+        for message in batch:
+            message.attempted_at = time.monotonic()
+        return cluster.request(
+            "POST", path, parse, retry_for=0, content=body, headers=headers
+        )
+
+
+def _result(result: dict[str, Any]) -> Result:
+    if result["status"] != "failed":
+        return None if result["status"] == "deferred" else str(result["messageId"])
+    status, code = result["statusCode"], result["code"]
+    return error_of(
+        f"{result['error']} ({code})",
+        code,
+        retryable=is_retryable(status),
+        unknown=status >= 500 and status not in (501, 503),
+    )

@@ -1,0 +1,152 @@
+"""Captures sends and runs handlers in unit tests, without a server."""
+
+import asyncio
+import json
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import datetime, timezone
+from typing import Any
+
+from typing_extensions import TypedDict, Unpack
+
+from . import backend
+from .handler import Handler, handlers, on_loop
+from .message import Delivery
+from .outgoing import JSON, Delay, Outgoing, SendOptions, delay_seconds
+from .publish import Results
+from .sender import encode
+from .status import Status
+
+__all__ = ["Sent", "capture", "run_handler", "run_handler_async"]
+
+
+@dataclass
+class Sent:
+    id: str
+    topic: str
+    payload: Any  # as a handler would get it
+    options: SendOptions
+    headers: dict[str, str]  # with those of the send hook
+
+
+class _DeliveryOptions(TypedDict, total=False):
+    delivery_count: int
+    headers: Mapping[str, str]
+    key: str
+    due_at: datetime
+
+
+@contextmanager
+def capture() -> Iterator[list[Sent]]:
+    """Collect all threads' sends in a list, which `cancel` and `reschedule` change."""
+    previous = backend.current
+    backend.current = recorder = _Recorder()
+    try:
+        yield recorder.sent
+    finally:
+        backend.current = previous
+
+
+def run_handler(
+    function: Callable[..., object],
+    payload: object,
+    **options: Unpack[_DeliveryOptions],
+) -> None:
+    """Serialize a payload, and run a handler and its hook on it. Raise its error."""
+    handler, delivery = _prepare(function, payload, options)
+    handler.call(delivery, lambda wait, result: asyncio.run(wait(result)))
+
+
+async def run_handler_async(
+    function: Callable[..., object],
+    payload: object,
+    **options: Unpack[_DeliveryOptions],
+) -> None:
+    """Like `run_handler`, but an `async def` runs on the test's event loop."""
+    handler, delivery = _prepare(function, payload, options)
+    run_async = on_loop(asyncio.get_running_loop())
+    await asyncio.to_thread(handler.call, delivery, run_async)
+
+
+def _prepare(
+    function: object, payload: object, options: _DeliveryOptions
+) -> tuple[Handler, Delivery]:
+    if unknown := options.keys() - _DeliveryOptions.__optional_keys__:
+        raise TypeError(f"run_handler() has no option {unknown.pop()!r}")
+    handler = next((h for h in handlers.values() if h.function == function), None)
+    if handler is None:
+        raise ValueError(f"{function!r} is not a registered handler")
+    codec = handler.codec
+    body, media_type = (codec.encode(payload), JSON) if codec else encode(payload)
+    headers = {n.lower(): value for n, value in options.get("headers", {}).items()}
+    if "key" in options:
+        headers["tercet-key"] = options["key"]
+    if "due_at" in options:
+        headers["tercet-schedule-due"] = options["due_at"].isoformat()
+    return handler, Delivery(
+        id=uuid.uuid4().hex,
+        receipt="",
+        count=options.get("delivery_count", 1),
+        created_at=datetime.now(timezone.utc),
+        expires_at=None,
+        content_type=media_type.decode(),
+        body=body,
+        headers=headers,
+    )
+
+
+class _Recorder(backend.Backend):
+    def __init__(self) -> None:
+        self.sent: list[Sent] = []
+
+    def send(self, message: Outgoing) -> str:
+        headers = {name: value.decode() for name, value in message.own_headers.items()}
+        options = message.options.copy()
+        sent = Sent(
+            uuid.uuid4().hex, message.topic, _payload(message), options, headers
+        )
+        self.sent.append(sent)
+        return sent.id
+
+    async def send_async(self, message: Outgoing) -> str:
+        return self.send(message)
+
+    def send_batch(self, messages: list[Outgoing]) -> Results:
+        return {message: self.send(message) for message in messages}
+
+    def cancel(self, topic: str, message_id: str) -> bool:
+        if (sent := self._find(topic, message_id)) and _is_delayed(sent):
+            self.sent.remove(sent)
+            return True
+        return False
+
+    def reschedule(self, topic: str, message_id: str, delay: Delay) -> bool:
+        delay_seconds(delay)  # checks it
+        if (sent := self._find(topic, message_id)) and _is_delayed(sent):
+            sent.options["delay"] = delay
+            return True
+        return False
+
+    def status(self, topic: str, message_id: str, group: str) -> Status:
+        if sent := self._find(topic, message_id):
+            return Status("delayed" if _is_delayed(sent) else "ready")
+        return Status("unknown")
+
+    def _find(self, topic: str, message_id: str) -> Sent | None:
+        matches = (s for s in self.sent if (s.topic, s.id) == (topic, message_id))
+        return next(matches, None)
+
+
+def _is_delayed(sent: Sent) -> bool:
+    return delay_seconds(sent.options.get("delay") or 0) > 0
+
+
+def _payload(message: Outgoing) -> object:
+    if message.codec:
+        return message.codec.decode(message.body)
+    media_type = message.headers["content-type"]
+    if media_type == JSON:
+        return json.loads(message.body)
+    return message.body.decode() if media_type.startswith(b"text/") else message.body

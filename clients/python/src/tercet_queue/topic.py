@@ -1,0 +1,154 @@
+"""A topic whose type is shared by its senders and handlers."""
+
+import asyncio
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Generic, Protocol, TypeVar, overload
+
+from pydantic import BaseModel
+from typing_extensions import Unpack
+
+from . import backend, hooks
+from .client import TercetError, error_of
+from .codec import Codec
+from .handler import registrar
+from .message import Message
+from .outgoing import JSON, Delay, Outgoing, SendOptions
+from .publish import Result
+from .status import Status
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class BatchItem(Generic[T]):
+    """A payload of `send_batch` with options of its own."""
+
+    def __init__(self, payload: T, **options: Unpack[SendOptions]) -> None:
+        self.payload, self.options = payload, options
+
+
+class _Decorator(Protocol[T]):
+    @overload
+    def __call__(
+        self, f: Callable[[Message[T]], R], /
+    ) -> Callable[[Message[T]], R]: ...
+    @overload
+    def __call__(self, f: Callable[[T], R], /) -> Callable[[T], R]: ...
+
+
+class Topic(Generic[T]):
+    """A topic of JSON messages, which Pydantic validates when sent and received."""
+
+    @overload
+    def __init__(self, name: str, payload_type: type[T]) -> None: ...
+    @overload
+    def __init__(self, name: str, payload_type: object) -> None: ...  # such as a union
+    def __init__(self, name: str, payload_type: object) -> None:
+        _check_name("topic", name)
+        self.name = name
+        self._codec = Codec(payload_type)
+
+    def handler(
+        self,
+        group: str,
+        *,
+        timeout: float | None = None,
+        concurrency: int | None = None,
+        lease: int = 60,
+        deployment: str | None = None,
+    ) -> _Decorator[T]:
+        """Register a `def` or `async def` that takes the payload or a `Message`.
+
+        The options are those of `subscribe`, but `concurrency` is by default the
+        worker's, if that has one.
+        """
+        _check_name("group", group)
+        return registrar(
+            self.name, group, concurrency, lease, deployment, timeout, self._codec
+        )
+
+    def send(self, payload: T, **options: Unpack[SendOptions]) -> str | None:
+        """Store a message, and return its ID, or None if another region deferred it.
+
+        Raise ValueError for a payload that is invalid, or would arrive changed.
+        """
+        with hooks.around_send(self.name) as headers:
+            return backend.current.send(self._message(payload, options, headers))
+
+    def send_batch(
+        self, items: Iterable[T | BatchItem[T]], **options: Unpack[SendOptions]
+    ) -> list[Result]:
+        """Store any number of messages, and keep the order of each key.
+
+        Return for each what `send` returns, or a TercetError, which is not raised.
+        """
+        if isinstance(items, str | bytes | Mapping | BaseModel):
+            raise TypeError("send_batch() takes a list of payloads")
+        if options.get("idempotency_key") is not None:
+            raise ValueError("give each BatchItem its own idempotency_key")
+        Outgoing(self.name, b"", JSON, options, {})  # checks the shared options
+        with hooks.around_send(self.name) as headers:
+            headers |= options.get("headers") or {}
+            messages = [self._item(item, options, headers) for item in items]
+            valid = [m for m in messages if isinstance(m, Outgoing)]
+            results = backend.current.send_batch(valid)
+            return [results[m] if isinstance(m, Outgoing) else m for m in messages]
+
+    def cancel(self, message_id: str) -> bool:
+        """Remove a delayed message. Return False if it is due already, or not found."""
+        return backend.current.cancel(self.name, message_id)
+
+    def reschedule(self, message_id: str, delay: Delay) -> bool:
+        """Give a delayed message a new delay from now. Return False like `cancel`."""
+        return backend.current.reschedule(self.name, message_id, delay)
+
+    def status(self, message_id: str, group: str) -> Status:
+        """Return a message's state in a group."""
+        return backend.current.status(self.name, message_id, group)
+
+    async def send_async(
+        self, payload: T, **options: Unpack[SendOptions]
+    ) -> str | None:
+        with hooks.around_send(self.name) as headers:
+            message = self._message(payload, options, headers)
+            return await backend.current.send_async(message)
+
+    async def send_batch_async(
+        self, items: Iterable[T | BatchItem[T]], **options: Unpack[SendOptions]
+    ) -> list[Result]:
+        return await asyncio.to_thread(self.send_batch, items, **options)
+
+    async def cancel_async(self, message_id: str) -> bool:
+        return await asyncio.to_thread(self.cancel, message_id)
+
+    async def reschedule_async(self, message_id: str, delay: Delay) -> bool:
+        return await asyncio.to_thread(self.reschedule, message_id, delay)
+
+    async def status_async(self, message_id: str, group: str) -> Status:
+        return await asyncio.to_thread(self.status, message_id, group)
+
+    def _message(
+        self, payload: T, options: SendOptions, headers: dict[str, str]
+    ) -> Outgoing:
+        body = self._codec.encode(payload)
+        return Outgoing(self.name, body, JSON, options, headers, self._codec)
+
+    def _item(
+        self, item: Any, options: SendOptions, headers: dict[str, str]
+    ) -> Outgoing | TercetError:
+        if isinstance(item, BatchItem):
+            item, options = item.payload, options | item.options
+        try:
+            return self._message(item, options, headers)
+        except (ValueError, TypeError, OverflowError) as cause:
+            error = error_of(str(cause), "bad_request")
+            error.__cause__ = cause
+            return error
+
+
+def _check_name(kind: str, name: str) -> None:
+    if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_-]{1,256}", name):
+        raise ValueError(
+            f"{kind} name {name!r} is not 1 to 256 letters, digits, - or _"
+        )
