@@ -1,15 +1,22 @@
-"""The handlers. A message may arrive more than once, so make them safe to repeat."""
+from datetime import timedelta
 
-from typing import Any
-
-from vercel.queue import Message
-
-from tercet_queue import subscribe
+from tercet_queue import Message
+from topics import Email, Order, emails, orders
 
 
-# Returning acknowledges the message, and raising retries it. `async def` works too.
-# Declare each topic and group in tercet.yaml.
-@subscribe(topic="orders", consumer_group="process-order")
-def process_order(message: Message[dict[str, Any]]) -> None:
-    order, count = message.payload["id"], message.metadata.delivery_count
-    print(f"order {order}, message {message.message_id}, delivery {count}", flush=True)
+@orders.handler("process-order", timeout=60)
+def process_order(order: Order) -> None:
+    # A message can arrive twice. With these keys, each email is stored only once.
+    receipt = Email(to=order.email, subject=f"Receipt for order {order.id}")
+    emails.send(receipt, idempotency_key=f"receipt-{order.id}")
+    review = Email(to=order.email, subject="How was your order?")
+    emails.send(review, idempotency_key=f"review-{order.id}", delay=timedelta(days=3))
+
+
+@emails.handler("send-email", timeout=30, concurrency=4)
+async def send_email(message: Message[Email]) -> None:
+    email = message.payload
+    if "@" not in email.to:
+        raise ValueError(f"cannot deliver to {email.to}")
+    date = message.due_at or message.metadata.created_at
+    print(f"{date:%Y-%m-%d} to {email.to}: {email.subject}", flush=True)
