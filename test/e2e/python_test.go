@@ -16,7 +16,8 @@ import (
 // newPythonProject returns a project whose environment has the packages of test/python.
 func newPythonProject(t *testing.T, files map[string]string) project {
 	beside(t)
-	p := newProject(t, t.TempDir(), files)
+	checkout, _ := filepath.Abs("../..")
+	p := newProject(t, t.TempDir(), files).with("CHECKOUT=" + checkout)
 	return p.with(strings.Replace(p.env[0], "PATH=", "PATH="+harness.PythonBin(t, "test/python")+":", 1), "HOME="+t.TempDir())
 }
 
@@ -36,12 +37,26 @@ func (p project) handleFirstOrder(command, ready, send string) {
 	p.await(dev, "order 1, message "+p.with(fmt.Sprint("TERCET_SERVER=http://127.0.0.1:", port)).run(send))
 }
 
-// unittest runs modules of test/python in the project, against a new node.
+// newPythonWorker returns a project after `tercet init`.
+func newPythonWorker(t *testing.T) project {
+	p := newPythonProject(t, map[string]string{"requirements.txt": ""})
+	p.run("tercet init")
+	return p
+}
+
+// at points the client and the command line at a URL.
+func (p project) at(url string) project {
+	return p.with("TERCET_URL="+url, "TERCET_SERVER="+url, "TERCET_WEBHOOK_SECRET="+pushSecret)
+}
+
+func (p project) atNewNode() project {
+	return p.at(harness.Start(p.t, harness.Options{Nodes: 1, Args: pushArgs}).Leader().URL())
+}
+
+// unittest runs modules of test/python in the project.
 func (p project) unittest(modules string) {
-	url := harness.Start(p.t, harness.Options{Nodes: 1, Args: pushArgs}).Leader().URL()
-	tests, _ := filepath.Abs("../python")
-	p = p.with("TERCET_URL="+url, "TERCET_SERVER="+url, "TERCET_WEBHOOK_SECRET="+pushSecret, "TESTS="+tests)
-	if out := p.run(`cp "$TESTS"/*.py .`, "python -m unittest "+modules); strings.Contains(out, "Ran 0 tests") {
+	p = p.with(fmt.Sprint("FREE_PORT=", harness.FreePorts(p.t, 1)))
+	if out := p.run(`cp "$CHECKOUT"/test/python/*.py .`, "python -m unittest -b "+modules); strings.Contains(out, "Ran 0 tests") {
 		p.t.Error(out)
 	}
 }
@@ -75,21 +90,41 @@ func TestPythonPage(t *testing.T) {
 	p = p.with("ROOT="+filepath.Join(t.TempDir(), "token"), "NODE_URL="+url, "TERCET_CA="+certificates.CA)
 	p.run(`tercet token create root --scope admin,publish,receive --server "$NODE_URL" >"$ROOT"`,
 		`tercet context set prod --server "$NODE_URL" --token-file "$ROOT" --ca "$TERCET_CA"`, "tercet context use prod")
-	worker := p.startGroup(regexp.MustCompile(`https://[\w.]+`).ReplaceAllString(strings.Join(deploy, "\n"), url))
+	worker := p.startGroup(regexp.MustCompile(`https://[\w.:]+`).ReplaceAllString(strings.Join(deploy, "\n"), url))
 	p.await(worker, "receiving orders")
 	p.await(worker, "order 2, message "+p.run(`tercet send orders '{"id": 2}'`))
 	if strings.Contains(worker.Log(), "WARNING") {
 		t.Error(worker.Log())
 	}
 	p.run("tercet group set orders process-order --max-deliveries 1", "tercet send orders {}")
-	p.await(p.startGroup("while tercet parked list orders process-order; do sleep 0.2; done"), `KeyError: 'id' \(at queue_handlers.py:\d+\)`)
+	p.await(p.startGroup("while tercet parked list orders process-order; do sleep 0.2; done"), "validation error for Order id Field required")
 }
 
 func TestPythonSenderAndWorker(t *testing.T) {
 	testenv.Integration(t)
-	p := newPythonProject(t, map[string]string{"requirements.txt": ""})
-	p.run("tercet init")
-	p.unittest("test_sender test_worker")
+	newPythonWorker(t).atNewNode().unittest("test_sender test_worker")
+}
+
+func TestPythonLifecycle(t *testing.T) {
+	testenv.Integration(t)
+	newPythonWorker(t).atNewNode().unittest("test_lifecycle")
+}
+
+func TestPythonOverTLS(t *testing.T) {
+	testenv.Integration(t)
+	p, certificates := newPythonWorker(t), harness.NewCertificates(t, t.TempDir())
+	p = p.at(harness.Start(t, harness.Options{Nodes: 1, TLS: certificates}).Leader().URL())
+	if out := p.run("! python -m queue_worker"); !strings.Contains(out, "CERTIFICATE_VERIFY_FAILED") {
+		t.Errorf("without the CA: %s", out)
+	}
+	p.with("TERCET_CA=" + certificates.CA).unittest("test_batches.Shared test_batches.Keys test_lifecycle.Stopping")
+}
+
+func TestPythonDjangoOnPostgres(t *testing.T) {
+	testenv.Integration(t)
+	p := newPythonProject(t, map[string]string{"requirements.txt": "django"})
+	p.run("django-admin startproject shop .", "tercet init")
+	p.atNewNode().unittest("test_django")
 }
 
 // TestPythonDjangoWorker also has the files inside the project's package.
@@ -98,6 +133,7 @@ func TestPythonDjangoWorker(t *testing.T) {
 	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'", "handler": `
 from django.contrib.auth.models import User
 from django.db import connection
+from .tercet_queue import subscribe
 
 @subscribe(topic="users", consumer_group="g", concurrency=1)
 def add_user(name: str):
@@ -129,7 +165,7 @@ func TestPythonPush(t *testing.T) {
 			port := fmt.Sprint(harness.FreePorts(t, 1))
 			dev := strings.Replace(p.run("grep 'tercet dev' printed"), "8000", port, 1) + c.portFlag + port
 			p.with("PYTHONUNBUFFERED=1").handleFirstOrder(dev, "Uvicorn running|Quit the server", p.run("grep 'tercet send' printed"))
-			p.with("SERVER=" + c.server).unittest("test_push")
+			p.with("SERVER=" + c.server).atNewNode().unittest("test_push")
 		})
 	}
 }

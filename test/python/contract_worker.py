@@ -4,9 +4,10 @@ import sys
 from os import environ
 
 import httpx2
+from vercel.queue import Message
+
 from tercet_queue import subscribe
 from tercet_queue.worker import run
-from vercel.queue import Message
 
 is_async = sys.argv[1] == "async"
 http = (httpx2.AsyncClient if is_async else httpx2.Client)(

@@ -1,7 +1,6 @@
-from tercet_queue import send
-
 from queue_handlers import Order
 from support import await_output, receive
+from tercet_queue import send
 
 
 class HandlerCases:
@@ -28,6 +27,10 @@ class HandlerCases:
             self.story("failing", "chained", "LookupError: Łódź Łódź"),
             r"cause: json.decoder.JSONDecodeError.* \(at queue_handlers.py:\d+\)",
         )
+
+    def test_time_limit(self):
+        self.story("hanging", 1, "TimeoutError: the handler exceeded its time limit")
+        self.assertEqual(receive("hanging-out")[0]["body"], "cancelled")
 
     def test_retry_after(self):
         self.assertIn("waiting", self.story("later", 600, "not yet"))

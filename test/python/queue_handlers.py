@@ -1,12 +1,14 @@
 """The handlers of a worker and of both routes. TOPIC's results go to TOPIC-out."""
 
+import asyncio
 import json
 import sys
 import time
 from dataclasses import dataclass
 
-from tercet_queue import send, send_async, subscribe
 from vercel.queue import Message, RetryAfter
+
+from tercet_queue import send, send_async, subscribe
 
 
 @dataclass
@@ -44,6 +46,20 @@ def slow(message: Message[str]):
     send("slow-out", "started")
     time.sleep(8)
     send("slow-out", message.metadata.delivery_count)
+
+
+@on("late")
+def late(_):
+    time.sleep(1.1)
+    raise LookupError("after the proxy's timeout")
+
+
+@on("hanging", timeout=0.2)
+async def hanging(_):
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await send_async("hanging-out", "cancelled")
 
 
 @on("pinned", deployment="mine")

@@ -9,7 +9,16 @@ import unittest
 
 import httpx2
 
-http = httpx2.Client(base_url=os.environ["TERCET_URL"], trust_env=False, timeout=60)
+from tercet_queue.client import client
+
+http = httpx2.Client(base_url=os.environ["TERCET_URL"], timeout=60, **client().options)
+
+
+def until(condition):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, "the condition did not become true"
+        time.sleep(0.05)
 
 
 def receive(topic, most=1, wait=50):

@@ -10,18 +10,24 @@ import time
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tercet_queue import send
-
 from handler_cases import HandlerCases
 from support import await_output, http, receive, serve
+from tercet_queue import Topic, send
 
 SECRET = os.environ["TERCET_WEBHOOK_SECRET"]
 
 
-def subscribe(topic, url):
+def subscribe(topic, url, retry=1):
     subscription = {"topic": topic, "consumerGroup": "a_group", "url": url}
-    settings = {"type": "queue/v1beta", "secret": SECRET, "retryAfterSeconds": 1}
+    settings = {"type": "queue/v1beta", "secret": SECRET, "retryAfterSeconds": retry}
     http.post("/v1/subscriptions", json=subscription | settings).raise_for_status()
+
+
+def sign(id, at, body, secret):
+    key, signed = base64.b64decode(secret[6:]), f"{id}.{at}.{body}".encode()
+    signature = base64.b64encode(hmac.digest(key, signed, "sha256"))
+    headers = {"webhook-id": id, "webhook-timestamp": str(at)}
+    return headers | {"webhook-signature": b"v1,\xe9 v1," + signature}
 
 
 class Push(HandlerCases, unittest.TestCase):
@@ -30,6 +36,7 @@ class Push(HandlerCases, unittest.TestCase):
         cls.url = serve(*os.environ["SERVER"].split()) + "/api/queues"
         for topic in "typed", "binary", "wrapped", "later", "failing", "preview__*":
             subscribe(topic, cls.url)
+        subscribe("hanging", cls.url, retry=600)
 
     def test_manifest(self):
         command = ["tercet", "apply", "-f", "tercet.yaml", "--prune"]
@@ -44,10 +51,7 @@ class Push(HandlerCases, unittest.TestCase):
         body = json.dumps({"data": event})
 
         def push(content=body, secret=SECRET, at=now):
-            key, signed = base64.b64decode(secret[6:]), f"{id}.{at}.{body}".encode()
-            signature = base64.b64encode(hmac.digest(key, signed, "sha256"))
-            headers = {"webhook-id": id, "webhook-timestamp": str(at)}
-            headers["webhook-signature"] = b"v1,\xe9 v1," + signature
+            headers = sign(id, at, body, secret)
             return http.post(self.url, content=content, headers=headers).status_code
 
         self.assertEqual(http.post(self.url, content=body).status_code, 401)
@@ -57,6 +61,17 @@ class Push(HandlerCases, unittest.TestCase):
         self.assertEqual(receive("pinned-out", wait=0), [])
         self.assertEqual([push(), push()], [204, 204])
         self.assertEqual(len(receive("pinned-out", 10)), 1)
+
+    def test_a_late_failure_is_recorded_without_its_response(self):
+        id, now = send("late", 1), int(time.time())
+        event = {"queueName": "late", "consumerGroup": "a_group", "messageId": id}
+        body = json.dumps({"data": event})
+        headers = sign(id, now, body, SECRET) | {"tercet-retry-after-seconds": "0"}
+        response = http.post(self.url, content=body, headers=headers)
+        self.assertEqual(response.status_code, 500)
+        status = Topic("late", int).status(id, "a_group")
+        self.assertEqual(status.state, "ready")
+        self.assertIn("after the proxy's timeout", status.last_error)
 
     def test_a_preview_reaches_no_handler_of_production(self):
         self.story("preview__a__typed", {"id": 1}, "HTTP 421")

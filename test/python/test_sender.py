@@ -5,10 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from unittest.mock import patch
 
-from tercet_queue import TercetError, send
 from vercel.queue.sync import ALL_DEPLOYMENTS, QueueClient
 
 from support import http, receive, serve
+from tercet_queue import TercetError, send
 
 
 class Sender(unittest.TestCase):

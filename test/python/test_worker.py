@@ -1,9 +1,8 @@
 import unittest
 
-from tercet_queue import send
-
 from handler_cases import HandlerCases
 from support import receive, start
+from tercet_queue import send
 
 
 def setUpModule():

@@ -1,0 +1,131 @@
+import random
+import time
+from contextlib import nullcontext
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+import httpx2
+import pytest
+
+from tercet_queue import BatchItem, Status, TercetError, Topic, publish
+from tercet_queue.batcher import batcher
+from tercet_queue.outgoing import JSON, Outgoing
+
+topic = Topic("t", Any)
+
+
+def submit(n, **options):
+    message = Outgoing("t", b"%d" % n, JSON, options, {})
+    return batcher().submit(message, may_block=False)
+
+
+def test_sends_during_a_request_share_the_next(node):
+    futures = []
+
+    def intercept(request):
+        if not futures:
+            futures.extend(submit(n, headers={"n": str(n)}) for n in range(151))
+            futures.pop().cancel()
+
+    node.intercept = intercept
+    topic.send("first")
+    assert [f.result() for f in futures] == [str(n) for n in range(150)]
+    assert node.sizes() == [1, 100, 50]
+    assert all(h["n"] == body.decode() for h, body in node.requests[1].messages)
+
+
+def test_a_timeout_counts_for_queued_sends_whose_outcome_is_known(node):
+    futures = []
+
+    def intercept(request):
+        futures.append(submit(1))
+        node.script()
+        time.sleep(20)
+        raise httpx2.ReadTimeout("")
+
+    node.intercept = intercept
+    assert submit(0).result().outcome_unknown
+    assert not futures[0].result().outcome_unknown
+
+
+def test_waiting_for_a_connection_leaves_time_for_a_retry(node, monkeypatch):
+    monkeypatch.setattr(publish, "_connections", lambda: nullcontext(time.sleep(20)))
+    node.script(node.refuse(429, "no_leader"))
+    assert topic.send(1) == "1"
+
+
+def test_limits_of_a_batch(node):
+    strict = BatchItem(1, headers={"Tercet-Residency": "strict"})
+    topic.send_batch(["x" * 10**6] * 4 + ["x" * 2**20, 1, strict, strict, 1])
+    assert node.sizes() == [3, 1, 1, 1, 2, 1]
+    residency = [r.headers.get("tercet-residency") for r in node.requests]
+    assert residency == [None] * 4 + ["strict", None]
+
+
+def test_a_retry_keeps_its_keys_and_is_no_first_attempt(node):
+    node.script(node.refuse(500, "outcome_unknown"))
+    assert topic.send_batch([1, 2]) == ["1", "2"]
+    assert node.requests[0].content == node.requests[1].content
+    assert ["tercet-first-attempt" in r.headers for r in node.requests] == [True, False]
+
+
+@pytest.mark.parametrize("code", ["topic_full", "rate_limited", "quota_exceeded", ""])
+def test_a_refused_batch_is_split(node, code):
+    refusal = node.refuse(429, code) if code else httpx2.Response(413)
+    node.intercept = lambda request: len(request.messages) > 3 and refusal
+    assert topic.send_batch(range(50)) == node.stored == [str(n) for n in range(50)]
+
+
+def test_each_key_keeps_its_order_through_random_refusals(node):
+    rng, codes = random.Random(1), ["rate_limited", "cell_unavailable", "no_leader"]
+    node.intercept = lambda r: (
+        rng.random() < (0.7 if r.messages[1:] else 0.3)
+        and node.refuse(429, rng.choice(codes))
+    )
+    topic.send_batch(BatchItem(n, key=str(n % 3)) for n in range(600))
+    for key in range(3):
+        assert [n for n in map(int, node.stored) if n % 3 == key] == [
+            *range(key, 600, 3)
+        ]
+
+
+def test_a_batch_tells_unknown_outcomes_from_unsent_messages(node):
+    node.script(node.refuse(500, "internal"), *[node.refuse(429, "no_leader")] * 30)
+    unknown = [error.outcome_unknown for error in topic.send_batch(range(150))]
+    assert unknown == [True] * 100 + [False] * 50
+
+
+def test_a_bad_message_fails_alone(node):
+    bad = [{"a": "b\nc: d"}, {"a b": "c"}, {"a": 1}, {"Content-Type": "a/b"}]
+    first, *errors = topic.send_batch(
+        [1, object(), *(BatchItem(2, headers=h) for h in bad)]
+    )
+    assert node.stored == [first]
+    assert [(e.retryable, e.outcome_unknown) for e in errors] == [(False, False)] * 5
+
+
+def test_delays(node):
+    for delay in 0.2, timedelta(seconds=1.5), datetime(2020, 1, 1, tzinfo=timezone.utc):
+        topic.send(1, delay=delay)
+    assert [r.headers["vqs-delay-seconds"] for r in node.requests] == ["1", "2", "0"]
+    with pytest.raises(ValueError, match="time zone"):
+        topic.send(1, delay=datetime.fromisoformat("2020-01-01"))
+
+
+@pytest.mark.parametrize("change", [topic.cancel, lambda id: topic.reschedule(id, 1)])
+def test_a_refusal_after_an_unknown_outcome_is_not_false(node, change):
+    node.script(node.refuse(503, "no_leader"), node.refuse(409, "conflict"))
+    assert change("id") is False
+    node.script(node.refuse(500, "internal"), node.refuse(404, "message_not_found"))
+    with pytest.raises(TercetError) as caught:
+        change("id")
+    assert caught.value.outcome_unknown
+    for id in None, "", "..":
+        pytest.raises(ValueError, change, id)
+
+
+@pytest.mark.parametrize("state", ["finished", "gone", "a later release's"])
+def test_unknown_states(node, state):
+    for groups in [], [{"group": "g", "state": state, "deliveries": 0}]:
+        node.script(node.respond({"state": state, "groups": groups}))
+        assert topic.status("id", "g") == Status("unknown")

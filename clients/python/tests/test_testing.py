@@ -1,0 +1,34 @@
+import asyncio
+from datetime import datetime, timezone
+
+import pytest
+
+from tercet_queue import Message, Topic, send
+from tercet_queue.testing import capture, run_handler, run_handler_async
+
+topic = Topic("t", int)
+
+
+def test_capture(node):
+    with capture() as sent:
+        send("raw", "text")
+        first, second = topic.send_batch([1, 2], delay=60)
+        assert topic.cancel(first) and topic.reschedule(second, 0)
+        assert not topic.cancel(second)
+        assert topic.status(second, "g").state == "ready"
+        asyncio.run(topic.send_async(3))
+    assert [s.payload for s in sent] == ["text", 2, 3]
+    assert not node.requests
+    assert topic.send(4) == "4"
+
+
+def test_run_handler():
+    @topic.handler("g")
+    async def handle(m: Message[int]):
+        raise LookupError(m.payload, m.key, m.due_at, m.metadata.delivery_count)
+
+    due = datetime.now(timezone.utc)
+    for run in run_handler, lambda *a, **k: asyncio.run(run_handler_async(*a, **k)):
+        with pytest.raises(LookupError) as caught:
+            run(handle, 1, key="k", due_at=due, delivery_count=3)
+        assert caught.value.args == (1, "k", due, 3)

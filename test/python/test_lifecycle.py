@@ -1,0 +1,188 @@
+"""Tests a worker's slots, time limits, health check and shutdown."""
+
+import json
+import os
+import socket
+import subprocess
+import unittest
+import uuid
+from types import SimpleNamespace
+
+from support import http, start, until
+from tercet_queue import Topic
+
+HEALTH_PORT = int(os.environ["FREE_PORT"])
+
+
+def health():
+    return http.get(f"http://127.0.0.1:{HEALTH_PORT}/any")
+
+
+def await_state(topic, id, state):
+    until(lambda: topic.status(id, "g").state == state)
+    return topic.status(id, "g")
+
+
+class WorkerCase(unittest.TestCase):
+    def setUp(self):
+        self.listener, self.topics = socket.create_server(("127.0.0.1", 0)), {}
+        self.listener.settimeout(60)
+        self.addCleanup(self.listener.close)
+
+    def topic(self, kind="thread", deliveries=1, **options):
+        name = uuid.uuid4().hex
+        self.topics[name] = kind, options
+        if deliveries:
+            settings = {"settings": {"maxDeliveries": deliveries, "park": True}}
+            http.put(f"/v1/topics/{name}/groups/g", json=settings).raise_for_status()
+        return Topic(name, int)
+
+    def start(self, env=None, **options):
+        argument = json.dumps([self.listener.getsockname()[1], options, self.topics])
+        worker = start(
+            "python",
+            "remote_worker.py",
+            argument,
+            env=env,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        self.addCleanup(lambda: print(worker.communicate()[1]))
+        self.addCleanup(worker.kill)
+        return worker
+
+    def call(self):
+        connection, _ = self.listener.accept()
+        connection.settimeout(60)
+        self.addCleanup(connection.close)
+        with connection.makefile() as lines:
+            return SimpleNamespace(socket=connection, **json.loads(lines.readline()))
+
+
+class Stopping(WorkerCase):
+    """These also run against the gateway, and over TLS."""
+
+    def test_a_message_that_waits_for_a_slot_is_given_back(self):
+        busy, other, _idle = [self.topic(deliveries=0, lease=600) for _ in range(3)]
+        worker = self.start(concurrency=1, health_port=HEALTH_PORT)
+        busy.send(1)
+        call = self.call()
+        other.send_batch([1, 2, 3])
+        until(lambda: self.deliverable(other) == 2)
+        worker.terminate()
+        until(lambda: self.deliverable(other) == 3)
+        until(lambda: health().status_code == 503)
+        call.socket.close()
+        self.assertEqual(worker.wait(60), 0)
+        self.assertEqual([self.deliverable(t) for t in (busy, other)], [0, 3])
+
+    def deliverable(self, topic):
+        peek = {"Vqs-Visibility-Timeout-Seconds": "0", "Vqs-Max-Messages": "10"}
+        peek["Accept"] = "application/x-ndjson"
+        response = http.post(f"/api/v3/topic/{topic.name}/consumer/g", headers=peek)
+        return len(response.raise_for_status().text.splitlines())
+
+
+class Lifecycle(WorkerCase):
+    def test_idle_types_hold_no_slot_and_a_backlog_starves_none(self):
+        busy, rare, *_ = [self.topic() for _ in range(10)]
+        busy.send_batch(range(100))
+        self.start(concurrency=3, health_port=HEALTH_PORT)
+        calls = [self.call() for _ in range(3)]
+        id = rare.send(1, key="Łódź", headers={"Tenant": "é😀"})
+        await_state(rare, id, "leased")
+        want = {"status": "ok", "running": 3, "stuck": 0, "connected": True}
+        until(lambda: health().json() == want)
+        while calls[-1].id != id:
+            calls[-1].socket.close()
+            calls.append(self.call())
+        self.assertLess(len(calls), 10)
+        self.assertEqual((calls[-1].key, calls[-1].headers["tenant"]), ("Łódź", "é😀"))
+
+    def test_a_blocked_event_loop_delays_no_acknowledgement_or_shutdown(self):
+        topic = self.topic("blocking")
+        first, second, unstarted = topic.send_batch(range(3))
+        worker = self.start(shutdown_timeout=0)
+        self.call().socket.close()
+        self.call()
+        await_state(topic, first, "acknowledged")
+        worker.terminate()
+        self.assertEqual(worker.wait(60), 0)
+        self.assertIn("worker stopped", topic.status(second, "g").last_error)
+        self.assertEqual(topic.status(unstarted, "g").state, "ready")
+
+    def test_the_backoff_ignores_handoffs(self):
+        topic = self.topic(deliveries=2)
+        id, path = topic.send(1), f"/api/v3/topic/{topic.name}/consumer/g"
+        for _ in range(10):
+            message = http.post(path, headers={"Accept": "application/x-ndjson"}).json()
+            http.patch(
+                f"{path}/lease/{message['receiptHandle']}",
+                json={"visibilityTimeoutSeconds": 0},
+                headers={"Vqs-Experimental-Handoff": "1"},
+            )
+        self.start()
+        self.call().socket.sendall(b"failed")
+        self.assertEqual(self.call().id, id)  # and not in five minutes
+
+    def test_the_time_limit_cancels_a_handler_and_frees_its_slot(self):
+        kinds = "cooperative", "coroutine", "decorated"
+        ids = {t: t.send(1) for t in [self.topic(kind, timeout=0.3) for kind in kinds]}
+        self.start(concurrency=1)
+        for _ in kinds:
+            self.assertEqual(self.call().socket.recv(1), b"")
+        for topic, id in ids.items():
+            self.assertIn("time limit", await_state(topic, id, "parked").last_error)
+
+    def test_a_stuck_worker_exits(self):
+        workers = {}
+        for what, kinds, limit in [
+            ("all slots\n", ["thread", "thread"], 2),
+            ("all slots of group g", ["thread"], 1),
+            ("the event loop", ["blocking"], 2),
+        ]:
+            self.topics = {}
+            for kind in kinds:
+                self.topic(kind, timeout=0.1, concurrency=limit).send(1)
+            workers[what] = self.start(concurrency=2)
+        for what, worker in workers.items():
+            self.assertEqual(worker.wait(60), 1)
+            self.assertIn(what, worker.stderr.read())
+
+    def test_a_group_without_dead_letters_gets_a_warning(self):
+        self.topic()
+        forgotten = self.topic(deliveries=0)
+        line = next(line for line in self.start().stderr if "- topic" in line)
+        self.assertEqual(line, f"  - topic: {forgotten.name}\n")
+
+    def test_an_outage_does_not_fail_the_health_check(self):
+        self.topic()
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            url = f"http://127.0.0.1:{closed.getsockname()[1]}"
+            worker = self.start(
+                os.environ | {"TERCET_URL": url}, health_port=HEALTH_PORT
+            )
+            next(line for line in worker.stderr if "cannot receive" in line)
+            self.assertFalse(health().raise_for_status().json()["connected"])
+
+    def test_a_response_that_follows_the_stop_is_read(self):
+        topic = self.topic()
+        id, node = topic.send(1), (http.base_url.host, http.base_url.port)
+        proxy = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
+        worker = self.start(os.environ | {"TERCET_URL": proxy})
+        while True:
+            connection, _ = self.listener.accept()
+            self.addCleanup(connection.close)
+            request = connection.recv(65536)
+            if request.startswith(b"PATCH"):
+                break
+            if request.startswith(b"POST"):
+                with socket.create_connection(node) as upstream:
+                    upstream.sendall(request[:-2] + b"Connection: close\r\n\r\n")
+                    response = b"".join(iter(lambda: upstream.recv(65536), b""))
+                self.assertIn(id.encode(), response)
+                worker.terminate()
+                self.assertEqual(connection.recv(1), b"")  # the half-close
+                connection.sendall(response)
+        self.assertIn(b"Vqs-Experimental-Handoff", request)
