@@ -18,13 +18,19 @@ def decode(data: bytes) -> Iterator[tuple[dict[str, str], bytes]]:
         start, end = _length_prefixed(data, end, len(data))
         head, body = _length_prefixed(data, start, end)
         headers: dict[str, str] = {}
-        for line in data[head:body].split(b"\n")[:-1]:
-            try:
-                name, value = line.decode().split(": ", 1)
-            except UnicodeDecodeError:  # fetch sends headers as Latin-1
-                name, value = line.decode("latin-1").split(": ", 1)
+        for line in _text(data[head:body]).split("\n")[:-1]:
+            name, value = line.split(": ", 1)
             headers[name] = f"{headers[name]}, {value}" if name in headers else value
         yield headers, data[body:end]
+
+
+def _text(head: bytes) -> str:
+    """Decode each line as UTF-8, or else as Latin-1, which is what fetch sends."""
+    try:
+        return head.decode()
+    except UnicodeDecodeError:
+        lines = head.split(b"\n")
+        return "\n".join(map(_text, lines)) if lines[1:] else head.decode("latin-1")
 
 
 def _varint(number: int) -> bytes:
