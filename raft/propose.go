@@ -25,19 +25,33 @@ func (n *Node) Propose(ctx context.Context, p Proposal) (Reply, error) {
 	if refused != nil {
 		return Reply{}, n.explain(refused)
 	}
-	if reply.Wrapped() {
-		if err := n.unwrap(&reply, p.Reserve); err != nil {
-			return Reply{}, err
-		}
+	if p.Bare && reply.Bare && !reply.Wrapped() {
 		return reply, nil
 	}
-	if reply.Bare = p.Bare && c.Local(); c.Local() && reply.HasContents() && !p.Bare {
-		if err := n.replica.Service.Load(c, &reply.Result); err != nil {
-			return Reply{}, err
-		}
-	}
-	return reply, nil
+	return n.withPayloads(c, &reply, p.Reserve)
 }
+
+// withPayloads completes a reply for its caller. Every front end gets its messages through it, or through Load.
+// It blocks only if needsRead.
+func (n *Node) withPayloads(c *proposal.Call, reply *Reply, reserve func(context.Context, int64) bool) (Reply, error) {
+	var err error
+	if reply.Wrapped() {
+		err = n.unwrap(reply, reserve)
+	} else if needsRead(reply) {
+		err = n.replica.Service.Load(c, &reply.Result)
+	}
+	if err == nil {
+		err = n.replica.Service.CheckLoaded(&reply.Result)
+	}
+	if err != nil {
+		return Reply{}, err
+	}
+	reply.Bare = false
+	return *reply, nil
+}
+
+// needsRead reports whether a part of the reply must be read from this node's store.
+func needsRead(r *Reply) bool { return r.Wrapped() || r.Bare && r.HasContents() }
 
 // Submit is the asynchronous form of Propose. It calls done once with the outcome, from any goroutine, possibly before it returns.
 // done must not block.
@@ -57,21 +71,9 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 		switch reply, refused := c.Outcome(); {
 		case refused != nil:
 			done(Reply{}, n.explain(refused))
-		case !reply.Wrapped() && (!c.Local() || !reply.HasContents()):
-			done(*reply, nil)
-		case !n.tasks.Go(func() {
-			var err error
-			if reply.Wrapped() {
-				err = n.unwrap(reply, reserve)
-			} else {
-				err = n.replica.Service.Load(c, &reply.Result)
-			}
-			if err != nil {
-				done(Reply{}, err)
-				return
-			}
-			done(*reply, nil)
-		}):
+		case !needsRead(reply):
+			done(n.withPayloads(c, reply, reserve))
+		case !n.tasks.Go(func() { done(n.withPayloads(c, reply, reserve)) }):
 			done(Reply{}, errs.Of(errs.OutcomeUnknown).With(ErrClosed))
 		}
 	})

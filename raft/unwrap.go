@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // unwrap replaces a reference to a large result with the result itself. A large result is stored in parts, as an upload, which this node
@@ -32,6 +33,7 @@ func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool) e
 	if err != nil {
 		return errs.Of(errs.OutcomeUnknown).With(err)
 	}
+	proposal.MarkLoaded(&result)
 	if reply.Result = result; upload != 0 {
 		n.tasks.Go(func() { // delete the upload that held the result; if that fails, it expires by itself
 			_, _ = n.Propose(context.Background(), Proposal{Command: (&engine.UploadAbort{Upload: upload}).AppendTo(nil), Timeout: 5 * time.Second})

@@ -22,3 +22,6 @@ func (h *Handle) DeliveryLimit(receive []byte, groups []proto.GroupRef) (limit u
 	}
 	return limit
 }
+
+// Loaded is proto.Loaded.
+func (*Handle) Loaded(ds []proto.Delivery, s *proto.StreamResult) bool { return proto.Loaded(ds, s) }

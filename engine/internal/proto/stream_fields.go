@@ -384,7 +384,7 @@ func CloneFields(fields [][]byte) [][]byte {
 func EntryDeliveries(list []*StreamEntry) ([]Delivery, []*StreamEntry) {
 	ds, todo := make([]Delivery, 0, len(list)), make([]*StreamEntry, 0, len(list))
 	for _, s := range list {
-		if s.location.Topic != 0 && !s.location.loaded && !s.Deleted {
+		if s.needsLoad() {
 			d := Delivery{Receipt: Receipt{Topic: s.location.Topic, Offset: s.location.Offset}, source: DeliverySource{asFields: true}}
 			if s.location.StagedIndex != 0 {
 				d.ID = MessageID{Index: s.location.StagedIndex, Pos: s.location.StagedPos, Kind: KindDelayed}

@@ -218,6 +218,43 @@ func (r *Result) HasContents() bool {
 	return len(r.Deliveries) > 0 || r.Stream != nil && (len(r.Stream.Reads) > 0 || len(r.Stream.Entries) > 0 || len(r.Stream.Exec) > 0)
 }
 
+// Loaded reports whether the deliveries and stream entries of a result all have their payloads. Loading leaves an
+// empty or large message with a Body that is not nil.
+func Loaded(ds []Delivery, s *StreamResult) bool {
+	for i := range ds {
+		if ds[i].Body == nil || ds[i].Gone {
+			return false
+		}
+	}
+	if s == nil {
+		return true
+	}
+	for i := range s.Reads {
+		if !entriesLoaded(s.Reads[i].Entries) {
+			return false
+		}
+	}
+	for i := range s.Exec {
+		if !Loaded(nil, s.Exec[i].Result.Stream) {
+			return false
+		}
+	}
+	return entriesLoaded(s.Entries)
+}
+
+func entriesLoaded(list []StreamEntry) bool {
+	for i := range list {
+		if list[i].needsLoad() {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *StreamEntry) needsLoad() bool {
+	return s.location.Topic != 0 && !s.location.loaded && !s.Deleted
+}
+
 // Given counts the messages and stream entries in the result.
 func (r *Result) Given() int {
 	n := len(r.Deliveries)

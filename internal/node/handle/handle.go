@@ -20,6 +20,8 @@ type Engine interface {
 	ReadKeys(run *keyread.Run, now int64) (n int)
 	// DeliveryLimit returns how often a message that an encoded receive on these groups takes may be delivered, or 0 for no limit.
 	DeliveryLimit(receive []byte, groups []engine.GroupRef) uint64
+	// Loaded reports whether the deliveries and stream entries of a result all have their payloads. It takes no lock.
+	Loaded([]engine.Delivery, *engine.StreamResult) bool
 	// Chain returns the last applied entry and the rolling hash of all entries up to it, or zeros if the engine has stopped.
 	Chain() (index, term, chain uint64)
 	// Progress returns a count that rises while the store writes files or builds an index. It takes no lock.

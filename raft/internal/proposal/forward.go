@@ -176,6 +176,7 @@ func decodeOutcome(b []byte, o *command.Op) (command.Outcome, error) {
 		if o.Reply.Result, err = engine.DecodeResult(r.Rest); err != nil {
 			return command.Outcome{}, err
 		}
+		MarkLoaded(&o.Reply.Result)
 		r.Rest = nil
 	case command.Refused:
 		code := r.Uvarint()
@@ -311,7 +312,11 @@ func (f *forwarded) Finish(o *command.Op, out command.Outcome) {
 		return
 	}
 	f.l.env.Spawn(func() { // if the node is stopping, this does not run, and the sender sees the connection close
-		switch err := f.l.load(&o.Request, &o.Reply.Result); {
+		err := f.l.load(&o.Request, &o.Reply.Result)
+		if err == nil {
+			err = f.l.CheckLoaded(&o.Reply.Result)
+		}
+		switch {
 		case err == nil:
 			f.r.Reply(outcomeFrame(o, out))
 		case errors.Is(err, integrity.ErrUnavailable), errs.CodeOf(err) == errs.Unreadable: // the sender would retry a failed call until its deadline

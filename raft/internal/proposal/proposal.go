@@ -92,10 +92,8 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 // Kind returns the kind of the command.
 func (c *Call) Kind() engine.Kind { return c.first.Kind }
 
-// Local reports, once the outcome is known, whether this node was the leader. If so, the reply's deliveries have no payloads yet; see Load.
-func (c *Call) Local() bool { return c.isLocal }
-
-// Outcome returns the reply or the error of a call that has ended.
+// Outcome returns the reply or the error of a call that has ended. The reply can be that of any attempt, so only
+// Reply.Bare tells whether it still needs Leader.Load.
 func (c *Call) Outcome() (*Reply, *errs.Error) { return c.reply, c.err }
 
 // Load loads the payloads of the messages in a command's result.

@@ -145,7 +145,6 @@ type Call struct {
 	// current is the latest attempt to send this command. Its field phase tells whether it was proposed, but only if this node was the
 	// leader.
 	current *command.Op
-	isLocal bool
 	kept    keptAnswer
 
 	// ordered is set while the call is in the session's list of outstanding pipelined calls.
@@ -455,7 +454,7 @@ func (s *Session) sendLocked(c *Call) *command.Op {
 	c.sent++
 	s.unholdLocked(c)
 	c.sentTo = s.route.Node
-	c.isLocal = s.route.Node == s.self
+	o.Local = s.route.Node == s.self
 	c.session = s.id
 	c.current = o
 	c.origin.Sent(origin.Command{Session: uint64(s.id), Number: c.number})
@@ -491,7 +490,7 @@ func (c *Call) takeBackLocked() bool {
 	if c.isHeld || c.sentTo == "" {
 		return true
 	}
-	return c.isLocal && c.current.Withdraw()
+	return c.current.Local && c.current.Withdraw()
 }
 
 // holdLocked adds call c to the calls that wait until they can be sent.
@@ -555,9 +554,10 @@ func valueBytes(r *engine.Result) int {
 func (s *Session) complete(number uint64, attempt uint32, reply *Reply, out command.Outcome) {
 	s.mu.Lock()
 	c := s.findLocked(number)
-	if c == nil || c.attempt != attempt && (out.Kind != command.Replied || c.first.Is(trait.Script) && reply.Index == 0) {
+	if c == nil || c.attempt != attempt && (out.Kind != command.Replied || reply.Index == 0) {
 		// This is a late outcome of an earlier attempt to send the command, so ignore it. Only a result from the log holds for every
-		// attempt. The reply of a script that wrote nothing is not from the log, and the current attempt may still write.
+		// attempt. The reply of a script that wrote nothing, or of a long poll whose group was deleted,
+		// is not from the log, and the current attempt may still write or lease.
 		if c != nil && out.Proposed {
 			c.proposed = true
 		}
@@ -654,7 +654,7 @@ func (s *Session) renumberAndUnlock(c *Call) {
 
 // Finish implements origin: it receives the outcome of an attempt of one of the session's commands.
 func (s *Session) Finish(o *command.Op, out command.Outcome) {
-	o.Reply.Zones = out.Zones
+	o.Reply.Zones, o.Reply.Bare = out.Zones, o.Local
 	s.complete(o.Number, o.Attempt, &o.Reply, out)
 }
 
@@ -667,10 +667,12 @@ func (s *Session) finishAll(ops []*command.Op) {
 		if !o.MarkEnded() {
 			continue
 		}
+		o.Reply.Bare = o.Local
 		c := s.findLocked(o.Number)
 		switch {
 		case c == nil:
-		case !c.abandoned.IsZero() || o.Reply.Code == errs.IntakeClosed || o.Reply.Code == errs.OutcomeUnknown || c.stoppedEarly(&o.Reply):
+		case c.current != o, !c.abandoned.IsZero(), c.stoppedEarly(&o.Reply),
+			o.Reply.Code == errs.IntakeClosed, o.Reply.Code == errs.OutcomeUnknown:
 			// Fall back to the general method complete for these rare cases. It takes the lock itself.
 			s.unlock()
 			s.complete(o.Number, o.Attempt, &o.Reply, command.Outcome{Kind: command.Replied, Zones: o.Reply.Zones})

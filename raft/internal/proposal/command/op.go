@@ -34,6 +34,8 @@ type Op struct {
 	// is so only for a retry. See longpoll.Liveness.
 	Node     engine.NodeID
 	LastOnly bool
+	// Local is set if the session sent this attempt to its own node, whose reply has no payloads yet.
+	Local bool
 	// Attempt distinguishes the retries of one sequence number.
 	Attempt uint32
 
