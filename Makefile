@@ -113,8 +113,9 @@ test-all: TIMEOUT = 12h
 test-all: TESTFLAGS = -v -p 1 -count=1 -tags integration
 test-all: deps unit e2e ## all tests with fresh seeds and the full counts of crashes and power losses (hours)
 
-swarm: $(if $(BINARY),,build) ## random scenarios on real nodes (SEED, MINUTES, BINARY, SHAPE; REPLAY=file runs one again)
-	TERCET_TEST_BINARY='$(abspath $(or $(BINARY),bin/tercet))' TERCET_SEED=$(or $(SEED),random) \
+swarm: ## random scenarios on real nodes (SEED, MINUTES, BINARY, SHAPE; REPLAY=file runs one again)
+	$(if $(BINARY),,$(GO) build -tags pauses -ldflags '$(LDFLAGS)' -o bin/tercet-pauses ./cmd/tercet)
+	TERCET_TEST_BINARY='$(abspath $(or $(BINARY),bin/tercet-pauses))' TERCET_SEED=$(or $(SEED),random) \
 		$(GO) test -vet=off -tags integration -count=1 -timeout 0 -v ./test/swarm $(if $(REPLAY), \
 		-run TestReplay -replay '$(abspath $(REPLAY))', \
 		-run TestSwarm -minutes $(or $(MINUTES),$(if $(SEED),0,10)) -shape '$(SHAPE)' -out '$(CURDIR)/bin/swarm') $(if $(TRACE),-requests)

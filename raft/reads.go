@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -89,6 +90,7 @@ func (n *Node) StaleQuery(q engine.Query) (engine.Answer, error) { return n.repl
 // LoadPart returns one part of a delivered or browsed large message from this node's store (see engine.Engine.LoadPart). A lagging
 // node first waits until it has applied the message's entry. Parts are rate-limited while other clients publish.
 func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error) {
+	pause.Point("payloads: load part")
 	if d.Large == nil {
 		return nil, errs.New(errs.BadRequest, "the message is not in parts")
 	}
@@ -183,6 +185,7 @@ func readAnswer(reply []byte, q *engine.Query) (engine.Answer, error) {
 }
 
 func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
+	pause.Point("read: forwarded")
 	q, err := engine.DecodeQuery(body)
 	if err != nil {
 		return nil, err

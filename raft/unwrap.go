@@ -8,12 +8,14 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
 // unwrap replaces a reference to a large result with the result itself. A large result is stored in parts, as an upload, which this node
 // reads from its own store once it has applied the log entry.
 func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool) error {
+	pause.Point("payloads: unwrap")
 	ctx, cancel := context.WithTimeout(context.Background(), limits.UploadIdleMax)
 	defer cancel()
 	upload := reply.Upload

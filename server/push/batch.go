@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
 )
 
@@ -221,6 +222,7 @@ func (b *batch) inline(d *engine.Delivery) bool {
 // load reads the messages and reserves their size in the memory budget. If there is no room it drops the bodies, waits and reads them
 // again. It cannot fall back to sending only IDs, because a batch endpoint may be unable to fetch messages.
 func (b *batch) load(budget *push) bool {
+	pause.Point("push: load batch")
 	if !b.bare {
 		return true // the bodies are already loaded: the receive was forwarded to a new leader, which returned them
 	}

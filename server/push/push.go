@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -64,6 +65,7 @@ func (p *push) run() {
 		refused, a = size, p.send()
 		p.d.metrics.observe(a)
 	}
+	pause.Point("push: response")
 	holder := heldByPush
 	if a.noResponse || a.fromProxy {
 		holder = p.leaseHolder()
@@ -272,6 +274,7 @@ func (p *push) giveBack() bool {
 
 // load reads the message and decides whether to push its body or only its ID. It returns false if the push cannot proceed.
 func (p *push) load() bool {
+	pause.Point("push: load")
 	d, sub := p.d, p.runner.sub
 	if p.bare {
 		if err := d.loads.Acquire(d.life, 1); err != nil {
@@ -335,6 +338,7 @@ func (p *push) releaseBudget() {
 }
 
 func (p *push) send() outcome {
+	pause.Point("push: send")
 	d, sub := p.d, p.runner.sub
 	if p.runner.http.err != nil {
 		return outcome{verdict: overloaded, kind: "blocked", unreachable: true, reason: p.runner.http.err.Error()}
@@ -444,6 +448,7 @@ func (d *Dispatcher) settle(topic string, sub *target, receipt engine.Receipt, s
 
 // change proposes the acknowledgement, extension or release s for one lease. An error means that the outcome is unknown.
 func (d *Dispatcher) change(topic string, sub *target, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
+	pause.Point("push: settle")
 	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []engine.Receipt{receipt}
 	// Do not use the dispatcher's context: results must still be recorded while the node shuts down.
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
 )
 
@@ -143,6 +144,7 @@ func (l *topicWorker) step() error {
 	asked := min(want, t.slots)
 	reply, err := l.receive(t, min(asked*size, room))
 	granted, ds := time.Now(), reply.Deliveries
+	pause.Point("push: received")
 	if l.found = len(ds) > 0; l.found {
 		if l.group != ds[0].Receipt.Group {
 			// Apply the subscription's settings again: the group or its topic may have been deleted, and recreated without them by another

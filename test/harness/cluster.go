@@ -20,6 +20,7 @@ import (
 
 	"tercet.dev/tercet/internal/sys/hostclock"
 	"tercet.dev/tercet/internal/sys/launch"
+	"tercet.dev/tercet/internal/sys/pause"
 )
 
 // Options configure a cluster. The zero value is three nodes with default settings.
@@ -67,6 +68,8 @@ type Node struct {
 	Binary string
 	// ClockOffset is how wrong the date of the next process is. Releases up to 0.5.0 ignore it.
 	ClockOffset time.Duration
+	// Pauses seeds the pauses of the next process, if its binary has the build tag "pauses".
+	Pauses string
 
 	c  *Cluster
 	mu sync.Mutex
@@ -260,7 +263,7 @@ func (n *Node) StartWith(args ...string) {
 		argv = append(argv, n.c.opts.Wrap(n.ID)...)
 	}
 	argv = append(append(argv, n.Binary), n.Arguments()...)
-	env := []string{hostclock.OffsetVariable + "=" + n.ClockOffset.String()}
+	env := []string{hostclock.OffsetVariable + "=" + n.ClockOffset.String(), pause.SeedVariable + "=" + n.Pauses}
 	n.proc = StartProcess(n.c.TB, n.Log, n.c.Dir, env, append(argv, args...)...)
 	n.paused = false
 }

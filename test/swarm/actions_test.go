@@ -110,6 +110,8 @@ var actions = []*action{
 	{name: "doctor", world: (*world).doctor},
 	{name: "transfer", world: (*world).transfer, params: anyNode, shapes: "three cells upgrade",
 		covers: "POST /v1/cluster/transfer, cluster transfer"},
+	{name: "rotate-leader", world: (*world).rotateLeader, weight: 4, always: true, alone: true, shapes: "three cells",
+		params: "count=10|20"},
 	{name: "scrub", world: (*world).scrub, params: "cell=0|1|2", covers: "POST /v1/cluster/scrub, cluster scrub"},
 	{name: "reload", world: (*world).reload, weight: 3, alone: true, params: anyNode + "|all|all", shapes: unmixed},
 	{name: "back-up", world: (*world).backUp, alone: true, shapes: unmixed, covers: "POST /v1/backup, backup create"},

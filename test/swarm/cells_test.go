@@ -151,7 +151,9 @@ func (a *app) xread(args) {
 func (a *app) readStream() (entries, ok bool) {
 	a.withValkey(func(s session) {
 		reply, o := s.do("", []string{"XREAD", "COUNT", "1", "STREAMS", a.topic, "0"})
-		entries, ok = o == harness.OK && !reply.IsNil(), o == harness.OK
+		if ok = o == harness.OK; ok {
+			entries = len(a.checkEntries("XREAD", reply, false)) > 0
+		}
 	})
 	return entries, ok
 }

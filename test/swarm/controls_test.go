@@ -35,6 +35,7 @@ var controls = []control{
 		lie:   func(a *app) { a.group("a").fate(a.messages[0]).handled = false },
 		audit: func(a *app) (string, error) { a.auditStory(a.group("a")); return "", nil }},
 	{rule: "corrupt", steps: "publish size=100; !publish size=99; receive count=2"},
+	{rule: "corrupt", steps: "configure-group; publish size=100; !publish size=99; xreadgroup count=2"},
 	{rule: "refused",
 		steps: "configure-topic messageBytesMax=1024; publish size=2000; !delete-topic; !publish size=2000; receive"},
 	{rule: "removed", steps: "publish; purge; !publish; receive"},
@@ -136,7 +137,7 @@ func TestEachRuleNoticesABrokenInstallation(t *testing.T) {
 		t.Run(s.rule, func(t *testing.T) {
 			r := &verdict{TB: t}
 			r.judge(func() {
-				newWorld(r, scenario{"one", []step{{"publish", args{"topic": s.rule}}}}).eachApp(func(a *app) {
+				newWorld(r, scenario{shape: "one", steps: []step{{"publish", args{"topic": s.rule}}}}).eachApp(func(a *app) {
 					if s.check(a); r.Failed() {
 						t.Error("before the damage")
 					}

@@ -141,6 +141,7 @@ func (p profile) draw(rng *rand.Rand) step {
 func generate(seed uint64, shape string) scenario {
 	rng := harness.Rand(seed, "scenario")
 	s := scenario{shape: cmp.Or(shape, slices.Sorted(maps.Keys(shapes))[seed%uint64(len(shapes))])}
+	s.pauses = fmt.Sprint(seed)
 	operator := newProfile(rng, s.shape, false)
 	add := func(topic int, from profile) {
 		if len(from) == 0 {

@@ -72,9 +72,8 @@ func (t *model) placed(g *group, m *message, position, deliveryCount int) {
 	}
 }
 
-// delivered checks what holds for any delivery, however late it arrives. It returns nil for a body
-// that nobody published.
-func (t *model) delivered(g *group, body []byte, deployment string) *message {
+// identify returns the message with exactly this body, or nil if nobody published it.
+func (t *model) identify(reader string, body []byte) *message {
 	if entry := new(struct{ Body string }); json.Unmarshal(body, entry) == nil { // a stream entry over HTTP
 		body = []byte(entry.Body)
 	}
@@ -85,7 +84,17 @@ func (t *model) delivered(g *group, body []byte, deployment string) *message {
 		}
 	}
 	if t.applies("corrupt", true); m == nil || !bytes.Equal(body, t.body(m)) {
-		t.violate("corrupt", "group %s got %d bytes that were not published: %.60q", g.name, len(body), body)
+		t.violate("corrupt", "%s got %d bytes that were not published: %.60q", reader, len(body), body)
+		return nil
+	}
+	return m
+}
+
+// delivered checks what holds for any delivery, however late it arrives. It returns nil for a body
+// that nobody published.
+func (t *model) delivered(g *group, body []byte, deployment string) *message {
+	m := t.identify("group "+g.name, body)
+	if m == nil {
 		return nil
 	}
 	if rule, why := t.forbidsDelivery(m, deployment); rule != "" {

@@ -21,7 +21,9 @@ import (
 // after which it interrupts it. Every subsequence of a scenario is a valid scenario.
 type scenario struct {
 	shape string
-	steps []step
+	// pauses seeds the nodes' pauses. It follows the shape, as in "shape three pauses=7".
+	pauses string
+	steps  []step
 }
 
 // uses reports whether a step has the action, and the argument unless that is empty.
@@ -63,7 +65,10 @@ func (s step) String() string {
 
 func (s scenario) String() string {
 	var b strings.Builder
-	fmt.Fprintln(&b, "shape", s.shape)
+	if fmt.Fprint(&b, "shape ", s.shape); s.pauses != "" {
+		fmt.Fprint(&b, " pauses=", s.pauses)
+	}
+	fmt.Fprintln(&b)
 	for _, step := range s.steps {
 		fmt.Fprintln(&b, step)
 	}
@@ -76,6 +81,9 @@ func parse(text string) (s scenario, err error) {
 		switch {
 		case len(words) == 0 || words[0][0] == '#':
 		case s.shape == "":
+			if seed, ok := strings.CutPrefix(words[len(words)-1], "pauses="); ok {
+				s.pauses, words = seed, words[:len(words)-1]
+			}
 			if len(words) != 2 || words[0] != "shape" || shapes[words[1]].nodes == 0 {
 				return s, fmt.Errorf("line %d: want shape and one of %v", i+1, slices.Sorted(maps.Keys(shapes)))
 			}

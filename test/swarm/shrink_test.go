@@ -18,19 +18,19 @@ func shrink(s scenario, topic string, fails func(scenario) bool) scenario {
 		return ok
 	}
 	without := func(drop func(step) bool) bool {
-		return try(scenario{s.shape, slices.DeleteFunc(slices.Clone(s.steps), drop)})
+		return try(scenario{s.shape, s.pauses, slices.DeleteFunc(slices.Clone(s.steps), drop)})
 	}
 	// These come first because they make every later attempt quicker.
 	without(func(x step) bool { return x.has("topic") && x.args["topic"] != topic })
 	without(func(x step) bool { return !x.has("topic") && x.action != "advance" })
-	if !try(scenario{"one", s.steps}) && s.shape == "cells" {
-		try(scenario{"small-cells", s.steps})
+	if !try(scenario{"one", s.pauses, s.steps}) && s.shape == "cells" {
+		try(scenario{"small-cells", s.pauses, s.steps})
 	}
 
 	for size := len(s.steps); size > 1; {
 		size = (size + 1) / 2
 		for end := len(s.steps); end > 0; end -= size {
-			try(scenario{s.shape, slices.Delete(slices.Clone(s.steps), max(0, end-size), end)})
+			try(scenario{s.shape, s.pauses, slices.Delete(slices.Clone(s.steps), max(0, end-size), end)})
 		}
 	}
 	names := args{}
@@ -44,7 +44,7 @@ func shrink(s scenario, topic string, fails func(scenario) bool) scenario {
 			steps[i].args = maps.Clone(steps[i].args)
 			delete(steps[i].args, name)
 		}
-		try(scenario{s.shape, steps})
+		try(scenario{s.shape, s.pauses, steps})
 	}
 	return s
 }

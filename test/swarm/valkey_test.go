@@ -118,11 +118,7 @@ func (a *app) readGroup(g *group, from string, count int) {
 			g.unseen++
 			return
 		}
-		streams, _ := reply.AsXRead()
-		for _, entry := range streams[a.topic] {
-			if entry.FieldValues == nil { // it has been removed
-				continue
-			}
+		for _, entry := range a.checkEntries("XREADGROUP", reply, from != ">") {
 			m := a.delivered(g, []byte(entry.FieldValues["body"]), "")
 			if m == nil {
 				return
@@ -139,6 +135,18 @@ func (a *app) readGroup(g *group, from string, count int) {
 				return
 			}
 		}
+	})
+}
+
+// checkEntries checks the body of every entry in a read's reply, and returns the intact entries. Only a consumer's
+// history may list removed entries, which have no fields.
+func (a *app) checkEntries(command string, reply valkey.ValkeyMessage, history bool) []valkey.XRangeEntry {
+	streams, err := reply.AsXRead()
+	if err != nil && !reply.IsNil() {
+		a.violate("corrupt", "the reply of %s: %v", command, err)
+	}
+	return slices.DeleteFunc(streams[a.topic], func(e valkey.XRangeEntry) bool {
+		return history && e.FieldValues == nil || a.identify(command, []byte(e.FieldValues["body"])) == nil
 	})
 }
 

@@ -29,6 +29,7 @@ var shapes = map[string]struct{ clusters, nodes int }{
 type world struct {
 	*verdict
 	shape     string
+	pauses    string
 	clock     clock
 	net       *harness.Network
 	cells     []*cell
@@ -94,14 +95,21 @@ type node struct {
 }
 
 func newWorld(r *verdict, s scenario) *world {
-	w := &world{verdict: r, shape: s.shape, apps: map[string]*app{}}
+	w := &world{verdict: r, shape: s.shape, pauses: s.pauses, apps: map[string]*app{}}
 	w.mounts = slices.ContainsFunc(s.steps, func(x step) bool { return x.action == "fill" || x.args["by"] == "fill" }) && canMount()
 	w.hangs = s.uses("hang", "") && findAction("hang").fits(s.shape) && canMount()
 	w.limited = s.uses("oversize", "") && !w.mounts && canLimitMemory() // a tmpfs would count as memory
 	w.blocksLogs = s.uses("block-log", "") && findAction("block-log").fits(s.shape) && runtime.GOOS == "linux"
 	w.clock.origin = time.Now()
+	var topics []string
 	for _, step := range s.steps {
-		if topic := step.args["topic"]; topic != "" && w.apps[topic] == nil {
+		topics = append(topics, step.args["topic"])
+	}
+	if s.uses("rotate-leader", "") {
+		topics = append(topics, busyTopics...)
+	}
+	for _, topic := range topics {
+		if topic != "" && w.apps[topic] == nil {
 			w.apps[topic] = &app{w: w, model: newModel(topic, &w.clock, r), routes: map[string]bool{}}
 		}
 	}
@@ -171,6 +179,9 @@ func (w *world) newCell(i int) *cell {
 	for _, n := range c.Nodes {
 		if w.blocksLogs {
 			pipes[n.ID] = harness.NewLogPipe(n)
+		}
+		if w.pauses != "" {
+			n.Pauses = w.pauses + "/" + n.ID
 		}
 		client := n.NewClient()
 		client.Timeout = requestTimeout

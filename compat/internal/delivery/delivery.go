@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/node/settle"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
 )
 
@@ -135,6 +136,7 @@ type builder struct {
 
 // build loads a result, and delivers what remains in further steps. After an error, r has every entry that is still to be taken back.
 func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
+	pause.Point("payloads: build reply")
 	began := time.Now()
 	b.Replies.AwaitLarge()
 	read, isRead := cmd.(*engine.StreamReadGroup)

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/internal/sys/sockbuf"
 )
 
@@ -133,6 +134,7 @@ var holdPop = []byte(kv.HoldPop)
 
 // Result takes the outcome that the client is about to be told. p may be nil.
 func (p *Pop) Result(code errs.Code, r *engine.StreamResult, err error) {
+	pause.Point("held pop: result")
 	if p == nil {
 		return
 	}
@@ -352,6 +354,7 @@ func (c *Client) Closing() {
 
 // Closed returns all pops that have not arrived, including those without an outcome.
 func (c *Client) Closed() {
+	pause.Point("held pop: close")
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed = true; c.timer != nil {

@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
 )
 
@@ -218,6 +219,7 @@ func (h *Holder) gather(due <-chan struct{}, propose func()) {
 }
 
 func (h *Holder) proposeConfirmations() {
+	pause.Point("held pop: confirm")
 	h.mu.Lock()
 	var tickets []kv.Ticket
 	for slot, c := range h.confirmed {
@@ -238,6 +240,7 @@ func (h *Holder) proposeConfirmations() {
 }
 
 func (h *Holder) proposeReturns() {
+	pause.Point("held pop: return")
 	h.mu.Lock()
 	due := h.returning
 	h.returning = nil

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -55,6 +56,7 @@ func (a *acks) advance() {
 	a.inSync, ready, dropped = reached(a.inSync, inSync, ready, dropped)
 	a.all, ready, dropped = reached(a.all, all, ready, dropped)
 	a.mu.Unlock()
+	pause.Point("acks: reply")
 	for _, o := range dropped {
 		o.EndAgain(true)
 	}

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 	"tercet.dev/tercet/raft/internal/proposal/scripting"
@@ -331,6 +332,7 @@ func (c *batcher) setMode(m Mode) {
 		}
 	}
 	c.mu.Unlock()
+	pause.Point("batcher: return commands")
 	for _, o := range queued {
 		o.Phase.CompareAndSwap(command.Queued, command.Withdrawn)
 		o.EndAgain(false)
@@ -360,6 +362,9 @@ func (c *batcher) take(entry []byte) *Batch {
 		}
 		if len(c.inFlight) == 0 {
 			c.startLingerLocked(b)
+			if c.mode == Paused { // the last entry before a transfer of leadership
+				pause.BeginBurst()
+			}
 		}
 	}
 	wake := b != nil && c.idle
@@ -386,6 +391,7 @@ func (c *batcher) run(stop <-chan struct{}) {
 		c.yieldToCallers()
 		b, wait := c.next()
 		if b != nil {
+			pause.Point("batcher: propose")
 			c.env.propose(b.entry)
 		}
 		if c.loop.End(); b != nil {
@@ -473,6 +479,7 @@ func (c *batcher) next() (*Batch, time.Duration) {
 		}
 		return nil, wait
 	}
+	pause.Point("batcher: build")
 	b := c.build(ops, woken)
 	if b == nil {
 		c.fence.EntryDone()

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/peer"
 )
@@ -261,6 +262,7 @@ func ReachedPeer(err error) bool {
 }
 
 func (b *outbox) withdraw(to engine.NodeID, o *command.Op) {
+	pause.Point("forward: withdraw")
 	if to == b.self {
 		b.dropLocal(o)
 		return
@@ -298,6 +300,7 @@ type forwarded struct {
 }
 
 func (f *forwarded) Finish(o *command.Op, out command.Outcome) {
+	pause.Point("forward: reply")
 	if f.left != nil {
 		f.left()
 		key := forwardKey{o.Session, o.Number}
@@ -347,6 +350,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 		r.Reply(appendOutcome(nil, nil, command.Outcome{Kind: command.Refused, Err: errs.New(errs.Unsupported, "the leader does not support this command: upgrade all nodes, then tercet cluster finalize")}))
 		return true
 	}
+	pause.Point("forward: take")
 	f := &forwarded{l: l, r: r}
 	o.From = f
 	if o.Receive == nil && o.PopKeys == nil || o.Ordered {

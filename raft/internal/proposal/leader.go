@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
@@ -195,6 +196,7 @@ func (l *Leader) accept(o *command.Op) {
 
 // route passes a command to the script queue, a wait queue or the batcher.
 func (l *Leader) route(o *command.Op) {
+	pause.Point("leader: route")
 	if o.Is(trait.Script) {
 		l.scripts.Enqueue(o)
 		return
@@ -246,6 +248,7 @@ func (l *Leader) needsTick(o *command.Op) bool {
 // wait puts a receive or blocking pop in a wait queue after its log entry found nothing. The command then counts as never proposed: no
 // result is recorded under its sequence number, and no entry of an earlier term can still commit.
 func (l *Leader) wait(o *command.Op) {
+	pause.Point("leader: wait")
 	o.Repeat = false
 	o.Phase.Store(command.Queued)
 	if err := l.refuseWait(o); err != nil {
@@ -286,6 +289,7 @@ func (l *Leader) placed(o *command.Op, place longpoll.Placement) {
 // foundNothing gives a receive an empty result, once a majority has confirmed that this node was the leader when it checked (decision 13).
 // A long poll that has waited for the steps of its group may have messages behind them, so its session sends it again.
 func (l *Leader) foundNothing(o *command.Op) {
+	pause.Point("leader: found nothing")
 	if o.Dropped.Load() {
 		o.End(command.Outcome{Kind: command.StillWaiting})
 		return

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/node/settle"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -241,6 +242,7 @@ func (l *Leader) loadWhole(r *engine.StreamResult) error {
 
 // await proposes one of the leader's own commands, and waits so that the client sees its effect.
 func (l *Leader) await(cmd engine.Command) (r engine.Result, applied bool) {
+	pause.Point("payloads: settle")
 	done := make(chan bool, 1)
 	o := &command.Op{Request: command.OwnRequest(cmd), Urgent: true,
 		From: command.OriginFunc(func(_ *command.Op, out command.Outcome) { done <- out.Kind == command.Replied })}

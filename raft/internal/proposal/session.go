@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
@@ -303,6 +304,7 @@ func (s *Session) pumpLocked() {
 
 // sendAll sends commands to the leader. If that fails, they wait for a retry.
 func (s *Session) sendAll(to engine.NodeID, ops []*command.Op) {
+	pause.Point("session: send")
 	if s.sender.send(to, ops) {
 		return
 	}
@@ -654,12 +656,14 @@ func (s *Session) renumberAndUnlock(c *Call) {
 
 // Finish implements origin: it receives the outcome of an attempt of one of the session's commands.
 func (s *Session) Finish(o *command.Op, out command.Outcome) {
+	pause.Point("session: outcome")
 	o.Reply.Zones, o.Reply.Bare = out.Zones, o.Local
 	s.complete(o.Number, o.Attempt, &o.Reply, out)
 }
 
 // finishAll finishes commands that have replies, all under one lock.
 func (s *Session) finishAll(ops []*command.Op) {
+	pause.Point("session: replies")
 	s.mu.Lock()
 	defer s.unlock()
 	s.finished = slices.Grow(s.finished, len(ops))
@@ -699,6 +703,7 @@ func (s *Session) closedLocked(c *Call) {
 
 // endWait ends a long poll early. It returns any messages that were delivered meanwhile, or an empty result.
 func (s *Session) endWait(c *Call) {
+	pause.Point("session: end wait")
 	s.mu.Lock()
 	var to engine.NodeID
 	var o *command.Op
@@ -729,6 +734,7 @@ func (s *Session) endWaitLocked(c *Call) (to engine.NodeID, o *command.Op) {
 
 // abandon gives up a call whose caller no longer waits for its outcome.
 func (s *Session) abandon(c *Call) {
+	pause.Point("session: abandon")
 	s.mu.Lock()
 	if s.findLocked(c.number) != c || !c.abandoned.IsZero() {
 		s.mu.Unlock()
@@ -778,7 +784,9 @@ func (s *Session) SetRoute(r Route) {
 	if r == s.route {
 		return
 	}
-	s.route = r
+	if s.route = r; r.Node != "" {
+		pause.EndBurst()
+	}
 	for n := s.lowest; n < s.next; n++ {
 		c := s.calls[n%uint64(len(s.calls))]
 		if c == nil || c.isHeld {

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -29,6 +30,7 @@ func (l *Leader) Load(c *Call, r *engine.Result) error { return l.load(&c.first.
 // and fails if there are none. The others are taken back, because a delivery that counts would
 // bring them closer to being dropped or dead-lettered unseen.
 func (l *Leader) load(q *command.Request, r *engine.Result) error {
+	pause.Point("payloads: load")
 	err := Load(l.env.Engine, q.Kind, r)
 	if r.Stream != nil {
 		return l.settleGroupRead(q, r.Stream, err)

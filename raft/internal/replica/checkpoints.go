@@ -3,6 +3,8 @@ package replica
 import (
 	"fmt"
 	"time"
+
+	"tercet.dev/tercet/internal/sys/pause"
 )
 
 const (
@@ -94,6 +96,7 @@ func (c *reclaimer) due(r *Replica, applied uint64) bool {
 // resumes from the last checkpoint even though the engine has replayed more. It also keeps the checkpoint's last entry. Raft needs its
 // term to send the next entry, and would otherwise resend the same snapshot for ever.
 func (r *Replica) truncateLog(index uint64) error {
+	pause.Point("checkpoint: truncate log")
 	first := r.Log.Shard.First()
 	cut := min(index-1, r.keptBelow(), r.Raft.AppliedIndex())
 	if first == 0 || cut < first {

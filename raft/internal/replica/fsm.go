@@ -9,6 +9,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/divergence"
 )
 
@@ -78,6 +79,7 @@ func (m *machine) apply(l *hraft.Log) error {
 		if applied, _ := eng.Applied(); l.Index <= applied {
 			return nil // the entry is being replayed before Raft has started, so no caller waits for it
 		}
+		pause.Point("apply: entry")
 		m.fx.Answer = b != nil
 		results, err := eng.Apply(l.Index, l.Term, l.Data, m.results[:0], &m.fx)
 		if err != nil {
@@ -89,10 +91,12 @@ func (m *machine) apply(l *hraft.Log) error {
 		m.r.reportMessages(l.Index, &m.fx)
 		m.r.appliedIndex.Store(l.Index)
 		if b != nil {
+			pause.Point("apply: settle")
 			if err := m.r.Service.Settle(b, l.Index, l.Term, results); err != nil {
 				return err
 			}
 		}
+		pause.Point("apply: wake")
 		m.r.Service.Wake(&m.fx) // wake long polls after the results are handled, so that polls that this entry queued are woken too
 		clear(m.results)        // let the deliveries in the results be garbage collected
 		return nil
@@ -142,6 +146,7 @@ func (m *machine) Snapshot() (hraft.FSMSnapshot, error) { return nil, hraft.ErrN
 
 // Restore implements hraft.FSM. The snapshot sink has already installed the state on disk, so Restore only reopens the engine on it.
 func (m *machine) Restore(rc io.ReadCloser) error {
+	pause.Point("snapshot: restore")
 	_ = rc.Close() // an empty reader: see snapshots.Open
 	if err := m.r.Engine.Reopen(); err != nil {
 		m.die(fmt.Errorf("opening the installed snapshot: %w", err))

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -37,6 +38,7 @@ func (r *Replica) StaleQuery(q engine.Query) (engine.Answer, error) {
 
 // queryAt reads the applied state at a cluster time, unless the query has its own.
 func (r *Replica) queryAt(ctx context.Context, q *engine.Query, now int64) (engine.Answer, error) {
+	pause.Point("read: query")
 	query := *q
 	if query.Now == 0 {
 		query.Now = now

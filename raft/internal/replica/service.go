@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 
@@ -79,6 +80,8 @@ func (r *Replica) leadership() {
 	for {
 		select {
 		case leads := <-r.notify:
+			pause.BeginBurst()
+			pause.Point("leadership: change")
 			r.watchdog.leadership.Begin()
 			r.cfg.Metrics.LeaderChanges.Inc()
 			if leads {

@@ -23,6 +23,7 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/pin"
 )
@@ -144,6 +145,7 @@ func (s *snapshots) Open(id string) (*hraft.SnapshotMeta, io.ReadCloser, error) 
 
 // open exports the durable checkpoint and streams it in that version of the format. receiver is for operators.
 func (s *snapshots) open(version byte, receiver string) (*hraft.SnapshotMeta, io.ReadCloser, error) {
+	pause.Point("snapshot: open")
 	// Wait for a running export instead of failing, because Raft would retry, and log the error, with every append.
 	select {
 	case s.sending <- struct{}{}:
@@ -398,6 +400,7 @@ func (k *sink) Write(p []byte) (int, error) { return k.w.Write(p) }
 
 // Close implements io.Closer. It verifies and syncs the snapshot, and makes it the current state.
 func (k *sink) Close() error {
+	pause.Point("snapshot: install")
 	if k.over {
 		return nil
 	}

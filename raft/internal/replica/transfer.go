@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
@@ -70,6 +71,7 @@ func (r *Replica) transferTo(ctx context.Context, to engine.NodeID) error {
 			return err
 		}
 	}
+	pause.BeginBurst()
 	if err := r.askToCampaign(to); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
@@ -291,6 +292,7 @@ func (s *Runner) confirmReads(ops []*command.Op, epoch uint64) {
 	if len(ops) == 0 {
 		return
 	}
+	pause.Point("script: confirm read")
 	s.env.Confirm(func(err error) {
 		led := err == nil && s.env.Fence.OpenEpoch() == epoch
 		for _, o := range ops {

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -108,6 +109,7 @@ func (s *Runner) transact(stop <-chan struct{}, calls []*scriptCall, epoch uint6
 	s.running.Store(t)
 	defer s.running.Store(nil)
 	defer t.Close()
+	pause.Point("script: run")
 	rest, err := t.runCalls(calls)
 	if err == nil && len(t.calls) > 0 && !t.Conflict() {
 		began, callers := time.Now(), len(t.calls)
@@ -192,6 +194,7 @@ func (s *Runner) fitsReply(o *command.Op, res *engine.Result) bool {
 
 // commit proposes the transaction and waits until it is applied. Calls that got no outcome remain in t.calls.
 func (t *transaction) commit() error {
+	pause.Point("script: commit")
 	fence := t.s.env.Fence
 	if t.Large() {
 		if t.keepFence = true; !fence.Raise(t.stop, t.Streams()) {
