@@ -158,6 +158,7 @@ bench: build ## throughput, latency and durability of three local nodes, in abou
 bench-build: build ## build what the other bench targets run: the baseline, NATS, and the runner of the peers
 	cd bench/baseline && $(GO) build -trimpath -o ../../bin/tercet-baseline .
 	cd bench/peers && $(GO) build -trimpath -o ../../bin/tercet-peers .
+	cd bench/peers && $(GO) build -trimpath -o ../../bin/tercet-gojobs ./gojobs
 	cd bench/peers && $(GO) build -trimpath -o ../../bin/nats-server github.com/nats-io/nats-server/v2
 
 bench-baseline: bench-build ## publishers inside the leader, beside the same engine on hashicorp/raft-wal and the stock transport, in turn

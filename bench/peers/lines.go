@@ -25,7 +25,7 @@ type line struct {
 	Backlog int64 `json:"backlog,omitempty"`
 	// BullMQ runs BullMQ jobs under Node.js instead of publishing.
 	BullMQ bool `json:"bullmq,omitempty"`
-	// Worker, if set, is the language of a worker process that drains W.Messages with W.Consumers handlers.
+	// Worker, if set, is the language of a process that drains W.Messages with W.Consumers handlers, or sends them.
 	Worker string `json:"worker,omitempty"`
 	// List, if set, names the workload of Valkey list commands that the clients run instead of publishing.
 	List string `json:"list,omitempty"`

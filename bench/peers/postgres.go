@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/bench"
 )
 
-// postgres runs PostgreSQL for BullMQ, as one primary whose commits wait for two standbys.
+// postgres runs PostgreSQL for the job frameworks, as one primary whose commits wait for two standbys.
 type postgres struct{}
 
 // postgresPool is the number of connections of BullMQ's queue, and of its worker. bench/README.md explains it and postgresSettings.
@@ -162,7 +162,16 @@ func (c *postgresCluster) stop() {
 }
 
 func (*postgresCluster) run(context.Context, bench.Workload, string, bench.Hooks) (*bench.Result, error) {
-	return nil, errors.New("only BullMQ runs on Postgres")
+	return nil, errors.New("only job frameworks run on Postgres")
 }
 
-func (*postgresCluster) clean(context.Context, bench.Workload) error { return nil }
+// createDatabase returns the URL of a new database, which clean drops.
+func (c *postgresCluster) createDatabase(ctx context.Context, name string) (string, error) {
+	_, err := c.query(ctx, fmt.Sprintf("CREATE DATABASE %q", name))
+	return strings.TrimSuffix(c.url(), "postgres") + name, err
+}
+
+func (c *postgresCluster) clean(ctx context.Context, w bench.Workload) error {
+	_, err := c.query(ctx, fmt.Sprintf("DROP DATABASE IF EXISTS %q WITH (FORCE)", w.Topic))
+	return err
+}

@@ -145,7 +145,7 @@ func (r *runner) cluster(ctx context.Context, name string) cluster {
 
 // prime warms up a newly started system. Tercet's warm-up is longer, to reach the steady state in which its log reuses segments.
 func (r *runner) prime(ctx context.Context, name string, c cluster) {
-	if r.smoke || name == sysPostgres { // Postgres runs only BullMQ, which has its own warm-up
+	if r.smoke || name == sysPostgres { // Postgres runs only job frameworks, which have their own warm-up
 		return
 	}
 	w := bench.Workload{Topic: "prime", Size: 1024, Batch: 1, Publishers: 16, Duration: time.Second, Retention: time.Minute}

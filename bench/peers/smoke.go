@@ -32,7 +32,11 @@ func smoke(ctx context.Context, o options) error {
 	}
 	noBullMQ := bullMQMissing()
 	if noBullMQ != nil {
-		lines = slices.DeleteFunc(lines, func(l line) bool { return l.BullMQ || l.Worker == javaScript })
+		lines = slices.DeleteFunc(lines, func(l line) bool { return l.BullMQ })
+	}
+	if _, err := workerCommand(ctx, javaScript); err != nil {
+		fmt.Println("the JavaScript clients are left out:", err)
+		lines = slices.DeleteFunc(lines, func(l line) bool { return l.Worker == javaScript })
 	}
 	_, noCelery := workerCommand(ctx, python)
 	if noCelery != nil {

@@ -17,36 +17,64 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// The languages in which the worker of `tercet init` is compared with the usual job framework on Valkey.
+// The languages in which Tercet's client is compared with job frameworks on Valkey and Postgres.
 const (
 	javaScript = "javascript"
 	python     = "python"
+	golang     = "go"
 )
 
 // pythonPackage has the Python workers and their requirements, relative to the repository's root.
 const pythonPackage = "bench/peers/python"
 
-// peerBacklogDivisor shortens a peer's backlog, so that its turn is not much longer than Tercet's.
-var peerBacklogDivisor = map[string]int64{javaScript: 4, python: 8}
+// goJobs is built from bench/peers/gojobs.
+const goJobs = "bin/tercet-gojobs"
 
-// workers adds the workloads in which one process with 50 handlers drains a backlog.
-func (t *lineTable) workers() {
-	t.set = setWorkers
-	add := func(language, title string, backlog int64) {
-		t.add("worker-"+language, title, []contender{{sysTercet, wayHTTP}, {sysValkey, wayNative}}, func(l *line, w *bench.Workload) {
-			consume(w, 50, 1)
-			l.Worker, w.Publishers, w.Messages = language, 0, max(backlog, 1000)
-		})
+// peerDivisor gives a peer fewer jobs, so that its turn is not much longer than Tercet's.
+func peerDivisor(language string, w bench.Workload) int64 {
+	switch {
+	case w.Publishers > 0 && w.Batch == 1:
+		return 10
+	case language == python:
+		return 8
 	}
-	add(javaScript, "JavaScript worker beside BullMQ, 50 handlers", t.backlog/8)
-	add(python, "Python worker beside Celery, 50 handlers", t.backlog/32)
+	return 3
 }
 
-// workerCommand returns a language's script. That takes a URL, a queue, the length of a payload's text, the concurrency, and two counts:
-// the warm-up and the total. It prints each count when it has handled that many messages. With a Valkey URL, it first adds them.
+// workers adds the workloads in which one process of an application sends jobs, or drains a backlog.
+func (t *lineTable) workers() {
+	t.set = setWorkers
+	add := func(name, language, title string, peers []string, callers, batch int, jobs int64) {
+		t.add(name+"-"+language, title, append([]contender{{sysTercet, wayHTTP}}, native(peers...)...), func(l *line, w *bench.Workload) {
+			if callers == 0 {
+				consume(w, 50, 1)
+			}
+			l.Worker, w.Publishers, w.Batch, w.Messages = language, callers, batch, max(jobs, 1000, int64(15*batch))
+		})
+	}
+	addAll := func(language, title string, peers ...string) {
+		add("send", language, title+": send, 50 callers", peers, 50, 1, t.backlog/8)
+		add("bulk", language, title+": bulk, two callers with 500 each", peers, 2, 500, t.backlog/5)
+		add("worker", language, title+": complete, 50 handlers", peers, 0, 1, t.backlog/6)
+	}
+	addAll(javaScript, "JavaScript beside BullMQ and Graphile Worker", sysValkey, sysPostgres)
+	addAll(golang, "Go beside River", sysPostgres)
+	add("worker", python, "Python beside Celery: complete, 50 handlers", []string{sysValkey}, 0, 1, t.backlog/32)
+}
+
+// workerCommand returns a language's program. That takes a URL, a queue, the length of a payload's text, the concurrency, and two counts:
+// the warm-up and the total. It prints each count when it has handled that many messages. With a peer's URL, it first adds them.
+// With a batch size as a further argument, it sends the messages instead.
 func workerCommand(ctx context.Context, language string) (*exec.Cmd, error) {
-	if language == javaScript {
-		return exec.CommandContext(ctx, "node", filepath.Join(bullMQPackage, "drain.js")), bullMQMissing()
+	switch language {
+	case golang:
+		return exec.CommandContext(ctx, goJobs), nil
+	case javaScript:
+		node, err := which(cached("node/bin/node"))
+		if err != nil {
+			return nil, errors.New(notInstalled + "Node.js 22, which .ci/deps report installs for Graphile Worker")
+		}
+		return exec.CommandContext(ctx, node, filepath.Join(bullMQPackage, "jobs.js")), bullMQMissing()
 	}
 	bin, err := exec.CommandContext(ctx, ".ci/venv", pythonPackage).Output()
 	if err != nil {
@@ -55,24 +83,35 @@ func workerCommand(ctx context.Context, language string) (*exec.Cmd, error) {
 	return exec.CommandContext(ctx, filepath.Join(strings.TrimSpace(string(bin)), "python"), filepath.Join(pythonPackage, "drain.py")), nil
 }
 
-// runWorker stores a backlog and drains it with a process whose pid it passes to started. The first fifth is the warm-up.
+// runWorker sends jobs, or stores a backlog and drains it, with a process whose pid it passes to started. The first fifth is the warm-up.
 func runWorker(ctx context.Context, c cluster, language string, w bench.Workload, started func(pid int), hooks bench.Hooks) (*bench.Result, error) {
 	cmd, err := workerCommand(ctx, language)
 	if err != nil {
 		return nil, err
 	}
-	url, total, textBytes := "", w.Messages, w.Size-len(`{"text":""}`)
-	if own, ok := c.(*tercetCluster); ok {
-		url, err = own.publishJSON(ctx, w, fmt.Appendf(nil, `{"text":"%s"}`, strings.Repeat("x", textBytes)))
-	} else {
-		url, _, err = c.(respServer).respAddr(ctx, wayNative)
-		url, total = "redis://"+url, total/peerBacklogDivisor[language]
+	url, total, textBytes := "", w.Messages/peerDivisor(language, w), w.Size-len(`{"text":""}`)
+	switch c := c.(type) {
+	case *tercetCluster:
+		backlog := w
+		if total = w.Messages; w.Publishers > 0 {
+			backlog.Messages = 0
+		}
+		url, err = c.publishJSON(ctx, backlog, fmt.Appendf(nil, `{"text":"%s"}`, strings.Repeat("x", textBytes)))
+	case *postgresCluster:
+		url, err = c.createDatabase(ctx, w.Topic)
+	case respServer:
+		url, _, err = c.respAddr(ctx, wayNative)
+		defer removeJobs(ctx, url, w.Topic)
+		url = "redis://" + url
 	}
 	if err != nil {
 		return nil, err
 	}
 	var stderr bytes.Buffer
-	cmd.Args = append(cmd.Args, url, w.Topic, fmt.Sprint(textBytes), fmt.Sprint(w.Consumers), fmt.Sprint(total/5), fmt.Sprint(total))
+	cmd.Args = append(cmd.Args, url, w.Topic, fmt.Sprint(textBytes), fmt.Sprint(w.Publishers+w.Consumers), fmt.Sprint(total/5), fmt.Sprint(total))
+	if w.Publishers > 0 {
+		cmd.Args = append(cmd.Args, fmt.Sprint(w.Batch))
+	}
 	cmd.Env, cmd.Stderr = append(launch.Environment(), "PYTHONPATH=clients/python/src"), &stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {
@@ -94,7 +133,15 @@ func runWorker(ctx context.Context, c cluster, language string, w bench.Workload
 	if err := cmp.Or(warmupErr, err); err != nil {
 		return nil, fmt.Errorf("the %s worker: %w: %s", language, err, &stderr)
 	}
-	return &bench.Result{Elapsed: elapsed, Acknowledged: after - before, Receive: bench.NewHistogram()}, nil
+	return &bench.Result{
+		Elapsed: elapsed, Messages: after - before, Acknowledged: after - before, Publish: bench.NewHistogram(), Receive: bench.NewHistogram(),
+	}, nil
+}
+
+// removeJobs removes what BullMQ has added, so that later turns do not pay for it in rewrites of Valkey's log.
+func removeJobs(ctx context.Context, addr, queue string) {
+	const script = `for _, key in ipairs(redis.call("KEYS", ARGV[1])) do redis.call("UNLINK", key) end return 0`
+	_, _ = redisCommand(ctx, addr, "EVAL", script, "0", "bull:"+queue+":*") // a dead server also fails the clean-up that follows
 }
 
 // publishJSON stores w.Messages copies of a body at the leader, and returns its URL.
