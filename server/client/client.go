@@ -53,10 +53,14 @@ type Config struct {
 // Client is a connection to a cluster. It is safe for concurrent use.
 type Client struct {
 	api        *api.Client
+	batcher    *api.Batcher
 	durability api.Durability
 	// prefix is that of Config.Preview.
 	prefix string
 }
+
+// publishesMax bounds the connections of a Client's publishes. Consumers have their own.
+const publishesMax = 256
 
 // New returns a Client. It connects on first use.
 func New(cfg Config) (*Client, error) {
@@ -65,6 +69,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c, err := api.New(api.Options{
 		Servers: cfg.Servers, Region: cfg.Region, Failover: cfg.Failover, Token: cfg.Token, TLS: cfg.TLS, Patience: cfg.RetryTimeout, UserAgent: "tercet-go",
+		PublishesMax: publishesMax,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("tercet: %w", err)
@@ -73,6 +78,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.RequireAllZones {
 		client.durability = api.All
 	}
+	client.batcher = api.NewBatcher(c, client.durability)
 	if cfg.Preview != "" {
 		if client.prefix, err = preview.Prefix(cfg.Preview); err != nil {
 			return nil, fmt.Errorf("tercet: Config.Preview: %w", err)
@@ -115,20 +121,24 @@ type Message struct {
 	DebounceKey string
 	// DebounceMaxWait bounds the wait of a series, counted from its first message. It is at least Delay. The default is no limit.
 	DebounceMaxWait time.Duration
+	// DeliverAt is the time at which the message is due, in place of Delay. A time that has passed means now.
+	DeliverAt time.Time
 }
 
 // Publish stores a message in a topic, creating the topic if needed, and returns the message's ID once it is durable.
 // The ID is empty if a neighbouring region has stored the message during an outage of its home region.
+//
+// Concurrent calls for one topic share requests, and each gets its own result.
 func (c *Client) Publish(ctx context.Context, topic string, m Message) (id string, err error) {
 	prepared, err := m.prepare()
 	if err != nil {
 		return "", err
 	}
-	id, _, err = c.api.Send(ctx, c.topic(topic), prepared, c.durability)
+	id, err = c.batcher.Send(ctx, c.topic(topic), prepared)
 	return id, convert(ctx, err)
 }
 
-// MaxBatch is the largest number of messages in one call of [Client.PublishBatch].
+// MaxBatch is the largest number of messages that [Client.PublishBatch] sends with one request.
 const MaxBatch = limits.BatchMessagesMax
 
 // Result is the result of one message of a batch: its ID as [Client.Publish] returns it, or why it failed.
@@ -137,41 +147,52 @@ type Result struct {
 	Err error
 }
 
-// PublishBatch stores up to [MaxBatch] messages, in order, with one request. It returns one result per message, and an error if
-// any message failed: the first of the results' errors. A message that the cluster rejects does not affect the others.
+// PublishBatch stores any number of messages, in order. It returns one result per message, and an error if any message failed: the
+// first of the results' errors. A message that the cluster rejects does not affect the others.
+//
+// Up to [MaxBatch] messages take one request. More take several, and after a failure that may pass, the rest is not sent.
 func (c *Client) PublishBatch(ctx context.Context, topic string, messages []Message) ([]Result, error) {
-	results := make([]Result, len(messages))
-	sent, err := c.sendBatch(ctx, topic, messages)
-	first := err
-	for i := range results {
-		switch {
-		case err != nil:
-			results[i].Err = err
-		case sent[i].Err != nil:
-			results[i].Err = convert(ctx, sent[i].Err)
-			first = cmp.Or(first, results[i].Err)
-		default:
-			results[i].ID = sent[i].ID
+	results := make([]Result, 0, len(messages))
+	rest, stopped := prepareAll(messages)
+	for stopped == nil && len(rest) > 0 {
+		n := len(rest)
+		if len(messages) > MaxBatch {
+			n = api.BatchLength(rest)
 		}
+		sent, _, err := c.api.SendBatch(ctx, c.topic(topic), rest[:n], c.durability)
+		for i := range n {
+			switch {
+			case err != nil:
+				results, stopped = append(results, Result{Err: convert(ctx, err)}), errNotSent
+			case sent[i].Again():
+				results, stopped = append(results, Result{Err: convert(ctx, sent[i].Err)}), errNotSent
+			case sent[i].Err != nil:
+				results = append(results, Result{Err: convert(ctx, sent[i].Err)})
+			default:
+				results = append(results, Result{ID: sent[i].ID})
+			}
+		}
+		rest = rest[n:]
 	}
-	return results, first
+	for len(results) < len(messages) {
+		results = append(results, Result{Err: stopped})
+	}
+	if i := slices.IndexFunc(results, func(r Result) bool { return r.Err != nil }); i >= 0 {
+		return results, results[i].Err
+	}
+	return results, nil
 }
 
-func (c *Client) sendBatch(ctx context.Context, topic string, messages []Message) (sent []api.SentMessage, err error) {
-	if len(messages) == 0 {
-		return nil, nil
-	}
-	if len(messages) > MaxBatch {
-		return nil, invalid("a batch has at most %d messages, not %d", MaxBatch, len(messages))
-	}
-	prepared := make([]api.Message, len(messages))
+var errNotSent = &Error{Message: "not sent, because an earlier message of the batch failed", causes: []error{ErrUnavailable}}
+
+func prepareAll(messages []Message) (prepared []api.Message, err error) {
+	prepared = make([]api.Message, len(messages))
 	for i := range messages {
 		if prepared[i], err = messages[i].prepare(); err != nil {
 			return nil, fmt.Errorf("message %d: %w", i, err)
 		}
 	}
-	sent, _, err = c.api.SendBatch(ctx, c.topic(topic), prepared, c.durability)
-	return sent, convert(ctx, err)
+	return prepared, nil
 }
 
 // prepare converts the message and rejects text that an HTTP header would alter, which the server could not detect.
@@ -187,7 +208,15 @@ func (m *Message) prepare() (api.Message, error) {
 	if m.Key != "" {
 		out.Header = api.WithKey(m.Header, m.Key)
 	}
+	if !m.DeliverAt.IsZero() {
+		out.Delay = roundUp(min(max(time.Until(m.DeliverAt), 0), 2*limits.RaisedRetentionMax))
+		if m.DebounceKey != "" {
+			out.Delay = max(out.Delay, time.Second) // only a delayed message is debounced
+		}
+	}
 	switch {
+	case m.Delay != 0 && !m.DeliverAt.IsZero():
+		return out, invalid("set either Delay or DeliverAt")
 	case hasControl(m.Key) || m.Key != strings.TrimSpace(m.Key):
 		return out, invalid("Key %q has a control character, or white space at an end", m.Key)
 	case hasControl(m.DebounceKey) || m.DebounceKey != strings.TrimSpace(m.DebounceKey):

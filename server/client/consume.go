@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -28,10 +29,16 @@ type Delivery struct {
 	PublishedAt time.Time
 }
 
+// DueAt returns the time at which a schedule's message was due, and the zero time for any other message.
+func (d *Delivery) DueAt() time.Time {
+	at, _ := time.Parse(time.RFC3339, d.Header.Get(wire.HeaderScheduleDue))
+	return at
+}
+
 // Handler processes one message. Returning nil acknowledges it. An error or a panic releases it for redelivery, and the error's
 // text is recorded as the message's last error.
 //
-// ctx is cancelled when the lease is lost ([ErrLeaseLost]) or the shutdown timeout has passed.
+// ctx is cancelled when the lease is lost ([ErrLeaseLost]), at the time limit, or when the shutdown timeout has passed.
 type Handler func(ctx context.Context, d *Delivery) error
 
 // ConsumeOptions configures [Client.Consume]. The zero value is ready to use.
@@ -52,6 +59,10 @@ type ConsumeOptions struct {
 	ShutdownTimeout time.Duration
 	// Logger receives handler errors and the failures that Consume recovers from. The default is [slog.Default].
 	Logger *slog.Logger
+	// Timeout is a handler's time limit, at which its context ends and the delivery has failed. A handler that ignores
+	// this keeps its place in Concurrency, and can overlap its retry. If all do, Consume returns an error without
+	// waiting for them. The default is no limit.
+	Timeout time.Duration
 }
 
 // Consume delivers the messages of a topic to handler until ctx ends. Consumers with the same group share the messages; each
@@ -59,10 +70,10 @@ type ConsumeOptions struct {
 //
 // When ctx ends, Consume stops receiving, waits for the running handlers, acknowledges or releases their messages and returns
 // nil. It outlasts outages of the cluster, and returns an error only if the token ([ErrUnauthorized]) or a name ([ErrInvalid])
-// is rejected, or if its first receive shows that an option or the TLS configuration is wrong.
+// is rejected, if its first receive shows that an option or the TLS configuration is wrong, or if all handlers are stuck.
 func (c *Client) Consume(ctx context.Context, topic, group string, handler Handler, opts ConsumeOptions) error {
-	if handler == nil || opts.Concurrency < 0 || opts.Lease < 0 || opts.MaxRetryDelay < 0 {
-		return invalid("Consume needs a handler, and Concurrency, Lease and MaxRetryDelay must not be negative")
+	if handler == nil || opts.Concurrency < 0 || opts.Lease < 0 || opts.MaxRetryDelay < 0 || opts.Timeout < 0 {
+		return invalid("Consume needs a handler, and Concurrency, Lease, MaxRetryDelay and Timeout must not be negative")
 	}
 	topic = c.topic(topic)
 	w := worker.Worker{
@@ -71,14 +82,17 @@ func (c *Client) Consume(ctx context.Context, topic, group string, handler Handl
 		Lease:           roundUp(cmp.Or(opts.Lease, limits.VisibilityDefault)),
 		ShutdownTimeout: cmp.Or(opts.ShutdownTimeout, worker.ShutdownTimeoutDefault),
 		Log:             cmp.Or(opts.Logger, slog.Default()).With("topic", topic, "group", group),
-		Handle: func(ctx context.Context, m *api.Delivery) (time.Duration, error) {
+		PreviewPrefix:   c.prefix,
+		Timeout:         opts.Timeout,
+		CancelTimeout:   worker.CancelTimeoutDefault,
+		Handle: func(ctx context.Context, m *api.Delivery) error {
 			d := deliveryOf(m)
-			err := handler.call(ctx, d)
-			if err == nil || ctx.Err() != nil {
-				return 0, err
+			if err := handler.call(ctx, d); err != nil {
+				return handlerError{err, d}
 			}
-			return opts.retryDelay(d, err), err
+			return nil
 		},
+		RetryDelay: opts.retryDelay,
 	}
 	return convert(ctx, w.Run(ctx))
 }
@@ -93,10 +107,22 @@ func (h Handler) call(ctx context.Context, d *Delivery) (err error) {
 	return h(ctx, d)
 }
 
-func (o *ConsumeOptions) retryDelay(d *Delivery, failure error) time.Duration {
-	delay := worker.Backoff(d.Attempt)
+// A handlerError lets RetryDelay see the same Delivery as the handler.
+type handlerError struct {
+	error
+	delivery *Delivery
+}
+
+func (e handlerError) Unwrap() error { return e.error }
+
+func (o *ConsumeOptions) retryDelay(m *api.Delivery, failure error) time.Duration {
+	delay := worker.Backoff(m)
 	if o.RetryDelay != nil {
-		delay = o.RetryDelay(d, failure)
+		e, returned := errors.AsType[handlerError](failure)
+		if !returned { // the time limit has passed
+			e = handlerError{failure, deliveryOf(m)}
+		}
+		delay = o.RetryDelay(e.delivery, e.error)
 	}
 	return roundUp(min(max(delay, 0), cmp.Or(o.MaxRetryDelay, time.Hour), limits.RaisedRetentionMax))
 }

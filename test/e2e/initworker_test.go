@@ -22,7 +22,7 @@ func TestWorkersPage(t *testing.T) {
 	}{
 		"commonjs":   {map[string]string{"package.json": `{}`}, "Handle a message", "node worker.js", handled},
 		"typescript": {typeScriptProject, "Handle a message", "node --import tsx worker.ts", handled},
-		"exec":       {nil, "Any other language", "tercet receive orders --group process-order --worker --exec cat", `\{"id": %d\}`},
+		"exec":       {nil, "Any other language", "tercet receive orders --group process-order --worker --exec-timeout 5m --shutdown-timeout 10s --exec cat", `\{"id": %d\}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -52,6 +52,7 @@ var scenarios = []struct {
 	{"failures", failures},
 	{"unparsable-body", unparsableBody},
 	{"acknowledgements", acknowledgements},
+	{"stop-during-receive", stopDuringReceive},
 	{"coalesced", coalesced},
 	{"shutdown-timeout", shutdownTimeout},
 	{"broken-node", brokenNode},

@@ -2,9 +2,14 @@ package workers
 
 import (
 	"context"
+	"fmt"
+	"net/http"
 	"os"
+	"strings"
+	"syscall"
 	"testing"
 
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/test/harness"
 )
 
@@ -36,4 +41,35 @@ func init() {
 
 func execHandler() error {
 	return callHandler(context.Background(), os.Getenv("TERCET_MESSAGE_ID"), os.Getenv("TERCET_DELIVERY_COUNT"), os.Stdin)
+}
+
+func TestExecWorker(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, harness.Options{Nodes: 1})
+	start := func(t *testing.T, flags ...string) (*rig, *harness.Process) {
+		r := newRig(t, c, program{dir: t.TempDir()})
+		r.worker = append([]string{harness.Binary(t), "receive", r.topic, "--group", group, "--worker"}, flags...)
+		r.setGroup(client.Settings{"maxDeliveries": 1, "park": true})
+		return r, r.startWorker(settings{})
+	}
+	t.Run("time-limit", func(t *testing.T) {
+		r, _ := start(t, "--exec-timeout", "50ms", "--exec", "sleep 600")
+		if got := r.awaitState(r.publish(0), "parked").LastError; !strings.Contains(got, "time limit of 50ms") {
+			t.Error(got)
+		}
+	})
+	t.Run("signal-to-every-process", func(t *testing.T) {
+		r, worker := start(t, "--exec", `[ -e began ] || { touch began; echo "$TERCET_MESSAGE_HEADERS $$ runs"; sleep 600; }`)
+		id := r.publishMessage(client.Message{Header: http.Header{"X-City": {"Łódź"}}})
+		var command int
+		harness.Until(t, patience, "the command", func() error {
+			_, rest, _ := strings.Cut(worker.Log(), `{"x-city":"Łódź"} `)
+			_, err := fmt.Sscanf(rest, "%d runs", &command)
+			return err
+		})
+		r.must(worker.Signal(syscall.SIGTERM))
+		r.must(syscall.Kill(-command, syscall.SIGTERM))
+		r.awaitCleanExit(worker)
+		r.awaitState(id, "acknowledged")
+	})
 }

@@ -33,7 +33,7 @@ func init() {
 		}
 		p := implementations["javascript"](t)
 		p.worker[0], p.sender[0], p.env = bun, bun, []string{"DO_NOT_TRACK=1"}
-		p.only = []string{"silent-node", "drain", "long-handler", "retried-send"}
+		p.only = []string{"silent-node", "drain", "stop-during-receive", "long-handler", "retried-send"}
 		return p
 	}
 }

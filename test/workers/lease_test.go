@@ -2,11 +2,14 @@ package workers
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )
@@ -142,6 +145,30 @@ func shutdownTimeout(r *rig) {
 	c := r.expect(id, 1)
 	r.stop(worker)
 	await(r, "the end of the handler", c.ended)
+	r.awaitState(id, "ready")
+}
+
+// A message whose response is on its way at SIGTERM does not stay leased, and keeps its only delivery.
+func stopDuringReceive(r *rig) {
+	leased := make(chan struct{})
+	r.intercept(func(q *request) {
+		if q.op != opReceive || isClosed(leased) {
+			q.forward()
+			return
+		}
+		w, response := q.w, httptest.NewRecorder()
+		q.w = response
+		q.forward()
+		close(leased)
+		<-q.Context().Done() // the worker has closed its side of the connection
+		maps.Copy(w.Header(), response.Header())
+		w.Write(response.Body.Bytes())
+	})
+	r.setGroup(client.Settings{"maxDeliveries": 1, "park": true})
+	id := r.publish(0)
+	worker := r.startWorker(settings{})
+	await(r, "a receive", leased)
+	r.stop(worker)
 	r.awaitState(id, "ready")
 }
 

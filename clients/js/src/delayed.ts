@@ -64,6 +64,6 @@ function call<T>(request: Request, parse: (body: Buffer, reply: Reply) => T): Pr
 
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
 function messagePath(topic: string, messageId: string): string {
-  if (typeof messageId !== "string" || /^\.*$/.test(messageId)) throw new TypeError(`${JSON.stringify(messageId)} is not a message's ID`);
+  if (typeof messageId !== "string" || /^\.*$|\//.test(messageId)) throw new TypeError(`${JSON.stringify(messageId)} is not a message's ID`);
   return `/v1/topics/${topicSegment(topic)}/messages/${encodeURIComponent(messageId)}`;
 }

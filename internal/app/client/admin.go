@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -282,7 +283,15 @@ func (c *Client) CancelDelayed(ctx context.Context, topic, id string) error {
 // MoveDelayed makes a delayed message visible after a delay from now.
 func (c *Client) MoveDelayed(ctx context.Context, topic, id string, delay time.Duration) error {
 	seconds := int64(delay / time.Second)
-	return c.change(ctx, http.MethodPatch, adminMessage(topic, id), wire.Move{DelaySeconds: &seconds}, nil)
+	move := request{method: http.MethodPatch, path: adminMessage(topic, id), document: wire.Move{DelaySeconds: &seconds}, repeatable: true}
+	res, unknown, err := c.do(ctx, move)
+	if e, ok := errors.AsType[*Error](err); ok && unknown {
+		e.Outcome = errs.Unknown // an earlier attempt may be what made the message visible
+	}
+	if err != nil {
+		return err
+	}
+	return res.Body.Close()
 }
 
 // Parked returns a page of what a group gave up. Of the options From, Limit, Since, Until and NoBody count; reason is a

@@ -50,6 +50,8 @@ type Options struct {
 	UserAgent string
 	// Patience is how long refusals that did nothing are tried again (default 15 s, negative: never).
 	Patience time.Duration
+	// PublishesMax, if set, bounds the publish requests in flight, and so their connections.
+	PublishesMax int
 	// TLS is used for https servers.
 	TLS *tls.Config
 	// Transport, if set, carries the requests in place of TCP and TLS.
@@ -74,6 +76,8 @@ type Client struct {
 	warned  sync.Map
 	quiet   time.Duration
 	http    http.Client
+	// publishes is the semaphore of Options.PublishesMax, or nil.
+	publishes chan struct{}
 	// lookEvery is how often the server of a waiting request is asked whether it lives, lookMax how long it has to answer.
 	lookEvery, lookMax time.Duration
 
@@ -109,6 +113,9 @@ func New(o Options) (*Client, error) {
 	c := &Client{
 		token: o.Token, agent: cmp.Or(o.UserAgent, "tercet"), patience: cmp.Or(o.Patience, 15*time.Second), region: o.Region,
 		warn: o.Warn, quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second,
+	}
+	if o.PublishesMax > 0 {
+		c.publishes = make(chan struct{}, o.PublishesMax)
 	}
 	var err error
 	if c.bases, err = parseServers(o.Servers); err != nil {
@@ -206,6 +213,9 @@ func (e *Error) Is(target error) bool {
 // Misconfigured reports a TLS handshake that one side refused. Trying again does not help.
 func (e *Error) Misconfigured() bool { return e.handshake }
 
+// mayHaveArrived also holds for a proxy's refusal, since a proxy may not know the outcome.
+func (e *Error) mayHaveArrived() bool { return e.Outcome != errs.None || e.Status != 0 && e.Code == "" }
+
 // transient reports whether the refusal is over in a moment by itself, so that the same request may then succeed.
 func (e *Error) transient() bool {
 	if e.Outcome != errs.None {
@@ -235,6 +245,9 @@ type request struct {
 	only bool
 	// failover is the path, without a region, of a publish that may go to the neighbours.
 	failover string
+	// slots, if set, is a semaphore that each attempt at the client's own servers holds.
+	slots chan struct{}
+	trace *httptrace.ClientTrace
 }
 
 // pauseMax bounds a pause between attempts, whatever a server advises.
@@ -263,9 +276,7 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 	var refused *Error
 	refusedAt := 0
 	for attempt := 0; ; attempt++ {
-		at := c.current.Load()
-		base := c.bases[at%uint32(len(c.bases))]
-		res, e := c.once(ctx, base, q)
+		at, res, e := c.atCurrent(ctx, q)
 		if e == nil {
 			return res, unknown, nil
 		}
@@ -317,6 +328,21 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 			return nil, unknown, final(e, unknown)
 		}
 	}
+}
+
+// atCurrent makes one attempt at the server in use. It chooses that after the wait for a slot, in which it may change.
+func (c *Client) atCurrent(ctx context.Context, q request) (at uint32, res *http.Response, e *Error) {
+	if q.slots != nil {
+		select {
+		case q.slots <- struct{}{}:
+			defer func() { <-q.slots }()
+		case <-ctx.Done():
+			return 0, nil, &Error{Outcome: errs.None, Cause: ctx.Err()}
+		}
+	}
+	at = c.current.Load()
+	res, e = c.once(ctx, c.bases[at%uint32(len(c.bases))], q)
+	return at, res, e
 }
 
 // final is the error of a request that is given up: what an earlier attempt left open stays open, unless the last answer
@@ -392,7 +418,7 @@ func (c *Client) once(ctx context.Context, base *url.URL, q request) (*http.Resp
 	res, e := c.exchange(ctx, base, q)
 	if e == nil {
 		c.warnOfCells(res.Header)
-	} else if e.Outcome != errs.None || e.Status != 0 && e.Code == "" { // a proxy may not know the outcome
+	} else if e.mayHaveArrived() {
 		q.header.Del(cellhttp.HeaderFirstAttempt)
 	}
 	return res, e
@@ -404,6 +430,9 @@ func (c *Client) exchange(ctx context.Context, base *url.URL, q request) (*http.
 		body = bytes.NewReader(q.body)
 	}
 	ctx, end := c.whileAnswering(ctx, base)
+	if q.trace != nil {
+		ctx = httptrace.WithClientTrace(ctx, new(*q.trace)) // a copy, because this modifies it
+	}
 	// Without a connection nothing was sent. The transport takes another one only if nothing was by the one before.
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{

@@ -32,6 +32,19 @@ func (c *Client) releaseCoalesced(ctx context.Context, topic, group, receipt str
 	return c.Release(ctx, topic, group, receipt, 0, "messages with its concurrency key were coalesced into the delivery")
 }
 
+// HandOff gives back a message that no handler has seen. That uses up none of its deliveries, except on a gateway.
+func (c *Client) HandOff(ctx context.Context, topic, group, receipt string) error {
+	err := c.json(ctx, request{
+		method: http.MethodPatch, path: leasePath(topic, group, receipt), repeatable: true,
+		header: http.Header{"Content-Type": {wire.MediaJSON}, wire.HeaderHandoff: {"1"}},
+		body:   []byte(`{"visibilityTimeoutSeconds":0,"release":true}`),
+	}, nil)
+	if errors.Is(err, errs.Of(errs.Unsupported)) {
+		return c.Release(ctx, topic, group, receipt, 0, "")
+	}
+	return err
+}
+
 // GroupKeys lists the blocked and the busiest keys of a group.
 func (c *Client) GroupKeys(ctx context.Context, topic, group string) (wire.GroupKeys, error) {
 	return get[wire.GroupKeys](ctx, c, adminGroup(topic, group)+"/keys")

@@ -1,12 +1,12 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"net/textproto"
 	"net/url"
 	"slices"
@@ -143,13 +143,21 @@ func (s *SentMessage) Again() bool {
 // SendBatch publishes 1 to 100 messages, all of those that are valid or none. It uses the compact framing. An
 // unknown outcome is tried again only when every message has a key.
 func (c *Client) SendBatch(ctx context.Context, topic string, messages []Message, d Durability) ([]SentMessage, Stored, error) {
-	body, keyed := EncodeBatch(nil, messages)
+	return c.sendBatch(ctx, topic, messages, d, false)
+}
+
+func (c *Client) sendBatch(ctx context.Context, topic string, messages []Message, d Durability, once bool) ([]SentMessage, Stored, error) {
+	size := 0
+	for i := range messages {
+		size += messages[i].frameBytes()
+	}
+	body, keyed := EncodeBatch(make([]byte, 0, size), messages)
 	h := http.Header{"Content-Type": {wire.MediaBatch}, "Accept": {wire.MediaBatch}}
 	markFirstAttempt(h, messages...)
 	if d != Default {
 		h[wire.HeaderDurability] = []string{string(d)}
 	}
-	res, unknown, err := c.publish(ctx, request{method: http.MethodPost, path: topicPath(topic) + "/batch", header: h, body: body, repeatable: keyed, short: true})
+	res, unknown, err := c.publish(ctx, request{method: http.MethodPost, path: topicPath(topic) + "/batch", header: h, body: body, repeatable: keyed, short: true, only: once})
 	if err != nil {
 		return nil, Stored{}, err
 	}
@@ -208,14 +216,12 @@ func EncodeBatch(b []byte, messages []Message) (body []byte, keyed bool) {
 	return b, keyed && len(messages) > 0
 }
 
-// headLines iterates over the lines of a head, names in lower case.
+// headLines iterates over the lines of a head.
 func headLines(head []byte) func(yield func(name, value string) bool) {
 	return func(yield func(name, value string) bool) {
-		for len(head) > 0 {
-			var line []byte
-			line, head, _ = bytes.Cut(head, []byte{'\n'})
-			name, value, _ := strings.Cut(string(line), ":")
-			if !yield(strings.ToLower(name), strings.TrimSpace(value)) {
+		for line := range strings.Lines(string(head)) {
+			name, value, _ := strings.Cut(line, ":")
+			if !yield(name, strings.TrimSpace(value)) {
 				return
 			}
 		}
@@ -235,6 +241,8 @@ type ReceiveOptions struct {
 	Latest bool
 	// Wait is how long to wait for a message, in whole seconds.
 	Wait time.Duration
+	// Trace observes the receive's attempts. Unlike a trace in the context, it does not see the checks of a silent server.
+	Trace *httptrace.ClientTrace
 }
 
 func (o *ReceiveOptions) header() http.Header {
@@ -352,7 +360,7 @@ func (d *Deliveries) All() ([]*Delivery, error) {
 const frameOverhead = limits.HeaderBytesMax + limits.ContentTypeBytesMax + 8<<10
 
 func (c *Client) deliveries(ctx context.Context, path string, o ReceiveOptions) (*Deliveries, error) {
-	res, unknown, err := c.do(ctx, request{method: http.MethodPost, path: path, header: o.header(), repeatable: true})
+	res, unknown, err := c.do(ctx, request{method: http.MethodPost, path: path, header: o.header(), repeatable: true, trace: o.Trace})
 	if err != nil {
 		return nil, err
 	}

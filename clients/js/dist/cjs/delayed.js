@@ -62,7 +62,7 @@ function call(request, parse) {
 }
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
 function messagePath(topic, messageId) {
-    if (typeof messageId !== "string" || /^\.*$/.test(messageId))
+    if (typeof messageId !== "string" || /^\.*$|\//.test(messageId))
         throw new TypeError(`${JSON.stringify(messageId)} is not a message's ID`);
     return `/v1/topics/${(0, config_js_1.topicSegment)(topic)}/messages/${encodeURIComponent(messageId)}`;
 }

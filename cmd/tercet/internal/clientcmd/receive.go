@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +22,7 @@ import (
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
@@ -69,6 +71,7 @@ type receiveOptions struct {
 
 	worker          bool
 	shutdownTimeout time.Duration
+	execTimeout     time.Duration
 }
 
 func (a *app) receiveCommand() *cobra.Command {
@@ -85,9 +88,9 @@ group gets it until --lease has passed.
 output.
 
 --exec runs a shell command for each message and renews the lease while it runs. The body is on stdin,
-and TERCET_MESSAGE_ID, TERCET_MESSAGE_KEY, TERCET_TOPIC, TERCET_GROUP, TERCET_DELIVERY_COUNT and
-TERCET_CONTENT_TYPE are set. Exit status 0 acknowledges the message; any other releases it for
-redelivery after --lease.
+and TERCET_MESSAGE_ID, TERCET_MESSAGE_KEY, TERCET_TOPIC, TERCET_GROUP, TERCET_DELIVERY_COUNT,
+TERCET_CONTENT_TYPE, TERCET_MESSAGE_HEADERS (as JSON) and TERCET_SCHEDULE_DUE are set. Exit status 0
+acknowledges the message; any other releases it for redelivery after --lease.
 
 Without either flag, the receipt handle for ack, release and extend is printed on stderr.
 
@@ -126,6 +129,7 @@ TERCET_URL, which overrides TERCET_SERVER, and TERCET_PREVIEW.`,
 	f.BoolVar(&o.latest, "latest", false, "if the group is new, skip the messages already stored")
 	f.IntVar(&o.parallel, "parallel", 1, "`number` of concurrent requests and --exec commands; above 1, order is not kept")
 	f.BoolVar(&o.worker, "worker", false, "keep running --exec for new messages until stopped; needs --group")
+	f.DurationVar(&o.execTimeout, "exec-timeout", 0, "time limit of each command of a --worker; 0 for none")
 	f.DurationVar(&o.shutdownTimeout, "shutdown-timeout", worker.ShutdownTimeoutDefault, "how long a stopping --worker waits for its commands")
 	return cmd
 }
@@ -569,7 +573,16 @@ func (a *app) execProcess(ctx context.Context, o *receiveOptions, topic string, 
 	cmd := exec.CommandContext(ctx, "sh", "-c", o.exec)
 	cmd.Stdin = bytes.NewReader(d.Body)
 	cmd.Stdout, cmd.Stderr = a.Out, a.Err
+	headers := map[string]string{}
+	for name, values := range d.Header {
+		headers[strings.ToLower(name)] = latin1.ToUTF8(strings.Join(values, ", "))
+	}
+	var encoded strings.Builder
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false) // escapes could exceed the system's limit on a variable
+	_ = encoder.Encode(headers)  // strings always encode
 	cmd.Env = append(os.Environ(),
+		"TERCET_MESSAGE_HEADERS="+strings.TrimSpace(encoded.String()), "TERCET_SCHEDULE_DUE="+d.Header.Get(wire.HeaderScheduleDue),
 		"TERCET_MESSAGE_ID="+d.ID, "TERCET_TOPIC="+topic, "TERCET_GROUP="+o.group,
 		"TERCET_MESSAGE_KEY="+cmp.Or(d.Header.Get(wire.HeaderKey), d.Header.Get(wire.HeaderConcurrencyKey)),
 		"TERCET_DELIVERY_COUNT="+strconv.FormatUint(uint64(d.Count), 10), "TERCET_CONTENT_TYPE="+d.ContentType)

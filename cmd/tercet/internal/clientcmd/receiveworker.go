@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/launch"
 )
 
@@ -22,7 +24,9 @@ import (
 func (o *receiveOptions) checkWorker(given func(flag string) bool) error {
 	var invalid problems.List
 	invalid.AddIf(!o.worker && given("shutdown-timeout"), "--shutdown-timeout needs --worker")
+	invalid.AddIf(!o.worker && given("exec-timeout"), "--exec-timeout needs --worker")
 	if o.worker {
+		invalid.AddIf(o.execTimeout < 0, "--exec-timeout %s: must not be negative", o.execTimeout)
 		invalid.AddIf(strings.TrimSpace(o.exec) == "", "--worker needs --exec, the command that handles a message")
 		invalid.AddIf(!given("group") || o.group == "", "--worker needs --group: workers with the same group share the messages")
 		invalid.AddIf(given("max") || given("wait"), "--worker runs until it is stopped; remove --max and --wait")
@@ -57,19 +61,39 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 	w := worker.Worker{
 		Client: cl, Topic: topic, Group: o.group, Latest: o.latest,
 		Concurrency: o.parallel, Lease: o.lease, ShutdownTimeout: o.shutdownTimeout,
-		Log: slog.New(slog.NewTextHandler(a.Err, nil)),
-		Handle: func(ctx context.Context, d *client.Delivery) (time.Duration, error) {
-			ctx, cancel := context.WithCancel(ctx)
+		Log:     slog.New(slog.NewTextHandler(a.Err, nil)),
+		Timeout: o.execTimeout, CancelTimeout: execPatience + worker.CancelTimeoutDefault, PreviewPrefix: prefix,
+		Handle: func(job context.Context, d *client.Delivery) error {
+			job, cancel := context.WithCancel(job)
 			defer cancel()
 			defer context.AfterFunc(aborted, cancel)()
-			err := runHandler(ctx, a.execProcess(ctx, o, topic, d), aborted.Done())
-			if aborted.Err() != nil {
-				return 0, err
+			err := runHandler(job, a.execProcess(job, o, topic, d), aborted.Done())
+			// By default, systemd signals every process of a service. Making commands ignore SIGTERM would break their own traps
+			// and timeouts. The worker may learn of its own signal a moment after the command's end.
+			if job.Err() == nil && terminated(err) && !syncutil.Sleep(ctx, time.Second) {
+				a.Note("the signal also ended the command for message %s, which now runs again; with systemd, set KillMode=mixed", d.ID)
+				err = runHandler(job, a.execProcess(job, o, topic, d), aborted.Done())
 			}
-			return worker.Backoff(int(d.Count)), err
+			return err
+		},
+		RetryDelay: func(d *client.Delivery, _ error) time.Duration {
+			if aborted.Err() != nil {
+				return 0
+			}
+			return worker.Backoff(d)
 		},
 	}
 	return w.Run(ctx)
+}
+
+// terminated reports whether SIGTERM ended a command, or the child of its shell.
+func terminated(err error) bool {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
+		return false
+	}
+	status, _ := exit.Sys().(syscall.WaitStatus)
+	return status.Signal() == syscall.SIGTERM || exit.ExitCode() == 128+int(syscall.SIGTERM)
 }
 
 // abortPatience is how long a command has between SIGTERM and SIGKILL after a second signal. `tercet dev` kills the worker soon after.

@@ -49,7 +49,8 @@ func (p project) plan(m mode) (*scaffold, error) {
 		return nil, fmt.Errorf("%s has no package.json, pyproject.toml or requirements.txt; for another language, run tercet init --worker", p.dir)
 	}
 	s := newScaffold(p, "")
-	s.addWorker("tercet", "receive", sampleTopic, "--group", sampleGroup, "--worker", "--exec", "cat")
+	s.addWorker("tercet", "receive", sampleTopic, "--group", sampleGroup, "--worker",
+		"--exec-timeout", "5m", "--shutdown-timeout", "10s", "--exec", "cat")
 	s.Edits = append(s.Edits, "Replace cat below with your command. It gets each message on standard input, and acknowledges it by exiting with 0.")
 	return s, nil
 }

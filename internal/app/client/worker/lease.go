@@ -16,49 +16,64 @@ import (
 var ErrLeaseLost = errors.New("tercet: lease lost")
 
 // process runs the handler while renewing the lease, then acknowledges or releases the message.
-func (w *Worker) process(handlers context.Context, m *client.Delivery) {
+func (r *run) process(handlers context.Context, m *client.Delivery) {
 	detached := context.WithoutCancel(handlers)
 	ctx, cancel := context.WithCancelCause(handlers)
 	defer cancel(nil)
-	renewing, stopRenewing := context.WithCancel(detached)
-	lost := make(chan error, 1)
-	go func() {
-		err := w.renew(renewing, m)
-		if err != nil {
-			cancel(ErrLeaseLost)
-		}
-		lost <- err
-	}()
-	delay, failure := w.Handle(ctx, m)
-	stopRenewing()
-	leaseErr := <-lost
-
-	var err error
-	switch {
-	case failure == nil:
-		err = w.Client.Complete(detached, w.Topic, w.Group, m.Receipt)
-	case leaseErr != nil:
-		err = leaseErr
-	default:
-		w.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
-		if handlers.Err() != nil {
-			delay = 0 // the shutdown cancelled the handler, and another consumer can take over at once
+	stopRenewing := r.keepLease(detached, m, cancel)
+	failure := r.handle(ctx, m)
+	err := stopRenewing()
+	if failure == nil {
+		r.acks.add(detached, m.Receipt)
+		return
+	}
+	defer r.endLeases(1)
+	if err == nil {
+		r.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
+		var delay time.Duration // if the shutdown cancelled the handler, another consumer can take over at once
+		if handlers.Err() == nil {
+			delay = r.RetryDelay(m, failure)
 		}
 		reason := failure.Error()
 		reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
 		err = withinExpiry(m, delay, func(delay time.Duration) error {
-			return w.Client.Release(detached, w.Topic, w.Group, m.Receipt, delay, reason)
+			return r.Client.Release(detached, r.Topic, r.Group, m.Receipt, delay, reason)
 		})
 	}
 	if err != nil {
-		w.Log.Warn("tercet: the message was neither acknowledged nor released and may be delivered again", "id", m.ID, "error", err)
+		r.Log.Warn("tercet: the message was neither acknowledged nor released and may be delivered again", "id", m.ID, "error", err)
 	}
 }
 
-// renew extends a lease after each third of it until ctx ends. It returns an error when the lease is lost.
-func (w *Worker) renew(ctx context.Context, m *client.Delivery) error {
-	expires := time.Now().Add(w.Lease)
-	for syncutil.Sleep(ctx, min(w.Lease/3, time.Until(expires))) {
+// giveBack returns a message that has arrived after the stop.
+func (w *Worker) giveBack(ctx context.Context, m *client.Delivery) {
+	if err := w.Client.HandOff(ctx, w.Topic, w.Group, m.Receipt); err != nil {
+		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
+	}
+}
+
+// keepLease renews a lease until stop is called, which returns why the lease was lost, if it was.
+func (w *Worker) keepLease(ctx context.Context, m *client.Delivery, lose context.CancelCauseFunc) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	expires, lost := time.Now().Add(w.Lease), make(chan error, 1)
+	first := time.AfterFunc(w.Lease/3, func() { // most handlers end before this, and need no goroutine
+		err := w.renew(ctx, m, expires)
+		if err != nil {
+			lose(ErrLeaseLost)
+		}
+		lost <- err
+	})
+	return func() error {
+		if cancel(); first.Stop() {
+			return nil
+		}
+		return <-lost
+	}
+}
+
+// renew extends a lease now and after each third of it, until ctx ends. It returns an error when the lease is lost.
+func (w *Worker) renew(ctx context.Context, m *client.Delivery, expires time.Time) error {
+	for ; ctx.Err() == nil; syncutil.Sleep(ctx, min(w.Lease/3, time.Until(expires))) {
 		began := time.Now()
 		attempt, cancel := context.WithDeadline(ctx, expires)
 		err := withinExpiry(m, w.Lease, func(lease time.Duration) error {

@@ -4,16 +4,22 @@ package worker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
+	"runtime"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/wire"
 )
 
 const (
@@ -31,74 +37,132 @@ const (
 type Worker struct {
 	Client       *client.Client
 	Topic, Group string
+	// PreviewPrefix is the part of Topic that a manifest leaves out.
+	PreviewPrefix string
 	// Latest makes a new group skip the stored messages.
 	Latest      bool
 	Concurrency int
 	Lease       time.Duration
 	// ShutdownTimeout is how long handlers may continue after the worker has stopped receiving.
 	ShutdownTimeout time.Duration
-	// Handle returns nil to acknowledge the message, or an error to release it. Its context ends with the lease, or after ShutdownTimeout.
-	Handle func(context.Context, *client.Delivery) (retryDelay time.Duration, err error)
-	Log    *slog.Logger
+	// Timeout, if set, is a handler's time limit. One that has not returned CancelTimeout later is stuck, and keeps its slot.
+	Timeout, CancelTimeout time.Duration
+	// Handle returns nil to acknowledge the message, or an error to release it. Its context ends with the lease, at the time limit,
+	// or after ShutdownTimeout.
+	Handle     func(context.Context, *client.Delivery) error
+	RetryDelay func(*client.Delivery, error) time.Duration
+	Log        *slog.Logger
 }
 
-// Backoff is the usual retry delay: 1 second, doubling with each delivery up to 5 minutes.
-func Backoff(deliveries int) time.Duration {
-	return min(time.Second<<min(max(deliveries-1, 0), 10), 5*time.Minute)
+// Backoff is the usual retry delay: 1 second, doubling with each failed delivery up to 5 minutes.
+func Backoff(m *client.Delivery) time.Duration {
+	handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount))
+	return min(time.Second<<min(max(int(m.Count)-handoffs-1, 0), 10), 5*time.Minute)
 }
 
-// Run handles messages until ctx ends or the cluster rejects the worker, and then waits for the handlers.
+// A run is the state of one call of Run.
+type run struct {
+	*Worker
+	stop context.CancelCauseFunc
+	// busy counts the messages that are requested or being handled, and leased those whose leases have not ended.
+	busy   slots
+	leased atomic.Int64
+	// leaseEnded is signalled when leased falls.
+	leaseEnded chan struct{}
+	stuck      atomic.Int64
+	acks       acknowledger
+}
+
+// Run handles messages until ctx ends, the cluster rejects the worker, or all handlers are stuck. It then waits for
+// the handlers that are not.
 func (w *Worker) Run(ctx context.Context) error {
 	handlers, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
-	var running sync.WaitGroup
-	busy := make(slots, w.Concurrency)
-	err := w.receive(ctx, busy, func(m *client.Delivery) {
-		running.Go(func() {
-			defer busy.release(1)
-			w.process(handlers, m)
-		})
+	ctx, stop := context.WithCancelCause(ctx)
+	r := &run{Worker: w, stop: stop, busy: make(slots, w.Concurrency), leaseEnded: make(chan struct{}, 1)}
+	r.acks.w, r.acks.done = w, r.endLeases
+	context.AfterFunc(ctx, func() {
+		syncutil.Sleep(handlers, w.ShutdownTimeout)
+		abort()
 	})
-	timeout := time.AfterFunc(w.ShutdownTimeout, abort)
-	defer timeout.Stop()
+	var running sync.WaitGroup
+	running.Go(func() { w.warnWithoutDeadLetters(ctx) })
+	err := r.receive(ctx, func(m *client.Delivery) {
+		if ctx.Err() != nil {
+			running.Go(func() { r.giveBack(context.WithoutCancel(ctx), m) })
+		} else {
+			running.Go(func() { r.process(handlers, m) })
+		}
+	})
+	stop(nil)
 	running.Wait()
+	if errors.Is(context.Cause(ctx), errStuck) {
+		return errStuck
+	}
 	return err
 }
 
+// warnWithoutDeadLetters says nothing if the group's settings cannot be read.
+func (w *Worker) warnWithoutDeadLetters(ctx context.Context) {
+	g, err := w.Client.Group(ctx, w.Topic, w.Group)
+	if err == nil && !g.Settings.Park || hasCode(err, errs.TopicNotFound, errs.GroupNotFound) {
+		w.Log.Warn("tercet: the group keeps no dead letters, so a message that keeps failing is lost; add this line under groups in tercet.yaml",
+			"line", fmt.Sprintf("- {topic: '%s', name: '%s', maxDeliveries: 32, park: true}", strings.TrimPrefix(w.Topic, w.PreviewPrefix), w.Group))
+	}
+}
+
+func (r *run) endLeases(n int) {
+	r.leased.Add(int64(-n))
+	syncutil.Signal(r.leaseEnded)
+}
+
+// pause waits until a time, or until a lease has ended.
+func (r *run) pause(ctx context.Context, until time.Time) {
+	select {
+	case <-ctx.Done():
+	case <-r.leaseEnded:
+	case <-time.After(time.Until(until)):
+	}
+}
+
+// letHandlersFinish yields to quick handlers, so that one request serves many of them.
+func letHandlersFinish() { runtime.Gosched() }
+
 // receive passes each message to start, which takes over one of the slots.
-func (w *Worker) receive(ctx context.Context, busy slots, start func(*client.Delivery)) error {
+func (r *run) receive(ctx context.Context, start func(*client.Delivery)) error {
 	for connected := false; ; {
-		free := busy.reserve(ctx)
-		if free == 0 {
+		// A slot is free once its handler returns, so a receive overlaps the acknowledgements, unless those fall behind.
+		for int(r.leased.Load()) >= 2*r.Concurrency && ctx.Err() == nil {
+			r.pause(ctx, time.Now().Add(pollWait))
+		}
+		letHandlersFinish()
+		free := r.busy.reserve(ctx)
+		if ctx.Err() != nil {
 			return nil
 		}
 		next := time.Now().Add(pollInterval)
-		leave := w.Client.Leaver()
-		var messages []*client.Delivery
-		options := client.ReceiveOptions{Max: free, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest}
-		response, err := w.Client.Receive(ctx, w.Topic, w.Group, options)
-		if err == nil {
-			connected = true
-			messages, err = response.All()
-		}
+		leave := r.Client.Leaver()
+		messages, err := r.poll(ctx, free)
+		connected = connected || err == nil
+		r.leased.Add(int64(len(messages)))
 		for _, m := range messages {
 			start(m)
 		}
-		busy.release(free - len(messages))
+		r.busy.release(free - len(messages))
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil && len(messages) > 0:
 			continue
 		case err == nil || hasCode(err, errs.ConcurrencyLimit, errs.UnsettledLimit, errs.Paused):
+			r.pause(ctx, next)
 		case rejected(err) || !connected && misconfigured(err):
 			return err
 		default:
-			w.Log.Warn("tercet: receive failed; retrying", "error", err)
+			r.Log.Warn("tercet: receive failed; retrying", "error", err)
 			leave()
-			next = time.Now().Add(failurePause)
+			syncutil.Sleep(ctx, failurePause)
 		}
-		syncutil.Sleep(ctx, time.Until(next))
 	}
 }
 

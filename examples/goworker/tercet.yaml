@@ -1,0 +1,13 @@
+source: shop
+strict: true
+topics:
+  - {name: orders, retentionDefaultSeconds: 604800}
+  - {name: emails, retentionDefaultSeconds: 604800}
+groups:
+  - {topic: orders, name: process-order, maxDeliveries: 32, park: true}
+  - {topic: emails, name: send-email, maxDeliveries: 10, park: true}
+schedules:
+  - name: stock-reminder
+    topic: emails
+    cron: "0 9 * * MON"
+    body: '{"to": "warehouse@example.com", "subject": "Count the stock"}'
