@@ -160,7 +160,11 @@ func stopDuringReceive(r *rig) {
 		q.w = response
 		q.forward()
 		close(leased)
-		<-q.Context().Done() // the worker has closed its side of the connection
+		wait, _ := time.ParseDuration(q.Header.Get(wire.HeaderWait) + "s")
+		select {
+		case <-q.Context().Done(): // the worker has closed its side of the connection
+		case <-time.After(wait): // no node would respond later
+		}
 		maps.Copy(w.Header(), response.Header())
 		w.Write(response.Body.Bytes())
 	})

@@ -22,6 +22,8 @@ const TICKS = 5;
 const CHUNK_BYTES = 256 << 10;
 // A poll that is younger than this may be about to return messages, which a proxy would drop once it is closed.
 const POLL_GRACE_MS = 250;
+/** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
+export const CAN_HALF_CLOSE = !process.versions.bun;
 
 export function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }: Exchange): Promise<Reply> {
   const began = performance.now();
@@ -54,8 +56,8 @@ export function exchange({ url, method, headers, body, timeoutSeconds, signal, s
       closing = setTimeout(() => {
         if (responding) return;
         outgoing.shouldKeepAlive = false;
-        outgoing.socket?.end();
-        closing = setTimeout(() => responding || abort(), 2000);
+        if (CAN_HALF_CLOSE) outgoing.socket?.end();
+        closing = setTimeout(() => responding || abort(), 4000);
       }, Math.max(0, began + POLL_GRACE_MS - performance.now()));
     }
 

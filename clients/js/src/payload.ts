@@ -13,6 +13,7 @@ export type Schema<Input = unknown, Output = Input> = {
 };
 
 const utf8 = new TextDecoder("utf-8", { fatal: true });
+const exactUTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 export function toJSON(payload: unknown): string {
   const body = JSON.stringify(payload);
@@ -44,7 +45,7 @@ export function encode(schema: Schema | undefined, payload: unknown): string | P
 
 /** Returns the payload for a typed topic's handler. */
 export function decode(schema: Schema | undefined, body: Buffer, contentType: string): unknown {
-  const value = /^text\/plain\b/i.test(contentType) ? utf8.decode(body) : fromJSON(body, checkIntegers);
+  const value = /^text\/plain\b/i.test(contentType) ? exactUTF8.decode(body) : fromJSON(body, checkIntegers);
   return schema ? validate(schema, value) : value;
 }
 

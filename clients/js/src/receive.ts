@@ -1,6 +1,7 @@
 // Receives a batch of messages.
 import { post, topicPath } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
+import { CAN_HALF_CLOSE } from "./http.js";
 
 export { BATCH_MAX };
 
@@ -18,7 +19,7 @@ export type Message = { receipt: string; body: Buffer; metadata: Metadata };
 export type Delivery = Message & { head: string };
 export type Group = { topic: string; name: string; leaseSeconds: number; deploymentId: string | undefined };
 
-const WAIT_SECONDS = 10;
+const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
 const NEVER = "9999-12-31";
 
 export function groupPath(group: Group): string {
@@ -34,7 +35,7 @@ export function receive(group: Group, count: number, stop?: AbortSignal, wait = 
     "Vqs-Deployment-Id": group.deploymentId,
     "Tercet-Wait-Seconds": wait ? WAIT_SECONDS : 0,
   };
-  const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? 2 : 1) * WAIT_SECONDS, stop };
+  const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? WAIT_SECONDS : 0) + 10, stop };
   return post(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)));
 }
 
