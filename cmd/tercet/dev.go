@@ -57,7 +57,7 @@ func (a *app) devCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "dev [flags] [-- COMMAND...]",
 		Short:   "Run three nodes on this machine",
-		GroupID: cli.GroupRun,
+		GroupID: cli.GroupStart,
 		Long: `Runs a three-node cluster on 127.0.0.1 and ::1, with one child process for each of the zones a, b and c.
 A node that dies is restarted after 2 seconds, and Ctrl-C stops them all. The data is kept for the next
 run. If the cluster has tokens, set TERCET_TOKEN.

@@ -63,6 +63,7 @@ func (a *App) Run(root *cobra.Command, args []string) int {
 
 // The groups under which the root's help lists the commands.
 const (
+	GroupStart    = "start"
 	GroupRun      = "run"
 	GroupEveryday = "everyday"
 	GroupManage   = "manage"
@@ -115,9 +116,10 @@ unknown (the request may have been carried out).`,
 	root.Flags().BoolVarP(&version, "version", "v", false, "print the version")
 	root.PersistentFlags().VarP(&a.Output, "output", "o", "output format: text, or json with one value per line")
 	root.AddGroup(
-		&cobra.Group{ID: GroupRun, Title: "Run:"},
+		&cobra.Group{ID: GroupStart, Title: "Start here:"},
 		&cobra.Group{ID: GroupEveryday, Title: "Send and receive:"},
 		&cobra.Group{ID: GroupManage, Title: "Topics, groups and messages:"},
+		&cobra.Group{ID: GroupRun, Title: "Run in production:"},
 		&cobra.Group{ID: GroupCluster, Title: "Cluster:"},
 		&cobra.Group{ID: GroupDiagnose, Title: "Diagnose:"},
 		&cobra.Group{ID: GroupSetup, Title: "Set up the CLI:"},

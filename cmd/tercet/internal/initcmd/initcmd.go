@@ -16,7 +16,7 @@ func Command(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "init [DIRECTORY]",
 		Short:   "Give a project a worker or a pushed route",
-		GroupID: cli.GroupRun,
+		GroupID: cli.GroupStart,
 		Long: `Writes the code that sends and handles messages and a manifest (tercet.yaml), and prints the next commands.
 No existing file is changed, and no file holds a secret.
 
