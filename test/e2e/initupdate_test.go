@@ -75,4 +75,5 @@ func TestDevReportsAnOutdatedCopy(t *testing.T) {
 	p.run(`"$RELEASED" init`)
 	_, dev, _ := p.startDev("tercet dev -- node worker.js")
 	p.await(dev, "outdated; `tercet init --update`")
+	p.run("cp lib/tercet/send.js lib/tercet/mine.js", "tercet init --update", "test -e lib/tercet/mine.js")
 }

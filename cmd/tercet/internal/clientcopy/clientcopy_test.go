@@ -20,7 +20,7 @@ func TestOriginOf(t *testing.T) {
 			"// Licence\n" + f.Content: User,
 			"":                         User,
 		} {
-			if got := OriginOf(text); got != want {
+			if got := OriginOf(f.Path, text); got != want {
 				t.Errorf("%.120q…: origin %d, want %d", text, got, want)
 			}
 		}

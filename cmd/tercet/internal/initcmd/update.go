@@ -23,9 +23,10 @@ func (p project) existingCopies() (*scaffold, error) {
 		}
 		// The project may have got a src folder or a tsconfig.json since its copy was made.
 		for _, node.root = range []string{"", "src/", "server/", "src/server/"} {
-			for _, node.typeScript = range []bool{false, true} {
+			for _, node.typeScript = range []bool{true, false} {
 				if c := node.library(usual); c.Worker || c.Push {
 					s.addLibrary(node.root, c.Files())
+					break // JavaScript beside TypeScript is its compiled output
 				}
 			}
 		}
@@ -49,7 +50,7 @@ func Outdated(dir string) bool {
 		if !p.has(f.Path) {
 			return true
 		}
-		return !f.isCurrent(p) && clientcopy.OriginOf(p.text(f.Path)) == clientcopy.Replaceable
+		return !f.isCurrent(p) && clientcopy.OriginOf(f.Path, p.text(f.Path)) == clientcopy.Replaceable
 	})
 }
 
@@ -80,7 +81,7 @@ func (p project) update(force bool) (*scaffold, error) {
 func (s *scaffold) checkReplaceable() error {
 	var edited []string
 	for _, f := range s.Files {
-		switch origin := clientcopy.OriginOf(s.project.text(f.Path)); {
+		switch origin := clientcopy.OriginOf(f.Path, s.project.text(f.Path)); {
 		case origin == clientcopy.Newer:
 			return fmt.Errorf("nothing was updated, because %s is from a later version of Tercet\n"+
 				"hint: use that version, or add --force to go back to this one", f.Path)
@@ -105,7 +106,7 @@ func (s *scaffold) removeObsolete() error {
 		for _, entry := range entries {
 			name := path.Join(folder, entry.Name())
 			current := slices.ContainsFunc(s.Files, func(f file) bool { return f.Path == name })
-			if current || clientcopy.OriginOf(s.project.text(name)) != clientcopy.Replaceable {
+			if current || clientcopy.OriginOf(name, s.project.text(name)) != clientcopy.Replaceable {
 				continue
 			}
 			if err := os.Remove(filepath.Join(s.project.dir, name)); err != nil {
