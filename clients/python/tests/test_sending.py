@@ -7,7 +7,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from tercet_queue import BatchItem, Status, TercetError, Topic, publish
+from tercet_queue import BatchError, BatchItem, Status, TercetError, Topic, publish
 from tercet_queue.batcher import batcher
 from tercet_queue.outgoing import JSON, Outgoing
 
@@ -89,15 +89,21 @@ def test_each_key_keeps_its_order_through_random_refusals(node):
         ]
 
 
+def failed_batch(items):
+    with pytest.raises(BatchError) as raised:
+        topic.send_batch(items)
+    return raised.value.results
+
+
 def test_a_batch_tells_unknown_outcomes_from_unsent_messages(node):
     node.script(node.refuse(500, "internal"), *[node.refuse(429, "no_leader")] * 30)
-    unknown = [error.outcome_unknown for error in topic.send_batch(range(150))]
+    unknown = [error.outcome_unknown for error in failed_batch(range(150))]
     assert unknown == [True] * 100 + [False] * 50
 
 
 def test_a_bad_message_fails_alone(node):
     bad = [{"a": "b\nc: d"}, {"a b": "c"}, {"a": 1}, {"Content-Type": "a/b"}]
-    first, *errors = topic.send_batch(
+    first, *errors = failed_batch(
         [1, object(), *(BatchItem(2, headers=h) for h in bad)]
     )
     assert node.stored == [first]
@@ -108,6 +114,8 @@ def test_delays(node):
     for delay in 0.2, timedelta(seconds=1.5), datetime(2020, 1, 1, tzinfo=timezone.utc):
         topic.send(1, delay=delay)
     assert [r.headers["vqs-delay-seconds"] for r in node.requests] == ["1", "2", "0"]
+    topic.send(1, delay=delay, debounce_key="k")
+    assert node.requests[-1].headers["vqs-delay-seconds"] == "1"
     with pytest.raises(ValueError, match="time zone"):
         topic.send(1, delay=datetime.fromisoformat("2020-01-01"))
 

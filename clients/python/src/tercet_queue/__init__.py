@@ -12,9 +12,10 @@ from .hooks import set_hooks
 from .message import Message
 from .sender import send, send_async
 from .status import Status
-from .topic import BatchItem, Topic
+from .topic import BatchError, BatchItem, Topic
 
 __all__ = [
+    "BatchError",
     "BatchItem",
     "Message",
     "Status",

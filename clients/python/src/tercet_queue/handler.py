@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import json
 import re
 import threading
 from collections.abc import Callable
@@ -58,7 +59,10 @@ class Handler:
         return TimeoutError(f"the handler exceeded its time limit of {self.timeout} s")
 
     def _argument(self, delivery: Delivery) -> object:
-        payload = self.parse(delivery.body)
+        body = delivery.body
+        if self.codec and delivery.content_type.lower().startswith("text/plain"):
+            body = json.dumps(body.decode()).encode()  # "123" stays a string
+        payload = self.parse(body)
         if self.takes is Message:
             return self._message(delivery, payload)
         if self.takes is sdk.Message:

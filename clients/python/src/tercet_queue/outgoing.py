@@ -101,7 +101,10 @@ def _option_headers(options: SendOptions) -> dict[str, bytes]:
         if value is None or name == "headers":
             continue
         if name == "delay":
-            headers["vqs-delay-seconds"] = b"%d" % delay_seconds(value)
+            seconds = delay_seconds(value)
+            if isinstance(value, datetime) and options.get("debounce_key") is not None:
+                seconds = max(seconds, 1)  # only a delayed message is debounced
+            headers["vqs-delay-seconds"] = b"%d" % seconds
         elif name in DURATIONS:
             headers[DURATIONS[name]] = b"%d" % _seconds(value)
         elif name in KEYS:

@@ -1,5 +1,7 @@
 """Receives batches of messages with long polls."""
 
+import os
+import re
 import socket
 import time
 from contextlib import suppress
@@ -20,7 +22,9 @@ class Poller:
 
     def __init__(self, handler: Handler) -> None:
         self.path = group_path(handler.topic, handler.group)
+        host = re.sub(r"[^A-Za-z0-9._-]", "-", socket.gethostname())[:80]
         self.headers = {
+            "Tercet-Worker": f"{host}/{os.getpid()}",
             "Accept": frames.MEDIA_TYPE,
             "Vqs-Visibility-Timeout-Seconds": str(handler.lease),
         }

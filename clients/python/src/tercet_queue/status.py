@@ -18,7 +18,10 @@ State = Literal[
 
 @dataclass(frozen=True)
 class Status:
-    """Only `acknowledged` means done. A message that is `unknown` may not have run."""
+    """`acknowledged` means done, or older than the group's start.
+
+    A message that is `unknown` may not have run.
+    """
 
     state: State
     deliveries: int = 0

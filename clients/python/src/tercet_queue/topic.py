@@ -28,6 +28,12 @@ class BatchItem(Generic[T]):
         self.payload, self.options = payload, options
 
 
+class BatchError(Exception):
+    """Some messages of a batch failed. `results` has each one's ID or TercetError."""
+
+    results: list[Result]
+
+
 class _Decorator(Protocol[T]):
     @overload
     def __call__(
@@ -78,10 +84,10 @@ class Topic(Generic[T]):
 
     def send_batch(
         self, items: Iterable[T | BatchItem[T]], **options: Unpack[SendOptions]
-    ) -> list[Result]:
+    ) -> list[str | None]:
         """Store any number of messages, and keep the order of each key.
 
-        Return for each what `send` returns, or a TercetError, which is not raised.
+        Return for each what `send` returns. Raise BatchError if any has failed.
         """
         if isinstance(items, str | bytes | Mapping | BaseModel):
             raise TypeError("send_batch() takes a list of payloads")
@@ -93,7 +99,9 @@ class Topic(Generic[T]):
             messages = [self._item(item, options, headers) for item in items]
             valid = [m for m in messages if isinstance(m, Outgoing)]
             results = backend.current.send_batch(valid)
-            return [results[m] if isinstance(m, Outgoing) else m for m in messages]
+            return _ids(
+                [results[m] if isinstance(m, Outgoing) else m for m in messages]
+            )
 
     def cancel(self, message_id: str) -> bool:
         """Remove a delayed message. Return False if it is due already, or not found."""
@@ -116,7 +124,7 @@ class Topic(Generic[T]):
 
     async def send_batch_async(
         self, items: Iterable[T | BatchItem[T]], **options: Unpack[SendOptions]
-    ) -> list[Result]:
+    ) -> list[str | None]:
         return await asyncio.to_thread(self.send_batch, items, **options)
 
     async def cancel_async(self, message_id: str) -> bool:
@@ -145,6 +153,15 @@ class Topic(Generic[T]):
             error = error_of(str(cause), "bad_request")
             error.__cause__ = cause
             return error
+
+
+def _ids(results: list[Result]) -> list[str | None]:
+    if failures := [r for r in results if isinstance(r, TercetError)]:
+        count = f"{len(failures)} of {len(results)}"
+        error = BatchError(f"{count} messages failed, the first with: {failures[0]}")
+        error.results = results
+        raise error
+    return [r for r in results if not isinstance(r, TercetError)]
 
 
 def _check_name(kind: str, name: str) -> None:
