@@ -3,7 +3,7 @@ import { post, retry, RETRY_SECONDS, TercetError } from "./client.js";
 import type { Request } from "./client.js";
 import { topicSegment } from "./config.js";
 import { shared } from "./hooks.js";
-import { sendLimit } from "./http.js";
+import { sendLimit } from "./limit.js";
 import type { Reply } from "./http.js";
 import { delayOf } from "./outgoing.js";
 

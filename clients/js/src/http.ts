@@ -90,29 +90,3 @@ function write(outgoing: ClientRequest, body: Buffer, progress: () => void): voi
     if (!error) write(outgoing, body.subarray(CHUNK_BYTES), progress);
   });
 }
-
-/** Bounds the number of requests in flight, and so of connections. The others wait in order. */
-export class Limit {
-  private free: number;
-  private arrivals: (() => void)[] = [];
-  private next: (() => void)[] = []; // the earliest is last, because Array.shift is slow on a long array
-
-  constructor(size: number) {
-    this.free = size;
-  }
-
-  async run<T>(request: () => Promise<T>): Promise<T> {
-    if (this.free-- <= 0) await new Promise<void>((resolve) => this.arrivals.push(resolve));
-    try {
-      return await request();
-    } finally {
-      this.free++;
-      if (this.next.length === 0) this.next = this.arrivals.splice(0).reverse();
-      this.next.pop()?.();
-    }
-  }
-}
-
-// Separate limits keep a burst of sends from delaying a renewal. Polls count towards neither.
-export const sendLimit: Limit = new Limit(32);
-export const leaseLimit: Limit = new Limit(32);

@@ -1,7 +1,7 @@
 // Stores a list of messages in one topic, with as many requests as it takes. Each message gets its own result.
 import { backOff, origins, post, RETRY_SECONDS, TercetError } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
-import { sendLimit } from "./http.js";
+import { NotSentError, sendLimit } from "./limit.js";
 import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
 import type { Outgoing } from "./outgoing.js";
 
@@ -51,6 +51,7 @@ export async function publish(path: string, messages: Pending[], ordered: boolea
       most = Math.min(2 * most, BATCH_MAX);
     } catch (error) {
       if (!(error instanceof TercetError) || TOTAL.includes(error.code)) return fail(batch.concat(stack), error);
+      if (error.constructor === NotSentError) return fail(batch.concat(stack), error);
       for (const pending of batch) pending.uncertain ||= error.outcome === "unknown";
       if (batch.length > 1 && mayPassInPart(error)) {
         most = batch.length >> 1;

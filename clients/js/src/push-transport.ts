@@ -3,8 +3,9 @@ import { randomUUID } from "node:crypto";
 import { PollingQueueClient } from "@vercel/queue";
 import { origins, post, TercetError } from "./client.js";
 import { defaultURL, nodeURLs, token } from "./config.js";
-import { leaseLimit, sendLimit } from "./http.js";
-import type { Reply } from "./http.js";
+import { leaseLimit, sendLimit } from "./limit.js";
+import { within } from "./handler.js";
+import type { Exchange, Reply } from "./http.js";
 import { GENERATED_PREFIX } from "./outgoing.js";
 
 type Observer = (reply: Reply) => void;
@@ -66,9 +67,12 @@ async function fetchFromAnyNode(path: string, init: RequestInit, lastTimeout: nu
   let uncertain: TercetError | undefined;
   for (let left = nodes.length - 1; ; left--) {
     const headers = { "Tercet-First-Attempt": isSend && nodes.length > 1 && !uncertain ? true : undefined };
-    const request = { nodes, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
+    const request = { nodes, exchange, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
     try {
-      const reply = await (isSend ? sendLimit : leaseLimit).run(() => post(request, (_, reply) => reply));
+      // A request that hangs behind a load balancer gives up its place, so that others reach the healthy nodes.
+      let pending!: Promise<Reply>;
+      await (isSend ? sendLimit : leaseLimit).run(() => within(5, (pending = post(request, (_, reply) => reply))));
+      const reply = await pending;
       observe?.(reply);
       return toResponse(reply);
     } catch (error) {
@@ -78,10 +82,27 @@ async function fetchFromAnyNode(path: string, init: RequestInit, lastTimeout: nu
       if (error.outcome === "unknown") uncertain = error;
       if (left > 0 && NODE_FAILURES.includes(error.code)) continue;
       // A refusal would tell the caller that nothing has happened.
-      const { reply, cause } = origins.get(uncertain ?? error) ?? {};
+      const { reply, cause = error } = origins.get(uncertain ?? error) ?? {};
       if (reply) return toResponse(reply);
       throw Object.assign(new TypeError("fetch failed"), { cause });
     }
+  }
+}
+
+/** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
+export async function exchange({ url, method, headers, body, timeoutSeconds }: Exchange): Promise<Reply> {
+  const timeout = new AbortController();
+  const seconds = timeoutSeconds + body.length / (256 << 10);
+  const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);
+  try {
+    const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
+    const fields: Record<string, string> = {};
+    response.headers.forEach((value, name) => (fields[name] = value));
+    clearTimeout(timer); // a large message may take long to arrive
+    return { status: response.status, headers: fields, body: Buffer.from(await response.arrayBuffer()) };
+  } catch (error) {
+    clearTimeout(timer);
+    throw Object(error).cause ?? error;
   }
 }
 

@@ -1,4 +1,5 @@
 // Receives a batch of messages.
+import { hostname } from "node:os";
 import { post, topicPath } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
 import { CAN_HALF_CLOSE } from "./http.js";
@@ -22,6 +23,8 @@ export type Group = { topic: string; name: string; leaseSeconds: number; deploym
 const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
 const NEVER = "9999-12-31";
 
+let workerName: string | undefined;
+
 export function groupPath(group: Group): string {
   return `${topicPath(group.topic)}/consumer/${encodeURIComponent(group.name)}`;
 }
@@ -30,6 +33,7 @@ export function groupPath(group: Group): string {
 export function receive(group: Group, count: number, stop?: AbortSignal, wait = true): Promise<Delivery[]> {
   const headers = {
     Accept: BATCH_TYPE,
+    "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
     "Vqs-Max-Messages": Math.min(count, BATCH_MAX),
     "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
     "Vqs-Deployment-Id": group.deploymentId,

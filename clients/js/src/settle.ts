@@ -1,7 +1,7 @@
 // The requests that acknowledge, extend and release leases.
 import { post, retry } from "./client.js";
 import type { Request } from "./client.js";
-import { leaseLimit } from "./http.js";
+import { leaseLimit } from "./limit.js";
 import { groupPath } from "./receive.js";
 import type { Group, Message } from "./receive.js";
 

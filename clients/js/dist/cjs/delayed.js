@@ -8,7 +8,7 @@ exports.reschedule = reschedule;
 const client_js_1 = require("./client.js");
 const config_js_1 = require("./config.js");
 const hooks_js_1 = require("./hooks.js");
-const http_js_1 = require("./http.js");
+const limit_js_1 = require("./limit.js");
 const outgoing_js_1 = require("./outgoing.js");
 const STATES = ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "replaced"];
 const NOT_FOUND = ["message_not_found", "topic_not_found"];
@@ -58,7 +58,7 @@ async function change(request) {
     }
 }
 function call(request, parse) {
-    return (0, client_js_1.retry)(client_js_1.RETRY_SECONDS, () => http_js_1.sendLimit.run(() => (0, client_js_1.post)(request, parse)));
+    return (0, client_js_1.retry)(client_js_1.RETRY_SECONDS, () => limit_js_1.sendLimit.run(() => (0, client_js_1.post)(request, parse)));
 }
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
 function messagePath(topic, messageId) {

@@ -16,14 +16,6 @@ export type Reply = {
     headers: IncomingHttpHeaders;
     body: Buffer;
 };
+/** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
+export declare const CAN_HALF_CLOSE: boolean;
 export declare function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }: Exchange): Promise<Reply>;
-/** Bounds the number of requests in flight, and so of connections. The others wait in order. */
-export declare class Limit {
-    private free;
-    private arrivals;
-    private next;
-    constructor(size: number);
-    run<T>(request: () => Promise<T>): Promise<T>;
-}
-export declare const sendLimit: Limit;
-export declare const leaseLimit: Limit;

@@ -8,6 +8,7 @@ exports.decode = decode;
 // Converts between values and the bodies of messages. For a typed topic, a value arrives as it was sent or is refused.
 const node_util_1 = require("node:util");
 const utf8 = new TextDecoder("utf-8", { fatal: true });
+const exactUTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 function toJSON(payload) {
     const body = JSON.stringify(payload);
     if (body === undefined)
@@ -38,7 +39,7 @@ function encode(schema, payload) {
 }
 /** Returns the payload for a typed topic's handler. */
 function decode(schema, body, contentType) {
-    const value = /^text\/plain\b/i.test(contentType) ? utf8.decode(body) : fromJSON(body, checkIntegers);
+    const value = /^text\/plain\b/i.test(contentType) ? exactUTF8.decode(body) : fromJSON(body, checkIntegers);
     return schema ? validate(schema, value) : value;
 }
 async function validate(schema, value) {

@@ -5,7 +5,7 @@ exports.publish = publish;
 // Stores a list of messages in one topic, with as many requests as it takes. Each message gets its own result.
 const client_js_1 = require("./client.js");
 const frames_js_1 = require("./frames.js");
-const http_js_1 = require("./http.js");
+const limit_js_1 = require("./limit.js");
 const outgoing_js_1 = require("./outgoing.js");
 const BATCH_BYTES_MAX = 3 << 20;
 /** These refuse a whole batch, although a part of it may be accepted. */
@@ -26,7 +26,7 @@ async function publish(path, messages, ordered) {
         const again = [];
         let failure;
         try {
-            const results = await http_js_1.sendLimit.run(() => {
+            const results = await limit_js_1.sendLimit.run(() => {
                 deadline = Math.min(deadline, performance.now() + client_js_1.RETRY_SECONDS * 1000);
                 return request(path, batch);
             });
@@ -44,6 +44,8 @@ async function publish(path, messages, ordered) {
         }
         catch (error) {
             if (!(error instanceof client_js_1.TercetError) || TOTAL.includes(error.code))
+                return fail(batch.concat(stack), error);
+            if (error.constructor === limit_js_1.NotSentError)
                 return fail(batch.concat(stack), error);
             for (const pending of batch)
                 pending.uncertain ||= error.outcome === "unknown";

@@ -8,12 +8,14 @@ exports.clientOptions = clientOptions;
 exports.pollingClient = pollingClient;
 exports.connect = connect;
 exports.callTercet = callTercet;
+exports.exchange = exchange;
 // Gives the clients of @vercel/queue this package's transport, with its failover and its limits on connections.
 const node_crypto_1 = require("node:crypto");
 const queue_1 = require("@vercel/queue");
 const client_js_1 = require("./client.js");
 const config_js_1 = require("./config.js");
-const http_js_1 = require("./http.js");
+const limit_js_1 = require("./limit.js");
+const handler_js_1 = require("./handler.js");
 const outgoing_js_1 = require("./outgoing.js");
 /** The timeout of `fetch`. It applies when no other node is left to try. */
 const FETCH_SECONDS = 300;
@@ -64,9 +66,12 @@ async function fetchFromAnyNode(path, init, lastTimeout, observe) {
     let uncertain;
     for (let left = nodes.length - 1;; left--) {
         const headers = { "Tercet-First-Attempt": isSend && nodes.length > 1 && !uncertain ? true : undefined };
-        const request = { nodes, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
+        const request = { nodes, exchange, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
         try {
-            const reply = await (isSend ? http_js_1.sendLimit : http_js_1.leaseLimit).run(() => (0, client_js_1.post)(request, (_, reply) => reply));
+            // A request that hangs behind a load balancer gives up its place, so that others reach the healthy nodes.
+            let pending;
+            await (isSend ? limit_js_1.sendLimit : limit_js_1.leaseLimit).run(() => (0, handler_js_1.within)(5, (pending = (0, client_js_1.post)(request, (_, reply) => reply))));
+            const reply = await pending;
             observe?.(reply);
             return toResponse(reply);
         }
@@ -81,11 +86,28 @@ async function fetchFromAnyNode(path, init, lastTimeout, observe) {
             if (left > 0 && NODE_FAILURES.includes(error.code))
                 continue;
             // A refusal would tell the caller that nothing has happened.
-            const { reply, cause } = client_js_1.origins.get(uncertain ?? error) ?? {};
+            const { reply, cause = error } = client_js_1.origins.get(uncertain ?? error) ?? {};
             if (reply)
                 return toResponse(reply);
             throw Object.assign(new TypeError("fetch failed"), { cause });
         }
+    }
+}
+/** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
+async function exchange({ url, method, headers, body, timeoutSeconds }) {
+    const timeout = new AbortController();
+    const seconds = timeoutSeconds + body.length / (256 << 10);
+    const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);
+    try {
+        const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
+        const fields = {};
+        response.headers.forEach((value, name) => (fields[name] = value));
+        clearTimeout(timer); // a large message may take long to arrive
+        return { status: response.status, headers: fields, body: Buffer.from(await response.arrayBuffer()) };
+    }
+    catch (error) {
+        clearTimeout(timer);
+        throw Object(error).cause ?? error;
     }
 }
 function toResponse({ status, headers, body }) {

@@ -10,7 +10,7 @@ export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";
 export type { Context, Handler } from "./handler.js";
 export type { Topic };
-/** Defines a typed topic. Like those of `send`, its messages are pinned to DEPLOYMENT_ID if that is set. */
+/** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
 export declare function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output>;
 /** Polls once, as the SDK's PollingQueueClient does. */
 export declare function receive<T = unknown>(topic: string, group: string, handler: HandlerFunction<T>, options?: ReceiveOptions): Promise<ReceiveResult>;

@@ -6,30 +6,41 @@ exports.topic = topic;
 exports.receive = receive;
 const config_js_1 = require("./config.js");
 const handler_js_1 = require("./handler.js");
+const hooks_js_1 = require("./hooks.js");
+const outgoing_js_1 = require("./outgoing.js");
 const push_delivery_js_1 = require("./push-delivery.js");
 const push_handler_js_1 = require("./push-handler.js");
+const push_retention_js_1 = require("./push-retention.js");
 const push_transport_js_1 = require("./push-transport.js");
 const topic_js_1 = require("./topic.js");
 var batcher_js_1 = require("./batcher.js");
 Object.defineProperty(exports, "BatchError", { enumerable: true, get: function () { return batcher_js_1.BatchError; } });
 var client_js_1 = require("./client.js");
 Object.defineProperty(exports, "TercetError", { enumerable: true, get: function () { return client_js_1.TercetError; } });
-var hooks_js_1 = require("./hooks.js");
-Object.defineProperty(exports, "setHooks", { enumerable: true, get: function () { return hooks_js_1.setHooks; } });
+var hooks_js_2 = require("./hooks.js");
+Object.defineProperty(exports, "setHooks", { enumerable: true, get: function () { return hooks_js_2.setHooks; } });
 var push_route_js_1 = require("./push-route.js");
 Object.defineProperty(exports, "handleCallback", { enumerable: true, get: function () { return push_route_js_1.handleCallback; } });
 Object.defineProperty(exports, "handleNodeCallback", { enumerable: true, get: function () { return push_route_js_1.handleNodeCallback; } });
 var push_send_js_1 = require("./push-send.js");
 Object.defineProperty(exports, "send", { enumerable: true, get: function () { return push_send_js_1.send; } });
 Object.defineProperty(exports, "sendBatch", { enumerable: true, get: function () { return push_send_js_1.sendBatch; } });
-/** Defines a typed topic. Like those of `send`, its messages are pinned to DEPLOYMENT_ID if that is set. */
+/** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
 function topic(name, schema) {
     const plain = (0, topic_js_1.topic)(name, schema);
-    const pin = (options) => ((0, push_transport_js_1.pinnedDeployment)() ? { deploymentId: (0, push_transport_js_1.pinnedDeployment)(), ...options } : options);
+    async function withDefaults(given) {
+        const options = (0, push_transport_js_1.pinnedDeployment)() ? { deploymentId: (0, push_transport_js_1.pinnedDeployment)(), ...given } : given;
+        const delaySeconds = (0, outgoing_js_1.delayOf)(options);
+        if (!delaySeconds || options.retentionSeconds !== undefined || hooks_js_1.shared.capture)
+            return options;
+        const { retentionSeconds } = await (0, push_retention_js_1.withRetention)((0, config_js_1.previewPrefix)() + name, { delaySeconds });
+        return { ...options, retentionSeconds };
+    }
     return {
         ...plain,
-        send: (payload, options) => plain.send(payload, pin(options)),
-        sendBatch: async (messages) => plain.sendBatch(messages.map(pin)),
+        send: async (payload, options = {}) => plain.send(payload, await withDefaults(options)),
+        // An invalid message goes on as it is, so that it fails alone.
+        sendBatch: async (messages) => plain.sendBatch(await Promise.all(messages.map((m) => withDefaults(m).catch(() => m)))),
     };
 }
 /** Polls once, as the SDK's PollingQueueClient does. */

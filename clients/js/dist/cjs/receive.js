@@ -5,11 +5,14 @@ exports.BATCH_MAX = void 0;
 exports.groupPath = groupPath;
 exports.receive = receive;
 // Receives a batch of messages.
+const node_os_1 = require("node:os");
 const client_js_1 = require("./client.js");
 const frames_js_1 = require("./frames.js");
 Object.defineProperty(exports, "BATCH_MAX", { enumerable: true, get: function () { return frames_js_1.BATCH_MAX; } });
-const WAIT_SECONDS = 10;
+const http_js_1 = require("./http.js");
+const WAIT_SECONDS = http_js_1.CAN_HALF_CLOSE ? 10 : 2;
 const NEVER = "9999-12-31";
+let workerName;
 function groupPath(group) {
     return `${(0, client_js_1.topicPath)(group.topic)}/consumer/${encodeURIComponent(group.name)}`;
 }
@@ -17,12 +20,13 @@ function groupPath(group) {
 function receive(group, count, stop, wait = true) {
     const headers = {
         Accept: frames_js_1.BATCH_TYPE,
+        "Tercet-Worker": (workerName ??= `${(0, node_os_1.hostname)().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
         "Vqs-Max-Messages": Math.min(count, frames_js_1.BATCH_MAX),
         "Vqs-Visibility-Timeout-Seconds": group.leaseSeconds,
         "Vqs-Deployment-Id": group.deploymentId,
         "Tercet-Wait-Seconds": wait ? WAIT_SECONDS : 0,
     };
-    const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? 2 : 1) * WAIT_SECONDS, stop };
+    const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? WAIT_SECONDS : 0) + 10, stop };
     return (0, client_js_1.post)(request, (data) => (0, frames_js_1.readFrames)(data, (head, body) => toDelivery(group, head, body)));
 }
 function toDelivery(group, head, body) {

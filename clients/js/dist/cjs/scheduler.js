@@ -18,8 +18,8 @@ const receive_js_1 = require("./receive.js");
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight. */
 const RECEIVES_MAX = 2;
-/** The pause after a poll without messages. */
-const PAUSE_MS = 250;
+/** The least time between two polls that return no messages. */
+const POLL_INTERVAL_MS = 250;
 /** After handlers have kept the event loop for this long, it reads sockets and signals before the next one starts. */
 const TURN_MS = 50;
 class Scheduler {
@@ -118,6 +118,7 @@ class Scheduler {
         }
     }
     async poll(source, reserved, wait) {
+        const began = performance.now();
         const count = reserved || 1;
         let messages = [];
         this.free -= reserved;
@@ -134,8 +135,9 @@ class Scheduler {
         source.used -= count - messages.length;
         source.receives--;
         source.backlog = wait ? messages.length === count : messages.length > 0;
-        if (wait && messages.length === 0)
-            source.pause ??= setTimeout(() => this.resume(source), PAUSE_MS);
+        const pause = began + POLL_INTERVAL_MS - performance.now();
+        if (wait && messages.length === 0 && pause > 0)
+            source.pause ??= setTimeout(() => this.resume(source), pause);
         const jobs = messages.map((message) => ({ source, message, lease: (0, lease_js_1.hold)(source.group, message) }));
         for (const job of jobs)
             this.jobs.add(job);

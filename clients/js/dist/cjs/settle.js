@@ -6,7 +6,7 @@ exports.extend = extend;
 exports.handOff = handOff;
 // The requests that acknowledge, extend and release leases.
 const client_js_1 = require("./client.js");
-const http_js_1 = require("./http.js");
+const limit_js_1 = require("./limit.js");
 const receive_js_1 = require("./receive.js");
 /**
  * Changes up to 100 leases, and returns those that failed. It keeps trying for the length of a lease, and leaves a
@@ -19,7 +19,7 @@ async function change(route, group, action, messages, fields) {
         return await (0, client_js_1.retry)(group.leaseSeconds, () => {
             const request = { path: `${(0, receive_js_1.groupPath)(group)}/${action}`, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
             const attempt = () => (0, client_js_1.post)(request, (reply) => JSON.parse(reply.toString()).failed.slice());
-            return request.exchange ? attempt() : http_js_1.leaseLimit.run(attempt); // a blocked event loop frees no connection
+            return request.exchange ? attempt() : limit_js_1.leaseLimit.run(attempt); // a blocked event loop frees no connection
         });
     }
     catch (error) {
@@ -42,6 +42,6 @@ async function handOff(route, group, message) {
         body: JSON.stringify({ visibilityTimeoutSeconds: 0, release: true }),
     };
     const attempt = () => (0, client_js_1.post)(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
-    const done = await (0, client_js_1.retry)(group.leaseSeconds, () => http_js_1.leaseLimit.run(attempt)).catch(() => false);
+    const done = await (0, client_js_1.retry)(group.leaseSeconds, () => limit_js_1.leaseLimit.run(attempt)).catch(() => false);
     return done ? undefined : extend(route, group, message, 0, ""); // the gateway has no handoffs
 }

@@ -3,7 +3,7 @@
 import { post, retry, RETRY_SECONDS, TercetError } from "./client.js";
 import { topicSegment } from "./config.js";
 import { shared } from "./hooks.js";
-import { sendLimit } from "./http.js";
+import { sendLimit } from "./limit.js";
 import { delayOf } from "./outgoing.js";
 const STATES = ["delayed", "ready", "leased", "waiting", "parked", "acknowledged", "lost", "replaced"];
 const NOT_FOUND = ["message_not_found", "topic_not_found"];

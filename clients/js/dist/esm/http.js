@@ -8,6 +8,8 @@ const TICKS = 5;
 const CHUNK_BYTES = 256 << 10;
 // A poll that is younger than this may be about to return messages, which a proxy would drop once it is closed.
 const POLL_GRACE_MS = 250;
+/** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
+export const CAN_HALF_CLOSE = !process.versions.bun;
 export function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }) {
     const began = performance.now();
     const options = { method, headers: { ...headers, "content-length": body.length } };
@@ -40,8 +42,9 @@ export function exchange({ url, method, headers, body, timeoutSeconds, signal, s
                 if (responding)
                     return;
                 outgoing.shouldKeepAlive = false;
-                outgoing.socket?.end();
-                closing = setTimeout(() => responding || abort(), 2000);
+                if (CAN_HALF_CLOSE)
+                    outgoing.socket?.end();
+                closing = setTimeout(() => responding || abort(), 4000);
             }, Math.max(0, began + POLL_GRACE_MS - performance.now()));
         }
         outgoing.on("error", fail);
@@ -76,28 +79,3 @@ function write(outgoing, body, progress) {
             write(outgoing, body.subarray(CHUNK_BYTES), progress);
     });
 }
-/** Bounds the number of requests in flight, and so of connections. The others wait in order. */
-export class Limit {
-    free;
-    arrivals = [];
-    next = []; // the earliest is last, because Array.shift is slow on a long array
-    constructor(size) {
-        this.free = size;
-    }
-    async run(request) {
-        if (this.free-- <= 0)
-            await new Promise((resolve) => this.arrivals.push(resolve));
-        try {
-            return await request();
-        }
-        finally {
-            this.free++;
-            if (this.next.length === 0)
-                this.next = this.arrivals.splice(0).reverse();
-            this.next.pop()?.();
-        }
-    }
-}
-// Separate limits keep a burst of sends from delaying a renewal. Polls count towards neither.
-export const sendLimit = new Limit(32);
-export const leaseLimit = new Limit(32);

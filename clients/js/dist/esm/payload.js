@@ -2,6 +2,7 @@
 // Converts between values and the bodies of messages. For a typed topic, a value arrives as it was sent or is refused.
 import { isDeepStrictEqual } from "node:util";
 const utf8 = new TextDecoder("utf-8", { fatal: true });
+const exactUTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 export function toJSON(payload) {
     const body = JSON.stringify(payload);
     if (body === undefined)
@@ -32,7 +33,7 @@ export function encode(schema, payload) {
 }
 /** Returns the payload for a typed topic's handler. */
 export function decode(schema, body, contentType) {
-    const value = /^text\/plain\b/i.test(contentType) ? utf8.decode(body) : fromJSON(body, checkIntegers);
+    const value = /^text\/plain\b/i.test(contentType) ? exactUTF8.decode(body) : fromJSON(body, checkIntegers);
     return schema ? validate(schema, value) : value;
 }
 async function validate(schema, value) {

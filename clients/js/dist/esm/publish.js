@@ -2,7 +2,7 @@
 // Stores a list of messages in one topic, with as many requests as it takes. Each message gets its own result.
 import { backOff, origins, post, RETRY_SECONDS, TercetError } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
-import { sendLimit } from "./http.js";
+import { NotSentError, sendLimit } from "./limit.js";
 import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
 const BATCH_BYTES_MAX = 3 << 20;
 /** These refuse a whole batch, although a part of it may be accepted. */
@@ -41,6 +41,8 @@ export async function publish(path, messages, ordered) {
         }
         catch (error) {
             if (!(error instanceof TercetError) || TOTAL.includes(error.code))
+                return fail(batch.concat(stack), error);
+            if (error.constructor === NotSentError)
                 return fail(batch.concat(stack), error);
             for (const pending of batch)
                 pending.uncertain ||= error.outcome === "unknown";

@@ -4,7 +4,8 @@ import { randomUUID } from "node:crypto";
 import { PollingQueueClient } from "@vercel/queue";
 import { origins, post, TercetError } from "./client.js";
 import { defaultURL, nodeURLs, token } from "./config.js";
-import { leaseLimit, sendLimit } from "./http.js";
+import { leaseLimit, sendLimit } from "./limit.js";
+import { within } from "./handler.js";
 import { GENERATED_PREFIX } from "./outgoing.js";
 /** The timeout of `fetch`. It applies when no other node is left to try. */
 const FETCH_SECONDS = 300;
@@ -55,9 +56,12 @@ async function fetchFromAnyNode(path, init, lastTimeout, observe) {
     let uncertain;
     for (let left = nodes.length - 1;; left--) {
         const headers = { "Tercet-First-Attempt": isSend && nodes.length > 1 && !uncertain ? true : undefined };
-        const request = { nodes, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
+        const request = { nodes, exchange, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
         try {
-            const reply = await (isSend ? sendLimit : leaseLimit).run(() => post(request, (_, reply) => reply));
+            // A request that hangs behind a load balancer gives up its place, so that others reach the healthy nodes.
+            let pending;
+            await (isSend ? sendLimit : leaseLimit).run(() => within(5, (pending = post(request, (_, reply) => reply))));
+            const reply = await pending;
             observe?.(reply);
             return toResponse(reply);
         }
@@ -72,11 +76,28 @@ async function fetchFromAnyNode(path, init, lastTimeout, observe) {
             if (left > 0 && NODE_FAILURES.includes(error.code))
                 continue;
             // A refusal would tell the caller that nothing has happened.
-            const { reply, cause } = origins.get(uncertain ?? error) ?? {};
+            const { reply, cause = error } = origins.get(uncertain ?? error) ?? {};
             if (reply)
                 return toResponse(reply);
             throw Object.assign(new TypeError("fetch failed"), { cause });
         }
+    }
+}
+/** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
+export async function exchange({ url, method, headers, body, timeoutSeconds }) {
+    const timeout = new AbortController();
+    const seconds = timeoutSeconds + body.length / (256 << 10);
+    const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);
+    try {
+        const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
+        const fields = {};
+        response.headers.forEach((value, name) => (fields[name] = value));
+        clearTimeout(timer); // a large message may take long to arrive
+        return { status: response.status, headers: fields, body: Buffer.from(await response.arrayBuffer()) };
+    }
+    catch (error) {
+        clearTimeout(timer);
+        throw Object(error).cause ?? error;
     }
 }
 function toResponse({ status, headers, body }) {

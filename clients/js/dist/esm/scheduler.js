@@ -15,8 +15,8 @@ import { BATCH_MAX, receive } from "./receive.js";
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];
 /** The receives that a group with a backlog has in flight. */
 const RECEIVES_MAX = 2;
-/** The pause after a poll without messages. */
-const PAUSE_MS = 250;
+/** The least time between two polls that return no messages. */
+const POLL_INTERVAL_MS = 250;
 /** After handlers have kept the event loop for this long, it reads sockets and signals before the next one starts. */
 const TURN_MS = 50;
 export class Scheduler {
@@ -115,6 +115,7 @@ export class Scheduler {
         }
     }
     async poll(source, reserved, wait) {
+        const began = performance.now();
         const count = reserved || 1;
         let messages = [];
         this.free -= reserved;
@@ -131,8 +132,9 @@ export class Scheduler {
         source.used -= count - messages.length;
         source.receives--;
         source.backlog = wait ? messages.length === count : messages.length > 0;
-        if (wait && messages.length === 0)
-            source.pause ??= setTimeout(() => this.resume(source), PAUSE_MS);
+        const pause = began + POLL_INTERVAL_MS - performance.now();
+        if (wait && messages.length === 0 && pause > 0)
+            source.pause ??= setTimeout(() => this.resume(source), pause);
         const jobs = messages.map((message) => ({ source, message, lease: hold(source.group, message) }));
         for (const job of jobs)
             this.jobs.add(job);

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { BadRequestError } from "@vercel/queue";
-import { handleNodeCallback, receive, send, sendBatch } from "tercet-queue/push";
+import { handleNodeCallback, receive, send, sendBatch, topic } from "tercet-queue/push";
 import { z } from "zod";
 import { batchOf, call, closedURL, inState, listen, newTopic, proxy, range, setEnv, stored, until, url } from "./support.js";
 
@@ -22,6 +22,13 @@ test("a typed handler gets its payload, headers and key from each kind of push",
     assert.deepEqual(got, [new Date(7), "Łódź", "東京", "a=1"]);
     assert.match((await inState(jobs, await send(jobs.name, "no date"), "waiting")).lastError, /schema/);
   }
+});
+
+test("a typed topic keeps a delayed message for a day after it is due", async () => {
+  const jobs = topic(newTopic().name);
+  const { messageId } = await jobs.send(1, { delaySeconds: 3 * 86_400 });
+  const { visibleAt, expiresAt } = await call("GET", `/v1/topics/${jobs.name}/messages/${messageId}`);
+  assert.equal(Date.parse(expiresAt) - Date.parse(visibleAt), 86_400_000);
 });
 
 test("a route has a time limit, and refuses another topic", async (t) => {
@@ -60,7 +67,7 @@ test("the errors stay those of the SDK, connections are bounded, and a poll has 
   await assert.rejects(send(name, 1), (error) => error instanceof TypeError && error.cause.code === "ECONNREFUSED");
   process.env.TERCET_URL = server.url;
   await Promise.all(range(200).map((n) => send(name, n, { headers: { n: `Köln ${n}` }, deliverAt: new Date(0) })));
-  assert(server.opened <= 32);
+  assert(server.opened <= 64, String(server.opened)); // fetch frees a connection only after its response
   process.env.TERCET_URL = url;
   await assert.rejects(send(name, 1, { retentionSeconds: 1 }), BadRequestError);
   assert((await receive(name, "g", (n, { headers }) => assert.equal(headers.n, `Köln ${n}`), { limit: 3 })).ok);

@@ -66,7 +66,7 @@ test("a batch is split for a proxy's limit on size", async (t) => {
   assert.deepEqual(await payloads(jobs), range(120));
 });
 
-test("a batch fills a topic up to its depthMax, and goes on in order once there is room", async (t) => {
+test("a batch fills a topic up to its depthMax, and goes on in order once there is room", async () => {
   const jobs = await declared();
   await call("PATCH", `/v1/topics/${jobs.name}`, { depthMax: 13 });
   const sending = jobs.sendBatch(batchOf(60));

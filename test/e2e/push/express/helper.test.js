@@ -1,7 +1,6 @@
 // Tests the helper of `tercet init` against a node. TestInitHelper runs it in a copy of the Express example.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { createServer, request } from "node:http";
 import { after, afterEach, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import express from "express";
@@ -143,16 +142,7 @@ test("a delayed message has a day after it is due, where the topic allows", asyn
 });
 
 test("a failed read of the topic never shortens its retention and is not cached, and the scope publish suffices", async (t) => {
-  const failures = [];
-  const proxy = createServer((req, res) => {
-    const status = failures.pop();
-    if (status !== undefined) return status ? res.writeHead(status).end("{}") : res.destroy();
-    const { method, headers } = req;
-    req.pipe(request(env.TERCET_URL + req.url, { method, headers }, (reply) => reply.pipe(res.writeHead(reply.statusCode, reply.headers))));
-  });
-  await once(proxy.listen(0, "127.0.0.1"), "listening");
-  t.after(() => proxy.close().closeAllConnections());
-  process.env.TERCET_URL = `http://127.0.0.1:${proxy.address().port}`;
+  const fetched = t.mock.method(globalThis, "fetch").mock;
   const retention = async (topic, delaySeconds) => {
     const { messageId } = await send(topic, 1, { delaySeconds });
     const message = await call("GET", `/v1/topics/${topic}/messages/${messageId}`);
@@ -160,7 +150,7 @@ test("a failed read of the topic never shortens its retention and is not cached,
   };
   for (const topic of ["long", "publish-only"]) await call("PUT", `/v1/topics/${topic}`, { retentionDefaultSeconds: 5 * DAY });
   for (const status of [503, 429, 404, null]) {
-    failures.push(status);
+    fetched.mockImplementationOnce(async () => (status ? Response.json({}, { status }) : Promise.reject(new Error("timeout"))));
     assert.equal(await retention("long", 60), 5 * DAY);
   }
   assert.equal(await retention("long", 5 * DAY), 6 * DAY);
