@@ -22,6 +22,7 @@ import (
 	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/contract/preview"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -150,16 +151,22 @@ type Result struct {
 // PublishBatch stores any number of messages, in order. It returns one result per message, and an error if any message failed: the
 // first of the results' errors. A message that the cluster rejects does not affect the others.
 //
-// Up to [MaxBatch] messages take one request. More take several, and after a failure that may pass, the rest is not sent.
+// Up to [MaxBatch] messages take one request. More take several, and after a failure that may pass, the rest is not sent. If some
+// of those may be stored, the error is of no class: publish again only the messages whose results have errors.
 func (c *Client) PublishBatch(ctx context.Context, topic string, messages []Message) ([]Result, error) {
 	results := make([]Result, 0, len(messages))
 	rest, stopped := prepareAll(messages)
+	most := MaxBatch
 	for stopped == nil && len(rest) > 0 {
 		n := len(rest)
 		if len(messages) > MaxBatch {
-			n = api.BatchLength(rest)
+			n = min(api.BatchLength(rest), most)
 		}
 		sent, _, err := c.api.SendBatch(ctx, c.topic(topic), rest[:n], c.durability)
+		if len(messages) > MaxBatch && n > 1 && refusedWith(err, errs.TopicFull, errs.QuotaExceeded) {
+			most = n / 2
+			continue
+		}
 		for i := range n {
 			switch {
 			case err != nil:
@@ -177,10 +184,19 @@ func (c *Client) PublishBatch(ctx context.Context, topic string, messages []Mess
 	for len(results) < len(messages) {
 		results = append(results, Result{Err: stopped})
 	}
-	if i := slices.IndexFunc(results, func(r Result) bool { return r.Err != nil }); i >= 0 {
-		return results, results[i].Err
+	return results, batchError(results)
+}
+
+func batchError(results []Result) error {
+	i := slices.IndexFunc(results, func(r Result) bool { return r.Err != nil })
+	mayBeStored := func(r Result) bool { return r.Err == nil || errors.Is(r.Err, ErrOutcomeUnknown) }
+	switch {
+	case i < 0:
+		return nil
+	case len(results) > MaxBatch && slices.ContainsFunc(results, mayBeStored):
+		return &Error{Message: fmt.Sprintf("a part of the batch failed, first message %d: %v", i, results[i].Err)}
 	}
-	return results, nil
+	return results[i].Err
 }
 
 var errNotSent = &Error{Message: "not sent, because an earlier message of the batch failed", causes: []error{ErrUnavailable}}

@@ -111,7 +111,7 @@ func TestLongBatchKeepsItsOrder(t *testing.T) {
 	admin.CreateTopic(t.Context(), "t", api.Settings{"depthMax": 250})
 	results, err := c.PublishBatch(t.Context(), "t", numbered(310))
 	page, _ := admin.Browse(t.Context(), "t", 0, 1000)
-	if !errors.Is(err, client.ErrUnavailable) || !errors.Is(results[309].Err, client.ErrUnavailable) || len(page.Messages) != 200 {
+	if err == nil || errors.Is(err, client.ErrUnavailable) || !errors.Is(results[309].Err, client.ErrUnavailable) || len(page.Messages) != 250 {
 		t.Fatalf("%d are stored: %v; the last: %+v", len(page.Messages), err, results[309])
 	}
 	for i, m := range page.Messages {

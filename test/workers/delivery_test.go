@@ -2,6 +2,7 @@ package workers
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +16,9 @@ func drain(r *rig) {
 	r.intercept(func(q *request) {
 		if wait, _ := strconv.Atoi(q.Header.Get(wire.HeaderWait)); q.op == opReceive && wait < 1 {
 			r.Error("a receive is no long poll")
+		}
+		if name := q.Header.Get("Tercet-Worker"); q.op == opReceive && !regexp.MustCompile(`^[\w.-]+/\d+$`).MatchString(name) {
+			r.Errorf("the worker calls itself %q", name)
 		}
 		if id := q.Header.Get(wire.HeaderDeployment); id != "" {
 			r.Errorf("%s is pinned to %s", q.URL, id)

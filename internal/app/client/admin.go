@@ -277,16 +277,20 @@ func (c *Client) Story(ctx context.Context, topic, id string, verify bool) (wire
 
 // CancelDelayed cancels a delayed message.
 func (c *Client) CancelDelayed(ctx context.Context, topic, id string) error {
-	return c.json(ctx, request{method: http.MethodDelete, path: adminMessage(topic, id)}, nil)
+	return c.changeDelayed(ctx, request{method: http.MethodDelete, path: adminMessage(topic, id)})
 }
 
 // MoveDelayed makes a delayed message visible after a delay from now.
 func (c *Client) MoveDelayed(ctx context.Context, topic, id string, delay time.Duration) error {
 	seconds := int64(delay / time.Second)
-	move := request{method: http.MethodPatch, path: adminMessage(topic, id), document: wire.Move{DelaySeconds: &seconds}, repeatable: true}
-	res, unknown, err := c.do(ctx, move)
+	return c.changeDelayed(ctx, request{method: http.MethodPatch, path: adminMessage(topic, id), document: wire.Move{DelaySeconds: &seconds}})
+}
+
+func (c *Client) changeDelayed(ctx context.Context, q request) error {
+	q.repeatable = true
+	res, unknown, err := c.do(ctx, q)
 	if e, ok := errors.AsType[*Error](err); ok && unknown {
-		e.Outcome = errs.Unknown // an earlier attempt may be what made the message visible
+		e.Outcome = errs.Unknown // an earlier attempt may be why the message is no longer delayed
 	}
 	if err != nil {
 		return err

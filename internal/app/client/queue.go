@@ -241,6 +241,8 @@ type ReceiveOptions struct {
 	Latest bool
 	// Wait is how long to wait for a message, in whole seconds.
 	Wait time.Duration
+	// Worker is the receiver's host and process, for the console.
+	Worker string
 	// Trace observes the receive's attempts. Unlike a trace in the context, it does not see the checks of a silent server.
 	Trace *httptrace.ClientTrace
 }
@@ -261,6 +263,9 @@ func (o *ReceiveOptions) header() http.Header {
 	}
 	if o.Deployment != "" {
 		h[wire.HeaderDeployment] = []string{o.Deployment}
+	}
+	if o.Worker != "" {
+		h["Tercet-Worker"] = []string{o.Worker}
 	}
 	if o.Latest {
 		h[wire.HeaderCursorFallback] = []string{"latest"}

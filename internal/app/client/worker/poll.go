@@ -2,8 +2,11 @@ package worker
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/http/httptrace"
+	"os"
+	"regexp"
 	"sync"
 	"time"
 
@@ -17,6 +20,11 @@ const (
 	// pollEndTimeout bounds the wait for the response to a poll that has been stopped.
 	pollEndTimeout = 2 * time.Second
 )
+
+var processName = sync.OnceValue(func() string {
+	host, _ := os.Hostname() // the name is only for display
+	return fmt.Sprintf("%.80s/%d", regexp.MustCompile(`[^\w.-]`).ReplaceAllString(host, "-"), os.Getpid())
+})
 
 // poll receives up to n messages. When stop ends, it still returns those that are on their way: cancelling the request
 // would leave them leased. It half-closes the connection instead, and the node then takes back what it has not sent.
@@ -44,7 +52,7 @@ func (w *Worker) poll(stop context.Context, n int) ([]*client.Delivery, error) {
 		syncutil.Sleep(ctx, pollEndTimeout)
 	})()
 	response, err := w.Client.Receive(ctx, w.Topic, w.Group, client.ReceiveOptions{
-		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest,
+		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Worker: processName(),
 		Trace: &httptrace.ClientTrace{
 			GetConn: func(string) {
 				if stop.Err() != nil {
