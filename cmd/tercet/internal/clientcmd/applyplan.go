@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -134,7 +135,9 @@ func (p *planner) checkSubscriptions(ctx context.Context) ([]wire.Subscription, 
 func (p *planner) planNewGroups(ctx context.Context, s *wire.Subscription, item manifestItem) {
 	for _, t := range p.topicsOf(ctx, s.Topic) {
 		if c := p.planned(t.Name, s.ConsumerGroup); c != nil {
-			c.start.At = s.Start
+			if c.start.At = cmp.Or(c.givenStart, s.Start); s.Start != "" && s.Start != c.start.At {
+				item.warn(p.warn, fmt.Sprintf("start does not apply to the group in line %d, which has its own", c.item.line))
+			}
 		} else if t.Settings.DropAcknowledged {
 			p.earlyGroups = append(p.earlyGroups, settingsChange{Topic: t.Name, Group: s.ConsumerGroup, start: wire.Start{At: s.Start}, item: item})
 		}

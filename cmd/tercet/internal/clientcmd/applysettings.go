@@ -27,6 +27,7 @@ type manifestTopic struct {
 type manifestGroup struct {
 	Topic    string           `yaml:"topic"`
 	Name     string           `yaml:"name"`
+	Start    string           `yaml:"start"`
 	Settings groupSettingKeys `yaml:",inline"`
 }
 
@@ -43,8 +44,9 @@ type settingsChange struct {
 	item manifestItem
 	// given is applied before the subscriptions, and deferred after them.
 	given, deferred client.Settings
-	// start is where a new group begins.
-	start wire.Start
+	// start is where a new group begins. givenStart is empty unless the group's own entry says so.
+	start      wire.Start
+	givenStart string
 	// topic or group holds the settings after the change, once it is planned.
 	topic settings.Topic
 	group settings.Group
@@ -75,7 +77,11 @@ func readSettings(file string, m *manifest, nodes *manifestNodes) (changes []set
 	}
 	for i, g := range m.Groups {
 		item := newManifestItem(file, &nodes.Groups[i], groupLabel(g.Topic, g.Name))
-		add(settingsChange{Topic: g.Topic, Group: g.Name, item: item}, settings.Groups, g.Topic != "" && g.Name != "", "topic: TOPIC and name: GROUP")
+		if g.Start != "" && g.Start != "beginning" && g.Start != "end" {
+			invalid.Add(item.errorf("start is %q; write `start: beginning` or `start: end`", g.Start))
+		}
+		c := settingsChange{Topic: g.Topic, Group: g.Name, item: item, start: wire.Start{At: g.Start}, givenStart: g.Start}
+		add(c, settings.Groups, g.Topic != "" && g.Name != "", "topic: TOPIC and name: GROUP")
 	}
 	return changes, invalid.Err()
 }

@@ -50,6 +50,7 @@ func fetchPlan(ctx context.Context, cl *client.Client, r wire.PlanRequest, warn 
 
 // announce prints the manifest's consequences. With strict, it returns an error if the plan is known to repeat or strand messages.
 func (p *planner) announce(ctx context.Context, strict bool) error {
+	refused := p.announceGroups(ctx, strict) && strict
 	plan, ok := fetchPlan(ctx, p.cl, p.planRequest(), p.warn)
 	if !ok && p.prune {
 		p.warn("keep a retiring deployment running until its requests have ended and `tercet subscription drain DEPLOYMENT` succeeds")
@@ -62,7 +63,7 @@ func (p *planner) announce(ctx context.Context, strict bool) error {
 	for _, f := range plan.Findings {
 		showFinding(p.warn, f, p.placeOf(f), strict)
 	}
-	if strict && slices.ContainsFunc(plan.Findings, func(f wire.Finding) bool { return f.Severity == wire.SeverityError }) {
+	if refused || strict && slices.ContainsFunc(plan.Findings, func(f wire.Finding) bool { return f.Severity == wire.SeverityError }) {
 		return cli.WithExit(cli.ExitPrecondition, errStrict)
 	}
 	return nil
@@ -101,7 +102,7 @@ func (p *planner) planRequest() wire.PlanRequest {
 	}
 	for i, s := range p.subscriptions {
 		r.Subscriptions = append(r.Subscriptions, wire.PlanSubscription{
-			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL, Start: s.Start, Secret: s.Secret,
+			Topic: s.Topic, ConsumerGroup: s.ConsumerGroup, DeploymentID: s.DeploymentID, URL: s.URL, Start: p.startOf(&s), Secret: s.Secret,
 			FileGroup: fileGroup(p.subscriptionItems[i], s.ConsumerGroup), DropsAfter: p.dropsAfter[i],
 		})
 	}
