@@ -861,7 +861,7 @@ components:
         state: {type: string, enum: [delayed, ready, leased, waiting, parked, acknowledged, lost, finished]}
         deliveries: {type: integer, description: 0 for an acknowledged message whose last lease is not known any more.}
         consumer: {type: string, description: "The current or last holder: a Valkey consumer's name, or tercet:http."}
-        by: {type: string, description: "For recent HTTP deliveries: the token's name, the client's address without tokens, or the subscription's ID."}
+        by: {type: string, description: "For recent HTTP deliveries: the token's name, the client's address without tokens, or the subscription's ID. The receive's Tercet-Worker follows in parentheses."}
         leasedAt: {type: string, format: date-time}
         leasedUntil: {type: string, format: date-time, description: "The end of the last lease; for an acknowledged message, the time of the acknowledgement."}
         nextAt: {type: string, format: date-time}

@@ -108,6 +108,7 @@ paths:
         - {$ref: "#/components/parameters/accept"}
         - {$ref: "#/components/parameters/visibility"}
         - {$ref: "#/components/parameters/maxConcurrency"}
+        - {$ref: "#/components/parameters/worker"}
         - {$ref: "#/components/parameters/receiveDeployment"}
         - name: Vqs-Max-Messages
           in: header
@@ -138,6 +139,7 @@ paths:
         - {$ref: "#/components/parameters/accept"}
         - {$ref: "#/components/parameters/visibility"}
         - {$ref: "#/components/parameters/maxConcurrency"}
+        - {$ref: "#/components/parameters/worker"}
         - {$ref: "#/components/parameters/receiveDeployment"}
       responses:
         "200": {$ref: "#/components/responses/Delivered"}
@@ -312,6 +314,13 @@ components:
       in: header
       schema: {type: integer, minimum: 0, maximum: 3600, default: 60}
       description: The duration of the lease. 0 peeks, which changes nothing and returns expired receipt handles.
+    worker:
+      name: Tercet-Worker
+      in: header
+      schema: {type: string}
+      description: >-
+        The receiver's HOST/PID, for the console and message timelines: up to 100 ASCII letters, digits and `._-/`.
+        Any other value is ignored.
     maxConcurrency:
       name: Vqs-Max-Concurrency
       in: header

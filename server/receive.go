@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"net"
 	"net/http"
 	"time"
 
@@ -152,15 +151,6 @@ func (x *exchange) receiveID() *errs.Error {
 		}
 		return messages, e
 	})
-}
-
-// clientName returns the name that a message's timeline shows for this client: its token's name, or else its IP address.
-func (x *exchange) clientName() string {
-	if x.Principal != nil {
-		return x.Principal.Name[:min(len(x.Principal.Name), limits.NameBytesMax)]
-	}
-	host, _, _ := net.SplitHostPort(x.R.RemoteAddr)
-	return host
 }
 
 // handedOver reports whether the message is leased by a push that was sent without the body, so that the handler may take the lease over
