@@ -61,6 +61,7 @@ type Console struct {
 	observer  observer
 	members   cache[struct{}, []member]
 	expiring  cache[groupKey, float64]
+	leases    cache[seriesKey, []runningMessage]
 	backfills cache[seriesKey, []point]
 
 	stop    context.CancelFunc
@@ -81,6 +82,7 @@ func New(o Options) *Console {
 	}
 	c.tracker.scan, c.tracker.hasCells = c.topics.Stats, c.hasCells
 	c.members.ttl, c.expiring.ttl, c.backfills.ttl = membersTTL, expiringTTL, backfillTTL
+	c.leases.ttl = runningTTL
 	o.Node.OnAsk(subjectReport, c.answerReport)
 	o.Node.OnAsk(subjectHistory, c.answerHistory)
 	o.Node.OnAsk(subjectValkey, c.answerValkey)

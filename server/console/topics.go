@@ -284,6 +284,8 @@ type groupDetail struct {
 	// starts.
 	Consumers    []consumer `json:"consumers,omitempty"`
 	OldestOffset uint64     `json:"oldestOffset"`
+	// OldestRunning is also set only for a single group. tercet doctor reads it, with State and Inflight.
+	OldestRunning *runningMessage `json:"oldestRunning,omitempty"`
 }
 
 type consumer struct {
@@ -339,6 +341,7 @@ func (c *Console) serveTopic(call *server.Call) (any, error) {
 		list := activeConsumers(held.consumers[e.group.name], wall)
 		if g.ConsumerCount = len(list); only != "" {
 			g.Consumers, g.OldestOffset = list[:min(len(list), consumersMax)], held.oldestOffset
+			g.OldestRunning = c.oldestRunning(&stats, only, held, wall)
 		}
 		out.Groups = append(out.Groups, g)
 	}

@@ -39,6 +39,7 @@ interface GroupDetail extends Row {
   groupPath: string;
   expiring: number | null;
   oldestOffset: number;
+  oldestRunning?: { messageId: string; consumer: string; valkey: boolean; deliveries: number; seconds: number };
   consumerCount: number;
   consumers?: { name: string; protocol: string; inflight: number; idleSeconds: number }[];
 }

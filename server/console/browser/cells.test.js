@@ -61,6 +61,7 @@ test("move and spread a topic, read it in both cells, and lose a cell", async (t
   await screenshot("topic");
   await follow("billing");
   await row("Consumers", /HTTP\s*2/);
+  await see(older, region("Oldest running message"));
 
   await open("topics/orders/messages");
   await row("All messages", "newer leased");

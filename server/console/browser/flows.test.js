@@ -5,9 +5,10 @@ import { execFileSync } from "node:child_process";
 import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { after, afterEach, before, test } from "node:test";
+import { errorPattern } from "../static/reasons.js";
 import { api, cluster, fail, home, launch, receive, send, useToken, valkey } from "./cluster.js";
 
-const markup = "<img/src=x/onerror=alert(1)><b>bold</b>";
+const markup = "<img/src=x/onerror=alert()><b>bold</b>";
 const problems = [];
 const secrets = {};
 let browser, page, failed;
@@ -31,9 +32,9 @@ const region = (name) => page.getByRole("region", { name, exact: true });
 const dialog = () => page.getByRole("dialog");
 const group = (path) => api("GET", `/v1/topics/${path}?rates=false`);
 
-async function screenshot(name) {
+async function screenshot(name, options) {
   const directory = process.env.TERCET_TEST_SCREENSHOTS;
-  if (directory) await page.screenshot({ path: `${directory}/console-${name}.png` });
+  if (directory) await page.screenshot({ path: `${directory}/console-${name}.png`, ...options });
 }
 
 async function confirm(action) {
@@ -440,6 +441,61 @@ test("commands survive a paste into a shell", async () => {
   await open("");
   assert.deepEqual(await pasted(region("Checks").locator("code", { hasText: "`b" })), ["group", "show", "--", "-a%20%20%60b%27", "g"]);
   (await valkey(["DEL", key])).end();
+});
+
+test("errors are grouped without their values, and with their codes", () => {
+  const pattern = (lastError) => errorPattern({ lastError });
+  for (const alike of [
+    ["order 7 failed", "order 404 failed", "order #12345 failed", "order A17 failed"],
+    ["no ord_9fK2", "no ord_x7"],
+    ["charge of 5 for ann@example.com", "charge of 1,200.50 for bob.2@example.org"],
+    ["HTTP 500 from /orders/1", "HTTP 500 from /orders/123e4567-e89b-abcd-a456-426614174000"],
+  ]) assert.equal(new Set(alike.map(pattern)).size, 1, alike.map(pattern).join("\n"));
+  for (const text of ["HTTP 503", "status code 404", "exit status 2", "[Errno 111]", "502 Bad Gateway", "S3Error: denied"]) {
+    assert.equal(pattern(text), text);
+  }
+});
+
+test("one bug is one row, whose redrive takes exactly its messages", async (t) => {
+  await api("PUT", "/v1/topics/parcels/groups/g", { settings: { maxDeliveries: 1, park: true } });
+  t.after(() => api("DELETE", "/v1/topics/parcels"));
+  const park = async (reason) => {
+    await send("parcels", "m");
+    await fail("parcels", "g", (await receive("parcels", "g"))[0], reason);
+  };
+  for (let order = 5; order < 13; order++) await park(`order ${order} has no address`);
+  await park("order 5 has no address label");
+  await open("topics/parcels/groups/g/dead-letters");
+  await click("Redrive", region("By reason").getByRole("row").filter({ has: page.getByText("order # has no address", { exact: true }) }));
+  await see("Redrive 8 dead letters?");
+  await park("order 13 has no address");
+  await confirm("Redrive");
+  assert.deepEqual((await api("GET", "/v1/topics/parcels/groups/g/parked")).messages.map((m) => m.lastError),
+    ["order 5 has no address label", "order 13 has no address"]);
+});
+
+test("a group shows each worker, its oldest running message, and that handlers hang", async (t) => {
+  t.after(() => api("DELETE", "/v1/topics/videos"));
+  const workers = ["web-1/7", "web-1/8", "web-2/7"];
+  const ids = [];
+  for (const worker of workers) {
+    ids.push(await send("videos", "m"));
+    await api("POST", "/api/v3/topic/videos/consumer/g", undefined,
+      { Accept: "application/x-ndjson", "Vqs-Visibility-Timeout-Seconds": 600, "Tercet-Worker": worker });
+  }
+  await open("topics/videos/groups/g");
+  for (const worker of workers) await see(`root (${worker})`, region("Consumers"));
+  for (const text of [ids[0], "root (web-1/7)"]) await see(text, region("Oldest running message"));
+
+  // The node would report this state only after a minute.
+  const json = await api("GET", "/v1/console/topics/videos?group=g");
+  json.groups[0].state = "stalled";
+  await page.route(/console\/topics\/videos\?group=/, (route) => route.fulfill({ json }));
+  t.after(() => page.unrouteAll({ behavior: "wait" }));
+  await see("They hold 3 messages and have finished none for a minute.");
+  await screenshot("hung", { fullPage: true });
+  await follow(ids[0]);
+  await see("Delivered to root (web-1/7)");
 });
 
 test("run one delayed message and cancel another", async () => {

@@ -118,10 +118,19 @@ export async function deadLettersPage(route) {
   const loaded = await loadBodies(route, group, letters, shown);
   /** @param {(typeof causes)[number]} c */
   const causeActions = (c) => {
-    const selection = { cause: c.cause, label: causeLabel(c.first), amount: `${partial ? "at least " : ""}${plural(c.count, "dead letter")}` };
+    const redrive = () => {
+      // A row that has counted all its messages stands for just those, and not for any that fail later.
+      const counted = new Set(letters.filter((letter) => causeOf(letter) === c.cause).map((letter) => letter.messageId));
+      kept = undefined; // the next row is counted anew, even if the total stays the same
+      changeDeadLetters("redrive", group, {
+        selects: (letter) => (partial || counted.has(letter.messageId)) && causeOf(letter) === c.cause,
+        label: causeLabel(c.first),
+        amount: `${partial ? "at least " : ""}${plural(c.count, "dead letter")}`,
+      });
+    };
     return h("div", { class: "actions" },
       linkButton("Preview", c.cause !== chosen && withQuery({ cause: c.cause, offset: null }), "small"),
-      may.admin && button("Redrive", () => changeDeadLetters("redrive", group, selection), "small"));
+      may.admin && button("Redrive", redrive, "small"));
   };
   const notes = [
     partial && `Counted in the ${parts.length > 1 ? "first" : "oldest"} ${count(letters.length)} of ${count(group.dead)} dead letters. A redrive covers all that have the reason.`,

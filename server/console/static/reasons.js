@@ -6,12 +6,29 @@ const labels = { lease_expired: "Lease expired", released: "Failed", rejected: "
 /** @param {string | undefined} reason */
 export const reasonLabel = (reason) => labels[reason ?? ""] ?? "Unknown";
 
+/** Text whose digits tell causes apart: a status or error code, or the name of an exception. */
+const codes = [
+  /\b(?:HTTP(?:\/[\d.]+)?(?: Error)?|[Ss]tatus(?:[ _]?[Cc]ode)?|[Ee]rrno|(?:[Ee]xit|[Ee]rror|with) code|signal)["':= ]+\d{1,3}\b/,
+  /\b(?:returned|responded(?: with)?) [45]\d\d\b/,
+  /\b[45]\d\d (?:Bad|Unauthorized|Forbidden|Not|Conflict|Too|Internal|Service|Gateway|Client|Server)\b/,
+  /\b[A-Z]\w*(?:Error|Exception)\b/,
+];
+/** Text that differs between messages: a UUID, an email address, a hexadecimal ID, a number, or a word with a digit. */
+const values = [
+  /[\da-fA-F]{8}(?:-[\da-fA-F]{4}){3}-[\da-fA-F]{12}/,
+  /(?<![\w.+-])[\w.+-]+@[\w-]+(?:\.[\w-]+)+/,
+  /\b[\da-fA-F]{12,}\b/,
+  /#?(?<![A-Za-z])[A-Za-z]*\d(?:[.,]\d|[A-Za-z\d])*/,
+];
+/** @param {RegExp[]} patterns */
+const anyOf = (patterns) => patterns.map((pattern) => pattern.source).join("|");
+const codeOrValue = new RegExp(`(${anyOf(codes)})|${anyOf(values)}`, "g");
+
 /**
- * The last error without what differs between messages that failed alike: UUIDs, long hexadecimal IDs and numbers of four or more digits.
+ * The last error without what differs between messages that failed alike.
  * @param {DeadLetter} letter
  */
-export const errorPattern = (letter) =>
-  (letter.lastError ?? "").replace(/\b[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}\b|\b[\da-f]{12,}\b|\d{4,}/gi, "#");
+export const errorPattern = (letter) => (letter.lastError ?? "").replace(codeOrValue, (_, code) => code ?? "#");
 
 /** @param {DeadLetter} letter */
 export const causeOf = (letter) => `${letter.reason ?? ""}:${errorPattern(letter)}`;

@@ -4,7 +4,6 @@ import { change, get, getGroup, pathOf } from "./api.js";
 import { ask, field, select } from "./dialog.js";
 import { h, patch } from "./dom.js";
 import { count, groupLabel, plural, sentence } from "./format.js";
-import { causeOf } from "./reasons.js";
 import { notice } from "./ui.js";
 
 const batchMax = 500;
@@ -12,6 +11,7 @@ const batchMax = 500;
 const planMax = 10_000;
 
 /** @typedef {{count: number, warning?: string}} Changed */
+/** @typedef {(letter: DeadLetter) => boolean} Selects */
 
 /** @type {(text: string, warning?: string) => Child} */
 const outcome = (text, warning) => (warning ? notice("warn", text, warning) : text);
@@ -45,15 +45,15 @@ export const redriveMessage = (group, messageId) => ask({
  * left alone: they died after `until`.
  * @param {string} path of the group's dead letters
  * @param {string} verb
- * @param {string | undefined} cause all causes if undefined
+ * @param {Selects | undefined} selects all dead letters if undefined
  * @param {string} until
  * @param {number} size
  * @returns {AsyncGenerator<Changed & {examined: number}>}
  */
-async function* batches(path, verb, cause, until, size) {
+async function* batches(path, verb, selects, until, size) {
   /** @type {(body: object) => Promise<Changed>} */
   const apply = (body) => change("POST", `${path}/${verb}`, body);
-  if (cause === undefined) {
+  if (selects === undefined) {
     for (let changed = size; changed === size; ) {
       const result = await apply({ until, max: size });
       changed = result.count;
@@ -61,24 +61,24 @@ async function* batches(path, verb, cause, until, size) {
     }
     return;
   }
-  yield* batchesOfCause(path, cause, until, size, apply);
+  yield* batchesOfCause(path, selects, until, size, apply);
 }
 
 /**
  * The API filters by a substring of the error, which would also select other causes. So the messages are named by ID.
  * @param {string} path
- * @param {string} cause
+ * @param {Selects} selects
  * @param {string | undefined} until
  * @param {number} size
  * @param {(body: object) => Promise<Changed>} apply
  * @returns {AsyncGenerator<Changed & {examined: number}>}
  */
-async function* batchesOfCause(path, cause, until, size, apply) {
+async function* batchesOfCause(path, selects, until, size, apply) {
   let from = 0;
   do {
     /** @type {MessagePage<DeadLetter>} */
     const page = await get(path, { from, until, limit: 1000, body: false });
-    const ids = page.messages.filter((letter) => causeOf(letter) === cause).map((letter) => letter.messageId);
+    const ids = page.messages.filter(selects).map((letter) => letter.messageId);
     yield { examined: page.messages.length - ids.length, count: 0 };
     for (let i = 0; i < ids.length; i += size) {
       const messageIds = ids.slice(i, i + size);
@@ -91,19 +91,19 @@ async function* batchesOfCause(path, cause, until, size, apply) {
 /**
  * Returns the warnings of a dry run.
  * @param {GroupDetail} group
- * @param {string | undefined} cause all causes if undefined
+ * @param {Selects | undefined} selects all dead letters if undefined
  * @param {AbortSignal} closed
  */
-async function planRedrive(group, cause, closed) {
+async function planRedrive(group, selects, closed) {
   const path = `v1/${pathOf(group)}/parked`;
   /** @type {(body: object) => Promise<Changed>} */
   const dryRun = (body) => change("POST", `${path}/redrive`, { ...body, dryRun: true });
   const warnings = [];
-  if (cause === undefined) {
+  if (selects === undefined) {
     warnings.push((await dryRun({ all: true, max: planMax })).warning);
   } else {
     let examined = 0;
-    for await (const batch of batchesOfCause(path, cause, undefined, batchMax, dryRun)) {
+    for await (const batch of batchesOfCause(path, selects, undefined, batchMax, dryRun)) {
       warnings.push(batch.warning);
       examined += batch.examined;
       if (examined >= planMax || closed.aborted) break;
@@ -115,7 +115,7 @@ async function planRedrive(group, cause, closed) {
 /**
  * @param {"redrive" | "drop"} verb
  * @param {GroupDetail} group
- * @param {{cause: string, label: Child, amount: string}} [selection] all dead letters if undefined
+ * @param {{selects: Selects, label: Child, amount: string}} [selection] all dead letters if undefined
  */
 export function changeDeadLetters(verb, group, selection) {
   const redrive = verb === "redrive";
@@ -132,7 +132,7 @@ export function changeDeadLetters(verb, group, selection) {
     ],
     action: label,
     danger: !redrive,
-    plan: redrive ? (closed) => planRedrive(group, selection?.cause, closed) : undefined,
+    plan: redrive ? (closed) => planRedrive(group, selection?.selects, closed) : undefined,
     submit: async (value, closed) => {
       const perSecond = Number(value("rate"));
       const { detail, group: { dead } } = await getGroup(group.topicPath, group.groupPath);
@@ -142,7 +142,7 @@ export function changeDeadLetters(verb, group, selection) {
       let changed = 0;
       let warning = "";
       try {
-        for await (const batch of batches(`v1/${pathOf(group)}/parked`, verb, selection?.cause, new Date(detail.now + 1).toISOString(), size)) {
+        for await (const batch of batches(`v1/${pathOf(group)}/parked`, verb, selection?.selects, new Date(detail.now + 1).toISOString(), size)) {
           examined += batch.examined;
           changed += batch.count;
           warning = batch.warning ?? warning;

@@ -8,6 +8,7 @@ import { columns, countTiles, deadLettersLink, figure, stateBadge } from "./figu
 import { bytes, count, duration, groupLabel, plural } from "./format.js";
 import { keyCards } from "./keys.js";
 import { loadRoute, routeCard } from "./placement.js";
+import { runningCard, stalledNotice } from "./running.js";
 import { loadSettings, overridesCard, settingsCard } from "./settings.js";
 import { commandLine } from "./shell.js";
 import { card, empty, facts, footer, heading, linkButton, listing, muted, notice, pager, search, table, tiles } from "./ui.js";
@@ -110,7 +111,7 @@ function groupNotices(group, topic, stored) {
   return [
     topic.paused && notice("warn", "The topic is paused.", "No group receives messages until it is resumed."),
     stored.rateLimited && notice("warn", "This group is at its delivery rate limit.", "Messages wait for the rate in its settings. More consumers do not speed it up."),
-    group.state === "stalled" && notice("bad", "This group is stalled.", "It has ready messages and has received none for a minute. Check that its consumers are running."),
+    group.state === "stalled" && stalledNotice(group),
     group.expiring !== null && group.expiring > 0 && notice("warn", `${plural(group.expiring, "message")} will expire unprocessed.`,
       stored.rateLimited ? "Raise the delivery rate." : group.ackRate > 0 ? "At its current rate the group does not reach them within their retention. Add consumers." : "They expire unless the group starts consuming again."),
   ];
@@ -169,6 +170,7 @@ export async function groupPage(route) {
     charts(series, group),
     may.receive && await keyCards(route, group, stored.settings),
     stored.lostByReason && lostCard(stored.lostByReason),
+    runningCard(group, may.receive),
     consumersCard(group),
     stored.subscriptionSettings && overridesCard(stored.subscriptionSettings),
     settingsCard(group, stored.ownSettings ?? stored.settings, may.admin),
