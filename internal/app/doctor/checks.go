@@ -316,6 +316,7 @@ func checkGroups(f *Facts, report report) string {
 			continue
 		}
 		unasked, unpin := f.unaskedFor(&g)
+		hung, hungFix := f.hungHandlers(&g)
 		g.Name = routefile.Label(g.Name)
 		backlog := fmt.Sprintf("%d unacknowledged messages, the oldest from %s", g.Depth, g.OldestAt)
 		show := "; see " + shell.Code("tercet group show %s %s", g.Topic, g.Name)
@@ -327,6 +328,9 @@ func checkGroups(f *Facts, report report) string {
 				status = failureIn(g.Topic)
 			}
 			report(status, fmt.Sprintf("group %q of topic %q %s: %s", g.Name, g.Topic, unasked, backlog), unpin+show)
+		case hung != "":
+			report(Warning, fmt.Sprintf("a handler of group %q of topic %q seems to hang: %s; the group has %s",
+				g.Name, g.Topic, hung, backlog), hungFix+show)
 		case g.RateLimited:
 			report(Warning, fmt.Sprintf("group %q of topic %q is behind at its delivery rate limit: %s", g.Name, g.Topic, backlog), "raise the group's rate or keyRate"+show)
 		case stuck:

@@ -58,6 +58,8 @@ type Facts struct {
 	Installation *Installation
 	// cell is the number of the cell that Cluster is, or empty.
 	cell string
+	// hung has those of OldGroups whose handlers do not finish, by topic and name.
+	hung map[[2]string]client.GroupActivity
 	// omitsPreviews is set by OmitPreviews.
 	omitsPreviews bool
 	// GroupsErr, SubscriptionsErr and RegionsErr say why those could not be read.
@@ -110,6 +112,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 	f.GroupsErr = f.gatherGroups(ctx, c, f.Time.Add(-stuckAfter))
 	if f.GroupsErr == nil {
 		f.gatherUnread(ctx, c, stuckAfter)
+		f.gatherHung(ctx, c, stuckAfter)
 	}
 	f.Subscriptions, f.SubscriptionsErr = c.Subscriptions(ctx)
 	f.gatherDeployments(ctx, c)

@@ -68,7 +68,7 @@ func withTopics(f *Facts, findings []Finding) []Finding {
 		checkEndpoints(&Facts{Subscriptions: f.Subscriptions[i : i+1]}, about(s.Topic, ""))
 	}
 	for i, g := range f.OldGroups {
-		checkGroups(&Facts{OldGroups: f.OldGroups[i : i+1], Unread: f.Unread}, about(g.Topic, g.Name))
+		checkGroups(&Facts{OldGroups: f.OldGroups[i : i+1], Unread: f.Unread, hung: f.hung}, about(g.Topic, g.Name))
 	}
 	for i, g := range f.LossyGroups {
 		checkLosses(&Facts{Time: f.Time, Cluster: f.Cluster, LossyGroups: f.LossyGroups[i : i+1]}, about(g.Topic, g.Name))
