@@ -46,6 +46,8 @@ func TestNext(t *testing.T) {
 		{"fifth Monday of February", "0 0 * 2 MON#5", "UTC", "2072-03-01T00:00:00Z 2112-02-29T00:00:00Z"},
 		{"either day field", "0 0 13 * fri", "UTC", "2026-01-08T00:00:00Z 2026-01-09T00:00:00Z 2026-01-13T00:00:00Z 2026-01-16T00:00:00Z"},
 		{"Sunday is 7", "0 0 * * 7", "UTC", "2026-01-01T00:00:00Z 2026-01-04T00:00:00Z"},
+		// Stored schedules must keep their meaning when go-cron changes its own.
+		{"step across Sunday", "0 0 * * 5-1/2", "UTC", "2026-01-01T00:00:00Z 2026-01-02T00:00:00Z 2026-01-04T00:00:00Z 2026-01-05T00:00:00Z 2026-01-09T00:00:00Z"},
 		{"last day", "0 18 L * *", "UTC", "2026-02-01T00:00:00Z 2026-02-28T18:00:00Z 2026-03-31T18:00:00Z"},
 		{"nearest weekday", "0 0 15W * *", "UTC", "2026-02-01T00:00:00Z 2026-02-16T00:00:00Z"},
 		{"last Friday", "0 0 * * FRI#L", "UTC", "2026-02-01T00:00:00Z 2026-02-27T00:00:00Z"},
