@@ -47,11 +47,14 @@ func TestOnlyAHealthyEndpointReceivesAhead(t *testing.T) {
 	}{
 		"healthy":           {ofGroup: 1, ahead: true},
 		"shared group":      {ofGroup: 2},
-		"could lose one":    {ofGroup: 1, deliveries: 1},
-		"dead letters":      {ofGroup: 1, deliveries: 1, park: true, ahead: true},
+		"could lose one":    {ofGroup: 1, deliveries: 2},
+		"one delivery":      {ofGroup: 1, deliveries: 1, park: true},
+		"dead letters":      {ofGroup: 1, deliveries: 2, park: true, ahead: true},
 		"batches":           {ofGroup: 1, batch: 10},
 		"after an overload": {ofGroup: 1, before: func(t *testing.T, e *endpoint) { fail(t, e, 1) }},
 		"stalled":           {ofGroup: 1, before: func(_ *testing.T, e *endpoint) { e.enter(false).stall("stalled") }},
+		"still stalled":     {ofGroup: 1, before: func(_ *testing.T, e *endpoint) { e.stalled = 1 }},
+		"lowered limit":     {ofGroup: 1, before: func(_ *testing.T, e *endpoint) { e.maxLimit = 2 }},
 		"already ahead":     {ofGroup: 1, before: func(_ *testing.T, e *endpoint) { e.enter(false) }},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -111,7 +111,8 @@ type endpoint struct {
 	mu       sync.Mutex
 	limit    float64
 	maxLimit int
-	// mayReceiveAhead is set if the engine leases at most maxLimit messages at a time, one for each request, and a wasted delivery loses none.
+	// mayReceiveAhead is set if the engine leases at most maxLimit messages at a time, one for each request, and a wasted delivery
+	// neither loses a message nor is its only one.
 	mayReceiveAhead bool
 	inflight        int
 	// stalled counts the running requests that are no longer expected to succeed. They do not count against the concurrency limit.
@@ -165,7 +166,8 @@ func (e *endpoint) bound(s *target, effective settings.Effective) {
 	if s.Topic[len(s.Topic)-1] == '*' {
 		return
 	}
-	e.mayReceiveAhead = most == effective.GroupConcurrency && s.BatchSize == 0 && (effective.MaxDeliveries == 0 || effective.Park)
+	e.mayReceiveAhead = most == effective.GroupConcurrency && s.BatchSize == 0 &&
+		(effective.MaxDeliveries == 0 || effective.MaxDeliveries > 1 && effective.Park)
 	if most == e.maxLimit {
 		return
 	}

@@ -1,11 +1,13 @@
 package push
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
@@ -34,6 +36,11 @@ func TestProxyResponseLeavesARunningHandlerItsLease(t *testing.T) {
 		{10, extend, 500, nil, 0, 1},
 		{10, extend, 525, nil, 0, 1},
 		{10, extend, 504, []string{"Retry-After", "0"}, 0, 1},
+		{10, extend, 520, []string{"Retry-After", "60"}, 1, 0},
+		{0, receive, 524, []string{"Retry-After", "120"}, 1, 0},
+		{10, idle, 524, []string{"Retry-After", "120"}, 0, 1},
+		{10, extend, 524, []string{errorHeader, "boom"}, 0, 1},
+		{10, extend, 505, nil, 0, 1},
 		{0, receive, 503, []string{errorHeader, "boom"}, 0, 1},
 	}
 	for _, status := range []int{502, 503, 504, 520, 521, 522, 523, 524} {
@@ -89,4 +96,65 @@ func TestCrashOrHangBehindAProxy(t *testing.T) {
 	}
 	r.ack(last)
 	last.reply(200)
+}
+
+// leaseBackend answers every query with one lease and timeline.
+type leaseBackend struct {
+	Backend
+	lease, timeline engine.Answer
+}
+
+func (b leaseBackend) Query(_ context.Context, q engine.Query) (engine.Answer, error) {
+	if q.Kind == engine.QueryStory {
+		return b.timeline, nil
+	}
+	return b.lease, nil
+}
+
+// The push has leased its message for a minute, with epoch 1.
+func TestLeaseHolder(t *testing.T) {
+	answer := func(epoch uint64, g engine.GroupStory) engine.Answer {
+		return engine.Answer{Next: epoch, Story: &engine.Story{Groups: []engine.GroupStory{g}}}
+	}
+	leased := func(epoch uint64, seconds int64) engine.Answer {
+		return answer(epoch, engine.GroupStory{LeasedUntil: 1000 * seconds})
+	}
+	acked := func(group string) engine.Answer {
+		return answer(0, engine.GroupStory{Group: group, State: engine.StateAcknowledged})
+	}
+	parked := answer(1, engine.GroupStory{Group: "g", State: engine.StateParked})
+	for name, c := range map[string]struct {
+		lease, timeline                    engine.Answer
+		routing, extended, stalled, closed bool
+		want                               leaseHolder
+	}{
+		"untouched":                  {lease: leased(1, 60), want: heldByPush},
+		"extended by the handler":    {lease: leased(1, 61), want: heldByHandler},
+		"extended by the push":       {lease: leased(1, 61), extended: true, want: heldByPush},
+		"extended by both":           {lease: leased(1, 90), extended: true, want: heldByHandler},
+		"not yet received by ID":     {lease: leased(1, 90), routing: true, want: heldByPush},
+		"received by ID":             {lease: leased(2, 60), routing: true, want: heldByHandler},
+		"released":                   {lease: leased(0, 90), want: holderUnknown},
+		"redelivered":                {lease: answer(2, engine.GroupStory{Count: 1}), want: holderUnknown},
+		"last lease has expired":     {lease: parked, want: holderUnknown},
+		"acknowledged":               {timeline: acked("g"), want: heldByHandler},
+		"acknowledged after a stall": {timeline: acked("g"), stalled: true, want: holderUnknown},
+		"acknowledged by others":     {timeline: acked("other"), want: holderUnknown},
+		"dead letter":                {timeline: parked, want: holderUnknown},
+		"deleted":                    {want: holderUnknown},
+		"node is closing":            {lease: leased(1, 60), closed: true, want: holderUnknown},
+	} {
+		life, end := context.WithCancel(t.Context())
+		if c.closed {
+			end()
+		}
+		p := &push{d: &Dispatcher{life: life, backend: leaseBackend{lease: c.lease, timeline: c.timeline}},
+			runner: &runner{sub: &target{Group: "g"}}, ticket: &ticket{e: new(endpoint), stalled: c.stalled},
+			until: time.Time{}.Add(time.Minute), routing: c.routing, extended: c.extended}
+		p.delivery.Receipt.Epoch = 1
+		if got := p.leaseHolder(); got != c.want {
+			t.Errorf("%s: holder %d, want %d", name, got, c.want)
+		}
+		end()
+	}
 }

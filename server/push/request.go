@@ -249,10 +249,11 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 }
 
 // fromProxy reports whether a response has a status with which proxies give up on a request, and no header that shows it to be deliberate.
+// Cloudflare puts Retry-After on its own errors, 520 to 524.
 func fromProxy(res *http.Response) bool {
 	code := res.StatusCode
-	gaveUp := code >= 502 && code <= 504 || code >= 520 && code <= 524
-	return gaveUp && res.Header[errorHeader] == nil && res.Header["Retry-After"] == nil
+	gaveUp := code >= 502 && code <= 504 && res.Header["Retry-After"] == nil || code >= 520 && code <= 524
+	return gaveUp && res.Header[errorHeader] == nil
 }
 
 // redirectTarget describes a response's Location without what may hold credentials: its user, query and fragment, and each segment of the
