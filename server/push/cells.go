@@ -90,7 +90,7 @@ func (d *Dispatcher) checkGroups(ctx context.Context, s *Subscription) error {
 	if err != nil {
 		return err
 	}
-	stored, err := list(ctx, d.backend)
+	stored, err := d.catalog.list(ctx, d.backend)
 	if err != nil {
 		return err
 	}

@@ -80,6 +80,7 @@ const (
 // subscriptions are in the replicated state, and messages in flight are leased. Call Start to run it and Close to stop it.
 type Dispatcher struct {
 	backend Backend
+	catalog catalogCache
 	guard   *Guard
 	log     hclog.Logger
 	region  string
@@ -206,6 +207,9 @@ func (d *Dispatcher) Close() {
 // topics is handled in a few passes.
 const reconcileMin = 20 * time.Millisecond
 
+// reconcileRestMax limits how long a changed subscription waits because the previous pass was slow.
+const reconcileRestMax = time.Second
+
 // run starts and stops push workers whenever the leadership, the subscriptions or the topics change.
 func (d *Dispatcher) run(ctx context.Context) {
 	leader, stopLeader := d.backend.Watch(raft.WatchLeader, "")
@@ -217,6 +221,7 @@ func (d *Dispatcher) run(ctx context.Context) {
 	defer d.stopRunners()
 	for {
 		var again <-chan time.Time
+		var rested time.Time
 		pause := reconcileMin
 		if term, ok := d.backend.Leading(); ok {
 			begun := time.Now()
@@ -225,6 +230,7 @@ func (d *Dispatcher) run(ctx context.Context) {
 				again = time.After(250 * time.Millisecond)
 			}
 			pause = max(pause, 4*time.Since(begun))
+			rested = time.Now().Add(min(4*time.Since(begun), reconcileRestMax))
 		} else {
 			d.stopRunners()
 		}
@@ -234,6 +240,10 @@ func (d *Dispatcher) run(ctx context.Context) {
 		case <-leader:
 			continue
 		case <-documents:
+			// A pass visits every subscription, so a series of changes must not get one each.
+			if waitUntil(ctx, leader, rested) != nil {
+				return
+			}
 		case <-topics:
 			// New topics come in bursts, so wait briefly to handle them together.
 			if waitUntil(ctx, leader, time.Now().Add(pause)) != nil {
@@ -283,7 +293,7 @@ func (d *Dispatcher) reconcile(ctx context.Context, term uint64) error {
 	d.planning.Lock() // serialised, so that an older assignment of topics to subscriptions never overwrites a newer one
 	defer d.planning.Unlock()
 	revision := d.backend.Status().AppliedIndex
-	c, err := load(ctx, d.backend)
+	c, err := d.catalog.load(ctx, d.backend)
 	if err != nil {
 		return err
 	}

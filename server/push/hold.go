@@ -16,6 +16,7 @@ import (
 // publisher and the subscription would both process the message. It runs on every node, and caches the subscriptions.
 type holdCheck struct {
 	backend Backend
+	catalog catalogCache
 	changed <-chan struct{}
 
 	mu     sync.Mutex
@@ -32,7 +33,7 @@ func newHoldCheck(life context.Context, b Backend) *holdCheck {
 // subscriptions returns the cached list, which may be stale. With fresh set, it reads the leader's current list.
 func (h *holdCheck) subscriptions(ctx context.Context, fresh bool) ([]*Subscription, error) {
 	if fresh {
-		return list(ctx, h.backend)
+		return h.catalog.list(ctx, h.backend)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -43,7 +44,7 @@ func (h *holdCheck) subscriptions(ctx context.Context, fresh bool) ([]*Subscript
 	}
 	var err error
 	if !h.loaded {
-		h.subs, err = list(ctx, h.backend)
+		h.subs, err = h.catalog.list(ctx, h.backend)
 		h.loaded = err == nil
 	}
 	return h.subs, err

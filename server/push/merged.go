@@ -69,7 +69,7 @@ func (c groupChange) ensureMerged(ctx context.Context, b Backend) error {
 		return c.mergeInto(ctx, b, g)
 	}
 	for written := false; ; written = true {
-		subs, err := list(ctx, b)
+		subs, err := new(catalogCache).list(ctx, b)
 		if err != nil {
 			return err
 		}

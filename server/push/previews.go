@@ -19,7 +19,7 @@ func (d *Dispatcher) checkPreviews(ctx context.Context, s *Subscription) error {
 	if !use.MayOverlap() {
 		return nil
 	}
-	others, err := list(ctx, d.backend)
+	others, err := d.catalog.list(ctx, d.backend)
 	for _, other := range others {
 		if other.ID == s.ID {
 			continue // s replaces it

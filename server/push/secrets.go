@@ -88,7 +88,7 @@ func (d *Dispatcher) hideSharedSecret(call *server.Call, created *wire.Subscript
 	if created.Secret == "" || created.Source == "" || call.Allows(server.Admin, "*") == nil {
 		return
 	}
-	c, err := load(call.Context(), d.backend)
+	c, err := d.catalog.load(call.Context(), d.backend)
 	if err != nil {
 		created.Secret = ""
 		return

@@ -71,7 +71,7 @@ func (d *Dispatcher) Create(ctx context.Context, w *wire.Subscription, dryRun bo
 			return next.toWire(), old == nil, true, nil
 		}
 		if len(next.Secrets) == 0 {
-			c, err := load(ctx, d.backend)
+			c, err := d.catalog.load(ctx, d.backend)
 			if err != nil {
 				return out, false, false, err
 			}
@@ -197,7 +197,7 @@ func (d *Dispatcher) configureHere(ctx context.Context, sub *Subscription, at st
 	if err != nil {
 		return err
 	}
-	c, err := load(ctx, d.backend)
+	c, err := d.catalog.load(ctx, d.backend)
 	if err != nil {
 		return err
 	}

@@ -19,38 +19,30 @@ const Table = "subscriptions"
 // pageMax is how many items one paged query for subscriptions or topics asks for.
 const pageMax = 500
 
-// list returns all subscriptions, sorted by ID.
-func list(ctx context.Context, b Backend) ([]*Subscription, error) {
-	c, err := load(ctx, b)
-	if err != nil {
-		return nil, err
-	}
-	return c.subs, nil
-}
+// load reads Table. The caller may change the result.
+func load(ctx context.Context, b Backend) (*catalog, error) { return new(catalogCache).load(ctx, b) }
 
-// load reads Table. It skips the documents that it cannot decode, which a newer release may have written.
-func load(ctx context.Context, b Backend) (*catalog, error) {
-	out := new(catalog)
-	after := ""
-	for {
+// readTable returns the documents of Table, sorted by key.
+func readTable(ctx context.Context, b Backend) (docs []engine.StoredDocument, _ error) {
+	for after := ""; ; after = docs[len(docs)-1].Key {
 		a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, After: after, Max: pageMax})
 		if err != nil {
 			return nil, err
 		}
-		for i := range a.Documents {
-			doc := &a.Documents[i]
-			if name, isRecord := strings.CutPrefix(doc.Key, recordPrefix); isRecord {
-				if r, err := application.Decode(name, doc.Revision, doc.Value); err == nil {
-					out.records = append(out.records, r)
-				}
-			} else if s, err := decode(doc); err == nil {
-				out.subs = append(out.subs, s)
-			}
-			after = doc.Key
+		if docs = append(docs, a.Documents...); !a.More || len(a.Documents) == 0 {
+			return docs, nil
 		}
-		if !a.More || len(a.Documents) == 0 {
-			return out, nil
+	}
+}
+
+// add decodes a document of Table. It skips one that it cannot decode, which a newer release may have written.
+func (c *catalog) add(doc *engine.StoredDocument) {
+	if name, isRecord := strings.CutPrefix(doc.Key, recordPrefix); isRecord {
+		if r, err := application.Decode(name, doc.Revision, doc.Value); err == nil {
+			c.records = append(c.records, r)
 		}
+	} else if s, err := decode(doc); err == nil {
+		c.subs = append(c.subs, s)
 	}
 }
 
