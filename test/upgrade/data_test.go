@@ -82,6 +82,7 @@ func TestWriteTestdata(t *testing.T) {
 	waitForMetric("tercet_checkpoint_duration_seconds_count 1")
 	datasets = append(datasets, populate(s, "wal"))
 	home.deferMessage(s, "wal")
+	subscribeWithHeader(s, "empty", "https://app.invalid")
 	s.call("POST /v1/cluster/tokens", `{"node":"n2","ttlSeconds":604800}`)
 	for _, d := range datasets {
 		d.record(s)
