@@ -52,12 +52,12 @@ func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 	return answers
 }
 
-func (n *Node) serveBroadcast(payload []byte) ([]byte, error) {
+func (n *Node) serveBroadcast(payload []byte) []byte {
 	answer := n.broadcast.Load()
 	if answer == nil {
-		return nil, nil
+		return nil
 	}
-	return (*answer)(payload), nil
+	return (*answer)(payload)
 }
 
 // OnAsk sets the handler for AskLeader requests with the given subject. It must not block for long.

@@ -5,9 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/raft/internal/fanout"
+	"tercet.dev/tercet/raft/peer"
 )
 
 // A broadcast reaches every other node that is there, none twice, and not its sender; one that is away is left out at once.
@@ -74,4 +79,54 @@ func TestSnapshotCountsAsMissedMessages(t *testing.T) {
 	c.outrun(c.node("n1"), c.node("n1").replica.Log.Last()+2)
 	w.hold()
 	c.eventually("the report", installed.Load)
+}
+
+// A publisher that has stopped waiting for a slow node sends it the next message.
+func TestLateMessagesKeepTheirOrder(t *testing.T) {
+	c := newCluster(t, nil)
+	c.start(founders...)
+	c.inSync(3)
+	op := func(code byte) string { return notify.Magic + string([]byte{code}) }
+	messages := []string{"\x00first", op(notify.OpBatch), op(notify.OpPart), "\x02shard", "\x00last"}
+	heard, resume := make(chan string, len(messages)), make(chan struct{})
+	c.node("n2").OnBroadcast(func(payload []byte) []byte {
+		if string(payload) == messages[0] {
+			<-resume
+		}
+		if slices.Contains(messages, string(payload)) {
+			heard <- string(payload)
+		}
+		return nil
+	})
+	var conn *peer.Conn
+	c.eventually("a connection", func() bool {
+		conn, _ = c.node("n1").connTo(c.node("n2").id)
+		return conn != nil
+	})
+	for _, m := range messages {
+		conn.Go(kindBroadcast, 0, [][]byte{[]byte(m)}, func([]byte, error) {})
+	}
+	_, err := conn.Call(testContext(t), kindBroadcast, 0, []byte(op(notify.OpConfirm)))
+	if close(resume); err != nil {
+		t.Fatalf("a request behind the messages: %v", err)
+	}
+	for _, want := range messages {
+		if got := <-heard; got != want {
+			t.Errorf("heard %q, want %q", got, want)
+		}
+	}
+}
+
+func TestNoticeCountsAsMissedMessages(t *testing.T) {
+	c := newCluster(t, nil)
+	c.start(founders...)
+	c.inSync(3)
+	n := c.node("n3")
+	var causes sync.Map
+	n.replica.OnMissed(func(cause string) { causes.Store(cause, true) })
+	c.eventually("the report of a notice", func() bool {
+		c.node("n1").mesh.Call(testContext(t), peerID(n.id), fanout.KindMissed, nil)
+		_, reported := causes.Load("a message from n1 did not arrive")
+		return reported
+	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/fanout"
 	"tercet.dev/tercet/raft/internal/proposal"
@@ -36,6 +37,9 @@ func (n *Node) take(r *peer.Request) bool {
 		n.replica.Missed("a message from " + r.Session.Remote().ID.Name() + " did not arrive")
 		r.Reply()
 		return true
+	}
+	if r.Kind == kindBroadcast && notify.IsPublish(r.Body) && n.running() {
+		return n.messages.Take(n.tasks, r.Session.Remote().ID, func() { r.Reply(n.serveBroadcast(r.Body)) })
 	}
 	if r.Kind == kindQuery {
 		if q, err := engine.DecodeQuery(r.Body); err == nil && q.Wait > 0 {
@@ -70,7 +74,7 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 	case kindStatus:
 		return n.serveStatus(engine.NodeID(from.ID), body)
 	case kindBroadcast:
-		return n.serveBroadcast(body)
+		return n.serveBroadcast(body), nil
 	case kindAsk:
 		return n.serveAsk(body)
 	case kindAdmin:

@@ -134,7 +134,8 @@ type Node struct {
 	// broadcast is the handler set by OnBroadcast.
 	broadcast atomic.Pointer[func([]byte) []byte]
 	// fanout sends the broadcasts that carry pub/sub messages.
-	fanout *fanout.Sender
+	fanout   *fanout.Sender
+	messages fanout.Receiver
 	// asked holds the handlers for other nodes' requests (see OnAsk), by subject.
 	asked sync.Map // string → func([]byte) ([]byte, error)
 

@@ -22,7 +22,7 @@ func (r *Relay) PublishAll(messages []Message, batched bool) []int {
 		}
 		return recipients
 	}
-	payload := append([]byte(magic), opBatch)
+	payload := append([]byte(notify.Magic), notify.OpBatch)
 	for i, m := range messages {
 		recipients[i] = r.bus.Deliver(m.Shard, view(m.Channel), view(m.Payload))
 		payload = codec.AppendBytes(appendChannel(payload, m.Shard, m.Channel), m.Payload)

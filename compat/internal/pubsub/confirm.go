@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/internal/codec"
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -76,7 +77,7 @@ func (r *rounds) take() (next round) {
 }
 
 func (f *Feed) confirm(r round) {
-	request, patience, last := binary.AppendUvarint(append([]byte(magic), opConfirm), r.index), timeout, uint64(0)
+	request, patience, last := binary.AppendUvarint(append([]byte(notify.Magic), notify.OpConfirm), r.index), timeout, uint64(0)
 	for _, t := range r.tallies {
 		for _, receipt := range t.Receipts {
 			request, last = codec.AppendVarint(request, int64(receipt-last)), receipt

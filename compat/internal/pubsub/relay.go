@@ -22,21 +22,8 @@ type Transport interface {
 	Broadcast(ctx context.Context, payload []byte) [][]byte
 }
 
-// The broadcasts between nodes. Each response begins with a number of subscribers.
-//
-//	message  kind u8 | channel | message
-//	count    magic | 0 | kind u8 | channel; the response ends with full u8
-//	part     magic | 1 | kind u8 | channel, in the first part | ID u64le | size | offset | bytes
-//	batch    magic | 2 | (kind u8 | channel | length | message)*; the response has a number for each
-//	confirm  magic | 3 | log index | difference to the previous receipt*; the response has a number for each
-//
-// Releases that know only the first ignore the others.
-const (
-	magic = "\x81\xff\xff\xff\xff\x0f"
-
-	opCount, opPart, opBatch, opConfirm = 0, 1, 2, 3
-	partBytes                           = 2 << 20
-)
+// partBytes is the size of a large message's parts. Package notify describes the broadcasts.
+const partBytes = 2 << 20
 
 const (
 	// timeout is how long a node may take to respond, and partTimeout how long for a large message.
@@ -119,7 +106,7 @@ func (r *Relay) Publish(shard bool, channel, message []byte) int {
 	}
 	id, offset := rand.Uint64(), 0
 	for part := range slices.Chunk(message, partBytes) {
-		b := binary.LittleEndian.AppendUint64(appendChannel(append([]byte(magic), opPart), shard, channel), id)
+		b := binary.LittleEndian.AppendUint64(appendChannel(append([]byte(notify.Magic), notify.OpPart), shard, channel), id)
 		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(len(message))), uint64(offset))
 		there, _ = r.broadcast(carrying, partTimeout, append(b, part...))
 		channel, offset = nil, offset+len(part)
@@ -131,7 +118,7 @@ func (r *Relay) Publish(shard bool, channel, message []byte) int {
 // whose unread large messages exceed its budget.
 func (r *Relay) Count(shard bool, channel []byte) (subscribers int, full bool) {
 	here, fullHere := r.countHere(shard, view(channel))
-	there, fullThere := r.broadcast(asking, timeout, appendChannel(append([]byte(magic), opCount), shard, channel))
+	there, fullThere := r.broadcast(asking, timeout, appendChannel(append([]byte(notify.Magic), notify.OpCount), shard, channel))
 	return here + there, fullHere || fullThere
 }
 
@@ -163,20 +150,20 @@ func (r *Relay) AwaitRoom(ctx context.Context, shard bool, channel []byte) bool 
 
 // IsRelayed reports whether a broadcast is for Serve.
 func IsRelayed(payload []byte) bool {
-	return len(payload) > 0 && payload[0] < Kinds || bytes.HasPrefix(payload, []byte(magic))
+	return notify.IsPublish(payload) || bytes.HasPrefix(payload, []byte(notify.Magic))
 }
 
 // Serve handles another node's broadcast and returns the response.
 func (r *Relay) Serve(payload []byte) []byte {
-	rest, extended := bytes.CutPrefix(payload, []byte(magic))
-	if extended && len(rest) > 0 && rest[0] == opBatch {
+	rest, extended := bytes.CutPrefix(payload, []byte(notify.Magic))
+	if extended && len(rest) > 0 && rest[0] == notify.OpBatch {
 		return r.serveBatch(rest[1:])
 	}
-	if extended && len(rest) > 0 && rest[0] == opConfirm && r.feed != nil {
+	if extended && len(rest) > 0 && rest[0] == notify.OpConfirm && r.feed != nil {
 		return r.feed.serveConfirm(rest[1:])
 	}
 	in := codec.Reader{Rest: rest}
-	counts := extended && in.UpTo(opPart) == opCount
+	counts := extended && in.UpTo(notify.OpPart) == notify.OpCount
 	shard, channel := in.Byte() == Shard, in.Text()
 	message := in.Rest
 	switch {

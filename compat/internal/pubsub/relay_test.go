@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/node/budget"
 )
 
@@ -50,7 +51,7 @@ func TestOnlyAGapInALargeMessageIsAMiss(t *testing.T) {
 		r, missed := subscribedRelay(), false
 		r.Missed = func(string) { missed = true }
 		for _, part := range test.parts {
-			r.Serve([]byte(magic + "\x01\x00" + part))
+			r.Serve([]byte(notify.Magic + "\x01\x00" + part))
 		}
 		if missed != test.missed {
 			t.Errorf("%q: missed is %v", test.parts, missed)
@@ -59,9 +60,9 @@ func TestOnlyAGapInALargeMessageIsAMiss(t *testing.T) {
 }
 
 func FuzzServe(f *testing.F) {
-	f.Add([]byte(magic+"\x01\x00\x01c12345678\x04\x00ab"), []byte(magic+"\x01\x00\x0012345678\x04\x02cd"))
-	f.Add([]byte(magic+"\x00\x00\x01c"), []byte("\x00\x01cmessage"))
-	f.Add([]byte(magic+"\x02\x00\x01c\x01a\x00\x01c\x01b"), []byte(magic+"\x02\x00\x01c\x09a"))
+	f.Add([]byte(notify.Magic+"\x01\x00\x01c12345678\x04\x00ab"), []byte(notify.Magic+"\x01\x00\x0012345678\x04\x02cd"))
+	f.Add([]byte(notify.Magic+"\x00\x00\x01c"), []byte("\x00\x01cmessage"))
+	f.Add([]byte(notify.Magic+"\x02\x00\x01c\x01a\x00\x01c\x01b"), []byte(notify.Magic+"\x02\x00\x01c\x09a"))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		r := subscribedRelay()
 		r.Serve(first)

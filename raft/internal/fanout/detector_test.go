@@ -16,6 +16,7 @@ func TestDetector(t *testing.T) {
 		peers   []Peer
 	}
 	healthy := phase{1, []Peer{up("b", "a", "c"), up("c", "a", "b")}}
+	apart := phase{4, []Peer{up("b", "a", "c"), silent("c")}}
 	for name, test := range map[string]struct {
 		phases  []phase
 		reports int
@@ -27,6 +28,8 @@ func TestDetector(t *testing.T) {
 		"an older release":    {[]phase{{20, []Peer{{ID: "b"}, {ID: "c"}}}}, 0},
 		"cut off twice":       {[]phase{healthy, {20, []Peer{silent("b"), silent("c")}}, healthy, {20, []Peer{killed("b"), silent("c")}}}, 2},
 		"cut off from one":    {[]phase{healthy, {12, []Peer{up("b", "a", "c"), silent("c")}}}, 2},
+		"two short gaps":      {[]phase{apart, healthy, apart}, 0},
+		"a stale report":      {[]phase{healthy, {12, []Peer{{ID: "b", Connected: []peer.ID{"c"}}, silent("c")}}}, 0},
 		"rejected by one":     {[]phase{healthy, {6, []Peer{up("b", "a", "c"), killed("c")}}}, 1},
 		"one cannot dial out": {[]phase{healthy, {6, []Peer{up("b", "a", "c"), up("c", "b")}}}, 1},
 	} {

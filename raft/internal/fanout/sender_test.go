@@ -136,3 +136,33 @@ func TestNodeThatIsNotRunningMissesNothing(t *testing.T) {
 	l.send(false, func(r *peer.Request, _ func()) { r.Fail(peer.CodeFailed, "the node is starting or stopping") })
 	l.send(false, confirm)
 }
+
+func TestUnreachableNodeIsToldAfterARestart(t *testing.T) {
+	l := newLink(t)
+	const absent peer.ID = "c.1"
+	l.mesh.SetPeers(map[peer.ID]string{absent: "127.0.0.1:1"})
+	l.sender.Send(t.Context(), []byte("m"))
+	l.sender.tasks.Stop()
+	l.sender.tasks.Wait()
+	if l.restart(); !l.sender.doubt(absent).open() {
+		t.Error("the node will get no notice")
+	}
+}
+
+func TestConfirmedNoticeIsNotRepeatedAfterARestart(t *testing.T) {
+	l := newLink(t)
+	l.send(false, func(r *peer.Request, _ func()) { r.Fail(peer.CodeBusy, "full") })
+	l.send(true, confirm)
+	l.sender.tasks.Stop()
+	l.sender.tasks.Wait()
+	l.restart()
+	l.send(false, confirm)
+}
+
+func TestSendReturnsTheResponses(t *testing.T) {
+	l := newLink(t)
+	go func() { (<-l.requests).Reply([]byte("heard")) }()
+	if got := l.sender.Send(t.Context(), []byte("m")); len(got) != 1 || string(got[0]) != "heard" {
+		t.Errorf("got %q", got)
+	}
+}
