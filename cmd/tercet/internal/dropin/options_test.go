@@ -50,6 +50,16 @@ func TestParse(t *testing.T) {
 		"--requirepass|secret|more":          "--requirepass: want one value",
 		`--requirepass "secret`:              "--requirepass: ",
 		"--requirepas|secret":                "did you mean requirepass?",
+		"--bind":                             "--bind: want",
+		"--bind|::|127.0.0.1":                "--bind: want",
+		"--bind|a,b|c":                       "--bind: want",
+		"--dir|a|secret":                     "--dir: want",
+		"--dir|":                             "--dir: want",
+		"--include|a|secret":                 "--include: want",
+		"--include|":                         "--include: want",
+		"--loglevel|secret":                  "--loglevel: want",
+		"--databases|0":                      "--databases: want",
+		"--user|":                            "--user: not supported",
 		"--port|0":                           "--port: want",
 		"--databases|32":                     "--databases: want",
 		"--bind|10.0.0.1,10.0.0.2":           "--bind: want",
@@ -256,5 +266,42 @@ func TestAllowNoPassword(t *testing.T) {
 		if !strings.Contains(got, c.want) || strings.Contains(got, "secret") {
 			t.Errorf("%+v: %s", c, got)
 		}
+	}
+}
+
+func TestDoubtsAboutPasswords(t *testing.T) {
+	for variable, want := range map[string]string{
+		"TERCET_VALKEY_PASSWORD=secret": "<nil>",
+		"REDIS_PASSWORD=secret":         "pass the password as --requirepass",
+		"REDIS_PASSWORD_FILE=/secret":   "use the options",
+		"ALLOW_EMPTY_PASSWORD=no":       "use the options",
+	} {
+		var o Options
+		env := ParseEnvironment([]string{variable})
+		if got := fmt.Sprint(o.Doubts(env, false).Err()); !strings.Contains(got, want) || strings.Contains(got, "secret") {
+			t.Errorf("%s: %s", variable, got)
+		}
+		if err := o.Doubts(env, true).Err(); err != nil {
+			t.Errorf("%s beside a password: %v", variable, err)
+		}
+	}
+}
+
+func TestNoOptionsChangeNothing(t *testing.T) {
+	var o Options
+	if got, err := o.Addresses("127.0.0.1:7"); !slices.Equal(got, []string{"127.0.0.1:7"}) || o.Notice() != "" {
+		t.Errorf("addresses %q, %v, notice %q", got, err, o.Notice())
+	}
+}
+
+// A password must be the one that Valkey reads from the same line.
+func TestEscapesInAQuotedWord(t *testing.T) {
+	for quoted, want := range map[string]string{`"\a41"`: "\a41", `"\x41"`: "A", `"\x"`: "x", `'\n\''`: `\n'`} {
+		if got, err := split(quoted); len(got) != 1 || got[0] != want {
+			t.Errorf("%s is %q, %v; want %q", quoted, got, err, want)
+		}
+	}
+	if got, err := split(`"a\`); err == nil {
+		t.Errorf("an open quote is read as %q", got)
 	}
 }

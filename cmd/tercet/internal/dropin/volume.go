@@ -42,7 +42,11 @@ func exists(path string) bool {
 
 // FindVolume chooses the directories. data is the value of TERCET_DATA, or "".
 func FindVolume(o *Options, data string, mounts Mounts) (*Volume, error) {
-	dir, err := filepath.Abs(cmp.Or(o.Dir, localnode.Volume))
+	return findVolume(o, localnode.Volume, data, mounts)
+}
+
+func findVolume(o *Options, defaultDir, data string, mounts Mounts) (*Volume, error) {
+	dir, err := filepath.Abs(cmp.Or(o.Dir, defaultDir))
 	if err != nil {
 		return nil, err
 	}
