@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -19,6 +21,7 @@ func TestJobs(t *testing.T) {
 		last   string
 	}{
 		{nil, 0, ""},
+		{[]wire.JobQueue{{Framework: "celery"}}, 1, "ok no job"},
 		{[]wire.JobQueue{paused}, 1, "ok no job is known to have waited for 15m0s"},
 		{[]wire.JobQueue{young, {Framework: "celery"}}, 1, "ok no job"},
 		{[]wire.JobQueue{old, young}, 1, `warn sidekiq queue "queue:mail" has a job that has waited for 2h0m0s (waiting: 800, running: 0)`},
@@ -29,6 +32,19 @@ func TestJobs(t *testing.T) {
 		got := run(facts, check{name: "jobs", run: checkJobs})
 		if len(got) != c.count || c.count > 0 && !strings.HasPrefix(string(got[c.count-1].Status)+" "+got[c.count-1].Message, c.last) {
 			t.Errorf("got %v, want %d findings, the last %q", got, c.count, c.last)
+		}
+	}
+}
+
+func TestJobsThatAreNotAllKnown(t *testing.T) {
+	aged := func(seconds float64) []wire.JobQueue { return []wire.JobQueue{{OldestSeconds: &seconds}} }
+	for want, jobs := range map[string]Jobs{
+		"cannot read the job queues": {Err: io.EOF},
+		"found so far":               {JobQueues: wire.JobQueues{Partial: true, Queues: aged(0)}},
+		"has the scope admin":        {JobQueues: wire.JobQueues{NamesHidden: true, Queues: aged(1)}},
+	} {
+		if got := fmt.Sprint(run(&Facts{Jobs: jobs}, check{name: "jobs", run: checkJobs})); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %q", got, want)
 		}
 	}
 }

@@ -162,6 +162,14 @@ func TestLayouts(t *testing.T) {
 			sadd rq:queues shop:mail
 			rpush shop:mail a
 			hset rq:job:a enqueued_at 2027-01-15T07:59:30.000000Z`, []string{"rq shop:mail 1 ? ? ? 30"}},
+		{"Celery's events and remote control", `
+			sadd _kombu.binding.celeryev a::b
+			sadd _kombu.binding.celery.pidbox a::c
+			sadd _kombu.binding. a::d`, nil},
+		{"a Celery queue with two exchanges", celeryQueue + "\nsadd _kombu.binding.other a::celery", []string{"celery celery 1 ? ? ? ?"}},
+		{"RQ with expired and permanent failures", `
+			sadd rq:queues rq:queue:a
+			zadd rq:failed:a -1 kept 1799999999 expired 1800000001 recent`, []string{"rq rq:queue:a 0 0 0 2 0"}},
 		{"Asynq before 0.18", `
 			sadd asynq:queues a
 			rpush asynq:{a} task
