@@ -23,68 +23,7 @@ linters:
   settings:
     depguard:
       rules:
-        # The table in docs/development/architecture.md, from the top down: each layer is denied those above it. Tests may import upwards, except in
-        # engine and wal. The rules "commands" and "consensus" cover cmd and the Raft library.
-        layer-api:
-          files: ["${config-path}/server/node/**", "${config-path}/server/client/**", "!$test"]
-          deny:
-            - &bench {pkg: tercet.dev/tercet/bench, desc: imports point down}
-        layer-app:
-          files: ["${config-path}/internal/app/**", "!$test"]
-          deny:
-            - *bench
-            - &node {pkg: tercet.dev/tercet/server/node, desc: imports point down}
-            - &client {pkg: tercet.dev/tercet/server/client, desc: imports point down}
-        layer-compat:
-          files: ["${config-path}/compat/**", "!$test"]
-          deny: [*bench, *node, *client, &app {pkg: tercet.dev/tercet/internal/app, desc: imports point down}]
-        layer-server:
-          files: ["${config-path}/server/**", "!${config-path}/server/node/**", "!${config-path}/server/client/**", "!$test"]
-          deny: [*bench, *node, *client, *app, &compat {pkg: tercet.dev/tercet/compat, desc: imports point down}]
-        layer-raft:
-          files: ["${config-path}/raft/**", "${config-path}/internal/node/{documents,handle,settle}/**", "!$test"]
-          deny: [*bench, *app, *compat, &server {pkg: tercet.dev/tercet/server, desc: imports point down}]
-        layer-engine:
-          files: ["${config-path}/engine/**"]
-          deny:
-            - *bench
-            - *app
-            - *compat
-            - *server
-            - &raft {pkg: tercet.dev/tercet/raft, desc: imports point down}
-            - &wal {pkg: tercet.dev/tercet/wal, desc: "only raft and the layers above it use wal"}
-        layer-wal:
-          files: ["${config-path}/wal/**", "${config-path}/internal/node/smallfile/**"]
-          deny: [*bench, *app, *compat, *server, *raft, &engine {pkg: tercet.dev/tercet/engine, desc: imports point down}]
-        layer-leaves:
-          files: ["${config-path}/internal/**", "!${config-path}/internal/app/**", "!${config-path}/internal/node/{documents,handle,settle}/**", "!${config-path}/internal/node/smallfile/**", "!$test"]
-          deny: [*bench, *app, *compat, *server, *raft, *engine, *wal, {pkg: tercet.dev/tercet/internal/script, desc: imports point down}]
-        # The engine's packages, lowest first. Each rule keeps one of them from being imported by those before it.
-        engine-proto: {files: ["**/engine/internal/order/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/proto$}]}
-        engine-store: {files: ["**/engine/internal/{order,proto}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/store$}]}
-        engine-block: {files: ["**/engine/internal/{order,proto,store}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/block$}]}
-        engine-session: {files: ["**/engine/internal/{order,proto,store,block}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/session$}]}
-        engine-document: {files: ["**/engine/internal/{order,proto,store,block,session}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/document$}]}
-        engine-topic: {files: ["**/engine/internal/{order,proto,store,block,session,document}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/topic$}]}
-        engine-idempotency: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/idempotency$}]}
-        engine-ledger: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/ledger$}]}
-        engine-rate: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/rate$}]}
-        engine-group: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/group$}]}
-        engine-backlog: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/backlog$}]}
-        engine-keyed: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyed$}]}
-        engine-waiter: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog,keyed}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/waiter$}]}
-        engine-delay: {files: ["**/engine/internal/{order,proto,store,block,session,document,topic,idempotency,ledger,rate,group,backlog,keyed,waiter}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/delay$}]}
-        engine-upload: {files: ["**/engine/internal/*/*", "!**/engine/internal/{upload,keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/upload$}]}
-        engine-keyspace: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keyspace,publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keyspace$}]}
-        engine-publish: {files: ["**/engine/internal/*/*", "!**/engine/internal/{publish,shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/publish$}]}
-        engine-shard: {files: ["**/engine/internal/*/*", "!**/engine/internal/{shard,queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/shard$}]}
-        engine-queue: {files: ["**/engine/internal/*/*", "!**/engine/internal/{queue,keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/queue$}]}
-        engine-keys: {files: ["**/engine/internal/*/*", "!**/engine/internal/{keys,stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/keys$}]}
-        engine-stream: {files: ["**/engine/internal/*/*", "!**/engine/internal/{stream,apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/stream$}]}
-        engine-apply: {files: ["**/engine/internal/*/*", "!**/engine/internal/{apply,checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/apply$}]}
-        engine-checkpoint: {files: ["**/engine/internal/*/*", "!**/engine/internal/{checkpoint,speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/checkpoint$}]}
-        engine-speculation: {files: ["**/engine/internal/*/*", "!**/engine/internal/{speculation,scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/speculation$}]}
-        engine-scrub: {files: ["**/engine/internal/*/*", "!**/engine/internal/{scrub,handle}/*"], deny: [{pkg: tercet.dev/tercet/engine/internal/scrub$}]}
+        # The order of the layers, and of the engine's packages, is in test/layers.
         # Only these start the process's memory guard, register a cache or an evictor with it, or act on its status.
         headroom:
           files: ["!$test", "!**/cmd/tercet/memory.go", "!**/internal/node/budget/*", "!**/internal/sys/descriptors/*",
@@ -203,10 +142,6 @@ linters:
           files: ["!**/internal/app/backup/s3store/**", "!$test"]
           deny:
             - {pkg: github.com/aws/aws-sdk-go-v2/service/s3, desc: an embedded node must not link the S3 client}
-        commands:
-          files: ["!**/cmd/**"]
-          deny:
-            - {pkg: tercet.dev/tercet/cmd, desc: nothing imports a command}
     errcheck:
       # A client that has gone, or a deadline on a closed connection: the next operation says so.
       exclude-functions:

@@ -1,0 +1,134 @@
+// Package layers checks that imports point down. The rules that are no order are in .golangci.yml.
+package layers
+
+import (
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// An order lists layers, lowest first. A package may not import one of a higher layer.
+type order struct {
+	// root precedes each directory.
+	root string
+	// A layer is a list of directories. A package belongs to the longest one that contains it.
+	layers []string
+	// tested lists the directories whose tests must keep the order too.
+	tested string
+}
+
+var orders = []order{
+	// The table in docs/development/architecture.md.
+	{tested: "engine wal internal/node/smallfile", layers: []string{
+		"internal",
+		"internal/script",
+		"wal internal/node/smallfile",
+		"engine internal/node/handle",
+		"raft internal/node/documents internal/node/settle",
+		"server",
+		"compat",
+		"internal/app",
+		"server/node server/client",
+		"bench",
+	}},
+	// With the order above, neither imports the other.
+	{tested: ".", layers: []string{"engine", "wal"}},
+	{tested: ".", layers: []string{".", "cmd"}},
+	{root: "engine/internal", tested: ".", layers: strings.Fields(`order proto store block session document topic
+		idempotency ledger rate group backlog keyed waiter delay`)},
+	// These are above all the engine's other packages.
+	{root: "engine/internal", tested: ".", layers: strings.Fields(`. upload keyspace publish shard queue keys stream
+		apply checkpoint speculation scrub handle`)},
+}
+
+// match returns the length of the longest of dirs that contains a package, or 0.
+func (o order) match(dirs, pkg string) (longest int) {
+	for dir := range strings.FieldsSeq(dirs) {
+		if dir = path.Join(o.root, dir); dir == "." || strings.HasPrefix(pkg+"/", dir+"/") {
+			longest = max(longest, len(dir))
+		}
+	}
+	return longest
+}
+
+// rank returns the index of a package's layer, or -1.
+func (o order) rank(pkg string) int {
+	rank, longest := -1, 0
+	for i, dirs := range o.layers {
+		if n := o.match(dirs, pkg); n > longest {
+			rank, longest = i, n
+		}
+	}
+	return rank
+}
+
+func forbidden(file, imported string) bool {
+	pkg := path.Dir(file)
+	return slices.ContainsFunc(orders, func(o order) bool {
+		exempt := strings.HasSuffix(file, "_test.go") && o.match(o.tested, pkg) == 0
+		return !exempt && o.rank(pkg) >= 0 && o.rank(imported) > o.rank(pkg)
+	})
+}
+
+const repository = "../.."
+
+func TestImportsPointDown(t *testing.T) {
+	checked := 0
+	err := fs.WalkDir(os.DirFS(repository), ".", func(file string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() && slices.Contains([]string{".git", "bin", "node_modules", "testdata"}, entry.Name()) {
+			return fs.SkipDir
+		}
+		if path.Ext(file) != ".go" {
+			return nil
+		}
+		parsed, err := parser.ParseFile(token.NewFileSet(), path.Join(repository, file), nil, parser.ImportsOnly)
+		if err != nil {
+			return err
+		}
+		for _, spec := range parsed.Imports {
+			if imported, own := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "tercet.dev/tercet/"); own {
+				if checked++; forbidden(file, imported) {
+					t.Errorf("%s imports %s, which is in a higher layer", file, imported)
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil || checked == 0 {
+		t.Fatalf("checked %d imports: %v", checked, err)
+	}
+}
+
+func TestEveryLayerExists(t *testing.T) {
+	for _, o := range orders {
+		for dir := range strings.FieldsSeq(strings.Join(o.layers, " ") + " " + o.tested) {
+			if _, err := os.Stat(path.Join(repository, o.root, dir)); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+}
+
+func TestUpwardImportsAreFound(t *testing.T) {
+	for file, imported := range map[string]string{
+		"engine/a.go":                     "wal/disk",
+		"wal/a_test.go":                   "engine",
+		"internal/kv/a.go":                "internal/script",
+		"server/push/a.go":                "server/client",
+		"test/e2e/a_test.go":              "cmd/tercet",
+		"engine/internal/order/a.go":      "engine/internal/proto",
+		"engine/internal/group/a_test.go": "engine/internal/keys",
+	} {
+		if !forbidden(file, imported) {
+			t.Errorf("%s may import %s", file, imported)
+		}
+	}
+}
