@@ -23,6 +23,9 @@ func shrink(s scenario, topic string, fails func(scenario) bool) scenario {
 	// These come first because they make every later attempt quicker.
 	without(func(x step) bool { return x.has("topic") && x.args["topic"] != topic })
 	without(func(x step) bool { return !x.has("topic") && x.action != "advance" })
+	if s.pauses != "" {
+		try(scenario{s.shape, "", s.steps})
+	}
 	if !try(scenario{"one", s.pauses, s.steps}) && s.shape == "cells" {
 		try(scenario{"small-cells", s.pauses, s.steps})
 	}
