@@ -86,7 +86,7 @@ linters:
         pubsub:
           files: ["**/compat/internal/pubsub/**"]
           allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/contract/notify, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits,
-            tercet.dev/tercet/internal/kv/keyevent]
+            tercet.dev/tercet/internal/kv/keyevent, tercet.dev/tercet/internal/sys/headroom]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "!$test"]
