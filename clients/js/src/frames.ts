@@ -57,6 +57,7 @@ export function field(head: string, label: string): string | undefined {
 
 /** Returns the headers that a message was sent with. Unlike the protocol's, their names are in lower case. */
 export function storedHeaders(head: string): Record<string, string> {
+  if (!/\n[^A-Z]/.test(head)) return {}; // the first line is always the protocol's
   const headers = new Map<string, string>();
   for (const line of head.match(/^[^A-Z\n:]+: .*/gm) ?? []) {
     const name = line.slice(0, line.indexOf(":"));

@@ -49,6 +49,16 @@ export type Call = {
 /** How long a handler has to end after its time limit, before it counts as stuck. */
 const CANCEL_SECONDS = 5;
 
+// Node.js creates a signal on first use, which is slow. So is a getter of each context's own, hence this shared one.
+const CANCEL = Symbol("cancel");
+const SIGNAL = {
+  enumerable: true,
+  configurable: true,
+  get(this: { [CANCEL]: AbortController }): AbortSignal {
+    return this[CANCEL].signal;
+  },
+};
+
 export function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, timeoutSeconds = 1 }: HandlerOptions): void {
   if (!(concurrency >= 1 && visibilityTimeoutSeconds >= 1)) {
     throw new RangeError("concurrency and visibilityTimeoutSeconds must be at least 1");
@@ -59,15 +69,9 @@ export function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, ti
 export function invoke(call: Call, handle: (context: Context) => unknown): unknown {
   const { metadata, headers, cancel, timeoutSeconds } = call;
   const due = headers["tercet-schedule-due"];
-  const context: Context = {
-    ...metadata,
-    headers,
-    key: headers["tercet-key"] ?? headers["vqs-experimental-concurrency-key"],
-    dueAt: due === undefined ? undefined : new Date(due),
-    get signal() {
-      return cancel.signal; // Node.js creates it on first use, which is slow
-    },
-  };
+  const key = headers["tercet-key"] ?? headers["vqs-experimental-concurrency-key"];
+  const fields = Object.assign({ headers, key, dueAt: due === undefined ? undefined : new Date(due), [CANCEL]: cancel }, metadata);
+  const context = Object.defineProperty(fields, "signal", SIGNAL) as typeof fields & { signal: AbortSignal };
   const run = (): unknown => (timeoutSeconds ? withTimeLimit(call, timeoutSeconds, async () => handle(context)) : handle(context));
   return shared.hooks.handle ? around(shared.hooks.handle, context, async () => run()) : run();
 }

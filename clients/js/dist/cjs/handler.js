@@ -9,6 +9,15 @@ exports.within = within;
 const hooks_js_1 = require("./hooks.js");
 /** How long a handler has to end after its time limit, before it counts as stuck. */
 const CANCEL_SECONDS = 5;
+// Node.js creates a signal on first use, which is slow. So is a getter of each context's own, hence this shared one.
+const CANCEL = Symbol("cancel");
+const SIGNAL = {
+    enumerable: true,
+    configurable: true,
+    get() {
+        return this[CANCEL].signal;
+    },
+};
 function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, timeoutSeconds = 1 }) {
     if (!(concurrency >= 1 && visibilityTimeoutSeconds >= 1)) {
         throw new RangeError("concurrency and visibilityTimeoutSeconds must be at least 1");
@@ -19,15 +28,9 @@ function checkOptions({ concurrency = 1, visibilityTimeoutSeconds = 1, timeoutSe
 function invoke(call, handle) {
     const { metadata, headers, cancel, timeoutSeconds } = call;
     const due = headers["tercet-schedule-due"];
-    const context = {
-        ...metadata,
-        headers,
-        key: headers["tercet-key"] ?? headers["vqs-experimental-concurrency-key"],
-        dueAt: due === undefined ? undefined : new Date(due),
-        get signal() {
-            return cancel.signal; // Node.js creates it on first use, which is slow
-        },
-    };
+    const key = headers["tercet-key"] ?? headers["vqs-experimental-concurrency-key"];
+    const fields = Object.assign({ headers, key, dueAt: due === undefined ? undefined : new Date(due), [CANCEL]: cancel }, metadata);
+    const context = Object.defineProperty(fields, "signal", SIGNAL);
     const run = () => (timeoutSeconds ? withTimeLimit(call, timeoutSeconds, async () => handle(context)) : handle(context));
     return hooks_js_1.shared.hooks.handle ? (0, hooks_js_1.around)(hooks_js_1.shared.hooks.handle, context, async () => run()) : run();
 }

@@ -55,6 +55,8 @@ export function field(head, label) {
 }
 /** Returns the headers that a message was sent with. Unlike the protocol's, their names are in lower case. */
 export function storedHeaders(head) {
+    if (!/\n[^A-Z]/.test(head))
+        return {}; // the first line is always the protocol's
     const headers = new Map();
     for (const line of head.match(/^[^A-Z\n:]+: .*/gm) ?? []) {
         const name = line.slice(0, line.indexOf(":"));
