@@ -5,15 +5,20 @@ exports.exchangeInThread = exchangeInThread;
 // Makes HTTP requests from a second thread, which runs while handlers block the event loop. It starts on first use.
 const node_worker_threads_1 = require("node:worker_threads");
 const http_js_1 = require("./http.js");
-// The source is text, so that it survives a bundler.
+// The source is text, so that it survives a bundler. It avoids `fetch`, which is slow to load. A request goes on after
+// its timeout has been reported, because a blocked event loop cannot retry it.
 const SOURCE = `import("node:worker_threads").then(({ parentPort }) => {
-  parentPort.on("message", async ({ id, url, timeoutSeconds, ...request }) => {
-    try {
-      const response = await fetch(url, { ...request, signal: AbortSignal.timeout(Math.ceil(timeoutSeconds * 1000)) });
-      parentPort.postMessage({ id, status: response.status, body: await response.text() });
-    } catch (error) {
-      parentPort.postMessage({ id, error: String(error.cause ?? error) });
-    }
+  parentPort.on("message", async ({ id, url, body, timeoutSeconds, ...options }) => {
+    const { request } = await import(url.startsWith("https:") ? "node:https" : "node:http");
+    const fail = (error) => parentPort.postMessage({ id, error: error.message });
+    const timer = setTimeout(fail, timeoutSeconds * 1000, new Error("no response in time"));
+    request(url, { ...options, signal: AbortSignal.timeout(60000) }, (response) => {
+      let body = "";
+      response.setEncoding("utf8").on("error", fail).on("data", (text) => (body += text)).on("end", () => {
+        clearTimeout(timer);
+        parentPort.postMessage({ id, status: response.statusCode, body });
+      });
+    }).on("error", fail).end(body);
   });
 });`;
 const waiting = new Map();

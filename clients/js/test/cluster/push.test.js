@@ -60,15 +60,12 @@ test("sends and acknowledgements fail over, and are stored once", async (t) => {
   assert.deepEqual([await until(() => status), errors], [200, []]);
 });
 
-test("the errors stay those of the SDK, connections are bounded, and a poll has the headers", async (t) => {
+test("the errors stay those of the SDK, and a poll has the headers", async (t) => {
   const { name } = newTopic();
-  const server = await proxy(t, (_, forward) => forward());
   setEnv(t, { TERCET_URL: await closedURL(t) });
   await assert.rejects(send(name, 1), (error) => error instanceof TypeError && error.cause.code === "ECONNREFUSED");
-  process.env.TERCET_URL = server.url;
-  await Promise.all(range(200).map((n) => send(name, n, { headers: { n: `Köln ${n}` }, deliverAt: new Date(0) })));
-  assert(server.opened <= 64, String(server.opened)); // fetch frees a connection only after its response
   process.env.TERCET_URL = url;
+  await Promise.all(range(3).map((n) => send(name, n, { headers: { n: `Köln ${n}` }, deliverAt: new Date(0) })));
   await assert.rejects(send(name, 1, { retentionSeconds: 1 }), BadRequestError);
   assert((await receive(name, "g", (n, { headers }) => assert.equal(headers.n, `Köln ${n}`), { limit: 3 })).ok);
 });

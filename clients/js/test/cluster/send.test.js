@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { globalAgent } from "node:http";
 import { test } from "node:test";
 import { z } from "zod";
 import { batchOf, call, declared, inState, newTopic, proxy, range, setEnv, stored, until } from "./support.js";
@@ -12,9 +13,16 @@ async function through(t, handle = (_, forward) => forward()) {
 const payloads = async (of) => (await stored(of)).map((m) => m.payload);
 
 test("10,000 concurrent sends share requests and connections, and keep their own results and headers", async (t) => {
-  const [jobs, server] = [newTopic(), await through(t)];
+  let most = 0;
+  const jobs = newTopic();
+  const server = await through(t, (_, forward) => {
+    const name = globalAgent.getName({ host: "127.0.0.1", port: server.address().port });
+    const sockets = [globalAgent.sockets[name] ?? [], globalAgent.freeSockets[name] ?? []].flat();
+    most = Math.max(most, sockets.filter((socket) => !socket.destroyed).length);
+    return forward();
+  });
   const results = await Promise.all(range(10_000).map((n) => jobs.send(n, { headers: { "X-N": `ż${n}` } })));
-  assert(server.opened <= 32 && server.requests.length < 200, `${server.opened} connections, ${server.requests.length} requests`);
+  assert(most > 0 && most <= 32 && server.requests.length < 200, `${most} connections, ${server.requests.length} requests`);
   const all = await stored(jobs);
   assert.equal(all.length, 10_000);
   for (const m of all) assert.deepEqual([m.messageId, m.headers["x-n"]], [results[m.payload].messageId, `ż${m.payload}`]);

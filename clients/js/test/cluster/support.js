@@ -80,7 +80,7 @@ export async function closedURL(t) {
 
 /** Starts a proxy. `handle` gets each request and the function that forwards it, and returns the response or nothing. */
 export async function proxy(t, handle, target = url) {
-  const server = await listen(t, async (incoming, response) => {
+  return listen(t, async (incoming, response) => {
     const { method, url: path, headers } = incoming;
     try {
       const body = await buffer(incoming);
@@ -93,8 +93,6 @@ export async function proxy(t, handle, target = url) {
       response.destroy();
     }
   });
-  server.opened = 0;
-  return server.on("connection", () => server.opened++);
 }
 
 /** Returns the stored messages in their order, without the client. */
