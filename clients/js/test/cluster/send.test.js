@@ -25,7 +25,13 @@ test("10,000 concurrent sends share requests and connections, and keep their own
   assert(most > 0 && most <= 32 && server.requests.length < 200, `${most} connections, ${server.requests.length} requests`);
   const all = await stored(jobs);
   assert.equal(all.length, 10_000);
-  for (const m of all) assert.deepEqual([m.messageId, m.headers["x-n"]], [results[m.payload].messageId, `ż${m.payload}`]);
+  // A retry's ID is that of a duplicate, which leads to the stored message.
+  const original = async (id) => (await call("GET", `/v1/topics/${jobs.name}/messages/${id}`)).duplicateOf;
+  for (const m of all) {
+    const { messageId } = results[m.payload];
+    if (messageId !== m.messageId) assert.equal(await original(messageId), m.messageId);
+    assert.equal(m.headers["x-n"], `ż${m.payload}`);
+  }
 });
 
 test("a lone sender waits for no timer", async (t) => {
