@@ -31,8 +31,10 @@ const pythonPackage = "bench/peers/python"
 const goJobs = "bin/tercet-gojobs"
 
 // peerDivisor gives a peer fewer jobs, so that its turn is not much longer than Tercet's.
-func peerDivisor(language string, w bench.Workload) int64 {
-	switch {
+func peerDivisor(c cluster, language string, w bench.Workload) int64 {
+	switch _, postgres := c.(*postgresCluster); {
+	case w.Publishers > 0 && w.Batch == 1 && postgres && language == javaScript:
+		return 50
 	case w.Publishers > 0 && w.Batch == 1:
 		return 10
 	case language == python:
@@ -89,7 +91,7 @@ func runWorker(ctx context.Context, c cluster, language string, w bench.Workload
 	if err != nil {
 		return nil, err
 	}
-	url, total, textBytes := "", w.Messages/peerDivisor(language, w), w.Size-len(`{"text":""}`)
+	url, total, textBytes := "", w.Messages/peerDivisor(c, language, w), w.Size-len(`{"text":""}`)
 	switch c := c.(type) {
 	case *tercetCluster:
 		backlog := w

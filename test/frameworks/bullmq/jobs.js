@@ -1,4 +1,6 @@
 // The JavaScript clients of `tercet-peers workers`; bench/peers/workers.go describes the arguments.
+import { runWorker, topic } from "../../../clients/js/dist/esm/index.js";
+
 const [url, name] = process.argv.slice(2);
 const [payloadBytes, concurrency, warmup, total, batch = 0] = process.argv.slice(4).map(Number);
 const payload = { text: "x".repeat(payloadBytes) };
@@ -13,7 +15,6 @@ const payload = { text: "x".repeat(payloadBytes) };
 /** @type {Record<string, () => Promise<Client>>} */
 const clients = {
   async "http:"() {
-    const { runWorker, topic } = await import("../../../clients/js/dist/esm/index.js");
     process.env.TERCET_URL = url;
     const jobs = topic(name);
     return {
@@ -35,9 +36,9 @@ const clients = {
 
   async "postgres:"() {
     const { Logger, makeWorkerUtils, run } = await import("graphile-worker");
-    const options = { connectionString: url, maxPoolSize: Number(process.env.GRAPHILE_POOL ?? 10), logger: new Logger(() => () => {}) };
+    const options = { connectionString: url, maxPoolSize: 25, logger: new Logger(() => () => {}) };
     const utils = await makeWorkerUtils(options);
-    const worker = { localQueue: { size: Number(process.env.GRAPHILE_QUEUE ?? 500) }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
+    const worker = { localQueue: { size: 2000 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
     await utils.migrate();
     return {
       send: () => utils.addJob("job", payload),
