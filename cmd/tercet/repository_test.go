@@ -40,7 +40,7 @@ func TestLockFilesNameNoRegistry(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (d.Name() == "node_modules" || d.Name() == ".next"): // made by installs and builds
+		case d.IsDir() && (d.Name() == "node_modules" || d.Name() == ".next" || d.Name() == "dist"): // made by installs and builds
 			return fs.SkipDir
 		case d.Name() == "package.json":
 			packages++
