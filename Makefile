@@ -32,7 +32,7 @@ CORE     := ./raft/... ./wal ./server/internal/httpconn
 # Their tests that mostly wait for a timeout or fill a backlog. `make test test-rest` runs them, and `make race` with the race detector.
 UNRACED  := TestStuckLeaderIsReplaced TestStoreWritesRestartTheWatchdogsTime TestFollowerThatDoesNotKeepUp TestLogIsCutAcrossRestarts \
 	TestRebuildOfTwoStores TestRebuildAheadOfTheLog TestDelayedMessageIsLostBeforeItIsDue TestPowerLossesWithStreams \
-	TestReceiveWaitsForTheStepsOfItsIndex TestCommandsWaitForACleanup
+	TestReceiveWaitsForTheStepsOfItsIndex TestCommandsWaitForACleanup TestQueryThroughAnElection
 # A test that has not ended after this is stuck.
 TIMEOUT  ?= 30m
 # Parallel tests wait more than they compute: one more at a time than there are processors.

@@ -58,6 +58,11 @@ func (c *cluster) elect(name, voter string) {
 		if next == name && n.replica.Raft.State() == hraft.Leader {
 			return
 		}
+		// A new leader appends entries. Without them the other node would lose again, in every round.
+		c.eventually(other+" to catch up", func() bool {
+			_, open := n.Leading()
+			return open && c.node(other).replica.Log.Last() >= n.replica.Log.Last() || time.Now().After(again)
+		})
 	}
 }
 
