@@ -16,7 +16,7 @@ export type Pending = {
   reject(error: unknown): void;
 };
 
-const BATCH_BYTES_MAX = 3 << 20;
+export const BATCH_BYTES_MAX: number = 3 << 20;
 /** These refuse a whole batch, although a part of it may be accepted. */
 const PARTIAL = ["topic_full", "quota_exceeded", "deferred_quota_exceeded", "cell_unavailable", "region_unavailable", "memory_limit"];
 /** These would refuse every message. */
@@ -84,7 +84,7 @@ function take(stack: Pending[], most: number): Pending[] {
 }
 
 // A proxy may limit the size of a request, or look for a header that a batch has only in its frames.
-function mayPassInPart(error: TercetError): boolean {
+export function mayPassInPart(error: TercetError): boolean {
   if (error.code) return !error.retryable || PARTIAL.includes(error.code);
   const { reply, cause } = origins.get(error) ?? {};
   return reply ? reply.status < 500 && reply.status !== 429 : Object(cause).syscall === "write";
@@ -109,11 +109,14 @@ function request(path: string, batch: Pending[]): Promise<(Sent | TercetError)[]
   }
   for (const name of REQUEST_HEADERS) headers[name] = own[name];
   const frames = writeFrames(batch.map(({ message }) => message));
-  return post({ path: `${path}/batch`, body: frames, headers, rawHeaders: { "content-type": BATCH_TYPE } }, (reply) => {
-    const { results } = JSON.parse(reply.toString());
-    if (results?.length !== batch.length) throw new Error("the response does not have one result for each message");
-    return results.map(parseResult);
-  });
+  const rawHeaders = { "content-type": BATCH_TYPE };
+  return post({ path: `${path}/batch`, body: frames, headers, rawHeaders }, (reply) => parseResults(reply, batch.length));
+}
+
+export function parseResults(reply: Buffer, count: number): (Sent | TercetError)[] {
+  const { results } = JSON.parse(reply.toString());
+  if (results?.length !== count) throw new Error("the response does not have one result for each message");
+  return results.map(parseResult);
 }
 
 function parseResult({ messageId, deferred, status, statusCode, code, error, retryable }: Record<string, unknown>): Sent | TercetError {

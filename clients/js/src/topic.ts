@@ -4,6 +4,8 @@ import { cancel, reschedule, status } from "./delayed.js";
 import type { Status } from "./delayed.js";
 import { checkOptions } from "./handler.js";
 import type { Context, Handler, HandlerOptions } from "./handler.js";
+import { insert } from "./outbox-insert.js";
+import type { Transaction } from "./outbox-insert.js";
 import type { SendOptions } from "./outgoing.js";
 import { decode, encode } from "./payload.js";
 import type { Schema } from "./payload.js";
@@ -15,6 +17,8 @@ export type Topic<Input, Output = Input> = {
   send(payload: Input, options?: SendOptions): Promise<Sent>;
   /** Stores any number of messages, in order. If some fail, it throws a BatchError. */
   sendBatch(messages: readonly ({ payload: Input } & SendOptions)[]): Promise<Sent[]>;
+  /** Writes a message to the outbox table. It is sent if and only if the transaction commits. */
+  sendInTransaction(transaction: Transaction, payload: Input, options?: SendOptions): Promise<void>;
   /** Removes a delayed message. It returns false if the message is already due, or gone. */
   cancel(messageId: string): Promise<boolean>;
   /** Moves a delayed message to a date, or to some seconds from now. It returns false as `cancel` does. */
@@ -47,6 +51,10 @@ export function topic<Input = unknown, Output = Input>(name: string, schema?: Sc
         checkFields("a message of sendBatch", message, BATCH_FIELDS);
         return encode(schema, message.payload);
       });
+    },
+    async sendInTransaction(transaction, payload, options = {}) {
+      checkFields("sendInTransaction", options, SEND_OPTIONS);
+      return insert(transaction, name, () => encode(schema, payload), options);
     },
     cancel: (messageId) => cancel(name, messageId),
     reschedule: (messageId, when) => reschedule(name, messageId, when),

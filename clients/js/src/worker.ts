@@ -4,6 +4,8 @@ import { createServer } from "node:http";
 import type { Server } from "node:http";
 import { within } from "./handler.js";
 import type { Handler } from "./handler.js";
+import { Relay } from "./outbox-relay.js";
+import type { OutboxPool } from "./outbox-relay.js";
 import { Scheduler } from "./scheduler.js";
 import type { Health } from "./scheduler.js";
 import { checkFields } from "./topic.js";
@@ -11,10 +13,12 @@ import { checkFields } from "./topic.js";
 export type WorkerOptions = {
   /** How many handlers run at once, of all types together. The default is 10. */
   concurrency?: number | undefined;
-  /** How long handlers may continue after a stop. The default is 15, and the worker ends at most 9 s later. */
+  /** How long handlers may continue after a stop. The default is 15, and the worker ends at most 9 s later, a relay 11 s. */
   shutdownTimeoutSeconds?: number | undefined;
   /** The port of an HTTP health check. */
   healthPort?: number | undefined;
+  /** Makes the worker a relay for the outbox table in this database. It then needs no handler. */
+  outbox?: OutboxPool | undefined;
   /** Runs last, for up to 2 s: the place to flush traces. */
   onStop?: (() => unknown) | undefined;
   /** Stops the worker, in place of SIGTERM and SIGINT. `runWorker` then returns or throws, and the process goes on. */
@@ -41,18 +45,22 @@ export async function runWorker(handlers: readonly Handler[], options: WorkerOpt
 }
 
 async function serve(handlers: readonly Handler[], options: WorkerOptions): Promise<void> {
-  const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, onStop, signal } = options;
-  checkFields("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "onStop", "signal"]);
+  const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, onStop, signal } = options;
+  checkFields("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "onStop", "signal"]);
   if (!Number.isInteger(concurrency) || concurrency < 1) throw new RangeError("concurrency must be a whole number of at least 1");
   if (!(shutdownTimeoutSeconds >= 0)) throw new RangeError("shutdownTimeoutSeconds must be at least 0");
-  checkHandlers(handlers);
+  const relay = outbox === undefined ? undefined : new Relay(outbox);
+  if (!relay || handlers?.length !== 0) checkHandlers(handlers);
   const scheduler = new Scheduler(handlers, concurrency);
-  const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health);
+  scheduler.health.connected = handlers.length === 0; // without a handler, no poll would ever set it
+  const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health, relay);
+  const relayed = relay?.run(() => signal?.aborted || scheduler.health.status === "stopping");
   try {
     await scheduler.run(signal, shutdownTimeoutSeconds);
   } finally {
     server?.close();
     server?.closeAllConnections();
+    if (relayed) await within(2, relayed);
     await within(2, Promise.resolve(onStop?.()));
   }
 }
@@ -67,10 +75,10 @@ function checkHandlers(handlers: readonly Handler[]): void {
 }
 
 // An outage of the cluster does not fail the check, because restarting the worker would not help.
-async function serveHealth(port: number, health: Health): Promise<Server> {
+async function serveHealth(port: number, health: Health, relay: Relay | undefined): Promise<Server> {
   const server = createServer((_, response) => {
     response.writeHead(health.status === "ok" ? 200 : 503, { "content-type": "application/json" });
-    response.end(JSON.stringify(health));
+    response.end(JSON.stringify({ ...health, outbox: relay?.health() }));
   });
   await once(server.listen({ port }), "listening");
   return server;

@@ -27,7 +27,10 @@ function writeFrames(frames) {
         writeLength(headBytes);
         // For ASCII, Latin-1 gives the same bytes and is faster.
         at += data.write(head, at, headBytes === head.length ? "latin1" : "utf8");
-        at += data.write(body, at, bodyBytes === body.length ? "latin1" : "utf8");
+        if (typeof body !== "string")
+            at += body.copy(data, at);
+        else
+            at += data.write(body, at, bodyBytes === body.length ? "latin1" : "utf8");
     }
     return data.subarray(0, at);
 }

@@ -7,6 +7,7 @@ exports.checkFields = checkFields;
 const batcher_js_1 = require("./batcher.js");
 const delayed_js_1 = require("./delayed.js");
 const handler_js_1 = require("./handler.js");
+const outbox_insert_js_1 = require("./outbox-insert.js");
 const payload_js_1 = require("./payload.js");
 const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "retentionSeconds", "debounce", "headers", "deploymentId"];
 const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
@@ -29,6 +30,10 @@ function topic(name, schema) {
                 checkFields("a message of sendBatch", message, BATCH_FIELDS);
                 return (0, payload_js_1.encode)(schema, message.payload);
             });
+        },
+        async sendInTransaction(transaction, payload, options = {}) {
+            checkFields("sendInTransaction", options, SEND_OPTIONS);
+            return (0, outbox_insert_js_1.insert)(transaction, name, () => (0, payload_js_1.encode)(schema, payload), options);
         },
         cancel: (messageId) => (0, delayed_js_1.cancel)(name, messageId),
         reschedule: (messageId, when) => (0, delayed_js_1.reschedule)(name, messageId, when),

@@ -6,6 +6,7 @@ exports.runWorker = runWorker;
 const node_events_1 = require("node:events");
 const node_http_1 = require("node:http");
 const handler_js_1 = require("./handler.js");
+const outbox_relay_js_1 = require("./outbox-relay.js");
 const scheduler_js_1 = require("./scheduler.js");
 const topic_js_1 = require("./topic.js");
 let ownsProcess = false;
@@ -29,21 +30,27 @@ async function runWorker(handlers, options = {}) {
     process.exit(0); // a database's connections or a stuck handler would keep it alive
 }
 async function serve(handlers, options) {
-    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, onStop, signal } = options;
-    (0, topic_js_1.checkFields)("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "onStop", "signal"]);
+    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, onStop, signal } = options;
+    (0, topic_js_1.checkFields)("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "onStop", "signal"]);
     if (!Number.isInteger(concurrency) || concurrency < 1)
         throw new RangeError("concurrency must be a whole number of at least 1");
     if (!(shutdownTimeoutSeconds >= 0))
         throw new RangeError("shutdownTimeoutSeconds must be at least 0");
-    checkHandlers(handlers);
+    const relay = outbox === undefined ? undefined : new outbox_relay_js_1.Relay(outbox);
+    if (!relay || handlers?.length !== 0)
+        checkHandlers(handlers);
     const scheduler = new scheduler_js_1.Scheduler(handlers, concurrency);
-    const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health);
+    scheduler.health.connected = handlers.length === 0; // without a handler, no poll would ever set it
+    const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health, relay);
+    const relayed = relay?.run(() => signal?.aborted || scheduler.health.status === "stopping");
     try {
         await scheduler.run(signal, shutdownTimeoutSeconds);
     }
     finally {
         server?.close();
         server?.closeAllConnections();
+        if (relayed)
+            await (0, handler_js_1.within)(2, relayed);
         await (0, handler_js_1.within)(2, Promise.resolve(onStop?.()));
     }
 }
@@ -57,10 +64,10 @@ function checkHandlers(handlers) {
         throw new Error(`group ${repeated.group} of topic ${repeated.topic} has two handlers; give each its own group`);
 }
 // An outage of the cluster does not fail the check, because restarting the worker would not help.
-async function serveHealth(port, health) {
+async function serveHealth(port, health, relay) {
     const server = (0, node_http_1.createServer)((_, response) => {
         response.writeHead(health.status === "ok" ? 200 : 503, { "content-type": "application/json" });
-        response.end(JSON.stringify(health));
+        response.end(JSON.stringify({ ...health, outbox: relay?.health() }));
     });
     await (0, node_events_1.once)(server.listen({ port }), "listening");
     return server;

@@ -6,7 +6,7 @@ export declare const FRAME_OVERHEAD = 10;
 export type Frame = {
     head: string;
     headBytes: number;
-    body: string;
+    body: string | Buffer;
     bodyBytes: number;
 };
 export declare function writeFrames(frames: Frame[]): Buffer;

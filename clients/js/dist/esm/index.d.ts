@@ -2,11 +2,15 @@
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
 export { setHooks } from "./hooks.js";
+export { flushOutbox } from "./outbox-relay.js";
+export { OUTBOX_SCHEMA } from "./outbox-table.js";
 export { topic } from "./topic.js";
 export { runWorker } from "./worker.js";
 export type { Status } from "./delayed.js";
 export type { Context, Handler, HandlerOptions, Retry } from "./handler.js";
 export type { Hooks } from "./hooks.js";
+export type { Transaction } from "./outbox-insert.js";
+export type { OutboxPool } from "./outbox-relay.js";
 export type { SendOptions } from "./outgoing.js";
 export type { Sent } from "./publish.js";
 export type { Metadata } from "./receive.js";

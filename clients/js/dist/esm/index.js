@@ -3,5 +3,7 @@
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
 export { setHooks } from "./hooks.js";
+export { flushOutbox } from "./outbox-relay.js";
+export { OUTBOX_SCHEMA } from "./outbox-table.js";
 export { topic } from "./topic.js";
 export { runWorker } from "./worker.js";

@@ -4,7 +4,7 @@ import { backOff, origins, post, RETRY_SECONDS, TercetError } from "./client.js"
 import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
 import { NotSentError, sendLimit } from "./limit.js";
 import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
-const BATCH_BYTES_MAX = 3 << 20;
+export const BATCH_BYTES_MAX = 3 << 20;
 /** These refuse a whole batch, although a part of it may be accepted. */
 const PARTIAL = ["topic_full", "quota_exceeded", "deferred_quota_exceeded", "cell_unavailable", "region_unavailable", "memory_limit"];
 /** These would refuse every message. */
@@ -83,7 +83,7 @@ function take(stack, most) {
     return batch;
 }
 // A proxy may limit the size of a request, or look for a header that a batch has only in its frames.
-function mayPassInPart(error) {
+export function mayPassInPart(error) {
     if (error.code)
         return !error.retryable || PARTIAL.includes(error.code);
     const { reply, cause } = origins.get(error) ?? {};
@@ -110,12 +110,14 @@ function request(path, batch) {
     for (const name of REQUEST_HEADERS)
         headers[name] = own[name];
     const frames = writeFrames(batch.map(({ message }) => message));
-    return post({ path: `${path}/batch`, body: frames, headers, rawHeaders: { "content-type": BATCH_TYPE } }, (reply) => {
-        const { results } = JSON.parse(reply.toString());
-        if (results?.length !== batch.length)
-            throw new Error("the response does not have one result for each message");
-        return results.map(parseResult);
-    });
+    const rawHeaders = { "content-type": BATCH_TYPE };
+    return post({ path: `${path}/batch`, body: frames, headers, rawHeaders }, (reply) => parseResults(reply, batch.length));
+}
+export function parseResults(reply, count) {
+    const { results } = JSON.parse(reply.toString());
+    if (results?.length !== count)
+        throw new Error("the response does not have one result for each message");
+    return results.map(parseResult);
 }
 function parseResult({ messageId, deferred, status, statusCode, code, error, retryable }) {
     if (typeof messageId === "string" && messageId)

@@ -3,6 +3,7 @@
 import { sendMany, sendOne } from "./batcher.js";
 import { cancel, reschedule, status } from "./delayed.js";
 import { checkOptions } from "./handler.js";
+import { insert } from "./outbox-insert.js";
 import { decode, encode } from "./payload.js";
 const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "retentionSeconds", "debounce", "headers", "deploymentId"];
 const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
@@ -25,6 +26,10 @@ export function topic(name, schema) {
                 checkFields("a message of sendBatch", message, BATCH_FIELDS);
                 return encode(schema, message.payload);
             });
+        },
+        async sendInTransaction(transaction, payload, options = {}) {
+            checkFields("sendInTransaction", options, SEND_OPTIONS);
+            return insert(transaction, name, () => encode(schema, payload), options);
         },
         cancel: (messageId) => cancel(name, messageId),
         reschedule: (messageId, when) => reschedule(name, messageId, when),

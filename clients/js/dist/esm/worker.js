@@ -3,6 +3,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { within } from "./handler.js";
+import { Relay } from "./outbox-relay.js";
 import { Scheduler } from "./scheduler.js";
 import { checkFields } from "./topic.js";
 let ownsProcess = false;
@@ -26,21 +27,27 @@ export async function runWorker(handlers, options = {}) {
     process.exit(0); // a database's connections or a stuck handler would keep it alive
 }
 async function serve(handlers, options) {
-    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, onStop, signal } = options;
-    checkFields("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "onStop", "signal"]);
+    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, onStop, signal } = options;
+    checkFields("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "onStop", "signal"]);
     if (!Number.isInteger(concurrency) || concurrency < 1)
         throw new RangeError("concurrency must be a whole number of at least 1");
     if (!(shutdownTimeoutSeconds >= 0))
         throw new RangeError("shutdownTimeoutSeconds must be at least 0");
-    checkHandlers(handlers);
+    const relay = outbox === undefined ? undefined : new Relay(outbox);
+    if (!relay || handlers?.length !== 0)
+        checkHandlers(handlers);
     const scheduler = new Scheduler(handlers, concurrency);
-    const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health);
+    scheduler.health.connected = handlers.length === 0; // without a handler, no poll would ever set it
+    const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health, relay);
+    const relayed = relay?.run(() => signal?.aborted || scheduler.health.status === "stopping");
     try {
         await scheduler.run(signal, shutdownTimeoutSeconds);
     }
     finally {
         server?.close();
         server?.closeAllConnections();
+        if (relayed)
+            await within(2, relayed);
         await within(2, Promise.resolve(onStop?.()));
     }
 }
@@ -54,10 +61,10 @@ function checkHandlers(handlers) {
         throw new Error(`group ${repeated.group} of topic ${repeated.topic} has two handlers; give each its own group`);
 }
 // An outage of the cluster does not fail the check, because restarting the worker would not help.
-async function serveHealth(port, health) {
+async function serveHealth(port, health, relay) {
     const server = createServer((_, response) => {
         response.writeHead(health.status === "ok" ? 200 : 503, { "content-type": "application/json" });
-        response.end(JSON.stringify(health));
+        response.end(JSON.stringify({ ...health, outbox: relay?.health() }));
     });
     await once(server.listen({ port }), "listening");
     return server;

@@ -1,0 +1,82 @@
+// Sends one topic's rows in order. Unlike `publish` it waits for no retry, because other topics wait for its end.
+import { origins, post, TercetError, topicPath } from "./client.js";
+import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
+import type { Frame } from "./frames.js";
+import type { Row } from "./outbox-table.js";
+import { REQUEST_HEADERS } from "./outgoing.js";
+import { BATCH_BYTES_MAX, mayPassInPart, parseResults } from "./publish.js";
+
+/** `failure` is why the remaining rows have to wait. */
+export type Outcome = { topic: string; sent: string[]; refused: Map<string, string>; failure?: unknown };
+
+type Message = Frame & { id: string; requestHeaders: Record<string, unknown>; kind: string };
+
+/** These are about the message. Any other error, such as a wrong token or URL, can end without a change to the row. */
+const FINAL = ["invalid_name", "invalid_header", "invalid_body", "bad_request", "message_too_large", "unsupported", "wrong_type"];
+/** After this, what was sent is deleted first, which keeps the transaction short. */
+const SEND_MAX_MS = 2000;
+const DELAY = "vqs-delay-seconds";
+
+export async function sendRows(topic: string, rows: Row[]): Promise<Outcome> {
+  const outcome: Outcome = { topic, sent: [], refused: new Map() };
+  const waiting = rows.map(messageOf);
+  const deadline = performance.now() + SEND_MAX_MS;
+  let most = BATCH_MAX;
+  while (waiting.length > 0) {
+    const batch = firstBatch(waiting, most);
+    let results: unknown[];
+    try {
+      results = await request(topic, batch);
+      most = Math.min(2 * most, BATCH_MAX);
+    } catch (error) {
+      if (batch.length > 1 && error instanceof TercetError && (isFinal(error) || mayPassInPart(error))) {
+        most = batch.length >> 1;
+        continue;
+      }
+      results = batch.map(() => error);
+    }
+    waiting.splice(0, batch.length).forEach(({ id }, i) => {
+      const result = results[i];
+      if ("messageId" in Object(result)) outcome.sent.push(id);
+      else if (result instanceof TercetError && isFinal(result)) outcome.refused.set(id, result.message);
+      else outcome.failure ??= result;
+    });
+    if (outcome.failure || performance.now() > deadline) break;
+  }
+  return outcome;
+}
+
+function isFinal(error: TercetError): boolean {
+  return FINAL.includes(error.code) || origins.get(error)?.reply?.status === 413; // also from a proxy
+}
+
+function messageOf({ id, headers: json, body, age }: Row): Message {
+  const headers: Record<string, unknown> = JSON.parse(json);
+  const delay = Number(headers[DELAY]);
+  const least = "tercet-debounce-key" in headers ? 1 : 0; // only a delayed message is debounced
+  if (delay > 0) headers[DELAY] = Math.max(Math.ceil(delay - Math.max(age, 0)), least);
+  const requestHeaders: Record<string, unknown> = {};
+  let head = "";
+  for (const name in headers) {
+    if (REQUEST_HEADERS.includes(name)) requestHeaders[name] = headers[name];
+    else head += `${name}: ${headers[name]}\n`;
+  }
+  const kind = JSON.stringify(requestHeaders);
+  return { id, head, headBytes: Buffer.byteLength(head), body, bodyBytes: body.length, requestHeaders, kind };
+}
+
+function firstBatch(waiting: Message[], most: number): Message[] {
+  let bytes = 0;
+  const end = waiting.findIndex(({ kind, headBytes, bodyBytes }, i) => {
+    bytes += FRAME_OVERHEAD + headBytes + bodyBytes;
+    return i > 0 && (i === most || kind !== waiting[0]?.kind || bytes > BATCH_BYTES_MAX);
+  });
+  return waiting.slice(0, end < 0 ? undefined : end);
+}
+
+function request(topic: string, batch: Message[]): Promise<unknown[]> {
+  const path = `${topicPath(topic)}/batch`;
+  const headers = (batch[0] as Message).requestHeaders;
+  const rawHeaders = { "content-type": BATCH_TYPE };
+  return post({ path, headers, rawHeaders, body: writeFrames(batch) }, (reply) => parseResults(reply, batch.length));
+}
