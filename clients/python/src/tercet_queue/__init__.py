@@ -10,19 +10,31 @@ from .client import TercetError
 from .handler import subscribe
 from .hooks import set_hooks
 from .message import Message
+from .outbox import (
+    flush_outbox,
+    flush_outbox_async,
+    send_in_transaction,
+    send_in_transaction_async,
+)
+from .outbox_table import OUTBOX_SCHEMA
 from .sender import send, send_async
 from .status import Status
 from .topic import BatchError, BatchItem, Topic
 
 __all__ = [
+    "OUTBOX_SCHEMA",
     "BatchError",
     "BatchItem",
     "Message",
     "Status",
     "TercetError",
     "Topic",
+    "flush_outbox",
+    "flush_outbox_async",
     "send",
     "send_async",
+    "send_in_transaction",
+    "send_in_transaction_async",
     "set_hooks",
     "subscribe",
 ]

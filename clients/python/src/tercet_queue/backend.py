@@ -1,10 +1,13 @@
 """A sender's operations on the cluster. `testing.capture` replaces them."""
 
 import asyncio
+import threading
 import time
 
 from .batcher import batcher
 from .client import Backoff, TercetError, admin_path, client
+from .outbox_insert import insert, insert_async
+from .outbox_relay import Relay
 from .outgoing import Delay, Outgoing, delay_seconds
 from .publish import Results, store_in_order
 from .status import Status, parse_status
@@ -32,6 +35,15 @@ class Backend:
 
     def send_batch(self, messages: list[Outgoing]) -> Results:
         return store_in_order(messages)
+
+    def insert(self, connection: object, message: Outgoing) -> None:
+        insert(connection, message)
+
+    async def insert_async(self, connection: object, message: Outgoing) -> None:
+        await insert_async(connection, message)
+
+    def flush_outbox(self, database: object) -> None:
+        Relay(database, threading.Event()).flush()
 
     def cancel(self, topic: str, message_id: str) -> bool:
         return _change_delayed("DELETE", topic, message_id, None)

@@ -84,9 +84,9 @@ def attempt(batch: list[Outgoing], ordered: bool) -> Results:
         if not (part := [m for m in parts.pop() if m not in results]):
             continue
         try:
-            outcomes = _post(part)
+            outcomes = post(part)
         except TercetError as error:
-            if len(part) > 1 and _may_pass_in_parts(error):
+            if len(part) > 1 and may_pass_in_parts(error):
                 parts += part[len(part) // 2 :], part[: len(part) // 2]
                 continue
             outcomes = [error] * len(part)
@@ -127,19 +127,26 @@ def _must_wait(
     if error.code in NO_ROOM:
         size_matters = error.code != "topic_full"
         return later.adds_depth and not (size_matters and later.size < failed.size)
-    return not _may_pass_in_parts(error)
+    return not may_pass_in_parts(error)
 
 
-def _may_pass_in_parts(error: TercetError) -> bool:
+def is_too_large(error: TercetError) -> bool:
+    """Report whether a node or a proxy has refused the request's size."""
     cause = error.__cause__
-    if isinstance(cause, httpx2.HTTPStatusError) and cause.response.status_code == 413:
-        return True  # also from a proxy
+    return (
+        isinstance(cause, httpx2.HTTPStatusError) and cause.response.status_code == 413
+    )
+
+
+def may_pass_in_parts(error: TercetError) -> bool:
+    if is_too_large(error):
+        return True
     if error.outcome_unknown or error.code in REJECTED:
         return False
     return error.code in (*NO_ROOM, "cell_unavailable") or not error.retryable
 
 
-def _post(batch: list[Outgoing]) -> list[Result]:
+def post(batch: list[Outgoing]) -> list[Result]:
     first = batch[0]
     path, headers = topic_path(first.topic), dict(first.request_headers)
     if all(message.first_attempt for message in batch):

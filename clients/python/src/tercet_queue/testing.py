@@ -14,6 +14,7 @@ from typing_extensions import TypedDict, Unpack
 from . import backend
 from .handler import Handler, handlers, on_loop
 from .message import Delivery
+from .outbox_insert import row_of
 from .outgoing import JSON, Delay, Outgoing, SendOptions, delay_seconds
 from .publish import Results
 from .sender import encode
@@ -115,6 +116,16 @@ class _Recorder(backend.Backend):
 
     def send_batch(self, messages: list[Outgoing]) -> Results:
         return {message: self.send(message) for message in messages}
+
+    def insert(self, connection: object, message: Outgoing) -> None:
+        row_of(message)  # checks it
+        self.send(message)
+
+    async def insert_async(self, connection: object, message: Outgoing) -> None:
+        self.insert(connection, message)
+
+    def flush_outbox(self, database: object) -> None:
+        pass
 
     def cancel(self, topic: str, message_id: str) -> bool:
         if (sent := self._find(topic, message_id)) and _is_delayed(sent):

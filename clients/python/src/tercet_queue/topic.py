@@ -103,6 +103,16 @@ class Topic(Generic[T]):
                 [results[m] if isinstance(m, Outgoing) else m for m in messages]
             )
 
+    def send_in_transaction(
+        self, connection: object, payload: T, **options: Unpack[SendOptions]
+    ) -> None:
+        """Write a message to the outbox, which sends it if the transaction commits.
+
+        `connection` is of psycopg, SQLAlchemy or Django, or a Session.
+        """
+        with hooks.around_send(self.name) as headers:
+            backend.current.insert(connection, self._message(payload, options, headers))
+
     def cancel(self, message_id: str) -> bool:
         """Remove a delayed message. Return False if it is due already, or not found."""
         return backend.current.cancel(self.name, message_id)
@@ -126,6 +136,13 @@ class Topic(Generic[T]):
         self, items: Iterable[T | BatchItem[T]], **options: Unpack[SendOptions]
     ) -> list[str | None]:
         return await asyncio.to_thread(self.send_batch, items, **options)
+
+    async def send_in_transaction_async(
+        self, connection: object, payload: T, **options: Unpack[SendOptions]
+    ) -> None:
+        with hooks.around_send(self.name) as headers:
+            message = self._message(payload, options, headers)
+            await backend.current.insert_async(connection, message)
 
     async def cancel_async(self, message_id: str) -> bool:
         return await asyncio.to_thread(self.cancel, message_id)

@@ -21,6 +21,7 @@ from .handler import CONCURRENCY, handlers
 from .health import serve_health
 from .jobs import Jobs
 from .manifest import check_dead_letters
+from .outbox_relay import Relay
 from .slots import Slots
 
 __all__ = ["run"]
@@ -36,12 +37,14 @@ def run(
     shutdown_timeout: float = 30,
     health_port: int | None = None,
     cleanup: Callable[[], object] = lambda: None,
+    outbox: object = None,
 ) -> None:
     """Handle messages until a signal, and then exit the process.
 
     At most `concurrency` handlers run at once, of all topics together. After a signal
     they have `shutdown_timeout` seconds, and the process ends within five more.
     `cleanup` is called after each synchronous handler, in its thread.
+    With `outbox`, a database as for `flush_outbox`, the worker also relays its rows.
     """
     if concurrency is not None and not (type(concurrency) is int and concurrency > 0):
         raise ValueError("concurrency must be a positive integer")
@@ -49,13 +52,13 @@ def run(
         raise ValueError("shutdown_timeout must not be negative")
     if health_port is not None and health_port not in range(1, 65536):
         raise ValueError("health_port must be an integer from 1 to 65535")
-    if not handlers:
+    if not handlers and outbox is None:
         sys.exit("no handler is registered: import your handlers before run()")
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     log.setLevel(log.level or logging.INFO)
 
     async def serve() -> int:
-        worker = _Worker(concurrency, shutdown_timeout, cleanup)
+        worker = _Worker(concurrency, shutdown_timeout, cleanup, outbox)
         if health_port is not None:
             serve_health(health_port, worker.health)
         return await worker.serve()
@@ -69,16 +72,18 @@ class _Worker:
         concurrency: int | None,
         shutdown_timeout: float,
         cleanup: Callable[[], object],
+        outbox: object,
     ) -> None:
         self.shutdown_timeout = shutdown_timeout
         self.loop, self.pid = asyncio.get_running_loop(), os.getpid()
         self.stopping, self.finished = threading.Event(), asyncio.Event()
         self.signalled = False
         self.exit_status = 0
+        self.relay = None if outbox is None else Relay(outbox, self.stopping)
 
         default = concurrency or CONCURRENCY
         limits = {h: h.concurrency or default for h in handlers.values()}
-        self.limit = concurrency or sum(limits.values())
+        self.limit = concurrency or sum(limits.values()) or 1
         limits = {h: min(limit, self.limit) for h, limit in limits.items()}
         slots, competes = Slots(self.limit), sum(limits.values()) > self.limit
         # Sharing threads also limits what each of them holds: database connections.
@@ -98,6 +103,8 @@ class _Worker:
                 _start(check_dead_letters, jobs.handler)
             # No daemons, which the threads that handlers start would inherit.
             receivers = [_start(self._receive, c, daemon=False) for c in self.consumers]
+            if self.relay:
+                receivers.append(_start(self.relay.run))
             _start(self._supervise, receivers)
             try:
                 await self.finished.wait()
@@ -112,6 +119,7 @@ class _Worker:
             "running": sum(len(jobs.running) for jobs in self.jobs),
             "stuck": sum(len(jobs.stuck()) for jobs in self.jobs),
             "connected": all(consumer.connected for consumer in self.consumers),
+            **({"outbox": self.relay.health()} if self.relay else {}),
         }
 
     def _on_signal(self, number: int, frame: object) -> None:
