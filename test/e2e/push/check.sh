@@ -5,7 +5,7 @@ mkdir -p .app
 copy=$(mktemp -d .app/check-XXXXXX)
 trap 'rm -r "$copy"' EXIT
 (cd ../../../examples && tar cf - nextjs/app express/api express/server.js worker/*.js) | tar xf - -C "$copy"
-cp ../../workers/testdata/javascript/*.js ../clients/*.js "$copy"
+cp ../../workers/testdata/javascript/*.js ../clients/*.js ../clients/outbox/* "$copy"
 eslint "$copy" express/helper.test.js worker/options.test.js eslint.config.js
 for example in nextjs express worker; do
 	mkdir -p "$copy/$example/lib/tercet"
