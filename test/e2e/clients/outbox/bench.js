@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { declared, flushOutbox, pool, programs, range, runWorker, transaction } from "./support.js";
 
-const [ROWS, ROUNDS, COMMITS] = [30_000, 5, 100];
+const [ROWS, ROUNDS, COMMITS] = [20_000, 5, 100];
 const payload = "x".repeat(254);
 const median = (values) => values.sort((a, b) => a - b)[values.length >> 1];
 
