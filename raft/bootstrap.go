@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -317,6 +318,7 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 		agreed := 0
 		missing := ""
 		var why error
+		var silent []string
 	round:
 		for _, p := range n.cfg.Peers {
 			if p.Name == n.cfg.Name {
@@ -328,6 +330,7 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 			}
 			if err != nil {
 				missing, why = p.Name, err
+				silent = append(silent, fmt.Sprintf("%s at %s (%v)", p.Name, p.Addr, err))
 				continue
 			}
 			if datadir.NameOf(a.ID) != p.Name {
@@ -364,6 +367,7 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 		}
 		if missing != "" {
 			n.logEvery("founding", "waiting for all --peers to bootstrap the cluster", "missing", missing, "error", why)
+			n.reportWaiting("the cluster cannot bootstrap: %s is waiting for %s", n.cfg.Name, strings.Join(silent, " and "))
 		}
 		select {
 		case <-ctx.Done():
@@ -372,6 +376,12 @@ func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 			return hraft.Configuration{}, ErrClosed
 		case <-t.C:
 		}
+	}
+}
+
+func (n *Node) reportWaiting(format string, args ...any) {
+	if n.cfg.Waiting != nil {
+		n.cfg.Waiting(fmt.Sprintf(format, args...))
 	}
 }
 
@@ -475,6 +485,7 @@ func (n *Node) join(ctx context.Context, members []string) error {
 			}
 		}
 		n.logEvery("join", "waiting for admission", "why", last)
+		n.reportWaiting("%s is waiting for admission to the cluster: %v", n.cfg.Name, last)
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("waiting for admission: %w (%w)", context.Cause(ctx), last)

@@ -88,6 +88,8 @@ type Config struct {
 	Peers []Peer
 	// Join lists the addresses of members that a node with an empty directory asks for admission.
 	Join []string
+	// Waiting, if set, is told repeatedly why Start cannot bootstrap or join a cluster yet. It must not block.
+	Waiting func(reason string)
 
 	// Durability applies to the proposals made through this node whose Require is Default, whichever node is the leader.
 	Durability Durability

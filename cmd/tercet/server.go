@@ -107,7 +107,7 @@ the environment, which overrides the file.
 
 SIGTERM drains the node: /readyz returns 503, long polls end, leadership is transferred, and both
 ports are served for --drain-grace. A second signal exits at once. SIGHUP reloads certificates and
-the tokens of the --config file.`,
+the tokens of the --config file, and logs the changed settings that need a restart.`,
 		Example: cli.Examples(`
 			tercet server --node-id n1 --data /var/lib/tercet
 			tercet server --node-id n1 --zone a --data /var/lib/tercet --peers n1=127.0.0.1:7401,n2=127.0.0.1:7402,n3=127.0.0.1:7403 --peer 127.0.0.1:7401
@@ -161,6 +161,7 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 		return cli.Usage(err)
 	}
 	if o.upstream != "" {
+		o.Valkey.UpstreamCA = o.login.ca
 		if o.Valkey.Upstream, err = o.login.target(ctx, "--upstream", o.upstream); err != nil {
 			return err
 		}

@@ -76,6 +76,9 @@ type Config struct {
 	LogMetrics prometheus.Collector
 	// Hangups makes the node read its certificates and tokens again. It may be nil.
 	Hangups <-chan os.Signal
+
+	// entryConfirmed is set if the node has reached itself at its entry in Peers.
+	entryConfirmed bool
 }
 
 // Defaults returns the default settings. NodeID and Data have none.
@@ -155,7 +158,9 @@ func (o *Config) Raft() (raft.Config, error) {
 	for _, p := range cfg.Peers {
 		if p.Name == o.NodeID {
 			own = true
-			cfg.PeerAddr = p.Addr
+			if o.overriddenEntry() == "" {
+				cfg.PeerAddr = p.Addr
+			}
 		}
 	}
 	cfg.HTTPAddr = client.NodeAddress(wire.CellNode{HTTP: cfg.HTTPAddr, Peer: cfg.PeerAddr})

@@ -24,6 +24,7 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 	gauge("tercet_clock_timestamp_seconds", "The node's wall clock at the time of the scrape.", nil,
 		func() float64 { return float64(hostclock.Wall().UnixMicro()) / 1e6 })
 	gauge("tercet_oidc_issuers", "OIDC issuers in the node's configuration.", nil, func() float64 { return float64(len(n.cfg.Security.from.OIDC)) })
+	n.registry.MustRegister(n.cfg.certificateFiles())
 	hasToken := n.cfg.watchFoundingToken()
 	gauge("tercet_founding_token_present", "1 while the node's settings or its token file hold the founding token.", nil,
 		func() float64 { return oneIf(hasToken()) })

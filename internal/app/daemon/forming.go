@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -28,6 +30,8 @@ type forming struct {
 	started chan struct{}
 	// open counts the accepted connections that are not closed yet.
 	open sync.WaitGroup
+	// waiting says what keeps the node out of a cluster, once that is known.
+	waiting *atomic.Pointer[string]
 }
 
 // formingPatience bounds the last answers of forming.
@@ -39,8 +43,10 @@ const formingDelay = 250 * time.Millisecond
 
 // serveForming begins to answer on the listeners, by TLS if secure is not nil. stop ends it and leaves the listeners
 // open, with nobody turned away. It waits up to patience for the connections that were accepted.
-func serveForming(listeners []net.Listener, secure *tls.Config, patience time.Duration, log hclog.Logger) (stop func()) {
-	f := &forming{listeners: listeners, conns: make(chan net.Conn), done: make(chan struct{}), started: make(chan struct{})}
+func serveForming(listeners []net.Listener, secure *tls.Config, waiting *atomic.Pointer[string], patience time.Duration,
+	log hclog.Logger,
+) (stop func()) {
+	f := &forming{listeners: listeners, waiting: waiting, conns: make(chan net.Conn), done: make(chan struct{}), started: make(chan struct{})}
 	f.http = &http.Server{Handler: f, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second}
 	f.http.ErrorLog = log.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
 	f.http.SetKeepAlivesEnabled(false)
@@ -124,6 +130,10 @@ func (f *forming) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Cache-Control", "no-store")
 	e := errs.New(errs.NoLeader, "this node is starting, repairing damage, or waiting for its peers to bootstrap the cluster")
+	if reason := f.waiting.Load(); reason != nil {
+		e = errs.New(errs.NoLeader, "%s", *reason).
+			WithHint("every node must be running, with its peer port open to the others; a node's log says why it does not start")
+	}
 	switch r.URL.Path {
 	case "/livez":
 		h.Set("Content-Type", "text/plain; charset=utf-8")
@@ -142,6 +152,6 @@ func (f *forming) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.Set("Retry-After", "1")
 		w.WriteHeader(http.StatusTooManyRequests)
 		info := e.Code.Info()
-		_ = json.NewEncoder(w).Encode(wire.Error{Error: e.Text(), Code: info.Name, Outcome: "none", Hint: info.Hint})
+		_ = json.NewEncoder(w).Encode(wire.Error{Error: e.Text(), Code: info.Name, Outcome: "none", Hint: cmp.Or(e.Hint, info.Hint)})
 	}
 }

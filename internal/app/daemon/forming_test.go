@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,7 +24,7 @@ func TestForming(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer CloseAll(listeners)
-	stop := serveForming(listeners, nil, formingPatience, hclog.NewNullLogger())
+	stop := serveForming(listeners, nil, new(atomic.Pointer[string]), formingPatience, hclog.NewNullLogger())
 	defer stop()
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
@@ -90,7 +91,7 @@ func TestFormingServesAcceptedConnections(t *testing.T) {
 	}
 	defer CloseAll(listeners)
 	l := handoverListener{listeners[0].(*net.TCPListener), make(chan struct{})}
-	stop := serveForming([]net.Listener{l}, nil, time.Hour, hclog.NewNullLogger())
+	stop := serveForming([]net.Listener{l}, nil, new(atomic.Pointer[string]), time.Hour, hclog.NewNullLogger())
 	defer stop()
 	var conns [2]net.Conn
 	for i := range conns {

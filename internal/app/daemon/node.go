@@ -90,6 +90,7 @@ func Start(ctx context.Context, c Config) (*Node, error) {
 
 func (n *Node) start(ctx context.Context) error {
 	c := &n.cfg
+	n.confirmEntry(ctx)
 	cfg, err := c.Raft()
 	if err != nil {
 		return err
@@ -126,6 +127,9 @@ func (n *Node) start(ctx context.Context) error {
 	if cfg.PeerListeners, err = n.listenPeers(ctx, &cfg.PeerAddr); err != nil {
 		return err
 	}
+	if err := checkPeerListener(ctx, c.Peer, &cfg); err != nil {
+		return err
+	}
 	n.HTTPAddr, n.ValkeyAddr, n.peerAddr = cfg.HTTPAddr, cfg.ValkeyAddr, cfg.PeerAddr
 	keeper, err := n.openPeerTLS(ctx, &cfg)
 	if err != nil {
@@ -136,7 +140,9 @@ func (n *Node) start(ctx context.Context) error {
 
 	cfg.Logger, cfg.Registerer = n.log, n.registry
 	cfg.Divert = map[string]func(context.Context, net.Conn){link.Preamble: n.serveLink}
-	formed := serveForming(httpListeners, n.security.TLS, formingPatience, n.log.Named("server"))
+	var waiting atomic.Pointer[string]
+	cfg.Waiting = func(reason string) { waiting.Store(&reason) }
+	formed := serveForming(httpListeners, n.security.TLS, &waiting, formingPatience, n.log.Named("server"))
 	n.Raft, err = raft.Start(ctx, cfg)
 	formed()
 	if err != nil {
@@ -219,6 +225,9 @@ func (n *Node) listen(ctx context.Context, flag, addr string, advertised *string
 		return nil, err
 	}
 	n.onClose(func() { CloseAll(listeners) })
+	if err := loopbackName(flag, addr, listeners[0]); err != nil {
+		n.log.Warn("listening on loopback only", "cause", err)
+	}
 	if host, port, _ := net.SplitHostPort(*advertised); port == "0" {
 		_, port, _ = net.SplitHostPort(listeners[0].Addr().String())
 		*advertised = net.JoinHostPort(host, port)

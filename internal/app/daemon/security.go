@@ -109,6 +109,7 @@ func (o *SecurityConfig) Open(log hclog.Logger, registry prometheus.Registerer, 
 			Help: "When the certificate of the HTTP address expires.",
 		}, func() float64 { return float64(reloader.NotAfter().Unix()) }))
 	}
+	reportChanges := watchFixedSettings(o.File, log, registry)
 	done := make(chan struct{})
 	ended := make(chan struct{})
 	go func() {
@@ -117,6 +118,7 @@ func (o *SecurityConfig) Open(log hclog.Logger, registry prometheus.Registerer, 
 			select {
 			case <-hangups:
 				o.reload(log, reloader, tokens)
+				reportChanges()
 			case <-done:
 				return
 			}

@@ -50,6 +50,8 @@ type ValkeyConfig struct {
 	// Upstream is a real server beside the log, UpstreamKeep the patterns of the keys that are the log's.
 	Upstream     compat.Upstream
 	UpstreamKeep []string
+	// UpstreamCA is the file from which Upstream has its CAs, for diagnostics.
+	UpstreamCA string
 
 	// reserveOutboxes is set on a node that has neighbouring regions.
 	reserveOutboxes bool

@@ -82,6 +82,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 	if len(f.Deployments.Deployments)+len(f.Deployments.Findings) > 0 || f.DeploymentsErr != nil {
 		findings = append(findings, run(f, check{name: "deployments", run: checkDeployments})...)
 	}
+	findings = append(findings, run(f, check{name: "settings", run: checkSettings})...)
 	findings = slices.Concat(findings, diagnoseUnread(f), run(f, check{name: "jobs", run: checkJobs}), diagnoseValkey(f))
 	for _, s := range f.Schedules {
 		if s.State == wire.ScheduleFailing {
@@ -224,29 +225,18 @@ func checkClock(f *Facts, report report) string {
 	return fmt.Sprintf("skew is below %v", skewWarning)
 }
 
-func checkCertificates(f *Facts, report report) string {
-	var first time.Time
-	for _, c := range []struct{ kind, metric, fix string }{
-		{"TLS", "tercet_tls_certificate_expiry_timestamp_seconds", "replace the files of --tls-cert and --tls-key; the node reloads them"},
-		{"peer", "tercet_peer_certificate_expiry_timestamp_seconds", "replace the files of --peer-tls-cert and --peer-tls-key; with the cluster's own CA, see the node's log for why renewal fails"},
-	} {
-		for n, at := range f.gauges(c.metric) {
-			expiry := time.Unix(int64(at), 0).UTC()
-			if first.IsZero() || expiry.Before(first) {
-				first = expiry
-			}
-			switch left := expiry.Sub(f.Time); {
-			case left <= 0:
-				report(Failure, fmt.Sprintf("the %s certificate of %s expired on %s", c.kind, n.ID, expiry.Format(time.DateOnly)), c.fix)
-			case left < expiryWarning:
-				report(Warning, fmt.Sprintf("the %s certificate of %s expires on %s", c.kind, n.ID, expiry.Format(time.DateOnly)), c.fix)
-			}
+func checkSettings(f *Facts, report report) string {
+	for _, n := range f.Nodes {
+		var changed []string
+		for _, s := range n.Metrics.series("tercet_setting_needs_restart") {
+			changed = append(changed, labelOf(s, "setting"))
+		}
+		if changed != nil {
+			report(Warning, fmt.Sprintf("a reload of %s could not apply %s", n.ID, strings.Join(changed, ", ")),
+				"restart the node while the others are in sync")
 		}
 	}
-	if first.IsZero() {
-		return "none in use"
-	}
-	return "valid until " + first.Format(time.DateOnly)
+	return ""
 }
 
 func checkVersions(f *Facts, report report) string {

@@ -56,6 +56,8 @@ type Facts struct {
 	Jobs Jobs
 	// Installation is nil for a single cluster. If it is set, it has each cell's own facts, and Nodes are those of all cells.
 	Installation *Installation
+	// givenURLs are the client's servers.
+	givenURLs []string
 	// cell is the number of the cell that Cluster is, or empty.
 	cell string
 	// hung has those of OldGroups whose handlers do not finish, by topic and name.
@@ -123,6 +125,7 @@ func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*F
 
 // gatherNodes examines the members of f.Cluster, and looks at the URLs for clusters other than it and the known ones.
 func (f *Facts) gatherNodes(ctx context.Context, c *client.Client, urls, known []string) {
+	f.givenURLs = c.Servers()
 	f.Nodes = make([]Node, len(f.Cluster.Nodes))
 	var wg sync.WaitGroup
 	for i, member := range f.Cluster.Nodes {

@@ -88,9 +88,12 @@ func Has(dir string) bool {
 	return err == nil || errors.Is(err, fs.ErrPermission)
 }
 
+// File returns the path of a data directory's certificate and key.
+func File(dir string) string { return filepath.Join(dir, dirName, nodeFile) }
+
 // Probe returns the error of opening a data directory's certificate.
 func Probe(dir string) error {
-	f, err := disk.OS().Open(filepath.Join(dir, dirName, nodeFile), disk.ReadOnly)
+	f, err := disk.OS().Open(File(dir), disk.ReadOnly)
 	if err != nil {
 		return err
 	}

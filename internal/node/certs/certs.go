@@ -41,6 +41,8 @@ type Reloader struct {
 
 	mu    sync.Mutex
 	stamp string // of the files as they were last tried
+	// failed says that they could not be used. A chown repairs that without changing the stamp.
+	failed bool
 }
 
 // New loads the files.
@@ -73,6 +75,7 @@ func (r *Reloader) Reload() error {
 }
 
 func (r *Reloader) load() error {
+	r.failed = true
 	pair, err := userfile.KeyPair(r.files.Cert, r.files.Key)
 	if err != nil {
 		return fmt.Errorf("certificate %s, key %s: %w", r.files.Cert, r.files.Key, err)
@@ -92,6 +95,7 @@ func (r *Reloader) load() error {
 		}
 	}
 	r.current.Store(c)
+	r.failed = false
 	return nil
 }
 
@@ -121,13 +125,16 @@ func (r *Reloader) check() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	stamp := r.stamps()
-	if stamp == r.stamp {
+	changed := stamp != r.stamp
+	if !changed && !r.failed {
 		return
 	}
-	// Files are replaced one after the other; a pair that does not fit yet is tried again when the next one changes.
+	// Files are replaced one after the other; a pair that does not fit yet is tried again.
 	r.stamp = stamp
 	if err := r.load(); err != nil {
-		r.log.Warn("the changed certificate files cannot be used; the certificates in use stay", "error", err)
+		if changed {
+			r.log.Warn("the changed certificate files cannot be used; the certificates in use stay", "error", err)
+		}
 		return
 	}
 	r.log.Info("certificates loaded again", "expires", r.NotAfter().UTC().Format(time.RFC3339))

@@ -20,7 +20,7 @@ func (a *app) userCommand() *cobra.Command {
 		Short:   "Manage ACL users of the Valkey port",
 		GroupID: cli.GroupCluster,
 		Example: cli.Examples(`
-			tercet user set alice on '~orders:*' +@stream --password-file ./alice.password
+			tercet user set --password-file ./alice.password -- alice on '~orders:*' +@stream +@connection -@dangerous +info +role
 			tercet user list
 			tercet user show alice`),
 	}
@@ -40,8 +40,8 @@ keeps the password out of the process list and sends only its hash.
 
 Adding users does not turn off access without a password; "tercet user set default off" does.`,
 		Example: cli.Examples(`
-			tercet user set alice on '~orders:*' +@stream --password-file ./alice.password
-			tercet user set reader on nopass '%R~*' +@read --server http://127.0.0.1:7301
+			tercet user set --password-file ./alice.password -- alice on '~orders:*' +@stream +@connection -@dangerous +info +role
+			tercet user set reader on nopass '%R~*' +@read +ping +select +info --server http://127.0.0.1:7301
 			tercet user set default off`),
 		Args: cobra.MinimumNArgs(2),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
