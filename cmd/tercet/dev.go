@@ -200,6 +200,9 @@ func (a *app) dev(ctx context.Context, o devOptions) error {
 	}
 	defer clusters.each((*local.Cluster).Stop)
 	cluster := clusters[0]
+	if a.needsServerFlag(o) {
+		a.SetTarget(strings.Split(clusters[:1].urls(), ","))
+	}
 
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
@@ -288,6 +291,13 @@ func (o *devOptions) describeCluster(i int, cluster *local.Cluster, s launch.Sta
 	return doc
 }
 
+// needsServerFlag reports whether commands go to another cluster by default, as they do with a context selected.
+func (a *app) needsServerFlag(o devOptions) bool {
+	contexts, err := a.LoadContexts()
+	_, named := a.Getenv("TERCET_SERVER")
+	return err != nil || named || a.DefaultContext(contexts) != "" || o.httpPort != devHTTPPort
+}
+
 func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Status, cells []int) error {
 	doc := o.describeCluster(0, clusters[0], statuses[0])
 	for i := 1; i < len(clusters); i++ {
@@ -312,8 +322,7 @@ func (a *app) printDev(clusters devClusters, o devOptions, statuses []launch.Sta
 		if filepath.Base(os.Args[0]) == os.Args[0] {
 			self = "tercet"
 		}
-		// With a context selected, the commands below would go to that cluster.
-		if contexts, err := a.LoadContexts(); err != nil || a.DefaultContext(contexts) != "" || o.httpPort != devHTTPPort {
+		if a.needsServerFlag(o) {
 			servers = "  export TERCET_SERVER=" + clusters[:1].urls() + "\n"
 			if len(doc.Neighbours) > 0 {
 				servers += "  export TERCET_REGION=" + doc.Region + " TERCET_FAILOVER=" + clusters[1:].urls() + "\n"

@@ -93,7 +93,7 @@ func (a *app) printRecovery(r raft.RecoverReport, done bool) error {
 	a.Note("the node is now the only member of cluster %s; start it as before, then add nodes with 'tercet cluster add'", doc.ClusterID)
 	if len(doc.Lost) > 0 {
 		a.Note("keep %s down until their data directories are emptied, or the old cluster may accept publishes too", strings.Join(doc.Lost, ", "))
-		a.Note("durability all is refused until the lost zones are replaced; to stay with one zone, run: tercet cluster zones 1")
+		a.Note("durability all is refused until the lost zones are replaced; to stay with one zone, run: tercet cluster zones 1 --server URL")
 	}
 	return nil
 }

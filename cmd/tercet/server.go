@@ -26,6 +26,8 @@ type serverOptions struct {
 	ready func(hclog.Logger)
 
 	memoryLimit int64
+	// ignored are the settings that confineRehearsal has dropped.
+	ignored []string
 }
 
 func (o *serverOptions) register(f *pflag.FlagSet) {
@@ -117,6 +119,7 @@ the tokens of the --config file, and logs the changed settings that need a resta
 		Args:        cobra.NoArgs,
 		Annotations: map[string]string{cli.AnnotationNode: "all"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			o.confineRehearsal(cmd.Flags())
 			o.Flags, o.FullGrace = withoutSecrets(cmd.Flags()), cmd.Flags().Changed("drain-grace")
 			return a.server(cmd.Context(), o)
 		},
@@ -159,6 +162,9 @@ func (a *app) server(ctx context.Context, o *serverOptions) error {
 	log, err := a.openLog(o.log, o.NodeID)
 	if err := errors.Join(problem, o.checkUpstream(), o.checkMemoryLimit(), err); err != nil {
 		return cli.Usage(err)
+	}
+	if o.ignored != nil {
+		log.Warn("a rehearsal ignores the settings that could lead to production", "settings", strings.Join(o.ignored, ","))
 	}
 	if o.upstream != "" {
 		o.Valkey.UpstreamCA = o.login.ca

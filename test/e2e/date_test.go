@@ -51,7 +51,7 @@ func TestDoctorFindsADateThatIsAheadAndItsRemedyWorks(t *testing.T) {
 	expect(24 * time.Hour)
 	restart(0)
 	expect(24 * time.Hour)
-	if out := run("doctor"); !strings.Contains(out, "`tercet cluster reset-date`") {
+	if out := run("doctor"); !strings.Contains(out, "`tercet cluster reset-date --server ") {
 		t.Fatal(out)
 	}
 	t.Log(run("cluster reset-date"))

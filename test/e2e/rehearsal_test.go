@@ -105,7 +105,7 @@ func rehearse(t *testing.T, deployment string) {
 	app := &rehearsalApp{queue: copyURL, token: token}
 	_, section, _ := strings.Cut(string(page), "### Rehearse a restore")
 	recipe := strings.SplitAfterN(strings.NewReplacer("http://127.0.0.1:3000", app.serve(t), "7390", fmt.Sprint(port), "7490", fmt.Sprint(port+1),
-		"/mnt/backups/tercet", "backups").Replace(codeBlocks(section)["sh"]), "\n", 3)
+		"s3://acme/tercet --identity prod/backup.key", "backups").Replace(codeBlocks(section)["sh"]), "\n", 3)
 	p.run(recipe[1])
 
 	// Without a URL, and with production's neighbour, the copy reaches nobody and lets nobody join.

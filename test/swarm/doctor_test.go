@@ -45,7 +45,7 @@ func (w *world) followDoctor() error {
 		}
 		w.Logf("  doctor: %+v", f)
 		err = errors.Join(err, fmt.Errorf("doctor: %s: %s", f.Message, f.Fix))
-		if strings.Contains(f.Fix, "`tercet cluster scrub`") {
+		if strings.Contains(f.Fix, "`tercet cluster scrub`") || strings.Contains(f.Fix, "`tercet cluster scrub --server ") {
 			w.cli(w.cells[f.Cell], "cluster scrub")
 		}
 	}

@@ -42,7 +42,8 @@ func restore(ctx context.Context, s Store, m *Manifest, dir, node string, progre
 		Copy: func(create func(string) (io.WriteCloser, error)) error { return copyFiles(ctx, s, m, create, progress) },
 		Prepare: func(e *engine.Engine) error {
 			if mark {
-				if err := rehearsal.Mark(dir); err != nil {
+				_, err := rehearsal.Token(dir)
+				if err := errors.Join(err, rehearsal.Mark(dir)); err != nil {
 					return err
 				}
 			}

@@ -64,6 +64,10 @@ func (o *SecurityConfig) withLocalToken(tokens []auth.Token) []auth.Token {
 	if o.LocalToken == "" {
 		return tokens
 	}
-	local := auth.Token{Name: "docker-exec", SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(o.LocalToken))), Scopes: []string{"admin,publish,receive"}}
-	return append(slices.Clip(tokens), local)
+	return append(slices.Clip(tokens), localToken("docker-exec", o.LocalToken))
+}
+
+// localToken gives full access to whoever can read its secret in the data directory.
+func localToken(name, secret string) auth.Token {
+	return auth.Token{Name: name, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(secret))), Scopes: []string{"admin,publish,receive"}}
 }

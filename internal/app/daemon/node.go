@@ -90,6 +90,9 @@ func Start(ctx context.Context, c Config) (*Node, error) {
 
 func (n *Node) start(ctx context.Context) error {
 	c := &n.cfg
+	if err := n.openRehearsal(); err != nil {
+		return err
+	}
 	n.confirmEntry(ctx)
 	cfg, err := c.Raft()
 	if err != nil {
@@ -99,9 +102,6 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(n.security.Close)
-	if err := n.openRehearsal(&cfg); err != nil {
-		return err
-	}
 	regions, err := c.regionOptions()
 	if err != nil {
 		return err
@@ -153,6 +153,9 @@ func (n *Node) start(ctx context.Context) error {
 		n.background(func(ctx context.Context) { keeper.Follow(ctx, n.Raft) })
 	}
 
+	if err := n.adaptRehearsal(ctx); err != nil {
+		return err
+	}
 	if err := n.openCells(); err != nil {
 		return err
 	}

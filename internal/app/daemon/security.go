@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"fmt"
 	"os"
+	"slices"
+	"sync"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
@@ -87,6 +89,23 @@ type Security struct {
 	Tokens *auth.Authenticator
 	TLS    *tls.Config // nil without TLS
 	stop   func()
+
+	mu sync.Mutex
+	// added are the tokens that outlast a reload.
+	added []auth.Token
+}
+
+func (s *Security) addToken(t auth.Token) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.added = append(s.added, t)
+	return s.Tokens.SetConfigured(append(s.Tokens.Configured(), t))
+}
+
+func (s *Security) setConfigured(tokens []auth.Token) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.Tokens.SetConfigured(slices.Concat(tokens, s.added))
 }
 
 // Open loads certificates and tokens, and loads them again whenever hangups delivers a signal.
@@ -117,7 +136,7 @@ func (o *SecurityConfig) Open(log hclog.Logger, registry prometheus.Registerer, 
 		for {
 			select {
 			case <-hangups:
-				o.reload(log, reloader, tokens)
+				o.reload(log, reloader, s)
 				reportChanges()
 			case <-done:
 				return
@@ -129,7 +148,7 @@ func (o *SecurityConfig) Open(log hclog.Logger, registry prometheus.Registerer, 
 }
 
 // reload reads certificates and tokens again. What cannot be used changes nothing.
-func (o *SecurityConfig) reload(log hclog.Logger, reloader *certs.Reloader, tokens *auth.Authenticator) {
+func (o *SecurityConfig) reload(log hclog.Logger, reloader *certs.Reloader, s *Security) {
 	if reloader != nil {
 		if err := reloader.Reload(); err != nil {
 			log.Warn("SIGHUP: the certificates in use stay", "error", err)
@@ -139,7 +158,7 @@ func (o *SecurityConfig) reload(log hclog.Logger, reloader *certs.Reloader, toke
 	}
 	from, err := readAuth(o.File)
 	if err == nil {
-		err = tokens.SetConfigured(o.withLocalToken(from.Tokens))
+		err = s.setConfigured(o.withLocalToken(from.Tokens))
 	}
 	if err != nil {
 		log.Warn("SIGHUP: the tokens of the configuration stay as they are", "error", err)

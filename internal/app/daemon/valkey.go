@@ -113,11 +113,18 @@ func valkeyMemory(budget int64) int64 { return min(max(budget/4, 64<<20), 256<<2
 
 // storeSettings waits for a leader, and stores Password and KeyEvents.
 func (o *ValkeyConfig) storeSettings(ctx context.Context, node valkeyBackend) error {
-	for {
-		err := o.storePassword(ctx, node)
-		if err == nil {
-			err = o.storeKeyEvents(ctx, node)
+	return untilLeader(ctx, func() error {
+		if err := o.storePassword(ctx, node); err != nil {
+			return err
 		}
+		return o.storeKeyEvents(ctx, node)
+	})
+}
+
+// untilLeader repeats an idempotent step while it fails for lack of a leader.
+func untilLeader(ctx context.Context, step func() error) error {
+	for {
+		err := step()
 		transient := slices.Contains([]errs.Code{errs.NoLeader, errs.NotLeader, errs.OutcomeUnknown}, errs.CodeOf(err))
 		if !transient || !syncutil.Sleep(ctx, 100*time.Millisecond) {
 			return err

@@ -197,9 +197,12 @@ func runWithCells(f *Facts, checks []check) (findings []Finding) {
 			id := f.Installation.Cells.Cells[i].ID
 			for _, finding := range run(cell.Facts, c) {
 				finding.Cell, finding.Message = &id, fmt.Sprintf("cell %d: %s", id, finding.Message)
-				if strings.Contains(finding.Fix, "`tercet cluster ") {
-					finding.Fix += " (with --server " + shell.Word(cell.URL) + ")"
-				}
+				finding.Fix = shell.Rewrite(finding.Fix, func(m shell.Mention) []string {
+					if m.Words[0] != "cluster" || slices.Contains(m.Words, "recover") || slices.Contains(m.Words, "renew") {
+						return m.Words
+					}
+					return m.WithFlags("--server", shell.Word(cell.URL))
+				})
 				findings = append(findings, finding)
 			}
 		}
@@ -220,7 +223,7 @@ func checkCells(f *Facts, report report) string {
 		switch {
 		case own.Detached:
 			report(Failure, fmt.Sprintf("cell %d was restored or recovered, and serves no messages", c.ID),
-				"run "+shell.Code("tercet cell add %s", own.URL)+", with a node of the first cell as --server; add the first cell before the others")
+				"run "+shell.Code("tercet cell add %s --server FIRST-CELL", own.URL)+"; add the first cell before the others")
 		case c.State == wire.CellJoining:
 			report(Warning, fmt.Sprintf("cell %d is still being added", c.ID), "if this lasts, start all its nodes and repeat `tercet cell add`; a restored first cell also waits until it reaches every other cell")
 		case broken[id] != nil:

@@ -1,5 +1,7 @@
 package doctor
 
+import "tercet.dev/tercet/internal/input/shell"
+
 const divergedFix = "keep the data directories, which may have the only copy of acknowledged messages, " +
 	"and follow docs/operating.md#diverged-replicas"
 
@@ -14,7 +16,7 @@ func checkReplicas(f *Facts, report report) string {
 	}
 	for n, members := range f.gauges("tercet_diverged_members") {
 		if members > 0 && !reported {
-			report(Failure, n.ID+" knows of a diverged replica; its `tercet cluster status` names it", divergedFix)
+			report(Failure, n.ID+" knows of a diverged replica; "+shell.Code("tercet cluster status --server %s", n.URL)+" names it", divergedFix)
 		}
 	}
 	return "no divergence found"

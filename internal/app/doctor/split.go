@@ -82,7 +82,7 @@ func checkCluster(f *Facts, report report) string {
 		}
 		names := strings.Join(running, ", ")
 		report(Failure, fmt.Sprintf("split brain: %s was recovered as cluster %s, and the old cluster %s still runs on %s", moved, recovered.ClusterID, old.ClusterID, names),
-			fmt.Sprintf("take %s away from clients, consume what was published there, and stop them; then move their data directories aside and add them to %s's cluster with `tercet cluster add`", names, moved))
+			fmt.Sprintf("take %s away from clients, consume what was published there, and stop them; then move their data directories aside and add them to %s's cluster with `tercet cluster add NODE --server URL`", names, moved))
 	}
 	return "only " + f.Cluster.ClusterID + " responds"
 }

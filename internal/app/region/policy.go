@@ -263,7 +263,7 @@ func (n *Neighbour) CheckDeferral(ctx context.Context, caller, topic string) *er
 		return forward.StrictError(n.Region, "the topic")
 	case n.router.node.FeatureLevel() < deferralLevel:
 		return errs.New(errs.RegionUnavailable, "region %s is unavailable, and deferring its messages needs feature level %d in region %s", n.Region, deferralLevel, n.router.o.Region).
-			WithHint("upgrade every node of the neighbouring region, then run tercet cluster finalize there")
+			WithHint("upgrade every node of the neighbouring region, then run tercet cluster finalize --server NEIGHBOUR")
 	case state == wire.NeighbourRejecting: // it is running, and its policy may have changed
 		return errs.New(errs.RegionUnavailable, "region %s rejects the requests of region %s", n.Region, n.router.o.Region).With(cause).
 			WithHint("correct --neighbour or --neighbour-token-file; tercet region status shows the error")

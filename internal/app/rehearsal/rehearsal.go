@@ -1,5 +1,5 @@
 // Package rehearsal marks a restored data directory as a copy that must not act on production, and says which endpoints its node
-// may push to. The mark is a local file, so the replicated state is exactly the backup's.
+// may push to. The mark is a local file, and no part of the replicated state.
 package rehearsal
 
 import (
@@ -13,7 +13,9 @@ import (
 	"strings"
 	"syscall"
 
+	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/node/smallfile"
+	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -23,6 +25,19 @@ const markerName = "REHEARSAL"
 func Mark(dir string) error {
 	const text = "This directory was restored with --rehearsal. Without this file, its node pushes to production.\n"
 	return smallfile.Write(disk.OS(), filepath.Join(dir, markerName), []byte(text))
+}
+
+// TokenFile returns the path of a rehearsal's own admin token, which no other cluster accepts.
+func TokenFile(dir string) string { return filepath.Join(dir, "rehearsal.token") }
+
+// Token reads that token, and creates it if it is missing.
+func Token(dir string) (string, error) {
+	secret, err := userfile.Secret(TokenFile(dir))
+	if errors.Is(err, fs.ErrNotExist) {
+		secret = auth.NewSecret()
+		err = smallfile.Write(disk.OS(), TokenFile(dir), []byte(secret+"\n"))
+	}
+	return secret, err
 }
 
 // IsMarked reports whether a data directory is a rehearsal's.

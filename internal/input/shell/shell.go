@@ -17,7 +17,7 @@ var plain = regexp.MustCompile(`^(?:[\w./:,@+-]+|-[\w./:,@+=-]+)$`)
 // Word returns s as one word, quoted if necessary. Characters that a terminal would interpret or hide are escaped
 // in $'…'. A shell that predates that form reads a wrong word, but still only one.
 func Word(s string) string {
-	if plain.MatchString(s) {
+	if plain.MatchString(s) && !strings.HasSuffix(s, ",") { // in a sentence, that comma would end the command
 		return s
 	}
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {

@@ -383,7 +383,7 @@ test("hand a pruned deployment's dead letter to the current one", async (t) => {
   assert.deepEqual(paths, ["/old", "/new"]);
 });
 
-/** Returns the arguments, percent-encoded, that tercet gets when an element's text is selected and pasted into a shell. */
+/** Returns the arguments besides --server, percent-encoded, that tercet gets when an element's text is selected and pasted into a shell. */
 async function pasted(element) {
   const text = await element.evaluate((e) => {
     getSelection().selectAllChildren(e);
@@ -391,7 +391,9 @@ async function pasted(element) {
   });
   const out = execFileSync("bash", ["--norc", "-O", "failglob", "-c", `tercet() { printf '%s\\0' "$@"; }; ${text}`], { encoding: "latin1" });
   const escape = (c) => `%${c.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
-  return out.split("\0").slice(0, -1).map((arg) => arg.replace(/[^\w.-]/g, escape));
+  const args = out.split("\0").slice(0, -1);
+  assert.deepEqual(args.splice(args.indexOf("--server"), 2), ["--server", new URL(element.page().url()).origin]);
+  return args.map((arg) => arg.replace(/[^\w.-]/g, escape));
 }
 
 test("a route's dead letter, from the send to the overview", async () => {

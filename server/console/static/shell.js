@@ -32,3 +32,26 @@ export function commandLine(name, operands, flags = []) {
  * @returns {string[]}
  */
 export const splitCommands = (text) => text.split(/`((?:tercet|valkey-cli|systemctl) (?:'[^']*'|\\.|[^`'\\])+)`/);
+
+/** The commands that connect to no cluster. */
+const offline = /^tercet (?:server|dev|init|setup|context|wal|valkey|cluster (?:recover|renew)|backup (?!create))/;
+
+/**
+ * Makes a command act on the cluster that serves this page. The reader's current context may be another.
+ * @param {string} line
+ * @returns {string}
+ */
+export function forThisCluster(line) {
+  const words = Array.from(line.match(/(?:'[^']*'|\\.|[^ '\\])+/g) ?? []);
+  const end = words.includes("--") ? words.indexOf("--") : words.length;
+  if (words[0] !== "tercet" || offline.test(line) || words.slice(0, end).includes("--server")) return line;
+  words.splice(end, 0, "--server", word(encodeURIComponent(location.origin)));
+  return words.join(" ");
+}
+
+/**
+ * Puts backticks around a command that ends a hint, as in "then run tercet cluster finalize".
+ * @param {string} text
+ * @returns {string}
+ */
+export const markLastCommand = (text) => text.replace(/(: |run )(tercet(?: [\w-]+){1,4})$/, "$1`$2`");

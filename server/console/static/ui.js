@@ -4,7 +4,7 @@ import { ApiError } from "./api.js";
 import { h } from "./dom.js";
 import { count, relative, sentence, time } from "./format.js";
 import { current, withQuery } from "./location.js";
-import { splitCommands } from "./shell.js";
+import { forThisCluster, markLastCommand, splitCommands } from "./shell.js";
 
 export const pageSize = 50;
 
@@ -58,20 +58,22 @@ export const moment = (at) => h("time", { datetime: new Date(at).toISOString(), 
 
 /** @param {string} text */
 export function command(text) {
+  const line = forThisCluster(text);
   /** @param {Event} event */
   const copy = async ({ currentTarget }) => {
     if (!(currentTarget instanceof HTMLElement) || !currentTarget.previousSibling) return;
     getSelection()?.selectAllChildren(currentTarget.previousSibling);
-    await navigator.clipboard?.writeText(text); // absent without HTTPS; the selection remains
+    await navigator.clipboard?.writeText(line); // absent without HTTPS; the selection remains
   };
-  return h("div", { class: "command" }, h("code", { class: "shell" }, text), button("Copy", copy, "small"));
+  return h("div", { class: "command" }, h("code", { class: "shell" }, line), button("Copy", copy, "small"));
 }
 
 /**
  * Text from the API. Its commands lose their backticks, and one click selects each.
  * @param {string} text
  */
-export const prose = (text) => splitCommands(text).map((part, i) => (i % 2 ? h("code", { class: "shell" }, part) : part));
+export const prose = (text) =>
+  splitCommands(markLastCommand(text)).map((part, i) => (i % 2 ? h("code", { class: "shell" }, forThisCluster(part)) : part));
 
 /**
  * An empty state.

@@ -297,7 +297,7 @@ const (
 	resumesNote = "WARNING: once started, the node resumes the backup's schedules and pushes to its real endpoints, " +
 		"which get again what they have handled since. For a test, restore with --rehearsal instead"
 	rehearsalNote = "this is a rehearsal: the node pushes nothing until you start it with --rehearsal-url URL, " +
-		"and apply your manifest with that URL; see docs/backup.md"
+		"and apply your manifest with that URL. Its admin token is rehearsal.token in the data directory; see docs/backup.md"
 )
 
 func (a *app) restore() *cobra.Command {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -28,6 +29,9 @@ type App struct {
 	Output OutputFormat
 	// notes keeps lines on err whole.
 	notes sync.Mutex
+	// root and target serve Targeted.
+	root   *cobra.Command
+	target atomic.Pointer[target]
 }
 
 // New returns an App that reads the process's environment and prints text.
@@ -50,7 +54,7 @@ func (a *App) Run(root *cobra.Command, args []string) int {
 	if err == nil {
 		return ExitOK
 	}
-	text := Describe(err)
+	text := a.Targeted(Describe(err))
 	if cmd != nil {
 		text = locateSettings(cmd.Flags(), text)
 	}
@@ -127,6 +131,7 @@ unknown (the request may have been carried out).`,
 	root.AddCommand(commands...)
 	helpByDefault(root)
 	asUsage(root)
+	a.root = root
 	return root
 }
 

@@ -37,6 +37,8 @@ type Connection struct {
 	context       string
 	region        string
 	failover      []string
+	// applied is the name of the context in use, if any.
+	applied string
 	// contextToken says that the context has a token file, which takes precedence over TERCET_TOKEN.
 	contextToken bool
 	// serversVariable is the environment variable that replaced --server, if one did.
@@ -105,6 +107,7 @@ func (c *Connection) open(a *App) (*client.Client, error) {
 	if err := c.applyContext(a); err != nil {
 		return nil, err
 	}
+	c.setTarget(a)
 	return c.newClient(a, cmp.Or(c.serversVariable, "--server"))
 }
 

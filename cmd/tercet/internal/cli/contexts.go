@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/internal/input/userfile"
@@ -150,13 +151,16 @@ func (c *Connection) applyContext(a *App) error {
 			*f.to = userfile.ExpandHome(f.value, a.Getenv)
 		}
 	}
-	c.contextToken = selected.TokenFile != ""
+	c.applied, c.contextToken = name, selected.TokenFile != ""
 	return nil
 }
 
 func (c *Connection) deselectsContext() bool { return c.context == "" && c.flags.Changed("server") }
 
-func (c *Connection) onCommandLine(flag string) bool {
-	f := c.flags.Lookup(flag)
+func (c *Connection) onCommandLine(flag string) bool { return OnCommandLine(c.flags, flag) }
+
+// OnCommandLine reports whether a flag was given, and did not come from the environment.
+func OnCommandLine(flags *pflag.FlagSet, flag string) bool {
+	f := flags.Lookup(flag)
 	return f != nil && f.Changed && f.Annotations[annotationFromEnvironment] == nil
 }

@@ -65,7 +65,7 @@ func IsTerminal(stream any) bool {
 func (a *App) Note(format string, args ...any) {
 	a.notes.Lock()
 	defer a.notes.Unlock()
-	fmt.Fprintf(a.Err, format+"\n", args...)
+	fmt.Fprintln(a.Err, a.Targeted(fmt.Sprintf(format, args...)))
 }
 
 // Table writes rows in aligned columns, the first row being the headings.

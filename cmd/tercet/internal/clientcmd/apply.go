@@ -418,6 +418,7 @@ docs/manifests.md describes the format.`,
 			if err != nil {
 				return cli.Usage(err)
 			}
+			c.NoteCluster(a.App)
 			if err := checkPreview(ctx, cl, want.source); err != nil {
 				return err
 			}

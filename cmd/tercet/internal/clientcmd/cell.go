@@ -231,7 +231,8 @@ Interrupting --wait does not end the drain; 'tercet cell resume' does.`, `
 			cell, err := cl.DrainCell(ctx, id)
 			if err == nil && wait {
 				if cell, err = a.awaitDrained(ctx, cl, id); err == nil {
-					return a.Printf(cell, "cell %d is empty; remove it with: tercet cell remove %[1]d\n", id)
+					return a.Printf(cell, "cell %d is empty; remove it with: %s\n", id,
+						a.Targeted(shell.Code("tercet cell remove %s", strconv.Itoa(id))))
 				}
 			}
 			return a.printCell(cell, err)

@@ -101,6 +101,7 @@ missing and while a disk is full; scripts read "health" in the JSON output: ok, 
 const healthNoQuorum = "no_quorum"
 
 func (a *app) printCluster(s wire.Cluster) error {
+	s.Hint = a.Targeted(s.Hint)
 	return a.Print(s, func(w io.Writer) error {
 		if _, err := fmt.Fprintf(w, "cluster %s, term %d, leader %s, durability %s, feature level %d, in sync: %s\n\n",
 			s.ClusterID, s.Term, cmp.Or(s.Leader, "none"), s.Durability, s.Level, strings.Join(s.InSync, ", ")); err != nil {

@@ -54,6 +54,7 @@ Exits with 0 if there are only warnings, 1 if a check fails, and 5 if no node re
 			}
 			failures := 0
 			for _, f := range findings {
+				f.Message, f.Fix = a.Targeted(f.Message), a.Targeted(f.Fix)
 				if f.Status == doctor.Failure {
 					failures++
 				}

@@ -61,7 +61,7 @@ func parseToken(text string) (t token, err error) {
 	text, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	raw, err := base64.RawURLEncoding.DecodeString(text)
 	if !ok || err != nil || json.Unmarshal(raw, &t) != nil || len(t.Key) != len(link.Key{}) || len(t.Peers) == 0 {
-		return t, errs.New(errs.InvalidBody, "token is not a whole token from tercet cell token")
+		return t, errs.New(errs.InvalidBody, "token is not a whole token from tercet cell token --server FIRST-CELL")
 	}
 	return t, nil
 }
@@ -319,16 +319,16 @@ func (c *Control) useToken(ctx context.Context, secret []byte, by link.Key, fres
 	case err != nil:
 		return err
 	case revision == 0 || time.Now().After(stored.Expires):
-		return refuse("create another: tercet cell token", "the token is unknown or has expired")
+		return refuse("create another: tercet cell token --server FIRST-CELL", "the token is unknown or has expired")
 	case fresh && (stored.Restored || c.net.Allows(ctx, network.ChangeShared) != nil):
-		return refuse("create another once the first cell is active: tercet cell token",
+		return refuse("create another once the first cell is active: tercet cell token --server FIRST-CELL",
 			"the token admits only restored cells, because the first cell was being restored")
 	case stored.UsedBy == nil:
 		stored.UsedBy = by[:]
 		_, err = c.net.Put(ctx, tokenTable, tokenKey(secret), stored, revision)
 		return err
 	case !bytes.Equal(stored.UsedBy, by[:]):
-		return refuse("create another: tercet cell token", "another cluster has used the token")
+		return refuse("create another: tercet cell token --server FIRST-CELL", "another cluster has used the token")
 	}
 	return nil
 }

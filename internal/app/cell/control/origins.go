@@ -48,7 +48,7 @@ func (c *Control) serveRegional(ctx context.Context, _ struct{}) (bool, error) {
 // checkOrigins returns an error unless a cell is known to be of no use in recognising another
 // region's retries.
 func (c versioned) checkOrigins(ctx context.Context, cell route.Cell) error {
-	const force = "once tercet region status shows no backlog in any neighbouring region, stop the cell and remove it with --force"
+	const force = "once tercet region status --server NEIGHBOUR shows no backlog in any neighbouring region, stop the cell and remove it with --force"
 	v := c.net.View()
 	m := v.Member(cell)
 	if m == nil || m.Fresh {

@@ -120,16 +120,16 @@ func (v *View) refusal(need Need) error {
 		return errs.New(errs.NoLeader, "this node does not know its cluster's ID yet")
 	case Awaiting:
 		e = errs.New(errs.CellUnavailable, "this cluster was started with --await-cell, and has not been added as a cell yet")
-		e.Hint = "run tercet cell add with the URL of one of its nodes"
+		e.Hint = "run tercet cell add URL --server FIRST-CELL, with the URL of one of its nodes"
 	case DetachedCell, DetachedRoot:
 		e = errs.New(errs.CellUnavailable, "cell %d has been restored or recovered, and serves no messages until it is added again", v.Self)
-		e.Hint = "run tercet cell add with the URL of one of its nodes"
+		e.Hint = "run tercet cell add URL --server FIRST-CELL, with the URL of one of its nodes"
 	case JoiningRoot:
 		e = errs.New(errs.CellUnavailable, "the first cell has been restored, and serves no messages until it has read the configuration of all other cells")
 		e.Hint = "start or add the other cells, or remove those that are lost"
 	case JoiningCell:
 		e = errs.New(errs.CellUnavailable, "cell %d is still being added", v.Self)
-		e.Hint = "if tercet cell add has failed, run it again"
+		e.Hint = "if adding it has failed, repeat: tercet cell add URL --server FIRST-CELL"
 	default:
 		e = errs.New(errs.CellUnavailable, "this cluster was cell %d, and has been removed or replaced", v.Self)
 		e.Hint = "use a node of another cell; tercet cluster recover --standalone gives access to what this one stores"
