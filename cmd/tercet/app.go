@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/initcmd"
+	"tercet.dev/tercet/cmd/tercet/internal/setupcmd"
 	"tercet.dev/tercet/internal/node/logging"
 )
 
@@ -34,7 +35,7 @@ func (a *app) run(args []string) int {
 func (a *app) root() *cobra.Command { return a.Root(a.commands()...) }
 
 func (a *app) commands() []*cobra.Command {
-	commands := clientcmd.Commands(a.App, a.clusterRecoverCommand())
+	commands := setupcmd.Extend(a.App, clientcmd.Commands(a.App, a.clusterRecoverCommand()))
 	if a.InImage() {
 		commands = append(commands, a.standaloneCommand(), a.dropInCommand())
 	}

@@ -48,7 +48,7 @@ A backup contains every message and the cluster's secrets. Encrypt it with --enc
 	}
 	cmd.PersistentFlags().StringVar(&a.s3Endpoint, "s3-endpoint", "", "`URL` of an S3-compatible server (default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or AWS)")
 	cmd.PersistentFlags().BoolVar(&a.s3VirtualHosted, "s3-virtual-hosted", false, "address the bucket as BUCKET.ENDPOINT instead of ENDPOINT/BUCKET")
-	cmd.AddCommand(a.create(), a.list(), a.verify(), a.prune(), a.restore())
+	cmd.AddCommand(a.create(), a.list(), a.verify(), a.prune(), a.restore(), a.check())
 	return cmd
 }
 
@@ -243,6 +243,7 @@ func toVerify(ctx context.Context, s backup.Store, id string, identities []age.I
 
 func (a *app) prune() *cobra.Command {
 	var o backup.PruneOptions
+	var skipIfLocked bool
 	cmd := &cobra.Command{
 		Use:   "prune DEST",
 		Short: "Delete old backups and the data that only they use",
@@ -266,6 +267,9 @@ else all of them, and exits with 4.`,
 			o.Progress = bar.update
 			p, err := backup.Prune(ctx, s, o)
 			bar.end()
+			if skipIfLocked && errors.Is(err, backup.ErrLocked) {
+				return a.skip(err.Error())
+			}
 			if err != nil {
 				return err
 			}
@@ -289,6 +293,7 @@ else all of them, and exits with 4.`,
 	cmd.Flags().IntVar(&o.Keep, "keep", 0, "keep the newest `N` backups of each cluster and delete the others")
 	cmd.Flags().StringSliceVar(&o.Delete, "id", nil, "`IDs` of backups or backup sets to delete")
 	cmd.Flags().BoolVar(&o.Force, "force", false, "verify nothing, and delete even the last intact backup of a cluster")
+	cmd.Flags().BoolVar(&skipIfLocked, "skip-if-locked", false, "do nothing, instead of failing, while another backup or prune uses DEST")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted")
 	return cmd
 }

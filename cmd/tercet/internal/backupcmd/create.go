@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -19,6 +20,7 @@ func (a *app) create() *cobra.Command {
 	var conn cli.Connection
 	var o backup.CreateOptions
 	var recipients []string
+	var recent cli.LongDuration
 	rate := cli.ByteSize(defaultRate)
 	cmd := &cobra.Command{
 		Use:   "create DEST",
@@ -38,6 +40,9 @@ With cells, it backs up each cell from that cell's own nodes, and then writes a 
 			tercet backup create s3://backups/tercet --s3-endpoint http://127.0.0.1:8333 --rate 200MiB`),
 		Args: cobra.ExactArgs(1),
 		PreRunE: func(*cobra.Command, []string) (err error) {
+			if recent < 0 {
+				return cli.Usage(fmt.Errorf("--skip-if-recent %s: must not be negative", &recent))
+			}
 			if o.EncryptTo, err = backup.ParseRecipients(recipients); err != nil {
 				return cli.Usage(fmt.Errorf("--encrypt-to: %w", err))
 			}
@@ -48,7 +53,11 @@ With cells, it backs up each cell from that cell's own nodes, and then writes a 
 			if err != nil {
 				return err
 			}
-			return withExitCode((&creator{a, s, o, int64(rate)}).create(ctx, cl))
+			c := &creator{a, s, o, int64(rate)}
+			if recent > 0 {
+				return withExitCode(c.createUnlessRecent(ctx, cl, time.Duration(recent)))
+			}
+			return withExitCode(c.create(ctx, cl))
 		}),
 	}
 	conn.Register(cmd)
@@ -57,6 +66,7 @@ With cells, it backs up each cell from that cell's own nodes, and then writes a 
 	cmd.Flags().StringArrayVar(&recipients, "encrypt-to", nil, "age public `key` to encrypt the backup to; repeat it for several")
 	cmd.Flags().BoolVar(&o.AllowPlaintext, "allow-plaintext", false, "write an unencrypted backup although the previous one is encrypted")
 	cmd.Flags().BoolVar(&o.SkipReadBack, "skip-read-back", false, "check only the size of the data that is reused from DEST")
+	cmd.Flags().Var(&recent, "skip-if-recent", "do nothing if DEST has a backup of this cluster that is younger, or is in use; for timers on several hosts")
 	return cmd
 }
 

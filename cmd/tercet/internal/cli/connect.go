@@ -28,6 +28,8 @@ const imageServer = "http://127.0.0.1:7300"
 // localNeighbours are the nodes of the second region of `tercet dev --regions`.
 var localNeighbours = []string{"http://127.0.0.1:7311", "http://127.0.0.1:7312", "http://127.0.0.1:7313"}
 
+const defaultTimeout = 15 * time.Second
+
 // Connection is the flags of every command that talks to servers.
 type Connection struct {
 	servers       []string
@@ -51,7 +53,7 @@ func (c *Connection) Register(cmd *cobra.Command) {
 	c.flags = cmd.Flags()
 	cmd.Flags().StringVar(&c.context, "context", "", "`name` of the saved connection settings to use (TERCET_CONTEXT; see tercet context)")
 	cmd.Flags().StringSliceVar(&c.servers, "server", localServers, "base `URLs` of nodes of the cluster (TERCET_SERVER)")
-	cmd.Flags().DurationVar(&c.Timeout, "timeout", 15*time.Second, "how long to retry while the cluster is unavailable (TERCET_TIMEOUT)")
+	cmd.Flags().DurationVar(&c.Timeout, "timeout", defaultTimeout, "how long to retry while the cluster is unavailable (TERCET_TIMEOUT)")
 	cmd.Flags().StringVar(&c.tokenFile, "token-file", "", "`file` with the bearer token (TERCET_TOKEN_FILE; or set TERCET_TOKEN to the token)")
 	cmd.Flags().StringVar(&c.ca, "ca", "", "PEM `file` with the CAs of https servers (TERCET_CA; default: the system's)")
 	cmd.Flags().StringVar(&c.cert, "cert", "", "PEM `file` with a client certificate (TERCET_CERT)")
@@ -129,6 +131,18 @@ func (c *Connection) OpenOther(a *App, servers []string, own Credentials) (*clie
 		return nil, fmt.Errorf("the other cluster: %w", err)
 	}
 	return cl, nil
+}
+
+// Connect returns a client that ignores the contexts and the environment, and makes its cluster the target of printed
+// commands. ca may be empty.
+func (a *App) Connect(servers []string, tokenFile, ca string) (*client.Client, error) {
+	flags := []string{"--token-file", tokenFile}
+	if ca != "" {
+		flags = append(flags, "--ca", ca)
+	}
+	a.SetTarget(servers, flags...)
+	c := Connection{servers: servers, Timeout: defaultTimeout, tokenFile: tokenFile, contextToken: true, ca: ca}
+	return c.newClient(a, "URL")
 }
 
 // newClient builds the client. serversName is what the command line calls the servers.

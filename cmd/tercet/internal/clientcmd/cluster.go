@@ -21,7 +21,7 @@ import (
 func (a *app) clusterCommand(offline []*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cluster",
-		Short:   "Show the cluster and change its members",
+		Short:   "Set up a cluster, show it and change its members",
 		GroupID: cli.GroupCluster,
 		Example: cli.Examples(`
 			tercet cluster status
@@ -52,14 +52,19 @@ Durability all still requires as many zones as before. Add another node, or lowe
 			tercet cluster remove n2 -o json`,
 			false, (*client.Client).RemoveMember),
 		a.memberCommand("replace NODE", "Replace a node whose data is lost or damaged",
-			`Removes NODE and lets a new node of the same name join. Then start it with an empty data directory:
+			`Removes NODE and lets a new node of the same name join.
+
+For a cluster from 'tercet cluster init', pass --dir. NODE must then be down. The command revokes its host's
+token, and writes a bundle for 'tercet setup' on the new host.
+
+Otherwise, start the new node with an empty data directory:
 
   tercet cluster token create NODE > NODE.token
   TERCET_PEER_TOKEN_FILE=NODE.token tercet server --node-id NODE … --join H:P[,H:P]
 
 Leave the token out if the cluster does not issue node certificates. The other nodes keep serving and send
 NODE a snapshot. Publishes with durability all are refused until it is in sync.`, `
-			tercet cluster replace n2
+			tercet cluster replace n2 --dir prod --host q4.example.com
 			tercet cluster replace n2 --server http://127.0.0.1:7301
 			tercet cluster replace n2 -o json`,
 			true, (*client.Client).ReplaceMember),
@@ -146,6 +151,7 @@ func (a *app) memberCommand(use, short, long, example string, joins bool, change
 			if member := func(n wire.ClusterNode) bool { return n.ID == args[0] }; joins && !slices.ContainsFunc(s.Nodes, member) {
 				a.Note("%s can join now: start it with an empty data directory and --join, and, if the cluster issues node certificates, "+
 					"a --peer-token from: %s", args[0], shell.Command("tercet cluster token create %s", args[0]))
+				a.Note("if its host was set up from a bundle, get a new one instead: %s", shell.Command("tercet cluster replace %s --dir DIR", args[0]))
 			}
 			return a.printCluster(s)
 		})

@@ -182,7 +182,7 @@ func TestPlanOfARedrive(t *testing.T) {
 	s.order("--deployment d1")
 	s.passes(s.manifest("b", "d2", "orders"), "keep d1 running")
 	s.prints(redrive, "go to the pruned code of d1")
-	s.prints("subscription drain d1", "`tercet parked list orders api/orders.js`")
+	s.prints("subscription drain d1", "`tercet parked list orders api/orders.js --server ")
 	for _, command := range []string{redrive, "doctor", "subscription drain d1"} {
 		s.prints(command, "`tercet subscription hand-over d1`")
 	}
@@ -258,7 +258,7 @@ func TestPlanOfAReusedURL(t *testing.T) {
 	s.refuses(s.manifest("a", "d2"), "lacks the route: 1 delayed")
 	s.passes(s.manifest("a", "d2", "billing") + "  " + keep)
 	s.passes(s.manifest("b", "d3", "orders"), "d2 still gets the messages of d1")
-	s.prints("subscription drain d2", "keep d2 running until its requests have ended and `tercet subscription drain d1` succeeds")
+	s.prints("subscription drain d2", "keep d2 running until its requests have ended and `tercet subscription drain d1 --server ")
 }
 
 func TestPlanOfSeveralServices(t *testing.T) {

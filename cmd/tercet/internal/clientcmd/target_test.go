@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/cmd/tercet/internal/backupcmd"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
 )
@@ -45,12 +46,12 @@ func TestOutputNamesItsCluster(t *testing.T) {
 			"cluster: " + url + " (context copy)\nwarning: this command does not use TERCET_URL (https://q1:7300)"},
 	} {
 		var out clitest.Buffer
-		a := &app{cli.New(nil, &out, &out, nil)}
+		a := cli.New(nil, &out, &out, nil)
 		a.Getenv = func(name string) (string, bool) {
 			value, ok := map[string]string{"HOME": home, "TERCET_TOKEN": "tct_secret", c.variable: c.value}[name]
 			return value, ok
 		}
-		a.run(strings.Fields(c.line))
+		a.Run(a.Root(append(Commands(a), backupcmd.Command(a))...), strings.Fields(c.line))
 		if !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), "tct_secret") {
 			t.Errorf("%s: want %q and no token in:\n%s", c.line, c.want, &out)
 		}

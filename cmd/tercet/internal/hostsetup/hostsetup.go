@@ -1,0 +1,104 @@
+// Package hostsetup installs a bundle on a node's host.
+//
+// Install first makes every check that can refuse the bundle, then writes the files, then runs Prepare in a process of
+// the node's user. That obtains the node's peer certificate, so the founding or join token is never written to the host.
+// Every step is idempotent.
+package hostsetup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"tercet.dev/tercet/cmd/tercet/internal/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+)
+
+// Host says where a node's files are, and who runs it.
+type Host struct {
+	// Config is the node's configuration file.
+	Config string
+	// secrets, data and backups are directories.
+	secrets, data, backups string
+	// service is the user of the systemd units, or nil if the caller starts the node.
+	service *syscall.Credential
+	note    func(format string, args ...any)
+}
+
+// CanUseSystemd reports whether this process can set up the package's services.
+func CanUseSystemd() bool {
+	_, err := os.Stat("/run/systemd/system")
+	return err == nil && os.Geteuid() == 0
+}
+
+// Packaged returns the host with the package's paths and user.
+func Packaged(note func(string, ...any)) (*Host, error) {
+	u, err := user.Lookup("tercet")
+	if err != nil {
+		return nil, refuse("%w: install Tercet's package first, or pass --dir", err)
+	}
+	groups, err := u.GroupIds()
+	if err != nil {
+		return nil, err
+	}
+	var ids []uint32
+	for _, text := range append([]string{u.Uid, u.Gid}, groups...) {
+		id, err := strconv.ParseUint(text, 10, 32)
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, uint32(id))
+	}
+	return &Host{
+		Config: "/etc/tercet.yaml", secrets: "/etc/tercet", data: "/var/lib/tercet", backups: "/var/lib/tercet-backup",
+		service: &syscall.Credential{Uid: ids[0], Gid: ids[1], Groups: ids[2:]}, note: note,
+	}, nil
+}
+
+// InDirectory returns a host that keeps everything in one directory of the calling user.
+func InDirectory(dir string, note func(string, ...any)) (*Host, error) {
+	dir, err := filepath.Abs(dir)
+	h := &Host{secrets: dir, note: note}
+	h.Config, h.data, h.backups = h.path("tercet.yaml"), h.path("data"), h.path("backups")
+	return h, err
+}
+
+func (h *Host) path(name string) string { return filepath.Join(h.secrets, name) }
+
+// Install applies a bundle, and starts the services if the host has them. It does not wait for the other nodes.
+func (h *Host) Install(ctx context.Context, b *bundle.Bundle) error {
+	record, err := h.readRecord()
+	if err != nil {
+		return err
+	}
+	if err := h.checkBundle(b, record); err != nil {
+		return err
+	}
+	files := h.certificateFiles(b)
+	if b.Install == nil {
+		_, err := h.writeFiles(files, record, b)
+		return err
+	}
+	if record.isOf(b) {
+		h.followDataSetting()
+	}
+	if err := h.checkNewNode(ctx, b); err != nil {
+		return err
+	}
+	reconfigured, err := h.writeFiles(append(files, h.nodeFiles(ctx, b)...), record, b)
+	if err != nil {
+		return err
+	}
+	if err := h.prepareAsUser(ctx, b); err != nil || h.service == nil {
+		return err
+	}
+	return h.startServices(ctx, reconfigured)
+}
+
+func refuse(format string, args ...any) error {
+	return cli.WithExit(cli.ExitPrecondition, fmt.Errorf(format, args...))
+}

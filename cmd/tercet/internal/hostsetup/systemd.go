@@ -1,0 +1,71 @@
+package hostsetup
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"os/exec"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft"
+)
+
+// listenTimeout bounds the wait for the service's process to open its ports.
+const listenTimeout = time.Minute
+
+// startServices never restarts a member, because another one may be down.
+func (h *Host) startServices(ctx context.Context, reconfigured bool) error {
+	if !raft.Belongs(h.data) {
+		if err := h.stopService(ctx); err != nil {
+			return err
+		}
+	} else if reconfigured {
+		h.note("%s has changed: run `systemctl restart tercet` while the other nodes are in sync", h.Config)
+	}
+	for _, step := range []string{
+		"daemon-reload", "enable tercet.service", "enable --now tercet-backup.timer",
+		"start --no-block tercet.service", // it becomes active only once the cluster has bootstrapped
+	} {
+		if err := systemctl(ctx, step); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, listenTimeout)
+	defer cancel()
+	for {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", h.setting("http"))
+		if err == nil {
+			return conn.Close()
+		}
+		if !syncutil.Sleep(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("the node has not started: %w; `journalctl -u tercet` says why", err)
+		}
+	}
+}
+
+// stopService stops a node that an earlier run has started, and checks that nothing else has its ports.
+func (h *Host) stopService(ctx context.Context) error {
+	if err := systemctl(ctx, "stop tercet.service"); err != nil {
+		return err
+	}
+	for _, key := range []string{"http", "peer", "valkey"} {
+		if addr := h.setting(key); addr != "" {
+			l, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
+			if err != nil {
+				return refuse("the %s port is not available: %w", key, err)
+			}
+			l.Close()
+		}
+	}
+	return nil
+}
+
+func systemctl(ctx context.Context, args string) error {
+	if out, err := exec.CommandContext(ctx, "systemctl", strings.Fields(args)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl %s: %w: %s", args, err, bytes.TrimSpace(out))
+	}
+	return nil
+}

@@ -1,0 +1,168 @@
+package setupcmd
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	pollInterval = 250 * time.Millisecond
+	noteInterval = 10 * time.Second
+)
+
+func (a *app) finishCommand() *cobra.Command {
+	var wait time.Duration
+	cmd := &cobra.Command{
+		Use:   "finish DIR",
+		Short: "Complete the set-up of a cluster or the replacement of a node",
+		Long: `Waits until the nodes of DIR are in sync. It then stores the tokens and the Valkey password in the cluster, deletes
+the used bundles, saves a context with the name of DIR, and takes the first backup. It prints how applications
+connect, and what to keep safe.
+
+It is safe to repeat, and does not bring back a token that you have revoked or a password that you have changed.`,
+		Example: cli.Examples(`
+			tercet cluster finish prod
+			tercet cluster finish prod --wait 1h
+			tercet cluster finish prod -o json | jq -r .context`),
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			d, err := clusterdir.Open(args[0])
+			if err != nil {
+				return err
+			}
+			return a.withCluster(cmd.Context(), d, func(ctx context.Context, c *cluster) error { return c.finish(ctx, wait) })
+		},
+	}
+	cmd.Flags().DurationVar(&wait, "wait", 5*time.Minute, "how long to wait for the nodes")
+	return cmd
+}
+
+func (c *cluster) finish(ctx context.Context, wait time.Duration) error {
+	name, err := c.saveContext() // first, so that `tercet doctor` can examine a cluster that does not form
+	if err != nil {
+		return err
+	}
+	c.SetTarget(nil, "--context", name)
+	if err := c.awaitNodes(ctx, wait); err != nil {
+		return err
+	}
+	if !c.dir.Finished {
+		if err := c.storeCredentials(ctx); err != nil {
+			return err
+		}
+	}
+	for _, n := range c.dir.Nodes {
+		if err := c.ensureBackupToken(ctx, n); err != nil {
+			return err
+		}
+	}
+	if err := c.dir.DeleteUsed(); err != nil {
+		return err
+	}
+	if err := c.ensureBackup(ctx); err != nil {
+		return err
+	}
+	return c.printSummary(name)
+}
+
+func (c *cluster) awaitNodes(ctx context.Context, wait time.Duration) error {
+	start, noted := time.Now(), time.Now()
+	for {
+		var problems error
+		for _, n := range c.dir.Nodes {
+			err := c.checkNode(ctx, n)
+			if e, ok := errors.AsType[*client.Error](err); ok && e.Status == http.StatusUnauthorized {
+				return fmt.Errorf("%s rejects %s: %w", n.Host, c.dir.Path(clusterdir.AdminToken), err)
+			} else if err != nil {
+				problems = errors.Join(problems, fmt.Errorf("  %s on %s: %s", n.ID, n.Host, err.Error()))
+			}
+		}
+		switch {
+		case problems == nil:
+			return nil
+		case time.Since(start) >= wait:
+			return cli.WithExit(cli.ExitUnavailable, fmt.Errorf("not all nodes are in sync:\n%w\nhint: run `tercet setup` on each "+
+				"host, open the ports %s and %s, or read the node's log; then run this again", problems, bundle.HTTPPort, bundle.PeerPort))
+		case time.Since(noted) >= noteInterval:
+			c.Note("waiting for:\n%v", problems)
+			noted = time.Now()
+			c.inviteAgain(ctx)
+		}
+		if !syncutil.Sleep(ctx, pollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// checkNode asks the node itself, which also proves that clients reach it and accept its certificate.
+func (c *cluster) checkNode(ctx context.Context, n bundle.Node) error {
+	ctx, cancel := context.WithTimeout(ctx, noteInterval)
+	defer cancel()
+	status, err := c.client.ClusterAt(ctx, n.URL())
+	if err != nil {
+		return err
+	}
+	if m, _ := member(status, n.ID); status.Leader == "" || !m.InSync || m.Role == "nonvoter" {
+		return errors.New("it is catching up")
+	}
+	return nil
+}
+
+// inviteAgain renews the invitations of replacements, which the members keep only in memory.
+func (c *cluster) inviteAgain(ctx context.Context) {
+	for _, n := range c.dir.Nodes {
+		if n.Generation > 0 && c.dir.Pending(n) {
+			_, _ = c.client.AddMember(ctx, n.ID) // refused once it is a member
+		}
+	}
+}
+
+func member(status wire.Cluster, id string) (_ wire.ClusterNode, found bool) {
+	if i := slices.IndexFunc(status.Nodes, func(n wire.ClusterNode) bool { return n.ID == id }); i >= 0 {
+		return status.Nodes[i], true
+	}
+	return wire.ClusterNode{}, false
+}
+
+func (c *cluster) storeCredentials(ctx context.Context) error {
+	if c.dir.Valkey {
+		password, err := c.dir.Secret(clusterdir.ValkeyPassword)
+		if err != nil {
+			return err
+		}
+		rules := []string{"on", "~*", "&*", "+@all", fmt.Sprintf("#%x", sha256.Sum256([]byte(password)))}
+		if _, err := c.client.SetUser(ctx, "default", rules); err != nil {
+			return fmt.Errorf("setting the Valkey password: %w", err)
+		}
+	}
+	if err := c.ensureToken(ctx, "app", clusterdir.AppToken, "publish,receive"); err != nil {
+		return err
+	}
+	if err := c.ensureToken(ctx, "monitor", clusterdir.MonitorToken, "monitor"); err != nil {
+		return err
+	}
+	c.dir.Finished = true
+	return c.dir.Save()
+}
+
+func (c *cluster) ensureBackupToken(ctx context.Context, n bundle.Node) error {
+	if !c.dir.Pending(n) {
+		return nil
+	}
+	name, file := clusterdir.BackupToken(n)
+	return c.ensureToken(ctx, name, file, "admin")
+}

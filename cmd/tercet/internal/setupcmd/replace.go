@@ -1,0 +1,135 @@
+package setupcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	// joinSeconds is how long a replacement's bundle is valid, like the invitation to its node.
+	joinSeconds = 24 * 60 * 60
+	// silenceTimeout is longer than the members take to notice that a host is down.
+	silenceTimeout = 5 * time.Second
+)
+
+// extendReplace adds --dir to `tercet cluster replace`.
+func (a *app) extendReplace(cmd *cobra.Command) {
+	var dir, host string
+	var own ownCertificates
+	cmd.Flags().StringVar(&dir, "dir", "", "`directory` of 'tercet cluster init': use its cluster, and write a bundle for the new node")
+	cmd.Flags().StringVar(&host, "host", "", "with --dir: DNS name or IP `address` of the new node (default: the old one's)")
+	own.register(cmd.Flags())
+	given := func(flags ...string) bool {
+		return slices.ContainsFunc(flags, func(flag string) bool { return cli.OnCommandLine(cmd.Flags(), flag) })
+	}
+	withoutBundle := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case !given("dir", "host", "tls-cert", "tls-key"):
+			return withoutBundle(cmd, args)
+		case dir == "":
+			return cli.Usage(errors.New("a bundle needs --dir, the directory of `tercet cluster init`"))
+		case given("context", "server", "token-file", "ca", "cert", "key", "timeout"):
+			return cli.Usage(errors.New("--dir selects the cluster, so it takes no connection flags such as --context or --server"))
+		}
+		d, err := own.open(dir)
+		if err != nil {
+			return err
+		}
+		return a.withCluster(cmd.Context(), d, func(ctx context.Context, c *cluster) error { return c.replace(ctx, args[0], host) })
+	}
+}
+
+func (c *cluster) replace(ctx context.Context, id, host string) error {
+	d := c.dir
+	i := slices.IndexFunc(d.Nodes, func(n bundle.Node) bool { return n.ID == id })
+	if i < 0 {
+		return cli.WithExit(cli.ExitNotFound, fmt.Errorf("%s has no node %q: want n1, n2 or n3", d.Path(""), id))
+	}
+	old, n := d.Nodes[i], d.Nodes[i]
+	n.Host = cmp.Or(host, n.Host)
+	if err := d.CheckNode(n); err != nil {
+		return cli.Usage(err)
+	}
+	wasMember, err := c.awaitDown(ctx, id)
+	if err != nil {
+		return err
+	}
+	if _, err := c.client.ReplaceMember(ctx, id); err != nil {
+		return err
+	}
+	if repeated := !wasMember && n == old && n.Generation > 0 && d.Pending(n); !repeated {
+		n.Generation++
+	}
+	if err := d.SetNode(n); err != nil {
+		return err
+	}
+	if err := c.revokeOldTokens(ctx, n); err != nil {
+		return err
+	}
+	join, err := c.client.CreateJoinToken(ctx, wire.NewJoinToken{Node: id, TTLSeconds: joinSeconds})
+	if err != nil {
+		return err
+	}
+	if err := d.WriteBundle(n, join.Token); err != nil {
+		return err
+	}
+	if err := c.ensureBackupToken(ctx, n); err != nil {
+		return err
+	}
+	if _, err := c.saveContext(); err != nil {
+		c.Note("warning: the context was not updated: %v", err)
+	}
+	c.Note("%s is removed, and its host's token is revoked; the new bundle is valid once, for 24 hours", id)
+	return c.printBundles(d, bundle.Nodes{n}, "  "+finishLine(d))
+}
+
+// awaitDown refuses a node that runs, so that a mistyped or repeated command removes no healthy member.
+func (c *cluster) awaitDown(ctx context.Context, id string) (isMember bool, _ error) {
+	for start := time.Now(); ; {
+		status, err := c.client.Cluster(ctx)
+		m, found := member(status, id)
+		if err != nil || !found || m.Unreachable {
+			return found, err
+		}
+		if time.Since(start) > silenceTimeout || !syncutil.Sleep(ctx, pollInterval) {
+			return true, cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%s is running, so nothing was changed; to replace it, "+
+				"stop it first; if it is the replacement, run: %s", id, finishLine(c.dir)))
+		}
+	}
+}
+
+// revokeOldTokens revokes the tokens in the node's earlier bundles.
+func (c *cluster) revokeOldTokens(ctx context.Context, n bundle.Node) error {
+	joins, err := c.client.JoinTokens(ctx)
+	for _, t := range joins.Tokens {
+		if t.Node == n.ID && !t.Used {
+			err = errors.Join(err, c.client.RevokeJoinToken(ctx, t.ID))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	current, _ := clusterdir.BackupToken(n)
+	tokens, err := c.client.Tokens(ctx)
+	for _, t := range tokens.Tokens {
+		// Another copy of the directory may have used the current name for another secret.
+		if strings.HasPrefix(t.Name, clusterdir.BackupTokenPrefix(n)) && (t.Name != current || !c.dir.Pending(n)) {
+			err = errors.Join(err, c.client.RevokeToken(ctx, t.Name, false))
+		}
+	}
+	return err
+}

@@ -1,0 +1,102 @@
+package setupcmd
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	"tercet.dev/tercet/cmd/tercet/internal/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/cmd/tercet/internal/hostsetup"
+	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/internal/input/userfile"
+)
+
+func (a *app) setupCommand() *cobra.Command {
+	var dir, data string
+	cmd := &cobra.Command{
+		Use:     "setup",
+		Short:   "Set up this host as a node, from a bundle on stdin",
+		GroupID: cli.GroupRun,
+		Long: `Reads a bundle from 'tercet cluster init', 'replace --dir' or 'renew'. It writes /etc/tercet.yaml and /etc/tercet/,
+checks the backup destination as the user tercet, and starts the node and the backup timer. It does not wait for
+the other nodes.
+
+It is safe to repeat. It refuses data that it did not create, and overwrites no file that you have edited.
+
+Without root or systemd, or with --dir, it writes into a directory and prints the command that starts the node.`,
+		Example: cli.Examples(`
+			ssh q1.example.com sudo tercet setup < prod/n1.bundle
+			tercet setup --dir /srv/tercet < n1.bundle
+			tercet setup --dir /srv/tercet -o json < n1.bundle | jq -r .start`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, cancel := a.Interruptible(cmd.Context())
+			defer cancel()
+			b, err := a.readBundle(ctx)
+			if err != nil {
+				return cli.Usage(err)
+			}
+			if data != "" && b.Install != nil {
+				return hostsetup.Prepare(ctx, data, b, hclog.New(&hclog.LoggerOptions{Output: a.Err, DisableTime: true}))
+			}
+			return a.setup(ctx, b, dir)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&dir, "dir", "", "`directory` for all files, instead of the package's paths and services (default without root or systemd: tercet-NODE)")
+	f.StringVar(&data, hostsetup.PrepareFlag, "", "only obtain the peer certificate of this data directory; set by setup")
+	f.Lookup(hostsetup.PrepareFlag).Hidden = true
+	return cmd
+}
+
+func (a *app) readBundle(ctx context.Context) (*bundle.Bundle, error) {
+	if cli.IsTerminal(a.In) {
+		return nil, errors.New("want a bundle on stdin, as in: tercet setup < n1.bundle")
+	}
+	text, err := a.ReadAll(ctx, userfile.BytesMax+1)
+	if err == nil {
+		text, err = userfile.ReadAll("stdin", bytes.NewReader(text))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return bundle.Parse(text)
+}
+
+func (a *app) setup(ctx context.Context, b *bundle.Bundle, dir string) (err error) {
+	if dir == "" && !hostsetup.CanUseSystemd() {
+		dir = "tercet-" + b.Node.ID
+		a.Note("without root or systemd, setup uses the directory %s", dir)
+	}
+	var host *hostsetup.Host
+	if dir == "" {
+		host, err = hostsetup.Packaged(a.Note)
+	} else {
+		host, err = hostsetup.InDirectory(dir, a.Note)
+	}
+	if err != nil {
+		return err
+	}
+	if err := host.Install(ctx, b); err != nil {
+		return err
+	}
+	out := map[string]string{"node": b.Node.ID, "config": host.Config}
+	switch {
+	case b.Install == nil:
+		return a.Printf(out, "%s has its new certificate. A running node loads it by itself.\n", b.Node.ID)
+	case dir == "":
+		return a.Printf(out, "%s and its backup timer have started, with %s.\n", b.Node.ID, host.Config)
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	out["start"], out["backup"] = shell.Line(program, "server", "--config", host.Config), host.BackupCommand(program)
+	return a.Printf(out, "%s is set up. Start it under a supervisor:\n\n  %s\n\n"+
+		"Run this daily with sh, as from cron, within the same hour on all hosts:\n\n  %s\n", b.Node.ID, out["start"], out["backup"])
+}

@@ -1,0 +1,169 @@
+//go:build integration && !portable
+
+package hosts
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/internal/sys/launch"
+	"tercet.dev/tercet/test/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// operatorIP is the address of the test's own namespace. Host qN.example.com has 10.9.0.N.
+const operatorIP = "10.9.0.100"
+
+// A site is a network without a route out, seen from the operator's machine.
+type site struct {
+	*testing.T
+	dir string
+	// byAddress replaces the hosts' names in every command and expected text.
+	byAddress bool
+}
+
+// onSite runs the calling test again as the first process of new namespaces, so that everything ends with it.
+func onSite(t *testing.T, test func(*site)) {
+	if dir := os.Getenv("SITE"); dir != "" && os.Getpid() == 1 {
+		s := &site{T: t, dir: dir}
+		s.run(`mkdir -m 755 bin && cp "$REPOSITORY"/test/deploy/hosts/testdata/* bin && cp "$BINARY" bin/tercet
+			mount --bind bin /usr/local/bin
+			(echo 127.0.0.1 localhost; for i in 1 2 3 4; do echo "10.9.0.$i q$i.example.com"; done) >hosts
+			mount --bind hosts /etc/hosts
+			ip link set lo up
+			ip link add name site address 02:00:00:00:00:01 up type bridge
+			ip address add dev site ` + operatorIP + "/24")
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Log(s.try("tail -n 15 *.log host.*/lib/journal"))
+			}
+		})
+		test(s)
+		return
+	}
+	asRoot := func(argv ...string) *exec.Cmd {
+		if os.Geteuid() != 0 {
+			argv = append([]string{"sudo", "-n"}, argv...)
+		}
+		return exec.Command(argv[0], argv[1:]...)
+	}
+	dir := t.TempDir()
+	t.Cleanup(func() { asRoot("rm", "-rf", dir).Run() })
+	repository, _ := filepath.Abs("../../..")
+	cmd := asRoot("env", "-i", "SITE="+dir, "HOME="+dir, "REPOSITORY="+repository, "BINARY="+harness.Binary(t),
+		"PATH=/usr/local/bin:"+os.Getenv("PATH"), "AWS_EC2_METADATA_DISABLED=true",
+		"unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child",
+		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
+	cmd.Stdout = t.Output()
+	cmd.Stderr = cmd.Stdout
+	p, err := launch.Start(cmd, "")
+	if err == nil {
+		_, err = p.Wait()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (s *site) localize(text string) string {
+	for i := 1; i <= 4 && s.byAddress; i++ {
+		text = strings.ReplaceAll(text, fmt.Sprintf("q%d.example.com", i), fmt.Sprint("10.9.0.", i))
+	}
+	return text
+}
+
+func (s *site) try(script string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience(time.Minute))
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-ec", s.localize(script))
+	cmd.Dir, cmd.WaitDelay = s.dir, time.Minute
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// run runs a script that must succeed and print the texts.
+func (s *site) run(script string, texts ...string) string {
+	s.Helper()
+	return s.expect(true, script, texts)
+}
+
+func (s *site) fails(script string, texts ...string) string {
+	s.Helper()
+	return s.expect(false, script, texts)
+}
+
+func (s *site) expect(success bool, script string, texts []string) string {
+	s.Helper()
+	out, err := s.try(script)
+	if s.Logf("$ %s\n%s", s.localize(script), out); success != (err == nil) {
+		s.Fatalf("want success: %t; got %v", success, err)
+	}
+	for _, text := range texts {
+		if !strings.Contains(out, s.localize(text)) {
+			s.Fatalf("want %q", s.localize(text))
+		}
+	}
+	return strings.TrimSpace(out)
+}
+
+// await repeats a script until it prints a text.
+func (s *site) await(script, text string) {
+	s.Helper()
+	harness.Until(s, 20*time.Second, text, func() error {
+		if out, _ := s.try(script); !strings.Contains(out, s.localize(text)) {
+			return fmt.Errorf("%s prints:\n%s", script, out)
+		}
+		return nil
+	})
+}
+
+func (s *site) start(name, script string) *harness.Process {
+	return harness.StartProcess(s, filepath.Join(s.dir, name+".log"), s.dir, nil, "bash", "-ec", s.localize(script))
+}
+
+func (s *site) boot(hosts ...int) {
+	for _, i := range hosts {
+		s.start(fmt.Sprint("boot", i), fmt.Sprintf("exec unshare --net --mount boot q%d.example.com 10.9.0.%[1]d", i))
+		s.await(fmt.Sprintf("cat boot%d.log", i), "booted")
+	}
+}
+
+// powerOff makes a host silent, without a reset of its connections.
+func (s *site) powerOff(host string) {
+	s.run("ssh " + host + ` 'ip link set eth0 down; kill -9 $(cat /run/tercet.pid)'`)
+}
+
+func (s *site) listen(addr string) net.Listener {
+	l, err := net.Listen("tcp", addr)
+	s.check(err)
+	s.Cleanup(func() { l.Close() })
+	return l
+}
+
+// commands returns the first shell block below a heading of the manual.
+func (s *site) commands(page, heading string) string {
+	text, err := os.ReadFile("../../../docs/" + page)
+	s.check(err)
+	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
+	_, block, _ := strings.Cut(section, "```sh\n")
+	block, _, found := strings.Cut(block, "\n```")
+	if !found {
+		s.Fatalf("%s has no commands under %q", page, heading)
+	}
+	return block
+}
+
+func (s *site) check(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
