@@ -135,7 +135,7 @@ func TestPeerTokenFileGone(t *testing.T) {
 		}
 		return cli.Overlay(flags, func(*pflag.Flag) bool { return true }, getenv, "")
 	}
-	if err := read(); cli.ExitCode(err) != cli.ExitPrecondition || !strings.Contains(err.Error(), "`tercet cluster replace n1`") {
+	if err := read(); cli.ExitCode(err) != cli.ExitPrecondition || !strings.Contains(err.Error(), "`tercet cluster replace n1 --server URL`") {
 		t.Errorf("a node with neither data nor its token: %v", err)
 	}
 	if _, err := nodecert.Open(t.Context(), nodecert.Options{Dir: dir, Name: "n1", Token: nodecert.NewFounding(time.Now())}); err != nil {

@@ -153,3 +153,23 @@ func TestClientCA(t *testing.T) {
 		t.Error("certificates are optional: a client of another authority is let in")
 	}
 }
+
+// A chown makes a key usable without changing its size or time. So does this test.
+func TestFailedReloadIsRetried(t *testing.T) {
+	a := testcert.New(t, t.TempDir())
+	old, renewed := a.Issue("old", "127.0.0.1"), a.Issue("renewed", "127.0.0.1")
+	r, err := New(Files{Cert: old.CertFile, Key: old.KeyFile}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, old.CertFile, renewed.CertPEM)
+	write(t, old.KeyFile, make([]byte, len(renewed.KeyPEM)))
+	r.Reload()
+	info, _ := os.Stat(old.KeyFile)
+	write(t, old.KeyFile, renewed.KeyPEM)
+	os.Chtimes(old.KeyFile, info.ModTime(), info.ModTime())
+	r.now = func() time.Time { return time.Now().Add(2 * checkEvery) }
+	if got, err := serial(t, r, a, nil); got != renewed.Serial {
+		t.Errorf("the certificate of serial %d, %v", got, err)
+	}
+}

@@ -184,7 +184,7 @@ func TestPlanOfARedrive(t *testing.T) {
 	s.prints(redrive, "go to the pruned code of d1")
 	s.prints("subscription drain d1", "`tercet parked list orders api/orders.js --server ")
 	for _, command := range []string{redrive, "doctor", "subscription drain d1"} {
-		s.prints(command, "`tercet subscription hand-over d1`")
+		s.prints(command, "`tercet subscription hand-over d1 --server ")
 	}
 	s.apply(s.manifest("b", "null", "billing"), "--prune", true)
 	s.passMinutes(0)

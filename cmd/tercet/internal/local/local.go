@@ -295,7 +295,8 @@ func (c *Cluster) exited(i int, p *launch.Process, last string) {
 		c.notice("node %s (zone %s) refuses to start: %s; the other nodes keep running; retrying every %s", n.ID, n.Zone, reason, c.opts.RestartAfter)
 		if strings.Contains(reason, "tercet cluster replace ") {
 			dir := filepath.Join(c.opts.Data, n.ID)
-			c.notice("to fix it here, run: %s && %s", shell.Command("tercet cluster replace %s", n.ID), shell.Command("mv %s %s", dir, dir+".old"))
+			replace := shell.Command("tercet cluster replace %s --server %s", n.ID, strings.Join(c.URLs(), ","))
+			c.notice("to fix it here, run: %s && %s", replace, shell.Command("mv %s %s", dir, dir+".old"))
 		}
 	}
 	if !syncutil.Sleep(c.stopping, c.opts.RestartAfter) {

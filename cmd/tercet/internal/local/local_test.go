@@ -263,7 +263,7 @@ func TestRefusalOfOne(t *testing.T) {
 		return strings.Contains(notices(), "node n2 (zone b) refuses to start: exit status 4: the data directory of a member is empty")
 	})
 	await(t, "the way out", func() bool {
-		return strings.Contains(notices(), "tercet cluster replace n2 && mv "+filepath.Join(c.opts.Data, "n2"))
+		return strings.Contains(notices(), "tercet cluster replace n2 --server "+strings.Join(c.URLs(), ",")+" && mv "+filepath.Join(c.opts.Data, "n2"))
 	})
 	if err := os.Remove(wiped); err != nil {
 		t.Fatal(err)

@@ -116,8 +116,10 @@ func (c *cluster) checkNode(ctx context.Context, n bundle.Node) error {
 	if err != nil {
 		return err
 	}
-	if m, _ := member(status, n.ID); status.Leader == "" || !m.InSync || m.Role == "nonvoter" {
-		return errors.New("it is catching up")
+	for _, other := range c.dir.Nodes { // a replacement that replays the log still lists its predecessor as in sync
+		if m, _ := member(status, other.ID); status.Leader == "" || !m.InSync || m.Role == "nonvoter" {
+			return fmt.Errorf("it reports that %s is not in sync", other.ID)
+		}
 	}
 	return nil
 }

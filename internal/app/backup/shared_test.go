@@ -1,0 +1,44 @@
+package backup_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"tercet.dev/tercet/internal/app/backup"
+)
+
+func TestTimersShareADestination(t *testing.T) {
+	t.Parallel()
+	recipients := func() *backup.Recipients {
+		identity, _ := age.GenerateX25519Identity()
+		to, _ := backup.ParseRecipients([]string{identity.Recipient().String()})
+		return to
+	}
+	ctx, s, to := t.Context(), backup.Dir(t.TempDir()), recipients()
+	lock, err := s.Lock(ctx, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Release()
+	m := createWith(t, backup.WithLock(s, lock), serve(t, start(t, t.TempDir(), "n1")), options(to))
+	if _, err := s.Lock(ctx, false); !errors.Is(err, backup.ErrLocked) {
+		t.Errorf("the backup has released its caller's lock: %v", err)
+	}
+	if err := backup.CheckAccess(ctx, s); err != nil {
+		t.Errorf("a destination in use fails its check: %v", err)
+	}
+	for r, want := range map[backup.Recent]bool{
+		{Cluster: m.Cluster, Age: time.Hour, EncryptTo: to}:              true,
+		{Cluster: m.Cluster, Age: time.Nanosecond, EncryptTo: to}:        false,
+		{Cluster: "other", Age: time.Hour, EncryptTo: to}:                false,
+		{Cluster: m.Cluster, Age: time.Hour, EncryptTo: recipients()}:    false,
+		{Cluster: m.Cluster, Age: time.Hour, EncryptTo: to, InSet: true}: false,
+	} {
+		if found := r.Find(ctx, s) != nil; found != want {
+			t.Errorf("%+v: found is %t", r, found)
+		}
+	}
+}
