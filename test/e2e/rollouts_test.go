@@ -56,6 +56,7 @@ func TestRolloutsPage(t *testing.T) {
 				command, want, _ := strings.Cut(step, "\n")
 				command = strings.NewReplacer("'", "", "-f ", "-f "+dir+"/").Replace(command)
 				out, stderr, code := tercet(t, time.Minute, append(strings.Fields(command), "--server", n.URL())...)
+				stderr = strings.ReplaceAll(stderr, " --server "+n.URL(), "") // the page uses the default cluster
 				if !strings.Contains(squeeze(out+stderr), squeeze(want)) || want == "" && code != 0 {
 					t.Fatalf("%s: exit %d\n%s%swant %s", command, code, out, stderr, want)
 				}
