@@ -94,6 +94,18 @@ func TestOwnCAsKeyStaysOutOfBundles(t *testing.T) {
 	}
 }
 
+func TestCredentialsAreNormalized(t *testing.T) {
+	for _, text := range []string{
+		"[backups]\r\naws_access_key_id = \u00a0a\r\naws_secret_access_key=b/+ # new\r\n",
+		"export AWS_ACCESS_KEY_ID='a'\nexport AWS_SECRET_ACCESS_KEY=\"b/+\"\nOTHER=secret",
+	} {
+		got, err := readCredentials(clitest.File(t, text))
+		if got != "[default]\naws_access_key_id = a\naws_secret_access_key = b/+\n" {
+			t.Errorf("%q gives %q, %v", text, got, err)
+		}
+	}
+}
+
 func FuzzBundle(f *testing.F) {
 	d, _ := mustInit(f, f.TempDir(), options())
 	text, _ := os.ReadFile(d.Path("n1.bundle"))

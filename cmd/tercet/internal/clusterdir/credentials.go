@@ -12,7 +12,7 @@ import (
 )
 
 // credentialLine matches a line of an AWS credentials file, or of a file with the equivalent variables.
-var credentialLine = regexp.MustCompile(`(?im)^[ \t]*(?:export )?(aws_\w+)[ \t]*[=:][ \t]*["']?([^\s"']+)`)
+var credentialLine = regexp.MustCompile(`(?im)^[\pZ\t]*(?:export )?(aws_\w+)[\pZ\t]*[=:][\pZ\t]*["']?([^\s\pZ"']+)`)
 
 // readCredentials returns a credentials file with nothing but the one access key of the user's file.
 func readCredentials(file string) (string, error) {

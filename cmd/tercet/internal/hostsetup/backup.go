@@ -104,7 +104,7 @@ func (h *Host) checkDestination(ctx context.Context) error {
 		env = append(env, noMetadata+"="+value)
 	}
 	if err := h.runAsUser(ctx, env, nil, "backup", "check", dest); err != nil {
-		return refuse("the timer's user cannot use %s, so the node was not started: %w\n"+
+		return refuse("the timer's user cannot use %s, so setup has stopped: %w\n"+
 			"hint: give this host access, or correct the options of `tercet cluster init` and repeat it; then run setup again", dest, err)
 	}
 	return nil
