@@ -42,6 +42,9 @@ type conn struct {
 	r     *resp.Reader
 	// sentinelOnly is set for a client of the Sentinel port, and never changes.
 	sentinelOnly bool
+	// anonymous is set from the first command that Options.AnonymousSentinel allows until a login. No user's rules
+	// apply meanwhile. It is read by other goroutines.
+	anonymous atomic.Bool
 
 	// w is the buffer into which the current command's handler writes its reply.
 	w resp.Buffer
@@ -226,6 +229,7 @@ func (c *conn) setUser(u *acl.User, authenticated bool) {
 	c.user, c.authenticated = u, authenticated
 	c.desc.set(func(d *description) { d.user = u.Name })
 	if authenticated {
+		c.anonymous.Store(false)
 		c.r.SetLimits(resp.Limits{Args: limits.CommandArgumentsMax, Bulk: limits.TransactionBytesMax, Command: limits.TransactionBytesMax})
 	} else {
 		c.r.SetLimits(resp.BeforeAuthentication)
@@ -240,7 +244,7 @@ func (c *conn) beforeRead() bool {
 	switch {
 	case c.midRequest():
 		deadline = time.Now().Add(l.CommandTimeout)
-	case !c.authenticated, isTLS && !c.nc.(*tls.Conn).ConnectionState().HandshakeComplete:
+	case c.needsLogin(), isTLS && !c.nc.(*tls.Conn).ConnectionState().HandshakeComplete:
 		deadline = c.since.Add(l.LoginTimeout)
 	case l.IdleTimeout > 0 && c.subs == nil && c.monitor == nil:
 		deadline = time.Now().Add(l.IdleTimeout)
@@ -270,7 +274,7 @@ func (c *conn) ended(err error) {
 		case c.replies.Ending():
 		case c.midRequest():
 			c.replies.Finish("stalled")
-		case !c.authenticated:
+		case c.needsLogin():
 			c.replies.Finish("login")
 		default:
 			c.replies.Finish("idle")

@@ -56,16 +56,18 @@ func (c *conn) dispatch(args [][]byte) {
 	if rev := s.usersRev.Load(); rev != c.usersRev && !c.refreshUser(rev) {
 		return
 	}
-	if !c.authenticated && !spec.Is(command.NoAuth) {
-		s.metrics.refused.WithLabelValues("authentication").Inc()
-		c.reject(spec, "NOAUTH Authentication required.")
-		return
+	if !c.authenticated {
+		if text := c.beforeLogin(spec, args); text != "" {
+			s.metrics.refused.WithLabelValues("authentication").Inc()
+			c.reject(spec, text)
+			return
+		}
 	}
 	if c.multi != nil && spec.Is(command.NoMulti) {
 		c.reject(spec, "ERR Command not allowed inside a transaction")
 		return
 	}
-	if !spec.Is(command.NoAuth) {
+	if c.authenticated && !spec.Is(command.NoAuth) {
 		if text := c.permission(spec, args); text != "" {
 			c.reject(spec, text)
 			return

@@ -5,8 +5,24 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/render"
 )
+
+func (c *conn) needsLogin() bool { return !c.authenticated && !c.anonymous.Load() }
+
+// beforeLogin checks the command of a client that has not authenticated, and returns the error, or "".
+func (c *conn) beforeLogin(spec *command.Spec, args [][]byte) (refusal string) {
+	switch {
+	case c.sentinelOnly && c.s.opts.AnonymousSentinel:
+		if refusal = c.s.sentinel.RefuseAnonymous(spec.Name, args, c.subs.count()); refusal == "" {
+			c.anonymous.Store(true)
+		}
+	case !spec.Is(command.NoAuth):
+		refusal = "NOAUTH Authentication required."
+	}
+	return refusal
+}
 
 func cmdHello(c *conn, a [][]byte) {
 	proto := 0
@@ -44,7 +60,7 @@ func cmdHello(c *conn, a [][]byte) {
 	if hasAuth && !c.login(string(user), string(password)) {
 		return
 	}
-	if !c.authenticated {
+	if c.needsLogin() {
 		c.w.Error("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
 		return
 	}

@@ -91,7 +91,7 @@ func (c *conn) unsubscribeAll() {
 func (s *Server) outdated(changed map[string]*acl.User) (out []*conn) {
 	check := func(client pubsub.Client, kind int, name string) {
 		c := client.(listener).c
-		if u := changed[c.desc.userName()]; u != nil && !u.MayReceive(name, kind == pubsub.Pattern) {
+		if u := changed[c.desc.userName()]; u != nil && !c.anonymous.Load() && !u.MayReceive(name, kind == pubsub.Pattern) {
 			out = append(out, c)
 		}
 	}
@@ -162,7 +162,7 @@ func subscribe(kind int) func(c *conn, a [][]byte) {
 		}
 		c.reserveNames(subscribedNames, bytes)
 		c.describeSubscriptions()
-		if c.s.usersRev.Load() != c.usersRev && !c.subs.allowedFor(c.s.users.Get(c.user.Name)) {
+		if c.authenticated && c.s.usersRev.Load() != c.usersRev && !c.subs.allowedFor(c.s.users.Get(c.user.Name)) {
 			c.replies.Finish("permission") // the permission was revoked before the subscription was registered
 		}
 	}

@@ -51,6 +51,9 @@ type Options struct {
 	Cluster bool
 	// MasterNames are the names that SENTINEL MASTERS lists (default mymaster). The other SENTINEL commands accept any name.
 	MasterNames []string
+	// AnonymousSentinel lets the clients of ServeSentinel find the leader without a login. It allows handshakes, PING,
+	// queries about MasterNames, and subscriptions to Sentinel's events. TLS and protected mode still apply.
+	AnonymousSentinel bool
 	// FlushAllowed enables FLUSHALL and FLUSHDB.
 	FlushAllowed bool
 	// FlushDatabases enables only FLUSHDB, in these databases. It never does in database 0, which holds the topics.

@@ -59,6 +59,7 @@ valkey: ":6379"
 valkey-mode: standalone                       # or cluster: one shard, and clients are redirected to the leader
 # valkey-announce: queue-1.example.com:6379   # address to advertise to Sentinel and cluster clients
 # valkey-sentinel: ":26379"                   # a further port that is only a Sentinel
+# valkey-sentinel-anonymous: true             # its clients find the leader without a login
 # valkey-master-name: [mymaster]              # names that SENTINEL MASTERS lists
 # valkey-acl: /etc/tercet/users.acl           # ACL file in Valkey's format; without it, ACL SETUSER stores users in the cluster
 # valkey-cert-users: true                     # authenticate clients as their certificate's common name; needs tls-client-ca

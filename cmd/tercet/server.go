@@ -85,6 +85,7 @@ func (o *serverOptions) registerValkey(f *pflag.FlagSet) {
 	f.StringVar(&o.Valkey.Announce, "valkey-announce", "", "Valkey `address` to advertise to Sentinel and cluster clients (default: --valkey)")
 	f.StringVar(&o.Valkey.Mode, "valkey-mode", o.Valkey.Mode, "topology reported to Valkey clients: standalone (any node serves any command) or cluster (one shard; clients are redirected to the leader)")
 	f.StringVar(&o.Valkey.Sentinel, "valkey-sentinel", "", "`address` of a further port that is only a Sentinel, for StackExchange.Redis, Lettuce and --upstream")
+	f.BoolVar(&o.Valkey.AnonymousSentinel, "valkey-sentinel-anonymous", false, "let clients of --valkey-sentinel find the leader without a login")
 	f.StringSliceVar(&o.Valkey.MasterNames, "valkey-master-name", nil, "`names` that SENTINEL MASTERS lists, which redis-py needs; other clients may use any name (default: mymaster)")
 	f.StringVar(&o.Valkey.ACL, "valkey-acl", "", "ACL `file` in Valkey's format (default: users are stored in the cluster with ACL SETUSER)")
 	f.BoolVar(&o.Valkey.CertUsers, "valkey-cert-users", false, "authenticate Valkey clients as the common name of their certificate; needs --tls-client-ca")

@@ -45,7 +45,7 @@ func (o *Config) ForRehearsal() Config {
 			Addr: v.Addr, MoreAddrs: v.MoreAddrs, Mode: v.Mode, Sentinel: v.Sentinel, MasterNames: v.MasterNames,
 			ACL: v.ACL, CertUsers: v.CertUsers, Password: v.Password, Passwordless: v.Passwordless,
 			PrivateNetworks: v.PrivateNetworks, FlushAllowed: v.FlushAllowed, FlushDatabases: v.FlushDatabases,
-			KeyEvents: v.KeyEvents,
+			KeyEvents: v.KeyEvents, AnonymousSentinel: v.AnonymousSentinel,
 		},
 		ConsoleKill: o.ConsoleKill, Container: o.Container, Flags: o.Flags,
 		Version: o.Version, Logger: o.Logger, LogMetrics: o.LogMetrics, Hangups: o.Hangups,

@@ -32,6 +32,8 @@ type ValkeyConfig struct {
 	MoreAddrs []string
 	// Sentinel is the address of a further port that is only a Sentinel.
 	Sentinel string
+	// AnonymousSentinel allows discovery on that port without a login.
+	AnonymousSentinel bool
 	// MasterNames are the names that SENTINEL MASTERS lists.
 	MasterNames  []string
 	ACL          string
@@ -70,6 +72,7 @@ func (o *ValkeyConfig) check(clientCA bool) error {
 		invalid.Wrap("--valkey-sentinel", CheckAddress(o.Sentinel, true, false))
 		invalid.AddIf(o.Addr == "", "--valkey-sentinel needs --valkey")
 	}
+	invalid.AddIf(o.AnonymousSentinel && o.Sentinel == "", "--valkey-sentinel-anonymous needs --valkey-sentinel")
 	invalid.AddIf(o.Mode != "standalone" && o.Mode != "cluster", "--valkey-mode %q: want standalone or cluster", o.Mode)
 	if o.Announce != "" {
 		if _, _, err := net.SplitHostPort(o.Announce); err != nil {
@@ -186,7 +189,7 @@ func (o *ValkeyConfig) open(node valkeyBackend, listeners, sentinels []net.Liste
 		Limits: compat.Limits{MemoryBytes: valkeyMemory(node.MemoryBudget())}, FlushAllowed: o.FlushAllowed, Insecure: insecure, TLS: secured.TLS, ClientCertificates: clientCerts, CertificateUsers: o.CertUsers,
 	}
 	options.MasterNames, options.Limits.Connections = o.MasterNames, o.connections
-	options.PrivateNetworks = o.PrivateNetworks
+	options.PrivateNetworks, options.AnonymousSentinel = o.PrivateNetworks, o.AnonymousSentinel
 	options.FlushDatabases, _ = o.flushDatabases() // check has passed them
 	options.Upstream, options.UpstreamKeep, options.ReserveOutboxes = o.Upstream, o.UpstreamKeep, o.reserveOutboxes
 	if o.ACL != "" {
