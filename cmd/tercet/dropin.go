@@ -39,8 +39,8 @@ func (a *app) dropInCommand() *cobra.Command {
 	cmd := a.serverCommand(&o.serverOptions)
 	cmd.Use, cmd.Short = "valkey-server [FILE]", "Run one node with the options of valkey-server"
 	cmd.Long = `Runs a cluster of one, with Valkey on port 6379 and the data in /data/tercet. Without --requirepass, it
-accepts clients with loopback and private addresses. HTTP (port 7300) stays on loopback and needs a token,
-which the CLI in this container finds by itself.
+accepts clients with loopback and private addresses. HTTP (port 7300) needs a token, which the CLI in this
+container finds by itself. It stays on loopback unless you set TERCET_HTTP=0.0.0.0:7300.
 
 It obeys requirepass, port, bind, dir, include, loglevel and notify-keyspace-events, as options or in a
 configuration file. Directives for persistence, eviction and tuning have no effect. The settings of
@@ -104,6 +104,7 @@ func (o *dropInOptions) adopt(args []string) (err error) {
 		return err
 	}
 	o.Valkey.Addr, o.Valkey.MoreAddrs, o.Valkey.KeyEvents = addrs[0], addrs[1:], o.given.KeyEvents
+	o.Container.ValkeyImage = true
 	o.log.level = cmp.Or(o.given.LogLevel, o.log.level)
 	return nil
 }

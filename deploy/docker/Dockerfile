@@ -18,12 +18,14 @@ FROM valkey/valkey:9.1 AS valkey
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/tercet /usr/local/bin/tercet
 COPY deploy/docker/entrypoint.sh /usr/local/bin/docker-entrypoint.sh
+# The user redis is a second name for that ID, for services that come from Redis's image.
 RUN cd /usr/local/bin \
  && chmod 755 docker-entrypoint.sh \
  && rm -f valkey-sentinel redis-sentinel valkey-check-* redis-check-* \
  && ln -sf docker-entrypoint.sh valkey-server \
  && ln -sf docker-entrypoint.sh redis-server \
  && ln -sf valkey-cli redis-cli \
+ && echo 'redis:x:999:999::/data:/bin/sh' >>/etc/passwd && echo 'redis:x:999:' >>/etc/group \
  && mkdir -p /data && chown 999:999 /data && chmod 1777 /data
 ENV TERCET_IN_IMAGE=true
 # No USER: valkey-server starts as root, takes over a new bind mount, and then becomes user 999.

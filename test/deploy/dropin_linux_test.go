@@ -45,6 +45,8 @@ func testDropIn(t *testing.T) {
 	t.Run("sources", testDropInSources)
 	t.Run("file", testDropInFile)
 	t.Run("sidecar", testDropInSidecar)
+	t.Run("HTTP", testDropInHTTP)
+	t.Run("doctor", testDropInDoctor)
 	t.Run("users", testDropInUsers)
 	t.Run("after Valkey", testDropInAfterValkey)
 	t.Run("unused volume", testDropInWarnsOfLoss)
@@ -160,12 +162,13 @@ func testDropInSources(t *testing.T) {
 func testDropInFile(t *testing.T) {
 	file := inSandbox("jobs.conf")
 	writeFile(t, file, "# Never evict.\nmaxmemory 512mb\nsave \"\"\ntcp-backlog 511\ndir ./\nrequirepass \"two words\"\n")
-	in := startDropIn(t, "file", "-v "+file+":/etc/jobs.conf:ro "+dropIn+" redis-server /etc/jobs.conf --port 6380")
+	in := startDropIn(t, "file", "-e TERCET_DATA=/data/other -v "+file+":/etc/jobs.conf:ro "+dropIn+" redis-server /etc/jobs.conf --port 6380")
 	wantText(t, command(t, in+"valkey-cli -p 6380 PING"), "NOAUTH")
 	wantText(t, command(t, in+"valkey-cli -p 6380 AUTH", "two words"), "OK")
 	if log := logOf(t, "file"); strings.Count(log, "no effect") != 1 || !strings.Contains(log, "tcp-backlog in line 4") {
 		t.Errorf("want one notice of the directives without effect:\n%s", log)
 	}
+	wantText(t, logOf(t, "file"), "/etc/jobs.conf:5: dir overrides TERCET_DATA, so the node uses /data/tercet")
 	in = startDropIn(t, "stdin", dropIn, "sh", "-c", "echo requirepass piped | valkey-server -")
 	wantText(t, command(t, in+"valkey-cli AUTH piped"), "OK")
 }

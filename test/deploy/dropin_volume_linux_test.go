@@ -24,6 +24,8 @@ func testDropInUsers(t *testing.T) {
 		{"named", switches + "--security-opt no-new-privileges -v named:/data", "999"},
 		{"other", "-u 1000:1000 -v " + owned + ":/data", "1000"},
 		{"taken", "-v " + owned + ":/data", "999"},
+		{"redis", "-u redis", "999"},
+		{"redis-group", "-u redis:redis -v named:/data", "999"},
 		{"any", "-u 1234", "1234"},
 		{"group", "--group-add 2000" + acl, "999"},
 		{"secret", acl, "0"},

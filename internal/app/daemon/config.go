@@ -139,7 +139,7 @@ func (o *Config) Raft() (raft.Config, error) {
 	for _, f := range []struct {
 		flag, addr    string
 		authenticated bool
-	}{{"--http", o.HTTP, o.Security.Authenticated()}, {"--peer", o.Peer, true}} {
+	}{{"--http", o.HTTP, o.Security.guardsHTTP()}, {"--peer", o.Peer, true}} {
 		if f.addr != "" {
 			invalid.Wrap(f.flag, CheckAddress(f.addr, f.authenticated, o.Insecure))
 		}

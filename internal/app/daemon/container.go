@@ -14,6 +14,8 @@ import (
 
 // ContainerConfig fits a node into a network namespace that it may share with other containers, for which loopback is no barrier.
 type ContainerConfig struct {
+	// ValkeyImage says that the node runs in place of valkey-server, which changes doctor's advice.
+	ValkeyImage bool
 	// AnyHTTPPort lets the system choose the HTTP port if the configured one is taken.
 	AnyHTTPPort bool
 	// NoPeers refuses all peer connections, and leaves the peer port free.
@@ -59,6 +61,9 @@ func anyPort(addr string) string {
 	host, _, _ := net.SplitHostPort(addr)
 	return net.JoinHostPort(host, "0")
 }
+
+// guardsHTTP reports whether HTTP needs credentials even after all stored tokens are revoked.
+func (o *SecurityConfig) guardsHTTP() bool { return o.Authenticated() || o.LocalToken != "" }
 
 func (o *SecurityConfig) withLocalToken(tokens []auth.Token) []auth.Token {
 	if o.LocalToken == "" {

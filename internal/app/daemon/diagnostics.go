@@ -28,6 +28,9 @@ func (n *Node) registerDiagnostics(cfg *raft.Config) {
 	hasToken := n.cfg.watchFoundingToken()
 	gauge("tercet_founding_token_present", "1 while the node's settings or its token file hold the founding token.", nil,
 		func() float64 { return oneIf(hasToken()) })
+	if n.cfg.Container.ValkeyImage {
+		gauge("tercet_valkey_image", "1 if the node runs in place of valkey-server.", nil, func() float64 { return 1 })
+	}
 	if ephemeral, known := diskspace.Ephemeral(n.cfg.Data); known {
 		gauge("tercet_disk_ephemeral", "1 if the data directory is on tmpfs, ramfs or overlayfs.", nil, func() float64 { return oneIf(ephemeral) })
 	}

@@ -216,7 +216,7 @@ func (n *Node) logExposure() {
 	if public && n.security.TLS == nil {
 		n.log.Warn("--http can be reached from other machines without TLS: tokens and messages cross the network in clear text", "address", c.HTTP)
 	}
-	if !public && !c.Security.Authenticated() && c.Security.LocalToken == "" {
+	if !public && !c.Security.guardsHTTP() {
 		n.log.Info("no tokens, issuers or client certificates are configured: HTTP is bound to the loopback interface only", "address", c.HTTP)
 	}
 }

@@ -91,7 +91,7 @@ func Diagnose(f *Facts) (findings []Finding) {
 				Fix:     "remove the cause, and it resumes by itself; see " + shell.Code("tercet schedule show %s", s.Name)})
 		}
 	}
-	return findings
+	return f.adaptToImage(findings)
 }
 
 func run(f *Facts, checks ...check) (findings []Finding) {
@@ -271,7 +271,7 @@ func checkAuthentication(f *Facts, report report) string {
 	}
 	fixes := map[string]string{
 		"http":   "create a token with `tercet token create`, or configure auth",
-		"valkey": "give the default user a password with --valkey-acl or `tercet user set`, or turn the port off",
+		"valkey": f.passwordFix("give the default user a password with --valkey-acl or `tercet user set`, or turn the port off"),
 		"peer":   "start the nodes with --peer-token or --peer-tls-cert, and without --insecure",
 	}
 	ok := "required on every client port"

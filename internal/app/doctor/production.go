@@ -100,7 +100,7 @@ func (p *production) diagnose(f *Facts) []Finding {
 			findings = append(findings, finding)
 		}
 	}
-	return slices.Concat(findings, unchecked, operatorItems(f))
+	return f.adaptToImage(slices.Concat(findings, unchecked, operatorItems(f)))
 }
 
 func (f *Facts) knowsAllClocks() bool {

@@ -88,6 +88,6 @@ func checkValkeyUsers(f *Facts, report report) string {
 		return ""
 	}
 	open.require(report, unauthenticated("valkey"), positive, "the Valkey port of %s needs no password",
-		"run `tercet user set default on '~*' '&*' +@all --password-file FILE`; or create a user for each application, and run `tercet user set default off`")
+		f.passwordFix("run `tercet user set default on '~*' '&*' +@all --password-file FILE`; or create a user for each application, and run `tercet user set default off`"))
 	return "the Valkey port needs a password"
 }

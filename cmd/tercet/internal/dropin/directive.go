@@ -75,7 +75,7 @@ func (p *parser) obey(d directive) error {
 		if len(d.values) != 1 || value == "" {
 			return errors.New("want one directory")
 		}
-		p.Dir = value
+		p.Dir, p.DirAt = value, d.label()
 	case "include":
 		if len(d.values) != 1 || value == "" {
 			return errors.New("want one file or pattern")

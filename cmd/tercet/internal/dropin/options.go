@@ -19,6 +19,8 @@ type Options struct {
 	Password, Port, Dir string
 	// PasswordAt is where Password is set, even if it is empty.
 	PasswordAt string
+	// DirAt is where Dir is set.
+	DirAt string
 	// Bind has the hosts to listen on. A leading - marks one that may be unavailable.
 	Bind []string
 	// Protected is protected-mode yes.

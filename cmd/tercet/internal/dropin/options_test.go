@@ -37,7 +37,7 @@ var accepted = map[string]Options{
 func TestParse(t *testing.T) {
 	for line, want := range accepted {
 		got, err := Parse(strings.Split(line, "|"))
-		if got.PasswordAt, got.ignored = "", nil; err != nil || !reflect.DeepEqual(got, want) {
+		if got.PasswordAt, got.DirAt, got.ignored = "", "", nil; err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v", line, got, err)
 		}
 	}

@@ -51,9 +51,17 @@ func findVolume(o *Options, defaultDir, data string, mounts Mounts) (*Volume, er
 		return nil, err
 	}
 	v := &Volume{Dir: dir, Data: dataIn(dir), mounts: mounts, files: o.DataFiles}
-	if o.Dir == "" && data != "" {
-		v.Data, err = filepath.Abs(data)
-		return v, err
+	if data != "" {
+		if data, err = filepath.Abs(data); err != nil {
+			return nil, err
+		}
+		if o.Dir == "" {
+			v.Data = data
+		} else if data != v.Data {
+			v.warn("%s overrides TERCET_DATA, so the node uses %s and not %s; no data was moved. "+
+				"Remove TERCET_DATA to keep using %[2]s, or remove dir to use %[3]s", o.DirAt, v.Data, data)
+		}
+		return v, nil
 	}
 	others := mounts.other()
 	if o.Dir != "" || len(others) == 0 || !mounts.holding(v.Data).temporary() {
@@ -107,7 +115,7 @@ const copyHint = "give Tercet a new volume, run the old server on this one besid
 func (v *Volume) checkNew(files string) error {
 	for _, data := range []string{v.Dir, filepath.Join(v.Dir, "data")} {
 		if raft.Belongs(data) {
-			return fmt.Errorf("%s holds Tercet's data, and this node would start empty in %s\nhint: set TERCET_DATA=%[1]s", data, v.Data)
+			return fmt.Errorf("%s holds Tercet's data, and this node would start empty in %s\nhint: set TERCET_DATA=%[1]s, without the directive dir", data, v.Data)
 		}
 	}
 	for _, dir := range v.mounts.other() {

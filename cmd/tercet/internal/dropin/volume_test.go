@@ -71,6 +71,27 @@ func TestNoEmptyStartBesideDataAtAnotherMountPoint(t *testing.T) {
 	wantRefused(t, &Volume{Dir: dir, Data: dataIn(dir), mounts: Mounts{{point: other}}}, "--dir "+other)
 }
 
+func TestDirWarnsThatItOverridesTercetData(t *testing.T) {
+	dir, other := t.TempDir(), volumeWith(t, t.TempDir(), "node.json")
+	file := writeConf(t, t.TempDir(), "jobs.conf", "port 6380\ndir "+dir)
+	for _, c := range []struct{ args, variable, data, warnings string }{
+		{file, other, dataIn(dir), file + ":2: dir overrides TERCET_DATA"},
+		{"--dir " + dir, other, dataIn(dir), "--dir overrides TERCET_DATA"},
+		{file, dataIn(dir) + "/", dataIn(dir), "[]"},
+		{file, "", dataIn(dir), "[]"},
+		{"", other, other, "[]"},
+	} {
+		o, err := Parse(strings.Fields(c.args))
+		if err != nil {
+			t.Fatal(err)
+		}
+		v, err := FindVolume(&o, c.variable, nil)
+		if err != nil || v.Data != c.data || !strings.Contains(fmt.Sprint(v.Warnings), c.warnings) || !hasData(other) {
+			t.Errorf("%+v: %+v, %v", c, v, err)
+		}
+	}
+}
+
 func TestTemporaryMounts(t *testing.T) {
 	id := strings.Repeat("0a", 32)
 	for source, want := range map[string]bool{
