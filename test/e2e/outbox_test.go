@@ -38,7 +38,7 @@ func startOutbox(tb testing.TB, cluster *harness.Cluster) (db *postgres, env []s
 	}
 	return db, []string{
 		"PATH=" + harness.PythonBin(tb, "test/python") + ":" + os.Getenv("PATH"), "PYTHONDONTWRITEBYTECODE=1",
-		"PYTHONPATH=" + root + "/clients/python/src:" + root + "/test/python", "DATABASE_URL=" + db.url,
+		"PYTHONPATH=" + root + "/clients/python/src:" + root + "/test/python", "DATABASE_URL=" + db.URL,
 		"TERCET_URL=" + strings.Join(urls, ","), fmt.Sprint("FREE_PORT=", harness.FreePorts(tb, 1)),
 	}
 }
@@ -65,7 +65,7 @@ func TestOutboxDrivers(t *testing.T) {
 			t.Errorf("%s: the page has another table than\n%s", program, schema)
 		}
 	}
-	for _, url := range []string{db.url, db.pooledURL} {
+	for _, url := range []string{db.URL, db.pooledURL} {
 		p = p.with("DATABASE_URL=" + url)
 		p.nodeTest("insert.test.js")
 		p.run("python -m unittest test_outbox")
@@ -137,7 +137,7 @@ func TestOutboxLedger(t *testing.T) {
 	for _, via := range []project{p, pooled} {
 		for _, program := range []string{outboxJavaScript, outboxPython} {
 			relay := via.start(program + "relay")
-			afterASend(func() { db.crash(); db.start() })
+			afterASend(func() { db.Crash(); db.Start() })
 			afterASend(relay.Kill)
 		}
 	}
