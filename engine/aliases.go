@@ -195,6 +195,7 @@ const (
 	TakeBack              = proto.TakeBack
 	AcknowledgeCoalesced  = proto.AcknowledgeCoalesced
 	HandOff               = proto.HandOff
+	Reject                = proto.Reject
 	Postpone              = proto.Postpone // used by package server; not for applications
 	ByLevel               = proto.ByLevel
 	TakeBackLevel         = proto.TakeBackLevel
@@ -429,3 +430,13 @@ func Consumes(cmd []byte) (consumes, grows bool)          { return proto.Consume
 
 // UseOf returns the topics and groups that a command names, if it has traits about them. It is for packages raft and compat.
 func UseOf(c Command) (trait.Use, bool) { return proto.UseOf(c) }
+
+// Announced records that the notices of some dead letters are published. It is not for applications.
+type Announced = proto.Announced
+
+// The kinds with which a node publishes notices of dead letters. They are not for applications.
+const (
+	CmdAnnounced     = proto.CmdAnnounced
+	QueryAnnouncing  = proto.QueryAnnouncing
+	QueryUnannounced = proto.QueryUnannounced
+)

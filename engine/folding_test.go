@@ -117,13 +117,16 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 			}
 		case 7, 8, 9:
 			if len(receipts) > 0 {
-				return &Settle{Topic: topic, Group: group, Op: SettleOp(1 + r.IntN(4)), Visibility: time.Duration(r.IntN(3)) * time.Second,
+				return &Settle{Topic: topic, Group: group, Op: oneOf(r, Acknowledge, Extend, Release, Route, Reject), Reason: "no", Visibility: time.Duration(r.IntN(3)) * time.Second,
 					Receipts: []Receipt{receipts[len(receipts)-1-r.IntN(min(len(receipts), 10))]}}
 			}
 		case 10, 11:
 			s := &GroupSettings{MaxDeliveries: uint32(r.IntN(3)), Park: r.IntN(3) > 0, ParkedRetention: time.Duration(r.IntN(2)) * time.Minute, Visibility: time.Duration(r.IntN(2)) * vis}
 			if r.IntN(3) == 0 {
 				s.ExcludeDeployments = []string{"x"}
+			}
+			if s.Park && l.e.Level() >= feature.Level9 && r.IntN(4) > 0 {
+				*s = announcing(*s)
 			}
 			return &GroupSet{Topic: topic, Group: group, Create: true, Seek: r.IntN(4) == 0, Start: Start{Kind: StartKind(r.IntN(2))}, Settings: s}
 		case 12:
@@ -163,6 +166,10 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 			}
 			large := commitOf(upload, body, NewMessage{})
 			return &StreamAdd{Key: topic, ContentType: form, Retention: retention(), Large: &Large{Upload: upload, Parts: 1, Bytes: int64(len(body)), CRC: large.CRC}}
+		case 16:
+			if a, _ := l.e.Query(Query{Kind: QueryUnannounced, Topic: topic, Group: group, Max: 2}); len(a.Parked) > 0 {
+				return &Announced{Topic: topic, Group: group, Receipts: parkings(a.Parked)}
+			}
 		case 15:
 			if len(published) > 0 {
 				return &Delayed{Topic: topic, ID: published[len(published)-1-r.IntN(min(len(published), 10))], Cancel: r.IntN(2) == 0, Delay: vis}

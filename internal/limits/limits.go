@@ -125,6 +125,8 @@ const (
 	CopyBytesMax = 16 << 20
 	// CopyEntriesMax bounds the entries of a stream that COPY copies. Entries, pending entries, consumers and groups together may be twice that.
 	CopyEntriesMax = 100_000
+	// NoticePayloadBytesMax is the largest body that the notice of a dead letter includes.
+	NoticePayloadBytesMax = 64 << 10
 	// ReasonBytesMax bounds the error text of a release.
 	ReasonBytesMax = 1 << 10
 	// ReasonsPerGroupBytesMax bounds the error texts that one group stores. Beyond it, messages are released or parked without their text.

@@ -24,9 +24,12 @@ func (s *Setting) JSON(v Value) any {
 
 // ParseText reads a value whose JSON type is string or array. The items of an array are separated by commas. It does not check the range.
 func (s *Setting) ParseText(text string) (v Value, err error) {
-	if s.Type.Parse == nil {
+	switch {
+	case s.Type == TopicName && text != "":
+		v.Names = []string{text}
+	case s.Type.Parse == nil:
 		v.Names = strings.FieldsFunc(text, func(r rune) bool { return r == ',' })
-	} else if text != "" && text != "0" {
+	case text != "" && text != "0":
 		v.N, err = s.Type.Parse(text)
 	}
 	return v, err

@@ -28,7 +28,7 @@ func CheckGroup(old, g *Group) error {
 	case g.Ordered && g.KeyConcurrency > 1 && (!old.Ordered || old.KeyConcurrency != g.KeyConcurrency):
 		return errors.New("an ordered group has one message per key in flight, so keyConcurrency must be 0 or 1")
 	}
-	return nil
+	return CheckDeadLetterTopic(g)
 }
 
 // Warnings describes the settings that do nothing, or less than their names suggest, because of

@@ -62,6 +62,7 @@ var (
 	Bytes       = &Type{JSON: "integer", Syntax: "bytes", Description: "a whole number of bytes"}
 	Seconds     = &Type{JSON: "integer", Syntax: "seconds", Description: "a whole number of seconds"}
 	Deployment  = &Type{JSON: "string", Syntax: "id", Description: "a deployment ID"}
+	TopicName   = &Type{JSON: "string", Syntax: "topic", Description: "a topic name"}
 	Deployments = &Type{JSON: "array", Syntax: "id,...", Description: "a comma-separated list of deployment IDs"}
 )
 
@@ -100,6 +101,10 @@ func (s *Setting) Check(v Value) error {
 		}
 		if slices.ContainsFunc(v.Names, invalidName) {
 			return fmt.Errorf("%s: a deployment ID must have 1 to %d characters from A-Z a-z 0-9 _ -", s.Name, limits.NameBytesMax)
+		}
+	case s.Type == TopicName:
+		if v.N != 0 || len(v.Names) != 1 || invalidName(v.Names[0]) {
+			return fmt.Errorf("%s: a topic name must have 1 to %d characters from A-Z a-z 0-9 _ -", s.Name, limits.NameBytesMax)
 		}
 	case s.Type == Bool && v.N == 1, v.N >= s.Min && v.N <= s.Max:
 	case s.Min > 0:

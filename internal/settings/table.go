@@ -69,4 +69,7 @@ var Groups = Table{
 		Label: "Burst per key", Help: "number of deliveries that the key rate allows a key at once after an idle period"},
 	{Name: parkedUndeliveredName, Type: Bytes, Max: 1 << 50, Default: "1 GiB", Level: feature.Level7, Flag: "parked-undelivered-bytes-max", Combine: Largest,
 		Label: "Undelivered dead letters", Help: "maximum total size of the dead letters that expired before their first push; further ones are lost"},
+	// It has no Valkey name, because setting it needs permissions for two topics.
+	{Name: DeadLetterTopicName, Type: TopicName, Max: 1, Default: "none", Level: feature.Level9, Flag: "dead-letter-topic",
+		Label: "Dead-letter topic", Help: "topic that gets a JSON notice of each new dead letter; needs park"},
 }

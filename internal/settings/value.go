@@ -15,7 +15,7 @@ import (
 type Value struct {
 	// N is a number in the unit of the setting's type, or 1 for true.
 	N uint64
-	// Names are deployment IDs.
+	// Names are deployment IDs, or a topic name.
 	Names []string
 	// fraction is the rest of a duration that is not whole seconds, which the engine's API allows.
 	fraction time.Duration

@@ -25,6 +25,7 @@ type Chunk struct {
 	notes        map[uint16]string // the last error text of each message that was released with one
 	sizes        map[uint16]uint32 // the size of each unfinished message that was parked undelivered
 	live         int
+	unannounced  int    // the dead letters that wait for their notice
 	consumerBits uint64 // a filter: bit n%64 is set if consumer number n may own messages in this chunk
 	oldest       int64  // lower bound on the last delivery times of the chunk's pending messages; unknown if not positive
 	idleRankMin  int64  // lower bound on their Lease.idleRank; unknown if 0
@@ -169,6 +170,9 @@ func (c *Chunk) AppendRow(b []byte, g *Group, now int64) []byte {
 		l = &v
 		b = binary.AppendUvarint(b, uint64(l.low-low))
 		state := byte(l.state)
+		if l.unannounced() {
+			state = unannouncedState
+		}
 		if l.routed {
 			state |= routedBit
 		}
@@ -249,6 +253,8 @@ const (
 	countsBit    = 0x40
 	routedBit    = 0x80
 	unsettledBit = routedBit // of a dead letter with the reason ParkExpired
+	// unannouncedState is the stored state of a DeadLetter with flagUnannounced.
+	unannouncedState = 5
 )
 
 // ParseChunk decodes the stored row of g's chunk number key.
@@ -284,6 +290,9 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 		l := Lease{low: prev.low + uint16(d), state: State(state & stateMask), reason: proto.ParkReason(state & whyMask >> whyShift), routed: state&routedBit != 0, count: uint32(r.UpTo(1<<32 - 1)), consumer: uint32(r.UpTo(1<<32 - 1))}
 		l.routed = l.routed && l.state == Leased // only a live lease can be taken over (Routed), but older releases left the flag set after XNACK
 		l.handoffs, l.claims = handoffs, claims
+		if l.state == unannouncedState {
+			l.state, l.flags = DeadLetter, flagUnannounced
+		}
 		if l.state == Released && state&whyMask == coalescedBit {
 			l.coalesced, l.reason = true, proto.ParkUnknown
 		}
@@ -312,7 +321,7 @@ func ParseChunk(g *Group, key uint64, row []byte) (*Chunk, error) {
 			l.flags = flagEarly
 		}
 		if l.reason == proto.ParkExpired && state&unsettledBit != 0 {
-			l.flags = flagUnsettled
+			l.flags |= flagUnsettled
 		}
 		c.slots = append(c.slots, l)
 		prev = l
@@ -341,6 +350,7 @@ func (g *Group) deleteChunk(c *Chunk) {
 	if !c.Evicted() {
 		g.pager.unlink(c)
 	}
+	g.countNotices(c, -c.unannounced)
 	delete(g.Chunks, c.key)
 	g.lastChunk.Store(nil)
 	if i, _ := slices.BinarySearch(g.order, c.key); i == 0 && len(g.order) > 64 {
@@ -382,6 +392,7 @@ func (g *Group) addChunk(key uint64, c *Chunk) error {
 			g.countInflight(1)
 		case DeadLetter:
 			g.countDeadLetters(1)
+			g.indexNotice(c.offset(l), l)
 		}
 		if l.state == AckedAhead {
 			g.ackedAhead++

@@ -83,14 +83,7 @@ func (gs *Set) beginCleanup(g *Group) *cleanup {
 	return g.cleanup
 }
 
-func (gs *Set) listCleaning(g *Group) {
-	switch i, listed := slices.BinarySearchFunc(gs.cleaning, g, byInc); {
-	case g.cleanup != nil && !listed:
-		gs.cleaning = slices.Insert(gs.cleaning, i, g)
-	case g.cleanup == nil && listed:
-		gs.cleaning = slices.Delete(gs.cleaning, i, i+1)
-	}
-}
+func (gs *Set) listCleaning(g *Group) { setListed(&gs.cleaning, g, g.cleanup != nil) }
 
 func (gs *Set) dropCleanup(g *Group) {
 	g.cleanup = nil

@@ -25,6 +25,7 @@ func (gs *Set) Clone(t *topic.Topic, source *Group) (*Group, error) {
 	g.tracked, g.ahead, g.inflight, g.deadLetters, g.ackedAhead = source.tracked, source.ahead, source.inflight, source.deadLetters, source.ackedAhead
 	g.indexed, g.noteBytes, g.Retained, g.blockHint = source.indexed, source.noteBytes, maps.Clone(source.Retained), source.blockHint
 	g.hasRedriven, g.parkedBytes = source.hasRedriven, source.parkedBytes
+	g.notices.count, g.notices.chunks = source.notices.count, slices.Clone(source.notices.chunks)
 	g.leaseEnds, g.retries = slices.Clone(source.leaseEnds), slices.Clone(source.retries)
 	g.ready, g.Expiring = slices.Clone(source.ready), slices.Clone(source.Expiring)
 	consumers := make([]Consumer, 0, len(source.byNum))

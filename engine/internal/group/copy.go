@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/topic"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/settings"
 )
 
 // CopyPlan lists the stream entries that COPY duplicates, in ID order. An item's index is its offset in the copy.
@@ -98,12 +99,13 @@ func (gs *Set) CopyGroup(t *topic.Topic, from *Group, p *CopyPlan) error {
 	g := New(t, from.Name, gs.Store.Incarnations)
 	g.lastID, g.next, g.epoch = from.lastID, p.newCursor(from.next), from.epoch
 	g.delivered, g.redelivered, g.acked = from.delivered, from.redelivered, from.acked
-	g.Settings = from.Settings
+	g.Settings = settings.WithoutDeadLetterTopic(from.Settings) // COPY needs no permission for that topic
 	g.Settings.ExcludeDeployments = slices.Clone(from.Settings.ExcludeDeployments)
 	g.indexExcludes()
 	g.Lost, _ = gs.Audit(from).Lost()
 	if g.Override.Merged = from.Override.Merged; from.Override.Layers != nil {
 		g.Override.Layers = proto.CloneLayers(from.Override.Layers) // copy the push subscriptions' settings too; the leader removes them if no subscription matches the new topic
+		g.Override.Layers.Own = settings.WithoutDeadLetterTopic(g.Override.Layers.Own)
 	}
 	g.derive()
 	g.roster.standings = standingsOf(g.Override.Layers)

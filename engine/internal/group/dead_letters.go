@@ -41,19 +41,20 @@ func (g *Group) keepsDeadLetter(off uint64, l *Lease) bool {
 
 // expiredRetention is how long a dead letter with the reason ParkExpired is kept by default. The
 // usual default, the rest of the message's retention, would leave no time to see it. From feature
-// level 7 it is the default for all dead letters of a push subscription.
+// level 7 it is the default for all dead letters of a push subscription, and from level 9 for rejected
+// messages and in a group with a deadLetterTopic.
 const expiredRetention = 7 * 24 * time.Hour
 
 func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 	p := *l
-	p.state, p.flags, p.routed, p.consumer, p.reason, p.coalesced = DeadLetter, 0, false, 0, why, false
+	p.state, p.flags, p.routed, p.consumer, p.reason, p.coalesced = DeadLetter, g.deadLetterFlags(), false, 0, why, false
 	keep := g.policy(l).parkedRetention
-	if why == proto.ParkExpired {
+	if why == proto.ParkExpired || why == proto.ParkRejected && *g.level >= feature.Level9 || g.notices.enabled {
 		keep = cmp.Or(keep, expiredRetention)
 	}
 	// A release dates its dead letter before the expiry.
 	if why == proto.ParkExpired && l.state == Leased && l.deadline == l.expiry && *g.level >= feature.Level8 {
-		p.flags = flagUnsettled
+		p.flags |= flagUnsettled
 	}
 	if keep > 0 && p.expiry != order.Never {
 		if until := p.deadline + keep.Milliseconds(); until > p.expiry {
@@ -94,6 +95,7 @@ func (g *Group) giveUp(off uint64, l *Lease, now int64, why proto.ParkReason) {
 		g.keep(off)
 	}
 	g.countDeadLetters(1)
+	g.indexNotice(off, l)
 	if later {
 		g.schedule(&g.Expiring, order.Timer{At: p.expiry, Off: off})
 	}
@@ -135,10 +137,27 @@ func (gs *Set) FailDelivery(g *Group, off uint64, l *Lease, retryAt int64, text 
 	}
 }
 
+// MayReject reports whether Reject would keep the message as a dead letter.
+func (g *Group) MayReject(off uint64, l *Lease) bool {
+	return g.keepsDeadLetter(off, l) && !g.awaitsSeek(off)
+}
+
+// Reject ends a lease with a final error, and makes the message a dead letter.
+func (gs *Set) Reject(g *Group, off uint64, l *Lease, text []byte) {
+	g.setLastError(off, text)
+	g.Exhaust(off, l, gs.Store.Stamp.Cluster, proto.ParkRejected)
+	gs.NoteAcknowledged(g, off)
+}
+
 // Redrive makes a dead letter deliverable at the given time, with a new allowance of deliveries.
 func (g *Group) Redrive(off uint64, l *Lease, at int64) {
 	g.assertClean()
 	g.countDeadLetters(-1)
+	g.clearNotice(off, l)
+	if g.notices.enabled { // the epoch names a parking, and the message can be parked again without a delivery
+		g.epoch++
+		l.epoch = g.epoch
+	}
 	l.state, l.deadline, l.exempt = Released, at, l.count
 	l.flags &^= flagUnsettled
 	if *g.level >= feature.Level6 {
@@ -202,7 +221,7 @@ func (g *Group) lastDelivery(l *Lease) bool {
 // errorIsCurrent reports whether the message's stored error text is from its last delivery. Only a release stores a text, so a dead letter
 // whose last delivery ended in another way has the text of an earlier one.
 func (l *Lease) errorIsCurrent() bool {
-	return l.state != DeadLetter || l.reason == proto.ParkUnknown || l.reason == proto.ParkReleased || l.reason == proto.ParkExpired
+	return l.state != DeadLetter || l.reason != proto.ParkLeaseExpired && l.reason != proto.ParkMaxDeliveries
 }
 
 // RecordedError returns the error text from the entry's last release, if any. l must be the result of Group.View.

@@ -45,7 +45,8 @@ type Group struct {
 	Ledger      ledger.Ledger
 	losses      ledger.Losses // stored, but not hashed
 	policies    retryPolicies
-	deadLetters int      // number of dead letters
+	deadLetters int // number of dead letters
+	notices     notices
 	parking     *parking // nil unless the group parks messages that expire undelivered
 	// parkedBytes is the total of Chunk.sizes.
 	parkedBytes uint64
@@ -209,6 +210,7 @@ func (g *Group) remove(off uint64, l *Lease) {
 	g.shard.Held--
 	if l.state == DeadLetter {
 		g.countDeadLetters(-1)
+		g.clearNotice(off, l)
 	}
 	g.setLastError(off, nil)
 	if l.retained {
@@ -351,6 +353,7 @@ func (g *Group) ackAhead(off uint64, l *Lease) {
 	}
 	if l.state == DeadLetter {
 		g.countDeadLetters(-1)
+		g.clearNotice(off, l)
 	}
 	l.state, l.flags, l.deadline, l.routed, l.coalesced = AckedAhead, 0, order.Never, false, false
 	l.reason = proto.ParkUnknown // as in its row

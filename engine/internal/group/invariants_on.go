@@ -64,7 +64,7 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 		}
 		noteBytes += c.noteBytes()
 		parkedBytes += c.parkedBytes()
-		n := 0
+		n, unannounced := 0, 0
 		for i := range c.slots {
 			l := &c.slots[i]
 			assert(i == 0 || c.slots[i-1].low < l.low, "I6", g.Name, key)
@@ -91,6 +91,10 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 			if l.retained {
 				kept++
 			}
+			if l.unannounced() {
+				assert(l.state == DeadLetter, "I6", g.Name, off)
+				unannounced++
+			}
 			owned[l.consumer]++
 			assert(l.state != AckedAhead || !g.Passed(off, l.dep) || g.cleanup.reopens(), "I6", g.Name, off)
 			assert(l.epoch > 0 && l.epoch <= g.epoch && !epochs[l.epoch], "I7", g.Name, off, l.epoch)
@@ -111,8 +115,14 @@ func (gs *Set) checkGroup(g *Group, assert func(bool, string, ...any)) {
 			}
 		}
 		assert(n == stub.live && n > 0, "I6", g.Name, key)
+		assert(unannounced == stub.unannounced && unannounced > 0 == slices.Contains(g.notices.chunks, key), "I6", g.Name, key)
 		live += n
 	}
+	unannounced := 0
+	for _, key := range g.notices.chunks {
+		unannounced += g.Chunks[key].unannounced
+	}
+	assert(unannounced == g.notices.count && g.notices.enabled == slices.Contains(gs.announcing, g), "I6", g.Name)
 	for _, mask := range g.Retained {
 		kept -= bits.OnesCount64(mask)
 	}

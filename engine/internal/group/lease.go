@@ -70,6 +70,8 @@ const (
 	// flagUnsettled marks a dead letter whose retention ended during a delivery that has no result yet.
 	// It is set from feature level 8 on.
 	flagUnsettled
+	// flagUnannounced marks a dead letter that waits for its notice. It is set from feature level 9 on.
+	flagUnannounced
 )
 
 // Forced backoff: from delivery number BackoffFrom, a retry waits at least 2^(count-32) seconds, up to backoffMax.

@@ -59,6 +59,7 @@ func (g *Group) derive() {
 		g.tellIndex(KeyIndex.PrecedenceChanged)
 	}
 	g.policies = p
+	g.notices.enabled = settings.DeadLetterTopic(&g.Settings) != ""
 	g.setRates()
 	g.limit = g.limit.InBatches(settings.RateBatch(subscribers))
 }

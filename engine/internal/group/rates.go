@@ -1,10 +1,8 @@
 package group
 
 import (
-	"cmp"
 	"encoding/binary"
 	"fmt"
-	"slices"
 
 	"tercet.dev/tercet/engine/internal/lsm"
 	"tercet.dev/tercet/engine/internal/proto"
@@ -143,15 +141,7 @@ func (gs *Set) keyBucketChanged(g *Group, key uint64) {
 }
 
 // listKeyRated adds a group to Set.keyRated, or removes it.
-func (gs *Set) listKeyRated(g *Group, listed bool) {
-	i, found := slices.BinarySearchFunc(gs.keyRated, g.Inc, func(o *Group, inc uint64) int { return cmp.Compare(o.Inc, inc) })
-	switch {
-	case listed && !found:
-		gs.keyRated = slices.Insert(gs.keyRated, i, g)
-	case !listed && found:
-		gs.keyRated = slices.Delete(gs.keyRated, i, i+1)
-	}
-}
+func (gs *Set) listKeyRated(g *Group, listed bool) { setListed(&gs.keyRated, g, listed) }
 
 // appendRates appends the rate limits' part of the group's row, which is empty without a limit.
 func (g *Group) appendRates(b []byte) []byte {

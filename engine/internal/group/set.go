@@ -27,6 +27,7 @@ type Set struct {
 	keyRated      []*Group // the groups with a key rate, sorted by Inc
 	sweeping      []*Group // includes the groups with a scheduled sweep, sorted by Inc
 	cleaning      []*Group // the groups with a cleanup, sorted by Inc
+	announcing    []*Group // the groups with a deadLetterTopic, sorted by Inc
 	parking       parkingSchedule
 	large         largeGroups
 	keyCache      any
@@ -55,7 +56,7 @@ func NewSet(ts *topic.Set, keepsAcknowledged func(topic string) bool) *Set {
 
 // Reset forgets all groups.
 func (gs *Set) Reset() {
-	gs.sweeping, gs.cleaning = nil, nil
+	gs.sweeping, gs.cleaning, gs.announcing = nil, nil, nil
 	gs.keyCache = nil
 	gs.large.clear()
 	gs.All, gs.removedGroups, gs.freeGroups, gs.touched = nil, nil, nil, nil
@@ -120,6 +121,7 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	gs.listSweeping(g)
 	gs.listCleaning(g)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
+	setListed(&gs.announcing, g, g.notices.enabled)
 	gs.listParking(g, g.parking != nil)
 	if n := len(gs.freeGroups); n > 0 {
 		g.number = gs.freeGroups[n-1]
@@ -129,6 +131,16 @@ func (gs *Set) add(t *topic.Topic, g *Group) {
 	}
 	g.number = uint64(len(gs.All))
 	gs.All = append(gs.All, g)
+}
+
+// setListed adds g to a list that is sorted by Inc, or removes it.
+func setListed(list *[]*Group, g *Group, listed bool) {
+	switch i, found := slices.BinarySearchFunc(*list, g, byInc); {
+	case listed && !found:
+		*list = slices.Insert(*list, i, g)
+	case found && !listed:
+		*list = slices.Delete(*list, i, i+1)
+	}
 }
 
 // Ensure returns the group, creating it if needed, or the error code that prevents its creation.
@@ -210,6 +222,7 @@ func (gs *Set) Drop(g *Group) {
 	g.dropClaims()
 	g.keyRates.SetLimit(rate.Limit{})
 	gs.listKeyRated(g, false)
+	setListed(&gs.announcing, g, false)
 	gs.listParking(g, false)
 	gs.large.list(g, listing{})
 	gs.Pager.forget(g)

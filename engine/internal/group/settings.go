@@ -90,6 +90,7 @@ func (gs *Set) Configure(g *Group, own, override *proto.GroupSettings, afterSeek
 	g.Override.Layers = layers
 	gs.set(g, s)
 	gs.listKeyRated(g, g.keyRates.Limit().Enabled())
+	setListed(&gs.announcing, g, g.notices.enabled)
 	return errs.OK, nil
 }
 

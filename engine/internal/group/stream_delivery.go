@@ -91,6 +91,9 @@ func (gs *Set) ReleasePending(g *Group, off uint64, l *Lease, count uint32, why 
 	l.count, l.exempt = count, min(l.exempt, count)
 	if g.Exhausted(l) {
 		g.Exhaust(off, l, gs.Store.Stamp.Cluster, why)
+		if kept := g.Find(off); kept != nil && kept.reason == proto.ParkRejected {
+			g.setLastError(off, nil) // XNACK has no text, so this one is from an earlier delivery
+		}
 		return
 	}
 	if l.Running() {

@@ -78,6 +78,8 @@ func sampleQueueCommands() map[string]Command {
 		"conditional publish":   &ConditionalPublish{Table: "s", Key: "k", IfRevision: 9, Value: []byte("v"), Publish: Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}}},
 		"notify":                &Notify{notify.Message{Shard: true, Channel: []byte("c"), Payload: []byte("m"), Receipt: 300}},
 		"prepare":               &Prepare{Topic: "t", Group: "g", Deployment: "d", Keys: 10},
+		"announced":             &Announced{Topic: "t", Group: "g", Receipts: []Receipt{{Group: 2, Offset: 300, Epoch: 4}}},
+		"reject":                &Settle{Topic: "t", Group: "g", Op: Reject, Reason: "no", Receipts: []Receipt{{Group: 2, Offset: 300, Epoch: 4}}},
 		"set date":              &SetDate{Offset: 1_700_000_000_000, Outage: true},
 		"lose":                  &Lose{Topic: 7, IDs: []MessageID{{Index: 9, Pos: 2}}},
 		"group override":        &GroupOverride{Topic: "t", Group: "g", Revision: 9, Settings: &GroupSettings{MaxDeliveries: 3, ExcludeDeployments: []string{"x"}}, Merged: &GroupSettings{Park: true}},

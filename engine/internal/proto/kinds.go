@@ -84,6 +84,8 @@ func init() {
 			traits: configures},
 		CmdLose:    {Decode: decodeLayout[Lose], level: feature.Level4},
 		CmdPrepare: {Decode: decodeLayout[Prepare], route: byGroup, level: feature.Level8},
+		CmdAnnounced: {Decode: decodeLayout[Announced], route: byGroup, level: feature.Level9,
+			traits: trait.WaitsForFold | trait.ChangesGroups},
 		CmdHold: {Decode: decodeHold, route: byGroup, level: KeyLevel, Stores: always,
 			traits: trait.CreatesGroup | trait.Waits | trait.ChangesGroups},
 

@@ -75,6 +75,15 @@ const (
 	// QueryOverlap counts the messages of Deployment that Group would deliver although another group has handled them, one page from
 	// offset From at a time. It takes Query.Census.Overlap and returns Answer.Census.Overlap. Releases up to 0.6.0 refuse it.
 	QueryOverlap QueryKind = 56
+
+	// The next two kinds are for a node's own engine. They leave out the dead letters that it has not folded yet.
+
+	// QueryAnnouncing lists the groups with a deadLetterTopic that need an Announced command, from Query.From on.
+	// Their Parked counts only the unannounced dead letters.
+	QueryAnnouncing QueryKind = 60
+	// QueryUnannounced returns one such group, and its unannounced dead letters from offset From on, without loading
+	// their payloads. One that was purged or has expired is Gone.
+	QueryUnannounced QueryKind = 61
 )
 
 // The stream and key queries. Query.Topic is the key and Query.Group the group. Other arguments are in Query.Stream, which may be nil.

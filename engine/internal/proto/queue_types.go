@@ -205,6 +205,7 @@ type GroupSet struct {
 	Seek  bool
 	Start Start
 	// Settings, if not nil, replace the group's own. Only and Also select among them, as in TopicSet.
+	// A result that has a deadLetterTopic without Park returns errs.Conflict.
 	Settings *GroupSettings
 	Only     SettingMask
 	Also     string
@@ -419,7 +420,7 @@ const (
 	ParkLeaseExpired
 	// ParkReleased: the consumer released the message.
 	ParkReleased
-	// ParkRejected: the consumer reported a permanent failure (XNACK FATAL).
+	// ParkRejected: the consumer reported a permanent failure (Reject, or XNACK FATAL).
 	ParkRejected
 	// ParkMaxDeliveries: a Valkey consumer claimed a pending message that had no lease deadline and no deliveries left.
 	ParkMaxDeliveries

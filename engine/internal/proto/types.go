@@ -187,7 +187,7 @@ type Settle struct {
 	// is the redelivery delay.
 	Visibility time.Duration
 	Deployment string
-	// Reason, of a Release, is kept as the message's last error for the group (limits.ReasonBytesMax).
+	// Reason, of a Release or Reject, is kept as the message's last error for the group (limits.ReasonBytesMax).
 	Reason string
 	// Coalesced is used by AcknowledgeCoalesced. It is the number of messages, merged into this lease because they have the same
 	// concurrency key, that the consumer has handled too.
@@ -219,6 +219,10 @@ const (
 	// Postpone is Release, except that it returns errs.ExtendPastExpiry and keeps the lease if the message would expire before its
 	// redelivery. It requires feature level 4.
 	Postpone SettleOp = 8
+	// Reject makes the message a dead letter at once, with Reason as its error. Result.Count is the number of such
+	// messages. If the group keeps no dead letter of it, it is a Release, or a Postpone if Visibility is above an hour.
+	// It requires feature level 9.
+	Reject SettleOp = 9
 )
 
 // Receipt is a decoded receipt handle. It identifies one delivery of a message to a group.

@@ -52,6 +52,11 @@ var queries = map[proto.QueryKind]handler{
 		return overlapRequest{targetOf(q), orZero(orZero(q.Census).Overlap), q.From}
 	}),
 
+	proto.QueryAnnouncing: handle(func(q *proto.Query) announcingRequest { return announcingRequest{q.From, limitOf(q)} }),
+	proto.QueryUnannounced: handle(func(q *proto.Query) unannouncedRequest {
+		return unannouncedRequest{targetOf(q), q.From, limitOf(q)}
+	}),
+
 	proto.QueryPeek:   handle(func(q *proto.Query) peekRequest { return peekRequest{targetOf(q), limitOf(q)} }),
 	proto.QueryBrowse: handle(func(q *proto.Query) browseRequest { return browseRequest{targetOf(q), &q.Filter, q.From, limitOf(q)} }),
 	proto.QueryParked: handle(func(q *proto.Query) deadLettersRequest {

@@ -409,8 +409,9 @@ func Settle(gs *group.Set, r *proto.Reader, res *proto.Result) error {
 	var v proto.SettleView
 	v.Parse(r)
 	switch {
-	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Postpone || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
-		v.Op > proto.TakeBack && gs.Store.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Store.Level < feature.Level4:
+	case r.Failed || v.Count == 0 || len(v.Reason) > limits.ReasonBytesMax || v.Op < proto.Acknowledge || v.Op > proto.Reject || v.Op == proto.TakeBack && gs.Store.Level < feature.Level2 ||
+		v.Op > proto.TakeBack && gs.Store.Level < proto.KeyLevel || v.Op == proto.Postpone && gs.Store.Level < feature.Level4 ||
+		v.Op == proto.Reject && gs.Store.Level < feature.Level9:
 		res.Code = errs.BadRequest
 		return nil
 	}
@@ -462,13 +463,17 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		return errs.LeaseExpired, nil
 	}
 	l := g.Find(rc.Offset)
-	releases := v.Op == proto.Release || v.Op == proto.Postpone || v.Op == proto.HandOff || v.Visibility == 0
+	postpones := v.Op == proto.Postpone || v.Op == proto.Reject && v.Visibility > limits.VisibilityMax.Milliseconds()
+	releases := v.Op == proto.Release || v.Op == proto.Reject || postpones || v.Op == proto.HandOff || v.Visibility == 0
 	switch {
 	case l == nil || l.State() == group.AckedAhead, len(v.Deployment) > 0 && l.Dep() != gs.Topics.DeploymentOf(v.Deployment):
 		return errs.MessageNotFound, nil
 	case l.Epoch() != rc.Epoch:
 		return errs.NotHolder, nil
 	case l.AwaitsResult():
+		if v.Op == proto.Reject {
+			res.Count++
+		}
 		return gs.SettleLate(g, rc.Offset, l, v), nil
 	case l.State() == group.Released || l.State() == group.DeadLetter:
 		return errs.NotInFlight, nil
@@ -496,7 +501,10 @@ func settle(gs *group.Set, g *group.Group, rc proto.Receipt, v *proto.SettleView
 		}
 	case v.Op == proto.TakeBack:
 		g.TakeBack(rc.Offset, l, now)
-	case releases && (v.Op != proto.Postpone || now+v.Visibility < l.Expiry() || g.Exhausted(l) || g.Topic.Removed(rc.Offset)):
+	case v.Op == proto.Reject && g.MayReject(rc.Offset, l):
+		gs.Reject(g, rc.Offset, l, v.Reason)
+		res.Count++
+	case releases && (!postpones || now+v.Visibility < l.Expiry() || g.Exhausted(l) || g.Topic.Removed(rc.Offset)):
 		gs.FailDelivery(g, rc.Offset, l, now+v.Visibility, v.Reason)
 	case releases, l.Expiry() != order.Never && now+v.Visibility > l.Expiry() && !g.Topic.Removed(rc.Offset):
 		d, err := gs.Redelivery(g, rc.Offset, l)

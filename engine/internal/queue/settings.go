@@ -111,6 +111,10 @@ func SetGroup(sh *shard.Shard, c *proto.GroupSet, res *proto.Result) error {
 			s = new(g.OwnSettings())
 			settings.Groups.Selected(c.Only, c.Also).Copy(s, c.Settings)
 		}
+		if settings.CheckDeadLetterTopic(s) != nil {
+			res.Code = errs.Conflict
+			return nil
+		}
 		var override *proto.GroupSettings
 		if l := g.Override.Layers; l != nil {
 			override = &l.Override
