@@ -196,6 +196,11 @@ paths:
           in: header
           schema: {type: integer, minimum: 0, maximum: 1, default: 0}
           description: With 1 and a timeout of 0, the message is redelivered at once and this delivery does not count as failed.
+        - &reject
+          name: Tercet-Reject
+          in: header
+          schema: {type: integer, minimum: 0, maximum: 1, default: 0}
+          description: With 1, a release makes a dead letter at once. In a group without park, or below feature level 9, it stays a release.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Extend"}}}
@@ -204,6 +209,7 @@ paths:
           description: Changed. Unless the message was released, its receipt handle stays valid.
           headers:
             Vqs-Experimental-Handoff: {schema: {type: string, enum: [accepted, not_immediate, limit_reached]}, description: The outcome of a handoff.}
+            Tercet-Rejected: {schema: {type: integer}, description: The number of dead letters that Tercet-Reject has made.}
           content: {application/json: {schema: {type: object, required: [success], properties: {success: {type: boolean, description: Always true.}}}}}
         "400": {$ref: "#/components/responses/Invalid"}
         "404": {$ref: "#/components/responses/NoMessage"}
@@ -247,6 +253,7 @@ paths:
       operationId: changeVisibilityBatch
       summary: Extends or releases 1 to 100 leases.
       description: Needs the scope receive.
+      parameters: [*reject]
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/Leases", required: [visibilityTimeoutSeconds]}}}

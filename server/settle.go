@@ -53,6 +53,9 @@ func (x *exchange) extend() *errs.Error {
 		return e
 	}
 	handoff, e := x.readHandoff(&settle)
+	if e == nil {
+		e = x.readReject(&settle)
+	}
 	var accepted int64
 	if e == nil {
 		accepted, e = x.settle(settle)
@@ -69,6 +72,7 @@ func (x *exchange) extend() *errs.Error {
 	if handoff {
 		h[wire.HeaderHandoff] = []string{handoffOutcome(&settle, accepted)}
 	}
+	x.reportRejected(&settle, accepted)
 	io.WriteString(x.W, `{"success":true}`)
 	return nil
 }
@@ -126,6 +130,9 @@ func (x *exchange) extendMany() *errs.Error {
 		return errs.New(errs.InvalidBody, "reason must have at most %d bytes and needs \"release\": true", limits.ReasonBytesMax)
 	}
 	s, e := visibilityChange{*seconds, in.Release, in.Reason}.command(x)
+	if e == nil {
+		e = x.readReject(&s)
+	}
 	if e != nil {
 		return e
 	}
@@ -171,6 +178,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
 		if e != nil {
 			return e
 		}
+		x.reportRejected(&s, reply.Count)
 		for i, code := range reply.Codes {
 			codes[asked[i]] = code
 		}

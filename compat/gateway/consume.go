@@ -279,6 +279,8 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 		operation = "ack"
 	case c.Op == engine.TakeBack:
 		operation = "takeback"
+	case c.Op == engine.Reject:
+		operation = "reject"
 	case c.Op == engine.Release, c.Visibility == 0:
 		operation = "release"
 	}
@@ -305,13 +307,15 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 			return errs.New(errs.Internal, "malformed upstream response to the settle script: %d codes for %d leases", len(codes), len(asked))
 		}
 		for i, code := range codes {
-			reply.Codes[asked[i]] = settleCodes[code]
+			if reply.Codes[asked[i]] = settleCodes[code]; code == "rejected" {
+				reply.Count++
+			}
 		}
 		return nil
 	})
 	switch {
 	case err != nil:
-	case operation == "release", operation == "takeback":
+	case operation == "release", operation == "reject", operation == "takeback":
 		g.waits.wake(c.Topic)
 	case operation == "ack":
 		g.waits.freed(c.Topic)
@@ -322,7 +326,7 @@ func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, err
 // settleCodes maps the status words that lua/settle.lua returns to error codes.
 var settleCodes = map[string]errs.Code{
 	"ok": errs.OK, "gone": errs.MessageNotFound, "stale": errs.NotHolder, "released": errs.NotInFlight,
-	"over": errs.LeaseExpired, "expiry": errs.ExtendPastExpiry,
+	"rejected": errs.OK, "over": errs.LeaseExpired, "expiry": errs.ExtendPastExpiry,
 }
 
 // peekRounds limits the Lua script calls of one peek (a read that leases nothing). A peek may need many, because it saves no position and

@@ -55,6 +55,7 @@ var parkReasons = map[string]struct {
 	text string
 }{
 	"lease_expired": {engine.ParkLeaseExpired, "the lease ran out"},
+	"rejected":      {engine.ParkRejected, "rejected by the consumer"},
 	"released":      {engine.ParkReleased, "released without a reason"},
 	"expired":       {engine.ParkExpired, "the retention was too short for another delivery"},
 }

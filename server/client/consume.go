@@ -36,10 +36,17 @@ func (d *Delivery) DueAt() time.Time {
 }
 
 // Handler processes one message. Returning nil acknowledges it. An error or a panic releases it for redelivery, and the error's
-// text is recorded as the message's last error.
+// text is recorded as the message's last error. See [Final] for an error that no retry can fix.
 //
 // ctx is cancelled when the lease is lost ([ErrLeaseLost]), at the time limit, or when the shutdown timeout has passed.
 type Handler func(ctx context.Context, d *Delivery) error
+
+// ErrFinal matches the errors that [Final] returns.
+var ErrFinal = api.ErrFinal
+
+// Final marks a handler's error as final: the message becomes a dead letter at once, with the text of err.
+// In a group without dead letters, and on an older server, it is an ordinary failure. Final(nil) is nil.
+func Final(err error) error { return api.Final(err) }
 
 // ConsumeOptions configures [Client.Consume]. The zero value is ready to use.
 type ConsumeOptions struct {

@@ -10,7 +10,6 @@ import (
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
 )
@@ -348,7 +347,7 @@ func (b *batch) finish(results map[string]result, a outcome) {
 		if r.acknowledged {
 			b.acknowledge(receipts)
 		} else {
-			b.settle(engine.Settle{Op: engine.Release, Visibility: r.delay, Reason: r.reason[:min(len(r.reason), limits.ReasonBytesMax)]}, receipts)
+			b.settle(b.d.failure(r.delay, r.reason, r.final), receipts)
 		}
 	}
 }

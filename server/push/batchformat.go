@@ -124,6 +124,7 @@ type result struct {
 	acknowledged bool
 	delay        time.Duration
 	reason       string
+	final        bool
 }
 
 // classify classifies the response to a batch. The outcome has a failure reason if any message has no result, or if all failed.
@@ -172,7 +173,7 @@ func parseResults(text []byte) (map[string]result, error) {
 	}
 	results := make(map[string]result, len(document.Results))
 	for _, item := range document.Results {
-		var r struct{ ID, Status, Error, RetryAfterSeconds scalar }
+		var r struct{ ID, Status, Error, RetryAfterSeconds, Reject scalar }
 		if json.Unmarshal(item, &r) != nil {
 			continue
 		}
@@ -191,7 +192,7 @@ func parseResults(text []byte) (map[string]result, error) {
 		if r.Status != "retry" {
 			reason = `the status of a result must be "ack" or "retry", not: ` + clean([]byte(r.Status))
 		}
-		results[id] = result{delay: time.Duration(seconds) * time.Second, reason: reason}
+		results[id] = result{delay: time.Duration(seconds) * time.Second, reason: reason, final: r.Reject == "true"}
 	}
 	return results, nil
 }

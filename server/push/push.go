@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
@@ -39,6 +40,8 @@ type push struct {
 	routing bool
 	// held is the number of bytes reserved in the memory budget for bodies.
 	held int64
+	// final is set once the response has said that the handler's error is final.
+	final bool
 }
 
 func (p *push) lease() time.Duration { return time.Duration(p.runner.sub.Lease) * time.Second }
@@ -66,6 +69,7 @@ func (p *push) run() {
 		p.d.metrics.observe(a)
 	}
 	pause.Point("push: response")
+	p.final = a.final
 	holder := heldByPush
 	if a.noResponse || a.fromProxy {
 		holder = p.leaseHolder()
@@ -110,7 +114,7 @@ func (p *push) releaseIfPostponed(handlerError string) {
 	if a, err := p.peekLease(); err == nil && a.Story == nil {
 		return // acknowledged, as usual
 	}
-	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 && handlerError == "" {
+	if e := p.worker.resolve(); e.MaxConcurrency == 0 && e.KeyConcurrency == 0 && handlerError == "" && !p.final {
 		return
 	}
 	if r, left, ok := p.currentLease(); ok {
@@ -466,6 +470,14 @@ func (d *Dispatcher) change(topic string, sub *target, receipt engine.Receipt, s
 
 // release makes a message deliverable again after a delay. It reports false, and does nothing, if the receipt is stale.
 func (p *push) release(receipt engine.Receipt, delay time.Duration, reason string) bool {
-	reason = reason[:min(len(reason), limits.ReasonBytesMax)]
-	return p.d.settle(p.topic, p.runner.sub, receipt, engine.Settle{Op: engine.Release, Visibility: delay, Reason: reason})
+	return p.d.settle(p.topic, p.runner.sub, receipt, p.d.failure(delay, reason, p.final))
+}
+
+// failure returns the command that ends a failed delivery.
+func (d *Dispatcher) failure(delay time.Duration, reason string, final bool) engine.Settle {
+	s := engine.Settle{Op: engine.Release, Visibility: delay, Reason: reason[:min(len(reason), limits.ReasonBytesMax)]}
+	if final && d.backend.Status().Level >= feature.Level9 {
+		s.Op = engine.Reject
+	}
+	return s
 }

@@ -183,6 +183,8 @@ type outcome struct {
 	sdkSucceeded bool
 	// handlerError is the text of the response's errorHeader.
 	handlerError string
+	// final is set if the response has wire.HeaderReject.
+	final bool
 }
 
 // errorHeader carries a handler's error, percent-encoded. The SDK's own responses do not include it.
@@ -222,7 +224,7 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 	if decoded, err := url.PathUnescape(reported); err == nil {
 		reported = decoded
 	}
-	a.handlerError = clean([]byte(reported))
+	a.handlerError, a.final = clean([]byte(reported)), res.Header.Get(wire.HeaderReject) == "1"
 	switch code := res.StatusCode; {
 	case code >= 200 && code < 300:
 		// A read error does not matter here: the status has arrived, and the lease decides the outcome.
@@ -253,7 +255,7 @@ func classify(res *http.Response, err error, now time.Time) outcome {
 func fromProxy(res *http.Response) bool {
 	code := res.StatusCode
 	gaveUp := code >= 502 && code <= 504 && res.Header["Retry-After"] == nil || code >= 520 && code <= 524
-	return gaveUp && res.Header[errorHeader] == nil
+	return gaveUp && res.Header[errorHeader] == nil && res.Header[wire.HeaderReject] == nil
 }
 
 // redirectTarget describes a response's Location without what may hold credentials: its user, query and fragment, and each segment of the

@@ -172,7 +172,7 @@ end
 local function unpark(id)
   redis.call('ZREM', parked, id)
   redis.call('ZREM', parkedOrder, padded(id))
-  redis.call('HDEL', why, 'unsettled:' .. id)
+  redis.call('HDEL', why, 'unsettled:' .. id, 'rejected:' .. id)
 end
 
 -- dueRetries returns up to most IDs by due time. The set sorts equal times by text, with 1-10
@@ -228,7 +228,7 @@ local function giveUp(id, h, at)
   if park then parkAt(id, h, at) else lose(id, h, 'max_deliveries') end
 end
 
--- expiredRetention is how long a dead letter with the reason "expired" is kept, in ms.
+-- expiredRetention is how long a dead letter with the reason "expired" or "rejected" is kept, in ms.
 local expiredRetention = 7 * 24 * 3600 * 1000
 
 -- leaseExpired takes the place of the last error if a dead letter's last lease expired.
@@ -243,6 +243,15 @@ local function parkExpiring(id, h, due)
   save(id, h)
   parkAt(id, h, at)
   return true
+end
+
+-- reject parks a message whose error is final. The mark has the time, because an older gateway's
+-- redrive leaves it behind.
+local function reject(id, h)
+  if h.expires > 0 then h.expires = math.max(h.expires, now + expiredRetention) end
+  save(id, h)
+  parkAt(id, h, now)
+  redis.call('HSET', why, 'rejected:' .. id, number(now))
 end
 
 -- retire parks or loses a message whose retention or last lease has ended, as of that moment, and

@@ -28,13 +28,15 @@ local function work(id, at)
     return false
   end
   local failure, reason = redis.call('HGET', why, id) or '', 'released'
-  if failure == leaseExpired then
+  if redis.call('HGET', why, 'rejected:' .. id) == number(at) then
+    reason = 'rejected'
+  elseif failure == leaseExpired then
     failure, reason = '', 'lease_expired'
   elseif h.expires == at + expiredRetention then
     reason = 'expired'
   end
   -- Up to 0.4.0, the error of a message that reached the limit without one was "max_deliveries".
-  local matches = string.find(failure, part, 1, true) or part == 'max_deliveries' and failure == '' and reason ~= 'expired'
+  local matches = string.find(failure, part, 1, true) or part == 'max_deliveries' and failure == '' and reason ~= 'expired' and reason ~= 'rejected'
   if not (matches and (since == 0 or at >= since) and (till == 0 or at < till) and (deployment == '' or h.deployment == deployment)) then
     return true -- no match: skip reading the entry, which may be large
   end

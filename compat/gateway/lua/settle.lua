@@ -1,8 +1,10 @@
 -- Ends or changes leases.
--- ARGV: operation (ack, extend, release, takeback), ms, reason, deployment, consumer, then for each
+-- ARGV: operation (ack, extend, release, reject, takeback), ms, reason, deployment, consumer, then for each
 --       lease: id, count and time of the grant, their low 24 and 40 bits
--- Result: {codes, expiry}; codes: ok, gone, stale, released, over, expiry
+-- Result: {codes, expiry}; codes: ok, rejected, gone, stale, released, over, expiry
 local operation, ms, reason, deployment, consumer = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]
+local final = operation == 'reject'
+if final then operation = 'release' end
 local codes, limit = {}, 0
 local ids, acked, seen = {}, {}, {}
 for i = 6, #ARGV, 3 do ids[#ids + 1] = ARGV[i] end
@@ -33,6 +35,7 @@ for i = 6, #ARGV, 3 do
     elseif awaited and operation == 'release' then
       redis.call('HDEL', why, id, 'unsettled:' .. id)
       if reason ~= '' then redis.call('HSET', why, id, reason) end
+      if final then code = 'rejected' end
     elseif not deadline then
       code = 'released'
     elseif tonumber(deadline) <= now then
@@ -46,7 +49,10 @@ for i = 6, #ARGV, 3 do
     elseif operation == 'release' then
       redis.call('ZREM', leases, id)
       if reason ~= '' then redis.call('HSET', why, id, reason) else redis.call('HDEL', why, id) end
-      if spent(h) then
+      if final and park then
+        reject(id, h)
+        code = 'rejected'
+      elseif spent(h) then
         giveUp(id, h, now)
       elseif not parkExpiring(id, h, now + ms) then
         redis.call('ZADD', nexts, math.max(now + ms, backoff(h)), id)

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -124,7 +125,9 @@ func buildSetGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 	set.Only, set.Also = named.Selection()
 	return operation.Op{Command: set, Size: len(key) + len(group) + 64,
 		Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
-			if !noGroup(w, r, key, group) {
+			if r.Code == errs.Conflict {
+				w.Error("ERR the group's deadLetterTopic needs PARK YES")
+			} else if !noGroup(w, r, key, group) {
 				w.OK()
 			}
 		}}, nil

@@ -57,6 +57,12 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 		return l.r.receive(ctx, p, true)
 	case engine.CmdReceiveID, engine.CmdSettle, engine.CmdDocument:
 		return l.r.Propose(ctx, p)
+	case engine.CmdAnnounced:
+		c := decode[*engine.Announced](p.Command)
+		for i := range c.Receipts {
+			c.Receipts[i] = network.LocalReceipt(c.Receipts[i])
+		}
+		p = with(p, c)
 	case engine.CmdGroupOverride:
 		if err := l.createFromRoute(ctx, v, decode[*engine.GroupOverride](p.Command)); err != nil {
 			return raft.Reply{}, err

@@ -11,6 +11,8 @@ import (
 	"tercet.dev/tercet/internal/app/cell/network"
 	"tercet.dev/tercet/internal/app/cell/route"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )
 
@@ -27,6 +29,11 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 			return raft.Reply{Result: engine.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
 		}
 		local := *command
+		if v := r.net.View(); local.Op == engine.Reject && part.cell != v.Self && v.Level() < feature.Level9 {
+			if local.Op = engine.Release; local.Visibility > limits.VisibilityMax {
+				local.Op = engine.Postpone
+			}
+		}
 		local.Receipts = make([]engine.Receipt, len(part.indexes))
 		for n, i := range part.indexes {
 			local.Receipts[n] = network.LocalReceipt(command.Receipts[i])

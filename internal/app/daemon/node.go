@@ -21,6 +21,7 @@ import (
 	"tercet.dev/tercet/internal/app/cell"
 	"tercet.dev/tercet/internal/app/cell/link"
 	"tercet.dev/tercet/internal/app/credentials"
+	"tercet.dev/tercet/internal/app/deadletter"
 	"tercet.dev/tercet/internal/app/debug"
 	"tercet.dev/tercet/internal/app/jobqueues"
 	"tercet.dev/tercet/internal/app/nodecert"
@@ -261,7 +262,7 @@ func (n *Node) openPeerTLS(ctx context.Context, cfg *raft.Config) (keeper *nodec
 	return keeper, nil
 }
 
-// serveHTTP starts the HTTP server, push delivery and schedules.
+// serveHTTP starts the HTTP server, push delivery, schedules and the notices of dead letters.
 func (n *Node) serveHTTP(listeners []net.Listener) error {
 	c := &n.cfg
 	allow, err := push.ParseAllow(c.PushAllow)
@@ -276,6 +277,8 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	}
 	n.onClose(func() { n.pusher.Close() })
 	n.background(scheduler.Run)
+	notices := deadletter.New(n.cells.Local(), n.log.Named("dead-letter"), n.registry)
+	n.background(notices.Run)
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)
 	n.http, err = server.New(server.Options{
@@ -284,7 +287,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 		PublicHosts: c.PublicHosts, VirtualClock: c.VirtualClock, Contact: server.NewNodeContact(n.cells, c.Contact),
 		Authorizer: n.security.Tokens, TLS: n.security.TLS, DropHeaders: c.Security.DropHeaders, TokenWarning: n.openPortWarning,
 		Regions: n.regions, Limits: n.httpLimits,
-		Extensions: n.extensions(scheduler),
+		Extensions: append(n.extensions(scheduler), server.Extension{Due: notices.Due}),
 	})
 	if err != nil {
 		return err

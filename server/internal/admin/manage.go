@@ -171,6 +171,9 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 	if e = request.Decode(body, &in); e != nil {
 		return nil, e
 	}
+	if e = refuseAtGateway(x, in.Settings); e != nil {
+		return nil, e
+	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
 		var old engine.GroupSettings
 		g, e := queryGroup(ctx, x)
@@ -205,6 +208,9 @@ func resumeGroup(x *request.Context) (any, *errs.Error) {
 
 func setGroup(x *request.Context, change []byte) (any, *errs.Error) {
 	change, e := readChange(x, change)
+	if e == nil {
+		e = refuseAtGateway(x, change)
+	}
 	if e != nil {
 		return nil, e
 	}

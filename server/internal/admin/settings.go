@@ -71,6 +71,11 @@ func patchGroup(x *request.Context, c *engine.GroupSet, g engine.GroupSettings, 
 	if err := settings.CheckGroup(&old, &g); err != nil {
 		return errs.New(errs.InvalidBody, "%v", err)
 	}
+	if target := settings.DeadLetterTopic(&g); target != "" && target != settings.DeadLetterTopic(&old) {
+		if e := checkDeadLetterTopic(x, target); e != nil {
+			return e
+		}
+	}
 	c.Settings = &g
 	return nil
 }

@@ -99,6 +99,8 @@ func (t *Topic) setGroup(version uint64, c *engine.GroupSet, ends Positions) err
 	switch {
 	case c.Settings != nil && !settings.ValidGroup(feature.Max, c.Settings, c.Also): // the caller checks the cells' level
 		return errs.BadRequest
+	case existed && settings.CheckDeadLetterTopic(new(Patched(t.Group(c.Group).GroupSettings(), c))) != nil:
+		return errs.BadRequest
 	case existed:
 	case !c.Create && !t.Exists():
 		return errs.TopicNotFound

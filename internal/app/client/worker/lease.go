@@ -37,7 +37,14 @@ func (r *run) process(handlers context.Context, m *client.Delivery) {
 		reason := failure.Error()
 		reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
 		err = withinExpiry(m, delay, func(delay time.Duration) error {
-			return r.Client.Release(detached, r.Topic, r.Group, m.Receipt, delay, reason)
+			if !errors.Is(failure, client.ErrFinal) {
+				return r.Client.Release(detached, r.Topic, r.Group, m.Receipt, delay, reason)
+			}
+			rejected, err := r.Client.Reject(detached, r.Topic, r.Group, m.Receipt, delay, reason)
+			if err == nil && !rejected {
+				r.Log.Warn("tercet: "+client.NotRejected, "id", m.ID)
+			}
+			return err
 		})
 	}
 	if err != nil {

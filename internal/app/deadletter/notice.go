@@ -1,0 +1,72 @@
+package deadletter
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"mime"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/wire"
+)
+
+// A notice announces one parking of a message.
+type notice struct {
+	parking engine.Receipt
+	content wire.DeadLetterNotice
+	message engine.NewMessage
+}
+
+func isNotice(d *engine.Delivery) bool {
+	return slices.ContainsFunc(d.Headers, func(h engine.Header) bool { return h.Name == wire.HeaderDeadLetter })
+}
+
+func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMessage) notice {
+	d := &dead.Delivery
+	content := wire.DeadLetterNotice{
+		Topic: g.Topic, Group: g.Name, MessageID: sealer.MessageID(d.ID), Key: engine.MessageKey(d.Headers),
+		Reason: dead.Reason.String(), Error: dead.Error, Deliveries: d.Count, ParkedAt: time.UnixMilli(dead.ParkedAt).UTC(),
+		ContentType: cmp.Or(d.ContentType, wire.MediaOctets), Bytes: int64(len(d.Body)),
+	}
+	media, _, _ := mime.ParseMediaType(d.ContentType)
+	switch {
+	case d.Large != nil:
+		content.Bytes = d.Large.Bytes
+	case len(d.Body) > limits.NoticePayloadBytesMax:
+	case (media == wire.MediaJSON || strings.HasSuffix(media, "+json")) && utf8.Valid(d.Body) && json.Valid(d.Body):
+		content.Payload = d.Body
+	case strings.HasPrefix(media, "text/") && utf8.Valid(d.Body):
+		content.Payload = encode(string(d.Body))
+	default:
+		content.PayloadBase64 = d.Body
+	}
+	return notice{parking: d.Receipt, content: content, message: engine.NewMessage{
+		ContentType: wire.MediaJSON, Body: encode(content), RetentionDefault: true,
+		Headers: []engine.Header{{Name: wire.HeaderDeadLetter, Value: content.MessageID}},
+		Key:     fmt.Sprintf("dead-letter:%s:%d:%d", content.MessageID, d.Receipt.Group, d.Receipt.Epoch),
+		// A subscription that is pinned to a deployment gets no message without one.
+		Deployment: d.Deployment,
+	}}
+}
+
+// dropPayload removes the payload from the notice, and reports whether it had one.
+func (n *notice) dropPayload() bool {
+	had := len(n.content.Payload)+len(n.content.PayloadBase64) > 0
+	n.content.Payload, n.content.PayloadBase64 = nil, nil
+	n.message.Body = encode(n.content)
+	return had
+}
+
+func encode(v any) []byte {
+	var b bytes.Buffer
+	encoder := json.NewEncoder(&b)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(v) // newNotice has validated the payload
+	return bytes.TrimSpace(b.Bytes())
+}

@@ -1,0 +1,34 @@
+package server
+
+import (
+	"strconv"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire"
+)
+
+// readReject turns a release into a rejection if the request has wire.HeaderReject. Below feature level 9 it stays a
+// release, as on a server that does not know the header.
+func (x *exchange) readReject(s *engine.Settle) *errs.Error {
+	n, e := numberHeader(x.R.Header, wire.HeaderReject, 0, 1, 0)
+	if e != nil || n == 0 {
+		return e
+	}
+	if s.Op == engine.HandOff || s.Op == engine.Extend && s.Visibility > 0 {
+		return errs.New(errs.InvalidHeader, `%s needs "release": true, and no %s`, wire.HeaderReject, wire.HeaderHandoff)
+	}
+	if b, cluster := x.Backend.(request.Leveled); !cluster || b.FeatureLevel() >= feature.Level9 {
+		s.Op = engine.Reject
+	}
+	return nil
+}
+
+// reportRejected tells the client how many messages a rejection has made dead letters.
+func (x *exchange) reportRejected(s *engine.Settle, count int64) {
+	if s.Op == engine.Reject {
+		x.W.Header()[wire.HeaderRejected] = []string{strconv.FormatInt(count, 10)}
+	}
+}
