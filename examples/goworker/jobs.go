@@ -36,6 +36,9 @@ func (s shop) work(ctx context.Context) error {
 }
 
 func (s shop) processOrder(ctx context.Context, o order) error {
+	if o.Email == "" {
+		return client.Final(fmt.Errorf("order %d has no email address", o.ID))
+	}
 	body, err := json.Marshal(email{To: o.Email, Subject: fmt.Sprint("Receipt for order ", o.ID)})
 	if err != nil {
 		return err

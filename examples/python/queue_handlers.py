@@ -1,6 +1,6 @@
 from datetime import timedelta
 
-from tercet_queue import Message
+from tercet_queue import FinalError, Message
 from topics import Email, Order, emails, orders
 
 
@@ -17,6 +17,6 @@ def process_order(order: Order) -> None:
 async def send_email(message: Message[Email]) -> None:
     email = message.payload
     if "@" not in email.to:
-        raise ValueError(f"cannot deliver to {email.to}")
+        raise FinalError(f"cannot deliver to {email.to}")
     date = message.due_at or message.metadata.created_at
     print(f"{date:%Y-%m-%d} to {email.to}: {email.subject}", flush=True)

@@ -1,5 +1,5 @@
 import { z } from "zod";
-import { topic } from "./lib/tercet/index.js";
+import { FinalError, topic } from "./lib/tercet/index.js";
 
 export const orders = topic("orders", z.object({ id: z.number(), email: z.email() }));
 export const emails = topic("emails", z.object({ to: z.email(), subject: z.string() }));
@@ -20,6 +20,7 @@ export const sendEmail = emails.handler(
   async (email, { signal }) => {
     if (process.env.MAIL_URL) {
       const response = await fetch(process.env.MAIL_URL, { method: "POST", body: JSON.stringify(email), signal });
+      if (response.status === 422) throw new FinalError(`no mailbox ${email.to}`); // it becomes a dead letter
       if (!response.ok) throw new Error(`the mail service responded with ${response.status}`); // it is retried
     }
     console.log(`mailed "${email.subject}" to ${email.to}`);

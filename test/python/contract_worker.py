@@ -6,7 +6,7 @@ from os import environ
 import httpx2
 from vercel.queue import Message
 
-from tercet_queue import subscribe
+from tercet_queue import FinalError, subscribe
 from tercet_queue.worker import run
 
 is_async = sys.argv[1] == "async"
@@ -22,6 +22,8 @@ def post(message):
 
 
 def check(response):
+    if response.text.startswith("final"):
+        raise FinalError(response.text)
     if response.status_code != 200:
         raise RuntimeError(response.text)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from vercel.queue import Message, RetryAfter
 
-from tercet_queue import send, send_async, subscribe
+from tercet_queue import FinalError, send, send_async, subscribe
 
 
 @dataclass
@@ -77,3 +77,8 @@ def failing(how: str):
         json.loads("{")
     except ValueError as error:
         raise LookupError("Łódź\n" * 999) from error
+
+
+@on("final")
+def final(order: int):
+    raise FinalError(f"no order {order}")

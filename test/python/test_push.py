@@ -73,6 +73,13 @@ class Push(HandlerCases, unittest.TestCase):
         self.assertEqual(status.state, "ready")
         self.assertIn("after the proxy's timeout", status.last_error)
 
+    def test_a_final_error_makes_a_dead_letter(self):
+        http.put("/v1/topics/final/groups/a_group", json={"settings": {"park": True}})
+        subscribe("final", self.url, retry=600)
+        id = send("final", 7)
+        await_output("FinalError: no order 7", "parked", "list", "final", "a_group")
+        self.assertEqual(Topic("final", int).status(id, "a_group").deliveries, 1)
+
     def test_a_preview_reaches_no_handler_of_production(self):
         self.story("preview__a__typed", {"id": 1}, "HTTP 421")
 

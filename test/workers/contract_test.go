@@ -4,6 +4,7 @@
 //
 // The worker also gets CONTRACT_GROUP, CONTRACT_CONCURRENCY, CONTRACT_LEASE_SECONDS and CONTRACT_SHUTDOWN_SECONDS. Its handler posts the
 // payload to CONTRACT_HANDLER_URL?id=ID&count=DELIVERIES and waits. It returns after 200, and otherwise fails with the response's text.
+// The error is final if that text starts with "final".
 //
 // The sender sends each line of its input as JSON, and then prints "ok", or "error" and the cause.
 package workers
@@ -50,6 +51,7 @@ var scenarios = []struct {
 	{"drain", drain},
 	{"concurrency", concurrency},
 	{"failures", failures},
+	{"final-error", finalError},
 	{"unparsable-body", unparsableBody},
 	{"acknowledgements", acknowledgements},
 	{"stop-during-receive", stopDuringReceive},
@@ -116,6 +118,7 @@ func TestRenewalsAndRetries(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				p := prepare(t)
 				t.Run("long-handler", func(t *testing.T) { longHandler(newRig(t, c, p)) })
+				t.Run("final-error", func(t *testing.T) { finalError(newRig(t, c, p)) })
 				t.Run("retried-send", func(t *testing.T) { retriedSend(newRig(t, c, p)) })
 			})
 		})

@@ -170,3 +170,16 @@ func rejected(r *rig) {
 		r.Errorf("a send with a wrong token: %v", err)
 	}
 }
+
+// A final error makes a dead letter at once. A group without dead letters retries the message instead of dropping it.
+func finalError(r *rig) {
+	id := r.publish(0)
+	r.startWorker(settings{})
+	r.expect(id, 1).fail("final: too early")
+	second := r.expect(id, 2)
+	r.setGroup(client.Settings{"park": true})
+	second.fail("final: no such order")
+	if got := r.awaitState(id, "parked"); got.Deliveries != 2 || !strings.Contains(got.LastError, "no such order") {
+		r.Errorf("%+v", got)
+	}
+}

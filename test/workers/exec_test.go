@@ -16,7 +16,7 @@ import (
 // The handler is a child of the shell, which a cancellation must reach too.
 const execWorker = `exec "$CONTRACT_TERCET" receive "$CONTRACT_TOPIC" --group "$CONTRACT_GROUP" --worker \
 	--parallel "$CONTRACT_CONCURRENCY" --lease "$CONTRACT_LEASE_SECONDS"s --shutdown-timeout "$CONTRACT_SHUTDOWN_SECONDS"s \
-	--exec '"$CONTRACT_TEST" exec-handler; exit $?'`
+	--reject-status 65 --exec '"$CONTRACT_TEST" exec-handler; exit $?'`
 
 // `tercet send` takes a topic's full name, also in a preview.
 const execSender = `while read -r line; do

@@ -29,6 +29,9 @@ func TestMain(m *testing.M) {
 		harness.Main(m)
 	} else if err := roles[os.Args[1]](); err != nil {
 		fmt.Fprintln(os.Stderr, err)
+		if errors.Is(err, client.ErrFinal) {
+			os.Exit(65)
+		}
 		os.Exit(1)
 	}
 }
@@ -67,7 +70,7 @@ func goWorker() error {
 	o.ShutdownTimeout, _ = time.ParseDuration(os.Getenv("CONTRACT_SHUTDOWN_SECONDS") + "s")
 	return c.Consume(ctx, os.Getenv("CONTRACT_TOPIC"), os.Getenv("CONTRACT_GROUP"), func(ctx context.Context, d *client.Delivery) error {
 		err := callHandler(ctx, d.ID, strconv.Itoa(d.Attempt), bytes.NewReader(d.Body))
-		if err != nil && d.Attempt%2 == 0 {
+		if err != nil && d.Attempt%2 == 0 && !errors.Is(err, client.ErrFinal) {
 			panic(err) // the other way to fail
 		}
 		return err
@@ -103,6 +106,9 @@ func callHandler(ctx context.Context, id, count string, body io.Reader) error {
 	}
 	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)
+	if bytes.HasPrefix(text, []byte("final")) {
+		return client.Final(errors.New(string(text)))
+	}
 	if res.StatusCode != http.StatusOK {
 		return errors.New(string(text))
 	}

@@ -22,7 +22,7 @@ export type HandlerOptions = {
   concurrency?: number;
   /** The lease: how long a message stays hidden after its worker has crashed. */
   visibilityTimeoutSeconds?: number;
-  /** Overrides the backoff. */
+  /** Overrides the backoff. It is not called for a `FinalError`. */
   retry?: (error: unknown, metadata: Metadata) => Retry | void;
   /** Receives only this deployment's messages. */
   deploymentId?: string;

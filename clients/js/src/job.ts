@@ -1,5 +1,6 @@
 // Runs a handler for one leased message, and decides how the lease ends.
 import { describe } from "./describe.js";
+import { isFinal } from "./final.js";
 import { field, storedHeaders } from "./frames.js";
 import { invoke } from "./handler.js";
 import type { Handler, Retry } from "./handler.js";
@@ -22,7 +23,7 @@ export async function runJob(
     console.error(`tercet: delivery ${metadata.deliveryCount} of message ${metadata.messageId} failed:`, error);
     const interrupted = cancel.signal.aborted && cancel.signal.reason.name !== "TimeoutError";
     const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
-    if ("afterSeconds" in retry) return () => lease.release(Math.ceil(retry.afterSeconds), describe(error));
+    if ("afterSeconds" in retry) return () => lease.release(Math.ceil(retry.afterSeconds), describe(error), isFinal(error));
   }
   return lease.acknowledge;
 }
@@ -30,7 +31,7 @@ export async function runJob(
 /** By default, the delay starts at a second and doubles up to five minutes. */
 function chooseRetry({ options }: Handler, { metadata, head }: Delivery, error: unknown): Retry {
   try {
-    const { acknowledge, afterSeconds } = Object(options.retry?.(error, metadata));
+    const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, metadata));
     if (acknowledge === true) return { acknowledge };
     if (afterSeconds >= 0) return { afterSeconds };
   } catch (failure) {

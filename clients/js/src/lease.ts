@@ -15,7 +15,7 @@ export type Lease = {
   /** Aborted when the lease is lost. */
   cancel: AbortController;
   acknowledge: () => Promise<void>;
-  release: (afterSeconds: number, reason: string) => Promise<void>;
+  release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
   giveBack: () => Promise<void>;
   isLost: () => boolean;
 };
@@ -54,7 +54,8 @@ export function hold(group: Group, message: Message): Lease {
   return {
     cancel,
     acknowledge: () => end(lease, acknowledge),
-    release: (seconds, reason) => end(lease, async () => forget(lease, await extend(route, group, message, seconds, reason))),
+    release: (seconds, reason, final = false) =>
+      end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
     giveBack: () => end(lease, async () => forget(lease, await handOff(route, group, message))),
     isLost: () => lease.lost,
   };
@@ -103,7 +104,7 @@ async function acknowledgeAll(group: Group, leases: Held[]): Promise<void> {
   for (const lease of leases) {
     let failure = failureOf(lease, failures);
     // Messages with its concurrency key have arrived meanwhile, so the handler has to run again.
-    if (failure?.code === "concurrency_coalesced_pending") failure = await extend(route, group, lease.message, 0, failure.error);
+    if (failure?.code === "concurrency_coalesced_pending") failure = await extend(route, group, lease.message, 0, { reason: failure.error });
     forget(lease, failure);
   }
 }

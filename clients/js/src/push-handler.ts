@@ -4,6 +4,7 @@ import { BufferTransport, JsonTransport, parseCallback, QueueClient } from "@ver
 import type { MessageMetadata } from "@vercel/queue";
 import { previewPrefix } from "./config.js";
 import { shorten } from "./describe.js";
+import { isFinal } from "./final.js";
 import { invoke } from "./handler.js";
 import type { Context, Handler } from "./handler.js";
 import { pushedDetails, receivedDetails } from "./push-delivery.js";
@@ -59,7 +60,11 @@ export function pushHandler<T>(
       if (push.errors.length === 0) return response;
       const cause = await describe(push.errors[0]);
       const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
-      if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) await push.lease?.reportFailure(cause, afterSeconds);
+      const final = isFinal(push.errors[0]);
+      if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {
+        await push.lease?.reportFailure({ reason: cause, final }, afterSeconds);
+      }
+      if (final) response.headers.set("Tercet-Reject", "1");
       return withError(response, cause);
     } catch (error) {
       console.error(error);
@@ -86,7 +91,7 @@ function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {})
   });
   const retry = withoutPrefix((error: unknown, metadata) => {
     current().errors.push(error);
-    return (current().directive = options.retry?.(error, metadata));
+    return (current().directive = isFinal(error) ? undefined : options.retry?.(error, metadata));
   });
 
   // In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads

@@ -5,7 +5,7 @@
 import { exchange, pushNodes } from "./push-transport.js";
 import type { Group } from "./receive.js";
 import { extend } from "./settle.js";
-import type { Leased, Route } from "./settle.js";
+import type { Leased, Release, Route } from "./settle.js";
 
 /** A handler that runs for longer than this may be cut off. */
 const MOMENT_MS = 1000;
@@ -46,8 +46,8 @@ export class PushLease {
   }
 
   /** Releases the message, by default with the subscription's delay, unless the response can be trusted to arrive. */
-  async reportFailure(cause: string, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)): Promise<void> {
-    if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= HOUR)) return;
-    await extend(route, this.group, this.message, Math.ceil(afterSeconds), cause);
+  async reportFailure(release: Release, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)): Promise<void> {
+    if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= (release.final ? Infinity : HOUR))) return;
+    await extend(route, this.group, this.message, Math.ceil(afterSeconds), release);
   }
 }

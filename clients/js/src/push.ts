@@ -21,6 +21,7 @@ import type { Topic } from "./topic.js";
 
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
+export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";

@@ -4,6 +4,7 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.runJob = runJob;
 // Runs a handler for one leased message, and decides how the lease ends.
 const describe_js_1 = require("./describe.js");
+const final_js_1 = require("./final.js");
 const frames_js_1 = require("./frames.js");
 const handler_js_1 = require("./handler.js");
 /** Returns the function that ends the lease. It never rejects. */
@@ -19,14 +20,14 @@ async function runJob(handler, message, lease, onStuck) {
         const interrupted = cancel.signal.aborted && cancel.signal.reason.name !== "TimeoutError";
         const retry = interrupted ? { afterSeconds: 0 } : chooseRetry(handler, message, error);
         if ("afterSeconds" in retry)
-            return () => lease.release(Math.ceil(retry.afterSeconds), (0, describe_js_1.describe)(error));
+            return () => lease.release(Math.ceil(retry.afterSeconds), (0, describe_js_1.describe)(error), (0, final_js_1.isFinal)(error));
     }
     return lease.acknowledge;
 }
 /** By default, the delay starts at a second and doubles up to five minutes. */
 function chooseRetry({ options }, { metadata, head }, error) {
     try {
-        const { acknowledge, afterSeconds } = Object(options.retry?.(error, metadata));
+        const { acknowledge, afterSeconds } = Object((0, final_js_1.isFinal)(error) ? undefined : options.retry?.(error, metadata));
         if (acknowledge === true)
             return { acknowledge };
         if (afterSeconds >= 0)

@@ -4,7 +4,7 @@ export type Lease = {
     /** Aborted when the lease is lost. */
     cancel: AbortController;
     acknowledge: () => Promise<void>;
-    release: (afterSeconds: number, reason: string) => Promise<void>;
+    release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
     giveBack: () => Promise<void>;
     isLost: () => boolean;
 };

@@ -9,6 +9,7 @@ const node_async_hooks_1 = require("node:async_hooks");
 const queue_1 = require("@vercel/queue");
 const config_js_1 = require("./config.js");
 const describe_js_1 = require("./describe.js");
+const final_js_1 = require("./final.js");
 const handler_js_1 = require("./handler.js");
 const push_delivery_js_1 = require("./push-delivery.js");
 const push_describe_js_1 = require("./push-describe.js");
@@ -53,8 +54,12 @@ function pushHandler(handler, options) {
                 return response;
             const cause = await (0, push_describe_js_1.describe)(push.errors[0]);
             const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
-            if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff))
-                await push.lease?.reportFailure(cause, afterSeconds);
+            const final = (0, final_js_1.isFinal)(push.errors[0]);
+            if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {
+                await push.lease?.reportFailure({ reason: cause, final }, afterSeconds);
+            }
+            if (final)
+                response.headers.set("Tercet-Reject", "1");
             return withError(response, cause);
         }
         catch (error) {
@@ -79,7 +84,7 @@ function sdkHandler(handler, options = {}) {
     });
     const retry = withoutPrefix((error, metadata) => {
         current().errors.push(error);
-        return (current().directive = options.retry?.(error, metadata));
+        return (current().directive = (0, final_js_1.isFinal)(error) ? undefined : options.retry?.(error, metadata));
     });
     // In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads
     // tercet.triggers.json, and Vercel removes the public URL of a route with a trigger.

@@ -44,10 +44,10 @@ class PushLease {
         }
     }
     /** Releases the message, by default with the subscription's delay, unless the response can be trusted to arrive. */
-    async reportFailure(cause, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)) {
-        if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= HOUR))
+    async reportFailure(release, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)) {
+        if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= (release.final ? Infinity : HOUR)))
             return;
-        await (0, settle_js_1.extend)(route, this.group, this.message, Math.ceil(afterSeconds), cause);
+        await (0, settle_js_1.extend)(route, this.group, this.message, Math.ceil(afterSeconds), release);
     }
 }
 exports.PushLease = PushLease;

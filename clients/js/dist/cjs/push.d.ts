@@ -5,6 +5,7 @@ import type { HandlerFunction } from "./push-handler.js";
 import type { Topic } from "./topic.js";
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
+export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";

@@ -6,6 +6,15 @@ export type Failure = {
     code: string;
     error: string;
 };
+/** Why a delivery has failed. With `final`, the message becomes a dead letter if its group keeps them. */
+export type Release = {
+    reason: string;
+    final?: boolean;
+};
+type Fields = Partial<Release> & {
+    visibilityTimeoutSeconds?: number;
+    release?: boolean;
+};
 export type Leased = Omit<Message, "body">;
 /** How the requests travel. It is asked before each attempt. */
 export type Route = () => Pick<Request, "exchange" | "nodes">;
@@ -13,8 +22,9 @@ export type Route = () => Pick<Request, "exchange" | "nodes">;
  * Changes up to 100 leases, and returns those that failed. It keeps trying for the length of a lease, and leaves a
  * silent node early enough to reach another.
  */
-export declare function change(route: Route, group: Group, action: string, messages: Leased[], fields?: object): Promise<Failure[]>;
-/** Hides a message for some seconds, or until just before it expires. With a reason, it also ends the lease. */
-export declare function extend(route: Route, group: Group, message: Leased, seconds: number, reason?: string): Promise<Failure | undefined>;
+export declare function change(route: Route, group: Group, action: string, messages: Leased[], given?: Fields): Promise<Failure[]>;
+/** Hides a message for some seconds, or until just before it expires. With `release`, it also ends the lease. */
+export declare function extend(route: Route, group: Group, message: Leased, seconds: number, release?: Release): Promise<Failure | undefined>;
 /** Gives back a message that no handler has seen. A handoff does not count towards the group's maxDeliveries. */
 export declare function handOff(route: Route, group: Group, message: Leased): Promise<Failure | undefined>;
+export {};

@@ -12,12 +12,14 @@ const receive_js_1 = require("./receive.js");
  * Changes up to 100 leases, and returns those that failed. It keeps trying for the length of a lease, and leaves a
  * silent node early enough to reach another.
  */
-async function change(route, group, action, messages, fields) {
+async function change(route, group, action, messages, given = {}) {
+    const { final, ...fields } = given;
+    const headers = final ? { "Tercet-Reject": 1 } : {};
     const receiptHandles = messages.map(({ receipt }) => receipt);
     const body = JSON.stringify({ receiptHandles, ...fields });
     try {
         return await (0, client_js_1.retry)(group.leaseSeconds, () => {
-            const request = { path: `${(0, receive_js_1.groupPath)(group)}/${action}`, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
+            const request = { path: `${(0, receive_js_1.groupPath)(group)}/${action}`, headers, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
             const attempt = () => (0, client_js_1.post)(request, (reply) => JSON.parse(reply.toString()).failed.slice());
             return request.exchange ? attempt() : limit_js_1.leaseLimit.run(attempt); // a blocked event loop frees no connection
         });
@@ -26,12 +28,12 @@ async function change(route, group, action, messages, fields) {
         return receiptHandles.map((receiptHandle) => ({ receiptHandle, code: "", error: Object(error).message }));
     }
 }
-/** Hides a message for some seconds, or until just before it expires. With a reason, it also ends the lease. */
-async function extend(route, group, message, seconds, reason) {
-    const release = reason === undefined ? {} : { release: true, reason };
-    const [failure] = await change(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, ...release });
+/** Hides a message for some seconds, or until just before it expires. With `release`, it also ends the lease. */
+async function extend(route, group, message, seconds, release) {
+    const ending = release && { release: true, ...release };
+    const [failure] = await change(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, ...ending });
     const left = Math.floor((message.metadata.expiresAt.getTime() - Date.now()) / 1000) - 1;
-    return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, reason) : failure;
+    return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
 }
 /** Gives back a message that no handler has seen. A handoff does not count towards the group's maxDeliveries. */
 async function handOff(route, group, message) {
@@ -43,5 +45,5 @@ async function handOff(route, group, message) {
     };
     const attempt = () => (0, client_js_1.post)(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
     const done = await (0, client_js_1.retry)(group.leaseSeconds, () => limit_js_1.leaseLimit.run(attempt)).catch(() => false);
-    return done ? undefined : extend(route, group, message, 0, ""); // the gateway has no handoffs
+    return done ? undefined : extend(route, group, message, 0, { reason: "" }); // the gateway has no handoffs
 }

@@ -2,6 +2,7 @@
 // Sends and handles Tercet's messages. Pushed routes are in ./push, and the tools for unit tests in ./testing.
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
+export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { flushOutbox } from "./outbox-relay.js";
 export { OUTBOX_SCHEMA } from "./outbox-table.js";

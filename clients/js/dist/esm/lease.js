@@ -28,7 +28,7 @@ export function hold(group, message) {
     return {
         cancel,
         acknowledge: () => end(lease, acknowledge),
-        release: (seconds, reason) => end(lease, async () => forget(lease, await extend(route, group, message, seconds, reason))),
+        release: (seconds, reason, final = false) => end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
         giveBack: () => end(lease, async () => forget(lease, await handOff(route, group, message))),
         isLost: () => lease.lost,
     };
@@ -76,7 +76,7 @@ async function acknowledgeAll(group, leases) {
         let failure = failureOf(lease, failures);
         // Messages with its concurrency key have arrived meanwhile, so the handler has to run again.
         if (failure?.code === "concurrency_coalesced_pending")
-            failure = await extend(route, group, lease.message, 0, failure.error);
+            failure = await extend(route, group, lease.message, 0, { reason: failure.error });
         forget(lease, failure);
     }
 }

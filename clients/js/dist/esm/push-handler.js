@@ -4,6 +4,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { BufferTransport, JsonTransport, parseCallback, QueueClient } from "@vercel/queue";
 import { previewPrefix } from "./config.js";
 import { shorten } from "./describe.js";
+import { isFinal } from "./final.js";
 import { invoke } from "./handler.js";
 import { pushedDetails, receivedDetails } from "./push-delivery.js";
 import { describe, ERROR_BYTES_MAX, summary } from "./push-describe.js";
@@ -48,8 +49,12 @@ export function pushHandler(handler, options) {
                 return response;
             const cause = await describe(push.errors[0]);
             const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
-            if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff))
-                await push.lease?.reportFailure(cause, afterSeconds);
+            const final = isFinal(push.errors[0]);
+            if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {
+                await push.lease?.reportFailure({ reason: cause, final }, afterSeconds);
+            }
+            if (final)
+                response.headers.set("Tercet-Reject", "1");
             return withError(response, cause);
         }
         catch (error) {
@@ -74,7 +79,7 @@ function sdkHandler(handler, options = {}) {
     });
     const retry = withoutPrefix((error, metadata) => {
         current().errors.push(error);
-        return (current().directive = options.retry?.(error, metadata));
+        return (current().directive = isFinal(error) ? undefined : options.retry?.(error, metadata));
     });
     // In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads
     // tercet.triggers.json, and Vercel removes the public URL of a route with a trigger.

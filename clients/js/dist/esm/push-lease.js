@@ -41,9 +41,9 @@ export class PushLease {
         }
     }
     /** Releases the message, by default with the subscription's delay, unless the response can be trusted to arrive. */
-    async reportFailure(cause, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)) {
-        if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= HOUR))
+    async reportFailure(release, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)) {
+        if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= (release.final ? Infinity : HOUR)))
             return;
-        await extend(route, this.group, this.message, Math.ceil(afterSeconds), cause);
+        await extend(route, this.group, this.message, Math.ceil(afterSeconds), release);
     }
 }

@@ -10,6 +10,7 @@ import { pinnedDeployment, pollingClient } from "./push-transport.js";
 import { topic as workerTopic } from "./topic.js";
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
+export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";

@@ -7,12 +7,14 @@ import { groupPath } from "./receive.js";
  * Changes up to 100 leases, and returns those that failed. It keeps trying for the length of a lease, and leaves a
  * silent node early enough to reach another.
  */
-export async function change(route, group, action, messages, fields) {
+export async function change(route, group, action, messages, given = {}) {
+    const { final, ...fields } = given;
+    const headers = final ? { "Tercet-Reject": 1 } : {};
     const receiptHandles = messages.map(({ receipt }) => receipt);
     const body = JSON.stringify({ receiptHandles, ...fields });
     try {
         return await retry(group.leaseSeconds, () => {
-            const request = { path: `${groupPath(group)}/${action}`, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
+            const request = { path: `${groupPath(group)}/${action}`, headers, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
             const attempt = () => post(request, (reply) => JSON.parse(reply.toString()).failed.slice());
             return request.exchange ? attempt() : leaseLimit.run(attempt); // a blocked event loop frees no connection
         });
@@ -21,12 +23,12 @@ export async function change(route, group, action, messages, fields) {
         return receiptHandles.map((receiptHandle) => ({ receiptHandle, code: "", error: Object(error).message }));
     }
 }
-/** Hides a message for some seconds, or until just before it expires. With a reason, it also ends the lease. */
-export async function extend(route, group, message, seconds, reason) {
-    const release = reason === undefined ? {} : { release: true, reason };
-    const [failure] = await change(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, ...release });
+/** Hides a message for some seconds, or until just before it expires. With `release`, it also ends the lease. */
+export async function extend(route, group, message, seconds, release) {
+    const ending = release && { release: true, ...release };
+    const [failure] = await change(route, group, "extend", [message], { visibilityTimeoutSeconds: seconds, ...ending });
     const left = Math.floor((message.metadata.expiresAt.getTime() - Date.now()) / 1000) - 1;
-    return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, reason) : failure;
+    return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
 }
 /** Gives back a message that no handler has seen. A handoff does not count towards the group's maxDeliveries. */
 export async function handOff(route, group, message) {
@@ -38,5 +40,5 @@ export async function handOff(route, group, message) {
     };
     const attempt = () => post(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
     const done = await retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(() => false);
-    return done ? undefined : extend(route, group, message, 0, ""); // the gateway has no handoffs
+    return done ? undefined : extend(route, group, message, 0, { reason: "" }); // the gateway has no handoffs
 }

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { BadRequestError } from "@vercel/queue";
-import { handleNodeCallback, receive, send, sendBatch, topic } from "tercet-queue/push";
+import { FinalError, handleNodeCallback, receive, send, sendBatch, topic } from "tercet-queue/push";
 import { z } from "zod";
 import { batchOf, call, closedURL, inState, listen, newTopic, proxy, range, setEnv, stored, until, url } from "./support.js";
 
@@ -21,6 +21,15 @@ test("a typed handler gets its payload, headers and key from each kind of push",
     await inState(jobs, await jobs.send(new Date(7), { key: "Łódź", headers: { "x-city": "東京", baggage: "a=1" } }), "acknowledged");
     assert.deepEqual(got, [new Date(7), "Łódź", "東京", "a=1"]);
     assert.match((await inState(jobs, await send(jobs.name, "no date"), "waiting")).lastError, /schema/);
+  }
+});
+
+test("a final error makes a dead letter, whatever the retry function says", async (t) => {
+  for (const kind of kindsOfPush) {
+    const jobs = newTopic();
+    const handler = jobs.handler("g", () => Promise.reject(new FinalError("no such order")), { retry: () => ({ acknowledge: true }) });
+    await subscribe(jobs, await listen(t, handleNodeCallback(handler)), { ...kind, park: true });
+    assert.match((await inState(jobs, await jobs.send(1), "parked")).lastError, /FinalError: no such order/);
   }
 });
 
@@ -71,8 +80,8 @@ test("the errors stay those of the SDK, and a poll has the headers", async (t) =
 });
 
 test("behind a proxy that gives up, a long job runs once, and its late failure is recorded", async (t) => {
-  const outcomes = [{}, { fails: true, delay: 900 }, { fails: true, delay: 1800, retry: () => ({ afterSeconds: 1800 }) }];
-  await Promise.all(kindsOfPush.flatMap((kind) => outcomes.map(async ({ fails, delay, retry }) => {
+  const outcomes = [{}, { final: true }, { fails: true, delay: 900 }, { fails: true, delay: 1800, retry: () => ({ afterSeconds: 1800 }) }];
+  await Promise.all(kindsOfPush.flatMap((kind) => outcomes.map(async ({ final, fails, delay, retry }) => {
     const jobs = newTopic();
     const lease = async (id) => (await call("GET", `/v1/topics/${jobs.name}/messages/${id}`)).groups[0];
     let giveUp;
@@ -82,12 +91,13 @@ test("behind a proxy that gives up, a long job runs once, and its late failure i
       await until(() => lease(messageId).then((l) => Date.parse(l.leasedUntil) - Date.parse(l.leasedAt) !== 600_000));
       giveUp({ status: 504 });
       await until(async () => !(await call("GET", `/v1/subscriptions/${id}`)).state.inflight);
+      if (final) throw new FinalError("no such order");
       if (fails) throw new Error("out of stock");
     }, { retry }));
     const timesOut = (_, forward) => Promise.race([forward(), new Promise((resolve) => (giveUp = resolve))]);
-    const { id } = await subscribe(jobs, await proxy(t, timesOut, route.url), { ...kind, leaseSeconds: 600 });
+    const { id } = await subscribe(jobs, await proxy(t, timesOut, route.url), { ...kind, leaseSeconds: 600, park: true });
     const sent = await jobs.send(1);
-    const { deliveries, lastError } = await inState(jobs, sent, fails ? "waiting" : "acknowledged");
+    const { deliveries, lastError } = await inState(jobs, sent, final ? "parked" : fails ? "waiting" : "acknowledged");
     assert.equal(deliveries, 1);
     if (!fails) return;
     assert.match(lastError, /^Error: out of stock/);

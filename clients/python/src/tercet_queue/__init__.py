@@ -7,6 +7,7 @@ TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
 """
 
 from .client import TercetError
+from .failure import FinalError
 from .handler import subscribe
 from .hooks import set_hooks
 from .message import Message
@@ -25,6 +26,7 @@ __all__ = [
     "OUTBOX_SCHEMA",
     "BatchError",
     "BatchItem",
+    "FinalError",
     "Message",
     "Status",
     "TercetError",

@@ -6,6 +6,13 @@ import traceback
 REASON_BYTES_MAX = 1024
 
 
+class FinalError(Exception):
+    """Raise this if no retry can help. The message becomes a dead letter at once.
+
+    In a group without dead letters, and on an older server, it is an ordinary failure.
+    """
+
+
 def describe(error: BaseException, size: int = REASON_BYTES_MAX) -> str:
     """Return the error, its root cause and your code's line, in `size` bytes."""
     root = error

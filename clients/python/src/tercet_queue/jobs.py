@@ -16,7 +16,6 @@ from vercel.queue import RetryAfter
 
 from . import django_connections
 from .client import log
-from .failure import describe
 from .handler import Handler, on_loop
 from .leases import Leases
 from .message import Delivery
@@ -192,7 +191,7 @@ class Jobs:
             failures = max(delivery.count - delivery.handoffs, 1)
             delay = min(2 ** (failures - 1), RETRY_SECONDS_MAX)
             log.error("message %s failed", delivery.id, exc_info=error)
-        self.leases.release(delivery, delay, describe(error))
+        self.leases.fail(delivery, delay, error)
 
     def _settle(
         self, release: Callable[..., None], delivery: Delivery, *args: object

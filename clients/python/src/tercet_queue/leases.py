@@ -9,6 +9,7 @@ from typing import Any
 from urllib.parse import quote
 
 from .client import BATCH_MAX, TercetError, client, group_path, log
+from .failure import FinalError, describe
 from .handler import Handler
 from .message import Delivery
 
@@ -44,9 +45,16 @@ class Leases:
         except TercetError as error:
             log.warning("cannot acknowledge %d messages: %s", len(batch), error)
 
-    def release(self, delivery: Delivery, delay: int, reason: str) -> None:
+    def fail(self, delivery: Delivery, delay: int, error: BaseException) -> None:
+        self.release(delivery, delay, describe(error), isinstance(error, FinalError))
+
+    def release(
+        self, delivery: Delivery, delay: int, reason: str, final: bool = False
+    ) -> None:
         try:
-            self._set_timeout([delivery], delay, release=True, reason=reason)
+            self._set_timeout(
+                [delivery], delay, release=True, reason=reason, final=final
+            )
         except TercetError as error:
             log.warning("cannot release message %s: %s", delivery.id, error)
 
@@ -97,7 +105,12 @@ class Leases:
         return failed
 
     def _post(
-        self, action: str, batch: list[Delivery], retry_for: float = 30, **body: Any
+        self,
+        action: str,
+        batch: list[Delivery],
+        retry_for: float = 30,
+        final: bool = False,
+        **body: Any,
     ) -> dict[Delivery, str]:
         """Change leases, and return the error code of each that failed."""
         codes: dict[str, str] = {}
@@ -108,6 +121,7 @@ class Leases:
                 self.path + action,
                 lambda r: {f["receiptHandle"]: f["code"] for f in r["failed"]},
                 json={"receiptHandles": receipts, **body},
+                headers={"Tercet-Reject": "1"} if final else None,
                 retry_for=retry_for,
                 timeout=min(self.seconds / 3, 10),  # leaves time for another node
             )

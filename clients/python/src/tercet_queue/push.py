@@ -18,7 +18,7 @@ from urllib.parse import quote
 from vercel.queue import RetryAfter
 
 from .client import TercetError, client, full_name, log
-from .failure import describe
+from .failure import FinalError, describe
 from .handler import Handler, RunAsync, handlers
 from .leases import Leases
 from .message import Delivery, parse_time
@@ -46,7 +46,10 @@ def handle_push(headers: Headers, body: bytes, run_async: RunAsync) -> Response:
                 return "", 204, {}
     except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001
         log.exception("message %s failed", headers["webhook-id"])
-        return _failure(500, describe(error, ERROR_BYTES_MAX))
+        text, status, fields = _failure(500, describe(error, ERROR_BYTES_MAX))
+        if isinstance(error, FinalError):
+            fields["Tercet-Reject"] = "1"
+        return text, status, fields
     return _failure(421, f"this deployment has no handler for group {group} of {topic}")
 
 
@@ -95,7 +98,7 @@ def _handle(
         leases.release(delivery, failure.timeout_seconds, describe(failure))
     else:
         if time.monotonic() - began > LATE_SECONDS:
-            leases.release(delivery, retry_delay, describe(failure))
+            leases.fail(delivery, retry_delay, failure)
         raise failure
 
 

@@ -204,7 +204,7 @@ func readManifest(file string, prune bool, in io.Reader, getenv func(string) (st
 	var invalid problems.List
 	want.application = wire.Application{Source: m.Source, HandOver: m.HandOver}
 	invalid.AddIf(m.HandOver && m.Source == "", "%s:%d: handOver needs \"source: NAME\", which names the application", file, nodes.HandOver.Line)
-	want.settings, err = readSettings(file, &m, &nodes)
+	want.settings, err = readSettings(file, prefix, &m, &nodes)
 	invalid.Add(err)
 	var subs []wire.Subscription
 	for i := range m.Subscriptions {

@@ -46,14 +46,15 @@ func ReadLocalManifest(file string, getenv func(string) (string, bool), warn war
 	if err := userfile.DecodeYAMLWithEnv(file, root, &m, getenv); err != nil {
 		return nil, err
 	}
-	if _, err := m.moveToPreview(file, getenv); err != nil {
+	prefix, err := m.moveToPreview(file, getenv)
+	if err != nil {
 		return nil, err
 	}
 	var nodes manifestNodes
 	if err := root.Decode(&nodes); err != nil {
 		return nil, err
 	}
-	settings, settingsErr := readSettings(file, &m, &nodes)
+	settings, settingsErr := readSettings(file, prefix, &m, &nodes)
 	schedules, schedulesErr := readSchedules(file, m.Source, &m, &nodes, warn)
 	local.HasGroups, local.want = len(m.Groups) > 0, desired{source: m.Source, settings: settings, schedules: schedules}
 	return &local, errors.Join(settingsErr, schedulesErr)

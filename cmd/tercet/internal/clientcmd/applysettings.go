@@ -52,14 +52,20 @@ type settingsChange struct {
 	group settings.Group
 }
 
-// readSettings returns a manifest's topics, followed by its groups.
-func readSettings(file string, m *manifest, nodes *manifestNodes) (changes []settingsChange, _ error) {
+// readSettings returns a manifest's topics, followed by its groups. prefix is that of its preview.
+func readSettings(file, prefix string, m *manifest, nodes *manifestNodes) (changes []settingsChange, _ error) {
 	var invalid problems.List
 	lines := map[[2]string]int{}
 	add := func(c settingsChange, table settings.Table, named bool, form string) {
 		var err error
 		c.given, err = c.item.settings(table)
 		invalid.Add(err)
+		if target := c.deadLetterTopic(); target != "" {
+			c.given[settings.DeadLetterTopicName] = prefix + target
+			if prefix+target == c.Topic {
+				invalid.Add(c.item.errorf("deadLetterTopic must differ from the group's own topic"))
+			}
+		}
 		key := [2]string{c.Topic, c.Group}
 		switch {
 		case !named:
@@ -84,6 +90,11 @@ func readSettings(file string, m *manifest, nodes *manifestNodes) (changes []set
 		add(c, settings.Groups, g.Topic != "" && g.Name != "", "topic: TOPIC and name: GROUP")
 	}
 	return changes, invalid.Err()
+}
+
+func (c *settingsChange) deadLetterTopic() string {
+	target, _ := c.given[settings.DeadLetterTopicName].(string)
+	return target
 }
 
 func groupLabel(topic, group string) string {
@@ -113,6 +124,9 @@ func (c *settingsChange) plan(ctx context.Context, cl *client.Client) error {
 		c.deferSettings(settings.Topics, &old, &c.topic)
 	} else {
 		c.group, err = ownSettings(ctx, cl, c.Topic, c.Group)
+		if errors.Is(err, errs.Of(errs.Unsupported)) && c.deadLetterTopic() != "" {
+			err = fmt.Errorf("deadLetterTopic: %w", err)
+		}
 		old := c.group
 		invalid = cmp.Or(c.patch(settings.Groups, &c.group, new(wire.GroupSettings)), settings.CheckGroup(&old, &c.group))
 		if err == nil {

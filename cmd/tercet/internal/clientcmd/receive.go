@@ -72,6 +72,7 @@ type receiveOptions struct {
 	worker          bool
 	shutdownTimeout time.Duration
 	execTimeout     time.Duration
+	rejectStatus    uint8
 }
 
 func (a *app) receiveCommand() *cobra.Command {
@@ -127,6 +128,7 @@ TERCET_URL, which overrides TERCET_SERVER, and TERCET_PREVIEW.`,
 	f.BoolVar(&o.ack, "ack", false, "acknowledge each message once it is printed")
 	f.StringVar(&o.exec, "exec", "", "shell `command` to run for each message")
 	f.BoolVar(&o.latest, "latest", false, "if the group is new, skip the messages already stored")
+	f.Uint8Var(&o.rejectStatus, "reject-status", 0, "exit `status` with which --exec makes its message a dead letter at once, such as 65")
 	f.IntVar(&o.parallel, "parallel", 1, "`number` of concurrent requests and --exec commands; above 1, order is not kept")
 	f.BoolVar(&o.worker, "worker", false, "keep running --exec for new messages until stopped; needs --group")
 	f.DurationVar(&o.execTimeout, "exec-timeout", 0, "time limit of each command of a --worker; 0 for none")
@@ -139,6 +141,7 @@ func (o *receiveOptions) check() error {
 	invalid.AddIf(o.max < 0, "--max %d: must not be negative", o.max)
 	invalid.AddIf(o.wait > limits.WaitMax, "--wait %s: want at most %s", o.wait, limits.WaitMax)
 	invalid.AddIf(o.lease < time.Second || o.lease > limits.VisibilityMax, "--lease %s: want 1s to %s", o.lease, limits.VisibilityMax)
+	invalid.AddIf(o.rejectStatus != 0 && o.exec == "", "--reject-status needs --exec")
 	invalid.AddIf(o.ack && o.exec != "", "--ack and --exec exclude each other: --exec acknowledges by its exit status")
 	invalid.AddIf(o.parallel < 1 || o.parallel > 256, "--parallel %d: want 1 to 256", o.parallel)
 	invalid.Add(cli.WholeSeconds("--wait", o.wait))
@@ -554,7 +557,6 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 		r.mu.Unlock()
 		return nil
 	}
-	r.app.Note("message %s, delivery %d: %s; released", d.ID, d.Count, failure)
 	r.mu.Lock()
 	r.failed[d.ID] = true
 	r.mu.Unlock()
@@ -562,7 +564,15 @@ func (r *receiver) run(ctx context.Context, d *client.Delivery) error {
 	if ctx.Err() != nil && (cmd.ProcessState == nil || cmd.ProcessState.Exited()) {
 		delay = 0 // this run will not receive it, and nothing works on it any more
 	}
-	if err := r.client.Release(context.Background(), r.topic, r.o.group, d.Receipt, delay, failure.Error()); err != nil {
+	var err error
+	var rejected bool
+	if !r.o.rejects(failure) {
+		err = r.client.Release(context.Background(), r.topic, r.o.group, d.Receipt, delay, failure.Error())
+	} else if rejected, err = r.client.Reject(context.Background(), r.topic, r.o.group, d.Receipt, delay, failure.Error()); err == nil && !rejected {
+		r.app.Note("WARNING: %s", client.NotRejected)
+	}
+	r.app.Note("message %s, delivery %d: %s; %s", d.ID, d.Count, failure, map[bool]string{false: "released", true: "rejected"}[rejected])
+	if err != nil {
 		r.app.Note("message %s could not be released and is redelivered when its lease expires: %v", d.ID, err)
 	}
 	return nil

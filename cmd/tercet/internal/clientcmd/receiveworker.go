@@ -74,6 +74,9 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 				a.Note("the signal also ended the command for message %s, which now runs again; with systemd, set KillMode=mixed", d.ID)
 				err = runHandler(job, a.execProcess(job, o, topic, d), aborted.Done())
 			}
+			if job.Err() == nil && o.rejects(err) {
+				return client.Final(err)
+			}
 			return err
 		},
 		RetryDelay: func(d *client.Delivery, _ error) time.Duration {
@@ -84,6 +87,12 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 		},
 	}
 	return w.Run(ctx)
+}
+
+// rejects reports whether a command has ended with --reject-status.
+func (o *receiveOptions) rejects(err error) bool {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	return ok && o.rejectStatus != 0 && exit.ExitCode() == int(o.rejectStatus)
 }
 
 // terminated reports whether SIGTERM ended a command, or the child of its shell.

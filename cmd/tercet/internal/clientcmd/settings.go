@@ -28,7 +28,7 @@ func settingFlags(table settings.Table, zero string) (client.Settings, func(*pfl
 			case s.Flag == "":
 			case s.Type == settings.Bool:
 				flags.VarPF(settingFlag{s, given}, s.Flag, "", s.Help).NoOptDefVal = "true"
-			case s.Type == settings.Deployment || s.Type == settings.Deployments:
+			case s.Type == settings.Deployment || s.Type == settings.Deployments || s.Type == settings.TopicName:
 				flags.Var(settingFlag{s, given}, s.Flag, s.Help)
 			default:
 				flags.Var(settingFlag{s, given}, s.Flag, fmt.Sprintf("%s (%s: %s)", s.Help, zero, s.Default))

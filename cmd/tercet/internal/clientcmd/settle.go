@@ -20,10 +20,10 @@ type settled struct {
 }
 
 // settleEach does the same to each receipt and ends with the first error.
-func (a *app) settleEach(receipts []string, done string, settle func(receipt string) error) error {
+func (a *app) settleEach(receipts []string, settle func(receipt string) (done string, _ error)) error {
 	var failure error
 	for _, receipt := range receipts {
-		err := settle(receipt)
+		done, err := settle(receipt)
 		doc, text := settled{ReceiptHandle: receipt, OK: err == nil}, done+"\n"
 		if err != nil {
 			doc.Error, text = err.Error(), ""
@@ -53,8 +53,8 @@ func (a *app) ackCommand() *cobra.Command {
 			tercet ack orders --group billing RECEIPT1 RECEIPT2 -o json`),
 		Args: cobra.MinimumNArgs(2),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
-			return a.settleEach(args[1:], "acknowledged", func(receipt string) error {
-				return cl.Acknowledge(ctx, args[0], group, receipt)
+			return a.settleEach(args[1:], func(receipt string) (string, error) {
+				return "acknowledged", cl.Acknowledge(ctx, args[0], group, receipt)
 			})
 		}),
 	}
@@ -67,16 +67,21 @@ func (a *app) releaseCommand() *cobra.Command {
 	var c cli.Connection
 	var group, reason string
 	var delay time.Duration
+	var reject bool
 	cmd := &cobra.Command{
 		Use:     "release TOPIC RECEIPT...",
 		Short:   "Release messages for redelivery, now or after a delay",
 		GroupID: cli.GroupEveryday,
 		Long: `Ends the leases. The messages are redelivered after --delay. --reason is recorded as each message's last
-error, which tercet message show and tercet parked list display.`,
+error, which tercet message show and tercet parked list display.
+
+With --reject the error is final, and the messages become dead letters at once. In a group without
+--park they are released as usual, with a warning.`,
 		Example: cli.Examples(`
 			tercet release orders --group billing RECEIPT
 			tercet receive orders -o json | jq -r .receiptHandle | xargs tercet release orders
-			tercet release orders RECEIPT --delay 5m --reason 'no stock'`),
+			tercet release orders RECEIPT --delay 5m --reason 'no stock'
+			tercet release orders RECEIPT --reject --reason 'no such customer'`),
 		Args: cobra.MinimumNArgs(2),
 		RunE: a.WithClient(&c, func(ctx context.Context, cl *client.Client, args []string) error {
 			if delay < 0 || delay > limits.RaisedRetentionMax {
@@ -85,8 +90,16 @@ error, which tercet message show and tercet parked list display.`,
 			if err := cli.WholeSeconds("--delay", delay); err != nil {
 				return err
 			}
-			return a.settleEach(args[1:], "released", func(receipt string) error {
-				return cl.Release(ctx, args[0], group, receipt, delay, reason)
+			return a.settleEach(args[1:], func(receipt string) (string, error) {
+				if !reject {
+					return "released", cl.Release(ctx, args[0], group, receipt, delay, reason)
+				}
+				rejected, err := cl.Reject(ctx, args[0], group, receipt, delay, reason)
+				if err == nil && !rejected {
+					a.Note("WARNING: %s", client.NotRejected)
+					return "released", nil
+				}
+				return "rejected", err
 			})
 		}),
 	}
@@ -94,6 +107,7 @@ error, which tercet message show and tercet parked list display.`,
 	cmd.Flags().StringVar(&group, "group", defaultGroup, "consumer `group` that received the messages")
 	cmd.Flags().Var((*cli.LongDuration)(&delay), "delay", "how long until the messages are delivered again, at most until they expire")
 	cmd.Flags().StringVar(&reason, "reason", "", "error text to record with the message")
+	cmd.Flags().BoolVar(&reject, "reject", false, "make the messages dead letters instead of retrying them")
 	return cmd
 }
 
@@ -119,8 +133,8 @@ outlast the message's retention.`,
 			if err := cli.WholeSeconds("--lease", lease); err != nil {
 				return err
 			}
-			return a.settleEach(args[1:], fmt.Sprintf("leased for %s from now", lease), func(receipt string) error {
-				return cl.Extend(ctx, args[0], group, receipt, lease)
+			return a.settleEach(args[1:], func(receipt string) (string, error) {
+				return fmt.Sprintf("leased for %s from now", lease), cl.Extend(ctx, args[0], group, receipt, lease)
 			})
 		}),
 	}

@@ -1,4 +1,5 @@
 import { consume } from "./lib/tercet/consume.js";
+import { FinalError } from "./lib/tercet/index.js";
 
 const { env } = process;
 
@@ -6,6 +7,7 @@ async function handler(payload, { messageId, deliveryCount, signal }) {
   const url = `${env.CONTRACT_HANDLER_URL}?id=${messageId}&count=${deliveryCount}`;
   const response = await fetch(url, { method: "POST", body: JSON.stringify(payload), signal });
   const text = await response.text();
+  if (text.startsWith("final")) throw new FinalError(text);
   if (response.status !== 200) throw new Error(text);
 }
 
