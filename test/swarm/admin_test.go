@@ -48,6 +48,9 @@ func (a *app) configureTopic(x args) {
 func (a *app) configureGroup(x args) {
 	g := a.group(x["group"])
 	fields, numbers := chosen(settings.Groups, x)
+	if numbers[settings.DeadLetterTopicName] > 0 {
+		fields[settings.DeadLetterTopicName], fields["park"], numbers["park"] = a.noticeTopic(), true, 1
+	}
 	creation := object{"settings": fields, "start": wire.Start{At: x["at"]}}
 	answer := a.configure(a.groupPath(g), fields, creation)
 	if answer.Outcome == harness.No {
@@ -61,6 +64,7 @@ func (a *app) configureGroup(x args) {
 		a.open(g)
 	}
 	g.configure(numbers, answer.Outcome)
+	a.noteAnnouncing(g)
 }
 
 // join creates a further group, until the topic has five. A first receive does that too.
@@ -81,7 +85,7 @@ func (a *app) inspect(args) {
 			ofDeployments := s.Type == settings.Deployment || s.Type == settings.Deployments
 			judged := !ofDeployments && !a.unanswered
 			a.applies("setting", judged && c.may(s.Name))
-			if got := s.Get(shown).N; judged && !slices.Contains(c.values(s.Name), got) {
+			if got := number(s.Get(shown)); judged && !slices.Contains(c.values(s.Name), got) {
 				a.violate("setting", "%s shows %s %d, want one of %v", of, s.Name, got, c.values(s.Name))
 			}
 		}

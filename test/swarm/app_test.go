@@ -393,6 +393,8 @@ func (a *app) settle(g *group, m *message, receipt, how string) (answer harness.
 	case "release":
 		f.lease = 0
 		answer = a.call("PATCH "+path, object{"release": true, "visibilityTimeoutSeconds": 0})
+	case "reject":
+		answer = a.reject(g, m, receipt)
 	case "postpone":
 		f.lease = 0
 		answer = a.call("PATCH "+path, object{"release": true, "visibilityTimeoutSeconds": a.w.span(postponement)})

@@ -43,6 +43,7 @@ func (w *world) audit() {
 	})
 	if !w.isGateway() {
 		w.eachApp(func(a *app) { a.inspect(nil) })
+		w.await(auditTime, (*app).auditNotices)
 		w.await(auditTime, (*app).liftLimits)
 		w.relocate()
 		w.await(auditTime, (*app).probe)
@@ -198,7 +199,7 @@ func (a *app) balanceGroups() (rule string, err error) {
 func (a *app) spotCheck() {
 	owed := func(m *message) bool {
 		for _, g := range a.groups {
-			if g.exists && a.owes(g, m) && len(a.reasons(g, m)) == 0 && !g.mayBeExhausted(m) {
+			if g.exists && a.owes(g, m) && len(a.reasons(g, m)) == 0 && !g.mayBeGivenUp(m) {
 				return !a.mayHaveExpired(m)
 			}
 		}

@@ -31,6 +31,8 @@ var controls = []control{
 	{rule: "unreported", steps: "publish; configure-group; purge; !delete-group; !configure-group", audit: (*app).balanceGroups},
 	{rule: "unreported", audit: (*app).balanceGroups,
 		steps: "configure-group park=1; publish retention=100; receive; !configure-group park=0; advance seconds=700"},
+	{rule: "notice", audit: (*app).auditNotices,
+		steps: "configure-group deadLetterTopic=1; publish; !configure-group deadLetterTopic=0; receive then=reject; advance seconds=2"},
 	{rule: "story", steps: "publish; receive then=ack; seek at=end; !",
 		lie:   func(a *app) { a.group("a").fate(a.messages[0]).handled = false },
 		audit: func(a *app) (string, error) { a.auditStory(a.group("a")); return "", nil }},

@@ -65,7 +65,7 @@ func (a *action) parameters() (all []parameter) {
 // settingValues returns values that a short scenario can reach. 0 restores the default.
 func settingValues(s *settings.Setting) []string {
 	switch s.Type {
-	case settings.Bool:
+	case settings.Bool, settings.TopicName:
 		return []string{"0", "1", "1", "1"}
 	case settings.Deployment, settings.Deployments:
 		return []string{"0", "blue"}

@@ -50,6 +50,8 @@ type fate struct {
 	// failed is set if the group has had park since it delivered the message, which must then become a
 	// dead letter instead of expiring.
 	failed bool
+	// rejected is set once a consumer has sent a final error.
+	rejected bool
 	// finishedBefore is set if the group had finished with the message when it was last restarted.
 	finishedBefore bool
 	// handled is set once a consumer has sent an acknowledgement, and final once that was confirmed.
@@ -87,6 +89,8 @@ type group struct {
 	// fewest is the lowest delivery limit that it may have had. It may have parked or dropped then.
 	fewest       uint64
 	parks, drops bool
+	// announcing is set while it surely has a deadLetterTopic.
+	announcing *announcing
 	// unseen counts the receives whose messages may have been leased and not returned.
 	unseen int
 	// acks counts the acknowledgements that consumers have sent.
@@ -373,6 +377,11 @@ func (g *group) maySetAside(m *message) bool {
 	}
 	earlier := m.deployment != "" || g.firstRead == 0 || m.number < g.firstRead || g.restarted || g.inCells
 	return earlier && slices.ContainsFunc(g.pins, func(pin string) bool { return pin != m.deployment })
+}
+
+// mayBeGivenUp reports whether a group may have parked or dropped a message that has not expired.
+func (g *group) mayBeGivenUp(m *message) bool {
+	return g.mayBeExhausted(m) || g.parks && g.fate(m).rejected
 }
 
 func (g *group) mayBeExhausted(m *message) bool {

@@ -143,7 +143,7 @@ func (a *app) unpushed() (rule string, err error) {
 				if e.pruned { // it may be gone before a seek or a relocation gives it more work
 					due = due && m.number < e.owed && m.stored() && !g.restarted
 				}
-				if a.applies("unpushed", due && len(a.reasons(g, m)) == 0 && !g.mayBeExhausted(m)) && a.owes(g, m) {
+				if a.applies("unpushed", due && len(a.reasons(g, m)) == 0 && !g.mayBeGivenUp(m)) && a.owes(g, m) {
 					return "unpushed", fmt.Errorf("the subscription of group %s has not delivered message %d", g.name, m.number)
 				}
 			}

@@ -129,7 +129,7 @@ func (t *model) leased(g *group, m *message, began instant, lease time.Duration)
 		}
 		follows := sameKey && other.number < m.number && other.stored() && !other.unordered
 		if t.applies("order", follows && g.config.limit("ordered") > 0 && f.deliveries+g.unseen == 1) &&
-			!o.handled && !g.mayBeExhausted(other) && len(t.reasons(g, other)) == 0 {
+			!o.handled && !g.mayBeGivenUp(other) && len(t.reasons(g, other)) == 0 {
 			bad("order", "before message %d of its key", other.number)
 		}
 	}
