@@ -329,7 +329,7 @@ func (b *batch) finish(results map[string]result, a outcome) {
 		d := &b.messages[i]
 		r, ok := results[sealer.MessageID(d.ID)]
 		if !ok {
-			r = result{delay: max(b.retryDelay(d), a.pause), reason: a.reason}
+			r = result{delay: max(b.retryDelay(d), a.pause), reason: a.reason, final: a.final}
 		} else if r.delay < 0 {
 			r.delay = b.retryDelay(d)
 		}

@@ -477,7 +477,8 @@ func (p *push) release(receipt engine.Receipt, delay time.Duration, reason strin
 func (d *Dispatcher) failure(delay time.Duration, reason string, final bool) engine.Settle {
 	s := engine.Settle{Op: engine.Release, Visibility: delay, Reason: reason[:min(len(reason), limits.ReasonBytesMax)]}
 	if final && d.backend.Status().Level >= feature.Level9 {
-		s.Op = engine.Reject
+		// In a group without park, a longer delay could be refused.
+		s.Op, s.Visibility = engine.Reject, min(delay, limits.VisibilityMax)
 	}
 	return s
 }

@@ -17,7 +17,7 @@ func TestEndpointRejects(t *testing.T) {
 	r := newRig(t)
 	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		var batch []struct{ ID string }
-		if json.NewDecoder(req.Body).Decode(&batch) == nil {
+		if req.URL.Path == "/batch" && json.NewDecoder(req.Body).Decode(&batch) == nil {
 			fmt.Fprintf(w, `{"results":[{"id":%q,"status":"retry","reject":true,"error":"no such order"}]}`, batch[0].ID)
 			return
 		}
@@ -28,7 +28,9 @@ func TestEndpointRejects(t *testing.T) {
 		http.Error(w, "no such order", http.StatusInternalServerError)
 	}))
 	defer app.Close()
-	for topic, s := range map[string]wire.Subscription{"inline": {}, "byID": {InlineBytesMax: n64(0)}, "batch": {BatchSize: n64(10)}} {
+	for topic, s := range map[string]wire.Subscription{
+		"inline": {}, "wholeBatch": {BatchSize: n64(1)}, "byID": {InlineBytesMax: n64(0)}, "batch": {BatchSize: n64(10)},
+	} {
 		s.Topic, s.ConsumerGroup, s.URL, s.Park = topic, "g", app.URL+"/"+topic, true
 		r.create(s)
 		r.publish(topic, "x")

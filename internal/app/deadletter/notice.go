@@ -49,18 +49,24 @@ func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMe
 	return notice{parking: d.Receipt, content: content, message: engine.NewMessage{
 		ContentType: wire.MediaJSON, Body: encode(content), RetentionDefault: true,
 		Headers: []engine.Header{{Name: wire.HeaderDeadLetter, Value: content.MessageID}},
-		Key:     fmt.Sprintf("dead-letter:%s:%d:%d", content.MessageID, d.Receipt.Group, d.Receipt.Epoch),
+		Key:     fmt.Sprintf("dead-letter:%s:%d:%d:%s", content.MessageID, d.Receipt.Group, d.Receipt.Epoch, dead.Reason),
 		// A subscription that is pinned to a deployment gets no message without one.
 		Deployment: d.Deployment,
 	}}
 }
 
-// dropPayload removes the payload from the notice, and reports whether it had one.
-func (n *notice) dropPayload() bool {
-	had := len(n.content.Payload)+len(n.content.PayloadBase64) > 0
-	n.content.Payload, n.content.PayloadBase64 = nil, nil
+// shorten removes the notice's payload, or else half of its error. It reports false if neither is left.
+func (n *notice) shorten() bool {
+	switch c := &n.content; {
+	case len(c.Payload)+len(c.PayloadBase64) > 0:
+		c.Payload, c.PayloadBase64 = nil, nil
+	case c.Error != "":
+		c.Error = strings.ToValidUTF8(c.Error[:len(c.Error)/2], "")
+	default:
+		return false
+	}
 	n.message.Body = encode(n.content)
-	return had
+	return true
 }
 
 func encode(v any) []byte {

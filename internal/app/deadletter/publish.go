@@ -14,8 +14,8 @@ import (
 // batchBytesMax bounds the notices in one publish, so that it does not hold up other clients.
 const batchBytesMax = 256 << 10
 
-// serve announces a group's dead letters. It passes over one that cannot be read or is too large, and returns that
-// error at the end.
+// serve announces a group's dead letters. It passes over one that cannot be read, and returns that error at the end.
+// Its pages start small and grow, because even a refused publish is written to the log.
 func (r *Relay) serve(ctx context.Context, g *engine.GroupInfo) error {
 	if g.Parked == 0 { // in an idle group, only a command makes a dead letter of an expired lease
 		if err := r.mark(ctx, g, nil); err != nil {
@@ -24,8 +24,8 @@ func (r *Relay) serve(ctx context.Context, g *engine.GroupInfo) error {
 	}
 	sealer := engine.NewSealer(r.backend.Secret())
 	var skipped error
-	q := engine.Query{Kind: engine.QueryUnannounced, Topic: g.Topic, Group: g.Name, Max: pageMax}
-	for done, more := 0, true; more && done < turnMax; {
+	q := engine.Query{Kind: engine.QueryUnannounced, Topic: g.Topic, Group: g.Name, Max: 1}
+	for done, more := 0, true; more && done < turnMax; q.Max = min(8*q.Max, pageMax) {
 		a, err := r.backend.StaleQuery(q)
 		if err != nil || len(a.Parked) == 0 {
 			return cmp.Or(err, skipped)
@@ -62,7 +62,7 @@ type page struct {
 	target string
 	// done lists the dead letters that have their notice, or need none.
 	done []engine.Receipt
-	// skipped is the error of a dead letter that was left for a later turn.
+	// skipped is the error of a dead letter that cannot be read.
 	skipped error
 }
 
@@ -103,13 +103,10 @@ func (p *page) publish(ctx context.Context, notices []notice) error {
 			return err
 		}
 		return p.publish(ctx, notices[half:])
-	case code == errs.TopicFull:
-		return err
-	case notices[0].dropPayload():
+	case code == errs.MessageTooLarge && notices[0].shorten():
 		return p.publish(ctx, notices)
 	}
-	p.skipped = err
-	return nil
+	return err
 }
 
 // send publishes one batch, and returns the notices that it has not stored.

@@ -41,7 +41,7 @@ const (
 	// turnMax is the number of dead letters after which a group lets the others go first.
 	turnMax = 20 * pageMax
 	// retryInterval is the pause after a group's failure, and warnInterval that between its warnings.
-	retryInterval, warnInterval = time.Second, time.Minute
+	retryInterval, warnInterval = 2 * time.Second, time.Minute
 	commandTimeout              = 5 * time.Second
 )
 

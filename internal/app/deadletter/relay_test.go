@@ -29,10 +29,12 @@ type rig struct {
 	// afterPublish can replace the result of the relay's publish.
 	afterPublish func(*raft.Reply) error
 	unreadable   engine.MessageID
+	reason       string
+	publishes    int
 }
 
 func newRig(t *testing.T) *rig {
-	r := &rig{Node: servertest.Nodes(t, 1)[0], t: t}
+	r := &rig{Node: servertest.Nodes(t, 1)[0], t: t, reason: `no "<stock>"`}
 	r.relay = New(r, hclog.NewNullLogger(), prometheus.NewRegistry())
 	r.configure("orders", "failed")
 	return r
@@ -40,6 +42,7 @@ func newRig(t *testing.T) *rig {
 
 func (r *rig) ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	reply, err := r.Propose(ctx, p)
+	r.publishes++
 	if hook := r.afterPublish; hook != nil {
 		r.afterPublish, err = nil, hook(&reply)
 	}
@@ -80,7 +83,7 @@ func (r *rig) settle(topic string, op engine.SettleOp) (all []engine.Delivery) {
 		if len(ds) == 0 {
 			return all
 		}
-		s := engine.Settle{Topic: topic, Group: "g", Op: op, Reason: `no "<stock>"`}
+		s := engine.Settle{Topic: topic, Group: "g", Op: op, Reason: r.reason}
 		for _, d := range ds {
 			s.Receipts = append(s.Receipts, d.Receipt)
 		}
@@ -149,10 +152,10 @@ func TestNoticeContent(t *testing.T) {
 
 func TestOneNoticeForEachParking(t *testing.T) {
 	r := newRig(t)
-	r.reject(pageMax+10, engine.NewMessage{})
+	r.reject(2*pageMax+1, engine.NewMessage{})
 	r.afterPublish = func(*raft.Reply) error { return errs.Of(errs.OutcomeUnknown) }
-	r.expect(pageMax)
-	r.expect(10)
+	r.expect(1)
+	r.expect(2 * pageMax)
 	r.expectWaiting(0)
 
 	failAgain := func(*raft.Reply) error {
@@ -189,6 +192,11 @@ func TestFullTarget(t *testing.T) {
 	r := newRig(t)
 	r.do(&engine.TopicSet{Topic: "failed", Create: true, Settings: &engine.TopicSettings{DepthMax: 7, DropAcknowledged: true}})
 	r.reject(20, engine.NewMessage{})
+	r.relay.Due(t.Context())
+	r.publishes = 0
+	if r.relay.Due(t.Context()); r.publishes != 1 {
+		t.Errorf("%d publishes to a full topic", r.publishes)
+	}
 	r.expect(7)
 	r.expectWaiting(13)
 	r.expect(7)
@@ -200,18 +208,18 @@ func TestFullTarget(t *testing.T) {
 func TestOneDeadLetterBlocksNoOther(t *testing.T) {
 	r := newRig(t)
 	r.do(&engine.TopicSet{Topic: "failed", Create: true, Settings: &engine.TopicSettings{MessageBytesMax: 400}})
-	r.reject(1, engine.NewMessage{ContentType: "text/" + strings.Repeat("x", 250)})
+	r.reason = strings.Repeat("é", 500)
 	r.unreadable = r.reject(3, engine.NewMessage{Body: make([]byte, 400)})[0].ID
-	if n := r.expect(2)[0]; n.PayloadBase64 != nil || n.Bytes != 400 {
+	if n := r.expect(2)[0]; n.PayloadBase64 != nil || n.Bytes != 400 || !strings.HasSuffix(n.Error, "éé") {
 		t.Errorf("%+v", n)
 	}
 	r.unreadable = engine.MessageID{}
 	r.do(&engine.TopicSet{Topic: "failed", Settings: &engine.TopicSettings{}})
 	r.afterPublish = func(reply *raft.Reply) error {
-		reply.Codes = []errs.Code{errs.CellUnavailable, errs.OK}
+		reply.Codes = []errs.Code{errs.CellUnavailable}
 		return nil
 	}
-	r.expect(2)
+	r.expect(1)
 	r.expectWaiting(1)
 }
 
