@@ -365,7 +365,7 @@ func TestOpenAPIQueueHeaders(t *testing.T) {
 	const year = "31622400"
 	call(t, "PUT", s.base+"/v1/topics/t", []byte(`{"retentionMaxSeconds":`+year+`}`))
 	bodies := map[string]string{"sendBatch": string(wire.AppendFrame(nil, nil, nil)), "acknowledgeBatch": `{"receiptHandles":["r"]}`,
-		"changeVisibilityBatch": `{"receiptHandles":["r"],"visibilityTimeoutSeconds":1}`}
+		"changeVisibilityBatch": `{"receiptHandles":["r"],"visibilityTimeoutSeconds":1,"release":true}`}
 	needs := map[string][]string{wire.HeaderDelay: {wire.HeaderRetention, year}, wire.HeaderHoldVisibility: {wire.HeaderHoldGroup, "g"},
 		wire.HeaderDebounceKey: {wire.HeaderDelay, "1"}, wire.HeaderDebounceMaxWait: {wire.HeaderDelay, "1", wire.HeaderDebounceKey, "k"}}
 	for id, op := range s.operations {
@@ -397,7 +397,7 @@ func TestOpenAPIQueueHeaders(t *testing.T) {
 					headers = append(headers, "Content-Type", wire.MediaBatch)
 				}
 				s.send("t") // so that a long poll returns at once
-				r := s.request(id, "t g "+s.send("t"), cmp.Or(bodies[id], `{"visibilityTimeoutSeconds":1}`), headers...)
+				r := s.request(id, "t g "+s.send("t"), cmp.Or(bodies[id], `{"visibilityTimeoutSeconds":1,"release":true}`), headers...)
 				if got := r.code() != refusal; got != want {
 					t.Errorf("%s with %s: %q: %v", id, name, value, r)
 				}
