@@ -443,6 +443,7 @@ interface JobQueue {
   failed?: number;
   oldestSeconds?: number;
   oldestIsMinimum?: boolean;
+  overdue?: number;
 }
 
 interface JobQueues {

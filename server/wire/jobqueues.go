@@ -44,4 +44,7 @@ type JobQueue struct {
 	// OldestSeconds is how long the oldest waiting job has waited, or 0 without any. With OldestIsMinimum, one may have waited longer.
 	OldestSeconds   *float64 `json:"oldestSeconds,omitempty"`
 	OldestIsMinimum bool     `json:"oldestIsMinimum,omitempty"`
+	// Overdue counts the delayed jobs that were due over a minute ago, unless the queue is paused.
+	// They count as waiting in OldestSeconds and JobQueues.Depth, and nowhere else.
+	Overdue int64 `json:"overdue,omitempty"`
 }

@@ -47,7 +47,11 @@ func checkJobs(f *Facts, report report) string {
 			report(Warning, fmt.Sprintf("more job queues have a job that has waited for %s", j.StuckAfter), "see `tercet jobs`")
 			break
 		}
-		report(Warning, describeOldJob(&q), fix)
+		if q.Framework == "rq" && q.Overdue > 0 {
+			report(Warning, describeOldJob(&q), "start a worker of this queue with --with-scheduler")
+		} else {
+			report(Warning, describeOldJob(&q), fix)
+		}
 	}
 	switch {
 	case j.Partial:
@@ -76,6 +80,9 @@ func describeOldJob(q *wire.JobQueue) string {
 		text += fmt.Sprintf(" (waiting: %d, running: %d)", *q.Waiting, *q.Running)
 	case q.Waiting != nil:
 		text += fmt.Sprintf(" (waiting: %d)", *q.Waiting)
+	}
+	if q.Overdue > 0 {
+		text += fmt.Sprintf("; delayed jobs that are overdue: %d", q.Overdue)
 	}
 	return text
 }

@@ -27,6 +27,8 @@ func readAsynq(k *keys, root string) (queues []queue) {
 		q.paused = k.is("exists", key("paused"))
 		q.waiting, q.running, q.failed = k.count("llen", key("pending")), k.count("llen", key("active")), k.count("zcard", key("archived"))
 		q.delayed = sum(k.count("zcard", key("scheduled")), k.count("zcard", key("retry")))
+		q.noteOverdue(delayedSet{key("scheduled"), 1}.overdue(k, 0))
+		q.noteOverdue(delayedSet{key("retry"), 1}.overdue(k, 0))
 		q.noteList(k, key("pending"), q.waiting, right, func(id string) job {
 			fields := k.fields(key("t:"+id), "pending_since", "state")
 			if since := unixTime(number(fields[0]), time.Nanosecond); !since.IsZero() || fields[1] != "pending" {

@@ -31,7 +31,7 @@ func readBullMQ(k *keys, root string) []queue {
 	if !isBullMQ(k, root) {
 		return nil
 	}
-	q := readBullStates(k, root)
+	q := readBullStates(k, root, false)
 	prioritized := k.count("zcard", root+":prioritized")
 	if q.waiting = sum(q.waiting, prioritized); positive(prioritized) {
 		notePrioritized(k, &q)
@@ -46,8 +46,7 @@ func readBull(k *keys, root string) []queue {
 	if !isBull(k, root) {
 		return nil
 	}
-	q := readBullStates(k, root)
-	q.paused = q.paused || k.is("exists", root+":meta-paused")
+	q := readBullStates(k, root, k.is("exists", root+":meta-paused"))
 	q.inexact = q.inexact || k.is("exists", root+":priority") // the list is then ordered by priority
 	return []queue{q}
 }
@@ -70,9 +69,12 @@ func isBull(k *keys, root string) bool {
 }
 
 // readBullStates reads the keys that BullMQ and Bull have in common.
-func readBullStates(k *keys, root string) queue {
-	q := queue{name: root, paused: k.is("hexists", root+":meta", "paused"), waiting: new(int64(0)),
+func readBullStates(k *keys, root string, paused bool) queue {
+	q := queue{name: root, paused: paused || k.is("hexists", root+":meta", "paused"), waiting: new(int64(0)),
 		running: k.count("llen", root+":active"), delayed: k.count("zcard", root+":delayed"), failed: k.count("zcard", root+":failed")}
+	if positive(q.delayed) { // a score has milliseconds, and then 12 bits that order the jobs
+		q.noteOverdue(delayedSet{root + ":delayed", 1000 << 12}.overdue(k, 0))
+	}
 	for _, list := range []string{root + ":wait", root + ":paused"} {
 		length := k.count("llen", list)
 		q.waiting = sum(q.waiting, length)

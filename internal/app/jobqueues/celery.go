@@ -60,6 +60,7 @@ func readCelery(k *keys, root string) (queues []queue) {
 				q.note(job{})
 			case json.Unmarshal([]byte(next), &m) == nil && m.Properties.DeliveryTag != "":
 				q.note(undatedJob(next))
+				q.note(job{since: k.listSince(list, *length)})
 			default: // another program's list
 				q.waiting = nil
 			}

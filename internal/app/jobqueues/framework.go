@@ -75,6 +75,8 @@ type queue struct {
 	name                              string
 	paused                            bool
 	waiting, running, delayed, failed count
+	// overdue counts the delayed jobs that need a worker.
+	overdue int64
 	// since is the earliest known time at which a waiting job began to wait. If inexact is set, another may have waited longer.
 	since   time.Time
 	inexact bool
@@ -140,9 +142,10 @@ func (q *queue) noteList(k *keys, key string, length count, from end, read func(
 	}
 }
 
+const year2001, year2128 = 1e9, 5e9
+
 // unixTime converts a number of units since 1970. A time that no clock shows was written in another unit, and is returned as zero.
 func unixTime(n float64, unit time.Duration) time.Time {
-	const year2001, year2128 = 1e9, 5e9
 	if seconds := n * unit.Seconds(); seconds > year2001 && seconds < year2128 {
 		return time.UnixMilli(int64(seconds*1000 + 0.5))
 	}

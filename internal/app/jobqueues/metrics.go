@@ -20,7 +20,7 @@ var (
 	jobsDesc = prometheus.NewDesc("tercet_jobs",
 		"Jobs in all queues of a job framework, by state. A state that its keys do not tell is absent.", []string{"framework", "state"}, nil)
 	oldestDesc = prometheus.NewDesc("tercet_jobs_oldest_waiting_seconds",
-		"How long the oldest waiting job of a job framework has waited, in queues that are not paused.", []string{"framework"}, nil)
+		"How long the oldest waiting or overdue job of a job framework has waited, in queues that are not paused.", []string{"framework"}, nil)
 	partialDesc = prometheus.NewDesc("tercet_jobs_partial",
 		"1 while job queues may be missing: the node has not searched all its keys recently, or there are too many.", nil, nil)
 
@@ -28,7 +28,7 @@ var (
 	queueJobsDesc = prometheus.NewDesc("tercet_job_queue_jobs",
 		"Jobs of the queue by state. A state that its keys do not tell is absent.", []string{"framework", "db", "queue", "state"}, nil)
 	queueOldestDesc = prometheus.NewDesc("tercet_job_queue_oldest_waiting_seconds",
-		"How long the oldest waiting job of the queue has waited; 0 without any.", queueLabels, nil)
+		"How long the oldest waiting or overdue job of the queue has waited; 0 without any.", queueLabels, nil)
 	queuePausedDesc = prometheus.NewDesc("tercet_job_queue_paused", "1 while the queue is paused.", queueLabels, nil)
 	truncatedDesc   = prometheus.NewDesc("tercet_job_queue_metrics_truncated",
 		"1 when queues that match were left out, since there are too many for one scrape.", nil, nil)

@@ -47,6 +47,8 @@ type Monitor struct {
 
 	// firstSeen has the time of the first census that saw each undated job. Only the census in progress uses it.
 	firstSeen map[sighting]time.Time
+	// histories, likewise, has the keys.histories of the last census.
+	histories [kv.Databases]map[string]listHistory
 }
 
 type sighting struct {
@@ -159,7 +161,9 @@ func (m *Monitor) count(now time.Time) *census {
 	c := &census{at: now, partial: !complete}
 	var databases [kv.Databases]keys
 	for db := range databases {
-		databases[db] = keys{Options: m.search.Options, db: uint8(db), now: now}
+		databases[db] = keys{Options: m.search.Options, db: uint8(db), now: now,
+			histories: map[string]listHistory{}, lastHistories: m.histories[db]}
+		m.histories[db] = databases[db].histories
 	}
 	// A Celery queue is at the site of each exchange that it is bound to. The order decides which of them is shown, and what is left out.
 	slices.SortFunc(sites, func(a, b site) int { return cmp.Or(cmp.Compare(a.db, b.db), cmp.Compare(a.root, b.root)) })
@@ -208,7 +212,7 @@ func displayName(name string) string {
 
 func (q *queue) describe(id site, now time.Time) wire.JobQueue {
 	out := wire.JobQueue{Framework: id.framework.name, DB: int(id.db), Name: id.root, Paused: q.paused,
-		Waiting: q.waiting, Running: q.running, Delayed: q.delayed, Failed: q.failed}
+		Waiting: q.waiting, Running: q.running, Delayed: q.delayed, Overdue: q.overdue, Failed: q.failed}
 	switch {
 	case !q.since.IsZero():
 		out.OldestSeconds, out.OldestIsMinimum = new(float64(max(now.Sub(q.since).Milliseconds(), 0))/1000), q.inexact

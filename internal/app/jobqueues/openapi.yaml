@@ -8,6 +8,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/jobQueue"}
         - {$ref: "#/components/parameters/jobQueueMatch"}
+        - {$ref: "#/components/parameters/jobQueueDB"}
         - {name: limit, in: query, description: The number of queues to list. The totals cover all., schema: {type: integer, minimum: 0, default: 100}}
         - {name: stale, in: query, description: Lets a node that is not ready respond from its own replica., schema: {type: boolean}}
       responses:
@@ -26,6 +27,7 @@ paths:
       parameters:
         - {$ref: "#/components/parameters/jobQueue"}
         - {$ref: "#/components/parameters/jobQueueMatch"}
+        - {$ref: "#/components/parameters/jobQueueDB"}
       responses:
         "200":
           description: The metrics.
@@ -38,13 +40,18 @@ components:
     jobQueue:
       name: queue
       in: query
-      description: Selects the queues with these names, in any database.
+      description: Selects the queues with these names.
       schema: {type: array, maxItems: 100, items: {type: string}}
     jobQueueMatch:
       name: match
       in: query
       description: Selects the queues whose names match this glob pattern. Needs the scope admin.
       schema: {type: string}
+    jobQueueDB:
+      name: db
+      in: query
+      description: Selects the queues in these databases, instead of in all.
+      schema: {type: array, items: {type: integer, minimum: 0, maximum: 15}}
   schemas:
     JobQueues:
       type: object
@@ -64,7 +71,7 @@ components:
             running: {type: integer, format: int64}
             delayed: {type: integer, format: int64}
             failed: {type: integer, format: int64}
-        depth: {type: integer, format: int64, description: "Running jobs, and waiting jobs of queues that are not paused. Absent if waiting jobs may be missing."}
+        depth: {type: integer, format: int64, description: "Running jobs, and waiting and overdue jobs of queues that are not paused. Absent if waiting jobs may be missing."}
         queues: {type: array, items: {$ref: "#/components/schemas/JobQueue"}}
     JobQueue:
       type: object
@@ -79,5 +86,6 @@ components:
         running: {type: integer, format: int64}
         delayed: {type: integer, format: int64}
         failed: {type: integer, format: int64}
-        oldestSeconds: {type: number, description: How long the oldest waiting job has waited; 0 without any.}
+        overdue: {type: integer, format: int64, description: "The delayed jobs that were due over a minute ago. Absent without any, and in a paused queue."}
+        oldestSeconds: {type: number, description: How long the oldest waiting or overdue job has waited; 0 without any.}
         oldestIsMinimum: {type: boolean, description: A job may have waited longer than oldestSeconds.}

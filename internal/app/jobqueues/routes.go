@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/glob"
+	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/node/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -40,6 +41,7 @@ func (m *Monitor) Extension() server.Extension {
 type selection struct {
 	names   []string
 	pattern string
+	dbs     []int
 	// hidesNames is set if the client would learn key names that it may not list. Those that it has sent itself are no secret.
 	hidesNames bool
 }
@@ -48,6 +50,15 @@ func selectionOf(c *server.Call) (selection, error) {
 	query, admin := c.Query(), c.Principal().Allows(server.Admin, "")
 	s := selection{names: query["queue"], pattern: query.Get("match")}
 	s.hidesNames = !admin && len(s.names) == 0
+	for _, text := range query["db"] {
+		db, err := strconv.Atoi(text)
+		if err != nil || db < 0 || db >= kv.Databases {
+			return s, errs.New(errs.BadRequest, "db must be a number from 0 to %d", kv.Databases-1)
+		}
+		if !slices.Contains(s.dbs, db) {
+			s.dbs = append(s.dbs, db)
+		}
+	}
 	switch {
 	case len(s.names) > namesMax || slices.Contains(s.names, ""):
 		return s, errs.New(errs.BadRequest, "queue must be a name such as bull:mail, at most %d times", namesMax)
@@ -66,7 +77,8 @@ func namesNeedAdmin() error {
 
 func (s *selection) of(c *census) (queues []wire.JobQueue) {
 	for _, q := range c.queues {
-		if (len(s.names) == 0 || slices.Contains(s.names, q.Name)) && (s.pattern == "" || glob.Match(s.pattern, q.Name)) {
+		if (len(s.names) == 0 || slices.Contains(s.names, q.Name)) && (s.pattern == "" || glob.Match(s.pattern, q.Name)) &&
+			(s.dbs == nil || slices.Contains(s.dbs, q.DB)) {
 			queues = append(queues, q)
 		}
 	}
@@ -111,7 +123,8 @@ func (m *Monitor) serveList(c *server.Call) (int, any, error) {
 		return !slices.ContainsFunc(queues, func(q wire.JobQueue) bool { return q.Name == name })
 	}
 	unknown := func(name string) bool {
-		return missing(name) && (census.partial || m.search.OnUpstream != nil && m.search.OnUpstream(0, name))
+		onUpstream := func(db int) bool { return m.search.OnUpstream != nil && m.search.OnUpstream(db, name) }
+		return missing(name) && (census.partial || s.dbs == nil && onUpstream(0) || slices.ContainsFunc(s.dbs, onUpstream))
 	}
 	if (!census.partial || len(s.names) > 0) && !slices.ContainsFunc(s.names, unknown) {
 		out.Depth = depthOf(queues)
@@ -129,7 +142,7 @@ func depthOf(queues []wire.JobQueue) count {
 	depth := new(int64(0))
 	for _, q := range queues {
 		if depth = sum(depth, new(orZero(q.Running))); !q.Paused {
-			depth = sum(depth, q.Waiting)
+			depth = sum(depth, q.Waiting, &q.Overdue)
 		}
 	}
 	return depth

@@ -8,14 +8,17 @@ import (
 	"tercet.dev/tercet/engine"
 )
 
-// RQ's root is what precedes "rq:". A queue is a list of job IDs, with a sorted set, or registry, for each other state.
-var rq = framework{name: "rq", defaults: []string{""}, read: readRQ,
+// RQ's root is its RQ_KEY_PREFIX. A queue is a list of job IDs, with a sorted set, or registry, for each other state.
+var rq = framework{name: "rq", defaults: []string{"rq"}, read: readRQ,
 	rootOfKey: func(key string, kind engine.KeyType) (string, bool) {
-		root, ok := strings.CutSuffix(key, "rq:queues")
+		root, ok := strings.CutSuffix(key, ":queues")
 		return root, ok && kind == engine.KeySet
 	},
 	rootOfQueue: func(name string) (string, bool) {
-		root, _, ok := strings.Cut(name, "rq:queue:")
+		if namespace, _, ok := strings.Cut(name, "rq:queue:"); ok {
+			return namespace + "rq", true
+		}
+		root, _, ok := strings.Cut(name, ":queue:")
 		return root, ok
 	},
 }
@@ -25,19 +28,20 @@ func readRQ(k *keys, root string) (queues []queue) {
 	unexpired := func(registry string) count {
 		return k.count("zcount", registry, "("+strconv.FormatInt(k.now.Unix(), 10), "+inf")
 	}
-	lists, _ := k.members(root + "rq:queues")
-	suspended := len(lists) > 0 && k.is("exists", root+"rq:suspended")
+	lists, _ := k.members(root + ":queues")
+	suspended := len(lists) > 0 && k.is("exists", root+":suspended")
 	for _, list := range lists {
 		q := queue{name: list, paused: suspended, waiting: k.count("llen", list)}
 		q.noteList(k, list, q.waiting, left, func(id string) job {
-			since, _ := time.Parse(time.RFC3339Nano, k.fields(root+"rq:job:"+id, "enqueued_at")[0])
+			since, _ := time.Parse(time.RFC3339Nano, k.fields(root+":job:"+id, "enqueued_at")[0])
 			return job{since: since}
 		})
 		// A subclass of Queue can give its lists another prefix. The names of the registries are then unknown.
-		if name, ok := strings.CutPrefix(list, root+"rq:queue:"); ok {
-			q.running, q.delayed, q.failed = unexpired(root+"rq:wip:"+name), k.count("zcard", root+"rq:scheduled:"+name), unexpired(root+"rq:failed:"+name)
+		if name, ok := strings.CutPrefix(list, root+":queue:"); ok {
+			q.running, q.delayed, q.failed = unexpired(root+":wip:"+name), k.count("zcard", root+":scheduled:"+name), unexpired(root+":failed:"+name)
+			q.noteOverdue(delayedSet{root + ":scheduled:" + name, 1}.overdue(k, 0))
 			if q.failed != nil { // a job that is kept for ever has the score -1
-				q.failed = sum(q.failed, k.count("zcount", root+"rq:failed:"+name, "-inf", "(0"))
+				q.failed = sum(q.failed, k.count("zcount", root+":failed:"+name, "-inf", "(0"))
 			}
 		} else if q.since.IsZero() {
 			continue

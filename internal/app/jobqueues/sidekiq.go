@@ -50,9 +50,16 @@ func readSidekiq(k *keys, root string) (queues []queue) {
 		return nil
 	}
 	none := new(int64(0))
-	if delayed == nil {
-		for _, set := range []string{root + "schedule", root + "retry"} {
-			queues = append(queues, queue{name: set, waiting: none, delayed: undivided(set)})
+	var names []string
+	var overdue [2]map[string]overdueJobs
+	for i, set := range []delayedSet{{root + "schedule", 1}, {root + "retry", 1}} {
+		var divided int
+		overdue[i], divided = readSidekiqOverdue(k, set)
+		names = slices.AppendSeq(names, maps.Keys(overdue[i]))
+		if delayed == nil {
+			q := queue{name: set.key, waiting: none, delayed: undivided(set.key)}
+			q.noteOverdue(set.overdue(k, divided))
+			queues = append(queues, q)
 		}
 	}
 	if failed == nil {
@@ -60,7 +67,8 @@ func readSidekiq(k *keys, root string) (queues []queue) {
 	}
 	queues = slices.DeleteFunc(queues, func(q queue) bool { return q.delayed == nil && q.failed == nil })
 
-	names, _ := k.members(root + "queues")
+	registered, _ := k.members(root + "queues")
+	names = append(names, registered...)
 	for _, jobs := range []byQueue{running, delayed, failed} {
 		names = slices.AppendSeq(names, maps.Keys(jobs))
 	}
@@ -69,6 +77,8 @@ func readSidekiq(k *keys, root string) (queues []queue) {
 		key := root + "queue:" + name
 		q := queue{name: key, paused: k.is("sismember", root+"paused", name),
 			waiting: k.count("llen", key), running: running.of(name), delayed: delayed.of(name), failed: failed.of(name)}
+		q.noteOverdue(overdue[0][name])
+		q.noteOverdue(overdue[1][name])
 		q.noteList(k, key, q.waiting, right, func(element string) job {
 			j, ok := parseSidekiqJob([]byte(element))
 			if !ok {
@@ -101,6 +111,24 @@ func readSidekiqSets(k *keys, sets ...string) byQueue {
 		}
 	}
 	return jobs
+}
+
+// readSidekiqOverdue divides the first overdue jobs of a set among their queues, and returns how many those are.
+func readSidekiqOverdue(k *keys, set delayedSet) (byName map[string]overdueJobs, divided int) {
+	byName = map[string]overdueJobs{}
+	for more, read := true, 0; more && divided < jobsReadMax && read < jobBytesReadMax; {
+		page := set.readOverdue(k, divided, elementsPerRead)
+		for pair := range slices.Chunk(page, 2) {
+			j, ok := parseSidekiqJob([]byte(pair[0]))
+			if !ok {
+				return byName, divided
+			}
+			byName[j.Queue] = overdueJobs{byName[j.Queue].n + 1, cmp.Or(byName[j.Queue].since, set.dueAt(pair[1]))}
+			divided, read = divided+1, read+len(pair[0])
+		}
+		more = len(page) == 2*elementsPerRead
+	}
+	return byName, divided
 }
 
 // readSidekiqWork counts the jobs that the processes have reported with their last heartbeat. Their keys expire a minute after it.

@@ -19,9 +19,9 @@ const unknown = () => h("span", { class: "muted", title: "The keys do not tell" 
 const jobs = (n) => (n === undefined ? unknown() : figure(n));
 
 /** @param {JobQueue} q */
-function oldest({ oldestSeconds, oldestIsMinimum, waiting }) {
+function oldest({ oldestSeconds, oldestIsMinimum, waiting, overdue }) {
   if (oldestSeconds === undefined) return unknown();
-  return waiting === 0 ? muted("–") : `${oldestIsMinimum ? "≥ " : ""}${duration(oldestSeconds)}`;
+  return waiting === 0 && !overdue ? muted("–") : `${oldestIsMinimum ? "≥ " : ""}${duration(oldestSeconds)}`;
 }
 
 /** @type {Column<JobQueue>[]} */
