@@ -70,7 +70,7 @@ func recognise(name string, args [][]byte) (framework string, keys [][]byte) {
 		return !slices.ContainsFunc(keys, func(key []byte) bool { return prefixEnd(key, prefix) < 0 })
 	}
 	switch {
-	case name != "brpop" && allHave(rqPrefix):
+	case name != "brpop" && allHave(rqPrefix), name == "blpop" && string(args[len(args)-1]) != "0" && isPrefixedRQ(keys):
 		return rq, keys
 	case name == "brpop" && isCelery(keys):
 		return celery, keys
@@ -78,6 +78,24 @@ func recognise(name string, args [][]byte) (framework string, keys [][]byte) {
 		return sidekiq, keys
 	}
 	return "", nil
+}
+
+// isPrefixedRQ reports whether keys are several queues under one RQ_KEY_PREFIX. For a single queue, the versions
+// that have this variable use BLMOVE.
+func isPrefixedRQ(keys [][]byte) bool {
+	end := rqPrefixEnd(keys[0])
+	return len(keys) > 1 && end > 0 && !slices.ContainsFunc(keys, func(key []byte) bool { return !bytes.HasPrefix(key, keys[0][:end]) })
+}
+
+// rqPrefixEnd returns where the name of an RQ queue begins in its key, or -1.
+func rqPrefixEnd(key []byte) int {
+	if end := prefixEnd(key, rqPrefix); end >= 0 {
+		return end
+	}
+	if _, name, ok := bytes.Cut(key, []byte(":queue:")); ok {
+		return len(key) - len(name)
+	}
+	return -1
 }
 
 // prefixEnd returns where a framework's prefix ends in a key, or -1. A namespace may precede it.
@@ -128,7 +146,7 @@ func appendPattern(b []byte, framework string, key []byte) []byte {
 	case framework == sidekiq:
 		return append(appendLiteral(b, key[:prefixEnd(key, sidekiqPrefix)]), '*')
 	case framework == rq:
-		return append(appendLiteral(b, key[:prefixEnd(key, rqPrefix)]), '*')
+		return append(appendLiteral(b, key[:rqPrefixEnd(key)]), '*')
 	case string(queue) == celeryDefault:
 		return append(b, celeryDefault+"*"...)
 	case len(queue) < len(key): // not a star: the name of a lock can begin with that of a queue
