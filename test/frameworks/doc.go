@@ -6,7 +6,7 @@
 //   - The producer reads job names from its input, one a line. It adds each job, retrying until it succeeds, and prints
 //     "accepted NAME". The names delayed, retried, low, high and periodic get the options that they suggest.
 //   - The worker prints "ready worker", runs up to $CONCURRENCY jobs at a time, and prints "ran NAME" for each. The first
-//     attempt of the job retried prints "failed retried" and fails.
+//     attempt of the job retried prints "failed retried" and fails. A job whose name starts with slow takes a second.
 //
 // The driver of a plain Sentinel client has only a producer, which reads and then sets the key NAME.
 //

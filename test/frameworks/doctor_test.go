@@ -21,7 +21,11 @@ func TestDoctorFindsUnheldQueues(t *testing.T) {
 	c := harness.Start(t, harness.Options{})
 	n := c.Nodes[1]
 	wanted := map[string]string{"Sidekiq8": "queue:*", "Sidekiq6": "queue:*", "Celery": "celery*", "RQ": "rq:queue:*"}
-	for _, f := range frameworks {
+	prefixed := framework{name: "RQWithPrefix", pops: true, commands: func(tb testing.TB, _ int) (producer, worker []string) {
+		return roles(append([]string{"env", "RQ_KEY_PREFIX=shop"}, pypi(tb, "python/rq_driver.py")...)...)
+	}}
+	wanted[prefixed.name] = "shop:queue:*"
+	for _, f := range append([]framework{prefixed}, frameworks...) {
 		if !f.pops {
 			continue
 		}

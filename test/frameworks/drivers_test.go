@@ -44,7 +44,7 @@ func roles(argv ...string) (producer, worker []string) {
 	return slices.Concat(argv, []string{"produce"}), slices.Concat(argv, []string{"work"})
 }
 
-// current returns a command line that runs with current releases of Sidekiq, Celery and RQ, which it installs.
+// current returns a command line that runs with a current release of Sidekiq, which it installs.
 func current(tb testing.TB, argv ...string) []string {
 	const wrapper = "../../.ci/frameworks"
 	if text, err := exec.Command(wrapper, "true").CombinedOutput(); err != nil {
@@ -55,7 +55,7 @@ func current(tb testing.TB, argv ...string) []string {
 
 func pythonDriver(file string) func(testing.TB, int) (producer, worker []string) {
 	return func(tb testing.TB, _ int) (producer, worker []string) {
-		return roles(current(tb, "python", "-B", "python/"+file)...)
+		return roles(pypi(tb, "python/"+file)...)
 	}
 }
 
@@ -95,17 +95,15 @@ var frameworks = []framework{
 	}},
 }
 
-// pypiDriver is for the frameworks in python/requirements.txt.
-func pypiDriver(file string) func(testing.TB, int) (producer, worker []string) {
-	return func(tb testing.TB, _ int) (producer, worker []string) {
-		return roles(filepath.Join(harness.PythonBin(tb, "test/frameworks/python"), "python"), "-B", "python/"+file)
-	}
+// pypi returns the command that runs a script with the frameworks of python/requirements.txt.
+func pypi(tb testing.TB, argv ...string) []string {
+	return append([]string{filepath.Join(harness.PythonBin(tb, "test/frameworks/python"), "python"), "-B"}, argv...)
 }
 
 // The jobs of these drivers take no options, so they are not in frameworks.
 var (
-	huey     = framework{name: "Huey", pops: true, commands: pypiDriver("huey_driver.py")}
-	djangoRQ = framework{name: "django-rq", pops: true, processes: harness.Scale(2, crashConcurrency), commands: pypiDriver("django_rq_driver.py")}
+	huey     = framework{name: "Huey", pops: true, commands: pythonDriver("huey_driver.py")}
+	djangoRQ = framework{name: "django-rq", pops: true, processes: harness.Scale(2, crashConcurrency), commands: pythonDriver("django_rq_driver.py")}
 	redisson = framework{name: "Redisson", pops: true, commands: javaDriver("Redisson")}
 )
 

@@ -40,11 +40,12 @@ func TestJobQueuesMatchTheFrameworksOwnCounts(t *testing.T) {
 		{"Bull", "bull", []string{"node", "bullmq/counts.js", "bull"}},
 		{"Sidekiq8", "sidekiq", current(t, "ruby", "sidekiq/counts.rb")},
 		{"Sidekiq6", "sidekiq", []string{"ruby", "sidekiq/counts.rb"}},
-		{"Celery", "celery", current(t, "python", "-B", "python/celery_counts.py", "{}")},
-		{"CeleryWithOptions", "celery", current(t, "python", "-B", "python/celery_counts.py",
+		{"Celery", "celery", pypi(t, "python/celery_counts.py", "{}")},
+		{"CeleryWithOptions", "celery", pypi(t, "python/celery_counts.py",
 			`{"global_keyprefix": "shop_", "sep": ":", "priority_steps": [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]}`)},
-		{"RQ", "rq", current(t, "python", "-B", "python/rq_counts.py")},
-		{"RQSuspended", "rq", current(t, "python", "-B", "python/rq_counts.py", "suspend")},
+		{"RQ", "rq", pypi(t, "python/rq_counts.py")},
+		{"RQSuspended", "rq", pypi(t, "python/rq_counts.py", "suspend")},
+		{"RQWithPrefix", "rq", append([]string{"env", "RQ_KEY_PREFIX={shop}"}, pypi(t, "python/rq_counts.py")...)},
 		{"Asynq", "asynq", []string{asynq}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

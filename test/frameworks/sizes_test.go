@@ -16,5 +16,5 @@ func TestRealSizes(t *testing.T) {
 	_, follower := addresses(t)
 	env := []string{"VALKEY_URL=" + url(follower, 0)}
 	t.Log(output(t, env, "node", "bullmq/sizes.js", fmt.Sprint(harness.Scale(20_000, 200_000))))
-	output(t, env, current(t, "python", "-B", "python/sizes.py")...)
+	output(t, env, pypi(t, "python/sizes.py")...)
 }

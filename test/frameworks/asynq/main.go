@@ -76,6 +76,9 @@ func handle(ctx context.Context, task *asynq.Task) error {
 		fmt.Println("failed retried")
 		return errors.New("first attempt")
 	}
+	if strings.HasPrefix(task.Type(), "slow") {
+		time.Sleep(time.Second)
+	}
 	fmt.Println("ran", task.Type())
 	return nil
 }

@@ -30,6 +30,7 @@ async function handle({ data: { name }, attemptsMade }) {
     console.log("failed retried");
     throw new Error("first attempt");
   }
+  if (name.startsWith("slow")) await sleep(1000);
   console.log(`ran ${name}`);
 }
 

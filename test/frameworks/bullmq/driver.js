@@ -40,6 +40,7 @@ async function handle(job) {
     console.log("failed retried");
     throw new Error("first attempt");
   }
+  if (job.name.startsWith("slow")) await sleep(1000);
   console.log(`ran ${job.name}`);
 }
 

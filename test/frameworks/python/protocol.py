@@ -17,6 +17,8 @@ def handle(name, first_attempt):
     if name == "retried" and first_attempt:
         say("failed", name)
         raise RuntimeError("first attempt")
+    if name.startswith("slow"):
+        time.sleep(1)
     say("ran", name)
 
 

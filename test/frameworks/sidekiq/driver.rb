@@ -36,6 +36,7 @@ class Job
       $stdout.write("failed retried\n")
       raise 'first attempt'
     end
+    sleep 1 if name.start_with?('slow')
     $stdout.write("ran #{name}\n")
     schedule(name) if name == 'periodic' && !VERSION6
   end
