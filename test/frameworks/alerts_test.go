@@ -21,18 +21,14 @@ const (
 	slowDB
 )
 
-// TestDeadAndSlowWorkers starts all frameworks before it checks any, because a job takes a minute to become overdue.
+// Each framework takes over a minute, after which a job is overdue.
 func TestDeadAndSlowWorkers(t *testing.T) {
-	var checks []func(*testing.T)
 	for _, f := range frameworks {
-		checks = append(checks, startThreeWorkers(t, f))
-	}
-	for i, f := range frameworks {
-		t.Run(f.name, checks[i])
+		t.Run(f.name, func(t *testing.T) { t.Parallel(); testThreeWorkers(t, f) })
 	}
 }
 
-func startThreeWorkers(t *testing.T, f framework) (check func(*testing.T)) {
+func testThreeWorkers(t *testing.T, f framework) {
 	n, began := harness.Start(t, harness.Options{Nodes: 1}).Leader(), time.Now()
 	start := func(db int, jobs ...string) *drivers {
 		d := startDrivers(t, f, url(n.Valkey, db), url(n.Valkey, db), 1)
@@ -41,7 +37,7 @@ func startThreeWorkers(t *testing.T, f framework) (check func(*testing.T)) {
 		d.await(f.name+"'s jobs", func() bool { return d.events["ran "+jobs[0]] > 0 && d.events["accepted "+jobs[len(jobs)-1]] > 0 })
 		return d
 	}
-	list := func(t *testing.T, db int) (queues wire.JobQueues) {
+	list := func(db int) (queues wire.JobQueues) {
 		c := n.NewClient()
 		defer c.Close()
 		answer := c.Do(t.Context(), "GET", fmt.Sprint("/v1/job-queues?db=", db), nil, nil)
@@ -56,35 +52,32 @@ func startThreeWorkers(t *testing.T, f framework) (check func(*testing.T)) {
 	dead.killWorkers()
 	dead.add("delayed")
 	var backlog []string
-	for i := range 600 {
+	for i := range 300 {
 		backlog = append(backlog, fmt.Sprint("slow", i))
 	}
 	slow := start(slowDB, backlog...)
-	list(t, slowDB) // Celery's ages count from here
 
-	return func(t *testing.T) {
-		for _, db := range []int{deadDB, slowDB} {
-			harness.Until(t, 2*time.Minute, "an age of a minute", func() error {
-				queues := list(t, db)
-				q := queues.Queues[0]
-				// Celery keeps a delayed task in its list until a worker takes it.
-				if q.OldestSeconds == nil || *q.OldestSeconds <= 60 || db == deadDB && f.name != "Celery" && q.Overdue == 0 {
-					return fmt.Errorf("database %d: %+v", db, q)
-				}
-				if *q.OldestSeconds > time.Since(began).Seconds() || *queues.Depth < max(*q.Waiting+q.Overdue, 1) {
-					t.Errorf("database %d has the age %v and depth %d", db, *q.OldestSeconds, *queues.Depth)
-				}
-				return nil
-			})
-		}
-		if slow.read(); slow.events["ran slow10"] == 0 {
-			t.Error("the slow worker has stopped")
-		}
-		out, _ := exec.Command(harness.Binary(t), "doctor", "--stuck-after", "1m", "--server", n.URL()).CombinedOutput()
-		report := string(out)
-		if !strings.Contains(report, "in database 1 has a job") || !strings.Contains(report, "in database 2 has a job") ||
-			strings.Contains(report, `" has a job`) || list(t, healthyDB).Queues[0].Overdue > 0 {
-			t.Errorf("want warnings of the dead and the slow worker only:\n%s", report)
-		}
+	for _, db := range []int{deadDB, slowDB} {
+		harness.Until(t, 2*time.Minute, "an age of a minute", func() error {
+			queues := list(db)
+			q := queues.Queues[0]
+			// Celery keeps a delayed task in its list until a worker takes it.
+			if q.OldestSeconds == nil || *q.OldestSeconds <= 60 || db == deadDB && f.name != "Celery" && q.Overdue == 0 {
+				return fmt.Errorf("database %d: %+v", db, q)
+			}
+			if *q.OldestSeconds > time.Since(began).Seconds() || *queues.Depth < max(*q.Waiting+q.Overdue, 1) {
+				t.Errorf("database %d has the age %v and depth %d", db, *q.OldestSeconds, *queues.Depth)
+			}
+			return nil
+		})
+	}
+	if slow.read(); slow.events["ran slow10"] == 0 {
+		t.Error("the slow worker has stopped")
+	}
+	out, _ := exec.Command(harness.Binary(t), "doctor", "--stuck-after", "1m", "--server", n.URL()).CombinedOutput()
+	report := string(out)
+	if !strings.Contains(report, "in database 1 has a job") || !strings.Contains(report, "in database 2 has a job") ||
+		strings.Contains(report, `" has a job`) || list(healthyDB).Queues[0].Overdue > 0 {
+		t.Errorf("want warnings of the dead and the slow worker only:\n%s", report)
 	}
 }
