@@ -77,7 +77,7 @@ type Client struct {
 	quiet   time.Duration
 	http    http.Client
 	// publishes is the semaphore of Options.PublishesMax, or nil.
-	publishes chan struct{}
+	publishes *slots
 	// lookEvery is how often the server of a waiting request is asked whether it lives, lookMax how long it has to answer.
 	lookEvery, lookMax time.Duration
 
@@ -115,7 +115,7 @@ func New(o Options) (*Client, error) {
 		warn: o.Warn, quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second,
 	}
 	if o.PublishesMax > 0 {
-		c.publishes = make(chan struct{}, o.PublishesMax)
+		c.publishes = &slots{taken: make(chan struct{}, o.PublishesMax), patience: max(c.patience, pauseMax)}
 	}
 	var err error
 	if c.bases, err = parseServers(o.Servers); err != nil {
@@ -246,7 +246,7 @@ type request struct {
 	// failover is the path, without a region, of a publish that may go to the neighbours.
 	failover string
 	// slots, if set, is a semaphore that each attempt at the client's own servers holds.
-	slots chan struct{}
+	slots *slots
 	trace *httptrace.ClientTrace
 }
 
@@ -333,12 +333,10 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 // atCurrent makes one attempt at the server in use. It chooses that after the wait for a slot, in which it may change.
 func (c *Client) atCurrent(ctx context.Context, q request) (at uint32, res *http.Response, e *Error) {
 	if q.slots != nil {
-		select {
-		case q.slots <- struct{}{}:
-			defer func() { <-q.slots }()
-		case <-ctx.Done():
-			return 0, nil, &Error{Outcome: errs.None, Cause: ctx.Err()}
+		if e = q.slots.take(ctx); e != nil {
+			return c.current.Load(), nil, e
 		}
+		defer func() { q.slots.release(e) }()
 	}
 	at = c.current.Load()
 	res, e = c.once(ctx, c.bases[at%uint32(len(c.bases))], q)
