@@ -219,7 +219,10 @@ func (gs *Set) Seek(g *Group, start *proto.Start, created bool) error {
 		g.RemoveAll(Removal{To: order.Endless, Lost: proto.NotLost, Wanted: notDead, except: kept, sparesNone: g.clearedBySeek(next)})
 	}
 	g.lastID = pos
-	if g.resetCursors(next); g.aside != nil {
+	if g.resetCursors(next); created {
+		g.recordStart()
+	}
+	if g.aside != nil {
 		gs.passAside(g)
 	}
 	gs.restartForeign(g)

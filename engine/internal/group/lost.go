@@ -63,6 +63,13 @@ func (g *Group) loseAt(off uint64, why proto.LossReason) {
 	}
 }
 
+// recordStart keeps the messages before a new group's cursor from being shown as acknowledged.
+func (g *Group) recordStart() {
+	if *g.level >= feature.Level5 {
+		g.losses.Record(g.Topic.First(), g.next, ledger.Uncertain)
+	}
+}
+
 // Outcome returns the state of a stored message that the group has finished with by now, and the
 // reason if that is StateLost.
 func (g *Group) Outcome(off uint64, now int64) (proto.MessageState, proto.LossReason) {

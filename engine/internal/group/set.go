@@ -163,6 +163,7 @@ func (gs *Set) Ensure(t *topic.Topic, name []byte, latest bool) (*Group, errs.Co
 	g.dirty = true
 	gs.add(t, g)
 	gs.Audit(g).resetLedger()
+	g.recordStart()
 	if gs.Store.Level >= feature.Level2 {
 		gs.Topics.MarkMetadataChanged(t)
 	}
@@ -179,6 +180,7 @@ func (gs *Set) CreateForStream(t *topic.Topic, c *proto.StreamGroup) error {
 	gs.add(t, g)
 	gs.Topics.MarkStreamed(t)
 	gs.Store.DirtyBytes.Add(int64(len(c.Group)) + 64)
+	defer g.recordStart()
 	return gs.SetID(g, c)
 }
 

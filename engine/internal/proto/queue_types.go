@@ -350,11 +350,11 @@ const (
 	StateWaiting
 	// StateParked: a dead letter.
 	StateParked
-	// StateAcknowledged: acknowledged, or before the group's start. Below feature level 5, also lost.
+	// StateAcknowledged: acknowledged. Below feature level 5, also lost. In a group from 0.8.0 or earlier, also before its start.
 	StateAcknowledged
 	// StateLost: left the group without an acknowledgement.
 	StateLost
-	// StateFinished: acknowledged or lost; the group no longer records which.
+	// StateFinished: before the group's start, or else acknowledged or lost, and the group no longer records which.
 	StateFinished
 	// StateReplaced: cancelled by a later message with its debounce key. Only a Story has this state.
 	StateReplaced

@@ -69,7 +69,7 @@ function timeline(story, g) {
     (g.state === "waiting" || g.state === "ready") && step("future", g.nextAt ? "Next delivery" : "Waiting for a consumer", g.nextAt),
     g.state === "parked" && step("bad", `Dead letter: ${reasonLabel(g.reason).toLowerCase()}`, g.parkedAt, g.lastError),
     g.state === "lost" && step("bad", "Lost", g.leasedUntil, g.reason),
-    g.state === "finished" && step("muted", "Acknowledged or lost"),
+    g.state === "finished" && step("muted", "Skipped, acknowledged or lost"),
     g.state === "acknowledged" && step("good", g.deliveries > 0 ? "Acknowledged" : "Acknowledged or skipped", g.leasedUntil));
 }
 

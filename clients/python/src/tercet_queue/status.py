@@ -18,10 +18,7 @@ State = Literal[
 
 @dataclass(frozen=True)
 class Status:
-    """`acknowledged` means done, or older than the group's start.
-
-    A message that is `unknown` may not have run.
-    """
+    """A message that is `unknown` may not have run."""
 
     state: State
     deliveries: int = 0

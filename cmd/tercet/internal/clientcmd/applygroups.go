@@ -126,7 +126,7 @@ func (p *planner) countFinished(ctx context.Context, c *settingsChange, other *w
 	o := client.BrowseOptions{Group: other.Name, State: "acknowledged", Limit: planPageSize, NoBody: true}
 	for {
 		page, err := p.cl.Find(ctx, c.Topic, o)
-		// The messages before a group's start can also be listed as acknowledged.
+		// A group from 0.8.0 or earlier also lists the messages before its start as acknowledged.
 		n := min(uint64(len(slices.DeleteFunc(page.Messages, notReceived))), other.Acknowledged)
 		switch {
 		case err != nil, n == 0 && page.Next == 0:
