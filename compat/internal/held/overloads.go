@@ -32,6 +32,6 @@ func runsUnrecorded(args [][]byte) bool {
 	if len(args) < 3 || !bytes.EqualFold(args[0], []byte("brpop")) {
 		return false
 	}
-	framework, _ := recognise("brpop", args)
+	framework, _ := recognise("brpop", args, nil)
 	return framework == sidekiq
 }

@@ -28,6 +28,8 @@ type Unheld struct {
 
 	mu        sync.Mutex
 	byPattern map[string]*suggestion
+	// rqPrefixes has the PREFIX:queue: of the RQ workers that have used this node.
+	rqPrefixes map[string]bool
 }
 
 type suggestion struct {
@@ -42,7 +44,10 @@ func (u *Unheld) Observe(row *kv.Command, args [][]byte) {
 	if row == nil {
 		return
 	}
-	framework, keys := recognise(row.Name, args)
+	if row.Name == "hset" && len(args) == 4 && string(args[2]) == "last_heartbeat" {
+		u.noteRQHeartbeat(args[1])
+	}
+	framework, keys := recognise(row.Name, args, u.isRQ)
 	for _, key := range keys {
 		if len(key) <= queueBytesMax && !u.setting.Current().Covers(key) && (framework != celery || !takesReplies(key)) {
 			u.suggest(framework, key)
@@ -56,8 +61,8 @@ const (
 	celery, celeryDefault  = "Celery", "celery"
 )
 
-// recognise returns the framework whose workers send a command, and its keys.
-func recognise(name string, args [][]byte) (framework string, keys [][]byte) {
+// recognise returns the framework whose workers send a command, and its keys. BRPOP needs no isRQ.
+func recognise(name string, args [][]byte, isRQ func(key []byte) bool) (framework string, keys [][]byte) {
 	switch name {
 	case "lpop":
 		keys = args[1:2]
@@ -66,25 +71,43 @@ func recognise(name string, args [][]byte) (framework string, keys [][]byte) {
 	default:
 		return "", nil
 	}
-	allHave := func(prefix string) bool {
-		return !slices.ContainsFunc(keys, func(key []byte) bool { return prefixEnd(key, prefix) < 0 })
+	all := func(is func(key []byte) bool) bool {
+		return !slices.ContainsFunc(keys, func(key []byte) bool { return !is(key) })
 	}
+	isSidekiq := func(key []byte) bool { return prefixEnd(key, sidekiqPrefix) >= 0 }
 	switch {
-	case name != "brpop" && allHave(rqPrefix), name == "blpop" && string(args[len(args)-1]) != "0" && isPrefixedRQ(keys):
+	case name != "brpop" && all(isRQ):
 		return rq, keys
 	case name == "brpop" && isCelery(keys):
 		return celery, keys
-	case name == "brpop" && string(args[len(args)-1]) == "2" && allHave(sidekiqPrefix): // its timeout is a constant
+	case name == "brpop" && string(args[len(args)-1]) == "2" && all(isSidekiq): // its timeout is a constant
 		return sidekiq, keys
 	}
 	return "", nil
 }
 
-// isPrefixedRQ reports whether keys are several queues under one RQ_KEY_PREFIX. For a single queue, the versions
-// that have this variable use BLMOVE.
-func isPrefixedRQ(keys [][]byte) bool {
-	end := rqPrefixEnd(keys[0])
-	return len(keys) > 1 && end > 0 && !slices.ContainsFunc(keys, func(key []byte) bool { return !bytes.HasPrefix(key, keys[0][:end]) })
+// noteRQHeartbeat learns an RQ_KEY_PREFIX from the key of the heartbeat that a worker sends before each pop.
+// The pop alone looks like that of any program with several queues.
+func (u *Unheld) noteRQHeartbeat(key []byte) {
+	end := bytes.LastIndex(key, []byte(":worker:"))
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if end >= 0 && end <= queueBytesMax && len(u.rqPrefixes) < suggestionsMax {
+		u.rqPrefixes[string(key[:end])+":queue:"] = true
+	}
+}
+
+func (u *Unheld) isRQ(key []byte) bool {
+	if prefixEnd(key, rqPrefix) >= 0 {
+		return true
+	}
+	end := rqPrefixEnd(key)
+	if end < 0 {
+		return false
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.rqPrefixes[string(key[:end])]
 }
 
 // rqPrefixEnd returns where the name of an RQ queue begins in its key, or -1.

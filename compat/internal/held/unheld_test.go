@@ -24,8 +24,9 @@ var workerPops = map[string]string{
 	"blpop,rq:queue:high,rq:queue:low,405":                         "rq:queue:*:RQ",
 	"lpop,rq:queue:high":                                           "rq:queue:*:RQ",
 	"blpop,{shop}:queue:high,{shop}:queue:low,405":                 "{shop}:queue:*:RQ",
-	"blpop,shop:queue:lock,405":                                    "",
-	"blpop,shop:queue:a,other:queue:a,405":                         "",
+	"blpop,app:queue:high,app:queue:low,405":                       "",
+	"blpop,{shop}:queue:a,other:queue:a,405":                       "",
+	"lpop,{shop}:queue:high":                                       "{shop}:queue:*:RQ",
 	"lpop,resque:queue:high":                                       "",
 	"blpop,queue:lock,2":                                           "",
 	"brpop,queue:lock,0":                                           "",
@@ -40,6 +41,7 @@ var workerPops = map[string]string{
 
 func observe(command []byte) (*Unheld, [][]byte) {
 	u, args := &NewHolder(nil, "", nil).Unheld, bytes.Split(command, []byte(","))
+	u.Observe(kv.Lookup([]byte("hset")), bytes.Fields([]byte("hset {shop}:worker:1 last_heartbeat now")))
 	if row := kv.Lookup(args[0]); row != nil && row.Accepts(len(args)) {
 		u.Observe(row, args)
 	}
