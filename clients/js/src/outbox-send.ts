@@ -12,7 +12,7 @@ export type Outcome = { topic: string; sent: string[]; refused: Map<string, stri
 type Message = Frame & { id: string; requestHeaders: Record<string, unknown>; kind: string };
 
 /** These are about the message. Any other error, such as a wrong token or URL, can end without a change to the row. */
-const FINAL = ["invalid_name", "invalid_header", "invalid_body", "bad_request", "message_too_large", "unsupported", "wrong_type"];
+const FINAL = ["invalid_name", "invalid_header", "invalid_body", "message_too_large", "unsupported", "wrong_type"];
 /** After this, what was sent is deleted first, which keeps the transaction short. */
 const SEND_MAX_MS = 2000;
 const DELAY = "vqs-delay-seconds";

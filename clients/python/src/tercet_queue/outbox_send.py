@@ -20,7 +20,6 @@ FINAL = {
     "invalid_name",
     "invalid_header",
     "invalid_body",
-    "bad_request",
     "message_too_large",
     "unsupported",
     "wrong_type",

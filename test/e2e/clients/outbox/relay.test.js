@@ -130,10 +130,10 @@ describe(process.env.RELAY, () => {
     await shows(0);
   });
 
-  test("a wrong token refuses no row", async (t) => {
+  test("a wrong token or scheme refuses no row", async (t) => {
     const topic = newTopic();
     await commit(topic, [1]);
-    const codes = ["unauthorized", "forbidden"];
+    const codes = ["unauthorized", "forbidden", "bad_request"];
     const refusal = (code) => ({ status: 403, body: JSON.stringify({ code, error: code, outcome: "none" }) });
     await flush({ TERCET_URL: (await proxy(t, (_, forward) => (codes.length > 0 ? refusal(codes.pop()) : forward()))).url });
     assert.deepEqual(await payloads(topic), [1]);
