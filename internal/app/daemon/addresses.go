@@ -6,11 +6,16 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/wal/disk"
 )
 
 // addressTimeout bounds the look-ups or the connection with which a starting node checks an address.
@@ -40,16 +45,40 @@ func ipOf(addr string) net.IP {
 	return net.ParseIP(host)
 }
 
-// confirmEntry keeps an overridden entry that leads to this node, through a name, a proxy or NAT.
-func (n *Node) confirmEntry(ctx context.Context) {
-	entry := n.cfg.overriddenEntry()
-	if entry == "" {
-		return
+// overriddenEntryFile, in the data directory, has the entry that the node did not advertise when it joined.
+const overriddenEntryFile = "overridden-entry"
+
+// confirmEntry keeps an overridden entry that leads to this node, through a name, a proxy or NAT. Only a new node
+// probes it, so that neither an upgrade nor a failure of DNS changes a member's address.
+func (n *Node) confirmEntry(ctx context.Context) error {
+	entry, path := n.cfg.overriddenEntry(), filepath.Join(n.cfg.Data, overriddenEntryFile)
+	if entry == "" || n.cfg.Data == "" {
+		return nil
 	}
-	if n.cfg.entryConfirmed = leadsTo(ctx, entry, n.cfg.Peer); !n.cfg.entryConfirmed {
-		n.log.Warn("this node's entry in --peers does not lead to it, so it advertises --peer", "entry", entry,
-			"peer", n.cfg.Peer, "remedy", "correct the entry; if it is right, give --peer the host 0.0.0.0")
+	if raft.Belongs(n.cfg.Data) {
+		recorded, _ := os.ReadFile(path) // most nodes have none
+		n.cfg.entryConfirmed = string(recorded) != entry
+		return nil
 	}
+	if n.cfg.entryConfirmed = isOwnName(ctx, entry, n.cfg.Peer) || leadsTo(ctx, entry, n.cfg.Peer); n.cfg.entryConfirmed {
+		return os.RemoveAll(path)
+	}
+	n.log.Warn("this node's entry in --peers does not lead to it, so it advertises --peer", "entry", entry,
+		"peer", n.cfg.Peer, "remedy", "correct the entry; if it is right, give --peer the host 0.0.0.0")
+	if err := disk.OS().MkdirAll(n.cfg.Data); err != nil {
+		return err
+	}
+	return smallfile.Write(disk.OS(), path, []byte(entry))
+}
+
+// isOwnName reports whether addr has the port of local, and a name that this machine maps to loopback, as Debian does
+// with its own.
+func isOwnName(ctx context.Context, addr, local string) bool {
+	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
+	defer cancel()
+	host, port, _ := net.SplitHostPort(addr)
+	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	return ipOf(addr) == nil && strings.HasSuffix(local, ":"+port) && slices.ContainsFunc(ips, net.IP.IsLoopback)
 }
 
 // leadsTo reports whether a connection to addr arrives at a listener on the unused address local.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 )
 
@@ -45,9 +46,43 @@ func TestJoiningNodeKeepsAnEntryThatLeadsToIt(t *testing.T) {
 		o := Defaults()
 		o.NodeID, o.Data, o.Peer, o.Peers, o.Join = "n2", t.TempDir(), peer, []string{"n2=" + entry}, []string{"q1:7400"}
 		n := &Node{cfg: o, log: o.Logger}
-		n.confirmEntry(t.Context())
+		if err := n.confirmEntry(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 		if cfg, err := n.cfg.Raft(); err != nil || cfg.PeerAddr != want {
 			t.Errorf("with the entry %s it advertises %s, %v", entry, cfg.PeerAddr, err)
+		}
+	}
+}
+
+func TestMemberKeepsTheAddressWithWhichItJoined(t *testing.T) {
+	unreachable := listenOnLoopback(t)
+	unreachable.Close()
+	entry := unreachable.Addr().String()
+	for _, probed := range []bool{false, true} { // an earlier release did not probe
+		o, l := Defaults(), listenOnLoopback(t)
+		o.NodeID, o.Data, o.Peer, o.Peers, o.Join = "n2", t.TempDir(), l.Addr().String(), []string{"n2=" + entry}, []string{"q1:7400"}
+		advertised := func() string {
+			n := &Node{cfg: o, log: o.Logger}
+			if err := n.confirmEntry(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			cfg, _ := n.cfg.Raft()
+			return cfg.PeerAddr
+		}
+		want := entry
+		if probed {
+			want = advertised()
+		}
+		member, err := raft.Start(t.Context(), raft.Config{Name: "n2", Dir: o.Data, PeerAddr: o.Peer, PeerListeners: []net.Listener{l},
+			WALSegmentSize: 8 << 20, MemoryBudget: 64 << 20, DiskReserve: 1 << 20})
+		if err != nil {
+			t.Fatal(err)
+		}
+		testenv.Eventually(t, "the cluster ID", func() bool { return raft.Belongs(o.Data) })
+		member.Close()
+		if got := advertised(); got != want || probed == (got == entry) {
+			t.Errorf("probed %v: it advertises %s, want %s", probed, got, want)
 		}
 	}
 }

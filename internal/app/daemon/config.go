@@ -77,7 +77,7 @@ type Config struct {
 	// Hangups makes the node read its certificates and tokens again. It may be nil.
 	Hangups <-chan os.Signal
 
-	// entryConfirmed is set if the node has reached itself at its entry in Peers.
+	// entryConfirmed is set if the node advertises its entry in Peers: see confirmEntry.
 	entryConfirmed bool
 }
 

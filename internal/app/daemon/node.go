@@ -94,7 +94,9 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.openRehearsal(); err != nil {
 		return err
 	}
-	n.confirmEntry(ctx)
+	if err := n.confirmEntry(ctx); err != nil {
+		return err
+	}
 	cfg, err := c.Raft()
 	if err != nil {
 		return err
