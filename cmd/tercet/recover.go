@@ -37,7 +37,7 @@ into a one-node cluster with a new cluster ID. Every publish that was acknowledg
 sync is kept.
 
 Keep the lost nodes down until their data directories are emptied: two of them would run the old cluster
-beside the new one. Add nodes with 'tercet cluster add'. Durability all is refused
+beside the new one. Add nodes with 'tercet cluster add NODE --server URL'. Durability all is refused
 until the cluster has as many zones as before, or 'tercet cluster zones' lowers the number.
 
 Without --force it only reports what it would do.`,

@@ -176,7 +176,7 @@ func (s *site) rehearse(b *bucket) {
 func TestBackupToADirectoryAndRestore(t *testing.T) {
 	onSite(t, func(s *site) {
 		s.boot(1, 2, 3)
-		steps := strings.Replace(s.commands("production.md", "Set it up"), "--valkey --backup s3://acme/tercet", "--backup /var/lib/nfs", 1)
+		steps := strings.Replace(s.commands("production.md", "Set it up"), "--valkey --backup s3://acme/tercet", "--backup /var/lib/nfs --backup-keep 30", 1)
 		s.fails("ssh q1.example.com mkdir /var/lib/nfs\n"+steps, "the timer's user cannot use", "permission denied")
 		s.run("for i in 1 2 3; do ssh 10.9.0.$i install -d -o tercet /var/lib/nfs; done\n"+steps, "prod/first-backup")
 		s.run("ssh q2.example.com"+timer, "from node n1")
@@ -193,9 +193,13 @@ func TestBackupToADirectoryAndRestore(t *testing.T) {
 			ssh q1.example.com "tercet backup restore /var/lib/nfs --identity $SITE/prod/backup.key --data /var/lib/tercet
 				chown -R tercet: /var/lib/tercet; systemctl start --no-block tercet.service"`)
 		s.await("tercet topic list --context prod", "kept")
-		s.run(`for i in 2 3; do tercet cluster replace n$i --dir prod; ssh 10.9.0.$i sudo tercet setup <prod/n$i.bundle; done
+		s.run(`ssh 10.9.0.3 'chown root /var/lib/nfs; rm /etc/tercet/backup.env'
+			for i in 2 3; do
+				tercet cluster replace n$i --dir prod; tercet cluster renew prod; ssh 10.9.0.$i sudo tercet setup <prod/n$i.bundle
+			done
+			ssh 10.9.0.3 cat /etc/tercet/backup.env
 			tercet cluster finish prod
-			` + doctor)
+			`+doctor, "this host cannot take backups", `BACKUP_KEEP="30"`)
 	})
 }
 

@@ -66,7 +66,7 @@ With cells, it backs up each cell from that cell's own nodes, and then writes a 
 	cmd.Flags().StringArrayVar(&recipients, "encrypt-to", nil, "age public `key` to encrypt the backup to; repeat it for several")
 	cmd.Flags().BoolVar(&o.AllowPlaintext, "allow-plaintext", false, "write an unencrypted backup although the previous one is encrypted")
 	cmd.Flags().BoolVar(&o.SkipReadBack, "skip-read-back", false, "check only the size of the data that is reused from DEST")
-	cmd.Flags().Var(&recent, "skip-if-recent", "do nothing if DEST has a backup of this cluster that is younger, or is in use; for timers on several hosts")
+	cmd.Flags().Var(&recent, "skip-if-recent", "wait until DEST is not in use, and do nothing if it has a younger backup of this cluster; for timers on several hosts")
 	return cmd
 }
 

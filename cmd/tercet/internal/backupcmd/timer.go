@@ -15,14 +15,12 @@ import (
 
 // This file lets the timers of several hosts share a destination.
 
-// In S3, contenders for a lock can all lose, so each tries several times after random pauses.
-const (
-	lockAttempts = 5
-	lockPauseMax = 2 * time.Second
-)
+// The random pause between attempts at a lock grows from the first bound to the second. In S3, contenders that try
+// together can all lose.
+const lockPauseMin, lockPauseMax = 2 * time.Second, time.Minute
 
 // createUnlessRecent locks the destination exclusively. A second backup would find the preferred node busy, and copy
-// everything from another.
+// everything from another. It waits for the lock, whose holder may die or be working for another cluster.
 func (c *creator) createUnlessRecent(ctx context.Context, cl *client.Client, age time.Duration) error {
 	status, err := cl.Cluster(ctx)
 	if err != nil {
@@ -33,12 +31,13 @@ func (c *creator) createUnlessRecent(ctx context.Context, cl *client.Client, age
 		return err
 	}
 	lock, err := c.store.Lock(ctx, true)
-	for i := 1; i < lockAttempts && errors.Is(err, backup.ErrLocked) && syncutil.Sleep(ctx, rand.N(lockPauseMax)); i++ {
+	if errors.Is(err, backup.ErrLocked) {
+		c.Note("waiting: %v", err)
+	}
+	for pause := lockPauseMin; errors.Is(err, backup.ErrLocked) && syncutil.Sleep(ctx, rand.N(pause)); pause = min(2*pause, lockPauseMax) {
 		lock, err = c.store.Lock(ctx, true)
 	}
-	if errors.Is(err, backup.ErrLocked) && ctx.Err() == nil {
-		return c.skip(err.Error())
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	defer lock.Release()

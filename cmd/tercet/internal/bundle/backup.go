@@ -13,9 +13,14 @@ type Backup struct {
 	Destination string `json:"destination,omitempty"`
 	Endpoint    string `json:"endpoint,omitempty"`
 	Region      string `json:"region,omitempty"`
+	// Keep is the number of backups that the timers keep, or 0 for KeepDefault.
+	Keep uint `json:"keep,omitempty"`
 	// Recipient is the age public key.
 	Recipient string `json:"recipient"`
 }
+
+// KeepDefault is a week of daily backups.
+const KeepDefault = 7
 
 // These values go into systemd's files, which give a meaning to white space and most punctuation.
 var (

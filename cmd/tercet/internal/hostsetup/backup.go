@@ -22,7 +22,7 @@ func (h *Host) backupFiles(b *bundle.Bundle) []file {
 	files := []file{{path: h.path("backup.token"), content: in.BackupToken + "\n"}}
 	env := append([]string{
 		"BACKUP_DEST=" + dest,
-		"BACKUP_KEEP=7",
+		fmt.Sprint("BACKUP_KEEP=", cmp.Or(in.Backup.Keep, bundle.KeepDefault)),
 		"BACKUP_OPTIONS=--encrypt-to " + in.Backup.Recipient + " --skip-if-recent " + recentBackup,
 		"TERCET_SERVER=" + strings.Join(in.Nodes.URLs(), ","),
 		"TERCET_TOKEN_FILE=" + h.path("backup.token"),
@@ -104,8 +104,7 @@ func (h *Host) checkDestination(ctx context.Context) error {
 		env = append(env, noMetadata+"="+value)
 	}
 	if err := h.runAsUser(ctx, env, nil, "backup", "check", dest); err != nil {
-		return refuse("the timer's user cannot use %s, so setup has stopped: %w\n"+
-			"hint: give this host access, or correct the options of `tercet cluster init` and repeat it; then run setup again", dest, err)
+		return refuse("the timer's user cannot use %s: %w", dest, err)
 	}
 	return nil
 }

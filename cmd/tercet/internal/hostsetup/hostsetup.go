@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/raft"
 )
 
 // Host says where a node's files are, and who runs it.
@@ -93,10 +94,21 @@ func (h *Host) Install(ctx context.Context, b *bundle.Bundle) error {
 	if err != nil {
 		return err
 	}
+	if reconfigured && raft.Belongs(h.data) {
+		h.note("%s has changed: restart the node while the others are in sync", h.Config)
+	}
+	// A cluster needs its replacement more urgently than a third backup timer.
+	unusable := h.checkDestination(ctx)
+	if unusable != nil && b.Node.Generation == 0 {
+		return fmt.Errorf("%w\nhint: give this host access, or correct the options of `tercet cluster init` and repeat it; "+
+			"then run setup again", unusable)
+	} else if unusable != nil {
+		h.note("WARNING: this host cannot take backups until you give it access or correct %s: %v", h.path("backup.env"), unusable)
+	}
 	if err := h.prepareAsUser(ctx, b); err != nil || h.service == nil {
 		return err
 	}
-	return h.startServices(ctx, reconfigured)
+	return h.startServices(ctx)
 }
 
 func refuse(format string, args ...any) error {

@@ -49,9 +49,6 @@ func Prepare(ctx context.Context, data string, b *bundle.Bundle, log hclog.Logge
 }
 
 func (h *Host) prepareAsUser(ctx context.Context, b *bundle.Bundle) error {
-	if err := h.checkDestination(ctx); err != nil {
-		return err
-	}
 	if !nodecert.Has(h.data) {
 		text, err := json.Marshal(b)
 		if err := errors.Join(err, h.createOwned(h.data)); err != nil {

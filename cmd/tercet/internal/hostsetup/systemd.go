@@ -17,13 +17,11 @@ import (
 const listenTimeout = time.Minute
 
 // startServices never restarts a member, because another one may be down.
-func (h *Host) startServices(ctx context.Context, reconfigured bool) error {
+func (h *Host) startServices(ctx context.Context) error {
 	if !raft.Belongs(h.data) {
 		if err := h.stopService(ctx); err != nil {
 			return err
 		}
-	} else if reconfigured {
-		h.note("%s has changed: run `systemctl restart tercet` while the other nodes are in sync", h.Config)
 	}
 	for _, step := range []string{
 		"daemon-reload", "enable tercet.service", "enable --now tercet-backup.timer",

@@ -116,6 +116,9 @@ func (c *cluster) checkNode(ctx context.Context, n bundle.Node) error {
 	if err != nil {
 		return err
 	}
+	if m, found := member(status, n.ID); found && c.dir.Valkey && !c.dir.Finished && m.Valkey == "" {
+		return errors.New("it runs without the Valkey port: repeat its setup, and restart it")
+	}
 	for _, other := range c.dir.Nodes { // a replacement that replays the log still lists its predecessor as in sync
 		if m, _ := member(status, other.ID); status.Leader == "" || !m.InSync || m.Role == "nonvoter" {
 			return fmt.Errorf("it reports that %s is not in sync", other.ID)

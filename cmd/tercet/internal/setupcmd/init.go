@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
 )
@@ -51,6 +52,7 @@ this command, also to correct an option, and it keeps its secrets.`,
 	f := cmd.Flags()
 	f.BoolVar(&o.Valkey, "valkey", false, "open the Valkey port, with TLS and a password")
 	f.StringVar(&o.Backup.Destination, "backup", "", "`destination` of daily backups: s3://BUCKET/PREFIX, or a directory on the hosts (default: each host's disk)")
+	f.UintVar(&o.Backup.Keep, "backup-keep", bundle.KeepDefault, "`number` of daily backups to keep")
 	f.StringVar(&o.CredentialsFile, "backup-credentials", "", "`file` with the AWS access key that the hosts get (default: they use their role)")
 	f.StringVar(&o.Backup.Region, "s3-region", "", "`region` of the bucket (default: AWS_REGION, or us-east-1)")
 	f.StringVar(&o.Backup.Endpoint, "s3-endpoint", "", "`URL` of an S3-compatible server (default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or AWS)")
@@ -63,6 +65,9 @@ this command, also to correct an option, and it keeps its secrets.`,
 // completeBackup takes the bucket's location from the environment, but never credentials.
 func (a *app) completeBackup(o *clusterdir.Options) error {
 	b := &o.Backup
+	if b.Keep == 0 {
+		return errors.New("--backup-keep must be at least 1")
+	}
 	if !b.InS3() {
 		if b.Region+b.Endpoint+o.CredentialsFile != "" {
 			return errors.New("--backup-credentials, --s3-region and --s3-endpoint need --backup s3://BUCKET/PREFIX")

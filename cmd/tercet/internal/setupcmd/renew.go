@@ -32,7 +32,9 @@ between nodes renew themselves.`,
 				return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("the founding bundles may still be needed; first run: %s", finishLine(d)))
 			}
 			for _, n := range d.Nodes {
-				if err := d.WriteBundle(n, ""); err != nil {
+				if d.Pending(n) {
+					a.Note("%s is being replaced, and keeps its bundle", n.ID)
+				} else if err := d.WriteBundle(n, ""); err != nil {
 					return err
 				}
 			}
