@@ -63,6 +63,6 @@ func (f *Facts) hungHandlers(g *wire.Group) (problem, fix string) {
 	if m.Valkey {
 		return problem, "find what the consumer waits for; if it is gone, claim its messages with XAUTOCLAIM"
 	}
-	return problem, "unless the job normally takes this long, find what the handler waits for, " +
-		"give it a time limit, and restart its process"
+	return problem, "find what the handler waits for, give it a time limit, and restart its process; " +
+		"more workers help only if the job normally takes this long"
 }

@@ -12,7 +12,8 @@ const wordPattern = `(?:\$?'[^']*'(?:\\''[^']*')*|[\w./:,@+=-]*[\w./:@+=-])`
 var (
 	anyWord = regexp.MustCompile(wordPattern)
 	// The second program is there so that nothing within its arguments is taken for a command.
-	mention = regexp.MustCompile("(`|\\(|: |run |  |^|\\s)(tercet|valkey-cli)((?: " + wordPattern + ")+)(`?)")
+	// Nor is anything in double quotes, which is how messages show users' text.
+	mention = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|` + "(`|\\(|: |run |  |^|\\s)(tercet|valkey-cli)((?: " + wordPattern + ")+)(`?)")
 )
 
 // A Mention is a tercet command within a text.

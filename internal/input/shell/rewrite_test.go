@@ -18,3 +18,10 @@ func FuzzRewrite(f *testing.F) {
 		}
 	})
 }
+
+func TestQuotedTextIsNotRewritten(t *testing.T) {
+	const text = `the endpoint says "HTTP 500: \" tercet send failed"; run tercet doctor`
+	if got := Rewrite(text, func(m Mention) []string { return m.WithFlags("--context", "copy") }); got != text+" --context copy" {
+		t.Error(got)
+	}
+}

@@ -453,7 +453,7 @@ test("errors are grouped without their values, and with their codes", () => {
     ["charge of 5 for ann@example.com", "charge of 1,200.50 for bob.2@example.org"],
     ["HTTP 500 from /orders/1", "HTTP 500 from /orders/123e4567-e89b-abcd-a456-426614174000"],
   ]) assert.equal(new Set(alike.map(pattern)).size, 1, alike.map(pattern).join("\n"));
-  for (const text of ["HTTP 503", "status code 404", "exit status 2", "[Errno 111]", "502 Bad Gateway", "S3Error: denied"]) {
+  for (const text of ["HTTP 503", "fetch failed: 404", "SMTP 550", "status code 404", "exit status 2", "[Errno 111]", "502 Bad Gateway", "S3Error: denied"]) {
     assert.equal(pattern(text), text);
   }
 });

@@ -9,7 +9,7 @@ export const reasonLabel = (reason) => labels[reason ?? ""] ?? "Unknown";
 /** Text whose digits tell causes apart: a status or error code, or the name of an exception. */
 const codes = [
   /\b(?:HTTP(?:\/[\d.]+)?(?: Error)?|[Ss]tatus(?:[ _]?[Cc]ode)?|[Ee]rrno|(?:[Ee]xit|[Ee]rror|with) code|signal)["':= ]+\d{1,3}\b/,
-  /\b(?:returned|responded(?: with)?) [45]\d\d\b/,
+  /\b(?:returned|failed:|SMTP|responded(?: with)?) [45]\d\d\b/,
   /\b[45]\d\d (?:Bad|Unauthorized|Forbidden|Not|Conflict|Too|Internal|Service|Gateway|Client|Server)\b/,
   /\b[A-Z]\w*(?:Error|Exception)\b/,
 ];

@@ -16,7 +16,7 @@ export function stalledNotice(group) {
   }
   const fix = group.oldestRunning?.valkey
     ? "Find what the consumer waits for. If it is gone, claim its messages with `XAUTOCLAIM`."
-    : "Unless the job normally takes this long, find what the handler waits for, give it a time limit, and restart its process.";
+    : "Find what the handler waits for, give it a time limit, and restart its process. More workers help only if the job normally takes this long.";
   return notice("bad", "This group's handlers seem to hang.",
     `They hold ${plural(group.inflight, "message")} and have finished none for a minute. ${fix}`);
 }

@@ -89,7 +89,7 @@ export const empty = (title, text, next) => h("div", { class: "empty" }, h("stro
  * @param {Child} [detail]
  */
 export const notice = (tone, title, detail) =>
-  h("div", { class: `notice ${tone}` }, h("strong", {}, title), detail && h("p", {}, typeof detail === "string" ? prose(detail) : detail));
+  h("div", { class: `notice ${tone}` }, h("strong", {}, prose(title)), detail && h("p", {}, typeof detail === "string" ? prose(detail) : detail));
 
 /** @param {unknown} error */
 export function errorNotice(error) {
