@@ -2,9 +2,11 @@ package sentinel
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode"
 
 	"tercet.dev/tercet/compat/internal/peers"
 	"tercet.dev/tercet/internal/syncutil"
@@ -64,6 +66,9 @@ func (s *Sentinel) Use(name string) {
 
 // remember marks a master name as recently used, and reports whether it is new.
 func (s *Sentinel) remember(name string) bool {
+	if strings.ContainsFunc(name, unicode.IsSpace) { // clients would read the rest of it as the addresses of an event
+		return false
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := slices.Index(s.used, name)

@@ -116,3 +116,10 @@ func TestNamesAreBounded(t *testing.T) {
 		t.Errorf("%d names: %v", len(names), names)
 	}
 }
+
+func TestNameWithSpacesGetsNoEvents(t *testing.T) {
+	s := new(Sentinel)
+	if s.Use("mymaster old 1 new 2"); len(s.usedNames()) > 0 {
+		t.Error(s.usedNames())
+	}
+}
