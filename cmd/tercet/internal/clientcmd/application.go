@@ -121,13 +121,14 @@ no current deployment has. Those in a polling group stay, with a warning. See do
 				if err != nil {
 					return err
 				}
-				a.showFindings(plan.Findings)
+				a.showFindings(a.targetFindings(plan.Findings))
 				return a.Printf(plan, "nothing was changed\n")
 			}
 			out, err := cl.HandOver(ctx, application, args[0])
 			if err == nil {
+				findings := a.targetFindings(out.Findings)
 				err = a.Printf(out, "%d redriven\n", out.Redriven)
-				a.showFindings(out.Findings)
+				a.showFindings(findings)
 			}
 			switch {
 			case err != nil:

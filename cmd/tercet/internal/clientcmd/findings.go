@@ -31,6 +31,16 @@ func (a *app) showFindings(findings []wire.Finding) {
 	}
 }
 
+// targetFindings makes the commands in a document's findings name their cluster, for output as JSON. It returns the
+// original findings, to which showFindings does the same.
+func (a *app) targetFindings(findings []wire.Finding) []wire.Finding {
+	original := slices.Clone(findings)
+	for i, f := range findings {
+		findings[i].Message, findings[i].Fix = a.Targeted(f.Message), a.Targeted(f.Fix)
+	}
+	return original
+}
+
 var errStrict = errors.New("nothing was changed: the manifest is strict, and messages would run again or reach nobody; " +
 	"use the fix above, or pass --force to apply it anyway")
 

@@ -409,6 +409,7 @@ that are pushed to its URL. Its own no longer count once it has retired.`,
 			if err != nil {
 				return err
 			}
+			findings := a.targetFindings(d.Findings)
 			err = a.Print(d, func(w io.Writer) error {
 				if d.Drained {
 					_, err := fmt.Fprintln(w, "nothing is left")
@@ -421,7 +422,7 @@ that are pushed to its URL. Its own no longer count once it has retired.`,
 				}
 				return cli.Table(w, rows)
 			})
-			a.showFindings(d.Findings)
+			a.showFindings(findings)
 			if unneeded(&d) {
 				a.Note("%s has retired", args[0])
 			} else if err == nil && !d.Drained {
