@@ -65,5 +65,16 @@ func TestSettingDeadLetterTopic(t *testing.T) {
 	} {
 		root.run(cli.ExitUsage, "group set "+command, want)
 	}
+	applyValue := func(value string) string {
+		return "apply -f " + clitest.File(t, "source: shop\ngroups: [{topic: orders, name: g, park: true, deadLetterTopic: "+value+"}]")
+	}
+	root.run(cli.ExitUsage, applyValue("true"), "expected a topic name")
+	for _, off := range []string{"false", "0"} {
+		root.run(0, applyValue(off))
+		if shown := root.run(0, "group show orders g -o json"); !strings.Contains(shown, `"deadLetterTopic":""`) {
+			t.Errorf("after %s: %s", off, shown)
+		}
+		root.run(0, apply)
+	}
 	writer.run(0, "group set orders g --park=false --dead-letter-topic=")
 }

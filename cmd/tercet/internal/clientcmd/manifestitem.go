@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -82,6 +83,11 @@ func decodeSetting(s *settings.Setting, node *yaml.Node) (v settings.Value, err 
 		v.N = 1
 	case number < 0:
 		return v, fmt.Errorf("%s must not be negative; omit it for the default (%s)", s.Name, s.Default)
+	case s.Name == settings.DeadLetterTopicName && node.ShortTag() != "!!str":
+		// These reset every other setting, and would also be valid topic names.
+		if !strings.EqualFold(text, "false") && text != "0" && text != "" {
+			err = fmt.Errorf("expected a topic name, or false to turn it off; quote %s if it is the name", text)
+		}
 	case text != "":
 		v, err = s.ParseText(text)
 	default:
