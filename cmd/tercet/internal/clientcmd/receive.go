@@ -216,10 +216,14 @@ func (a *app) receive(ctx context.Context, cl *client.Client, topic string, o *r
 	if r.failure != nil {
 		return r.failure
 	}
+	outcome := "released"
+	if o.rejectStatus != 0 {
+		outcome = "released or rejected"
+	}
 	if n := len(r.failed); n == 1 {
-		return errors.New("the command failed for 1 message, which was released")
+		return errors.New("the command failed for 1 message, which was " + outcome)
 	} else if n > 1 {
-		return fmt.Errorf("the command failed for %d messages, which were released", n)
+		return fmt.Errorf("the command failed for %d messages, which were %s", n, outcome)
 	}
 	switch {
 	case r.received == 0:
