@@ -30,10 +30,11 @@ func renewalFix(setting string) string {
 
 func checkCertificates(f *Facts, report report) string {
 	var first time.Time
+	var firstSubject string
 	checkExpiry := func(subject, setting string, at float64) {
 		expiry := time.Unix(int64(at), 0).UTC()
 		if first.IsZero() || expiry.Before(first) {
-			first = expiry
+			first, firstSubject = expiry, subject
 		}
 		switch left := expiry.Sub(f.Time); {
 		case left <= 0:
@@ -68,7 +69,7 @@ func checkCertificates(f *Facts, report report) string {
 	if first.IsZero() {
 		return "none in use"
 	}
-	return "valid until " + first.Format(time.DateOnly)
+	return "valid until " + first.Format(time.DateOnly) + " (" + firstSubject + " expires first)"
 }
 
 // checkHandshakes reports the certificates that this machine rejects, whose nodes' metrics it therefore cannot read.
