@@ -193,7 +193,7 @@ func TestBackupToADirectoryAndRestore(t *testing.T) {
 			ssh q1.example.com "tercet backup restore /var/lib/nfs --identity $SITE/prod/backup.key --data /var/lib/tercet
 				chown -R tercet: /var/lib/tercet; systemctl start --no-block tercet.service"`)
 		s.await("tercet topic list --context prod", "kept")
-		s.run(`ssh 10.9.0.3 'chown root /var/lib/nfs; rm /etc/tercet/backup.env'
+		s.run(`ssh 10.9.0.3 'chown -R root /var/lib/nfs; rm /etc/tercet/backup.env'
 			for i in 2 3; do
 				tercet cluster replace n$i --dir prod; tercet cluster renew prod; ssh 10.9.0.$i sudo tercet setup <prod/n$i.bundle
 			done
