@@ -93,7 +93,7 @@ func TestOutboxPage(t *testing.T) {
 	page := repositoryFile(t, "docs/transactions.md")
 	js, python := fencedBlocks(page, "js"), fencedBlocks(page, "python")
 	for command, files := range map[string]map[string]string{
-		"node %s.js":      {"package.json": `{"type": "module"}`, "shop.js": js[0] + "\nawait pool.end();", "relay.js": js[1]},
+		"node %s.js":      {"package.json": `{"type": "module"}`, "shop.js": js[0], "relay.js": js[1]},
 		"python -u %s.py": {"requirements.txt": "", "shop.py": python[0], "relay.py": python[1]},
 	} {
 		app := newProject(t, directoryBeside(t, "clients", "outbox"), files)
