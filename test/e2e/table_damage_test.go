@@ -42,6 +42,15 @@ func TestDamagedBlockIsRepaired(t *testing.T) {
 	scrub(t) // makes a checkpoint
 	for _, kind := range pebbletest.CommonKinds {
 		t.Run(kind, func(t *testing.T) {
+			if kind == "range deletions" {
+				// Compactions drop the earlier ones. The victim writes this topic's when it stops.
+				conn := resptest.Dial(t, leader.Valkey)
+				conn.Send(resptest.Encode("DEL", "s0"))
+				if r, err := resptest.Read(conn.In); err != nil || r.Kind == '-' {
+					t.Fatalf("DEL: %+v, %v", r, err)
+				}
+				c.EqualHashes()
+			}
 			for !damageAndRepair(t, victim, kind) {
 				t.Log("a compaction has replaced the file without reading the block")
 			}
