@@ -73,7 +73,17 @@ func TestSwarm(t *testing.T) {
 // TestFixedSeeds runs one scenario of each shape, all at once. With the audits it takes two minutes.
 func TestFixedSeeds(t *testing.T) {
 	testenv.Integration(t)
+	// Few generated scenarios end with a dead letter that must have a notice.
+	text, err := os.ReadFile("testdata/notices-through-failovers.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	notices, err := parse(string(text))
+	if err != nil {
+		t.Fatal(err)
+	}
 	c := &campaign{t: t, end: time.Now().Add(90 * time.Second)}
+	c.running.Go(func() { c.run(0, notices) })
 	for i, shape := range slices.Sorted(maps.Keys(shapes)) {
 		seed := uint64(i)
 		for shape == "small-cells" && !generate(seed, shape).beginsWith("isolate") { // few scenarios get to that rule in time
