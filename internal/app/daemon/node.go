@@ -279,7 +279,7 @@ func (n *Node) serveHTTP(listeners []net.Listener) error {
 	}
 	n.onClose(func() { n.pusher.Close() })
 	n.background(scheduler.Run)
-	notices := deadletter.New(n.cells.Local(), n.log.Named("dead-letter"), n.registry)
+	notices := deadletter.New(n.cells.Local(), n.pusher, n.log.Named("dead-letter"), n.registry)
 	n.background(notices.Run)
 	n.large = newLargeMemory(n.Raft.MemoryBudget())
 	n.registry.MustRegister(scheduler, backup.Metric(n.Raft), n.large)

@@ -27,7 +27,7 @@ func isNotice(d *engine.Delivery) bool {
 	return slices.ContainsFunc(d.Headers, func(h engine.Header) bool { return h.Name == wire.HeaderDeadLetter })
 }
 
-func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMessage) notice {
+func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMessage, to routes) notice {
 	d := &dead.Delivery
 	content := wire.DeadLetterNotice{
 		Topic: g.Topic, Group: g.Name, MessageID: sealer.MessageID(d.ID), Key: engine.MessageKey(d.Headers),
@@ -48,10 +48,9 @@ func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMe
 	}
 	return notice{parking: d.Receipt, content: content, message: engine.NewMessage{
 		ContentType: wire.MediaJSON, Body: encode(content), RetentionDefault: true,
-		Headers: []engine.Header{{Name: wire.HeaderDeadLetter, Value: content.MessageID}},
-		Key:     fmt.Sprintf("dead-letter:%s:%d:%d:%s", content.MessageID, d.Receipt.Group, d.Receipt.Epoch, dead.Reason),
-		// A subscription that is pinned to a deployment gets no message without one.
-		Deployment: d.Deployment,
+		Headers:    []engine.Header{{Name: wire.HeaderDeadLetter, Value: content.MessageID}},
+		Key:        fmt.Sprintf("dead-letter:%s:%d:%d:%s", content.MessageID, d.Receipt.Group, d.Receipt.Epoch, dead.Reason),
+		Deployment: to.deploymentFor(d.Deployment),
 	}}
 }
 

@@ -24,6 +24,7 @@ func (r *Relay) serve(ctx context.Context, g *engine.GroupInfo) error {
 	}
 	sealer := engine.NewSealer(r.backend.Secret())
 	var skipped error
+	var to routes
 	q := engine.Query{Kind: engine.QueryUnannounced, Topic: g.Topic, Group: g.Name, Max: 1}
 	for done, more := 0, true; more && done < turnMax; q.Max = min(8*q.Max, pageMax) {
 		a, err := r.backend.StaleQuery(q)
@@ -34,12 +35,17 @@ func (r *Relay) serve(ctx context.Context, g *engine.GroupInfo) error {
 		if p.target == "" {
 			return nil
 		}
+		if to.topic != p.target {
+			if to, err = readRoutes(ctx, r.subscriptions, p.target); err != nil {
+				return err
+			}
+		}
 		var notices []notice
 		for _, dead := range p.load(a.Parked) {
 			if dead.Delivery.Gone || isNotice(&dead.Delivery) {
 				p.done = append(p.done, dead.Delivery.Receipt)
 			} else {
-				notices = append(notices, newNotice(sealer, g, &dead))
+				notices = append(notices, newNotice(sealer, g, &dead, to))
 			}
 		}
 		// The mark follows a failure too, because it also finds the group's further dead letters.

@@ -47,10 +47,11 @@ const (
 
 // A Relay publishes the notices of one cell.
 type Relay struct {
-	backend Backend
-	log     hclog.Logger
-	sent    prometheus.Counter
-	waiting prometheus.Gauge
+	backend       Backend
+	subscriptions Subscriptions
+	log           hclog.Logger
+	sent          prometheus.Counter
+	waiting       prometheus.Gauge
 
 	mu sync.Mutex
 	// turns has the groups that are being served or have just failed, by incarnation.
@@ -63,8 +64,8 @@ type turn struct {
 }
 
 // New returns a Relay, which publishes nothing until Run is called.
-func New(b Backend, log hclog.Logger, metrics prometheus.Registerer) *Relay {
-	r := &Relay{backend: b, log: log, turns: map[uint64]turn{},
+func New(b Backend, subscriptions Subscriptions, log hclog.Logger, metrics prometheus.Registerer) *Relay {
+	r := &Relay{backend: b, subscriptions: subscriptions, log: log, turns: map[uint64]turn{},
 		sent: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tercet_dead_letter_notices_total",
 			Help: "Notices of dead letters that this node has published.",

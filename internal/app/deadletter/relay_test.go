@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )
@@ -26,6 +28,8 @@ type rig struct {
 	*raft.Node
 	t     *testing.T
 	relay *Relay
+	// pusher stores subscriptions, and is not started.
+	pusher *push.Dispatcher
 	// afterPublish can replace the result of the relay's publish.
 	afterPublish func(*raft.Reply) error
 	unreadable   engine.MessageID
@@ -35,7 +39,12 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	r := &rig{Node: servertest.Nodes(t, 1)[0], t: t, reason: `no "<stock>"`}
-	r.relay = New(r, hclog.NewNullLogger(), prometheus.NewRegistry())
+	var err error
+	if r.pusher, err = push.New(push.Options{Backend: r.Node, Allow: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(r.pusher.Close)
+	r.relay = New(r, r.pusher, hclog.NewNullLogger(), prometheus.NewRegistry())
 	r.configure("orders", "failed")
 	return r
 }

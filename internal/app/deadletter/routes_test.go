@@ -1,0 +1,68 @@
+package deadletter
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/wire"
+)
+
+func TestDeploymentOfANotice(t *testing.T) {
+	// Subscriptions are group/deployment, oldest first, and end with ! if they are retiring.
+	for _, c := range []struct{ subscriptions, failed, want string }{
+		{"", "v1", "v1"},
+		{"refund/", "v1", "v1"},
+		{"refund/v2", "v1", "v2"},
+		{"refund/v2", "", "v2"},
+		{"refund/v1! refund/v2", "v1", "v1"},
+		{"refund/v1 refund/v2", "other", "v2"},
+		{"refund/v1 refund/v2!", "other", "v1"},
+		{"refund/v1!", "other", "other"},
+		{"refund/v2 log/", "", "v2"},
+		{"refund/ refund/branch log/branch", "", ""},
+		{"refund/ refund/branch", "branch", "branch"},
+	} {
+		var subs []wire.Subscription
+		for i, text := range strings.Fields(c.subscriptions) {
+			s := wire.Subscription{CreatedAt: time.Unix(int64(i), 0).UTC().Format(time.RFC3339)}
+			text, s.Retiring = strings.CutSuffix(text, "!")
+			s.ConsumerGroup, s.DeploymentID, _ = strings.Cut(text, "/")
+			subs = append(subs, s)
+		}
+		if got := newRoutes("failed", subs).deploymentFor(c.failed); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestNoticesFollowARollout(t *testing.T) {
+	r := newRig(t)
+	subscribe := func(topic, deployment string) {
+		r.do(&engine.Advance{By: time.Second})
+		s := wire.Subscription{Topic: topic, ConsumerGroup: "refund", DeploymentID: deployment, URL: "http://127.0.0.1:3000/"}
+		if _, _, _, err := r.pusher.Create(t.Context(), &s, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	subscribe("fail*", "v2")
+	subscribe("orders", "v1")
+	r.reject(2, engine.NewMessage{Deployment: "v1"})
+	r.afterPublish = func(*raft.Reply) error { return errs.Of(errs.OutcomeUnknown) }
+	r.relay.Due(t.Context())
+	r.relay.Due(t.Context())
+	subscribe("failed", "v3")
+	r.reject(1, engine.NewMessage{})
+	r.relay.Due(t.Context())
+	var got []string
+	for _, d := range r.settle("failed", engine.Acknowledge) {
+		got = append(got, d.Deployment)
+	}
+	if strings.Join(got, " ") != "v2 v2 v3" {
+		t.Errorf("notices for the deployments %q", got)
+	}
+	r.expectWaiting(0)
+}
