@@ -23,8 +23,10 @@ import (
 	"tercet.dev/tercet/internal/sys/timerslack"
 )
 
+// The same timer slack as Tercet's servers, for a fair comparison.
+func init() { timerslack.Widen() }
+
 func main() {
-	timerslack.Widen() // widen the timer slack as Tercet's servers do, for a fair comparison
 	if err := run(os.Args[1:]); err != nil {
 		fmt.Fprintf(os.Stderr, "baseline: %v\n", err)
 		os.Exit(1)

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"os"
 	"os/signal"
-	"runtime"
 	"strings"
 	"syscall"
 
@@ -17,16 +16,16 @@ import (
 // version is set by the linker (see Makefile). Without that, main takes the version of the module.
 var version string
 
-// Only the first thread has the signal that ends a node with its parent. Widen would lose it by an exec from another thread.
-func init() { runtime.LockOSThread() }
+func init() {
+	switch commandOf(os.Args[1:]) {
+	case "server", "standalone", "valkey-server":
+		timerslack.Widen()
+	}
+}
 
 func main() {
 	version = cmp.Or(version, buildinfo.Version())
 	command := commandOf(os.Args[1:])
-	if command == "server" || command == "standalone" || command == "valkey-server" {
-		timerslack.Widen()
-	}
-	runtime.UnlockOSThread()
 	// First of all: a signal that arrives while the process is still starting must end it in good order too.
 	signals := make(chan os.Signal, 4)
 	if command != "wal" { // reads a log, which may take minutes, and can be ended anywhere

@@ -15,10 +15,16 @@ const kernelDefault = 50_000
 
 // Widen gives the process the slack Wide, unless one was chosen for it (systemd's TimerSlackNSec does). A thread
 // inherits it from its creator, and the monitor is there before main: so the program runs once more, in the same
-// process. Widen is to be called first of all in main; it returns when there is nothing to do, or it cannot be done.
+// process. Widen returns when there is nothing to do, or it cannot be done.
+//
+// Call it from an init function, which runs on the first thread. On any other it does nothing, because an exec from
+// there would lose the signal that ends the process with its parent.
 func Widen() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+	if unix.Gettid() != os.Getpid() {
+		return
+	}
 	if now, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err != nil || now != kernelDefault {
 		return
 	}

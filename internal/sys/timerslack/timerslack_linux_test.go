@@ -7,22 +7,49 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
-// TestMain runs the program that TestWiden starts.
-func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "widen" {
+// init runs the programs that the tests start.
+func init() {
+	if len(os.Args) < 2 {
+		return
+	}
+	switch os.Args[1] {
+	case "widen":
 		Widen()
 		slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 		fmt.Println(os.Getpid(), slack, err, os.Args[2:])
-		return
+		os.Exit(0)
+	case "second-thread":
+		var other sync.WaitGroup
+		other.Go(Widen)
+		other.Wait()
+		fallthrough
+	case "first-thread":
+		Widen()
+		var signal int32
+		_, _, _ = unix.RawSyscall(unix.SYS_PRCTL, unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&signal)), 0)
+		fmt.Print(unix.Signal(signal))
+		os.Exit(0)
 	}
-	os.Exit(m.Run())
+}
+
+func TestParentDeathSignalIsKept(t *testing.T) {
+	testenv.Proc(t)
+	for _, program := range []string{"first-thread", "second-thread"} {
+		cmd := exec.Command(os.Args[0], program)
+		cmd.SysProcAttr = &unix.SysProcAttr{Pdeathsig: unix.SIGTERM}
+		if out, err := cmd.CombinedOutput(); string(out) != unix.SIGTERM.String() {
+			t.Errorf("%s: %s, %v", program, out, err)
+		}
+	}
 }
 
 // TestWiden: the program runs in the same process, with its arguments, under the wide slack; and once only.
