@@ -350,7 +350,7 @@ func (g *Group) deleteChunk(c *Chunk) {
 	if !c.Evicted() {
 		g.pager.unlink(c)
 	}
-	g.countNotices(c, -c.unannounced)
+	g.notices.add(c, -c.unannounced)
 	delete(g.Chunks, c.key)
 	g.lastChunk.Store(nil)
 	if i, _ := slices.BinarySearch(g.order, c.key); i == 0 && len(g.order) > 64 {

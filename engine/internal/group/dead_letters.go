@@ -47,7 +47,7 @@ const expiredRetention = 7 * 24 * time.Hour
 
 func (g *Group) asDeadLetter(l *Lease, why proto.ParkReason) Lease {
 	p := *l
-	p.state, p.flags, p.routed, p.consumer, p.reason, p.coalesced = DeadLetter, g.deadLetterFlags(), false, 0, why, false
+	p.state, p.flags, p.routed, p.consumer, p.reason, p.coalesced = DeadLetter, g.notices.flags(), false, 0, why, false
 	keep := g.policy(l).parkedRetention
 	if why == proto.ParkExpired || why == proto.ParkRejected && *g.level >= feature.Level9 || g.notices.enabled {
 		keep = cmp.Or(keep, expiredRetention)

@@ -18,12 +18,24 @@ type notices struct {
 	chunks  []uint64 // the sorted keys of the chunks that have any
 }
 
-// deadLetterFlags returns the flags of a new dead letter.
-func (g *Group) deadLetterFlags() uint8 {
-	if g.notices.enabled {
+// flags returns the flags of a new dead letter.
+func (n *notices) flags() uint8 {
+	if n.enabled {
 		return flagUnannounced
 	}
 	return 0
+}
+
+// add changes a chunk's number of unannounced dead letters.
+func (n *notices) add(c *Chunk, delta int) {
+	c.unannounced += delta
+	n.count += delta
+	switch i, listed := slices.BinarySearch(n.chunks, c.key); {
+	case !listed && c.unannounced > 0:
+		n.chunks = slices.Insert(n.chunks, i, c.key)
+	case listed && c.unannounced == 0:
+		n.chunks = slices.Delete(n.chunks, i, i+1)
+	}
 }
 
 func (l *Lease) unannounced() bool { return l.flags&flagUnannounced != 0 }
@@ -31,7 +43,7 @@ func (l *Lease) unannounced() bool { return l.flags&flagUnannounced != 0 }
 // indexNotice counts a new or loaded entry, if it is unannounced.
 func (g *Group) indexNotice(off uint64, l *Lease) {
 	if l.unannounced() {
-		g.countNotices(g.chunk(off), 1)
+		g.notices.add(g.chunk(off), 1)
 	}
 }
 
@@ -39,18 +51,7 @@ func (g *Group) indexNotice(off uint64, l *Lease) {
 func (g *Group) clearNotice(off uint64, l *Lease) {
 	if l.unannounced() {
 		l.flags &^= flagUnannounced
-		g.countNotices(g.chunk(off), -1)
-	}
-}
-
-func (g *Group) countNotices(c *Chunk, n int) {
-	c.unannounced += n
-	g.notices.count += n
-	switch i, listed := slices.BinarySearch(g.notices.chunks, c.key); {
-	case !listed && c.unannounced > 0:
-		g.notices.chunks = slices.Insert(g.notices.chunks, i, c.key)
-	case listed && c.unannounced == 0:
-		g.notices.chunks = slices.Delete(g.notices.chunks, i, i+1)
+		g.notices.add(g.chunk(off), -1)
 	}
 }
 

@@ -130,7 +130,7 @@ func (gs *Set) parkUndelivered(g *Group, b *block.Block, i uint32, at int64, lim
 	g.received(off)
 	g.epoch++
 	l := g.insert(off, b.Dep(i), b.StreamOf(i))
-	l.state, l.flags, l.reason, l.epoch = DeadLetter, g.deadLetterFlags(), proto.ParkExpired, g.epoch
+	l.state, l.flags, l.reason, l.epoch = DeadLetter, g.notices.flags(), proto.ParkExpired, g.epoch
 	l.deliveredAt, l.deadline = gs.Store.Stamp.Cluster, at
 	l.expiry = max(b.Expiry(i), at+cmp.Or(retention, expiredRetention).Milliseconds())
 	if l.retained = l.expiry > b.Expiry(i); l.retained {
