@@ -81,16 +81,13 @@ func Commands() []Command { return table }
 // Lookup returns the command with the given lower-case name, or nil.
 func Lookup(name []byte) *Command { return byName[string(name)] }
 
-// These accept no number of arguments. They exist for Probe.
-var (
-	levelSix  = Command{Name: "level6", Level: feature.Level6}
-	levelNine = Command{Name: "level9", Level: feature.Level9}
-)
+// probes stand in for the levels that add no suitable command. They accept no number of arguments.
+var probes = []Command{{Name: "level6", Level: feature.Level6}, {Name: "level9", Level: feature.Level9}}
 
 // Probe returns the name of a command that a feature level adds and that cannot run without arguments,
 // or "". The error for it tells whether a leader has that level.
 func Probe(level uint32) string {
-	for _, commands := range [][]Command{{setEach, levelSix, levelNine, *byName[HoldScan]}, table} {
+	for _, commands := range [][]Command{probes, {setEach, *byName[HoldScan]}, table} {
 		if i := slices.IndexFunc(commands, func(c Command) bool { return c.MinLevel() == level && !c.Accepts(1) }); i >= 0 {
 			return commands[i].Name
 		}
@@ -99,9 +96,11 @@ func Probe(level uint32) string {
 }
 
 var byName = func() map[string]*Command {
-	m := map[string]*Command{SetEach: &setEach, levelSix.Name: &levelSix, levelNine.Name: &levelNine}
-	for i := range table {
-		m[table[i].Name] = &table[i]
+	m := map[string]*Command{SetEach: &setEach}
+	for _, commands := range [][]Command{probes, table} {
+		for i := range commands {
+			m[commands[i].Name] = &commands[i]
+		}
 	}
 	return m
 }()
