@@ -278,7 +278,11 @@ func (a *app) receive(x args) { a.poll(x) }
 func (a *app) consume(x args) {
 	backlog := args{"count": x["count"]}
 	if name, value, ok := strings.Cut(x["under"], ":"); ok && !a.w.isGateway() {
-		if a.configureGroup(args{"group": x["group"], name: value}); name == "ordered" || name == "keyConcurrency" {
+		limit := args{"group": x["group"], name: value}
+		if name == "maxDeliveries" && x["group"] == "c" && a.w.current() { // its abandoned messages cause notices
+			limit["deadLetterTopic"] = "1"
+		}
+		if a.configureGroup(limit); name == "ordered" || name == "keyConcurrency" {
 			backlog["key"] = "k1"
 		}
 	}
