@@ -50,7 +50,7 @@ func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMe
 		ContentType: wire.MediaJSON, Body: encode(content), RetentionDefault: true,
 		Headers:    []engine.Header{{Name: wire.HeaderDeadLetter, Value: content.MessageID}},
 		Key:        fmt.Sprintf("dead-letter:%s:%d:%d:%s", content.MessageID, d.Receipt.Group, d.Receipt.Epoch, dead.Reason),
-		Deployment: to.deploymentFor(d.Deployment),
+		Deployment: to.deploymentFor(d.Deployment, string(wire.AppendTime(nil, dead.ParkedAt))),
 	}}
 }
 

@@ -1,6 +1,7 @@
 package deadletter
 
 import (
+	"cmp"
 	"context"
 
 	"tercet.dev/tercet/server/push"
@@ -16,10 +17,7 @@ type Subscriptions interface {
 // it would miss the notice of a message that an older deployment or another application has sent.
 type routes struct {
 	topic string
-	// pinned has the deployments with a subscription to the topic.
-	pinned map[string]bool
-	// current is the deployment that gets all other notices, if there is one.
-	current string
+	subs  []wire.Subscription
 }
 
 func readRoutes(ctx context.Context, from Subscriptions, topic string) (routes, error) {
@@ -38,18 +36,34 @@ func readRoutes(ctx context.Context, from Subscriptions, topic string) (routes, 
 		}
 		after = page.Next
 	}
-	return newRoutes(topic, subs), nil
+	return routes{topic, subs}, nil
 }
 
-// newRoutes makes the last deployment to subscribe the current one. It passes over a deployment that shares a group
-// with an unpinned subscription, as a branch may with production, because it would take that subscription's notices.
-func newRoutes(topic string, subs []wire.Subscription) routes {
-	r, unpinned, shares := routes{topic: topic, pinned: map[string]bool{}}, map[string]bool{}, map[string]bool{}
+// deploymentFor returns a notice's deployment, given the failed message's and the time of its failure. Idempotency keys
+// are per deployment, so a retry must get the same result even after a rollout. The subscriptions at the time of the
+// failure therefore decide, and later ones only if none of those takes the notice.
+func (r routes) deploymentFor(failed, failedAt string) string {
+	var then []wire.Subscription
+	for _, s := range r.subs {
+		if s.CreatedAt <= failedAt { // the times are in UTC and of equal length
+			s.Retiring = s.Retiring && s.ChangedAt <= failedAt
+			then = append(then, s)
+		}
+	}
+	return cmp.Or(subscriber(then, failed), subscriber(r.subs, failed), failed)
+}
+
+// subscriber returns the preferred deployment if it subscribes, or else the last one to subscribe, or "". It passes over
+// a deployment that shares a group with an unpinned subscription, as a branch may with production, because it would take
+// that subscription's notices.
+func subscriber(subs []wire.Subscription, preferred string) string {
+	unpinned, shares := map[string]bool{}, map[string]bool{}
 	for _, s := range subs {
-		if s.DeploymentID == "" {
+		switch s.DeploymentID {
+		case "":
 			unpinned[s.ConsumerGroup] = true
-		} else {
-			r.pinned[s.DeploymentID] = true
+		case preferred:
+			return preferred
 		}
 	}
 	for _, s := range subs {
@@ -57,20 +71,11 @@ func newRoutes(topic string, subs []wire.Subscription) routes {
 			shares[s.DeploymentID] = true
 		}
 	}
-	newest := "" // the times are in UTC and of equal length
+	var newest wire.Subscription
 	for _, s := range subs {
-		if !s.Retiring && !shares[s.DeploymentID] && s.CreatedAt > newest {
-			r.current, newest = s.DeploymentID, s.CreatedAt
+		if !s.Retiring && !shares[s.DeploymentID] && s.CreatedAt > newest.CreatedAt {
+			newest = s
 		}
 	}
-	return r
-}
-
-// deploymentFor returns a notice's deployment, given that of the failed message. Idempotency keys are per
-// deployment, so the result depends on nothing but the subscriptions.
-func (r routes) deploymentFor(failed string) string {
-	if r.pinned[failed] || r.current == "" {
-		return failed
-	}
-	return r.current
+	return newest.DeploymentID
 }

@@ -12,7 +12,10 @@ import (
 )
 
 func TestDeploymentOfANotice(t *testing.T) {
-	// Subscriptions are group/deployment, oldest first, and end with ! if they are retiring.
+	const failure = 10
+	at := func(second int) string { return time.Unix(int64(second), 0).UTC().Format(time.RFC3339) }
+	// Subscriptions are group/deployment, oldest first, and end with ! if they are retiring. What happened after the
+	// failure is marked too: + before a new one, and ~ after a pruned one.
 	for _, c := range []struct{ subscriptions, failed, want string }{
 		{"", "v1", "v1"},
 		{"refund/", "v1", "v1"},
@@ -25,15 +28,24 @@ func TestDeploymentOfANotice(t *testing.T) {
 		{"refund/v2 log/", "", "v2"},
 		{"refund/ refund/branch log/branch", "", ""},
 		{"refund/ refund/branch", "branch", "branch"},
+		{"refund/v1~ +refund/v2", "other", "v1"},
+		{"refund/v1~ +refund/v2", "v2", "v1"},
+		{"refund/v1! +refund/v2", "other", "v2"},
+		{"+refund/v2", "v1", "v2"},
 	} {
 		var subs []wire.Subscription
 		for i, text := range strings.Fields(c.subscriptions) {
-			s := wire.Subscription{CreatedAt: time.Unix(int64(i), 0).UTC().Format(time.RFC3339)}
-			text, s.Retiring = strings.CutSuffix(text, "!")
-			s.ConsumerGroup, s.DeploymentID, _ = strings.Cut(text, "/")
+			s := wire.Subscription{CreatedAt: at(i), ChangedAt: at(i), Retiring: strings.ContainsAny(text, "!~")}
+			if strings.ContainsAny(text, "+~") {
+				s.ChangedAt = at(failure + 1 + i)
+			}
+			if text[0] == '+' {
+				s.CreatedAt = s.ChangedAt
+			}
+			s.ConsumerGroup, s.DeploymentID, _ = strings.Cut(strings.Trim(text, "+!~"), "/")
 			subs = append(subs, s)
 		}
-		if got := newRoutes("failed", subs).deploymentFor(c.failed); got != c.want {
+		if got := (routes{subs: subs}).deploymentFor(c.failed, at(failure)); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
@@ -53,8 +65,9 @@ func TestNoticesFollowARollout(t *testing.T) {
 	r.reject(2, engine.NewMessage{Deployment: "v1"})
 	r.afterPublish = func(*raft.Reply) error { return errs.Of(errs.OutcomeUnknown) }
 	r.relay.Due(t.Context())
-	r.relay.Due(t.Context())
 	subscribe("failed", "v3")
+	r.relay.Due(t.Context())
+	r.do(&engine.Advance{By: time.Second})
 	r.reject(1, engine.NewMessage{})
 	r.relay.Due(t.Context())
 	var got []string
