@@ -232,6 +232,9 @@ func TestLinesAreSound(t *testing.T) {
 		for _, l := range s.lines() {
 			w := l.W
 			w.Topic = "t"
+			if l.Worker != "" { // a client library splits a batch into requests
+				w.Batch = min(w.Batch, 100)
+			}
 			if err := w.Validate(); err != nil {
 				t.Errorf("%s: %v", l.Name, err)
 			}
