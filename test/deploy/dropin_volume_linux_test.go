@@ -67,10 +67,11 @@ func testDropInAfterValkey(t *testing.T) {
 	wantText(t, command(t, startDropIn(t, "after", volume+dropIn)+"valkey-cli LRANGE jobs 0 -1"), "old")
 }
 
-// testDropInUpgrade starts on what the last release has stored in an anonymous volume, beside an unused mount.
+// testDropInUpgrade starts on what 0.7.0 has stored in an anonymous volume, beside an unused mount. Only in
+// that release's volumes do the files' times decide whether Valkey has run since.
 func testDropInUpgrade(t *testing.T) {
 	const start = " " + dropIn + " --requirepass secret"
-	in := startDropIn(t, "released", "-u 999:999 -v "+inSandbox("released")+":/usr/local/bin/tercet"+start)
+	in := startDropIn(t, "released", "-u 999:999 -v "+inSandbox("0.7.0")+":/usr/local/bin/tercet"+start)
 	command(t, in+"valkey-cli -a secret SET key kept")
 	command(t, in+"touch /data/dump.rdb")
 	command(t, in+"valkey-cli -a secret SET later write")

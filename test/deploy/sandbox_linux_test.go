@@ -48,6 +48,7 @@ func sandboxed(t *testing.T, test func()) {
 	})
 	_, subtests, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
 	run(t, nil, "cp", harness.ReleasedBinary(t), dir+"/released")
+	run(t, nil, "cp", harness.BinaryOfRelease(t, "0.7.0"), dir+"/0.7.0")
 	argv := privileged("env", "-i", "HOME="+dir, "PATH="+os.Getenv("PATH"), "TERCET_TEST_BINARY="+harness.Binary(t),
 		"unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child",
 		"docker-init", "--", os.Args[0], "-sandbox="+dir, "-test.v", "-test.parallel=3", "-test.run=^"+t.Name()+"$/"+subtests)
