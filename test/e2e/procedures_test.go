@@ -234,7 +234,7 @@ func TestChainedProcedures(t *testing.T) {
 }
 
 // joinedAfterRecovery returns a recovered cluster of the released binary that a second node has joined. That node
-// adopts the old cluster ID while it replays the log, and from then on refuses the leader's new connections. If one of
+// adopts the old cluster ID while it replays the log, and from then on the two refuse new connections. If one of
 // them came too late, the join cannot complete, so the setup starts again.
 func joinedAfterRecovery(t *testing.T) *operator {
 	const attempts = 20
@@ -246,7 +246,7 @@ func joinedAfterRecovery(t *testing.T) *operator {
 		o.startJoining(joining)
 		refused := false
 		harness.Until(t, 30*time.Second, "the join to complete or fail", func() error {
-			if refused = strings.Contains(joining.Process().Log(), "refused (cluster)"); refused {
+			if refused = strings.Contains(joining.Process().Log()+survivor.Process().Log(), "refused (cluster)"); refused {
 				return nil
 			}
 			for _, n := range o.members {
@@ -259,7 +259,7 @@ func joinedAfterRecovery(t *testing.T) *operator {
 		if !refused {
 			return o
 		}
-		t.Log("the released binary refused its leader during the join")
+		t.Log("the released binary refused a connection during the join")
 		survivor.Kill()
 		joining.Kill()
 	}

@@ -42,17 +42,23 @@ func TestDamagedBlockIsRepaired(t *testing.T) {
 	scrub(t) // makes a checkpoint
 	for _, kind := range pebbletest.CommonKinds {
 		t.Run(kind, func(t *testing.T) {
-			if kind == "range deletions" {
-				// Compactions drop the earlier ones. The victim writes this topic's when it stops.
-				conn := resptest.Dial(t, leader.Valkey)
-				conn.Send(resptest.Encode("DEL", "s0"))
-				if r, err := resptest.Read(conn.In); err != nil || r.Kind == '-' {
-					t.Fatalf("DEL: %+v, %v", r, err)
+			for stream := 0; ; stream++ {
+				if kind == "range deletions" {
+					// Compactions drop the earlier ones. The victim writes this topic's when it stops.
+					conn := resptest.Dial(t, leader.Valkey)
+					conn.Send(resptest.Encode("DEL", fmt.Sprint("s", stream)))
+					if r, err := resptest.Read(conn.In); err != nil || r.Kind == '-' {
+						t.Fatalf("DEL: %+v, %v", r, err)
+					}
+					c.EqualHashes()
 				}
-				c.EqualHashes()
-			}
-			for !damageAndRepair(t, victim, kind) {
-				t.Log("a compaction has replaced the file without reading the block")
+				if damageAndRepair(t, victim, kind) {
+					return
+				}
+				if stream == 20 {
+					t.Fatal("the node never had to read such a block")
+				}
+				t.Log("a compaction has dropped the block without reading it")
 			}
 		})
 		if t.Failed() {
@@ -69,6 +75,10 @@ func damageAndRepair(t *testing.T, n *harness.Node, kind string) bool {
 	file, journal := damageBlock(t, n, kind), filepath.Join(n.Data, "repairs.json")
 	os.Remove(journal) // or the disk would count as failing
 	n.Start()
+	if file == "" {
+		harness.Until(t, 15*time.Second, "the restart", n.Ready)
+		return false
+	}
 	defer starve(n.Process())()
 	api := n.NewClient()
 	defer api.Close()
@@ -103,7 +113,7 @@ func storeSmallBlocks(t *testing.T, n *harness.Node) {
 	}
 }
 
-// damageBlock damages the largest of a stopped node's files that have that kind of block.
+// damageBlock damages the largest of a stopped node's files that have that kind of block. It returns "" if none has.
 func damageBlock(t *testing.T, n *harness.Node, kind string) (largest string) {
 	var content []byte
 	files, _ := filepath.Glob(filepath.Join(n.Data, "engine", "gen-*", "0*"))
@@ -113,7 +123,7 @@ func damageBlock(t *testing.T, n *harness.Node, kind string) (largest string) {
 		}
 	}
 	if largest == "" {
-		t.Fatalf("none of %v has such a block", files)
+		return ""
 	}
 	copy(content[pebbletest.Offset(t, largest, content, kind):], blockDamage)
 	if err := os.WriteFile(largest, content, 0o600); err != nil {

@@ -281,6 +281,16 @@ func TestOnlyMessagesThatWereSentWaitForOtherCells(t *testing.T) {
 	second.wantBodies("t", "b")
 }
 
+func awaitDocument(t *testing.T, node *raft.Node, table, key string) {
+	t.Helper()
+	celltest.Await(t, func() error {
+		if d, err := documents.Read(node.StaleQuery, table, key); len(d) == 0 {
+			return fmt.Errorf("table %s lacks %s: %w", table, key, err)
+		}
+		return nil
+	})
+}
+
 func TestPolicyOnlyAdvancesWhileTheFirstCellIsDown(t *testing.T) {
 	t.Parallel()
 	cells := celltest.Start(t, 3, func(c *daemon.Config) { c.Region = "iad1" })
@@ -294,19 +304,10 @@ func TestPolicyOnlyAdvancesWhileTheFirstCellIsDown(t *testing.T) {
 	away.stop()
 	cells[2].Stop()
 	home.manage("PUT", "/v1/topics/private/residency", `{"residency":"strict"}`)
-	has := func(node *raft.Node, table, key string) {
-		t.Helper()
-		celltest.Await(t, func() error {
-			if d, err := documents.Read(node.StaleQuery, table, key); len(d) == 0 {
-				return fmt.Errorf("table %s lacks %s: %w", table, key, err)
-			}
-			return nil
-		})
-	}
-	has(cells[1].Raft(), region.ResidencyTable, "private")
+	awaitDocument(t, cells[1].Raft(), region.ResidencyTable, "private")
 	cells[0].Stop()
 	away.start()
-	has(away.node.Raft, "region-iad1", "topic/private")
+	awaitDocument(t, away.node.Raft, "region-iad1", "topic/private")
 
 	cells[1].Stop()
 	away.awaitState(wire.NeighbourDown)
@@ -332,6 +333,7 @@ func TestCopyReplacesOnlyAPolicyThatEveryCellHad(t *testing.T) {
 	})
 	home.do("", "GET", path+copied, nil).want(http.StatusNoContent, "")
 	home.manage("PUT", "/v1/topics/missed/residency", `{"residency":"strict"}`)
+	awaitDocument(t, cells[1].Raft(), region.ResidencyTable, "missed")
 	cells[1].Stop()
 	home.manage("PUT", "/v1/topics/later/residency", `{"residency":"strict"}`)
 	later := decode[region.Entries](home.manage("GET", path+copied, "")).Digest()

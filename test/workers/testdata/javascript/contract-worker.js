@@ -11,6 +11,9 @@ async function handler(payload, { messageId, deliveryCount, signal }) {
   if (response.status !== 200) throw new Error(text);
 }
 
+// Loading fetch blocks the event loop, which would use up a part of the first lease.
+await fetch("data:,");
+
 const stop = new AbortController();
 process.on("SIGTERM", () => stop.abort());
 
