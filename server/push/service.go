@@ -272,6 +272,17 @@ func (d *Dispatcher) List(ctx context.Context, after string, limit int) (wire.Su
 	return out, nil
 }
 
+// OfTopic returns the subscriptions that match a topic, without their state.
+func (d *Dispatcher) OfTopic(ctx context.Context, topic string) (matching []wire.Subscription, _ error) {
+	subs, err := d.catalog.list(ctx, d.backend)
+	for _, s := range subs {
+		if Matches(s.Topic, topic) {
+			matching = append(matching, s.toWire())
+		}
+	}
+	return matching, err
+}
+
 // Get returns one subscription.
 func (d *Dispatcher) Get(ctx context.Context, id string) (wire.Subscription, error) {
 	s, err := d.find(ctx, id)

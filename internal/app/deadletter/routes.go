@@ -4,13 +4,12 @@ import (
 	"cmp"
 	"context"
 
-	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )
 
 // Subscriptions lists the push subscriptions. *push.Dispatcher implements it.
 type Subscriptions interface {
-	List(ctx context.Context, after string, limit int) (wire.Subscriptions, error)
+	OfTopic(ctx context.Context, topic string) ([]wire.Subscription, error)
 }
 
 // routes says which deployments' messages a topic pushes. A pinned subscription gets only its own deployment's, so
@@ -23,20 +22,8 @@ type routes struct {
 func readRoutes(ctx context.Context, from Subscriptions, topic string) (routes, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	var subs []wire.Subscription
-	for after, more := "", true; more; more = after != "" {
-		page, err := from.List(ctx, after, pageMax)
-		if err != nil {
-			return routes{}, err
-		}
-		for _, s := range page.Subscriptions {
-			if push.Matches(s.Topic, topic) {
-				subs = append(subs, s)
-			}
-		}
-		after = page.Next
-	}
-	return routes{topic, subs}, nil
+	subs, err := from.OfTopic(ctx, topic)
+	return routes{topic, subs}, err
 }
 
 // deploymentFor returns a notice's deployment, given the failed message's and the time of its failure. Idempotency keys
