@@ -91,7 +91,8 @@ func runWorker(ctx context.Context, c cluster, language string, w bench.Workload
 	if err != nil {
 		return nil, err
 	}
-	url, total, textBytes := "", w.Messages/peerDivisor(c, language, w), w.Size-len(`{"text":""}`)
+	// A program never reports a warm-up of no messages.
+	url, total, textBytes := "", max(w.Messages/peerDivisor(c, language, w), 5), w.Size-len(`{"text":""}`)
 	switch c := c.(type) {
 	case *tercetCluster:
 		backlog := w
