@@ -289,9 +289,14 @@ func (w *world) rollBack(x args) {
 	leader := w.victims(args{"node": "leader"})[0]
 	status, _ := leader.Status() // it may be down already
 	leader.outvoted = &status.AppliedIndex
+	cluster, _ := leader.Cluster()
 	w.stop(leader, false)
 	victim := choose(c.nodes, x.int("node"))
 	for _, n := range c.nodes {
+		if cluster.Leader != leader.ID && n != leader && n != victim { // no node leads, so this one may have been the last that did
+			status, _ := n.Status()
+			n.outvoted = &status.AppliedIndex
+		}
 		w.stop(n, false)
 		n.harmed = true
 	}
