@@ -108,6 +108,7 @@ func write(sh *shard.Shard) error {
 	if err := packs.Sync(); err != nil {
 		return err
 	}
+	size := batch.Len()
 	if err := batch.Commit(pebble.NoSync); err != nil {
 		return fmt.Errorf("engine: writing the checkpoint of entry %d: %w", s.Index, err)
 	}
@@ -120,7 +121,7 @@ func write(sh *shard.Shard) error {
 	sh.Store.Mu.Unlock()
 	err = dropCopies(sh.Topics, &copies)
 	if err == nil {
-		err = sh.Store.Flush()
+		err = sh.Store.FlushBatch(size)
 	}
 	if err == nil {
 		err = sh.Store.WriteDurable(&s)

@@ -180,6 +180,15 @@ func (st *Store) Flush() error {
 	}
 }
 
+// FlushBatch is Flush after a batch of that size, whose memory it also frees. Pebble queues a large batch in place of a memtable, and
+// the queue's array refers to it until a later flush replaces that array.
+func (st *Store) FlushBatch(size int) error {
+	if err := st.Flush(); err != nil || int64(size) < st.Config.MemTableBytes {
+		return err
+	}
+	return st.Flush()
+}
+
 // RowIter returns an iterator over all rows of a kind, for callers that look up many rows in sequence.
 func (st *Store) RowIter(kind byte) (lsm.Iterator, error) {
 	it, err := st.DB.NewIter(&pebble.IterOptions{LowerBound: st.Key(kind), UpperBound: st.KeyEnd(kind)})
