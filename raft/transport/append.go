@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -330,7 +331,7 @@ func (p *pipeline) deliver() {
 			return
 		}
 		in := p.mu.window[0]
-		p.mu.window = p.mu.window[1:]
+		p.mu.window = slices.Delete(p.mu.window, 0, 1) // reslicing would keep the entries in memory
 		p.mu.bytes -= in.bytes
 		p.mu.cond.Broadcast()
 		p.mu.Unlock()
@@ -351,7 +352,7 @@ func (p *pipeline) deliver() {
 			p.mu.Unlock()
 			return
 		}
-		p.mu.futures = p.mu.futures[1:]
+		p.mu.futures = slices.Delete(p.mu.futures, 0, 1)
 		p.mu.Unlock()
 		close(f.done)
 		select {
