@@ -381,6 +381,29 @@ func TestQuotaAndDeadLetters(t *testing.T) {
 	home.wantBodies("small", body)
 }
 
+func TestFailedPublishStopsCounting(t *testing.T) {
+	t.Parallel()
+	home, away := pair(t, nil)
+	home.stop()
+	away.awaitState(wire.NeighbourDown)
+	away.send("", "t", "stored").want(202, deferred)
+
+	// A large message counts from the start of its upload, and this one ends halfway.
+	const size = 8 << 20
+	conn, err := net.Dial("tcp", away.cfg.HTTP)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	fmt.Fprintf(conn, "POST /regions/iad1/api/v3/topic/t HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", size)
+	conn.Write(make([]byte, size/2))
+	conn.(*net.TCPConn).CloseWrite()
+	if response, err := io.ReadAll(conn); !bytes.Contains(response, []byte("shorter than its Content-Length")) {
+		t.Fatalf("%s, %v", response, err)
+	}
+	away.await("the count of one message", func(n wire.Neighbour) bool { return n.DeferredBytes > 0 && n.DeferredBytes < size })
+}
+
 func TestConfig(t *testing.T) {
 	one := []string{"cle1=https://a.example.com"}
 	for want, c := range map[string]region.Config{

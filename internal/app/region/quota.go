@@ -3,7 +3,6 @@ package region
 import (
 	"context"
 	"encoding/json"
-	"math"
 	"sync"
 	"time"
 
@@ -20,6 +19,9 @@ const quotaSubject = "deferred quota"
 // askTimeout bounds such a question. Tests raise it.
 var askTimeout = time.Second
 
+// reservationTime is how long a publish may take to store what it has reserved. A scan cannot find it before that.
+const reservationTime = 5 * time.Second
+
 // usage is the leader's count of what an outbox holds.
 type usage struct {
 	// counted is closed after the first scan.
@@ -27,6 +29,8 @@ type usage struct {
 
 	mu   sync.Mutex
 	held forward.Amount
+	// recent are the reservations of the current and the previous period of reservationTime.
+	recent [2]forward.Amount
 	// full is set when a reservation is refused.
 	full bool
 }
@@ -39,8 +43,37 @@ func (u *usage) reserve(a forward.Amount, quota int64) (held int64, ok bool) {
 		u.full = true
 		return u.held.Bytes, false
 	}
-	u.held = forward.Amount{Messages: max(u.held.Messages+a.Messages, 0), Bytes: max(u.held.Bytes+a.Bytes, 0)}
+	if a.Messages > 0 {
+		u.recent[0] = sum(u.recent[0], a)
+	}
+	u.held = sum(u.held, a)
 	return u.held.Bytes, true
+}
+
+// correct replaces the count from before a scan by what the scan found. It keeps the changes made meanwhile, and as
+// much of the excess as the recent reservations can explain.
+func (u *usage) correct(before, found forward.Amount) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	most := sum(found, sum(u.recent[0], u.recent[1]))
+	u.held = sum(u.held, forward.Amount{
+		Messages: min(max(before.Messages, found.Messages), most.Messages) - before.Messages,
+		Bytes:    min(max(before.Bytes, found.Bytes), most.Bytes) - before.Bytes,
+	})
+}
+
+// age starts the next period, and reports whether any reservation is no longer recent.
+func (u *usage) age() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	old := u.recent[1]
+	u.recent = [2]forward.Amount{1: u.recent[0]}
+	return old.Messages > 0
+}
+
+// sum adds two amounts. The result is never negative.
+func sum(a, b forward.Amount) forward.Amount {
+	return forward.Amount{Messages: max(a.Messages+b.Messages, 0), Bytes: max(a.Bytes+b.Bytes, 0)}
 }
 
 // read returns the count, and whether a reservation was refused since the last call.
@@ -124,8 +157,15 @@ func (n *Neighbour) account(ctx context.Context) {
 	close(u.counted)
 	type counts struct{ engine, own int64 }
 	var previous, scanned counts
+	aged := time.Now()
 	for pause := pollEvery; syncutil.Sleep(ctx, pause); {
 		pause = pollEvery
+		if time.Since(aged) >= reservationTime {
+			aged = time.Now()
+			if u.age() {
+				scanned = counts{} // the last scan may have kept them
+			}
+		}
 		b, err := n.backlog(n.router.node.StaleQuery)
 		held, full := u.read()
 		now := counts{b.waiting + b.parked, held.Messages}
@@ -142,7 +182,7 @@ func (n *Neighbour) account(ctx context.Context) {
 	}
 }
 
-// recount replaces the count by what a scan of the outbox finds, and keeps the changes made meanwhile.
+// recount corrects the count by a scan of the outbox.
 func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 	before, _ := u.read()
 	var found forward.Amount
@@ -160,6 +200,6 @@ func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 	if err != nil && errs.CodeOf(err) != errs.TopicNotFound {
 		return err
 	}
-	u.reserve(forward.Amount{Messages: found.Messages - before.Messages, Bytes: found.Bytes - before.Bytes}, math.MaxInt64)
+	u.correct(before, found)
 	return nil
 }
