@@ -432,6 +432,23 @@ func TestTopicThatIsReadAsAStreamStays(t *testing.T) {
 	root.move("t", 1)
 }
 
+// Neither a stream nor a moved topic needs a record of its readers, but the next topic of that name does.
+func TestRecreatedTopicThatIsReadAsAStreamStays(t *testing.T) {
+	in := start(t, 1, 1)
+	root := in.at(0)
+	equal(t, "XADD", root.valkey("XADD", "stream", "*", "f", "v"), nil)
+	root.publish("moved", "x")
+	root.move("moved", 1)
+	for _, topic := range []string{"moved", "stream"} {
+		equal(t, "XREAD works", root.valkey("XREAD", "STREAMS", topic, "0") == nil, topic == "stream")
+		root.ok("DELETE /v1/topics/"+topic, "")
+		in.awaitRoutes(0)
+		root.publish(topic, "y")
+		equal(t, "XREAD", root.valkey("XREAD", "STREAMS", topic, "0"), nil)
+		root.refuses("precondition", "POST /v1/topics/"+topic+"/move", `{"cell":1}`)
+	}
+}
+
 // BenchmarkReattach measures how long a cell that is older than 10,000 routes takes to be restored and
 // added again, and then the first cell.
 func BenchmarkReattach(b *testing.B) {

@@ -31,14 +31,15 @@ func (c *Control) NoteReader(ctx context.Context, topic string) {
 		return
 	}
 	a, _ := c.node.StaleQuery(engine.Query{Kind: engine.QuerySeal, Topic: topic}) // without an answer, the read is recorded
-	if a.Seal == nil || !a.Seal.Streamed && a.Seal.Epoch == 0 {
-		if _, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
-			return // the read of its first message records it
-		}
-		value, _ := json.Marshal(now) // plain data
-		if _, err := c.net.Write(ctx, &engine.Document{Table: readersTable, Key: topic, Value: value}); err != nil {
-			now = now.Add(time.Second - readerRefresh) // a read in a second tries again
-		}
+	if a.Seal != nil && (a.Seal.Streamed || a.Seal.Epoch != 0) {
+		return // it needs no record, until it is deleted and created again
+	}
+	if _, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
+		return // the read of its first message records it
+	}
+	value, _ := json.Marshal(now) // plain data
+	if _, err := c.net.Write(ctx, &engine.Document{Table: readersTable, Key: topic, Value: value}); err != nil {
+		now = now.Add(time.Second - readerRefresh) // a read in a second tries again
 	}
 	noted.Store(now.UnixMilli())
 }
