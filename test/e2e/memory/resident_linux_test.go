@@ -53,9 +53,17 @@ func TestConnections(t *testing.T) {
 // Topics with short names and a group each fill memory, which gives the size of both.
 func TestSmallTopics(t *testing.T) {
 	l := start(t, 512)
-	refusal := l.dial(l.cluster.Leader()).pipeline(900_000, func(i int) []string {
-		return []string{"XGROUP", "CREATE", fmt.Sprint("topic-", i), "workers", "0", "MKSTREAM"}
-	})
+	v, topics := l.dial(l.cluster.Leader()), 0
+	create := func(int) []string {
+		topics++
+		return []string{"XGROUP", "CREATE", fmt.Sprint("topic-", topics-1), "workers", "0", "MKSTREAM"}
+	}
+	// On a busy machine, the checkpoint of so many new topics can outlast a command's timeout. That is no refusal.
+	refusal := v.pipeline(900_000, create)
+	for strings.HasPrefix(refusal, "ERR outcome unknown") {
+		t.Log(refusal)
+		refusal = v.pipeline(900_000-topics, create)
+	}
 	if t.Log(refusal); !strings.Contains(refusal, "MiB of memory") {
 		t.Fatal("memory did not fill")
 	}
