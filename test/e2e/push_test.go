@@ -18,6 +18,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -807,7 +808,8 @@ func pushRoute(t *testing.T, leader, other *harness.Node, topic, url string, got
 				return nil
 			})
 			story := lead.Do(t.Context(), http.MethodGet, "/v1/topics/"+topic+"/messages/"+id, nil, nil)
-			if !strings.Contains(string(story.Body), `"HTTP 500: Error: the order says so`) {
+			// A handler that takes over a second reports its error itself, and so without the response's status.
+			if !regexp.MustCompile(`"(HTTP 500: )?Error: the order says so`).Match(story.Body) {
 				t.Errorf("the handler's error is not recorded: %s", story.Body)
 			}
 			advance(t, lead, 301*time.Second)
