@@ -51,10 +51,20 @@ func TestEndedWaitIsTold(t *testing.T) {
 		s, addr := start(t, Options{Backend: b, Limits: Limits{RequestTimeout: timer}})
 		c := dial(t, addr)
 		id := strings.TrimPrefix(c.do("CLIENT", "ID"), ":")
+		leader := b.Status().Leader
+		setLeader := func(name string) {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			b.status.Leader = name
+		}
 		end := map[string]func(){
 			"UNBLOCK":       func() { dial(t, addr).want("CLIENT UNBLOCK "+id, ":1") },
 			"UNBLOCK ERROR": func() { dial(t, addr).want("CLIENT UNBLOCK "+id+" ERROR", ":1") },
 			"a drain":       s.Drain,
+		}
+		if !silent {
+			// With a leader, the read would be kept for the whole request timeout beyond its own.
+			end["its time"] = func() { setLeader("") }
 		}
 		for _, how := range []string{"UNBLOCK", "UNBLOCK ERROR", "its time", "a drain"} {
 			block := "0"
@@ -70,6 +80,7 @@ func TestEndedWaitIsTold(t *testing.T) {
 			if got := c.reply(); got != want {
 				t.Errorf("ended by %s, silent %v: %s", how, silent, got)
 			}
+			setLeader(leader)
 		}
 	}
 }
