@@ -164,7 +164,7 @@ bench-build: build ## build what the other bench targets run: the baseline, NATS
 bench-baseline: bench-build ## publishers inside the leader, beside the same engine on hashicorp/raft-wal and the stock transport, in turn
 	bin/tercet bench publish --via leader --publishers 256 --size 1024 --baseline --baseline-binary bin/tercet-baseline
 
-bench-report: bench-build ## Tercet beside its peers, into bench/report (allow an hour; FULL=1 for a longer run, BENCHFLAGS for more)
+bench-report: bench-build ## Tercet beside its peers, into bench/report (allow 75 minutes; FULL=1 for a longer run, BENCHFLAGS for more)
 	.ci/deps report
 	bin/tercet-peers report $(if $(FULL),-full) $(BENCHFLAGS)
 

@@ -79,7 +79,7 @@ func run(ctx context.Context, args []string) error {
 	f.DurationVar(&o.warmup, "warmup", 0, "warm-up of each turn (default 0.5s, with -full 2s)")
 	f.DurationVar(&o.measure, "duration", 0, "duration of each turn (default 5s, with -full 8s); below 1s, backlogs, growth and fault runs shrink too")
 	f.IntVar(&o.rounds, "rounds", 0, "rounds (default 3, with -full 5)")
-	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the lines end a tenth later (default 32m, or 4h with -full, -duration or -rounds)")
+	f.DurationVar(&o.budget, "budget", 0, "time after which a line gets one round; the lines end a tenth later (default 50m, or 4h with -full, -duration or -rounds)")
 	f.DurationVar(&o.load, "load", 5*time.Minute, "time limit for loading each size of growth, which then measures at the count reached")
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
@@ -232,7 +232,7 @@ func list(o options) error {
 
 // newRunner returns a runner whose time budget starts now, and a context that ends after 110 % of the budget.
 func newRunner(ctx context.Context, o options) (*runner, context.Context, context.CancelFunc) {
-	budget := 32 * time.Minute
+	budget := 50 * time.Minute
 	if o.full || o.measure > 0 || o.rounds > 0 {
 		budget = 4 * time.Hour
 	}
