@@ -115,6 +115,17 @@ func TestOneCellsRefusalDoesNotHideAnUnknownOutcome(t *testing.T) {
 	neighbourOf(t, second, first).send("", "t", "x", wire.HeaderResidency, "strict").want(500, "outcome_unknown")
 }
 
+// A node that is starting refuses every request with 429, as a busy one does.
+func TestStartingHomeIsDownAndBusyHomeIsUp(t *testing.T) {
+	t.Parallel()
+	home := newMock(t, `{"cell":0}`)
+	away := neighbourOf(t, home)
+	home.on("probe", reply(429, `{"code":"no_leader"}`))
+	away.awaitState(wire.NeighbourDown)
+	home.on("probe", reply(429, `{"code":"overloaded"}`))
+	away.awaitState(wire.NeighbourUp)
+}
+
 // Cancelling them would make their outcomes unknown.
 func TestRefusalLeavesOtherRequestsRunning(t *testing.T) {
 	t.Parallel()

@@ -119,8 +119,8 @@ func (n *Neighbour) probe(ctx context.Context, e *endpoint) {
 		err := n.call(ctx, e.url, http.MethodGet, "/v1/regions/"+n.Region+"/probe", p)
 		if err == nil {
 			e.probe.Store(p)
-		} else if refusedForNow(err) {
-			err = nil // busy, not down
+		} else if busy(err) {
+			err = nil
 		}
 		if ctx.Err() == nil {
 			n.setState(e, err, p.Retired...)
@@ -266,6 +266,12 @@ func (e *responseError) is(codes ...errs.Code) bool {
 func refusedForNow(err error) bool {
 	failure, ok := errors.AsType[*responseError](err)
 	return ok && failure.status == http.StatusTooManyRequests
+}
+
+// busy reports whether a node that refused a probe is up nevertheless. One that is starting also responds with 429, and is down.
+func busy(err error) bool {
+	failure, _ := errors.AsType[*responseError](err)
+	return refusedForNow(err) && !failure.is(errs.NoLeader)
 }
 
 // failureOf returns the error that a response reports, or nil for a 2xx.
