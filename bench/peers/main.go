@@ -22,7 +22,7 @@ import (
 
 const usage = `want a command:
 
-  report   compare Tercet with its peers and write the report: 29 minutes, and then growth
+  report   compare Tercet with its peers and write the report: 40 minutes, and then growth
   growth   cost per message, memory and restart time with 1 and 10 million messages or keys, and a million BullMQ jobs
   render   write the report again from its results.json
   list     the lines and the systems, and what is not installed
