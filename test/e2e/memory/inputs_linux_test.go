@@ -63,7 +63,10 @@ func (v valkey) fillCaches() {
 	const keys = 10_000
 	value := strings.Repeat("v", 16_000)
 	v.fill(keys, func(i int) []string { return []string{"SET", strconv.Itoa(i), value} })
-	v.fill(2*keys, func(i int) []string { return []string{"GET", strconv.Itoa(i % keys)} })
+	const batch = 1000 // a node disconnects a client that falls 64 MiB behind its replies
+	for first := 0; first < 2*keys; first += batch {
+		v.fill(batch, func(i int) []string { return []string{"GET", strconv.Itoa((first + i) % keys)} })
+	}
 }
 
 func (v valkey) awaitNewTopic() {
