@@ -19,7 +19,7 @@ paths:
       tags: [cluster]
       operationId: getLastBackup
       summary: Returns the cluster's last successful backup.
-      description: Needs the monitor or admin scope. The node answers from its own state, also without a quorum.
+      description: Needs the monitor or admin scope. If there is no leader, or it does not respond within a second, the node answers from its own state.
       responses:
         "200":
           description: "`last` is absent if no backup of this cluster is recorded."

@@ -1,14 +1,17 @@
 package backup
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
 )
@@ -19,12 +22,15 @@ const (
 	recordKey   = "last"
 )
 
+// leaderTimeout is how long a read of that document waits for the leader.
+const leaderTimeout = time.Second
+
 // record reads and writes that document. The client writes it, because only the client knows that the manifest was stored.
 type record struct{ node *raft.Node }
 
-// last returns the record as this node has applied it, or nil. A restored cluster ignores the record of the original.
-func (r record) last() (*client.BackupRecord, error) {
-	answer, err := r.node.StaleQuery(engine.Query{Kind: engine.QueryDocuments, Table: recordTable, Key: recordKey, Max: 1})
+// last returns the record, or nil. A restored cluster ignores the record of the original.
+func (r record) last(query documents.Query) (*client.BackupRecord, error) {
+	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: recordTable, Key: recordKey, Max: 1})
 	if err != nil || len(answer.Documents) == 0 {
 		return nil, err
 	}
@@ -35,8 +41,21 @@ func (r record) last() (*client.BackupRecord, error) {
 	return last, nil
 }
 
-func (r record) get(*server.Call) (int, any, error) {
-	last, err := r.last()
+// current reads the record through the leader, because a follower in an idle cluster learns of a commit late.
+// During an outage it returns this node's copy.
+func (r record) current(ctx context.Context) (*client.BackupRecord, error) {
+	if r.node.Status().Leader != "" {
+		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+		defer cancel()
+		if last, err := r.last(documents.Linearizable(ctx, r.node)); err == nil {
+			return last, nil
+		}
+	}
+	return r.last(r.node.StaleQuery)
+}
+
+func (r record) get(c *server.Call) (int, any, error) {
+	last, err := r.current(c.Context())
 	return http.StatusOK, struct {
 		Last *client.BackupRecord `json:"last,omitempty"`
 	}{last}, err
@@ -71,7 +90,7 @@ func Metric(n *raft.Node) prometheus.GaugeFunc {
 		Name: "tercet_backup_last_success_timestamp_seconds",
 		Help: "When the cluster's last successful backup started, or 0 if none is recorded.",
 	}, func() float64 {
-		if last, _ := (record{n}).last(); last != nil {
+		if last, _ := (record{n}).last(n.StaleQuery); last != nil {
 			return float64(last.Created.Unix())
 		}
 		return 0

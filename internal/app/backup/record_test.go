@@ -1,15 +1,19 @@
 package backup_test
 
 import (
+	"encoding/json"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"testing"
+	"time"
 
 	dto "github.com/prometheus/client_model/go"
 
 	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -46,4 +50,39 @@ func TestRecord(t *testing.T) {
 	if err := c.RecordBackup(t.Context(), record); !errors.Is(err, errs.Of(errs.BadRequest)) {
 		t.Errorf("recording another cluster's backup: %v", err)
 	}
+}
+
+func TestEveryNodeReturnsTheNewRecord(t *testing.T) {
+	t.Parallel()
+	nodes := servertest.Nodes(t, 3)
+	var clients []*client.Client
+	for _, n := range nodes {
+		clients = append(clients, serve(t, n))
+	}
+	expectLast := func(node int, want string) {
+		t.Helper()
+		var got struct{ Last client.BackupRecord }
+		body, err := clients[node].ReadAt(t.Context(), clients[node].Server(), "/v1/backup/last")
+		if err != nil || json.Unmarshal(body, &got) != nil || got.Last.ID != want {
+			t.Fatalf("n%d returned %s, want %s: %v", node+1, body, want, err)
+		}
+	}
+	record := client.BackupRecord{Created: time.Now(), ClusterID: nodes[0].Status().ClusterID}
+	for i, c := range clients {
+		record.ID = fmt.Sprint("backup-", i)
+		if err := c.RecordBackup(t.Context(), record); err != nil {
+			t.Fatal(err)
+		}
+		for node := range nodes {
+			expectLast(node, record.ID)
+		}
+	}
+
+	// Without a quorum, a node returns what it has applied.
+	applied := max(nodes[1].Status().AppliedIndex, nodes[2].Status().AppliedIndex)
+	testenv.Eventually(t, "n1 has applied the record", func() bool { return nodes[0].Status().AppliedIndex >= applied })
+	if err := errors.Join(nodes[1].Close(), nodes[2].Close()); err != nil {
+		t.Fatal(err)
+	}
+	expectLast(0, record.ID)
 }
