@@ -49,7 +49,7 @@ func clientPackageWithNode(t *testing.T) project {
 func TestJavaScriptClient(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,worker,push}.test.js")
+	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,worker,push,silence}.test.js")
 }
 
 func TestJavaScriptClientAnywhere(t *testing.T) {

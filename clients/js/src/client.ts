@@ -4,6 +4,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { nodeURLs, token, topicSegment } from "./config.js";
 import { exchange } from "./http.js";
 import type { Reply } from "./http.js";
+import { nodesOf } from "./nodes.js";
+import type { Flight, Nodes } from "./nodes.js";
 
 export type Request = {
   path: string;
@@ -15,9 +17,17 @@ export type Request = {
   body?: string | Buffer;
   timeoutSeconds?: number;
   stop?: AbortSignal | undefined;
-  nodes?: string[];
+  nodes?: Nodes;
   exchange?: typeof exchange;
+  /** It may take effect twice, so it is copied to another node if its own goes silent. */
+  repeatable?: boolean;
 };
+
+/** `copied` says that the request has gone to more than one node, so that a refusal does not prove that it had no effect. */
+export type Parse<T> = (body: Buffer, reply: Reply, copied: boolean) => T;
+
+/** The requests that one call of `post` makes share this. */
+type Call<T> = { request: Request; nodes: Nodes; parse: Parse<T>; signal: AbortSignal | undefined; copied: boolean };
 
 export class TercetError extends Error {
   /** The cluster's error code, or "" if the network or a proxy failed. */
@@ -28,44 +38,136 @@ export class TercetError extends Error {
 }
 
 /** What lies behind an error of `post`: the node's URL, and either its reply or the network's error. */
-export const origins = new WeakMap<TercetError, { node: string; reply: Reply | undefined; cause: unknown }>();
+export const origins = new WeakMap<TercetError, { node: string; reply: Reply | undefined; cause: unknown; copied: boolean }>();
 
 /** With these codes the node is well, and the group may take no message for now. */
 export const GROUP_LIMITS = ["concurrency_limit", "unsettled_limit", "delivery_rate_limit", "paused"];
-/** Every node would give these responses. */
-const SAME_EVERYWHERE = [...GROUP_LIMITS, "topic_not_found", "group_not_found", "message_not_found", "conflict", "topic_full"];
+/** These are retried, but every node would give them. */
+const CLUSTER_LIMITS = [
+  "topic_full", "rate_limited", "quota_exceeded", "zones_unavailable", "too_many_topics", "too_many_groups", "unsupported",
+];
+/** These are final, but another node may not give them. */
+const NODE_REFUSALS = ["unauthorized", "misdirected_host", "not_found", "unknown_region"];
 
 /** How long a call of the application keeps trying. */
 export const RETRY_SECONDS = 15;
+export const FIRST_ATTEMPT = "tercet-first-attempt";
 
-let failovers = 0;
+const directNodes = nodesOf(nodeURLs, exchange);
 
 /** Makes one attempt. After a failure that another node may not have, all requests go to the next node. */
-export async function post<T>(request: Request, parse: (body: Buffer, reply: Reply) => T, signal?: AbortSignal): Promise<T> {
-  const { nodes = nodeURLs(), method = "POST", body = "", timeoutSeconds = 5, stop } = request;
-  const before = failovers;
-  const node = nodes[before % nodes.length] as string;
-  const pending = (request.exchange ?? exchange)({
-    url: node + request.path,
-    headers: encodeHeaders(request),
+export async function post<T>(request: Request, parse: Parse<T>, signal?: AbortSignal): Promise<T> {
+  const call = { request, nodes: request.nodes ?? directNodes(), parse, signal, copied: false };
+  if (call.nodes.urls.length === 1) return await ask(call);
+  return await (request.repeatable ? askWithCopies(call) : ask(call, {}));
+}
+
+/**
+ * Receives messages. If the node goes silent, the poll is half-closed and a new one starts at the next node.
+ * `onLeft` gets the old poll, which may still bring messages.
+ */
+export function poll<T>(request: Request, parse: Parse<T>, onLeft: (result: Promise<T>) => void): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const call = { request, nodes: request.nodes ?? directNodes(), parse, signal: undefined, copied: false };
+    let left = false;
+    const flight: Flight = {
+      onLeave() {
+        if (request.stop?.aborted) return;
+        left = true;
+        flight.halfClose?.();
+        onLeft(result);
+        resolve(poll(request, parse, onLeft));
+      },
+    };
+    const result = ask(call, call.nodes.urls.length === 1 ? undefined : flight);
+    result.then((value) => left || resolve(value), (error) => left || reject(error));
+  });
+}
+
+/**
+ * Copies a request to the next node when its own is left. That node may only be slow, so the request keeps running,
+ * and for as long as it does, a copy that fails is retried. The first success or final error ends them all.
+ */
+function askWithCopies<T>(call: Call<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const running = new Set<Flight>();
+    let ended = false;
+    let failures = 0;
+    function end(): void {
+      ended = true;
+      for (const flight of running) {
+        flight.abandoned = true;
+        flight.abort?.();
+      }
+    }
+    function start(): void {
+      if (ended) return;
+      let left = false;
+      const flight: Flight = {};
+      // Through a promise, the copy is made in the caller's asynchronous context, whose trace `fetch` may add to it.
+      void new Promise<void>((leave) => (flight.onLeave = leave)).then(() => {
+        left = true;
+        call.copied = true;
+        start();
+      });
+      running.add(flight);
+      ask(call, flight).then((result) => {
+        running.delete(flight);
+        end();
+        resolve(result);
+      }, (error) => {
+        running.delete(flight);
+        if (running.size === 0 || !error.retryable) {
+          end();
+          reject(error);
+        } else if (!left) {
+          void backOff(failures++ >> 1).then(start); // grows slowly, because the usual cause is an election
+        }
+      });
+    }
+    start();
+  });
+}
+
+/** Makes one request to the node in use. With a flight, it is watched. */
+async function ask<T>(call: Call<T>, flight?: Flight): Promise<T> {
+  const { request, nodes, signal } = call;
+  const { method = "POST", body = "", timeoutSeconds = 5, stop } = request;
+  const { inUse: node, moves } = nodes;
+  const headers = encodeHeaders(request);
+  if (call.copied) delete headers[FIRST_ATTEMPT];
+  const pending = (request.exchange ?? nodes.exchange)({
+    url: node.url + request.path,
+    headers,
     body: typeof body === "string" ? Buffer.from(body) : body,
     method,
     timeoutSeconds,
     signal,
     stop,
+    controls: flight,
   });
+  if (flight) nodes.watch(flight);
   let reply: Reply | undefined;
   try {
     reply = await pending;
+    if (flight) nodes.noteResponse(node, reply);
     if (reply.status >= 300) throw httpError(reply);
-    return parse(reply.body, reply);
+    return call.parse(reply.body, reply, call.copied);
   } catch (cause) {
     const error = cause instanceof TercetError ? cause : networkError(cause);
-    error.message = `${new URL(node).host}: ${error.message}`;
-    origins.set(error, { node, reply, cause });
-    if (!SAME_EVERYWHERE.includes(error.code) && !signal?.aborted && !stop?.aborted && failovers === before) failovers++;
+    error.message = `${new URL(node.url).host}: ${error.message}`;
+    if (call.copied) error.outcome = "unknown";
+    origins.set(error, { node: node.url, reply, cause, copied: call.copied });
+    const ended = flight?.abandoned || signal?.aborted || stop?.aborted;
+    if (!ended && nodes.moves === moves && mayDifferElsewhere(error)) nodes.failOver();
     throw error;
+  } finally {
+    if (flight) node.flights.delete(flight);
   }
+}
+
+function mayDifferElsewhere({ code, retryable }: TercetError): boolean {
+  return retryable ? !CLUSTER_LIMITS.includes(code) : NODE_REFUSALS.includes(code);
 }
 
 /** Repeats a request for some seconds. It tells each attempt whether an earlier one may have had an effect. */

@@ -1,23 +1,39 @@
 // Reads the environment. The variables are read on use, so a build needs none.
 //
 //   TERCET_URL      the nodes' URLs, with commas between them; outside of production, `tercet dev` by default
+//   TERCET_NODES    set by `tercet dev`: the URLs of all its nodes, of which TERCET_URL names one
 //   TERCET_TOKEN    a token with the scope publish for a sender, and receive for a handler
 //   TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
 
-let parsed: { list: string; urls: string[] } | undefined;
+let parsed: { list: string; all: string | undefined; urls: string[] } | undefined;
 
 export function defaultURL(): string {
   return process.env.NODE_ENV === "production" ? "" : "http://127.0.0.1:7301";
 }
 
 export function nodeURLs(list: string = process.env.TERCET_URL ?? defaultURL()): string[] {
-  if (parsed?.list === list) return parsed.urls;
-  const urls = list.split(/[\s,]+/).filter(Boolean);
-  if (urls.length === 0 || !urls.every((url) => /^https?:\/\//.test(url) && URL.canParse(url))) {
+  const all = process.env.TERCET_NODES;
+  if (parsed?.list === list && parsed.all === all) return parsed.urls;
+  const urls = splitURLs(list);
+  if (urls.length === 0 || !urls.every(isURL)) {
     throw new Error("set TERCET_URL to the nodes' URLs, such as https://q1.example.com:7300,https://q2.example.com:7300");
   }
-  parsed = { list, urls: urls.map((url) => url.replace(/\/+$/, "")) };
-  return parsed.urls;
+  // A program under `tercet dev` may have set TERCET_URL to another cluster.
+  const peers = splitURLs(all ?? "");
+  if (urls.length === 1 && peers.includes(urls[0] as string)) {
+    if (!peers.every(isURL)) throw new Error("TERCET_NODES must be the nodes' URLs, with commas between them");
+    urls.push(...peers.filter((url) => url !== urls[0]));
+  }
+  parsed = { list, all, urls };
+  return urls;
+}
+
+export function splitURLs(list: string): string[] {
+  return list.split(/[\s,]+/).filter(Boolean).map((url) => url.replace(/\/+$/, ""));
+}
+
+function isURL(url: string): boolean {
+  return /^https?:\/\//.test(url) && URL.canParse(url);
 }
 
 export function token(): string {

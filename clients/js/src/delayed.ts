@@ -59,7 +59,7 @@ async function change(request: Request): Promise<boolean> {
 }
 
 function call<T>(request: Request, parse: (body: Buffer, reply: Reply) => T): Promise<T> {
-  return retry(RETRY_SECONDS, () => sendLimit.run(() => post(request, parse)));
+  return retry(RETRY_SECONDS, () => sendLimit.run(() => post({ ...request, repeatable: true }, parse)));
 }
 
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.

@@ -13,7 +13,12 @@ export type Exchange = {
   signal?: AbortSignal | undefined;
   /** Ends a long poll. Unlike `signal`, it still reads a response that is on its way. */
   stop?: AbortSignal | undefined;
+  controls?: Controls | undefined;
+  /** The request does not keep the process alive, as far as the transport can arrange that. */
+  background?: boolean;
 };
+/** The transport sets those that it supports. They act as `signal` and `stop` do, and cost less to create. */
+export type Controls = { abort?: () => void; halfClose?: () => void };
 export type Reply = { status: number; headers: IncomingHttpHeaders; body: Buffer };
 
 // The timeout is counted in ticks, so that time in which the event loop was blocked is not blamed on the node.
@@ -25,7 +30,8 @@ const POLL_GRACE_MS = 250;
 /** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
 export const CAN_HALF_CLOSE = !process.versions.bun;
 
-export function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }: Exchange): Promise<Reply> {
+export function exchange(request: Exchange): Promise<Reply> {
+  const { url, method, headers, body, timeoutSeconds, signal, stop, controls, background } = request;
   const began = performance.now();
   const options = { method, headers: { ...headers, "content-length": body.length } };
   const outgoing = (url.startsWith("https:") ? https : http)(url, options);
@@ -53,7 +59,7 @@ export function exchange({ url, method, headers, body, timeoutSeconds, signal, s
     }
     // The node then ends the poll, and takes back any message that it has leased but not sent.
     function halfClose(): void {
-      closing = setTimeout(() => {
+      closing ??= setTimeout(() => {
         if (responding) return;
         outgoing.shouldKeepAlive = false;
         if (CAN_HALF_CLOSE) outgoing.socket?.end();
@@ -79,6 +85,14 @@ export function exchange({ url, method, headers, body, timeoutSeconds, signal, s
     if (signal?.aborted || stop?.aborted) return abort();
     signal?.addEventListener("abort", abort);
     stop?.addEventListener("abort", halfClose);
+    if (controls) {
+      controls.abort = abort;
+      controls.halfClose = halfClose;
+    }
+    if (background) {
+      ticker.unref();
+      outgoing.on("socket", (socket) => socket.unref());
+    }
     write(outgoing, body, () => (idleTicks = 0));
   });
 }

@@ -16,7 +16,10 @@ export type Lease = {
   cancel: AbortController;
   acknowledge: () => Promise<void>;
   release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
+  /** Hands the message off, or else releases it, which uses up a delivery. */
   giveBack: () => Promise<void>;
+  /** Reports whether the message was handed off. If not, the lease is still held. */
+  handOff: () => Promise<boolean>;
   isLost: () => boolean;
 };
 
@@ -56,7 +59,8 @@ export function hold(group: Group, message: Message): Lease {
     acknowledge: () => end(lease, acknowledge),
     release: (seconds, reason, final = false) =>
       end(lease, async () => forget(lease, await extend(route, group, message, seconds, { reason, final }))),
-    giveBack: () => end(lease, async () => forget(lease, await handOff(route, group, message))),
+    giveBack: () => end(lease, giveBack),
+    handOff: () => tryHandOff(lease),
     isLost: () => lease.lost,
   };
 }
@@ -68,6 +72,17 @@ function end(lease: Held, request: (lease: Held) => Promise<void>): Promise<void
     renewDue(lease);
   }
   return lease.ended;
+}
+
+async function giveBack(lease: Held): Promise<void> {
+  const done = await tryHandOff(lease);
+  if (!done) forget(lease, await extend(route, lease.group, lease.message, 0, { reason: "" }));
+}
+
+async function tryHandOff(lease: Held): Promise<boolean> {
+  const done = await handOff(lease.group, lease.message.receipt);
+  if (done) forget(lease, undefined);
+  return done;
 }
 
 function forget(lease: Held, failure: Failure | undefined): void {

@@ -78,5 +78,6 @@ function request(topic: string, batch: Message[]): Promise<unknown[]> {
   const path = `${topicPath(topic)}/batch`;
   const headers = (batch[0] as Message).requestHeaders;
   const rawHeaders = { "content-type": BATCH_TYPE };
-  return post({ path, headers, rawHeaders, body: writeFrames(batch) }, (reply) => parseResults(reply, batch.length));
+  const body = writeFrames(batch);
+  return post({ path, headers, rawHeaders, body, repeatable: true }, (data, _, copied) => parseResults(data, batch.length, copied));
 }

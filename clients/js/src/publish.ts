@@ -1,5 +1,5 @@
 // Stores a list of messages in one topic, with as many requests as it takes. Each message gets its own result.
-import { backOff, origins, post, RETRY_SECONDS, TercetError } from "./client.js";
+import { backOff, FIRST_ATTEMPT, origins, post, RETRY_SECONDS, TercetError } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
 import { NotSentError, sendLimit } from "./limit.js";
 import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
@@ -50,9 +50,9 @@ export async function publish(path: string, messages: Pending[], ordered: boolea
       });
       most = Math.min(2 * most, BATCH_MAX);
     } catch (error) {
-      if (!(error instanceof TercetError) || TOTAL.includes(error.code)) return fail(batch.concat(stack), error);
-      if (error.constructor === NotSentError) return fail(batch.concat(stack), error);
+      if (!(error instanceof TercetError) || error instanceof NotSentError) return fail(batch.concat(stack), error);
       for (const pending of batch) pending.uncertain ||= error.outcome === "unknown";
+      if (TOTAL.includes(error.code)) return fail(batch.concat(stack), error);
       if (batch.length > 1 && mayPassInPart(error)) {
         most = batch.length >> 1;
         stack.push(...batch.reverse());
@@ -103,20 +103,28 @@ function request(path: string, batch: Pending[]): Promise<(Sent | TercetError)[]
   const isNew = ({ message, uncertain }: Pending): boolean =>
     !uncertain && (message.generated || !message.headers[IDEMPOTENCY_KEY]?.startsWith(GENERATED_PREFIX));
   const headers: Record<string, unknown> = {};
-  if (batch.every(isNew) && batch.some(({ message }) => message.generated)) headers["tercet-first-attempt"] = true;
+  if (batch.every(isNew) && batch.some(({ message }) => message.generated)) headers[FIRST_ATTEMPT] = true;
   if (batch.length === 1) {
-    return post({ path, body, headers: { ...own, ...headers } }, (reply) => [parseResult(JSON.parse(reply.toString()))]);
+    const lone = { path, body, headers: { ...own, ...headers }, repeatable: true };
+    return post(lone, (data) => [parseResult(JSON.parse(data.toString()))]);
   }
   for (const name of REQUEST_HEADERS) headers[name] = own[name];
   const frames = writeFrames(batch.map(({ message }) => message));
   const rawHeaders = { "content-type": BATCH_TYPE };
-  return post({ path: `${path}/batch`, body: frames, headers, rawHeaders }, (reply) => parseResults(reply, batch.length));
+  const all = { path: `${path}/batch`, body: frames, headers, rawHeaders, repeatable: true };
+  return post(all, (data, _, copied) => parseResults(data, batch.length, copied));
 }
 
-export function parseResults(reply: Buffer, count: number): (Sent | TercetError)[] {
-  const { results } = JSON.parse(reply.toString());
+export function parseResults(data: Buffer, count: number, copied: boolean): (Sent | TercetError)[] {
+  const { results } = JSON.parse(data.toString());
   if (results?.length !== count) throw new Error("the response does not have one result for each message");
-  return results.map(parseResult);
+  const parsed: (Sent | TercetError)[] = results.map(parseResult);
+  for (const result of copied ? parsed : []) {
+    if (!(result instanceof TercetError)) continue;
+    if (result.retryable) throw result; // the request at the other node may yet store every message
+    result.outcome = "unknown";
+  }
+  return parsed;
 }
 
 function parseResult({ messageId, deferred, status, statusCode, code, error, retryable }: Record<string, unknown>): Sent | TercetError {

@@ -2,7 +2,7 @@
 //
 // Tercet takes a proxy's timeout for a failure unless the handler has extended its lease, which @vercel/queue may not
 // do for a minute. After that timeout no response reaches Tercet, so the handler has to report a failure itself.
-import { exchange, pushNodes } from "./push-transport.js";
+import { pushNodes } from "./push-transport.js";
 import type { Group } from "./receive.js";
 import { extend } from "./settle.js";
 import type { Leased, Release, Route } from "./settle.js";
@@ -14,7 +14,7 @@ const HOUR = 3600;
 /** The response waits for these requests, so they are retried only briefly. */
 const RETRY_SECONDS = 6;
 
-const route: Route = () => ({ nodes: pushNodes(), exchange });
+const route: Route = () => ({ nodes: pushNodes() });
 
 export class PushLease {
   private readonly began = performance.now();

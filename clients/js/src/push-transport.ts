@@ -1,12 +1,18 @@
 // Gives the clients of @vercel/queue this package's transport, with its failover and its limits on connections.
 import { randomUUID } from "node:crypto";
 import { PollingQueueClient } from "@vercel/queue";
-import { origins, post, TercetError } from "./client.js";
-import { defaultURL, nodeURLs, token } from "./config.js";
+import { origins, poll, post, TercetError } from "./client.js";
+import type { Request } from "./client.js";
+import { defaultURL, nodeURLs, splitURLs, token } from "./config.js";
 import { leaseLimit, sendLimit } from "./limit.js";
 import { within } from "./handler.js";
 import type { Exchange, Reply } from "./http.js";
+import { nodesOf } from "./nodes.js";
+import type { Nodes } from "./nodes.js";
 import { GENERATED_PREFIX } from "./outgoing.js";
+import { parseResults } from "./publish.js";
+import { receivedDetails } from "./push-delivery.js";
+import { handOffRequest } from "./settle.js";
 
 type Observer = (reply: Reply) => void;
 /** The part of a client that makes its requests. The SDK's only option for this needs the package undici. */
@@ -15,10 +21,10 @@ type ApiClient = { fetch(url: string, init: RequestInit): Promise<Response>; wit
 /** The timeout of `fetch`. It applies when no other node is left to try. */
 const FETCH_SECONDS = 300;
 const NODE_FAILURES = ["", "no_leader", "not_leader", "draining", "overloaded", "outcome_unknown", "intake_closed", "internal"];
+/** A receive, of any message or of one by its ID. The first group is the consumer group's path. */
+const RECEIVE_PATH = /^(\/api\/v3\/topic\/[^/]+\/consumer\/[^/]+)(\/id\/[^/]+)?$/;
 
-export function pushNodes(): string[] {
-  return nodeURLs(process.env.TERCET_URL || defaultURL());
-}
+export const pushNodes: () => Nodes = nodesOf(() => nodeURLs(process.env.TERCET_URL || defaultURL()), exchange);
 
 export function pinnedDeployment(): string | undefined {
   return process.env.DEPLOYMENT_ID || undefined;
@@ -26,11 +32,11 @@ export function pinnedDeployment(): string | undefined {
 
 /** Returns an idempotency key if a send may be repeated at another node. */
 export function failoverKey(): string | undefined {
-  return pushNodes().length > 1 ? GENERATED_PREFIX + randomUUID() : undefined;
+  return pushNodes().urls.length > 1 ? GENERATED_PREFIX + randomUUID() : undefined;
 }
 
 export function clientOptions(): ConstructorParameters<typeof PollingQueueClient>[0] {
-  const url = new URL(pushNodes()[0] as string);
+  const url = new URL(pushNodes().urls[0] as string);
   return { region: "iad1", resolveBaseUrl: () => url, token: token(), deploymentId: pinnedDeployment() ?? null };
 }
 
@@ -48,7 +54,7 @@ export function connect<Client extends object>(client: Client, observe?: Observe
   }
   const api = Object(client)[Symbol.for("@vercel/queue.apiClient")];
   if (api?.fetch && api.withRegion) redirect(api);
-  else if (pushNodes().length > 1) throw new Error("a list in TERCET_URL needs @vercel/queue 0.11");
+  else if (splitURLs(process.env.TERCET_URL ?? "").length > 1) throw new Error("a list in TERCET_URL needs @vercel/queue 0.11");
   return client;
 }
 
@@ -65,35 +71,54 @@ async function fetchFromAnyNode(path: string, init: RequestInit, lastTimeout: nu
   new Headers(init.headers).forEach((value, name) => (rawHeaders[name] = value));
   const isSend = !/^\/api\/v3\/topic\/[^/]+\/consumer\//.test(path);
   let uncertain: TercetError | undefined;
-  for (let left = nodes.length - 1; ; left--) {
-    const headers = { "Tercet-First-Attempt": isSend && nodes.length > 1 && !uncertain ? true : undefined };
-    const request = { nodes, exchange, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
+  for (let left = nodes.urls.length - 1; ; left--) {
+    const headers = { "Tercet-First-Attempt": isSend && nodes.urls.length > 1 && !uncertain ? true : undefined };
+    const request = { nodes, method, path, headers, rawHeaders, body, timeoutSeconds: left > 0 ? 5 : lastTimeout };
     try {
       // A request that hangs behind a load balancer gives up its place, so that others reach the healthy nodes.
       let pending!: Promise<Reply>;
-      await (isSend ? sendLimit : leaseLimit).run(() => within(5, (pending = post(request, (_, reply) => reply))));
+      await (isSend ? sendLimit : leaseLimit).run(() => within(5, (pending = attempt(request))));
       const reply = await pending;
       observe?.(reply);
       return toResponse(reply);
     } catch (error) {
       if (!(error instanceof TercetError)) throw error;
+      if (error.outcome === "unknown") uncertain = error;
       // An earlier attempt has acknowledged the message.
       if (uncertain && method === "DELETE" && error.code === "message_not_found") return new Response(null, { status: 204 });
-      if (error.outcome === "unknown") uncertain = error;
       if (left > 0 && NODE_FAILURES.includes(error.code)) continue;
       // A refusal would tell the caller that nothing has happened.
-      const { reply, cause = error } = origins.get(uncertain ?? error) ?? {};
-      if (reply) return toResponse(reply);
+      const { reply, cause = error, copied } = origins.get(uncertain ?? error) ?? {};
+      if (reply && !copied) return toResponse(reply);
       throw Object.assign(new TypeError("fetch failed"), { cause });
     }
   }
 }
 
+/** Every request but a receive can be repeated, because with several nodes each message has an idempotency key. */
+function attempt(request: Request): Promise<Reply> {
+  const groupPath = RECEIVE_PATH.exec(request.path)?.[1];
+  if (!groupPath) return post({ ...request, repeatable: true }, checkCopiedBatch);
+  const handBack = (reply: Reply): void => receivedDetails(reply, ({ receipt }) => {
+    post({ ...handOffRequest(groupPath, receipt), nodes: pushNodes() }, () => {}).catch(() => {}); // or its lease runs out
+  });
+  return poll(request, (_, reply) => reply, (late) => void late.then(handBack, () => {}));
+}
+
+/** A copied batch with a message that can be retried is no success, because the other request may yet store it. */
+function checkCopiedBatch(body: Buffer, reply: Reply, copied: boolean): Reply {
+  const results = copied && body.length > 0 ? JSON.parse(body.toString()).results : undefined;
+  if (results) parseResults(body, results.length, copied);
+  return reply;
+}
+
 /** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
-export async function exchange({ url, method, headers, body, timeoutSeconds }: Exchange): Promise<Reply> {
+async function exchange({ url, method, headers, body, timeoutSeconds, controls, background }: Exchange): Promise<Reply> {
   const timeout = new AbortController();
   const seconds = timeoutSeconds + body.length / (256 << 10);
   const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);
+  if (background) timer.unref();
+  if (controls) controls.abort = () => timeout.abort(new Error("the request was aborted"));
   try {
     const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
     const fields: Record<string, string> = {};

@@ -1,6 +1,6 @@
 // Receives a batch of messages.
 import { hostname } from "node:os";
-import { post, topicPath } from "./client.js";
+import { poll, topicPath } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
 import { CAN_HALF_CLOSE } from "./http.js";
 
@@ -29,8 +29,17 @@ export function groupPath(group: Group): string {
   return `${topicPath(group.topic)}/consumer/${encodeURIComponent(group.name)}`;
 }
 
-/** Makes one request, by default a long poll. After `stop` it still returns the messages that were on their way. */
-export function receive(group: Group, count: number, stop?: AbortSignal, wait = true): Promise<Delivery[]> {
+export type Poll = {
+  count: number;
+  /** Makes it a long poll. */
+  wait: boolean;
+  /** Ends the poll. It still returns the messages that were on their way. */
+  stop: AbortSignal;
+  /** Gets each poll that is left at a silent node. */
+  onLeft: (messages: Promise<Delivery[]>) => void;
+};
+
+export function receive(group: Group, { count, wait, stop, onLeft }: Poll): Promise<Delivery[]> {
   const headers = {
     Accept: BATCH_TYPE,
     "Tercet-Worker": (workerName ??= `${hostname().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
@@ -40,7 +49,7 @@ export function receive(group: Group, count: number, stop?: AbortSignal, wait = 
     "Tercet-Wait-Seconds": wait ? WAIT_SECONDS : 0,
   };
   const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? WAIT_SECONDS : 0) + 10, stop };
-  return post(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)));
+  return poll(request, (data) => readFrames(data, (head, body) => toDelivery(group, head, body)), onLeft);
 }
 
 function toDelivery(group: Group, head: string, body: Buffer): Delivery {

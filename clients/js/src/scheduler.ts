@@ -29,6 +29,7 @@ type Source = {
   limit: number;
   /** The messages that are requested, waiting or running. */
   used: number;
+  waiting: number;
   stuck: number;
   receives: number;
   backlog: boolean;
@@ -51,6 +52,8 @@ export class Scheduler {
   /** The nodes whose certificates were refused. It is unset once any node has responded. */
   private untrusted: Set<string> | undefined = new Set();
   private free: number;
+  /** The polls that were left at a silent node, and have not ended. */
+  private leftPolls = 0;
   private planned = false;
   private failure: unknown;
   private onDrained = (): void => {};
@@ -61,7 +64,8 @@ export class Scheduler {
       const { concurrency = slots, visibilityTimeoutSeconds: leaseSeconds = 60, deploymentId } = handler.options;
       const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId };
       const limit = Math.floor(concurrency);
-      return { handler, group, limit, used: 0, stuck: 0, receives: 0, backlog: false, pause: undefined, quietUntil: 0 };
+      const counts = { used: 0, waiting: 0, stuck: 0, receives: 0 };
+      return { handler, group, limit, ...counts, backlog: false, pause: undefined, quietUntil: 0 };
     });
     setMaxListeners(Infinity, this.stopping.signal);
   }
@@ -109,16 +113,17 @@ export class Scheduler {
     if (this.health.status === "stopping") {
       for (const job of this.waiting.splice(0)) this.end(job, job.lease.giveBack());
       for (const source of this.sources) clearTimeout(source.pause);
-      if (this.jobs.size === 0 && this.sources.every((source) => source.receives === 0)) this.onDrained();
+      const polling = this.leftPolls > 0 || this.sources.some((source) => source.receives > 0);
+      if (this.jobs.size === 0 && !polling) this.onDrained();
       return;
     }
-    this.startAll(this.waiting.splice(0, this.free));
+    this.startWaiting();
     const alone = this.sources.length === 1;
     const ready = this.sources.filter((s) => !s.pause && s.used < s.limit && s.receives < (s.backlog ? RECEIVES_MAX : 1));
     let sharing = ready.filter((source) => alone || source.backlog).length;
     for (const source of ready) {
       if (!alone && !source.backlog) {
-        if (!this.waiting.some((job) => job.source === source)) void this.poll(source, 0, true);
+        if (source.waiting === 0) void this.poll(source, 0, true);
         continue;
       }
       // A slot is free once its handler returns, so a receive overlaps one round of acknowledgements.
@@ -139,7 +144,8 @@ export class Scheduler {
     source.used += count;
     source.receives++;
     try {
-      messages = await receive(source.group, count, this.stopping.signal, wait);
+      const onLeft = (late: Promise<Delivery[]>): void => void this.readOn(source, late);
+      messages = await receive(source.group, { count, wait, stop: this.stopping.signal, onLeft });
       this.noteResponse();
     } catch (error) {
       this.noteFailure(source, error);
@@ -150,11 +156,55 @@ export class Scheduler {
     source.backlog = wait ? messages.length === count : messages.length > 0;
     const pause = began + POLL_INTERVAL_MS - performance.now();
     if (wait && messages.length === 0 && pause > 0) source.pause ??= setTimeout(() => this.resume(source), pause);
-    const jobs = messages.map((message) => ({ source, message, lease: hold(source.group, message) }));
-    for (const job of jobs) this.jobs.add(job);
+    const jobs = messages.map((message) => this.newJob(source, message));
     if (reserved) this.startAll(jobs);
-    else this.waiting.push(...jobs);
+    else jobs.forEach((job) => this.enqueue(job));
     this.planSoon();
+  }
+
+  /** A new poll has taken over this one's slots, so what it still brings is handed back. */
+  private async readOn(source: Source, late: Promise<Delivery[]>): Promise<void> {
+    this.leftPolls++;
+    for (const message of await late.catch(() => [])) void this.handBack(this.newJob(source, message));
+    this.leftPolls--;
+    this.planSoon();
+  }
+
+  /** If the message cannot be handed back without using up a delivery, it waits for a slot. */
+  private async handBack(job: Job): Promise<void> {
+    const done = await job.lease.handOff();
+    if (done) {
+      this.jobs.delete(job);
+    } else {
+      job.source.used++;
+      this.enqueue(job);
+    }
+    this.planSoon();
+  }
+
+  private newJob(source: Source, message: Delivery): Job {
+    const job = { source, message, lease: hold(source.group, message) };
+    this.jobs.add(job);
+    return job;
+  }
+
+  private enqueue(job: Job): void {
+    job.source.waiting++;
+    this.waiting.push(job);
+  }
+
+  private startWaiting(): void {
+    const starting: Job[] = [];
+    for (const job of this.waiting.splice(0)) {
+      const { source } = job;
+      if (starting.length < this.free && source.used - source.waiting < source.limit) {
+        source.waiting--;
+        starting.push(job);
+      } else {
+        this.waiting.push(job);
+      }
+    }
+    this.startAll(starting);
   }
 
   private resume(source: Source): void {

@@ -1,6 +1,6 @@
 // The requests that acknowledge, extend and release leases.
 import { post, retry } from "./client.js";
-import type { Request } from "./client.js";
+import type { Request, TercetError } from "./client.js";
 import { leaseLimit } from "./limit.js";
 import { groupPath } from "./receive.js";
 import type { Group, Message } from "./receive.js";
@@ -24,9 +24,11 @@ export async function change(route: Route, group: Group, action: string, message
   const body = JSON.stringify({ receiptHandles, ...fields });
   try {
     return await retry(group.leaseSeconds, () => {
-      const request = { path: `${groupPath(group)}/${action}`, headers, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
+      const timeoutSeconds = Math.min(5, group.leaseSeconds / 3);
+      const request = { path: `${groupPath(group)}/${action}`, headers, body, timeoutSeconds, repeatable: true, ...route() };
       const attempt = (): Promise<Failure[]> => post(request, (reply) => JSON.parse(reply.toString()).failed.slice());
-      return request.exchange ? attempt() : leaseLimit.run(attempt); // a blocked event loop frees no connection
+      // A blocked event loop frees no connection, and a pushed route's response waits for its request.
+      return request.exchange || request.nodes ? attempt() : leaseLimit.run(attempt);
     });
   } catch (error) {
     return receiptHandles.map((receiptHandle) => ({ receiptHandle, code: "", error: Object(error).message }));
@@ -41,16 +43,25 @@ export async function extend(route: Route, group: Group, message: Leased, second
   return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
 }
 
-/** Gives back a message that no handler has seen. A handoff does not count towards the group's maxDeliveries. */
-export async function handOff(route: Route, group: Group, message: Leased): Promise<Failure | undefined> {
-  const request = {
-    method: "PATCH",
-    path: `${groupPath(group)}/lease/${encodeURIComponent(message.receipt)}`,
-    headers: { "Vqs-Experimental-Handoff": 1 },
-    body: JSON.stringify({ visibilityTimeoutSeconds: 0, release: true }),
-  };
+/**
+ * Gives back a message that no handler has seen, and reports whether that has worked. The gateway has no handoffs.
+ * Unlike a release, a handoff does not count towards the group's maxDeliveries.
+ */
+export function handOff(group: Group, receipt: string): Promise<boolean> {
+  const request = handOffRequest(groupPath(group), receipt);
   const attempt = (): Promise<boolean> =>
     post(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
-  const done = await retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(() => false);
-  return done ? undefined : extend(route, group, message, 0, { reason: "" }); // the gateway has no handoffs
+  // A refusal after an unknown outcome means that the lease has ended, which an earlier attempt was to do.
+  const hasEnded = ({ retryable, outcome }: TercetError): boolean => !retryable && outcome === "unknown";
+  return retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(hasEnded);
+}
+
+export function handOffRequest(path: string, receipt: string): Request {
+  return {
+    method: "PATCH",
+    path: `${path}/lease/${encodeURIComponent(receipt)}`,
+    headers: { "Vqs-Experimental-Handoff": 1 },
+    body: JSON.stringify({ visibilityTimeoutSeconds: 0, release: true }),
+    repeatable: true,
+  };
 }

@@ -14,13 +14,13 @@ const SOURCE = `import("node:worker_threads").then(({ parentPort }) => {
       let body = "";
       response.setEncoding("utf8").on("error", fail).on("data", (text) => (body += text)).on("end", () => {
         clearTimeout(timer);
-        parentPort.postMessage({ id, status: response.statusCode, body });
+        parentPort.postMessage({ id, status: response.statusCode, headers: response.headers, body });
       });
     }).on("error", fail).end(body);
   });
 });`;
 
-type Result = { status: number; body: string } | { error: string };
+type Result = { status: number; headers: Reply["headers"]; body: string } | { error: string };
 
 const waiting = new Map<number, (result: Result) => void>();
 let thread: Worker | undefined;
@@ -38,7 +38,7 @@ export async function exchangeInThread(request: Exchange): Promise<Reply> {
   const result = await new Promise<Result>((resolve) => waiting.set(id, resolve));
   waiting.delete(id);
   if ("error" in result) throw new Error(result.error);
-  return { status: result.status, headers: {}, body: Buffer.from(result.body) };
+  return { status: result.status, headers: result.headers, body: Buffer.from(result.body) };
 }
 
 function start(): Worker {

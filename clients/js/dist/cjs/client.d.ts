@@ -2,6 +2,7 @@
 /// <reference types="node" preserve="true" />
 import { exchange } from "./http.js";
 import type { Reply } from "./http.js";
+import type { Nodes } from "./nodes.js";
 export type Request = {
     path: string;
     method?: string;
@@ -12,9 +13,13 @@ export type Request = {
     body?: string | Buffer;
     timeoutSeconds?: number;
     stop?: AbortSignal | undefined;
-    nodes?: string[];
+    nodes?: Nodes;
     exchange?: typeof exchange;
+    /** It may take effect twice, so it is copied to another node if its own goes silent. */
+    repeatable?: boolean;
 };
+/** `copied` says that the request has gone to more than one node, so that a refusal does not prove that it had no effect. */
+export type Parse<T> = (body: Buffer, reply: Reply, copied: boolean) => T;
 export declare class TercetError extends Error {
     /** The cluster's error code, or "" if the network or a proxy failed. */
     code: string;
@@ -27,13 +32,20 @@ export declare const origins: WeakMap<TercetError, {
     node: string;
     reply: Reply | undefined;
     cause: unknown;
+    copied: boolean;
 }>;
 /** With these codes the node is well, and the group may take no message for now. */
 export declare const GROUP_LIMITS: string[];
 /** How long a call of the application keeps trying. */
 export declare const RETRY_SECONDS = 15;
+export declare const FIRST_ATTEMPT = "tercet-first-attempt";
 /** Makes one attempt. After a failure that another node may not have, all requests go to the next node. */
-export declare function post<T>(request: Request, parse: (body: Buffer, reply: Reply) => T, signal?: AbortSignal): Promise<T>;
+export declare function post<T>(request: Request, parse: Parse<T>, signal?: AbortSignal): Promise<T>;
+/**
+ * Receives messages. If the node goes silent, the poll is half-closed and a new one starts at the next node.
+ * `onLeft` gets the old poll, which may still bring messages.
+ */
+export declare function poll<T>(request: Request, parse: Parse<T>, onLeft: (result: Promise<T>) => void): Promise<T>;
 /** Repeats a request for some seconds. It tells each attempt whether an earlier one may have had an effect. */
 export declare function retry<T>(seconds: number, attempt: (uncertain: boolean) => Promise<T>): Promise<T>;
 export declare function backOff(earlierFailures: number): Promise<void>;

@@ -3,12 +3,14 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.defaultURL = defaultURL;
 exports.nodeURLs = nodeURLs;
+exports.splitURLs = splitURLs;
 exports.token = token;
 exports.previewPrefix = previewPrefix;
 exports.topicSegment = topicSegment;
 // Reads the environment. The variables are read on use, so a build needs none.
 //
 //   TERCET_URL      the nodes' URLs, with commas between them; outside of production, `tercet dev` by default
+//   TERCET_NODES    set by `tercet dev`: the URLs of all its nodes, of which TERCET_URL names one
 //   TERCET_TOKEN    a token with the scope publish for a sender, and receive for a handler
 //   TERCET_PREVIEW  in a preview, its name, which gives it topics of its own
 let parsed;
@@ -16,14 +18,28 @@ function defaultURL() {
     return process.env.NODE_ENV === "production" ? "" : "http://127.0.0.1:7301";
 }
 function nodeURLs(list = process.env.TERCET_URL ?? defaultURL()) {
-    if (parsed?.list === list)
+    const all = process.env.TERCET_NODES;
+    if (parsed?.list === list && parsed.all === all)
         return parsed.urls;
-    const urls = list.split(/[\s,]+/).filter(Boolean);
-    if (urls.length === 0 || !urls.every((url) => /^https?:\/\//.test(url) && URL.canParse(url))) {
+    const urls = splitURLs(list);
+    if (urls.length === 0 || !urls.every(isURL)) {
         throw new Error("set TERCET_URL to the nodes' URLs, such as https://q1.example.com:7300,https://q2.example.com:7300");
     }
-    parsed = { list, urls: urls.map((url) => url.replace(/\/+$/, "")) };
-    return parsed.urls;
+    // A program under `tercet dev` may have set TERCET_URL to another cluster.
+    const peers = splitURLs(all ?? "");
+    if (urls.length === 1 && peers.includes(urls[0])) {
+        if (!peers.every(isURL))
+            throw new Error("TERCET_NODES must be the nodes' URLs, with commas between them");
+        urls.push(...peers.filter((url) => url !== urls[0]));
+    }
+    parsed = { list, all, urls };
+    return urls;
+}
+function splitURLs(list) {
+    return list.split(/[\s,]+/).filter(Boolean).map((url) => url.replace(/\/+$/, ""));
+}
+function isURL(url) {
+    return /^https?:\/\//.test(url) && URL.canParse(url);
 }
 function token() {
     return process.env.TERCET_TOKEN?.trim() || "none";

@@ -10,6 +10,14 @@ export type Exchange = {
     signal?: AbortSignal | undefined;
     /** Ends a long poll. Unlike `signal`, it still reads a response that is on its way. */
     stop?: AbortSignal | undefined;
+    controls?: Controls | undefined;
+    /** The request does not keep the process alive, as far as the transport can arrange that. */
+    background?: boolean;
+};
+/** The transport sets those that it supports. They act as `signal` and `stop` do, and cost less to create. */
+export type Controls = {
+    abort?: () => void;
+    halfClose?: () => void;
 };
 export type Reply = {
     status: number;
@@ -18,4 +26,4 @@ export type Reply = {
 };
 /** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
 export declare const CAN_HALF_CLOSE: boolean;
-export declare function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }: Exchange): Promise<Reply>;
+export declare function exchange(request: Exchange): Promise<Reply>;

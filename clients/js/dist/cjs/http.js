@@ -14,7 +14,8 @@ const CHUNK_BYTES = 256 << 10;
 const POLL_GRACE_MS = 250;
 /** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
 exports.CAN_HALF_CLOSE = !process.versions.bun;
-function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }) {
+function exchange(request) {
+    const { url, method, headers, body, timeoutSeconds, signal, stop, controls, background } = request;
     const began = performance.now();
     const options = { method, headers: { ...headers, "content-length": body.length } };
     const outgoing = (url.startsWith("https:") ? node_https_1.request : node_http_1.request)(url, options);
@@ -42,7 +43,7 @@ function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }) 
         }
         // The node then ends the poll, and takes back any message that it has leased but not sent.
         function halfClose() {
-            closing = setTimeout(() => {
+            closing ??= setTimeout(() => {
                 if (responding)
                     return;
                 outgoing.shouldKeepAlive = false;
@@ -71,6 +72,14 @@ function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }) 
             return abort();
         signal?.addEventListener("abort", abort);
         stop?.addEventListener("abort", halfClose);
+        if (controls) {
+            controls.abort = abort;
+            controls.halfClose = halfClose;
+        }
+        if (background) {
+            ticker.unref();
+            outgoing.on("socket", (socket) => socket.unref());
+        }
         write(outgoing, body, () => (idleTicks = 0));
     });
 }

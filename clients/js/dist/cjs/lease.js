@@ -32,7 +32,8 @@ function hold(group, message) {
         cancel,
         acknowledge: () => end(lease, acknowledge),
         release: (seconds, reason, final = false) => end(lease, async () => forget(lease, await (0, settle_js_1.extend)(route, group, message, seconds, { reason, final }))),
-        giveBack: () => end(lease, async () => forget(lease, await (0, settle_js_1.handOff)(route, group, message))),
+        giveBack: () => end(lease, giveBack),
+        handOff: () => tryHandOff(lease),
         isLost: () => lease.lost,
     };
 }
@@ -43,6 +44,17 @@ function end(lease, request) {
         renewDue(lease);
     }
     return lease.ended;
+}
+async function giveBack(lease) {
+    const done = await tryHandOff(lease);
+    if (!done)
+        forget(lease, await (0, settle_js_1.extend)(route, lease.group, lease.message, 0, { reason: "" }));
+}
+async function tryHandOff(lease) {
+    const done = await (0, settle_js_1.handOff)(lease.group, lease.message.receipt);
+    if (done)
+        forget(lease, undefined);
+    return done;
 }
 function forget(lease, failure) {
     held.delete(lease);

@@ -10,7 +10,8 @@ async function warnWithoutDeadLetters({ topic, name }, signal) {
     async function lacksDeadLetters() {
         const path = `/v1/topics/${(0, config_js_1.topicSegment)(topic)}/groups/${encodeURIComponent(name)}?rates=false`;
         try {
-            return await (0, client_js_1.post)({ method: "GET", path }, (body) => !JSON.parse(body.toString()).settings.park, signal);
+            const request = { method: "GET", path, repeatable: true };
+            return await (0, client_js_1.post)(request, (body) => !JSON.parse(body.toString()).settings.park, signal);
         }
         catch (error) {
             signal.throwIfAborted();

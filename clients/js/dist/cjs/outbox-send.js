@@ -77,5 +77,6 @@ function request(topic, batch) {
     const path = `${(0, client_js_1.topicPath)(topic)}/batch`;
     const headers = batch[0].requestHeaders;
     const rawHeaders = { "content-type": frames_js_1.BATCH_TYPE };
-    return (0, client_js_1.post)({ path, headers, rawHeaders, body: (0, frames_js_1.writeFrames)(batch) }, (reply) => (0, publish_js_1.parseResults)(reply, batch.length));
+    const body = (0, frames_js_1.writeFrames)(batch);
+    return (0, client_js_1.post)({ path, headers, rawHeaders, body, repeatable: true }, (data, _, copied) => (0, publish_js_1.parseResults)(data, batch.length, copied));
 }

@@ -46,12 +46,12 @@ async function publish(path, messages, ordered) {
             most = Math.min(2 * most, frames_js_1.BATCH_MAX);
         }
         catch (error) {
-            if (!(error instanceof client_js_1.TercetError) || TOTAL.includes(error.code))
-                return fail(batch.concat(stack), error);
-            if (error.constructor === limit_js_1.NotSentError)
+            if (!(error instanceof client_js_1.TercetError) || error instanceof limit_js_1.NotSentError)
                 return fail(batch.concat(stack), error);
             for (const pending of batch)
                 pending.uncertain ||= error.outcome === "unknown";
+            if (TOTAL.includes(error.code))
+                return fail(batch.concat(stack), error);
             if (batch.length > 1 && mayPassInPart(error)) {
                 most = batch.length >> 1;
                 stack.push(...batch.reverse());
@@ -109,21 +109,31 @@ function request(path, batch) {
     const isNew = ({ message, uncertain }) => !uncertain && (message.generated || !message.headers[outgoing_js_1.IDEMPOTENCY_KEY]?.startsWith(outgoing_js_1.GENERATED_PREFIX));
     const headers = {};
     if (batch.every(isNew) && batch.some(({ message }) => message.generated))
-        headers["tercet-first-attempt"] = true;
+        headers[client_js_1.FIRST_ATTEMPT] = true;
     if (batch.length === 1) {
-        return (0, client_js_1.post)({ path, body, headers: { ...own, ...headers } }, (reply) => [parseResult(JSON.parse(reply.toString()))]);
+        const lone = { path, body, headers: { ...own, ...headers }, repeatable: true };
+        return (0, client_js_1.post)(lone, (data) => [parseResult(JSON.parse(data.toString()))]);
     }
     for (const name of outgoing_js_1.REQUEST_HEADERS)
         headers[name] = own[name];
     const frames = (0, frames_js_1.writeFrames)(batch.map(({ message }) => message));
     const rawHeaders = { "content-type": frames_js_1.BATCH_TYPE };
-    return (0, client_js_1.post)({ path: `${path}/batch`, body: frames, headers, rawHeaders }, (reply) => parseResults(reply, batch.length));
+    const all = { path: `${path}/batch`, body: frames, headers, rawHeaders, repeatable: true };
+    return (0, client_js_1.post)(all, (data, _, copied) => parseResults(data, batch.length, copied));
 }
-function parseResults(reply, count) {
-    const { results } = JSON.parse(reply.toString());
+function parseResults(data, count, copied) {
+    const { results } = JSON.parse(data.toString());
     if (results?.length !== count)
         throw new Error("the response does not have one result for each message");
-    return results.map(parseResult);
+    const parsed = results.map(parseResult);
+    for (const result of copied ? parsed : []) {
+        if (!(result instanceof client_js_1.TercetError))
+            continue;
+        if (result.retryable)
+            throw result; // the request at the other node may yet store every message
+        result.outcome = "unknown";
+    }
+    return parsed;
 }
 function parseResult({ messageId, deferred, status, statusCode, code, error, retryable }) {
     if (typeof messageId === "string" && messageId)

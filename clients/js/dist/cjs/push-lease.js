@@ -14,7 +14,7 @@ const MOMENT_MS = 1000;
 const HOUR = 3600;
 /** The response waits for these requests, so they are retried only briefly. */
 const RETRY_SECONDS = 6;
-const route = () => ({ nodes: (0, push_transport_js_1.pushNodes)(), exchange: push_transport_js_1.exchange });
+const route = () => ({ nodes: (0, push_transport_js_1.pushNodes)() });
 class PushLease {
     began = performance.now();
     push;

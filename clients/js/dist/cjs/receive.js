@@ -16,8 +16,7 @@ let workerName;
 function groupPath(group) {
     return `${(0, client_js_1.topicPath)(group.topic)}/consumer/${encodeURIComponent(group.name)}`;
 }
-/** Makes one request, by default a long poll. After `stop` it still returns the messages that were on their way. */
-function receive(group, count, stop, wait = true) {
+function receive(group, { count, wait, stop, onLeft }) {
     const headers = {
         Accept: frames_js_1.BATCH_TYPE,
         "Tercet-Worker": (workerName ??= `${(0, node_os_1.hostname)().replace(/[^\w.-]/g, "-").slice(0, 80)}/${process.pid}`),
@@ -27,7 +26,7 @@ function receive(group, count, stop, wait = true) {
         "Tercet-Wait-Seconds": wait ? WAIT_SECONDS : 0,
     };
     const request = { path: groupPath(group), headers, timeoutSeconds: (wait ? WAIT_SECONDS : 0) + 10, stop };
-    return (0, client_js_1.post)(request, (data) => (0, frames_js_1.readFrames)(data, (head, body) => toDelivery(group, head, body)));
+    return (0, client_js_1.poll)(request, (data) => (0, frames_js_1.readFrames)(data, (head, body) => toDelivery(group, head, body)), onLeft);
 }
 function toDelivery(group, head, body) {
     const metadata = {

@@ -25,6 +25,10 @@ export type Route = () => Pick<Request, "exchange" | "nodes">;
 export declare function change(route: Route, group: Group, action: string, messages: Leased[], given?: Fields): Promise<Failure[]>;
 /** Hides a message for some seconds, or until just before it expires. With `release`, it also ends the lease. */
 export declare function extend(route: Route, group: Group, message: Leased, seconds: number, release?: Release): Promise<Failure | undefined>;
-/** Gives back a message that no handler has seen. A handoff does not count towards the group's maxDeliveries. */
-export declare function handOff(route: Route, group: Group, message: Leased): Promise<Failure | undefined>;
+/**
+ * Gives back a message that no handler has seen, and reports whether that has worked. The gateway has no handoffs.
+ * Unlike a release, a handoff does not count towards the group's maxDeliveries.
+ */
+export declare function handOff(group: Group, receipt: string): Promise<boolean>;
+export declare function handOffRequest(path: string, receipt: string): Request;
 export {};

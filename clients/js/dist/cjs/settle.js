@@ -4,6 +4,7 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.change = change;
 exports.extend = extend;
 exports.handOff = handOff;
+exports.handOffRequest = handOffRequest;
 // The requests that acknowledge, extend and release leases.
 const client_js_1 = require("./client.js");
 const limit_js_1 = require("./limit.js");
@@ -19,9 +20,11 @@ async function change(route, group, action, messages, given = {}) {
     const body = JSON.stringify({ receiptHandles, ...fields });
     try {
         return await (0, client_js_1.retry)(group.leaseSeconds, () => {
-            const request = { path: `${(0, receive_js_1.groupPath)(group)}/${action}`, headers, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
+            const timeoutSeconds = Math.min(5, group.leaseSeconds / 3);
+            const request = { path: `${(0, receive_js_1.groupPath)(group)}/${action}`, headers, body, timeoutSeconds, repeatable: true, ...route() };
             const attempt = () => (0, client_js_1.post)(request, (reply) => JSON.parse(reply.toString()).failed.slice());
-            return request.exchange ? attempt() : limit_js_1.leaseLimit.run(attempt); // a blocked event loop frees no connection
+            // A blocked event loop frees no connection, and a pushed route's response waits for its request.
+            return request.exchange || request.nodes ? attempt() : limit_js_1.leaseLimit.run(attempt);
         });
     }
     catch (error) {
@@ -35,15 +38,23 @@ async function extend(route, group, message, seconds, release) {
     const left = Math.floor((message.metadata.expiresAt.getTime() - Date.now()) / 1000) - 1;
     return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
 }
-/** Gives back a message that no handler has seen. A handoff does not count towards the group's maxDeliveries. */
-async function handOff(route, group, message) {
-    const request = {
+/**
+ * Gives back a message that no handler has seen, and reports whether that has worked. The gateway has no handoffs.
+ * Unlike a release, a handoff does not count towards the group's maxDeliveries.
+ */
+function handOff(group, receipt) {
+    const request = handOffRequest((0, receive_js_1.groupPath)(group), receipt);
+    const attempt = () => (0, client_js_1.post)(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
+    // A refusal after an unknown outcome means that the lease has ended, which an earlier attempt was to do.
+    const hasEnded = ({ retryable, outcome }) => !retryable && outcome === "unknown";
+    return (0, client_js_1.retry)(group.leaseSeconds, () => limit_js_1.leaseLimit.run(attempt)).catch(hasEnded);
+}
+function handOffRequest(path, receipt) {
+    return {
         method: "PATCH",
-        path: `${(0, receive_js_1.groupPath)(group)}/lease/${encodeURIComponent(message.receipt)}`,
+        path: `${path}/lease/${encodeURIComponent(receipt)}`,
         headers: { "Vqs-Experimental-Handoff": 1 },
         body: JSON.stringify({ visibilityTimeoutSeconds: 0, release: true }),
+        repeatable: true,
     };
-    const attempt = () => (0, client_js_1.post)(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
-    const done = await (0, client_js_1.retry)(group.leaseSeconds, () => limit_js_1.leaseLimit.run(attempt)).catch(() => false);
-    return done ? undefined : extend(route, group, message, 0, { reason: "" }); // the gateway has no handoffs
 }

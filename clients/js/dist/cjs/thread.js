@@ -16,7 +16,7 @@ const SOURCE = `import("node:worker_threads").then(({ parentPort }) => {
       let body = "";
       response.setEncoding("utf8").on("error", fail).on("data", (text) => (body += text)).on("end", () => {
         clearTimeout(timer);
-        parentPort.postMessage({ id, status: response.statusCode, body });
+        parentPort.postMessage({ id, status: response.statusCode, headers: response.headers, body });
       });
     }).on("error", fail).end(body);
   });
@@ -38,7 +38,7 @@ async function exchangeInThread(request) {
     waiting.delete(id);
     if ("error" in result)
         throw new Error(result.error);
-    return { status: result.status, headers: {}, body: Buffer.from(result.body) };
+    return { status: result.status, headers: result.headers, body: Buffer.from(result.body) };
 }
 function start() {
     // With `new Worker`, a bundler would take the source for the name of a file.

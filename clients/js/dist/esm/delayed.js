@@ -53,7 +53,7 @@ async function change(request) {
     }
 }
 function call(request, parse) {
-    return retry(RETRY_SECONDS, () => sendLimit.run(() => post(request, parse)));
+    return retry(RETRY_SECONDS, () => sendLimit.run(() => post({ ...request, repeatable: true }, parse)));
 }
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
 function messagePath(topic, messageId) {

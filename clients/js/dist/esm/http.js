@@ -10,7 +10,8 @@ const CHUNK_BYTES = 256 << 10;
 const POLL_GRACE_MS = 250;
 /** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
 export const CAN_HALF_CLOSE = !process.versions.bun;
-export function exchange({ url, method, headers, body, timeoutSeconds, signal, stop }) {
+export function exchange(request) {
+    const { url, method, headers, body, timeoutSeconds, signal, stop, controls, background } = request;
     const began = performance.now();
     const options = { method, headers: { ...headers, "content-length": body.length } };
     const outgoing = (url.startsWith("https:") ? https : http)(url, options);
@@ -38,7 +39,7 @@ export function exchange({ url, method, headers, body, timeoutSeconds, signal, s
         }
         // The node then ends the poll, and takes back any message that it has leased but not sent.
         function halfClose() {
-            closing = setTimeout(() => {
+            closing ??= setTimeout(() => {
                 if (responding)
                     return;
                 outgoing.shouldKeepAlive = false;
@@ -67,6 +68,14 @@ export function exchange({ url, method, headers, body, timeoutSeconds, signal, s
             return abort();
         signal?.addEventListener("abort", abort);
         stop?.addEventListener("abort", halfClose);
+        if (controls) {
+            controls.abort = abort;
+            controls.halfClose = halfClose;
+        }
+        if (background) {
+            ticker.unref();
+            outgoing.on("socket", (socket) => socket.unref());
+        }
         write(outgoing, body, () => (idleTicks = 0));
     });
 }

@@ -5,7 +5,10 @@ export type Lease = {
     cancel: AbortController;
     acknowledge: () => Promise<void>;
     release: (afterSeconds: number, reason: string, final?: boolean) => Promise<void>;
+    /** Hands the message off, or else releases it, which uses up a delivery. */
     giveBack: () => Promise<void>;
+    /** Reports whether the message was handed off. If not, the lease is still held. */
+    handOff: () => Promise<boolean>;
     isLost: () => boolean;
 };
 /** Renews a message's lease until it is acknowledged, released or given back. */

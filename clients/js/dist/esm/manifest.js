@@ -7,7 +7,8 @@ export async function warnWithoutDeadLetters({ topic, name }, signal) {
     async function lacksDeadLetters() {
         const path = `/v1/topics/${topicSegment(topic)}/groups/${encodeURIComponent(name)}?rates=false`;
         try {
-            return await post({ method: "GET", path }, (body) => !JSON.parse(body.toString()).settings.park, signal);
+            const request = { method: "GET", path, repeatable: true };
+            return await post(request, (body) => !JSON.parse(body.toString()).settings.park, signal);
         }
         catch (error) {
             signal.throwIfAborted();

@@ -74,5 +74,6 @@ function request(topic, batch) {
     const path = `${topicPath(topic)}/batch`;
     const headers = batch[0].requestHeaders;
     const rawHeaders = { "content-type": BATCH_TYPE };
-    return post({ path, headers, rawHeaders, body: writeFrames(batch) }, (reply) => parseResults(reply, batch.length));
+    const body = writeFrames(batch);
+    return post({ path, headers, rawHeaders, body, repeatable: true }, (data, _, copied) => parseResults(data, batch.length, copied));
 }

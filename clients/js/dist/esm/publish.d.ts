@@ -19,4 +19,4 @@ export declare const BATCH_BYTES_MAX: number;
  */
 export declare function publish(path: string, messages: Pending[], ordered: boolean): Promise<void>;
 export declare function mayPassInPart(error: TercetError): boolean;
-export declare function parseResults(reply: Buffer, count: number): (Sent | TercetError)[];
+export declare function parseResults(data: Buffer, count: number, copied: boolean): (Sent | TercetError)[];

@@ -3,7 +3,7 @@
 //
 // Tercet takes a proxy's timeout for a failure unless the handler has extended its lease, which @vercel/queue may not
 // do for a minute. After that timeout no response reaches Tercet, so the handler has to report a failure itself.
-import { exchange, pushNodes } from "./push-transport.js";
+import { pushNodes } from "./push-transport.js";
 import { extend } from "./settle.js";
 /** A handler that runs for longer than this may be cut off. */
 const MOMENT_MS = 1000;
@@ -11,7 +11,7 @@ const MOMENT_MS = 1000;
 const HOUR = 3600;
 /** The response waits for these requests, so they are retried only briefly. */
 const RETRY_SECONDS = 6;
-const route = () => ({ nodes: pushNodes(), exchange });
+const route = () => ({ nodes: pushNodes() });
 export class PushLease {
     began = performance.now();
     push;

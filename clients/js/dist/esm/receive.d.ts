@@ -26,5 +26,13 @@ export type Group = {
     deploymentId: string | undefined;
 };
 export declare function groupPath(group: Group): string;
-/** Makes one request, by default a long poll. After `stop` it still returns the messages that were on their way. */
-export declare function receive(group: Group, count: number, stop?: AbortSignal, wait?: boolean): Promise<Delivery[]>;
+export type Poll = {
+    count: number;
+    /** Makes it a long poll. */
+    wait: boolean;
+    /** Ends the poll. It still returns the messages that were on their way. */
+    stop: AbortSignal;
+    /** Gets each poll that is left at a silent node. */
+    onLeft: (messages: Promise<Delivery[]>) => void;
+};
+export declare function receive(group: Group, { count, wait, stop, onLeft }: Poll): Promise<Delivery[]>;

@@ -18,6 +18,8 @@ export declare class Scheduler {
     /** The nodes whose certificates were refused. It is unset once any node has responded. */
     private untrusted;
     private free;
+    /** The polls that were left at a silent node, and have not ended. */
+    private leftPolls;
     private planned;
     private failure;
     private onDrained;
@@ -29,6 +31,13 @@ export declare class Scheduler {
     private planSoon;
     private plan;
     private poll;
+    /** A new poll has taken over this one's slots, so what it still brings is handed back. */
+    private readOn;
+    /** If the message cannot be handed back without using up a delivery, it waits for a slot. */
+    private handBack;
+    private newJob;
+    private enqueue;
+    private startWaiting;
     private resume;
     private startAll;
     private start;

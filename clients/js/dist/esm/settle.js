@@ -14,9 +14,11 @@ export async function change(route, group, action, messages, given = {}) {
     const body = JSON.stringify({ receiptHandles, ...fields });
     try {
         return await retry(group.leaseSeconds, () => {
-            const request = { path: `${groupPath(group)}/${action}`, headers, body, timeoutSeconds: Math.min(5, group.leaseSeconds / 3), ...route() };
+            const timeoutSeconds = Math.min(5, group.leaseSeconds / 3);
+            const request = { path: `${groupPath(group)}/${action}`, headers, body, timeoutSeconds, repeatable: true, ...route() };
             const attempt = () => post(request, (reply) => JSON.parse(reply.toString()).failed.slice());
-            return request.exchange ? attempt() : leaseLimit.run(attempt); // a blocked event loop frees no connection
+            // A blocked event loop frees no connection, and a pushed route's response waits for its request.
+            return request.exchange || request.nodes ? attempt() : leaseLimit.run(attempt);
         });
     }
     catch (error) {
@@ -30,15 +32,23 @@ export async function extend(route, group, message, seconds, release) {
     const left = Math.floor((message.metadata.expiresAt.getTime() - Date.now()) / 1000) - 1;
     return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
 }
-/** Gives back a message that no handler has seen. A handoff does not count towards the group's maxDeliveries. */
-export async function handOff(route, group, message) {
-    const request = {
+/**
+ * Gives back a message that no handler has seen, and reports whether that has worked. The gateway has no handoffs.
+ * Unlike a release, a handoff does not count towards the group's maxDeliveries.
+ */
+export function handOff(group, receipt) {
+    const request = handOffRequest(groupPath(group), receipt);
+    const attempt = () => post(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
+    // A refusal after an unknown outcome means that the lease has ended, which an earlier attempt was to do.
+    const hasEnded = ({ retryable, outcome }) => !retryable && outcome === "unknown";
+    return retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(hasEnded);
+}
+export function handOffRequest(path, receipt) {
+    return {
         method: "PATCH",
-        path: `${groupPath(group)}/lease/${encodeURIComponent(message.receipt)}`,
+        path: `${path}/lease/${encodeURIComponent(receipt)}`,
         headers: { "Vqs-Experimental-Handoff": 1 },
         body: JSON.stringify({ visibilityTimeoutSeconds: 0, release: true }),
+        repeatable: true,
     };
-    const attempt = () => post(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
-    const done = await retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(() => false);
-    return done ? undefined : extend(route, group, message, 0, { reason: "" }); // the gateway has no handoffs
 }

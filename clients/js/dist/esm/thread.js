@@ -13,7 +13,7 @@ const SOURCE = `import("node:worker_threads").then(({ parentPort }) => {
       let body = "";
       response.setEncoding("utf8").on("error", fail).on("data", (text) => (body += text)).on("end", () => {
         clearTimeout(timer);
-        parentPort.postMessage({ id, status: response.statusCode, body });
+        parentPort.postMessage({ id, status: response.statusCode, headers: response.headers, body });
       });
     }).on("error", fail).end(body);
   });
@@ -35,7 +35,7 @@ export async function exchangeInThread(request) {
     waiting.delete(id);
     if ("error" in result)
         throw new Error(result.error);
-    return { status: result.status, headers: {}, body: Buffer.from(result.body) };
+    return { status: result.status, headers: result.headers, body: Buffer.from(result.body) };
 }
 function start() {
     // With `new Worker`, a bundler would take the source for the name of a file.
