@@ -12,6 +12,7 @@ import (
 // proposes one: Step takes the current time and the voters' progress, and returns a proposal.
 //
 //	            behind without progress for zone-timeout,
+//	            or for a quarter of it after a silence of zone-timeout,
 //	            or its port refused a redial, or it says that its disk is stalled
 //	          ┌────────────────────────────────────────────┐
 //	      ┌───┴───┐                                   ┌────▼───┐
@@ -34,6 +35,9 @@ const (
 	dropsResetAfter = 5 * time.Minute
 	// ReturnBytesMax is how far behind the head of the log a zone may be and still rejoin the in-sync set.
 	ReturnBytesMax = 1 << 20
+	// stepMax is the most that the time between two calls of Step adds to a voter's silence. A longer gap is a pause of the
+	// leader, in which it could hear nothing.
+	stepMax = 50 * time.Millisecond
 )
 
 // Voter is a voter's current replication state, as the leader's transport sees it.
@@ -43,6 +47,8 @@ type Voter struct {
 	Match uint64
 	// BehindBytes estimates how many bytes of the leader's log the voter does not have on disk yet.
 	BehindBytes int64
+	// Heard is when data last arrived from the voter.
+	Heard time.Time
 	// Connected is set if data arrived from the voter recently.
 	Connected bool
 	// Refused is set if the last attempt to reconnect to the voter got "connection refused", so its process is down.
@@ -77,6 +83,7 @@ type Policy struct {
 	// proposedEpoch is the version (epoch) of the in-sync set for which the leader has proposed a change that is not applied yet.
 	proposedEpoch uint64
 	proposedAt    time.Time
+	steppedAt     time.Time
 }
 
 type dropRecord struct {
@@ -91,6 +98,16 @@ type voterRecord struct {
 	since time.Time
 	// closeSince is when the voter came close to the head of the log, or zero if it is not close.
 	closeSince time.Time
+	// silence is how long the leader has run since Voter.Heard last changed, to heard.
+	heard   time.Time
+	silence time.Duration
+}
+
+// overdue reports whether the voter has kept a write waiting for too long. One that was already silent gets less time, but
+// still some: a starved node is silent too, and responds as soon as it runs.
+func (r *voterRecord) overdue(now time.Time, timeout time.Duration) bool {
+	waited := now.Sub(r.since)
+	return waited >= timeout || waited >= timeout/4 && r.silence >= timeout
 }
 
 // New returns the policy for changing the in-sync set, on a node that is not the leader yet.
@@ -132,7 +149,7 @@ func (p *Policy) ForgetDrops() { clear(p.drops) }
 // runs, such as the last contact with the former leader. For the other voters the timeout runs from now.
 func (p *Policy) Lead(now time.Time, voters []engine.NodeID, since map[engine.NodeID]time.Time) {
 	p.leading = true
-	p.proposedEpoch = 0
+	p.proposedEpoch, p.steppedAt = 0, now
 	p.voters = make(map[engine.NodeID]*voterRecord, len(voters))
 	for _, id := range voters {
 		at, ok := since[id]
@@ -157,6 +174,8 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 	}
 	var leaves, returns engine.NodeID
 	p.Lacking = false
+	ran := min(now.Sub(p.steppedAt), stepMax)
+	p.steppedAt = now
 	for _, v := range voters {
 		r := p.voters[v.ID]
 		if r == nil {
@@ -166,6 +185,10 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 		if v.Match > r.match || v.Match >= head {
 			r.match = max(r.match, v.Match)
 			r.since = now
+		}
+		r.silence += ran
+		if !v.Heard.Equal(r.heard) {
+			r.heard, r.silence = v.Heard, 0
 		}
 		in := slices.Contains(p.set.Nodes, v.ID)
 		// To rejoin the in-sync set, a voter near the head of the log must also be making progress. One that is stuck a few entries behind
@@ -178,7 +201,7 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 		case r.closeSince.IsZero():
 			r.closeSince = now
 		}
-		away := v.Refused || v.Stalled || now.Sub(r.since) >= p.Timeout
+		away := v.Refused || v.Stalled || r.overdue(now, p.Timeout)
 		switch {
 		case in && away:
 			leaves = v.ID

@@ -19,6 +19,8 @@ type zoneWorld struct {
 	views  map[engine.NodeID]*Voter
 	set    engine.InSync
 	shrunk []time.Time
+	// silent is the voter from which nothing arrives, if any.
+	silent engine.NodeID
 }
 
 func newZoneWorld(t *testing.T) *zoneWorld {
@@ -39,6 +41,11 @@ func (w *zoneWorld) tick(d time.Duration) []Change {
 	w.t.Helper()
 	var made []Change
 	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(50 * time.Millisecond) {
+		for id, v := range w.views {
+			if id != w.silent {
+				v.Heard = w.now
+			}
+		}
 		c, ok := w.p.Step(w.now, "a", w.head, []Voter{*w.views["b"], *w.views["c"]})
 		if !ok {
 			continue
@@ -80,6 +87,44 @@ func TestZonePolicyHealthyChangesNothing(t *testing.T) {
 	w.views["c"].Match = w.head
 	if made := w.tick(time.Minute); len(made) != 0 {
 		t.Fatalf("idle cluster: proposed %+v", made)
+	}
+}
+
+func TestZonePolicyCountsSilenceBeforeAWrite(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		before func(w *zoneWorld)
+		// waits is how long a write that the voter never stores waits for it.
+		waits time.Duration
+	}{
+		{"just heard", func(*zoneWorld) {}, 2 * time.Second},
+		{"silent for a second", func(w *zoneWorld) { w.tick(time.Second) }, time.Second},
+		{"silent for a minute", func(w *zoneWorld) { w.tick(time.Minute) }, 500 * time.Millisecond},
+		{"heard again", func(w *zoneWorld) {
+			w.tick(time.Minute)
+			w.silent = ""
+		}, 2 * time.Second},
+		{"the leader was paused", func(w *zoneWorld) {
+			w.now = w.now.Add(time.Minute)
+			w.tick(50 * time.Millisecond)
+		}, 1950 * time.Millisecond},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newZoneWorld(t)
+			w.tick(time.Second)
+			w.silent = "c"
+			c.before(w)
+			if len(w.shrunk) > 0 {
+				t.Fatal("a voter for which nothing waited has dropped out")
+			}
+			idle := w.now.Add(-50 * time.Millisecond) // the last step
+			w.head++
+			w.views["b"].Match = w.head
+			w.tick(5 * time.Second)
+			if len(w.shrunk) != 1 || w.shrunk[0].Sub(idle) != c.waits {
+				t.Errorf("idle until %v, dropped out at %v; want %v between them", idle, w.shrunk, c.waits)
+			}
+		})
 	}
 }
 
