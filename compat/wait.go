@@ -12,7 +12,7 @@ import (
 )
 
 // cmdWait replies with the number of other zones that hold the client's writes. A write is acknowledged once every in-sync zone has it, so
-// WAIT blocks only while a zone is out of sync.
+// WAIT blocks only while a zone is out of sync, or after a pop that did not wait for a slow zone.
 func cmdWait(c *conn, a [][]byte) {
 	n, ok := c.integer(a[1])
 	if !ok {

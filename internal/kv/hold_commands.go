@@ -35,7 +35,7 @@ const TicketsMax = 128
 // They are added in init because they call Lookup.
 func init() {
 	for _, c := range []Command{
-		{Name: HoldPop, Run: cmdHoldPop, Arity: -(holdPopArguments + 2), Flags: "write"},
+		{Name: HoldPop, Run: cmdHoldPop, Arity: -(HoldPopArguments + 2), Flags: "write"},
 		{Name: HoldConfirm, Run: cmdHoldConfirm, Arity: 3, Flags: "write"},
 		{Name: HoldReturn, Run: cmdHoldReturn, Arity: 4, Flags: "write"},
 		{Name: HoldForget, Run: cmdHoldForget, Arity: 3, Flags: "write"},
@@ -65,18 +65,19 @@ func appendTickets(tickets []Ticket, arg []byte) []Ticket {
 	return tickets
 }
 
-const holdPopArguments = 4
+// HoldPopArguments is the number of arguments of a HoldPop before its pop.
+const HoldPopArguments = 4
 
 // WithoutHold returns the pop inside a HoldPop, and any other command as it is.
 func WithoutHold(args [][]byte) [][]byte {
-	if len(args) > holdPopArguments && string(args[0]) == HoldPop {
-		return args[holdPopArguments:]
+	if len(args) > HoldPopArguments && string(args[0]) == HoldPop {
+		return args[HoldPopArguments:]
 	}
 	return args
 }
 
 func cmdHoldPop(k *Keyspace, args [][]byte) Value {
-	tickets, wanted, pop := appendTickets(make([]Ticket, 0, 1), args[2]), args[3], args[holdPopArguments:]
+	tickets, wanted, pop := appendTickets(make([]Ticket, 0, 1), args[2]), args[3], args[HoldPopArguments:]
 	cmd := Lookup(pop[0])
 	if len(tickets) != 1 || cmd == nil || !cmd.Pops() || !cmd.Accepts(len(pop)) {
 		fail(errSyntax)

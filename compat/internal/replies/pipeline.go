@@ -139,9 +139,18 @@ func (q *Queue) NoteWrite(r *raft.Reply, err error) {
 	if err != nil || r.Zones == 0 { // an empty poll writes no log entry
 		return
 	}
-	q.lastZones.Store(int32(r.Zones))
+	// Writes can complete out of order, since a pop waits less than the write before it.
+	noted := r.Index<<zonesBits | uint64(r.Zones)
+	for {
+		last := q.lastWrite.Load()
+		if last>>zonesBits > r.Index || q.lastWrite.CompareAndSwap(last, noted) {
+			return
+		}
+	}
 }
+
+const zonesBits = 8
 
 // Zones returns how many zones held the client's last write when it was acknowledged, or 0 before
 // its first write.
-func (q *Queue) Zones() int { return int(q.lastZones.Load()) }
+func (q *Queue) Zones() int { return int(q.lastWrite.Load() & (1<<zonesBits - 1)) }

@@ -42,7 +42,8 @@ type Queue struct {
 	observer Observer
 	// onBacklog is called when replies from a shared upstream connection pile up.
 	onBacklog func()
-	lastZones atomic.Int32
+	// lastWrite has the log index of the client's last write, and in the low zonesBits the number of zones that held it.
+	lastWrite atomic.Uint64
 	readEnded atomic.Bool
 
 	// Only the reader uses the fields from here to mu. w holds the current command's reply.

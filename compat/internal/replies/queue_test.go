@@ -47,3 +47,17 @@ func TestRepliesLeaveInCommandOrderAndReturnTheirMemory(t *testing.T) {
 		t.Errorf("%d bytes are still taken", budgets.Used())
 	}
 }
+
+// A pop can complete before the write that precedes it. WAIT must count the zones of the later one.
+func TestZonesAreThoseOfTheLastWrite(t *testing.T) {
+	var q Queue
+	for _, step := range []struct {
+		index       uint64
+		zones, want int
+	}{{5, 3, 3}, {7, 2, 2}, {6, 3, 2}, {8, 3, 3}} {
+		q.NoteWrite(&raft.Reply{Index: step.index, Zones: step.zones}, nil)
+		if got := q.Zones(); got != step.want {
+			t.Errorf("after entry %d: %d zones, want %d", step.index, got, step.want)
+		}
+	}
+}

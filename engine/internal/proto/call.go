@@ -116,13 +116,18 @@ func decodeCall(r *Reader) Command {
 // inspectCall validates an encoded Call as decoding would, without allocating.
 func inspectCall(r Reader) (CommandInfo, error) {
 	db, n := r.Byte(), r.Count(1)
-	for range n {
-		r.Bytes()
+	var first [kv.HoldPopArguments + 1][]byte
+	for i := range n {
+		if arg := r.Bytes(); i < len(first) {
+			first[i] = arg
+		}
 	}
 	if n == 0 || db >= kv.Databases {
 		r.Fail()
+		return CommandInfo{}, r.Err()
 	}
-	return CommandInfo{}, r.Err()
+	cmd := kv.Lookup(kv.WithoutHold(first[:min(n, len(first))])[0])
+	return CommandInfo{Pops: cmd != nil && cmd.Pops()}, r.Err()
 }
 
 // callStores reports whether an encoded Call is a command that adds data. A rename counts, as KeyRename does.

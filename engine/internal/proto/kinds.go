@@ -205,6 +205,9 @@ type CommandInfo struct {
 	// WritesKeys is set for a Valkey command that changes keys other than through a stream command, and for a transaction with one. Even
 	// if it only removes data, its acknowledgement waits for the in-sync zones by default.
 	WritesKeys bool
+	// Pops is set for a pop that is not part of a transaction or script, and unlike a move adds its elements to no other key. Once a
+	// majority has it, it waits only briefly for the other in-sync zones.
+	Pops bool
 	// Manages is set for a command that changes users, tokens, settings, topics, groups, dead letters
 	// or delayed messages, and for a transaction with one. It too waits for the in-sync zones.
 	Manages      bool

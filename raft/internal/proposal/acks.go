@@ -1,12 +1,18 @@
 package proposal
 
 import (
+	"slices"
 	"sync"
+	"time"
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
+
+// popWait is how long a committed pop waits for the in-sync zones. Too few copies of a pop can only repeat a job, but a reply
+// that comes after the client's timeout loses it. With two periods of Leader.ReleasePops, this stays below half a second.
+const popWait = 425 * time.Millisecond
 
 // acks holds the applied publishes that wait for the disks of the zones they require (R4). There is one queue per durability level, in
 // log order.
@@ -24,6 +30,16 @@ type acks struct {
 	closed bool
 	inSync []*command.Op
 	all    []*command.Op
+	// pops is the queue of the pops that require the in-sync zones. Those up to the index overdue have waited for popWait.
+	pops    []*command.Op
+	overdue uint64
+	// ages has the last index of pops at each recent call of releasePops, which saves a timestamp for each pop.
+	ages []age
+}
+
+type age struct {
+	index uint64
+	at    time.Time
 }
 
 // add queues an applied publish, or returns it to its sender for a retry if this node no longer leads.
@@ -34,6 +50,8 @@ func (a *acks) add(o *command.Op) {
 	case closed:
 	case o.Require == AllZones:
 		a.all = append(a.all, o)
+	case o.Pops:
+		a.pops = append(a.pops, o)
 	default:
 		a.inSync = append(a.inSync, o)
 	}
@@ -47,7 +65,7 @@ func (a *acks) add(o *command.Op) {
 // replicated index (watermark) or the in-sync set changes.
 func (a *acks) advance() {
 	a.mu.Lock()
-	if len(a.inSync) == 0 && len(a.all) == 0 {
+	if len(a.inSync) == 0 && len(a.all) == 0 && len(a.pops) == 0 {
 		a.mu.Unlock()
 		return
 	}
@@ -55,6 +73,7 @@ func (a *acks) advance() {
 	var ready, dropped []*command.Op
 	a.inSync, ready, dropped = reached(a.inSync, inSync, ready, dropped)
 	a.all, ready, dropped = reached(a.all, all, ready, dropped)
+	a.pops, ready, dropped = reached(a.pops, max(inSync, a.overdue), ready, dropped)
 	a.mu.Unlock()
 	pause.Point("acks: reply")
 	for _, o := range dropped {
@@ -78,6 +97,19 @@ func (a *acks) advance() {
 	if repliedTo(reply); len(reply) > 0 && a.replied != nil {
 		a.replied()
 	}
+}
+
+// releasePops acknowledges the pops that were already waiting at a call popWait ago.
+func (a *acks) releasePops(now time.Time) {
+	a.mu.Lock()
+	if len(a.pops) > 0 {
+		a.ages = append(a.ages, age{a.pops[len(a.pops)-1].Reply.Index, now})
+	}
+	for len(a.ages) > 0 && now.Sub(a.ages[0].at) >= popWait {
+		a.overdue, a.ages = a.ages[0].index, a.ages[1:]
+	}
+	a.mu.Unlock()
+	a.advance()
 }
 
 // giveUp fails the publishes that wait for every voter, because one is unavailable. Otherwise they would stay outstanding until their
@@ -126,8 +158,8 @@ func (a *acks) setClosed(closed bool) {
 	a.closed = closed
 	var out []*command.Op
 	if closed {
-		out = append(a.inSync, a.all...)
-		a.inSync, a.all = nil, nil
+		out = slices.Concat(a.inSync, a.all, a.pops)
+		a.inSync, a.all, a.pops, a.ages = nil, nil, nil, nil
 	}
 	a.mu.Unlock()
 	for _, o := range out {
@@ -139,5 +171,5 @@ func (a *acks) setClosed(closed bool) {
 func (a *acks) waiting() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return len(a.inSync) + len(a.all)
+	return len(a.inSync) + len(a.all) + len(a.pops)
 }

@@ -559,6 +559,39 @@ func TestAcks(t *testing.T) {
 	}
 }
 
+// A pop waits for the in-sync zones like any write, but only for popWait.
+func TestAcksOfPops(t *testing.T) {
+	var inSync uint64
+	a := &acks{watermark: func() (uint64, uint64) { return inSync, inSync }, zones: func(uint64) int { return 2 }}
+	var out outcomes
+	now := time.Unix(0, 0)
+	for index := range uint64(3) {
+		o := publishOp(index, 1, &out)
+		o.Reply.Index, o.Require, o.Pops = 10+index, InSyncZones, true
+		a.add(o)
+		a.releasePops(now)
+		now = now.Add(100 * time.Millisecond)
+	}
+	check := func(waiting int) {
+		t.Helper()
+		if got, ok := out.of(uint64(2 - waiting)); a.waiting() != waiting || !ok || got.Kind != command.Replied {
+			t.Errorf("%d wait, want %d; the one before them: %+v, %v", a.waiting(), waiting, got, ok)
+		}
+	}
+	inSync = 10
+	a.advance()
+	check(2)
+	second := time.Unix(0, 0).Add(100*time.Millisecond + popWait)
+	a.releasePops(second.Add(-time.Millisecond))
+	check(2)
+	a.releasePops(second)
+	check(1)
+	a.setClosed(true)
+	if got, _ := out.of(2); got.Kind != command.Again || !got.Proposed {
+		t.Errorf("after the end of the term: %+v", got)
+	}
+}
+
 // A publish that requires every zone is not acknowledged by the voters that remain after a removal.
 func TestAcksWithFewerVotersThanIntended(t *testing.T) {
 	a := &acks{watermark: func() (uint64, uint64) { return 10, 10 }, zones: func(uint64) int { return 2 }, intended: func() int { return 3 }}

@@ -171,6 +171,9 @@ func (l *Leader) Waits(ref engine.GroupRef) bool { return l.batcher.polls.Waits(
 // changes.
 func (l *Leader) Advance() { l.acks.advance() }
 
+// ReleasePops acknowledges the pops that have waited long enough for the in-sync zones. Call it every 25 ms.
+func (l *Leader) ReleasePops() { l.acks.releasePops(time.Now()) }
+
 // GiveUpAll ends the publishes that wait for every voter with an unknown outcome.
 func (l *Leader) GiveUpAll() { l.acks.giveUp() }
 

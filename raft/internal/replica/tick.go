@@ -22,6 +22,7 @@ func (r *Replica) Tick(draining bool) {
 	r.stepEarlyElection()
 	r.watchLeader()
 	r.stepPolicy(draining)
+	r.Service.ReleasePops()
 	r.stepDue()
 	r.date.step()
 	r.stepRing()
@@ -147,7 +148,7 @@ func (r *Replica) stepPolicy(draining bool) {
 // not rejoin the in-sync set and make publishes wait for it after it has stopped.
 func (r *Replica) view(id engine.NodeID, head uint64, now time.Time) insync.Voter {
 	match := r.Match(id)
-	return insync.Voter{ID: id, Match: match, BehindBytes: r.meter.between(match, head, r.cfg.WAL.Written()),
+	return insync.Voter{ID: id, Match: match, BehindBytes: r.meter.between(match, head, r.cfg.WAL.Written()), Heard: r.LastHeard(id),
 		Connected: r.cfg.Mesh.Connected(peer.ID(id)) && r.cfg.Directory.Stays(id), Refused: r.cfg.Directory.Refusing(id), Stalled: r.cfg.Directory.Stalled(id, now)}
 }
 

@@ -17,7 +17,8 @@ const (
 	// AllZones waits for every voter's disk. It is refused, with nothing proposed, while the in-sync set
 	// has fewer zones than Status.IntendedZones.
 	AllZones
-	// InSyncZones waits for the disk of every zone of the in-sync set.
+	// InSyncZones waits for the disk of every zone of the in-sync set. A pop of Valkey keys waits for at most half a second
+	// after its commit.
 	InSyncZones
 )
 

@@ -24,6 +24,8 @@ type Request struct {
 	sealed bool
 	// Stores and WritesKeys say whether the command adds data, and whether it changes Valkey keys.
 	Stores, WritesKeys bool
+	// Pops is engine.CommandInfo.Pops.
+	Pops bool
 	// manages is engine.CommandInfo.Manages.
 	manages bool
 	// Topic and Group name the command's topic and consumer group. They point into Bytes.
@@ -64,6 +66,7 @@ func (q *Request) Inspect() error {
 		return err
 	}
 	q.Kind, q.Stores, q.WritesKeys, q.manages = info.Kind, info.Stores, info.WritesKeys, info.Manages
+	q.Pops = info.Pops
 	if inner := seal.Inner(q.Bytes); len(inner) > 0 {
 		q.Kind, q.sealed = engine.Kind(inner[0]), true
 	}
