@@ -18,9 +18,7 @@ func (n *Node) Status() Status {
 	s := Status{ID: n.cfg.Name, Zone: n.cfg.Zone, Incarnation: n.incarnation, Version: n.cfg.Version,
 		Durability: n.cfg.Durability, Draining: n.draining.Load() || n.tasks.Stopping()}
 	s.AppliedIndex, _ = n.replica.Engine.Applied()
-	if id := n.clusterID.Load(); id != nil {
-		s.ClusterID = *id
-	}
+	s.ClusterID = n.ClusterID()
 	s.Level = n.replica.Engine.Level()
 	s.Term = n.replica.Raft.CurrentTerm()
 	leader, stuck := n.replica.RaftLeader(), n.stuck()
@@ -117,6 +115,14 @@ func fullDiskHint(nodes []NodeStatus) string {
 	}
 	return "disk full on " + strings.Join(full, ", ") + ", so publishes are refused: grow the volume, or find the largest topics with " +
 		"tercet topic list and purge them"
+}
+
+// ClusterID returns the ID of this node's cluster, or "" before the bootstrap. Unlike Status, it is cheap enough for every request.
+func (n *Node) ClusterID() string {
+	if id := n.clusterID.Load(); id != nil {
+		return *id
+	}
+	return ""
 }
 
 // MemoryBudget returns the configured memory budget, or the default if none was set.

@@ -62,6 +62,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serve runs the checks common to all requests, then the handler.
 func (x *exchange) serve() {
 	s, r := x.s, x.R
+	s.role.set(x.W.Header())
 	if s.Draining() {
 		x.W.Header()["Connection"] = request.ConnectionClose
 		x.CloseConn = true

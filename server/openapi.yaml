@@ -4,8 +4,9 @@ info:
   summary: Administration and queue protocol of a Tercet node.
   description: >-
     Any node serves any request; a follower forwards it to the leader and never redirects. The queue protocol below
-    /api/v3 is that of Vercel Queues, with extensions. Responses echo or generate X-Request-Id. A GET below /v1/topics with
-    ?stale=true reads this node's copy of the state: it needs no quorum and may lack recent changes.
+    /api/v3 is that of Vercel Queues, with extensions. Responses echo or generate X-Request-Id, and have Tercet-Role, which
+    is "leader; cluster=ID" or "follower; cluster=ID". A GET below /v1/topics with ?stale=true reads this node's copy of the
+    state: it needs no quorum and may lack recent changes.
   version: "1"
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:

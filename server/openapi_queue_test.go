@@ -161,6 +161,9 @@ func (s *queueSpec) request(id, target, body string, headers ...string) reply {
 }
 
 func describedHeader(name string) bool {
+	if name == wire.HeaderRole { // every response has it, so the document's introduction describes it
+		return false
+	}
 	return strings.HasPrefix(name, "Vqs-") || strings.HasPrefix(name, "Tercet-") || name == "Retry-After"
 }
 

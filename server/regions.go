@@ -370,7 +370,7 @@ func (x *exchange) relay(p *forward.Request, res *forward.Response) (responded b
 	default:
 		h := x.W.Header()
 		for name, values := range res.Header {
-			if protocolHeader(name) || relayedHeaders[name] {
+			if protocolHeader(name) && name != wire.HeaderRole || relayedHeaders[name] {
 				h[name] = values
 			}
 		}

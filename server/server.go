@@ -44,6 +44,7 @@ type Server struct {
 	// flag; keeping a pointer here saves each publish an interface call.
 	leaderless *atomic.Bool
 	unknown    unknownHeaders
+	role       roleHeader
 	// debounceWarnings holds the texts that warnOfDebounce has logged.
 	debounceWarnings sync.Map
 	openAPI          func() (openAPI, error)
@@ -96,6 +97,7 @@ func New(o Options) (*Server, error) {
 		leaderless: new(atomic.Bool),
 		unknown:    unknownHeaders{log: o.Logger},
 	}
+	s.role.node, _ = o.Backend.(member)
 	if s.spool != "" {
 		s.batchBodyMax = s.largeMax
 	}

@@ -14,6 +14,7 @@ type ownCell interface {
 	Status() raft.Status
 	Live() error
 	Leading() (term uint64, ok bool)
+	ClusterID() string
 	FeatureLevel() uint32
 	WallTime() time.Time
 	Totals() engine.Totals

@@ -55,7 +55,11 @@ func (x *Context) Fail(e *errs.Error) {
 			"request_id", x.RequestID(), "error", e.Error())
 	}
 	h := x.W.Header()
+	role := h[wire.HeaderRole]
 	clear(h) // drop headers that were set for a successful response
+	if role != nil {
+		h[wire.HeaderRole] = role
+	}
 	x.SetHeaders(JSONType)
 	if s := e.Code.Info().Status; e.RetryAfter > 0 || st == http.StatusTooManyRequests || s == http.StatusServiceUnavailable {
 		h["Retry-After"] = []string{strconv.FormatInt(retrySeconds(e.RetryAfter), 10)}

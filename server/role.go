@@ -1,0 +1,48 @@
+package server
+
+import (
+	"net/http"
+	"sync/atomic"
+
+	"tercet.dev/tercet/server/wire"
+)
+
+// A member is a Backend that is a node of a cluster.
+type member interface {
+	Leading() (term uint64, ok bool)
+	ClusterID() string
+}
+
+// roleHeader sets wire.HeaderRole. It builds a value only when that changes.
+type roleHeader struct {
+	// node is nil for a gateway.
+	node member
+	last atomic.Pointer[role]
+}
+
+type role struct {
+	leads   bool
+	cluster string
+	value   []string
+}
+
+func (h *roleHeader) set(header http.Header) {
+	if h.node == nil {
+		return
+	}
+	cluster := h.node.ClusterID()
+	if cluster == "" {
+		return
+	}
+	_, leads := h.node.Leading()
+	r := h.last.Load()
+	if r == nil || r.leads != leads || r.cluster != cluster {
+		name := "follower"
+		if leads {
+			name = "leader"
+		}
+		r = &role{leads, cluster, []string{name + "; cluster=" + cluster}}
+		h.last.Store(r)
+	}
+	header[wire.HeaderRole] = r.value
+}
