@@ -1,7 +1,7 @@
 // Package client is the Go client of Tercet. It publishes messages and runs consumers over the HTTP API of a cluster or a
 // gateway.
 //
-// A [Client] uses one node until that node fails or stops responding, then moves to the next. It retries requests during a
+// A [Client] prefers the leader, and moves to another node when its own fails or goes silent. It retries requests during a
 // leader election, and every publish carries an idempotency key, so a retry never stores a message twice.
 //
 // Delivery is at least once: a handler can see a message again, for example after a crash, and should be idempotent.
@@ -75,6 +75,7 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tercet: %w", err)
 	}
+	c.PreferLeader()
 	client := &Client{api: c}
 	if cfg.RequireAllZones {
 		client.durability = api.All

@@ -177,17 +177,15 @@ func (c *Client) CellClients(ctx context.Context, cells []wire.Cell) []*Client {
 		}
 		for _, n := range cell.Nodes {
 			if host := NodeAddress(n); host != "" && !slices.ContainsFunc(named, func(u *url.URL) bool { return u.Host == host }) {
-				advertised = append(advertised, &url.URL{Scheme: c.bases[c.index()].Scheme, Host: host})
+				advertised = append(advertised, &url.URL{Scheme: c.nodes.Current().URL.Scheme, Host: host})
 			}
 		}
 		bases := slices.Concat(named, advertised, others)
 		if len(bases) == 0 {
 			bases = c.bases // CheckCell then fails
 		}
-		clients[i] = &Client{
-			bases: bases, token: c.token, agent: c.agent, patience: c.patience, waiting: c.waiting, quiet: c.quiet,
-			http: c.http, lookEvery: c.lookEvery, lookMax: c.lookMax,
-		}
+		clients[i] = &Client{token: c.token, agent: c.agent, patience: c.patience, waiting: c.waiting, quiet: c.quiet, http: c.http}
+		clients[i].setServers(bases)
 	}
 	return clients
 }

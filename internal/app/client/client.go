@@ -6,11 +6,10 @@
 // only where that cannot do it twice. Errors are *Error and say which of the two it was.
 //
 // An answer may take as long as it takes: a receive waits for a message, a large one for its bytes. What ends a request
-// is that its server stands still (a stopped process, a machine that is gone), found out by asking it something else.
+// is that its server is silent (a stopped process, a machine that is gone), which package failover finds out.
 package client
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -23,15 +22,14 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/internal/app/client/failover"
 	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -65,7 +63,7 @@ type Options struct {
 // Client is safe for concurrent use.
 type Client struct {
 	bases    []*url.URL
-	current  atomic.Uint32
+	nodes    *failover.List
 	token    string
 	agent    string
 	patience time.Duration
@@ -78,8 +76,6 @@ type Client struct {
 	http    http.Client
 	// publishes is the semaphore of Options.PublishesMax, or nil.
 	publishes *slots
-	// lookEvery is how often the server of a waiting request is asked whether it lives, lookMax how long it has to answer.
-	lookEvery, lookMax time.Duration
 
 	region      string
 	foundRegion atomic.Pointer[string]
@@ -112,7 +108,7 @@ func parseServers(servers []string) (bases []*url.URL, err error) {
 func New(o Options) (*Client, error) {
 	c := &Client{
 		token: o.Token, agent: cmp.Or(o.UserAgent, "tercet"), patience: cmp.Or(o.Patience, 15*time.Second), region: o.Region,
-		warn: o.Warn, quiet: time.Second, lookEvery: 2 * time.Second, lookMax: 5 * time.Second,
+		warn: o.Warn, quiet: time.Second,
 	}
 	if o.PublishesMax > 0 {
 		c.publishes = &slots{taken: make(chan struct{}, o.PublishesMax), patience: max(c.patience, pauseMax)}
@@ -127,6 +123,7 @@ func New(o Options) (*Client, error) {
 	if len(c.bases) == 0 {
 		return nil, errors.New("at least one server address is required")
 	}
+	c.setServers(c.bases)
 	if c.waiting = o.Waiting; c.waiting == nil {
 		c.waiting = func(error) {}
 	}
@@ -148,20 +145,28 @@ func New(o Options) (*Client, error) {
 	return c, nil
 }
 
+func (c *Client) setServers(bases []*url.URL) {
+	c.bases, c.nodes = bases, failover.New(bases, c.probe)
+	if c.patience < 0 {
+		c.nodes.Pin()
+	}
+}
+
 // Close closes idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	c.nodes.Close()
+	c.http.CloseIdleConnections()
+}
+
+// PreferLeader makes the client move from a follower to the leader, if that is among its servers.
+func (c *Client) PreferLeader() { c.nodes.PreferLeader() }
 
 // Server returns the base URL of the server in use.
-func (c *Client) Server() string { return c.bases[c.index()].String() }
+func (c *Client) Server() string { return c.nodes.Current().URL.String() }
 
 // Leaver returns a function that moves on from the server in use now, after a failure that the Client does not retry itself.
 // Callers that fail together move on only once.
-func (c *Client) Leaver() func() {
-	at := c.current.Load()
-	return func() { c.current.CompareAndSwap(at, at+1) }
-}
-
-func (c *Client) index() int { return int(c.current.Load() % uint32(len(c.bases))) }
+func (c *Client) Leaver() func() { return c.nodes.Current().Leave }
 
 // Error is a request that failed.
 type Error struct {
@@ -239,16 +244,24 @@ type request struct {
 	document any
 	// repeatable: doing it twice does no harm, so it is tried again even when it may have been done.
 	repeatable bool
+	// copies: it is copied to another server as soon as the client leaves a silent one, as every GET is.
+	copies bool
+	// left, if set, is called when the client leaves the silent server of an attempt that may have arrived.
+	left func()
 	// short: the answer is read at once, so that one which breaks off counts as none.
 	short bool
 	// only: ask the server in use and no other, once.
 	only bool
+	// noRetry: a failure is returned, unless an attempt that was copied is still running.
+	noRetry bool
 	// failover is the path, without a region, of a publish that may go to the neighbours.
 	failover string
 	// slots, if set, is a semaphore that each attempt at the client's own servers holds.
 	slots *slots
 	trace *httptrace.ClientTrace
 }
+
+func (q *request) mayCopy() bool { return (q.copies || q.method == http.MethodGet) && !q.only }
 
 // pauseMax bounds a pause between attempts, whatever a server advises.
 const pauseMax = 5 * time.Second
@@ -275,11 +288,15 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 	// refused is the latest refusal by a server, and refusedAt its attempt.
 	var refused *Error
 	refusedAt := 0
+	attempts := attempts{client: c}
+	defer attempts.close()
 	for attempt := 0; ; attempt++ {
-		at, res, e := c.atCurrent(ctx, q)
+		node, res, e := attempts.next(ctx, q)
+		unknown = unknown || attempts.copied && q.method != http.MethodGet
 		if e == nil {
 			return res, unknown, nil
 		}
+		q.failed(e)
 		if attempt == 0 {
 			failing = time.Now()
 		}
@@ -294,11 +311,11 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 		case refused != nil && attempt-refusedAt < len(c.bases) && !e.handshake && e.Outcome == errs.None && !errors.Is(e, context.Canceled):
 			e = refused
 		}
-		if !again || q.only || ctx.Err() != nil || c.patience < 0 {
+		if !again || q.only || q.noRetry && len(attempts.running) == 0 || ctx.Err() != nil || c.patience < 0 {
 			return nil, unknown, final(e, unknown)
 		}
 		// Whoever fails first moves everybody on to the next server.
-		c.current.CompareAndSwap(at, at+1)
+		node.Leave()
 		triedAll := (attempt+1)%len(c.bases) == 0
 		if q.failover != "" && e.unavailable() && !e.handshake && (triedAll || time.Since(begun) > failoverAfter) {
 			res, refusal := c.viaNeighbours(ctx, q, &unknown)
@@ -319,28 +336,28 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 		pause := min(max(e.RetryAfter, 100*time.Millisecond), pauseMax)
 		pause += time.Duration(rand.Int64N(int64(pause)/4 + 1))
 		if time.Since(failing)+pause > c.patience {
+			if res := attempts.rest(); res != nil {
+				return res, unknown, nil
+			}
 			return nil, unknown, final(e, unknown)
 		}
 		if time.Since(failing) > c.quiet {
 			c.told.Do(func() { c.waiting(e) })
 		}
-		if !syncutil.Sleep(ctx, pause) {
+		if res := attempts.pause(ctx, pause); res != nil {
+			return res, unknown, nil
+		}
+		if ctx.Err() != nil {
 			return nil, unknown, final(e, unknown)
 		}
 	}
 }
 
-// atCurrent makes one attempt at the server in use. It chooses that after the wait for a slot, in which it may change.
-func (c *Client) atCurrent(ctx context.Context, q request) (at uint32, res *http.Response, e *Error) {
-	if q.slots != nil {
-		if e = q.slots.take(ctx); e != nil {
-			return c.current.Load(), nil, e
-		}
-		defer func() { q.slots.release(e) }()
+// failed prepares the request for the attempts after one that has failed.
+func (q *request) failed(e *Error) {
+	if e.mayHaveArrived() {
+		q.header.Del(cellhttp.HeaderFirstAttempt)
 	}
-	at = c.current.Load()
-	res, e = c.once(ctx, c.bases[at%uint32(len(c.bases))], q)
-	return at, res, e
 }
 
 // final is the error of a request that is given up: what an earlier attempt left open stays open, unless the last answer
@@ -355,171 +372,6 @@ func final(e *Error, unknown bool) *Error {
 		e.Outcome = errs.Unknown
 	}
 	return e
-}
-
-// errStandsStill is why a request ends that its server never answered.
-var errStandsStill = errors.New("the server stopped responding")
-
-// whileAnswering derives a context that ends when the server answers nothing any more. Its end has to be called.
-func (c *Client) whileAnswering(ctx context.Context, base *url.URL) (while context.Context, end func()) {
-	while, cancel := context.WithCancelCause(ctx)
-	go func() {
-		every := time.NewTicker(c.lookEvery)
-		defer every.Stop()
-		for {
-			select {
-			case <-while.Done():
-				return
-			case <-every.C:
-			}
-			if !c.answers(while, base) {
-				cancel(errStandsStill)
-			}
-		}
-	}()
-	return while, func() { cancel(nil) }
-}
-
-// answers reports whether a server answers, whatever it says. One that refuses connections does not stand still: it may
-// be stopping, and finish what it has.
-func (c *Client) answers(ctx context.Context, base *url.URL) bool {
-	ctx, cancel := context.WithTimeout(ctx, c.lookMax)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, base.String()+"/livez", nil)
-	if err != nil {
-		return true
-	}
-	res, err := c.http.Do(req)
-	if err != nil {
-		timeout, ok := errors.AsType[net.Error](err)
-		return !ok || !timeout.Timeout()
-	}
-	_, _ = io.Copy(io.Discard, io.LimitReader(res.Body, errorBytesMax))
-	_ = res.Body.Close()
-	return true
-}
-
-// answer is the body of an answer. The server is watched until it is closed.
-type answer struct {
-	io.ReadCloser
-	end func()
-}
-
-// Close implements io.Closer.
-func (a answer) Close() error {
-	defer a.end()
-	return a.ReadCloser.Close()
-}
-
-// once makes one attempt at one server.
-func (c *Client) once(ctx context.Context, base *url.URL, q request) (*http.Response, *Error) {
-	res, e := c.exchange(ctx, base, q)
-	if e == nil {
-		c.warnOfCells(res.Header)
-	} else if e.mayHaveArrived() {
-		q.header.Del(cellhttp.HeaderFirstAttempt)
-	}
-	return res, e
-}
-
-func (c *Client) exchange(ctx context.Context, base *url.URL, q request) (*http.Response, *Error) {
-	var body io.Reader
-	if len(q.body) > 0 {
-		body = bytes.NewReader(q.body)
-	}
-	ctx, end := c.whileAnswering(ctx, base)
-	if q.trace != nil {
-		ctx = httptrace.WithClientTrace(ctx, new(*q.trace)) // a copy, because this modifies it
-	}
-	// Without a connection nothing was sent. The transport takes another one only if nothing was by the one before.
-	var connected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { connected.Store(false) },
-		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
-	})
-	req, err := http.NewRequestWithContext(ctx, q.method, base.String()+q.path, body)
-	if err != nil {
-		end()
-		return nil, &Error{Outcome: errs.None, Server: base.String(), Cause: err}
-	}
-	if q.header != nil {
-		req.Header = q.header.Clone()
-	}
-	req.Header["User-Agent"] = []string{c.agent}
-	if c.token != "" {
-		req.Header["Authorization"] = []string{"Bearer " + c.token}
-	}
-	res, err := c.http.Do(req)
-	if err != nil {
-		end()
-		e := &Error{Outcome: errs.Unknown, Server: base.String(), Cause: err}
-		if !connected.Load() || q.method == http.MethodGet {
-			e.Outcome = errs.None
-		}
-		if e.Hint = handshakeHint(err); e.Hint != "" {
-			e.Outcome, e.handshake = errs.None, true
-		}
-		return nil, e
-	}
-	res.Body = answer{res.Body, end}
-	if res.StatusCode < 200 || res.StatusCode >= 300 {
-		defer res.Body.Close()
-		return nil, errorOf(res, base.String())
-	}
-	if q.short {
-		data, err := io.ReadAll(io.LimitReader(res.Body, shortBytesMax))
-		res.Body.Close()
-		if err != nil {
-			return nil, &Error{Status: res.StatusCode, Outcome: errs.Unknown, Message: "the response was cut off", Server: base.String(), Cause: err}
-		}
-		res.Body = io.NopCloser(bytes.NewReader(data))
-	}
-	return res, nil
-}
-
-// shortBytesMax is more than the answer to a batch has.
-const shortBytesMax = 1 << 20
-
-// handshakeHint says what to do about a TLS handshake that one side refused; it is empty for all other errors.
-func handshakeHint(err error) string {
-	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return "pass the CA of the server's certificate with --ca (TERCET_CA), and use a host name that the certificate lists"
-	}
-	if errors.Is(err, http.ErrSchemeMismatch) {
-		return "this port does not use TLS: use http:// in the address"
-	}
-	// An alert about the client's certificate, or the lack of one; crypto/tls has no type for it.
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate") {
-		return "present a certificate that the server's --tls-client-ca signed, with --cert and --key (TERCET_CERT, TERCET_KEY)"
-	}
-	return ""
-}
-
-// errorBytesMax bounds how much of an error's body is read.
-const errorBytesMax = 64 << 10
-
-func errorOf(res *http.Response, server string) *Error {
-	e := &Error{Status: res.StatusCode, Server: server, RequestID: res.Header.Get(wire.HeaderRequestID)}
-	if s, err := strconv.ParseUint(res.Header.Get("Retry-After"), 10, 32); err == nil {
-		e.RetryAfter = time.Duration(s) * time.Second
-	}
-	data, _ := io.ReadAll(io.LimitReader(res.Body, errorBytesMax))
-	if json.Unmarshal(data, &e.Body) == nil {
-		e.Code, e.Message, e.Hint, e.Outcome = e.Body.Code, e.Body.Error, e.Body.Hint, errs.Outcome(e.Body.Outcome)
-		e.RequestID = cmp.Or(e.RequestID, e.Body.RequestID)
-	}
-	if e.Outcome == "" {
-		e.Outcome = outcomeOf(res.StatusCode)
-	}
-	return e
-}
-
-// outcomeOf is what a status says where nothing else does. A 4xx means "did not happen", from whoever it comes.
-func outcomeOf(status int) errs.Outcome {
-	if status < 500 || status == http.StatusServiceUnavailable {
-		return errs.None
-	}
-	return errs.Unknown
 }
 
 // json carries a request out and decodes its answer. A nil document is for answers without one.

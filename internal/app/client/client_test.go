@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -186,7 +185,7 @@ func TestUnknownStaysUnknown(t *testing.T) {
 		client := newClient(t, time.Nanosecond, s)
 		// The patience is over after the first pause, so a second server is what gets the second attempt.
 		s2 := script(t, refusal)
-		client.bases = append(client.bases, newClient(t, 0, s2).bases...)
+		client.setServers(append(client.bases, newClient(t, 0, s2).bases...))
 		_, _, err := client.Send(t.Context(), "t", Message{Key: "k"}, Default)
 		e, ok := errors.AsType[*Error](err)
 		if !ok || e.Outcome != errs.Unknown || s.count() != 1 || s2.count() != 1 {
@@ -215,126 +214,6 @@ func TestFollowsServers(t *testing.T) {
 	}
 	if draining.count() != 1 || good.count() != 2 || c.Server() != good.URL {
 		t.Errorf("%d and %d requests, now at %s", draining.count(), good.count(), c.Server())
-	}
-}
-
-// impatient makes a client look all the time whether a server stands still.
-func impatient(c *Client) *Client {
-	c.lookEvery, c.lookMax = time.Millisecond, time.Second
-	return c
-}
-
-// A stopped process has its connections accepted and its requests taken by the kernel, and answers none. The client goes on
-// to the next server with what can be repeated; of what cannot it says that it may have been done.
-func TestServerStandsStill(t *testing.T) {
-	stopped, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stopped.Close()
-	plain, secure := "http://"+stopped.Addr().String(), "https://"+stopped.Addr().String()
-	for _, c := range []struct {
-		name, server string
-		key          string
-		outcome      errs.Outcome
-	}{
-		{"with a key", plain, "k", ""},
-		{"without a key", plain, "", errs.Unknown},
-		{"before the handshake, without a key", secure, "", ""}, // so nothing was sent
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			good := script(t, "201 m1")
-			client, err := New(Options{Servers: []string{c.server, good.URL}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer client.Close()
-			id, _, err := impatient(client).Send(t.Context(), "t", Message{Key: c.key, Body: []byte("x")}, Default)
-			if c.outcome == "" {
-				if id != "m1" || err != nil {
-					t.Errorf("%q, %v", id, err)
-				}
-				return
-			}
-			if e, ok := errors.AsType[*Error](err); !ok || e.Outcome != c.outcome || !errors.Is(err, errStandsStill) || good.count() != 0 {
-				t.Errorf("%v, %+v; the next server had %d requests", err, e, good.count())
-			}
-		})
-	}
-	t.Run("a question", func(t *testing.T) {
-		good := script(t, "200")
-		client, err := New(Options{Servers: []string{plain, good.URL}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer client.Close()
-		if _, err := impatient(client).Cluster(t.Context()); err != nil || good.count() != 1 {
-			t.Errorf("%v after %d requests to the next server", err, good.count())
-		}
-	})
-}
-
-// However long a server takes, a request to one that answers others is waited for: a receive that waits for a message, and
-// an upload that is taken slowly.
-func TestSlowAnswersAreWaitedFor(t *testing.T) {
-	const size = 16 << 20 // more than fits between client and server
-	looks := make(chan struct{})
-	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/livez" {
-			select {
-			case looks <- struct{}{}:
-			default:
-			}
-			return
-		}
-		for range 3 {
-			<-looks
-		}
-		n, err := io.Copy(io.Discard, r.Body)
-		for range 3 {
-			<-looks
-		}
-		if err != nil || n != size {
-			t.Errorf("%d bytes came: %v", n, err)
-		}
-		w.WriteHeader(http.StatusCreated)
-		json.NewEncoder(w).Encode(wire.Sent{MessageID: "m1"})
-	}))
-	defer slow.Close()
-	client, err := New(Options{Servers: []string{slow.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	impatient(client).lookMax = time.Minute // this server answers every look, however late
-	id, _, err := client.Send(t.Context(), "t", Message{Body: make([]byte, size)}, Default)
-	if id != "m1" || err != nil {
-		t.Errorf("%q, %v", id, err)
-	}
-}
-
-// A server may also come to a stand in the middle of its answer.
-func TestServerStandsStillWhileAnswering(t *testing.T) {
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/livez" {
-			w.WriteHeader(http.StatusOK)
-			w.(http.Flusher).Flush()
-		}
-		<-r.Context().Done()
-	}))
-	defer s.Close()
-	client, err := New(Options{Servers: []string{s.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	d, err := impatient(client).Receive(t.Context(), "t", "g", ReceiveOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.Close()
-	if _, err := d.Next(); !errors.Is(err, errStandsStill) {
-		t.Errorf("%v", err)
 	}
 }
 

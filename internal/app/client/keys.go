@@ -35,7 +35,7 @@ func (c *Client) releaseCoalesced(ctx context.Context, topic, group, receipt str
 // HandOff gives back a message that no handler has seen. That uses up none of its deliveries, except on a gateway.
 func (c *Client) HandOff(ctx context.Context, topic, group, receipt string) error {
 	err := c.json(ctx, request{
-		method: http.MethodPatch, path: leasePath(topic, group, receipt), repeatable: true,
+		method: http.MethodPatch, path: leasePath(topic, group, receipt), repeatable: true, copies: true,
 		header: http.Header{"Content-Type": {wire.MediaJSON}, wire.HeaderHandoff: {"1"}},
 		body:   []byte(`{"visibilityTimeoutSeconds":0,"release":true}`),
 	}, nil)

@@ -157,7 +157,7 @@ func (c *Client) sendBatch(ctx context.Context, topic string, messages []Message
 	if d != Default {
 		h[wire.HeaderDurability] = []string{string(d)}
 	}
-	res, unknown, err := c.publish(ctx, request{method: http.MethodPost, path: topicPath(topic) + "/batch", header: h, body: body, repeatable: keyed, short: true, only: once})
+	res, unknown, err := c.publish(ctx, request{method: http.MethodPost, path: topicPath(topic) + "/batch", header: h, body: body, repeatable: keyed, short: true, noRetry: once})
 	if err != nil {
 		return nil, Stored{}, err
 	}
@@ -245,6 +245,8 @@ type ReceiveOptions struct {
 	Worker string
 	// Trace observes the receive's attempts. Unlike a trace in the context, it does not see the checks of a silent server.
 	Trace *httptrace.ClientTrace
+	// Left, if set, is called when the client leaves the receive's server for its silence. The receive goes on. It must not block.
+	Left func()
 }
 
 func (o *ReceiveOptions) header() http.Header {
@@ -365,7 +367,7 @@ func (d *Deliveries) All() ([]*Delivery, error) {
 const frameOverhead = limits.HeaderBytesMax + limits.ContentTypeBytesMax + 8<<10
 
 func (c *Client) deliveries(ctx context.Context, path string, o ReceiveOptions) (*Deliveries, error) {
-	res, unknown, err := c.do(ctx, request{method: http.MethodPost, path: path, header: o.header(), repeatable: true, trace: o.Trace})
+	res, unknown, err := c.do(ctx, request{method: http.MethodPost, path: path, header: o.header(), repeatable: true, trace: o.Trace, left: o.Left})
 	if err != nil {
 		return nil, err
 	}
@@ -394,7 +396,7 @@ func (c *Client) ReceiveID(ctx context.Context, topic, group, id string, o Recei
 // Acknowledge settles a message for its group, for good. It may be repeated; that a repetition finds the message
 // gone is no error.
 func (c *Client) Acknowledge(ctx context.Context, topic, group, receipt string) error {
-	res, unknown, err := c.do(ctx, request{method: http.MethodDelete, path: leasePath(topic, group, receipt), repeatable: true})
+	res, unknown, err := c.do(ctx, request{method: http.MethodDelete, path: leasePath(topic, group, receipt), repeatable: true, copies: true})
 	if err != nil {
 		if e, ok := errors.AsType[*Error](err); ok && unknown && e.Status == http.StatusNotFound {
 			return nil
@@ -418,7 +420,9 @@ func (c *Client) ExtendAll(ctx context.Context, topic, group string, receipts []
 }
 
 func (c *Client) settleAll(ctx context.Context, topic, group, action, done string, leases wire.Leases) error {
-	res, unknown, err := c.do(ctx, request{method: http.MethodPost, path: groupPath(topic, group) + action, document: leases, repeatable: true})
+	res, unknown, err := c.do(ctx, request{
+		method: http.MethodPost, path: groupPath(topic, group) + action, document: leases, repeatable: true, copies: true, short: true,
+	})
 	if err != nil {
 		return err
 	}
@@ -444,12 +448,13 @@ func (c *Client) settleAll(ctx context.Context, topic, group, action, done strin
 
 // Extend makes a lease end d from now; zero releases the message at once.
 func (c *Client) Extend(ctx context.Context, topic, group, receipt string, d time.Duration) error {
-	return c.change(ctx, http.MethodPatch, leasePath(topic, group, receipt), wire.Extend{VisibilityTimeoutSeconds: int64(d / time.Second)}, nil)
+	extend := wire.Extend{VisibilityTimeoutSeconds: int64(d / time.Second)}
+	return c.json(ctx, request{method: http.MethodPatch, path: leasePath(topic, group, receipt), document: extend, repeatable: true, copies: true}, nil)
 }
 
 // Release ends a lease: the message is delivered again after the delay. The reason is kept as its last error for the
 // group. It is not repeated when its outcome is unknown: the message may be somebody else's by then.
 func (c *Client) Release(ctx context.Context, topic, group, receipt string, delay time.Duration, reason string) error {
 	release := wire.Extend{VisibilityTimeoutSeconds: int64(delay / time.Second), Release: true, Reason: reason}
-	return c.json(ctx, request{method: http.MethodPatch, path: leasePath(topic, group, receipt), document: release}, nil)
+	return c.json(ctx, request{method: http.MethodPatch, path: leasePath(topic, group, receipt), document: release, copies: true}, nil)
 }

@@ -36,7 +36,7 @@ func (c *Client) Reject(ctx context.Context, topic, group, receipt string, delay
 		return false, err
 	}
 	res, _, err := c.do(ctx, request{
-		method: http.MethodPatch, path: leasePath(topic, group, receipt), body: body,
+		method: http.MethodPatch, path: leasePath(topic, group, receipt), body: body, copies: true,
 		header: http.Header{"Content-Type": {wire.MediaJSON}, wire.HeaderReject: {"1"}},
 	})
 	if err != nil {

@@ -58,6 +58,7 @@ func (a *app) work(ctx context.Context, cl *client.Client, topic string, o *rece
 		case <-aborted.Done():
 		}
 	})()
+	cl.PreferLeader()
 	w := worker.Worker{
 		Client: cl, Topic: topic, Group: o.group, Latest: o.latest,
 		Concurrency: o.parallel, Lease: o.lease, ShutdownTimeout: o.shutdownTimeout,

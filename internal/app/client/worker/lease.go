@@ -52,7 +52,7 @@ func (r *run) process(handlers context.Context, m *client.Delivery) {
 	}
 }
 
-// giveBack returns a message that has arrived after the stop.
+// giveBack returns a message that has arrived after its poll was stopped.
 func (w *Worker) giveBack(ctx context.Context, m *client.Delivery) {
 	if err := w.Client.HandOff(ctx, w.Topic, w.Group, m.Receipt); err != nil {
 		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)

@@ -26,9 +26,41 @@ var processName = sync.OnceValue(func() string {
 	return fmt.Sprintf("%.80s/%d", regexp.MustCompile(`[^\w.-]`).ReplaceAllString(host, "-"), os.Getpid())
 })
 
-// poll receives up to n messages. When stop ends, it still returns those that are on their way: cancelling the request
+// poll receives up to n messages. If the client leaves the poll's node for its silence, it polls again at once. The old poll is
+// stopped, and gives back what it still brings, because its slots now belong to the new one.
+func (r *run) poll(stop context.Context, n int) ([]*client.Delivery, error) {
+	type result struct {
+		messages []*client.Delivery
+		err      error
+	}
+	for {
+		ended, leave := context.WithCancel(stop)
+		results, left := make(chan result), make(chan struct{})
+		r.running.Go(func() {
+			defer leave()
+			messages, err := r.pollUntil(ended, n, sync.OnceFunc(func() { close(left) }))
+			select {
+			case results <- result{messages, err}:
+			case <-ended.Done():
+				for _, m := range messages {
+					r.running.Go(func() { r.giveBack(context.WithoutCancel(stop), m) })
+				}
+			}
+		})
+		select {
+		case res := <-results:
+			return res.messages, res.err
+		case <-stop.Done():
+			return nil, nil
+		case <-left:
+			leave()
+		}
+	}
+}
+
+// pollUntil makes one receive. When stop ends, it still returns the messages that are on their way: cancelling the request
 // would leave them leased. It half-closes the connection instead, and the node then takes back what it has not sent.
-func (w *Worker) poll(stop context.Context, n int) ([]*client.Delivery, error) {
+func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*client.Delivery, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(stop))
 	defer cancel()
 	var mu sync.Mutex
@@ -52,7 +84,7 @@ func (w *Worker) poll(stop context.Context, n int) ([]*client.Delivery, error) {
 		syncutil.Sleep(ctx, pollEndTimeout)
 	})()
 	response, err := w.Client.Receive(ctx, w.Topic, w.Group, client.ReceiveOptions{
-		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Worker: processName(),
+		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Worker: processName(), Left: left,
 		Trace: &httptrace.ClientTrace{
 			GetConn: func(string) {
 				if stop.Err() != nil {

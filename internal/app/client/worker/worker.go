@@ -71,6 +71,8 @@ type run struct {
 	leaseEnded chan struct{}
 	stuck      atomic.Int64
 	acks       acknowledger
+	// running has the goroutines that Run waits for.
+	running sync.WaitGroup
 }
 
 // Run handles messages until ctx ends, the cluster rejects the worker, or all handlers are stuck. It then waits for
@@ -85,17 +87,16 @@ func (w *Worker) Run(ctx context.Context) error {
 		syncutil.Sleep(handlers, w.ShutdownTimeout)
 		abort()
 	})
-	var running sync.WaitGroup
-	running.Go(func() { w.warnWithoutDeadLetters(ctx) })
+	r.running.Go(func() { w.warnWithoutDeadLetters(ctx) })
 	err := r.receive(ctx, func(m *client.Delivery) {
 		if ctx.Err() != nil {
-			running.Go(func() { r.giveBack(context.WithoutCancel(ctx), m) })
+			r.running.Go(func() { r.giveBack(context.WithoutCancel(ctx), m) })
 		} else {
-			running.Go(func() { r.process(handlers, m) })
+			r.running.Go(func() { r.process(handlers, m) })
 		}
 	})
 	stop(nil)
-	running.Wait()
+	r.running.Wait()
 	if errors.Is(context.Cause(ctx), errStuck) {
 		return errStuck
 	}
