@@ -64,7 +64,7 @@ func (a *app) followVercel(ctx context.Context, cl *client.Client, o devOptions)
 	a.Note("pushes are signed with %s=%s", secretVariables(filepath.Dir(o.vercelJSON))[0], secret)
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { a.runApp(ctx, o, o.appVariables(cl.Servers()[0], secret)) })
+	running.Go(func() { a.runApp(ctx, o, o.appVariables(cl.Servers(), secret)) })
 	a.followFile(ctx, o.vercelJSON, "the subscriptions stay as they are until the file changes", func() error {
 		return a.applyVercel(ctx, cl, o, secret)
 	})

@@ -27,9 +27,15 @@ const (
 	abortTimeout = 3 * time.Second
 )
 
+// urlVariables names one node in TERCET_URL, because a program may pass it to a client that takes no list, such as
+// @vercel/queue. Tercet's clients find the others in TERCET_NODES.
+func urlVariables(servers []string) []string {
+	return []string{"TERCET_URL=" + servers[0], "TERCET_NODES=" + strings.Join(servers, ",")}
+}
+
 // appVariables returns what the helper of `tercet init` needs to use the local cluster.
-func (o *devOptions) appVariables(server, secret string) []string {
-	variables := []string{"TERCET_URL=" + server}
+func (o *devOptions) appVariables(servers []string, secret string) []string {
+	variables := urlVariables(servers)
 	for _, name := range secretVariables(filepath.Dir(o.vercelJSON)) {
 		variables = append(variables, name+"="+secret)
 	}

@@ -25,7 +25,7 @@ func TestDevChecksItsCommand(t *testing.T) {
 func TestDevSaysHowToRestartItsCommand(t *testing.T) {
 	var out, stderr clitest.Buffer
 	o := devOptions{app: "http://localhost:4000", deployment: "d", command: []string{"sh", "-c", "echo $PORT $DEPLOYMENT_ID; exit 3"}}
-	newApp(nil, &out, &stderr, nil).runApp(t.Context(), o, o.appVariables("http://127.0.0.1:7301", "whsec_a="))
+	newApp(nil, &out, &stderr, nil).runApp(t.Context(), o, o.appVariables([]string{"http://127.0.0.1:7301"}, "whsec_a="))
 	notes := stderr.String()
 	if out.String() != "4000 d\n" || !strings.Contains(notes, "exit status 3") || !strings.Contains(notes, "WEBHOOK_SECRET='whsec_a='") {
 		t.Errorf("%s%s", out.String(), notes)
@@ -44,12 +44,12 @@ func TestDevGivesAWorkerOneURL(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		newApp(nil, &out, &stderr, nil).followManifest(ctx, cl, devOptions{command: []string{"sh", "-c", "echo $TERCET_URL $TERCET_SERVER"}})
+		newApp(nil, &out, &stderr, nil).followManifest(ctx, cl, devOptions{command: []string{"sh", "-c", "echo $TERCET_URL $TERCET_SERVER $TERCET_NODES"}})
 	}()
 	clitest.Await(t, "the worker", func() bool { return out.String() != "" })
 	cancel()
 	<-done
-	if got := out.String(); got != "http://127.0.0.1:1 http://127.0.0.1:1,http://127.0.0.1:2\n" {
+	if got := out.String(); got != "http://127.0.0.1:1 http://127.0.0.1:1,http://127.0.0.1:2 http://127.0.0.1:1,http://127.0.0.1:2\n" {
 		t.Error(got)
 	}
 }

@@ -35,8 +35,7 @@ func (a *app) followManifest(ctx context.Context, cl *client.Client, o devOption
 	var running sync.WaitGroup
 	defer running.Wait()
 	// TERCET_SERVER keeps the tercet commands of a handler away from the current context, which may be production.
-	// TERCET_URL names one node, because a worker may pass it to a client that takes no list, such as @vercel/queue.
-	variables := []string{"TERCET_URL=" + cl.Servers()[0], "TERCET_SERVER=" + strings.Join(cl.Servers(), ",")}
+	variables := append(urlVariables(cl.Servers()), "TERCET_SERVER="+strings.Join(cl.Servers(), ","))
 	start := sync.OnceFunc(func() {
 		running.Go(func() { a.runApp(ctx, o, variables) })
 	})

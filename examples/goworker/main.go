@@ -6,14 +6,17 @@ import (
 	"log"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 
 	"tercet.dev/tercet/server/client"
 )
 
 func main() {
-	queue, err := client.New(client.Config{Servers: strings.Split(os.Getenv("TERCET_URL"), ","), Token: os.Getenv("TERCET_TOKEN")})
+	config, err := client.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	queue, err := client.New(config)
 	if err != nil {
 		log.Fatal(err)
 	}

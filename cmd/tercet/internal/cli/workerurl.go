@@ -1,13 +1,14 @@
 package cli
 
-import "strings"
+import "tercet.dev/tercet/internal/app/client"
 
 // PreferWorkerURL takes the servers from TERCET_URL, as the workers of `tercet init` do, unless the command line names a cluster.
 // Like --server, that deselects the current context.
 func (c *Connection) PreferWorkerURL(getenv func(string) (string, bool)) {
 	value, set := getenv("TERCET_URL")
 	if set && c.context == "" && !c.onCommandLine("server") {
-		c.servers = strings.Fields(strings.ReplaceAll(value, ",", " "))
+		nodes, _ := getenv("TERCET_NODES")
+		c.servers = client.ServersOf(value, nodes)
 		c.serversVariable = "TERCET_URL"
 		c.flags.Lookup("server").Changed = true
 	}

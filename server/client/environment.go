@@ -1,0 +1,42 @@
+package client
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"os"
+
+	api "tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/internal/node/certs"
+)
+
+// ConfigFromEnv returns the Config for the variables that the JavaScript and Python clients read:
+//
+//	TERCET_URL      the nodes' URLs, with commas between them; it is required
+//	TERCET_NODES    under `tercet dev`, all nodes, of which TERCET_URL has one
+//	TERCET_TOKEN    the token
+//	TERCET_CA       the PEM file of a private CA
+//	TERCET_PREVIEW  in a preview, its name
+func ConfigFromEnv() (Config, error) {
+	cfg := Config{
+		Servers: api.ServersOf(os.Getenv("TERCET_URL"), os.Getenv("TERCET_NODES")),
+		Token:   userfile.Trim(os.Getenv("TERCET_TOKEN")),
+	}
+	if len(cfg.Servers) == 0 {
+		return Config{}, errors.New("tercet: set TERCET_URL to the nodes' URLs, such as https://q1.example.com:7300,https://q2.example.com:7300")
+	}
+	preview, set := os.LookupEnv("TERCET_PREVIEW")
+	if set && preview == "" {
+		return Config{}, errors.New("tercet: TERCET_PREVIEW is empty: name the preview, or unset it in production")
+	}
+	cfg.Preview = preview
+	if file := os.Getenv("TERCET_CA"); file != "" {
+		pool, err := certs.Pool(file)
+		if err != nil {
+			return Config{}, fmt.Errorf("tercet: TERCET_CA: %w", err)
+		}
+		cfg.TLS = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
+	}
+	return cfg, nil
+}
