@@ -35,14 +35,18 @@ type program struct {
 	only []string
 }
 
-// implementations has the function that prepares each one. Each language's file adds its own.
-var implementations = map[string]func(*testing.T) program{}
+func (p program) runs(s scenario) bool { return p.only == nil || slices.Contains(p.only, s.name) }
 
-// scenarios run on a single node, which holds no election, so only their own faults can repeat a message. The longest come first.
-var scenarios = []struct {
+// implementations has the function that prepares each one. Each language's file adds its own.
+var implementations = map[string]func(testing.TB) program{}
+
+type scenario struct {
 	name string
 	run  func(*rig)
-}{
+}
+
+// scenarios run on a single node, which holds no election, so only their own faults can repeat a message. The longest come first.
+var scenarios = []scenario{
 	{"silent-node", silentNode},
 	{"bad-responses", badResponses},
 	{"long-handler", longHandler},
@@ -89,8 +93,8 @@ func TestContract(t *testing.T) {
 				})
 				joining.Wait() // the cluster's faults take longest, so they begin first
 				turns := make(chan struct{}, scenariosAtOnce)
-				for _, s := range scenarios {
-					if p.only != nil && !slices.Contains(p.only, s.name) {
+				for _, s := range slices.Concat(scenarios, silenceScenarios) {
+					if !p.runs(s) {
 						continue
 					}
 					turns <- struct{}{}
@@ -120,6 +124,11 @@ func TestRenewalsAndRetries(t *testing.T) {
 				t.Run("long-handler", func(t *testing.T) { longHandler(newRig(t, c, p)) })
 				t.Run("final-error", func(t *testing.T) { finalError(newRig(t, c, p)) })
 				t.Run("retried-send", func(t *testing.T) { retriedSend(newRig(t, c, p)) })
+				for _, s := range silenceScenarios[:3] {
+					if p.runs(s) {
+						t.Run(s.name, func(t *testing.T) { s.run(newRig(t, c, p)) })
+					}
+				}
 			})
 		})
 	}

@@ -21,7 +21,7 @@ func TestDevWaitsForAWorkerUntilASecondSignal(t *testing.T) {
 	t.Parallel()
 	const handler = `trap '' INT TERM; sleep 90 >fifo & echo handler started; sleep 8; echo handler continued; wait`
 	dir, port := t.TempDir(), harness.FreePorts(t, 6)
-	r := &rig{T: t}
+	r := &rig{TB: t}
 	r.must(syscall.Mkfifo(filepath.Join(dir, "fifo"), 0o600))
 	fifo, err := os.OpenFile(filepath.Join(dir, "fifo"), os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	r.must(err)

@@ -27,7 +27,7 @@ const execSender = `while read -r line; do
 done`
 
 func init() {
-	implementations["exec"] = func(t *testing.T) program {
+	implementations["exec"] = func(t testing.TB) program {
 		return program{
 			env: []string{
 				"CONTRACT_TERCET=" + harness.Binary(t), "CONTRACT_TEST=" + testBinary(t),

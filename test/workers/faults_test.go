@@ -15,6 +15,8 @@ import (
 
 const (
 	quorumOutage = 15 * time.Second
+	// starvation is about the silence after which a client leaves a node.
+	starvation   = 800 * time.Millisecond
 	sendInterval = 300 * time.Millisecond
 	// handlerDuration exceeds sendInterval, so that a fault meets a running handler.
 	handlerDuration = 400 * time.Millisecond
@@ -112,6 +114,23 @@ func (f *faults) inject(t *testing.T) {
 		victim.Start()
 		f.WaitInSync(f.Zones()...)
 	}
+
+	// Every node goes silent, as after the loss of its host.
+	for _, victim := range f.Nodes {
+		victim.Pause()
+		recovered("the silence of " + victim.ID)
+		victim.Resume()
+		f.WaitInSync(f.Zones()...)
+	}
+	// A starved node completes requests that have been copied meanwhile.
+	for turn := range 6 {
+		victim := f.Leader()
+		victim.Pause()
+		time.Sleep(starvation + time.Duration(turn)*starvation/8)
+		victim.Resume()
+		recovered("the starvation of " + victim.ID)
+	}
+	f.WaitInSync(f.Zones()...)
 
 	f.sendsMayFail.Store(true)
 	followers, _ := f.Followers()

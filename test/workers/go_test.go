@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -36,7 +35,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-func testBinary(t *testing.T) string {
+func testBinary(t testing.TB) string {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -45,16 +44,22 @@ func testBinary(t *testing.T) string {
 }
 
 func init() {
-	implementations["go"] = func(t *testing.T) program {
+	implementations["go"] = func(t testing.TB) program {
 		self := testBinary(t)
 		return program{worker: []string{self, "go-worker"}, sender: []string{self, "go-sender"}, cancels: true, previewByOption: true}
 	}
 }
 
 func goClient() (*client.Client, error) {
-	preview := os.Getenv("TERCET_PREVIEW")
+	if os.Getenv("TERCET_PREVIEW") == "" {
+		os.Unsetenv("TERCET_PREVIEW") // as the option, empty means production
+	}
+	config, err := client.ConfigFromEnv()
+	if err != nil {
+		return nil, err
+	}
 	os.Setenv("TERCET_PREVIEW", "decoy") // only the option may move a Go program to other topics
-	return client.New(client.Config{Servers: strings.Split(os.Getenv("TERCET_URL"), ","), Token: os.Getenv("TERCET_TOKEN"), Preview: preview})
+	return client.New(config)
 }
 
 func goWorker() error {

@@ -40,7 +40,7 @@ func (c *call) number() int {
 	return p.N
 }
 
-func newHandler(t *testing.T) *handler {
+func newHandler(t testing.TB) *handler {
 	h := &handler{calls: make(chan *call, 1000)}
 	h.url = serve(t, func(w http.ResponseWriter, req *http.Request) {
 		body, err := io.ReadAll(req.Body)
@@ -62,7 +62,7 @@ func newHandler(t *testing.T) *handler {
 }
 
 // serve runs a server until the test ends, and returns its URL.
-func serve(t *testing.T, handle http.HandlerFunc) string {
+func serve(t testing.TB, handle http.HandlerFunc) string {
 	server := httptest.NewServer(handle)
 	t.Cleanup(func() {
 		server.Listener.Close()

@@ -11,7 +11,7 @@ import (
 )
 
 func init() {
-	implementations["javascript"] = func(t *testing.T) program {
+	implementations["javascript"] = func(t testing.TB) program {
 		testenv.Requires(t, "Node.js")
 		dir := t.TempDir()
 		if err := os.CopyFS(dir, os.DirFS("testdata/javascript")); err != nil {
@@ -25,7 +25,7 @@ func init() {
 			frame: "contract-worker.js:", parsesJSON: true, cancels: true,
 		}
 	}
-	implementations["bun"] = func(t *testing.T) program {
+	implementations["bun"] = func(t testing.TB) program {
 		harness.InstallPackages(t, "../e2e/clients")
 		bun, err := filepath.Abs("../e2e/clients/node_modules/.bin/bun")
 		if err != nil {
@@ -33,7 +33,7 @@ func init() {
 		}
 		p := implementations["javascript"](t)
 		p.worker[0], p.sender[0], p.env = bun, bun, []string{"DO_NOT_TRACK=1"}
-		p.only = []string{"silent-node", "drain", "stop-during-receive", "long-handler", "retried-send"}
+		p.only = []string{"silent-node", "drain", "stop-during-receive", "long-handler", "retried-send", "silent-send", "silent-acknowledgement"}
 		return p
 	}
 }

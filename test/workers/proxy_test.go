@@ -47,7 +47,7 @@ func (r *rig) intercept(handle func(*request)) {
 	upstream.ErrorLog = log.New(io.Discard, "", 0) // a worker that stops abandons its long poll
 	r.urls = nil
 	for node := 1; node <= 2; node++ {
-		r.urls = append(r.urls, serve(r.T, func(w http.ResponseWriter, req *http.Request) {
+		r.urls = append(r.urls, serve(r, func(w http.ResponseWriter, req *http.Request) {
 			q := &request{Request: req, w: w, node: node, upstream: upstream}
 			q.body, _ = io.ReadAll(req.Body)
 			q.classify()

@@ -11,7 +11,7 @@ import (
 
 func init() {
 	for _, kind := range []string{"sync", "async"} {
-		implementations["python-"+kind] = func(t *testing.T) program {
+		implementations["python-"+kind] = func(t testing.TB) program {
 			dir, python := t.TempDir(), filepath.Join(harness.PythonBin(t, "test/python"), "python")
 			if err := os.CopyFS(dir, os.DirFS("../python")); err != nil {
 				t.Fatal(err)
@@ -24,7 +24,8 @@ func init() {
 				frame: "contract_worker.py:", parsesJSON: true, cancels: kind == "async",
 			}
 			if kind == "sync" {
-				p.only = []string{"long-handler", "lost-lease", "concurrency", "failures", "shutdown-timeout", "retried-send"}
+				p.only = []string{"long-handler", "lost-lease", "concurrency", "failures", "shutdown-timeout", "retried-send", "silent-send",
+					"silent-acknowledgement", "first-request-wins", "slow-node"}
 			}
 			return p
 		}

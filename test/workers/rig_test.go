@@ -38,16 +38,22 @@ type cluster struct {
 	*harness.Cluster
 	urls  []string
 	admin *client.Client
+	// ca is the file of the nodes' CA, if they use TLS.
+	ca string
 }
 
-func startCluster(t *testing.T, o harness.Options) *cluster {
+func startCluster(t testing.TB, o harness.Options) *cluster {
 	o.Token = adminToken
 	c := &cluster{Cluster: harness.Start(t, o)}
 	for _, n := range c.Nodes {
 		c.urls = append(c.urls, n.URL())
 	}
+	options := client.Options{Servers: c.urls, Token: adminToken, Patience: harness.Patience(patience)}
+	if o.TLS != nil {
+		c.ca, options.TLS = o.TLS.CA, o.TLS.Client
+	}
 	var err error
-	if c.admin, err = client.New(client.Options{Servers: c.urls, Token: adminToken, Patience: harness.Patience(patience)}); err != nil {
+	if c.admin, err = client.New(options); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.admin.Close)
@@ -62,18 +68,19 @@ func startCluster(t *testing.T, o harness.Options) *cluster {
 
 // A rig is one scenario's topic, handler and processes.
 type rig struct {
-	*testing.T
+	testing.TB
 	program
 	admin *client.Client
+	ca    string
 	topic string
 	// urls are what the next process gets in TERCET_URL.
 	urls    []string
 	handler *handler
 }
 
-func newRig(t *testing.T, c *cluster, p program) *rig {
+func newRig(t testing.TB, c *cluster, p program) *rig {
 	topic := regexp.MustCompile(`\W`).ReplaceAllString(t.Name(), "-")
-	return &rig{T: t, program: p, admin: c.admin, topic: topic, urls: c.urls, handler: newHandler(t)}
+	return &rig{TB: t, program: p, admin: c.admin, ca: c.ca, topic: topic, urls: c.urls, handler: newHandler(t)}
 }
 
 func (r *rig) must(err error) {
@@ -97,7 +104,7 @@ func await[T any](r *rig, what string, from <-chan T) (value T) {
 func (r *rig) environment(token string) []string {
 	return slices.Concat(r.env, []string{
 		"TERCET_URL=" + strings.Join(r.urls, ","), "TERCET_TOKEN=" + token, "CONTRACT_TOPIC=" + r.topic, "VERCEL_DEPLOYMENT_ID=dpl_decoy",
-		"SSL_CERT_FILE=", "SSL_CERT_DIR=", "NODE_EXTRA_CA_CERTS=", // nothing here uses TLS, and loading CAs slows every start
+		"TERCET_CA=" + r.ca, "SSL_CERT_FILE=", "SSL_CERT_DIR=", "NODE_EXTRA_CA_CERTS=", // loading the system's CAs slows every start
 	})
 }
 
