@@ -136,8 +136,24 @@ func (x *publish) lookUp(rt *route.Route, all []keys, targets []target) (sealed 
 	if questions == nil {
 		return true, nil
 	}
-	states, failures := network.Each(questions, x.ask)
 	found := make([]bool, len(all))
+	// A retry that is about to fail for a cell that is down must not bar its first attempt, which can still succeed at a slow node.
+	if slices.ContainsFunc(questions, func(q question) bool { return q.bar && !x.r.net.Up(q.cell) }) {
+		unbarred := slices.Clone(questions)
+		for i := range unbarred {
+			unbarred[i].bar = false
+		}
+		sealed, err = x.askAll(rt, unbarred, all, targets, found)
+		if !sealed || !slices.Contains(found, false) {
+			return sealed, err
+		}
+	}
+	return x.askAll(rt, questions, all, targets, found)
+}
+
+// askAll is one round of lookUp. It sets found for the messages whose idempotency keys are held.
+func (x *publish) askAll(rt *route.Route, questions []question, all []keys, targets []target, found []bool) (sealed bool, err error) {
+	states, failures := network.Each(questions, x.ask)
 	for i, q := range questions {
 		if past := rt.Unsealed(); failures[i] == nil && past != nil && q.epoch == past.Epoch && states[i].Epoch <= q.epoch {
 			return false, nil
