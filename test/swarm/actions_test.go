@@ -134,6 +134,7 @@ var actions = []*action{
 	// Accidents.
 	{name: "kill", world: (*world).kill, sudden: true, weight: 4, always: true, params: anyNode + "|majority|all [restart=1] [gently=1]"},
 	{name: "pause", world: (*world).pause, sudden: true, params: anyNode, shapes: "three cells upgrade"},
+	{name: "silence", world: (*world).silence, weight: 2, alone: true, params: anyNode + " starve=|2|4", shapes: "three cells upgrade"},
 	{name: "partition", world: (*world).partition, sudden: true, weight: 3, params: anyNode + "|all [from=own|others]",
 		shapes: "three upgrade " + routed},
 	{name: "flap", world: (*world).flap, weight: 4, always: true, alone: true, shapes: "three",

@@ -105,6 +105,11 @@ var sabotages = []struct {
 	}},
 	{"isolation", func(a *app) { a.w.expectService(a.w.cells[0], a.topic, stallTime) },
 		func(a *app, _ *node) { a.configureGroup(args{"group": "g", "paused": "1"}) }},
+	{"workers", func(a *app) {
+		jobs := a.w.startJobs(a.topic, a.w.reachable(0))
+		defer jobs.stop()
+		jobs.expectProgress(stallTime)
+	}, func(a *app, _ *node) { a.configureGroup(args{"group": "g", "paused": "1"}) }},
 	{"stuck", func(a *app) { a.unlocked(func() { a.w.await(time.Second, (*app).liftLimits) }) }, func(a *app, _ *node) {
 		a.configureTopic(args{"paused": "1"})
 		a.w.stop(a.w.reachable(0), false)

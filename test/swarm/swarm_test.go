@@ -73,17 +73,19 @@ func TestSwarm(t *testing.T) {
 // TestFixedSeeds runs one scenario of each shape, all at once. With the audits it takes two minutes.
 func TestFixedSeeds(t *testing.T) {
 	testenv.Integration(t)
-	// Few generated scenarios end with a dead letter that must have a notice.
-	text, err := os.ReadFile("testdata/notices-through-failovers.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	notices, err := parse(string(text))
-	if err != nil {
-		t.Fatal(err)
-	}
 	c := &campaign{t: t, end: time.Now().Add(90 * time.Second)}
-	c.running.Go(func() { c.run(0, notices) })
+	// Few generated scenarios end with a dead letter that must have a notice, or get to real workers in time.
+	for _, name := range []string{"notices-through-failovers", "silent-nodes-under-workers"} {
+		text, err := os.ReadFile("testdata/" + name + ".txt")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := parse(string(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.running.Go(func() { c.run(0, s) })
+	}
 	for i, shape := range slices.Sorted(maps.Keys(shapes)) {
 		seed := uint64(i)
 		for shape == "small-cells" && !generate(seed, shape).beginsWith("isolate") { // few scenarios get to that rule in time
