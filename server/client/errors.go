@@ -39,6 +39,8 @@ type Error struct {
 	Code string
 	// Message describes the error.
 	Message string
+	// Hint is the node's advice on what to do. It may be empty.
+	Hint string
 	// RequestID finds the request in the node's log. It may be empty.
 	RequestID string
 	// RetryAfter is how long the node asked the client to wait, or zero.
@@ -63,7 +65,7 @@ func convert(ctx context.Context, err error) error {
 	if !ok {
 		return err
 	}
-	out := &Error{Code: e.Code, Message: e.Error(), RequestID: e.RequestID, RetryAfter: e.RetryAfter}
+	out := &Error{Code: e.Code, Message: e.Error(), Hint: e.Body.Hint, RequestID: e.RequestID, RetryAfter: e.RetryAfter}
 	if e.Outcome == errs.Unknown {
 		out.Message += " (outcome unknown)"
 	}

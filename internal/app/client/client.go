@@ -228,7 +228,8 @@ func (e *Error) transient() bool {
 	}
 	switch e.Code {
 	case errs.NotLeader.String(), errs.NoLeader.String(), errs.Draining.String(), errs.Overloaded.String(), errs.RateLimited.String(),
-		errs.TooManyUploads.String(), errs.RegionUnavailable.String(), errs.CellUnavailable.String(), errs.Unreadable.String():
+		errs.TooManyUploads.String(), errs.RegionUnavailable.String(), errs.CellUnavailable.String(), errs.Unreadable.String(),
+		errs.RequestTimeout.String(), errs.IssuerUnavailable.String():
 		return true
 	case "":
 		return e.Status == 0 || e.Status == http.StatusTooManyRequests || e.Status == http.StatusServiceUnavailable

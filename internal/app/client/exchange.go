@@ -168,7 +168,7 @@ func errorOf(res *http.Response, server string) *Error {
 
 // outcomeOf is what a status says where nothing else does. A 4xx means "did not happen", from whoever it comes.
 func outcomeOf(status int) errs.Outcome {
-	if status < 500 || status == http.StatusServiceUnavailable {
+	if status < 500 || status == http.StatusNotImplemented || status == http.StatusServiceUnavailable {
 		return errs.None
 	}
 	return errs.Unknown

@@ -137,7 +137,7 @@ type SentMessage struct {
 
 // Again reports whether the message, as it is, may be taken another time.
 func (s *SentMessage) Again() bool {
-	return s.Err != nil && (s.Err.Status == http.StatusTooManyRequests || s.Err.Status >= 500)
+	return s.Err != nil && (s.Err.Status == http.StatusTooManyRequests || s.Err.Status >= 500 && s.Err.Status != http.StatusNotImplemented)
 }
 
 // SendBatch publishes 1 to 100 messages, all of those that are valid or none. It uses the compact framing. An
