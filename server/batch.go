@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"net/http"
 	"strconv"
 	"sync"
@@ -189,6 +190,8 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 		dst = append(dst, e.Code.String()...)
 		dst = append(dst, `","error":`...)
 		dst = request.AppendJSON(dst, e.Text())
+		dst = append(dst, `,"hint":`...)
+		dst = request.AppendJSON(dst, cmp.Or(e.Hint, e.Code.Info().Hint))
 		dst = append(dst, `,"retryable":`...)
 		dst = strconv.AppendBool(dst, retryable(e))
 		dst = append(dst, '}')

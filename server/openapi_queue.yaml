@@ -425,6 +425,7 @@ components:
         statusCode: {type: integer, description: The status with which a single send would have failed.}
         code: {type: string}
         error: {type: string}
+        hint: {type: string}
         retryable: {type: boolean}
     Message:
       type: object

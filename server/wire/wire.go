@@ -120,10 +120,11 @@ type BatchResult struct {
 	// Status is "sent" or "failed".
 	Status    string `json:"status"`
 	MessageID string `json:"messageId,omitempty"`
-	// StatusCode is the HTTP status of a message that failed. It, Code, Error and Retryable are set only if Status is "failed".
+	// StatusCode is the HTTP status of a message that failed. It and the fields below are set only if Status is "failed".
 	StatusCode int    `json:"statusCode,omitempty"`
 	Code       string `json:"code,omitempty"`
 	Error      string `json:"error,omitempty"`
+	Hint       string `json:"hint,omitempty"`
 	Retryable  bool   `json:"retryable,omitempty"`
 }
 

@@ -49,7 +49,14 @@ func clientPackageWithNode(t *testing.T) project {
 func TestJavaScriptClient(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,worker,push,silence}.test.js")
+	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,errors,worker,push,silence}.test.js")
+}
+
+func TestJavaScriptUnderInstrumentation(t *testing.T) {
+	testenv.Integration(t)
+	beside(t)
+	harness.InstallPackages(t, "clients")
+	clientPackageWithNode(t).nodeTest("../../test/e2e/clients/instrumented.test.cjs")
 }
 
 func TestJavaScriptClientAnywhere(t *testing.T) {

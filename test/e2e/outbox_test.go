@@ -72,6 +72,13 @@ func TestOutboxDrivers(t *testing.T) {
 	}
 }
 
+// TestJavaScriptOptions checks each way to send against each option. One of the ways is the outbox.
+func TestJavaScriptOptions(t *testing.T) {
+	testenv.Integration(t)
+	p, _, _ := newOutboxProject(t, 1)
+	p.nodeTest("options.test.js")
+}
+
 func TestOutboxRelays(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

@@ -1,9 +1,9 @@
 // Lets concurrent sends share a request. A send goes at once unless an earlier one to its topic is in flight.
 // Batches therefore form under load, and a lone sender never waits.
+import { building } from "./build.js";
+import type { Defaults } from "./build.js";
 import { topicPath } from "./client.js";
 import { BATCH_MAX } from "./frames.js";
-import { aroundSend, shared } from "./hooks.js";
-import { prepare } from "./outgoing.js";
 import type { SendOptions } from "./outgoing.js";
 import { publish } from "./publish.js";
 import type { Pending, Sent } from "./publish.js";
@@ -26,24 +26,27 @@ export class BatchError extends Error {
   }
 }
 
-export function sendOne(topic: string, body: string, given: SendOptions): Promise<Sent> {
-  return aroundSend(topic, (withHeaders) => new Promise((resolve, reject) => {
+export function sendOne(topic: string, defaults: Defaults, body: string, options: SendOptions): Promise<Sent> {
+  return building(topic, defaults, (builder) => new Promise((resolve, reject) => {
     const path = topicPath(topic);
-    const options = withHeaders(given);
-    const message = prepare(body, options);
-    if (shared.capture) resolve({ messageId: shared.capture.send(topic, body, options) });
-    else enqueue(path, { message, uncertain: false, resolve, reject });
+    const pending = { message: builder.build(body, options), uncertain: false, resolve, reject };
+    const messageId = builder.capture(body, options);
+    if (messageId) return resolve({ messageId });
+    const completed = builder.complete([pending.message]);
+    if (completed) completed.then(() => enqueue(path, pending), reject);
+    else enqueue(path, pending);
   }));
 }
 
 /** Sends messages in order. One that cannot be encoded fails alone. */
 export function sendMany<M extends SendOptions>(
   topic: string,
+  defaults: Defaults,
   messages: readonly M[],
   encode: (message: M) => string | Promise<string>,
 ): Promise<Sent[]> {
   if (!Array.isArray(messages)) throw new TypeError("sendBatch takes an array, such as [{ payload: 1 }, { payload: 2 }]");
-  return aroundSend(topic, async (withHeaders) => {
+  return building(topic, defaults, async (builder) => {
     const path = topicPath(topic);
     const results = new Array<Sent | Error>(messages.length);
     const batch: Pending[] = [];
@@ -55,16 +58,18 @@ export function sendMany<M extends SendOptions>(
         failed = true;
       };
       try {
-        const options = withHeaders(messages[i] as M);
+        const options = messages[i] as M;
         const encoded = encode(options);
         const body = typeof encoded === "string" ? encoded : await encoded;
-        const message = prepare(body, options);
-        if (shared.capture) resolve({ messageId: shared.capture.send(topic, body, options) });
+        const message = builder.build(body, options);
+        const messageId = builder.capture(body, options);
+        if (messageId) resolve({ messageId });
         else batch.push({ message, uncertain: false, resolve, reject });
       } catch (error) {
         reject(error);
       }
     }
+    await builder.complete(batch.map(({ message }) => message));
     await publish(path, batch, true);
     if (failed) throw new BatchError(results);
     return results as Sent[];

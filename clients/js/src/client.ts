@@ -1,6 +1,7 @@
 // Makes requests to the cluster, and fails over between its nodes. Senders, workers and pushed routes all use it.
 /// <reference types="node" preserve="true" />
 import { setTimeout as sleep } from "node:timers/promises";
+import { isRetried, mayDifferElsewhere } from "./codes.js";
 import { nodeURLs, token, topicSegment } from "./config.js";
 import { exchange } from "./http.js";
 import type { Reply } from "./http.js";
@@ -21,6 +22,8 @@ export type Request = {
   exchange?: typeof exchange;
   /** It may take effect twice, so it is copied to another node if its own goes silent. */
   repeatable?: boolean;
+  /** The cluster stores its headers, so HTTP instrumentation must not add a trace to them. */
+  untraced?: boolean;
 };
 
 /** `copied` says that the request has gone to more than one node, so that a refusal does not prove that it had no effect. */
@@ -35,19 +38,12 @@ export class TercetError extends Error {
   /** "none" if the request had no effect, or "unknown" if it may have had one. */
   outcome = "unknown";
   retryable = true;
+  /** The cluster's advice on what to do, or "". */
+  hint = "";
 }
 
 /** What lies behind an error of `post`: the node's URL, and either its reply or the network's error. */
 export const origins = new WeakMap<TercetError, { node: string; reply: Reply | undefined; cause: unknown; copied: boolean }>();
-
-/** With these codes the node is well, and the group may take no message for now. */
-export const GROUP_LIMITS = ["concurrency_limit", "unsettled_limit", "delivery_rate_limit", "paused"];
-/** These are retried, but every node would give them. */
-const CLUSTER_LIMITS = [
-  "topic_full", "rate_limited", "quota_exceeded", "zones_unavailable", "too_many_topics", "too_many_groups", "unsupported",
-];
-/** These are final, but another node may not give them. */
-const NODE_REFUSALS = ["unauthorized", "misdirected_host", "not_found", "unknown_region"];
 
 /** How long a call of the application keeps trying. */
 export const RETRY_SECONDS = 15;
@@ -145,6 +141,7 @@ async function ask<T>(call: Call<T>, flight?: Flight): Promise<T> {
     signal,
     stop,
     controls: flight,
+    untraced: request.untraced,
   });
   if (flight) nodes.watch(flight);
   let reply: Reply | undefined;
@@ -164,10 +161,6 @@ async function ask<T>(call: Call<T>, flight?: Flight): Promise<T> {
   } finally {
     if (flight) node.flights.delete(flight);
   }
-}
-
-function mayDifferElsewhere({ code, retryable }: TercetError): boolean {
-  return retryable ? !CLUSTER_LIMITS.includes(code) : NODE_REFUSALS.includes(code);
 }
 
 /** Repeats a request for some seconds. It tells each attempt whether an earlier one may have had an effect. */
@@ -209,9 +202,9 @@ function encodeHeaders({ headers, rawHeaders }: Request): Record<string, string>
 
 function httpError({ status, body }: Reply): TercetError {
   try {
-    const { error, code, outcome } = JSON.parse(body.toString());
-    const retryable = status >= 500 || status === 408 || (status === 429 && !GROUP_LIMITS.includes(code));
-    if (code && outcome) return Object.assign(new TercetError(error), { code, outcome, retryable });
+    const { error, code, outcome, hint = "" } = JSON.parse(body.toString());
+    const retryable = isRetried(status, code);
+    if (code && outcome) return Object.assign(new TercetError(error), { code, outcome, retryable, hint });
   } catch {
     // The response is a proxy's.
   }

@@ -41,13 +41,3 @@ export async function around<A, T>(
   if (!result) throw new Error("a hook returned without calling next()");
   return result;
 }
-
-/** Runs a send inside its hook, and gives it the function that adds the hook's headers to a message's options. */
-export function aroundSend<T>(
-  topic: string,
-  send: (withHeaders: <O extends { headers?: object | undefined }>(options: O) => O) => Promise<T>,
-): Promise<T> {
-  if (!shared.hooks.send) return send((options) => options);
-  const call = { topic, headers: {} };
-  return around(shared.hooks.send, call, () => send((options) => ({ ...options, headers: { ...call.headers, ...options.headers } })));
-}

@@ -1,9 +1,10 @@
 // Sends one topic's rows in order. Unlike `publish` it waits for no retry, because other topics wait for its end.
 import { origins, post, TercetError, topicPath } from "./client.js";
+import { MESSAGE_REFUSALS } from "./codes.js";
 import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
 import type { Frame } from "./frames.js";
 import type { Row } from "./outbox-table.js";
-import { REQUEST_HEADERS } from "./outgoing.js";
+import { DELAY, REQUEST_HEADERS } from "./outgoing.js";
 import { BATCH_BYTES_MAX, mayPassInPart, parseResults } from "./publish.js";
 
 /** `failure` is why the remaining rows have to wait. */
@@ -11,11 +12,8 @@ export type Outcome = { topic: string; sent: string[]; refused: Map<string, stri
 
 type Message = Frame & { id: string; requestHeaders: Record<string, unknown>; kind: string };
 
-/** These are about the message. Any other error, such as a wrong token or URL, can end without a change to the row. */
-const FINAL = ["invalid_name", "invalid_header", "invalid_body", "message_too_large", "unsupported", "wrong_type"];
 /** After this, what was sent is deleted first, which keeps the transaction short. */
 const SEND_MAX_MS = 2000;
-const DELAY = "vqs-delay-seconds";
 
 export async function sendRows(topic: string, rows: Row[]): Promise<Outcome> {
   const outcome: Outcome = { topic, sent: [], refused: new Map() };
@@ -29,7 +27,7 @@ export async function sendRows(topic: string, rows: Row[]): Promise<Outcome> {
       results = await request(topic, batch);
       most = Math.min(2 * most, BATCH_MAX);
     } catch (error) {
-      if (batch.length > 1 && error instanceof TercetError && (isFinal(error) || mayPassInPart(error))) {
+      if (batch.length > 1 && error instanceof TercetError && mayPassInPart(error)) {
         most = batch.length >> 1;
         continue;
       }
@@ -47,7 +45,7 @@ export async function sendRows(topic: string, rows: Row[]): Promise<Outcome> {
 }
 
 function isFinal(error: TercetError): boolean {
-  return FINAL.includes(error.code) || origins.get(error)?.reply?.status === 413; // also from a proxy
+  return error.code ? MESSAGE_REFUSALS.includes(error.code) : origins.get(error)?.reply?.status === 413; // from a proxy
 }
 
 function messageOf({ id, headers: json, body, age }: Row): Message {

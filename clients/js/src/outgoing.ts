@@ -23,7 +23,7 @@ export type SendOptions = {
 
 export type Outgoing = Frame & {
   headers: Record<string, string>;
-  /** Messages with the same value can share a batch. Without one, the message goes alone. */
+  /** Messages with the same value can share a batch. Without one, the message cannot be in a batch. */
   kind: string | undefined;
   /** Set if this client has just generated the idempotency key. */
   generated: boolean;
@@ -31,6 +31,8 @@ export type Outgoing = Frame & {
 
 export const GENERATED_PREFIX = "tercet-generated-";
 export const IDEMPOTENCY_KEY = "vqs-idempotency-key";
+export const DELAY = "vqs-delay-seconds";
+export const RETENTION = "vqs-retention-seconds";
 /** These apply to a whole request. */
 export const REQUEST_HEADERS = ["tercet-durability", "tercet-residency"];
 /** A batch takes these for each message. Any other header of the protocol, such as a hold's, needs its own request. */
@@ -38,7 +40,8 @@ const MESSAGE_HEADERS =
   /^(vqs-(idempotency-key|(delay|retention)-seconds|deployment-id|experimental-concurrency-key)|tercet-(key|debounce-.*))$/;
 const BATCHED_BYTES_MAX = 1 << 20;
 
-export function prepare(body: string, options: SendOptions): Outgoing {
+/** A message that `mayRepeat` gets an idempotency key if it has none. */
+export function prepare(body: string, options: SendOptions, mayRepeat = true): Outgoing {
   const headers: Record<string, string> = {};
   let batched = true;
   function set(name: string, value: unknown): void {
@@ -47,8 +50,8 @@ export function prepare(body: string, options: SendOptions): Outgoing {
     headers[name] = String(value);
   }
   set(IDEMPOTENCY_KEY, options.idempotencyKey);
-  set("vqs-delay-seconds", delayOf(options));
-  set("vqs-retention-seconds", options.retentionSeconds);
+  set(DELAY, delayOf(options));
+  set(RETENTION, options.retentionSeconds);
   set("vqs-deployment-id", options.deploymentId);
   set("tercet-key", options.key === undefined ? undefined : headerKey("key", options.key));
   set("tercet-debounce-key", options.debounce && headerKey("debounce.key", options.debounce.key));
@@ -59,7 +62,7 @@ export function prepare(body: string, options: SendOptions): Outgoing {
     if (name !== "content-type") set(name, value);
     if (/^(vqs|tercet)-/.test(name) && !MESSAGE_HEADERS.test(name) && !REQUEST_HEADERS.includes(name)) batched = false;
   }
-  const generated = headers[IDEMPOTENCY_KEY] === undefined;
+  const generated = mayRepeat && headers[IDEMPOTENCY_KEY] === undefined;
   if (generated) headers[IDEMPOTENCY_KEY] = GENERATED_PREFIX + randomUUID();
 
   let head = "content-type: application/json\n";
@@ -74,6 +77,14 @@ export function prepare(body: string, options: SendOptions): Outgoing {
   return { head, headBytes: Buffer.byteLength(head), body, bodyBytes, headers, generated, kind: batched ? kind : undefined };
 }
 
+/** Adds a header that the message does not have yet. */
+export function addHeader(message: Outgoing, name: string, value: string): void {
+  const line = `${name}: ${value}\n`;
+  message.headers[name] = value;
+  message.head += line;
+  message.headBytes += Buffer.byteLength(line);
+}
+
 export function delayOf({ delaySeconds, deliverAt, debounce }: SendOptions): number | undefined {
   if (deliverAt === undefined) return typeof delaySeconds === "number" ? Math.ceil(delaySeconds) : delaySeconds;
   if (delaySeconds !== undefined) throw new TypeError("set either delaySeconds or deliverAt");
@@ -83,7 +94,7 @@ export function delayOf({ delaySeconds, deliverAt, debounce }: SendOptions): num
 }
 
 /** Returns a key, or its hash if a header cannot hold it. */
-export function headerKey(option: string, key: string): string {
+function headerKey(option: string, key: string): string {
   if (typeof key !== "string" || !key) throw new TypeError(`${option} must be a string that is not empty`);
   const fits = Buffer.byteLength(key) <= 256 && !/^ | $|[^ -~\x80-\uffff]/.test(key);
   return fits ? key : createHash("sha256").update(key).digest("hex");

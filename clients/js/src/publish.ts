@@ -1,5 +1,9 @@
 // Stores a list of messages in one topic, with as many requests as it takes. Each message gets its own result.
+//
+// Even a lone message travels as a batch. As HTTP headers, its own would be open to instrumentation and proxies, and
+// since a request can leave in another caller's context, it could get that caller's trace.
 import { backOff, FIRST_ATTEMPT, origins, post, RETRY_SECONDS, TercetError } from "./client.js";
+import { isRetried, isSplit, TOTAL } from "./codes.js";
 import { BATCH_MAX, BATCH_TYPE, FRAME_OVERHEAD, writeFrames } from "./frames.js";
 import { NotSentError, sendLimit } from "./limit.js";
 import { GENERATED_PREFIX, IDEMPOTENCY_KEY, REQUEST_HEADERS } from "./outgoing.js";
@@ -12,15 +16,13 @@ export type Pending = {
   message: Outgoing;
   /** Set once an attempt may have stored the message. */
   uncertain: boolean;
+  /** Set once a proxy has refused it as a batch. */
+  unframed?: boolean;
   resolve(sent: Sent): void;
   reject(error: unknown): void;
 };
 
 export const BATCH_BYTES_MAX: number = 3 << 20;
-/** These refuse a whole batch, although a part of it may be accepted. */
-const PARTIAL = ["topic_full", "quota_exceeded", "deferred_quota_exceeded", "cell_unavailable", "region_unavailable", "memory_limit"];
-/** These would refuse every message. */
-const TOTAL = ["unauthorized", "forbidden", "invalid_name"];
 
 /**
  * Makes one request at a time, and gives up after RETRY_SECONDS without progress. It never rejects.
@@ -58,6 +60,10 @@ export async function publish(path: string, messages: Pending[], ordered: boolea
         stack.push(...batch.reverse());
         continue;
       }
+      if (!error.code && mayPassInPart(error) && isFramed(batch)) {
+        stack.push(Object.assign(batch[0] as Pending, { unframed: true }));
+        continue;
+      }
       if (error.retryable) again.push(...batch);
       else fail(batch, error);
       failure = error;
@@ -85,16 +91,23 @@ function take(stack: Pending[], most: number): Pending[] {
 
 // A proxy may limit the size of a request, or look for a header that a batch has only in its frames.
 export function mayPassInPart(error: TercetError): boolean {
-  if (error.code) return !error.retryable || PARTIAL.includes(error.code);
+  if (error.code) return isSplit(error);
   const { reply, cause } = origins.get(error) ?? {};
   return reply ? reply.status < 500 && reply.status !== 429 : Object(cause).syscall === "write";
 }
 
 function fail(messages: Pending[], error: unknown): void {
   if (!(error instanceof TercetError)) return messages.forEach((pending) => pending.reject(error));
-  const { code, retryable } = error;
-  const [none, unknown] = ["none", "unknown"].map((outcome) => Object.assign(new TercetError(error.message), { code, outcome, retryable }));
+  const { message, code, retryable, hint } = error;
+  const [none, unknown] = ["none", "unknown"].map((outcome) => {
+    return Object.assign(new TercetError(message), { code, outcome, retryable, hint });
+  });
   for (const pending of messages) pending.reject(pending.uncertain ? unknown : none);
+}
+
+function isFramed(batch: Pending[]): boolean {
+  const { message, unframed } = batch[0] as Pending;
+  return batch.length > 1 || (message.kind !== undefined && !unframed);
 }
 
 function request(path: string, batch: Pending[]): Promise<(Sent | TercetError)[]> {
@@ -104,8 +117,8 @@ function request(path: string, batch: Pending[]): Promise<(Sent | TercetError)[]
     !uncertain && (message.generated || !message.headers[IDEMPOTENCY_KEY]?.startsWith(GENERATED_PREFIX));
   const headers: Record<string, unknown> = {};
   if (batch.every(isNew) && batch.some(({ message }) => message.generated)) headers[FIRST_ATTEMPT] = true;
-  if (batch.length === 1) {
-    const lone = { path, body, headers: { ...own, ...headers }, repeatable: true };
+  if (!isFramed(batch)) {
+    const lone = { path, body, headers: { ...own, ...headers }, repeatable: true, untraced: true };
     return post(lone, (data) => [parseResult(JSON.parse(data.toString()))]);
   }
   for (const name of REQUEST_HEADERS) headers[name] = own[name];
@@ -119,6 +132,7 @@ export function parseResults(data: Buffer, count: number, copied: boolean): (Sen
   const { results } = JSON.parse(data.toString());
   if (results?.length !== count) throw new Error("the response does not have one result for each message");
   const parsed: (Sent | TercetError)[] = results.map(parseResult);
+  if (count === 1 && parsed[0] instanceof TercetError) throw parsed[0]; // like any failed request, it may cause a failover
   for (const result of copied ? parsed : []) {
     if (!(result instanceof TercetError)) continue;
     if (result.retryable) throw result; // the request at the other node may yet store every message
@@ -127,10 +141,12 @@ export function parseResults(data: Buffer, count: number, copied: boolean): (Sen
   return parsed;
 }
 
-function parseResult({ messageId, deferred, status, statusCode, code, error, retryable }: Record<string, unknown>): Sent | TercetError {
+function parseResult(result: Record<string, unknown>): Sent | TercetError {
+  const { messageId, deferred, status, statusCode, code, error, hint = "" } = result;
   if (typeof messageId === "string" && messageId) return { messageId };
   if (deferred || status === "deferred") return { messageId: null };
   if (status !== "failed") throw new Error("the response has no message ID");
   const outcome = Number(statusCode) < 500 || statusCode === 501 || statusCode === 503 ? "none" : "unknown";
-  return Object.assign(new TercetError(String(error)), { code, outcome, retryable: retryable && statusCode !== 501 });
+  const retryable = isRetried(Number(statusCode), String(code));
+  return Object.assign(new TercetError(String(error)), { code, outcome, retryable, hint });
 }

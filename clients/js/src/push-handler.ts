@@ -96,6 +96,7 @@ function sdkHandler<T>(handler: PushedHandler<T>, options: CallbackOptions = {})
 
   // In development, the SDK warns here that the route needs a trigger in vercel.json. That would be wrong: Tercet reads
   // tercet.triggers.json, and Vercel removes the public URL of a route with a trigger.
+  if (process.env.NODE_ENV !== "development") return client.handleCallback(handle, { ...options, retry });
   const { warn } = console;
   console.warn = () => {};
   try {

@@ -1,5 +1,7 @@
 // Chooses the retention of a delayed message that names none.
-import type { SendOptions } from "@vercel/queue";
+import { previewPrefix } from "./config.js";
+import { addHeader, DELAY, RETENTION } from "./outgoing.js";
+import type { Outgoing } from "./outgoing.js";
 import { callTercet } from "./push-transport.js";
 
 type TopicSettings = { retentionDefaultSeconds?: number; retentionMaxSeconds?: number };
@@ -8,16 +10,21 @@ const HOUR = 3600;
 const DAY = 24 * HOUR;
 
 /** Keeps a delayed message for a day after it is due, or as long as the topic allows. It never shortens the topic's default. */
-export async function withRetention<T extends SendOptions>(topic: string, options: T): Promise<T> {
-  const delay = options.delaySeconds;
-  if (!delay || options.retentionSeconds !== undefined) return options;
-  const settings = await topicSettings(topic);
-  if (!settings) return options;
+export function addRetention(topic: string, messages: Outgoing[]): Promise<void> | undefined {
+  const delayed = messages.filter(({ headers }) => Number(headers[DELAY]) > 0 && headers[RETENTION] === undefined);
+  if (delayed.length === 0) return undefined;
+  return topicSettings(previewPrefix() + topic).then((settings) => {
+    if (settings) delayed.forEach((message) => outlastDelay(message, settings));
+  });
+}
+
+function outlastDelay(message: Outgoing, settings: TopicSettings): void {
+  const delay = Number(message.headers[DELAY]);
   const usual = settings.retentionDefaultSeconds || DAY;
   const limit = settings.retentionMaxSeconds || 7 * DAY;
   const afterDelay = limit > 7 * DAY && delay >= Math.max(usual, DAY) ? usual : Math.min(usual, HOUR);
-  const retentionSeconds = Math.min(delay + DAY, limit);
-  return retentionSeconds > Math.max(usual, delay + afterDelay) ? { ...options, retentionSeconds } : options;
+  const seconds = Math.min(delay + DAY, limit);
+  if (seconds > Math.max(usual, delay + afterDelay)) addHeader(message, RETENTION, String(seconds));
 }
 
 const topics = new Map<string, Promise<TopicSettings | null>>();

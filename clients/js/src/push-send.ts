@@ -1,24 +1,33 @@
-// Sends messages with the options, results and errors of @vercel/queue.
-import { randomUUID } from "node:crypto";
-import { JsonTransport } from "@vercel/queue";
+// Sends messages with the options, results and errors of @vercel/queue. They are built as all others are, and the SDK
+// carries them, because it also opens their spans and creates their holds.
 import type { BatchSendMessage, BatchSendOptions, BatchSendResult, SendOptions, SendResult } from "@vercel/queue";
+import { building } from "./build.js";
+import type { Builder, Defaults } from "./build.js";
+import { topicPath } from "./client.js";
 import { previewPrefix } from "./config.js";
-import { BATCH_MAX } from "./frames.js";
-import { aroundSend, shared } from "./hooks.js";
-import { delayOf, headerKey } from "./outgoing.js";
+import { BATCH_MAX, BATCH_TYPE, writeFrames } from "./frames.js";
+import { shared } from "./hooks.js";
+import { addHeader, DELAY, IDEMPOTENCY_KEY, prepare, RETENTION } from "./outgoing.js";
+import type { Outgoing } from "./outgoing.js";
 import { toJSON } from "./payload.js";
-import { withRetention } from "./push-retention.js";
-import { callTercet, failoverKey, pinnedDeployment, pollingClient } from "./push-transport.js";
+import { addRetention } from "./push-retention.js";
+import { callTercet, pinnedDeployment, pushNodes, sendingClient } from "./push-transport.js";
 
 type Extensions = { debounce?: { key: string; maxWaitSeconds?: number }; deliverAt?: Date };
+type Options = Omit<SendOptions, "telemetry"> & Extensions;
 
-const BEYOND_LATIN1 = /[\u0100-\uffff]/; // the SDK throws on these characters in a key
+const BEYOND_LATIN1 = /[\u0100-\uffff]/; // the SDK throws on these characters in a header
+const CONCURRENCY_KEY = "vqs-experimental-concurrency-key";
+/** The SDK pins a message to its deployment, except in development. */
+const DEFAULTS: Defaults = { complete: addRetention };
 
 export async function send<T>(topic: string, payload: T, options: SendOptions & Extensions = {}): Promise<SendResult<T>> {
-  return aroundSend(topic, async (withHeaders) => {
-    if (shared.capture) return { messageId: shared.capture.send(topic, toJSON(payload), withHeaders(options)) };
-    const name = previewPrefix() + topic;
-    return pollingClient().send(name, payload, await withRetention(name, withUTF8(translate(withHeaders(options)))));
+  return building(topic, DEFAULTS, async (builder) => {
+    if (shared.capture) return { messageId: builder.capture(toJSON(payload), options) as string };
+    const message = build(builder, payload, options);
+    await builder.complete([message]);
+    const { payload: body, ...carried } = forSDK(message);
+    return sendingClient().send(previewPrefix() + topic, body as T, { ...options, ...carried });
   });
 }
 
@@ -28,15 +37,16 @@ export async function sendBatch<T>(
   messages: readonly (BatchSendMessage<T> & Extensions)[],
   options?: BatchSendOptions,
 ): Promise<BatchSendResult[]> {
-  return aroundSend(topic, async (withHeaders): Promise<BatchSendResult[]> => {
-    const { capture } = shared;
-    if (capture) return messages.map((m) => ({ status: "sent", messageId: capture.send(topic, toJSON(m.payload), withHeaders(m)) }));
-    const name = previewPrefix() + topic;
-    const all = await Promise.all(messages.map((message) => withRetention(name, translate(withHeaders(message)))));
-    const needsUTF8 = all.map(partHead).some((head) => BEYOND_LATIN1.test(head));
-    const request = (batch: typeof all): Promise<BatchSendResult[]> =>
-      needsUTF8 ? sendUTF8Batch(name, batch) : pollingClient().sendBatch(name, batch, options);
-    const failed = (batch: typeof all, statusCode: number, error: string): BatchSendResult[] =>
+  return building(topic, DEFAULTS, async (builder): Promise<BatchSendResult[]> => {
+    if (shared.capture) {
+      return messages.map((m) => ({ status: "sent", messageId: builder.capture(toJSON(m.payload), m) as string }));
+    }
+    const all = messages.map((message) => build(builder, message.payload, message));
+    await builder.complete(all);
+    const needsUTF8 = all.some(({ head }) => BEYOND_LATIN1.test(head));
+    const request = (batch: Outgoing[]): Promise<BatchSendResult[]> =>
+      needsUTF8 ? sendFrames(topic, batch) : sendingClient().sendBatch(previewPrefix() + topic, batch.map(forSDK), options);
+    const failed = (batch: Outgoing[], statusCode: number, error: string): BatchSendResult[] =>
       batch.map(() => ({ status: "failed", statusCode, error, retryable: true }));
 
     // Only the first request may throw: after it, the caller needs the results of the stored messages.
@@ -53,48 +63,40 @@ export async function sendBatch<T>(
   });
 }
 
-/** Expresses Tercet's options in those of the SDK. */
-function translate<T extends SendOptions & Extensions>(options: T): T {
-  const headers = { ...options.headers };
-  if (options.debounce !== undefined) {
-    const { key, maxWaitSeconds } = options.debounce;
-    headers["Tercet-Debounce-Key"] = headerKey("debounce.key", key);
-    if (maxWaitSeconds !== undefined) headers["Tercet-Debounce-Max-Wait-Seconds"] = String(maxWaitSeconds);
-  }
-  return { ...options, headers, delaySeconds: delayOf(options), idempotencyKey: options.idempotencyKey || failoverKey() };
+/** Reads the options as the SDK does: it ignores empty keys and the protocol's headers, and trims each value. */
+function build(builder: Builder, payload: unknown, given: Options): Outgoing {
+  const options = builder.options(given);
+  const { delaySeconds, deliverAt, retentionSeconds, debounce } = options;
+  const fields = Object.entries(options.headers ?? {}).filter(([name]) => !/^(vqs-|authorization$)/i.test(name));
+  if (options.idempotencyKey) fields.push([IDEMPOTENCY_KEY, options.idempotencyKey]);
+  if (options.experimental_concurrencyKey) fields.push([CONCURRENCY_KEY, options.experimental_concurrencyKey]);
+  const trim = (value: unknown): string => String(value).replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
+  const headers = Object.fromEntries(fields.filter(([, value]) => value !== undefined).map(([n, v]) => [n, trim(v)]));
+  if (Object.values(headers).some((value) => /[\r\n]/.test(value))) throw new TypeError("a key or header has a line break");
+  const mayRepeat = pushNodes().urls.length > 1;
+  return prepare(toJSON(payload), { delaySeconds, deliverAt, retentionSeconds, debounce, headers }, mayRepeat);
 }
 
-/** Spells keys as their UTF-8 bytes, which the SDK's send passes on. They then equal the keys of other clients. */
-function withUTF8(options: SendOptions): SendOptions {
-  const encode = (fields: object) =>
-    Object.fromEntries(Object.entries(fields).map(([name, value]) => {
-      return [name, typeof value === "string" && BEYOND_LATIN1.test(value) ? Buffer.from(value).toString("latin1") : value];
-    }));
-  return { ...encode(options), headers: encode(options.headers ?? {}) };
+/** A value beyond Latin-1 is spelled as its UTF-8 bytes, which the SDK's send passes on. */
+function forSDK(message: Outgoing): BatchSendMessage<unknown> {
+  const spell = (value: string): string => (BEYOND_LATIN1.test(value) ? Buffer.from(value).toString("latin1") : value);
+  const headers = Object.fromEntries(Object.entries(message.headers).map(([name, value]) => [name, spell(value)]));
+  const number = (name: string): number | undefined => (name in headers ? Number(headers[name]) : undefined);
+  const options = {
+    idempotencyKey: headers[IDEMPOTENCY_KEY],
+    experimental_concurrencyKey: headers[CONCURRENCY_KEY],
+    delaySeconds: number(DELAY),
+    retentionSeconds: number(RETENTION),
+  };
+  return { ...(options as SendOptions), headers, payload: message.body };
 }
 
 /** Stands in for the SDK's sendBatch, which would encode those bytes a second time. */
-async function sendUTF8Batch(topic: string, messages: BatchSendMessage<unknown>[]): Promise<BatchSendResult[]> {
-  const boundary = randomUUID();
-  const parts = messages.map((message) => `--${boundary}\r\n${partHead(message)}\r\n${new JsonTransport().serialize(message.payload)}\r\n`);
-  const headers = { "content-type": `multipart/mixed; boundary=${boundary}` };
-  const response = await callTercet(`/api/v3/topic/${encodeURIComponent(topic)}/batch`, `${parts.join("")}--${boundary}--`, headers);
+async function sendFrames(topic: string, messages: Outgoing[]): Promise<BatchSendResult[]> {
+  const deployment = pinnedDeployment();
+  if (deployment) messages.forEach((message) => addHeader(message, "vqs-deployment-id", deployment));
+  const response = await callTercet(`${topicPath(topic)}/batch`, writeFrames(messages), { "content-type": BATCH_TYPE });
   const text = await response.text();
   if (!response.ok) throw new Error(`cannot send the batch: HTTP ${response.status}: ${text}`);
   return JSON.parse(text).results;
-}
-
-function partHead(message: BatchSendMessage<unknown>): string {
-  const lines = Object.entries({
-    "Content-Type": "application/json",
-    "Vqs-Deployment-Id": pinnedDeployment(),
-    "Vqs-Idempotency-Key": message.idempotencyKey || undefined,
-    "Vqs-Experimental-Concurrency-Key": message.experimental_concurrencyKey || undefined,
-    "Vqs-Delay-Seconds": message.delaySeconds,
-    "Vqs-Retention-Seconds": message.retentionSeconds,
-  })
-    .concat(Object.entries(message.headers ?? {}).filter(([name]) => !/^(vqs-|content-type$)/i.test(name)))
-    .flatMap(([name, value]) => (value === undefined ? [] : `${name}: ${value}`));
-  if (lines.some((line) => /[\r\n]/.test(line))) throw new TypeError("a key or header has a line break");
-  return lines.join("\r\n") + "\r\n";
 }

@@ -1,6 +1,5 @@
 // Gives the clients of @vercel/queue this package's transport, with its failover and its limits on connections.
-import { randomUUID } from "node:crypto";
-import { PollingQueueClient } from "@vercel/queue";
+import { JsonTransport, PollingQueueClient } from "@vercel/queue";
 import { origins, poll, post, TercetError } from "./client.js";
 import type { Request } from "./client.js";
 import { defaultURL, nodeURLs, splitURLs, token } from "./config.js";
@@ -9,7 +8,6 @@ import { within } from "./handler.js";
 import type { Exchange, Reply } from "./http.js";
 import { nodesOf } from "./nodes.js";
 import type { Nodes } from "./nodes.js";
-import { GENERATED_PREFIX } from "./outgoing.js";
 import { parseResults } from "./publish.js";
 import { receivedDetails } from "./push-delivery.js";
 import { handOffRequest } from "./settle.js";
@@ -30,19 +28,25 @@ export function pinnedDeployment(): string | undefined {
   return process.env.DEPLOYMENT_ID || undefined;
 }
 
-/** Returns an idempotency key if a send may be repeated at another node. */
-export function failoverKey(): string | undefined {
-  return pushNodes().urls.length > 1 ? GENERATED_PREFIX + randomUUID() : undefined;
-}
-
 export function clientOptions(): ConstructorParameters<typeof PollingQueueClient>[0] {
   const url = new URL(pushNodes().urls[0] as string);
   return { region: "iad1", resolveBaseUrl: () => url, token: token(), deploymentId: pinnedDeployment() ?? null };
 }
 
-/** Senders use this client too: in development, QueueClient would also run the handlers in this process. */
-export function pollingClient(observe?: Observer): PollingQueueClient {
+export function pollingClient(observe: Observer): PollingQueueClient {
   return connect(new PollingQueueClient(clientOptions()), observe);
+}
+
+/** Takes a payload that is already JSON. */
+class BuiltTransport extends JsonTransport {
+  override serialize(body: unknown): Buffer {
+    return Buffer.from(body as string);
+  }
+}
+
+/** It is no QueueClient, which in development would also run the handlers in this process. */
+export function sendingClient(): PollingQueueClient {
+  return connect(new PollingQueueClient({ ...clientOptions(), transport: new BuiltTransport() }));
 }
 
 export function connect<Client extends object>(client: Client, observe?: Observer): Client {
@@ -58,7 +62,7 @@ export function connect<Client extends object>(client: Client, observe?: Observe
   return client;
 }
 
-export function callTercet(path: string, body?: string, headers: Record<string, string> = {}): Promise<Response> {
+export function callTercet(path: string, body?: string | Buffer, headers: Record<string, string> = {}): Promise<Response> {
   return fetchFromAnyNode(path, { method: body ? "POST" : "GET", headers, body: body ?? null }, 10);
 }
 

@@ -4,7 +4,8 @@
 // another worker is idle. Such groups take turns. An idle group must not reserve slots for the length of a long poll,
 // unless it is the only one. It polls for one message, which gets the next free slot and is renewed until then.
 import { setMaxListeners } from "node:events";
-import { GROUP_LIMITS, isUntrusted, origins, TercetError } from "./client.js";
+import { isUntrusted, origins, TercetError } from "./client.js";
+import { GROUP_LIMITS } from "./codes.js";
 import { nodeURLs } from "./config.js";
 import { within } from "./handler.js";
 import type { Handler } from "./handler.js";

@@ -8,10 +8,10 @@ export type { SendOptions };
 
 /** Stores a payload as JSON, once, however many attempts that takes. */
 export async function send(topic: string, payload: unknown, options: SendOptions = {}): Promise<Sent> {
-  return sendOne(topic, toJSON(payload), options);
+  return sendOne(topic, {}, toJSON(payload), options);
 }
 
 /** Stores any number of messages, in order. If some fail, it throws a BatchError. */
 export async function sendBatch(topic: string, messages: readonly ({ payload: unknown } & SendOptions)[]): Promise<Sent[]> {
-  return sendMany(topic, messages, ({ payload }) => toJSON(payload));
+  return sendMany(topic, {}, messages, ({ payload }) => toJSON(payload));
 }

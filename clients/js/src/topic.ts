@@ -1,5 +1,6 @@
 // A topic's definition, which types its senders and its handlers.
 import { sendMany, sendOne } from "./batcher.js";
+import type { Defaults } from "./build.js";
 import { cancel, reschedule, status } from "./delayed.js";
 import type { Status } from "./delayed.js";
 import { checkOptions } from "./handler.js";
@@ -35,6 +36,14 @@ const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeco
 
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
 export function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output> {
+  return defineTopic({}, name, schema);
+}
+
+export function defineTopic<Input, Output>(
+  defaults: Defaults,
+  name: string,
+  schema: Schema<Input, Output> | undefined,
+): Topic<Input, Output> {
   checkName("topic", name);
   if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
     throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
@@ -44,17 +53,17 @@ export function topic<Input = unknown, Output = Input>(name: string, schema?: Sc
     async send(payload, options = {}) {
       checkFields("send", options, SEND_OPTIONS);
       const body = encode(schema, payload);
-      return sendOne(name, typeof body === "string" ? body : await body, options);
+      return sendOne(name, defaults, typeof body === "string" ? body : await body, options);
     },
     async sendBatch(messages) {
-      return sendMany(name, messages, (message) => {
+      return sendMany(name, defaults, messages, (message) => {
         checkFields("a message of sendBatch", message, BATCH_FIELDS);
         return encode(schema, message.payload);
       });
     },
     async sendInTransaction(transaction, payload, options = {}) {
       checkFields("sendInTransaction", options, SEND_OPTIONS);
-      return insert(transaction, name, () => encode(schema, payload), options);
+      return insert(transaction, name, defaults, () => encode(schema, payload), options);
     },
     cancel: (messageId) => cancel(name, messageId),
     reschedule: (messageId, when) => reschedule(name, messageId, when),

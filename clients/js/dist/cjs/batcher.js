@@ -6,10 +6,9 @@ exports.sendOne = sendOne;
 exports.sendMany = sendMany;
 // Lets concurrent sends share a request. A send goes at once unless an earlier one to its topic is in flight.
 // Batches therefore form under load, and a lone sender never waits.
+const build_js_1 = require("./build.js");
 const client_js_1 = require("./client.js");
 const frames_js_1 = require("./frames.js");
-const hooks_js_1 = require("./hooks.js");
-const outgoing_js_1 = require("./outgoing.js");
 const publish_js_1 = require("./publish.js");
 /** A request that is slow, or is being retried, holds up later sends for no longer than this. */
 const WAIT_MAX_MS = 20;
@@ -24,22 +23,25 @@ class BatchError extends Error {
     }
 }
 exports.BatchError = BatchError;
-function sendOne(topic, body, given) {
-    return (0, hooks_js_1.aroundSend)(topic, (withHeaders) => new Promise((resolve, reject) => {
+function sendOne(topic, defaults, body, options) {
+    return (0, build_js_1.building)(topic, defaults, (builder) => new Promise((resolve, reject) => {
         const path = (0, client_js_1.topicPath)(topic);
-        const options = withHeaders(given);
-        const message = (0, outgoing_js_1.prepare)(body, options);
-        if (hooks_js_1.shared.capture)
-            resolve({ messageId: hooks_js_1.shared.capture.send(topic, body, options) });
+        const pending = { message: builder.build(body, options), uncertain: false, resolve, reject };
+        const messageId = builder.capture(body, options);
+        if (messageId)
+            return resolve({ messageId });
+        const completed = builder.complete([pending.message]);
+        if (completed)
+            completed.then(() => enqueue(path, pending), reject);
         else
-            enqueue(path, { message, uncertain: false, resolve, reject });
+            enqueue(path, pending);
     }));
 }
 /** Sends messages in order. One that cannot be encoded fails alone. */
-function sendMany(topic, messages, encode) {
+function sendMany(topic, defaults, messages, encode) {
     if (!Array.isArray(messages))
         throw new TypeError("sendBatch takes an array, such as [{ payload: 1 }, { payload: 2 }]");
-    return (0, hooks_js_1.aroundSend)(topic, async (withHeaders) => {
+    return (0, build_js_1.building)(topic, defaults, async (builder) => {
         const path = (0, client_js_1.topicPath)(topic);
         const results = new Array(messages.length);
         const batch = [];
@@ -51,12 +53,13 @@ function sendMany(topic, messages, encode) {
                 failed = true;
             };
             try {
-                const options = withHeaders(messages[i]);
+                const options = messages[i];
                 const encoded = encode(options);
                 const body = typeof encoded === "string" ? encoded : await encoded;
-                const message = (0, outgoing_js_1.prepare)(body, options);
-                if (hooks_js_1.shared.capture)
-                    resolve({ messageId: hooks_js_1.shared.capture.send(topic, body, options) });
+                const message = builder.build(body, options);
+                const messageId = builder.capture(body, options);
+                if (messageId)
+                    resolve({ messageId });
                 else
                     batch.push({ message, uncertain: false, resolve, reject });
             }
@@ -64,6 +67,7 @@ function sendMany(topic, messages, encode) {
                 reject(error);
             }
         }
+        await builder.complete(batch.map(({ message }) => message));
         await (0, publish_js_1.publish)(path, batch, true);
         if (failed)
             throw new BatchError(results);

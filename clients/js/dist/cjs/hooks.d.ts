@@ -25,7 +25,3 @@ export declare const shared: {
 export declare function setHooks(hooks: Hooks): void;
 /** Runs an action inside a hook. A hook that swallows the action's error, or does not wait for it, changes no result. */
 export declare function around<A, T>(hook: (argument: A, next: () => Promise<void>) => unknown, argument: A, action: () => Promise<T>): Promise<T>;
-/** Runs a send inside its hook, and gives it the function that adds the hook's headers to a message's options. */
-export declare function aroundSend<T>(topic: string, send: (withHeaders: <O extends {
-    headers?: object | undefined;
-}>(options: O) => O) => Promise<T>): Promise<T>;

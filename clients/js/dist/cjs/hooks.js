@@ -4,7 +4,6 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.shared = void 0;
 exports.setHooks = setHooks;
 exports.around = around;
-exports.aroundSend = aroundSend;
 // A process can have several copies of this module: Next.js bundles one for each route.
 const KEY = Symbol.for("tercet-queue");
 exports.shared = (Object(globalThis)[KEY] ??= { hooks: {} });
@@ -23,11 +22,4 @@ async function around(hook, argument, action) {
     if (!result)
         throw new Error("a hook returned without calling next()");
     return result;
-}
-/** Runs a send inside its hook, and gives it the function that adds the hook's headers to a message's options. */
-function aroundSend(topic, send) {
-    if (!exports.shared.hooks.send)
-        return send((options) => options);
-    const call = { topic, headers: {} };
-    return around(exports.shared.hooks.send, call, () => send((options) => ({ ...options, headers: { ...call.headers, ...options.headers } })));
 }

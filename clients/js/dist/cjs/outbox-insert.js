@@ -4,25 +4,25 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.insert = insert;
 // Writes a message to the outbox table, in the application's transaction.
 const node_crypto_1 = require("node:crypto");
+const build_js_1 = require("./build.js");
 const config_js_1 = require("./config.js");
 const hooks_js_1 = require("./hooks.js");
+const outbox_check_js_1 = require("./outbox-check.js");
 const outbox_table_js_1 = require("./outbox-table.js");
 const outgoing_js_1 = require("./outgoing.js");
-const BYTES_MAX = 100 << 20;
-async function insert(transaction, topic, encode, given) {
-    const { capture } = hooks_js_1.shared;
-    const client = capture ? undefined : clientOf(transaction);
+async function insert(transaction, topic, defaults, encode, options) {
+    const client = hooks_js_1.shared.capture ? undefined : clientOf(transaction);
     // This precedes every await. If Promise.all rejects early, the caller rolls back while this call is still running.
     const current = client?.query(outbox_table_js_1.TRANSACTION_ID);
     current?.catch(() => { });
     const body = await encode();
-    await (0, hooks_js_1.aroundSend)(topic, async (withHeaders) => {
-        const options = withHeaders(given);
-        const headers = rowHeaders(body, options);
+    await (0, build_js_1.building)(topic, defaults, async (builder) => {
+        const message = builder.build(body, options);
+        (0, outbox_check_js_1.checkMessage)((0, config_js_1.previewPrefix)() + topic, message);
         if (!client || !current)
-            return void capture?.send(topic, body, options);
+            return void builder.capture(body, options);
         const { id } = (await current).rows[0];
-        const { rowCount } = await client.query(outbox_table_js_1.INSERT, [(0, config_js_1.previewPrefix)(), topic, headers, Buffer.from(body), id]);
+        const { rowCount } = await client.query(outbox_table_js_1.INSERT, [(0, config_js_1.previewPrefix)(), topic, rowHeaders(message), Buffer.from(body), id]);
         if (rowCount !== 1)
             throw new Error("sendInTransaction needs an open transaction, and has stored nothing");
     });
@@ -34,19 +34,11 @@ function clientOf(transaction) {
     }
     return client;
 }
-function rowHeaders(body, options) {
-    const { headers, generated, headBytes, bodyBytes } = (0, outgoing_js_1.prepare)(body, options);
-    if (headBytes + bodyBytes > BYTES_MAX)
-        throw new RangeError("the message is larger than 100 MiB");
-    for (const [name, value] of Object.entries(headers)) {
-        if (/^(vqs-hold-|tercet-first-attempt$)/.test(name))
-            throw new TypeError(`sendInTransaction does not support the header ${name}`);
-        if (/^(vqs|tercet)-.*-seconds$/.test(name) && !/^\d+$/.test(value)) {
-            throw new RangeError(`${name} must be a whole number of at least 0, unlike ${value}`);
-        }
-    }
+function rowHeaders({ headers, generated }) {
     // The prefix of generated keys is for a sender that knows which attempt is its first, and a relay never does.
-    if (generated || !headers[outgoing_js_1.IDEMPOTENCY_KEY])
+    if (generated)
         headers[outgoing_js_1.IDEMPOTENCY_KEY] = `outbox-${(0, node_crypto_1.randomUUID)()}`;
-    return JSON.stringify({ ...headers, "content-type": "application/json" });
+    // As in a request, half of a surrogate pair becomes U+FFFD. Postgres would refuse it.
+    const wellFormed = (_, value) => (typeof value === "string" ? Buffer.from(value).toString() : value);
+    return JSON.stringify({ ...headers, "content-type": "application/json" }, wellFormed);
 }

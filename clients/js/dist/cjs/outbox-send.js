@@ -4,14 +4,12 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.sendRows = sendRows;
 // Sends one topic's rows in order. Unlike `publish` it waits for no retry, because other topics wait for its end.
 const client_js_1 = require("./client.js");
+const codes_js_1 = require("./codes.js");
 const frames_js_1 = require("./frames.js");
 const outgoing_js_1 = require("./outgoing.js");
 const publish_js_1 = require("./publish.js");
-/** These are about the message. Any other error, such as a wrong token or URL, can end without a change to the row. */
-const FINAL = ["invalid_name", "invalid_header", "invalid_body", "message_too_large", "unsupported", "wrong_type"];
 /** After this, what was sent is deleted first, which keeps the transaction short. */
 const SEND_MAX_MS = 2000;
-const DELAY = "vqs-delay-seconds";
 async function sendRows(topic, rows) {
     const outcome = { topic, sent: [], refused: new Map() };
     const waiting = rows.map(messageOf);
@@ -25,7 +23,7 @@ async function sendRows(topic, rows) {
             most = Math.min(2 * most, frames_js_1.BATCH_MAX);
         }
         catch (error) {
-            if (batch.length > 1 && error instanceof client_js_1.TercetError && (isFinal(error) || (0, publish_js_1.mayPassInPart)(error))) {
+            if (batch.length > 1 && error instanceof client_js_1.TercetError && (0, publish_js_1.mayPassInPart)(error)) {
                 most = batch.length >> 1;
                 continue;
             }
@@ -46,14 +44,14 @@ async function sendRows(topic, rows) {
     return outcome;
 }
 function isFinal(error) {
-    return FINAL.includes(error.code) || client_js_1.origins.get(error)?.reply?.status === 413; // also from a proxy
+    return error.code ? codes_js_1.MESSAGE_REFUSALS.includes(error.code) : client_js_1.origins.get(error)?.reply?.status === 413; // from a proxy
 }
 function messageOf({ id, headers: json, body, age }) {
     const headers = JSON.parse(json);
-    const delay = Number(headers[DELAY]);
+    const delay = Number(headers[outgoing_js_1.DELAY]);
     const least = "tercet-debounce-key" in headers ? 1 : 0; // only a delayed message is debounced
     if (delay > 0)
-        headers[DELAY] = Math.max(Math.ceil(delay - Math.max(age, 0)), least);
+        headers[outgoing_js_1.DELAY] = Math.max(Math.ceil(delay - Math.max(age, 0)), least);
     const requestHeaders = {};
     let head = "";
     for (const name in headers) {

@@ -22,16 +22,19 @@ export type SendOptions = {
 };
 export type Outgoing = Frame & {
     headers: Record<string, string>;
-    /** Messages with the same value can share a batch. Without one, the message goes alone. */
+    /** Messages with the same value can share a batch. Without one, the message cannot be in a batch. */
     kind: string | undefined;
     /** Set if this client has just generated the idempotency key. */
     generated: boolean;
 };
 export declare const GENERATED_PREFIX = "tercet-generated-";
 export declare const IDEMPOTENCY_KEY = "vqs-idempotency-key";
+export declare const DELAY = "vqs-delay-seconds";
+export declare const RETENTION = "vqs-retention-seconds";
 /** These apply to a whole request. */
 export declare const REQUEST_HEADERS: string[];
-export declare function prepare(body: string, options: SendOptions): Outgoing;
+/** A message that `mayRepeat` gets an idempotency key if it has none. */
+export declare function prepare(body: string, options: SendOptions, mayRepeat?: boolean): Outgoing;
+/** Adds a header that the message does not have yet. */
+export declare function addHeader(message: Outgoing, name: string, value: string): void;
 export declare function delayOf({ delaySeconds, deliverAt, debounce }: SendOptions): number | undefined;
-/** Returns a key, or its hash if a header cannot hold it. */
-export declare function headerKey(option: string, key: string): string;

@@ -9,6 +9,8 @@ export type Pending = {
     message: Outgoing;
     /** Set once an attempt may have stored the message. */
     uncertain: boolean;
+    /** Set once a proxy has refused it as a batch. */
+    unframed?: boolean;
     resolve(sent: Sent): void;
     reject(error: unknown): void;
 };

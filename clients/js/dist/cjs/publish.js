@@ -6,15 +6,15 @@ exports.publish = publish;
 exports.mayPassInPart = mayPassInPart;
 exports.parseResults = parseResults;
 // Stores a list of messages in one topic, with as many requests as it takes. Each message gets its own result.
+//
+// Even a lone message travels as a batch. As HTTP headers, its own would be open to instrumentation and proxies, and
+// since a request can leave in another caller's context, it could get that caller's trace.
 const client_js_1 = require("./client.js");
+const codes_js_1 = require("./codes.js");
 const frames_js_1 = require("./frames.js");
 const limit_js_1 = require("./limit.js");
 const outgoing_js_1 = require("./outgoing.js");
 exports.BATCH_BYTES_MAX = 3 << 20;
-/** These refuse a whole batch, although a part of it may be accepted. */
-const PARTIAL = ["topic_full", "quota_exceeded", "deferred_quota_exceeded", "cell_unavailable", "region_unavailable", "memory_limit"];
-/** These would refuse every message. */
-const TOTAL = ["unauthorized", "forbidden", "invalid_name"];
 /**
  * Makes one request at a time, and gives up after RETRY_SECONDS without progress. It never rejects.
  * If the messages are `ordered`, none is sent before an earlier one that is still to be retried.
@@ -50,11 +50,15 @@ async function publish(path, messages, ordered) {
                 return fail(batch.concat(stack), error);
             for (const pending of batch)
                 pending.uncertain ||= error.outcome === "unknown";
-            if (TOTAL.includes(error.code))
+            if (codes_js_1.TOTAL.includes(error.code))
                 return fail(batch.concat(stack), error);
             if (batch.length > 1 && mayPassInPart(error)) {
                 most = batch.length >> 1;
                 stack.push(...batch.reverse());
+                continue;
+            }
+            if (!error.code && mayPassInPart(error) && isFramed(batch)) {
+                stack.push(Object.assign(batch[0], { unframed: true }));
                 continue;
             }
             if (error.retryable)
@@ -91,17 +95,23 @@ function take(stack, most) {
 // A proxy may limit the size of a request, or look for a header that a batch has only in its frames.
 function mayPassInPart(error) {
     if (error.code)
-        return !error.retryable || PARTIAL.includes(error.code);
+        return (0, codes_js_1.isSplit)(error);
     const { reply, cause } = client_js_1.origins.get(error) ?? {};
     return reply ? reply.status < 500 && reply.status !== 429 : Object(cause).syscall === "write";
 }
 function fail(messages, error) {
     if (!(error instanceof client_js_1.TercetError))
         return messages.forEach((pending) => pending.reject(error));
-    const { code, retryable } = error;
-    const [none, unknown] = ["none", "unknown"].map((outcome) => Object.assign(new client_js_1.TercetError(error.message), { code, outcome, retryable }));
+    const { message, code, retryable, hint } = error;
+    const [none, unknown] = ["none", "unknown"].map((outcome) => {
+        return Object.assign(new client_js_1.TercetError(message), { code, outcome, retryable, hint });
+    });
     for (const pending of messages)
         pending.reject(pending.uncertain ? unknown : none);
+}
+function isFramed(batch) {
+    const { message, unframed } = batch[0];
+    return batch.length > 1 || (message.kind !== undefined && !unframed);
 }
 function request(path, batch) {
     const { headers: own, body } = batch[0].message;
@@ -110,8 +120,8 @@ function request(path, batch) {
     const headers = {};
     if (batch.every(isNew) && batch.some(({ message }) => message.generated))
         headers[client_js_1.FIRST_ATTEMPT] = true;
-    if (batch.length === 1) {
-        const lone = { path, body, headers: { ...own, ...headers }, repeatable: true };
+    if (!isFramed(batch)) {
+        const lone = { path, body, headers: { ...own, ...headers }, repeatable: true, untraced: true };
         return (0, client_js_1.post)(lone, (data) => [parseResult(JSON.parse(data.toString()))]);
     }
     for (const name of outgoing_js_1.REQUEST_HEADERS)
@@ -126,6 +136,8 @@ function parseResults(data, count, copied) {
     if (results?.length !== count)
         throw new Error("the response does not have one result for each message");
     const parsed = results.map(parseResult);
+    if (count === 1 && parsed[0] instanceof client_js_1.TercetError)
+        throw parsed[0]; // like any failed request, it may cause a failover
     for (const result of copied ? parsed : []) {
         if (!(result instanceof client_js_1.TercetError))
             continue;
@@ -135,7 +147,8 @@ function parseResults(data, count, copied) {
     }
     return parsed;
 }
-function parseResult({ messageId, deferred, status, statusCode, code, error, retryable }) {
+function parseResult(result) {
+    const { messageId, deferred, status, statusCode, code, error, hint = "" } = result;
     if (typeof messageId === "string" && messageId)
         return { messageId };
     if (deferred || status === "deferred")
@@ -143,5 +156,6 @@ function parseResult({ messageId, deferred, status, statusCode, code, error, ret
     if (status !== "failed")
         throw new Error("the response has no message ID");
     const outcome = Number(statusCode) < 500 || statusCode === 501 || statusCode === 503 ? "none" : "unknown";
-    return Object.assign(new client_js_1.TercetError(String(error)), { code, outcome, retryable: retryable && statusCode !== 501 });
+    const retryable = (0, codes_js_1.isRetried)(Number(statusCode), String(code));
+    return Object.assign(new client_js_1.TercetError(String(error)), { code, outcome, retryable, hint });
 }

@@ -3,9 +3,8 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.send = send;
 exports.sendBatch = sendBatch;
-// Sends messages with the options, results and errors of @vercel/queue.
-const node_crypto_1 = require("node:crypto");
-const queue_1 = require("@vercel/queue");
+const build_js_1 = require("./build.js");
+const client_js_1 = require("./client.js");
 const config_js_1 = require("./config.js");
 const frames_js_1 = require("./frames.js");
 const hooks_js_1 = require("./hooks.js");
@@ -13,25 +12,30 @@ const outgoing_js_1 = require("./outgoing.js");
 const payload_js_1 = require("./payload.js");
 const push_retention_js_1 = require("./push-retention.js");
 const push_transport_js_1 = require("./push-transport.js");
-const BEYOND_LATIN1 = /[\u0100-\uffff]/; // the SDK throws on these characters in a key
+const BEYOND_LATIN1 = /[\u0100-\uffff]/; // the SDK throws on these characters in a header
+const CONCURRENCY_KEY = "vqs-experimental-concurrency-key";
+/** The SDK pins a message to its deployment, except in development. */
+const DEFAULTS = { complete: push_retention_js_1.addRetention };
 async function send(topic, payload, options = {}) {
-    return (0, hooks_js_1.aroundSend)(topic, async (withHeaders) => {
+    return (0, build_js_1.building)(topic, DEFAULTS, async (builder) => {
         if (hooks_js_1.shared.capture)
-            return { messageId: hooks_js_1.shared.capture.send(topic, (0, payload_js_1.toJSON)(payload), withHeaders(options)) };
-        const name = (0, config_js_1.previewPrefix)() + topic;
-        return (0, push_transport_js_1.pollingClient)().send(name, payload, await (0, push_retention_js_1.withRetention)(name, withUTF8(translate(withHeaders(options)))));
+            return { messageId: builder.capture((0, payload_js_1.toJSON)(payload), options) };
+        const message = build(builder, payload, options);
+        await builder.complete([message]);
+        const { payload: body, ...carried } = forSDK(message);
+        return (0, push_transport_js_1.sendingClient)().send((0, config_js_1.previewPrefix)() + topic, body, { ...options, ...carried });
     });
 }
 /** Sends any number of messages, in order. After a failure that a retry could repair, the later ones are not sent. */
 async function sendBatch(topic, messages, options) {
-    return (0, hooks_js_1.aroundSend)(topic, async (withHeaders) => {
-        const { capture } = hooks_js_1.shared;
-        if (capture)
-            return messages.map((m) => ({ status: "sent", messageId: capture.send(topic, (0, payload_js_1.toJSON)(m.payload), withHeaders(m)) }));
-        const name = (0, config_js_1.previewPrefix)() + topic;
-        const all = await Promise.all(messages.map((message) => (0, push_retention_js_1.withRetention)(name, translate(withHeaders(message)))));
-        const needsUTF8 = all.map(partHead).some((head) => BEYOND_LATIN1.test(head));
-        const request = (batch) => needsUTF8 ? sendUTF8Batch(name, batch) : (0, push_transport_js_1.pollingClient)().sendBatch(name, batch, options);
+    return (0, build_js_1.building)(topic, DEFAULTS, async (builder) => {
+        if (hooks_js_1.shared.capture) {
+            return messages.map((m) => ({ status: "sent", messageId: builder.capture((0, payload_js_1.toJSON)(m.payload), m) }));
+        }
+        const all = messages.map((message) => build(builder, message.payload, message));
+        await builder.complete(all);
+        const needsUTF8 = all.some(({ head }) => BEYOND_LATIN1.test(head));
+        const request = (batch) => needsUTF8 ? sendFrames(topic, batch) : (0, push_transport_js_1.sendingClient)().sendBatch((0, config_js_1.previewPrefix)() + topic, batch.map(forSDK), options);
         const failed = (batch, statusCode, error) => batch.map(() => ({ status: "failed", statusCode, error, retryable: true }));
         // Only the first request may throw: after it, the caller needs the results of the stored messages.
         const results = await request(all.slice(0, frames_js_1.BATCH_MAX));
@@ -46,47 +50,43 @@ async function sendBatch(topic, messages, options) {
         return results;
     });
 }
-/** Expresses Tercet's options in those of the SDK. */
-function translate(options) {
-    const headers = { ...options.headers };
-    if (options.debounce !== undefined) {
-        const { key, maxWaitSeconds } = options.debounce;
-        headers["Tercet-Debounce-Key"] = (0, outgoing_js_1.headerKey)("debounce.key", key);
-        if (maxWaitSeconds !== undefined)
-            headers["Tercet-Debounce-Max-Wait-Seconds"] = String(maxWaitSeconds);
-    }
-    return { ...options, headers, delaySeconds: (0, outgoing_js_1.delayOf)(options), idempotencyKey: options.idempotencyKey || (0, push_transport_js_1.failoverKey)() };
+/** Reads the options as the SDK does: it ignores empty keys and the protocol's headers, and trims each value. */
+function build(builder, payload, given) {
+    const options = builder.options(given);
+    const { delaySeconds, deliverAt, retentionSeconds, debounce } = options;
+    const fields = Object.entries(options.headers ?? {}).filter(([name]) => !/^(vqs-|authorization$)/i.test(name));
+    if (options.idempotencyKey)
+        fields.push([outgoing_js_1.IDEMPOTENCY_KEY, options.idempotencyKey]);
+    if (options.experimental_concurrencyKey)
+        fields.push([CONCURRENCY_KEY, options.experimental_concurrencyKey]);
+    const trim = (value) => String(value).replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
+    const headers = Object.fromEntries(fields.filter(([, value]) => value !== undefined).map(([n, v]) => [n, trim(v)]));
+    if (Object.values(headers).some((value) => /[\r\n]/.test(value)))
+        throw new TypeError("a key or header has a line break");
+    const mayRepeat = (0, push_transport_js_1.pushNodes)().urls.length > 1;
+    return (0, outgoing_js_1.prepare)((0, payload_js_1.toJSON)(payload), { delaySeconds, deliverAt, retentionSeconds, debounce, headers }, mayRepeat);
 }
-/** Spells keys as their UTF-8 bytes, which the SDK's send passes on. They then equal the keys of other clients. */
-function withUTF8(options) {
-    const encode = (fields) => Object.fromEntries(Object.entries(fields).map(([name, value]) => {
-        return [name, typeof value === "string" && BEYOND_LATIN1.test(value) ? Buffer.from(value).toString("latin1") : value];
-    }));
-    return { ...encode(options), headers: encode(options.headers ?? {}) };
+/** A value beyond Latin-1 is spelled as its UTF-8 bytes, which the SDK's send passes on. */
+function forSDK(message) {
+    const spell = (value) => (BEYOND_LATIN1.test(value) ? Buffer.from(value).toString("latin1") : value);
+    const headers = Object.fromEntries(Object.entries(message.headers).map(([name, value]) => [name, spell(value)]));
+    const number = (name) => (name in headers ? Number(headers[name]) : undefined);
+    const options = {
+        idempotencyKey: headers[outgoing_js_1.IDEMPOTENCY_KEY],
+        experimental_concurrencyKey: headers[CONCURRENCY_KEY],
+        delaySeconds: number(outgoing_js_1.DELAY),
+        retentionSeconds: number(outgoing_js_1.RETENTION),
+    };
+    return { ...options, headers, payload: message.body };
 }
 /** Stands in for the SDK's sendBatch, which would encode those bytes a second time. */
-async function sendUTF8Batch(topic, messages) {
-    const boundary = (0, node_crypto_1.randomUUID)();
-    const parts = messages.map((message) => `--${boundary}\r\n${partHead(message)}\r\n${new queue_1.JsonTransport().serialize(message.payload)}\r\n`);
-    const headers = { "content-type": `multipart/mixed; boundary=${boundary}` };
-    const response = await (0, push_transport_js_1.callTercet)(`/api/v3/topic/${encodeURIComponent(topic)}/batch`, `${parts.join("")}--${boundary}--`, headers);
+async function sendFrames(topic, messages) {
+    const deployment = (0, push_transport_js_1.pinnedDeployment)();
+    if (deployment)
+        messages.forEach((message) => (0, outgoing_js_1.addHeader)(message, "vqs-deployment-id", deployment));
+    const response = await (0, push_transport_js_1.callTercet)(`${(0, client_js_1.topicPath)(topic)}/batch`, (0, frames_js_1.writeFrames)(messages), { "content-type": frames_js_1.BATCH_TYPE });
     const text = await response.text();
     if (!response.ok)
         throw new Error(`cannot send the batch: HTTP ${response.status}: ${text}`);
     return JSON.parse(text).results;
-}
-function partHead(message) {
-    const lines = Object.entries({
-        "Content-Type": "application/json",
-        "Vqs-Deployment-Id": (0, push_transport_js_1.pinnedDeployment)(),
-        "Vqs-Idempotency-Key": message.idempotencyKey || undefined,
-        "Vqs-Experimental-Concurrency-Key": message.experimental_concurrencyKey || undefined,
-        "Vqs-Delay-Seconds": message.delaySeconds,
-        "Vqs-Retention-Seconds": message.retentionSeconds,
-    })
-        .concat(Object.entries(message.headers ?? {}).filter(([name]) => !/^(vqs-|content-type$)/i.test(name)))
-        .flatMap(([name, value]) => (value === undefined ? [] : `${name}: ${value}`));
-    if (lines.some((line) => /[\r\n]/.test(line)))
-        throw new TypeError("a key or header has a line break");
-    return lines.join("\r\n") + "\r\n";
 }

@@ -5,11 +5,10 @@ import type { Nodes } from "./nodes.js";
 type Observer = (reply: Reply) => void;
 export declare const pushNodes: () => Nodes;
 export declare function pinnedDeployment(): string | undefined;
-/** Returns an idempotency key if a send may be repeated at another node. */
-export declare function failoverKey(): string | undefined;
 export declare function clientOptions(): ConstructorParameters<typeof PollingQueueClient>[0];
-/** Senders use this client too: in development, QueueClient would also run the handlers in this process. */
-export declare function pollingClient(observe?: Observer): PollingQueueClient;
+export declare function pollingClient(observe: Observer): PollingQueueClient;
+/** It is no QueueClient, which in development would also run the handlers in this process. */
+export declare function sendingClient(): PollingQueueClient;
 export declare function connect<Client extends object>(client: Client, observe?: Observer): Client;
-export declare function callTercet(path: string, body?: string, headers?: Record<string, string>): Promise<Response>;
+export declare function callTercet(path: string, body?: string | Buffer, headers?: Record<string, string>): Promise<Response>;
 export {};

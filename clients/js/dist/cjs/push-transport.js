@@ -3,20 +3,18 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.pushNodes = void 0;
 exports.pinnedDeployment = pinnedDeployment;
-exports.failoverKey = failoverKey;
 exports.clientOptions = clientOptions;
 exports.pollingClient = pollingClient;
+exports.sendingClient = sendingClient;
 exports.connect = connect;
 exports.callTercet = callTercet;
 // Gives the clients of @vercel/queue this package's transport, with its failover and its limits on connections.
-const node_crypto_1 = require("node:crypto");
 const queue_1 = require("@vercel/queue");
 const client_js_1 = require("./client.js");
 const config_js_1 = require("./config.js");
 const limit_js_1 = require("./limit.js");
 const handler_js_1 = require("./handler.js");
 const nodes_js_1 = require("./nodes.js");
-const outgoing_js_1 = require("./outgoing.js");
 const publish_js_1 = require("./publish.js");
 const push_delivery_js_1 = require("./push-delivery.js");
 const settle_js_1 = require("./settle.js");
@@ -29,17 +27,22 @@ exports.pushNodes = (0, nodes_js_1.nodesOf)(() => (0, config_js_1.nodeURLs)(proc
 function pinnedDeployment() {
     return process.env.DEPLOYMENT_ID || undefined;
 }
-/** Returns an idempotency key if a send may be repeated at another node. */
-function failoverKey() {
-    return (0, exports.pushNodes)().urls.length > 1 ? outgoing_js_1.GENERATED_PREFIX + (0, node_crypto_1.randomUUID)() : undefined;
-}
 function clientOptions() {
     const url = new URL((0, exports.pushNodes)().urls[0]);
     return { region: "iad1", resolveBaseUrl: () => url, token: (0, config_js_1.token)(), deploymentId: pinnedDeployment() ?? null };
 }
-/** Senders use this client too: in development, QueueClient would also run the handlers in this process. */
 function pollingClient(observe) {
     return connect(new queue_1.PollingQueueClient(clientOptions()), observe);
+}
+/** Takes a payload that is already JSON. */
+class BuiltTransport extends queue_1.JsonTransport {
+    serialize(body) {
+        return Buffer.from(body);
+    }
+}
+/** It is no QueueClient, which in development would also run the handlers in this process. */
+function sendingClient() {
+    return connect(new queue_1.PollingQueueClient({ ...clientOptions(), transport: new BuiltTransport() }));
 }
 function connect(client, observe) {
     function redirect(api) {

@@ -9,6 +9,7 @@ exports.Scheduler = void 0;
 // unless it is the only one. It polls for one message, which gets the next free slot and is renewed until then.
 const node_events_1 = require("node:events");
 const client_js_1 = require("./client.js");
+const codes_js_1 = require("./codes.js");
 const config_js_1 = require("./config.js");
 const handler_js_1 = require("./handler.js");
 const job_js_1 = require("./job.js");
@@ -255,7 +256,7 @@ class Scheduler {
     noteFailure(source, error) {
         if (!(error instanceof client_js_1.TercetError) || REJECTED.includes(error.code))
             return this.stop(error);
-        if (client_js_1.GROUP_LIMITS.includes(error.code))
+        if (codes_js_1.GROUP_LIMITS.includes(error.code))
             return this.noteResponse();
         if (this.health.status === "stopping")
             return;

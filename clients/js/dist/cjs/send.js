@@ -8,9 +8,9 @@ const batcher_js_1 = require("./batcher.js");
 const payload_js_1 = require("./payload.js");
 /** Stores a payload as JSON, once, however many attempts that takes. */
 async function send(topic, payload, options = {}) {
-    return (0, batcher_js_1.sendOne)(topic, (0, payload_js_1.toJSON)(payload), options);
+    return (0, batcher_js_1.sendOne)(topic, {}, (0, payload_js_1.toJSON)(payload), options);
 }
 /** Stores any number of messages, in order. If some fail, it throws a BatchError. */
 async function sendBatch(topic, messages) {
-    return (0, batcher_js_1.sendMany)(topic, messages, ({ payload }) => (0, payload_js_1.toJSON)(payload));
+    return (0, batcher_js_1.sendMany)(topic, {}, messages, ({ payload }) => (0, payload_js_1.toJSON)(payload));
 }

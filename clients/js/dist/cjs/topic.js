@@ -2,6 +2,7 @@
 "use strict";
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.topic = topic;
+exports.defineTopic = defineTopic;
 exports.checkFields = checkFields;
 // A topic's definition, which types its senders and its handlers.
 const batcher_js_1 = require("./batcher.js");
@@ -14,6 +15,9 @@ const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
 const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
 function topic(name, schema) {
+    return defineTopic({}, name, schema);
+}
+function defineTopic(defaults, name, schema) {
     checkName("topic", name);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
         throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
@@ -23,17 +27,17 @@ function topic(name, schema) {
         async send(payload, options = {}) {
             checkFields("send", options, SEND_OPTIONS);
             const body = (0, payload_js_1.encode)(schema, payload);
-            return (0, batcher_js_1.sendOne)(name, typeof body === "string" ? body : await body, options);
+            return (0, batcher_js_1.sendOne)(name, defaults, typeof body === "string" ? body : await body, options);
         },
         async sendBatch(messages) {
-            return (0, batcher_js_1.sendMany)(name, messages, (message) => {
+            return (0, batcher_js_1.sendMany)(name, defaults, messages, (message) => {
                 checkFields("a message of sendBatch", message, BATCH_FIELDS);
                 return (0, payload_js_1.encode)(schema, message.payload);
             });
         },
         async sendInTransaction(transaction, payload, options = {}) {
             checkFields("sendInTransaction", options, SEND_OPTIONS);
-            return (0, outbox_insert_js_1.insert)(transaction, name, () => (0, payload_js_1.encode)(schema, payload), options);
+            return (0, outbox_insert_js_1.insert)(transaction, name, defaults, () => (0, payload_js_1.encode)(schema, payload), options);
         },
         cancel: (messageId) => (0, delayed_js_1.cancel)(name, messageId),
         reschedule: (messageId, when) => (0, delayed_js_1.reschedule)(name, messageId, when),

@@ -17,6 +17,8 @@ export type Request = {
     exchange?: typeof exchange;
     /** It may take effect twice, so it is copied to another node if its own goes silent. */
     repeatable?: boolean;
+    /** The cluster stores its headers, so HTTP instrumentation must not add a trace to them. */
+    untraced?: boolean;
 };
 /** `copied` says that the request has gone to more than one node, so that a refusal does not prove that it had no effect. */
 export type Parse<T> = (body: Buffer, reply: Reply, copied: boolean) => T;
@@ -26,6 +28,8 @@ export declare class TercetError extends Error {
     /** "none" if the request had no effect, or "unknown" if it may have had one. */
     outcome: string;
     retryable: boolean;
+    /** The cluster's advice on what to do, or "". */
+    hint: string;
 }
 /** What lies behind an error of `post`: the node's URL, and either its reply or the network's error. */
 export declare const origins: WeakMap<TercetError, {
@@ -34,8 +38,6 @@ export declare const origins: WeakMap<TercetError, {
     cause: unknown;
     copied: boolean;
 }>;
-/** With these codes the node is well, and the group may take no message for now. */
-export declare const GROUP_LIMITS: string[];
 /** How long a call of the application keeps trying. */
 export declare const RETRY_SECONDS = 15;
 export declare const FIRST_ATTEMPT = "tercet-first-attempt";

@@ -2,6 +2,7 @@
 // Makes requests to the cluster, and fails over between its nodes. Senders, workers and pushed routes all use it.
 /// <reference types="node" preserve="true" />
 import { setTimeout as sleep } from "node:timers/promises";
+import { isRetried, mayDifferElsewhere } from "./codes.js";
 import { nodeURLs, token, topicSegment } from "./config.js";
 import { exchange } from "./http.js";
 import { nodesOf } from "./nodes.js";
@@ -11,17 +12,11 @@ export class TercetError extends Error {
     /** "none" if the request had no effect, or "unknown" if it may have had one. */
     outcome = "unknown";
     retryable = true;
+    /** The cluster's advice on what to do, or "". */
+    hint = "";
 }
 /** What lies behind an error of `post`: the node's URL, and either its reply or the network's error. */
 export const origins = new WeakMap();
-/** With these codes the node is well, and the group may take no message for now. */
-export const GROUP_LIMITS = ["concurrency_limit", "unsettled_limit", "delivery_rate_limit", "paused"];
-/** These are retried, but every node would give them. */
-const CLUSTER_LIMITS = [
-    "topic_full", "rate_limited", "quota_exceeded", "zones_unavailable", "too_many_topics", "too_many_groups", "unsupported",
-];
-/** These are final, but another node may not give them. */
-const NODE_REFUSALS = ["unauthorized", "misdirected_host", "not_found", "unknown_region"];
 /** How long a call of the application keeps trying. */
 export const RETRY_SECONDS = 15;
 export const FIRST_ATTEMPT = "tercet-first-attempt";
@@ -118,6 +113,7 @@ async function ask(call, flight) {
         signal,
         stop,
         controls: flight,
+        untraced: request.untraced,
     });
     if (flight)
         nodes.watch(flight);
@@ -145,9 +141,6 @@ async function ask(call, flight) {
         if (flight)
             node.flights.delete(flight);
     }
-}
-function mayDifferElsewhere({ code, retryable }) {
-    return retryable ? !CLUSTER_LIMITS.includes(code) : NODE_REFUSALS.includes(code);
 }
 /** Repeats a request for some seconds. It tells each attempt whether an earlier one may have had an effect. */
 export async function retry(seconds, attempt) {
@@ -188,10 +181,10 @@ function encodeHeaders({ headers, rawHeaders }) {
 }
 function httpError({ status, body }) {
     try {
-        const { error, code, outcome } = JSON.parse(body.toString());
-        const retryable = status >= 500 || status === 408 || (status === 429 && !GROUP_LIMITS.includes(code));
+        const { error, code, outcome, hint = "" } = JSON.parse(body.toString());
+        const retryable = isRetried(status, code);
         if (code && outcome)
-            return Object.assign(new TercetError(error), { code, outcome, retryable });
+            return Object.assign(new TercetError(error), { code, outcome, retryable, hint });
     }
     catch {
         // The response is a proxy's.

@@ -13,6 +13,8 @@ export type Exchange = {
     controls?: Controls | undefined;
     /** The request does not keep the process alive, as far as the transport can arrange that. */
     background?: boolean;
+    /** Undoes what HTTP instrumentation does to the headers. */
+    untraced?: boolean | undefined;
 };
 /** The transport sets those that it supports. They act as `signal` and `stop` do, and cost less to create. */
 export type Controls = {

@@ -8,6 +8,7 @@ const TICKS = 5;
 const CHUNK_BYTES = 256 << 10;
 // A poll that is younger than this may be about to return messages, which a proxy would drop once it is closed.
 const POLL_GRACE_MS = 250;
+const TRACE_HEADERS = ["traceparent", "tracestate", "baggage", "sentry-trace"];
 /** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
 export const CAN_HALF_CLOSE = !process.versions.bun;
 export function exchange(request) {
@@ -15,6 +16,12 @@ export function exchange(request) {
     const began = performance.now();
     const options = { method, headers: { ...headers, "content-length": body.length } };
     const outgoing = (url.startsWith("https:") ? https : http)(url, options);
+    if (request.untraced) {
+        for (const name of TRACE_HEADERS)
+            outgoing.removeHeader(name);
+        for (const [name, value] of Object.entries(headers))
+            outgoing.setHeader(name, value);
+    }
     return new Promise((resolve, reject) => {
         let idleTicks = 0;
         let responding = false;

@@ -4,12 +4,15 @@ import { createHash, randomUUID } from "node:crypto";
 import { validateHeaderName, validateHeaderValue } from "node:http";
 export const GENERATED_PREFIX = "tercet-generated-";
 export const IDEMPOTENCY_KEY = "vqs-idempotency-key";
+export const DELAY = "vqs-delay-seconds";
+export const RETENTION = "vqs-retention-seconds";
 /** These apply to a whole request. */
 export const REQUEST_HEADERS = ["tercet-durability", "tercet-residency"];
 /** A batch takes these for each message. Any other header of the protocol, such as a hold's, needs its own request. */
 const MESSAGE_HEADERS = /^(vqs-(idempotency-key|(delay|retention)-seconds|deployment-id|experimental-concurrency-key)|tercet-(key|debounce-.*))$/;
 const BATCHED_BYTES_MAX = 1 << 20;
-export function prepare(body, options) {
+/** A message that `mayRepeat` gets an idempotency key if it has none. */
+export function prepare(body, options, mayRepeat = true) {
     const headers = {};
     let batched = true;
     function set(name, value) {
@@ -19,8 +22,8 @@ export function prepare(body, options) {
         headers[name] = String(value);
     }
     set(IDEMPOTENCY_KEY, options.idempotencyKey);
-    set("vqs-delay-seconds", delayOf(options));
-    set("vqs-retention-seconds", options.retentionSeconds);
+    set(DELAY, delayOf(options));
+    set(RETENTION, options.retentionSeconds);
     set("vqs-deployment-id", options.deploymentId);
     set("tercet-key", options.key === undefined ? undefined : headerKey("key", options.key));
     set("tercet-debounce-key", options.debounce && headerKey("debounce.key", options.debounce.key));
@@ -33,7 +36,7 @@ export function prepare(body, options) {
         if (/^(vqs|tercet)-/.test(name) && !MESSAGE_HEADERS.test(name) && !REQUEST_HEADERS.includes(name))
             batched = false;
     }
-    const generated = headers[IDEMPOTENCY_KEY] === undefined;
+    const generated = mayRepeat && headers[IDEMPOTENCY_KEY] === undefined;
     if (generated)
         headers[IDEMPOTENCY_KEY] = GENERATED_PREFIX + randomUUID();
     let head = "content-type: application/json\n";
@@ -48,6 +51,13 @@ export function prepare(body, options) {
     batched &&= bodyBytes <= BATCHED_BYTES_MAX;
     return { head, headBytes: Buffer.byteLength(head), body, bodyBytes, headers, generated, kind: batched ? kind : undefined };
 }
+/** Adds a header that the message does not have yet. */
+export function addHeader(message, name, value) {
+    const line = `${name}: ${value}\n`;
+    message.headers[name] = value;
+    message.head += line;
+    message.headBytes += Buffer.byteLength(line);
+}
 export function delayOf({ delaySeconds, deliverAt, debounce }) {
     if (deliverAt === undefined)
         return typeof delaySeconds === "number" ? Math.ceil(delaySeconds) : delaySeconds;
@@ -59,7 +69,7 @@ export function delayOf({ delaySeconds, deliverAt, debounce }) {
     return Math.max(Math.ceil((time - Date.now()) / 1000), debounce ? 1 : 0); // only a delayed message is debounced
 }
 /** Returns a key, or its hash if a header cannot hold it. */
-export function headerKey(option, key) {
+function headerKey(option, key) {
     if (typeof key !== "string" || !key)
         throw new TypeError(`${option} must be a string that is not empty`);
     const fits = Buffer.byteLength(key) <= 256 && !/^ | $|[^ -~\x80-\uffff]/.test(key);

@@ -4,9 +4,9 @@ import { sendMany, sendOne } from "./batcher.js";
 import { toJSON } from "./payload.js";
 /** Stores a payload as JSON, once, however many attempts that takes. */
 export async function send(topic, payload, options = {}) {
-    return sendOne(topic, toJSON(payload), options);
+    return sendOne(topic, {}, toJSON(payload), options);
 }
 /** Stores any number of messages, in order. If some fail, it throws a BatchError. */
 export async function sendBatch(topic, messages) {
-    return sendMany(topic, messages, ({ payload }) => toJSON(payload));
+    return sendMany(topic, {}, messages, ({ payload }) => toJSON(payload));
 }

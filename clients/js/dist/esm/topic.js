@@ -10,6 +10,9 @@ const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
 const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
 export function topic(name, schema) {
+    return defineTopic({}, name, schema);
+}
+export function defineTopic(defaults, name, schema) {
     checkName("topic", name);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
         throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
@@ -19,17 +22,17 @@ export function topic(name, schema) {
         async send(payload, options = {}) {
             checkFields("send", options, SEND_OPTIONS);
             const body = encode(schema, payload);
-            return sendOne(name, typeof body === "string" ? body : await body, options);
+            return sendOne(name, defaults, typeof body === "string" ? body : await body, options);
         },
         async sendBatch(messages) {
-            return sendMany(name, messages, (message) => {
+            return sendMany(name, defaults, messages, (message) => {
                 checkFields("a message of sendBatch", message, BATCH_FIELDS);
                 return encode(schema, message.payload);
             });
         },
         async sendInTransaction(transaction, payload, options = {}) {
             checkFields("sendInTransaction", options, SEND_OPTIONS);
-            return insert(transaction, name, () => encode(schema, payload), options);
+            return insert(transaction, name, defaults, () => encode(schema, payload), options);
         },
         cancel: (messageId) => cancel(name, messageId),
         reschedule: (messageId, when) => reschedule(name, messageId, when),

@@ -111,3 +111,11 @@ test("neither a lost cancellation nor an ambiguous state is reported as known", 
   await assert.rejects(jobs.cancel(messageId), { outcome: "unknown" });
   assert.equal((await jobs.status(messageId, "g")).state, "unknown");
 });
+
+test("a proxy that looks for a message's header gets it in a request of its own", async (t) => {
+  const jobs = newTopic();
+  await through(t, ({ headers }, forward) => (headers["x-api-key"] === "secret" ? forward() : { status: 403 }));
+  await jobs.send(0, { headers: { "X-Api-Key": "secret" } });
+  await jobs.sendBatch([1, 2].map((payload) => ({ payload, headers: { "X-Api-Key": "secret" } })));
+  assert.deepEqual(await payloads(jobs), range(3));
+});

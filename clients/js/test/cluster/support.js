@@ -96,10 +96,10 @@ export async function proxy(t, handle, target = url) {
 }
 
 /** Returns the stored messages in their order, without the client. */
-export async function stored({ name }) {
+export async function stored({ name }, filter = "") {
   const all = [];
   for (let from = 0; ; ) {
-    const { messages, next } = await call("GET", `/v1/topics/${name}/messages?limit=1000&from=${from}`);
+    const { messages, next } = await call("GET", `/v1/topics/${name}/messages?limit=1000&from=${from}${filter}`);
     all.push(...messages.map((m) => ({ ...m, payload: m.body && JSON.parse(Buffer.from(m.body, "base64")) })));
     if (!(from = next)) return all;
   }

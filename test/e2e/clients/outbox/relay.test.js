@@ -92,10 +92,13 @@ describe(process.env.RELAY, () => {
 
   test("a refused row stays with its error, and blocks nothing", async (t) => {
     const topic = newTopic();
-    await commit(topic, [1], { retentionSeconds: 1 });
-    await commit(topic, [2], { delaySeconds: 30 * 86400 });
-    await commit(topic, [3], { headers: { "tercet-durability": "some" } });
-    await commit(topic, [4], { headers: { long: "x".repeat(20_000) } });
+    // Older clients wrote such rows.
+    const invalid = [{ "vqs-retention-seconds": "1" }, { "tercet-durability": "some" }, { long: "x".repeat(20_000) }];
+    for (const [i, headers] of invalid.entries()) {
+      await commit(topic, [i + 1]);
+      await pool.query("UPDATE tercet_outbox SET headers = headers || $1 WHERE body = $2", [headers, Buffer.from(`${i + 1}`)]);
+    }
+    await commit(topic, [4], { delaySeconds: 30 * 86400 });
     await commit(topic, [5, "x".repeat(200_000), 6]);
     const { url } = await proxy(t, ({ body }, forward) => (body.length > 100_000 ? { status: 413 } : forward()));
     const stop = startRelay(t, { TERCET_URL: url });
