@@ -48,10 +48,19 @@ func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMe
 	}
 	return notice{parking: d.Receipt, content: content, message: engine.NewMessage{
 		ContentType: wire.MediaJSON, Body: encode(content), RetentionDefault: true,
-		Headers:    []engine.Header{{Name: wire.HeaderDeadLetter, Value: content.MessageID}},
+		Headers:    noticeHeaders(content.MessageID, d.Headers),
 		Key:        fmt.Sprintf("dead-letter:%s:%d:%d:%s", content.MessageID, d.Receipt.Group, d.Receipt.Epoch, dead.Reason),
 		Deployment: to.deploymentFor(d.Deployment, string(wire.AppendTime(nil, dead.ParkedAt))),
 	}}
+}
+
+// size returns the size of the notice's body and headers.
+func (n *notice) size() int {
+	size := len(n.message.Body)
+	for _, h := range n.message.Headers {
+		size += len(h.Name) + len(h.Value)
+	}
+	return size
 }
 
 // shorten removes the notice's payload, or else half of its error. It reports false if neither is left.

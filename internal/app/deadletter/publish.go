@@ -119,7 +119,7 @@ func (p *page) publish(ctx context.Context, notices []notice) error {
 func (p *page) send(ctx context.Context, notices []notice) (failed []notice, _ error) {
 	batch, size := engine.Publish{Topic: p.target}, 0
 	for i := range notices {
-		batch.Messages, size = append(batch.Messages, notices[i].message), size+len(notices[i].message.Body)
+		batch.Messages, size = append(batch.Messages, notices[i].message), size+notices[i].size()
 	}
 	if len(notices) > 1 && size > batchBytesMax {
 		return notices, errs.Of(errs.MessageTooLarge)

@@ -28,13 +28,19 @@ type rig struct {
 	*raft.Node
 	t     *testing.T
 	relay *Relay
-	// pusher stores subscriptions, and is not started.
+	// pusher stores subscriptions, and pushes only if the test starts it.
 	pusher *push.Dispatcher
 	// afterPublish can replace the result of the relay's publish.
 	afterPublish func(*raft.Reply) error
-	unreadable   engine.MessageID
-	reason       string
-	publishes    int
+	// beforeQuery can change or fail a query.
+	beforeQuery func(*engine.Query) error
+	// markErr fails the relay's marks, and routesErr its look-ups of subscriptions.
+	markErr, routesErr error
+	// expired is gone at the query, and vanished at the load.
+	unreadable, expired, vanished engine.MessageID
+	reason                        string
+	// batches has the size of each publish.
+	batches []int
 }
 
 func newRig(t *testing.T) *rig {
@@ -44,14 +50,14 @@ func newRig(t *testing.T) *rig {
 		t.Fatal(err)
 	}
 	t.Cleanup(r.pusher.Close)
-	r.relay = New(r, r.pusher, hclog.NewNullLogger(), prometheus.NewRegistry())
+	r.relay = New(r, r, hclog.NewNullLogger(), prometheus.NewRegistry())
 	r.configure("orders", "failed")
 	return r
 }
 
 func (r *rig) ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	reply, err := r.Propose(ctx, p)
-	r.publishes++
+	r.batches = append(r.batches, len(p.Command))
 	if hook := r.afterPublish; hook != nil {
 		r.afterPublish, err = nil, hook(&reply)
 	}
@@ -60,14 +66,45 @@ func (r *rig) ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 
 // Propose has no time limit, so that a busy machine fails no test.
 func (r *rig) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
+	if r.markErr != nil && engine.Kind(p.Command[0]) == new(engine.Announced).Kind() {
+		return raft.Reply{}, r.markErr
+	}
 	return r.Node.Propose(ctx, raft.Proposal{Command: p.Command})
 }
 
+func (r *rig) StaleQuery(q engine.Query) (engine.Answer, error) {
+	if r.beforeQuery != nil {
+		if err := r.beforeQuery(&q); err != nil {
+			return engine.Answer{}, err
+		}
+	}
+	a, err := r.Node.StaleQuery(q)
+	for i, dead := range a.Parked {
+		if dead.Delivery.ID == r.expired {
+			a.Parked[i].Delivery = engine.Delivery{Gone: true, Receipt: dead.Delivery.Receipt}
+		}
+	}
+	return a, err
+}
+
+func (r *rig) OfTopic(ctx context.Context, topic string) ([]wire.Subscription, error) {
+	if r.routesErr != nil {
+		return nil, r.routesErr
+	}
+	return r.pusher.OfTopic(ctx, topic)
+}
+
 func (r *rig) Load(ds []engine.Delivery) error {
-	if slices.ContainsFunc(ds, func(d engine.Delivery) bool { return d.ID == r.unreadable }) {
+	if slices.ContainsFunc(ds, func(d engine.Delivery) bool { return d.ID == r.unreadable || d.Gone }) {
 		return errs.Of(errs.Internal)
 	}
-	return r.Node.Load(ds)
+	err := r.Node.Load(ds)
+	for i := range ds {
+		if ds[i].ID == r.vanished {
+			ds[i].Gone, ds[i].Body, err = true, nil, errs.Of(errs.MessageNotFound)
+		}
+	}
+	return err
 }
 
 func (r *rig) do(c engine.Command) raft.Reply {
@@ -81,7 +118,7 @@ func (r *rig) do(c engine.Command) raft.Reply {
 
 func (r *rig) configure(topic, target string) {
 	s := engine.GroupSettings{Park: true, MaxDeliveries: 1}
-	settings.Groups.Find(settings.DeadLetterTopicName).Set(&s, settings.Value{Names: []string{target}})
+	settings.Groups.Find(settings.DeadLetterTopicName).Set(&s, settings.Value{Names: strings.Fields(target)})
 	r.do(&engine.GroupSet{Topic: topic, Group: "g", Create: true, Settings: &s})
 }
 
@@ -111,11 +148,17 @@ func (r *rig) reject(n int, m engine.NewMessage) []engine.Delivery {
 func (r *rig) expect(n int) []wire.DeadLetterNotice {
 	r.t.Helper()
 	r.relay.Due(r.t.Context())
-	ds := r.settle("failed", engine.Acknowledge)
-	if len(ds) != n {
-		r.t.Fatalf("%d notices, want %d", len(ds), n)
+	notices := r.consume()
+	if len(notices) != n {
+		r.t.Fatalf("%d notices, want %d", len(notices), n)
 	}
-	notices := make([]wire.DeadLetterNotice, n)
+	return notices
+}
+
+func (r *rig) consume() []wire.DeadLetterNotice {
+	r.t.Helper()
+	ds := r.settle("failed", engine.Acknowledge)
+	notices := make([]wire.DeadLetterNotice, len(ds))
 	for i, d := range ds {
 		if err := json.Unmarshal(d.Body, &notices[i]); err != nil {
 			r.t.Fatal(err)
@@ -202,9 +245,9 @@ func TestFullTarget(t *testing.T) {
 	r.do(&engine.TopicSet{Topic: "failed", Create: true, Settings: &engine.TopicSettings{DepthMax: 7, DropAcknowledged: true}})
 	r.reject(20, engine.NewMessage{})
 	r.relay.Due(t.Context())
-	r.publishes = 0
-	if r.relay.Due(t.Context()); r.publishes != 1 {
-		t.Errorf("%d publishes to a full topic", r.publishes)
+	r.batches = nil
+	if r.relay.Due(t.Context()); len(r.batches) != 1 {
+		t.Errorf("%d publishes to a full topic", len(r.batches))
 	}
 	r.expect(7)
 	r.expectWaiting(13)
