@@ -67,7 +67,7 @@ func newCluster(t *testing.T, tweak func(*Config)) *cluster {
 		c.addrs[name] = freeAddr(t)
 		c.dirs[name] = filepath.Join(t.TempDir(), name)
 	}
-	t.Cleanup(func() {
+	testenv.Cleanup(t, func() {
 		for _, n := range c.all() {
 			_ = n.Close()
 		}

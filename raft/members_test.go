@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/peer"
@@ -66,7 +67,7 @@ func startLoad(t *testing.T, publishers int, via func() *Node) *load {
 			}
 		})
 	}
-	t.Cleanup(func() { l.cancel(); l.wg.Wait() })
+	testenv.Cleanup(t, func() { l.cancel(); l.wg.Wait() })
 	return l
 }
 

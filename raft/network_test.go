@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/faultproxy"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // network carries the connections between the nodes of a cluster. Each direction of each link can be held, as by a cable
@@ -36,7 +37,7 @@ func (l link) String() string { return l.from + "→" + l.to }
 // newNetwork has to come before the cluster that uses it: it ends when the nodes have.
 func newNetwork(t *testing.T) *network {
 	w := &network{names: make(map[string]string), held: make(map[link]bool), changed: make(chan struct{})}
-	t.Cleanup(func() {
+	testenv.Cleanup(t, func() {
 		w.hold()
 		w.wg.Wait()
 	})

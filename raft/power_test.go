@@ -264,7 +264,7 @@ func startConsumers(t *testing.T, via ...func() *Node) *consumers {
 			}
 		})
 	}
-	t.Cleanup(s.stop)
+	testenv.Cleanup(t, s.stop)
 	return s
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // streamLoad is clients of the Valkey port as the log sees them: each adds to two streams by one transaction, reads and
@@ -39,7 +40,7 @@ func startStreams(t *testing.T, clients int, via func() *Node) *streamLoad {
 		s.wg.Go(func() { s.produce(i, via) })
 		s.wg.Go(func() { s.consume(i, via) })
 	}
-	t.Cleanup(s.stop)
+	testenv.Cleanup(t, s.stop)
 	return s
 }
 
