@@ -143,6 +143,9 @@ func populate(s *session, name string) *dataset {
 	if d.Level >= feature.Level8 {
 		d.populateLevel8(s)
 	}
+	if d.Level >= feature.Level9 {
+		d.populateLevel9(s)
+	}
 	s.call("POST /v1/clock/advance", `{"seconds":120,"waitSeconds":0}`)
 	return d
 }
@@ -307,6 +310,9 @@ func use(s *session, datasets ...*dataset) {
 		if d.Level >= feature.Level8 {
 			d.useLevel8(s)
 		}
+		if d.Level >= feature.Level9 {
+			d.useLevel9(s)
+		}
 	}
 	s.call("POST /v1/clock/advance", `{"seconds":7200,"waitSeconds":0}`)
 	for _, d := range datasets {
@@ -327,6 +333,9 @@ func use(s *session, datasets ...*dataset) {
 		}
 		if d.Level >= feature.Level8 {
 			d.useLevel8Later(s)
+		}
+		if d.Level >= feature.Level9 {
+			d.useLevel9Later(s)
 		}
 	}
 }
