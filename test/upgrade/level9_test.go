@@ -43,7 +43,10 @@ func (d *dataset) useLevel9(s *session) {
 	s.call(d.expand("PATCH /v1/topics/$notices"), `{"depthMax":100}`)
 	d.awaitNotices(s, len(rejectedOrders))
 	var got, want []string
-	for i, delivery := range s.receive(d.expand("$notices"), "g", 10, nil) {
+	notices, a := s.http.Receive(s.t.Context(), harness.Receive{
+		Topic: d.expand("$notices"), Group: "g", Max: 10, Visibility: time.Hour, Multipart: true})
+	s.ok("receive the notices", a)
+	for i, delivery := range notices {
 		n := decode[wire.DeadLetterNotice](s.t, delivery.Body)
 		got = append(got, fmt.Sprintf("%s %s: %s", n.Payload, n.Reason, n.Error))
 		if tenant := delivery.Header.Get("X-Tenant"); i > 0 && tenant != "acme" {
