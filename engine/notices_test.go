@@ -2,11 +2,16 @@ package engine
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
+	"tercet.dev/tercet/engine/internal/store"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/settings"
 )
 
@@ -27,11 +32,7 @@ func parkings(dead []ParkedMessage) (receipts []Receipt) {
 
 func (l backlogLog) answer(kind QueryKind) Answer {
 	l.t.Helper()
-	a, err := l.e.Query(Query{Kind: kind, Topic: "t", Group: "g", Max: 1000, Now: l.now.Cluster})
-	if err != nil {
-		l.t.Fatal(err)
-	}
-	return a
+	return l.page(kind, 0, 1000)
 }
 
 // announce marks some dead letters, and returns those that are then unannounced.
@@ -120,6 +121,230 @@ func TestUnannouncedDeadLetters(t *testing.T) {
 		want(t, "groups with work at the end", len(l.answer(QueryAnnouncing).Groups), 0)
 		want(t, "dead letters", l.info().Parked, 3)
 	}
+}
+
+// page returns one page of a query about notices.
+func (l backlogLog) page(kind QueryKind, from uint64, size int) Answer {
+	l.t.Helper()
+	a, err := l.e.Query(Query{Kind: kind, Topic: "t", Group: "g", From: from, Max: size, Now: l.now.Cluster})
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return a
+}
+
+// unannouncedPages returns the offsets in each page of the unannounced dead letters.
+func (l backlogLog) unannouncedPages(size int) string {
+	l.t.Helper()
+	var pages [][]uint64
+	for a := (Answer{More: true}); a.More && len(pages) < 20; {
+		a = l.page(QueryUnannounced, a.Next, size)
+		var offsets []uint64
+		for _, r := range parkings(a.Parked) {
+			offsets = append(offsets, r.Offset)
+		}
+		pages = append(pages, offsets)
+	}
+	return fmt.Sprint(pages)
+}
+
+func TestPagesOfUnannouncedDeadLetters(t *testing.T) {
+	for _, slots := range []int{0, -1} {
+		l := openBacklog(t, feature.Level9, Options{residentSlots: slots}, announcing(GroupSettings{MaxDeliveries: 1}))
+		for range 30 {
+			l.fail(100, time.Hour, 0)
+		}
+		left := []uint64{0, 1, 2, 1500, 1501, 2998, 2999} // in several chunks, and beside announced ones
+		for from := uint64(0); from < 3000; from += 500 {
+			announced := slices.DeleteFunc(l.page(QueryUnannounced, from, 500).Parked, func(d ParkedMessage) bool {
+				return slices.Contains(left, d.Delivery.Receipt.Offset)
+			})
+			l.do(&Announced{Topic: "t", Group: "g", Receipts: parkings(announced)})
+		}
+		l.restart()
+		want(t, "pages of 2", l.unannouncedPages(2), "[[0 1] [2 1500] [1501 2998] [2999]]")
+		want(t, "a full page", l.unannouncedPages(7), "[[0 1 2 1500 1501 2998 2999]]")
+		l.restart()
+		if n := l.rowsRead(func() { l.page(QueryUnannounced, 3000, 1) }); n > 1 {
+			t.Errorf("a page after the last dead letter took %d reads", n)
+		}
+		want(t, "count", l.answer(QueryAnnouncing).Groups[0].Parked, len(left))
+	}
+}
+
+func TestPageOfUnannouncedDeadLettersIsBoundedInBytes(t *testing.T) {
+	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{}))
+	for range 6 {
+		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Retention: time.Hour, Body: make([]byte, limits.MessageBytesMax)}}})
+		l.settle(Settle{Op: Reject}, l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries...)
+	}
+	want(t, "pages", l.unannouncedPages(100), "[[0 1 2 3] [4 5]]")
+}
+
+func TestPagesOfAnnouncingGroups(t *testing.T) {
+	l := openBacklog(t, feature.Level9, Options{}, GroupSettings{})
+	l.send(HeaderKey, "k")
+	for _, name := range []string{"a", "b", "idle", "c", "off", "deleted", "d", "e"} {
+		l.apply(&GroupSet{Topic: "t", Group: name, Create: true, Settings: new(announcing(GroupSettings{}))})
+		if name != "idle" {
+			d := l.do(&Receive{Topic: "t", Group: name, Max: 1, Visibility: time.Minute}).Deliveries[0]
+			l.apply(&Settle{Topic: "t", Group: name, Op: Reject, Receipts: []Receipt{d.Receipt}})
+		}
+	}
+	l.apply(&GroupSet{Topic: "t", Group: "off", Settings: &GroupSettings{Park: true}}, &GroupDelete{Topic: "t", Group: "deleted"})
+	for range 2 {
+		var pages string
+		for a := (Answer{More: true}); a.More && len(pages) < 20; pages += " " {
+			a = l.page(QueryAnnouncing, a.Next, 2)
+			for _, g := range a.Groups {
+				pages += g.Name
+			}
+		}
+		want(t, "pages", pages, "ab cd e ")
+		l.restart()
+	}
+}
+
+// openAmongOthers opens an announcing group that the next entries do not fold in passing, as each does with one group.
+func openAmongOthers(t *testing.T) backlogLog {
+	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
+	var others []Command
+	for i := range 50 {
+		others = append(others, &GroupSet{Topic: "other", Group: fmt.Sprint(i), Create: true})
+	}
+	l.apply(others...)
+	return l
+}
+
+func TestMarkEndsLeasesAndRaisesTheVersion(t *testing.T) {
+	l := openAmongOthers(t)
+	l.fail(2, time.Hour, -1)
+	l.pass(time.Minute)
+	before := l.backlogGroup().Version()
+	want(t, "unannounced", len(l.announce()), 2)
+	want(t, "the version", l.backlogGroup().Version(), before+1)
+}
+
+func TestErrorsOfTheQueryForUnannouncedDeadLetters(t *testing.T) {
+	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
+	if _, err := l.e.Query(Query{Kind: QueryUnannounced, Topic: "t", Group: "missing"}); err == nil {
+		t.Error("a missing group is no error")
+	}
+	l.fail(1, week, 0)
+	l.fail(1, week, 0)
+	l.restart()
+	st := l.e.shard.Store
+	if err := st.DB.Set(st.Key(store.RowBlock, l.backlogGroup().Topic.Inc, 0), []byte{0xff}, pebble.NoSync); err != nil {
+		t.Fatal(err)
+	}
+	if a, err := l.e.Query(Query{Kind: QueryUnannounced, Topic: "t", Group: "g", Max: 2}); err == nil {
+		t.Errorf("the first message's header is damaged, and the page is %+v", a.Parked)
+	}
+}
+
+func TestUnannouncedDeadLetterOfADeletedMessage(t *testing.T) {
+	l := openAmongOthers(t)
+	l.fail(4, time.Hour, 0)
+	dead := l.announce()
+	l.apply(&StreamDelete{Key: "t", IDs: []StreamID{dead[2].Delivery.Stream}})
+	present := func() (offsets []uint64) {
+		for _, d := range l.answer(QueryUnannounced).Parked {
+			if !d.Delivery.Gone {
+				offsets = append(offsets, d.Delivery.Receipt.Offset)
+			}
+		}
+		return offsets
+	}
+	want(t, "after a deletion", fmt.Sprint(present()), "[0 1 3]")
+	l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 2}})
+	want(t, "after a trim that keeps the dead letters", fmt.Sprint(len(l.announce()), present()), "3 [1 3]")
+	l.apply(&Purge{Topic: "t"})
+	want(t, "after a purge", fmt.Sprint(present()), "[]")
+
+	l.fail(1, time.Hour, 0)
+	want(t, "a new one", fmt.Sprint(present()), "[4]")
+	l.pass(week + time.Hour)
+	l.apply(&Publish{Topic: "other", Messages: []NewMessage{{Retention: time.Hour}}})
+	want(t, "after its retention", fmt.Sprint(present()), "[]")
+	want(t, "left after a mark", len(l.announce(l.answer(QueryUnannounced).Parked...)), 0)
+	want(t, "groups with work", len(l.answer(QueryAnnouncing).Groups), 0)
+}
+
+func TestDroppedDeadLetterNeedsNoNotice(t *testing.T) {
+	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
+	l.send(HeaderKey, "a", "b", "c", "d")
+	dead := l.do(&Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute}).Deliveries
+	last := dead[0].ID
+	last.Pos = 3
+	ahead := l.do(&ReceiveID{Topic: "t", Group: "g", ID: last, Visibility: time.Minute}).Deliveries
+	l.settle(Settle{Op: Reject}, append(dead, ahead...)...)
+	want(t, "unannounced", len(l.announce()), 3)
+	for i, d := range []Delivery{dead[0], ahead[0]} { // behind the group's cursor, and ahead of it
+		l.apply(&Parked{Topic: "t", Group: "g", Op: Drop, Max: 1, Filter: ParkedFilter{IDs: []MessageID{d.ID}}})
+		want(t, "after a drop", l.answer(QueryAnnouncing).Groups[0].Parked, 2-i)
+	}
+}
+
+// An idle group is listed once time may have made a dead letter, and not for timers that no longer apply.
+func TestGroupsThatNeedAFold(t *testing.T) {
+	for name, c := range map[string]struct {
+		messages, acknowledged, listed int
+	}{
+		"all acknowledged":       {3, 3, 0},
+		"the second is left":     {2, 1, 1},
+		"the third is left":      {3, 2, 1},
+		"too many timers to see": {200, 200, 1},
+	} {
+		l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
+		for range 300 { // live timers, so that the stale ones are not discarded
+			l.send(HeaderKey, "k")
+			l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: 30 * time.Minute})
+		}
+		_, receipts := l.fail(c.messages, time.Hour, -1)
+		l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: receipts[:c.acknowledged]})
+		l.pass(time.Second)
+		want(t, name, len(l.answer(QueryAnnouncing).Groups), c.listed)
+	}
+
+	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{}))
+	l.fail(1, time.Hour, time.Minute)
+	want(t, "before a retry expires", len(l.answer(QueryAnnouncing).Groups), 0)
+	l.pass(time.Hour)
+	want(t, "when it expires", len(l.answer(QueryAnnouncing).Groups), 1)
+	want(t, "unannounced", len(l.announce()), 1)
+}
+
+func TestPurgeOfEvictedDeadLettersLeavesNoNotices(t *testing.T) {
+	l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, announcing(GroupSettings{MaxDeliveries: 1}))
+	for range 30 {
+		l.fail(100, time.Hour, 0)
+	}
+	l.restart()
+	l.apply(&Purge{Topic: "t"})
+	want(t, "unannounced", len(l.announce()), 0)
+	want(t, "groups with work", len(l.answer(QueryAnnouncing).Groups), 0)
+}
+
+func TestInvalidMarks(t *testing.T) {
+	l := openBacklog(t, feature.Level8, Options{}, GroupSettings{})
+	mark := func(group string, receipts ...Receipt) errs.Code {
+		return l.do(&Announced{Topic: "t", Group: group, Receipts: receipts}).Code
+	}
+	want(t, "at level 8", mark("g"), errs.BadRequest)
+	l.apply(&Level{Level: feature.Level9}, &GroupSet{Topic: "t", Group: "g", Settings: new(announcing(GroupSettings{MaxDeliveries: 1}))})
+	l.fail(1, time.Hour, 0)
+	r := parkings(l.announce())[0]
+	want(t, "too many", mark("g", slices.Repeat([]Receipt{r}, limits.ParkedPerCommandMax+1)...), errs.BadRequest)
+	want(t, "a missing group", mark("missing", r) != errs.OK, true)
+	otherGroup, otherOffset := r, r
+	otherGroup.Group++
+	otherOffset.Offset++
+	want(t, "other dead letters", mark("g", otherGroup, otherOffset), errs.OK)
+	want(t, "unannounced", len(l.announce()), 1)
+	l.restart()
+	want(t, "the most", mark("g", slices.Repeat([]Receipt{r}, limits.ParkedPerCommandMax)...), errs.OK)
+	l.restart()
+	want(t, "unannounced at the end", len(l.announce()), 0)
 }
 
 func TestUndeliveredDeadLetterIsUnannounced(t *testing.T) {
