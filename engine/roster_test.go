@@ -139,61 +139,65 @@ func TestLongSweepSpansEntriesAndRestarts(t *testing.T) {
 // However the roster changes, and whoever asks, each message is delivered once. Half of the groups begin
 // with messages that level 6 would set aside, and a third share their topic with another application.
 func TestChangingRostersNeitherRepeatNorHideMessages(t *testing.T) {
-	for seed := range uint64(150) {
-		r := rand.New(rand.NewPCG(seed, 0))
-		level, sharing := uint32(feature.Level7), settings.Sharing(0)
-		if seed%3 == 0 {
-			level, sharing = feature.Level8, settings.SharesUnpinned
-		}
-		o := Options{residentSlots: -r.IntN(2)}
-		if level == feature.Level8 && seed%9 != 0 { // a cleanup visits two messages in each entry
-			o.pageShift, o.scanLimit = 1, 64
-		}
-		l := openBacklog(t, level, o, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
-		l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
-		if seed%5 > 0 {
-			l.route("second", nil, "b", "c")
-		}
-		var ids []MessageID
-		send := func() {
-			ids = append(ids, l.sendFor(oneOf(r, "a", "b", "b", "c", "c", ""), oneOf(r, 0, 0, 3*time.Second)))
-		}
-		for range 1 + r.IntN(8) {
+	for seed := range uint64(150) { // in subtests, so that one engine is open at a time
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { changeRosters(t, seed) })
+	}
+}
+
+func changeRosters(t *testing.T, seed uint64) {
+	r := rand.New(rand.NewPCG(seed, 0))
+	level, sharing := uint32(feature.Level7), settings.Sharing(0)
+	if seed%3 == 0 {
+		level, sharing = feature.Level8, settings.SharesUnpinned
+	}
+	o := Options{residentSlots: -r.IntN(2)}
+	if level == feature.Level8 && seed%9 != 0 { // a cleanup visits two messages in each entry
+		o.pageShift, o.scanLimit = 1, 64
+	}
+	l := openBacklog(t, level, o, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
+	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
+	if seed%5 > 0 {
+		l.route("second", nil, "b", "c")
+	}
+	var ids []MessageID
+	send := func() {
+		ids = append(ids, l.sendFor(oneOf(r, "a", "b", "b", "c", "c", ""), oneOf(r, 0, 0, 3*time.Second)))
+	}
+	for range 1 + r.IntN(8) {
+		send()
+	}
+	if sharing != 0 {
+		l.sharedRoute("g", sharing, nil, "a")
+	} else if seed%2 == 0 {
+		l.subscribe(GroupSettings{}, "a")
+	}
+	standing := func() settings.Standing {
+		return oneOf(r, 0, settings.Pruned, settings.Elsewhere, settings.Elsewhere, settings.Unrouted)
+	}
+	for range 50 {
+		switch l.pass(time.Second); r.IntN(24) {
+		case 0, 1, 2, 3:
+			l.sharedRoute("g", sharing, standings{"a": standing(), "b": standing(), "c": standing()},
+				oneOf(r, nil, []string{"a"}, []string{"a", "b"})...)
+		case 4:
+			l.subscribe(GroupSettings{}, "b", "")
+		case 5, 6:
+			l.finish(oneOf(r, "b", "c", ""), 2)
+		case 7:
+			if ds := l.do(&ReceiveID{Topic: "t", Group: "g", ID: oneOf(r, ids...), Visibility: time.Minute}).Deliveries; len(ds) > 0 {
+				l.settle(Settle{Op: Acknowledge}, ds...)
+			}
+		case 8:
+			l.restart()
+		case 9, 10, 11:
+			l.finish("a", 1)
+		default:
 			send()
 		}
-		if sharing != 0 {
-			l.sharedRoute("g", sharing, nil, "a")
-		} else if seed%2 == 0 {
-			l.subscribe(GroupSettings{}, "a")
-		}
-		standing := func() settings.Standing {
-			return oneOf(r, 0, settings.Pruned, settings.Elsewhere, settings.Elsewhere, settings.Unrouted)
-		}
-		for range 50 {
-			switch l.pass(time.Second); r.IntN(24) {
-			case 0, 1, 2, 3:
-				l.sharedRoute("g", sharing, standings{"a": standing(), "b": standing(), "c": standing()},
-					oneOf(r, nil, []string{"a"}, []string{"a", "b"})...)
-			case 4:
-				l.subscribe(GroupSettings{}, "b", "")
-			case 5, 6:
-				l.finish(oneOf(r, "b", "c", ""), 2)
-			case 7:
-				if ds := l.do(&ReceiveID{Topic: "t", Group: "g", ID: oneOf(r, ids...), Visibility: time.Minute}).Deliveries; len(ds) > 0 {
-					l.settle(Settle{Op: Acknowledge}, ds...)
-				}
-			case 8:
-				l.restart()
-			case 9, 10, 11:
-				l.finish("a", 1)
-			default:
-				send()
-			}
-		}
-		l.pass(time.Minute)
-		l.subscribe(GroupSettings{}, "")
-		l.finish("", 99)
-		l.pass(2 * time.Hour)
-		want(t, fmt.Sprint("seed ", seed), fmt.Sprint(l.info().Acknowledged, l.lost()), fmt.Sprint(len(ids)))
 	}
+	l.pass(time.Minute)
+	l.subscribe(GroupSettings{}, "")
+	l.finish("", 99)
+	l.pass(2 * time.Hour)
+	want(t, "acknowledged and lost", fmt.Sprint(l.info().Acknowledged, l.lost()), fmt.Sprint(len(ids)))
 }
