@@ -31,7 +31,10 @@ type site struct {
 }
 
 // onSite runs the calling test again as the first process of new namespaces, so that everything ends with it.
-func onSite(t *testing.T, test func(*site)) {
+func onSite(t *testing.T, test func(*site)) { onSiteOfRelease(t, "", test) }
+
+// onSiteOfRelease is onSite with the path of a release's binary in $RELEASED, unless version is empty.
+func onSiteOfRelease(t *testing.T, version string, test func(*site)) {
 	if dir := os.Getenv("SITE"); dir != "" && os.Getpid() == 1 {
 		s := &site{T: t, dir: dir}
 		s.run(`mkdir -m 755 bin && cp "$REPOSITORY"/test/deploy/hosts/testdata/* bin && cp "$BINARY" bin/tercet
@@ -58,8 +61,12 @@ func onSite(t *testing.T, test func(*site)) {
 	dir := t.TempDir()
 	t.Cleanup(func() { asRoot("rm", "-rf", dir).Run() })
 	repository, _ := filepath.Abs("../../..")
+	var released string
+	if version != "" {
+		released = harness.BinaryOfRelease(t, version)
+	}
 	cmd := asRoot("env", "-i", "SITE="+dir, "HOME="+dir, "REPOSITORY="+repository, "BINARY="+harness.Binary(t),
-		"PATH=/usr/local/bin:"+os.Getenv("PATH"), "AWS_EC2_METADATA_DISABLED=true",
+		"PATH=/usr/local/bin:"+os.Getenv("PATH"), "AWS_EC2_METADATA_DISABLED=true", "RELEASED="+released,
 		"unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child",
 		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
 	cmd.Stdout = t.Output()
