@@ -83,8 +83,9 @@ unit: unit-others unit-engine unit-models ## all unit tests
 unit-others:
 	@$(GOTEST) -p $(PARALLEL) $$(printf '%s\n' ./raft ./compat ./server $(filter-out %/engine,$(UNIT)) $(if $(SELECT),| grep -E $(SELECT) '$(REST)'))
 
-# The engine's tests allocate much and keep little.
+# The engine's tests allocate much and keep little. The limit is for the few that keep more.
 unit-engine unit-models: export GOGC = 400
+unit-engine unit-models: export GOMEMLIMIT = 768MiB
 unit-engine:
 	@$(GOTEST) ./engine
 
