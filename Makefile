@@ -46,7 +46,7 @@ GOTEST    = $(GO) test -toolexec '$(TOOLEXEC)' -vet=off $(if $(QUICK),-short -sk
 # With TERCET_TEST_RACE the harness builds its own binary.
 USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
-.PHONY: help run build dist test test-rest test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-models unit-others e2e race race-core race-compat race-raft race-others lint apidiff fuzz \
+.PHONY: help run build dist test test-rest test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-models unit-others e2e race race-core race-compat race-raft race-others lint apidiff vulncheck fuzz \
 	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
@@ -149,6 +149,9 @@ lint: ## golangci-lint, which includes go vet, and the console's linter and type
 
 apidiff: ## check the exported Go API against the last release
 	.ci/apidiff
+
+vulncheck: ## known vulnerabilities that the code can reach, in Go and the dependencies (reads vuln.go.dev)
+	"$$(.ci/tool golang.org/x/vuln/cmd/govulncheck v1.11.0)" ./...
 
 fuzz: ## every fuzz target for 10 s each (FUZZTIME=10m for longer)
 	.ci/fuzz

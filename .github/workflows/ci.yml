@@ -9,6 +9,7 @@ on:
 permissions:
   contents: read
 
+# Each job takes the newest patch of Go. The image and the runners can have an older one, and go.mod names the oldest.
 jobs:
   ci:
     runs-on: ubuntu-latest
@@ -26,6 +27,11 @@ jobs:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the releases are built from history
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
       - uses: actions/setup-node@v7
         with:
           node-version: 20
@@ -48,5 +54,17 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true
       - run: make --keep-going test test-rest bench
+
+  vulnerabilities:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+      - run: make vulncheck
