@@ -2,7 +2,7 @@ source: shop
 strict: true
 topics:
   - {name: orders, retentionDefaultSeconds: 604800}
-  - {name: emails, retentionDefaultSeconds: 604800}
+  - {name: emails, retentionDefaultSeconds: 604800, retentionMaxSeconds: 31622400}
 groups:
   - {topic: orders, name: process-order, maxDeliveries: 32, park: true}
   - {topic: emails, name: send-email, maxDeliveries: 10, park: true}

@@ -49,7 +49,7 @@ func clientPackageWithNode(t *testing.T) project {
 func TestJavaScriptClient(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
-	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,errors,worker,push,silence}.test.js")
+	clientPackageWithNode(t).nodeTest("test/*.test.js test/cluster/{send,errors,worker,busy,push,silence}.test.js")
 }
 
 func TestJavaScriptUnderInstrumentation(t *testing.T) {
@@ -91,7 +91,7 @@ func TestJavaScriptClientAnywhere(t *testing.T) {
 	})
 }
 
-// TestJavaScriptOverTLS checks that an untrusted certificate ends a worker, and that a burst of sends gets through.
+// TestJavaScriptOverTLS checks that an untrusted certificate ends a worker, that TERCET_CA is trusted, and that a burst of sends gets through.
 func TestJavaScriptOverTLS(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
@@ -101,9 +101,10 @@ func TestJavaScriptOverTLS(t *testing.T) {
 	if out := p.run("tercet init", "! node worker.js"); !strings.Contains(out, "set NODE_EXTRA_CA_CERTS") {
 		t.Error(out)
 	}
-	p = p.with("NODE_EXTRA_CA_CERTS=" + certificates.CA)
-	p.run(`node -e 'Promise.all(Array.from({length: 10000}, (_, id) => require("./jobs").orders.send({id})))'`)
-	worker := p.start("exec node worker.js")
+	clientPackage(t, "TERCET_URL="+url, "CA_FILE="+certificates.CA).nodeTest("test/cluster/ca.test.js")
+	p = p.with("CA_FILE=" + certificates.CA)
+	p.run(`echo "TERCET_CA=$CA_FILE" >.env`, `node --env-file=.env -e 'Promise.all(Array.from({length: 10000}, (_, id) => require("./jobs").orders.send({id})))'`)
+	worker := p.start("exec node --env-file=.env worker.js")
 	p.await(worker, "order 9999,")
 	p.terminate(worker)
 }
@@ -116,7 +117,7 @@ func (p project) terminate(worker *harness.Process) {
 	}
 }
 
-// TestJavaScriptPage runs the application of docs/javascript.md, with its unit test and its hooks.
+// TestJavaScriptPage runs the application of docs/javascript.md, with its unit test, its hooks and its reminders.
 func TestJavaScriptPage(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
@@ -126,7 +127,13 @@ func TestJavaScriptPage(t *testing.T) {
 			t.Errorf("the page differs from examples/worker/%s", name)
 		}
 	}
-	p := newProject(t, directoryBeside(t, "clients", "shop"), map[string]string{"hooks.test.js": repositoryFile(t, "test/e2e/clients/hooks.test.js")})
+	if !strings.Contains(repositoryFile(t, "docs/workers.md"), repositoryFile(t, "examples/worker/reminders.js")) {
+		t.Error("docs/workers.md differs from examples/worker/reminders.js")
+	}
+	p := newProject(t, directoryBeside(t, "clients", "shop"), map[string]string{
+		"hooks.test.js":     repositoryFile(t, "test/e2e/clients/hooks.test.js"),
+		"reminders.test.js": repositoryFile(t, "test/e2e/clients/reminders.test.js"),
+	})
 	if err := os.CopyFS(p.dir, os.DirFS("../../examples/worker")); err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +149,7 @@ func TestJavaScriptPage(t *testing.T) {
 	if out := p.run(`curl -fsS "http://127.0.0.1:$PORT"`); !strings.Contains(out, `"ok"`) || strings.Contains(dev.Log(), "no dead letters") {
 		t.Error(out, dev.Log())
 	}
-	p.with("TERCET_URL=" + p.run("echo $TERCET_SERVER")).nodeTest("hooks.test.js")
+	p.with("TERCET_URL=" + p.run("echo $TERCET_SERVER")).nodeTest("hooks.test.js reminders.test.js")
 }
 
 // TestJavaScriptPackage installs the tarball outside the checkout, and runs what `tercet init` writes for it.

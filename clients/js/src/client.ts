@@ -1,10 +1,11 @@
 // Makes requests to the cluster, and fails over between its nodes. Senders, workers and pushed routes all use it.
 /// <reference types="node" preserve="true" />
 import { setTimeout as sleep } from "node:timers/promises";
+import { CAError, isUntrusted, withPrivateCA } from "./ca.js";
 import { isRetried, mayDifferElsewhere } from "./codes.js";
 import { nodeURLs, token, topicSegment } from "./config.js";
 import { exchange } from "./http.js";
-import type { Reply } from "./http.js";
+import type { Reply, Transport } from "./http.js";
 import { nodesOf } from "./nodes.js";
 import type { Flight, Nodes } from "./nodes.js";
 
@@ -19,7 +20,7 @@ export type Request = {
   timeoutSeconds?: number;
   stop?: AbortSignal | undefined;
   nodes?: Nodes;
-  exchange?: typeof exchange;
+  exchange?: Transport;
   /** It may take effect twice, so it is copied to another node if its own goes silent. */
   repeatable?: boolean;
   /** The cluster stores its headers, so HTTP instrumentation must not add a trace to them. */
@@ -49,7 +50,7 @@ export const origins = new WeakMap<TercetError, { node: string; reply: Reply | u
 export const RETRY_SECONDS = 15;
 export const FIRST_ATTEMPT = "tercet-first-attempt";
 
-const directNodes = nodesOf(nodeURLs, exchange);
+const directNodes = nodesOf(nodeURLs, withPrivateCA(exchange, exchange));
 
 /** Makes one attempt. After a failure that another node may not have, all requests go to the next node. */
 export async function post<T>(request: Request, parse: Parse<T>, signal?: AbortSignal): Promise<T> {
@@ -68,7 +69,6 @@ export function poll<T>(request: Request, parse: Parse<T>, onLeft: (result: Prom
     let left = false;
     const flight: Flight = {
       onLeave() {
-        if (request.stop?.aborted) return;
         left = true;
         flight.halfClose?.();
         onLeft(result);
@@ -151,6 +151,7 @@ async function ask<T>(call: Call<T>, flight?: Flight): Promise<T> {
     if (reply.status >= 300) throw httpError(reply);
     return call.parse(reply.body, reply, call.copied);
   } catch (cause) {
+    if (cause instanceof CAError) throw cause;
     const error = cause instanceof TercetError ? cause : networkError(cause);
     error.message = `${new URL(node.url).host}: ${error.message}`;
     if (call.copied) error.outcome = "unknown";
@@ -185,11 +186,6 @@ export function backOff(earlierFailures: number): Promise<void> {
 
 export function topicPath(topic: string): string {
   return `/api/v3/topic/${topicSegment(topic)}`;
-}
-
-/** Reports whether the network's error is about the node's certificate. */
-export function isUntrusted(cause: unknown): boolean {
-  return /CERT|UNABLE_TO_VERIFY/.test(Object(cause).code);
 }
 
 function encodeHeaders({ headers, rawHeaders }: Request): Record<string, string> {

@@ -13,6 +13,8 @@ export type Exchange = {
   signal?: AbortSignal | undefined;
   /** Ends a long poll. Unlike `signal`, it still reads a response that is on its way. */
   stop?: AbortSignal | undefined;
+  /** The certificates that replace the trusted ones. */
+  ca?: string;
   controls?: Controls | undefined;
   /** The request does not keep the process alive, as far as the transport can arrange that. */
   background?: boolean;
@@ -21,6 +23,7 @@ export type Exchange = {
 };
 /** The transport sets those that it supports. They act as `signal` and `stop` do, and cost less to create. */
 export type Controls = { abort?: () => void; halfClose?: () => void };
+export type Transport = (request: Exchange) => Promise<Reply>;
 export type Reply = { status: number; headers: IncomingHttpHeaders; body: Buffer };
 
 // The timeout is counted in ticks, so that time in which the event loop was blocked is not blamed on the node.
@@ -34,9 +37,9 @@ const TRACE_HEADERS = ["traceparent", "tracestate", "baggage", "sentry-trace"];
 export const CAN_HALF_CLOSE = !process.versions.bun;
 
 export function exchange(request: Exchange): Promise<Reply> {
-  const { url, method, headers, body, timeoutSeconds, signal, stop, controls, background } = request;
+  const { url, method, headers, body, timeoutSeconds, signal, stop, ca, controls, background } = request;
   const began = performance.now();
-  const options = { method, headers: { ...headers, "content-length": body.length } };
+  const options = { method, headers: { ...headers, "content-length": body.length }, ...(ca && { ca }) };
   const outgoing = (url.startsWith("https:") ? https : http)(url, options);
   if (request.untraced) {
     for (const name of TRACE_HEADERS) outgoing.removeHeader(name);

@@ -15,5 +15,5 @@ export type { OutboxPool } from "./outbox-relay.js";
 export type { SendOptions } from "./outgoing.js";
 export type { Sent } from "./publish.js";
 export type { Metadata } from "./receive.js";
-export type { Topic } from "./topic.js";
+export type { Topic, TopicOptions } from "./topic.js";
 export type { WorkerOptions } from "./worker.js";

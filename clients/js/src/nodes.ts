@@ -11,7 +11,7 @@
 //
 // A follower forwards each request to the leader. While the node in use is a follower, the others are therefore
 // probed now and then, and new requests go to the leader of the same cluster.
-import type { Controls, Exchange, Reply } from "./http.js";
+import type { Controls, Reply, Transport } from "./http.js";
 
 const TICK_MS = 100;
 const PROBE_TICKS = 6;
@@ -50,8 +50,6 @@ export class Node {
     this.url = url;
   }
 }
-
-type Transport = (exchange: Exchange) => Promise<Reply>;
 
 export class Nodes {
   readonly urls: string[];

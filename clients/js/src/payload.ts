@@ -36,11 +36,30 @@ export function fromJSON(body: Buffer, check?: (text: string) => void): unknown 
 export function encode(schema: Schema | undefined, payload: unknown): string | Promise<string> {
   const body = toJSON(payload);
   function checked(arrives: unknown): string {
-    const change = findChange(payload, arrives);
-    if (!change) return body;
-    throw new TypeError(`payload${change}, which JSON would change; convert it, or let the topic's schema restore it`);
+    checkUnchanged(payload, arrives, false);
+    return body;
   }
   return schema ? validate(schema, JSON.parse(body)).then(checked) : checked(undefined);
+}
+
+/** Returns the body that holds the schema's result. The handler validates that again, which must not change it. */
+export async function encodeValidated(schema: Schema, payload: unknown): Promise<string> {
+  const value = await validate(schema, JSON.parse(toJSON(payload)));
+  checkUnchanged(payload, value, true);
+  try {
+    const body = toJSON(value);
+    const arrives = await validate(schema, JSON.parse(body));
+    if (!isDeepStrictEqual(arrives, value)) throw new TypeError("a second validation changes it");
+    return body;
+  } catch (cause) {
+    const problem = "storeValidated needs a schema that accepts its own result as JSON, and leaves it as it is";
+    throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
+  }
+}
+
+function checkUnchanged(payload: unknown, arrives: unknown, dropsFields: boolean): void {
+  const change = findChange(payload, arrives, dropsFields);
+  if (change) throw new TypeError(`payload${change}, which JSON would change; convert it, or let the topic's schema restore it`);
 }
 
 /** Returns the payload for a typed topic's handler. */
@@ -60,7 +79,7 @@ async function validate(schema: Schema, value: unknown): Promise<unknown> {
 }
 
 /** Describes the first part of a value that JSON cannot hold and the schema has not restored, such as ".at is Date". */
-function findChange(sent: unknown, arrives: unknown): string {
+function findChange(sent: unknown, arrives: unknown, dropsFields: boolean): string {
   if (sent === null || typeof sent === "string" || typeof sent === "boolean" || Number.isFinite(sent)) return "";
   const fields = Object(sent);
   const type = Object.prototype.toString.call(sent).slice(8, -1);
@@ -70,7 +89,8 @@ function findChange(sent: unknown, arrives: unknown): string {
   }
   for (const key of Array.isArray(sent) ? Array.from(sent.keys()) : Object.keys(fields)) {
     if (fields[key] === undefined && type === "Object") continue; // it reads the same as an absent field
-    const change = findChange(fields[key], (arrives as Record<string, unknown> | undefined)?.[key]);
+    if (dropsFields && !(key in Object(arrives))) continue;
+    const change = findChange(fields[key], (arrives as Record<string, unknown> | undefined)?.[key], dropsFields);
     if (change) return `.${key}${change}`;
   }
   return "";

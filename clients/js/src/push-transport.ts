@@ -1,10 +1,12 @@
 // Gives the clients of @vercel/queue this package's transport, with its failover and its limits on connections.
 import { JsonTransport, PollingQueueClient } from "@vercel/queue";
+import { withPrivateCA } from "./ca.js";
 import { origins, poll, post, TercetError } from "./client.js";
 import type { Request } from "./client.js";
 import { defaultURL, nodeURLs, splitURLs, token } from "./config.js";
 import { leaseLimit, sendLimit } from "./limit.js";
 import { within } from "./handler.js";
+import { exchange } from "./http.js";
 import type { Exchange, Reply } from "./http.js";
 import { nodesOf } from "./nodes.js";
 import type { Nodes } from "./nodes.js";
@@ -22,7 +24,8 @@ const NODE_FAILURES = ["", "no_leader", "not_leader", "draining", "overloaded", 
 /** A receive, of any message or of one by its ID. The first group is the consumer group's path. */
 const RECEIVE_PATH = /^(\/api\/v3\/topic\/[^/]+\/consumer\/[^/]+)(\/id\/[^/]+)?$/;
 
-export const pushNodes: () => Nodes = nodesOf(() => nodeURLs(process.env.TERCET_URL || defaultURL()), exchange);
+const readURLs = (): string[] => nodeURLs(process.env.TERCET_URL || defaultURL());
+export const pushNodes: () => Nodes = nodesOf(readURLs, withPrivateCA(exchangeByFetch, exchange));
 
 export function pinnedDeployment(): string | undefined {
   return process.env.DEPLOYMENT_ID || undefined;
@@ -117,7 +120,8 @@ function checkCopiedBatch(body: Buffer, reply: Reply, copied: boolean): Reply {
 }
 
 /** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
-async function exchange({ url, method, headers, body, timeoutSeconds, controls, background }: Exchange): Promise<Reply> {
+async function exchangeByFetch(request: Exchange): Promise<Reply> {
+  const { url, method, headers, body, timeoutSeconds, controls, background } = request;
   const timeout = new AbortController();
   const seconds = timeoutSeconds + body.length / (256 << 10);
   const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);

@@ -14,7 +14,7 @@ import type { HandlerFunction } from "./push-handler.js";
 import { addRetention } from "./push-retention.js";
 import { pinnedDeployment, pollingClient } from "./push-transport.js";
 import { defineTopic } from "./topic.js";
-import type { Topic } from "./topic.js";
+import type { Topic, TopicOptions } from "./topic.js";
 
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
@@ -27,11 +27,15 @@ export { send, sendBatch } from "./push-send.js";
 export type { Context, Handler } from "./handler.js";
 export type { Transaction } from "./outbox-insert.js";
 export type { OutboxPool } from "./outbox-relay.js";
-export type { Topic };
+export type { Topic, TopicOptions };
 
 /** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
-export function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output> {
-  return defineTopic({ deploymentId: pinnedDeployment, complete: addRetention }, name, schema);
+export function topic<Input = unknown, Output = Input>(
+  name: string,
+  schema?: Schema<Input, Output>,
+  options?: TopicOptions,
+): Topic<Input, Output> {
+  return defineTopic({ deploymentId: pinnedDeployment, complete: addRetention }, name, schema, options);
 }
 
 /** Polls once, as the SDK's PollingQueueClient does. */

@@ -8,7 +8,7 @@ import type { Context, Handler, HandlerOptions } from "./handler.js";
 import { insert } from "./outbox-insert.js";
 import type { Transaction } from "./outbox-insert.js";
 import type { SendOptions } from "./outgoing.js";
-import { decode, encode } from "./payload.js";
+import { decode, encode, encodeValidated } from "./payload.js";
 import type { Schema } from "./payload.js";
 import type { Sent } from "./publish.js";
 
@@ -30,40 +30,53 @@ export type Topic<Input, Output = Input> = {
   handler(group: string, handle: (payload: Output, context: Context) => unknown, options?: HandlerOptions): Handler<Input>;
 };
 
+export type TopicOptions = {
+  /** Stores the schema's result, with its defaults and without the fields that it drops, instead of the given payload. */
+  storeValidated?: boolean | undefined;
+};
+
 const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "retentionSeconds", "debounce", "headers", "deploymentId"];
 const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
 const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
 
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
-export function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output> {
-  return defineTopic({}, name, schema);
+export function topic<Input = unknown, Output = Input>(
+  name: string,
+  schema?: Schema<Input, Output>,
+  options?: TopicOptions,
+): Topic<Input, Output> {
+  return defineTopic({}, name, schema, options);
 }
 
 export function defineTopic<Input, Output>(
   defaults: Defaults,
   name: string,
   schema: Schema<Input, Output> | undefined,
+  topicOptions: TopicOptions = {},
 ): Topic<Input, Output> {
   checkName("topic", name);
   if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
     throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
   }
+  checkFields("topic", topicOptions, ["storeValidated"]);
+  const bodyOf = (payload: Input): string | Promise<string> =>
+    schema && topicOptions.storeValidated ? encodeValidated(schema, payload) : encode(schema, payload);
   return {
     name,
     async send(payload, options = {}) {
       checkFields("send", options, SEND_OPTIONS);
-      const body = encode(schema, payload);
+      const body = bodyOf(payload);
       return sendOne(name, defaults, typeof body === "string" ? body : await body, options);
     },
     async sendBatch(messages) {
       return sendMany(name, defaults, messages, (message) => {
         checkFields("a message of sendBatch", message, BATCH_FIELDS);
-        return encode(schema, message.payload);
+        return bodyOf(message.payload);
       });
     },
     async sendInTransaction(transaction, payload, options = {}) {
       checkFields("sendInTransaction", options, SEND_OPTIONS);
-      return insert(transaction, name, defaults, () => encode(schema, payload), options);
+      return insert(transaction, name, defaults, () => bodyOf(payload), options);
     },
     cancel: (messageId) => cancel(name, messageId),
     reschedule: (messageId, when) => reschedule(name, messageId, when),
@@ -77,7 +90,7 @@ export function defineTopic<Input, Output>(
         topic: name,
         group,
         options,
-        encode: (payload) => encode(schema, payload),
+        encode: bodyOf,
         run(body, contentType, context) {
           const payload = decode(schema, body, contentType);
           return schema ? (payload as Promise<Output>).then((valid) => handle(valid, context)) : handle(payload as Output, context);

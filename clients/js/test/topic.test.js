@@ -95,3 +95,28 @@ test("a hook cannot turn a failure into a success", async () => {
 test("a handler that returns at its time limit has failed", async () => {
   await assert.rejects(runHandler(any.handler("g", (_, { signal }) => once(signal, "abort"), { timeoutSeconds: 0.01 }), 1), /time limit/);
 });
+
+test("storeValidated stores the schema's result, so each delivery gets the same payload", async () => {
+  let ids = 0;
+  const schema = z.object({ id: z.number().default(() => ++ids), at: z.coerce.date() });
+  const user = { at: new Date(0), passwordHash: "secret", updatedAt: new Date() };
+  for (const define of [topic, push.topic]) {
+    const users = define("users", schema, { storeValidated: true });
+    await users.send(user);
+    await users.sendBatch([{ payload: user }]);
+    await users.sendInTransaction({}, user);
+  }
+  await topic("users", schema).send({ at: 0, passwordHash: "secret" });
+  const validated = [1, 2, 3, 4, 5, 6].map((id) => ({ id, at: "1970-01-01T00:00:00.000Z" }));
+  assert.deepEqual(sent.messages.map(({ payload }) => payload), [...validated, { at: 0, passwordHash: "secret" }]);
+});
+
+test("storeValidated refuses a value that the handler would not get", async () => {
+  const send = (schema, payload) => topic("t", schema, { storeValidated: true }).send(payload);
+  await assert.rejects(send(z.number().transform((n) => n * 100), 1), /a second validation changes it/);
+  await assert.rejects(send(z.string().transform((text) => text.length), "a"), /accepts its own result.*expected string/);
+  await assert.rejects(send(z.coerce.bigint(), "1"), /accepts its own result.*BigInt/);
+  await assert.rejects(send(z.object({ at: z.any() }), { at: new Date() }), /payload\.at is of type Date/);
+  assert.throws(() => topic("t", z.any(), { validated: true }), /no option validated/);
+  assert.deepEqual(sent.messages, []);
+});

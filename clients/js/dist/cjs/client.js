@@ -7,10 +7,10 @@ exports.poll = poll;
 exports.retry = retry;
 exports.backOff = backOff;
 exports.topicPath = topicPath;
-exports.isUntrusted = isUntrusted;
 // Makes requests to the cluster, and fails over between its nodes. Senders, workers and pushed routes all use it.
 /// <reference types="node" preserve="true" />
 const promises_1 = require("node:timers/promises");
+const ca_js_1 = require("./ca.js");
 const codes_js_1 = require("./codes.js");
 const config_js_1 = require("./config.js");
 const http_js_1 = require("./http.js");
@@ -30,7 +30,7 @@ exports.origins = new WeakMap();
 /** How long a call of the application keeps trying. */
 exports.RETRY_SECONDS = 15;
 exports.FIRST_ATTEMPT = "tercet-first-attempt";
-const directNodes = (0, nodes_js_1.nodesOf)(config_js_1.nodeURLs, http_js_1.exchange);
+const directNodes = (0, nodes_js_1.nodesOf)(config_js_1.nodeURLs, (0, ca_js_1.withPrivateCA)(http_js_1.exchange, http_js_1.exchange));
 /** Makes one attempt. After a failure that another node may not have, all requests go to the next node. */
 async function post(request, parse, signal) {
     const call = { request, nodes: request.nodes ?? directNodes(), parse, signal, copied: false };
@@ -48,8 +48,6 @@ function poll(request, parse, onLeft) {
         let left = false;
         const flight = {
             onLeave() {
-                if (request.stop?.aborted)
-                    return;
                 left = true;
                 flight.halfClose?.();
                 onLeft(result);
@@ -137,6 +135,8 @@ async function ask(call, flight) {
         return call.parse(reply.body, reply, call.copied);
     }
     catch (cause) {
+        if (cause instanceof ca_js_1.CAError)
+            throw cause;
         const error = cause instanceof TercetError ? cause : networkError(cause);
         error.message = `${new URL(node.url).host}: ${error.message}`;
         if (call.copied)
@@ -177,10 +177,6 @@ function backOff(earlierFailures) {
 function topicPath(topic) {
     return `/api/v3/topic/${(0, config_js_1.topicSegment)(topic)}`;
 }
-/** Reports whether the network's error is about the node's certificate. */
-function isUntrusted(cause) {
-    return /CERT|UNABLE_TO_VERIFY/.test(Object(cause).code);
-}
 function encodeHeaders({ headers, rawHeaders }) {
     const encoded = {};
     for (const [name, value] of Object.entries({ ...headers, authorization: `Bearer ${(0, config_js_1.token)()}` })) {
@@ -203,6 +199,6 @@ function httpError({ status, body }) {
 }
 function networkError(cause) {
     const { message, syscall } = Object(cause).errors?.[0] ?? cause;
-    const outcome = syscall === "connect" || syscall === "getaddrinfo" || isUntrusted(cause) ? "none" : "unknown";
+    const outcome = syscall === "connect" || syscall === "getaddrinfo" || (0, ca_js_1.isUntrusted)(cause) ? "none" : "unknown";
     return Object.assign(new TercetError(message), { outcome });
 }

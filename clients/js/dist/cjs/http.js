@@ -16,9 +16,9 @@ const TRACE_HEADERS = ["traceparent", "tracestate", "baggage", "sentry-trace"];
 /** Bun cannot. Its polls are short instead, and a stopping worker waits for their end. */
 exports.CAN_HALF_CLOSE = !process.versions.bun;
 function exchange(request) {
-    const { url, method, headers, body, timeoutSeconds, signal, stop, controls, background } = request;
+    const { url, method, headers, body, timeoutSeconds, signal, stop, ca, controls, background } = request;
     const began = performance.now();
-    const options = { method, headers: { ...headers, "content-length": body.length } };
+    const options = { method, headers: { ...headers, "content-length": body.length }, ...(ca && { ca }) };
     const outgoing = (url.startsWith("https:") ? node_https_1.request : node_http_1.request)(url, options);
     if (request.untraced) {
         for (const name of TRACE_HEADERS)

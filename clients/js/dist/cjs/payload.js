@@ -4,6 +4,7 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.toJSON = toJSON;
 exports.fromJSON = fromJSON;
 exports.encode = encode;
+exports.encodeValidated = encodeValidated;
 exports.decode = decode;
 // Converts between values and the bodies of messages. For a typed topic, a value arrives as it was sent or is refused.
 const node_util_1 = require("node:util");
@@ -30,12 +31,31 @@ function fromJSON(body, check) {
 function encode(schema, payload) {
     const body = toJSON(payload);
     function checked(arrives) {
-        const change = findChange(payload, arrives);
-        if (!change)
-            return body;
-        throw new TypeError(`payload${change}, which JSON would change; convert it, or let the topic's schema restore it`);
+        checkUnchanged(payload, arrives, false);
+        return body;
     }
     return schema ? validate(schema, JSON.parse(body)).then(checked) : checked(undefined);
+}
+/** Returns the body that holds the schema's result. The handler validates that again, which must not change it. */
+async function encodeValidated(schema, payload) {
+    const value = await validate(schema, JSON.parse(toJSON(payload)));
+    checkUnchanged(payload, value, true);
+    try {
+        const body = toJSON(value);
+        const arrives = await validate(schema, JSON.parse(body));
+        if (!(0, node_util_1.isDeepStrictEqual)(arrives, value))
+            throw new TypeError("a second validation changes it");
+        return body;
+    }
+    catch (cause) {
+        const problem = "storeValidated needs a schema that accepts its own result as JSON, and leaves it as it is";
+        throw new TypeError(`${problem}: ${Object(cause).message}`, { cause });
+    }
+}
+function checkUnchanged(payload, arrives, dropsFields) {
+    const change = findChange(payload, arrives, dropsFields);
+    if (change)
+        throw new TypeError(`payload${change}, which JSON would change; convert it, or let the topic's schema restore it`);
 }
 /** Returns the payload for a typed topic's handler. */
 function decode(schema, body, contentType) {
@@ -53,7 +73,7 @@ async function validate(schema, value) {
     throw new TypeError(`the message's JSON does not match the topic's schema: ${problems.join("; ")}`);
 }
 /** Describes the first part of a value that JSON cannot hold and the schema has not restored, such as ".at is Date". */
-function findChange(sent, arrives) {
+function findChange(sent, arrives, dropsFields) {
     if (sent === null || typeof sent === "string" || typeof sent === "boolean" || Number.isFinite(sent))
         return "";
     const fields = Object(sent);
@@ -66,7 +86,9 @@ function findChange(sent, arrives) {
     for (const key of Array.isArray(sent) ? Array.from(sent.keys()) : Object.keys(fields)) {
         if (fields[key] === undefined && type === "Object")
             continue; // it reads the same as an absent field
-        const change = findChange(fields[key], arrives?.[key]);
+        if (dropsFields && !(key in Object(arrives)))
+            continue;
+        const change = findChange(fields[key], arrives?.[key], dropsFields);
         if (change)
             return `.${key}${change}`;
     }

@@ -10,10 +10,12 @@ exports.connect = connect;
 exports.callTercet = callTercet;
 // Gives the clients of @vercel/queue this package's transport, with its failover and its limits on connections.
 const queue_1 = require("@vercel/queue");
+const ca_js_1 = require("./ca.js");
 const client_js_1 = require("./client.js");
 const config_js_1 = require("./config.js");
 const limit_js_1 = require("./limit.js");
 const handler_js_1 = require("./handler.js");
+const http_js_1 = require("./http.js");
 const nodes_js_1 = require("./nodes.js");
 const publish_js_1 = require("./publish.js");
 const push_delivery_js_1 = require("./push-delivery.js");
@@ -23,7 +25,8 @@ const FETCH_SECONDS = 300;
 const NODE_FAILURES = ["", "no_leader", "not_leader", "draining", "overloaded", "outcome_unknown", "intake_closed", "internal"];
 /** A receive, of any message or of one by its ID. The first group is the consumer group's path. */
 const RECEIVE_PATH = /^(\/api\/v3\/topic\/[^/]+\/consumer\/[^/]+)(\/id\/[^/]+)?$/;
-exports.pushNodes = (0, nodes_js_1.nodesOf)(() => (0, config_js_1.nodeURLs)(process.env.TERCET_URL || (0, config_js_1.defaultURL)()), exchange);
+const readURLs = () => (0, config_js_1.nodeURLs)(process.env.TERCET_URL || (0, config_js_1.defaultURL)());
+exports.pushNodes = (0, nodes_js_1.nodesOf)(readURLs, (0, ca_js_1.withPrivateCA)(exchangeByFetch, http_js_1.exchange));
 function pinnedDeployment() {
     return process.env.DEPLOYMENT_ID || undefined;
 }
@@ -117,7 +120,8 @@ function checkCopiedBatch(body, reply, copied) {
     return reply;
 }
 /** Uses `fetch`, as the SDK does, because an application may have given it a proxy, a CA or a mock. */
-async function exchange({ url, method, headers, body, timeoutSeconds, controls, background }) {
+async function exchangeByFetch(request) {
+    const { url, method, headers, body, timeoutSeconds, controls, background } = request;
     const timeout = new AbortController();
     const seconds = timeoutSeconds + body.length / (256 << 10);
     const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);

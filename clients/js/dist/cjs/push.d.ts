@@ -2,7 +2,7 @@
 import type { ReceiveOptions, ReceiveResult } from "@vercel/queue";
 import type { Schema } from "./payload.js";
 import type { HandlerFunction } from "./push-handler.js";
-import type { Topic } from "./topic.js";
+import type { Topic, TopicOptions } from "./topic.js";
 export { BatchError } from "./batcher.js";
 export { TercetError } from "./client.js";
 export { FinalError } from "./final.js";
@@ -14,8 +14,8 @@ export { send, sendBatch } from "./push-send.js";
 export type { Context, Handler } from "./handler.js";
 export type { Transaction } from "./outbox-insert.js";
 export type { OutboxPool } from "./outbox-relay.js";
-export type { Topic };
+export type { Topic, TopicOptions };
 /** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
-export declare function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output>;
+export declare function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>, options?: TopicOptions): Topic<Input, Output>;
 /** Polls once, as the SDK's PollingQueueClient does. */
 export declare function receive<T = unknown>(topic: string, group: string, handler: HandlerFunction<T>, options?: ReceiveOptions): Promise<ReceiveResult>;

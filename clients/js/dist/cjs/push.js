@@ -30,8 +30,8 @@ var push_send_js_1 = require("./push-send.js");
 Object.defineProperty(exports, "send", { enumerable: true, get: function () { return push_send_js_1.send; } });
 Object.defineProperty(exports, "sendBatch", { enumerable: true, get: function () { return push_send_js_1.sendBatch; } });
 /** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
-function topic(name, schema) {
-    return (0, topic_js_1.defineTopic)({ deploymentId: push_transport_js_1.pinnedDeployment, complete: push_retention_js_1.addRetention }, name, schema);
+function topic(name, schema, options) {
+    return (0, topic_js_1.defineTopic)({ deploymentId: push_transport_js_1.pinnedDeployment, complete: push_retention_js_1.addRetention }, name, schema, options);
 }
 /** Polls once, as the SDK's PollingQueueClient does. */
 async function receive(topic, group, handler, options) {

@@ -14,30 +14,32 @@ const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "ret
 const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
 const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
-function topic(name, schema) {
-    return defineTopic({}, name, schema);
+function topic(name, schema, options) {
+    return defineTopic({}, name, schema, options);
 }
-function defineTopic(defaults, name, schema) {
+function defineTopic(defaults, name, schema, topicOptions = {}) {
     checkName("topic", name);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
         throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
     }
+    checkFields("topic", topicOptions, ["storeValidated"]);
+    const bodyOf = (payload) => schema && topicOptions.storeValidated ? (0, payload_js_1.encodeValidated)(schema, payload) : (0, payload_js_1.encode)(schema, payload);
     return {
         name,
         async send(payload, options = {}) {
             checkFields("send", options, SEND_OPTIONS);
-            const body = (0, payload_js_1.encode)(schema, payload);
+            const body = bodyOf(payload);
             return (0, batcher_js_1.sendOne)(name, defaults, typeof body === "string" ? body : await body, options);
         },
         async sendBatch(messages) {
             return (0, batcher_js_1.sendMany)(name, defaults, messages, (message) => {
                 checkFields("a message of sendBatch", message, BATCH_FIELDS);
-                return (0, payload_js_1.encode)(schema, message.payload);
+                return bodyOf(message.payload);
             });
         },
         async sendInTransaction(transaction, payload, options = {}) {
             checkFields("sendInTransaction", options, SEND_OPTIONS);
-            return (0, outbox_insert_js_1.insert)(transaction, name, defaults, () => (0, payload_js_1.encode)(schema, payload), options);
+            return (0, outbox_insert_js_1.insert)(transaction, name, defaults, () => bodyOf(payload), options);
         },
         cancel: (messageId) => (0, delayed_js_1.cancel)(name, messageId),
         reschedule: (messageId, when) => (0, delayed_js_1.reschedule)(name, messageId, when),
@@ -52,7 +54,7 @@ function defineTopic(defaults, name, schema) {
                 topic: name,
                 group,
                 options,
-                encode: (payload) => (0, payload_js_1.encode)(schema, payload),
+                encode: bodyOf,
                 run(body, contentType, context) {
                     const payload = (0, payload_js_1.decode)(schema, body, contentType);
                     return schema ? payload.then((valid) => handle(valid, context)) : handle(payload, context);

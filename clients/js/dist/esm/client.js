@@ -2,6 +2,7 @@
 // Makes requests to the cluster, and fails over between its nodes. Senders, workers and pushed routes all use it.
 /// <reference types="node" preserve="true" />
 import { setTimeout as sleep } from "node:timers/promises";
+import { CAError, isUntrusted, withPrivateCA } from "./ca.js";
 import { isRetried, mayDifferElsewhere } from "./codes.js";
 import { nodeURLs, token, topicSegment } from "./config.js";
 import { exchange } from "./http.js";
@@ -20,7 +21,7 @@ export const origins = new WeakMap();
 /** How long a call of the application keeps trying. */
 export const RETRY_SECONDS = 15;
 export const FIRST_ATTEMPT = "tercet-first-attempt";
-const directNodes = nodesOf(nodeURLs, exchange);
+const directNodes = nodesOf(nodeURLs, withPrivateCA(exchange, exchange));
 /** Makes one attempt. After a failure that another node may not have, all requests go to the next node. */
 export async function post(request, parse, signal) {
     const call = { request, nodes: request.nodes ?? directNodes(), parse, signal, copied: false };
@@ -38,8 +39,6 @@ export function poll(request, parse, onLeft) {
         let left = false;
         const flight = {
             onLeave() {
-                if (request.stop?.aborted)
-                    return;
                 left = true;
                 flight.halfClose?.();
                 onLeft(result);
@@ -127,6 +126,8 @@ async function ask(call, flight) {
         return call.parse(reply.body, reply, call.copied);
     }
     catch (cause) {
+        if (cause instanceof CAError)
+            throw cause;
         const error = cause instanceof TercetError ? cause : networkError(cause);
         error.message = `${new URL(node.url).host}: ${error.message}`;
         if (call.copied)
@@ -166,10 +167,6 @@ export function backOff(earlierFailures) {
 }
 export function topicPath(topic) {
     return `/api/v3/topic/${topicSegment(topic)}`;
-}
-/** Reports whether the network's error is about the node's certificate. */
-export function isUntrusted(cause) {
-    return /CERT|UNABLE_TO_VERIFY/.test(Object(cause).code);
 }
 function encodeHeaders({ headers, rawHeaders }) {
     const encoded = {};

@@ -10,6 +10,8 @@ export type Exchange = {
     signal?: AbortSignal | undefined;
     /** Ends a long poll. Unlike `signal`, it still reads a response that is on its way. */
     stop?: AbortSignal | undefined;
+    /** The certificates that replace the trusted ones. */
+    ca?: string;
     controls?: Controls | undefined;
     /** The request does not keep the process alive, as far as the transport can arrange that. */
     background?: boolean;
@@ -21,6 +23,7 @@ export type Controls = {
     abort?: () => void;
     halfClose?: () => void;
 };
+export type Transport = (request: Exchange) => Promise<Reply>;
 export type Reply = {
     status: number;
     headers: IncomingHttpHeaders;

@@ -25,6 +25,8 @@ export declare function toJSON(payload: unknown): string;
 export declare function fromJSON(body: Buffer, check?: (text: string) => void): unknown;
 /** Returns the body for a typed topic. The schema checks what the handler will get, which has been through JSON. */
 export declare function encode(schema: Schema | undefined, payload: unknown): string | Promise<string>;
+/** Returns the body that holds the schema's result. The handler validates that again, which must not change it. */
+export declare function encodeValidated(schema: Schema, payload: unknown): Promise<string>;
 /** Returns the payload for a typed topic's handler. */
 export declare function decode(schema: Schema | undefined, body: Buffer, contentType: string): unknown;
 export {};

@@ -15,8 +15,8 @@ export { OUTBOX_SCHEMA } from "./outbox-table.js";
 export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";
 /** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
-export function topic(name, schema) {
-    return defineTopic({ deploymentId: pinnedDeployment, complete: addRetention }, name, schema);
+export function topic(name, schema, options) {
+    return defineTopic({ deploymentId: pinnedDeployment, complete: addRetention }, name, schema, options);
 }
 /** Polls once, as the SDK's PollingQueueClient does. */
 export async function receive(topic, group, handler, options) {

@@ -12,6 +12,10 @@ export declare class Scheduler {
     /** In the order of their turns. */
     private readonly sources;
     private readonly stopping;
+    /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
+    private idlePolls;
+    private fullTicks;
+    private fullTimer;
     /** The jobs whose leases have not ended. */
     private readonly jobs;
     private readonly waiting;
@@ -30,7 +34,11 @@ export declare class Scheduler {
     /** Waits for the end of this turn of the event loop, so that one receive fills all the slots that it frees. */
     private planSoon;
     private plan;
+    private endTurn;
+    private tickWhileFull;
     private poll;
+    /** Spaces out the receives of a group that has just had no message. */
+    private rest;
     /** A new poll has taken over this one's slots, so what it still brings is handed back. */
     private readOn;
     /** If the message cannot be handed back without using up a delivery, it waits for a slot. */

@@ -4,8 +4,13 @@
 // A group with a backlog reserves free slots and receives that many messages, so no message waits in a buffer while
 // another worker is idle. Such groups take turns. An idle group must not reserve slots for the length of a long poll,
 // unless it is the only one. It polls for one message, which gets the next free slot and is renewed until then.
+//
+// That message must not wait for a long job while another worker is idle. So a worker whose slots all stay in use
+// becomes busy: it ends its long polls, and hands back the messages that still wait a little later. It then offers
+// each free slot to all groups in turn, with receives that do not wait, until a slot is left over.
 import { setMaxListeners } from "node:events";
-import { isUntrusted, origins, TercetError } from "./client.js";
+import { isUntrusted } from "./ca.js";
+import { origins, TercetError } from "./client.js";
 import { GROUP_LIMITS } from "./codes.js";
 import { nodeURLs } from "./config.js";
 import { within } from "./handler.js";
@@ -20,12 +25,24 @@ const RECEIVES_MAX = 2;
 const POLL_INTERVAL_MS = 250;
 /** After handlers have kept the event loop for this long, it reads sockets and signals before the next one starts. */
 const TURN_MS = 50;
+/** While no handler ends and no slot is free, a worker counts ticks of this length. */
+const FULL_TICK_MS = 100;
+const BUSY_TICKS = 3;
+/** A message that is handed back goes behind the new ones, so it first gets this chance of a slot. */
+const HAND_BACK_TICKS = 9;
+/** The offers that idle groups do not take use about this share of one slot's time. */
+const OFFERS_SHARE = 0.04;
+const OFFER_INTERVAL_MAX_MS = 5000;
 export class Scheduler {
     health = { status: "ok", running: 0, stuck: 0, connected: false };
     slots;
     /** In the order of their turns. */
     sources;
-    stopping = new AbortController();
+    stopping = newController();
+    /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
+    idlePolls = newController();
+    fullTicks = 0;
+    fullTimer;
     /** The jobs whose leases have not ended. */
     jobs = new Set();
     waiting = [];
@@ -44,9 +61,8 @@ export class Scheduler {
             const group = { topic: handler.topic, name: handler.group, leaseSeconds, deploymentId };
             const limit = Math.floor(concurrency);
             const counts = { used: 0, waiting: 0, stuck: 0, receives: 0 };
-            return { handler, group, limit, ...counts, backlog: false, pause: undefined, quietUntil: 0 };
+            return { handler, group, limit, ...counts, backlog: false, pause: undefined, offerAt: 0, quietUntil: 0 };
         });
-        setMaxListeners(Infinity, this.stopping.signal);
     }
     /** Handles messages until the signal is aborted. It throws for a wrong setting, and if all slots are stuck. */
     async run(signal, shutdownSeconds) {
@@ -78,6 +94,8 @@ export class Scheduler {
         this.failure = failure;
         this.health.status = "stopping";
         this.stopping.abort();
+        this.idlePolls.abort();
+        clearTimeout(this.fullTimer);
         this.planSoon();
     }
     /** Waits for the end of this turn of the event loop, so that one receive fills all the slots that it frees. */
@@ -100,53 +118,93 @@ export class Scheduler {
         }
         this.startWaiting();
         const alone = this.sources.length === 1;
+        const busy = this.idlePolls.signal.aborted;
         const ready = this.sources.filter((s) => !s.pause && s.used < s.limit && s.receives < (s.backlog ? RECEIVES_MAX : 1));
         let sharing = ready.filter((source) => alone || source.backlog).length;
         for (const source of ready) {
-            if (!alone && !source.backlog) {
+            const idle = !alone && !source.backlog;
+            if (idle && !busy) {
                 if (source.waiting === 0)
                     void this.poll(source, 0, true);
                 continue;
             }
+            if (idle && performance.now() < source.offerAt)
+                continue;
             // A slot is free once its handler returns, so a receive overlaps one round of acknowledgements.
             const room = Math.min(this.free, 2 * this.slots - this.jobs.size);
-            const count = Math.min(Math.ceil(room / sharing--), source.limit - source.used, BATCH_MAX);
+            const share = idle ? Math.min(room, 1) : Math.ceil(room / sharing--);
+            const count = Math.min(share, source.limit - source.used, BATCH_MAX);
             if (count <= 0)
                 continue;
-            this.sources.push(...this.sources.splice(this.sources.indexOf(source), 1));
+            this.endTurn(source);
             void this.poll(source, count, alone);
             if (this.free > 0)
                 this.planSoon();
         }
+        if (busy && this.free > 0 && !this.planned) {
+            this.idlePolls = newController();
+            this.planSoon();
+        }
+        const mayKeepMessages = !alone && (!busy || this.waiting.some(({ kept }) => !kept));
+        if (this.free === 0 && mayKeepMessages)
+            this.fullTimer ??= setTimeout(() => this.tickWhileFull(), FULL_TICK_MS);
+    }
+    endTurn(source) {
+        this.sources.push(...this.sources.splice(this.sources.indexOf(source), 1));
+    }
+    tickWhileFull() {
+        this.fullTimer = undefined;
+        if (this.health.running === this.slots)
+            this.fullTicks++;
+        if (this.fullTicks >= BUSY_TICKS)
+            this.idlePolls.abort();
+        for (const job of this.fullTicks >= HAND_BACK_TICKS ? this.waiting.filter(({ kept }) => !kept) : []) {
+            this.waiting.splice(this.waiting.indexOf(job), 1);
+            job.source.waiting--;
+            job.source.used--;
+            void this.handBack(job);
+        }
+        this.planSoon();
     }
     async poll(source, reserved, wait) {
         const began = performance.now();
         const count = reserved || 1;
+        const stop = reserved ? this.stopping.signal : this.idlePolls.signal;
         let messages = [];
         this.free -= reserved;
         source.used += count;
         source.receives++;
         try {
             const onLeft = (late) => void this.readOn(source, late);
-            messages = await receive(source.group, { count, wait, stop: this.stopping.signal, onLeft });
+            messages = await receive(source.group, { count, wait, stop, onLeft });
             this.noteResponse();
         }
         catch (error) {
-            this.noteFailure(source, error);
+            if (!stop.aborted)
+                this.noteFailure(source, error);
         }
         this.free += reserved;
         source.used -= count - messages.length;
         source.receives--;
         source.backlog = wait ? messages.length === count : messages.length > 0;
-        const pause = began + POLL_INTERVAL_MS - performance.now();
-        if (wait && messages.length === 0 && pause > 0)
-            source.pause ??= setTimeout(() => this.resume(source), pause);
+        if (messages.length === 0 && !stop.aborted)
+            this.rest(source, wait, performance.now() - began);
         const jobs = messages.map((message) => this.newJob(source, message));
         if (reserved)
             this.startAll(jobs);
         else
             jobs.forEach((job) => this.enqueue(job));
         this.planSoon();
+    }
+    /** Spaces out the receives of a group that has just had no message. */
+    rest(source, waited, tookMs) {
+        if (!waited) {
+            const interval = Math.max(POLL_INTERVAL_MS, (tookMs * this.sources.length) / OFFERS_SHARE);
+            source.offerAt = performance.now() + Math.min(interval, OFFER_INTERVAL_MAX_MS);
+        }
+        else if (tookMs < POLL_INTERVAL_MS) {
+            source.pause ??= setTimeout(() => this.resume(source), POLL_INTERVAL_MS - tookMs);
+        }
     }
     /** A new poll has taken over this one's slots, so what it still brings is handed back. */
     async readOn(source, late) {
@@ -163,13 +221,14 @@ export class Scheduler {
             this.jobs.delete(job);
         }
         else {
+            job.kept = true;
             job.source.used++;
             this.enqueue(job);
         }
         this.planSoon();
     }
     newJob(source, message) {
-        const job = { source, message, lease: hold(source.group, message) };
+        const job = { source, message, lease: hold(source.group, message), kept: false };
         this.jobs.add(job);
         return job;
     }
@@ -184,6 +243,7 @@ export class Scheduler {
             if (starting.length < this.free && source.used - source.waiting < source.limit) {
                 source.waiting--;
                 starting.push(job);
+                this.endTurn(source);
             }
             else {
                 this.waiting.push(job);
@@ -226,6 +286,7 @@ export class Scheduler {
                 await this.waitForStuck(source, stuck);
             this.health.running--;
         }
+        this.fullTicks = 0;
         this.free++;
         source.used--;
         this.planSoon();
@@ -255,13 +316,11 @@ export class Scheduler {
             return this.stop(error);
         if (GROUP_LIMITS.includes(error.code))
             return this.noteResponse();
-        if (this.health.status === "stopping")
-            return;
         this.health.connected = false;
         // Once a certificate has worked, the same error is an outage, such as an expired certificate.
         const { node = "", cause } = origins.get(error) ?? {};
         if (isUntrusted(cause) && this.untrusted?.add(node).size === new Set(nodeURLs()).size) {
-            error.message += "; for a private CA, set NODE_EXTRA_CA_CERTS";
+            error.message += "; for a private CA, set NODE_EXTRA_CA_CERTS or TERCET_CA";
             return this.stop(error);
         }
         if (performance.now() < source.quietUntil)
@@ -269,4 +328,9 @@ export class Scheduler {
         console.warn(`tercet: cannot receive from ${source.group.topic}, and keeps trying: ${error.message}`);
         source.quietUntil = performance.now() + 10_000;
     }
+}
+function newController() {
+    const controller = new AbortController();
+    setMaxListeners(Infinity, controller.signal); // each poll listens
+    return controller;
 }

@@ -25,8 +25,12 @@ export type Topic<Input, Output = Input> = {
     /** Defines a consumer group's handler. If it returns, the message is acknowledged. If it throws, it is retried. */
     handler(group: string, handle: (payload: Output, context: Context) => unknown, options?: HandlerOptions): Handler<Input>;
 };
+export type TopicOptions = {
+    /** Stores the schema's result, with its defaults and without the fields that it drops, instead of the given payload. */
+    storeValidated?: boolean | undefined;
+};
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
-export declare function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>): Topic<Input, Output>;
-export declare function defineTopic<Input, Output>(defaults: Defaults, name: string, schema: Schema<Input, Output> | undefined): Topic<Input, Output>;
+export declare function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>, options?: TopicOptions): Topic<Input, Output>;
+export declare function defineTopic<Input, Output>(defaults: Defaults, name: string, schema: Schema<Input, Output> | undefined, topicOptions?: TopicOptions): Topic<Input, Output>;
 /** Without this, a misspelled option such as `delay` would be ignored in silence. */
 export declare function checkFields(what: string, options: object, known: string[]): void;

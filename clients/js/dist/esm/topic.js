@@ -4,35 +4,37 @@ import { sendMany, sendOne } from "./batcher.js";
 import { cancel, reschedule, status } from "./delayed.js";
 import { checkOptions } from "./handler.js";
 import { insert } from "./outbox-insert.js";
-import { decode, encode } from "./payload.js";
+import { decode, encode, encodeValidated } from "./payload.js";
 const SEND_OPTIONS = ["idempotencyKey", "key", "delaySeconds", "deliverAt", "retentionSeconds", "debounce", "headers", "deploymentId"];
 const BATCH_FIELDS = ["payload", ...SEND_OPTIONS];
 const HANDLER_OPTIONS = ["timeoutSeconds", "concurrency", "visibilityTimeoutSeconds", "retry", "deploymentId"];
 /** Defines a topic. With a schema, each payload is validated when it is sent, and again before it is handled. */
-export function topic(name, schema) {
-    return defineTopic({}, name, schema);
+export function topic(name, schema, options) {
+    return defineTopic({}, name, schema, options);
 }
-export function defineTopic(defaults, name, schema) {
+export function defineTopic(defaults, name, schema, topicOptions = {}) {
     checkName("topic", name);
     if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function") {
         throw new TypeError(`the schema of topic ${name} does not implement Standard Schema`);
     }
+    checkFields("topic", topicOptions, ["storeValidated"]);
+    const bodyOf = (payload) => schema && topicOptions.storeValidated ? encodeValidated(schema, payload) : encode(schema, payload);
     return {
         name,
         async send(payload, options = {}) {
             checkFields("send", options, SEND_OPTIONS);
-            const body = encode(schema, payload);
+            const body = bodyOf(payload);
             return sendOne(name, defaults, typeof body === "string" ? body : await body, options);
         },
         async sendBatch(messages) {
             return sendMany(name, defaults, messages, (message) => {
                 checkFields("a message of sendBatch", message, BATCH_FIELDS);
-                return encode(schema, message.payload);
+                return bodyOf(message.payload);
             });
         },
         async sendInTransaction(transaction, payload, options = {}) {
             checkFields("sendInTransaction", options, SEND_OPTIONS);
-            return insert(transaction, name, defaults, () => encode(schema, payload), options);
+            return insert(transaction, name, defaults, () => bodyOf(payload), options);
         },
         cancel: (messageId) => cancel(name, messageId),
         reschedule: (messageId, when) => reschedule(name, messageId, when),
@@ -47,7 +49,7 @@ export function defineTopic(defaults, name, schema) {
                 topic: name,
                 group,
                 options,
-                encode: (payload) => encode(schema, payload),
+                encode: bodyOf,
                 run(body, contentType, context) {
                     const payload = decode(schema, body, contentType);
                     return schema ? payload.then((valid) => handle(valid, context)) : handle(payload, context);

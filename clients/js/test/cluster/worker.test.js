@@ -26,27 +26,21 @@ describe("a worker", { concurrency: true }, () => {
     assert.deepEqual([most, running], [3, []]);
   });
 
-  test("renews an idle type's one waiting message, and gives it back without using up a delivery", async (t) => {
-    const [slow, other] = [await declared(), await declared({ maxDeliveries: 1 })];
-    let finish;
-    const handlers = [
-      slow.handler("g", () => new Promise((resolve) => (finish = resolve))),
-      other.handler("g", () => assert.fail("it ran"), { visibilityTimeoutSeconds: 6 }),
-    ];
+  test("gives back a waiting message at a stop, without using up a delivery", async (t) => {
+    const topics = [await declared({ maxDeliveries: 1 }), await declared({ maxDeliveries: 1 })];
+    const sent = await Promise.all(topics.map((jobs) => jobs.send(1)));
+    let running, finish;
+    const handlers = topics.map((jobs, i) => jobs.handler("g", () => new Promise((resolve) => ([running, finish] = [i, resolve]))));
     const stop = startWorker(t, handlers, { concurrency: 1 });
-    await slow.send(1);
     await until(() => finish);
-    const [first] = await other.sendBatch(batchOf(3));
-    const leasedUntil = async () => (await call("GET", `/v1/topics/${other.name}/messages/${first.messageId}`)).groups[0].leasedUntil;
-    const atFirst = await until(leasedUntil);
-    await until(async () => (await leasedUntil()) > atFirst);
-    assert.equal((await groupOf(other)).delivered, 1);
+    const [other, message] = [topics[1 - running], sent[1 - running]];
+    await until(async () => (await groupOf(other)).delivered === 1);
     const stopped = stop();
-    await inState(other, first, "ready");
+    await inState(other, message, "ready");
     finish();
     await stopped;
     startWorker(t, [other.handler("g", () => {})]);
-    await inState(other, first, "acknowledged");
+    await inState(other, message, "acknowledged");
   });
 
   test("cancels a handler at its time limit, and records that", async (t) => {

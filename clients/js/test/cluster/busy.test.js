@@ -1,0 +1,95 @@
+// A worker with several job types whose slots are all in use.
+import assert from "node:assert/strict";
+import { request } from "node:http";
+import { test } from "node:test";
+import { batchOf, call, declared, groupOf, inState, listen, range, setEnv, startProgram, startWorker, until, url } from "./support.js";
+
+/** Starts a proxy that passes on the end of a poll, and counts the long polls in flight and the other receives. */
+async function watchReceives(t, refuse = () => false) {
+  const seen = { longPolls: 0, offers: [] };
+  const node = await listen(t, (incoming, response) => {
+    const { method, url: path, headers } = incoming;
+    if (refuse(incoming)) return response.writeHead(501).end(JSON.stringify({ error: "no", code: "unsupported", outcome: "none" }));
+    const upstream = request(url + path, { method, headers }, (reply) => reply.pipe(response.writeHead(reply.statusCode, reply.headers)));
+    incoming.pipe(upstream.on("error", () => response.destroy()));
+    response.on("close", () => response.writableEnded || upstream.destroy());
+    if (headers["tercet-wait-seconds"] === "0") seen.offers.push(path.split("/")[4]);
+    if (headers["tercet-wait-seconds"] > 0) {
+      seen.longPolls++;
+      response.on("close", () => seen.longPolls--);
+    }
+  });
+  setEnv(t, { TERCET_URL: node.url });
+  return seen;
+}
+
+/** Returns a handler that runs until the test ends each of its jobs. */
+function slowHandler(t, jobs) {
+  const ends = [];
+  let released = false;
+  const release = () => ((released = true), ends.splice(0).forEach((end) => end()));
+  t.after(release);
+  return { ends, release, handler: jobs.handler("g", () => released || new Promise((end) => ends.push(end))) };
+}
+
+test("a busy worker ends its polls, so another worker gets a new message's first delivery", async (t) => {
+  const [exports, resets, seen] = [await declared(), await declared(), await watchReceives(t)];
+  const { ends, handler } = slowHandler(t, exports);
+  await exports.send(1);
+  startWorker(t, [handler, resets.handler("g", () => assert.fail("the busy worker has it"))], { concurrency: 1 });
+  await until(() => ends.length === 1 && seen.longPolls === 0);
+  const sent = await resets.send(1);
+  startProgram(t, `runWorker([topic("${resets.name}").handler("g", () => {})])`, { TERCET_URL: url });
+  assert.equal((await inState(resets, sent, "acknowledged")).deliveries, 1);
+  assert.deepEqual([ends.length, seen.longPolls], [1, 0]);
+});
+
+test("it hands back a message that arrived as its last slot was taken, without using up a delivery", async (t) => {
+  const topics = [await declared({ maxDeliveries: 1 }), await declared({ maxDeliveries: 1 })];
+  const slow = topics.map((jobs) => slowHandler(t, jobs));
+  const sent = await Promise.all(topics.map((jobs) => jobs.send(1)));
+  startWorker(t, slow.map(({ handler }) => handler), { concurrency: 1 });
+  await until(() => slow.some(({ ends }) => ends.length === 1));
+  const other = slow.findIndex(({ ends }) => ends.length === 0);
+  await until(async () => (await groupOf(topics[other])).delivered === 1);
+  await inState(topics[other], sent[other], "ready");
+  slow.forEach(({ release }) => release());
+  await inState(topics[other], sent[other], "acknowledged");
+});
+
+test("where that is not supported, the message waits for the next slot, and is renewed", async (t) => {
+  let handoffs = 0;
+  await watchReceives(t, ({ headers }) => headers["vqs-experimental-handoff"] && ++handoffs);
+  const topics = [await declared({ maxDeliveries: 1 }), await declared({ maxDeliveries: 1 })];
+  const slow = topics.map((jobs) => slowHandler(t, jobs));
+  const sent = await Promise.all(topics.map((jobs) => jobs.send(1)));
+  const handlers = slow.map(({ handler }) => ({ ...handler, options: { visibilityTimeoutSeconds: 6 } }));
+  startWorker(t, handlers, { concurrency: 1 });
+  await until(() => handoffs > 0);
+  const other = slow.findIndex(({ ends }) => ends.length === 0);
+  const path = `/v1/topics/${topics[other].name}/messages/${sent[other].messageId}`;
+  const leasedUntil = async () => (await call("GET", path)).groups[0].leasedUntil;
+  const atFirst = await leasedUntil();
+  await until(async () => (await leasedUntil()) > atFirst);
+  slow.forEach(({ release }) => release());
+  assert.deepEqual([(await inState(topics[other], sent[other], "acknowledged")).deliveries, handoffs], [1, 1]);
+});
+
+test("it offers a free slot to the idle types first, seldom while a backlog is quick, and polls again once idle", async (t) => {
+  const [exports, idle] = [await declared(), await Promise.all(range(10).map(() => declared()))];
+  const seen = await watchReceives(t);
+  const { ends, release, handler } = slowHandler(t, exports);
+  await exports.sendBatch(batchOf(200));
+  startWorker(t, [handler, ...idle.map((jobs) => jobs.handler("g", () => {}))], { concurrency: 1 });
+  await until(() => ends.length === 1 && seen.longPolls === 0);
+  const sent = await idle[9].send(1);
+  ends.pop()();
+  await until(() => ends.length === 1);
+  await inState(idle[9], sent, "acknowledged");
+
+  release();
+  await until(async () => (await groupOf(exports)).acknowledged === 200);
+  const offersToIdle = seen.offers.filter((name) => name !== exports.name).length;
+  assert(offersToIdle < 200, `the idle types got ${offersToIdle} offers during 200 jobs`);
+  await until(() => seen.longPolls === 11);
+});
