@@ -57,7 +57,7 @@ func TestReleasedOutboxRows(t *testing.T) {
 		create := func(commands ...string) project {
 			app := newProject(t, directoryBeside(t, "clients", "outbox"), c.files)
 			app.with("RELEASED=" + harness.BinaryOfRelease(t, "0.9.0")).run(commands...)
-			return app.with(p.env...).with("PYTHONPATH=", "TERCET_PREVIEW=" + strings.ToLower(language))
+			return app.with(p.env...).with("PYTHONPATH=", "TERCET_PREVIEW="+strings.ToLower(language))
 		}
 		released, updated := create(`"$RELEASED" init`), create(`"$RELEASED" init`, "tercet init --update")
 		db.query("DROP TABLE tercet_outbox;" + released.run(fmt.Sprintf(c.run, "schema")))
