@@ -168,10 +168,10 @@ func (w *Response) Memo() any { return w.d.memo }
 // SetMemo caches a value derived only from the request's headers, for later requests on the connection that repeat them.
 func (w *Response) SetMemo(v any) { w.d.memo = v }
 
-// Untouched reports whether the request body has been read and no response header is set, so that the method Created may write the response
-// directly.
+// Untouched reports whether the request body has been read and no response header but the node's role is set, so that the method
+// Created may write the response directly.
 func (w *Response) Untouched() bool {
-	return !w.headSent && len(w.header) == 0 && w.d.body.left == 0 && w.err == nil
+	return !w.headSent && len(w.header) == len(w.header[wire.HeaderRole]) && w.d.body.left == 0 && w.err == nil
 }
 
 // Created writes the 201 response to a single-message publish. The bytes are the same as through Header and Write, but filling the header
@@ -179,6 +179,10 @@ func (w *Response) Untouched() bool {
 func (w *Response) Created(position, term uint64, zones int, id, requestID string) {
 	b := append(w.buf.b, "HTTP/1.1 201 Created\r\nContent-Type: "+wire.MediaJSON+"\r\n"+wire.HeaderPosition+": "...)
 	b = strconv.AppendUint(b, position, 10)
+	for _, role := range w.header[wire.HeaderRole] {
+		b = append(b, "\r\n"+wire.HeaderRole+": "...)
+		b = append(b, role...)
+	}
 	b = append(b, "\r\n"+wire.HeaderTerm+": "...)
 	b = strconv.AppendUint(b, term, 10)
 	b = append(b, "\r\n"+wire.HeaderZones+": "...)
