@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -83,12 +82,15 @@ func (c *headConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// awaitTLS completes the handshake and waits for the first byte of a request, for FirstByteTimeout instead of net/http's shorter
-// HeaderTimeout. On failure it closes the connection and reports false.
-func (c *headConn) awaitTLS() bool {
+// handshake completes the TLS handshake, if there is one, within FirstByteTimeout. On failure it closes the connection and
+// reports false.
+func (c *headConn) handshake() bool {
+	secure, ok := c.Conn.(*tls.Conn)
+	if !ok {
+		return true
+	}
 	c.SetDeadline(c.accepted.Add(c.s.config.FirstByteTimeout))
-	first := make([]byte, 1)
-	_, err := io.ReadFull(c.Conn, first)
+	err := secure.Handshake()
 	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && looksLikeHTTP(e.RecordHeader[:]) {
 		c.raw.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 		_, _ = c.raw.Write(c.s.config.PlainHTTP)
@@ -98,8 +100,15 @@ func (c *headConn) awaitTLS() bool {
 		return false
 	}
 	c.SetDeadline(time.Time{})
-	c.replay = first
 	return true
+}
+
+// hungUp reports whether the client has closed the connection. It consumes no data.
+func (c *headConn) hungUp() bool {
+	if c.raw != nil {
+		return hungUpBehindData(c.raw) // TLS sends an alert before it closes
+	}
+	return hungUp(c.Conn)
 }
 
 // looksLikeHTTP reports whether the five bytes of a supposed TLS record header are the start of a clear-text HTTP request.

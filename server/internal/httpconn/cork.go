@@ -6,9 +6,6 @@ import "net/http"
 // still end HTTP chunks. On a connection that is not this package's HTTP/1.1, it only calls write.
 func Corked(w http.ResponseWriter, r *http.Request, write func() error) error {
 	c, _ := r.Context().Value(connKey{}).(*headConn)
-	if direct, ok := w.(*Response); ok {
-		c = direct.d.conn
-	}
 	if c == nil || r.ProtoMajor != 1 {
 		return write()
 	}

@@ -56,7 +56,7 @@ type direct struct {
 }
 
 func newDirect(s *Server, c *headConn) *direct {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(connContext(context.Background(), c))
 	d := &direct{s: s, conn: c, in: bufio.NewReaderSize(c.Conn, directBuffer), cancel: cancel}
 	d.request = (&http.Request{
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, URL: new(url.URL), Header: make(http.Header),
@@ -81,13 +81,13 @@ func (s *Server) serveDirect(c *headConn) bool {
 			c.Close()
 			return false
 		}
-		if !d.parse() {
+		if c.raw != nil && !seesHangUpBehindData || !d.parse() {
 			rest, _ := d.in.Peek(d.in.Buffered())
 			c.replay = bytes.Clone(rest)
 			return true
 		}
 		answered := d.now
-		if d.now = time.Now(); d.now.Sub(answered) > watchEvery && hungUp(c.Conn) {
+		if d.now = time.Now(); d.now.Sub(answered) > watchEvery && c.hungUp() {
 			d.cancel() // the client gave up while its request was in the socket buffer, for example while this process was paused
 		}
 		if !d.serve() {
@@ -267,7 +267,7 @@ func (d *direct) checkDisconnect() {
 		}
 	}
 	requests := d.requests.Load()
-	if requests == d.requestsAtCheck && hungUp(d.conn.Conn) {
+	if requests == d.requestsAtCheck && d.conn.hungUp() {
 		d.cancel()
 		return
 	}

@@ -71,9 +71,9 @@ func (l *listener) run() {
 	}
 }
 
-// serve runs the TLS handshake or this package's own HTTP/1.1 loop, then passes the connection to net/http if it is still open.
+// serve runs the TLS handshake and this package's own HTTP/1.1 loop, then passes the connection to net/http if it is still open.
 func (l *listener) serve(conn *headConn) {
-	if conn.raw != nil && conn.awaitTLS() || conn.raw == nil && l.s.serveDirect(conn) {
+	if conn.handshake() && l.s.serveDirect(conn) {
 		l.pass(accepted{conn: conn})
 	}
 }

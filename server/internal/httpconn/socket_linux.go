@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -44,4 +45,17 @@ func acceptBacklog(l net.Listener) (rest []net.Conn, ended bool) {
 		file.Close() // FileConn duplicated the descriptor
 	}
 	return rest, ended
+}
+
+const seesHangUpBehindData = true
+
+// hungUpBehindData reports whether the peer has closed the connection, even if there is unread data.
+func hungUpBehindData(c net.Conn) bool {
+	_, socket := c.(syscall.Conn)
+	gone := false
+	open := control(c, func(fd int) {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		gone = err == nil && n > 0
+	})
+	return gone || socket && !open
 }
