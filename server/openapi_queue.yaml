@@ -42,6 +42,7 @@ paths:
           description: The message is on disk in every in-sync zone.
           headers:
             Vqs-Message-Id: {required: true, schema: {type: string}, description: The same as messageId.}
+            Tercet-Role: {description: Every response has it., schema: {type: string}}
             Tercet-Zones: {$ref: "#/components/headers/Zones"}
             Tercet-Position: {$ref: "#/components/headers/Position"}
             Tercet-Term: {$ref: "#/components/headers/Term"}
