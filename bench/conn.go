@@ -25,6 +25,7 @@ type conn struct {
 	// pieces and out are reusable buffers for the vectored write of a request.
 	pieces [2][]byte
 	out    net.Buffers
+	joined []byte // the request, where TLS would otherwise send its pieces as two records
 }
 
 // idleMax is the longest idle time after which a connection is still reused. The server closes it after two idle minutes.
@@ -66,9 +67,13 @@ func (c *conn) do(ctx context.Context, head, body []byte) (response, error) {
 
 // exchange writes a request and reads its response. again reports whether the connection can be reused.
 func (c *conn) exchange(head, body []byte) (a response, again bool, err error) {
-	if len(body) == 0 {
+	switch {
+	case len(body) == 0:
 		_, err = c.c.Write(head)
-	} else {
+	case c.secure != nil:
+		c.joined = append(append(c.joined[:0], head...), body...)
+		_, err = c.c.Write(c.joined)
+	default:
 		c.pieces = [2][]byte{head, body}
 		c.out = c.pieces[:] // reassign each time, because net.Buffers.WriteTo empties the slice
 		_, err = c.out.WriteTo(c.c)

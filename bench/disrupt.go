@@ -3,7 +3,6 @@ package bench
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -27,7 +26,7 @@ const (
 	KillAll Disruption = "all"
 	// TermLeader asks the leader to stop with SIGTERM.
 	TermLeader Disruption = "term-leader"
-	// PauseLeader stops the leader with SIGSTOP for ten seconds.
+	// PauseLeader stops the leader with SIGSTOP for ten seconds, or until the load ends if that is sooner.
 	PauseLeader Disruption = "pause-leader"
 )
 
@@ -77,6 +76,8 @@ type DisruptReport struct {
 	FailedVictim map[string]int64 `json:"failedVictim"`
 	// Balance compares the publishes that were acknowledged during the run with the messages that consumers received after it.
 	Balance Balance `json:"balance"`
+	// OverValkey is how many of the acknowledged messages went through the Valkey port.
+	OverValkey int64 `json:"overValkey,omitempty"`
 	// InSyncAgain is the time from the end of the load until all zones were in sync, or negative if they never were.
 	InSyncAgain time.Duration `json:"inSyncAgain"`
 	// StateHashes holds each replica's state hash at one applied index. Equal is set if they agree.
@@ -128,7 +129,7 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 
 	watch := newGapWatch(len(s.Nodes), victim)
 	hooks := Hooks{Published: func(i int, _ Ack, err error) { watch.published(i, time.Now(), err) }}
-	if _, err := load.run(ctx, hooks, func(ctx context.Context) error { return disrupt(ctx, s, w.Duration/3, d, r.Victim, watch) }); err != nil {
+	if _, err := load.run(ctx, hooks, func(ctx context.Context) error { return disrupt(ctx, s, w.Duration, d, r.Victim, watch) }); err != nil {
 		return nil, err
 	}
 	ended := time.Now()
@@ -143,16 +144,16 @@ func Disrupt(ctx context.Context, s *Subject, w Workload, d Disruption) (*Disrup
 		}
 	}
 	r.NewLeader = after.Leader
-	if err := account(ctx, s, w, "account", load.ledger); err != nil {
+	if err := load.readBack(ctx, s, "account", load.ledger); err != nil {
 		return r, err
 	}
-	r.Balance = load.ledger.Balance()
+	r.Balance, r.OverValkey = load.ledger.Balance(), load.overValkey.Load()
 	r.StateHashes, r.Equal = s.stateHashes(ctx)
 	return r, nil
 }
 
-func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption, victim string, watch *gapWatch) error {
-	if syncutil.Sleep(ctx, delay); ctx.Err() != nil {
+func disrupt(ctx context.Context, s *Subject, load time.Duration, d Disruption, victim string, watch *gapWatch) error {
+	if syncutil.Sleep(ctx, load/3); ctx.Err() != nil {
 		return ctx.Err()
 	}
 	pids := s.Pids()
@@ -163,7 +164,7 @@ func disrupt(ctx context.Context, s *Subject, delay time.Duration, d Disruption,
 		return fmt.Errorf("node %s is not running", victim)
 	}
 	watch.disrupt(time.Now())
-	return inject(ctx, FaultDone{Kind: disruptionFaults[d], Victims: victims, For: pauseTime}, pids, nil)
+	return inject(ctx, FaultDone{Kind: disruptionFaults[d], Victims: victims, For: min(pauseTime, load-load/3)}, pids, nil)
 }
 
 // gapWatch finds the longest time in which no publish was acknowledged. It ignores publishers that first connect to the disrupted
@@ -265,54 +266,6 @@ func (g *gapWatch) fill(r *DisruptReport, end time.Time) {
 	r.Timeline, r.DisruptedAt = g.timeline, g.disrupted.Sub(g.began)
 }
 
-// The number of consumers that read back a run's messages, and how long they wait for a missing one.
-const (
-	accountConsumers = 16
-	accountTimeout   = 75 * time.Second // longer than a message's visibility timeout
-)
-
-// account receives and acknowledges every message of the topic with a new consumer group, and marks each one as received in ledger.
-func account(ctx context.Context, s *Subject, w Workload, group string, ledger *Ledger) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	w.Publishers, w.Consumers, w.Group, w.ReceiveMax = 0, accountConsumers, group, 10
-	w.Rate, w.Messages = 0, 1<<62 // no limit: receive until no more messages arrive
-	var mu sync.Mutex
-	var bad error
-	driver := &HTTPDriver{Addrs: s.httpAddrs(), Workload: w}
-	found := func(_ int, body []byte) {
-		stamp, err := parseStamp(body)
-		if err != nil {
-			mu.Lock()
-			bad = err
-			mu.Unlock()
-			return
-		}
-		ledger.Found(stamp)
-	}
-	if err := driver.Prepare(); err != nil {
-		return err
-	}
-	last, lastAt := int64(-1), time.Now()
-	_, err := Run(ctx, w, driver, Hooks{Received: found, Progress: func(_, acknowledged int64) {
-		if acknowledged != last {
-			last, lastAt = acknowledged, time.Now()
-		}
-		// If every acknowledged message has been received, wait only briefly for duplicates. Otherwise wait longer, because a message
-		// leased by a failed receive is redelivered only when its lease expires.
-		quiet := time.Since(lastAt)
-		if quiet > 3*time.Second && ledger.Missing() == 0 || quiet > accountTimeout {
-			cancel()
-		}
-	}})
-	if err != nil && !errors.Is(err, context.Canceled) {
-		return err
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	return bad
-}
-
 // stateHashes polls all nodes until they report the same applied index, and returns their state hashes.
 func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, equal bool) {
 	for range 1000 {
@@ -320,7 +273,7 @@ func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, eq
 		indexes, values := map[uint64]bool{}, map[string]bool{}
 		for _, n := range s.Nodes {
 			var doc wire.Node
-			if err := getJSON(ctx, n.HTTP, "/v1/node", &doc); err == nil {
+			if err := s.getJSON(ctx, n.HTTP, "/v1/node", &doc); err == nil {
 				hashes[n.ID] = fmt.Sprintf("%s at %d", doc.StateHash, doc.AppliedIndex)
 				indexes[doc.AppliedIndex], values[doc.StateHash] = true, true
 			}
@@ -337,7 +290,7 @@ func (s *Subject) stateHashes(ctx context.Context) (hashes map[string]string, eq
 func (r *DisruptReport) Text(w io.Writer) error {
 	b := newTable(r.Command)
 	row := b.row
-	b.setup(r.Machine, r.At, r.Workload)
+	b.setup(r.Machine, r.At, r.Workload, r.OverValkey)
 	row("done", "%s, to %s; leader before %s, after %s", r.Disruption, r.Victim, r.Leader, r.NewLeader)
 	row("gap", "%d ms without an acknowledgement by the other servers (before it %d ms)", r.Gap.Milliseconds(),
 		r.GapBefore.Milliseconds())

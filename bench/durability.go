@@ -91,6 +91,8 @@ type DurabilityReport struct {
 	Gaps        int           `json:"gaps"`
 	// Balance compares the acknowledged messages with those received from the recovered cluster.
 	Balance Balance `json:"balance"`
+	// OverValkey is how many of the acknowledged messages went through the Valkey port.
+	OverValkey int64 `json:"overValkey,omitempty"`
 	// Zones compares the acknowledged messages with those found in each zone's data, started as a single node.
 	Zones []ZoneBalance `json:"zones"`
 	// StateHashes holds each replica's state hash at one applied index. Equal is set if they agree.
@@ -151,14 +153,14 @@ func Durability(ctx context.Context, s *Subject, p DurabilityPlan) (*DurabilityR
 	if _, err := s.waitInSync(ctx); err != nil {
 		return r, err
 	}
-	if err := account(ctx, s, w, "account", ledger); err != nil {
+	if err := load.readBack(ctx, s, "account", ledger); err != nil {
 		return r, err
 	}
-	r.Balance = ledger.Balance()
+	r.Balance, r.OverValkey = ledger.Balance(), load.overValkey.Load()
 	r.StateHashes, r.Equal = s.stateHashes(ctx)
 	for _, n := range s.Nodes {
 		p.notice("checking the zone of %s alone", n.ID)
-		b, err := p.alone(ctx, n.ID, w, ledger)
+		b, err := p.alone(ctx, n.ID, load)
 		if err != nil {
 			return r, fmt.Errorf("the zone of %s: %w", n.ID, err)
 		}
@@ -174,14 +176,14 @@ func (p *DurabilityPlan) notice(format string, args ...any) {
 }
 
 // alone starts one zone by itself and compares its messages with the acknowledged ones.
-func (p *DurabilityPlan) alone(ctx context.Context, node string, w Workload, ledger *Ledger) (Balance, error) {
+func (p *DurabilityPlan) alone(ctx context.Context, node string, load *faultLoad) (Balance, error) {
 	s, stop, err := p.Alone(ctx, node)
 	if err != nil {
 		return Balance{}, err
 	}
 	defer stop()
-	own := ledger.onlyAcknowledged()
-	if err := account(ctx, s, w, "alone-"+node, own); err != nil {
+	own := load.ledger.onlyAcknowledged()
+	if err := load.readBack(ctx, s, "alone-"+node, own); err != nil {
 		return Balance{}, err
 	}
 	return own.Balance(), nil
@@ -280,7 +282,7 @@ func (r *DurabilityReport) GapsText() string {
 func (r *DurabilityReport) Text(w io.Writer) error {
 	b := newTable(r.Command)
 	row := b.row
-	b.setup(r.Machine, r.At, r.Workload)
+	b.setup(r.Machine, r.At, r.Workload, r.OverValkey)
 	row("faults", "%s", r.FaultsText())
 	row("gaps", "%s", r.GapsText())
 	if len(r.Failed) > 0 {

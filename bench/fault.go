@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"syscall"
 
 	"tercet.dev/tercet/internal/syncutil"
@@ -58,10 +59,14 @@ func inBackground(f func() error) (begin func(), wait func() error) {
 	return func() { go func() { result <- f() }() }, func() error { return <-result }
 }
 
-// faultLoad publishes uniquely numbered messages to all nodes during faults, and records which ones were acknowledged.
+// faultLoad publishes uniquely numbered messages to all nodes during faults, and records which ones were acknowledged. If the
+// nodes have Valkey ports, half of each node's publishers use that.
 type faultLoad struct {
 	HTTPDriver
+	valkey *RESPDriver
 	ledger *Ledger
+	// overValkey counts the acknowledgements of the Valkey port.
+	overValkey atomic.Int64
 }
 
 func newFaultLoad(s *Subject, w Workload) (*faultLoad, error) {
@@ -72,8 +77,41 @@ func newFaultLoad(s *Subject, w Workload) (*faultLoad, error) {
 	if s.Pids == nil {
 		return nil, errors.New("faults can be injected only into nodes that the benchmark started")
 	}
-	l := &faultLoad{HTTPDriver{Addrs: s.httpAddrs(), Workload: w, Timeout: disruptedTimeout}, NewLedger()}
+	l := &faultLoad{HTTPDriver: *s.httpDriver(w), ledger: NewLedger()}
+	l.Timeout = disruptedTimeout
+	if addrs := s.respAddrs(); addrs != nil && !w.AllZones {
+		w.Topic += "-valkey"
+		l.valkey = &RESPDriver{Addrs: addrs, Workload: w, Timeout: disruptedTimeout, Login: s.Login}
+		if err := l.valkey.Prepare(); err != nil {
+			return nil, err
+		}
+	}
 	return l, l.Prepare()
+}
+
+func (l *faultLoad) usesValkey(publisher int) bool {
+	return l.valkey != nil && publisher/len(l.Addrs)%2 == 1
+}
+
+// Publisher implements Driver.
+func (l *faultLoad) Publisher(i int) (Publisher, error) {
+	if l.usesValkey(i) {
+		return l.valkey.Publisher(i)
+	}
+	return l.HTTPDriver.Publisher(i)
+}
+
+// readBack marks in a ledger what s has stored of the load. Each port reads what it has written.
+func (l *faultLoad) readBack(ctx context.Context, s *Subject, group string, ledger *Ledger) error {
+	if l.valkey != nil {
+		addrs := s.respAddrs()
+		if addrs == nil { // a zone that runs alone may have no Valkey port
+			ledger.forget(func(stamp Stamp) bool { return l.usesValkey(int(stamp.Publisher)) })
+		} else if err := ledger.readStream(ctx, &RESPDriver{Addrs: addrs, Workload: l.valkey.Workload, Login: s.Login}); err != nil {
+			return err
+		}
+	}
+	return account(ctx, s, l.Workload, group, ledger)
 }
 
 // run runs the workload, and calls faults concurrently once the warm-up has ended. It returns when both are done. hooks.Published must
@@ -89,8 +127,11 @@ func (l *faultLoad) run(ctx context.Context, hooks Hooks, faults func(context.Co
 		if err == nil {
 			l.ledger.Acknowledged(ack.Stamp)
 		}
+		if err == nil && l.usesValkey(i) {
+			l.overValkey.Add(1)
+		}
 	}
-	result, err := Run(ctx, l.Workload, &l.HTTPDriver, hooks)
+	result, err := Run(ctx, l.Workload, l, hooks)
 	if err != nil {
 		return nil, err
 	}

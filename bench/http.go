@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,6 +30,8 @@ type HTTPDriver struct {
 	Timeout time.Duration
 	// Token is sent as a bearer token if not empty.
 	Token string
+	// TLS, if set, is the configuration of the connections.
+	TLS *tls.Config
 
 	requests *requests
 }
@@ -77,8 +80,8 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 		}
 	}
 	var head strings.Builder
-	fmt.Fprintf(&head, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Type: %s\r\nContent-Length: %d\r\n%s: %s\r\n%s%s",
-		path, contentType, len(body), wire.HeaderRetention, retention, inHead, d.authorization())
+	fmt.Fprintf(&head, "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Type: %s\r\nContent-Length: %d\r\n%s: %s\r\n%s%s",
+		path, d.host(), contentType, len(body), wire.HeaderRetention, retention, inHead, d.authorization())
 	if w.AllZones {
 		head.WriteString(wire.HeaderDurability + ": all\r\n")
 	}
@@ -92,6 +95,21 @@ func (d *HTTPDriver) request(topic string, bodies [][]byte) request {
 	return request{head: []byte(head.String()), body: body}
 }
 
+// host returns the Host header, which all requests share. Every node accepts localhost, but one https address may be a load
+// balancer that routes by its name.
+func (d *HTTPDriver) host() string {
+	if d.TLS != nil && len(d.Addrs) == 1 {
+		return d.Addrs[0]
+	}
+	return "localhost"
+}
+
+func (d *HTTPDriver) conn(i int) *conn {
+	c := newConn(d.Addrs, i, d.Timeout)
+	c.secure = d.TLS
+	return c
+}
+
 func (d *HTTPDriver) authorization() string {
 	if d.Token == "" {
 		return ""
@@ -101,7 +119,7 @@ func (d *HTTPDriver) authorization() string {
 
 // Publisher implements Driver.
 func (d *HTTPDriver) Publisher(i int) (Publisher, error) {
-	return &httpPublisher{conn: newConn(d.Addrs, i, d.Timeout), feed: d.requests.feed(i)}, nil
+	return &httpPublisher{conn: d.conn(i), feed: d.requests.feed(i)}, nil
 }
 
 type httpPublisher struct {
@@ -134,13 +152,13 @@ func (d *HTTPDriver) Consumer(i int, found func(body []byte)) (Consumer, error) 
 	topic, name := w.Consumes(i)
 	group := "/api/v3/topic/" + topic + "/consumer/" + name
 	return &httpConsumer{
-		conn: newConn(d.Addrs, i, d.Timeout), found: found,
+		conn: d.conn(i), found: found,
 		receive: fmt.Appendf(nil,
-			"POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nAccept: %s\r\n%s: %d\r\n%s: %d\r\n%s\r\n",
-			group, wire.MediaBatch, wire.HeaderMaxMessages, min(w.ReceiveMax, limits.ReceiveBatchMax), wire.HeaderWait, int(receiveWait/time.Second), d.authorization()),
+			"POST %s HTTP/1.1\r\nHost: %s\r\nContent-Length: 0\r\nAccept: %s\r\n%s: %d\r\n%s: %d\r\n%s\r\n",
+			group, d.host(), wire.MediaBatch, wire.HeaderMaxMessages, min(w.ReceiveMax, limits.ReceiveBatchMax), wire.HeaderWait, int(receiveWait/time.Second), d.authorization()),
 		settler: settler{
-			conn: newConn(d.Addrs, i, d.Timeout),
-			head: "POST " + group + "/acknowledge HTTP/1.1\r\nHost: localhost\r\nContent-Type: " + wire.MediaJSON + "\r\n" + d.authorization() + "Content-Length: ",
+			conn: d.conn(i),
+			head: "POST " + group + "/acknowledge HTTP/1.1\r\nHost: " + d.host() + "\r\nContent-Type: " + wire.MediaJSON + "\r\n" + d.authorization() + "Content-Length: ",
 		},
 	}, nil
 }

@@ -47,7 +47,7 @@ func (m Machine) text() string {
 	if m.Kernel == "" {
 		return fmt.Sprintf("%d CPUs, %s", m.CPUs, m.Platform)
 	}
-	return fmt.Sprintf("%d × %s, Linux %s, %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem)
+	return strings.TrimSuffix(fmt.Sprintf("%d × %s, Linux %s, %s", m.CPUs, m.CPU, m.Kernel, m.Filesystem), ", ")
 }
 
 func cpuModel(text string) string {

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"slices"
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -58,19 +61,14 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 		Variant: s.Variant, At: time.Now(), Machine: ThisMachine(s.Dir), Workload: p.Workload,
 		Via: p.Via, EmulatedSync: s.Delay,
 	}
-	if err := s.identify(ctx); err != nil {
-		return nil, err
+	if p.Token != "" {
+		s = new(*s)
+		s.Token = p.Token
 	}
-	cluster, err := s.waitLeader(ctx)
+	leader, err := r.describe(ctx, s, p.Spread)
 	if err != nil {
 		return nil, err
 	}
-	leader, ok := s.node(cluster.Leader)
-	if !ok && !p.Spread {
-		return nil, fmt.Errorf("the leader %s is not among the given servers", cluster.Leader)
-	}
-	r.Leader, r.Durability, r.InSync = cluster.Leader, cluster.Durability, cluster.InSync
-	r.Nodes = len(cluster.Nodes)
 	if s.Dir != "" {
 		if err := Fits(s.Dir, p.Workload, len(s.Nodes)); err != nil {
 			return nil, err
@@ -91,6 +89,30 @@ func Measure(ctx context.Context, s *Subject, p Plan) (*Report, error) {
 	}
 	r.finish()
 	return r, nil
+}
+
+// describe records the cluster's status, and returns its leader. A load that is spread over the servers needs no status, which
+// a Valkey port does not have, and a token may not be allowed to read.
+func (r *Report) describe(ctx context.Context, s *Subject, spread bool) (leader SubjectNode, err error) {
+	if spread && !slices.ContainsFunc(s.Nodes, func(n SubjectNode) bool { return n.HTTP != "" }) {
+		return leader, nil
+	}
+	if err := s.identify(ctx); err != nil {
+		if e, ok := errors.AsType[*launch.StatusError](err); ok && spread && e.Code == http.StatusForbidden {
+			return leader, nil
+		}
+		return leader, err
+	}
+	cluster, err := s.waitLeader(ctx)
+	if err != nil {
+		return leader, err
+	}
+	leader, ok := s.node(cluster.Leader)
+	if !ok && !spread {
+		return leader, fmt.Errorf("the leader %s is not among the given servers", cluster.Leader)
+	}
+	r.Leader, r.Durability, r.InSync, r.Nodes = cluster.Leader, cluster.Durability, cluster.InSync, len(cluster.Nodes)
+	return leader, nil
 }
 
 // load runs the workload, and records its result, the servers' counters and the CPU usage.
@@ -128,13 +150,13 @@ func (r *Report) load(ctx context.Context, s *Subject, p Plan, leader SubjectNod
 	}
 	switch p.Via {
 	case ViaHTTP:
-		driver := &HTTPDriver{Workload: p.Workload, Multipart: p.Multipart, Token: p.Token}
+		driver := &HTTPDriver{Workload: p.Workload, Multipart: p.Multipart, Token: s.Token, TLS: s.TLS}
 		for _, n := range nodes {
 			driver.Addrs = append(driver.Addrs, n.HTTP)
 		}
 		r.Result, err = runPrepared(ctx, p.Workload, driver, hooks)
 	case ViaRESP:
-		driver := &RESPDriver{Workload: p.Workload}
+		driver := &RESPDriver{Workload: p.Workload, Login: s.Login}
 		for _, n := range nodes {
 			if n.RESP == "" {
 				return fmt.Errorf("server %s has no known Valkey port", n.ID)

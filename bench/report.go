@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -118,31 +119,41 @@ func (r *Report) finish() {
 	}
 }
 
-// crowded is the number of CPUs lost to other work above which a report warns that its figures are unreliable.
-const crowded = 0.6
-
-// Text writes the report as text.
+// Text writes the report as text: first what the clients saw, then the details.
 func (r *Report) Text(w io.Writer) error {
-	b := newTable(r.Command)
+	b := newTable("")
 	row := b.row
-	r.heading(row)
 	if r.Workload.Publishers > 0 {
-		row("published", "%s messages at %s a second, %s/s of bodies", FormatCount(float64(r.Result.Messages)),
-			FormatCount(r.MessagesPerSecond), FormatBytes(int64(r.BytesPerSecond)))
-		row("", "%s", latencies(r.Latency))
-		row("zones", "%s", zonesText(r.Result.Zones))
+		row("published", "%s messages a second (%s/s), %s in all", FormatCount(r.MessagesPerSecond),
+			FormatBytes(int64(r.BytesPerSecond)), FormatCount(float64(r.Result.Messages)))
+		row("latency", "half of the requests took up to %s ms, 99 %% up to %s ms, and the slowest %s ms",
+			formatMillis(r.Latency.P50), formatMillis(r.Latency.P99), formatMillis(r.Latency.Max))
 	}
 	if r.Workload.Consumers > 0 {
-		row("consumed", "%s received, %s acknowledged at %s a second", FormatCount(float64(r.Result.Received)),
-			FormatCount(float64(r.Result.Acknowledged)), FormatCount(r.AcknowledgedPerSecond))
+		row("consumed", "%s messages a second; %s were received and %s acknowledged", FormatCount(r.AcknowledgedPerSecond),
+			FormatCount(float64(r.Result.Received)), FormatCount(float64(r.Result.Acknowledged)))
+	}
+	row("errors", "%s", cmp.Or(failuresText(r.Result.Failed), "none"))
+	if r.CPU != nil && r.CPU.Busy() {
+		row("warning", "other work took %.1f CPUs: too much for reliable figures, repeat the run", r.CPU.LostCores())
+	}
+	b.WriteString("\n")
+	if r.Command != "" {
+		row("command", "%s", r.Command)
+	}
+	r.heading(row)
+	if r.Workload.Publishers > 0 {
+		row("publish", "%s", latencies(r.Latency))
+	}
+	if zones := zonesText(r.Result.Zones); zones != "" {
+		row("zones", "%s", zones)
+	}
+	if r.Workload.Consumers > 0 {
 		row("receive", "%s", latencies(*r.ReceiveLatency))
 		row("ack", "%s", latencies(*r.AcknowledgeLatency))
 	}
 	if r.EndToEndLatency != nil {
 		row("end to end", "%s", latencies(*r.EndToEndLatency))
-	}
-	if len(r.Result.Failed) > 0 {
-		row("failed", "%s", failuresText(r.Result.Failed))
 	}
 	if r.EntriesPerSync > 0 {
 		row("log", "%s per sync, %.1f entries, %.1f messages; a sync took %s ms on average; %.2f bytes per byte", FormatBytes(r.SyncBytes),
@@ -168,7 +179,11 @@ func (r *Report) Text(w io.Writer) error {
 
 func (r *Report) heading(row func(name, format string, args ...any)) {
 	m, l := r.Machine, r.Workload
-	row("variant", "%s %s; %s, raft %s, pebble %s", r.Variant, r.Version, m.Go, m.Raft, m.Pebble)
+	if r.Nodes > 0 {
+		row("variant", "%s %s; %s, raft %s, pebble %s", r.Variant, r.Version, m.Go, m.Raft, m.Pebble)
+	} else {
+		row("server", "%s", r.Variant)
+	}
 	row("machine", "%s; %s", m.text(), r.At.UTC().Format(time.RFC3339))
 	loop := "closed loop"
 	if l.Rate > 0 {
@@ -184,7 +199,9 @@ func (r *Report) heading(row func(name, format string, args ...any)) {
 	if l.AllZones {
 		durability = "all, requested per publish"
 	}
-	row("durability", "%s; in sync: %s; retention %s", durability, strings.Join(r.InSync, ", "), l.Retention)
+	if r.Nodes > 0 {
+		row("durability", "%s; in sync: %s; retention %s", durability, strings.Join(r.InSync, ", "), l.Retention)
+	}
 	if r.EmulatedSync > 0 {
 		row("emulated", "every sync takes %s more", r.EmulatedSync)
 	}
@@ -225,12 +242,8 @@ func (r *Report) cpuRows(row func(name, format string, args ...any)) {
 	row("cpu", "%s, client %.2f s", strings.Join(parts, ", "), r.CPU.Client.CPU().Seconds())
 	row("", "%.1f µs a message on all servers, %.1f on one node, %.1f in the client; %.2f bytes written by a node per byte",
 		r.ServerMicrosPerMessage, r.NodeMicrosPerMessage, r.ClientMicrosPerMessage, r.WrittenPerByte)
-	note := ""
-	if r.CPU.LostCores() > crowded {
-		note = ": too much for reliable figures, repeat the run"
-	}
-	row("other work", "%.2f CPUs for other programs, %.2f for the hypervisor%s", r.CPU.Others.Seconds()/r.CPU.Elapsed.Seconds(),
-		r.CPU.Stolen.Seconds()/r.CPU.Elapsed.Seconds(), note)
+	row("other work", "%.2f CPUs for other programs, %.2f for the hypervisor", r.CPU.Others.Seconds()/r.CPU.Elapsed.Seconds(),
+		r.CPU.Stolen.Seconds()/r.CPU.Elapsed.Seconds())
 }
 
 func latencies(p Percentiles) string {
@@ -241,11 +254,9 @@ func latencies(p Percentiles) string {
 func zonesText(zones map[int]int64) string {
 	var parts []string
 	for _, n := range slices.Sorted(maps.Keys(zones)) {
-		name := fmt.Sprintf("held by %d", n)
-		if n < 0 {
-			name = "not told"
+		if n >= 0 { // a Valkey port does not say
+			parts = append(parts, fmt.Sprintf("%s requests were stored in %d", FormatCount(float64(zones[n])), n))
 		}
-		parts = append(parts, fmt.Sprintf("%s requests %s", FormatCount(float64(zones[n])), name))
 	}
 	return strings.Join(parts, ", ")
 }

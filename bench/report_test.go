@@ -82,7 +82,7 @@ func sample() *Report {
 		res.Publish.Record(700 * time.Microsecond)
 	}
 	return &Report{
-		Command: "tercet bench publish", Variant: "tercet", Via: "leader", Leader: "n2", Durability: "in-sync", InSync: []string{"a", "b", "c"},
+		Command: "tercet bench publish", Variant: "tercet", Nodes: 3, Via: "leader", Leader: "n2", Durability: "in-sync", InSync: []string{"a", "b", "c"},
 		Workload: w, Result: res, SyncBytes: 8192,
 		Counters: map[string]Counters{"n2": {Syncs: 250, SyncSeconds: 0.1, SyncBytes: 2_048_000, Applied: 500}},
 		CPU: &CPUReport{

@@ -6,8 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"net"
 	"strconv"
 	"strings"
@@ -28,12 +26,16 @@ type RESPDriver struct {
 	WaitReplicas int
 	// Timeout bounds a request (default 30 s).
 	Timeout time.Duration
+	// Login says how to connect.
+	Login Login
 
 	requests *requests
 }
 
 // Prepare builds the commands that publishers send. Call it once, before using the driver.
-func (d *RESPDriver) Prepare() error {
+func (d *RESPDriver) Prepare() error { return d.prepareWith(d.command) }
+
+func (d *RESPDriver) prepareWith(encode func(key string, bodies [][]byte) request) error {
 	if len(d.Addrs) == 0 {
 		return errors.New("no server address")
 	}
@@ -42,7 +44,7 @@ func (d *RESPDriver) Prepare() error {
 	}
 	d.Timeout = cmp.Or(d.Timeout, 30*time.Second)
 	if d.Workload.Publishers > 0 {
-		d.requests = prepare(d.Workload, d.command)
+		d.requests = prepare(d.Workload, encode)
 	}
 	return nil
 }
@@ -53,19 +55,14 @@ const respField = "body"
 func (d *RESPDriver) command(topic string, bodies [][]byte) request {
 	var b []byte
 	for _, body := range bodies {
-		b = appendCommand(b, "XADD", topic, "*", respField)
-		b = appendBulk(b, body)
+		b = appendCommand(b, "XADD", topic, "*", respField, string(body))
 	}
 	return request{body: d.appendWait(b)}
 }
 
-// appendCommand appends a command in RESP. For XADD the array length counts one more argument, which the caller must append.
+// appendCommand appends a command in RESP.
 func appendCommand(b []byte, args ...string) []byte {
-	n := len(args)
-	if args[0] == "XADD" {
-		n++
-	}
-	b = append(strconv.AppendInt(append(b, '*'), int64(n), 10), "\r\n"...)
+	b = append(strconv.AppendInt(append(b, '*'), int64(len(args)), 10), "\r\n"...)
 	for _, a := range args {
 		b = appendBulk(b, []byte(a))
 	}
@@ -97,7 +94,9 @@ type respConn struct {
 }
 
 func newRESPConn(d *RESPDriver, i int) *respConn {
-	return &respConn{socket: newSocket(d.Addrs, i, d.Timeout, 64<<10), d: d}
+	c := &respConn{socket: newSocket(d.Addrs, i, d.Timeout, 64<<10), d: d}
+	c.secure, c.greet = d.Login.TLS, c.logIn
+	return c
 }
 
 // Close closes the connection.
@@ -106,7 +105,8 @@ func (c *respConn) Close() error {
 	return nil
 }
 
-// do sends commands and passes the given number of replies to readReplies. An error reply leaves the connection open.
+// do sends commands and passes the given number of replies to readReplies. An error reply leaves the connection open,
+// unless it says that another server may do better.
 func (c *respConn) do(ctx context.Context, commands []byte, replies int, each func(i int, v respValue) error) error {
 	if err := c.beginRequest(ctx); err != nil {
 		return err
@@ -119,6 +119,9 @@ func (c *respConn) do(ctx context.Context, commands []byte, replies int, each fu
 	if err != nil {
 		c.nextAddr()
 		return errs.Of(errs.OutcomeUnknown).With(err)
+	}
+	if errs.CodeOf(refused) == errs.NotLeader {
+		c.nextAddr()
 	}
 	return refused
 }
@@ -431,110 +434,4 @@ func (c *respConsumer) settle(ctx context.Context, conn *respConn, ids []string)
 		return nil
 	})
 	return done, err
-}
-
-// respValue is one reply of RESP2.
-type respValue struct {
-	kind  byte // one of + - : $ *
-	null  bool
-	n     int64
-	data  []byte
-	items []respValue
-}
-
-// failure converts an error reply to an error, and returns nil for any other reply.
-func (v respValue) failure() error {
-	if v.kind != '-' {
-		return nil
-	}
-	code := errs.Internal
-	word, _, _ := bytes.Cut(v.data, []byte(" "))
-	switch string(word) {
-	case "OOM", "BUSY":
-		code = errs.Overloaded
-	case "CLUSTERDOWN", "TRYAGAIN", "LOADING", "MASTERDOWN":
-		code = errs.NotLeader
-	}
-	return errs.New(code, "%s", v.data)
-}
-
-// Limits on a reply's nesting and array length.
-const (
-	respDepthMax = 8
-	respItemsMax = 1 << 16
-)
-
-// readRESP reads one reply. Its bytes are in scratch and valid until the next call.
-func readRESP(r *bufio.Reader, scratch *[]byte) (respValue, error) {
-	*scratch = (*scratch)[:0]
-	v, err := parseRESP(r, scratch, 0)
-	if err != nil {
-		return v, err
-	}
-	v.locate(*scratch)
-	return v, nil
-}
-
-// parseRESP parses one reply. For a string it stores the offset into scratch in n, because scratch may still be reallocated.
-func parseRESP(r *bufio.Reader, scratch *[]byte, depth int) (respValue, error) {
-	line, err := r.ReadSlice('\n')
-	if err != nil {
-		return respValue{}, err
-	}
-	if len(line) < 3 || line[len(line)-2] != '\r' || depth > respDepthMax {
-		return respValue{}, fmt.Errorf("reply %.60q", line)
-	}
-	v, text := respValue{kind: line[0]}, line[1:len(line)-2]
-	switch v.kind {
-	case '+', '-':
-		v.n = int64(len(*scratch))
-		*scratch = append(*scratch, text...)
-		v.data = text[:len(text):len(text)]
-		return v, nil
-	case ':', '$', '*':
-	default:
-		return v, fmt.Errorf("reply %.60q", line)
-	}
-	n, err := strconv.ParseInt(string(text), 10, 64)
-	if err != nil {
-		return v, fmt.Errorf("reply %.60q", line)
-	}
-	switch {
-	case v.kind == ':':
-		v.n = n
-	case n == -1:
-		v.null = true
-	case n < 0 || v.kind == '$' && n > responseBytesMax || v.kind == '*' && n > respItemsMax:
-		return v, fmt.Errorf("a reply of length %d", n)
-	case v.kind == '$':
-		at := len(*scratch)
-		*scratch = append(*scratch, make([]byte, n+2)...)
-		if _, err := io.ReadFull(r, (*scratch)[at:]); err != nil {
-			return v, err
-		}
-		if end := (*scratch)[at+int(n):]; end[0] != '\r' || end[1] != '\n' {
-			return v, fmt.Errorf("a bulk string of %d bytes is followed by %q", n, end)
-		}
-		*scratch = (*scratch)[:at+int(n)]
-		v.n, v.data = int64(at), (*scratch)[at:]
-	case v.kind == '*':
-		v.items = make([]respValue, n)
-		for i := range v.items {
-			if v.items[i], err = parseRESP(r, scratch, depth+1); err != nil {
-				return v, err
-			}
-		}
-	}
-	return v, nil
-}
-
-// locate sets the data of every string in the reply to its slice of scratch. Call it after parsing, when scratch can no longer be
-// reallocated.
-func (v *respValue) locate(scratch []byte) {
-	if v.kind != ':' && v.kind != '*' && !v.null {
-		v.data = scratch[v.n : int(v.n)+len(v.data)]
-	}
-	for i := range v.items {
-		v.items[i].locate(scratch)
-	}
 }

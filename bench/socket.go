@@ -2,7 +2,9 @@ package bench
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"crypto/tls"
 	"net"
 	"sync/atomic"
 	"time"
@@ -10,14 +12,21 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-// dialTimeout bounds one attempt to connect.
-const dialTimeout = time.Second
+const (
+	// dialTimeout bounds one attempt to connect.
+	dialTimeout = time.Second
+	// greetTimeout bounds the TLS handshake and the login, which many clients may do at once.
+	greetTimeout = 5 * time.Second
+)
 
 // socket is the TCP connection of an HTTP or RESP client. It connects lazily, and moves to the next address after a failure.
 type socket struct {
 	addrs   []string
 	at      int // index of the current address
 	timeout time.Duration
+	// secure, if set, is the configuration of TLS. greet, if set, runs on each new connection before its first request.
+	secure *tls.Config
+	greet  func() error
 
 	c    net.Conn
 	r    *bufio.Reader
@@ -50,10 +59,42 @@ func (c *socket) connect(ctx context.Context) error {
 		c.nextAddr()
 		return errs.Of(errs.NotLeader).With(err) // a retryable error, because nothing was sent
 	}
+	if c.secure != nil {
+		nc = tls.Client(nc, forAddress(c.secure, c.addrs[c.at]))
+	}
 	c.c = nc
 	c.open.Store(&nc)
 	c.r.Reset(nc)
+	if err := c.handshake(ctx); err != nil {
+		c.nextAddr()
+		return errs.Of(errs.NotLeader).With(err)
+	}
 	return nil
+}
+
+// handshake completes TLS and the greeting.
+func (c *socket) handshake(ctx context.Context) error {
+	if err := cmp.Or(c.c.SetDeadline(time.Now().Add(min(c.timeout, greetTimeout))), ctx.Err()); err != nil {
+		return err
+	}
+	if secure, ok := c.c.(*tls.Conn); ok {
+		if err := secure.HandshakeContext(ctx); err != nil {
+			return err
+		}
+	}
+	if c.greet == nil {
+		return nil
+	}
+	return c.greet()
+}
+
+// forAddress returns a configuration that checks the certificate against the address's host, unless it names one itself.
+func forAddress(config *tls.Config, addr string) *tls.Config {
+	if config.ServerName == "" {
+		config = config.Clone()
+		config.ServerName, _, _ = net.SplitHostPort(addr)
+	}
+	return config
 }
 
 // beginRequest connects if necessary and sets the deadline of one request.
@@ -90,7 +131,11 @@ func (c *socket) disconnect() error {
 	if c.c == nil {
 		return nil
 	}
-	err := c.c.Close()
+	raw := c.c
+	if secure, ok := raw.(*tls.Conn); ok {
+		raw = secure.NetConn() // the closing alert could wait for a server that is paused
+	}
+	err := raw.Close()
 	c.c = nil
 	return err
 }

@@ -114,6 +114,18 @@ func (l *Ledger) onlyAcknowledged() *Ledger {
 	return &Ledger{acknowledged: maps.Clone(l.acknowledged), found: map[Stamp]uint32{}, missing: int64(len(l.acknowledged))}
 }
 
+// forget removes the acknowledged messages that cannot be looked for. None of them may have been found.
+func (l *Ledger) forget(matches func(Stamp) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for s := range l.acknowledged {
+		if matches(s) {
+			delete(l.acknowledged, s)
+			l.missing--
+		}
+	}
+}
+
 // Balance compares the acknowledged messages with the received ones at the end of a run.
 type Balance struct {
 	// Acknowledged counts the acknowledged publishes, and Lost those of them that no consumer received.

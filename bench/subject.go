@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,6 +33,10 @@ type Subject struct {
 	Dir string
 	// Delay is the artificial delay that the servers add to each fsync.
 	Delay time.Duration
+	// TLS, if set, is the configuration of the HTTP connections, and Token their bearer token. Login is for the Valkey ports.
+	TLS   *tls.Config
+	Token string
+	Login Login
 }
 
 // SubjectNode is one server.
@@ -47,6 +53,21 @@ func (s *Subject) httpAddrs() []string {
 	addrs := make([]string, len(s.Nodes))
 	for i, n := range s.Nodes {
 		addrs[i] = n.HTTP
+	}
+	return addrs
+}
+
+func (s *Subject) httpDriver(w Workload) *HTTPDriver {
+	return &HTTPDriver{Addrs: s.httpAddrs(), Workload: w, Token: s.Token, TLS: s.TLS}
+}
+
+// respAddrs returns nil unless every server has a Valkey port.
+func (s *Subject) respAddrs() (addrs []string) {
+	for _, n := range s.Nodes {
+		if n.RESP == "" {
+			return nil
+		}
+		addrs = append(addrs, n.RESP)
 	}
 	return addrs
 }
@@ -68,7 +89,7 @@ func (s *Subject) identify(ctx context.Context) error {
 			continue
 		}
 		var doc wire.Node
-		if err := getJSON(ctx, n.HTTP, "/v1/node", &doc); err != nil {
+		if err := s.getJSON(ctx, n.HTTP, "/v1/node", &doc); err != nil {
 			return err
 		}
 		n.ID = doc.ID
@@ -76,8 +97,20 @@ func (s *Subject) identify(ctx context.Context) error {
 	return nil
 }
 
-func getJSON(ctx context.Context, addr, path string, into any) error {
-	return launch.Default.JSON(ctx, "http://"+addr+path, into)
+// api returns a client for the servers' HTTP ports, and the URL of one.
+func (s *Subject) api(addr string) (c launch.Client, base string) {
+	c, base = launch.Default, "http://"+addr
+	if s.TLS != nil {
+		transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: s.TLS}
+		c.HTTP, base = &http.Client{Timeout: greetTimeout, Transport: transport}, "https://"+addr
+	}
+	c.Token = s.Token
+	return c, base
+}
+
+func (s *Subject) getJSON(ctx context.Context, addr, path string, into any) error {
+	c, base := s.api(addr)
+	return c.JSON(ctx, base+path, into)
 }
 
 // cluster returns the leader's cluster status. It accepts a follower's only if the leader is not among s.Nodes, because a
@@ -87,7 +120,7 @@ func (s *Subject) cluster(ctx context.Context) (wire.Cluster, error) {
 	var other wire.Cluster
 	for _, n := range s.Nodes {
 		var c wire.Cluster
-		err := getJSON(ctx, n.HTTP, "/v1/cluster", &c)
+		err := s.getJSON(ctx, n.HTTP, "/v1/cluster", &c)
 		switch {
 		case err != nil:
 			failed = append(failed, err)
@@ -120,6 +153,11 @@ func (s *Subject) waitLeader(ctx context.Context) (wire.Cluster, error) {
 			return c, err
 		}
 	}
+}
+
+// Leader waits until one of the servers leads, and returns it.
+func (s *Subject) Leader(ctx context.Context) (SubjectNode, error) {
+	return new(Report).describe(ctx, s, false)
 }
 
 // inSyncTimeout limits the wait for all zones to be in sync. A restarted server has to catch up and then stay healthy for a while.
@@ -168,11 +206,16 @@ const (
 
 // ReadCounters reads the counters of the node with the given HTTP address.
 func ReadCounters(ctx context.Context, addr string) (Counters, error) {
+	return new(Subject).readCounters(ctx, addr)
+}
+
+func (s *Subject) readCounters(ctx context.Context, addr string) (Counters, error) {
 	var node wire.Node
-	if err := getJSON(ctx, addr, "/v1/node", &node); err != nil {
+	if err := s.getJSON(ctx, addr, "/v1/node", &node); err != nil {
 		return Counters{}, err
 	}
-	page, err := launch.Default.Get(ctx, "http://"+addr+"/metrics")
+	c, base := s.api(addr)
+	page, err := c.Get(ctx, base+"/metrics")
 	if err != nil {
 		return Counters{}, err
 	}
@@ -215,8 +258,11 @@ func (s *Subject) counters(ctx context.Context) map[string]Counters {
 	var mu sync.Mutex
 	var reading sync.WaitGroup
 	for _, n := range s.Nodes {
+		if n.ID == "" {
+			continue // see Report.describe
+		}
 		reading.Go(func() {
-			if c, err := ReadCounters(ctx, n.HTTP); err == nil {
+			if c, err := s.readCounters(ctx, n.HTTP); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				all[n.ID] = c

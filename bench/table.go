@@ -25,9 +25,13 @@ func (t *table) row(label, format string, args ...any) {
 }
 
 // setup describes the machine and the load of a run with faults.
-func (t *table) setup(m Machine, at time.Time, w Workload) {
+func (t *table) setup(m Machine, at time.Time, w Workload, overValkey int64) {
 	t.row("machine", "%s; %s", m.text(), at.UTC().Format(time.RFC3339))
-	t.row("load", "%d publishers via http on all servers, %s each, for %s", w.Publishers, FormatBytes(int64(w.Size)), w.Duration)
+	via := "http"
+	if overValkey > 0 {
+		via = "http and the Valkey port"
+	}
+	t.row("load", "%d publishers via %s on all servers, %s each, for %s", w.Publishers, via, FormatBytes(int64(w.Size)), w.Duration)
 }
 
 func (t *table) balance(label string, b Balance) {

@@ -192,6 +192,12 @@ func (r CPUReport) LostCores() float64 {
 	return float64(r.Others+r.Stolen) / float64(r.Elapsed)
 }
 
+// crowded is the number of CPUs lost to other work above which figures are unreliable.
+const crowded = 0.6
+
+// Busy reports whether other work took so much of the machine that the figures are unreliable.
+func (r CPUReport) Busy() bool { return r.LostCores() > crowded }
+
 // Servers returns the total CPU time of the server processes.
 func (r CPUReport) Servers() (sum time.Duration) {
 	for _, u := range r.Processes {
