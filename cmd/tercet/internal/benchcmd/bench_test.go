@@ -23,6 +23,15 @@ func TestBenchUsage(t *testing.T) {
 		"leave out --via resp":          "bench publish --via resp --kill leader",
 		"add --via leader":              "bench publish --baseline",
 		"want http://HOST:PORT":         "bench publish --server 127.0.0.1:7301",
+		"--faults needs a cluster":      "bench durability --server redis://127.0.0.1:1 --faults kill",
+		"--dir needs a cluster":         "bench summary --server http://127.0.0.1:1 --dir .",
+		"--ca needs --server":           "bench summary --ca ca.pem",
+		"--beside needs an address":     "bench summary --beside=",
+		"--context is empty":            "bench summary --context=",
+		"mix http and https":            "bench summary --server http://127.0.0.1:1,https://127.0.0.1:1",
+		"--beside: scheme":              "bench summary --beside http://127.0.0.1:1",
+		"no such directory":             "bench summary --html missing/bench.html",
+		"--via resp needs":              "bench publish --via resp --server http://127.0.0.1:1",
 		"want leader, follower":         "bench publish --kill everybody",
 		"want leader, term-leader":      "bench push --kill follower",
 		"one publisher or consumer":     "bench publish --publishers 0",
@@ -59,6 +68,13 @@ func TestBenchIgnoresTheEnvironment(t *testing.T) {
 	code := a.Run(a.Root(Command(a)), []string{"bench", "publish", "--kill", "leader", "--publishers", "0"})
 	if code != cli.ExitUsage || !strings.Contains(stderr.String(), "one publisher or consumer") {
 		t.Errorf("exit %d, stderr %q", code, stderr.String())
+	}
+	for _, command := range []string{"summary", "durability"} {
+		stderr.Reset()
+		code := a.Run(a.Root(Command(a)), []string{"bench", command, "--bytes", "1MiB"})
+		if code != cli.ExitUsage || !strings.Contains(stderr.String(), "--bytes needs --server") {
+			t.Errorf("%s: exit %d, stderr %q", command, code, stderr.String())
+		}
 	}
 }
 

@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/cmd/tercet/internal/benchcmd/target"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/sys/launch"
@@ -24,6 +26,7 @@ import (
 type durabilityFlags struct {
 	benchCluster
 	workloadFlags
+	target.Flags
 	faults []string
 	every  time.Duration
 	volume cli.ByteSize
@@ -34,29 +37,56 @@ func (a *app) benchDurabilityCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "durability",
 		Short: "Inject faults under load and verify that no acknowledged message is lost",
-		Long: `Starts three nodes and publishes to all of them while killing them, pausing them and simulating power
+		Long: `Starts three nodes and publishes to both ports of all of them while killing them, pausing them and simulating power
 loss, singly and all at once. It then checks that every acknowledged message is in the recovered cluster,
 and in each zone alone after 'cluster recover'. The exit code is 1 if any is missing.
 
 Power loss needs root, loop devices and mkfs.ext4, because each node gets its own file system; --faults
-kill,pause needs none of them.`,
+kill,pause needs none of them.
+
+With --server or --context it injects no fault. It publishes to those servers, which may be Valkey or
+Redis, while you kill nodes or fail over. List a primary with its replicas. It then reads the messages
+back from the current primary, and deletes them. The exit code is 1 if any is lost, and 5 if that is
+unknown, because the server has evicted keys or cannot be read.`,
 		Example: cli.Examples(`
 			sudo tercet bench durability
 			tercet bench durability --faults kill,pause --duration 10m
-			sudo tercet bench durability --faults power --every 5s --seed 7 -o json`),
+			sudo tercet bench durability --faults power --every 5s --seed 7 -o json
+			tercet bench durability --server redis://cache:6379 --duration 2m`),
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return a.benchDurability(cmd.Context(), o) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := o.checkFlags(cmd); err != nil {
+				return err
+			}
+			return a.benchDurability(cmd.Context(), o)
+		},
 	}
+	o.Register(cmd)
 	o.registerShape(cmd, 24, 256, 1)
 	o.register(cmd)
 	f := cmd.Flags()
 	f.StringSliceVar(&o.faults, "faults", []string{"kill", "pause", "power"}, "kinds of fault to inject")
 	f.DurationVar(&o.every, "every", 8*time.Second, "time between two faults")
 	f.DurationVar(&o.Duration, "duration", time.Minute, "how long to inject faults")
-	f.Float64Var(&o.Rate, "rate", 2000, "messages a second of all publishers together")
+	f.Float64Var(&o.Rate, "rate", 2000, "messages a second of all publishers together; on running servers the default is 500")
 	f.Uint64Var(&o.Seed, "seed", 1, "random seed of the fault schedule")
 	f.Var(&o.volume, "volume", "size of each server's file system")
 	return cmd
+}
+
+// checkFlags also lowers the default rate for running servers.
+func (o *durabilityFlags) checkFlags(cmd *cobra.Command) error {
+	var invalid problems.List
+	if !o.Explicit() {
+		refuseFlags(&invalid, cmd, needsServer, append(connectionFlags, "bytes")...)
+		return cli.Usage(invalid.Err())
+	}
+	refuseFlags(&invalid, cmd, needsOwnCluster, append(ownClusterFlags, "faults", "every", "volume")...)
+	invalid.AddIf(o.Bytes < o.size+target.EntryOverhead, "--bytes must have room for a message of --size")
+	if !cmd.Flags().Changed("rate") {
+		o.Rate = watchRateDefault
+	}
+	return cli.Usage(invalid.Err())
 }
 
 func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
@@ -71,6 +101,9 @@ func (a *app) benchDurability(ctx context.Context, o durabilityFlags) error {
 	w, err := o.workload()
 	if err != nil {
 		return err
+	}
+	if o.Explicit() {
+		return a.watchRunning(ctx, &o, w)
 	}
 	binary, err := launch.Executable()
 	if err != nil {
@@ -157,7 +190,11 @@ func startAlone(ctx context.Context, binary, data, node string) (*bench.Subject,
 	if err != nil {
 		return nil, nil, err
 	}
-	cmd := exec.Command(binary, "server", "--node-id", node, "--data", data, "--http", httpAddr, "--peer", peerAddr)
+	valkeyAddr, err := freeport.Address()
+	if err != nil {
+		return nil, nil, err
+	}
+	cmd := exec.Command(binary, "server", "--node-id", node, "--data", data, "--http", httpAddr, "--peer", peerAddr, "--valkey", valkeyAddr)
 	cmd.Env = launch.Environment()
 	p, err := launch.Start(cmd, data+"-alone.log")
 	if err != nil {
@@ -169,5 +206,5 @@ func startAlone(ctx context.Context, binary, data, node string) (*bench.Subject,
 		p.Kill()
 		return nil, nil, err
 	}
-	return &bench.Subject{Variant: "tercet", Nodes: []bench.SubjectNode{{ID: node, HTTP: httpAddr, Data: data}}}, p.Kill, nil
+	return &bench.Subject{Variant: "tercet", Nodes: []bench.SubjectNode{{ID: node, HTTP: httpAddr, RESP: valkeyAddr, Data: data}}}, p.Kill, nil
 }

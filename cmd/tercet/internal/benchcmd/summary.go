@@ -7,14 +7,18 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
-	"text/tabwriter"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/cmd/tercet/internal/benchcmd/page"
+	"tercet.dev/tercet/cmd/tercet/internal/benchcmd/target"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -40,8 +44,8 @@ var summaryLoads = []struct {
 	{"HTTP, 16 clients, batches of 100", bench.ViaHTTP, bench.Workload{Topic: "backlog", Publishers: 16, Batch: 100, Messages: 250_000}},
 	{"HTTP, 256 clients", bench.ViaHTTP, bench.Workload{Topic: "http", Publishers: 256, Messages: 60_000}},
 	{"HTTP, 1 client", bench.ViaHTTP, bench.Workload{Topic: "http", Publishers: 1, Messages: 5000}},
-	{"Valkey, 256 clients", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 256, Messages: 60_000}},
-	{"Valkey, 1 client", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 1, Messages: 5000}},
+	{"Tercet's Valkey port, 256 clients", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 256, Messages: 60_000}},
+	{"Tercet's Valkey port, 1 client", bench.ViaRESP, bench.Workload{Topic: "valkey", Publishers: 1, Messages: 5000}},
 	{"HTTP, 16 clients, batches of 100", bench.ViaHTTP,
 		bench.Workload{Topic: "backlog", Consumers: 16, Group: "g", ReceiveMax: 100, Sequential: true}},
 }
@@ -52,13 +56,15 @@ var summaryFaults = []struct {
 	// duration leaves room for the election or the restart: the fault comes after a third of it.
 	duration time.Duration
 }{
-	{"kill -9 the leader", bench.KillLeader, 6 * time.Second},
+	{"kill -9 the leader", bench.KillLeader, 4500 * time.Millisecond},
 	{"kill -9 all nodes, restart after 2 s", bench.KillAll, 9 * time.Second},
+	{"freeze the leader (pause-leader)", bench.PauseLeader, 5 * time.Second},
 }
 
 // A summary has one report for each of summaryLoads and summaryFaults.
 type summary struct {
 	Version string                 `json:"version"`
+	Size    int                    `json:"size"`
 	Loads   []*bench.Report        `json:"loads"`
 	Faults  []*bench.DisruptReport `json:"faults"`
 	// Flush measures the disk with one writer, and SharedFlush with one for each node.
@@ -66,59 +72,123 @@ type summary struct {
 	SharedFlush bench.ProbeResult `json:"sharedFlush"`
 }
 
+type summaryFlags struct {
+	benchCluster
+	target.Flags
+	size             cli.ByteSize
+	duration         time.Duration
+	clients          int
+	html             string
+	beside, besideCA string
+	besideLogin      target.LoginFlags
+}
+
 func (a *app) benchSummaryCommand() *cobra.Command {
-	var (
-		cluster  benchCluster
-		duration time.Duration
-	)
+	o := summaryFlags{size: summaryMessageBytes}
 	cmd := &cobra.Command{
 		Use:   "summary",
 		Short: "Measure throughput, latency and durability in about a minute",
 		Long: `Starts three nodes and measures publishing and consuming with clients on sockets. On a second cluster it
-then kills the leader, and then all nodes, under load, and reads every acknowledged message back. The exit
-code is 1 if one is missing. Each row is a run of 'tercet bench publish'. It needs about 3 GiB of
-free space, and more with a longer --duration.
+then kills the leader, kills all nodes and freezes the leader, under load, and reads every acknowledged
+message back. The exit code is 1 if one is missing. It needs about 3 GiB of free space, and more with a
+longer --duration. A kill leaves the kernel's cache intact; 'tercet bench durability' also simulates
+power loss.
 
-A kill leaves the kernel's cache intact. 'tercet bench durability' also simulates power loss.`,
+With --server or --context it measures running servers instead, and injects no fault. It first says what
+it will write, uses only new random names, and deletes them, also on Ctrl-C. A token needs the scopes
+publish, receive and admin. With --password-file, it measures a cluster's Valkey port too.
+
+--beside runs the same stream and list workloads on Tercet's Valkey port and on a Valkey or Redis
+server, in alternating rounds, and prints the ratios.`,
 		Example: cli.Examples(`
 			tercet bench summary
 			tercet bench summary --dir /var/lib/tercet --duration 10s
-			tercet bench summary -o json`),
+			tercet bench summary --context prod --size 200
+			tercet bench summary --beside rediss://cache:6379 --html bench.html`),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if duration <= 0 || duration > time.Minute {
-				return cli.Usage(fmt.Errorf("--duration %s: want more than 0 and at most 1m", duration))
-			}
-			if err := checkSummarySpace(cmp.Or(cluster.dir, os.TempDir()), duration); err != nil {
+			if err := o.checkFlags(cmd); err != nil {
 				return err
 			}
-			r := &summary{Version: a.Version}
-			err := a.withCluster(cmd.Context(), &cluster, false, func(ctx context.Context, s *bench.Subject) error {
-				return r.measure(ctx, s, duration, a.Err)
-			})
-			if err != nil {
-				return err
+			if o.Explicit() || o.beside != "" {
+				return a.compareRunning(cmd.Context(), &o)
 			}
-			return a.withCluster(cmd.Context(), &cluster, true, func(ctx context.Context, s *bench.Subject) error {
-				failed := r.disrupt(ctx, s, a.Err)
-				return errors.Join(a.Print(r, r.text), failed, r.check())
-			})
+			return a.summarize(cmd.Context(), &o)
 		},
 	}
-	cluster.register(cmd)
-	cmd.Flags().DurationVar(&duration, "duration", summaryDuration, "about how long to measure each way of publishing; a fast machine ends sooner")
+	o.register(cmd)
+	o.Register(cmd)
+	f := cmd.Flags()
+	f.DurationVar(&o.duration, "duration", summaryDuration, "about how long to measure each workload; a fast machine ends sooner")
+	f.Var(&o.size, "size", "size of a message's body")
+	f.IntVar(&o.clients, "clients", 32, "clients of the busiest workloads, with --server, --context or --beside")
+	f.StringVar(&o.html, "html", "", "also write the report, with charts, to this `file`")
+	f.StringVar(&o.beside, "beside", "", "`URL` of a Valkey or Redis server to compare with: redis://HOST:PORT, or rediss for TLS")
+	f.StringVar(&o.besideCA, "beside-ca", "", "PEM `file` with the CAs of --beside (default: the system's)")
+	o.besideLogin.Register(f, "beside-", "--beside")
 	return cmd
 }
 
-// messageLimit returns how many messages load i may publish after its warm-up, which adds a tenth.
-func messageLimit(i int, duration time.Duration) int64 {
-	return max(10, summaryLoads[i].Messages*duration.Milliseconds()/summaryDuration.Milliseconds())
+func (o *summaryFlags) checkFlags(cmd *cobra.Command) error {
+	var invalid problems.List
+	invalid.AddIf(o.duration <= 0 || o.duration > time.Minute, "--duration %s: want more than 0 and at most 1m", o.duration)
+	invalid.AddIf(o.size < bench.StampSize || o.size > limits.MessageBytesMax, "--size: want %d bytes to 1MiB", bench.StampSize)
+	invalid.AddIf(o.clients < 2 || o.clients > 4096, "--clients %d: want 2 to 4096", o.clients)
+	invalid.AddIf(o.Bytes < cli.ByteSize(o.clients)*(o.size+target.EntryOverhead) && (o.Explicit() || o.beside != ""),
+		"--bytes must have room for a message of --size from each of --clients")
+	if o.Explicit() {
+		refuseFlags(&invalid, cmd, needsOwnCluster, ownClusterFlags...)
+	} else {
+		refuseFlags(&invalid, cmd, needsServer, connectionFlags...)
+	}
+	if o.beside == "" {
+		refuseFlags(&invalid, cmd, "an address", "beside")
+		refuseFlags(&invalid, cmd, "--beside", "beside-ca", "beside-user", "beside-password-file")
+	}
+	if o.beside == "" && !o.Explicit() {
+		refuseFlags(&invalid, cmd, "--server, --context or --beside", "clients", "bytes")
+	}
+	if o.html != "" { // so that a mistake is not found after the run
+		dir, err := os.Stat(filepath.Dir(o.html))
+		invalid.AddIf(err != nil || !dir.IsDir(), "--html %s: there is no such directory", o.html)
+	}
+	return cli.Usage(invalid.Err())
 }
 
-func checkSummarySpace(dir string, duration time.Duration) error {
+// summarize measures a cluster of its own.
+func (a *app) summarize(ctx context.Context, o *summaryFlags) error {
+	r := &summary{Version: a.Version, Size: int(o.size)}
+	if err := r.checkSpace(cmp.Or(o.dir, os.TempDir()), o.duration); err != nil {
+		return err
+	}
+	err := a.withCluster(ctx, &o.benchCluster, false, func(ctx context.Context, s *bench.Subject) error {
+		return r.measure(ctx, s, o.duration, a.Err)
+	})
+	if err != nil {
+		return err
+	}
+	return a.withCluster(ctx, &o.benchCluster, true, func(ctx context.Context, s *bench.Subject) error {
+		failed := r.disrupt(ctx, s, a.Err)
+		return errors.Join(a.Print(r, r.page().Text), writeHTML(o.html, r.page()), failed, r.check())
+	})
+}
+
+// messageLimit returns how many messages load i may publish after its warm-up, which adds a tenth. Larger messages get a
+// lower limit, and so need no more space.
+func (r *summary) messageLimit(i int, duration time.Duration) int64 {
+	messages := summaryLoads[i].Messages * duration.Milliseconds() / summaryDuration.Milliseconds()
+	return max(10, messages*summaryMessageBytes/int64(max(r.Size, summaryMessageBytes)))
+}
+
+// batch returns the messages of one of load i's requests.
+func (r *summary) batch(i int) int {
+	return max(1, min(summaryLoads[i].Batch, limits.BatchBytesMax/(r.Size+128)))
+}
+
+func (r *summary) checkSpace(dir string, duration time.Duration) error {
 	need := int64(summaryLogBytes)
 	for i := range summaryLoads {
-		need += 3 * messageLimit(i, duration) * summaryMessageBytes * 5 / 4 // with the warm-up and the encoding
+		need += 3 * r.messageLimit(i, duration) * int64(r.Size) * 5 / 4 // with the warm-up and the encoding
 	}
 	free, err := disk.OS().Free(dir)
 	if err == nil && free < need {
@@ -128,11 +198,11 @@ func checkSummarySpace(dir string, duration time.Duration) error {
 	return err
 }
 
-func loadName(i int) string {
+func (r *summary) loadName(i int) string {
 	if summaryLoads[i].Consumers > 0 {
 		return "consume: " + summaryLoads[i].name
 	}
-	return "publish: " + summaryLoads[i].name
+	return "publish: " + strings.Replace(summaryLoads[i].name, "batches of 100", fmt.Sprint("batches of ", r.batch(i)), 1)
 }
 
 func (r *summary) announce(progress io.Writer, step string) {
@@ -156,7 +226,7 @@ func (r *summary) requestLimit() float64 {
 // warmUpMessages returns a tenth of load i's limit, or what the disk allows in a third of the duration if that is less.
 func (r *summary) warmUpMessages(i int, duration time.Duration) int64 {
 	requests := 1 + int64(r.requestLimit()*duration.Seconds()/3)
-	return min(messageLimit(i, duration)/10, requests*int64(summaryLoads[i].Publishers*max(1, summaryLoads[i].Batch)))
+	return min(r.messageLimit(i, duration)/10, requests*int64(summaryLoads[i].Publishers*r.batch(i)))
 }
 
 func (r *summary) measure(ctx context.Context, s *bench.Subject, duration time.Duration, progress io.Writer) error {
@@ -167,23 +237,23 @@ func (r *summary) measure(ctx context.Context, s *bench.Subject, duration time.D
 	nodes := *s
 	nodes.Dir = ""
 	for i, load := range summaryLoads {
-		r.announce(progress, loadName(i))
+		r.announce(progress, r.loadName(i))
 		run := func(messages int64) (*bench.Report, error) {
 			ctx, cancel := context.WithTimeout(ctx, time.Minute+10*duration) // a cluster that refuses would never reach the count
 			defer cancel()
 			w := load.Workload
-			w.Size, w.Batch, w.Retention, w.Messages = summaryMessageBytes, max(1, w.Batch), limits.RetentionDefault, messages
+			w.Size, w.Batch, w.Retention, w.Messages = r.Size, r.batch(i), limits.RetentionDefault, messages
 			return bench.Measure(ctx, &nodes, bench.Plan{Workload: w, Via: load.via})
 		}
 		var report *bench.Report
 		var err error
-		if limit := messageLimit(i, duration); load.Consumers > 0 {
+		if limit := r.messageLimit(i, duration); load.Consumers > 0 {
 			report, err = run(r.Loads[0].Result.Messages)
 		} else if report, err = run(r.warmUpMessages(i, duration)); err == nil { // the warm-up's rate tells how many messages take the duration
 			report, err = run(min(limit, 1+int64(report.MessagesPerSecond*duration.Seconds())))
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", loadName(i), err)
+			return fmt.Errorf("%s: %w", r.loadName(i), err)
 		}
 		report.Machine = bench.ThisMachine(s.Dir)
 		r.Loads = append(r.Loads, report)
@@ -195,7 +265,7 @@ func (r *summary) disrupt(ctx context.Context, s *bench.Subject, progress io.Wri
 	for _, f := range summaryFaults {
 		r.announce(progress, f.name)
 		report, err := bench.Disrupt(ctx, s, bench.Workload{
-			Topic: string(f.disruption), Publishers: 24, Size: summaryMessageBytes,
+			Topic: string(f.disruption), Publishers: 24, Size: min(r.Size, summaryMessageBytes),
 			Duration: f.duration, Retention: limits.RetentionDefault,
 		}, f.disruption)
 		if err != nil {
@@ -217,16 +287,21 @@ func (r *summary) check() (err error) {
 	return err
 }
 
-func (r *summary) text(w io.Writer) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
+// page lays the summary out, for the terminal and for HTML.
+func (r *summary) page() page.Page {
 	m := r.Loads[0].Machine
-	fmt.Fprintf(t, "\nTercet %s on %s. Three nodes and the clients share %d CPUs and one disk.\n",
-		r.Version, m.Platform, m.CPUs)
-	fmt.Fprintf(t, "A flush takes %.2f ms, and %.2f ms when all three nodes flush. Each publish waits for that,\n"+
-		"so this disk limits one client to about %s requests a second.\n\n",
-		float64(r.Flush.Sync.P50)/1000, float64(r.SharedFlush.Sync.P50)/1000, bench.FormatCount(r.requestLimit()))
-	const label = "%-42s\t"
-	fmt.Fprintf(t, label+"messages/s\tp50 ms\tp99 ms\terrors\t\n", "messages of "+bench.FormatBytes(summaryMessageBytes))
+	p := page.Page{
+		Title: "Benchmark of Tercet", Command: commandLine(), Version: r.Version, At: r.Loads[0].At, Machine: m,
+		Facts: []string{
+			fmt.Sprintf("Tercet %s on %s. Three nodes and the clients share %d CPUs and one disk.", r.Version, m.Platform, m.CPUs),
+			fmt.Sprintf("A flush takes %.2f ms, and %.2f ms when all three nodes flush.", float64(r.Flush.Sync.P50)/1000, float64(r.SharedFlush.Sync.P50)/1000),
+			fmt.Sprintf("Each publish waits for that, so this disk limits one client to about %s requests a second.", bench.FormatCount(r.requestLimit())),
+		},
+		Notes: []string{"Each row is one short run, without TLS. A pause is the longest time without an acknowledgement."},
+	}
+	loads := page.Table{{"messages of " + bench.FormatBytes(int64(r.Size)), "messages/s", "p50 ms", "p99 ms", "errors"}}
+	rates := page.Series{Name: "Tercet"}
+	var busiest bench.CPUReport
 	for i, l := range r.Loads {
 		rate, latency := l.MessagesPerSecond, l.Latency
 		if l.ReceiveLatency != nil {
@@ -236,16 +311,30 @@ func (r *summary) text(w io.Writer) error {
 		for _, n := range l.Result.Failed {
 			failed += n
 		}
-		fmt.Fprintf(t, label+"%s\t%.1f\t%.1f\t%d\t\n", loadName(i), bench.FormatCount(rate),
-			float64(latency.P50)/1000, float64(latency.P99)/1000, failed)
+		loads = append(loads, []string{
+			r.loadName(i), bench.FormatCount(rate), page.Milliseconds(latency.P50), page.Milliseconds(latency.P99), fmt.Sprint(failed),
+		})
+		rates.Values = append(rates.Values, rate)
+		if l.CPU != nil && l.CPU.LostCores() > busiest.LostCores() {
+			busiest = *l.CPU
+		}
 	}
-	fmt.Fprintf(t, "\t\t\t\t\t\n"+label+"acknowledged\tlost\tduplicated\tpause\t\n", "while publishing")
+	if busiest.Busy() {
+		p.Notes = append(p.Notes, page.BusyNote(busiest.LostCores()))
+	}
+	p.Charts = []page.Chart{{Title: "Messages a second in each row of the first table", Bars: []page.Series{rates}}}
+	faults := page.Table{{"while publishing to both ports", "acknowledged", "lost", "duplicated", "pause"}}
 	for i, f := range r.Faults {
-		b := f.Balance
-		fmt.Fprintf(t, label+"%s\t%d\t%d\t%s\t\n", summaryFaults[i].name, bench.FormatCount(float64(b.Acknowledged)),
-			b.Lost, b.Duplicates, pauseText(f))
+		b, name := f.Balance, summaryFaults[i].name
+		faults = append(faults, []string{name, bench.FormatCount(float64(b.Acknowledged)), fmt.Sprint(b.Lost), fmt.Sprint(b.Duplicates), pauseText(f)})
+		chart := page.Chart{Title: name + ": acknowledgements a second", Step: bench.TimelineEvery.Seconds()}
+		for _, step := range f.Timeline {
+			chart.Line = append(chart.Line, float64(step.Acknowledged)/chart.Step)
+		}
+		p.Charts = append(p.Charts, chart)
 	}
-	return t.Flush()
+	p.Tables = []page.Table{loads, faults}
+	return p
 }
 
 // pauseText marks the pause as a lower bound if it lasted until the load ended.

@@ -36,13 +36,13 @@ func TestUnfinishedPauseIsALowerBound(t *testing.T) {
 }
 
 func TestSummaryChecksTheFreeSpace(t *testing.T) {
-	if err := checkSummarySpace(t.TempDir(), 1000*time.Hour); err == nil || !strings.Contains(err.Error(), "are free") {
+	if err := (&summary{Size: summaryMessageBytes}).checkSpace(t.TempDir(), 1000*time.Hour); err == nil || !strings.Contains(err.Error(), "are free") {
 		t.Errorf("a run that needs a petabyte: %v", err)
 	}
 }
 
 func TestSummaryOnASlowDisk(t *testing.T) {
-	r := summary{Loads: []*bench.Report{{Result: &bench.Result{}}}}
+	r := summary{Size: summaryMessageBytes, Loads: []*bench.Report{{Result: &bench.Result{}}}}
 	const loneClient = 2
 	if n := r.warmUpMessages(loneClient, summaryDuration); n != 500 {
 		t.Errorf("a warm-up of %d messages on a fast disk", n)
@@ -52,7 +52,17 @@ func TestSummaryOnASlowDisk(t *testing.T) {
 		t.Errorf("a warm-up of %d messages, want those of a second", n)
 	}
 	var out strings.Builder
-	if err := r.text(&out); err != nil || !strings.Contains(out.String(), "20.00 ms") || !strings.Contains(out.String(), "about 16 requests") {
+	if err := r.page().Text(&out); err != nil || !strings.Contains(out.String(), "20.00 ms") || !strings.Contains(out.String(), "about 16 requests") {
 		t.Errorf("%v\n%s", err, &out)
+	}
+}
+
+func TestSummaryWarnsOfABusyMachine(t *testing.T) {
+	for others, want := range map[time.Duration]bool{time.Second / 2: false, 2 * time.Second: true} {
+		r := summary{Loads: []*bench.Report{{Result: &bench.Result{}, CPU: &bench.CPUReport{Elapsed: time.Second, Others: others}}}}
+		var out strings.Builder
+		if err := r.page().Text(&out); err != nil || strings.Contains(out.String(), "this machine is busy") != want {
+			t.Errorf("%v\n%s", err, &out)
+		}
 	}
 }

@@ -54,10 +54,14 @@ func (c *Connection) Register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&c.context, "context", "", "`name` of the saved connection settings to use (TERCET_CONTEXT; see tercet context)")
 	cmd.Flags().StringSliceVar(&c.servers, "server", localServers, "base `URLs` of nodes of the cluster (TERCET_SERVER)")
 	cmd.Flags().DurationVar(&c.Timeout, "timeout", defaultTimeout, "how long to retry while the cluster is unavailable (TERCET_TIMEOUT)")
-	cmd.Flags().StringVar(&c.tokenFile, "token-file", "", "`file` with the bearer token (TERCET_TOKEN_FILE; or set TERCET_TOKEN to the token)")
-	cmd.Flags().StringVar(&c.ca, "ca", "", "PEM `file` with the CAs of https servers (TERCET_CA; default: the system's)")
-	cmd.Flags().StringVar(&c.cert, "cert", "", "PEM `file` with a client certificate (TERCET_CERT)")
-	cmd.Flags().StringVar(&c.key, "key", "", "PEM `file` with its private key (TERCET_KEY)")
+	c.registerCredentials()
+}
+
+func (c *Connection) registerCredentials() {
+	c.flags.StringVar(&c.tokenFile, "token-file", "", "`file` with the bearer token (TERCET_TOKEN_FILE; or set TERCET_TOKEN to the token)")
+	c.flags.StringVar(&c.ca, "ca", "", "PEM `file` with the CAs of https servers (TERCET_CA; default: the system's)")
+	c.flags.StringVar(&c.cert, "cert", "", "PEM `file` with a client certificate (TERCET_CERT)")
+	c.flags.StringVar(&c.key, "key", "", "PEM `file` with its private key (TERCET_KEY)")
 }
 
 // RegisterFailover adds the flags of a command that publishes.

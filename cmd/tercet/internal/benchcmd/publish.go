@@ -1,0 +1,387 @@
+package benchcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/cmd/tercet/internal/benchcmd/target"
+	"tercet.dev/tercet/cmd/tercet/internal/cli"
+	"tercet.dev/tercet/internal/input/problems"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/sys/launch"
+)
+
+type publishFlags struct {
+	benchCluster
+	workloadFlags
+	via, format, kill string
+	running           target.Flags
+	spread            bool
+	probe             time.Duration
+	baseline          bool
+	baselineBinary    string
+	pairs             int
+	profile           string
+}
+
+func (a *app) benchPublishCommand() *cobra.Command {
+	var o publishFlags
+	cmd := &cobra.Command{
+		Use:   "publish",
+		Short: "Publish, and report rates, latencies, CPU time and the disk",
+		Long: `Starts three nodes in a temporary directory, or uses those of --server or --context, publishes to them, and reports
+rates, latencies, CPU time and a disk probe. A run that would not fit on the disk is refused.
+
+On running servers it publishes to --topic and deletes nothing. Over HTTP it needs only the scope publish,
+and the messages expire after --retention. Entries on a Valkey port stay.
+
+--via leader runs the publishers inside the leader's process, which measures the replicated queue without
+HTTP. Without --rate, each publisher waits for an acknowledgement before it sends again (closed loop).
+With --rate, latency counts from a message's scheduled time (open loop), so a stall is charged to every
+message that it delayed.`,
+		Example: cli.Examples(`
+			tercet bench publish --via leader --publishers 256 --size 1024
+			tercet bench publish --via leader --publishers 1 --emulate-sync 5ms
+			tercet bench publish --via leader --publishers 256 --baseline --pairs 4
+			tercet bench publish --publishers 16 --batch 100
+			tercet bench publish --via resp --publishers 16 --window 64
+			tercet bench publish --publishers 64 --consumers 16 --rate 5000 --end-to-end --duration 30s
+			tercet bench publish --via leader --publishers 16 --window 64 --topics 64
+			tercet bench publish --kill term-leader
+			tercet bench publish --server https://q1.example.com:7300 --ca ca.pem --token-file app.token`),
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var invalid problems.List
+			if !o.running.Explicit() {
+				refuseFlags(&invalid, cmd, needsServer, append(connectionFlags, "bytes")...)
+			}
+			if err := invalid.Err(); err != nil {
+				return cli.Usage(err)
+			}
+			if o.kill != "" {
+				return a.benchKill(cmd, o)
+			}
+			return a.benchPublish(cmd.Context(), o, cmd.Flags().Changed)
+		},
+	}
+	o.registerShape(cmd, 256, 1024, 1)
+	o.register(cmd)
+	f := cmd.Flags()
+	f.StringVar(&o.via, "via", "http", "where the publishers are: inside the leader, or clients over http or resp")
+	f.StringVar(&o.format, "format", "compact", "framing of a batch over HTTP: compact or multipart")
+	f.BoolVar(&o.spread, "spread", false, "over HTTP: publish to all servers in turn instead of the leader alone")
+	f.Float64Var(&o.Rate, "rate", 0, "messages a second of all publishers together (default: as many as are acknowledged)")
+	f.IntVar(&o.Consumers, "consumers", 0, "consumers that receive and acknowledge meanwhile")
+	f.IntVar(&o.ReceiveMax, "receive-max", limits.ReceiveBatchMax, "messages that a receive takes at most")
+	f.DurationVar(&o.Duration, "duration", 10*time.Second, "how long to measure")
+	f.DurationVar(&o.Warmup, "warmup", 10*time.Second, "warm-up time; a new node's log needs about 8 s under load to allocate its files")
+	f.BoolVar(&o.AllZones, "all-zones", false, "ask for durability all with each publish")
+	f.DurationVar(&o.Retention, "retention", limits.RetentionMin, "retention of the messages")
+	f.StringVar(&o.Topic, "topic", "bench", "topic to publish to")
+	f.StringVar(&o.Group, "group", "bench", "consumer group")
+	f.IntVar(&o.Window, "window", 1, "requests in flight per publisher; more than 1 with --via leader or resp")
+	f.StringSliceVar(&o.sizes, "mixed-sizes", nil, "`sizes` of bodies that take turns, instead of --size")
+	f.IntVar(&o.Topics, "topics", 1, "topics that the messages are spread over")
+	f.IntVar(&o.Groups, "groups", 1, "consumer groups that each receive every message")
+	f.BoolVar(&o.Timed, "end-to-end", false, "measure the time from when a message was due until a consumer has it")
+	f.Uint64Var(&o.Seed, "seed", 1, "random seed of the message bodies")
+	f.DurationVar(&o.probe, "probe", time.Second, "how long each disk probe takes; 0 for none")
+	o.running.Register(cmd)
+	f.StringVar(&o.running.Token, "token", "", "bearer token for --server; others can read a command line, so prefer --token-file")
+	f.BoolVar(&o.baseline, "baseline", false, "also run the same engine on hashicorp/raft-wal and the stock transport, in turn, and print ratios")
+	f.StringVar(&o.baselineBinary, "baseline-binary", "", "`path` of the baseline (default: built from bench/baseline, which needs Go)")
+	f.IntVar(&o.pairs, "pairs", 2, "runs of each with --baseline")
+	f.StringVar(&o.kill, "kill", "", "`node` to disrupt: leader, follower or all (SIGKILL), term-leader, or pause-leader")
+	f.StringVar(&o.profile, "profile", "", "write CPU, allocation, block and mutex profiles and a trace of each server into this `directory`")
+	return cmd
+}
+
+func (o *publishFlags) check() error {
+	var invalid problems.List
+	if _, err := bench.ParseVia(o.via); err != nil {
+		invalid.Addf("--via %w", err)
+	}
+	invalid.AddIf(o.format != "compact" && o.format != "multipart", "--format %q: want compact or multipart", o.format)
+	invalid.AddIf(o.Timed && o.Consumers == 0, "--end-to-end needs --consumers")
+	invalid.AddIf(o.pairs < 1, "--pairs %d: want at least 1", o.pairs)
+	invalid.AddIf(o.running.Explicit() && (o.via == "leader" || o.delay > 0 || o.baseline || o.kill != "" || o.profile != ""),
+		"--via leader, --emulate-sync, --baseline, --kill and --profile need servers that this command starts: leave out --server")
+	invalid.AddIf(o.kill != "" && o.via != "http", "--kill publishes over HTTP: leave out --via %s", o.via)
+	invalid.AddIf(o.baseline && o.via != "leader", "--baseline has no HTTP interface: add --via leader")
+	return cmp.Or(cli.Usage(invalid.Err()), o.benchCluster.check())
+}
+
+func (o *publishFlags) plan(a *app, w bench.Workload) bench.Plan {
+	p := bench.Plan{
+		Workload: w, Via: bench.Via(o.via), Spread: o.spread || o.running.Explicit(), Multipart: o.format == "multipart",
+		Probe: o.probe, Progress: a.progress(),
+	}
+	if o.profile != "" {
+		p.During = func(ctx context.Context, s *bench.Subject, leader string) {
+			if err := profileAll(ctx, s, leader, o.profile, w.Duration); err != nil {
+				fmt.Fprintf(a.Err, "profile: %v\n", err)
+			}
+		}
+	}
+	return p
+}
+
+// profileAll fetches the profiles of all servers while they are under load. The files are named after the variant, the
+// role and the node.
+func profileAll(ctx context.Context, s *bench.Subject, leader, dir string, during time.Duration) error {
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	var group errgroup.Group
+	for _, n := range s.Nodes {
+		role := "follower"
+		if n.ID == leader {
+			role = "leader"
+		}
+		group.Go(func() error {
+			return profile(ctx, n, filepath.Join(dir, s.Variant+"-"+role+"-"+n.ID), during)
+		})
+	}
+	return group.Wait()
+}
+
+// profile fetches the profiles of one server into files that begin with prefix.
+func profile(ctx context.Context, server bench.SubjectNode, prefix string, during time.Duration) error {
+	fetch := func(path, file string) error {
+		data, err := launch.Patient.Get(ctx, "http://"+server.Endpoint+"/debug/pprof/"+path)
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(prefix+file, data, 0o666)
+	}
+	contention := func(on bool) error {
+		_, err := launch.Patient.Do(ctx, http.MethodPost, fmt.Sprintf("http://%s/debug/contention?on=%t", server.Endpoint, on), nil)
+		return err
+	}
+	// One after the other, since each costs the server something: most of the time for CPU, then a second of what is
+	// waited for, and a trace, which is large.
+	seconds := max(1, int((during-2500*time.Millisecond)/time.Second))
+	return errors.Join(
+		fetch(fmt.Sprintf("profile?seconds=%d", seconds), "-cpu.pprof"),
+		// What was allocated since the process began; the load is nearly all of it.
+		fetch("allocs", "-allocs.pprof"),
+		contention(true),
+		fetch("block?seconds=1", "-block.pprof"),
+		fetch("mutex?seconds=1", "-mutex.pprof"),
+		contention(false),
+		fetch("trace?seconds=0.1", "-trace.out"),
+	)
+}
+
+// benchRuns is what a run with --baseline prints.
+type benchRuns struct {
+	Runs  []*bench.Report `json:"runs"`
+	Pairs []bench.Pair    `json:"pairs"`
+}
+
+func (a *app) benchPublish(ctx context.Context, o publishFlags, given func(flag string) bool) error {
+	if err := o.check(); err != nil {
+		return err
+	}
+	w, err := o.workload()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := a.Interruptible(ctx)
+	defer cancel()
+	plan := o.plan(a, w)
+	if o.running.Explicit() {
+		s, err := a.runningSubject(ctx, &o.running, &plan)
+		if err != nil {
+			return err
+		}
+		if plan.Via == bench.ViaRESP || given("bytes") { // nothing expires on a Valkey port
+			a.limitBytes(&plan.Workload, int64(o.running.Bytes), given("warmup"))
+		}
+		r, err := bench.Measure(ctx, s, plan)
+		if err != nil {
+			return ended(ctx, err)
+		}
+		r.Command = commandLine()
+		return a.Print(r, r.Text)
+	}
+	binary, err := launch.Executable()
+	if err != nil {
+		return err
+	}
+	measure := func(variant, binary string) (*bench.Report, error) {
+		s, stop, err := o.start(ctx, a, variant, binary, false)
+		if err != nil {
+			return nil, ended(ctx, err)
+		}
+		defer stop()
+		r, err := bench.Measure(ctx, s, plan)
+		if err != nil {
+			return nil, ended(ctx, err)
+		}
+		r.Command, r.Version = commandLine(), a.Version
+		return r, nil
+	}
+	if !o.baseline {
+		r, err := measure("tercet", binary)
+		if err != nil {
+			return err
+		}
+		return a.Print(r, r.Text)
+	}
+	baseline, remove, err := findBaseline(ctx, o.baselineBinary)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	var all benchRuns
+	for range o.pairs {
+		var pair [2]*bench.Report
+		for i, v := range []struct{ name, binary string }{{"tercet", binary}, {"raft-wal", baseline}} {
+			if pair[i], err = measure(v.name, v.binary); err != nil {
+				return fmt.Errorf("%s: %w", v.name, err)
+			}
+			all.Runs = append(all.Runs, pair[i])
+		}
+		all.Pairs = append(all.Pairs, bench.Compare(pair[0], pair[1]))
+	}
+	return a.Print(all, func(out io.Writer) error {
+		for _, r := range all.Runs {
+			if err := r.Text(out); err != nil {
+				return err
+			}
+			fmt.Fprintln(out)
+		}
+		for _, p := range all.Pairs {
+			fmt.Fprintln(out, p)
+		}
+		return nil
+	})
+}
+
+// runningSubject returns the servers that the flags name, and sets the plan's protocol by their addresses.
+func (a *app) runningSubject(ctx context.Context, o *target.Flags, plan *bench.Plan) (s *bench.Subject, err error) {
+	http, valkey, err := o.Resolve(a.App)
+	switch {
+	case err != nil:
+		return nil, err
+	case http != nil && plan.Via == bench.ViaRESP:
+		return nil, cli.Usage(errors.New("--via resp needs the address of a Valkey port, as in --server rediss://HOST:6379"))
+	case http != nil:
+		s, plan.Via = http.Subject()
+		return s, nil
+	}
+	if err := valkey.Open(ctx); err != nil {
+		return nil, unavailable(ctx, err)
+	}
+	s, plan.Via = valkey.Subject()
+	if err := valkey.CheckRoom(int64(o.Bytes)); err != nil {
+		return nil, cli.WithExit(cli.ExitPrecondition, err)
+	}
+	return s, nil
+}
+
+// limitBytes makes a workload end once it has written that many bytes, and says so.
+func (a *app) limitBytes(w *bench.Workload, bytes int64, keepWarmup bool) {
+	w.Limit = max(int64(w.Batch), bytes/(int64(w.MeanSize())+target.EntryOverhead))
+	if !keepWarmup {
+		w.Warmup = 0 // it could use up the limit
+	}
+	fmt.Fprintf(a.Err, "%d clients write at most %s to %s, which is not deleted.\n", w.Publishers, bench.FormatBytes(bytes), w.Topic)
+}
+
+// findBaseline returns a binary of bench/baseline: the given one, or one that it builds from the source tree around
+// the working directory.
+func findBaseline(ctx context.Context, given string) (binary string, remove func(), err error) {
+	if given != "" {
+		return given, func() {}, nil
+	}
+	dir, err := os.Getwd()
+	if err != nil {
+		return "", nil, err
+	}
+	for {
+		source := filepath.Join(dir, "bench", "baseline")
+		if _, err := os.Stat(filepath.Join(source, "go.mod")); err == nil {
+			return buildBaseline(ctx, source)
+		}
+		up := filepath.Dir(dir)
+		if up == dir {
+			return "", nil, cli.Usage(errors.New("--baseline: no bench/baseline above the working directory; run it in the source tree or name a binary with --baseline-binary"))
+		}
+		dir = up
+	}
+}
+
+func buildBaseline(ctx context.Context, source string) (binary string, remove func(), err error) {
+	dir, err := os.MkdirTemp("", "tercet-baseline-")
+	if err != nil {
+		return "", nil, err
+	}
+	remove = func() { _ = os.RemoveAll(dir) } // what cannot be removed stays in the temporary directory
+	binary = filepath.Join(dir, "baseline")
+	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", binary, ".")
+	build.Dir = source
+	if out, err := build.CombinedOutput(); err != nil {
+		remove()
+		return "", nil, fmt.Errorf("build %s: %w\n%s", source, err, out)
+	}
+	return binary, remove, nil
+}
+
+func (a *app) benchKill(cmd *cobra.Command, o publishFlags) error {
+	if err := o.check(); err != nil {
+		return err
+	}
+	d, err := bench.ParseDisruption(o.kill)
+	if err != nil {
+		return cli.Usage(fmt.Errorf("--kill %w", err))
+	}
+	given := cmd.Flags().Changed
+	if !given("duration") {
+		// A third before, then room for an election, or for the pause and what follows it.
+		o.Duration = 15 * time.Second
+		if d == bench.PauseLeader {
+			o.Duration = 30 * time.Second
+		}
+	}
+	if !given("publishers") {
+		o.Publishers = 24 // every message is received again afterwards
+	}
+	if !given("retention") {
+		o.Retention = 10 * time.Minute // nothing must expire before it is accounted for
+	}
+	o.Stamped = true
+	w, err := o.workload()
+	if err != nil {
+		return err
+	}
+	return a.withCluster(cmd.Context(), &o.benchCluster, true, func(ctx context.Context, s *bench.Subject) error {
+		r, err := bench.Disrupt(ctx, s, w, d)
+		if err != nil {
+			return err
+		}
+		r.Command, r.Version = commandLine(), a.Version
+		return cmp.Or(a.Print(r, r.Text), checkIntact(r.Balance.Lost, r.Equal))
+	})
+}
+
+// checkIntact returns an error if a run with faults lost acknowledged messages or left the replicas different.
+func checkIntact(lost int64, equal bool) error {
+	if lost > 0 || !equal {
+		return fmt.Errorf("%d acknowledged messages are lost, replicas equal: %t", lost, equal)
+	}
+	return nil
+}
