@@ -1,6 +1,7 @@
 """Sends and handles Tercet's messages.
 
 TERCET_URL      the nodes' URLs, separated by commas; by default, `tercet dev`
+TERCET_NODES    set by `tercet dev`: all its nodes, of which TERCET_URL names one
 TERCET_TOKEN    a token with the scopes publish and receive
 TERCET_CA       with a private CA, the file of its certificate
 TERCET_PREVIEW  in a preview, its name, which gives it topics of its own

@@ -5,15 +5,35 @@ import os
 import re
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from functools import partial
+from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 from urllib.parse import quote
 
 import httpx2
 
+from .flight import Events, Flight, response_of
+from .nodes import Node, Nodes
+from .threads import Threads
+
+FIRST_ATTEMPT = "tercet-first-attempt"
+PROBE_TIMEOUT_SECONDS = 5
 BATCH_MAX = 100  # messages or leases in one request
 REJECTED = {"unauthorized", "forbidden", "invalid_name"}
 THROTTLED = {"concurrency_limit", "delivery_rate_limit", "paused", "unsettled_limit"}
+# These are retried, but every node would give them.
+CLUSTER_LIMITS = {
+    "topic_full",
+    "rate_limited",
+    "quota_exceeded",
+    "zones_unavailable",
+    "too_many_topics",
+    "too_many_groups",
+}
+# These are final, but another node may not give them.
+NODE_REFUSALS = {"unauthorized", "misdirected_host", "not_found", "unknown_region"}
 # The errors of the network, and of a response that cannot be parsed.
 NODE_FAILURES = (httpx2.HTTPError, OSError, ValueError, LookupError, TypeError)
 
@@ -60,20 +80,25 @@ class Backoff:
 
 class Client:
     def __init__(self) -> None:
-        urls = os.environ.get("TERCET_URL", "http://127.0.0.1:7301")
-        self.urls = [url.strip().rstrip("/") for url in urls.strip(", ").split(",")]
-        if not all(re.fullmatch(r"https?://\S+", url) for url in self.urls):
-            raise ValueError("TERCET_URL must be http(s) URLs, separated by commas")
+        urls = _node_urls()
         token = os.environ.get("TERCET_TOKEN", "").strip()
         if not re.fullmatch(r"[!-~]*", token):
             raise ValueError("TERCET_TOKEN has characters that no token has")
         ca = os.environ.get("TERCET_CA")
+        verify = (
+            ssl.create_default_context(cafile=ca)
+            if ca
+            else httpx2.create_ssl_context(trust_env=False)
+        )
         self.options: dict[str, Any] = {
             "headers": {"Authorization": f"Bearer {token}"} if token else {},
-            "verify": ssl.create_default_context(cafile=ca) if ca else True,
+            "verify": verify,
             "trust_env": False,
         }
         self.http = httpx2.Client(timeout=10, **self.options)
+        # Unlike a Client, a transport does not log each request.
+        probes = httpx2.HTTPTransport(verify=verify, trust_env=False)
+        self.nodes = Nodes(urls, partial(_probe, probes), Threads().start)
 
     def request(
         self,
@@ -81,29 +106,133 @@ class Client:
         path: str,
         parse: Callable[[Any], T],
         retry_for: float = 15,
+        headers: Mapping[str, str] | Mapping[str, bytes] | None = None,
+        on_copy: Callable[[], object] = lambda: None,
         **request: Any,
     ) -> T:
-        """Make a request that is safe to repeat, and parse its JSON response."""
+        """Make a request that is safe to repeat, and parse its JSON response.
+
+        After `on_copy`, it has gone to two nodes, so a refusal proves nothing.
+        """
+
+        def send(url: str, copy: bool = False) -> httpx2.Response:
+            fields: Any = dict(headers or {})
+            if copy:
+                fields.pop(FIRST_ATTEMPT, None)
+            return self.http.request(method, url + path, headers=fields, **request)
+
+        def read(response: httpx2.Response) -> T:
+            return parse(None if response.status_code == 204 else response.json())
+
         backoff, unknown = Backoff(retry_for), False
         while True:
-            url, began = self.urls[0], time.monotonic()
+            began = time.monotonic()
             try:
-                response = self.http.request(method, url + path, **request)
-                response.raise_for_status()
-                return parse(None if response.status_code == 204 else response.json())
-            except NODE_FAILURES as cause:
-                error = self.failed(url, cause)
-            unknown = error.outcome_unknown = unknown or error.outcome_unknown
-            time.sleep(backoff.after(error, began))
+                if len(self.nodes.all) > 1:
+                    return self._attempt_with_copies(send, read, on_copy)
+                node = self.nodes.in_use
+                return self.result(node, partial(send, node.url), read)
+            except TercetError as error:
+                unknown = error.outcome_unknown = unknown or error.outcome_unknown
+                pause = backoff.after(error, began)
+            time.sleep(pause)
 
-    def failed(self, url: str, cause: Exception) -> TercetError:
-        """Move a node to the end of the list, and return the error of its request."""
-        error = _explain(url, cause)
-        error.__cause__ = cause
-        # Throttling and a missing message or group are the same at every node.
-        if error.code not in THROTTLED and not error.code.endswith("_not_found"):
-            self.urls = sorted(self.urls, key=lambda other: other == url)
-        return error
+    def _attempt_with_copies(
+        self,
+        send: Callable[..., httpx2.Response],
+        read: Callable[[httpx2.Response], T],
+        on_copy: Callable[[], object],
+    ) -> T:
+        """Copy a request to the next node when its own is left.
+
+        That node may only be slow, so the request keeps running, and for as long as it
+        does, a copy that fails is retried. The first success or final error counts.
+        """
+        events: Events = SimpleQueue()
+        running: set[Flight] = set()
+        copied, failures = False, 0
+
+        def start() -> Flight:
+            flight = Flight(self.nodes, self.nodes.in_use, events)
+            running.add(flight)
+            flight.start(partial(send, copy=copied))
+            return flight
+
+        try:
+            newest, pause = start(), None
+            while True:
+                try:
+                    flight, outcome = events.get(timeout=pause)
+                except Empty:
+                    newest, pause = start(), None
+                    continue
+                if outcome is None:
+                    on_copy()
+                    copied = True
+                    newest = start()
+                    continue
+                running.remove(flight)
+                try:
+                    return self.result(flight.node, partial(response_of, outcome), read)
+                except TercetError as error:
+                    error.outcome_unknown |= copied
+                    if not running or not error.retryable:
+                        raise
+                if flight is newest:  # it grows slowly: the usual cause is an election
+                    pause = min(0.02 * 2 ** (failures // 2), 1)
+                    failures += 1
+        finally:
+            for flight in running:
+                flight.abandon()
+
+    def result(
+        self,
+        node: Node,
+        respond: Callable[[], httpx2.Response],
+        read: Callable[[httpx2.Response], T],
+    ) -> T:
+        """Read a node's response. Leave the node if another may not have its error."""
+        try:
+            return read(respond().raise_for_status())
+        except NODE_FAILURES as cause:
+            error = _explain(node.url, cause)
+            if _may_differ_elsewhere(error):
+                self.nodes.fail_over(node)
+            raise error from cause
+
+
+def _node_urls() -> list[str]:
+    urls = _split_urls(os.environ.get("TERCET_URL", "http://127.0.0.1:7301"))
+    _check_urls("TERCET_URL", urls)
+    peers = _split_urls(os.environ.get("TERCET_NODES", ""))
+    # A program under `tercet dev` may have set TERCET_URL to another cluster.
+    if len(urls) == 1 and urls[0] in peers:
+        _check_urls("TERCET_NODES", peers)
+        urls += peers
+    return list(dict.fromkeys(urls))
+
+
+def _split_urls(text: str) -> list[str]:
+    return [url.strip().rstrip("/") for url in text.strip(", ").split(",")]
+
+
+def _check_urls(variable: str, urls: list[str]) -> None:
+    if not all(re.fullmatch(r"https?://\S+", url) for url in urls):
+        raise ValueError(f"{variable} must be http(s) URLs, separated by commas")
+
+
+def _probe(transport: httpx2.HTTPTransport, url: str) -> httpx2.Response:
+    timeout = httpx2.Timeout(PROBE_TIMEOUT_SECONDS).as_dict()
+    request = httpx2.Request("GET", url + "/livez", extensions={"timeout": timeout})
+    with closing(transport.handle_request(request)) as response:
+        response.read()
+        return response
+
+
+def _may_differ_elsewhere(error: TercetError) -> bool:
+    if error.retryable:
+        return error.code not in THROTTLED and error.code not in CLUSTER_LIMITS
+    return error.code in NODE_REFUSALS
 
 
 def _explain(url: str, cause: Exception) -> TercetError:

@@ -1,5 +1,6 @@
 """Receives the messages of one handler."""
 
+import math
 import ssl
 import threading
 import time
@@ -7,9 +8,11 @@ import time
 from .client import BATCH_MAX, REJECTED, THROTTLED, TercetError, client, log
 from .jobs import Jobs
 from .message import Delivery
+from .nodes import Node
 from .poll import Poller
 
 WAIT_SECONDS = 20
+POLL_INTERVAL_SECONDS = 0.25  # between two polls that return no messages
 
 
 class Consumer:
@@ -17,10 +20,11 @@ class Consumer:
         self.jobs = jobs
         self.competes = competes  # with other handlers, for the worker's slots
         self.stopping = stopping
-        self.poller = Poller(jobs.handler)
+        self.poller = Poller(jobs.handler, jobs.hand_back)
         self.connected = False
         self.ever_connected = False
-        self.tried: set[str] = set()
+        self.tried: set[Node] = set()
+        self.warned_at = -math.inf
 
     def receive(self) -> None:
         """Lease messages until the worker stops, or raise a fatal error.
@@ -31,6 +35,9 @@ class Consumer:
         """
         slots, backlog = self.jobs.slots, False
         while room := min(self.jobs.wait_for_room(), BATCH_MAX):
+            if kept := self.jobs.take_kept():
+                self._start_when_free(kept)
+                continue
             reserved = slots.reserve(room) if backlog or not self.competes else 0
             if reserved and self.competes:
                 wait = 0
@@ -41,38 +48,52 @@ class Consumer:
             self.jobs.add(batch)
             if reserved:
                 slots.release(reserved - len(batch))
+                self.jobs.start(batch)
             elif batch:
-                granted = slots.request()
-                while not granted.wait(0.1):
-                    if self.stopping.is_set():
-                        return
-            self.jobs.start(batch)
+                self._start_when_free(batch[0])
             if not batch:
                 self.stopping.wait(not_before - time.monotonic())
 
+    def _start_when_free(self, delivery: Delivery) -> None:
+        granted = self.jobs.slots.request()
+        while not granted.wait(0.1):
+            if self.stopping.is_set():
+                return
+        self.jobs.start([delivery])
+
     def _poll(self, most: int, wait: int) -> tuple[list[Delivery], float]:
         """Return messages, and the time of the next poll if there are none."""
-        url, began, batch = client().urls[0], time.monotonic(), []
+        nodes, began = client().nodes, time.monotonic()
+        node = nodes.in_use
         if not self.ever_connected:
-            url = next((u for u in client().urls if u not in self.tried), url)
-            self.tried.add(url)
+            untried = (n for n in (node, *nodes.after(node)) if n not in self.tried)
+            node = next(untried, node)
+            self.tried.add(node)
         try:
-            batch = self.poller.poll(url, most, wait)
+            batch = self.poller.poll(node, most, wait)
         except TercetError as error:
             if self.stopping.is_set():
                 return [], began
             if error.code in REJECTED or self._trusts_no_node(error):
                 raise
             if error.code not in THROTTLED:
-                log.warning("cannot receive %s: %s", self.jobs.handler.topic, error)
-                self.connected = False
-                return [], began + 1
+                self._note_outage(error)
+                return [], began + POLL_INTERVAL_SECONDS
+            batch = []
+        if batch is None:
+            return [], began
         self.connected = self.ever_connected = True
-        return batch, began + (0.25 if wait else 0)
+        return batch, began + (POLL_INTERVAL_SECONDS if wait else 0)
+
+    def _note_outage(self, error: TercetError) -> None:
+        self.connected = False
+        if time.monotonic() - self.warned_at >= 10:
+            self.warned_at = time.monotonic()
+            log.warning("cannot receive %s: %s", self.jobs.handler.topic, error)
 
     def _trusts_no_node(self, error: BaseException | None) -> bool:
         """At the start, an untrusted certificate is a wrong setting, not an outage."""
-        if self.ever_connected or self.tried != set(client().urls):
+        if self.ever_connected or self.tried != set(client().nodes.all):
             return False
         while error and not isinstance(error, ssl.SSLCertVerificationError):
             error = error.__cause__ or error.__context__

@@ -44,6 +44,7 @@ class Jobs:
 
         self.changed = threading.Condition()  # guards the rest
         self.unstarted: set[Delivery] = set()
+        self.kept: list[Delivery] = []  # unstarted, and could not be handed back
         self.running: dict[Delivery, float] = {}  # with the time of the start
         self.abandoned: set[Delivery] = set()  # running, but no longer ours to settle
         self.succeeded: list[Delivery] = []
@@ -57,9 +58,12 @@ class Jobs:
     def wait_for_room(self) -> int:
         """Return how many more jobs the handler can take, or 0 after `stop`."""
         with self.changed:
-            while not self.stopping and self.count() >= self.concurrency:
+            while not self.stopping:
+                room = self.concurrency - self.count() + len(self.kept)
+                if room > 0:
+                    return room
                 self.changed.wait()
-            return 0 if self.stopping else self.concurrency - self.count()
+            return 0
 
     def add(self, batch: list[Delivery]) -> None:
         """Renew the leases of received messages from now on."""
@@ -68,6 +72,19 @@ class Jobs:
             self.leases.held.update(dict.fromkeys(batch, time.monotonic()))
             if self.stopping:
                 self.stop()
+
+    def hand_back(self, batch: list[Delivery]) -> None:
+        """Return messages that have no slot, or keep them if that costs a delivery."""
+        for delivery in batch:
+            done = self.leases.hand_off(delivery)
+            if not done:
+                with self.changed:
+                    self.kept.append(delivery)
+                    self.add([delivery])
+
+    def take_kept(self) -> Delivery | None:
+        with self.changed:
+            return self.kept.pop(0) if self.kept else None
 
     def start(self, batch: list[Delivery]) -> None:
         """Run added messages, each of which has a slot."""

@@ -59,7 +59,13 @@ class Leases:
             log.warning("cannot release message %s: %s", delivery.id, error)
 
     def hand_back(self, delivery: Delivery) -> None:
-        """Release a message whose handler never started, without using a delivery."""
+        """Release a message whose handler never started, at the worker's stop."""
+        done = self.hand_off(delivery)
+        if not done:
+            self.release(delivery, 0, "")
+
+    def hand_off(self, delivery: Delivery) -> bool:
+        """Release a message without using a delivery. The gateway cannot do that."""
         try:
             client().request(
                 "PATCH",
@@ -70,10 +76,10 @@ class Leases:
                 timeout=3,
             )
         except TercetError as error:
-            if error.code == "unsupported":  # the gateway has no handoffs
-                self.release(delivery, 0, "")
-            else:
-                log.warning("cannot release message %s: %s", delivery.id, error)
+            if error.code == "unsupported":
+                return False
+            log.warning("cannot release message %s: %s", delivery.id, error)
+        return True
 
     def _renew(self, done: threading.Event, interrupt: bool) -> None:
         period = self.seconds / 3

@@ -3,16 +3,22 @@
 import os
 import re
 import socket
+import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from queue import SimpleQueue
 from typing import Any
 
 import httpx2
 
 from . import frames
 from .client import NODE_FAILURES, client, group_path
+from .flight import Events, Flight, response_of
 from .handler import Handler
 from .message import Delivery, parse_time
+from .nodes import Node
 
 RESPONSE_SECONDS = 0.25  # a younger poll is likely to be leasing messages
 
@@ -20,7 +26,9 @@ RESPONSE_SECONDS = 0.25  # a younger poll is likely to be leasing messages
 class Poller:
     """Has a connection of its own, so that polls cannot use up those of sends."""
 
-    def __init__(self, handler: Handler) -> None:
+    def __init__(
+        self, handler: Handler, on_late: Callable[[list[Delivery]], None]
+    ) -> None:
         self.path = group_path(handler.topic, handler.group)
         host = re.sub(r"[^A-Za-z0-9._-]", "-", socket.gethostname())[:80]
         self.headers = {
@@ -30,41 +38,94 @@ class Poller:
         }
         if handler.deployment:
             self.headers["Vqs-Deployment-Id"] = handler.deployment
+        self.on_late = on_late  # gets what a poll at a silent node still brings
+        self.connection = _Connection()
+        self.readers: list[threading.Thread] = []  # of those polls
+
+    def poll(self, node: Node, most: int, wait: int) -> list[Delivery] | None:
+        """Return None if the node is left for its silence."""
+        cluster, connection = client(), self.connection
+        headers = {"Tercet-Wait-Seconds": str(wait), "Vqs-Max-Messages": str(most)}
+
+        def send(url: str) -> httpx2.Response:
+            return connection.post(url + self.path, self.headers | headers, wait)
+
+        if len(cluster.nodes.all) == 1:
+            return cluster.result(node, partial(send, node.url), _deliveries)
+        events: Events = SimpleQueue()
+        Flight(cluster.nodes, node, events).start(send)
+        _, outcome = events.get()
+        if outcome is not None:
+            return cluster.result(node, partial(response_of, outcome), _deliveries)
+        connection.leave()
+        self.connection = _Connection()
+        reader = threading.Thread(target=self._read_on, args=(connection, events))
+        reader.start()
+        self.readers = [r for r in self.readers if r.is_alive()] + [reader]
+        return None
+
+    def interrupt(self) -> None:
+        """End a poll that waits for messages."""
+        since = self.connection.waiting_since
+        if since and time.monotonic() - since >= RESPONSE_SECONDS:
+            self.connection.half_close()
+
+    def close(self) -> None:
+        self.connection.http.close()
+        for reader in self.readers:
+            reader.join()
+
+    def _read_on(self, connection: "_Connection", events: Events) -> None:
+        _, outcome = events.get()
+        connection.http.close()
+        batch = []
+        if isinstance(outcome, httpx2.Response):
+            with suppress(*NODE_FAILURES):
+                batch = _deliveries(outcome.raise_for_status())
+        self.on_late(batch)
+
+
+class _Connection:
+    def __init__(self) -> None:
         limits = httpx2.Limits(max_connections=1)
         self.http = httpx2.Client(limits=limits, **client().options)
         self.socket: socket.socket | None = None
         self.waiting_since: float | None = None
+        self.left = False
 
-    def poll(self, url: str, most: int, wait: int) -> list[Delivery]:
-        headers = {"Tercet-Wait-Seconds": str(wait), "Vqs-Max-Messages": str(most)}
-        try:
-            response = self.http.post(
-                url + self.path,
-                headers=self.headers | headers,
-                timeout=httpx2.Timeout(5, read=wait + 10),
-                extensions={"trace": self._trace},
-            )
-            content = response.raise_for_status().content
-            return [_delivery(*frame) for frame in frames.decode(content)]
-        except NODE_FAILURES as cause:
-            raise client().failed(url, cause) from cause
+    def post(self, url: str, headers: dict[str, str], wait: int) -> httpx2.Response:
+        return self.http.post(
+            url,
+            headers=headers,
+            timeout=httpx2.Timeout(5, read=wait + 10),
+            extensions={"trace": self._trace},
+        )
 
-    def interrupt(self) -> None:
-        """Half-close the socket of a poll that waits for messages.
+    def half_close(self) -> None:
+        """Make the node end the poll, and take back what it has leased for it.
 
-        The node then ends the poll and takes back what it has leased for it. A response
-        that it has already written still arrives.
+        A response that it has already written still arrives.
         """
-        since = self.waiting_since
-        if self.socket and since and time.monotonic() - since >= RESPONSE_SECONDS:
+        if self.socket:
             with suppress(OSError):  # SSLSocket's own method would stop decrypting
                 socket.socket.shutdown(self.socket, socket.SHUT_WR)
+
+    def leave(self) -> None:
+        """Half-close the poll, even if it is still connecting."""
+        self.left = True
+        self.half_close()
 
     def _trace(self, event: str, info: dict[str, Any]) -> None:
         if event.endswith(("connect_tcp.complete", "start_tls.complete")):
             self.socket = info["return_value"].get_extra_info("socket")
+            if self.left:
+                self.half_close()
         waiting = event.endswith("receive_response_headers.started")
         self.waiting_since = time.monotonic() if waiting else None
+
+
+def _deliveries(response: httpx2.Response) -> list[Delivery]:
+    return [_delivery(*frame) for frame in frames.decode(response.content)]
 
 
 def _delivery(headers: dict[str, str], body: bytes) -> Delivery:

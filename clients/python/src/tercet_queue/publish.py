@@ -10,6 +10,7 @@ import httpx2
 from . import frames
 from .client import (
     BATCH_MAX,
+    FIRST_ATTEMPT,
     REJECTED,
     Backoff,
     TercetError,
@@ -141,7 +142,7 @@ def is_too_large(error: TercetError) -> bool:
 def may_pass_in_parts(error: TercetError) -> bool:
     if is_too_large(error):
         return True
-    if error.outcome_unknown or error.code in REJECTED:
+    if error.code in REJECTED:
         return False
     return error.code in (*NO_ROOM, "cell_unavailable") or not error.retryable
 
@@ -150,7 +151,7 @@ def post(batch: list[Outgoing]) -> list[Result]:
     first = batch[0]
     path, headers = topic_path(first.topic), dict(first.request_headers)
     if all(message.first_attempt for message in batch):
-        headers["tercet-first-attempt"] = b"true"
+        headers[FIRST_ATTEMPT] = b"true"
     # Outside a frame, a header such as Authorization would change the request.
     framed = len(batch) > 1 or first.own_headers
     if framed:
@@ -164,12 +165,22 @@ def post(batch: list[Outgoing]) -> list[Result]:
             return [None if "deferred" in response else response["messageId"]]
         return [_result(r) for r, _ in zip(response["results"], batch, strict=True)]
 
+    def on_copy() -> None:
+        for message in batch:
+            message.outcome_unknown = True
+
     with _connections():
         cluster = client()  # whose creation must not use up the time for retries
         for message in batch:
             message.attempted_at = time.monotonic()
         return cluster.request(
-            "POST", path, parse, retry_for=0, content=body, headers=headers
+            "POST",
+            path,
+            parse,
+            retry_for=0,
+            content=body,
+            headers=headers,
+            on_copy=on_copy,
         )
 
 

@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 from .client import TercetError, full_name, log
 from .consumer import Consumer
@@ -132,7 +132,7 @@ class _Worker:
         name = f"{full_name(handler.topic)} as group {handler.group}"
         log.info("receiving %s", name)
         try:
-            with consumer.poller.http:
+            with closing(consumer.poller):
                 consumer.receive()
         except Exception as error:  # noqa: BLE001 - the other handlers finish first
             trace = not isinstance(error, TercetError)
