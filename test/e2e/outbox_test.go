@@ -31,6 +31,7 @@ func startOutbox(tb testing.TB, cluster *harness.Cluster) (db *postgres, env []s
 	}
 	db = startPostgres(tb)
 	db.query(fencedBlocks(string(page), "sql")[0])
+	db.query("ALTER TABLE tercet_queue.tercet_outbox SET SCHEMA public") // where the tests' own queries find it
 	followers, leader := cluster.Followers()
 	urls := []string{leader.URL()}
 	for _, n := range followers {
@@ -61,7 +62,7 @@ func TestOutboxDrivers(t *testing.T) {
 	testenv.Integration(t)
 	p, db, _ := newOutboxProject(t, 1)
 	for _, program := range []string{outboxJavaScript, outboxPython} {
-		if schema := p.run(program + "schema"); schema != fencedBlocks(repositoryFile(t, "docs/transactions.md"), "sql")[0] {
+		if schema := p.run(program + "migration"); schema != fencedBlocks(repositoryFile(t, "docs/transactions.md"), "sql")[0] {
 			t.Errorf("%s: the page has another table than\n%s", program, schema)
 		}
 	}
@@ -77,6 +78,26 @@ func TestJavaScriptOptions(t *testing.T) {
 	testenv.Integration(t)
 	p, _, _ := newOutboxProject(t, 1)
 	p.nodeTest("options.test.js")
+}
+
+// TestOutboxDatabase is the quick case: both languages find the table, and spare the application's transactions.
+func TestOutboxDatabase(t *testing.T) {
+	testenv.Integration(t)
+	p, _, _ := newOutboxProject(t, 1)
+	p.nodeTest("database.test.js")
+}
+
+// TestOutboxLibraries runs the outbox on each of JavaScript's database libraries, and checks their types.
+func TestOutboxLibraries(t *testing.T) {
+	testenv.Integration(t)
+	outbox, db, _ := newOutboxProject(t, 1)
+	harness.InstallPackages(t, javaScriptClient)
+	harness.InstallPackages(t, "orms")
+	db.query("DROP SCHEMA tercet_queue; DROP TABLE tercet_outbox")
+	p := newProject(t, "orms", nil).with(outbox.env...).with("TSC=" + absolute(t, javaScriptClient+"/node_modules/.bin/tsc"))
+	p.run("npm run --silent generate", `"$TSC" --noEmit --strict --skipLibCheck --module nodenext types.ts`)
+	p.nodeTest("libraries.test.js migrations.test.js")
+	p.with("DATABASE_URL=" + db.pooledURL).nodeTest("libraries.test.js")
 }
 
 func TestOutboxRelays(t *testing.T) {
@@ -96,7 +117,7 @@ func TestOutboxPage(t *testing.T) {
 	p, db, _ := newOutboxProject(t, 1)
 	harness.InstallPackages(t, javaScriptClient)
 	p.with("TSC=" + absolute(t, javaScriptClient+"/node_modules/.bin/tsc")).run(`"$TSC" --noEmit --strict --skipLibCheck --module nodenext types.ts`)
-	db.query("CREATE TABLE orders (id int)")
+	db.query("CREATE TABLE orders (id int); ALTER TABLE tercet_outbox SET SCHEMA tercet_queue")
 	page := repositoryFile(t, "docs/transactions.md")
 	js, python := fencedBlocks(page, "js"), fencedBlocks(page, "python")
 	for command, files := range map[string]map[string]string{

@@ -10,7 +10,13 @@ import uuid
 
 import psycopg
 
-from tercet_queue import OUTBOX_SCHEMA, Topic, flush_outbox, send_in_transaction
+from tercet_queue import (
+    OUTBOX_MIGRATION,
+    OUTBOX_SCHEMA,
+    Topic,
+    flush_outbox,
+    send_in_transaction,
+)
 from tercet_queue.worker import run
 
 
@@ -20,6 +26,10 @@ def connect():
 
 def schema():
     print(OUTBOX_SCHEMA, end="")
+
+
+def migration():
+    print(OUTBOX_MIGRATION, end="")
 
 
 def flush():

@@ -7,7 +7,7 @@ export const BATCH_MAX = 100;
 /** The most that the two lengths of a frame take. */
 export const FRAME_OVERHEAD = 10;
 
-export type Frame = { head: string; headBytes: number; body: string | Buffer; bodyBytes: number };
+export type Frame = { head: string; headBytes: number; body: string | Uint8Array; bodyBytes: number };
 
 export function writeFrames(frames: Frame[]): Buffer {
   const data = Buffer.allocUnsafe(frames.reduce((sum, frame) => sum + FRAME_OVERHEAD + frame.headBytes + frame.bodyBytes, 0));
@@ -21,8 +21,9 @@ export function writeFrames(frames: Frame[]): Buffer {
     writeLength(headBytes);
     // For ASCII, Latin-1 gives the same bytes and is faster.
     at += data.write(head, at, headBytes === head.length ? "latin1" : "utf8");
-    if (typeof body !== "string") at += body.copy(data, at);
-    else at += data.write(body, at, bodyBytes === body.length ? "latin1" : "utf8");
+    if (typeof body !== "string") data.set(body, at);
+    else data.write(body, at, bodyBytes === body.length ? "latin1" : "utf8");
+    at += bodyBytes;
   }
   return data.subarray(0, at);
 }

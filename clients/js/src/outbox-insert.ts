@@ -5,14 +5,11 @@ import type { Defaults } from "./build.js";
 import { previewPrefix } from "./config.js";
 import { shared } from "./hooks.js";
 import { checkMessage } from "./outbox-check.js";
-import { INSERT, TRANSACTION_ID } from "./outbox-table.js";
+import { queryOf } from "./outbox-drivers.js";
+import type { Transaction } from "./outbox-drivers.js";
+import { insertInto, TRANSACTION_ID } from "./outbox-table.js";
 import { IDEMPOTENCY_KEY } from "./outgoing.js";
 import type { Outgoing, SendOptions } from "./outgoing.js";
-
-type Client = { query(text: string, values?: unknown[]): Promise<{ rows: unknown[]; rowCount: number | null }> };
-
-/** A client of node-postgres after BEGIN, or a transaction of Drizzle on node-postgres. */
-export type Transaction = Client | { readonly _: { readonly session: object }; rollback(): unknown };
 
 export async function insert(
   transaction: Transaction,
@@ -21,27 +18,19 @@ export async function insert(
   encode: () => string | Promise<string>,
   options: SendOptions,
 ): Promise<void> {
-  const client = shared.capture ? undefined : clientOf(transaction);
+  const query = shared.capture ? undefined : queryOf(transaction);
   // This precedes every await. If Promise.all rejects early, the caller rolls back while this call is still running.
-  const current = client?.query(TRANSACTION_ID);
+  const current = query?.<{ id: string; own: boolean }>(TRANSACTION_ID);
   current?.catch(() => {});
   const body = await encode();
   await building(topic, defaults, async (builder) => {
     const message = builder.build(body, options);
     checkMessage(previewPrefix() + topic, message);
-    if (!client || !current) return void builder.capture(body, options);
-    const { id } = (await current).rows[0] as { id: string };
-    const { rowCount } = await client.query(INSERT, [previewPrefix(), topic, rowHeaders(message), Buffer.from(body), id]);
-    if (rowCount !== 1) throw new Error("sendInTransaction needs an open transaction, and has stored nothing");
+    if (!query || !current) return void builder.capture(body, options);
+    const { id, own } = (await current)[0] as { id: string; own: boolean };
+    const stored = await query(insertInto(own), previewPrefix(), topic, rowHeaders(message), Buffer.from(body), id);
+    if (stored.length !== 1) throw new Error("sendInTransaction needs an open transaction, and has stored nothing");
   });
-}
-
-function clientOf(transaction: Transaction): Client {
-  const client = Object(transaction)._?.session?.client ?? transaction;
-  if (typeof client?.query !== "function" || "idleCount" in client) {
-    throw new TypeError("sendInTransaction needs an open transaction of node-postgres, or of Drizzle on it, and not a pool");
-  }
-  return client;
 }
 
 function rowHeaders({ headers, generated }: Outgoing): string {

@@ -22,6 +22,7 @@ export type SendOptions = {
 };
 
 export type Outgoing = Frame & {
+  body: string;
   headers: Record<string, string>;
   /** Messages with the same value can share a batch. Without one, the message cannot be in a batch. */
   kind: string | undefined;

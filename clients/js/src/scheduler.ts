@@ -63,6 +63,8 @@ export class Scheduler {
   /** In the order of their turns. */
   private readonly sources: Source[];
   private readonly stopping = newController();
+  /** Aborted once the worker begins to stop. */
+  readonly stopped: AbortSignal = this.stopping.signal;
   /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
   private idlePolls = newController();
   private fullTicks = 0;

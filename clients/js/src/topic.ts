@@ -6,7 +6,7 @@ import type { Status } from "./delayed.js";
 import { checkOptions } from "./handler.js";
 import type { Context, Handler, HandlerOptions } from "./handler.js";
 import { insert } from "./outbox-insert.js";
-import type { Transaction } from "./outbox-insert.js";
+import type { Transaction } from "./outbox-drivers.js";
 import type { SendOptions } from "./outgoing.js";
 import { decode, encode, encodeValidated } from "./payload.js";
 import type { Schema } from "./payload.js";

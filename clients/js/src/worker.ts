@@ -4,8 +4,8 @@ import { createServer } from "node:http";
 import type { Server } from "node:http";
 import { within } from "./handler.js";
 import type { Handler } from "./handler.js";
+import type { OutboxDatabase } from "./outbox-drivers.js";
 import { Relay } from "./outbox-relay.js";
-import type { OutboxPool } from "./outbox-relay.js";
 import { Scheduler } from "./scheduler.js";
 import type { Health } from "./scheduler.js";
 import { checkFields } from "./topic.js";
@@ -18,12 +18,16 @@ export type WorkerOptions = {
   /** The port of an HTTP health check. */
   healthPort?: number | undefined;
   /** Makes the worker a relay for the outbox table in this database. It then needs no handler. */
-  outbox?: OutboxPool | undefined;
+  outbox?: OutboxDatabase | undefined;
+  /** How long the relay waits after it has found no rows. The default is 0.05. */
+  outboxIntervalSeconds?: number | undefined;
   /** Runs last, for up to 2 s: the place to flush traces. */
   onStop?: (() => unknown) | undefined;
   /** Stops the worker, in place of SIGTERM and SIGINT. `runWorker` then returns or throws, and the process goes on. */
   signal?: AbortSignal | undefined;
 };
+
+const OPTIONS = ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "outboxIntervalSeconds", "onStop", "signal"];
 
 let ownsProcess = false;
 
@@ -45,16 +49,19 @@ export async function runWorker(handlers: readonly Handler[], options: WorkerOpt
 }
 
 async function serve(handlers: readonly Handler[], options: WorkerOptions): Promise<void> {
-  const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, onStop, signal } = options;
-  checkFields("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "onStop", "signal"]);
+  const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, outboxIntervalSeconds, onStop, signal } = options;
+  checkFields("runWorker", options, OPTIONS);
   if (!Number.isInteger(concurrency) || concurrency < 1) throw new RangeError("concurrency must be a whole number of at least 1");
   if (!(shutdownTimeoutSeconds >= 0)) throw new RangeError("shutdownTimeoutSeconds must be at least 0");
-  const relay = outbox === undefined ? undefined : new Relay(outbox);
+  if (outboxIntervalSeconds !== undefined && !(outboxIntervalSeconds >= 0.001 && outboxIntervalSeconds <= 3600)) {
+    throw new RangeError("outboxIntervalSeconds must be from 0.001 to 3600");
+  }
+  const relay = outbox === undefined ? undefined : new Relay(outbox, outboxIntervalSeconds);
   if (!relay || handlers?.length !== 0) checkHandlers(handlers);
   const scheduler = new Scheduler(handlers, concurrency);
   scheduler.health.connected = handlers.length === 0; // without a handler, no poll would ever set it
   const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health, relay);
-  const relayed = relay?.run(() => signal?.aborted || scheduler.health.status === "stopping");
+  const relayed = signal?.aborted ? undefined : relay?.run(scheduler.stopped);
   try {
     await scheduler.run(signal, shutdownTimeoutSeconds);
   } finally {

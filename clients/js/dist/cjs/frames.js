@@ -28,9 +28,10 @@ function writeFrames(frames) {
         // For ASCII, Latin-1 gives the same bytes and is faster.
         at += data.write(head, at, headBytes === head.length ? "latin1" : "utf8");
         if (typeof body !== "string")
-            at += body.copy(data, at);
+            data.set(body, at);
         else
-            at += data.write(body, at, bodyBytes === body.length ? "latin1" : "utf8");
+            data.write(body, at, bodyBytes === body.length ? "latin1" : "utf8");
+        at += bodyBytes;
     }
     return data.subarray(0, at);
 }

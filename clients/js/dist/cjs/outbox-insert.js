@@ -8,31 +8,25 @@ const build_js_1 = require("./build.js");
 const config_js_1 = require("./config.js");
 const hooks_js_1 = require("./hooks.js");
 const outbox_check_js_1 = require("./outbox-check.js");
+const outbox_drivers_js_1 = require("./outbox-drivers.js");
 const outbox_table_js_1 = require("./outbox-table.js");
 const outgoing_js_1 = require("./outgoing.js");
 async function insert(transaction, topic, defaults, encode, options) {
-    const client = hooks_js_1.shared.capture ? undefined : clientOf(transaction);
+    const query = hooks_js_1.shared.capture ? undefined : (0, outbox_drivers_js_1.queryOf)(transaction);
     // This precedes every await. If Promise.all rejects early, the caller rolls back while this call is still running.
-    const current = client?.query(outbox_table_js_1.TRANSACTION_ID);
+    const current = query?.(outbox_table_js_1.TRANSACTION_ID);
     current?.catch(() => { });
     const body = await encode();
     await (0, build_js_1.building)(topic, defaults, async (builder) => {
         const message = builder.build(body, options);
         (0, outbox_check_js_1.checkMessage)((0, config_js_1.previewPrefix)() + topic, message);
-        if (!client || !current)
+        if (!query || !current)
             return void builder.capture(body, options);
-        const { id } = (await current).rows[0];
-        const { rowCount } = await client.query(outbox_table_js_1.INSERT, [(0, config_js_1.previewPrefix)(), topic, rowHeaders(message), Buffer.from(body), id]);
-        if (rowCount !== 1)
+        const { id, own } = (await current)[0];
+        const stored = await query((0, outbox_table_js_1.insertInto)(own), (0, config_js_1.previewPrefix)(), topic, rowHeaders(message), Buffer.from(body), id);
+        if (stored.length !== 1)
             throw new Error("sendInTransaction needs an open transaction, and has stored nothing");
     });
-}
-function clientOf(transaction) {
-    const client = Object(transaction)._?.session?.client ?? transaction;
-    if (typeof client?.query !== "function" || "idleCount" in client) {
-        throw new TypeError("sendInTransaction needs an open transaction of node-postgres, or of Drizzle on it, and not a pool");
-    }
-    return client;
 }
 function rowHeaders({ headers, generated }) {
     // The prefix of generated keys is for a sender that knows which attempt is its first, and a relay never does.

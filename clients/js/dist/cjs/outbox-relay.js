@@ -9,60 +9,65 @@ const promises_1 = require("node:timers/promises");
 const client_js_1 = require("./client.js");
 const config_js_1 = require("./config.js");
 const hooks_js_1 = require("./hooks.js");
+const outbox_drivers_js_1 = require("./outbox-drivers.js");
 const outbox_send_js_1 = require("./outbox-send.js");
 const outbox_table_js_1 = require("./outbox-table.js");
 const POLL_MS = 50;
+/** Under an old snapshot, a poll walks all deleted rows. The pause after a slow poll is this many times as long. */
+const SLOW_POLL_FACTOR = 4;
+const SLOW_POLL_PAUSE_MAX_MS = 5000;
 const PAUSE_MAX_MS = 2000;
-const QUERY_TIMEOUT_MS = 60_000;
 /** Behind a silent database or an exhausted pool, the health check must not go on reporting an empty table. */
 const STALE_MS = 20_000;
 const TOPICS_AT_ONCE = 16;
 /** Sends the rows that were committed before the call. It throws after 15 s without progress, and the rest stay. */
-async function flushOutbox(pool) {
-    if (!hooks_js_1.shared.capture)
-        await new Relay(pool).flush();
+async function flushOutbox(database) {
+    return hooks_js_1.shared.capture ? { refused: [] } : new Relay(database).flush();
 }
 class Relay {
-    pool;
+    database;
+    intervalMs;
     prefix = (0, config_js_1.previewPrefix)();
     /** The topics whose last attempt has failed. */
     paused = new Map();
     /** Infinity if no row waits. */
     oldestAt = Infinity;
     refused = 0;
+    pollMs = 0;
     readAt = -Infinity;
     countedAt = -Infinity;
     warnedAt = -Infinity;
-    constructor(pool) {
-        if (!("idleCount" in Object(pool)))
-            throw new TypeError("the outbox needs a Pool of node-postgres; Drizzle's is db.$client");
+    constructor(database, intervalSeconds = POLL_MS / 1000) {
+        this.database = (0, outbox_drivers_js_1.databaseOf)(database);
+        this.intervalMs = intervalSeconds * 1000;
         (0, config_js_1.nodeURLs)(); // checks them
-        this.pool = pool;
     }
     health() {
-        if (performance.now() - this.readAt > STALE_MS)
-            return { oldestSeconds: null, refused: null };
-        return { oldestSeconds: Math.max(0, Math.round(performance.now() - this.oldestAt)) / 1000, refused: this.refused };
+        const now = performance.now();
+        if (now - this.readAt > STALE_MS + this.intervalMs)
+            return { oldestSeconds: null, refused: null, pollSeconds: null };
+        const seconds = (ms) => Math.max(0, Math.round(ms)) / 1000;
+        return { oldestSeconds: seconds(now - this.oldestAt), refused: this.refused, pollSeconds: seconds(this.pollMs) };
     }
     /** Relays through any outage, and never rejects. */
-    async run(isStopping) {
-        this.pool.on("error", ignore);
-        while (!isStopping()) {
+    async run(signal) {
+        this.database.pool?.on("error", outbox_drivers_js_1.ignore);
+        while (!signal.aborted) {
+            let pauseMs = 1000;
             try {
-                await this.countRefused();
-                if (!(await this.pass(await this.backlogs(), isStopping)))
-                    await (0, promises_1.setTimeout)(POLL_MS);
+                pauseMs = this.pauseAfter(await this.pass(await this.poll(), signal));
             }
             catch (error) {
                 this.readAt = -Infinity;
                 this.warn("cannot use the outbox table", error);
-                await (0, promises_1.setTimeout)(1000);
             }
+            if (pauseMs > 0)
+                await (0, promises_1.setTimeout)(pauseMs, undefined, { signal }).catch(() => { });
         }
-        this.pool.off("error", ignore);
+        this.database.pool?.off("error", outbox_drivers_js_1.ignore);
     }
     async flush() {
-        let backlogs = await this.backlogs();
+        let backlogs = await this.poll();
         const ends = new Map(backlogs.map(({ topic, last }) => [topic, BigInt(last)]));
         const position = () => backlogs.map(({ first }) => first).join();
         for (let progressAt = performance.now(); backlogs[0];) {
@@ -71,16 +76,24 @@ class Relay {
                 const reason = Object(this.paused.get(topic)?.failure).message ?? "another relay holds the lock";
                 throw new Error(`the rows of topic ${topic} stay in the outbox: ${reason}`);
             }
-            if (!(await this.pass(backlogs, () => false)))
-                await (0, promises_1.setTimeout)(POLL_MS);
+            const { progress } = await this.pass(backlogs);
+            if (!progress)
+                await (0, promises_1.setTimeout)(this.pauseAfter({ progress, behind: false }));
             const before = position();
-            backlogs = (await this.backlogs()).filter(({ topic, first }) => BigInt(first) <= (ends.get(topic) ?? -1));
+            backlogs = (await this.poll()).filter(({ topic, first }) => BigInt(first) <= (ends.get(topic) ?? -1));
             if (position() !== before)
                 progressAt = performance.now(); // which may be another relay's
         }
+        return { refused: await this.database.transaction((query) => query(outbox_table_js_1.NEWEST_REFUSED, this.prefix)) };
     }
-    async backlogs() {
-        const backlogs = await this.connected((query) => query(outbox_table_js_1.BACKLOGS, this.prefix));
+    async poll() {
+        const backlogs = await this.database.transaction(async (query) => {
+            await this.countRefused(query);
+            const began = performance.now();
+            const found = await query(outbox_table_js_1.BACKLOGS, this.prefix);
+            this.pollMs = performance.now() - began;
+            return found;
+        });
         this.readAt = performance.now();
         this.oldestAt = backlogs[0] ? this.readAt - backlogs[0].age * 1000 : Infinity;
         const topics = new Set(backlogs.map(({ topic }) => topic));
@@ -89,20 +102,24 @@ class Relay {
                 this.paused.delete(topic);
         return backlogs;
     }
-    async countRefused() {
+    async countRefused(query) {
         if (performance.now() - this.countedAt < 1000)
             return;
-        const [row] = await this.connected((query) => query(outbox_table_js_1.COUNT_REFUSED, this.prefix));
+        const [row] = await query(outbox_table_js_1.COUNT_REFUSED, this.prefix);
         [this.refused, this.countedAt] = [Number(row?.count), performance.now()];
     }
-    /** Gives each topic that is not paused one turn, and reports whether any row was sent or refused. */
-    async pass(backlogs, isStopping) {
+    /** Gives each topic that is not paused one turn. */
+    async pass(backlogs, signal) {
         const topics = backlogs.map(({ topic }) => topic).filter((topic) => (this.paused.get(topic)?.until ?? 0) <= performance.now());
+        const lasts = new Map(backlogs.map(({ topic, last }) => [topic, BigInt(last)]));
         let progress = false;
-        while (topics.length > 0 && !isStopping()) {
-            const outcomes = await this.connected((query) => this.transfer(query, topics.splice(0, TOPICS_AT_ONCE)));
+        let behind = false;
+        while (topics.length > 0 && !signal?.aborted) {
+            const outcomes = await this.database.transaction((query) => this.transfer(query, topics.splice(0, TOPICS_AT_ONCE)));
             for (const { topic, sent, refused, failure } of outcomes) {
-                progress ||= sent.length + refused.size > 0;
+                const done = [...sent, ...refused.keys()];
+                progress ||= done.length > 0;
+                behind ||= done.length > 0 && !failure && done.every((id) => BigInt(id) < (lasts.get(topic) ?? 0));
                 for (const [id, error] of refused)
                     console.error(`tercet: outbox row ${id} of topic ${topic} is refused: ${error}`);
                 if (sent.length > 0)
@@ -111,21 +128,26 @@ class Relay {
                     this.pause(topic, failure);
             }
         }
-        return progress;
+        return { progress, behind };
     }
-    /** Sends and deletes the topics' first rows in one transaction, unless another relay holds the lock. */
+    pauseAfter({ progress, behind }) {
+        // A pause would only add to a backlog, whose polls each lead to a full batch.
+        const slowPollPause = behind ? 0 : Math.min(SLOW_POLL_FACTOR * this.pollMs, SLOW_POLL_PAUSE_MAX_MS);
+        if (!progress)
+            return Math.max(slowPollPause, this.intervalMs);
+        return slowPollPause > POLL_MS ? slowPollPause : 0;
+    }
+    /** Sends and deletes the topics' first rows, unless another relay holds the lock. */
     async transfer(query, topics) {
-        await query(outbox_table_js_1.BEGIN);
         const [lock] = await query(outbox_table_js_1.LOCK, this.prefix);
-        const rows = lock?.locked ? await query(outbox_table_js_1.READ, this.prefix, topics) : [];
+        const rows = lock?.locked ? await query(outbox_table_js_1.READ, this.prefix, (0, outbox_table_js_1.arrayLiteral)(topics)) : [];
         const outcomes = await Promise.all(topics.map((topic) => (0, outbox_send_js_1.sendRows)(topic, rows.filter((row) => row.topic === topic))));
         for (const { topic, sent, refused } of outcomes) {
             if (sent.length > 0)
-                await query(outbox_table_js_1.DELETE, this.prefix, topic, sent, sent[sent.length - 1]);
+                await query(outbox_table_js_1.DELETE, this.prefix, topic, (0, outbox_table_js_1.arrayLiteral)(sent), sent.at(-1));
             for (const [id, error] of refused)
                 await query(outbox_table_js_1.REFUSE, this.prefix, topic, id, error);
         }
-        await query("COMMIT");
         return outcomes;
     }
     pause(topic, failure) {
@@ -133,23 +155,6 @@ class Relay {
         this.paused.set(topic, { ms, until: performance.now() + ms, failure });
         if (ms === PAUSE_MAX_MS)
             this.warn(`the outbox rows of topic ${topic} are waiting`, failure);
-    }
-    /** Borrows a connection. After an error it is closed, which also ends its transaction. */
-    async connected(use) {
-        const connection = (await this.pool.connect());
-        connection.on("error", ignore);
-        try {
-            const result = await use(async (text, ...values) => {
-                return (await connection.query({ text, values, query_timeout: QUERY_TIMEOUT_MS })).rows;
-            });
-            connection.off("error", ignore);
-            connection.release(false);
-            return result;
-        }
-        catch (error) {
-            connection.release(true);
-            throw error;
-        }
     }
     warn(what, error) {
         if (performance.now() - this.warnedAt < 10_000)
@@ -159,5 +164,3 @@ class Relay {
     }
 }
 exports.Relay = Relay;
-/** Without a listener, a connection that Postgres closes would end the process. The next query reports any outage. */
-function ignore() { }

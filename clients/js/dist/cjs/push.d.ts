@@ -8,12 +8,12 @@ export { TercetError } from "./client.js";
 export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { flushOutbox } from "./outbox-relay.js";
-export { OUTBOX_SCHEMA } from "./outbox-table.js";
+export { OUTBOX_MIGRATION, OUTBOX_SCHEMA } from "./outbox-table.js";
 export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";
 export type { Context, Handler } from "./handler.js";
-export type { Transaction } from "./outbox-insert.js";
-export type { OutboxPool } from "./outbox-relay.js";
+export type { OutboxDatabase, OutboxPool, Transaction } from "./outbox-drivers.js";
+export type { Flushed } from "./outbox-relay.js";
 export type { Topic, TopicOptions };
 /** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */
 export declare function topic<Input = unknown, Output = Input>(name: string, schema?: Schema<Input, Output>, options?: TopicOptions): Topic<Input, Output>;

@@ -42,6 +42,8 @@ class Scheduler {
     /** In the order of their turns. */
     sources;
     stopping = newController();
+    /** Aborted once the worker begins to stop. */
+    stopped = this.stopping.signal;
     /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
     idlePolls = newController();
     fullTicks = 0;

@@ -2,7 +2,7 @@
 import type { Defaults } from "./build.js";
 import type { Status } from "./delayed.js";
 import type { Context, Handler, HandlerOptions } from "./handler.js";
-import type { Transaction } from "./outbox-insert.js";
+import type { Transaction } from "./outbox-drivers.js";
 import type { SendOptions } from "./outgoing.js";
 import type { Schema } from "./payload.js";
 import type { Sent } from "./publish.js";

@@ -9,6 +9,7 @@ const handler_js_1 = require("./handler.js");
 const outbox_relay_js_1 = require("./outbox-relay.js");
 const scheduler_js_1 = require("./scheduler.js");
 const topic_js_1 = require("./topic.js");
+const OPTIONS = ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "outboxIntervalSeconds", "onStop", "signal"];
 let ownsProcess = false;
 /** Runs the handlers until SIGTERM or SIGINT, and then ends the process. */
 async function runWorker(handlers, options = {}) {
@@ -30,19 +31,22 @@ async function runWorker(handlers, options = {}) {
     process.exit(0); // a database's connections or a stuck handler would keep it alive
 }
 async function serve(handlers, options) {
-    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, onStop, signal } = options;
-    (0, topic_js_1.checkFields)("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "onStop", "signal"]);
+    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, outboxIntervalSeconds, onStop, signal } = options;
+    (0, topic_js_1.checkFields)("runWorker", options, OPTIONS);
     if (!Number.isInteger(concurrency) || concurrency < 1)
         throw new RangeError("concurrency must be a whole number of at least 1");
     if (!(shutdownTimeoutSeconds >= 0))
         throw new RangeError("shutdownTimeoutSeconds must be at least 0");
-    const relay = outbox === undefined ? undefined : new outbox_relay_js_1.Relay(outbox);
+    if (outboxIntervalSeconds !== undefined && !(outboxIntervalSeconds >= 0.001 && outboxIntervalSeconds <= 3600)) {
+        throw new RangeError("outboxIntervalSeconds must be from 0.001 to 3600");
+    }
+    const relay = outbox === undefined ? undefined : new outbox_relay_js_1.Relay(outbox, outboxIntervalSeconds);
     if (!relay || handlers?.length !== 0)
         checkHandlers(handlers);
     const scheduler = new scheduler_js_1.Scheduler(handlers, concurrency);
     scheduler.health.connected = handlers.length === 0; // without a handler, no poll would ever set it
     const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health, relay);
-    const relayed = relay?.run(() => signal?.aborted || scheduler.health.status === "stopping");
+    const relayed = signal?.aborted ? undefined : relay?.run(scheduler.stopped);
     try {
         await scheduler.run(signal, shutdownTimeoutSeconds);
     }

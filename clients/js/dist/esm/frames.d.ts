@@ -6,7 +6,7 @@ export declare const FRAME_OVERHEAD = 10;
 export type Frame = {
     head: string;
     headBytes: number;
-    body: string | Buffer;
+    body: string | Uint8Array;
     bodyBytes: number;
 };
 export declare function writeFrames(frames: Frame[]): Buffer;

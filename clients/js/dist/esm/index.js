@@ -5,6 +5,6 @@ export { TercetError } from "./client.js";
 export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { flushOutbox } from "./outbox-relay.js";
-export { OUTBOX_SCHEMA } from "./outbox-table.js";
+export { OUTBOX_MIGRATION, OUTBOX_SCHEMA } from "./outbox-table.js";
 export { topic } from "./topic.js";
 export { runWorker } from "./worker.js";

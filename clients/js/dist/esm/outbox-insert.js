@@ -5,31 +5,25 @@ import { building } from "./build.js";
 import { previewPrefix } from "./config.js";
 import { shared } from "./hooks.js";
 import { checkMessage } from "./outbox-check.js";
-import { INSERT, TRANSACTION_ID } from "./outbox-table.js";
+import { queryOf } from "./outbox-drivers.js";
+import { insertInto, TRANSACTION_ID } from "./outbox-table.js";
 import { IDEMPOTENCY_KEY } from "./outgoing.js";
 export async function insert(transaction, topic, defaults, encode, options) {
-    const client = shared.capture ? undefined : clientOf(transaction);
+    const query = shared.capture ? undefined : queryOf(transaction);
     // This precedes every await. If Promise.all rejects early, the caller rolls back while this call is still running.
-    const current = client?.query(TRANSACTION_ID);
+    const current = query?.(TRANSACTION_ID);
     current?.catch(() => { });
     const body = await encode();
     await building(topic, defaults, async (builder) => {
         const message = builder.build(body, options);
         checkMessage(previewPrefix() + topic, message);
-        if (!client || !current)
+        if (!query || !current)
             return void builder.capture(body, options);
-        const { id } = (await current).rows[0];
-        const { rowCount } = await client.query(INSERT, [previewPrefix(), topic, rowHeaders(message), Buffer.from(body), id]);
-        if (rowCount !== 1)
+        const { id, own } = (await current)[0];
+        const stored = await query(insertInto(own), previewPrefix(), topic, rowHeaders(message), Buffer.from(body), id);
+        if (stored.length !== 1)
             throw new Error("sendInTransaction needs an open transaction, and has stored nothing");
     });
-}
-function clientOf(transaction) {
-    const client = Object(transaction)._?.session?.client ?? transaction;
-    if (typeof client?.query !== "function" || "idleCount" in client) {
-        throw new TypeError("sendInTransaction needs an open transaction of node-postgres, or of Drizzle on it, and not a pool");
-    }
-    return client;
 }
 function rowHeaders({ headers, generated }) {
     // The prefix of generated keys is for a sender that knows which attempt is its first, and a relay never does.

@@ -21,6 +21,7 @@ export type SendOptions = {
     deploymentId?: string | undefined;
 };
 export type Outgoing = Frame & {
+    body: string;
     headers: Record<string, string>;
     /** Messages with the same value can share a batch. Without one, the message cannot be in a batch. */
     kind: string | undefined;

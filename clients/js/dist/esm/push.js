@@ -11,7 +11,7 @@ export { TercetError } from "./client.js";
 export { FinalError } from "./final.js";
 export { setHooks } from "./hooks.js";
 export { flushOutbox } from "./outbox-relay.js";
-export { OUTBOX_SCHEMA } from "./outbox-table.js";
+export { OUTBOX_MIGRATION, OUTBOX_SCHEMA } from "./outbox-table.js";
 export { handleCallback, handleNodeCallback } from "./push-route.js";
 export { send, sendBatch } from "./push-send.js";
 /** Defines a typed topic. Its messages have the defaults of `send`: DEPLOYMENT_ID, and a day's retention after a delay. */

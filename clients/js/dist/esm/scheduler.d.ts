@@ -12,6 +12,8 @@ export declare class Scheduler {
     /** In the order of their turns. */
     private readonly sources;
     private readonly stopping;
+    /** Aborted once the worker begins to stop. */
+    readonly stopped: AbortSignal;
     /** Ends the long polls of the idle groups. It stays aborted while the worker is busy. */
     private idlePolls;
     private fullTicks;

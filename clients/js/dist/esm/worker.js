@@ -6,6 +6,7 @@ import { within } from "./handler.js";
 import { Relay } from "./outbox-relay.js";
 import { Scheduler } from "./scheduler.js";
 import { checkFields } from "./topic.js";
+const OPTIONS = ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "outboxIntervalSeconds", "onStop", "signal"];
 let ownsProcess = false;
 /** Runs the handlers until SIGTERM or SIGINT, and then ends the process. */
 export async function runWorker(handlers, options = {}) {
@@ -27,19 +28,22 @@ export async function runWorker(handlers, options = {}) {
     process.exit(0); // a database's connections or a stuck handler would keep it alive
 }
 async function serve(handlers, options) {
-    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, onStop, signal } = options;
-    checkFields("runWorker", options, ["concurrency", "shutdownTimeoutSeconds", "healthPort", "outbox", "onStop", "signal"]);
+    const { concurrency = 10, shutdownTimeoutSeconds = 15, healthPort, outbox, outboxIntervalSeconds, onStop, signal } = options;
+    checkFields("runWorker", options, OPTIONS);
     if (!Number.isInteger(concurrency) || concurrency < 1)
         throw new RangeError("concurrency must be a whole number of at least 1");
     if (!(shutdownTimeoutSeconds >= 0))
         throw new RangeError("shutdownTimeoutSeconds must be at least 0");
-    const relay = outbox === undefined ? undefined : new Relay(outbox);
+    if (outboxIntervalSeconds !== undefined && !(outboxIntervalSeconds >= 0.001 && outboxIntervalSeconds <= 3600)) {
+        throw new RangeError("outboxIntervalSeconds must be from 0.001 to 3600");
+    }
+    const relay = outbox === undefined ? undefined : new Relay(outbox, outboxIntervalSeconds);
     if (!relay || handlers?.length !== 0)
         checkHandlers(handlers);
     const scheduler = new Scheduler(handlers, concurrency);
     scheduler.health.connected = handlers.length === 0; // without a handler, no poll would ever set it
     const server = healthPort === undefined ? undefined : await serveHealth(healthPort, scheduler.health, relay);
-    const relayed = relay?.run(() => signal?.aborted || scheduler.health.status === "stopping");
+    const relayed = signal?.aborted ? undefined : relay?.run(scheduler.stopped);
     try {
         await scheduler.run(signal, shutdownTimeoutSeconds);
     }

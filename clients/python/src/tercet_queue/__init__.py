@@ -18,12 +18,13 @@ from .outbox import (
     send_in_transaction,
     send_in_transaction_async,
 )
-from .outbox_table import OUTBOX_SCHEMA
+from .outbox_table import OUTBOX_MIGRATION, OUTBOX_SCHEMA
 from .sender import send, send_async
 from .status import Status
 from .topic import BatchError, BatchItem, Topic
 
 __all__ = [
+    "OUTBOX_MIGRATION",
     "OUTBOX_SCHEMA",
     "BatchError",
     "BatchItem",

@@ -6,7 +6,7 @@ import uuid
 
 from .client import full_name
 from .outbox_drivers import check_connection, query, query_async
-from .outbox_table import INSERT, TRANSACTION_ID
+from .outbox_table import TRANSACTION_ID, insert_into
 from .outgoing import KEYS, Outgoing
 
 BYTES_MAX = 100 << 20
@@ -16,16 +16,17 @@ NO_TRANSACTION = "send_in_transaction() needs an open transaction, and stored no
 def insert(connection: object, message: Outgoing) -> None:
     check_connection(connection, is_async=False)
     row = row_of(message)
-    [(transaction,)] = query(connection, TRANSACTION_ID)
-    if not query(connection, INSERT, transaction=transaction, **row):
+    [(transaction, own)] = query(connection, TRANSACTION_ID)
+    if not query(connection, insert_into(own), transaction=transaction, **row):
         raise RuntimeError(NO_TRANSACTION)
 
 
 async def insert_async(connection: object, message: Outgoing) -> None:
     check_connection(connection, is_async=True)
     row = row_of(message)
-    [(transaction,)] = await query_async(connection, TRANSACTION_ID)
-    if not await query_async(connection, INSERT, transaction=transaction, **row):
+    [(transaction, own)] = await query_async(connection, TRANSACTION_ID)
+    statement = insert_into(own)
+    if not await query_async(connection, statement, transaction=transaction, **row):
         raise RuntimeError(NO_TRANSACTION)
 
 

@@ -97,7 +97,7 @@ class Relay:
             yield partial(query, connection, prefix=self.prefix)
 
     def _backlogs(self, sql: Query) -> list[Backlog]:
-        backlogs = [Backlog(*row) for row in sql(table.BACKLOGS)]
+        backlogs = [Backlog(*row) for row in _read(sql, table.BACKLOGS)]
         self.oldest_at = time.monotonic() - backlogs[0].age if backlogs else math.inf
         self.read_at = time.monotonic()
         for topic in self.paused.keys() - {backlog.topic for backlog in backlogs}:
@@ -106,7 +106,7 @@ class Relay:
 
     def _count_refused(self, sql: Query) -> None:
         if time.monotonic() - self.counted_at >= 1:
-            [(self.refused,)] = sql(table.COUNT_REFUSED)
+            [(self.refused,)] = _read(sql, table.COUNT_REFUSED)
             self.counted_at = time.monotonic()
 
     def _pass(self, sql: Query, backlogs: list[Backlog]) -> None:
@@ -138,6 +138,13 @@ class Relay:
         if time.monotonic() - self.warned_at >= 10:
             self.warned_at = time.monotonic()
             log.warning("%s: %s", what, error)
+
+
+def _read(sql: Query, statement: str) -> Rows:
+    sql(table.BEGIN)
+    rows = sql(statement)
+    sql("COMMIT")
+    return rows
 
 
 def _transfer(sql: Query, topics: list[str]) -> list[Outcome]:

@@ -1,7 +1,13 @@
 """The outbox table and its statements.
 
 JavaScript's outbox-table.ts has the same, and either relays the other's rows.
+
+The table is the one in search_path, where older relays look. Only if there is none, it
+is the one in _OWN_SCHEMA.
 """
+
+_OWN_SCHEMA = "tercet_queue"
+_OWN_TABLE = f"{_OWN_SCHEMA}.tercet_outbox"
 
 OUTBOX_SCHEMA = """\
 CREATE TABLE tercet_outbox (
@@ -18,13 +24,25 @@ CREATE INDEX ON tercet_outbox (prefix, topic, id) WHERE error IS NULL;
 CREATE INDEX ON tercet_outbox (prefix) WHERE error IS NOT NULL;
 """
 
-TRANSACTION_ID = "SELECT txid_current()::text"
+OUTBOX_MIGRATION = f"""\
+DO $$ BEGIN
+IF to_regclass('tercet_outbox') IS NOT NULL THEN RETURN; END IF;
+IF to_regclass('{_OWN_TABLE}') IS NOT NULL THEN RETURN; END IF;
+CREATE SCHEMA IF NOT EXISTS {_OWN_SCHEMA};
+{OUTBOX_SCHEMA.replace("tercet_outbox", _OWN_TABLE)}END $$;
+"""
 
-# Inserts nothing unless it runs in the same transaction as TRANSACTION_ID did.
-INSERT = """
-INSERT INTO tercet_outbox (prefix, topic, headers, body)
+TRANSACTION_ID = """
+SELECT txid_current()::text AS id, to_regclass('tercet_outbox') IS NULL AS own"""
+
+
+def insert_into(own: bool) -> str:
+    """It inserts nothing unless it runs in the same transaction as TRANSACTION_ID."""
+    return f"""
+INSERT INTO {_OWN_TABLE if own else "tercet_outbox"} (prefix, topic, headers, body)
 SELECT %(prefix)s, %(topic)s, CAST(%(headers)s AS jsonb), %(body)s
 WHERE txid_current()::text = %(transaction)s RETURNING 1"""
+
 
 _WAITING = "tercet_outbox WHERE prefix = %(prefix)s AND error IS NULL"
 _AGE = "extract(epoch FROM clock_timestamp() - created_at)::float8 AS age"
@@ -46,14 +64,17 @@ FROM head ORDER BY id"""
 COUNT_REFUSED = """
 SELECT count(*) FROM tercet_outbox WHERE prefix = %(prefix)s AND error IS NOT NULL"""
 
-# READ COMMITTED lets a relay see the deletions of the lock's last holder. The timeout
+# READ COMMITTED lets a relay see the deletions of the lock's last holder. Under
+# SERIALIZABLE, its reads would also abort the application's transactions. The timeout
 # frees a frozen relay's lock. With a queue's ever outdated statistics, the planner
 # would otherwise read and sort a whole backlog for each batch.
-BEGIN = """
+BEGIN = f"""
 BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL idle_in_transaction_session_timeout = '60s';
 SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
-SET LOCAL jit = off"""
+SET LOCAL jit = off;
+SELECT set_config('search_path',
+  concat_ws(',', nullif(current_setting('search_path'), ''), '{_OWN_SCHEMA}'), true)"""
 
 LOCK = """
 SELECT pg_try_advisory_xact_lock(

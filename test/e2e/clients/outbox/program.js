@@ -1,7 +1,7 @@
 // A relay or a writer for the tests. test/python/outbox_program.py is its counterpart.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { flushOutbox, OUTBOX_SCHEMA, pool, range, runWorker, stored, topic, transaction } from "./support.js";
+import { flushOutbox, OUTBOX_MIGRATION, OUTBOX_SCHEMA, pool, range, runWorker, stored, topic, transaction } from "./support.js";
 
 /** Each transaction adds to the ledger and sends its ID. They overlap, and a quarter roll back. */
 async function write() {
@@ -18,6 +18,7 @@ async function write() {
 const [command, argument] = process.argv.slice(2);
 await {
   schema: () => process.stdout.write(OUTBOX_SCHEMA),
+  migration: () => process.stdout.write(OUTBOX_MIGRATION),
   flush: () => flushOutbox(pool),
   relay: () => runWorker([], { outbox: pool, healthPort: argument && Number(argument) }),
   read: async () => console.log((await stored(topic("ledger"))).map((m) => m.payload).join("\n")),

@@ -133,6 +133,14 @@ describe(process.env.RELAY, () => {
     await shows(0);
   });
 
+  test("the relay leaves a silent node, and stores each row once", async (t) => {
+    const topic = newTopic();
+    await commit(topic, range(3));
+    const silent = await proxy(t, (_, forward) => forward().then(() => new Promise(() => {})));
+    await flush({ TERCET_URL: `${silent.url},${process.env.TERCET_URL}` });
+    assert.deepEqual([await payloads(topic), await rows()], [range(3), []]);
+  });
+
   test("a wrong token or scheme refuses no row", async (t) => {
     const topic = newTopic();
     await commit(topic, [1]);

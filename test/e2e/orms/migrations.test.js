@@ -1,0 +1,14 @@
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { test } from "node:test";
+import { promisify } from "node:util";
+import { OUTBOX_MIGRATION, OUTBOX_SCHEMA, pool } from "../clients/outbox/support.js";
+
+for (const [name, statement, want] of [["OUTBOX_SCHEMA", OUTBOX_SCHEMA, 0], ["OUTBOX_MIGRATION", OUTBOX_MIGRATION, 1]]) {
+  test(`drizzle-kit push ${want ? "keeps" : "drops"} the table of ${name}`, async () => {
+    await pool.query(`DROP SCHEMA IF EXISTS tercet_queue CASCADE; CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY); ${statement}`);
+    const flags = ["--dialect=postgresql", "--schema=drizzle-schema.js", `--url=${process.env.DATABASE_URL}`];
+    await promisify(execFile)("node_modules/.bin/drizzle-kit", ["push", ...flags]);
+    assert.equal((await pool.query("SELECT FROM pg_tables WHERE tablename = 'tercet_outbox'")).rowCount, want);
+  });
+}
