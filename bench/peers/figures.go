@@ -129,7 +129,7 @@ func (r *results) rows() []row {
 	var all []row
 	for i := range r.Lines {
 		l := &r.Lines[i]
-		if l.Set == setExtra || l.Set == setPush {
+		if l.Set == setExtra || l.Set == setPush || l.Set == setTLS {
 			continue
 		}
 		figures := []figure{rate}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"strconv"
@@ -21,8 +22,10 @@ const (
 )
 
 // dialGoRedis returns a connected go-redis client for one goroutine. It does not retry, so that the run counts every failure.
-func dialGoRedis(ctx context.Context, addr string) (*goredis.Client, error) {
-	client := goredis.NewClient(&goredis.Options{Addr: addr, PoolSize: 1, MaxRetries: -1, ReadTimeout: goRedisTimeout, WriteTimeout: goRedisTimeout})
+func dialGoRedis(ctx context.Context, addr string, secure *tls.Config) (*goredis.Client, error) {
+	client := goredis.NewClient(&goredis.Options{
+		Addr: addr, TLSConfig: secure, PoolSize: 1, MaxRetries: -1, ReadTimeout: goRedisTimeout, WriteTimeout: goRedisTimeout,
+	})
 	// Pipelines have a connection pool of their own, so connect through one.
 	if _, err := client.Pipelined(ctx, func(p goredis.Pipeliner) error { return p.Ping(ctx).Err() }); err != nil {
 		return nil, errors.Join(err, client.Close())
@@ -41,7 +44,7 @@ type goRedisDriver struct {
 
 // Publisher implements bench.Driver.
 func (d *goRedisDriver) Publisher(i int) (bench.Publisher, error) {
-	client, err := dialGoRedis(d.ctx, d.addr)
+	client, err := dialGoRedis(d.ctx, d.addr, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +81,7 @@ func (p *goRedisPublisher) Publish(ctx context.Context, due time.Time) (bench.Ac
 
 // Consumer implements bench.Driver. It creates the group, at the start of the stream.
 func (d *goRedisDriver) Consumer(i int, found func(body []byte)) (bench.Consumer, error) {
-	client, err := dialGoRedis(d.ctx, d.addr)
+	client, err := dialGoRedis(d.ctx, d.addr, nil)
 	if err != nil {
 		return nil, err
 	}

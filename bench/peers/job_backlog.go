@@ -164,6 +164,35 @@ func (p *page) jobBacklog() {
 	}
 }
 
+// slowerWithBacklog lists the steps of the BullMQ backlog in which a peer is faster.
+func (p *page) slowerWithBacklog() (items []string) {
+	phases := []struct {
+		verb string
+		rate func(jobStep) float64
+	}{
+		{"added", func(j jobStep) float64 { return j.Add.Rate }},
+		{"completed", func(j jobStep) float64 { return j.Work.Rate }},
+	}
+	for _, phase := range phases {
+		for _, own := range p.Jobs {
+			if program(own.System) != sysTercet {
+				continue
+			}
+			best := own
+			for _, peer := range p.Jobs {
+				if peer.Waiting == own.Waiting && phase.rate(peer) > phase.rate(best) {
+					best = peer
+				}
+			}
+			if best.System != own.System {
+				items = append(items, fmt.Sprintf("- BullMQ jobs %s, %s waiting: %.2f of %s.",
+					phase.verb, countText(own.Waiting), phase.rate(own)/phase.rate(best), p.productOf(best.System)))
+			}
+		}
+	}
+	return items
+}
+
 // productOf returns the name of a system's product.
 func (r *results) productOf(system string) string {
 	var product string

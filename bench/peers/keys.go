@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"math/rand/v2"
 	"strconv"
@@ -24,6 +25,7 @@ const (
 type keyDriver struct {
 	ctx           context.Context
 	addr, command string
+	tls           *tls.Config
 	// batch is the number of keys in a request, and size the length of a value.
 	batch, size int
 	// written is the number of keys that writers have claimed. The keys are numbered from 0.
@@ -32,7 +34,7 @@ type keyDriver struct {
 
 // Publisher implements bench.Driver.
 func (d *keyDriver) Publisher(int) (bench.Publisher, error) {
-	client, err := dialGoRedis(d.ctx, d.addr)
+	client, err := dialGoRedis(d.ctx, d.addr, d.tls)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -26,7 +27,7 @@ func (r *runner) loadKeyspace(ctx context.Context, l line, system string) error 
 		if err != nil {
 			return err
 		}
-		d := &keyDriver{ctx: ctx, addr: addr, command: keysLoad, batch: 500, size: w.Size, written: new(atomic.Int64)}
+		d := &keyDriver{ctx: ctx, addr: addr, tls: c.credentials().tls, command: keysLoad, batch: 500, size: w.Size, written: new(atomic.Int64)}
 		loaded, err := bench.Run(ctx, w, d, bench.Hooks{Progress: r.view.progress})
 		if err != nil {
 			return fmt.Errorf("loading the keyspace: %w", err)
@@ -62,7 +63,7 @@ func runKeyspace(ctx context.Context, c cluster, l line, way string, hooks bench
 	}
 	w := l.W
 	w.Topic = "keyspace"
-	return bench.Run(ctx, w, &keyspaceDriver{ctx: ctx, addr: addr, l: l}, hooks)
+	return bench.Run(ctx, w, &keyspaceDriver{ctx: ctx, addr: addr, tls: c.credentials().tls, l: l}, hooks)
 }
 
 // keyspaceDriver sends pipelines of SET or GET for random keys with a minimal RESP client. With go-redis, the client
@@ -70,6 +71,7 @@ func runKeyspace(ctx context.Context, c cluster, l line, way string, hooks bench
 type keyspaceDriver struct {
 	ctx  context.Context
 	addr string
+	tls  *tls.Config
 	l    line
 }
 
@@ -78,6 +80,9 @@ func (d *keyspaceDriver) Publisher(int) (bench.Publisher, error) {
 	conn, err := new(net.Dialer).DialContext(d.ctx, "tcp", d.addr)
 	if err != nil {
 		return nil, err
+	}
+	if d.tls != nil {
+		conn = tls.Client(conn, d.tls)
 	}
 	return &keyspaceClient{Conn: conn, l: d.l, replies: bufio.NewReader(conn), random: newRandom(), value: make([]byte, d.l.W.Size)}, nil
 }

@@ -48,6 +48,7 @@ const (
 	setLists   = "lists"   // workloads of Valkey list commands; the report includes them too
 	setWorkers = "workers" // the report includes these too
 	setPush    = "push"    // and these
+	setTLS     = "tls"     // and these
 	setValkey  = "valkey"
 	setExtra   = "extra" // workloads that run only when requested by name
 )
@@ -173,6 +174,7 @@ func (s shape) lines() []line {
 	t.report()
 	t.workers()
 	t.push()
+	t.tls()
 	t.valkey()
 	t.extra()
 	return t.lines

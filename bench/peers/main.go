@@ -31,6 +31,7 @@ const usage = `want a command:
   lists    the report's list workloads alone
   workers  the report's workers alone: JavaScript beside BullMQ, and Python beside Celery
   push     the report's pushes alone, beside polling
+  tls      the report's rows with TLS alone, beside a plain cluster and Valkey
   jobs     the report's BullMQ rows alone, beside Valkey and Postgres
   valkey   XADD and XREADGROUP by size, clients and pipeline depth, beside Valkey
   gateway  the cost of the gateway, the bridge and the pass-through
@@ -84,7 +85,7 @@ func run(ctx context.Context, args []string) error {
 	f.BoolVar(&o.png, "png", false, "also write the charts as PNG")
 	f.BoolVar(&o.profile, "profile", false, "with report: take CPU, allocation, block and mutex profiles and a trace of each node")
 	f.BoolVar(&o.noGrowth, "no-growth", false, "with report: leave out growth, which growth -again adds later")
-	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth, workers, push or jobs: replace that part of the existing report; -lines needs a report of the same commit")
+	f.BoolVar(&o.again, "again", false, "with report and -lines, or with growth, workers, push, tls or jobs: replace that part of the existing report; -lines needs a report of the same commit")
 	if err := f.Parse(args[1:]); err != nil {
 		return err
 	}
@@ -113,6 +114,8 @@ func run(ctx context.Context, args []string) error {
 		return workersAlone(ctx, o)
 	case setPush:
 		return measurePart(ctx, o, setPush, (*results).resumePush, nil)
+	case setTLS:
+		return measurePart(ctx, o, setTLS, (*results).resumeTLS, nil)
 	case "jobs":
 		return jobsAlone(ctx, o)
 	case "core":
@@ -148,6 +151,8 @@ func allSystems(bin string) []system {
 		}
 	}
 	return append(slices.Concat(at("", 0), at(zoned, zoneRTT)),
+		tercet{as: sysTercet + secured, binary: own, valkey: true, secure: true, says: all},
+		redis{as: sysValkey + secured, secure: true},
 		kvrocks{},
 		postgres{},
 		tercet{as: sysFar, binary: own, valkey: true, rtt: pathStep, says: all + ", each round trip 5 ms longer"},
@@ -212,7 +217,7 @@ func without(lines []line, drop func(contender) bool) []line {
 }
 
 func list(o options) error {
-	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setPush, setValkey, setExtra)
+	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setPush, setTLS, setValkey, setExtra)
 	if err != nil {
 		return err
 	}
@@ -293,7 +298,7 @@ func (r *runner) finish(o options, err error) error {
 }
 
 func report(ctx context.Context, o options) error {
-	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setPush)
+	lines, err := o.chosen(o.shape(), setReport, setLists, setWorkers, setPush, setTLS)
 	if err != nil {
 		return err
 	}

@@ -90,9 +90,12 @@ func stopAll(patience time.Duration, ps ...*process) {
 type servers struct {
 	product   string // the system's name and version
 	processes []*process
+	access    credentials
 }
 
 func (s *servers) version() string { return s.product }
+
+func (s *servers) credentials() credentials { return s.access }
 
 func (s *servers) pids() map[string]int {
 	pids := map[string]int{}

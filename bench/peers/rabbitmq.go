@@ -206,8 +206,10 @@ func childNamed(pid int, name string) (int, error) {
 	return 0, fmt.Errorf("no process %s in the group of %d", name, pid)
 }
 
-func (c *rabbitCluster) version() string      { return c.text }
-func (c *rabbitCluster) pids() map[string]int { return c.beams }
+func (c *rabbitCluster) version() string { return c.text }
+
+func (c *rabbitCluster) credentials() credentials { return credentials{} }
+func (c *rabbitCluster) pids() map[string]int     { return c.beams }
 func (c *rabbitCluster) stop() {
 	stopAll(0, c.nodes...)
 	stopAll(0, c.epmd)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,8 @@ import (
 type redis struct {
 	as  string
 	rtt time.Duration
+	// secure gives the clients and the replication TLS.
+	secure bool
 }
 
 const redisReplicas = 2
@@ -63,12 +66,18 @@ func (r redis) start(ctx context.Context, h *host, dir string) (_ cluster, err e
 	version, _, _ := strings.Cut(commandVersion(ctx, binary, "--version"), " sha=") // the output looks like "Valkey server v=9.1.0 sha=…"
 	c := &redisCluster{servers: servers{product: strings.Replace(version, "server v=", "", 1)}, waitFor: redisReplicas}
 	defer c.stopOnError(&err)
+	if r.secure {
+		if c.access, err = newCredentials(dir); err != nil {
+			return nil, err
+		}
+	}
 	for i, port := range ports {
 		args := []string{
-			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--protected-mode", "no", "--save", "",
+			"--bind", "127.0.0.1", "--protected-mode", "no", "--save", "",
 			"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0",
 			"--repl-diskless-sync-delay", "0", "--maxclients", "4096", "--tcp-backlog", "2048",
 		}
+		args = append(args, c.access.valkeyArguments(port)...)
 		if i > 0 {
 			args = append(args, "--replicaof", strings.Replace(primary, ":", " ", 1))
 		}
@@ -92,8 +101,8 @@ func (c *redisCluster) launch(ctx context.Context, h *host, dir, name string, po
 // awaitReplicas waits for the replicas' initial sync; until then WAIT would only time out.
 func (c *redisCluster) awaitReplicas(ctx context.Context) error {
 	return c.processes[0].Await(ctx, "its replicas have caught up", func() error {
-		reply, err := redisCommand(ctx, c.addrs[0], "WAIT", strconv.Itoa(redisReplicas), "1000")
-		if err == nil && reply != ":"+strconv.Itoa(redisReplicas) {
+		reply, err := c.driver(bench.Workload{}).Command(ctx, "WAIT", strconv.Itoa(redisReplicas), "1000")
+		if err == nil && !slices.Equal(reply, []string{strconv.Itoa(redisReplicas)}) {
 			err = fmt.Errorf("WAIT returned %s", reply)
 		}
 		return err
@@ -144,7 +153,12 @@ func (c *redisCluster) run(ctx context.Context, w bench.Workload, way string, ho
 	if way == wayGoRedis {
 		return bench.Run(ctx, w, &goRedisDriver{ctx: ctx, addr: c.addrs[0], replicas: c.waitFor, w: w}, hooks)
 	}
-	return drive(ctx, w, redisDriver{&bench.RESPDriver{Addrs: c.addrs[:1], Workload: w, WaitReplicas: c.waitFor}}, hooks)
+	return drive(ctx, w, redisDriver{c.driver(w)}, hooks)
+}
+
+// driver returns a driver of the primary.
+func (c *redisCluster) driver(w bench.Workload) *bench.RESPDriver {
+	return &bench.RESPDriver{Addrs: c.addrs[:1], Workload: w, WaitReplicas: c.waitFor, Login: bench.Login{TLS: c.access.tls}}
 }
 
 // redisDriver is a RESPDriver whose publishers wait for the replicas and whose consumers do not.
@@ -162,6 +176,8 @@ func (c *redisCluster) respAddr(context.Context, string) (string, int, error) {
 }
 
 func (c *redisCluster) clean(ctx context.Context, w bench.Workload) error {
-	_, err := redisCommand(ctx, c.addrs[0], append([]string{"UNLINK"}, topicsOf(w)...)...)
+	d := c.driver(w)
+	d.Timeout = time.Minute
+	_, err := d.Command(ctx, append([]string{"UNLINK"}, topicsOf(w)...)...)
 	return err
 }

@@ -53,6 +53,7 @@ func markdown(r *results, charts map[string]string) string {
 		p.noWait()
 		p.slower(rows)
 	}
+	p.tls()
 	p.push()
 	p.jobBacklog()
 	p.path()
@@ -114,7 +115,7 @@ func (p *page) comparison(rows []row) {
 func (p *page) noWait() {
 	var cells [][]string
 	for i := range p.Lines {
-		if l := &p.Lines[i]; l.NoWait {
+		if l := &p.Lines[i]; l.NoWait && l.Set != setTLS {
 			texts := []string{l.Title}
 			for _, c := range append(both(sysTercet), native(sysValkey, sysKvrocks, sysPostgres)...) {
 				texts = append(texts, l.spread(c, serverCPU).text(microsText))
@@ -150,6 +151,12 @@ func (p *page) slower(rows []row) {
 			items = append(items, fmt.Sprintf("- %s: behind %s, with clients %s.", w.title, w.peers[0].product, strings.Join(behind, " and ")))
 		}
 	}
+	for _, w := range p.tlsRows() {
+		if w.secure.n > 0 && w.secure.median < w.valkey.median {
+			items = append(items, fmt.Sprintf("- With TLS, %s: behind Valkey, with clients at the leader.", w.title))
+		}
+	}
+	items = append(items, p.slowerWithBacklog()...)
 	if len(items) == 0 {
 		items = []string{"No peer beats Tercet in a valid row."}
 	}

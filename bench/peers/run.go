@@ -149,7 +149,7 @@ func (r *runner) prime(ctx context.Context, name string, c cluster) {
 		return
 	}
 	w := bench.Workload{Topic: "prime", Size: 1024, Batch: 1, Publishers: 16, Duration: time.Second, Retention: time.Minute}
-	if name == sysTercet || name == sysTercet+zoned {
+	if name == sysTercet || name == sysTercet+zoned || name == sysTercet+secured {
 		w.Size, w.Batch, w.Duration = 16<<10, 10, 5*time.Second
 	}
 	defer syncDisk()

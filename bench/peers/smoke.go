@@ -23,7 +23,7 @@ func smoke(ctx context.Context, o options) error {
 		return err
 	}
 	defer os.RemoveAll(out)
-	lines, err := o.chosen(smokeShape, setReport, setLists, setWorkers, setPush, setExtra)
+	lines, err := o.chosen(smokeShape, setReport, setLists, setWorkers, setPush, setTLS, setExtra)
 	if err != nil {
 		return err
 	}

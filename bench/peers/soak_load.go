@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/bench"
+	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/wire"
 )
@@ -155,7 +156,7 @@ func (l *soakLoad) serveBatches(ctx context.Context, topic string) error {
 		return errors.Join(fmt.Errorf("POST %s: %s", url, resp.Status), err)
 	}
 	<-ctx.Done()
-	return httpDelete(context.WithoutCancel(ctx), url+"/"+made.ID)
+	return httpDelete(context.WithoutCancel(ctx), launch.Patient, url+"/"+made.ID)
 }
 
 // trim periodically trims a Valkey stream to streamLength entries, until ctx ends.

@@ -22,6 +22,8 @@ type system interface {
 type cluster interface {
 	// version is the product's name and version.
 	version() string
+	// credentials are what its clients need.
+	credentials() credentials
 	// pids are the servers' processes by name.
 	pids() map[string]int
 	// run creates a workload's topics and consumer groups, and runs the workload. way selects the client type, such as HTTP or RESP.

@@ -23,6 +23,8 @@ type tercet struct {
 	extra []string
 	// rtt is added to each round trip between nodes.
 	rtt time.Duration
+	// secure gives all ports TLS, and the HTTP port a token.
+	secure bool
 }
 
 func (t tercet) name() string    { return t.as }
@@ -56,6 +58,11 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err 
 	}
 	c := &tercetCluster{t: t}
 	defer c.stopOnError(&err)
+	if t.secure {
+		if c.access, err = newCredentials(dir); err != nil {
+			return nil, err
+		}
+	}
 	var peers []string
 	for i := range 3 {
 		addr, err := h.link(loopback(ports[4*i]), t.rtt, nil)
@@ -68,6 +75,7 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err 
 		n, own := launch.NewNode(dir, i), ports[4*i:4*i+4]
 		n.Peer, n.HTTP = loopback(own[0]), loopback(own[1])
 		args := append(n.Arguments(), "--bench-listen", loopback(own[2]), "--peers", strings.Join(peers, ","))
+		args = append(args, c.access.tercetArguments()...)
 		if t.valkey {
 			args = append(args, "--valkey", loopback(own[3]), "--push-allow", "127.0.0.0/8")
 			c.valkey = append(c.valkey, loopback(own[3]))
@@ -82,12 +90,14 @@ func (t tercet) start(ctx context.Context, h *host, dir string) (_ cluster, err 
 		return nil, err
 	}
 	var node struct{ Version string }
-	if err := launch.Default.JSON(ctx, "http://"+c.http[0]+"/v1/node", &node); err != nil {
+	if err := c.api().JSON(ctx, c.access.url(c.http[0])+"/v1/node", &node); err != nil {
 		return nil, err
 	}
 	c.product = strings.Replace(t.as, sysTercet, "Tercet", 1) + " " + node.Version
 	return c, nil
 }
+
+func (c *tercetCluster) api() launch.Client { return c.access.client(launch.Default) }
 
 // launch starts the nodes' processes.
 func (c *tercetCluster) launch() error {
@@ -103,9 +113,9 @@ func (c *tercetCluster) launch() error {
 }
 
 func (c *tercetCluster) awaitInSync(ctx context.Context) error {
-	urls := []string{"http://" + c.http[0], "http://" + c.http[1], "http://" + c.http[2]}
+	urls := []string{c.access.url(c.http[0]), c.access.url(c.http[1]), c.access.url(c.http[2])}
 	for _, p := range c.processes {
-		err := p.Await(ctx, "all zones are in sync", func() error { _, err := launch.Default.InSync(ctx, urls, nil); return err })
+		err := p.Await(ctx, "all zones are in sync", func() error { _, err := c.api().InSync(ctx, urls, nil); return err })
 		if err != nil {
 			return err
 		}
@@ -141,7 +151,7 @@ func (c *tercetCluster) leader(ctx context.Context) (int, error) {
 		failed := errors.New("the cluster has no leader")
 		for _, addr := range c.http {
 			var doc launch.Status
-			if err := launch.Default.JSON(ctx, "http://"+addr+"/v1/cluster", &doc); err != nil {
+			if err := c.api().JSON(ctx, c.access.url(addr)+"/v1/cluster", &doc); err != nil {
 				failed = err
 				continue
 			}
@@ -183,13 +193,13 @@ func (c *tercetCluster) run(ctx context.Context, w bench.Workload, way string, h
 	case wayLeader:
 		return bench.RunRemote(ctx, c.endpoints[i], w, hooks)
 	case wayHTTP:
-		return drive(ctx, w, &bench.HTTPDriver{Addrs: c.http[i : i+1], Workload: w}, hooks)
+		return drive(ctx, w, &bench.HTTPDriver{Addrs: c.http[i : i+1], Workload: w, TLS: c.access.tls, Token: c.access.token}, hooks)
 	case wayPush:
 		d := &bench.PushDriver{HTTPDriver: bench.HTTPDriver{Addrs: c.http[i : i+1], Workload: w}}
 		res, err := drive(ctx, w, d, hooks)
 		return res, errors.Join(err, d.Close())
 	case wayRESP:
-		return drive(ctx, w, &bench.RESPDriver{Addrs: c.valkey[i : i+1], Workload: w}, hooks)
+		return drive(ctx, w, &bench.RESPDriver{Addrs: c.valkey[i : i+1], Workload: w, Login: bench.Login{TLS: c.access.tls}}, hooks)
 	case wayGoRedis:
 		return bench.Run(ctx, w, &goRedisDriver{ctx: ctx, addr: c.valkey[i], w: w}, hooks)
 	}
@@ -207,7 +217,7 @@ func (c *tercetCluster) clean(ctx context.Context, w bench.Workload) error {
 		return err
 	}
 	for _, topic := range topicsOf(w) {
-		if err := httpDelete(ctx, "http://"+c.http[i]+"/v1/topics/"+topic); err != nil {
+		if err := httpDelete(ctx, c.access.client(launch.Patient), c.access.url(c.http[i])+"/v1/topics/"+topic); err != nil {
 			return err
 		}
 	}
@@ -215,8 +225,8 @@ func (c *tercetCluster) clean(ctx context.Context, w bench.Workload) error {
 }
 
 // httpDelete deletes a resource, if it exists.
-func httpDelete(ctx context.Context, url string) error {
-	_, err := launch.Patient.Do(ctx, http.MethodDelete, url, nil)
+func httpDelete(ctx context.Context, client launch.Client, url string) error {
+	_, err := client.Do(ctx, http.MethodDelete, url, nil)
 	if status, ok := errors.AsType[*launch.StatusError](err); ok && status.Code == http.StatusNotFound {
 		return nil
 	}

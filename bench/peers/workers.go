@@ -46,22 +46,29 @@ func peerDivisor(c cluster, language string, w bench.Workload) int64 {
 // workers adds the workloads in which one process of an application sends jobs, or drains a backlog.
 func (t *lineTable) workers() {
 	t.set = setWorkers
-	add := func(name, language, title string, peers []string, callers, batch int, jobs int64) {
-		t.add(name+"-"+language, title, append([]contender{{sysTercet, wayHTTP}}, native(peers...)...), func(l *line, w *bench.Workload) {
-			if callers == 0 {
-				consume(w, 50, 1)
-			}
-			l.Worker, w.Publishers, w.Batch, w.Messages = language, callers, batch, max(jobs, 1000, int64(15*batch))
-		})
+	beside := func(peers ...string) []contender {
+		return append([]contender{{sysTercet, wayHTTP}}, native(peers...)...)
 	}
-	addAll := func(language, title string, peers ...string) {
-		add("send", language, title+": send, 50 callers", peers, 50, 1, t.backlog/8)
-		add("bulk", language, title+": bulk, two callers with 500 each", peers, 2, 500, t.backlog/5)
-		add("worker", language, title+": complete, 50 handlers", peers, 0, 1, t.backlog/6)
-	}
-	addAll(javaScript, "JavaScript beside BullMQ and Graphile Worker", sysValkey, sysPostgres)
-	addAll(golang, "Go beside River", sysPostgres)
-	add("worker", python, "Python beside Celery: complete, 50 handlers", []string{sysValkey}, 0, 1, t.backlog/32)
+	t.addWorkers("", javaScript, "JavaScript beside BullMQ and Graphile Worker", beside(sysValkey, sysPostgres))
+	t.addWorkers("", golang, "Go beside River", beside(sysPostgres))
+	t.addWorker("worker", python, "Python beside Celery: complete, 50 handlers", beside(sysValkey), 0, 1, t.backlog/32)
+}
+
+// addWorkers adds a language's three workloads, with a prefix to their names.
+func (t *lineTable) addWorkers(prefix, language, title string, who []contender) {
+	t.addWorker(prefix+"send", language, title+": send, 50 callers", who, 50, 1, t.backlog/8)
+	t.addWorker(prefix+"bulk", language, title+": bulk, two callers with 500 each", who, 2, 500, t.backlog/5)
+	t.addWorker(prefix+"worker", language, title+": complete, 50 handlers", who, 0, 1, t.backlog/6)
+}
+
+// addWorker adds a workload that sends jobs, or drains them if it has no callers.
+func (t *lineTable) addWorker(name, language, title string, who []contender, callers, batch int, jobs int64) {
+	t.add(name+"-"+language, title, who, func(l *line, w *bench.Workload) {
+		if callers == 0 {
+			consume(w, 50, 1)
+		}
+		l.Worker, w.Publishers, w.Batch, w.Messages = language, callers, batch, max(jobs, 1000, int64(15*batch))
+	})
 }
 
 // workerCommand returns a language's program. That takes a URL, a queue, the length of a payload's text, the concurrency, and two counts:
@@ -116,6 +123,9 @@ func runWorker(ctx context.Context, c cluster, language string, w bench.Workload
 		cmd.Args = append(cmd.Args, fmt.Sprint(w.Batch))
 	}
 	cmd.Env, cmd.Stderr = append(launch.Environment(), "PYTHONPATH=clients/python/src"), &stderr
+	if own := c.credentials(); own.tls != nil {
+		cmd.Env = append(cmd.Env, "TERCET_CA="+own.certificate, "TERCET_TOKEN="+own.token)
+	}
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -153,9 +163,19 @@ func (c *tercetCluster) publishJSON(ctx context.Context, w bench.Workload, body 
 	if err != nil {
 		return "", err
 	}
-	url, frame := "http://"+c.http[leader], wire.AppendFrame(nil, []byte("Content-Type: application/json\n"), body)
+	url, frame := c.access.url(c.http[leader]), wire.AppendFrame(nil, []byte("Content-Type: application/json\n"), body)
+	client := c.access.client(launch.Patient)
 	for left := int(w.Messages); left > 0; left -= 100 {
-		res, err := http.Post(url+"/api/v3/topic/"+w.Topic+"/batch", wire.MediaBatch, bytes.NewReader(bytes.Repeat(frame, min(left, 100))))
+		batch := bytes.NewReader(bytes.Repeat(frame, min(left, 100)))
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+"/api/v3/topic/"+w.Topic+"/batch", batch)
+		if err != nil {
+			return "", err
+		}
+		req.Header.Set("Content-Type", wire.MediaBatch)
+		if client.Token != "" {
+			req.Header.Set("Authorization", "Bearer "+client.Token)
+		}
+		res, err := client.HTTP.Do(req)
 		if err != nil {
 			return "", err
 		}

@@ -60,9 +60,9 @@ function count(jobs) {
   if (done >= total && done - jobs < total) console.log(String(done));
 }
 
-const client = await clients[new URL(url).protocol]();
+const client = await clients[new URL(url).protocol.replace("https:", "http:")]();
 if (batch === 0) {
-  for (let left = url.startsWith("http:") ? 0 : total; left > 0; left -= 500) await client.sendBatch(Math.min(left, 500));
+  for (let left = url.startsWith("http") ? 0 : total; left > 0; left -= 500) await client.sendBatch(Math.min(left, 500));
   await client.work(async () => count(1));
 } else {
   await Promise.all(Array.from({ length: concurrency }, async () => {
