@@ -313,7 +313,7 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 			e = refused
 		}
 		if !again || q.only || q.noRetry && len(attempts.running) == 0 || ctx.Err() != nil || c.patience < 0 {
-			return nil, unknown, final(e, unknown)
+			return nil, unknown, q.final(e, unknown)
 		}
 		// Whoever fails first moves everybody on to the next server.
 		node.Leave()
@@ -332,7 +332,7 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 			continue
 		}
 		if e.handshake {
-			return nil, unknown, final(e, unknown)
+			return nil, unknown, q.final(e, unknown)
 		}
 		pause := min(max(e.RetryAfter, 100*time.Millisecond), pauseMax)
 		pause += time.Duration(rand.Int64N(int64(pause)/4 + 1))
@@ -340,7 +340,7 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 			if res := attempts.rest(); res != nil {
 				return res, unknown, nil
 			}
-			return nil, unknown, final(e, unknown)
+			return nil, unknown, q.final(e, unknown)
 		}
 		if time.Since(failing) > c.quiet {
 			c.told.Do(func() { c.waiting(e) })
@@ -349,7 +349,7 @@ func (c *Client) do(ctx context.Context, q request) (res *http.Response, unknown
 			return res, unknown, nil
 		}
 		if ctx.Err() != nil {
-			return nil, unknown, final(e, unknown)
+			return nil, unknown, q.final(e, unknown)
 		}
 	}
 }
@@ -359,6 +359,14 @@ func (q *request) failed(e *Error) {
 	if e.mayHaveArrived() {
 		q.header.Del(cellhttp.HeaderFirstAttempt)
 	}
+}
+
+// final is the request's error. If it cannot be repeated, its first attempt may be the very reason why a copy was refused.
+func (q *request) final(e *Error, unknown bool) *Error {
+	if unknown && !q.repeatable {
+		e.Outcome = errs.Unknown
+	}
+	return final(e, unknown)
 }
 
 // final is the error of a request that is given up: what an earlier attempt left open stays open, unless the last answer

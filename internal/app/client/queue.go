@@ -453,7 +453,7 @@ func (c *Client) Extend(ctx context.Context, topic, group, receipt string, d tim
 }
 
 // Release ends a lease: the message is delivered again after the delay. The reason is kept as its last error for the
-// group. It is not repeated when its outcome is unknown: the message may be somebody else's by then.
+// group. It is copied if its node goes silent, and not repeated after a failure whose outcome is unknown.
 func (c *Client) Release(ctx context.Context, topic, group, receipt string, delay time.Duration, reason string) error {
 	release := wire.Extend{VisibilityTimeoutSeconds: int64(delay / time.Second), Release: true, Reason: reason}
 	return c.json(ctx, request{method: http.MethodPatch, path: leasePath(topic, group, receipt), document: release, copies: true}, nil)

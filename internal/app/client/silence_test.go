@@ -62,6 +62,8 @@ func (f *fakeNodes) RoundTrip(req *http.Request) (*http.Response, error) {
 	status, body := http.StatusCreated, io.Reader(strings.NewReader(`{"messageId":"`+req.URL.Host+`"}`))
 	switch {
 	case probe:
+	case n.refusal == "not_in_flight":
+		status, body = http.StatusConflict, strings.NewReader(`{"outcome":"none","code":"not_in_flight"}`)
 	case n.refusal != "":
 		status, body = http.StatusTooManyRequests, strings.NewReader(`{"outcome":"none","code":"`+n.refusal+`"}`)
 	case n.stalling:
@@ -129,6 +131,22 @@ func TestSendAtASilentNode(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The silent node may have passed the release on, so that the copy finds no lease.
+func TestRefusedCopyOfARelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := func() *fakeNodes {
+			return &fakeNodes{a: fakeNode{silent: true, takes: never}, b: fakeNode{refusal: "not_in_flight"}}
+		}
+		released := nodes().client(t).Release(t.Context(), "t", "g", "r", 0, "")
+		_, rejected := nodes().client(t).Reject(t.Context(), "t", "g", "r", 0, "")
+		for _, err := range []error{released, rejected} {
+			if e, ok := errors.AsType[*Error](err); !ok || e.Outcome != errs.Unknown {
+				t.Errorf("%v, want an unknown outcome", err)
+			}
+		}
+	})
 }
 
 func TestReadAtASilentNode(t *testing.T) {
