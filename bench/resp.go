@@ -29,6 +29,8 @@ type RESPDriver struct {
 	// Login says how to connect.
 	Login Login
 
+	// starts, if set, lists the indexes in Addrs at which clients begin.
+	starts   []int
 	requests *requests
 }
 
@@ -94,6 +96,9 @@ type respConn struct {
 }
 
 func newRESPConn(d *RESPDriver, i int) *respConn {
+	if len(d.starts) > 0 {
+		i = d.starts[i%len(d.starts)]
+	}
 	c := &respConn{socket: newSocket(d.Addrs, i, d.Timeout, 64<<10), d: d}
 	c.secure, c.greet = d.Login.TLS, c.logIn
 	return c

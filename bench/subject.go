@@ -47,6 +47,8 @@ type SubjectNode struct {
 	HTTP, RESP, Endpoint string
 	// Data is the server's data directory, if it is on this machine.
 	Data string
+	// Replica is set for a server that takes writes only after a failover. No client of a Watch starts there.
+	Replica bool
 }
 
 func (s *Subject) httpAddrs() []string {

@@ -52,7 +52,13 @@ func RunWatch(ctx context.Context, s *Subject, via Via, w Workload, progress fun
 		d.Timeout = watchTimeout
 		watch.Result, err = runPrepared(ctx, w, d, hooks)
 	case ViaRESP:
-		watch.Result, err = runPrepared(ctx, w, &RESPDriver{Addrs: s.respAddrs(), Workload: w, Timeout: watchTimeout, Login: s.Login}, hooks)
+		d := &RESPDriver{Addrs: s.respAddrs(), Workload: w, Timeout: watchTimeout, Login: s.Login}
+		for i, n := range s.Nodes {
+			if !n.Replica {
+				d.starts = append(d.starts, i)
+			}
+		}
+		watch.Result, err = runPrepared(ctx, w, d, hooks)
 	default:
 		err = errors.New("a watch needs clients of HTTP or of a Valkey port")
 	}

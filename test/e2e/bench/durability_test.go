@@ -19,6 +19,8 @@ type watchReport struct {
 	Balance bench.Balance
 	Unknown int64
 	Longest time.Duration
+	// FirstError is that of the first request that failed.
+	FirstError string
 }
 
 // untilLimit is a load that ends after 4,000 requests, however long the machine takes for them.
@@ -62,6 +64,9 @@ func TestCountsWhatALaggingReplicaLoses(t *testing.T) {
 	if lost := int64(acknowledged - kept); got.Balance.Lost != lost || got.Unknown != 0 || got.Balance.Duplicates != 0 ||
 		got.Balance.Acknowledged <= int64(acknowledged) || replica.Do("DBSIZE") != "0" {
 		t.Errorf("%+v; the primary acknowledged %d, and the replica lacked %d", got, acknowledged, lost)
+	}
+	if strings.Contains(got.FirstError, "READONLY") {
+		t.Errorf("a client began at the replica: %s", got.FirstError)
 	}
 }
 

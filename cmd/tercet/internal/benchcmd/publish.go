@@ -99,6 +99,7 @@ message that it delayed.`,
 	f.Uint64Var(&o.Seed, "seed", 1, "random seed of the message bodies")
 	f.DurationVar(&o.probe, "probe", time.Second, "how long each disk probe takes; 0 for none")
 	o.running.Register(cmd)
+	cmd.Flags().Lookup("bytes").Usage += "; over HTTP only if it is given"
 	f.StringVar(&o.running.Token, "token", "", "bearer token for --server; others can read a command line, so prefer --token-file")
 	f.BoolVar(&o.baseline, "baseline", false, "also run the same engine on hashicorp/raft-wal and the stock transport, in turn, and print ratios")
 	f.StringVar(&o.baselineBinary, "baseline-binary", "", "`path` of the baseline (default: built from bench/baseline, which needs Go)")
@@ -209,6 +210,8 @@ func (a *app) benchPublish(ctx context.Context, o publishFlags, given func(flag 
 		}
 		if plan.Via == bench.ViaRESP || given("bytes") { // nothing expires on a Valkey port
 			a.limitBytes(&plan.Workload, int64(o.running.Bytes), given("warmup"))
+		} else {
+			fmt.Fprintf(a.Err, "%d clients write to %s, which is not deleted. Only --bytes would limit how much.\n", w.Publishers, w.Topic)
 		}
 		r, err := bench.Measure(ctx, s, plan)
 		if err != nil {

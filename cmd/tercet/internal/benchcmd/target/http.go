@@ -33,6 +33,9 @@ type HTTP struct {
 func NewHTTP(urls []string, token string, secure *tls.Config) (*HTTP, error) {
 	h := &HTTP{subject: bench.Subject{Variant: "tercet", Token: token}}
 	for i, text := range urls {
+		if !strings.Contains(text, "://") {
+			text = "http://" + text
+		}
 		u, err := url.Parse(text)
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" || u.User != nil {
 			return nil, fmt.Errorf("%q: want http://HOST:PORT, https://HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT", Redact(text))

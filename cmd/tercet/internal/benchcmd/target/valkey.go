@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,6 +23,9 @@ type Valkey struct {
 	serving     []string
 	info        info
 	description Description
+
+	// removers are the addresses at which the last Remove worked.
+	removers []string
 }
 
 // NewValkey connects to nothing.
@@ -163,7 +167,13 @@ func (v *Valkey) Describe() Description { return v.description }
 func (v *Valkey) Subject() (*bench.Subject, bench.Via) { return v.subjectOf(v.serving), bench.ViaRESP }
 
 // WithReplicas is Subject with all addresses, for a load that is to outlast a failover.
-func (v *Valkey) WithReplicas() *bench.Subject { return v.subjectOf(v.addrs) }
+func (v *Valkey) WithReplicas() *bench.Subject {
+	s := v.subjectOf(v.addrs)
+	for i, n := range s.Nodes {
+		s.Nodes[i].Replica = !slices.Contains(v.serving, n.RESP)
+	}
+	return s
+}
 
 func (v *Valkey) subjectOf(addrs []string) *bench.Subject {
 	s := &bench.Subject{Variant: v.description.Name, Login: v.login}
@@ -180,7 +190,7 @@ func (v *Valkey) Check(ctx context.Context, name string, bytes int64) error {
 	}
 	for _, command := range []string{
 		"UNLINK KEY", "LPUSH KEY x", "BRPOP KEY 1", "XADD KEY * body x", "XGROUP CREATE KEY g 0",
-		"XREADGROUP GROUP g c STREAMS KEY >", "XACK KEY g 0-1", "XRANGE KEY - +", "UNLINK KEY",
+		"XREADGROUP GROUP g c STREAMS KEY >", "XACK KEY g 0-1", "XRANGE KEY (0-0 +", "UNLINK KEY",
 	} {
 		args := strings.Fields(strings.Replace(command, "KEY", name, 1))
 		if _, err := v.command(ctx, v.serving[0], args...); err != nil {
@@ -208,16 +218,21 @@ func (i info) checkRoom(bytes int64) error {
 	return nil
 }
 
-// Remove implements Port. After a failover, a former primary may have the key too.
-func (v *Valkey) Remove(ctx context.Context, name string) error {
-	var failures error
-	removed := false
-	for _, addr := range v.addrs {
-		_, err := v.command(ctx, addr, "UNLINK", name)
-		removed, failures = removed || err == nil, errors.Join(failures, err)
-	}
-	if removed {
-		return nil
+// Remove implements Port. After a failover, a former primary may have the key too. An address that has failed is skipped
+// for as long as another works, because a silent one takes seconds each time.
+func (v *Valkey) Remove(ctx context.Context, name string) (failures error) {
+	for _, addrs := range [][]string{v.removers, v.addrs} {
+		v.removers, failures = nil, nil
+		for _, addr := range addrs {
+			_, err := v.command(ctx, addr, "UNLINK", name)
+			if err == nil {
+				v.removers = append(v.removers, addr)
+			}
+			failures = errors.Join(failures, err)
+		}
+		if v.removers != nil {
+			return nil
+		}
 	}
 	return failures
 }
