@@ -62,6 +62,8 @@ type conn struct {
 	monitor       *monitor.Session
 	replies       *replies.Queue
 	capaStale     bool
+	// shaken is set once the TLS handshake is known to be complete, or not to be needed.
+	shaken bool
 	// memory and holds are safe for concurrent use.
 	memory *memory.Client
 	holds  *held.Client
@@ -240,16 +242,24 @@ func (c *conn) setUser(u *acl.User, authenticated bool) {
 func (c *conn) beforeRead() bool {
 	l := &c.s.limits
 	var deadline time.Time
-	_, isTLS := c.nc.(*tls.Conn)
 	switch {
 	case c.midRequest():
 		deadline = time.Now().Add(l.CommandTimeout)
-	case c.needsLogin(), isTLS && !c.nc.(*tls.Conn).ConnectionState().HandshakeComplete:
+	case c.needsLogin(), c.awaitsHandshake():
 		deadline = c.since.Add(l.LoginTimeout)
 	case l.IdleTimeout > 0 && c.subs == nil && c.monitor == nil:
 		deadline = time.Now().Add(l.IdleTimeout)
 	}
 	return c.replies.SetReadDeadline(deadline)
+}
+
+// awaitsHandshake reports whether the client has yet to complete its TLS handshake.
+func (c *conn) awaitsHandshake() bool {
+	if !c.shaken {
+		secured, ok := c.nc.(*tls.Conn)
+		c.shaken = !ok || secured.ConnectionState().HandshakeComplete
+	}
+	return !c.shaken
 }
 
 // midRequest reports whether the client owes the rest of a command, or of a transaction that holds

@@ -34,6 +34,7 @@ import (
 	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/sockbuf"
+	"tercet.dev/tercet/internal/sys/tlsbatch"
 	"tercet.dev/tercet/raft"
 )
 
@@ -378,7 +379,7 @@ func (s *Server) accept(nc net.Conn, sentinelOnly bool) {
 		return
 	}
 	if s.opts.TLS != nil {
-		nc = tls.Server(nc, s.opts.TLS)
+		nc = tls.Server(tlsbatch.Wrap(nc, 0), s.opts.TLS)
 	}
 	c := newConn(s, nc)
 	c.sentinelOnly = sentinelOnly

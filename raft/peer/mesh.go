@@ -19,6 +19,7 @@ import (
 	hclog "github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/internal/sys/tlsbatch"
 )
 
 // Options configure a Mesh. A zero duration or limit selects the default given in its comment.
@@ -541,7 +542,7 @@ func (m *Mesh) dial(ctx context.Context, target ID, address string, purpose Purp
 			cfg = cfg.Clone()
 			cfg.ServerName, _, _ = net.SplitHostPort(address)
 		}
-		tc := tls.Client(nc, cfg)
+		tc := tls.Client(tlsbatch.Wrap(nc, readBuffer), cfg)
 		if err := tc.HandshakeContext(ctx); err != nil {
 			_ = nc.Close()
 			return nil, err
@@ -733,7 +734,7 @@ func (m *Mesh) serve(nc net.Conn, greeted func()) {
 	wantsTLS := first[0] == 0x16 && first[1] == 3 // a handshake record
 	var opening net.Conn = &unread{nc, first[:n]}
 	if m.o.TLS != nil {
-		tc := tls.Server(opening, m.o.TLS)
+		tc := tls.Server(tlsbatch.Wrap(opening, readBuffer), m.o.TLS)
 		if err := tc.HandshakeContext(m.ctx); err != nil {
 			m.logRejected(hclog.Warn, "connection without a valid certificate", "from", nc.RemoteAddr().String(), "error", err)
 			if wantsTLS {

@@ -4,11 +4,14 @@ import (
 	"bufio"
 	"cmp"
 	"errors"
+	"io"
 	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"tercet.dev/tercet/internal/sys/tlsbatch"
 )
 
 // readBuffer is the size of a connection's read buffer. Bodies larger than it are read straight into their own memory.
@@ -120,6 +123,10 @@ func (w *wire) sendWait(kind Kind, flags uint8, shard uint16, request uint64, bo
 // writeLoop writes what is queued, everything at once, until the connection ends.
 func (w *wire) writeLoop() {
 	var scratch []byte
+	var out io.Writer = w.nc
+	if secure := tlsbatch.NewWriter(w.nc); secure != nil {
+		out = secure
+	}
 	for {
 		w.mu.Lock()
 		for len(w.mu.queue) == 0 && !w.mu.ended && !w.mu.drain {
@@ -143,7 +150,7 @@ func (w *wire) writeLoop() {
 			vec := net.Buffers(queue)
 			_, err = vec.WriteTo(w.nc)
 		} else {
-			scratch, err = writeJoined(w.nc, queue, scratch)
+			scratch, err = writeJoined(out, queue, scratch)
 		}
 		w.writing.Store(0)
 		if err != nil {
@@ -177,7 +184,7 @@ const joinMax = 64 << 10
 
 // writeJoined writes to a connection without vectored writes (TLS, in-memory). It joins small buffers, so that a frame's header and
 // body do not become separate TLS records.
-func writeJoined(nc net.Conn, queue [][]byte, scratch []byte) ([]byte, error) {
+func writeJoined(nc io.Writer, queue [][]byte, scratch []byte) ([]byte, error) {
 	if scratch == nil {
 		scratch = make([]byte, 0, joinMax)
 	}

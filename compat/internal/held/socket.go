@@ -1,10 +1,11 @@
 package held
 
 import (
-	"crypto/tls"
 	"net"
 	"syscall"
 	"time"
+
+	"tercet.dev/tercet/internal/sys/sockbuf"
 )
 
 // keepAlive closes the idle connections of a dead host after 10 s. hostSilenceMax is longer, so that a job that returns from one of its
@@ -43,9 +44,7 @@ type socket struct {
 }
 
 func (s *socket) open(nc net.Conn) {
-	if secured, ok := nc.(*tls.Conn); ok {
-		nc = secured.NetConn()
-	}
+	nc = sockbuf.Unwrap(nc)
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(keepAlive) // the server's slower probes remain
 	}

@@ -35,8 +35,10 @@ type Config struct {
 // Queue holds one client's replies in command order. The reader, the goroutine that reads the
 // client's commands, adds them. Any goroutine may complete a Slot, push a message or close the connection.
 type Queue struct {
-	config   *Config
-	nc       net.Conn
+	config *Config
+	nc     net.Conn
+	// socket is used by the writer, and by the reader while it holds mu and no write is in progress.
+	socket   socket
 	in       input
 	memory   *memory.Client
 	observer Observer
@@ -54,7 +56,6 @@ type Queue struct {
 	held int64
 	// command describes the running command.
 	command Command
-	direct  directWriter
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -112,7 +113,7 @@ func New(config *Config, nc net.Conn, account *memory.Client, w *resp.Buffer) *Q
 		done: make(chan struct{}), missed: make(chan struct{})}
 	q.in.src, q.in.memory = nc, account
 	q.changed.L, q.in.changed.L = &q.mu, &q.in.mu
-	q.direct.open(nc)
+	q.socket.open(nc)
 	w.OnError, q.out.OnError = config.OnError, config.OnError
 	return q
 }

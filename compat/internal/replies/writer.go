@@ -2,10 +2,8 @@ package replies
 
 import (
 	"io"
-	"net"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"tercet.dev/tercet/compat/internal/memory"
@@ -108,7 +106,7 @@ func (q *Queue) send(buf []byte, at int64) error {
 		}
 		at += int64(n)
 		q.observer.Writing(at)
-		if _, err := q.nc.Write(buf[:n]); err != nil {
+		if _, err := q.socket.Write(buf[:n]); err != nil {
 			return err
 		}
 		q.stall.advance()
@@ -122,7 +120,7 @@ func (q *Queue) send(buf []byte, at int64) error {
 // linger half-closes the connection and briefly discards further input. Closing with unread input would send a reset, which can lose the
 // last replies.
 func (q *Queue) linger(reason string) {
-	if half, ok := q.nc.(interface{ CloseWrite() error }); ok && reason != "" {
+	if half, ok := q.socket.Writer.(interface{ CloseWrite() error }); ok && reason != "" {
 		_ = half.CloseWrite()
 		q.nc.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 		_, _ = io.CopyN(io.Discard, q.nc, 1<<20)
@@ -181,7 +179,7 @@ func (q *Queue) EndPipeline() {
 	idle := q.head == len(q.queue) && q.writing+q.messageBytes == 0
 	if idle && len(q.out.B) > 0 && cap(q.out.B) <= memory.FreeBytes && !q.observer.WantsAck() {
 		q.observer.Writing(q.sent + int64(len(q.out.B)))
-		if n := q.direct.write(q.out.B); n > 0 {
+		if n := q.socket.tryWrite(q.out.B); n > 0 {
 			q.sent += int64(n)
 			q.observer.Written(q.sent)
 			q.config.OnWrite(n)
@@ -191,29 +189,4 @@ func (q *Queue) EndPipeline() {
 	if len(q.out.B) > 0 {
 		q.Flush()
 	}
-}
-
-// directWriter writes to a TCP socket without waiting. On other connections it writes nothing.
-type directWriter struct {
-	socket syscall.RawConn
-	// try writes buf and sets n. It is allocated once.
-	try func(fd uintptr)
-	buf []byte
-	n   int
-}
-
-func (d *directWriter) open(nc net.Conn) {
-	if tcp, ok := nc.(*net.TCPConn); ok {
-		d.socket, _ = tcp.SyscallConn()
-		d.try = func(fd uintptr) { d.n, _ = syscall.Write(int(fd), d.buf) }
-	}
-}
-
-// write returns the number of bytes written. It leaves errors to the writer, which meets them too.
-func (d *directWriter) write(buf []byte) int {
-	if d.buf, d.n = buf, 0; d.socket != nil {
-		_ = d.socket.Control(d.try)
-	}
-	d.buf = nil
-	return max(d.n, 0)
 }

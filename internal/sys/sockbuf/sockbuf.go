@@ -14,10 +14,15 @@ func DiscardOnClose(c net.Conn) {
 	}
 }
 
-func tcpOf(c net.Conn) *net.TCPConn {
-	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
-		c = secure.NetConn()
+// Unwrap returns the connection below TLS.
+func Unwrap(c net.Conn) net.Conn {
+	if outer, ok := c.(interface{ NetConn() net.Conn }); ok {
+		return Unwrap(outer.NetConn())
 	}
-	tcp, _ := c.(*net.TCPConn)
+	return c
+}
+
+func tcpOf(c net.Conn) *net.TCPConn {
+	tcp, _ := Unwrap(c).(*net.TCPConn)
 	return tcp
 }
