@@ -5,6 +5,10 @@
 source: "tercet-example-nextjs"
 # Refuse a change that would run messages again, or leave them without a handler.
 strict: true
+topics:
+  - name: orders
+    # A message can be delayed for up to a year. By default the limit is seven days.
+    retentionMaxSeconds: 31622400
 vercel:
   - file: tercet.triggers.json
     app: {env: APP_URL}

@@ -166,7 +166,7 @@ func TestNextJSPage(t *testing.T) {
 		}
 		return app
 	}
-	production, branch := deploy("Deploy", "1 created, 0 changed"), deploy("Preview a branch", "1 created, 0 changed")
+	production, branch := deploy("Deploy", "2 created, 0 changed"), deploy("Preview a branch", "2 created, 0 changed")
 	syscall.Kill(-branch.PID, syscall.SIGKILL)
 	branch.WaitExit(time.Minute)
 	branch = deploy("Preview a branch", "0 created, 1 changed")

@@ -22,8 +22,9 @@ func (p *nodeProject) planPush() (*scaffold, error) {
 	}
 	s.adviseOnTriggers()
 	var packages, routes []string
+	var topics string
 	if len(consumers) == 0 {
-		packages, routes = s.addSample(p), []string{"/" + sampleRoute}
+		packages, routes, topics = s.addSample(p), []string{"/" + sampleRoute}, render("sample-topic")
 	} else {
 		s.topic = strings.Replace(consumers[0].Topic, "*", "test", 1)
 	}
@@ -38,7 +39,7 @@ func (p *nodeProject) planPush() (*scaffold, error) {
 			retryMax = max(retryMax, *c.RetryAfterSeconds)
 		}
 	}
-	s.addManifest(render("manifest", "$SECRET", s.secretVariable(), "$RETRYMAX", fmt.Sprint(retryMax)), "vercel")
+	s.addManifest(topics+render("manifest", "$SECRET", s.secretVariable(), "$RETRYMAX", fmt.Sprint(retryMax)), "vercel")
 	helper := p.codeFile(helperModule)
 	if p.hasPackage() {
 		helper = clientcopy.Package + "/push"
