@@ -79,6 +79,27 @@ func TestInitWorkerTypes(t *testing.T) {
 	newProject(t, applicationDir(t, "types"), typeScriptProject).run("tercet init", "PATH=../../node_modules/.bin:$PATH", "tsc --noEmit", "eslint .")
 }
 
+// TestCopiesAreSound checks the modules that init joins as strictly as their source, and loads each form of them.
+func TestCopiesAreSound(t *testing.T) {
+	testenv.Integration(t)
+	beside(t)
+	const tsc = `sed -i /@ts-nocheck/d lib/tercet/*; ../../node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2022 --lib es2022 --types node `
+	const names = `node -e 'import("./lib/tercet/%s.js").then((m) => console.log(Object.keys(m).filter((name) => !/^(default|module.exports)$/.test(name)).join()))'`
+	for _, system := range []string{"module", "commonjs"} {
+		files := map[string]string{"package.json": fmt.Sprintf(`{"type": %q, "dependencies": {"express": "5"}}`, system)}
+		p := newProject(t, applicationDir(t, "copy"), files)
+		p.run("tercet init --worker", "tercet init --push", tsc+"lib/tercet/*.d.ts")
+		for _, entry := range []string{"index", "send", "consume", "testing", "push"} {
+			want := clientPackage(t).run(strings.Replace(fmt.Sprintf(names, entry), "lib/tercet", "dist/esm", 1))
+			if got := p.run(fmt.Sprintf(names, entry)); got != want {
+				t.Errorf("%s, %s: the copy exports %s, and the package %s", system, entry, got, want)
+			}
+		}
+	}
+	files := map[string]string{"package.json": `{"type": "module", "dependencies": {"express": "5"}}`, "tsconfig.json": "{}"}
+	newProject(t, applicationDir(t, "copy"), files).run("tercet init --worker", "tercet init --push", tsc+"--verbatimModuleSyntax lib/tercet/*")
+}
+
 // TestInitWorkerOptions covers what the JavaScript worker has beyond the contract of test/workers.
 func TestInitWorkerOptions(t *testing.T) {
 	testenv.Integration(t)

@@ -9,7 +9,7 @@ import type { Reply, Transport } from "./http.js";
 import { nodesOf } from "./nodes.js";
 import type { Flight, Nodes } from "./nodes.js";
 
-export type Request = {
+export type ApiRequest = {
   path: string;
   method?: string;
   /** The values are sent as UTF-8, and left out if they are not set. */
@@ -31,7 +31,7 @@ export type Request = {
 export type Parse<T> = (body: Buffer, reply: Reply, copied: boolean) => T;
 
 /** The requests that one call of `post` makes share this. */
-type Call<T> = { request: Request; nodes: Nodes; parse: Parse<T>; signal: AbortSignal | undefined; copied: boolean };
+type Attempt<T> = { request: ApiRequest; nodes: Nodes; parse: Parse<T>; signal: AbortSignal | undefined; copied: boolean };
 
 export class TercetError extends Error {
   /** The cluster's error code, or "" if the network or a proxy failed. */
@@ -53,7 +53,7 @@ export const FIRST_ATTEMPT = "tercet-first-attempt";
 const directNodes = nodesOf(nodeURLs, withPrivateCA(exchange, exchange));
 
 /** Makes one attempt. After a failure that another node may not have, all requests go to the next node. */
-export async function post<T>(request: Request, parse: Parse<T>, signal?: AbortSignal): Promise<T> {
+export async function post<T>(request: ApiRequest, parse: Parse<T>, signal?: AbortSignal): Promise<T> {
   const call = { request, nodes: request.nodes ?? directNodes(), parse, signal, copied: false };
   if (call.nodes.urls.length === 1) return await ask(call);
   return await (request.repeatable ? askWithCopies(call) : ask(call, {}));
@@ -63,7 +63,7 @@ export async function post<T>(request: Request, parse: Parse<T>, signal?: AbortS
  * Receives messages. If the node goes silent, the poll is half-closed and a new one starts at the next node.
  * `onLeft` gets the old poll, which may still bring messages.
  */
-export function poll<T>(request: Request, parse: Parse<T>, onLeft: (result: Promise<T>) => void): Promise<T> {
+export function poll<T>(request: ApiRequest, parse: Parse<T>, onLeft: (result: Promise<T>) => void): Promise<T> {
   return new Promise((resolve, reject) => {
     const call = { request, nodes: request.nodes ?? directNodes(), parse, signal: undefined, copied: false };
     let left = false;
@@ -84,7 +84,7 @@ export function poll<T>(request: Request, parse: Parse<T>, onLeft: (result: Prom
  * Copies a request to the next node when its own is left. That node may only be slow, so the request keeps running,
  * and for as long as it does, a copy that fails is retried. The first success or final error ends them all.
  */
-function askWithCopies<T>(call: Call<T>): Promise<T> {
+function askWithCopies<T>(call: Attempt<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const running = new Set<Flight>();
     let ended = false;
@@ -126,7 +126,7 @@ function askWithCopies<T>(call: Call<T>): Promise<T> {
 }
 
 /** Makes one request to the node in use. With a flight, it is watched. */
-async function ask<T>(call: Call<T>, flight?: Flight): Promise<T> {
+async function ask<T>(call: Attempt<T>, flight?: Flight): Promise<T> {
   const { request, nodes, signal } = call;
   const { method = "POST", body = "", timeoutSeconds = 5, stop } = request;
   const { inUse: node, moves } = nodes;
@@ -188,7 +188,7 @@ export function topicPath(topic: string): string {
   return `/api/v3/topic/${topicSegment(topic)}`;
 }
 
-function encodeHeaders({ headers, rawHeaders }: Request): Record<string, string> {
+function encodeHeaders({ headers, rawHeaders }: ApiRequest): Record<string, string> {
   const encoded: Record<string, string> = {};
   for (const [name, value] of Object.entries({ ...headers, authorization: `Bearer ${token()}` })) {
     if (value !== undefined && value !== null) encoded[name.toLowerCase()] = Buffer.from(String(value)).toString("latin1");

@@ -22,16 +22,16 @@ export const MESSAGE_REFUSALS: string[] = [
   "invalid_name", "invalid_header", "invalid_body", "message_too_large", "unsupported", "wrong_type",
 ];
 
-type Failure = { code: string; retryable: boolean };
+type Refusal = { code: string; retryable: boolean };
 
 export function isRetried(status: number, code: string): boolean {
   return (status >= 500 && status !== 501) || status === 408 || (status === 429 && !GROUP_LIMITS.includes(code));
 }
 
-export function isSplit({ code, retryable }: Failure): boolean {
+export function isSplit({ code, retryable }: Refusal): boolean {
   return retryable ? PARTIAL.includes(code) : !TOTAL.includes(code);
 }
 
-export function mayDifferElsewhere({ code, retryable }: Failure): boolean {
+export function mayDifferElsewhere({ code, retryable }: Refusal): boolean {
   return retryable ? !CLUSTER_LIMITS.includes(code) : NODE_REFUSALS.includes(code);
 }

@@ -1,6 +1,6 @@
 // Finds, cancels and reschedules a message by its ID.
 import { post, retry, RETRY_SECONDS, TercetError } from "./client.js";
-import type { Request } from "./client.js";
+import type { ApiRequest } from "./client.js";
 import { topicSegment } from "./config.js";
 import { shared } from "./hooks.js";
 import { sendLimit } from "./limit.js";
@@ -35,17 +35,17 @@ export async function status(topic: string, messageId: string, group: string): P
 
 export async function cancel(topic: string, messageId: string): Promise<boolean> {
   const path = messagePath(topic, messageId);
-  return shared.capture?.reschedule(topic, messageId) ?? change({ method: "DELETE", path });
+  return shared.capture?.reschedule(topic, messageId) ?? changeDelayed({ method: "DELETE", path });
 }
 
 export async function reschedule(topic: string, messageId: string, when: number | Date): Promise<boolean> {
   const path = messagePath(topic, messageId);
   if (!Number.isFinite(when?.valueOf())) throw new TypeError("reschedule needs a number of seconds or a Date");
   const body = JSON.stringify({ delaySeconds: delayOf(typeof when === "number" ? { delaySeconds: when } : { deliverAt: when }) });
-  return shared.capture?.reschedule(topic, messageId, when) ?? change({ method: "PATCH", path, body });
+  return shared.capture?.reschedule(topic, messageId, when) ?? changeDelayed({ method: "PATCH", path, body });
 }
 
-async function change(request: Request): Promise<boolean> {
+async function changeDelayed(request: ApiRequest): Promise<boolean> {
   try {
     return await call(request, (_, reply) => {
       if (reply.status !== 204) throw new Error(`unexpected HTTP ${reply.status}`);
@@ -58,7 +58,7 @@ async function change(request: Request): Promise<boolean> {
   }
 }
 
-function call<T>(request: Request, parse: (body: Buffer, reply: Reply) => T): Promise<T> {
+function call<T>(request: ApiRequest, parse: (body: Buffer, reply: Reply) => T): Promise<T> {
   return retry(RETRY_SECONDS, () => sendLimit.run(() => post({ ...request, repeatable: true }, parse)));
 }
 

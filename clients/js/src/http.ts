@@ -1,6 +1,6 @@
 // Makes one HTTP request to one node.
-import { request as http } from "node:http";
-import { request as https } from "node:https";
+import * as http from "node:http";
+import * as https from "node:https";
 import type { ClientRequest, IncomingHttpHeaders } from "node:http";
 
 export type Exchange = {
@@ -40,7 +40,8 @@ export function exchange(request: Exchange): Promise<Reply> {
   const { url, method, headers, body, timeoutSeconds, signal, stop, ca, controls, background } = request;
   const began = performance.now();
   const options = { method, headers: { ...headers, "content-length": body.length }, ...(ca && { ca }) };
-  const outgoing = (url.startsWith("https:") ? https : http)(url, options);
+  // The function is looked up each time, because a mock may replace it after this module has been loaded.
+  const outgoing = (url.startsWith("https:") ? https : http).request(url, options);
   if (request.untraced) {
     for (const name of TRACE_HEADERS) outgoing.removeHeader(name);
     for (const [name, value] of Object.entries(headers)) outgoing.setHeader(name, value);

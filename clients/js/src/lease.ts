@@ -8,7 +8,7 @@ import { change, extend, handOff } from "./settle.js";
 import type { Failure, Route } from "./settle.js";
 import { exchangeInThread } from "./thread.js";
 
-const TICK_MS = 100;
+const RENEWAL_TICK_MS = 100;
 const BLOCKED_MS = 400;
 
 export type Lease = {
@@ -48,7 +48,7 @@ const route: Route = () => (isBlocked() ? { exchange: exchangeInThread } : {});
 export function hold(group: Group, message: Message): Lease {
   if (held.size === 0) {
     tickBefore = lastTick = performance.now();
-    ticker = setInterval(tick, TICK_MS);
+    ticker = setInterval(tick, RENEWAL_TICK_MS);
   }
   // The message may have waited in its socket while the event loop was blocked.
   const cancel = new AbortController();

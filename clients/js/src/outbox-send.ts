@@ -10,7 +10,7 @@ import { BATCH_BYTES_MAX, mayPassInPart, parseResults } from "./publish.js";
 /** `failure` is why the remaining rows have to wait. */
 export type Outcome = { topic: string; sent: string[]; refused: Map<string, string>; failure?: unknown };
 
-type Message = Frame & { id: string; requestHeaders: Record<string, unknown>; kind: string };
+type RowMessage = Frame & { id: string; requestHeaders: Record<string, unknown>; kind: string };
 
 /** After this, what was sent is deleted first, which keeps the transaction short. */
 const SEND_MAX_MS = 2000;
@@ -24,7 +24,7 @@ export async function sendRows(topic: string, rows: Row[]): Promise<Outcome> {
     const batch = firstBatch(waiting, most);
     let results: unknown[];
     try {
-      results = await request(topic, batch);
+      results = await postRows(topic, batch);
       most = Math.min(2 * most, BATCH_MAX);
     } catch (error) {
       if (batch.length > 1 && error instanceof TercetError && mayPassInPart(error)) {
@@ -36,7 +36,7 @@ export async function sendRows(topic: string, rows: Row[]): Promise<Outcome> {
     waiting.splice(0, batch.length).forEach(({ id }, i) => {
       const result = results[i];
       if ("messageId" in Object(result)) outcome.sent.push(id);
-      else if (result instanceof TercetError && isFinal(result)) outcome.refused.set(id, result.message);
+      else if (result instanceof TercetError && isRefusal(result)) outcome.refused.set(id, result.message);
       else outcome.failure ??= result;
     });
     if (outcome.failure || performance.now() > deadline) break;
@@ -44,11 +44,11 @@ export async function sendRows(topic: string, rows: Row[]): Promise<Outcome> {
   return outcome;
 }
 
-function isFinal(error: TercetError): boolean {
+function isRefusal(error: TercetError): boolean {
   return error.code ? MESSAGE_REFUSALS.includes(error.code) : origins.get(error)?.reply?.status === 413; // from a proxy
 }
 
-function messageOf({ id, headers: json, body, age }: Row): Message {
+function messageOf({ id, headers: json, body, age }: Row): RowMessage {
   const headers: Record<string, unknown> = JSON.parse(json);
   const delay = Number(headers[DELAY]);
   const least = "tercet-debounce-key" in headers ? 1 : 0; // only a delayed message is debounced
@@ -63,7 +63,7 @@ function messageOf({ id, headers: json, body, age }: Row): Message {
   return { id, head, headBytes: Buffer.byteLength(head), body, bodyBytes: body.length, requestHeaders, kind };
 }
 
-function firstBatch(waiting: Message[], most: number): Message[] {
+function firstBatch(waiting: RowMessage[], most: number): RowMessage[] {
   let bytes = 0;
   const end = waiting.findIndex(({ kind, headBytes, bodyBytes }, i) => {
     bytes += FRAME_OVERHEAD + headBytes + bodyBytes;
@@ -72,10 +72,10 @@ function firstBatch(waiting: Message[], most: number): Message[] {
   return waiting.slice(0, end < 0 ? undefined : end);
 }
 
-function request(topic: string, batch: Message[]): Promise<unknown[]> {
+function postRows(topic: string, batch: RowMessage[]): Promise<unknown[]> {
   const path = `${topicPath(topic)}/batch`;
-  const headers = (batch[0] as Message).requestHeaders;
+  const headers = (batch[0] as RowMessage).requestHeaders;
   const rawHeaders = { "content-type": BATCH_TYPE };
-  const body = writeFrames(batch);
-  return post({ path, headers, rawHeaders, body, repeatable: true }, (data, _, copied) => parseResults(data, batch.length, copied));
+  const request = { path, headers, rawHeaders, body: writeFrames(batch), repeatable: true };
+  return post(request, (data, _, copied) => parseResults(data, batch.length, copied));
 }

@@ -9,7 +9,7 @@ import { invoke } from "./handler.js";
 import type { Context, Handler } from "./handler.js";
 import { pushedDetails, receivedDetails } from "./push-delivery.js";
 import type { Details } from "./push-delivery.js";
-import { describe, ERROR_BYTES_MAX, summary } from "./push-describe.js";
+import { describeBriefly, ERROR_BYTES_MAX, summarize } from "./push-describe.js";
 import { PushLease } from "./push-lease.js";
 import { signatureProblem } from "./push-signature.js";
 import { callTercet, clientOptions, connect } from "./push-transport.js";
@@ -26,7 +26,7 @@ const pushes = new AsyncLocalStorage<Push>();
 class ReportingTransport extends JsonTransport {
   override deserialize(stream: ReadableStream<Uint8Array>): Promise<unknown> {
     return super.deserialize(stream).catch((error) => {
-      pushes.getStore()?.errors.push(`the message cannot be read as JSON: ${summary(error)}`);
+      pushes.getStore()?.errors.push(`the message cannot be read as JSON: ${summarize(error)}`);
       throw error;
     });
   }
@@ -58,7 +58,7 @@ export function pushHandler<T>(
       const response = await pushes.run(push, sdk, request());
       lastSucceeded = response.ok && push.errors.length === 0;
       if (push.errors.length === 0) return response;
-      const cause = await describe(push.errors[0]);
+      const cause = await describeBriefly(push.errors[0]);
       const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
       const final = isFinal(push.errors[0]);
       if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {
@@ -68,7 +68,7 @@ export function pushHandler<T>(
       return withError(response, cause);
     } catch (error) {
       console.error(error);
-      return failure(500, await describe(error));
+      return failure(500, await describeBriefly(error));
     }
   };
 }
@@ -118,7 +118,7 @@ async function tokenProblem(topic: string, group: string): Promise<string> {
     const response = await callTercet(path, JSON.stringify({ receiptHandles: ["none"] }));
     return response.status === 401 || response.status === 403 ? `TERCET_TOKEN: ${JSON.parse(await response.text()).error}` : "";
   } catch (error) {
-    return `TERCET_URL: ${await describe(error)}`;
+    return `TERCET_URL: ${await describeBriefly(error)}`;
   }
 }
 

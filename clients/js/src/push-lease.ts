@@ -10,9 +10,9 @@ import type { Leased, Release, Route } from "./settle.js";
 /** A handler that runs for longer than this may be cut off. */
 const MOMENT_MS = 1000;
 /** The limit for a lease, and for a release that records its cause. */
-const HOUR = 3600;
+const LEASE_SECONDS_MAX = 3600;
 /** The response waits for these requests, so they are retried only briefly. */
-const RETRY_SECONDS = 6;
+const BRIEF_RETRY_SECONDS = 6;
 
 const route: Route = () => ({ nodes: pushNodes() });
 
@@ -26,7 +26,7 @@ export class PushLease {
     const { topicName, consumerGroup } = message.metadata;
     this.push = push;
     this.message = message;
-    this.group = { topic: topicName, name: consumerGroup, leaseSeconds: RETRY_SECONDS, deploymentId: undefined };
+    this.group = { topic: topicName, name: consumerGroup, leaseSeconds: BRIEF_RETRY_SECONDS, deploymentId: undefined };
   }
 
   async during(run: () => unknown): Promise<void> {
@@ -35,7 +35,7 @@ export class PushLease {
     let extending: Promise<unknown> | undefined;
     const timer = setTimeout(() => {
       // Tercet may not notice a change of less than five seconds.
-      if (seconds > 0) extending = extend(route, this.group, this.message, Math.min(Math.ceil(seconds) + 10, HOUR));
+      if (seconds > 0) extending = extend(route, this.group, this.message, Math.min(Math.ceil(seconds) + 10, LEASE_SECONDS_MAX));
     }, MOMENT_MS);
     try {
       await run();
@@ -47,7 +47,7 @@ export class PushLease {
 
   /** Releases the message, by default with the subscription's delay, unless the response can be trusted to arrive. */
   async reportFailure(release: Release, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)): Promise<void> {
-    if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= (release.final ? Infinity : HOUR))) return;
+    if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= (release.final ? Infinity : LEASE_SECONDS_MAX))) return;
     await extend(route, this.group, this.message, Math.ceil(afterSeconds), release);
   }
 }

@@ -2,7 +2,7 @@
 import { JsonTransport, PollingQueueClient } from "@vercel/queue";
 import { withPrivateCA } from "./ca.js";
 import { origins, poll, post, TercetError } from "./client.js";
-import type { Request } from "./client.js";
+import type { ApiRequest } from "./client.js";
 import { defaultURL, nodeURLs, splitURLs, token } from "./config.js";
 import { leaseLimit, sendLimit } from "./limit.js";
 import { within } from "./handler.js";
@@ -103,7 +103,7 @@ async function fetchFromAnyNode(path: string, init: RequestInit, lastTimeout: nu
 }
 
 /** Every request but a receive can be repeated, because with several nodes each message has an idempotency key. */
-function attempt(request: Request): Promise<Reply> {
+function attempt(request: ApiRequest): Promise<Reply> {
   const groupPath = RECEIVE_PATH.exec(request.path)?.[1];
   if (!groupPath) return post({ ...request, repeatable: true }, checkCopiedBatch);
   const handBack = (reply: Reply): void => receivedDetails(reply, ({ receipt }) => {

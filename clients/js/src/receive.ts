@@ -4,8 +4,6 @@ import { poll, topicPath } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
 import { CAN_HALF_CLOSE } from "./http.js";
 
-export { BATCH_MAX };
-
 /** The fields of @vercel/queue's metadata, so that the same handler serves a worker and a pushed route. */
 export type Metadata = {
   messageId: string;

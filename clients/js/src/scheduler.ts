@@ -12,13 +12,14 @@ import { isUntrusted } from "./ca.js";
 import { origins, TercetError } from "./client.js";
 import { GROUP_LIMITS } from "./codes.js";
 import { nodeURLs } from "./config.js";
+import { BATCH_MAX } from "./frames.js";
 import { within } from "./handler.js";
 import type { Handler } from "./handler.js";
 import { runJob } from "./job.js";
 import { hold } from "./lease.js";
 import type { Lease } from "./lease.js";
 import { warnWithoutDeadLetters } from "./manifest.js";
-import { BATCH_MAX, receive } from "./receive.js";
+import { receive } from "./receive.js";
 import type { Delivery, Group } from "./receive.js";
 
 const REJECTED = ["unauthorized", "forbidden", "invalid_name", "invalid_header"];

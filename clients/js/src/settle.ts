@@ -1,6 +1,6 @@
 // The requests that acknowledge, extend and release leases.
 import { post, retry } from "./client.js";
-import type { Request, TercetError } from "./client.js";
+import type { ApiRequest, TercetError } from "./client.js";
 import { leaseLimit } from "./limit.js";
 import { groupPath } from "./receive.js";
 import type { Group, Message } from "./receive.js";
@@ -11,7 +11,7 @@ export type Release = { reason: string; final?: boolean };
 type Fields = Partial<Release> & { visibilityTimeoutSeconds?: number; release?: boolean };
 export type Leased = Omit<Message, "body">;
 /** How the requests travel. It is asked before each attempt. */
-export type Route = () => Pick<Request, "exchange" | "nodes">;
+export type Route = () => Pick<ApiRequest, "exchange" | "nodes">;
 
 /**
  * Changes up to 100 leases, and returns those that failed. It keeps trying for the length of a lease, and leaves a
@@ -56,7 +56,7 @@ export function handOff(group: Group, receipt: string): Promise<boolean> {
   return retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(hasEnded);
 }
 
-export function handOffRequest(path: string, receipt: string): Request {
+export function handOffRequest(path: string, receipt: string): ApiRequest {
   return {
     method: "PATCH",
     path: `${path}/lease/${encodeURIComponent(receipt)}`,

@@ -33,16 +33,16 @@ async function status(topic, messageId, group) {
 }
 async function cancel(topic, messageId) {
     const path = messagePath(topic, messageId);
-    return hooks_js_1.shared.capture?.reschedule(topic, messageId) ?? change({ method: "DELETE", path });
+    return hooks_js_1.shared.capture?.reschedule(topic, messageId) ?? changeDelayed({ method: "DELETE", path });
 }
 async function reschedule(topic, messageId, when) {
     const path = messagePath(topic, messageId);
     if (!Number.isFinite(when?.valueOf()))
         throw new TypeError("reschedule needs a number of seconds or a Date");
     const body = JSON.stringify({ delaySeconds: (0, outgoing_js_1.delayOf)(typeof when === "number" ? { delaySeconds: when } : { deliverAt: when }) });
-    return hooks_js_1.shared.capture?.reschedule(topic, messageId, when) ?? change({ method: "PATCH", path, body });
+    return hooks_js_1.shared.capture?.reschedule(topic, messageId, when) ?? changeDelayed({ method: "PATCH", path, body });
 }
-async function change(request) {
+async function changeDelayed(request) {
     try {
         return await call(request, (_, reply) => {
             if (reply.status !== 204)

@@ -4,8 +4,8 @@ Object.defineProperty(exports, "__esModule", { value: true });
 exports.CAN_HALF_CLOSE = void 0;
 exports.exchange = exchange;
 // Makes one HTTP request to one node.
-const node_http_1 = require("node:http");
-const node_https_1 = require("node:https");
+const http = require("node:http");
+const https = require("node:https");
 // The timeout is counted in ticks, so that time in which the event loop was blocked is not blamed on the node.
 // The socket's own timeout would not do that, and on Bun it reports no error.
 const TICKS = 5;
@@ -19,7 +19,8 @@ function exchange(request) {
     const { url, method, headers, body, timeoutSeconds, signal, stop, ca, controls, background } = request;
     const began = performance.now();
     const options = { method, headers: { ...headers, "content-length": body.length }, ...(ca && { ca }) };
-    const outgoing = (url.startsWith("https:") ? node_https_1.request : node_http_1.request)(url, options);
+    // The function is looked up each time, because a mock may replace it after this module has been loaded.
+    const outgoing = (url.startsWith("https:") ? https : http).request(url, options);
     if (request.untraced) {
         for (const name of TRACE_HEADERS)
             outgoing.removeHeader(name);

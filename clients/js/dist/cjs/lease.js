@@ -9,7 +9,7 @@ exports.hold = hold;
 const frames_js_1 = require("./frames.js");
 const settle_js_1 = require("./settle.js");
 const thread_js_1 = require("./thread.js");
-const TICK_MS = 100;
+const RENEWAL_TICK_MS = 100;
 const BLOCKED_MS = 400;
 const held = new Set();
 const acknowledging = new Map();
@@ -22,7 +22,7 @@ const route = () => (isBlocked() ? { exchange: thread_js_1.exchangeInThread } : 
 function hold(group, message) {
     if (held.size === 0) {
         tickBefore = lastTick = performance.now();
-        ticker = setInterval(tick, TICK_MS);
+        ticker = setInterval(tick, RENEWAL_TICK_MS);
     }
     // The message may have waited in its socket while the event loop was blocked.
     const cancel = new AbortController();

@@ -19,7 +19,7 @@ async function sendRows(topic, rows) {
         const batch = firstBatch(waiting, most);
         let results;
         try {
-            results = await request(topic, batch);
+            results = await postRows(topic, batch);
             most = Math.min(2 * most, frames_js_1.BATCH_MAX);
         }
         catch (error) {
@@ -33,7 +33,7 @@ async function sendRows(topic, rows) {
             const result = results[i];
             if ("messageId" in Object(result))
                 outcome.sent.push(id);
-            else if (result instanceof client_js_1.TercetError && isFinal(result))
+            else if (result instanceof client_js_1.TercetError && isRefusal(result))
                 outcome.refused.set(id, result.message);
             else
                 outcome.failure ??= result;
@@ -43,7 +43,7 @@ async function sendRows(topic, rows) {
     }
     return outcome;
 }
-function isFinal(error) {
+function isRefusal(error) {
     return error.code ? codes_js_1.MESSAGE_REFUSALS.includes(error.code) : client_js_1.origins.get(error)?.reply?.status === 413; // from a proxy
 }
 function messageOf({ id, headers: json, body, age }) {
@@ -71,10 +71,10 @@ function firstBatch(waiting, most) {
     });
     return waiting.slice(0, end < 0 ? undefined : end);
 }
-function request(topic, batch) {
+function postRows(topic, batch) {
     const path = `${(0, client_js_1.topicPath)(topic)}/batch`;
     const headers = batch[0].requestHeaders;
     const rawHeaders = { "content-type": frames_js_1.BATCH_TYPE };
-    const body = (0, frames_js_1.writeFrames)(batch);
-    return (0, client_js_1.post)({ path, headers, rawHeaders, body, repeatable: true }, (data, _, copied) => (0, publish_js_1.parseResults)(data, batch.length, copied));
+    const request = { path, headers, rawHeaders, body: (0, frames_js_1.writeFrames)(batch), repeatable: true };
+    return (0, client_js_1.post)(request, (data, _, copied) => (0, publish_js_1.parseResults)(data, batch.length, copied));
 }

@@ -2,8 +2,8 @@
 "use strict";
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.ERROR_BYTES_MAX = void 0;
-exports.describe = describe;
-exports.summary = summary;
+exports.describeBriefly = describeBriefly;
+exports.summarize = summarize;
 // Describes a pushed route's error. The text is shorter than a worker's, and the code is usually bundled.
 const promises_1 = require("node:fs/promises");
 const node_module_1 = require("node:module");
@@ -13,16 +13,16 @@ const describe_js_1 = require("./describe.js");
 /** What Tercet records of the header Tercet-Error. */
 exports.ERROR_BYTES_MAX = 200;
 /** Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others. */
-async function describe(error) {
+async function describeBriefly(error) {
     const root = (0, describe_js_1.rootCause)(error);
     const frame = (await applicationFrame(error)) || (await applicationFrame(root));
     const place = frame && ` (at ${frame.length > 60 ? "…" : ""}${frame.slice(-60)})`;
-    const message = summary(error);
+    const message = summarize(error);
     const room = exports.ERROR_BYTES_MAX - Buffer.byteLength(place);
-    const cause = root === error ? "" : (0, describe_js_1.shorten)(`; cause: ${summary(root)}`, Math.max(room >> 1, room - Buffer.byteLength(message)));
+    const cause = root === error ? "" : (0, describe_js_1.shorten)(`; cause: ${summarize(root)}`, Math.max(room >> 1, room - Buffer.byteLength(message)));
     return (0, describe_js_1.shorten)(message, room - Buffer.byteLength(cause)) + cause + place;
 }
-function summary(error) {
+function summarize(error) {
     const { name = "Error", message } = Object(error);
     return (0, describe_js_1.summary)(typeof message === "string" ? `${name}: ${message}` : error);
 }

@@ -20,7 +20,7 @@ const pushes = new node_async_hooks_1.AsyncLocalStorage();
 class ReportingTransport extends queue_1.JsonTransport {
     deserialize(stream) {
         return super.deserialize(stream).catch((error) => {
-            pushes.getStore()?.errors.push(`the message cannot be read as JSON: ${(0, push_describe_js_1.summary)(error)}`);
+            pushes.getStore()?.errors.push(`the message cannot be read as JSON: ${(0, push_describe_js_1.summarize)(error)}`);
             throw error;
         });
     }
@@ -52,7 +52,7 @@ function pushHandler(handler, options) {
             lastSucceeded = response.ok && push.errors.length === 0;
             if (push.errors.length === 0)
                 return response;
-            const cause = await (0, push_describe_js_1.describe)(push.errors[0]);
+            const cause = await (0, push_describe_js_1.describeBriefly)(push.errors[0]);
             const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
             const final = (0, final_js_1.isFinal)(push.errors[0]);
             if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {
@@ -64,7 +64,7 @@ function pushHandler(handler, options) {
         }
         catch (error) {
             console.error(error);
-            return failure(500, await (0, push_describe_js_1.describe)(error));
+            return failure(500, await (0, push_describe_js_1.describeBriefly)(error));
         }
     };
 }
@@ -111,7 +111,7 @@ async function tokenProblem(topic, group) {
         return response.status === 401 || response.status === 403 ? `TERCET_TOKEN: ${JSON.parse(await response.text()).error}` : "";
     }
     catch (error) {
-        return `TERCET_URL: ${await (0, push_describe_js_1.describe)(error)}`;
+        return `TERCET_URL: ${await (0, push_describe_js_1.describeBriefly)(error)}`;
     }
 }
 function failure(status, error) {

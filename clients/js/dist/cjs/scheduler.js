@@ -16,6 +16,7 @@ const ca_js_1 = require("./ca.js");
 const client_js_1 = require("./client.js");
 const codes_js_1 = require("./codes.js");
 const config_js_1 = require("./config.js");
+const frames_js_1 = require("./frames.js");
 const handler_js_1 = require("./handler.js");
 const job_js_1 = require("./job.js");
 const lease_js_1 = require("./lease.js");
@@ -138,7 +139,7 @@ class Scheduler {
             // A slot is free once its handler returns, so a receive overlaps one round of acknowledgements.
             const room = Math.min(this.free, 2 * this.slots - this.jobs.size);
             const share = idle ? Math.min(room, 1) : Math.ceil(room / sharing--);
-            const count = Math.min(share, source.limit - source.used, receive_js_1.BATCH_MAX);
+            const count = Math.min(share, source.limit - source.used, frames_js_1.BATCH_MAX);
             if (count <= 0)
                 continue;
             this.endTurn(source);

@@ -2,7 +2,7 @@
 /// <reference types="node" preserve="true" />
 import type { Reply, Transport } from "./http.js";
 import type { Nodes } from "./nodes.js";
-export type Request = {
+export type ApiRequest = {
     path: string;
     method?: string;
     /** The values are sent as UTF-8, and left out if they are not set. */
@@ -41,12 +41,12 @@ export declare const origins: WeakMap<TercetError, {
 export declare const RETRY_SECONDS = 15;
 export declare const FIRST_ATTEMPT = "tercet-first-attempt";
 /** Makes one attempt. After a failure that another node may not have, all requests go to the next node. */
-export declare function post<T>(request: Request, parse: Parse<T>, signal?: AbortSignal): Promise<T>;
+export declare function post<T>(request: ApiRequest, parse: Parse<T>, signal?: AbortSignal): Promise<T>;
 /**
  * Receives messages. If the node goes silent, the poll is half-closed and a new one starts at the next node.
  * `onLeft` gets the old poll, which may still bring messages.
  */
-export declare function poll<T>(request: Request, parse: Parse<T>, onLeft: (result: Promise<T>) => void): Promise<T>;
+export declare function poll<T>(request: ApiRequest, parse: Parse<T>, onLeft: (result: Promise<T>) => void): Promise<T>;
 /** Repeats a request for some seconds. It tells each attempt whether an earlier one may have had an effect. */
 export declare function retry<T>(seconds: number, attempt: (uncertain: boolean) => Promise<T>): Promise<T>;
 export declare function backOff(earlierFailures: number): Promise<void>;

@@ -5,11 +5,11 @@ export declare const GROUP_LIMITS: string[];
 export declare const TOTAL: string[];
 /** These are about the message. Any other error, such as a wrong token, can end without a change to an outbox row. */
 export declare const MESSAGE_REFUSALS: string[];
-type Failure = {
+type Refusal = {
     code: string;
     retryable: boolean;
 };
 export declare function isRetried(status: number, code: string): boolean;
-export declare function isSplit({ code, retryable }: Failure): boolean;
-export declare function mayDifferElsewhere({ code, retryable }: Failure): boolean;
+export declare function isSplit({ code, retryable }: Refusal): boolean;
+export declare function mayDifferElsewhere({ code, retryable }: Refusal): boolean;
 export {};

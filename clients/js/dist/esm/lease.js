@@ -6,7 +6,7 @@
 import { BATCH_MAX } from "./frames.js";
 import { change, extend, handOff } from "./settle.js";
 import { exchangeInThread } from "./thread.js";
-const TICK_MS = 100;
+const RENEWAL_TICK_MS = 100;
 const BLOCKED_MS = 400;
 const held = new Set();
 const acknowledging = new Map();
@@ -19,7 +19,7 @@ const route = () => (isBlocked() ? { exchange: exchangeInThread } : {});
 export function hold(group, message) {
     if (held.size === 0) {
         tickBefore = lastTick = performance.now();
-        ticker = setInterval(tick, TICK_MS);
+        ticker = setInterval(tick, RENEWAL_TICK_MS);
     }
     // The message may have waited in its socket while the event loop was blocked.
     const cancel = new AbortController();

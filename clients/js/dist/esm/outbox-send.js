@@ -16,7 +16,7 @@ export async function sendRows(topic, rows) {
         const batch = firstBatch(waiting, most);
         let results;
         try {
-            results = await request(topic, batch);
+            results = await postRows(topic, batch);
             most = Math.min(2 * most, BATCH_MAX);
         }
         catch (error) {
@@ -30,7 +30,7 @@ export async function sendRows(topic, rows) {
             const result = results[i];
             if ("messageId" in Object(result))
                 outcome.sent.push(id);
-            else if (result instanceof TercetError && isFinal(result))
+            else if (result instanceof TercetError && isRefusal(result))
                 outcome.refused.set(id, result.message);
             else
                 outcome.failure ??= result;
@@ -40,7 +40,7 @@ export async function sendRows(topic, rows) {
     }
     return outcome;
 }
-function isFinal(error) {
+function isRefusal(error) {
     return error.code ? MESSAGE_REFUSALS.includes(error.code) : origins.get(error)?.reply?.status === 413; // from a proxy
 }
 function messageOf({ id, headers: json, body, age }) {
@@ -68,10 +68,10 @@ function firstBatch(waiting, most) {
     });
     return waiting.slice(0, end < 0 ? undefined : end);
 }
-function request(topic, batch) {
+function postRows(topic, batch) {
     const path = `${topicPath(topic)}/batch`;
     const headers = batch[0].requestHeaders;
     const rawHeaders = { "content-type": BATCH_TYPE };
-    const body = writeFrames(batch);
-    return post({ path, headers, rawHeaders, body, repeatable: true }, (data, _, copied) => parseResults(data, batch.length, copied));
+    const request = { path, headers, rawHeaders, body: writeFrames(batch), repeatable: true };
+    return post(request, (data, _, copied) => parseResults(data, batch.length, copied));
 }

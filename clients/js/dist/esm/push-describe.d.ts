@@ -2,5 +2,5 @@
 /** What Tercet records of the header Tercet-Error. */
 export declare const ERROR_BYTES_MAX = 200;
 /** Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others. */
-export declare function describe(error: unknown): Promise<string>;
-export declare function summary(error: unknown): string;
+export declare function describeBriefly(error: unknown): Promise<string>;
+export declare function summarize(error: unknown): string;

@@ -4,22 +4,22 @@ import { readFile } from "node:fs/promises";
 import { SourceMap } from "node:module";
 import { relative } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { LIBRARY_FILE, rootCause, shorten, stackFrames, summary as plainSummary } from "./describe.js";
+import { LIBRARY_FILE, rootCause, shorten, stackFrames, summary } from "./describe.js";
 /** What Tercet records of the header Tercet-Error. */
 export const ERROR_BYTES_MAX = 200;
 /** Returns an error's message, its root cause and the application's first stack frame. A long part leaves room for the others. */
-export async function describe(error) {
+export async function describeBriefly(error) {
     const root = rootCause(error);
     const frame = (await applicationFrame(error)) || (await applicationFrame(root));
     const place = frame && ` (at ${frame.length > 60 ? "…" : ""}${frame.slice(-60)})`;
-    const message = summary(error);
+    const message = summarize(error);
     const room = ERROR_BYTES_MAX - Buffer.byteLength(place);
-    const cause = root === error ? "" : shorten(`; cause: ${summary(root)}`, Math.max(room >> 1, room - Buffer.byteLength(message)));
+    const cause = root === error ? "" : shorten(`; cause: ${summarize(root)}`, Math.max(room >> 1, room - Buffer.byteLength(message)));
     return shorten(message, room - Buffer.byteLength(cause)) + cause + place;
 }
-export function summary(error) {
+export function summarize(error) {
     const { name = "Error", message } = Object(error);
-    return plainSummary(typeof message === "string" ? `${name}: ${message}` : error);
+    return summary(typeof message === "string" ? `${name}: ${message}` : error);
 }
 /** Returns the first file and line of a stack whose source is in the application. */
 async function applicationFrame(error) {

@@ -7,7 +7,7 @@ import { shorten } from "./describe.js";
 import { isFinal } from "./final.js";
 import { invoke } from "./handler.js";
 import { pushedDetails, receivedDetails } from "./push-delivery.js";
-import { describe, ERROR_BYTES_MAX, summary } from "./push-describe.js";
+import { describeBriefly, ERROR_BYTES_MAX, summarize } from "./push-describe.js";
 import { PushLease } from "./push-lease.js";
 import { signatureProblem } from "./push-signature.js";
 import { callTercet, clientOptions, connect } from "./push-transport.js";
@@ -15,7 +15,7 @@ const pushes = new AsyncLocalStorage();
 class ReportingTransport extends JsonTransport {
     deserialize(stream) {
         return super.deserialize(stream).catch((error) => {
-            pushes.getStore()?.errors.push(`the message cannot be read as JSON: ${summary(error)}`);
+            pushes.getStore()?.errors.push(`the message cannot be read as JSON: ${summarize(error)}`);
             throw error;
         });
     }
@@ -47,7 +47,7 @@ export function pushHandler(handler, options) {
             lastSucceeded = response.ok && push.errors.length === 0;
             if (push.errors.length === 0)
                 return response;
-            const cause = await describe(push.errors[0]);
+            const cause = await describeBriefly(push.errors[0]);
             const { afterSeconds, acknowledge, experimental_handoff: handoff } = Object(push.directive);
             const final = isFinal(push.errors[0]);
             if (!response.ok || (afterSeconds >= 0 && !acknowledge && !handoff)) {
@@ -59,7 +59,7 @@ export function pushHandler(handler, options) {
         }
         catch (error) {
             console.error(error);
-            return failure(500, await describe(error));
+            return failure(500, await describeBriefly(error));
         }
     };
 }
@@ -106,7 +106,7 @@ async function tokenProblem(topic, group) {
         return response.status === 401 || response.status === 403 ? `TERCET_TOKEN: ${JSON.parse(await response.text()).error}` : "";
     }
     catch (error) {
-        return `TERCET_URL: ${await describe(error)}`;
+        return `TERCET_URL: ${await describeBriefly(error)}`;
     }
 }
 export function failure(status, error) {

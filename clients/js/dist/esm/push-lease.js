@@ -8,9 +8,9 @@ import { extend } from "./settle.js";
 /** A handler that runs for longer than this may be cut off. */
 const MOMENT_MS = 1000;
 /** The limit for a lease, and for a release that records its cause. */
-const HOUR = 3600;
+const LEASE_SECONDS_MAX = 3600;
 /** The response waits for these requests, so they are retried only briefly. */
-const RETRY_SECONDS = 6;
+const BRIEF_RETRY_SECONDS = 6;
 const route = () => ({ nodes: pushNodes() });
 export class PushLease {
     began = performance.now();
@@ -21,7 +21,7 @@ export class PushLease {
         const { topicName, consumerGroup } = message.metadata;
         this.push = push;
         this.message = message;
-        this.group = { topic: topicName, name: consumerGroup, leaseSeconds: RETRY_SECONDS, deploymentId: undefined };
+        this.group = { topic: topicName, name: consumerGroup, leaseSeconds: BRIEF_RETRY_SECONDS, deploymentId: undefined };
     }
     async during(run) {
         // Both times are from the node's clock. A push without a deadline has no body, and its receive has taken the lease.
@@ -30,7 +30,7 @@ export class PushLease {
         const timer = setTimeout(() => {
             // Tercet may not notice a change of less than five seconds.
             if (seconds > 0)
-                extending = extend(route, this.group, this.message, Math.min(Math.ceil(seconds) + 10, HOUR));
+                extending = extend(route, this.group, this.message, Math.min(Math.ceil(seconds) + 10, LEASE_SECONDS_MAX));
         }, MOMENT_MS);
         try {
             await run();
@@ -42,7 +42,7 @@ export class PushLease {
     }
     /** Releases the message, by default with the subscription's delay, unless the response can be trusted to arrive. */
     async reportFailure(release, afterSeconds = Number(this.push.get("tercet-retry-after-seconds") ?? NaN)) {
-        if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= (release.final ? Infinity : HOUR)))
+        if (performance.now() - this.began < MOMENT_MS || !(afterSeconds <= (release.final ? Infinity : LEASE_SECONDS_MAX)))
             return;
         await extend(route, this.group, this.message, Math.ceil(afterSeconds), release);
     }

@@ -4,7 +4,6 @@ import { hostname } from "node:os";
 import { poll, topicPath } from "./client.js";
 import { BATCH_MAX, BATCH_TYPE, field, readFrames } from "./frames.js";
 import { CAN_HALF_CLOSE } from "./http.js";
-export { BATCH_MAX };
 const WAIT_SECONDS = CAN_HALF_CLOSE ? 10 : 2;
 const NEVER = "9999-12-31";
 let workerName;

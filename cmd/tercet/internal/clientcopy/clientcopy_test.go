@@ -1,7 +1,9 @@
 package clientcopy
 
 import (
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,6 +37,32 @@ func TestPackagesHaveTercetsVersion(t *testing.T) {
 	} {
 		if text, err := os.ReadFile("../../../../clients/" + name); !strings.Contains(string(text), want) {
 			t.Errorf("clients/%s lacks %s (%v)", name, want, err)
+		}
+	}
+}
+
+// TestJoinedNames checks that the JavaScript library's modules can be joined: in a file, each name means one thing.
+func TestJoinedNames(t *testing.T) {
+	for _, module := range sourceModules() {
+		if rest := linkLine.ReplaceAllString(source("js/src/"+module+".ts"), ""); strings.Contains(rest, "\nimport ") {
+			t.Errorf("%s has an import that is not of the form `import { a, b } from \"c\";`, on one line", module)
+		}
+		if fileOf(module) != module {
+			continue
+		}
+		j := join(module, ".ts")
+		names := slices.Collect(maps.Values(j.namespaces))
+		for _, match := range declaration.FindAllStringSubmatch(j.body, -1) {
+			names = append(names, match[3])
+		}
+		for _, imported := range slices.Concat(slices.Collect(maps.Values(j.imports))...) {
+			names = append(names, imported[strings.LastIndex(imported, " ")+1:])
+		}
+		slices.Sort(names)
+		for i := 1; i < len(names); i++ {
+			if names[i] == names[i-1] {
+				t.Errorf("two modules of the file %s have the name %s", module, names[i])
+			}
 		}
 	}
 }

@@ -1,14 +1,22 @@
 package clientcopy
 
 import (
-	"fmt"
+	"io/fs"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
+
+	"tercet.dev/tercet/clients"
 )
 
 // JavaScriptFolder is where the JavaScript library goes. With an extension, it is also the module for pushed routes.
 const JavaScriptFolder = "lib/tercet"
+
+// sharedModule has all of the library that is neither an entry point nor for pushed routes.
+const sharedModule = "client"
+
+var workerEntries = []string{"index", "send", "consume"}
 
 // JavaScript describes the copy that a Node.js project needs.
 type JavaScript struct {
@@ -21,57 +29,82 @@ type JavaScript struct {
 	CommonJS bool
 }
 
-// Files returns the entry points and all that they import.
+// Files returns a module for each entry point, and the one that they share.
 func (j JavaScript) Files() (files []File) {
 	const directives = "/* eslint-disable */\n// biome-ignore-all lint: generated\n// biome-ignore-all format: generated\n// @ts-nocheck\n"
-	imports := regexp.MustCompile(`from "\./([\w/-]+)\.js"`)
 	add := func(path, code string) {
 		if j.TypeScript {
-			code = imports.ReplaceAllString(code, `from "./${1}`+j.Extension+`"`)
+			code = regexp.MustCompile(`from "\./([\w/-]+)\.js"`).ReplaceAllString(code, `from "./${1}`+j.Extension+`"`)
 		}
 		files = append(files, File{JavaScriptFolder + path, marked("//", directives, code)})
 	}
-	modules := []string{"testing"}
+	forward := func(path, comment, target string) {
+		if j.CommonJS && strings.HasSuffix(path, ".js") {
+			add(path, comment+`module.exports = require("`+target+"\");\n")
+		} else {
+			add(path, comment+`export * from "`+target+"\";\n")
+		}
+	}
+	entries := []string{"testing"}
 	if j.Worker {
-		modules = append(modules, "index", "send", "consume")
+		entries = append(entries, workerEntries...)
 	}
 	if j.Push {
-		modules = append(modules, "push")
+		entries = append(entries, "push")
 		const comment = "// Sends messages and handles pushes, with TERCET_URL, TERCET_TOKEN and TERCET_WEBHOOK_SECRET.\n"
-		const exports = comment + "export * from \"./tercet/push.js\";\n"
-		switch {
-		case j.TypeScript:
-			add(".ts", exports)
-		case j.CommonJS:
-			add(".js", comment+"module.exports = require(\"./tercet/push.js\");\n")
-		default:
-			add(".js", exports)
-		}
+		forward(j.extensions()[0], comment, "./tercet/push.js")
 	}
-	for i := 0; i < len(modules); i++ {
-		name := modules[i]
-		code := source("js/src/" + name + ".ts")
-		for _, match := range imports.FindAllStringSubmatch(code, -1) {
-			if !slices.Contains(modules, match[1]) {
-				modules = append(modules, match[1])
+	for _, extension := range j.extensions() {
+		for _, name := range append(entries, sharedModule) {
+			joined := join(name, extension)
+			if j.CommonJS && extension == ".js" {
+				add("/"+name+extension, joined.commonJS())
+			} else {
+				add("/"+name+extension, joined.esModule())
 			}
 		}
-		if j.TypeScript {
-			add("/"+name+".ts", code)
-		} else {
-			add("/"+name+".js", j.compiled(name+".js"))
-			add("/"+name+".d.ts", j.compiled(name+".d.ts"))
+		if j.Worker {
+			forward("/receive"+extension, "// Programs for Tercet 0.8.0 import the type Metadata from here.\n", "./"+sharedModule+".js")
 		}
 	}
 	return files
 }
 
-// compiled returns a file of the library's build, without the line that marks it there.
-func (j JavaScript) compiled(name string) string {
-	system := "esm"
-	if j.CommonJS {
-		system = "cjs"
+// JoinedFiles returns the paths at which earlier releases wrote the modules that are now a part of another.
+func (j JavaScript) JoinedFiles() (paths []string) {
+	for _, name := range sourceModules() {
+		if fileOf(name) == name {
+			continue
+		}
+		for _, extension := range j.extensions() {
+			paths = append(paths, JavaScriptFolder+"/"+name+extension)
+		}
 	}
-	_, code, _ := strings.Cut(source(fmt.Sprintf("js/dist/%s/%s", system, name)), "\n")
-	return code
+	return paths
+}
+
+func (j JavaScript) extensions() []string {
+	if j.TypeScript {
+		return []string{".ts"}
+	}
+	return []string{".js", ".d.ts"}
+}
+
+func sourceModules() (names []string) {
+	paths, _ := fs.Glob(clients.Files, "js/src/*.ts") // the pattern is valid
+	for _, p := range paths {
+		names = append(names, strings.TrimSuffix(path.Base(p), ".ts"))
+	}
+	return names
+}
+
+// fileOf returns the module of a copy that has a module of the source.
+func fileOf(module string) string {
+	switch {
+	case module == "testing" || slices.Contains(workerEntries, module):
+		return module
+	case strings.HasPrefix(module, "push"):
+		return "push"
+	}
+	return sharedModule
 }

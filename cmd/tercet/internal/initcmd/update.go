@@ -26,6 +26,9 @@ func (p project) existingCopies() (*scaffold, error) {
 			for _, node.typeScript = range []bool{true, false} {
 				if c := node.library(usual); c.Worker || c.Push {
 					s.addLibrary(node.root, c.Files())
+					for _, name := range c.JoinedFiles() {
+						s.joined = append(s.joined, path.Join(node.root, name))
+					}
 					break // JavaScript beside TypeScript is its compiled output
 				}
 			}
@@ -89,6 +92,12 @@ func (s *scaffold) checkReplaceable() error {
 			edited = append(edited, f.Path)
 		}
 	}
+	// An edit to one of these would stay, and silently have no effect.
+	for _, name := range s.joined {
+		if s.project.has(name) && clientcopy.OriginOf(name, s.project.text(name)) == clientcopy.User && !slices.Contains(edited, name) {
+			edited = append(edited, name)
+		}
+	}
 	if len(edited) > 0 {
 		return fmt.Errorf("nothing was updated, because these files are not as tercet init wrote them:\n  %s\n"+
 			"hint: move your changes to files of your own, then add --force", strings.Join(edited, "\n  "))
@@ -96,7 +105,7 @@ func (s *scaffold) checkReplaceable() error {
 	return nil
 }
 
-// removeObsolete removes the unedited modules that the library no longer has.
+// removeObsolete removes the modules that the library no longer has. Of those, only a joined one may have been edited.
 func (s *scaffold) removeObsolete() error {
 	for _, folder := range s.libraryFolders() {
 		entries, err := os.ReadDir(filepath.Join(s.project.dir, folder))
@@ -106,7 +115,8 @@ func (s *scaffold) removeObsolete() error {
 		for _, entry := range entries {
 			name := path.Join(folder, entry.Name())
 			current := slices.ContainsFunc(s.Files, func(f file) bool { return f.Path == name })
-			if current || clientcopy.OriginOf(name, s.project.text(name)) != clientcopy.Replaceable {
+			ours := slices.Contains(s.joined, name) || clientcopy.OriginOf(name, s.project.text(name)) == clientcopy.Replaceable
+			if current || !ours {
 				continue
 			}
 			if err := os.Remove(filepath.Join(s.project.dir, name)); err != nil {

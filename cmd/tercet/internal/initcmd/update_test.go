@@ -48,6 +48,9 @@ func TestUpdate(t *testing.T) {
 		check("beside an edit", of("0.8.1"), true)
 		expect(true, "updated", "--update", "--force")
 		check("forced", current, false)
+		if content(dir, module("handler")) == "edited" {
+			t.Errorf("%s is still the edited file", module("handler"))
+		}
 
 		writeFiles(t, dir, files{module("client"): of("100.0.0")})
 		expect(false, "later version", "--update")

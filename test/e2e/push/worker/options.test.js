@@ -3,9 +3,8 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { afterEach, test } from "node:test";
+import { describe, receive } from "./lib/tercet/client.js";
 import { consume } from "./lib/tercet/consume.js";
-import { describe } from "./lib/tercet/describe.js";
-import { receive } from "./lib/tercet/receive.js";
 import { send } from "./lib/tercet/send.js";
 
 const url = process.env.TERCET_URL;
@@ -106,9 +105,9 @@ test("a damaged batch gives messages or a retryable error", async (t) => {
   await mockNode(t, (response) => response.end(body));
   for (let at = 1; at < batch.length; at++) {
     body = batch.subarray(0, at);
-    await assert.rejects(receive(group, 1), { retryable: true });
+    await assert.rejects(receive(group, { count: 1 }), { retryable: true });
     body = Buffer.from(batch).fill(0x80, at - 1);
-    assert(await receive(group, 1).then((messages) => messages.length === 1, (error) => error.retryable));
+    assert(await receive(group, { count: 1 }).then((messages) => messages.length === 1, (error) => error.retryable));
   }
 });
 
