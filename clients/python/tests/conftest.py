@@ -40,7 +40,8 @@ class Node:
 
     def refuse(self, status, code):
         outcome = "unknown" if status == 500 else "none"
-        return self.respond({"error": code, "code": code, "outcome": outcome}, status)
+        body = {"error": code, "code": code, "outcome": outcome, "hint": "the hint"}
+        return self.respond(body, status)
 
 
 @pytest.fixture(autouse=True)

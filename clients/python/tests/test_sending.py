@@ -69,7 +69,7 @@ def test_a_retry_keeps_its_keys_and_is_no_first_attempt(node):
     assert ["tercet-first-attempt" in r.headers for r in node.requests] == [True, False]
 
 
-@pytest.mark.parametrize("code", ["topic_full", "rate_limited", "quota_exceeded", ""])
+@pytest.mark.parametrize("code", ["topic_full", "quota_exceeded", ""])
 def test_a_refused_batch_is_split(node, code):
     refusal = node.refuse(429, code) if code else httpx2.Response(413)
     node.intercept = lambda request: len(request.messages) > 3 and refusal

@@ -45,15 +45,22 @@ class TercetError(Exception):
     """A failed request. If `outcome_unknown` is false, it had no effect."""
 
     code = ""  # empty if no node responded
+    hint = ""  # the cluster's advice on what to do
     retryable = True
     outcome_unknown = True
 
 
 def error_of(
-    text: str, code: str, *, retryable: bool = False, unknown: bool = False
+    text: str,
+    code: str,
+    *,
+    retryable: bool = False,
+    unknown: bool = False,
+    hint: str = "",
 ) -> TercetError:
     error = TercetError(text)
     error.code, error.retryable, error.outcome_unknown = code, retryable, unknown
+    error.hint = hint
     return error
 
 
@@ -108,18 +115,26 @@ class Client:
         retry_for: float = 15,
         headers: Mapping[str, str] | Mapping[str, bytes] | None = None,
         on_copy: Callable[[], object] = lambda: None,
+        untraced: bool = False,
         **request: Any,
     ) -> T:
         """Make a request that is safe to repeat, and parse its JSON response.
 
         After `on_copy`, it has gone to two nodes, so a refusal proves nothing.
+        An `untraced` request gets no headers from HTTP instrumentation.
         """
 
         def send(url: str, copy: bool = False) -> httpx2.Response:
             fields: Any = dict(headers or {})
             if copy:
                 fields.pop(FIRST_ATTEMPT, None)
-            return self.http.request(method, url + path, headers=fields, **request)
+            built = self.http.build_request(
+                method, url + path, headers=fields, **request
+            )
+            if untraced:
+                names = {name.lower() for name, _ in built.headers.raw}
+                built.extensions["trace"] = partial(_keep_only_headers, names)
+            return self.http.send(built)
 
         def read(response: httpx2.Response) -> T:
             return parse(None if response.status_code == 204 else response.json())
@@ -229,6 +244,13 @@ def _probe(transport: httpx2.HTTPTransport, url: str) -> httpx2.Response:
         return response
 
 
+def _keep_only_headers(names: set[bytes], event: str, info: dict[str, Any]) -> None:
+    """Run just before the write, and so after any patch of the client or transport."""
+    if event.endswith("send_request_headers.started"):
+        request = info["request"]
+        request.headers = [h for h in request.headers if h[0].lower() in names]
+
+
 def _may_differ_elsewhere(error: TercetError) -> bool:
     if error.retryable:
         return error.code not in THROTTLED and error.code not in CLUSTER_LIMITS
@@ -246,7 +268,7 @@ def _explain(url: str, cause: Exception) -> TercetError:
         body = cause.response.json()
         error = TercetError(f"{body['error']} ({body['code']})")
         error.code, error.outcome_unknown = body["code"], body["outcome"] != "none"
-        error.retryable = is_retryable(status)
+        error.retryable, error.hint = is_retryable(status), body.get("hint", "")
     except (ValueError, KeyError, TypeError):  # a proxy's response
         error = TercetError(f"{url}: HTTP {status}")
     return error

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from .client import TercetError
 from .outbox_drivers import Rows
 from .outgoing import JSON, KEYS, PER_REQUEST, Outgoing
-from .publish import is_too_large, may_pass_in_parts, post, take_batch
+from .publish import is_too_large_for_proxy, may_pass_in_parts, post, take_batch
 
 # These are about the message. Any other error, such as a wrong token or URL, can end
 # without a change to the row.
@@ -63,7 +63,7 @@ def send_rows(topic: str, rows: Rows) -> Outcome:
 
 
 def _is_final(error: TercetError) -> bool:
-    return error.code in FINAL or is_too_large(error)
+    return error.code in FINAL or is_too_large_for_proxy(error)
 
 
 def _message(topic: str, stored: str, body: bytes, age: float) -> Outgoing:

@@ -12,6 +12,7 @@ from .client import (
     BATCH_MAX,
     FIRST_ATTEMPT,
     REJECTED,
+    THROTTLED,
     Backoff,
     TercetError,
     client,
@@ -28,11 +29,11 @@ CONNECTIONS = 16
 # These refuse a whole batch, even if there is room for a part of it.
 NO_ROOM = {
     "topic_full",
-    "rate_limited",
     "quota_exceeded",
     "deferred_quota_exceeded",
     "memory_limit",
 }
+UNAVAILABLE = {"cell_unavailable", "region_unavailable"}  # to some messages
 
 Result = str | None | TercetError  # None if another region deferred the message
 Results = dict[Outgoing, Result]
@@ -110,7 +111,9 @@ def not_sent(message: Outgoing, cause: TercetError) -> TercetError:
 
 def _own_error(message: Outgoing, cause: TercetError, text: str) -> TercetError:
     unknown = message.outcome_unknown
-    return error_of(text, cause.code, retryable=cause.retryable, unknown=unknown)
+    return error_of(
+        text, cause.code, retryable=cause.retryable, unknown=unknown, hint=cause.hint
+    )
 
 
 def _retryable_error(result: Result) -> TercetError | None:
@@ -131,20 +134,16 @@ def _must_wait(
     return not may_pass_in_parts(error)
 
 
-def is_too_large(error: TercetError) -> bool:
-    """Report whether a node or a proxy has refused the request's size."""
+def is_too_large_for_proxy(error: TercetError) -> bool:
     cause = error.__cause__
-    return (
-        isinstance(cause, httpx2.HTTPStatusError) and cause.response.status_code == 413
-    )
+    refused = isinstance(cause, httpx2.HTTPStatusError) and cause.response.status_code
+    return refused == 413 and not error.code
 
 
 def may_pass_in_parts(error: TercetError) -> bool:
-    if is_too_large(error):
-        return True
-    if error.code in REJECTED:
-        return False
-    return error.code in (*NO_ROOM, "cell_unavailable") or not error.retryable
+    if error.retryable:
+        return error.code in NO_ROOM | UNAVAILABLE or is_too_large_for_proxy(error)
+    return error.code not in REJECTED
 
 
 def post(batch: list[Outgoing]) -> list[Result]:
@@ -160,28 +159,43 @@ def post(batch: list[Outgoing]) -> list[Result]:
     else:
         headers, body = headers | first.headers, first.body
 
+    copied = False
+
+    def on_copy() -> None:
+        nonlocal copied
+        copied = True
+        for message in batch:
+            message.outcome_unknown = True
+
     def parse(response: Any) -> list[Result]:
         if not framed:
             return [None if "deferred" in response else response["messageId"]]
-        return [_result(r) for r, _ in zip(response["results"], batch, strict=True)]
-
-    def on_copy() -> None:
-        for message in batch:
-            message.outcome_unknown = True
+        results = [_result(r) for r, _ in zip(response["results"], batch, strict=True)]
+        errors = list(filter(None, map(_retryable_error, results)))
+        if copied and errors:  # the request at the other node may yet store them all
+            raise errors[0]
+        return results
 
     with _connections():
         cluster = client()  # whose creation must not use up the time for retries
         for message in batch:
             message.attempted_at = time.monotonic()
-        return cluster.request(
-            "POST",
-            path,
-            parse,
-            retry_for=0,
-            content=body,
-            headers=headers,
-            on_copy=on_copy,
-        )
+        try:
+            # A lone message's headers are those of its request, which may leave in
+            # another caller's context, and so would get that caller's trace.
+            return cluster.request(
+                "POST",
+                path,
+                parse,
+                retry_for=0,
+                content=body,
+                headers=headers,
+                on_copy=on_copy,
+                untraced=not framed,
+            )
+        except TercetError as error:
+            error.retryable &= error.code not in THROTTLED
+            raise
 
 
 def _result(result: dict[str, Any]) -> Result:
@@ -191,6 +205,7 @@ def _result(result: dict[str, Any]) -> Result:
     return error_of(
         f"{result['error']} ({code})",
         code,
-        retryable=is_retryable(status),
+        retryable=is_retryable(status) and code not in THROTTLED,
         unknown=status >= 500 and status not in (501, 503),
+        hint=result.get("hint", ""),
     )
