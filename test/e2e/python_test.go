@@ -117,6 +117,10 @@ func TestPythonOverTLS(t *testing.T) {
 	if out := p.run("! python -m queue_worker"); !strings.Contains(out, "CERTIFICATE_VERIFY_FAILED") {
 		t.Errorf("without the CA: %s", out)
 	}
+	// As from a .env file that the program loads after its imports.
+	const late = `python -c 'import os, queue_worker, tercet_queue; os.environ["TERCET_CA"] = os.environ["LATE_CA"]; ` +
+		`tercet_queue.send("orders", {"id": 1}); queue_worker.run()'`
+	p.await(p.with("LATE_CA="+certificates.CA).startGroup(late), "order 1, message")
 	p.with("TERCET_CA=" + certificates.CA).unittest("test_batches.Shared test_batches.Keys test_lifecycle.Stopping")
 }
 

@@ -30,7 +30,7 @@ class HandlerCases:
 
     def test_time_limit(self):
         self.story("hanging", 1, "TimeoutError: the handler exceeded its time limit")
-        self.assertEqual(receive("hanging-out")[0]["body"], "cancelled")
+        self.assertEqual(receive("hanging-out")[0]["body"], "cleaned up while leased")
 
     def test_retry_after(self):
         self.assertIn("waiting", self.story("later", 600, "not yet"))

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from vercel.queue import Message, RetryAfter
 
-from tercet_queue import FinalError, send, send_async, subscribe
+from tercet_queue import FinalError, Topic, send, send_async, subscribe
 
 
 @dataclass
@@ -55,11 +55,13 @@ def late(_):
 
 
 @on("hanging", timeout=0.2)
-async def hanging(_):
+async def hanging(message: Message[int]):
     try:
         await asyncio.Event().wait()
     finally:
-        await send_async("hanging-out", "cancelled")
+        await asyncio.sleep(0.5)  # the cleanup
+        status = await Topic("hanging", int).status_async(message.message_id, "a_group")
+        await send_async("hanging-out", f"cleaned up while {status.state}")
 
 
 @on("pinned", deployment="mine")

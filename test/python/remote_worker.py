@@ -8,6 +8,7 @@ import json
 import select
 import socket
 import sys
+import time
 
 from tercet_queue import Message, Topic
 from tercet_queue.worker import run
@@ -38,6 +39,22 @@ async def coroutine(message: Message[int]):
     with connect(message) as connection:
         connection.setblocking(False)
         await asyncio.get_running_loop().sock_recv(connection, 1)
+
+
+def cleaning_thread(message: Message[int]):
+    try:
+        while True:
+            time.sleep(0.05)
+            message.raise_if_cancelled()
+    finally:
+        thread(message)
+
+
+async def cleaning_coroutine(message: Message[int]):
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await coroutine(message)
 
 
 def decorated(message: Message[int]):

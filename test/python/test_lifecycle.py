@@ -63,18 +63,30 @@ class Stopping(WorkerCase):
     """These also run against the gateway, and over TLS."""
 
     def test_a_message_that_waits_for_a_slot_is_given_back(self):
-        busy, other, _idle = [self.topic(deliveries=0, lease=600) for _ in range(3)]
+        topics = [self.topic(deliveries=0, lease=600) for _ in range(3)]
+        sent = {topic.send(1): topic for topic in topics[:2]}
         worker = self.start(concurrency=1, health_port=HEALTH_PORT)
-        busy.send(1)
         call = self.call()
-        other.send_batch([1, 2, 3])
-        until(lambda: self.deliverable(other) == 2)
+        busy, (other,) = sent.pop(call.id), sent.values()
+        until(lambda: health().json()["connected"])  # so each type has polled
         worker.terminate()
-        until(lambda: self.deliverable(other) == 3)
+        until(lambda: self.deliverable(other) == 1)
         until(lambda: health().status_code == 503)
         call.socket.close()
         self.assertEqual(worker.wait(60), 0)
-        self.assertEqual([self.deliverable(t) for t in (busy, other)], [0, 3])
+        self.assertEqual([self.deliverable(t) for t in (busy, other)], [0, 1])
+
+    def test_a_busy_worker_runs_each_type_once_a_slot_is_free(self):
+        topics = [self.topic(deliveries=0, lease=600) for _ in range(3)]
+        ids = [topic.send(1) for topic in topics[:2]]
+        self.start(concurrency=1, health_port=HEALTH_PORT)
+        calls = [self.call()]
+        until(lambda: health().json()["connected"])  # takes the idle type's first poll
+        ids.append(topics[2].send(1))
+        for _ in range(2):
+            calls[-1].socket.close()
+            calls.append(self.call())
+        self.assertCountEqual([call.id for call in calls], ids)
 
     def deliverable(self, topic):
         peek = {"Vqs-Visibility-Timeout-Seconds": "0", "Vqs-Max-Messages": "10"}
@@ -86,18 +98,42 @@ class Stopping(WorkerCase):
 class Lifecycle(WorkerCase):
     def test_idle_types_hold_no_slot_and_a_backlog_starves_none(self):
         busy, rare, *_ = [self.topic() for _ in range(10)]
-        busy.send_batch(range(100))
+        *_, last = busy.send_batch(range(10_000))
         self.start(concurrency=3, health_port=HEALTH_PORT)
         calls = [self.call() for _ in range(3)]
         id = rare.send(1, key="Łódź", headers={"Tenant": "é😀"})
-        await_state(rare, id, "leased")
         want = {"status": "ok", "running": 3, "stuck": 0, "connected": True}
         until(lambda: health().json() == want)
         while calls[-1].id != id:
             calls[-1].socket.close()
             calls.append(self.call())
-        self.assertLess(len(calls), 10)
+        self.assertEqual(busy.status(last, "g").state, "ready")
         self.assertEqual((calls[-1].key, calls[-1].headers["tenant"]), ("Łódź", "é😀"))
+
+    def test_a_busy_worker_keeps_no_job_from_an_idle_one(self):
+        topics = [self.topic(lease=600) for _ in range(3)]
+        ids = [topic.send(1) for topic in topics[:2]]
+        self.start(concurrency=1, health_port=HEALTH_PORT)
+        calls = [self.call()]
+        until(lambda: health().json()["connected"])
+        ids.append(topics[2].send(1))
+        self.start(concurrency=2)
+        calls += self.call(), self.call()
+        self.assertCountEqual([call.id for call in calls], ids)
+
+    def test_a_retry_waits_for_the_cleanup_after_a_time_limit(self):
+        for kind in "cleaning_thread", "cleaning_coroutine":
+            self.topics = {}
+            slow = self.topic(kind, timeout=0.1)
+            other = self.topic("cooperative", timeout=0.1)
+            id = slow.send(1)
+            self.start()
+            cleanup = self.call()
+            await_state(other, other.send(1), "parked")  # by a later time limit
+            self.call()
+            self.assertEqual(slow.status(id, "g").state, "leased")
+            cleanup.socket.close()
+            self.assertIn("time limit", await_state(slow, id, "parked").last_error)
 
     def test_a_blocked_event_loop_delays_no_acknowledgement_or_shutdown(self):
         topic = self.topic("blocking")

@@ -1,5 +1,6 @@
 import hashlib
 import os
+import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -9,6 +10,16 @@ from vercel.queue.sync import ALL_DEPLOYMENTS, QueueClient
 
 from support import http, receive, serve
 from tercet_queue import TercetError, send
+
+INSTRUMENTED = """
+import sentry_sdk
+from tercet_queue import send
+
+sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=type(
+    "Discard", (sentry_sdk.Transport,), {"capture_envelope": lambda *_: None}))
+send("instrumented", 1)
+send("instrumented", 2, headers={"baggage": "a=1"})
+"""
 
 
 class Sender(unittest.TestCase):
@@ -34,6 +45,12 @@ class Sender(unittest.TestCase):
             send("edits", "new", debounce_key=key, delay=600, debounce_max_wait=900)
         delayed = http.get("/v1/topics/edits/messages?state=delayed").json()
         self.assertEqual(len(delayed["messages"]), len(plain + hashed))
+
+    def test_http_instrumentation_adds_no_header(self):
+        subprocess.run(["python", "-c", INSTRUMENTED], check=True)
+        lone, with_header = receive("instrumented", most=10)
+        self.assertEqual(lone.get("headers", {}), {})
+        self.assertEqual(with_header["headers"], {"baggage": "a=1"})
 
     def test_errors(self):
         with self.assertRaisesRegex(TercetError, "invalid_name") as caught:

@@ -1,4 +1,13 @@
-"""Receives the messages of one handler."""
+"""Receives the messages of one handler.
+
+A long poll must not hold slots that other handlers could use. So a handler with a
+backlog first takes slots, and then receives without waiting. An idle one polls for one
+message, which gets the next free slot.
+
+That message must not wait for a long job while another worker is idle. So a busy worker
+ends those polls, and hands back the messages that still wait a little later. Its idle
+handlers then wait for a slot like those with a backlog, until a slot is left over.
+"""
 
 import math
 import ssl
@@ -10,56 +19,93 @@ from .jobs import Jobs
 from .message import Delivery
 from .nodes import Node
 from .poll import Poller
+from .slots import HAND_BACK_TICKS
 
 WAIT_SECONDS = 20
 POLL_INTERVAL_SECONDS = 0.25  # between two polls that return no messages
+OFFERS_SHARE = 0.04  # of one slot's time, for all receives of idle handlers
+OFFER_INTERVAL_SECONDS_MAX = 5
+CHECK_SECONDS = 0.1
 
 
 class Consumer:
-    def __init__(self, jobs: Jobs, competes: bool, stopping: threading.Event) -> None:
-        self.jobs = jobs
-        self.competes = competes  # with other handlers, for the worker's slots
+    def __init__(self, jobs: Jobs, rivals: int, stopping: threading.Event) -> None:
+        self.jobs, self.slots = jobs, jobs.slots
+        self.rivals = rivals  # the other handlers that compete for the worker's slots
         self.stopping = stopping
         self.poller = Poller(jobs.handler, jobs.hand_back)
         self.connected = False
         self.ever_connected = False
         self.tried: set[Node] = set()
+        self.backlog = False
+        self.polls_without_slot = False
+        self.offer_at = -math.inf  # until then it takes no slot of a busy worker
         self.warned_at = -math.inf
 
     def receive(self) -> None:
-        """Lease messages until the worker stops, or raise a fatal error.
-
-        A long poll must not hold slots that other handlers could use. So with a backlog
-        this reserves slots and does not wait, and otherwise it waits for one message,
-        which then waits for a slot.
-        """
-        slots, backlog = self.jobs.slots, False
+        """Lease messages until the worker stops, or raise a fatal error."""
         while room := min(self.jobs.wait_for_room(), BATCH_MAX):
             if kept := self.jobs.take_kept():
-                self._start_when_free(kept)
-                continue
-            reserved = slots.reserve(room) if backlog or not self.competes else 0
-            if reserved and self.competes:
-                wait = 0
-            else:  # a short poll soon tells the health check about a connection
-                wait = WAIT_SECONDS if self.connected else 1
-            batch, not_before = self._poll(reserved or 1, wait)
-            backlog = len(batch) == (reserved or 1)
-            self.jobs.add(batch)
-            if reserved:
-                slots.release(reserved - len(batch))
-                self.jobs.start(batch)
-            elif batch:
-                self._start_when_free(batch[0])
-            if not batch:
-                self.stopping.wait(not_before - time.monotonic())
+                self._start_when_free(kept, may_hand_back=False)
+            elif not self.rivals:
+                self._fill_slots(room, self._long_wait())
+            elif not self.backlog and not self.slots.busy:
+                self._poll_without_slot()
+            elif self.backlog or time.monotonic() >= self.offer_at:
+                self._fill_slots(room, 0)
+            else:
+                self.stopping.wait(CHECK_SECONDS)
 
-    def _start_when_free(self, delivery: Delivery) -> None:
-        granted = self.jobs.slots.request()
-        while not granted.wait(0.1):
-            if self.stopping.is_set():
-                return
-        self.jobs.start([delivery])
+    def end_poll_if_busy(self) -> None:
+        if self.slots.busy and self.polls_without_slot and self.connected:
+            self.poller.interrupt()
+
+    def _long_wait(self) -> int:
+        """A short poll soon tells the health check about a connection."""
+        return WAIT_SECONDS if self.connected else 1
+
+    def _fill_slots(self, room: int, wait: int) -> None:
+        granted = self._wait_for_slot(may_give_up=False)
+        if not granted:
+            return
+        reserved, began = 1 + self.slots.reserve(room - 1), time.monotonic()
+        batch, not_before = self._poll(reserved, wait)
+        self.backlog = bool(batch)
+        self.jobs.add(batch)
+        self.slots.release(reserved - len(batch))
+        self.jobs.start(batch)
+        if not batch:
+            now = time.monotonic()
+            interval = (now - began) * (self.rivals + 1) / OFFERS_SHARE
+            interval = min(interval, OFFER_INTERVAL_SECONDS_MAX)
+            self.offer_at = now + max(interval, POLL_INTERVAL_SECONDS)
+            self.stopping.wait(not_before - now)
+
+    def _poll_without_slot(self) -> None:
+        self.polls_without_slot = True
+        batch, not_before = self._poll(1, self._long_wait())
+        self.polls_without_slot, self.backlog = False, bool(batch)
+        self.jobs.add(batch)
+        if batch:
+            self._start_when_free(batch[0], may_hand_back=True)
+        else:
+            self.stopping.wait(not_before - time.monotonic())
+
+    def _start_when_free(self, delivery: Delivery, may_hand_back: bool) -> None:
+        granted = self._wait_for_slot(may_give_up=may_hand_back)
+        if granted:
+            self.jobs.start([delivery])
+        else:
+            self.jobs.hand_back(self.jobs.remove(delivery))
+
+    def _wait_for_slot(self, may_give_up: bool) -> bool:
+        request = self.slots.request()
+        while not request.wait(CHECK_SECONDS):
+            too_long = may_give_up and self.slots.full_ticks >= HAND_BACK_TICKS
+            if too_long or self.stopping.is_set():
+                break
+        withdrawn = self.slots.withdraw(request)
+        return not withdrawn and not self.stopping.is_set()
 
     def _poll(self, most: int, wait: int) -> tuple[list[Delivery], float]:
         """Return messages, and the time of the next poll if there are none."""

@@ -24,12 +24,9 @@ class Flight:
         context = contextvars.copy_context()
 
         def run() -> None:
-            outcome: Outcome
-            try:
-                outcome = context.run(send, self.node.url)
+            outcome = outcome_of(lambda: context.run(send, self.node.url))
+            if isinstance(outcome, httpx2.Response):
                 self.nodes.note_response(self.node, outcome)
-            except BaseException as error:  # noqa: BLE001 - the caller raises it
-                outcome = error
             self.abandon()
             self.events.put((self, outcome))
 
@@ -44,6 +41,13 @@ class Flight:
 
     def _on_leave(self) -> None:
         self.events.put((self, None))
+
+
+def outcome_of(send: Callable[[], httpx2.Response]) -> Outcome:
+    try:
+        return send()
+    except BaseException as error:  # noqa: BLE001 - `response_of` raises it
+        return error
 
 
 def response_of(outcome: Outcome) -> httpx2.Response:

@@ -19,6 +19,7 @@ from .message import Delivery, Message
 F = TypeVar("F", bound=Callable[..., object])
 RunAsync = Callable[..., object]  # takes an asynchronous function and its argument
 CONCURRENCY = 10
+STUCK_SECONDS = 5  # after the time limit, for a cancelled handler to clean up
 
 
 @dataclass(eq=False)

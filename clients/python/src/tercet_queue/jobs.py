@@ -1,7 +1,7 @@
 """Runs and settles the messages that one handler has received.
 
 A job moves from `unstarted` to `running`. It is settled once: by its handler's end, or
-before that by its time limit or the shutdown. It counts towards the handler's
+before that by being stuck or by the shutdown. It counts towards the handler's
 concurrency until it is settled and its handler has ended.
 """
 
@@ -16,13 +16,12 @@ from vercel.queue import RetryAfter
 
 from . import django_connections
 from .client import log
-from .handler import Handler, on_loop
+from .handler import STUCK_SECONDS, Handler, on_loop
 from .leases import Leases
 from .message import Delivery
 from .slots import Slots
 
 RETRY_SECONDS_MAX = 300
-STUCK_SECONDS = 5  # after the time limit, for a cancelled handler to clean up
 
 
 class Jobs:
@@ -46,6 +45,7 @@ class Jobs:
         self.unstarted: set[Delivery] = set()
         self.kept: list[Delivery] = []  # unstarted, and could not be handed back
         self.running: dict[Delivery, float] = {}  # with the time of the start
+        self.timed_out: set[Delivery] = set()  # running, and asked to stop
         self.abandoned: set[Delivery] = set()  # running, but no longer ours to settle
         self.succeeded: list[Delivery] = []
         self.settling = 0
@@ -72,6 +72,15 @@ class Jobs:
             self.leases.held.update(dict.fromkeys(batch, time.monotonic()))
             if self.stopping:
                 self.stop()
+
+    def remove(self, delivery: Delivery) -> list[Delivery]:
+        """Undo `add`, and return the message unless `stop` has given it back."""
+        with self.changed:
+            if self.stopping:
+                return []
+            self.unstarted.remove(delivery)
+            self.leases.held.pop(delivery, None)
+            return [delivery]
 
     def hand_back(self, batch: list[Delivery]) -> None:
         """Return messages that have no slot, or keep them if that costs a delivery."""
@@ -114,16 +123,19 @@ class Jobs:
                 self._settle(self.leases.release, delivery, 0, reason)
 
     def enforce_time_limit(self) -> None:
+        """Cancel a handler, but keep its lease, so no retry overlaps its cleanup."""
         with self.changed:
-            for delivery in self._overdue(0) - self.abandoned:
-                error = self.handler.timeout_error()
+            for delivery in self._overdue(0) - self.timed_out - self.abandoned:
+                self.timed_out.add(delivery)
+                delivery.cancel(str(self.handler.timeout_error()))
+            for delivery in self._overdue(STUCK_SECONDS) - self.abandoned:
                 self.abandoned.add(delivery)
-                delivery.cancel(str(error))
-                self._settle(self._fail, delivery, error)
+                self._settle(self._fail, delivery, self.handler.timeout_error())
 
     def stuck(self) -> set[Delivery]:
         """Return the jobs whose handlers ignore their time limit."""
-        return self._overdue(STUCK_SECONDS)
+        with self.changed:
+            return self._overdue(STUCK_SECONDS) & self.abandoned
 
     def drained(self) -> bool:
         """Report whether all is settled, and no handler is worth waiting for."""
@@ -178,6 +190,9 @@ class Jobs:
         with self.changed:
             del self.running[delivery]
             self.slots.release(1)
+            if delivery in self.timed_out:
+                self.timed_out.remove(delivery)
+                error = self.handler.timeout_error()
             if delivery in self.abandoned:
                 self.abandoned.remove(delivery)
                 self.changed.notify()

@@ -15,7 +15,7 @@ import httpx2
 
 from . import frames
 from .client import NODE_FAILURES, client, group_path
-from .flight import Events, Flight, response_of
+from .flight import Events, Flight, Outcome, outcome_of, response_of
 from .handler import Handler
 from .message import Delivery, parse_time
 from .nodes import Node
@@ -43,21 +43,28 @@ class Poller:
         self.readers: list[threading.Thread] = []  # of those polls
 
     def poll(self, node: Node, most: int, wait: int) -> list[Delivery] | None:
-        """Return None if the node is left for its silence."""
+        """Return None if the poll is interrupted, or its node is left for silence."""
+        if self.connection.ended:
+            self.connection.http.close()
+            self.connection = _Connection()
         cluster, connection = client(), self.connection
         headers = {"Tercet-Wait-Seconds": str(wait), "Vqs-Max-Messages": str(most)}
 
         def send(url: str) -> httpx2.Response:
             return connection.post(url + self.path, self.headers | headers, wait)
 
-        if len(cluster.nodes.all) == 1:
-            return cluster.result(node, partial(send, node.url), _deliveries)
         events: Events = SimpleQueue()
-        Flight(cluster.nodes, node, events).start(send)
-        _, outcome = events.get()
+        outcome: Outcome | None
+        if len(cluster.nodes.all) == 1:
+            outcome = outcome_of(partial(send, node.url))
+        else:
+            Flight(cluster.nodes, node, events).start(send)
+            _, outcome = events.get()
+        if outcome is not None and connection.ended:
+            return _what_arrived(outcome) or None
         if outcome is not None:
             return cluster.result(node, partial(response_of, outcome), _deliveries)
-        connection.leave()
+        connection.end()
         self.connection = _Connection()
         reader = threading.Thread(target=self._read_on, args=(connection, events))
         reader.start()
@@ -68,7 +75,7 @@ class Poller:
         """End a poll that waits for messages."""
         since = self.connection.waiting_since
         if since and time.monotonic() - since >= RESPONSE_SECONDS:
-            self.connection.half_close()
+            self.connection.end()
 
     def close(self) -> None:
         self.connection.http.close()
@@ -78,11 +85,7 @@ class Poller:
     def _read_on(self, connection: "_Connection", events: Events) -> None:
         _, outcome = events.get()
         connection.http.close()
-        batch = []
-        if isinstance(outcome, httpx2.Response):
-            with suppress(*NODE_FAILURES):
-                batch = _deliveries(outcome.raise_for_status())
-        self.on_late(batch)
+        self.on_late(_what_arrived(outcome))
 
 
 class _Connection:
@@ -91,7 +94,7 @@ class _Connection:
         self.http = httpx2.Client(limits=limits, **client().options)
         self.socket: socket.socket | None = None
         self.waiting_since: float | None = None
-        self.left = False
+        self.ended = False
 
     def post(self, url: str, headers: dict[str, str], wait: int) -> httpx2.Response:
         return self.http.post(
@@ -101,27 +104,32 @@ class _Connection:
             extensions={"trace": self._trace},
         )
 
-    def half_close(self) -> None:
-        """Make the node end the poll, and take back what it has leased for it.
+    def end(self) -> None:
+        """Half-close the socket, also one that is still connecting.
 
-        A response that it has already written still arrives.
+        The node then ends the poll and takes back what it has leased for it. A response
+        that it has already written still arrives.
         """
+        self.ended = True
         if self.socket:
             with suppress(OSError):  # SSLSocket's own method would stop decrypting
                 socket.socket.shutdown(self.socket, socket.SHUT_WR)
 
-    def leave(self) -> None:
-        """Half-close the poll, even if it is still connecting."""
-        self.left = True
-        self.half_close()
-
     def _trace(self, event: str, info: dict[str, Any]) -> None:
         if event.endswith(("connect_tcp.complete", "start_tls.complete")):
             self.socket = info["return_value"].get_extra_info("socket")
-            if self.left:
-                self.half_close()
+            if self.ended:
+                self.end()
         waiting = event.endswith("receive_response_headers.started")
         self.waiting_since = time.monotonic() if waiting else None
+
+
+def _what_arrived(outcome: Outcome | None) -> list[Delivery]:
+    """Read a poll that this client has ended, so that its failure means nothing."""
+    if isinstance(outcome, httpx2.Response):
+        with suppress(*NODE_FAILURES):
+            return _deliveries(outcome.raise_for_status())
+    return []
 
 
 def _deliveries(response: httpx2.Response) -> list[Delivery]:

@@ -19,7 +19,7 @@ from vercel.queue import RetryAfter
 
 from .client import TercetError, client, full_name, log
 from .failure import FinalError, describe
-from .handler import Handler, RunAsync, handlers
+from .handler import STUCK_SECONDS, Handler, RunAsync, handlers
 from .leases import Leases
 from .message import Delivery, parse_time
 
@@ -70,11 +70,13 @@ def _handle(
         raise
     leases.held[delivery] = time.monotonic()
     settling = threading.Lock()  # taken once, by the time limit or the handler's end
+    ended = threading.Event()
 
     def time_out() -> None:
         if settling.acquire(blocking=False):
-            leases.held.clear()
             delivery.cancel(str(handler.timeout_error()))
+            ended.wait(STUCK_SECONDS)  # so that no retry overlaps its cleanup
+            leases.held.clear()
             leases.release(delivery, retry_delay, describe(handler.timeout_error()))
 
     timer = threading.Timer(handler.timeout or 0, time_out)
@@ -88,6 +90,7 @@ def _handle(
         failure = error
     finally:
         timer.cancel()
+        ended.set()
 
     if not settling.acquire(blocking=False):
         timer.join()

@@ -85,14 +85,15 @@ class _Worker:
         limits = {h: h.concurrency or default for h in handlers.values()}
         self.limit = concurrency or sum(limits.values()) or 1
         limits = {h: min(limit, self.limit) for h, limit in limits.items()}
-        slots, competes = Slots(self.limit), sum(limits.values()) > self.limit
+        self.slots = slots = Slots(self.limit)
+        rivals = len(limits) - 1 if sum(limits.values()) > self.limit else 0
         # Sharing threads also limits what each of them holds: database connections.
         shared = ThreadPoolExecutor(concurrency) if concurrency else None
         self.jobs = [
             Jobs(handler, limit, slots, shared or ThreadPoolExecutor(limit), cleanup)
             for handler, limit in limits.items()
         ]
-        self.consumers = [Consumer(j, competes, self.stopping) for j in self.jobs]
+        self.consumers = [Consumer(j, rivals, self.stopping) for j in self.jobs]
 
     async def serve(self) -> int:
         signal.signal(signal.SIGINT, self._on_signal)
@@ -161,6 +162,9 @@ class _Worker:
         time.sleep(TICK_SECONDS)
         for jobs in self.jobs:
             jobs.enforce_time_limit()
+        self.slots.tick()
+        for consumer in self.consumers:
+            consumer.end_poll_if_busy()
 
     def _exhausted(self) -> str | None:
         """Name what stuck handlers have used up, if a job type can no longer run."""
