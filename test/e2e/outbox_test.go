@@ -80,6 +80,18 @@ func TestJavaScriptOptions(t *testing.T) {
 	p.nodeTest("options.test.js")
 }
 
+func TestPythonOptions(t *testing.T) {
+	testenv.Integration(t)
+	p, _, _ := newOutboxProject(t, 1)
+	p.run("python -m unittest test_options")
+}
+
+func TestPythonMigrations(t *testing.T) {
+	testenv.Integration(t)
+	p, _, _ := newOutboxProject(t, 1)
+	p.run("python -m unittest test_migrations")
+}
+
 // TestOutboxDatabase is the quick case: both languages find the table, and spare the application's transactions.
 func TestOutboxDatabase(t *testing.T) {
 	testenv.Integration(t)

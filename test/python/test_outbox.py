@@ -29,6 +29,7 @@ from tercet_queue import (
 URL = os.environ["DATABASE_URL"]
 ENGINE_URL = sqlalchemy.make_url(URL).set(drivername="postgresql+psycopg")
 UNPREPARED = {"prepare_threshold": None}  # as any Engine needs for PgBouncer
+CONCURRENCY_KEY = "Vqs-Experimental-Concurrency-Key"
 TEXT = "'); %s %(a)s :b \\x00 \0 é🙂"
 
 database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres"}
@@ -88,6 +89,13 @@ class Synchronous(Case, unittest.TestCase):
             for payload, options in (
                 (1, {}),
                 ("", {"delay": -1}),
+                ("", {"key": ""}),
+                ("", {"delay": 5, "debounce_max_wait": 9}),
+                ("", {"key": "a", "headers": {CONCURRENCY_KEY: "b"}}),
+                ("", {"headers": {"Vqs-Idempotency-Key": "k" * 257}}),
+                ("", {"headers": {f"h{n}": "" for n in range(129)}}),
+                ("", {"headers": {"h": "v" * 16384}}),
+                ("", {"headers": {"cookie": "v" * 30000}}),
                 ("", {"headers": {"Vqs-Hold-Consumer-Group": "g"}}),
                 ("", {"headers": {"Tercet-First-Attempt": "true"}}),
             ):
@@ -101,6 +109,27 @@ class Synchronous(Case, unittest.TestCase):
                 self.topic.send_in_transaction(connection, payload, idempotency_key="k")
         flush_outbox(connect)
         self.assert_sent("first")
+
+    def test_the_largest_message_that_passes_the_call_is_sent(self):
+        with connect() as connection:
+            for headers in {f"h{n}": "v" for n in range(128)}, {"h": "v" * 16383}:
+                self.topic.send_in_transaction(connection, "fits", headers=headers)
+        flush_outbox(connect)
+        self.assert_sent("fits", "fits")
+
+    def test_a_flush_reports_the_refused_rows(self):
+        with connect() as connection:
+            self.topic.send_in_transaction(connection, "too late", delay=30 * 86400)
+            self.topic.send_in_transaction(connection, "next")
+        with self.assertLogs("tercet"):
+            (row,) = flush_outbox(connect).refused
+        self.assertEqual(row.topic, self.topic.name)
+        self.assertIn("Vqs-Delay-Seconds", row.error)
+        self.assertEqual(flush_outbox(connect).refused, [row])
+        self.assert_sent("next")
+        with connect() as connection:
+            connection.execute("DELETE FROM tercet_outbox WHERE id = %s", [row.id])
+        self.assertEqual(flush_outbox(connect).refused, [])
 
     def test_hook(self):
         @contextmanager
@@ -118,7 +147,7 @@ class Synchronous(Case, unittest.TestCase):
     def test_capture_needs_no_database(self):
         with testing.capture() as sent:
             self.topic.send_in_transaction(None, "captured")
-            flush_outbox(None)
+            self.assertEqual(flush_outbox(None).refused, [])
         self.assertEqual([message.payload for message in sent], ["captured"])
 
 

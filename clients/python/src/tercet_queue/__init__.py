@@ -18,6 +18,7 @@ from .outbox import (
     send_in_transaction,
     send_in_transaction_async,
 )
+from .outbox_relay import Flushed, RefusedRow
 from .outbox_table import OUTBOX_MIGRATION, OUTBOX_SCHEMA
 from .sender import send, send_async
 from .status import Status
@@ -29,7 +30,9 @@ __all__ = [
     "BatchError",
     "BatchItem",
     "FinalError",
+    "Flushed",
     "Message",
+    "RefusedRow",
     "Status",
     "TercetError",
     "Topic",

@@ -7,7 +7,7 @@ import time
 from .batcher import batcher
 from .client import Backoff, TercetError, admin_path, client
 from .outbox_insert import insert, insert_async
-from .outbox_relay import Relay
+from .outbox_relay import Flushed, Relay
 from .outgoing import Delay, Outgoing, delay_seconds
 from .publish import Results, store_in_order
 from .status import Status, parse_status
@@ -42,8 +42,8 @@ class Backend:
     async def insert_async(self, connection: object, message: Outgoing) -> None:
         await insert_async(connection, message)
 
-    def flush_outbox(self, database: object) -> None:
-        Relay(database, threading.Event()).flush()
+    def flush_outbox(self, database: object) -> Flushed:
+        return Relay(database, threading.Event()).flush()
 
     def cancel(self, topic: str, message_id: str) -> bool:
         return _change_delayed("DELETE", topic, message_id, None)

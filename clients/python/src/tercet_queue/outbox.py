@@ -5,6 +5,7 @@ import asyncio
 from typing_extensions import Unpack
 
 from . import backend, hooks
+from .outbox_relay import Flushed
 from .outgoing import Outgoing, SendOptions
 from .sender import encode
 
@@ -27,15 +28,15 @@ async def send_in_transaction_async(
         await backend.current.insert_async(connection, message)
 
 
-def flush_outbox(database: object) -> None:
-    """Send the rows that were committed before the call.
+def flush_outbox(database: object) -> Flushed:
+    """Send the rows that were committed before the call, and report refused rows.
 
     `database` is Django's connection, SQLAlchemy's Engine, or a function that returns
     a new connection of psycopg. After 15 s without progress, raise TimeoutError.
     """
-    backend.current.flush_outbox(database)
+    return backend.current.flush_outbox(database)
 
 
-async def flush_outbox_async(database: object) -> None:
+async def flush_outbox_async(database: object) -> Flushed:
     """Like `flush_outbox`, without blocking the event loop."""
-    await asyncio.to_thread(flush_outbox, database)
+    return await asyncio.to_thread(flush_outbox, database)

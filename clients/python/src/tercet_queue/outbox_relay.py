@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
@@ -19,12 +20,32 @@ from .outbox_drivers import Rows, connector, query
 from .outbox_send import Outcome, send_rows
 
 POLL_SECONDS = 0.05
+# Under an old snapshot, a poll walks all deleted rows. The pause after a slow poll is
+# this many times as long.
+SLOW_POLL_FACTOR = 4
+SLOW_POLL_PAUSE_SECONDS_MAX = 5
 PAUSE_SECONDS_MAX = 2
 FLUSH_SECONDS = 15
 STALE_SECONDS = 20  # a silent database must not look like an empty table
 TOPICS_AT_ONCE = 16
 
 Query = Callable[..., Rows]
+
+
+@dataclass(frozen=True)
+class RefusedRow:
+    """A row that the cluster has refused for good. It stays in the table."""
+
+    id: int
+    topic: str
+    error: str
+
+
+@dataclass(frozen=True)
+class Flushed:
+    """`refused` has the table's newest 1,000 refused rows, also earlier ones."""
+
+    refused: list[RefusedRow]
 
 
 class Backlog(NamedTuple):
@@ -43,20 +64,27 @@ class Pause(NamedTuple):
 
 
 class Relay:
-    def __init__(self, database: object, stopping: threading.Event) -> None:
+    def __init__(
+        self,
+        database: object,
+        stopping: threading.Event,
+        interval: float = POLL_SECONDS,
+    ) -> None:
         client()  # checks the environment
         self.connect, self.prefix = connector(database), full_name("")
-        self.stopping = stopping
+        self.stopping, self.interval = stopping, interval
         self.paused: dict[str, Pause] = {}  # the topics whose last attempt has failed
         self.oldest_at = math.inf  # while no row waits
         self.refused = 0
+        self.poll_seconds = 0.0
         self.read_at = self.counted_at = self.warned_at = -math.inf
 
     def health(self) -> dict[str, object]:
-        if time.monotonic() - self.read_at > STALE_SECONDS:
-            return {"oldestSeconds": None, "refused": None}
+        if time.monotonic() - self.read_at > STALE_SECONDS + self.interval:
+            return {"oldestSeconds": None, "refused": None, "pollSeconds": None}
         age = round(max(0, time.monotonic() - self.oldest_at), 3)
-        return {"oldestSeconds": age, "refused": self.refused}
+        poll = round(self.poll_seconds, 3)
+        return {"oldestSeconds": age, "refused": self.refused, "pollSeconds": poll}
 
     def run(self) -> None:
         """Relay through any outage, until the worker stops."""
@@ -65,13 +93,14 @@ class Relay:
                 with self._connected() as sql:
                     while not self.stopping.is_set():
                         self._count_refused(sql)
-                        self._pass(sql, self._backlogs(sql))
+                        progress, behind = self._pass(sql, self._backlogs(sql))
+                        self.stopping.wait(self._pause_after(progress, behind))
             except Exception as error:  # noqa: BLE001 - each driver has its own
                 self.read_at = -math.inf
                 self._warn("cannot use the outbox table", error)
                 self.stopping.wait(1)
 
-    def flush(self) -> None:
+    def flush(self) -> Flushed:
         with self._connected() as sql:
             backlogs, progress_at = self._backlogs(sql), time.monotonic()
             ends = {backlog.topic: backlog.last for backlog in backlogs}
@@ -83,13 +112,16 @@ class Relay:
                         f"the rows of topic {topic} stay in the outbox: "
                         f"{failure or 'another relay holds the lock'}"
                     )
-                self._pass(sql, backlogs)
+                progress, _ = self._pass(sql, backlogs)
+                if not progress:
+                    self.stopping.wait(self._pause_after(progress, behind=False))
                 before = [b.first for b in backlogs]
                 backlogs = [
                     b for b in self._backlogs(sql) if b.first <= ends.get(b.topic, -1)
                 ]
                 if [b.first for b in backlogs] != before:
                     progress_at = time.monotonic()  # which may be another relay's
+            return Flushed([RefusedRow(*r) for r in _read(sql, table.NEWEST_REFUSED)])
 
     @contextmanager
     def _connected(self) -> Iterator[Query]:
@@ -97,7 +129,11 @@ class Relay:
             yield partial(query, connection, prefix=self.prefix)
 
     def _backlogs(self, sql: Query) -> list[Backlog]:
-        backlogs = [Backlog(*row) for row in _read(sql, table.BACKLOGS)]
+        sql(table.BEGIN)
+        began = time.monotonic()
+        backlogs = [Backlog(*row) for row in sql(table.BACKLOGS)]
+        self.poll_seconds = time.monotonic() - began
+        sql("COMMIT")
         self.oldest_at = time.monotonic() - backlogs[0].age if backlogs else math.inf
         self.read_at = time.monotonic()
         for topic in self.paused.keys() - {backlog.topic for backlog in backlogs}:
@@ -109,17 +145,31 @@ class Relay:
             [(self.refused,)] = _read(sql, table.COUNT_REFUSED)
             self.counted_at = time.monotonic()
 
-    def _pass(self, sql: Query, backlogs: list[Backlog]) -> None:
-        """Give each topic that is not paused one turn. Without progress, wait."""
-        now, progress = time.monotonic(), False
+    def _pass(self, sql: Query, backlogs: list[Backlog]) -> tuple[bool, bool]:
+        """Give each topic that is not paused one turn.
+
+        Report whether any row was sent or refused, and whether a topic had more rows
+        than one turn takes.
+        """
+        now, progress, behind = time.monotonic(), False, False
         topics = [t for t, *_ in backlogs if self.paused.get(t, Pause()).until <= now]
+        lasts = {backlog.topic: backlog.last for backlog in backlogs}
         while topics and not self.stopping.is_set():
             for outcome in _transfer(sql, topics[:TOPICS_AT_ONCE]):
-                progress |= bool(outcome.sent or outcome.refused)
+                if done := [*outcome.sent, *outcome.refused]:
+                    progress = True
+                    behind |= not outcome.failure and max(done) < lasts[outcome.topic]
                 self._note(outcome)
             del topics[:TOPICS_AT_ONCE]
+        return progress, behind
+
+    def _pause_after(self, progress: bool, behind: bool) -> float:
+        if behind:  # a pause would only add to the backlog
+            return 0
+        pause = min(SLOW_POLL_FACTOR * self.poll_seconds, SLOW_POLL_PAUSE_SECONDS_MAX)
         if not progress:
-            self.stopping.wait(POLL_SECONDS)
+            return max(pause, self.interval)
+        return pause if pause > POLL_SECONDS else 0
 
     def _note(self, outcome: Outcome) -> None:
         topic, failure = outcome.topic, outcome.failure

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from .client import TercetError
 from .outbox_drivers import Rows
-from .outgoing import JSON, KEYS, PER_REQUEST, Outgoing
+from .outgoing import DELAY, JSON, KEYS, PER_REQUEST, Outgoing
 from .publish import is_too_large_for_proxy, may_pass_in_parts, post, take_batch
 
 # These are about the message. Any other error, such as a wrong token or URL, can end
@@ -25,7 +25,6 @@ FINAL = {
     "wrong_type",
 }
 SEND_SECONDS = 2  # then what was sent is deleted, which keeps the transaction short
-DELAY = "vqs-delay-seconds"
 
 
 @dataclass

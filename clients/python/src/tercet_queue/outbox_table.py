@@ -64,6 +64,10 @@ FROM head ORDER BY id"""
 COUNT_REFUSED = """
 SELECT count(*) FROM tercet_outbox WHERE prefix = %(prefix)s AND error IS NOT NULL"""
 
+NEWEST_REFUSED = """
+SELECT id, topic, error FROM tercet_outbox
+WHERE prefix = %(prefix)s AND error IS NOT NULL ORDER BY id DESC LIMIT 1000"""
+
 # READ COMMITTED lets a relay see the deletions of the lock's last holder. Under
 # SERIALIZABLE, its reads would also abort the application's transactions. The timeout
 # frees a frozen relay's lock. With a queue's ever outdated statistics, the planner

@@ -27,6 +27,7 @@ class SendOptions(TypedDict, total=False):
     headers: Mapping[str, str] | None
 
 
+DELAY = "vqs-delay-seconds"
 DURATIONS = {
     "retention": "vqs-retention-seconds",
     "debounce_max_wait": "tercet-debounce-max-wait-seconds",
@@ -104,7 +105,7 @@ def _option_headers(options: SendOptions) -> dict[str, bytes]:
             seconds = delay_seconds(value)
             if isinstance(value, datetime) and options.get("debounce_key") is not None:
                 seconds = max(seconds, 1)  # only a delayed message is debounced
-            headers["vqs-delay-seconds"] = b"%d" % seconds
+            headers[DELAY] = b"%d" % seconds
         elif name in DURATIONS:
             headers[DURATIONS[name]] = b"%d" % _seconds(value)
         elif name in KEYS:

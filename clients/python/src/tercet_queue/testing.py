@@ -15,6 +15,7 @@ from . import backend
 from .handler import Handler, handlers, on_loop
 from .message import Delivery
 from .outbox_insert import row_of
+from .outbox_relay import Flushed
 from .outgoing import JSON, Delay, Outgoing, SendOptions, delay_seconds
 from .publish import Results
 from .sender import encode
@@ -124,8 +125,8 @@ class _Recorder(backend.Backend):
     async def insert_async(self, connection: object, message: Outgoing) -> None:
         self.insert(connection, message)
 
-    def flush_outbox(self, database: object) -> None:
-        pass
+    def flush_outbox(self, database: object) -> Flushed:
+        return Flushed([])
 
     def cancel(self, topic: str, message_id: str) -> bool:
         if (sent := self._find(topic, message_id)) and _is_delayed(sent):

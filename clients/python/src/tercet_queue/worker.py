@@ -21,7 +21,7 @@ from .handler import CONCURRENCY, handlers
 from .health import serve_health
 from .jobs import Jobs
 from .manifest import check_dead_letters
-from .outbox_relay import Relay
+from .outbox_relay import POLL_SECONDS, Relay
 from .slots import Slots
 
 __all__ = ["run"]
@@ -38,6 +38,7 @@ def run(
     health_port: int | None = None,
     cleanup: Callable[[], object] = lambda: None,
     outbox: object = None,
+    outbox_interval: float = POLL_SECONDS,
 ) -> None:
     """Handle messages until a signal, and then exit the process.
 
@@ -45,6 +46,7 @@ def run(
     they have `shutdown_timeout` seconds, and the process ends within five more.
     `cleanup` is called after each synchronous handler, in its thread.
     With `outbox`, a database as for `flush_outbox`, the worker also relays its rows.
+    It looks for them every `outbox_interval` seconds.
     """
     if concurrency is not None and not (type(concurrency) is int and concurrency > 0):
         raise ValueError("concurrency must be a positive integer")
@@ -52,13 +54,17 @@ def run(
         raise ValueError("shutdown_timeout must not be negative")
     if health_port is not None and health_port not in range(1, 65536):
         raise ValueError("health_port must be an integer from 1 to 65535")
+    if not 0.001 <= outbox_interval <= 3600:
+        raise ValueError("outbox_interval must be from 0.001 to 3600 seconds")
     if not handlers and outbox is None:
         sys.exit("no handler is registered: import your handlers before run()")
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     log.setLevel(log.level or logging.INFO)
 
     async def serve() -> int:
-        worker = _Worker(concurrency, shutdown_timeout, cleanup, outbox)
+        worker = _Worker(
+            concurrency, shutdown_timeout, cleanup, outbox, outbox_interval
+        )
         if health_port is not None:
             serve_health(health_port, worker.health)
         return await worker.serve()
@@ -73,13 +79,16 @@ class _Worker:
         shutdown_timeout: float,
         cleanup: Callable[[], object],
         outbox: object,
+        outbox_interval: float,
     ) -> None:
         self.shutdown_timeout = shutdown_timeout
         self.loop, self.pid = asyncio.get_running_loop(), os.getpid()
         self.stopping, self.finished = threading.Event(), asyncio.Event()
         self.signalled = False
         self.exit_status = 0
-        self.relay = None if outbox is None else Relay(outbox, self.stopping)
+        self.relay: Relay | None = None
+        if outbox is not None:
+            self.relay = Relay(outbox, self.stopping, outbox_interval)
 
         default = concurrency or CONCURRENCY
         limits = {h: h.concurrency or default for h in handlers.values()}
