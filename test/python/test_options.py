@@ -32,8 +32,6 @@ NAMES = {
     "retentionSeconds": "retention",
     "deploymentId": "deployment",
 }
-# Python hashes a long key, as it does a message key.
-HASHED = {"an idempotency key of 300 bytes"}
 
 
 def connect():
@@ -94,15 +92,22 @@ def seconds(start, end):
     return round((parse_time(end) - parse_time(start)).total_seconds())
 
 
+def in_python(row, way):
+    """Python sends these messages, and released programs may rely on that."""
+    if row["name"] == "an idempotency key of 300 bytes":  # it is hashed
+        return {"options": row["options"], "once": True}
+    if row["name"] == "an empty idempotency key" and way is in_transaction:
+        return {"options": row["options"]}  # the row gets a random one
+    return row
+
+
 class Options(unittest.TestCase):
     def test_table(self):
         self.addCleanup(set_hooks)
         for row in json.loads(TABLE.read_text()):
-            if row["name"] in HASHED:
-                row = {"name": row["name"], "options": row["options"], "once": True}
             for way in send, among_others, in_batch, in_transaction:
                 with self.subTest(row["name"], way=way.__name__):
-                    self.check(row, way)
+                    self.check(in_python(row, way), way)
 
     def check(self, row, way):
         hook = row.get("hook", {})

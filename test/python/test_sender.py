@@ -1,5 +1,6 @@
 import hashlib
 import os
+import socket
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +20,19 @@ sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=type(
     "Discard", (sentry_sdk.Transport,), {"capture_envelope": lambda *_: None}))
 send("instrumented", 1)
 send("instrumented", 2, headers={"baggage": "a=1"})
+"""
+
+FORKING_AND_EXITING = """
+import atexit, os, threading
+from tercet_queue import send
+
+send("silent", "parent")
+assert all(t.daemon for t in threading.enumerate() if t is not threading.main_thread())
+if os.fork():
+    assert os.wait()[1] == 0
+    atexit.register(send, "silent", "exit")
+else:
+    send("silent", "child")
 """
 
 
@@ -51,6 +65,14 @@ class Sender(unittest.TestCase):
         lone, with_header = receive("instrumented", most=10)
         self.assertEqual(lone.get("headers", {}), {})
         self.assertEqual(with_header["headers"], {"baggage": "a=1"})
+
+    def test_a_silent_node_hinders_neither_a_fork_nor_the_exit(self):
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            urls = f"http://127.0.0.1:{silent.getsockname()[1]},{http.base_url}"
+            env = os.environ | {"TERCET_URL": urls}
+            subprocess.run(["python", "-c", FORKING_AND_EXITING], env=env, check=True)
+        bodies = [m["body"] for m in receive("silent", most=10)]
+        self.assertEqual(bodies, ["parent", "child", "exit"])
 
     def test_errors(self):
         with self.assertRaisesRegex(TercetError, "invalid_name") as caught:
