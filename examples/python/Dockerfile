@@ -1,8 +1,8 @@
 FROM python:3.13-slim
 WORKDIR /app
-COPY clients/python tercet-client
-RUN pip install --no-cache-dir ./tercet-client
-COPY examples/python .
+COPY requirements.txt .
+RUN pip install --no-cache-dir -r requirements.txt
+COPY . .
 USER nobody
 # No shell, so that SIGTERM reaches the worker.
 CMD ["python", "-m", "queue_worker"]

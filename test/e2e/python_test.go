@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,6 +20,13 @@ func newPythonProject(t *testing.T, files map[string]string) project {
 	checkout, _ := filepath.Abs("../..")
 	p := newProject(t, t.TempDir(), files).with("CHECKOUT=" + checkout)
 	return p.with(strings.Replace(p.env[0], "PATH=", "PATH="+harness.PythonBin(t, "test/python")+":", 1), "HOME="+t.TempDir())
+}
+
+// inNewEnvironment activates a virtual environment that has only pip.
+func (p project) inNewEnvironment() project {
+	dir := p.t.TempDir()
+	p.with("VENV=" + dir).run(`python -m venv "$VENV"`)
+	return p.with("PATH=" + dir + "/bin:" + p.run(`echo "$PATH"`))
 }
 
 // startGroup runs commands in a shell, and kills their processes with the test.
@@ -64,7 +72,7 @@ func (p project) unittest(modules string) {
 // TestPythonPage runs the commands of docs/python.md in an empty project, and edits no file.
 func TestPythonPage(t *testing.T) {
 	testenv.Integration(t)
-	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'\ndependencies = ['vercel-queue[typed]']\n"})
+	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'\n"}).inNewEnvironment()
 	page, err := os.ReadFile("../../docs/python.md")
 	if err != nil {
 		t.Fatal(err)
@@ -74,16 +82,17 @@ func TestPythonPage(t *testing.T) {
 		blocks = append(blocks, regexp.MustCompile(`\n|;|&&`).Split(regexp.MustCompile(` +# .*`).ReplaceAllString(block[1], ""), -1))
 	}
 	first, deploy := blocks[0], blocks[1]
-	if len(first) != 3 || len(deploy) > 6 {
-		t.Fatalf("want three commands, and at most six steps: %q", blocks)
+	if len(first) != 4 || len(deploy) > 6 {
+		t.Fatalf("want four commands, and at most six steps: %q", blocks)
 	}
-	printed := p.run(first[0])
-	for _, command := range append(deploy[1:], first[1:]...) {
+	p.with(installerEnvironment()...).run(first[0])
+	printed := p.run(first[1])
+	for _, command := range slices.Concat(first[:1], first[2:], deploy[1:]) {
 		if !strings.Contains(printed, command) {
 			t.Errorf("tercet init does not print %q:\n%s", command, printed)
 		}
 	}
-	p.handleFirstOrder(first[1], "receiving orders", first[2])
+	p.handleFirstOrder(first[2], "receiving orders", first[3])
 
 	certificates := harness.NewCertificates(t, t.TempDir())
 	url := harness.Start(t, harness.Options{Nodes: 1, TLS: certificates}).Leader().URL()

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"regexp"
@@ -37,6 +38,29 @@ func TestPythonWheel(t *testing.T) {
 			p.await(p.startGroup("while tercet parked list emails send-email; do sleep 0.2; done"), `deliver to nobody \(at queue_handlers.py:\d+\)`)
 		})
 	}
+}
+
+// TestPythonDockerfile follows the example's Dockerfile without Docker, in a copy of the example outside the checkout.
+func TestPythonDockerfile(t *testing.T) {
+	testenv.Integration(t)
+	source := newPythonProject(t, nil).inNewEnvironment().with("IMAGE="+t.TempDir(), fmt.Sprint("PORT=", harness.FreePorts(t, 1)))
+	source.run(`cp -r "$CHECKOUT"/examples/python/* .`, "tercet init")
+	var command []string
+	for line := range strings.Lines(repositoryFile(t, "examples/python/Dockerfile")) {
+		switch instruction, arguments, _ := strings.Cut(strings.TrimSpace(line), " "); instruction {
+		case "COPY":
+			from, to, _ := strings.Cut(arguments, " ")
+			source.run(fmt.Sprintf(`cp -r %s "$IMAGE"/%s`, from, to))
+		case "RUN":
+			source.with(installerEnvironment()...).run(`cd "$IMAGE"`, arguments)
+		case "CMD":
+			if err := json.Unmarshal([]byte(arguments), &command); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	source = source.atNewNode()
+	source.await(source.startGroup(`cd "$IMAGE"`, strings.Join(command, " ")), "receiving emails")
 }
 
 // installerEnvironment returns the user's settings of pip and uv, and the home directory with their files and caches.
