@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
-// TestCommands runs the scripts in testdata/script against a real cluster: what the README shows, and what scripts
+// TestCommands runs the scripts in testdata/script against a real cluster: what the manual shows, and what scripts
 // rely on. Each gets the addresses of the nodes in its environment ($LEADER, $FOLLOWER, $TERCET_SERVER) and a
 // topic name of its own in $TOPIC. Beside the usual commands there is `until PATTERN COMMAND…`, which runs a command until it
 // prints what is said, since a busy machine has elections, and zones that are away for a moment.

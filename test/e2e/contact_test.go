@@ -138,3 +138,23 @@ func TestContactRoutes(t *testing.T) {
 		}
 	}
 }
+
+// shellBlocks returns a page's blocks of shell commands under each of the headings.
+func shellBlocks(t *testing.T, page string, headings ...string) string {
+	t.Helper()
+	var script strings.Builder
+	for _, h := range headings {
+		_, section, ok := strings.Cut(page, "## "+h+"\n")
+		if !ok {
+			t.Fatalf("the page has no section %q", h)
+		}
+		section, _, _ = strings.Cut(section, "\n##")
+		blocks := strings.Split(section, "```")
+		for i := 1; i < len(blocks); i += 2 {
+			if code, ok := strings.CutPrefix(blocks[i], "sh\n"); ok {
+				script.WriteString(code)
+			}
+		}
+	}
+	return script.String()
+}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,15 +42,20 @@ func TestTestingPage(t *testing.T) {
 	followPage(t, "testing-applications.md")
 }
 
-// followPage runs a page's commands in one shell and compares their output with the page's. It starts the cluster of the first
-// step itself, on free ports.
+// followPage follows all steps of a page of the manual.
 func followPage(t *testing.T, name string) {
+	followSteps(t, repositoryFile(t, "docs/"+name))
+}
+
+// followSteps runs a page's commands in one shell and compares their output with the page's. It starts the cluster of the first
+// step itself, on free ports. The shell starts in a stand-in for the clone, which has only the binary and the cluster's data.
+func followSteps(t *testing.T, page string) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/" + name)
+	root, err := harness.ModuleRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	steps := tutorialStep.FindAllStringSubmatch(string(page), -1)
+	steps := tutorialStep.FindAllStringSubmatch(page, -1)
 	if len(steps) < 2 {
 		t.Fatalf("the page has too few steps: %q", steps)
 	}
@@ -76,6 +82,14 @@ func followPage(t *testing.T, name string) {
 	for _, step := range steps {
 		script += step[1] + "echo \"" + separator + " $?\"\n"
 	}
+	_, valkeyPort, err := net.SplitHostPort(nodes[0].Valkey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	script = strings.NewReplacer(
+		`go run -C "$clone"`, "go run -C '"+root+"'",
+		"valkey-cli -p 6379", "redis-cli --no-raw -p "+valkeyPort, // prints replies as in a terminal
+	).Replace(script)
 	var servers []string
 	for i, node := range nodes {
 		script = strings.ReplaceAll(script, "127.0.0.1:"+strconv.Itoa(7301+i), "127.0.0.1:"+strconv.Itoa(port+i))

@@ -1,5 +1,5 @@
 // Package swarm tests the whole product with random scenarios. It drives real nodes through HTTP,
-// the Valkey port and the CLI, and judges them by a model of the README's guarantees.
+// the Valkey port and the CLI, and judges them by a model of docs/guarantees.md.
 // docs/development/testing.md says how to run and extend it.
 package swarm
 
