@@ -16,7 +16,8 @@ INSTRUMENTED = """
 import sentry_sdk
 from tercet_queue import send
 
-sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=type(
+# Sentry adds no header to a request to its own host, so that must not be the node's.
+sentry_sdk.init(dsn="http://key@127.0.0.2/1", transport=type(
     "Discard", (sentry_sdk.Transport,), {"capture_envelope": lambda *_: None}))
 send("instrumented", 1)
 send("instrumented", 2, headers={"baggage": "a=1"})
