@@ -64,7 +64,11 @@ func (c *conn) dispatch(args [][]byte) {
 		}
 	}
 	if c.multi != nil && spec.Is(command.NoMulti) {
-		c.reject(spec, "ERR Command not allowed inside a transaction")
+		text := "ERR Command not allowed inside a transaction"
+		if spec.Parent != nil {
+			text = "ERR Command '" + spec.Name + "' not allowed inside a transaction"
+		}
+		c.reject(spec, text)
 		return
 	}
 	if c.authenticated && !spec.Is(command.NoAuth) {

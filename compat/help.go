@@ -55,6 +55,7 @@ var (
 		"RESETSTAT", "    Reset the statistics that INFO reports for this node."}
 	slowlogHelp = []string{"GET [<count>]", "    Return nothing: see /metrics.", "LEN", "    Return 0.", "RESET", "    Does nothing."}
 	latencyHelp = []string{"DOCTOR", "    Report where latency is measured.", "GRAPH <event>", "HISTOGRAM [COMMAND ...]", "HISTORY <event>", "LATEST", "RESET [<event> ...]", "    Report that there are no samples."}
+	moduleHelp  = []string{"LIST", "    Return an empty list, because Tercet has no modules."}
 	memoryHelp  = []string{"USAGE <key> [SAMPLES <count>]", "    Estimate the memory that the key uses."}
 	objectHelp  = []string{"ENCODING <key>", "    Name the value's encoding.", "FREQ <key>", "IDLETIME <key>", "    Not tracked.", "REFCOUNT <key>", "    Return 1."}
 	pubsubHelp  = []string{"CHANNELS [<pattern>]", "    Name the channels that have subscribers, optionally filtered by a glob pattern.", "NUMPAT", "    Count the subscribed patterns.",

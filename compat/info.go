@@ -152,6 +152,7 @@ func infoMemory(c *conn, b *strings.Builder) {
 	size("used_memory_rss", resident)
 	size("used_memory_peak", peak)
 	line(b, "used_memory_peak_perc", fmt.Sprintf("%.2f%%", 100*float64(used)/float64(peak)))
+	size("total_system_memory", memory.ProcessLimit())
 	line(b, "used_memory_lua", script.MemoryInUse())
 	line(b, "maxmemory", 0)
 	line(b, "maxmemory_human", "0B")
@@ -281,6 +282,9 @@ func infoCluster(c *conn, b *strings.Builder) {
 }
 
 func infoKeyspace(c *conn, b *strings.Builder) {
+	if c.s.keys != nil {
+		c.s.keys.AwaitApplied(c.replies.LastIndex()) // a follower acknowledges a write before it has applied it
+	}
 	k := c.s.backend.Keyspace()
 	for db, size := range k.DBs {
 		ttl := k.TTL.Milliseconds() // one estimate of the average TTL serves all databases

@@ -4,13 +4,16 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/internal/sys/memory"
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server/servertest"
 )
 
 // TestCommandTable: what COMMAND says about the commands that Redis 7.0 has too is what it says there, keys and what is done
@@ -121,6 +124,37 @@ func infoField(info, name string) string {
 	_, rest, _ := strings.Cut(info, "|"+name+":")
 	value, _, _ := strings.Cut(rest, "|")
 	return value
+}
+
+func TestInfoAtAFollowerCountsOwnWrites(t *testing.T) {
+	for i, node := range servertest.Nodes(t, 3) {
+		_, addr := start(t, Options{Backend: node})
+		c := dial(t, addr)
+		for n := 20*i + 1; n <= 20*i+20; n++ {
+			c.want(fmt.Sprint("SET k", n, " v"), "+OK")
+			if got := infoField(c.do("INFO", "keyspace"), "db0"); !strings.HasPrefix(got, fmt.Sprint("keys=", n, ",")) {
+				t.Fatalf("after %d keys, db0 is %q", n, got)
+			}
+		}
+	}
+}
+
+func TestWhatToolsAskOfAServer(t *testing.T) {
+	_, addr := nodeServer(t)
+	c := dial(t, addr)
+	c.want("MODULE LIST", "*0")
+	if total, err := strconv.ParseInt(infoField(c.do("INFO", "memory"), "total_system_memory"), 10, 64); err != nil || total != memory.ProcessLimit() {
+		t.Errorf("total_system_memory is %d: %v", total, err)
+	}
+}
+
+func TestClientReplyInATransaction(t *testing.T) {
+	_, addr := nodeServer(t)
+	const refused = "-ERR Command 'client|reply' not allowed inside a transaction"
+	dial(t, addr).check([][2]string{
+		{"MULTI", "+OK"}, {"CLIENT REPLY OFF", refused}, {"SET a 1", "+QUEUED"}, {"CLIENT REPLY ON", refused},
+		{"EXEC", "-EXECABORT Transaction discarded because of previous errors."}, {"EXISTS a", ":0"},
+	})
 }
 
 // TestInfoCounts: what exporters read is counted, not made up.

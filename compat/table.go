@@ -135,6 +135,8 @@ func init() {
 		"latency|reset":                     {needs: need.Local, local: cmdZero},
 		"lolwut":                            {needs: need.Local, local: cmdLolwut},
 		"memory|help":                       {needs: need.Local, local: help(memoryHelp...)},
+		"module|help":                       {needs: need.Local, local: help(moduleHelp...)},
+		"module|list":                       {needs: need.Local, local: cmdEmpty},
 		"monitor":                           {needs: need.Local, local: cmdMonitor, effects: pipeline.Ordered},
 		"multi":                             {needs: need.Local, local: cmdMulti},
 		"object|help":                       {needs: need.Local, local: help(objectHelp...)},

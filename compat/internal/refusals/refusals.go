@@ -24,7 +24,7 @@ const (
 )
 
 // probes are what client libraries and monitoring tools send to learn whether a server has a feature.
-var probes = []string{"client|maint_notifications", "module", "commandlog", "ft._list"}
+var probes = []string{"client|maint_notifications", "commandlog", "ft._list"}
 
 // List is a prometheus.Collector. Its zero value is empty, and it is safe for concurrent use.
 type List struct {

@@ -151,6 +151,9 @@ func (q *Queue) NoteWrite(r *raft.Reply, err error) {
 
 const zonesBits = 8
 
+// LastIndex returns the log index of the client's last write, or 0 before its first.
+func (q *Queue) LastIndex() uint64 { return q.lastWrite.Load() >> zonesBits }
+
 // Zones returns how many zones held the client's last write when it was acknowledged, or 0 before
 // its first write.
 func (q *Queue) Zones() int { return int(q.lastWrite.Load() & (1<<zonesBits - 1)) }

@@ -50,4 +50,6 @@ type Replica interface {
 	Reported(index uint64) bool
 	// AwaitReported is Reported after a wait, which is short if the node lags.
 	AwaitReported(index uint64) bool
+	// AwaitApplied makes a follower learn that an entry is committed, and waits as AwaitReported does.
+	AwaitApplied(index uint64)
 }

@@ -103,7 +103,7 @@ func (r *Replica) reportMessages(index uint64, fx *engine.Effects) {
 	(*f)(index, fx.Messages)
 }
 
-// AwaitApplied implements notify.Log.
+// AwaitApplied implements notify.Log and keyread.Replica.
 func (r *Replica) AwaitApplied(index uint64) {
 	if !r.Reported(index) && r.Raft.CommitIndex() < index { // the leader would announce the commit late
 		ctx, cancel := context.WithTimeout(context.Background(), commitTimeout)
