@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/replica"
+	"tercet.dev/tercet/raft/peer"
 )
 
 // Health summarises whether the cluster can serve, as one node sees it.
@@ -41,6 +42,8 @@ type quorumView struct {
 	// unreachable lists the unreachable members, and lostVoters the names of the voters among them.
 	unreachable []engine.NodeID
 	lostVoters  []string
+	// cutOff describes each joining member that this node cannot connect to.
+	cutOff []string
 	// leader is the known leader if it is reachable.
 	leader engine.NodeID
 }
@@ -55,6 +58,10 @@ func (n *Node) quorum() quorumView {
 			q.unreachable = append(q.unreachable, id)
 		}
 		if s.Suffrage != hraft.Voter {
+			if err := n.connectionFailure(id); err != nil {
+				q.cutOff = append(q.cutOff, fmt.Sprintf("%s is joining, but %s cannot connect to it at %s (%v)",
+					datadir.NameOf(id), n.cfg.Name, n.addressOf(s), err))
+			}
 			continue
 		}
 		q.voters++
@@ -69,6 +76,15 @@ func (n *Node) quorum() quorumView {
 		q.leader = id
 	}
 	return q
+}
+
+// connectionFailure returns why this node has no connection to another member, or nil.
+func (n *Node) connectionFailure(id engine.NodeID) error {
+	link, err := n.mesh.Link(peerID(id), peer.Control)
+	if err != nil {
+		return nil // it is this node, or has only just been added
+	}
+	return link.Failure()
 }
 
 // HasQuorum is false if Status would report NoQuorum. Unlike Status, it does not wait while a snapshot is installed.
@@ -96,6 +112,8 @@ func (q quorumView) health(inSync, intended int) (Health, string) {
 	case len(q.lostVoters) > 0:
 		return Degraded, "unreachable: " + strings.Join(q.lostVoters, ", ") +
 			"; start the node, or if its data is lost run: tercet cluster replace NODE"
+	case q.voters < intended && len(q.cutOff) > 0:
+		return Degraded, strings.Join(q.cutOff, "; ") + "; check that it runs, and open that port to the other nodes"
 	case q.voters < intended:
 		return Degraded, replica.MissingZones(q.voters, intended)
 	case inSync < intended:

@@ -2,8 +2,11 @@ package raft
 
 import (
 	"context"
+	"errors"
+	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -74,6 +77,36 @@ func TestLostQuorumIsReported(t *testing.T) {
 			c.eventually("the quorum to return", func() bool { return n.Status().Leader != "" && gaugeOf(t, n, "tercet_raft_has_quorum") == 1 })
 		})
 	}
+}
+
+func TestReplacementBehindAFirewallIsNamed(t *testing.T) {
+	var blocked atomic.Value
+	c := newCluster(t, func(cfg *Config) {
+		cfg.test.dial = func(ctx context.Context, address string) (net.Conn, error) {
+			if address == blocked.Load() {
+				return nil, errors.New("no route to host")
+			}
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}
+	})
+	c.start(founders...)
+	c.inSync(3)
+	c.makeLeader("n1")
+	c.stop("n3")
+	c.members(c.node("n1").ReplaceMember, "n3")
+	blocked.Store(c.addrs["n3"])
+	c.dirs["n3"] = t.TempDir()
+	started := make(chan error, 1)
+	go func() { started <- c.startWith(c.configOf("n3")) }()
+	for _, name := range []string{"n1", "n2"} {
+		want := "n3 is joining, but " + name + " cannot connect to it at " + c.addrs["n3"] + " (no route to host)"
+		c.eventually(want, func() bool { return strings.HasPrefix(c.node(name).Status().Hint, want) })
+	}
+	blocked.Store("")
+	if err := <-started; err != nil {
+		t.Fatal(err)
+	}
+	c.eventually("a healthy cluster", func() bool { return c.node("n1").Status().Health == Healthy })
 }
 
 func TestHealth(t *testing.T) {

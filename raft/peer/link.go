@@ -147,6 +147,13 @@ func (l *Link) Conn(ctx context.Context) (*Conn, error) {
 	}
 }
 
+// Failure returns why the link has no connection, or nil if it has one or has not tried yet.
+func (l *Link) Failure() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.lastErr
+}
+
 // set runs change under the lock and wakes the callers waiting in Conn.
 func (l *Link) set(change func()) {
 	l.mu.Lock()
