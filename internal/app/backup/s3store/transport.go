@@ -36,6 +36,8 @@ var (
 func configureTransport(o *s3.Options) {
 	t := &transport{next: o.HTTPClient}
 	o.HTTPClient, o.HTTPSignerV4 = t, signer{o.HTTPSignerV4}
+	o.EndpointResolverV2 = regionResolver{o.EndpointResolverV2, &t.region}
+	t.region.Store(new(o.Region))
 	o.Retryer = retry.NewStandard(func(r *retry.StandardOptions) {
 		r.MaxAttempts, r.Backoff = attemptsMax, t
 		r.RateLimiter = ratelimit.None // the default quota runs out during a long backup
@@ -47,6 +49,8 @@ func configureTransport(o *s3.Options) {
 type transport struct {
 	next    s3.HTTPClient
 	reached atomic.Bool
+	// region is the bucket's region, as configured or as the server has named it.
+	region atomic.Pointer[string]
 }
 
 // Do implements s3.HTTPClient.
@@ -59,6 +63,10 @@ func (t *transport) Do(req *http.Request) (*http.Response, error) {
 	}
 	t.reached.Store(true)
 	defer res.Body.Close()
+	if region := otherRegion(req, res); region != "" {
+		t.region.Store(&region)
+		return nil, wrongRegionError(region)
+	}
 	stalled := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("no data for %s", stallTimeout)) })
 	defer stalled.Stop()
 	body, err := io.ReadAll(io.TeeReader(res.Body, watchdog{stalled}))
