@@ -238,7 +238,8 @@ groups:
 
       - alert: TercetCertificateExpiring
         expr: >-
-          tercet_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+          (tercet_tls_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+          unless tercet_tls_certificate_expiry_timestamp_seconds - time() >= tercet_tls_certificate_lifetime_seconds / 4)
           or tercet_peer_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         labels: {severity: warning}
         annotations:

@@ -362,6 +362,8 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'tercet_tls_certificate_expiry_timestamp_seconds{instance="n1"}', values: 1816000x70}
+      - {series: 'tercet_tls_certificate_expiry_timestamp_seconds{instance="15 of 45 days"}', values: 1296000x70}
+      - {series: 'tercet_tls_certificate_lifetime_seconds{instance="15 of 45 days"}', values: 3888000x70}
     alert_rule_test:
       - {alertname: TercetCertificateExpiring, eval_time: 10m}
       - alertname: TercetCertificateExpiring

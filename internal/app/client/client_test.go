@@ -164,6 +164,7 @@ func TestHandshake(t *testing.T) {
 	}{
 		{secure.URL, "--ca", nil},
 		{secure.URL, "--cert", trusting},
+		{secure.URL, "cluster renew", &tls.Config{RootCAs: trusting.RootCAs, Time: func() time.Time { return secure.Certificate().NotAfter.Add(time.Hour) }}},
 		{strings.Replace(plain.URL, "http:", "https:", 1), "http://", nil},
 	} {
 		client, err := New(Options{Servers: []string{c.url, c.url}, Patience: time.Second, TLS: c.tls})

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"io"
@@ -134,6 +135,9 @@ const shortBytesMax = 1 << 20
 
 // handshakeHint says what to do about a TLS handshake that one side refused; it is empty for all other errors.
 func handshakeHint(err error) string {
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return "check this machine's clock, and renew the server's certificate: run `tercet cluster renew DIR`, or replace its --tls-cert"
+	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return "pass the CA of the server's certificate with --ca (TERCET_CA), and use a host name that the certificate lists"
 	}

@@ -127,6 +127,10 @@ func (o *SecurityConfig) Open(log hclog.Logger, registry prometheus.Registerer, 
 			Name: "tercet_tls_certificate_expiry_timestamp_seconds",
 			Help: "When the certificate of the HTTP address expires.",
 		}, func() float64 { return float64(reloader.NotAfter().Unix()) }))
+		registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "tercet_tls_certificate_lifetime_seconds",
+			Help: "How long the certificate of the HTTP address is valid, from its start to its expiry.",
+		}, func() float64 { return reloader.Lifetime().Seconds() }))
 	}
 	reportChanges := watchFixedSettings(o.File, log, registry)
 	done := make(chan struct{})

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -28,9 +29,16 @@ func renewalFix(setting string) string {
 	return "replace the file of --" + setting + ", and restart the node"
 }
 
+// warningPeriod is how long before its expiry a certificate gets a warning. ACME clients renew one with a third of its lifetime left,
+// so a quarter means that they have failed. A lifetime of 0 is unknown.
+func warningPeriod(lifetime time.Duration) time.Duration {
+	return min(expiryWarning, cmp.Or(lifetime/4, expiryWarning))
+}
+
 func checkCertificates(f *Facts, report report) string {
 	var first time.Time
 	var firstSubject string
+	lifetimes := map[float64]time.Duration{} // by the time of expiry
 	checkExpiry := func(subject, setting string, at float64) {
 		expiry := time.Unix(int64(at), 0).UTC()
 		if first.IsZero() || expiry.Before(first) {
@@ -39,11 +47,15 @@ func checkCertificates(f *Facts, report report) string {
 		switch left := expiry.Sub(f.Time); {
 		case left <= 0:
 			report(Failure, subject+" expired on "+expiry.Format(time.DateOnly), renewalFix(setting))
-		case left < expiryWarning:
+		case left < warningPeriod(lifetimes[at]):
 			report(Warning, subject+" expires on "+expiry.Format(time.DateOnly), renewalFix(setting))
 		}
 	}
 	for _, n := range f.Nodes {
+		if seconds, ok := n.Metrics.gauge("tercet_tls_certificate_lifetime_seconds"); ok {
+			at, _ := n.Metrics.gauge("tercet_tls_certificate_expiry_timestamp_seconds")
+			lifetimes[at] = time.Duration(seconds) * time.Second
+		}
 		loaded := map[string]float64{}
 		for _, c := range loadedCertificates {
 			if at, ok := n.Metrics.gauge(c.metric); ok {

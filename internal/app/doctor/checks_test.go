@@ -97,6 +97,8 @@ func TestDiagnose(t *testing.T) {
 		{from: "seconds 1800000000", to: "seconds 1799999900", want: "fail clock", says: "ahead of n2"},
 		{from: "seconds 1800000000", to: "seconds 1800000002", change: func(f *Facts) { f.Nodes[1].Responded = f.Time.Add(2 * time.Second) }},
 		{from: "1810000000", to: "1800100000", want: "warn certificates", says: "expires on 2027-01-16"},
+		{from: "1810000000", to: "1801300000\ntercet_tls_certificate_lifetime_seconds 3888000"}, // 15 of 45 days are left
+		{from: "1810000000", to: "1800900000\ntercet_tls_certificate_lifetime_seconds 3888000", want: "warn certificates", says: "expires on"},
 		{from: "1810000000", to: "1700000000", want: "fail certificates", says: "expired"},
 		{from: `"v2"`, to: `"v1"`, want: "warn versions", says: "v1 on n2; v2 on n1, n3"},
 		{change: func(f *Facts) { f.Cluster.Level = 2 }, want: "warn versions", says: "cluster finalize"},

@@ -156,5 +156,11 @@ func (r *Reloader) stamps() (s string) {
 	return s
 }
 
+// Lifetime is how long the certificate in use is valid, from its start.
+func (r *Reloader) Lifetime() time.Duration {
+	leaf := r.current.Load().Certificates[0].Leaf
+	return leaf.NotAfter.Sub(leaf.NotBefore)
+}
+
 // NotAfter is when the certificate in use expires.
 func (r *Reloader) NotAfter() time.Time { return r.current.Load().Certificates[0].Leaf.NotAfter }

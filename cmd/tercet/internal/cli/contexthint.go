@@ -2,6 +2,7 @@ package cli
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
@@ -39,7 +40,8 @@ func (c *Connection) hintAtContext(a *App, failure error) {
 		name, shell.Code("--context %s", name))
 	envToken, _ := a.Getenv("TERCET_TOKEN")
 	switch {
-	case errors.As(answer, new(*tls.CertificateVerificationError)) && c.ca == "" && unused.CA != "":
+	case errors.As(answer, new(*tls.CertificateVerificationError)) && !errors.As(answer, new(x509.CertificateInvalidError)) &&
+		c.ca == "" && unused.CA != "":
 		answer.Hint = hint + ", or for its CA alone " + shell.Code("--ca %s", userfile.ExpandHome(unused.CA, a.Getenv))
 	case answer.Status == http.StatusUnauthorized && c.tokenFile == "" && envToken == "" && unused.TokenFile != "":
 		answer.Hint = hint + "; otherwise pass a token with --token-file"
