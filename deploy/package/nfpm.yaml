@@ -15,6 +15,7 @@ contents:
   - {src: examples/tercet-backup.service, dst: /usr/lib/systemd/system/tercet-backup.service, file_info: {mode: 0644}}
   - {src: examples/tercet-backup.timer, dst: /usr/lib/systemd/system/tercet-backup.timer, file_info: {mode: 0644}}
   - {src: deploy/package/tercet.yaml, dst: /etc/tercet.yaml, type: config|noreplace, file_info: {mode: 0640, group: tercet}}
+  - {src: deploy/package/needrestart.conf, dst: /etc/needrestart/conf.d/tercet.conf, type: config, packager: deb, file_info: {mode: 0644}}
   - {dst: /etc/tercet, type: dir, file_info: {mode: 0750, group: tercet}}
   - {src: examples/node.yaml, dst: /usr/share/doc/tercet/examples/tercet.yaml, file_info: {mode: 0644}}
   - {src: deploy/prometheus/*.yml, dst: /usr/share/tercet/prometheus/, file_info: {mode: 0644}}
