@@ -84,6 +84,41 @@ func TestInitRefuses(t *testing.T) {
 	}
 }
 
+func TestRepeatedInitRefusesWhatItWouldIgnore(t *testing.T) {
+	key := func(id string) string { return clitest.File(t, "aws_access_key_id="+id+"\naws_secret_access_key=b\n") }
+	ca, otherCA := testcert.New(t, t.TempDir()), testcert.New(t, t.TempDir())
+	own := func(o *Options, name string, caFile string) {
+		pair := ca.Issue(name, o.Hosts...)
+		o.TLS.Certs, o.TLS.Keys, o.CAFile = []string{pair.CertFile}, []string{pair.KeyFile}, caFile
+	}
+	bothCAs := clitest.File(t, string(ca.CertPEM)+string(otherCA.CertPEM))
+	for _, c := range []struct {
+		want          string
+		first, second func(*Options)
+	}{
+		{"--tls-name", func(*Options) {}, func(o *Options) { o.TLS.Names = []string{"queue.example.com"} }},
+		{"--backup-credentials", func(*Options) {}, func(o *Options) { o.CredentialsFile = key("a") }},
+		{"--backup-credentials", func(o *Options) { o.CredentialsFile = key("a") }, func(o *Options) { o.CredentialsFile = key("b") }},
+		{"--tls-cert", func(o *Options) { own(o, "a", ca.CertFile) }, func(o *Options) { own(o, "b", ca.CertFile) }},
+		{"--tls-ca", func(o *Options) { own(o, "a", ca.CertFile) }, func(o *Options) { own(o, "a", bothCAs) }},
+	} {
+		o := options()
+		c.first(&o)
+		d, _ := mustInit(t, t.TempDir(), o)
+		d.Finished = true
+		if err := d.Save(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Init(d.path, o); err != nil {
+			t.Errorf("%s unchanged: %v", c.want, err)
+		}
+		c.second(&o)
+		if _, err := Init(d.path, o); err == nil || !strings.Contains(err.Error(), "("+c.want) {
+			t.Errorf("%s changed: %v", c.want, err)
+		}
+	}
+}
+
 func TestOwnCAsKeyStaysOutOfBundles(t *testing.T) {
 	ca, o := testcert.New(t, t.TempDir()), options()
 	pair := ca.Issue("all", o.Hosts...)

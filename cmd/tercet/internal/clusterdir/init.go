@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"filippo.io/age"
@@ -48,7 +49,7 @@ func Init(path string, o Options) (*Dir, error) {
 	case err != nil:
 		return nil, err
 	case earlier != nil && earlier.Bootstrapped():
-		return earlier, earlier.checkUnchanged(d)
+		return earlier, earlier.checkUnchanged(d, credentials, o.CAFile)
 	case earlier != nil:
 		d.ID, d.Backup.Recipient = earlier.ID, earlier.Backup.Recipient
 	}
@@ -79,13 +80,34 @@ func (d *Dir) earlierRun() (*Dir, error) {
 	return nil, nil
 }
 
-func (d *Dir) checkUnchanged(wanted *Dir) error {
+// checkUnchanged refuses the options of a repeated Init that differ from the existing cluster's, since it applies none.
+func (d *Dir) checkUnchanged(wanted *Dir, credentials, caFile string) error {
 	wanted.Backup.Recipient = d.Backup.Recipient
-	if slices.Equal(d.Nodes, wanted.Nodes) && d.Valkey == wanted.Valkey && d.Backup == wanted.Backup {
+	var changed []string
+	differs := func(what string, same bool) {
+		if !same {
+			changed = append(changed, what)
+		}
+	}
+	stored, _ := readCredentials(d.Path(BackupCredentials)) // a file that has been removed or damaged equals no other
+	differs("the hosts", slices.Equal(d.Nodes, wanted.Nodes))
+	differs("--valkey", d.Valkey == wanted.Valkey)
+	differs("the backups' destination or --backup-keep", d.Backup == wanted.Backup)
+	differs("--backup-credentials", d.UsesCredentials == wanted.UsesCredentials && (!d.UsesCredentials || stored == credentials))
+	differs("--tls-name", slices.Equal(slices.Sorted(slices.Values(d.TLS.Names)), slices.Sorted(slices.Values(wanted.TLS.Names))))
+	differs("--tls-cert or --tls-key", slices.Equal(d.TLS.Certs, wanted.TLS.Certs) && slices.Equal(d.TLS.Keys, wanted.TLS.Keys))
+	differs("--tls-ca", d.TLS.SystemCAs == wanted.TLS.SystemCAs && (caFile == "" || sameCertificates(caFile, d.Path(CACert))))
+	if changed == nil {
 		return nil
 	}
-	return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%s belongs to an existing cluster with other hosts or options: "+
-		"change that cluster on its hosts, or choose a new directory for a new one", d.path))
+	return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%s belongs to an existing cluster with other hosts or options (%s): "+
+		"change that cluster on its hosts, or choose a new directory for a new one", d.path, strings.Join(changed, "; ")))
+}
+
+func sameCertificates(a, b string) bool {
+	first, errFirst := onlyCertificates(a)
+	second, errSecond := onlyCertificates(b)
+	return errFirst == nil && errSecond == nil && first == second
 }
 
 func (d *Dir) createSecrets(credentials string) error {
