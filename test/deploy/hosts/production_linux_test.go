@@ -184,7 +184,9 @@ func TestBackupToADirectoryAndRestore(t *testing.T) {
 		if out := s.run("ssh q2.example.com systemd-analyze verify tercet.service tercet-backup.service tercet-backup.timer"); strings.Contains(out, "tercet") {
 			s.Error("systemd-analyze has complaints")
 		}
-		s.run("tercet token revoke app --context prod\ntercet cluster finish prod")
+		if out := s.run("tercet token revoke app --context prod\ntercet cluster finish prod", "refuses prod/app.token"); strings.Contains(out, "TERCET_TOKEN") {
+			s.Errorf("finish recommends a revoked token:\n%s", out)
+		}
 		s.fails("tercet send orders m --context prod --token-file prod/app.token", "no valid token")
 
 		s.run(`tercet topic create kept --context prod
@@ -198,8 +200,14 @@ func TestBackupToADirectoryAndRestore(t *testing.T) {
 				tercet cluster replace n$i --dir prod; tercet cluster renew prod; ssh 10.9.0.$i sudo tercet setup <prod/n$i.bundle
 			done
 			ssh 10.9.0.3 cat /etc/tercet/backup.env
+			rm -r prod/first-backup
+			tercet cluster finish prod | tee finish.txt
+			test ! -e prod/first-backup`, "this host cannot take backups", `BACKUP_KEEP="30"`, "has no backup yet", "refuses prod/app.token")
+		s.run(doctor, "none is recorded")
+		s.run(`grep '^  tercet token' finish.txt | sh -e
+			ssh q1.example.com 'chown -R tercet /var/lib/nfs; rm -r /var/lib/nfs/*; systemctl start tercet-backup'
 			tercet cluster finish prod
-			`+doctor, "this host cannot take backups", `BACKUP_KEEP="30"`)
+			`+doctor, "The cluster is ready")
 	})
 }
 

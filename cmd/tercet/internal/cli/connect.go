@@ -145,6 +145,11 @@ func (a *App) Connect(servers []string, tokenFile, ca string) (*client.Client, e
 		flags = append(flags, "--ca", ca)
 	}
 	a.SetTarget(servers, flags...)
+	return a.ConnectAside(servers, tokenFile, ca)
+}
+
+// ConnectAside is Connect for a further client, whose flags the hints of errors do not show.
+func (a *App) ConnectAside(servers []string, tokenFile, ca string) (*client.Client, error) {
 	c := Connection{servers: servers, Timeout: defaultTimeout, tokenFile: tokenFile, contextToken: true, ca: ca}
 	return c.newClient(a, "URL")
 }

@@ -12,9 +12,10 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
 )
 
-// firstBackup is where the first backup goes if only the hosts reach the destination.
+// firstBackup is where the first backup of an empty cluster goes if only the hosts reach the destination.
 const firstBackup = "first-backup"
 
 // ensureBackup takes a backup unless the cluster has recorded one.
@@ -33,8 +34,24 @@ func (c *cluster) ensureBackup(ctx context.Context) error {
 		}
 		c.Note("warning: %v", err)
 	}
+	if !c.isEmpty(ctx) {
+		c.Note("warning: this cluster has no backup yet. The hosts' timers take one within a day; to take it now, run:\n  %s",
+			shell.Command("ssh %s sudo systemctl start tercet-backup", c.dir.Nodes[0].Host))
+		return nil
+	}
 	c.Note("the hosts' destination gets its first backup from their timers")
 	return c.backUp(ctx, c.dir.Path(firstBackup))
+}
+
+// isEmpty reports whether the cluster is known to have neither topics nor keys. Data must not be stored beside the key
+// that decrypts it, and its backup there would hide that the destination has none.
+func (c *cluster) isEmpty(ctx context.Context) bool {
+	if topics, err := c.client.Topics(ctx, "", 1); err != nil || len(topics.Topics) > 0 {
+		return false
+	}
+	var valkey struct{ Keys *int }
+	body, err := c.client.ReadAt(ctx, c.client.Server(), "/v1/console/valkey/activity")
+	return err == nil && json.Unmarshal(body, &valkey) == nil && valkey.Keys != nil && *valkey.Keys == 0
 }
 
 // backUp runs `tercet backup create` in a process of its own, because the AWS SDK reads the environment.

@@ -76,7 +76,11 @@ func (c *cluster) finish(ctx context.Context, wait time.Duration) error {
 	if err := c.ensureBackup(ctx); err != nil {
 		return err
 	}
-	return c.printSummary(name)
+	refused, err := c.tryCredentials(ctx, name)
+	if err != nil {
+		return err
+	}
+	return c.printSummary(name, refused)
 }
 
 func (c *cluster) awaitNodes(ctx context.Context, wait time.Duration) error {

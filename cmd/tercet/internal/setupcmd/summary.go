@@ -3,6 +3,7 @@ package setupcmd
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"tercet.dev/tercet/cmd/tercet/internal/bundle"
@@ -12,29 +13,41 @@ import (
 )
 
 // printSummary names the files of the secrets, and prints none, since the output may go to a CI log.
-func (c *cluster) printSummary(context string) error {
+func (c *cluster) printSummary(context string, refused []refusal) error {
 	d := c.dir
 	var text strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&text, format+"\n", args...) }
 	file := func(name string) string { return shell.Word(d.Path(name)) }
 
-	line("The cluster is ready. Daily backups go to %s.\n", cmp.Or(d.Backup.Destination, "each host's disk"))
+	state, refusedFiles := "The cluster is ready.", []string{}
+	for _, r := range refused {
+		state, refusedFiles = "The cluster is running.", append(refusedFiles, r.file)
+		line("The cluster refuses %s. If you have replaced that secret, put the new one into the file.", file(r.file))
+		line("If the file is current, as after the restore of an older backup, run:\n\n  %s\n", strings.Join(r.commands, "\n  "))
+	}
+	works := func(name string) bool { return !slices.Contains(refusedFiles, name) }
+
+	line("%s Daily backups go to %s.\n", state, cmp.Or(d.Backup.Destination, "each host's disk"))
 	line("  %s", shell.Command("tercet doctor --production --context %s", context))
 	line("  %s    # later commands then go to this cluster", shell.Command("tercet context use %s", context))
 
 	line("\nAn application connects with:\n")
 	line("  export TERCET_URL=%s", shell.Word(strings.Join(d.Nodes.URLs(), ",")))
-	line("  export TERCET_TOKEN=$(cat %s)", file(clusterdir.AppToken))
+	if works(clusterdir.AppToken) {
+		line("  export TERCET_TOKEN=$(cat %s)", file(clusterdir.AppToken))
+	}
 	valkeyCLI := []string{"valkey-cli", "-h", d.Nodes[0].Host, "--tls"}
 	if d.CAFile() != "" {
 		line("  export TERCET_CA=%s NODE_EXTRA_CA_CERTS=%[1]s", file(clusterdir.CACert))
 		valkeyCLI = append(valkeyCLI, "--cacert", d.CAFile())
 	}
-	if d.Valkey {
+	if d.Valkey && works(clusterdir.ValkeyPassword) {
 		line("\nA Valkey client connects to port %s of any host, with TLS, as the user default:\n", bundle.ValkeyPort)
 		line("  REDISCLI_AUTH=$(cat %s) %s", file(clusterdir.ValkeyPassword), shell.Line(valkeyCLI...))
 	}
-	line("\nPrometheus scrapes with %s.", file(clusterdir.MonitorToken))
+	if works(clusterdir.MonitorToken) {
+		line("\nPrometheus scrapes with %s.", file(clusterdir.MonitorToken))
+	}
 
 	line("\nKeep %s secret, and a copy of it in a safe place, away from the hosts and the backups:\n", file(""))
 	rows := [][]string{
@@ -47,5 +60,6 @@ func (c *cluster) printSummary(context string) error {
 	if err := cli.Table(&text, rows); err != nil {
 		return err
 	}
-	return c.Printf(map[string]any{"context": context, "servers": d.Nodes.URLs(), "directory": d.Path("")}, "%s", &text)
+	summary := map[string]any{"context": context, "servers": d.Nodes.URLs(), "directory": d.Path(""), "refused": refusedFiles}
+	return c.Printf(summary, "%s", &text)
 }
