@@ -61,7 +61,7 @@ linters:
         httpconn:
           files: ["**/server/internal/httpconn/**"]
           allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/node/budget,
-            tercet.dev/tercet/internal/sys/sockbuf, tercet.dev/tercet/server/wire]
+            tercet.dev/tercet/internal/sys/sockbuf, tercet.dev/tercet/internal/testing/testcert, tercet.dev/tercet/server/wire]
         feature:
           files: ["**/internal/feature/**"]
           allow: [$gostd]

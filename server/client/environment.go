@@ -1,14 +1,15 @@
 package client
 
 import (
+	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/input/userfile"
-	"tercet.dev/tercet/internal/node/certs"
 )
 
 // ConfigFromEnv returns the Config for the variables that the JavaScript and Python clients read:
@@ -21,7 +22,7 @@ import (
 func ConfigFromEnv() (Config, error) {
 	cfg := Config{
 		Servers: api.ServersOf(os.Getenv("TERCET_URL"), os.Getenv("TERCET_NODES")),
-		Token:   userfile.Trim(os.Getenv("TERCET_TOKEN")),
+		Token:   strings.TrimSpace(os.Getenv("TERCET_TOKEN")),
 	}
 	if len(cfg.Servers) == 0 {
 		return Config{}, errors.New("tercet: set TERCET_URL to the nodes' URLs, such as https://q1.example.com:7300,https://q2.example.com:7300")
@@ -32,11 +33,23 @@ func ConfigFromEnv() (Config, error) {
 	}
 	cfg.Preview = preview
 	if file := os.Getenv("TERCET_CA"); file != "" {
-		pool, err := certs.Pool(file)
+		pool, err := readCAs(file)
 		if err != nil {
 			return Config{}, fmt.Errorf("tercet: TERCET_CA: %w", err)
 		}
 		cfg.TLS = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
 	return cfg, nil
+}
+
+func readCAs(file string) (*x509.CertPool, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+		return nil, fmt.Errorf("%s has no certificate in PEM format", file)
+	}
+	return pool, nil
 }

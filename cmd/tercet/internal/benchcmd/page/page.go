@@ -26,7 +26,7 @@ type Page struct {
 	Charts []Chart
 }
 
-// A Table's first row has the headings, and its first column the names of the rows.
+// A Table has the headings in its first row, and the names of the rows in its first column.
 type Table [][]string
 
 // Milliseconds formats microseconds.
