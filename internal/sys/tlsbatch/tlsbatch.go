@@ -16,12 +16,8 @@ import (
 	"syscall"
 )
 
-const (
-	// chunk is the most plain text that a Writer encrypts before it sends the records.
-	chunk = 64 << 10
-	// pendingMax bounds the collected records. Only a peer that keeps asking for key updates can reach it.
-	pendingMax = 4 * chunk
-)
+// recordBytes is the most plain text in one record.
+const recordBytes = 16 << 10
 
 var errBacklog = errors.New("too many unsent TLS records")
 
@@ -33,6 +29,8 @@ var buffers = sync.Pool{New: func() any { return new([]byte) }}
 type Socket struct {
 	net.Conn
 	in io.Reader
+	// chunk is the most plain text that a Writer encrypts before it sends the records.
+	chunk int
 	// raw is nil unless the connection is a socket of the operating system.
 	raw syscall.RawConn
 	// try writes pending once and sets tried. It is allocated once.
@@ -46,11 +44,12 @@ type Socket struct {
 	sending bool
 }
 
-// Wrap returns a Socket. With a readBuffer above zero, it also reads up to that many bytes in one call.
-func Wrap(nc net.Conn, readBuffer int) *Socket {
-	s := &Socket{Conn: nc, in: nc}
-	if readBuffer > 0 {
-		s.in = bufio.NewReaderSize(nc, readBuffer)
+// Wrap returns a Socket that reads and writes about batchBytes in one system call. With 0 that is one record, and takes the
+// least memory.
+func Wrap(nc net.Conn, batchBytes int) *Socket {
+	s := &Socket{Conn: nc, in: nc, chunk: max(batchBytes, recordBytes)}
+	if batchBytes > 0 {
+		s.in = bufio.NewReaderSize(nc, batchBytes)
 	}
 	if c, ok := nc.(syscall.Conn); ok {
 		s.raw, _ = c.SyscallConn() // it fails only for a nil connection
@@ -74,7 +73,7 @@ func (s *Socket) Write(record []byte) (int, error) {
 	if s.pending == nil {
 		s.pending = buffers.Get().(*[]byte)
 	}
-	if len(*s.pending) > pendingMax {
+	if len(*s.pending) > 4*s.chunk { // only a peer that keeps asking for key updates can cause this
 		return 0, errBacklog
 	}
 	*s.pending = append(*s.pending, record...)
@@ -166,7 +165,7 @@ func (w *Writer) Write(p []byte) (n int, err error) {
 		return 0, err
 	}
 	for n < len(p) {
-		next := p[n:min(n+chunk, len(p))]
+		next := p[n:min(n+w.socket.chunk, len(p))]
 		skip := min(w.taken, len(next))
 		w.taken -= skip
 		if _, err := w.conn.Write(next[skip:]); err != nil {
@@ -183,7 +182,7 @@ func (w *Writer) Write(p []byte) (n int, err error) {
 // TryWrite reports whether the socket took all of p at once. If not, the next bytes written must begin with p, and
 // go through Write. The handshake must be complete.
 func (w *Writer) TryWrite(p []byte) bool {
-	if w.taken > 0 || len(p) > chunk || w.begin() != nil {
+	if w.taken > 0 || len(p) > w.socket.chunk || w.begin() != nil {
 		return false
 	}
 	if _, err := w.conn.Write(p); err != nil {

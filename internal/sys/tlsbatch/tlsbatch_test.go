@@ -11,6 +11,8 @@ import (
 	"tercet.dev/tercet/internal/testing/testcert"
 )
 
+const chunk = 64 << 10
+
 // counted counts the blocking writes to a socket.
 type counted struct {
 	*net.TCPConn
@@ -39,8 +41,8 @@ func connect(t *testing.T) (w *Writer, socket *counted, client *tls.Conn) {
 		t.Fatal(err)
 	}
 	socket = &counted{TCPConn: accepted.(*net.TCPConn)}
-	server := tls.Server(Wrap(socket, 0), &tls.Config{Certificates: []tls.Certificate{ca.Issue("s", "127.0.0.1").TLS}})
-	client = tls.Client(Wrap(dialled, 64<<10), &tls.Config{RootCAs: ca.Pool, ServerName: "127.0.0.1"})
+	server := tls.Server(Wrap(socket, chunk), &tls.Config{Certificates: []tls.Certificate{ca.Issue("s", "127.0.0.1").TLS}})
+	client = tls.Client(Wrap(dialled, 0), &tls.Config{RootCAs: ca.Pool, ServerName: "127.0.0.1"})
 	t.Cleanup(func() { server.Close(); client.Close() })
 	shaken := make(chan error)
 	go func() { shaken <- client.Handshake() }()
