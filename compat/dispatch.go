@@ -64,11 +64,7 @@ func (c *conn) dispatch(args [][]byte) {
 		}
 	}
 	if c.multi != nil && spec.Is(command.NoMulti) {
-		text := "ERR Command not allowed inside a transaction"
-		if spec.Parent != nil {
-			text = "ERR Command '" + spec.Name + "' not allowed inside a transaction"
-		}
-		c.reject(spec, text)
+		c.reject(spec, render.NotInTransaction(spec))
 		return
 	}
 	if c.authenticated && !spec.Is(command.NoAuth) {

@@ -208,6 +208,8 @@ func TestPassThroughTransactions(t *testing.T) {
 	c.want("EXEC", "*-1")
 	c.want("MULTI", "+OK")
 	c.want("AUTH default any", "-ERR Command not allowed inside a transaction")
+	c.want("SET a 7", "+QUEUED")
+	c.want("CLIENT REPLY OFF", "-ERR Command 'client|reply' not allowed inside a transaction")
 	c.want("DISCARD", "+OK")
 
 	// What is watched and what is written is on one side.

@@ -54,7 +54,7 @@ var badInput = []struct {
 	{"NUL and CR LF", "*5\r\n$4\r\nXADD\r\n$4\r\nk\x00\r\n\r\n$3\r\n1-1\r\n$3\r\n\x00\r\n\r\n$0\r\n\r\n*2\r\n$3\r\nDEL\r\n$4\r\nk\x00\r\n\r\n", "$3\r\n1-1\r\n:1\r\n", true},
 	{"an empty key", "XADD \"\" 1-1 f v\r\n", "-ERR name is not valid: a key, group or consumer has at most 16384 bytes, and a stream or group at least 1\r\n", true},
 	{"FCALL", "FCALL x 0\r\n", "-ERR Function not found\r\n", true},
-	{"MODULE", "MODULE LOAD x\r\n", "-ERR unknown command 'MODULE', with args beginning with: 'LOAD' 'x' \r\n", true},
+	{"MODULE", "MODULE LOAD x\r\n", "-ERR unknown subcommand 'LOAD'. Try MODULE HELP.\r\n", true},
 	{"MIGRATE", "MIGRATE h 1 k 0 1\r\n", "-ERR unknown command 'MIGRATE', with args beginning with: 'h' '1' 'k' '0' '1' " +
 		"(Tercet has no DUMP format: use COPY within a cluster, and tercet valkey copy between servers)\r\n", true},
 	{"SHUTDOWN", "SHUTDOWN\r\n", "-ERR unknown command 'SHUTDOWN', with args beginning with: \r\n", true},

@@ -34,6 +34,10 @@ func (c *Client) route(spec *command.Spec, args [][]byte) bool {
 				c.refuseInMulti("ERR Command not allowed inside a transaction")
 				return true
 			}
+			if spec.Is(command.NoMulti) && c.multi == multiUpstream { // an older upstream would take it
+				c.refuseInMulti(render.NotInTransaction(spec))
+				return true
+			}
 			// Refuse TERCET on an upstream key: it would act on a local stream that no other command can reach.
 			if name == "tercet" && spec.First != 0 && spec.First < len(args) && !c.router.isLocalKey(args[spec.First]) {
 				c.refuseInMulti("ERR 'tercet' runs in Tercet only, and keys that match none of " + strings.Join(c.router.Keep, " ") +
@@ -83,7 +87,7 @@ func (c *Client) route(spec *command.Spec, args [][]byte) bool {
 	if c.router.known.Load() != nil || spec == nil || c.sideOf(spec, name, args, UpstreamCommand{}, false) != sideLog || len(c.keyUses) == 0 {
 		table, err = c.router.upstreamCommands()
 	}
-	if err != nil && spec == nil {
+	if err != nil && (spec == nil || name == "module") { // only the upstream knows its modules
 		c.up.Unreachable(err)
 		return true
 	}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tercet.dev/tercet/compat/command"
 	"tercet.dev/tercet/compat/internal/argv"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
@@ -127,4 +128,12 @@ func SubscribedOnly(name string) string {
 // SubcommandSyntax returns the error for a subcommand with wrong options.
 func SubcommandSyntax(a [][]byte) string {
 	return "ERR unknown subcommand or wrong number of arguments for '" + argv.Clip(a[1], 128) + "'. Try " + strings.ToUpper(string(a[0])) + " HELP."
+}
+
+// NotInTransaction is the error for a command that MULTI does not take. It names a subcommand, whose siblings may be allowed.
+func NotInTransaction(spec *command.Spec) string {
+	if spec.Parent != nil {
+		return "ERR Command '" + spec.Name + "' not allowed inside a transaction"
+	}
+	return "ERR Command not allowed inside a transaction"
 }
