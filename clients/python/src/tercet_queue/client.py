@@ -191,7 +191,9 @@ class Client:
                     return self.result(flight.node, partial(response_of, outcome), read)
                 except TercetError as error:
                     error.outcome_unknown |= copied
-                    if not running or not error.retryable:
+                    # The other request may be the one that has leased the message.
+                    undecided = error.retryable or error.code == "leased_elsewhere"
+                    if not running or not undecided:
                         raise
                 if flight is newest:  # it grows slowly: the usual cause is an election
                     pause = min(0.02 * 2 ** (failures // 2), 1)
