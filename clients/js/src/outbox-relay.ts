@@ -29,8 +29,9 @@ const STALE_MS = 20_000;
 const TOPICS_AT_ONCE = 16;
 
 /** Sends the rows that were committed before the call. It throws after 15 s without progress, and the rest stay. */
-export async function flushOutbox(database: OutboxDatabase): Promise<Flushed> {
-  return shared.capture ? { refused: [] } : new Relay(database).flush();
+export async function flushOutbox(database: OutboxDatabase): Promise<Flushed & void> {
+  // With void in its type, a function that is declared to return Promise<void> can return this promise.
+  return (shared.capture ? { refused: [] } : await new Relay(database).flush()) as Flushed & void;
 }
 
 export class Relay {

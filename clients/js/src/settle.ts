@@ -43,16 +43,19 @@ export async function extend(route: Route, group: Group, message: Leased, second
   return failure?.code === "extend_past_expiry" && left > 0 && left < seconds ? extend(route, group, message, left, release) : failure;
 }
 
+const LEASE_ENDED: unknown[] = ["message_not_found", "not_in_flight", "lease_expired", "not_holder"];
+
 /**
- * Gives back a message that no handler has seen, and reports whether that has worked. The gateway has no handoffs.
+ * Gives back a message that no handler has seen, and reports whether its lease has ended. The gateway has no handoffs.
  * Unlike a release, a handoff does not count towards the group's maxDeliveries.
  */
 export function handOff(group: Group, receipt: string): Promise<boolean> {
   const request = handOffRequest(groupPath(group), receipt);
   const attempt = (): Promise<boolean> =>
     post(request, () => true).catch((error) => (error.code === "unsupported" ? false : Promise.reject(error)));
-  // A refusal after an unknown outcome means that the lease has ended, which an earlier attempt was to do.
-  const hasEnded = ({ retryable, outcome }: TercetError): boolean => !retryable && outcome === "unknown";
+  // After an unknown outcome, any refusal can mean that an earlier attempt has ended the lease.
+  const hasEnded = ({ retryable, outcome, code }: TercetError): boolean =>
+    LEASE_ENDED.includes(code) || (!retryable && outcome === "unknown");
   return retry(group.leaseSeconds, () => leaseLimit.run(attempt)).catch(hasEnded);
 }
 

@@ -18,7 +18,8 @@ async function insert(transaction, topic, defaults, encode, options) {
     current?.catch(() => { });
     const body = await encode();
     await (0, build_js_1.building)(topic, defaults, async (builder) => {
-        const message = builder.build(body, options);
+        // An empty idempotency key counts as none.
+        const message = builder.build(body, { ...options, idempotencyKey: options.idempotencyKey || undefined });
         (0, outbox_check_js_1.checkMessage)((0, config_js_1.previewPrefix)() + topic, message);
         if (!query || !current)
             return void builder.capture(body, options);

@@ -7,7 +7,7 @@ export type Flushed = {
 };
 export type RelayHealth = Record<"oldestSeconds" | "refused" | "pollSeconds", number | null>;
 /** Sends the rows that were committed before the call. It throws after 15 s without progress, and the rest stay. */
-export declare function flushOutbox(database: OutboxDatabase): Promise<Flushed>;
+export declare function flushOutbox(database: OutboxDatabase): Promise<Flushed & void>;
 export declare class Relay {
     private readonly database;
     private readonly intervalMs;

@@ -22,7 +22,8 @@ const STALE_MS = 20_000;
 const TOPICS_AT_ONCE = 16;
 /** Sends the rows that were committed before the call. It throws after 15 s without progress, and the rest stay. */
 async function flushOutbox(database) {
-    return hooks_js_1.shared.capture ? { refused: [] } : new Relay(database).flush();
+    // With void in its type, a function that is declared to return Promise<void> can return this promise.
+    return (hooks_js_1.shared.capture ? { refused: [] } : await new Relay(database).flush());
 }
 class Relay {
     database;

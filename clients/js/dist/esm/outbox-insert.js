@@ -15,7 +15,8 @@ export async function insert(transaction, topic, defaults, encode, options) {
     current?.catch(() => { });
     const body = await encode();
     await building(topic, defaults, async (builder) => {
-        const message = builder.build(body, options);
+        // An empty idempotency key counts as none.
+        const message = builder.build(body, { ...options, idempotencyKey: options.idempotencyKey || undefined });
         checkMessage(previewPrefix() + topic, message);
         if (!query || !current)
             return void builder.capture(body, options);

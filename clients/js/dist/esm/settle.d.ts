@@ -26,7 +26,7 @@ export declare function change(route: Route, group: Group, action: string, messa
 /** Hides a message for some seconds, or until just before it expires. With `release`, it also ends the lease. */
 export declare function extend(route: Route, group: Group, message: Leased, seconds: number, release?: Release): Promise<Failure | undefined>;
 /**
- * Gives back a message that no handler has seen, and reports whether that has worked. The gateway has no handoffs.
+ * Gives back a message that no handler has seen, and reports whether its lease has ended. The gateway has no handoffs.
  * Unlike a release, a handoff does not count towards the group's maxDeliveries.
  */
 export declare function handOff(group: Group, receipt: string): Promise<boolean>;

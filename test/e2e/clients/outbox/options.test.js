@@ -36,12 +36,14 @@ async function storedBy(jobs) {
 }
 
 for (const [entry, define] of Object.entries({ "a worker's topic": topic, "a pushed route's topic": push.topic })) {
-  for (const { name, options, hook, stored: want, once, refused } of table) {
+  for (const row of table) {
+    const { name, options, hook, stored: want, once } = row;
     test(`${entry} with ${name}`, async (t) => {
       if (hook) setHooks({ send: ({ headers }, next) => (Object.assign(headers, hook), next()) });
       t.after(() => setHooks({}));
       for (const [way, send] of Object.entries(ways)) {
         const [jobs, began] = [define(newTopic().name), performance.now()];
+        const refused = row.refused && !(way === "sendInTransaction" && options.idempotencyKey === ""); // the row gets a random one
         if (refused) await assert.rejects(send(jobs, options), way);
         else for (let i = 0; i < (once ? 2 : 1); i++) await send(jobs, options);
         const got = await storedBy(jobs);
