@@ -62,11 +62,19 @@ func benchSilentNode(b *testing.B, programs map[string]program, zoneTimeout, fau
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
+	ended := make(chan struct{}) // handlers get their replies until the workers have stopped
+	b.Cleanup(func() { close(ended) })
 	loads := map[string]*load{}
 	for _, name := range slices.Sorted(maps.Keys(programs)) {
 		r := newRig(b, c, programs[name])
 		r.topic += "-" + name
-		loads[name] = startLoad(ctx, r, &running)
+		loads[name] = startLoad(ctx, r, &running, ended)
+		if name == "exec" {
+			// Each `tercet send` has to find out anew that its first node is silent, so its worker would run out of messages.
+			feeder := newRig(b, c, programs["go"])
+			feeder.topic = r.topic
+			new(load).keepSending(ctx, feeder, feeder.startSender(), &running)
+		}
 	}
 	time.Sleep(benchWarmUp)
 	for _, l := range loads {
@@ -94,11 +102,27 @@ type load struct {
 }
 
 // startLoad returns once a message has been sent and handled.
-func startLoad(ctx context.Context, r *rig, running *sync.WaitGroup) *load {
+func startLoad(ctx context.Context, r *rig, running *sync.WaitGroup, ended <-chan struct{}) *load {
 	l, send := new(load), r.startSender()
 	r.startWorker(settings{concurrency: 10, leaseSeconds: 60})
 	r.must(send(0))
 	r.next().succeed()
+	l.keepSending(ctx, r, send, running)
+	go func() {
+		for {
+			select {
+			case c := <-r.handler.calls:
+				c.succeed()
+				l.note(&l.handledAt, time.Now())
+			case <-ended:
+				return
+			}
+		}
+	}()
+	return l
+}
+
+func (l *load) keepSending(ctx context.Context, r *rig, send func(n int) error, running *sync.WaitGroup) {
 	running.Go(func() {
 		for n := 1; syncutil.Sleep(ctx, benchSendInterval); n++ {
 			l.note(&l.sendingSince, time.Now())
@@ -108,18 +132,6 @@ func startLoad(ctx context.Context, r *rig, running *sync.WaitGroup) *load {
 			l.note(&l.sendingSince, time.Time{})
 		}
 	})
-	running.Go(func() {
-		for {
-			select {
-			case c := <-r.handler.calls:
-				c.succeed()
-				l.note(&l.handledAt, time.Now())
-			case <-ctx.Done():
-				return
-			}
-		}
-	})
-	return l
 }
 
 // note sets one of the load's times.
