@@ -22,7 +22,7 @@ func TestBenchUsage(t *testing.T) {
 		"leave out --via leader":        "bench publish --via leader --kill leader",
 		"leave out --via resp":          "bench publish --via resp --kill leader",
 		"add --via leader":              "bench publish --baseline",
-		"want http://HOST:PORT":         "bench publish --server 127.0.0.1:7301",
+		"want http://HOST:PORT":         "bench publish --server ftp://127.0.0.1:7301",
 		"--faults needs a cluster":      "bench durability --server redis://127.0.0.1:1 --faults kill",
 		"--dir needs a cluster":         "bench summary --server http://127.0.0.1:1 --dir .",
 		"--ca needs --server":           "bench summary --ca ca.pem",

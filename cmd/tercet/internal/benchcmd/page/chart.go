@@ -2,7 +2,6 @@ package page
 
 import (
 	"fmt"
-	"html/template"
 	"math"
 	"slices"
 	"strings"
@@ -37,7 +36,7 @@ func style(class string) chartdraw.Style {
 }
 
 // SVG draws the chart.
-func (c Chart) SVG() (template.HTML, error) {
+func (c Chart) SVG() (string, error) {
 	hidden := chartdraw.Hidden()
 	graph := chartdraw.Chart{
 		Width: chartWidth, Height: chartHeight,
@@ -59,7 +58,7 @@ func (c Chart) SVG() (template.HTML, error) {
 	}
 	var svg strings.Builder
 	err := graph.Render(chartdraw.SVG, &svg)
-	return template.HTML(svg.String()), err //nolint:gosec // it holds only numbers
+	return svg.String(), err
 }
 
 // addBars draws each bar as a filled line, and returns the highest value.

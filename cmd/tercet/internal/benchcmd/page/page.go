@@ -2,9 +2,7 @@
 package page
 
 import (
-	_ "embed"
 	"fmt"
-	"html/template"
 	"io"
 	"strings"
 	"time"
@@ -72,16 +70,4 @@ func (t Table) write(b *strings.Builder) {
 		}
 		b.WriteString("\n")
 	}
-}
-
-//go:embed page.html
-var source string
-
-// HTML writes the whole page.
-func (p Page) HTML(w io.Writer) error {
-	t, err := template.New("page").Parse(source)
-	if err != nil {
-		return err
-	}
-	return t.Execute(w, p)
 }

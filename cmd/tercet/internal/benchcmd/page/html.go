@@ -1,0 +1,96 @@
+package page
+
+import (
+	_ "embed"
+	"fmt"
+	"html"
+	"io"
+	"strings"
+)
+
+//go:embed page.css
+var stylesheet string
+
+const head = `<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
+`
+
+// A document is HTML. It takes the place of html/template, whose reflection would keep the linker from removing unused
+// methods anywhere in the program.
+type document struct{ strings.Builder }
+
+// add appends markup, in which each %s stands for a text.
+func (d *document) add(markup string, texts ...string) {
+	escaped := make([]any, len(texts))
+	for i, text := range texts {
+		escaped[i] = html.EscapeString(text)
+	}
+	fmt.Fprintf(d, markup, escaped...)
+}
+
+func (d *document) list(items []string) {
+	d.add("<ul>")
+	for _, item := range items {
+		d.add("<li>%s</li>", item)
+	}
+	d.add("</ul>\n")
+}
+
+func (d *document) table(t Table) {
+	d.add(`<div class="table"><table>`)
+	cell := "<th>%s</th>"
+	for _, row := range t {
+		d.add("\n<tr>")
+		for _, text := range row {
+			d.add(cell, text)
+		}
+		d.add("</tr>")
+		cell = "<td>%s</td>"
+	}
+	d.add("</table></div>\n")
+}
+
+func (d *document) figure(c Chart) error {
+	d.add("<figure>\n<figcaption>%s<br>", c.Title)
+	for side, series := range c.Bars {
+		d.add(`<span class="side%s">■</span> %s `, fmt.Sprint(side), series.Name)
+	}
+	svg, err := c.SVG() // it holds only numbers
+	d.WriteString("</figcaption>\n" + svg + "\n</figure>\n")
+	return err
+}
+
+// HTML writes the whole page.
+func (p Page) HTML(w io.Writer) error {
+	var d document
+	d.WriteString(head + "<style>\n" + stylesheet + "</style>\n")
+	d.add("<title>%[1]s</title>\n</head>\n<body>\n<h1>%[1]s</h1>\n", p.Title)
+	d.list(p.Facts)
+	for _, t := range p.Tables {
+		d.table(t)
+	}
+	d.add("<h2>Caveats</h2>\n")
+	d.list(p.Notes)
+	d.add("<h2>Charts</h2>\n<div class=\"charts\">\n")
+	for _, c := range p.Charts {
+		if err := d.figure(c); err != nil {
+			return err
+		}
+	}
+	d.add("</div>\n<h2>How it was measured</h2>\n<p><code>%s</code></p>\n", p.Command)
+	m := p.Machine
+	d.add("<p>The command ran on %s, with %s CPUs", m.Platform, fmt.Sprint(m.CPUs))
+	if m.CPU != "" {
+		d.add(" (%s)", m.CPU)
+	}
+	if m.Kernel != "" {
+		d.add(" and kernel %s", m.Kernel)
+	}
+	d.add(".</p>\n<p>Tercet %s, %s.</p>\n</body>\n</html>\n", p.Version, p.At.UTC().Format("2006-01-02 15:04 MST"))
+	_, err := io.WriteString(w, d.String())
+	return err
+}
