@@ -25,6 +25,8 @@ type RestoreOptions struct {
 	Copy func(create func(name string) (io.WriteCloser, error)) error
 	// Prepare, if set, can read the restored state and add files to Dir before the directory becomes startable.
 	Prepare func(*engine.Engine) error
+	// Commands are applied with the new cluster's first log entry, before any request.
+	Commands []engine.Command
 }
 
 // Restore turns a Backup into the data directory of a new single-node cluster, and returns that cluster's ID. After an error
@@ -49,12 +51,12 @@ func Restore(o RestoreOptions) (clusterID string, err error) {
 			}
 		}
 		d.Identity.Previous, d.Identity.Cluster = eng.ClusterID(), clusterID
-		return startLog(d, eng)
+		return startLog(d, eng, o.Commands)
 	})
 }
 
 // startLog creates a log that continues the engine's checkpoint with this node as the only member.
-func startLog(d *datadir.Dir, eng *engine.Engine) (err error) {
+func startLog(d *datadir.Dir, eng *engine.Engine, commands []engine.Command) (err error) {
 	w, err := wal.Open(wal.Options{Dir: d.Join(datadir.WALDirName), FS: d.FS, Prefill: -1})
 	if err != nil {
 		return err
@@ -73,7 +75,7 @@ func startLog(d *datadir.Dir, eng *engine.Engine) (err error) {
 	// The address here is a placeholder: the only member of a cluster corrects its own address when it starts.
 	self := hraft.Server{ID: hraft.ServerID(d.Identity.ID()), Address: "restored:0"}
 	return appendTakeover(log, eng, hraft.Log{Index: last.Index, Term: last.Term}, self, d.Identity.Cluster,
-		countVoters(config), last.Index)
+		countVoters(config), last.Index, commands...)
 }
 
 // installBackup installs the backup's checkpoint, replays the log entries that follow it, and checkpoints the result.

@@ -58,7 +58,7 @@ type File struct {
 }
 
 // ID names the backup. IDs sort by creation time.
-func (m *Manifest) ID() string { return m.Created.UTC().Format("20060102T150405.000Z") }
+func (m *Manifest) ID() string { return m.Created.UTC().Format(idLayout) }
 
 // cell returns Cell, or 0 for a single cluster, which may become the first cell.
 func (m *Manifest) cell() int {

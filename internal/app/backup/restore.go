@@ -16,7 +16,9 @@ import (
 // Restore makes dir, which must be empty, the data directory of a new single-node cluster with the backup's state. It
 // returns the new cluster's ID. If the state holds a cluster CA, the node gets a certificate from it. An encrypted backup must be unlocked.
 func Restore(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress) (clusterID string, err error) {
-	return restore(ctx, s, m, dir, node, progress, false)
+	return restore(ctx, s, m, progress, raft.RestoreOptions{
+		Dir: dir, Name: node, Prepare: func(e *engine.Engine) error { return nodecert.IssueFromState(dir, node, e) },
+	})
 }
 
 // ErrRehearsalOfCell refuses a rehearsal of a cell, which serves nothing without the other cells.
@@ -27,29 +29,26 @@ func RestoreRehearsal(ctx context.Context, s Store, m *Manifest, dir, node strin
 	if m.Cell != nil {
 		return "", ErrRehearsalOfCell
 	}
-	return restore(ctx, s, m, dir, node, progress, true)
+	return restore(ctx, s, m, progress, raft.RestoreOptions{Dir: dir, Name: node, Prepare: func(e *engine.Engine) error {
+		_, err := rehearsal.Token(dir)
+		if err := errors.Join(err, rehearsal.Mark(dir)); err != nil {
+			return err
+		}
+		return nodecert.IssueFromState(dir, node, e)
+	}})
 }
 
-func restore(ctx context.Context, s Store, m *Manifest, dir, node string, progress Progress, mark bool) (clusterID string, err error) {
+// restore completes the options with the backup.
+func restore(ctx context.Context, s Store, m *Manifest, progress Progress, o raft.RestoreOptions) (clusterID string, err error) {
 	if m.FeatureLevel > engine.LevelMax() {
 		return "", fmt.Errorf("the backup needs feature level %d, and this release supports %d: use tercet %s or later", m.FeatureLevel, engine.LevelMax(), m.Version)
 	}
 	if m.Encryption != nil && m.decrypter == nil {
 		return "", fmt.Errorf("%w: %s is encrypted, so it needs --identity", ErrIdentity, m.ID())
 	}
-	return raft.Restore(raft.RestoreOptions{
-		Dir: dir, Name: node, Index: m.Index, Term: m.Term,
-		Copy: func(create func(string) (io.WriteCloser, error)) error { return copyFiles(ctx, s, m, create, progress) },
-		Prepare: func(e *engine.Engine) error {
-			if mark {
-				_, err := rehearsal.Token(dir)
-				if err := errors.Join(err, rehearsal.Mark(dir)); err != nil {
-					return err
-				}
-			}
-			return nodecert.IssueFromState(dir, node, e)
-		},
-	})
+	o.Index, o.Term = m.Index, m.Term
+	o.Copy = func(create func(string) (io.WriteCloser, error)) error { return copyFiles(ctx, s, m, create, progress) }
+	return raft.Restore(o)
 }
 
 func copyFiles(ctx context.Context, s Store, m *Manifest, create func(string) (io.WriteCloser, error), progress Progress) error {

@@ -68,3 +68,23 @@ func CheckAccess(ctx context.Context, s Store) error {
 	_, unlisted := s.List(ctx, manifestDir)
 	return errors.Join(unreadable, unlisted, s.Delete(ctx, name))
 }
+
+// KeepForAll returns the lowest PruneOptions.Keep that deletes none of the present backups. One whose manifest cannot be
+// read counts for every cluster.
+func KeepForAll(ctx context.Context, s Store) (uint, error) {
+	all, err := ids(ctx, s)
+	if err != nil {
+		return 0, err
+	}
+	var largest, unreadable uint
+	counts := make(map[string]uint)
+	for _, id := range all {
+		if m, err := readStored(ctx, s, id); err != nil {
+			unreadable++
+		} else {
+			counts[m.Cluster]++
+			largest = max(largest, counts[m.Cluster])
+		}
+	}
+	return largest + unreadable, nil
+}

@@ -42,3 +42,24 @@ func TestTimersShareADestination(t *testing.T) {
 		}
 	}
 }
+
+func TestKeepForAllDeletesNothing(t *testing.T) {
+	t.Parallel()
+	ctx, s := t.Context(), backup.Dir(t.TempDir())
+	expect := func(want uint) {
+		t.Helper()
+		if got, err := backup.KeepForAll(ctx, s); err != nil || got != want {
+			t.Fatalf("got %d, %v; want %d", got, err, want)
+		}
+	}
+	expect(0)
+	lost, restored := serve(t, start(t, t.TempDir(), "n1")), serve(t, start(t, t.TempDir(), "n1"))
+	create(t, s, lost)
+	create(t, s, lost)
+	create(t, s, restored)
+	expect(2)
+	if err := s.Put(ctx, "backups/20270114T020000.000Z.json", []byte("damaged")); err != nil {
+		t.Fatal(err)
+	}
+	expect(3)
+}

@@ -1,6 +1,7 @@
 package nodecert
 
 import (
+	"errors"
 	"time"
 
 	"tercet.dev/tercet/engine"
@@ -23,4 +24,18 @@ func IssueFromState(dir, name string, e *engine.Engine) error {
 		return err
 	}
 	return k.selfIssue(h.authority, h.others()...)
+}
+
+// ReplaceAuthority returns the command that makes a founding token's CA that of a restored cluster.
+func ReplaceAuthority(token string) (engine.Command, error) {
+	found, _, _ := parseToken(token)
+	if found == nil {
+		return nil, errors.New("want a founding token")
+	}
+	a, err := foundAuthority(found.secret, found.created)
+	if err != nil {
+		return nil, err
+	}
+	value, err := a.encode()
+	return &engine.Document{Table: authorityTable, Key: authorityKey, Value: value}, err
 }

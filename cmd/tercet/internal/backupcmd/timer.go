@@ -6,8 +6,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/syncutil"
@@ -51,19 +49,4 @@ func (c *creator) createUnlessRecent(ctx context.Context, cl *client.Client, age
 
 func (a *app) skip(reason string) error {
 	return a.report(map[string]any{"skipped": true, "reason": reason}, "skipped: %s", reason)
-}
-
-// check is hidden: it serves `tercet setup`, which runs it with the timer's user and environment.
-func (a *app) check() *cobra.Command {
-	return &cobra.Command{
-		Use:    "check DEST",
-		Short:  "Write, list, read and delete a test object",
-		Hidden: true,
-		Args:   cobra.ExactArgs(1),
-		RunE: a.withStore(func(ctx context.Context, s backup.Store) error {
-			ctx, cancel := context.WithTimeout(ctx, time.Minute)
-			defer cancel()
-			return backup.CheckAccess(ctx, s)
-		}),
-	}
 }

@@ -22,6 +22,10 @@ type Backup struct {
 // KeepDefault is a week of daily backups.
 const KeepDefault = 7
 
+// RecentBackup is the age below which a backup makes a timer skip its run. It is far longer than the half hour over which
+// the hosts' timers spread, and far shorter than their interval.
+const RecentBackup = "6h"
+
 // These values go into systemd's files, which give a meaning to white space and most punctuation.
 var (
 	destination = regexp.MustCompile(`^((s3://\w|/[\w.])[\w./@+=,-]*)?$`)

@@ -1,7 +1,7 @@
 // Package bundle defines the file that carries a node's settings and secrets from the operator's directory to its host.
 //
 // A bundle is one JSON object. It holds facts, not files: the host derives paths, owners and listen addresses itself.
-// It never holds the key of the clients' CA, the backups' private key or the operator's admin token.
+// It never holds the key of the clients' CA or the operator's admin token, and the backups' private key only to restore.
 package bundle
 
 import (
@@ -18,8 +18,12 @@ import (
 	"tercet.dev/tercet/internal/app/nodecert"
 )
 
-// Format is the version of the format. It changes when an older release would misread a bundle.
-const Format = 1
+// The versions of the format. A release ignores unknown fields, so a bundle has the lowest that no release would misread.
+const (
+	Format = 1
+	// FormatLatest is for a restore, and for a bundle whose purpose is its Changes.
+	FormatLatest = 2
+)
 
 // The ports of every node.
 const (
@@ -39,8 +43,9 @@ type Bundle struct {
 	Cert string `json:"cert"`
 	Key  string `json:"key"`
 	CA   string `json:"ca,omitempty"`
-	// Install is nil in a bundle that only renews the certificate.
+	// Install is nil in a bundle for a node that exists.
 	Install *Install `json:"install,omitempty"`
+	Changes Changes  `json:"changes,omitzero"`
 }
 
 // Node is a member of the cluster.
@@ -62,6 +67,23 @@ type Install struct {
 	BackupToken string `json:"backupToken"`
 	// BackupCredentials is an AWS credentials file, or empty for the host's role.
 	BackupCredentials string `json:"backupCredentials,omitempty"`
+	// Restore is set for all nodes of a restored cluster. PeerToken is then a new founding token.
+	Restore *Restore `json:"restore,omitempty"`
+}
+
+// Restore tells one node to restore a backup. It is empty for the others, which join that node.
+type Restore struct {
+	// Identities is a file with the backups' private keys.
+	Identities string `json:"identities,omitempty"`
+	// Backup is the ID of the backup, or empty for the newest.
+	Backup string `json:"backup,omitempty"`
+	// OldNodes are the members of the lost cluster.
+	OldNodes Nodes `json:"oldNodes,omitempty"`
+}
+
+// Restores reports whether this is the bundle of the node that restores the backup.
+func (b *Bundle) Restores() bool {
+	return b.Install != nil && b.Install.Restore != nil && b.Install.Restore.Identities != ""
 }
 
 // Nodes are the members, in the order in which backups prefer them.
@@ -72,6 +94,12 @@ func (n Node) Addr(port string) string { return net.JoinHostPort(n.Host, port) }
 
 // URL returns the base URL of the node's HTTP port.
 func (n Node) URL() string { return "https://" + n.Addr(HTTPPort) }
+
+// BackupTokenPrefix begins the names of the backup tokens of all generations of the node.
+func (n Node) BackupTokenPrefix() string { return "backup-" + n.ID + "-" }
+
+// BackupTokenName returns the name of the token of the host's timer.
+func (n Node) BackupTokenName() string { return fmt.Sprint(n.BackupTokenPrefix(), n.Generation) }
 
 // URLs returns each node's URL.
 func (all Nodes) URLs() (urls []string) {
@@ -122,9 +150,9 @@ func Parse(text []byte) (*Bundle, error) {
 	b := new(Bundle)
 	err := json.Unmarshal(text, b)
 	switch {
-	case b.Format > Format:
+	case b.Format > FormatLatest:
 		return nil, errors.New("the bundle is from a newer release of Tercet: install that release on this host")
-	case err != nil || b.Format != Format || b.Directory == "":
+	case err != nil || b.Format < Format || b.Directory == "":
 		return nil, errors.New("the input is not a complete bundle, such as prod/n1.bundle from `tercet cluster init`")
 	}
 	if err := b.check(); err != nil {
@@ -137,12 +165,20 @@ func (b *Bundle) check() error {
 	if _, err := tls.X509KeyPair([]byte(b.Cert), []byte(b.Key)); err != nil {
 		return err
 	}
+	if err := b.Changes.check(); err != nil {
+		return err
+	}
 	in := b.Install
 	if in == nil {
 		return Nodes{b.Node}.Check()
 	}
 	if len(in.Nodes) < 2 || !slices.Contains(in.Nodes, b.Node) || in.BackupToken == "" || in.Backup.Recipient == "" {
 		return errors.New("a node or a secret is missing")
+	}
+	if in.Restore != nil {
+		if err := in.Restore.OldNodes.Check(); err != nil {
+			return err
+		}
 	}
 	return errors.Join(in.Nodes.Check(), nodecert.CheckToken(in.PeerToken), in.Backup.Check())
 }

@@ -58,7 +58,7 @@ func (a *App) Run(root *cobra.Command, args []string) int {
 	if cmd != nil {
 		text = locateSettings(cmd.Flags(), text)
 	}
-	fmt.Fprintf(a.Err, "tercet: %s\n", text)
+	fmt.Fprintln(a.Err, ErrorPrefix+text)
 	if ExitCode(err) == ExitUsage && cmd != nil {
 		fmt.Fprintf(a.Err, "Try: %s --help\n", cmd.CommandPath())
 	}

@@ -2,7 +2,6 @@ package clusterdir
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"time"
@@ -15,13 +14,9 @@ import (
 // BundleFile returns the name of a node's bundle.
 func BundleFile(n bundle.Node) string { return n.ID + ".bundle" }
 
-// BackupTokenPrefix begins the names of the backup tokens of all generations of a node.
-func BackupTokenPrefix(n bundle.Node) string { return "backup-" + n.ID + "-" }
-
 // BackupToken returns the name of the token of a host's timer, and the file that has it until the node is in sync.
 func BackupToken(n bundle.Node) (name, file string) {
-	name = fmt.Sprint(BackupTokenPrefix(n), n.Generation)
-	return name, pending + "/" + name + ".token"
+	return n.BackupTokenName(), pending + "/" + n.BackupTokenName() + ".token"
 }
 
 // Pending reports whether a node has got a bundle to install, and has not been seen in the cluster since.
@@ -50,21 +45,39 @@ func (d *Dir) CheckNode(n bundle.Node) error {
 	return err
 }
 
-// WriteBundle writes a node's bundle with a new certificate. Without a peer token, it has nothing else.
+// WriteBundle writes a node's bundle with a new certificate. Without a peer token, it is for a node that exists.
 func (d *Dir) WriteBundle(n bundle.Node, peerToken string) error {
+	return d.writeBundle(n, bundle.Format, peerToken, nil)
+}
+
+func (d *Dir) writeBundle(n bundle.Node, format int, peerToken string, restore *bundle.Restore) error {
 	b, err := d.renewal(n)
-	if err == nil && peerToken != "" {
-		b.Install, err = d.install(n, peerToken)
-	}
 	if err != nil {
 		return err
+	}
+	b.Format = format
+	if b.Changes, err = d.changes(); err != nil {
+		return err
+	}
+	if peerToken != "" {
+		if b.Install, err = d.install(n, peerToken); err != nil {
+			return err
+		}
+		b.Install.Restore = restore
 	}
 	return d.writeJSON(BundleFile(n), b)
 }
 
+// readBundle returns a node's bundle, or nil if there is no valid one.
+func (d *Dir) readBundle(n bundle.Node) *bundle.Bundle {
+	text, _ := userfile.Read(d.Path(BundleFile(n)))
+	b, _ := bundle.Parse(text)
+	return b
+}
+
 func (d *Dir) renewal(n bundle.Node) (b *bundle.Bundle, err error) {
-	b = &bundle.Bundle{Format: bundle.Format, Directory: d.ID, Created: time.Now().UTC(), Node: n}
-	if b.CA, err = onlyCertificates(d.CAFile()); err != nil {
+	b = &bundle.Bundle{Directory: d.ID, Created: time.Now().UTC(), Node: n}
+	if b.CA, err = d.CA(); err != nil {
 		return nil, err
 	}
 	if d.TLS.own() {
@@ -99,8 +112,7 @@ func (d *Dir) install(n bundle.Node, peerToken string) (*bundle.Install, error) 
 func (d *Dir) DeleteUsed() (err error) {
 	for _, n := range d.Nodes {
 		path := d.Path(BundleFile(n))
-		text, _ := userfile.Read(path)
-		if b, _ := bundle.Parse(text); b == nil || b.Install != nil {
+		if b := d.readBundle(n); b == nil || b.Install != nil {
 			err = errors.Join(err, os.RemoveAll(path))
 		}
 		err = errors.Join(err, os.RemoveAll(path+".tmp"))

@@ -33,7 +33,7 @@ func TestParseRefusesABundle(t *testing.T) {
 		change func(*bundle.Bundle)
 		want   string
 	}{
-		{func(b *bundle.Bundle) { b.Format++ }, "newer release"},
+		{func(b *bundle.Bundle) { b.Format = bundle.FormatLatest + 1 }, "newer release"},
 		{func(b *bundle.Bundle) { b.Format-- }, "not a complete bundle"},
 		{func(b *bundle.Bundle) { b.Directory = "" }, "not a complete bundle"},
 		{func(b *bundle.Bundle) { b.Key = all[1].Key }, "does not match"},

@@ -113,6 +113,9 @@ func (d *Dir) CAFile() string {
 	return d.Path(CACert)
 }
 
+// CA returns the certificates in CAFile.
+func (d *Dir) CA() (string, error) { return onlyCertificates(d.CAFile()) }
+
 // createCA copies the user's CA certificates, or creates a CA. Its key's file also has its certificate, so that one
 // write stores both.
 func (d *Dir) createCA(source string) error {

@@ -37,6 +37,12 @@ const (
 	foundingToken = pending + "/founding.token"
 )
 
+// The formats of the description. Older releases refuse the second, since they would not complete a restore.
+const (
+	formatUsual     = 1
+	formatRestoring = 2
+)
+
 // Dir is an operator's directory. Its exported fields are the content of cluster.json.
 type Dir struct {
 	Format int           `json:"format"`
@@ -49,6 +55,10 @@ type Dir struct {
 	TLS             TLS  `json:"tls"`
 	// Finished is set once the cluster has its tokens and password. They are not created again after a revocation.
 	Finished bool `json:"finished"`
+	// Changed and OldRecipients are the history of `tercet cluster change`.
+	Changed       bundle.ChangeTimes `json:"changed,omitzero"`
+	OldRecipients []string           `json:"oldRecipients,omitempty"`
+	Restore       *Restore           `json:"restore,omitempty"`
 
 	path string
 }
@@ -60,8 +70,8 @@ func Open(path string) (*Dir, error) {
 	if err != nil {
 		return nil, cli.Usage(fmt.Errorf("want the directory that `tercet cluster init` has created: %w", err))
 	}
-	if err = json.Unmarshal(text, d); err == nil && d.Format != bundle.Format {
-		err = fmt.Errorf("it has format %d, and this release reads %d", d.Format, bundle.Format)
+	if err = json.Unmarshal(text, d); err == nil && d.Format != formatUsual && d.Format != formatRestoring {
+		err = fmt.Errorf("it has format %d, and this release reads %d and %d", d.Format, formatUsual, formatRestoring)
 	}
 	if err := errors.Join(err, d.Nodes.Check()); err != nil {
 		return nil, cli.Usage(fmt.Errorf("%s: %w", d.Path(description), err))
@@ -70,7 +80,13 @@ func Open(path string) (*Dir, error) {
 }
 
 // Save writes the description.
-func (d *Dir) Save() error { return d.writeJSON(description, d) }
+func (d *Dir) Save() error {
+	d.Format = formatUsual
+	if d.Restore != nil {
+		d.Format = formatRestoring
+	}
+	return d.writeJSON(description, d)
+}
 
 // Bootstrapped reports whether the cluster is known to have run.
 func (d *Dir) Bootstrapped() bool {

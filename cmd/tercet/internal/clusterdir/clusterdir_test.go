@@ -36,7 +36,7 @@ func TestInitContinuesAfterEachFailedWrite(t *testing.T) {
 		return b.Directory + b.CA + b.Install.PeerToken + b.Install.AdminSHA256 + b.Install.Backup.Recipient
 	}
 	for _, name := range []string{AppToken, BackupKey, CAKey, CACert, foundingToken, "n2.bundle"} {
-		d := &Dir{Format: bundle.Format, ID: "id", path: t.TempDir()}
+		d := &Dir{ID: "id", path: t.TempDir()}
 		d.Save()
 		os.MkdirAll(d.Path(name+".tmp/obstacle"), 0o700)
 		if _, err := Init(d.path, options()); err == nil {

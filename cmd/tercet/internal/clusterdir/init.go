@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"filippo.io/age"
-
 	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/app/nodecert"
@@ -31,11 +29,8 @@ type Options struct {
 // repeated, also with other options, and keeps its secrets. Afterwards it changes nothing.
 func Init(path string, o Options) (*Dir, error) {
 	d := &Dir{
-		Format: bundle.Format, ID: rand.Text(), Valkey: o.Valkey, Backup: o.Backup, TLS: o.TLS,
+		ID: rand.Text(), Nodes: newNodes(o.Hosts), Valkey: o.Valkey, Backup: o.Backup, TLS: o.TLS,
 		UsesCredentials: o.CredentialsFile != "", path: path,
-	}
-	for i, host := range o.Hosts {
-		d.Nodes = append(d.Nodes, bundle.Node{ID: fmt.Sprint("n", i+1), Host: host})
 	}
 	if err := errors.Join(d.Nodes.Check(), d.Backup.Check()); err != nil {
 		return nil, cli.Usage(err)
@@ -66,6 +61,13 @@ func Init(path string, o Options) (*Dir, error) {
 		}
 	}
 	return d, err
+}
+
+func newNodes(hosts []string) (nodes bundle.Nodes) {
+	for i, host := range hosts {
+		nodes = append(nodes, bundle.Node{ID: fmt.Sprint("n", i+1), Host: host})
+	}
+	return nodes
 }
 
 // earlierRun returns what the directory holds, or nil if it is empty or absent.
@@ -100,8 +102,9 @@ func (d *Dir) checkUnchanged(wanted *Dir, credentials, caFile string) error {
 	if changed == nil {
 		return nil
 	}
-	return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%s belongs to an existing cluster with other hosts or options (%s): "+
-		"change that cluster on its hosts, or choose a new directory for a new one", d.path, strings.Join(changed, "; ")))
+	return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("%s belongs to an existing cluster with other hosts or options (%s)\n"+
+		"hint: `tercet cluster change` sets its certificates' names and its backups' credentials and retention; "+
+		"a new cluster needs a new directory", d.path, strings.Join(changed, "; ")))
 }
 
 func sameCertificates(a, b string) bool {
@@ -128,13 +131,8 @@ func (d *Dir) createSecrets(credentials string) error {
 	if d.Backup.Recipient != "" { // the private key may have been moved to a safe place
 		return nil
 	}
-	identity, err := age.GenerateX25519Identity()
-	if err == nil {
-		err = d.write(BackupKey, identity.String()+"\n")
-	}
-	if err != nil {
+	if err := d.addBackupKey(); err != nil {
 		return err
 	}
-	d.Backup.Recipient = identity.Recipient().String()
 	return d.Save()
 }

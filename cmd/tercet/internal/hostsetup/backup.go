@@ -3,9 +3,9 @@ package hostsetup
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 
 	"tercet.dev/tercet/cmd/tercet/internal/bundle"
@@ -13,17 +13,20 @@ import (
 	"tercet.dev/tercet/internal/input/userfile"
 )
 
-// recentBackup is far longer than the half hour over which the hosts' timers spread, and far shorter than their interval.
-const recentBackup = "6h"
+// The timer's settings.
+const (
+	environmentName = "backup.env"
+	credentialsName = "backup.credentials"
+)
 
-func (h *Host) backupFiles(b *bundle.Bundle) []file {
+func (h *Host) backupFiles(b *bundle.Bundle, keep uint) []file {
 	in := b.Install
 	dest := cmp.Or(in.Backup.Destination, h.backups)
 	files := []file{{path: h.path("backup.token"), content: in.BackupToken + "\n"}}
 	env := append([]string{
 		"BACKUP_DEST=" + dest,
-		fmt.Sprint("BACKUP_KEEP=", cmp.Or(in.Backup.Keep, bundle.KeepDefault)),
-		"BACKUP_OPTIONS=--encrypt-to " + in.Backup.Recipient + " --skip-if-recent " + recentBackup,
+		fmt.Sprint(keepVariable, "=", keep),
+		"BACKUP_OPTIONS=--encrypt-to " + in.Backup.Recipient + " --skip-if-recent " + bundle.RecentBackup,
 		"TERCET_SERVER=" + strings.Join(in.Nodes.URLs(), ","),
 		"TERCET_TOKEN_FILE=" + h.path("backup.token"),
 	}, in.Backup.Environment()...)
@@ -33,7 +36,7 @@ func (h *Host) backupFiles(b *bundle.Bundle) []file {
 	if in.Backup.InS3() {
 		credentials := os.DevNull // the host's role, and not ~/.aws of whoever runs the backup
 		if in.BackupCredentials != "" {
-			credentials = h.path("backup.credentials")
+			credentials = h.path(credentialsName)
 			files = append(files, file{path: credentials, content: in.BackupCredentials, settings: true})
 		}
 		env = append(env, "AWS_SHARED_CREDENTIALS_FILE="+credentials, "AWS_CONFIG_FILE="+os.DevNull)
@@ -41,7 +44,7 @@ func (h *Host) backupFiles(b *bundle.Bundle) []file {
 	if h.service != nil {
 		files = append(files, h.backupDropIn(in.Backup))
 	}
-	return append(files, file{path: h.path("backup.env"), content: formatEnvironment(env), settings: true})
+	return append(files, file{path: h.path(environmentName), content: formatEnvironment(env), settings: true})
 }
 
 // backupDropIn is written for every destination, so that it replaces the paths of an earlier one.
@@ -57,54 +60,41 @@ func (h *Host) backupDropIn(b bundle.Backup) file {
 func (h *Host) BackupCommand(program string) string {
 	return fmt.Sprintf(`(set -a; . %s; %s backup create "$BACKUP_DEST" $BACKUP_OPTIONS && `+
 		`%[2]s backup prune "$BACKUP_DEST" --keep "$BACKUP_KEEP" --skip-if-locked)`,
-		shell.Word(h.path("backup.env")), shell.Word(program))
+		shell.Word(h.path(environmentName)), shell.Word(program))
 }
 
-var (
-	special    = regexp.MustCompile("[\"\\\\$`]")
-	escaped    = regexp.MustCompile("\\\\([\"\\\\$`])")
-	assignment = regexp.MustCompile(`(?m)^[ \t]*(\w+)[ \t]*=[ \t]*(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|(.*?))[ \t\r]*$`)
-)
-
-// formatEnvironment writes NAME=VALUE pairs so that systemd and a shell read the same values.
-func formatEnvironment(env []string) (text string) {
-	for _, pair := range env {
-		name, value, _ := strings.Cut(pair, "=")
-		text += name + `="` + special.ReplaceAllString(value, `\$0`) + "\"\n"
-	}
-	return text
-}
-
-func parseEnvironment(text string) (env []string) {
-	for _, m := range assignment.FindAllStringSubmatch(text, -1) {
-		env = append(env, m[1]+"="+escaped.ReplaceAllString(m[2], "$1")+m[3]+m[4])
-	}
-	return env
-}
-
-// checkDestination runs `tercet backup check` as the timer would, with the user's changes to its environment.
-func (h *Host) checkDestination(ctx context.Context) error {
-	text, err := userfile.Read(h.path("backup.env"))
+// timerEnvironment returns the variables and the destination of the timer, with the user's changes.
+func (h *Host) timerEnvironment() (env []string, dest string, _ error) {
+	text, err := userfile.Read(h.path(environmentName))
 	if err != nil {
-		return err
+		return nil, "", err
 	}
-	env, dest := parseEnvironment(string(text)), ""
-	for _, pair := range env {
-		if value, ok := strings.CutPrefix(pair, "BACKUP_DEST="); ok {
-			dest = value
-		}
-	}
-	if dest == h.backups {
-		if err := h.createOwned(dest); err != nil {
-			return err
-		}
-	}
+	env = parseEnvironment(string(text))
 	const noMetadata = "AWS_EC2_METADATA_DISABLED" // it can only take credentials away
 	if value, ok := os.LookupEnv(noMetadata); ok {
 		env = append(env, noMetadata+"="+value)
 	}
-	if err := h.runAsUser(ctx, env, nil, "backup", "check", dest); err != nil {
-		return refuse("the timer's user cannot use %s: %w", dest, err)
+	return env, variable(string(text), "BACKUP_DEST"), nil
+}
+
+// checkDestination runs `tercet backup check` as the timer would.
+func (h *Host) checkDestination(ctx context.Context) (*Found, error) {
+	env, dest, err := h.timerEnvironment()
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	if dest == h.backups {
+		if err := h.createOwned(dest); err != nil {
+			return nil, err
+		}
+	}
+	out, err := h.runAsUser(ctx, env, nil, "backup", "check", dest)
+	if err != nil {
+		return nil, refuse("the timer's user cannot use %s: %w", dest, err)
+	}
+	found := new(Found)
+	if err := json.Unmarshal(out, found); err != nil {
+		return nil, fmt.Errorf("the result of `tercet backup check`: %w", err)
+	}
+	return found, nil
 }

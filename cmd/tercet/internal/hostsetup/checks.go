@@ -3,12 +3,10 @@ package hostsetup
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,13 +15,11 @@ import (
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/bundle"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/internal/node/smallfile"
+	"tercet.dev/tercet/wal/disk"
 )
-
-// probeTimeout bounds a look-up or a request that concerns another host, which may not exist yet.
-const probeTimeout = 2 * time.Second
 
 // checkBundle compares a bundle with the last one that this host has installed.
 func (h *Host) checkBundle(b *bundle.Bundle, last *record) error {
@@ -58,10 +54,14 @@ func (h *Host) checkNewNode(ctx context.Context, b *bundle.Bundle) error {
 		if isLocal(ctx, other.Host) && !isLocal(ctx, b.Node.Host) {
 			return refuse("the bundle is for %s, and this host is %s, which runs %s", b.Node.Host, other.Host, other.ID)
 		}
+		// If the cluster cannot be reached now, its members still refuse this node when it starts.
 		if founding && serves(ctx, other, b.CA) {
 			return refuse("this is a founding bundle, and the cluster already runs at %s; to replace this node, get a new bundle from %s",
 				other.Host, shell.Code("tercet cluster replace %s --dir DIR", b.Node.ID))
 		}
+	}
+	if b.Restores() {
+		return h.checkRestore(ctx, b)
 	}
 	return nil
 }
@@ -72,7 +72,20 @@ const markerName = "SETUP"
 func markerPrefix(b *bundle.Bundle) string { return b.Directory + " " + b.Node.ID + " " }
 
 func marker(b *bundle.Bundle) string {
-	return fmt.Sprintf("%s%d\n", markerPrefix(b), b.Node.Generation)
+	text := fmt.Sprint(markerPrefix(b), b.Node.Generation)
+	if b.Install != nil && b.Install.Restore != nil { // an old copy of the directory may have used the generation before
+		text += " " + hash(b.Install.PeerToken)
+	}
+	return text + "\n"
+}
+
+func hasMarker(data string, b *bundle.Bundle) bool {
+	found, _ := os.ReadFile(filepath.Join(data, markerName))
+	return string(found) == marker(b)
+}
+
+func writeMarker(data string, b *bundle.Bundle) error {
+	return smallfile.Write(disk.OS(), filepath.Join(data, markerName), []byte(marker(b)))
 }
 
 func (h *Host) checkData(b *bundle.Bundle) error {
@@ -80,8 +93,8 @@ func (h *Host) checkData(b *bundle.Bundle) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	// A join that failed leaves the marker and a key that nobody has certified.
-	harmless := []string{"lost+found", markerName, markerName + ".tmp", filepath.Dir(nodecert.File(""))}
+	// A join that failed leaves the marker and a key that nobody has certified, and a restore leaves a part of its copy.
+	harmless := []string{"lost+found", markerName, markerName + ".tmp", stagingName, filepath.Dir(nodecert.File(""))}
 	used := nodecert.Has(h.data) || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !slices.Contains(harmless, e.Name()) })
 	found, _ := os.ReadFile(filepath.Join(h.data, markerName)) // an unreadable marker proves nothing
 	if !used || string(found) == marker(b) {
@@ -101,24 +114,4 @@ func isLocal(ctx context.Context, host string) bool {
 	defer cancel()
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
 	return err == nil && l.Close() == nil
-}
-
-// serves reports whether a node asks for a token, which it does only once its cluster has bootstrapped. If it cannot be
-// reached now, the members still refuse this node when it starts.
-func serves(ctx context.Context, n bundle.Node, ca string) bool {
-	secure := &tls.Config{MinVersion: tls.VersionTLS12}
-	if ca != "" {
-		secure.RootCAs = x509.NewCertPool()
-		secure.RootCAs.AppendCertsFromPEM([]byte(ca))
-	}
-	cl, err := client.New(client.Options{Servers: []string{n.URL()}, TLS: secure})
-	if err != nil {
-		return false
-	}
-	defer cl.Close()
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	_, err = cl.ClusterAt(ctx, n.URL())
-	response, ok := errors.AsType[*client.Error](err)
-	return ok && response.Status == http.StatusUnauthorized
 }

@@ -22,7 +22,7 @@ func (h *Host) certificateFiles(b *bundle.Bundle) []file {
 	return files
 }
 
-func (h *Host) nodeFiles(ctx context.Context, b *bundle.Bundle) []file {
+func (h *Host) configFile(ctx context.Context, b *bundle.Bundle) file {
 	// A name may resolve to loopback on its own host, and an address may be that of a NAT.
 	listen := bundle.Node{Host: "0.0.0.0"}
 	if net.ParseIP(b.Node.Host) != nil && isLocal(ctx, b.Node.Host) {
@@ -48,7 +48,7 @@ func (h *Host) nodeFiles(ctx context.Context, b *bundle.Bundle) []file {
 		set("join", strings.Join(otherPeers(b), ","))
 	}
 	fmt.Fprintf(&text, "auth:\n  tokens:\n    - {name: admin, sha256: %q, scopes: [admin, publish, receive]}\n", b.Install.AdminSHA256)
-	return append(h.backupFiles(b), file{path: h.Config, content: text.String(), settings: true})
+	return file{path: h.Config, content: text.String(), settings: true}
 }
 
 func otherPeers(b *bundle.Bundle) (addrs []string) {

@@ -28,6 +28,8 @@ type record struct {
 	Created   time.Time   `json:"created"`
 	// Files has the SHA-256 of each file before and after the last run, either of which an interruption can leave.
 	Files map[string][2]string `json:"files"`
+	// Applied says which of the directory's changes the files have.
+	Applied bundle.ChangeTimes `json:"applied,omitzero"`
 }
 
 // isOf reports whether the host was set up for the bundle's node, or for one that this replaces at the same address.
@@ -88,13 +90,39 @@ func (h *Host) writeFiles(files []file, r *record, b *bundle.Bundle) (reconfigur
 			strings.Join(edited, ", "))
 	}
 	r.Directory, r.Node, r.Created = b.Directory, b.Node, b.Created
-	text, err := json.MarshalIndent(r, "", "  ")
-	for _, f := range slices.Insert(writes, 0, file{path: h.path(recordName), content: string(text) + "\n"}) {
+	err := h.writeRecord(r)
+	for _, f := range writes {
 		if err == nil {
 			err = h.write(f)
 		}
 	}
 	return reconfigured, err
+}
+
+func (h *Host) writeRecord(r *record) error {
+	text, err := json.MarshalIndent(r, "", "  ")
+	if err != nil {
+		return err
+	}
+	return h.write(file{path: h.path(recordName), content: string(text) + "\n"})
+}
+
+// unedited reports whether a file is absent or as setup has written it, and returns the hash of its content.
+func (r *record) unedited(path string) (found string, _ bool) {
+	content, err := os.ReadFile(path)
+	found = hash(string(content))
+	return found, errors.Is(err, fs.ErrNotExist) || err == nil && (found == r.Files[path][0] || found == r.Files[path][1])
+}
+
+// rewrite stores a changed version of a file. A file that the user has edited still counts as edited afterwards.
+func (h *Host) rewrite(path, content string, r *record) error {
+	if found, unedited := r.unedited(path); unedited {
+		r.Files[path] = [2]string{found, hash(content)}
+		if err := h.writeRecord(r); err != nil {
+			return err
+		}
+	}
+	return h.write(file{path: path, content: content})
 }
 
 // write replaces a file atomically. The service's user can read it, but not change it.

@@ -2,15 +2,17 @@
 //
 // Install first makes every check that can refuse the bundle, then writes the files, then runs Prepare in a process of
 // the node's user. That obtains the node's peer certificate, so the founding or join token is never written to the host.
-// Every step is idempotent.
+// The first node of a restored cluster runs Restore instead, and does not store the backups' key either. Every step is idempotent.
 package hostsetup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -79,10 +81,12 @@ func (h *Host) Install(ctx context.Context, b *bundle.Bundle) error {
 	if err := h.checkBundle(b, record); err != nil {
 		return err
 	}
-	files := h.certificateFiles(b)
+	if !record.isOf(b) { // the files of a new host have the current values from the start
+		record.Applied = b.Changes.At
+	}
+	changes := b.Changes.Since(record.Applied)
 	if b.Install == nil {
-		_, err := h.writeFiles(files, record, b)
-		return err
+		return h.update(ctx, b, changes, record)
 	}
 	if record.isOf(b) {
 		h.followDataSetting()
@@ -90,25 +94,67 @@ func (h *Host) Install(ctx context.Context, b *bundle.Bundle) error {
 	if err := h.checkNewNode(ctx, b); err != nil {
 		return err
 	}
-	reconfigured, err := h.writeFiles(append(files, h.nodeFiles(ctx, b)...), record, b)
+	if err := h.configure(ctx, b, changes, record); err != nil {
+		return err
+	}
+	if err := h.prepareAsUser(ctx, b); err != nil || h.service == nil {
+		return err
+	}
+	if err := h.startServices(ctx); err != nil || !b.Restores() {
+		return err
+	}
+	return systemctl(ctx, "start --no-block tercet-backup.service") // `tercet cluster finish` waits for it
+}
+
+// update gives an existing node its certificate and the changed settings.
+func (h *Host) update(ctx context.Context, b *bundle.Bundle, changes bundle.Changes, r *record) error {
+	if _, err := h.writeFiles(h.certificateFiles(b), r, b); err != nil {
+		return err
+	}
+	if err := h.applyChanges(changes, r); err != nil {
+		return err
+	}
+	if !changes.Any() && b.Format == bundle.Format {
+		return nil
+	}
+	if _, err := h.checkDestination(ctx); err != nil {
+		return fmt.Errorf("the bundle is installed, but %w\nhint: give this host access, or correct the credentials with "+
+			"`tercet cluster change`; then run setup again", err)
+	}
+	return nil
+}
+
+// configure writes the files of a new node, and checks that its timer can use the destination.
+func (h *Host) configure(ctx context.Context, b *bundle.Bundle, changes bundle.Changes, r *record) error {
+	keep := cmp.Or(b.Install.Backup.Keep, bundle.KeepDefault)
+	_, unedited := r.unedited(h.path(environmentName))
+	unconfirmed := unedited && changes.Keep == 0
+	if unconfirmed {
+		keep = keepAll
+	}
+	files := slices.Concat(h.certificateFiles(b), h.backupFiles(b, keep), []file{h.configFile(ctx, b)})
+	reconfigured, err := h.writeFiles(files, r, b)
 	if err != nil {
 		return err
 	}
 	if reconfigured && raft.Belongs(h.data) {
 		h.note("%s has changed: restart the node while the others are in sync", h.Config)
 	}
+	if err := h.applyChanges(changes, r); err != nil {
+		return err
+	}
 	// A cluster needs its replacement more urgently than a third backup timer.
-	unusable := h.checkDestination(ctx)
+	found, unusable := h.checkDestination(ctx)
 	if unusable != nil && b.Node.Generation == 0 {
 		return fmt.Errorf("%w\nhint: give this host access, or correct the options of `tercet cluster init` and repeat it; "+
 			"then run setup again", unusable)
 	} else if unusable != nil {
-		h.note("WARNING: this host cannot take backups until you give it access or correct %s: %v", h.path("backup.env"), unusable)
+		h.note("WARNING: this host cannot take backups until you give it access or correct %s: %v", h.path(environmentName), unusable)
 	}
-	if err := h.prepareAsUser(ctx, b); err != nil || h.service == nil {
-		return err
+	if unconfirmed {
+		return h.settleRetention(b, found, r)
 	}
-	return h.startServices(ctx)
+	return nil
 }
 
 func refuse(format string, args ...any) error {

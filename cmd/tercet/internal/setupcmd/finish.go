@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
 	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/wire"
 )
@@ -28,7 +30,7 @@ func (a *app) finishCommand() *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "finish DIR",
-		Short: "Complete the set-up of a cluster or the replacement of a node",
+		Short: "Complete the set-up or restore of a cluster, or the replacement of a node",
 		Long: `Waits until the nodes of DIR are in sync. It then stores the tokens and the Valkey password in the cluster, deletes
 the used bundles, saves a context with the name of DIR, and takes the first backup. It prints how applications
 connect, and what to keep safe.
@@ -47,7 +49,7 @@ It is safe to repeat, and does not bring back a token that you have revoked or a
 			return a.withCluster(cmd.Context(), d, func(ctx context.Context, c *cluster) error { return c.finish(ctx, wait) })
 		},
 	}
-	cmd.Flags().DurationVar(&wait, "wait", 5*time.Minute, "how long to wait for the nodes")
+	cmd.Flags().DurationVar(&wait, "wait", 5*time.Minute, "how long to wait for the nodes, and for the backup of a restored cluster")
 	return cmd
 }
 
@@ -73,17 +75,28 @@ func (c *cluster) finish(ctx context.Context, wait time.Duration) error {
 	if err := c.dir.DeleteUsed(); err != nil {
 		return err
 	}
-	if err := c.ensureBackup(ctx); err != nil {
+	if err := c.ensureBackup(ctx, wait); err != nil {
 		return err
 	}
 	refused, err := c.tryCredentials(ctx, name)
 	if err != nil {
 		return err
 	}
+	if c.dir.Restore != nil {
+		c.Note("tokens and Valkey users are as in the backup: revoke again those that you revoked after it; %s lists the tokens",
+			shell.Code("tercet token list --context %s", name))
+		c.dir.Restore = nil
+		if err := c.dir.Save(); err != nil {
+			return err
+		}
+	}
 	return c.printSummary(name, refused)
 }
 
 func (c *cluster) awaitNodes(ctx context.Context, wait time.Duration) error {
+	if c.dir.Restoring() {
+		c.invite(ctx)
+	}
 	start, noted := time.Now(), time.Now()
 	for {
 		var problems error
@@ -104,7 +117,7 @@ func (c *cluster) awaitNodes(ctx context.Context, wait time.Duration) error {
 		case time.Since(noted) >= noteInterval:
 			c.Note("waiting for:\n%v", problems)
 			noted = time.Now()
-			c.inviteAgain(ctx)
+			c.invite(ctx)
 		}
 		if !syncutil.Sleep(ctx, pollInterval) {
 			return context.Cause(ctx)
@@ -131,11 +144,13 @@ func (c *cluster) checkNode(ctx context.Context, n bundle.Node) error {
 	return nil
 }
 
-// inviteAgain renews the invitations of replacements, which the members keep only in memory.
-func (c *cluster) inviteAgain(ctx context.Context) {
+// invite admits the new nodes of a replacement or a restore. The members keep an invitation only in memory.
+func (c *cluster) invite(ctx context.Context) {
 	for _, n := range c.dir.Nodes {
 		if n.Generation > 0 && c.dir.Pending(n) {
+			ctx, cancel := context.WithTimeout(ctx, noteInterval)
 			_, _ = c.client.AddMember(ctx, n.ID) // refused once it is a member
+			cancel()
 		}
 	}
 }
@@ -149,12 +164,7 @@ func member(status wire.Cluster, id string) (_ wire.ClusterNode, found bool) {
 
 func (c *cluster) storeCredentials(ctx context.Context) error {
 	if c.dir.Valkey {
-		password, err := c.dir.Secret(clusterdir.ValkeyPassword)
-		if err != nil {
-			return err
-		}
-		rules := []string{"on", "~*", "&*", "+@all", fmt.Sprintf("#%x", sha256.Sum256([]byte(password)))}
-		if _, err := c.client.SetUser(ctx, "default", rules); err != nil {
+		if err := c.ensurePassword(ctx); err != nil {
 			return fmt.Errorf("setting the Valkey password: %w", err)
 		}
 	}
@@ -168,9 +178,32 @@ func (c *cluster) storeCredentials(ctx context.Context) error {
 	return c.dir.Save()
 }
 
+// ensurePassword keeps a password that the cluster has, since applications use it if the directory replaces a lost one.
+func (c *cluster) ensurePassword(ctx context.Context) error {
+	user, err := c.client.User(ctx, "default")
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(user.Rules, func(rule string) bool { return strings.HasPrefix(rule, "#") }) {
+		return nil
+	}
+	password, err := c.dir.Secret(clusterdir.ValkeyPassword)
+	if err != nil {
+		return err
+	}
+	rules := []string{"on", "~*", "&*", "+@all", fmt.Sprintf("#%x", sha256.Sum256([]byte(password)))}
+	_, err = c.client.SetUser(ctx, "default", rules)
+	return err
+}
+
 func (c *cluster) ensureBackupToken(ctx context.Context, n bundle.Node) error {
 	if !c.dir.Pending(n) {
 		return nil
+	}
+	if c.dir.Restoring() { // the backup has the tokens of the lost hosts
+		if err := c.revokeOldTokens(ctx, n); err != nil {
+			return err
+		}
 	}
 	name, file := clusterdir.BackupToken(n)
 	return c.ensureToken(ctx, name, file, "admin")

@@ -33,7 +33,7 @@ between nodes renew themselves.`,
 			}
 			for _, n := range d.Nodes {
 				if d.Pending(n) {
-					a.Note("%s is being replaced, and keeps its bundle", n.ID)
+					a.Note("%s is still to be set up, and keeps its bundle", n.ID)
 				} else if err := d.WriteBundle(n, ""); err != nil {
 					return err
 				}

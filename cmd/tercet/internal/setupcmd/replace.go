@@ -123,11 +123,14 @@ func (c *cluster) revokeOldTokens(ctx context.Context, n bundle.Node) error {
 	if err != nil {
 		return err
 	}
-	current, _ := clusterdir.BackupToken(n)
+	current, file := clusterdir.BackupToken(n)
 	tokens, err := c.client.Tokens(ctx)
 	for _, t := range tokens.Tokens {
+		if !strings.HasPrefix(t.Name, n.BackupTokenPrefix()) {
+			continue
+		}
 		// Another copy of the directory may have used the current name for another secret.
-		if strings.HasPrefix(t.Name, clusterdir.BackupTokenPrefix(n)) && (t.Name != current || !c.dir.Pending(n)) {
+		if t.Name != current || !c.dir.Pending(n) || c.refusesToken(ctx, file) {
 			err = errors.Join(err, c.client.RevokeToken(ctx, t.Name, false))
 		}
 	}

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"os"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
@@ -12,6 +15,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/hostsetup"
+	"tercet.dev/tercet/internal/app/backup"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
 )
@@ -22,9 +26,9 @@ func (a *app) setupCommand() *cobra.Command {
 		Use:     "setup",
 		Short:   "Set up this host as a node, from a bundle on stdin",
 		GroupID: cli.GroupRun,
-		Long: `Reads a bundle from 'tercet cluster init', 'replace --dir' or 'renew'. It writes /etc/tercet.yaml and /etc/tercet/,
-checks the backup destination as the user tercet, and starts the node and the backup timer. It does not wait for
-the other nodes.
+		Long: `Reads a bundle from 'tercet cluster init', 'replace --dir', 'restore', 'change' or 'renew'. It writes /etc/tercet.yaml
+and /etc/tercet/, checks the backup destination as the user tercet, and starts the node and the backup timer. It does
+not wait for the other nodes.
 
 It is safe to repeat. It refuses data that it did not create, and overwrites no file that you have edited.
 
@@ -65,7 +69,21 @@ func (a *app) readBundle(ctx context.Context) (*bundle.Bundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	return bundle.Parse(text)
+	b, err := bundle.Parse(text)
+	if err == nil && b.Restores() && isFile(a.In) {
+		return nil, fmt.Errorf("this bundle holds the backups' key, which must not be stored on a host: delete this copy, "+
+			"and pipe the bundle from your machine, as in: %s < %s.bundle", shell.Line("ssh", b.Node.Host, "sudo", "tercet", "setup"), b.Node.ID)
+	}
+	return b, err
+}
+
+func isFile(in io.Reader) bool {
+	f, ok := in.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular()
 }
 
 func (a *app) setup(ctx context.Context, b *bundle.Bundle, dir string) (err error) {
@@ -86,7 +104,13 @@ func (a *app) setup(ctx context.Context, b *bundle.Bundle, dir string) (err erro
 		return err
 	}
 	out := map[string]string{"node": b.Node.ID, "config": host.Config}
+	if b.Restores() {
+		out["restored"] = host.Restored()
+		a.Note("%s has restored %s", b.Node.ID, backup.Describe(host.Restored(), time.Now()))
+	}
 	switch {
+	case b.Install == nil && b.Format > bundle.Format:
+		return a.Printf(out, "%s has its new settings and certificate. It needs no restart.\n", b.Node.ID)
 	case b.Install == nil:
 		return a.Printf(out, "%s has its new certificate. A running node loads it by itself.\n", b.Node.ID)
 	case dir == "":

@@ -1,5 +1,5 @@
-// Package setupcmd implements the commands that set up a production cluster: `tercet cluster init`, `finish`, `renew`
-// and `replace --dir` on the operator's machine, and `tercet setup` on each host.
+// Package setupcmd implements the commands that set up a production cluster: `tercet cluster init`, `finish`, `renew`,
+// `change`, `restore` and `replace --dir` on the operator's machine, and `tercet setup` on each host.
 package setupcmd
 
 import (
@@ -21,7 +21,7 @@ type app struct{ *cli.App }
 func Extend(shared *cli.App, commands []*cobra.Command) []*cobra.Command {
 	a := &app{shared}
 	cluster := named(commands, "cluster")
-	cluster.AddCommand(a.initCommand(), a.finishCommand(), a.renewCommand())
+	cluster.AddCommand(a.initCommand(), a.finishCommand(), a.renewCommand(), a.changeCommand(), a.restoreCommand())
 	a.extendReplace(named(cluster.Commands(), "replace"))
 	return append(commands, a.setupCommand())
 }
@@ -56,7 +56,11 @@ func (a *app) printBundles(d *clusterdir.Dir, nodes bundle.Nodes, next string) e
 		list = append(list, map[string]string{"node": n.ID, "host": n.Host, "file": file})
 		commands += fmt.Sprintf("  %s < %s\n", shell.Line("ssh", n.Host, "sudo", "tercet", "setup"), shell.Word(file))
 	}
-	return a.Printf(map[string]any{"bundles": list}, "Next, run:\n\n%s%s\n", commands, next)
+	out := map[string]any{"bundles": list}
+	if d.Restoring() && d.Restore.Backup != "" {
+		out["backup"] = d.Restore.Backup
+	}
+	return a.Printf(out, "Next, run:\n\n%s%s\n", commands, next)
 }
 
 func finishLine(d *clusterdir.Dir) string {

@@ -1,0 +1,107 @@
+package clusterdir
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"filippo.io/age"
+
+	"tercet.dev/tercet/cmd/tercet/internal/bundle"
+	"tercet.dev/tercet/internal/app/nodecert"
+	"tercet.dev/tercet/internal/input/userfile"
+)
+
+// Restore describes a restore from `tercet cluster restore` until the new cluster has its first backup.
+type Restore struct {
+	// Backup is the ID of the backup, or empty if the first host picks the newest.
+	Backup string `json:"backup,omitempty"`
+	// OldNodes were the members of the lost cluster.
+	OldNodes bundle.Nodes `json:"oldNodes"`
+}
+
+// Restoring reports whether the bundles of a restore are still in use.
+func (d *Dir) Restoring() bool { return d.Restore != nil && d.Has(foundingToken) }
+
+// NodesToRestore returns the members of a restored cluster on these hosts, if bundles can be written for them.
+func (d *Dir) NodesToRestore(hosts []string) (bundle.Nodes, error) {
+	nodes := newNodes(hosts)
+	if err := nodes.Check(); err != nil {
+		return nil, err
+	}
+	for i := range nodes {
+		n := &nodes[i]
+		if old := slices.IndexFunc(d.Nodes, func(old bundle.Node) bool { return old.ID == n.ID }); old >= 0 {
+			n.Generation = d.Nodes[old].Generation
+		}
+		if !d.Restoring() {
+			n.Generation++
+		}
+		if _, err := d.renewal(*n); err != nil {
+			return nil, err
+		}
+	}
+	return nodes, nil
+}
+
+// MustBeDown returns the nodes that would serve beside a restore onto the given ones. When the command is repeated,
+// those that it has already restored may run.
+func (d *Dir) MustBeDown(nodes bundle.Nodes) bundle.Nodes {
+	all := slices.Concat(d.Nodes, nodes)
+	if !d.Restoring() {
+		return all
+	}
+	return slices.DeleteFunc(append(all, d.Restore.OldNodes...), func(n bundle.Node) bool {
+		return slices.ContainsFunc(nodes, func(kept bundle.Node) bool { return kept.Host == n.Host && slices.Contains(d.Nodes, kept) })
+	})
+}
+
+// Identities returns the private keys in the directory's key file and in further files, as the text of one file.
+func (d *Dir) Identities(files []string) (all string, _ error) {
+	if d.Has(BackupKey) {
+		files = append([]string{d.Path(BackupKey)}, files...)
+	}
+	if len(files) == 0 {
+		return "", fmt.Errorf("%s is missing: put it back, or name its copy with --identity", d.Path(BackupKey))
+	}
+	for _, file := range files {
+		text, err := userfile.Read(file)
+		if err != nil {
+			return "", err
+		}
+		if _, err := age.ParseIdentities(bytes.NewReader(text)); err != nil {
+			return "", fmt.Errorf("%s: want age private keys, as in backup.key: %w", file, err)
+		}
+		all += string(text) + "\n"
+	}
+	return all, nil
+}
+
+// BeginRestore makes the nodes the directory's, and writes their bundles. Only the first gets the identities. A repeated
+// call keeps the secrets, so the hosts that have a bundle already need no other.
+func (d *Dir) BeginRestore(nodes bundle.Nodes, backupID, identities string) error {
+	if !d.Restoring() {
+		if err := d.DeleteUsed(); err != nil { // an earlier founding token must not admit anyone
+			return err
+		}
+		d.Restore = &Restore{OldNodes: d.Nodes}
+	}
+	token, err := d.ensureSecret(foundingToken, nodecert.NewFounding(time.Now()))
+	if err != nil {
+		return err
+	}
+	d.Nodes, d.Restore.Backup, d.Finished = nodes, backupID, true
+	if err := d.Save(); err != nil {
+		return err
+	}
+	for i, n := range nodes {
+		restore := new(bundle.Restore)
+		if i == 0 {
+			restore = &bundle.Restore{Identities: identities, Backup: backupID, OldNodes: d.Restore.OldNodes}
+		}
+		err = errors.Join(err, d.writeBundle(n, bundle.FormatLatest, token, restore))
+	}
+	return err
+}

@@ -1,0 +1,129 @@
+//go:build integration
+
+package commands
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+const (
+	asApplication = " --context prod --token-file prod/app.token"
+	restore       = "tercet cluster restore prod $Q4 $Q5 $Q6"
+	confirmed     = restore + " --old-hosts-gone"
+)
+
+func TestFiveCommandsAndRestore(t *testing.T) {
+	t.Parallel()
+	o := newOperator(t)
+	o.found("")
+	o.run("tercet send orders kept" + asApplication + "\ncp host2/backup.token lost.token")
+	o.run("sh host1.daily", "created backup")
+	o.run("tercet send orders lost" + asApplication)
+
+	o.nodes[1].Kill()
+	o.nodes[2].Kill()
+	o.fails(confirmed, "still runs at")
+	o.nodes[3].Kill()
+	o.fails(restore, "--old-hosts-gone")
+	o.run("test ! -e prod/n1.bundle")
+	o.run(confirmed, "picks the newest backup")
+	o.run(`test "$(grep -l AGE-SECRET-KEY prod/*.bundle)" = prod/n1.bundle`)
+	o.fails("tercet setup --dir host4 <prod/n1.bundle", "holds the backups' key")
+	o.fails(setup(1, "n1"), "holds data of another n1")
+
+	o.setUp(5, "n2")
+	o.setUp(4, "n1", "n1 has restored backup", "minutes old")
+	o.await("tercet topic list --server https://$Q4:7300 --ca prod/ca.pem --token-file prod/admin.token")
+	o.run(confirmed+"\n"+setup(4, "n1"), "n1 has restored backup")
+	o.fails("tercet cluster restore prod $Q1 $Q5 $Q6 --old-hosts-gone", "still runs at")
+	o.setUp(6, "n3")
+	o.fails("tercet cluster finish prod --wait 0s")
+	o.run("sh host4.daily", "created backup")
+	o.run("tercet cluster finish prod", "The cluster is ready", "revoke again")
+
+	if out := o.run("tercet receive orders --group g --max 2 --wait 0s"+asApplication, "kept"); strings.Contains(out, "lost") {
+		t.Error("the restored cluster has a message from after its backup")
+	}
+	o.run("tercet send orders new --durability all" + asApplication)
+	o.fails("tercet topic list --context prod --token-file lost.token", "no valid token")
+	o.run(`test -z "$(grep -rlE 'AGE-SECRET-KEY|tercet-found-' host? host?.log)$(ls prod | grep -E 'bundle|pending' || true)"`)
+	o.run("sh host5.daily && sh host6.daily", "skipped")
+	o.run("tercet doctor --context prod", "ok    backup", "ok    quorum")
+	o.fails(confirmed, "still runs at")
+}
+
+func TestInterruptedRestoreContinues(t *testing.T) {
+	t.Parallel()
+	o := newOperator(t)
+	o.found("")
+	o.run("tercet topic create first --context prod\nsh host1.daily\ntercet topic create second --context prod")
+	o.backUp(1)
+	o.run("cp -r prod stale\ntercet cluster change prod --new-backup-key")
+	ids := strings.Fields(o.run("ls backups/backups | sed 's/.json$//'"))
+	for i := 1; i <= 3; i++ {
+		o.nodes[i].Kill()
+	}
+
+	o.run("mv prod/backup.key safe.key")
+	o.fails(confirmed, "--identity")
+	o.run("head -n 1 safe.key >new.key\n" + confirmed + " --identity new.key")
+	o.fails(setup(4, "n1"), "is encrypted to")
+	o.run("mv safe.key prod/backup.key\n" + confirmed + " --id " + ids[0])
+
+	// An interruption leaves a part of the copy, or a complete copy of which some entries have moved.
+	o.run("mkdir -p host4/data/restoring/data/engine\n"+setup(4, "n1"), "restoring backup "+ids[0])
+	out := o.run("cd host4/data; mkdir -p restoring/data; mv wal node.json restoring/data; cd ../..\n" + setup(4, "n1"))
+	if strings.Contains(out, "restoring backup") {
+		t.Error("a complete copy was not used")
+	}
+	o.fails(confirmed+" --id "+ids[1]+"\n"+setup(4, "n1"), "this host has restored "+ids[0])
+	o.run(confirmed + " --id " + ids[0])
+	o.setUp(4, "n1")
+	const list = "tercet topic list --server https://$Q4:7300 --ca prod/ca.pem --token-file prod/admin.token"
+	o.await(list)
+	if out := o.run(list, "first"); strings.Contains(out, "second") {
+		t.Error("--id was ignored")
+	}
+
+	// The same generation from another copy of the directory is another restore.
+	o.nodes[4].Kill()
+	o.fails(`tercet cluster restore stale $Q4 $Q5 $Q6 --old-hosts-gone
+		cat stale/n1.bundle | tercet setup --dir host4`, "holds data of another n1")
+}
+
+func TestChangeAndReplace(t *testing.T) {
+	t.Parallel()
+	o := newOperator(t)
+	o.found("--backup-keep 2")
+	o.run("sed -i 's/KEEP=.*/KEEP=30/' host?/backup.env")
+	for range 4 {
+		o.backUp(1)
+	}
+	count := func(want int) {
+		t.Helper()
+		if got := o.run("ls backups/backups | wc -l"); got != fmt.Sprint(want) {
+			t.Fatalf("want %d backups", want)
+		}
+	}
+
+	o.nodes[2].Kill()
+	o.run("tercet cluster replace n2 --dir prod --host $Q4\ncp prod/backup.key old.key")
+	o.run("tercet cluster change prod --new-backup-key --tls-name queue.example.com", "update its safe copy")
+	o.setUp(4, "n2", "the destination has 4 backups")
+	o.run("tercet cluster finish prod\nsh host4.daily", "created backup", "deleted 1 backup")
+	count(4)
+	o.fails("tercet backup verify backups --identity old.key", "is encrypted to")
+	o.run("tercet backup verify backups --identity prod/backup.key", "verified 4 backups")
+
+	o.run(setup(1, "n1"), "now encrypts to", "new settings")
+	o.run("sh host1.daily\ngrep KEEP host1/backup.env", "skipped: backup", "KEEP=30")
+	o.await("tercet topic list --context prod && openssl s_client -connect $Q1:7300 </dev/null 2>&1 | openssl x509 -text | grep DNS:queue.example.com")
+
+	// The third host has missed the first change.
+	o.run("tercet cluster change prod --backup-keep 3\n"+setup(4, "n2")+"\n"+setup(3, "n3"), "now keeps 3", "now encrypts to")
+	o.run("sh host3.daily", "skipped: backup")
+	count(3)
+	o.run("sed -i 's/KEEP=.*/KEEP=9/' host3/backup.env\ntercet cluster renew prod\n"+setup(3, "n3")+"\ncat host3/backup.env", "KEEP=9")
+}
