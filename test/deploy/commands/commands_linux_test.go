@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"tercet.dev/tercet/test/harness"
 )
 
 const (
@@ -39,7 +41,7 @@ func TestFiveCommandsAndRestore(t *testing.T) {
 	o.run(confirmed+"\n"+setup(4, "n1"), "n1 has restored backup")
 	o.fails("tercet cluster restore prod $Q1 $Q5 $Q6 --old-hosts-gone", "still runs at")
 	o.setUp(6, "n3")
-	o.fails("tercet cluster finish prod --wait 0s")
+	o.await(`grep "has no backup yet" <(tercet cluster finish prod --wait 0s 2>&1)`)
 	o.run("sh host4.daily", "created backup")
 	o.run("tercet cluster finish prod", "The cluster is ready", "revoke again")
 
@@ -126,4 +128,31 @@ func TestChangeAndReplace(t *testing.T) {
 	o.run("sh host3.daily", "skipped: backup")
 	count(3)
 	o.run("sed -i 's/KEEP=.*/KEEP=9/' host3/backup.env\ntercet cluster renew prod\n"+setup(3, "n3")+"\ncat host3/backup.env", "KEEP=9")
+}
+
+// The hosts stay, and keep a configuration that was edited when their nodes were the founding ones.
+func TestClusterOfAReleaseIsRestoredInPlace(t *testing.T) {
+	t.Parallel()
+	o := newOperator(t)
+	o.env = append(o.env, "RELEASED="+harness.BinaryOfRelease(t, "0.9.0"))
+	o.run(`mv tercet current; ln -s "$RELEASED" tercet`)
+	o.found("")
+	o.run("tercet send orders kept" + asApplication + "\nsh host1.daily\nfor i in 1 2 3; do echo 'push-allow: 10.0.0.0/8' >>host$i/tercet.yaml; done")
+	o.run("mv current tercet\ntercet cluster change prod --new-backup-key")
+	o.fails("$RELEASED setup --dir host1 <prod/n1.bundle", "newer release")
+	o.run("tercet cluster renew prod\n$RELEASED setup --dir host1 <prod/n1.bundle")
+	for i := 1; i <= 3; i++ {
+		o.nodes[i].Kill()
+	}
+
+	o.run("tercet cluster restore prod $Q1 $Q2 $Q3 --old-hosts-gone\nfor i in 1 2 3; do mv host$i/data host$i/data.old; done")
+	o.fails("$RELEASED cluster finish prod", "format 2")
+	for i := 3; i >= 1; i-- {
+		o.fails(fmt.Sprintf("$RELEASED setup --dir host%d <prod/n%[1]d.bundle", i), "newer release")
+		o.setUp(i, fmt.Sprint("n", i), "keeping your version", "now encrypts to")
+	}
+	o.await("sh host1.daily")
+	o.run("tercet cluster finish prod", "The cluster is ready")
+	o.run("tercet receive orders --group g --wait 0s"+asApplication, "kept")
+	o.run("$RELEASED cluster renew prod")
 }

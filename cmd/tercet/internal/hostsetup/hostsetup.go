@@ -114,7 +114,7 @@ func (h *Host) update(ctx context.Context, b *bundle.Bundle, changes bundle.Chan
 	if err := h.applyChanges(changes, r); err != nil {
 		return err
 	}
-	if !changes.Any() && b.Format == bundle.Format {
+	if !changes.Any() && b.Format < bundle.FormatLatest {
 		return nil
 	}
 	if _, err := h.checkDestination(ctx); err != nil {

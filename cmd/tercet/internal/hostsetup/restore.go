@@ -36,7 +36,7 @@ const (
 )
 
 // RestoreCommand is the hidden subcommand of `tercet backup` that calls Restore.
-const RestoreCommand = "restore-bundle"
+const RestoreCommand = "install"
 
 // restoreAsUser restores the bundle's backup, unless an earlier run has done so. The keys go through a pipe.
 func (h *Host) restoreAsUser(ctx context.Context, b *bundle.Bundle) error {

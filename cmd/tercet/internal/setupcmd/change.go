@@ -71,5 +71,8 @@ func (a *app) change(d *clusterdir.Dir, c clusterdir.Change) error {
 	} else if c.NewKey {
 		a.Note("WARNING: %s has only the new key; store it beside the earlier key, which the existing backups still need", key)
 	}
+	if slices.ContainsFunc(d.Nodes, d.Pending) {
+		return a.printBundles(d, d.Nodes, "  "+finishLine(d))
+	}
 	return a.printBundles(d, d.Nodes, "")
 }

@@ -181,7 +181,7 @@ func (c *cluster) storeCredentials(ctx context.Context) error {
 // ensurePassword keeps a password that the cluster has, since applications use it if the directory replaces a lost one.
 func (c *cluster) ensurePassword(ctx context.Context) error {
 	user, err := c.client.User(ctx, "default")
-	if err != nil {
+	if err != nil && cli.ExitCode(err) != cli.ExitNotFound {
 		return err
 	}
 	if slices.ContainsFunc(user.Rules, func(rule string) bool { return strings.HasPrefix(rule, "#") }) {

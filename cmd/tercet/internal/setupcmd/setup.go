@@ -109,7 +109,7 @@ func (a *app) setup(ctx context.Context, b *bundle.Bundle, dir string) (err erro
 		a.Note("%s has restored %s", b.Node.ID, backup.Describe(host.Restored(), time.Now()))
 	}
 	switch {
-	case b.Install == nil && b.Format > bundle.Format:
+	case b.Install == nil && b.Format == bundle.FormatLatest:
 		return a.Printf(out, "%s has its new settings and certificate. It needs no restart.\n", b.Node.ID)
 	case b.Install == nil:
 		return a.Printf(out, "%s has its new certificate. A running node loads it by itself.\n", b.Node.ID)
