@@ -26,7 +26,7 @@ linters:
         # The order of the layers, and of the engine's packages, is in test/layers.
         # Only these start the process's memory guard, register a cache or an evictor with it, or act on its status.
         headroom:
-          files: ["!$test", "!**/cmd/tercet/memory.go", "!**/internal/node/budget/*", "!**/internal/sys/descriptors/*",
+          files: ["!$test", "!**/cmd/tercet/internal/servercmd/memory.go", "!**/internal/node/budget/*", "!**/internal/sys/descriptors/*",
             "!**/engine/internal/{lsm,store,keyspace}/*", "!**/engine/open.go", "!**/raft/*.go", "!**/raft/internal/directory/*",
             "!**/compat/{evict,info}.go", "!**/compat/internal/memory/*"]
           deny:
@@ -124,7 +124,7 @@ linters:
           deny:
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/clientcmd, desc: commands import cli}
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/benchcmd, desc: commands import cli}
-            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: only package main runs nodes}
+            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: only servercmd runs nodes}
         clientcmd:
           files: ["**/cmd/tercet/internal/clientcmd/**", "!$test"]
           deny:

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
+	"tercet.dev/tercet/cmd/tercet/internal/process"
 )
 
 func TestMain(m *testing.M) {
@@ -36,7 +37,7 @@ func TestCommandOf(t *testing.T) {
 
 // invoke runs one command line in process.
 func invoke(stdin string, args ...string) (code int, stdout, stderr string) {
-	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return (&app{App: a}).commands() }, stdin, args...)
+	return clitest.Invoke(func(a *cli.App) []*cobra.Command { return (&app{&process.App{App: a}}).commands() }, stdin, args...)
 }
 
 func TestVersionFlag(t *testing.T) {

@@ -44,7 +44,7 @@ COPY --from=build /out/tercet /usr/local/bin/tercet
 # A new named volume inherits this owner. There is no VOLUME, which would hide the data of a volume mounted at /var/lib.
 COPY --from=build --chown=65532:65532 /out/empty /var/lib/tercet
 COPY --from=build --chown=65532:65532 /out/empty /tmp
-# Selects the defaults of cmd/tercet/image.go.
+# Selects the defaults of cmd/tercet/internal/servercmd/image.go.
 ENV TERCET_IN_IMAGE=true
 USER 65532:65532
 # HTTP, peers, Valkey.
