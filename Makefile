@@ -23,31 +23,23 @@ E2E       = ./test/e2e/... ./test/compat/... ./test/frameworks/... ./test/upgrad
 UNIT      = $(shell $(GO) list ./... | grep -vE '/test/(e2e|compat|frameworks|upgrade|deploy|monitoring|swarm|workers)')
 # Packages that `make test` leaves to `make test-rest`: the tools, and the internal packages, which the tests of each layer also run.
 REST     := /internal/|/tercet/(bench|compat/gateway/bridge|test/)
-# The engine's tests that run with its invariant checks, which scan the whole state after every entry.
-MODELS   := Model|Scenarios
-# The engine's tests that use more than one goroutine. The race detector has nothing to find in the others.
-CONCURRENT := Beside|Pack|Rewrit|Install|BackupDefers
 # The packages in which goroutines share the most state.
 CORE     := ./raft/... ./wal ./server/internal/httpconn
-# Their tests that mostly wait for a timeout or fill a backlog. `make test test-rest` runs them, and `make race` with the race detector.
-UNRACED  := TestStuckLeaderIsReplaced TestStoreWritesRestartTheWatchdogsTime TestFollowerThatDoesNotKeepUp TestLogIsCutAcrossRestarts \
-	TestRebuildOfTwoStores TestRebuildAheadOfTheLog TestDelayedMessageIsLostBeforeItIsDue TestPowerLossesWithStreams \
-	TestReceiveWaitsForTheStepsOfItsIndex TestCommandsWaitForACleanup TestQueryThroughAnElection
 # A test that has not ended after this is stuck.
 TIMEOUT  ?= 30m
 # Parallel tests wait more than they compute: one more at a time than there are processors.
 PARALLEL ?= $(shell echo $$(( $$(getconf _NPROCESSORS_ONLN) + 1 )))
-# With QUICK, tests take their short samples, and those in .ci/slow are left out.
-SLOW      = ^($(if $(QUICK),$(shell printf '%s\n' $$(grep ^Test .ci/slow) $(SKIPPED) | paste -sd '|' -)))$$
+# With QUICK, tests take their short samples, and those of these tiers are left out. .ci/tier describes the tiers.
+SKIPPED   = slow
 # The compiler and the linker are faster when they collect garbage less often.
 TOOLEXEC ?= env GOGC=400 GOMEMLIMIT=2GiB
 # `make lint` runs go vet.
-GOTEST    = $(GO) test -toolexec '$(TOOLEXEC)' -vet=off $(if $(QUICK),-short -skip '$(SLOW)') $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
+GOTEST    = $(GO) test -toolexec '$(TOOLEXEC)' -vet=off $(if $(QUICK),-short -skip "$$(.ci/tier $(SKIPPED))") $(TESTFLAGS) -parallel $(PARALLEL) -timeout $(TIMEOUT)
 # With TERCET_TEST_RACE the harness builds its own binary.
 USE_BUILD = $(if $(TERCET_TEST_RACE)$(TERCET_TEST_BINARY),,TERCET_TEST_BINARY='$(CURDIR)/bin/tercet')
 
 .PHONY: help run build dist test test-rest test-processes test-integration test-containers test-all swarm planted unit unit-engine unit-models unit-others e2e race race-core race-compat race-raft race-others lint apidiff vulncheck fuzz \
-	bench bench-build bench-baseline bench-report bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
+	bench bench-build bench-baseline bench-report bench-peers bench-core bench-queue bench-valkey bench-gateway bench-lists bench-soak bench-smoke \
 	bench-compare deps clean
 
 help: ## list the targets
@@ -91,13 +83,14 @@ unit-engine:
 
 # A campaign runs the models at full length without the invariant checks, and the usual sample with them.
 unit-models:
-	@TERCET_SEED=$(or $(TERCET_SEED),$(if $(TERCET_TEST_ALL),random)) TERCET_TEST_ALL= $(GOTEST) -tags 'invariants$(if $(PORTABLE), portable)' -run '$(MODELS)' ./engine
+	@TERCET_SEED=$(or $(TERCET_SEED),$(if $(TERCET_TEST_ALL),random)) TERCET_TEST_ALL= $(GOTEST) -tags 'invariants$(if $(PORTABLE), portable)' -run "$$(.ci/tier models)" ./engine
 
 e2e: build ## the end-to-end tests that need only Go: real processes, real clients
 	@$(USE_BUILD) $(GOTEST) -count=1 $(E2E)
 
 test-processes: deps build ## the integration tests of every CI run: power loss, upgrade, cells, bridge, BullMQ, browser
-	$(USE_BUILD) .ci/processes -vet=off $(TESTFLAGS) -parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT)
+	tests=$$(.ci/tier processes); $(USE_BUILD) $(GO) test -tags integration -run "$$tests" -vet=off $(TESTFLAGS) \
+		-parallel $(PARALLEL) -count=1 -timeout $(TIMEOUT) $$(.ci/tier --packages processes)
 
 test-integration: TIMEOUT = 1h
 test-integration: deps build ## tests that are slow or need Node.js, Chromium, Redis or root (PACKAGES=./dir/... for some)
@@ -129,7 +122,7 @@ race: deps ## unit tests under the race detector
 
 race-core race-others race-compat race-raft: export CGO_ENABLED = 1
 race-core: QUICK = 1
-race-core: SKIPPED = $(UNRACED)
+race-core: SKIPPED = slow unraced
 race-core: ## the log, replication and connection handling under the race detector
 	@$(GOTEST) -race $(CORE)
 
@@ -142,7 +135,7 @@ race-raft:
 # With the tests that need Redis, which are most of the gateway's and the pass-through's.
 race-compat:
 	$(GOTEST) -race -short -p 1 -tags integration ./compat/...
-	$(GOTEST) -race -short -run '$(CONCURRENT)' ./engine
+	$(GOTEST) -race -short -run "$$(.ci/tier concurrent)" ./engine
 
 lint: ## golangci-lint, which includes go vet, and the console's linter and type checker
 	.ci/lint
@@ -172,23 +165,11 @@ bench-report: bench-build ## Tercet beside its peers, into bench/report (allow 7
 	.ci/deps report
 	bin/tercet-peers report $(if $(FULL),-full) $(BENCHFLAGS)
 
-bench-core: bench-build ## latency, throughput, failover, memory and restart time (10 minutes)
-	bin/tercet-peers core $(if $(FULL),-full) $(BENCHFLAGS)
+bench-peers: bench-build ## one further benchmark: NAME=core, valkey, gateway, queue, lists or soak (see bench/README.md)
+	bin/tercet-peers $(or $(NAME),$(error name a benchmark, as in: make bench-peers NAME=lists)) $(if $(FULL),-full) $(BENCHFLAGS)
 
-bench-valkey: bench-build ## XADD and XREADGROUP beside Valkey (15 minutes)
-	bin/tercet-peers valkey $(if $(FULL),-full) $(BENCHFLAGS)
-
-bench-gateway: bench-build ## what gateway, bridge and pass-through cost beside a real server (6 minutes)
-	bin/tercet-peers gateway $(BENCHFLAGS)
-
-bench-queue: bench-build ## the figures of pushes, large messages, keys, delays, groups and topics (6 minutes)
-	bin/tercet-peers queue $(if $(FULL),-full) $(BENCHFLAGS)
-
-bench-lists: bench-build ## LPUSH and BRPOP beside Valkey (90 seconds)
-	bin/tercet-peers lists $(if $(FULL),-full) $(BENCHFLAGS)
-
-bench-soak: bench-build ## 30 minutes at half load: do memory, disk, file descriptors and p99 level off?
-	bin/tercet-peers soak $(BENCHFLAGS)
+bench-core bench-valkey bench-gateway bench-queue bench-lists bench-soak: bench-%:
+	@$(MAKE) --no-print-directory bench-peers NAME=$*
 
 bench-smoke: bench-build ## a minute of every driver, every peer, kills and pauses: do they work?
 	.ci/deps smoke

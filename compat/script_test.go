@@ -258,6 +258,8 @@ func TestSlowScriptBlocksOnlyScripts(t *testing.T) {
 
 // Scripts that read and then write race with plain commands on the same keys, through every node and through a change of leader. Each
 // reply is a different number, so none was lost, applied twice, or based on an old value.
+//
+//tier:slow
 func TestScriptsOnHotKeysThroughFailover(t *testing.T) {
 	t.Parallel()
 	nodes := servertest.Nodes(t, 3)

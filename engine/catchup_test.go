@@ -139,6 +139,7 @@ func hidePack(t *testing.T, l *testLog) {
 	}
 }
 
+//tier:concurrent
 func TestSnapshotOfASenderWithoutAPack(t *testing.T) {
 	t.Run("the receiver keeps the last copy", func(t *testing.T) {
 		l, sender := openTwins(t, vfs.NewMem())

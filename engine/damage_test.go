@@ -252,6 +252,7 @@ func TestScrubFindsDamageInPebble(t *testing.T) {
 	}
 }
 
+//tier:concurrent
 func TestScrubRewritesMarkerFiles(t *testing.T) {
 	fs := vfs.NewMem()
 	l, _ := openTwins(t, fs)

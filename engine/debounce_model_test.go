@@ -147,6 +147,7 @@ func (m *debounceModel) check() (withKey int) {
 	return withKey
 }
 
+//tier:models
 func TestDebounceModel(t *testing.T) {
 	runs := uint64(2)
 	if campaign() {

@@ -151,6 +151,7 @@ func TestLargeMessageReplacesAtItsCommit(t *testing.T) {
 	want(t, "delivered", fmt.Sprint(l.consumeOrdered("t")), "[a2]")
 }
 
+//tier:concurrent
 func TestReplacementsBesideCheckpoints(t *testing.T) {
 	const keys, batch = 400, 20
 	l := openBacklog(t, feature.Level8, Options{CheckpointDirtyBytes: 1, MemTableBytes: 1 << 20}, GroupSettings{})

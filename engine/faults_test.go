@@ -293,6 +293,8 @@ func install(e, donor *Engine, durable *atomic.Uint64) error {
 
 // TestInstallCrash: power fails before any file operation of an install; what opens then is the old state or
 // the new one, and the new one once Commit has returned.
+//
+//tier:concurrent
 func TestInstallCrash(t *testing.T) {
 	w := makeWorkload(t, 5, 90)
 	given := Options{FS: memfs.New()}
@@ -387,6 +389,8 @@ func TestInstallCrash(t *testing.T) {
 }
 
 // TestInstallRefuses: what is not the state it claims to be is not switched to.
+//
+//tier:concurrent
 func TestInstallRefuses(t *testing.T) {
 	w := makeWorkload(t, 6, 60)
 	donor := openTest(t, Options{})

@@ -394,6 +394,8 @@ func TestGroupEffectsAndTime(t *testing.T) {
 }
 
 // The source folds a group while a script uses its copy.
+//
+//tier:concurrent
 func TestForkBesideFolding(t *testing.T) {
 	l := openForGroupScripts(t, Options{pageShift: 2})
 	first := l.apply(&Publish{Topic: "s", Messages: messages(time.Hour, make([]string, 12)...)},

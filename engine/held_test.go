@@ -49,6 +49,7 @@ func TestHoldSurvivesRestartsAndSnapshots(t *testing.T) {
 	l.calls(0, "llen q -> 1")
 }
 
+//tier:concurrent
 func TestHoldBesideATransaction(t *testing.T) {
 	for _, x := range []struct {
 		transaction, between string

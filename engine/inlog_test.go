@@ -231,6 +231,8 @@ func TestPayloadsStayInTheLog(t *testing.T) {
 }
 
 // TestSegmentsAreRewritten: a segment of which little is alive is not kept for that.
+//
+//tier:concurrent
 func TestSegmentsAreRewritten(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1, CacheBytes: 1, InLogBytes: 1000, packBytes: 4 << 10})
 	for i := range 40 {
@@ -380,6 +382,8 @@ func (f withoutLinks) Link(string, string) error { return f.err }
 
 // TestSegmentsBesideApply: what is alive in a segment is counted beside Apply, and the next entry may be in the same one. It stays if the log still
 // writes to it, and if it has got anything meanwhile: an entry that was moved there may stand before all others.
+//
+//tier:concurrent
 func TestSegmentsBesideApply(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1, InLogBytes: 1000})
 	publish := func(at int64) {

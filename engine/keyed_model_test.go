@@ -156,6 +156,8 @@ func (m *keyedModel) takeTurn(key string, now int64) {
 
 // TestKeyedModel compares every delivery of a keyed group with the model's, through retries, expiry, dead letters, deployments, changes
 // of settings, seeks, purges and restarts.
+//
+//tier:models
 func TestKeyedModel(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
 		l := openTest(t, Options{residentSlots: oneOf(r, -1, 0), pageShift: 2, RecentBytes: oneOf[int64](r, -1, 0), indexBytes: oneOf[int64](r, -1, 0), segmentMessages: oneOf(r, 2, 8, 0)})

@@ -89,6 +89,8 @@ func TestKeysAfterCrash(t *testing.T) {
 }
 
 // TestKeysBesideCheckpoint: a key is found at every moment of its way to the store.
+//
+//tier:concurrent
 func TestKeysBesideCheckpoint(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()

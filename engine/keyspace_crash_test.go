@@ -38,6 +38,8 @@ func makeKeyWorkload(t *testing.T, rng *rand.Rand, n int) *workload {
 
 // TestKeyspaceCrashAndInstall: checkpoints run beside Apply. A node that loses power at any moment, or that installs a snapshot,
 // reaches the same replies, hashes and rows by replaying the log.
+//
+//tier:concurrent
 func TestKeyspaceCrashAndInstall(t *testing.T) {
 	const entries, step = 120, 15
 	seeds := 1

@@ -707,6 +707,8 @@ func setRapid(t *testing.T, runs, long int) {
 
 // TestModel drives the engine and the model with the same random commands, through checkpoints, restarts and
 // power losses, and compares every result (S1 to S9 as far as the engine has a part in them).
+//
+//tier:models
 func TestModel(t *testing.T) {
 	setRapid(t, 120, 20000)
 	checkUntil(t, modelRun, "*proto.Receive ok", "*proto.Receive concurrency_limit", "*proto.Receive unsettled_limit", "*proto.ReceiveID ok",

@@ -65,6 +65,8 @@ func drain(t *testing.T, l *testLog, topic, group string) map[string]int {
 
 // TestBlocksAreRewritten: a pack of which less than a quarter is alive is rewritten at a checkpoint, and nobody
 // notices but for the room it took: what lives is given, and every hash is that of a node that rewrites nothing.
+//
+//tier:concurrent
 func TestBlocksAreRewritten(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1, packBytes: 16 << 10, Spawn: beside})
 	twin := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1, packBytes: 1 << 30})
@@ -136,6 +138,8 @@ func TestBlocksAreRewritten(t *testing.T) {
 
 // TestPacksGo: packs are removed when everything in them has expired, and also when something removed what would have
 // lived on.
+//
+//tier:concurrent
 func TestPacksGo(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1, packBytes: 16 << 10, Spawn: beside})
 	fill := func(topic string, retention time.Duration) {
@@ -172,6 +176,8 @@ func TestPacksGo(t *testing.T) {
 
 // TestPackMoved: a payload is found by a place that was read before the pack was rewritten, also if that was a segment and the log has written
 // over it.
+//
+//tier:concurrent
 func TestPackMoved(t *testing.T) {
 	t.Run("copied", func(t *testing.T) {
 		packMoved(t, openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1, packBytes: 4 << 10}))
@@ -288,6 +294,8 @@ func TestNothingAliveInBlock(t *testing.T) {
 }
 
 // TestPacksAreListed: a pack that the checkpoint lists and that is missing or too short is damage, found at the start.
+//
+//tier:concurrent
 func TestPacksAreListed(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, strings.Repeat("x", 1000))})

@@ -12,6 +12,8 @@ import (
 
 // TestQueriesBesideEachOther: several look at one group at once, each at another part of its set, and neither they nor
 // what is applied afterwards mistake one part for another.
+//
+//tier:concurrent
 func TestQueriesBesideEachOther(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
@@ -52,6 +54,8 @@ func TestQueriesBesideEachOther(t *testing.T) {
 }
 
 // TestEveryQueryBesideApply runs each kind of query while topics are created and written. The race detector finds a missing lock.
+//
+//tier:concurrent
 func TestEveryQueryBesideApply(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()

@@ -1276,6 +1276,8 @@ func (q *queueMachine) inspect(rt *rapid.T, topic, group, dep string) {
 // TestQueueModel drives the engine and the plain model with the same random commands of every queue feature: delays,
 // keys, releases, parking, deployments, purges and deletions, seeks, pauses, uploads in parts, retentions of their own;
 // through checkpoints, restarts and power losses. Every result is compared, and S1 to S10 are judged by what was seen.
+//
+//tier:models
 func TestQueueModel(t *testing.T) {
 	setRapid(t, 60, 8000)
 	checkUntil(t, queueModelRun, "*proto.Receive ok", "*proto.Receive concurrency_limit", "*proto.ReceiveID ok", "*proto.ReceiveID duplicate", "*proto.ReceiveID not_yet_visible",

@@ -160,6 +160,8 @@ func TestCoalescedMessagesTakeNoToken(t *testing.T) {
 
 // TestRateModel checks random receives, retries and restarts against the history of deliveries: no interval exceeds a limit, and no receive
 // or long poll withholds a message that the limits allow. A second replica restarts and installs snapshots, and must agree.
+//
+//tier:models
 func TestRateModel(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
 		a, b := openTest(t, Options{}), openTest(t, Options{residentSlots: -1, RecentBytes: -1, indexBytes: -1, segmentMessages: 4})

@@ -135,6 +135,8 @@ func TestDelayedPayloadsAreReclaimed(t *testing.T) {
 }
 
 // TestBackupDefersRewriting: while a backup links the packs, copying them would only take more space.
+//
+//tier:concurrent
 func TestBackupDefersRewriting(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1, packBytes: 64 << 10})
 	defer l.close()

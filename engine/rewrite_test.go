@@ -49,6 +49,7 @@ func (f prefetchFile) Prefetch(_, length int64) error {
 	return nil
 }
 
+//tier:concurrent
 func TestRewritePrefetchesDenseBlocksOnce(t *testing.T) {
 	const entries = 600
 	for _, nth := range []int{1, 100} {

@@ -36,6 +36,8 @@ import (
 //	checkpoint              restart: lose the memory and replay the log from the last checkpoint
 //	crash                   the same, keeping of the disk only what was synced
 //	park|due|peek|message|group|topic|browse|groups|topics|parked|delayed|delayed-of|story|totals|grant|next|in-sync|state|rows
+//
+//tier:models
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata/scenarios", func(t *testing.T, path string) {
 		s := &scenario{}

@@ -276,6 +276,8 @@ func TestSpeculationRecordsOnlyChanges(t *testing.T) {
 }
 
 // Objects that a speculation creates must not share rows with those that the engine creates meanwhile.
+//
+//tier:concurrent
 func TestSpeculationBesideNewKeys(t *testing.T) {
 	l := openForScripts(t)
 	push := func(key string) string { return "rpush " + key + strings.Repeat(" "+strings.Repeat(key, 500), 20) }

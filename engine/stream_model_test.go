@@ -694,6 +694,8 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 
 // TestStreamModel: random commands, several an entry, against the reference; what a client can see is compared after
 // every entry, and the engine loses its memory, or all of the disk that was not synced, in between.
+//
+//tier:models
 func TestStreamModel(t *testing.T) {
 	seeds, steps := 6, 250
 	switch {

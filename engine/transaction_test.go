@@ -301,6 +301,8 @@ func TestHaltKeepsAnIntakeInOrder(t *testing.T) {
 }
 
 // On keys that are far larger than one apply step, no entry of commands does much more work than limits.StepWorkMax, or changes more.
+//
+//tier:slow
 func TestApplyStepIsBounded(t *testing.T) {
 	l := openLeaderLog(t)
 	const elements = 30_000
@@ -366,6 +368,8 @@ func TestApplyStepIsBounded(t *testing.T) {
 }
 
 // A large read sees one moment, while entries and checkpoints go on.
+//
+//tier:concurrent
 func TestLargeReadBesideWrites(t *testing.T) {
 	l := openLeaderLog(t)
 	const members = 20_000

@@ -36,6 +36,7 @@ func passHours(l *testLog, hours int) {
 	}
 }
 
+//tier:concurrent
 func TestExpiredDeadLetterWaitsForItsPack(t *testing.T) {
 	putBack := func(l *testLog) { l.e.shard.Store.Config.FS.Rename("away", firstPack) }
 	// settled checks how many dead letters can be delivered, and that their blocks are reclaimed.

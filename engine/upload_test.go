@@ -375,6 +375,8 @@ func TestPartsAreNotKept(t *testing.T) {
 
 // TestPartPacks: what the parts of large messages took is given back when the messages are gone, also where others of
 // the same pack live on, and those are read as before.
+//
+//tier:concurrent
 func TestPartPacks(t *testing.T) {
 	fs := memfs.New()
 	l := openTest(t, Options{FS: fs, RecentBytes: -1, packBytes: 1 << 20})

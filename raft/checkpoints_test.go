@@ -38,6 +38,8 @@ func (c *cluster) outrun(n *Node, index uint64) {
 
 // What is written while a snapshot is on its way may be more than the log keeps otherwise. The follower goes on behind the
 // snapshot all the same, and does not need another one.
+//
+//tier:slow
 func TestOneSnapshotIsEnough(t *testing.T) {
 	sent := &lineCounter{text: "sending a snapshot"}
 	var lead atomic.Pointer[Node]
@@ -113,6 +115,8 @@ func TestLogKeptForASnapshotIsBounded(t *testing.T) {
 
 // A node that got a snapshot knows the members from it, though its own log began with the cluster's first entry. It can lead:
 // zones that go are left out, and reads are answered.
+//
+//tier:slow
 func TestLeadingAfterAnInstall(t *testing.T) {
 	c := ruled(t, func(cfg *Config) { cfg.test.installGrace = 0 })
 	if first := c.node("n3").replica.Log.Shard.First(); first != 1 {

@@ -240,6 +240,7 @@ func (c *repairing) moveToVolumes(name string) (links []string) {
 	return links
 }
 
+//tier:slow
 func TestRepairsStayOnTheirVolumesAndCheckThemForRoom(t *testing.T) {
 	t.Parallel()
 	for pattern, kind := range map[string]repairlog.Kind{currentFile: repairlog.Store, segmentFiles: repairlog.Log} {

@@ -123,6 +123,7 @@ func TestKeysExpireDuringAnOutageAndInABackup(t *testing.T) {
 	check()
 }
 
+//tier:slow
 func TestOneWrongClockErasesNoKeys(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, wrong := range []time.Duration{year, -year} {
@@ -145,6 +146,7 @@ func TestOneWrongClockErasesNoKeys(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestClockStepIsNoDowntime(t *testing.T) {
 	c := newDated(t)
 	c.write("setex k 600 1")

@@ -67,6 +67,7 @@ func TestOneUnreadableCopyPreventsALoss(t *testing.T) {
 	}
 }
 
+//tier:unraced
 func TestDelayedMessageIsLostBeforeItIsDue(t *testing.T) {
 	c := newScrubbed(t, true)
 	n := c.node(c.leader())

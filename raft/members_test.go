@@ -111,6 +111,8 @@ func (l *load) check(c *cluster, n *Node) {
 }
 
 // Draining the leader under load: no unknown outcome, and the others go on.
+//
+//tier:slow
 func TestDrainOfTheLeader(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(founders...)
@@ -185,6 +187,8 @@ func TestStoppingZoneStaysOut(t *testing.T) {
 
 // A node whose directory was emptied is refused under its old identity, with the remedy; the remedy works, under
 // load, with a snapshot, and all states agree afterwards.
+//
+//tier:slow
 func TestReplaceAWipedNodeUnderLoad(t *testing.T) {
 	small := func(cfg *Config) {
 		cfg.WALSegmentSize = 1 << 20
@@ -245,6 +249,8 @@ func TestReplaceAWipedNodeUnderLoad(t *testing.T) {
 }
 
 // A fourth node comes in as a non-voter, becomes a voter, and can be removed again.
+//
+//tier:slow
 func TestAddAndRemoveAMember(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(founders...)

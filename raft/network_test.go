@@ -266,6 +266,8 @@ func TestPartitions(t *testing.T) {
 // A follower that does not keep up, and counts as in sync: publishes wait for it, the leader takes as many as it may hold
 // and refuses the rest with nothing stored, and what its log keeps in memory is bounded. Once the follower moves, all that
 // was taken is acknowledged, with three zones.
+//
+//tier:unraced
 func TestFollowerThatDoesNotKeepUp(t *testing.T) {
 	w := newNetwork(t)
 	c := ruled(t, func(cfg *Config) {

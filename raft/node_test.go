@@ -149,6 +149,8 @@ func TestRestartOfAllNodes(t *testing.T) {
 }
 
 // What the log keeps for nodes that lag includes what earlier lives of the node wrote: short lives do not add up.
+//
+//tier:unraced
 func TestLogIsCutAcrossRestarts(t *testing.T) {
 	const keep = 1 << 20
 	c := newCluster(t, func(cfg *Config) {

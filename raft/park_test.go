@@ -255,6 +255,8 @@ func TestAbandonedReceive(t *testing.T) {
 // No wake-up is lost (decision 24): every group of a topic gets every message though nothing but wake-ups can bring
 // it to the receives that wait. They wait under one number for an hour, so that no renewal hides a loss; messages
 // become deliverable by publish, by release, by expired leases and by acknowledgements that free concurrency.
+//
+//tier:slow
 func TestNoWakeUpIsLost(t *testing.T) {
 	seed := testSeed(t)
 	messages := 400

@@ -184,6 +184,8 @@ func (c *repairing) repaired(name string, kind repairlog.Kind) {
 }
 
 // Files are damaged on a stopped node, leader or follower, while the others take writes. A campaign tries every kind of damage on every kind of file.
+//
+//tier:slow
 func TestRebuildAfterSeededDamage(t *testing.T) {
 	c := newRepairing(t, nil)
 	delayed := &engine.Publish{Topic: "later", Messages: []engine.NewMessage{{Retention: 2 * time.Hour, Delay: time.Hour, Body: []byte(valueOf(0))}}}
@@ -222,6 +224,8 @@ func TestRebuildAfterSeededDamage(t *testing.T) {
 }
 
 // Damage that a read finds on a running leader.
+//
+//tier:slow
 func TestRebuildOfARunningNode(t *testing.T) {
 	t.Parallel()
 	for pattern, kind := range map[string]repairlog.Kind{tableFiles: repairlog.Store, segmentFiles: repairlog.Log} {
@@ -264,6 +268,8 @@ func TestRebuildOfARunningNode(t *testing.T) {
 }
 
 // Two stores are rebuilt from the third node, which has no quorum. The nodes keep their incarnations, votes and logs.
+//
+//tier:unraced
 func TestRebuildOfTwoStores(t *testing.T) {
 	c := newRepairing(t, func(cfg *Config) { cfg.test.keepLogBytes = 1 })
 	c.makeLeader("n1")
@@ -297,6 +303,8 @@ func TestRebuildOfTwoStores(t *testing.T) {
 }
 
 // A node whose new store is ahead of its log continues from there, without a second snapshot.
+//
+//tier:unraced
 func TestRebuildAheadOfTheLog(t *testing.T) {
 	c := newRepairing(t, nil)
 	victim := c.follower()
@@ -327,6 +335,8 @@ func (c *repairing) refused(name string, tweak func(*Config)) {
 }
 
 // The in-sync set is n1 and n2 when n2's log is damaged. n2 may rejoin only when n3 is back, and then nothing is lost.
+//
+//tier:slow
 func TestRejoinNeedsAQuorum(t *testing.T) {
 	c := newRepairing(t, nil)
 	impatient := func(cfg *Config) { cfg.test.repairPatience = time.Millisecond }
@@ -457,6 +467,8 @@ func (d dying) Remove(name string) error {
 }
 
 // The node is killed after each durable step of a repair.
+//
+//tier:slow
 func TestKillsDuringRebuild(t *testing.T) {
 	t.Parallel()
 	for pattern, kind := range map[string]repairlog.Kind{currentFile: repairlog.Store, segmentFiles: repairlog.Log} {

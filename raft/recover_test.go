@@ -307,6 +307,7 @@ func restartsAs(t *testing.T, c *cluster, id string) {
 	c.stop("n2")
 }
 
+//tier:slow
 func TestNodeThatJoinedARecoveredClusterRestarts(t *testing.T) {
 	c, _, after := recoverAndJoin(t)
 	if got := c.node("n2").Status().ClusterID; got != after {
@@ -317,6 +318,8 @@ func TestNodeThatJoinedARecoveredClusterRestarts(t *testing.T) {
 }
 
 // Earlier releases left the old cluster's ID in node.json of such a node.
+//
+//tier:slow
 func TestStaleClusterIDIsCorrected(t *testing.T) {
 	c, before, after := recoverAndJoin(t)
 	c.stop("n2")

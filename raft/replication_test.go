@@ -30,6 +30,7 @@ func (c *lossyConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+//tier:slow
 func TestLeaderWhoseEntriesAreLostIsReplaced(t *testing.T) {
 	var lose atomic.Bool
 	c := newCluster(t, func(cfg *Config) {

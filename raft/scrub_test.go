@@ -194,6 +194,7 @@ func (c *scrubbed) readAll() {
 	}
 }
 
+//tier:slow
 func TestScrubRepairsSeededDamage(t *testing.T) {
 	for k, how := range []string{"flip", "zero", "truncate", "remove"} {
 		for _, stopped := range []bool{false, true} {
@@ -253,6 +254,7 @@ func TestConsumerGetsTheRightBytesFromDamagedPacks(t *testing.T) {
 	c.sound()
 }
 
+//tier:slow
 func TestMessagesWithoutAnIntactCopyAreCountedAsLost(t *testing.T) {
 	c := newScrubbed(t, true)
 	c.discardLogs()
@@ -297,6 +299,8 @@ func TestMessagesWithoutAnIntactCopyAreCountedAsLost(t *testing.T) {
 }
 
 // A node is down, so the loss cannot be recorded. Commands that read the block fail, and the nodes keep running.
+//
+//tier:slow
 func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 	c := newScrubbed(t, true)
 	c.discardLogs()
@@ -399,6 +403,7 @@ func TestScrubKeepsTheOnlyNodeRunning(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestNothingIsLostWhileANodeWithACopyIsDown(t *testing.T) {
 	c := newScrubbed(t, true)
 	c.stop("n3")
@@ -416,6 +421,7 @@ func TestNothingIsLostWhileANodeWithACopyIsDown(t *testing.T) {
 	c.readAll()
 }
 
+//tier:slow
 func TestSnapshotSenderRepairsWhatItSends(t *testing.T) {
 	c := newScrubbed(t, true)
 	c.discardLogs()

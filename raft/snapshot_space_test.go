@@ -105,6 +105,8 @@ func (v smallVolume) GetDiskUsage(dir string) (vfs.DiskUsage, error) {
 }
 
 // The outdated pack also holds a few messages that are still needed.
+//
+//tier:slow
 func TestCatchUpAfterTheDataHasTurnedOver(t *testing.T) {
 	for _, damaged := range []bool{false, true} {
 		t.Run(fmt.Sprint("damaged=", damaged), func(t *testing.T) {

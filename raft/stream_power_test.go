@@ -175,6 +175,8 @@ func (s *streamLoad) check(n *Node) {
 
 // S14: power losses of one, two and all three nodes under both protocols at once. What a transaction said is in both streams
 // or, unless it was confirmed, in none; acknowledgements hold; all states agree.
+//
+//tier:unraced
 func TestPowerLossesWithStreams(t *testing.T) {
 	seed := testSeed(t)
 	losses := 4

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/internal/kv"
 )
 
+//tier:unraced
 func TestStuckLeaderIsReplaced(t *testing.T) {
 	t.Parallel()
 	for cause, obstruct := range map[string]func(t *testing.T, n *Node, block func()){
@@ -69,6 +70,7 @@ func TestStuckLeaderIsReplaced(t *testing.T) {
 	}
 }
 
+//tier:unraced
 func TestStoreWritesRestartTheWatchdogsTime(t *testing.T) {
 	c := ruled(t, nil) // only a leader's loops get stuck
 	n, released := c.node("n1"), make(chan struct{})

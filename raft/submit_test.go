@@ -226,6 +226,8 @@ func TestWatch(t *testing.T) {
 }
 
 // A read that was passed to a leader which dies is answered by the next one.
+//
+//tier:unraced
 func TestQueryThroughAnElection(t *testing.T) {
 	c := newCluster(t, nil)
 	c.start(founders...)

@@ -67,6 +67,8 @@ func TestWallClockSteps(t *testing.T) {
 
 // The wall clock of the node that leads steps by hours under what is leased, delayed and retained, and the next leader's
 // is off the other way. Nothing ends early, nothing lasts, and what is shown never goes back.
+//
+//tier:slow
 func TestWallClockStepsUnderALeader(t *testing.T) {
 	off := map[string]*atomic.Int64{"n1": {}, "n2": {}, "n3": {}}
 	c := newCluster(t, func(cfg *Config) {

@@ -186,6 +186,8 @@ func TestSlowClients(t *testing.T) {
 
 // TestReaderThatNeverReads: a reader that takes nothing has the time for a piece of its answer and not for all of it, which would
 // be more than this test waits. Others are served meanwhile, its bytes are free again, and the messages come again.
+//
+//tier:slow
 func TestReaderThatNeverReads(t *testing.T) {
 	t.Parallel()
 	const messages = 6 // what comes together

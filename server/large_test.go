@@ -156,6 +156,8 @@ func TestLargeBesideSmall(t *testing.T) {
 }
 
 // TestLargeRefused: what is not sent whole, or too large, leaves nothing behind.
+//
+//tier:slow
 func TestLargeRefused(t *testing.T) {
 	t.Parallel()
 	node := newNode(t)

@@ -80,6 +80,8 @@ func TestHTTP2(t *testing.T) {
 }
 
 // TestSlowBodies: over HTTP/2, too, a body takes as long as the minimum rate allows, and not as long as an answer may.
+//
+//tier:slow
 func TestSlowBodies(t *testing.T) {
 	t.Parallel()
 	s, err := New(Options{Backend: &fakeBackend{}, H2C: true, Logger: hclog.NewNullLogger()})

@@ -64,6 +64,7 @@ func TestFailedMessageIsParkedWhenItExpires(t *testing.T) {
 	}
 }
 
+//tier:processes
 func TestResultAfterTheRetention(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)

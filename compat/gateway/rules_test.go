@@ -177,6 +177,7 @@ var deliveryRules = []struct {
 		frames => 12`},
 }
 
+//tier:processes
 func TestDeliveryRules(t *testing.T) {
 	testenv.Integration(t)
 	for name, backend := range map[string]backend{"cluster": clusterBackend(t), "gateway": gatewayBackend(t)} {

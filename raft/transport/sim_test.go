@@ -543,6 +543,8 @@ func TestCrashSimulation(t *testing.T) {
 
 // TestCrashSimulationFindsTheOpenGate is the negative control: without the gate, the simulation must find a loss. Each
 // control breaks one rule, and the same weather with no rule broken shows that it is not the weather.
+//
+//tier:slow
 func TestCrashSimulationFindsTheOpenGate(t *testing.T) {
 	const runs = 30 // of each; one or two do, where the machine is not busy
 	early := func(t *Transport) { t.faults.openFollowerGate = true }

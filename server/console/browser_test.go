@@ -17,6 +17,8 @@ import (
 )
 
 // TestBrowser runs browser/flows.test.js in headless Chromium against the three processes of tercet dev.
+//
+//tier:processes
 func TestBrowser(t *testing.T) {
 	testenv.Integration(t)
 	run := browser(t)

@@ -19,6 +19,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
+//tier:processes
 func TestInterruptedCommandsSpareLaterMessages(t *testing.T) {
 	in := start(t, 1, 1)
 	root, other := in.at(0), in.at(1)
@@ -82,6 +83,7 @@ func TestPurgesUnderLeaderKillsSpareLaterMessages(t *testing.T) {
 	}
 }
 
+//tier:processes
 func TestCutOffCellKeepsMessagesForANewGroup(t *testing.T) {
 	in := start(t, 1, 1)
 	root, other := in.at(0), in.at(1)
@@ -173,6 +175,7 @@ func TestNodeWithoutQuorumForwardsNothing(t *testing.T) {
 	contains(t, tables, "tokens")
 }
 
+//tier:processes
 func TestCellCatchesUpFromAnyOther(t *testing.T) {
 	in := start(t, 1, 1, 1)
 	old, root, late := in.authenticate(), in.at(0), in.at(2)
@@ -285,6 +288,7 @@ func TestFormerCellStopsForGood(t *testing.T) {
 	}
 }
 
+//tier:processes
 func TestRestoredCellAppliesWhatItMissed(t *testing.T) {
 	t.Parallel()
 	for cell := range 2 {

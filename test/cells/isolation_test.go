@@ -41,6 +41,7 @@ func TestOwnClientsPublishWithoutTheFirstCell(t *testing.T) {
 	}
 }
 
+//tier:processes
 func TestGeneratedKeyIsStoredOnce(t *testing.T) {
 	in := start(t, 1, 1, 1)
 	in.at(0).ok("PUT /v1/topics/t/groups/g", "{}")
@@ -78,6 +79,7 @@ func TestGeneratedKeyIsStoredOnce(t *testing.T) {
 	equal(t, "duplicates", in.at(0).consume("t", "g"), "")
 }
 
+//tier:processes
 func TestConcurrencyLimitHoldsWithoutAnIdleCell(t *testing.T) {
 	in := start(t, 1, 1, 1)
 	root, other := in.at(0), in.at(1)

@@ -10,6 +10,7 @@ import (
 	"testing"
 )
 
+//tier:processes
 func TestPreviewIsDeletedInEveryCell(t *testing.T) {
 	in := start(t, 1, 1)
 	root, other := in.at(0), in.at(1)

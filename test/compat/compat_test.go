@@ -135,6 +135,8 @@ func TestNodeClients(t *testing.T) {
 
 // TestGoClients does the same work with the Go clients, in either presentation, without and with password, TLS and
 // certificates of the clients.
+//
+//tier:slow
 func TestGoClients(t *testing.T) {
 	for _, mode := range []string{"standalone", "cluster"} {
 		for _, secured := range []bool{false, true} {

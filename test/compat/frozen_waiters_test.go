@@ -10,6 +10,8 @@ import (
 )
 
 // TestFrozenNodeGetsNoJobs blocks workers at a follower, freezes it, and then adds jobs that could not be delivered twice.
+//
+//tier:processes
 func TestFrozenNodeGetsNoJobs(t *testing.T) {
 	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})

@@ -147,6 +147,8 @@ func TestHeldPopsThroughFaults(t *testing.T) {
 }
 
 // TestHeldPopsThroughAPartition has workers that drop their job, as Celery does when it cannot record it. One closes its connection.
+//
+//tier:processes
 func TestHeldPopsThroughAPartition(t *testing.T) {
 	testenv.Integration(t)
 	network := harness.NewNetwork(t)
@@ -177,6 +179,8 @@ func TestHeldPopsThroughAPartition(t *testing.T) {
 }
 
 // TestLeaderTransferRepeatsNoHeldPop leaves a pop at each node to be confirmed by time, and one by a close.
+//
+//tier:processes
 func TestLeaderTransferRepeatsNoHeldPop(t *testing.T) {
 	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})

@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
+//tier:processes
 func TestKeyEventsSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})

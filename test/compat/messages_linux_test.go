@@ -87,6 +87,7 @@ func wantCounted(t *testing.T, numbers []int, total int) {
 	}
 }
 
+//tier:processes
 func TestMessagesSurviveAFailoverAndAreNotReplayed(t *testing.T) {
 	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})

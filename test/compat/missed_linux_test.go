@@ -69,6 +69,7 @@ func awaitDisconnection(t *testing.T, from, to *harness.Node) {
 	})
 }
 
+//tier:processes
 func TestCutOffNodeClosesItsSubscribers(t *testing.T) {
 	testenv.Integration(t)
 	network, c := startWithNetwork(t)

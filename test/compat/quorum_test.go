@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
+//tier:processes
 func TestNodeWithoutAQuorumReportsNoEmptyQueue(t *testing.T) {
 	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{})

@@ -8,6 +8,8 @@ import (
 )
 
 // TestPopsPassASilentFollower keeps a frozen follower in the in-sync set, so that only a pop gets a reply.
+//
+//tier:processes
 func TestPopsPassASilentFollower(t *testing.T) {
 	testenv.Integration(t)
 	c := harness.Start(t, harness.Options{Args: []string{"--zone-timeout", "10m"}})

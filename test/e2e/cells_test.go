@@ -126,6 +126,8 @@ func (in *installation) route(topic string) (route wire.TopicRoute) {
 
 // TestSDKAcrossCells runs the SDK's suite on spread topics. Each node is a cell of its own, and the suite sends through one node and
 // receives through the next.
+//
+//tier:processes
 func TestSDKAcrossCells(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

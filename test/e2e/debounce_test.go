@@ -10,6 +10,8 @@ import (
 )
 
 // TestSDKDebounce kills the leader while the unmodified SDK sends series of edits.
+//
+//tier:processes
 func TestSDKDebounce(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

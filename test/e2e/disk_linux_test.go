@@ -145,6 +145,8 @@ func TestDiskFull(t *testing.T) {
 
 // TestPowerLoss cuts the power of all three nodes at once, and of one, under load: each disk forgets what was not
 // synced (ext4, its journal included). What was acknowledged is there (S13).
+//
+//tier:processes
 func TestPowerLoss(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

@@ -203,6 +203,8 @@ func TestNextJSPage(t *testing.T) {
 }
 
 // TestInitExpress starts a CommonJS project with the command that `tercet dev` prints.
+//
+//tier:processes
 func TestInitExpress(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
@@ -217,6 +219,7 @@ func TestInitExpress(t *testing.T) {
 	}
 }
 
+//tier:processes
 func TestInitHelper(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

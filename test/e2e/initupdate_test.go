@@ -12,6 +12,8 @@ import (
 
 // TestReleasedProjects runs the files that a release's init wrote against this server. Then it updates their client, and
 // the unchanged handlers read a message that the old client has queued.
+//
+//tier:processes LATEST
 func TestReleasedProjects(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

@@ -12,6 +12,8 @@ import (
 )
 
 // TestWorkersPage runs the commands of docs/workers.md in empty projects, and edits no file.
+//
+//tier:processes
 func TestWorkersPage(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
@@ -73,6 +75,8 @@ var typeScriptProject = map[string]string{
 }
 
 // TestInitWorkerTypes checks the worker's TypeScript, which no example has, and that it takes a handler of the SDK.
+//
+//tier:processes
 func TestInitWorkerTypes(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

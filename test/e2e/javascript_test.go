@@ -46,6 +46,7 @@ func clientPackageWithNode(t *testing.T) project {
 	return p.with("TERCET_TOKEN=" + p.run(`cat "$ROOT"`))
 }
 
+//tier:processes
 func TestJavaScriptClient(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

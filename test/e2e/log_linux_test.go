@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
+//tier:processes
 func TestLogReaderCannotStopTheCluster(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

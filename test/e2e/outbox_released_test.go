@@ -50,6 +50,8 @@ run(outbox=lambda: psycopg.connect(os.environ["DATABASE_URL"]))`,
 }
 
 // TestReleasedOutboxRows runs a rollout from the client of 0.9.0, on its table: each version relays the other's rows.
+//
+//tier:processes
 func TestReleasedOutboxRows(t *testing.T) {
 	testenv.Integration(t)
 	p, db, _ := newOutboxProject(t, 1)

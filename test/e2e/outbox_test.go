@@ -74,6 +74,8 @@ func TestOutboxDrivers(t *testing.T) {
 }
 
 // TestJavaScriptOptions checks each way to send against each option. One of the ways is the outbox.
+//
+//tier:processes
 func TestJavaScriptOptions(t *testing.T) {
 	testenv.Integration(t)
 	p, _, _ := newOutboxProject(t, 1)
@@ -93,6 +95,8 @@ func TestPythonMigrations(t *testing.T) {
 }
 
 // TestOutboxDatabase is the quick case: both languages find the table, and spare the application's transactions.
+//
+//tier:processes
 func TestOutboxDatabase(t *testing.T) {
 	testenv.Integration(t)
 	p, _, _ := newOutboxProject(t, 1)

@@ -20,6 +20,8 @@ import (
 )
 
 // A new cluster follows the fixes of doctor --production without a restart. Then a member loses its disk.
+//
+//tier:processes
 func TestProductionChecklist(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

@@ -12,6 +12,8 @@ import (
 )
 
 // TestDrainGraceServesNewConnections acts as a load balancer that has not noticed the 503 yet.
+//
+//tier:processes
 func TestDrainGraceServesNewConnections(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

@@ -70,6 +70,8 @@ func (p project) unittest(modules string) {
 }
 
 // TestPythonPage runs the commands of docs/python.md in an empty project, and edits no file.
+//
+//tier:processes
 func TestPythonPage(t *testing.T) {
 	testenv.Integration(t)
 	p := newPythonProject(t, map[string]string{"pyproject.toml": "[project]\nname = 'shop'\n"}).inNewEnvironment()

@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/test/harness"
 )
 
+//tier:processes
 func TestPythonUnitTests(t *testing.T) {
 	testenv.Integration(t)
 	newPythonProject(t, nil).run(`cd "$CHECKOUT/clients/python"`, "pytest -q -c pyproject.toml tests ../../examples/python")

@@ -66,6 +66,8 @@ vercel: [{app: {env: APP_URL}, secret: {env: SECRET}, deploymentId: %[1]s, maxDe
 schedules: [{name: daily, topic: orders, cron: "0 %[2]d * * *", body: tick, deploymentId: %[1]s}]`
 
 // TestRehearsalRecipe runs the recipe of docs/backup.md on the backup of a cluster that has work left.
+//
+//tier:processes one_URL
 func TestRehearsalRecipe(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

@@ -79,6 +79,7 @@ func beginRequest(t *testing.T, n *harness.Node, request, token, body string) (s
 	return status
 }
 
+//tier:processes
 func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 	testenv.Integration(t)
 	s := startSplitCluster(t)
@@ -139,6 +140,8 @@ func TestRevokedTokenAtAPartitionedNode(t *testing.T) {
 }
 
 // A node that is down misses a revocation. The others are then killed, and each node starts alone.
+//
+//tier:processes
 func TestCredentialsAfterARestartWithoutAQuorum(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -221,6 +224,7 @@ func TestCredentialsAfterARestartWithoutAQuorum(t *testing.T) {
 	do(absent, old, "GET /v1/topics?stale=true", "", 401)
 }
 
+//tier:processes
 func TestRevokedUserAtAPartitionedNode(t *testing.T) {
 	testenv.Integration(t)
 	s := startSplitCluster(t)

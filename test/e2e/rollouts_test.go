@@ -23,6 +23,8 @@ func codeBlocks(text string) map[string]string {
 }
 
 // TestRolloutsPage runs the commands of docs/rollouts.md against the SDK's handlers.
+//
+//tier:processes
 func TestRolloutsPage(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)

@@ -19,6 +19,8 @@ const (
 
 // TestCrashes kills the leader, all nodes, and the leader again while jobs flow. Every accepted job must run. A framework that pops its
 // jobs is set up as in the manual, with Sentinel and held pops. The others need neither, and go through a load balancer.
+//
+//tier:processes BullMQ
 func TestCrashes(t *testing.T) {
 	for _, f := range slices.Concat(frameworks, []framework{huey, djangoRQ, redisson}) {
 		t.Run(f.name, func(t *testing.T) {

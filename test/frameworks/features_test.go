@@ -28,6 +28,8 @@ func addresses(t *testing.T) (leader, follower string) {
 }
 
 // TestFeatures runs each framework twice at once: in database 0 with the worker on a follower, and in database 1 with the producer there.
+//
+//tier:processes BullMQ
 func TestFeatures(t *testing.T) {
 	for _, f := range frameworks {
 		t.Run(f.name, func(t *testing.T) {

@@ -71,6 +71,8 @@ func TestSwarm(t *testing.T) {
 }
 
 // TestFixedSeeds runs one scenario of each shape, all at once. With the audits it takes two minutes.
+//
+//tier:processes
 func TestFixedSeeds(t *testing.T) {
 	testenv.Integration(t)
 	c := &campaign{t: t, end: time.Now().Add(90 * time.Second)}

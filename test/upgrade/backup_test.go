@@ -10,6 +10,8 @@ import (
 
 // TestBackupHoldsAllState backs up a running node that has every kind of state, restores it with the command line, lets a
 // second node join with the restored CA, restarts both, and checks the state on the node that joined.
+//
+//tier:slow
 func TestBackupHoldsAllState(t *testing.T) {
 	t.Parallel()
 	binary, dest := harness.Binary(t), t.TempDir()
@@ -59,6 +61,8 @@ func TestBackupHoldsAllState(t *testing.T) {
 }
 
 // TestReleasedBackupRestores verifies and restores a backup that a release made, and adds a backup to it.
+//
+//tier:slow
 func TestReleasedBackupRestores(t *testing.T) {
 	t.Parallel()
 	forEachRelease(t, releases[1:], testBackupRestores) // the first has no backups

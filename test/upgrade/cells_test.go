@@ -120,6 +120,8 @@ func TestReleasedCellsUpgrade(t *testing.T) {
 
 // TestReleasedDesiredStateUpgrades upgrades two cells whose route has the counters of a cell that left it, and a setting that one cell has
 // not applied. Release 0.4.0 stores the groups in the route, and later ones in documents of their own.
+//
+//tier:processes LATEST
 func TestReleasedDesiredStateUpgrades(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

@@ -35,6 +35,8 @@ func TestManualHasTheTableOfAvailability(t *testing.T) {
 }
 
 // TestOutages checks that this build answers exactly what the table says, and that no release answered more.
+//
+//tier:processes current/stored
 func TestOutages(t *testing.T) {
 	testenv.Integration(t)
 	for _, r := range append([]release{{"current", latest.level}}, releases...) {

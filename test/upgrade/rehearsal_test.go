@@ -19,6 +19,8 @@ func subscribeWithHeader(s *session, topic, url string) {
 }
 
 // A directory that a release has restored as a rehearsal stays away from production, and keeps its subscriptions' headers.
+//
+//tier:processes LATEST
 func TestReleasedRehearsalStaysOne(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

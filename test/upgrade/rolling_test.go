@@ -14,6 +14,8 @@ import (
 
 // TestRollingUpgrade follows the operating guide under load. The workload checks its history, and compares the state
 // hashes of old and new nodes while they run side by side.
+//
+//tier:processes LATEST
 func TestRollingUpgrade(t *testing.T) {
 	testenv.Integration(t)
 	forEachRelease(t, releases, testRollingUpgrade)

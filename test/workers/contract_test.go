@@ -111,6 +111,8 @@ func TestContract(t *testing.T) {
 }
 
 // TestRenewalsAndRetries is the part of TestContract that every CI run has.
+//
+//tier:processes
 func TestRenewalsAndRetries(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

@@ -371,6 +371,8 @@ func TestKilledAfterRefusal(t *testing.T) {
 }
 
 // TestKilled kills the bridge process again and again while the source grows: the copy has every entry once.
+//
+//tier:processes
 func TestKilled(t *testing.T) {
 	testenv.Integration(t)
 	rnd := seed(t)

@@ -556,6 +556,8 @@ func (b *lockedBuffer) String() string {
 
 // TestMigrateAndBack moves a stream under load to three Tercet processes, and back, and forth once more: at each switch all
 // entries are on the other side, and the group goes on where it was.
+//
+//tier:processes
 func TestMigrateAndBack(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

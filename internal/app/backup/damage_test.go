@@ -82,6 +82,8 @@ func chunksOf(s backup.Store, m *backup.Manifest) (paths []string) {
 }
 
 // TestDamagedChunk damages stored chunks. Prune keeps what can still be restored, and Create repairs what it reuses.
+//
+//tier:slow
 func TestDamagedChunk(t *testing.T) {
 	t.Parallel()
 	const size, count = 512 << 10, 10

@@ -56,6 +56,8 @@ func TestRelocationSplitsWhatAProxyRefuses(t *testing.T) {
 }
 
 // The requests take more than a second together, so the rounding of the remaining delay changes between two of them.
+//
+//tier:slow
 func TestRelocationKeepsDelayedMessagesInOrder(t *testing.T) {
 	t.Parallel()
 	home, away := behindProxy(t, 1<<30, 150*time.Millisecond)

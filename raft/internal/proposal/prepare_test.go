@@ -24,6 +24,8 @@ func do(t *testing.T, s *Session, c engine.Command, wait time.Duration) Reply {
 }
 
 // After the change, the receive has to pass 10,000 keys that wait for another deployment.
+//
+//tier:unraced
 func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 	g := newGroup(t)
 	submit := func(s *Session, c engine.Command) <-chan Reply {
@@ -156,6 +158,7 @@ func TestReceiveDeliversBehindTrimmedRetries(t *testing.T) {
 	}
 }
 
+//tier:unraced
 func TestCommandsWaitForACleanup(t *testing.T) {
 	g := newGroup(t)
 	for topic, wait := range map[string]time.Duration{"at-once": 0, "long-poll": time.Minute, "short-poll": time.Microsecond} {

@@ -16,6 +16,7 @@ const (
 	confirmed     = restore + " --old-hosts-gone"
 )
 
+//tier:processes
 func TestFiveCommandsAndRestore(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)
@@ -95,6 +96,7 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 		cat stale/n1.bundle | tercet setup --dir host4`, "holds data of another n1")
 }
 
+//tier:processes
 func TestChangeAndReplace(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)

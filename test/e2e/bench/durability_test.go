@@ -39,6 +39,7 @@ func awaitStream(t *testing.T, s *redistest.Server, n int) (key string, length i
 	return key, length
 }
 
+//tier:processes
 func TestCountsWhatALaggingReplicaLoses(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

@@ -28,6 +28,7 @@ type careless struct {
 	twice bool
 }
 
+//tier:processes unpinned
 func TestMonthOfCarelessDeployments(t *testing.T) {
 	testenv.Integration(t)
 	for _, name := range []string{"pinned", "handOver", "unpinned"} {
