@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { request } from "node:http";
 import { test } from "node:test";
-import { batchOf, call, declared, groupOf, inState, listen, range, setEnv, startProgram, startWorker, until, url } from "./support.js";
+import { batchOf, call, declared, groupOf, inState, listen, proxy, range, setEnv, startProgram, startWorker, until, url } from "./support.js";
 
 /** Starts a proxy that passes on the end of a poll, and counts the long polls in flight and the other receives. */
 async function watchReceives(t, refuse = () => false) {
@@ -73,6 +73,23 @@ test("where that is not supported, the message waits for the next slot, and is r
   await until(async () => (await leasedUntil()) > atFirst);
   slow.forEach(({ release }) => release());
   assert.deepEqual([(await inState(topics[other], sent[other], "acknowledged")).deliveries, handoffs], [1, 1]);
+});
+
+test("a message whose lease has ended before the handoff runs only in its next delivery", async (t) => {
+  let handoffs = 0;
+  const node = await proxy(t, async ({ headers }, forward) => {
+    const reply = await forward();
+    if (!headers["vqs-experimental-handoff"] || ++handoffs > 1) return reply;
+    return { status: 409, body: JSON.stringify({ error: "the lease has expired", code: "lease_expired", outcome: "none" }) };
+  });
+  setEnv(t, { TERCET_URL: node.url });
+  const topics = [await declared(), await declared()];
+  const sent = await Promise.all(topics.map((jobs) => jobs.send(1)));
+  let runs = 0;
+  const run = () => (runs++, until(() => handoffs > 0));
+  startWorker(t, topics.map((jobs) => jobs.handler("g", run)), { concurrency: 1 });
+  await Promise.all(topics.map((jobs, i) => inState(jobs, sent[i], "acknowledged")));
+  assert.equal(runs, 2);
 });
 
 test("it offers a free slot to the idle types first, seldom while a backlog is quick, and polls again once idle", async (t) => {
