@@ -19,6 +19,7 @@ port, options, topics = json.loads(sys.argv[1])
 def connect(message):
     connection = socket.create_connection(("127.0.0.1", port))
     call = {"id": message.message_id, "key": message.key, "headers": message.headers}
+    call["count"] = message.metadata.delivery_count
     connection.sendall(json.dumps(call).encode() + b"\n")
     return connection
 

@@ -147,7 +147,7 @@ class Lifecycle(WorkerCase):
         self.assertIn("worker stopped", topic.status(second, "g").last_error)
         self.assertEqual(topic.status(unstarted, "g").state, "ready")
 
-    def test_the_backoff_ignores_handoffs(self):
+    def test_the_backoff_and_the_delivery_count_ignore_handoffs(self):
         topic = self.topic(deliveries=2)
         id, path = topic.send(1), f"/api/v3/topic/{topic.name}/consumer/g"
         for _ in range(10):
@@ -159,7 +159,8 @@ class Lifecycle(WorkerCase):
             )
         self.start()
         self.call().socket.sendall(b"failed")
-        self.assertEqual(self.call().id, id)  # and not in five minutes
+        call = self.call()  # and not in five minutes
+        self.assertEqual((call.id, call.count), (id, 2))
 
     def test_the_time_limit_cancels_a_handler_and_frees_its_slot(self):
         kinds = "cooperative", "coroutine", "decorated"

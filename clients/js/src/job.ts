@@ -29,7 +29,7 @@ export async function runJob(
 }
 
 /** By default, the delay starts at a second and doubles up to five minutes. */
-function chooseRetry({ options }: Handler, { metadata, head }: Delivery, error: unknown): Retry {
+function chooseRetry({ options }: Handler, { metadata }: Delivery, error: unknown): Retry {
   try {
     const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, metadata));
     if (acknowledge === true) return { acknowledge };
@@ -37,6 +37,5 @@ function chooseRetry({ options }: Handler, { metadata, head }: Delivery, error: 
   } catch (failure) {
     console.error("tercet: the retry function failed:", failure);
   }
-  const attempts = metadata.deliveryCount - Number(field(head, "Vqs-Experimental-Handoff-Count: ") ?? 0);
-  return { afterSeconds: Math.min(2 ** (attempts - 1), 300) };
+  return { afterSeconds: Math.min(2 ** (metadata.deliveryCount - 1), 300) };
 }

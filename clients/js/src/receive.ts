@@ -51,9 +51,11 @@ export function receive(group: Group, { count, wait, stop, onLeft }: Poll): Prom
 }
 
 function toDelivery(group: Group, head: string, body: Buffer): Delivery {
+  // A delivery that a worker has handed back was no attempt, so an application's limit on attempts must not count it.
+  const handoffs = Number(field(head, "Vqs-Experimental-Handoff-Count: ") ?? 0);
   const metadata = {
     messageId: required(head, "Vqs-Message-Id: "),
-    deliveryCount: Number(required(head, "Vqs-Delivery-Count: ")),
+    deliveryCount: Math.max(Number(required(head, "Vqs-Delivery-Count: ")) - handoffs, 1),
     createdAt: new Date(required(head, "Vqs-Timestamp: ")),
     expiresAt: new Date(field(head, "Vqs-Expires-At: ") ?? NEVER),
     topicName: group.topic,

@@ -58,7 +58,9 @@ async function changeDelayed(request) {
     }
 }
 function call(request, parse) {
-    return (0, client_js_1.retry)(client_js_1.RETRY_SECONDS, () => limit_js_1.sendLimit.run(() => (0, client_js_1.post)({ ...request, repeatable: true }, parse)));
+    // After the copy of a reschedule, the first request could still arrive, and undo a later reschedule.
+    const repeatable = request.method !== "PATCH";
+    return (0, client_js_1.retry)(client_js_1.RETRY_SECONDS, () => limit_js_1.sendLimit.run(() => (0, client_js_1.post)({ ...request, repeatable }, parse)));
 }
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
 function messagePath(topic, messageId) {

@@ -25,7 +25,7 @@ async function runJob(handler, message, lease, onStuck) {
     return lease.acknowledge;
 }
 /** By default, the delay starts at a second and doubles up to five minutes. */
-function chooseRetry({ options }, { metadata, head }, error) {
+function chooseRetry({ options }, { metadata }, error) {
     try {
         const { acknowledge, afterSeconds } = Object((0, final_js_1.isFinal)(error) ? undefined : options.retry?.(error, metadata));
         if (acknowledge === true)
@@ -36,6 +36,5 @@ function chooseRetry({ options }, { metadata, head }, error) {
     catch (failure) {
         console.error("tercet: the retry function failed:", failure);
     }
-    const attempts = metadata.deliveryCount - Number((0, frames_js_1.field)(head, "Vqs-Experimental-Handoff-Count: ") ?? 0);
-    return { afterSeconds: Math.min(2 ** (attempts - 1), 300) };
+    return { afterSeconds: Math.min(2 ** (metadata.deliveryCount - 1), 300) };
 }

@@ -27,9 +27,11 @@ function receive(group, { count, wait, stop, onLeft }) {
     return (0, client_js_1.poll)(request, (data) => (0, frames_js_1.readFrames)(data, (head, body) => toDelivery(group, head, body)), onLeft);
 }
 function toDelivery(group, head, body) {
+    // A delivery that a worker has handed back was no attempt, so an application's limit on attempts must not count it.
+    const handoffs = Number((0, frames_js_1.field)(head, "Vqs-Experimental-Handoff-Count: ") ?? 0);
     const metadata = {
         messageId: required(head, "Vqs-Message-Id: "),
-        deliveryCount: Number(required(head, "Vqs-Delivery-Count: ")),
+        deliveryCount: Math.max(Number(required(head, "Vqs-Delivery-Count: ")) - handoffs, 1),
         createdAt: new Date(required(head, "Vqs-Timestamp: ")),
         expiresAt: new Date((0, frames_js_1.field)(head, "Vqs-Expires-At: ") ?? NEVER),
         topicName: group.topic,

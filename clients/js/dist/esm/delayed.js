@@ -53,7 +53,9 @@ async function changeDelayed(request) {
     }
 }
 function call(request, parse) {
-    return retry(RETRY_SECONDS, () => sendLimit.run(() => post({ ...request, repeatable: true }, parse)));
+    // After the copy of a reschedule, the first request could still arrive, and undo a later reschedule.
+    const repeatable = request.method !== "PATCH";
+    return retry(RETRY_SECONDS, () => sendLimit.run(() => post({ ...request, repeatable }, parse)));
 }
 // An ID may come from the application's user, and ".." would turn a cancellation into the deletion of the topic.
 function messagePath(topic, messageId) {

@@ -22,7 +22,7 @@ export async function runJob(handler, message, lease, onStuck) {
     return lease.acknowledge;
 }
 /** By default, the delay starts at a second and doubles up to five minutes. */
-function chooseRetry({ options }, { metadata, head }, error) {
+function chooseRetry({ options }, { metadata }, error) {
     try {
         const { acknowledge, afterSeconds } = Object(isFinal(error) ? undefined : options.retry?.(error, metadata));
         if (acknowledge === true)
@@ -33,6 +33,5 @@ function chooseRetry({ options }, { metadata, head }, error) {
     catch (failure) {
         console.error("tercet: the retry function failed:", failure);
     }
-    const attempts = metadata.deliveryCount - Number(field(head, "Vqs-Experimental-Handoff-Count: ") ?? 0);
-    return { afterSeconds: Math.min(2 ** (attempts - 1), 300) };
+    return { afterSeconds: Math.min(2 ** (metadata.deliveryCount - 1), 300) };
 }

@@ -25,11 +25,15 @@ async function watchReceives(t, refuse = () => false) {
 
 /** Returns a handler that runs until the test ends each of its jobs. */
 function slowHandler(t, jobs) {
-  const ends = [];
+  const [ends, counts] = [[], []];
   let released = false;
   const release = () => ((released = true), ends.splice(0).forEach((end) => end()));
   t.after(release);
-  return { ends, release, handler: jobs.handler("g", () => released || new Promise((end) => ends.push(end))) };
+  const handler = jobs.handler("g", (_, { deliveryCount }) => {
+    counts.push(deliveryCount);
+    return released || new Promise((end) => ends.push(end));
+  });
+  return { ends, counts, release, handler };
 }
 
 test("a busy worker ends its polls, so another worker gets a new message's first delivery", async (t) => {
@@ -55,6 +59,7 @@ test("it hands back a message that arrived as its last slot was taken, without u
   await inState(topics[other], sent[other], "ready");
   slow.forEach(({ release }) => release());
   await inState(topics[other], sent[other], "acknowledged");
+  assert.deepEqual(slow[other].counts, [1]);
 });
 
 test("where that is not supported, the message waits for the next slot, and is renewed", async (t) => {

@@ -65,6 +65,16 @@ test("a copy's refusal has an unknown outcome", async (t) => {
   await assert.rejects(push.send("t", 1), { name: "TypeError", message: "fetch failed" });
 });
 
+test("a reschedule is not copied, because its first request could undo a later one", async (t) => {
+  const [jobs, left] = [await declared(), signal()];
+  const { messageId } = await jobs.send(1, { delaySeconds: 60 });
+  const [, second] = await twoNodes(t, (_, forward) => left.then(forward));
+  const rescheduled = jobs.reschedule(messageId, 120);
+  await jobs.send(2).then(left.give);
+  assert(await rescheduled);
+  assert.deepEqual(second.map(({ method }) => method), ["POST"]);
+});
+
 test("copies do not wait for the limit on connections", async (t) => {
   const [first, second] = await twoNodes(t);
   await Promise.all(range(32).map((n) => newTopic().send(n)));

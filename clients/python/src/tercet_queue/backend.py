@@ -64,8 +64,10 @@ class Backend:
 
 def _change_delayed(method: str, topic: str, message_id: str, body: object) -> bool:
     path = admin_path(topic, "messages", message_id)
+    # After the copy of a reschedule, the first request could still undo a later one.
+    copies = method != "PATCH"
     try:
-        return client().request(method, path, lambda _: True, json=body)
+        return client().request(method, path, lambda _: True, copies=copies, json=body)
     except TercetError as error:
         # After an unknown outcome, the refusal may be the effect of our own attempt.
         if error.code in (*NOT_FOUND, "conflict") and not error.outcome_unknown:

@@ -116,11 +116,13 @@ class Client:
         headers: Mapping[str, str] | Mapping[str, bytes] | None = None,
         on_copy: Callable[[], object] = lambda: None,
         untraced: bool = False,
+        copies: bool = True,
         **request: Any,
     ) -> T:
         """Make a request that is safe to repeat, and parse its JSON response.
 
         After `on_copy`, it has gone to two nodes, so a refusal proves nothing.
+        Without `copies`, it waits for a silent node until its timeout.
         An `untraced` request gets no headers from HTTP instrumentation.
         """
 
@@ -143,7 +145,7 @@ class Client:
         while True:
             began = time.monotonic()
             try:
-                if len(self.nodes.all) > 1:
+                if copies and len(self.nodes.all) > 1:
                     return self._attempt_with_copies(send, read, on_copy)
                 node = self.nodes.in_use
                 return self.result(node, partial(send, node.url), read)

@@ -220,8 +220,7 @@ class Jobs:
         if isinstance(error, RetryAfter):
             delay = error.timeout_seconds
         else:
-            failures = max(delivery.count - delivery.handoffs, 1)
-            delay = min(2 ** (failures - 1), RETRY_SECONDS_MAX)
+            delay = min(2 ** (delivery.count - 1), RETRY_SECONDS_MAX)
             log.error("message %s failed", delivery.id, exc_info=error)
         self.leases.fail(delivery, delay, error)
 

@@ -21,7 +21,6 @@ class Delivery:
     content_type: str
     body: bytes
     headers: dict[str, str]
-    handoffs: int = 0  # the deliveries in `count` that did not fail
     cancelled: str = ""  # the reason
     task: asyncio.Task[Any] | None = None
 

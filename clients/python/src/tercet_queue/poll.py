@@ -138,11 +138,12 @@ def _deliveries(response: httpx2.Response) -> list[Delivery]:
 
 def _delivery(headers: dict[str, str], body: bytes) -> Delivery:
     expires = headers.get("Vqs-Expires-At")
+    # A delivery that a worker has handed back was no attempt.
+    handoffs = int(headers.get("Vqs-Experimental-Handoff-Count", 0))
     return Delivery(
         id=headers["Vqs-Message-Id"],
         receipt=headers["Vqs-Receipt-Handle"],
-        count=int(headers["Vqs-Delivery-Count"]),
-        handoffs=int(headers.get("Vqs-Experimental-Handoff-Count", 0)),
+        count=max(int(headers["Vqs-Delivery-Count"]) - handoffs, 1),
         created_at=parse_time(headers["Vqs-Timestamp"]),
         expires_at=parse_time(expires) if expires else None,
         content_type=headers["Content-Type"],
