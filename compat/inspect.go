@@ -8,11 +8,12 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// Activity describes the first maxClients connections of this node's Valkey port, and the unsupported commands that clients have
+// Activity describes the first maxClients connections of this node's Valkey port, and the commands that clients have
 // sent since the node started.
 func (s *Server) Activity(maxClients int) (wire.ValkeyActivity, error) {
 	conns := s.clients.list()
 	a := wire.ValkeyActivity{Connections: len(conns), Unsupported: map[string]uint64{}, Refused: s.refusals.Recent()}
+	a.Calls = s.stats.Calls()
 	now := time.Now()
 	for _, c := range conns[:min(len(conns), maxClients)] {
 		a.Clients = append(a.Clients, c.activity(now))

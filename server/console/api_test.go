@@ -130,6 +130,7 @@ func TestAPI(t *testing.T) {
 			"status": "root monitor team shop sender support", "overview": "root monitor team shop support", "topics": "root monitor team shop support", "groups": "root monitor team shop support",
 			"history": "root monitor team shop support", "history?topic=secrets": "root monitor support", "topics/orders": "root monitor team shop support", "topics/secrets": "root monitor support",
 			strings.TrimPrefix(bodyPath, "/v1/console/"): "root shop support", "cluster": "root monitor support", "valkey/activity": "root monitor support", "valkey/keys": "root support",
+			"valkey/history": "root monitor support",
 		} {
 			if w := s.do("", "GET", "/v1/console/"+path, ""); w.Code != http.StatusUnauthorized {
 				t.Errorf("%s without a token: %d", path, w.Code)
@@ -167,7 +168,7 @@ func TestAPI(t *testing.T) {
 		if keys := call[keysResponse](s, "root", "GET", "/v1/console/valkey/keys?match=ord*", ""); len(keys.Keys) != 2 || keys.Next != "" || keys.Keys[0].Type != "stream" {
 			t.Errorf("keys: %+v", keys)
 		}
-		for _, path := range []string{"topics?sort=size", "topics?limit=0", "groups?offset=-1", "history?width=1e9", "valkey/keys?cursor=x", "valkey/keys?db=16"} {
+		for _, path := range []string{"valkey/history?seconds=1", "topics?sort=size", "topics?limit=0", "groups?offset=-1", "history?width=1e9", "valkey/keys?cursor=x", "valkey/keys?db=16"} {
 			if w := s.do("root", "GET", "/v1/console/"+path, ""); w.Code != http.StatusBadRequest {
 				t.Errorf("%s: %d %s", path, w.Code, w.Body)
 			}
@@ -182,6 +183,9 @@ func TestAPI(t *testing.T) {
 	})
 
 	t.Run("databases", func(t *testing.T) {
+		if got := call[overview](s, "root", "GET", "/v1/console/overview", ""); got.Valkey != nil {
+			t.Errorf("with topics only, the overview has %+v", got.Valkey)
+		}
 		for _, cmd := range []engine.Command{
 			&engine.Call{DB: 3, Args: bytes.Fields([]byte("rpush jobs a"))},
 			&engine.KeyExpire{Key: kv.Qualify(3, "jobs"), By: engine.Deadline{Set: true, Ms: 3_600_000}},
@@ -189,6 +193,11 @@ func TestAPI(t *testing.T) {
 		} {
 			if r, err := nodes[0].Propose(t.Context(), raft.Proposal{Command: cmd.AppendTo(nil)}); err != nil || r.Code != errs.OK {
 				t.Fatal(r.Code, err)
+			}
+		}
+		for token, shown := range map[string]bool{"monitor": true, "team": false, "shop": false} {
+			if got := call[overview](s, token, "GET", "/v1/console/overview", ""); (got.Valkey != nil) != shown {
+				t.Errorf("the overview of %s has %+v", token, got.Valkey)
 			}
 		}
 		if got := call[valkeyResponse](s, "root", "GET", "/v1/console/valkey/activity", ""); got.Keys != 6 || !slices.Equal(got.Databases, []database{{0, 4}, {3, 2}}) {

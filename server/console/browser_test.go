@@ -82,6 +82,18 @@ func TestBrowserCells(t *testing.T) {
 	run("cells.test.js", fmt.Sprintf(`{"leader":"first","nodes":[{"id":"first","http":%q},{"id":"second","http":%q}]}`, first.URL(), second.URL()))
 }
 
+// TestBrowserValkeyTraffic runs browser/traffic.test.js against a new cluster.
+func TestBrowserValkeyTraffic(t *testing.T) {
+	testenv.Integration(t)
+	run := browser(t)
+	followers, leader := harness.Start(t, harness.Options{}).Followers()
+	var nodes []string
+	for _, n := range append(followers, leader) {
+		nodes = append(nodes, fmt.Sprintf(`{"id":%q,"http":%q,"valkey":%q,"pid":%d}`, n.ID, n.URL(), n.Valkey, n.Process().PID))
+	}
+	run("traffic.test.js", fmt.Sprintf(`{"leader":%q,"nodes":[%s]}`, leader.ID, strings.Join(nodes, ",")))
+}
+
 // browser returns a function that runs a file of browser/ against a cluster, described as by `tercet dev -o json`.
 func browser(t *testing.T) (run func(file, cluster string)) {
 	chromium, err := exec.LookPath("chromium")

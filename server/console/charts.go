@@ -18,7 +18,7 @@ type historyResponse struct {
 	From   int64   `json:"from"`
 	To     int64   `json:"to"`
 	Points []point `json:"points"`
-	// Charts has the keys rates, backlog and oldest. It is empty if no width was requested or there are fewer than two points.
+	// Charts has the keys rates, backlog and oldest, or commands. It is empty if no width was requested or there are fewer than two points.
 	Charts map[string]chart `json:"charts"`
 }
 
@@ -32,6 +32,13 @@ type chart struct {
 const chartHeight = 150
 
 func (c *Console) serveHistory(call *server.Call) (any, error) {
+	return chartsOf(call, chartSpecs, func() ([]point, error) {
+		return c.visiblePoints(call, seriesKey{call.Query().Get("topic"), call.Query().Get("group")})
+	})
+}
+
+// chartsOf responds with the part of a time series that the request selects, and its charts.
+func chartsOf(call *server.Call, specs []chartSpec, load func() ([]point, error)) (any, error) {
 	q := params{Values: call.Query()}
 	seconds := q.number("seconds", 0, 60, int(historySpan.Seconds()))
 	width := q.number("width", 0, 120, 4000)
@@ -39,7 +46,7 @@ func (c *Console) serveHistory(call *server.Call) (any, error) {
 	if q.err != nil {
 		return nil, q.err
 	}
-	points, err := c.visiblePoints(call, seriesKey{q.Get("topic"), q.Get("group")})
+	points, err := load()
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +66,7 @@ func (c *Console) serveHistory(call *server.Call) (any, error) {
 	if width == 0 || len(out.Points) < 2 {
 		return out, nil
 	}
-	for _, spec := range chartSpecs {
+	for _, spec := range specs {
 		if out.Charts[spec.name], err = spec.render(&out, width, zone); err != nil {
 			return nil, err
 		}
@@ -71,7 +78,7 @@ func (c *Console) serveHistory(call *server.Call) (any, error) {
 func (c *Console) visiblePoints(call *server.Call, key seriesKey) ([]point, error) {
 	p := call.Principal()
 	if p.Allows(server.Observe, key.Topic) {
-		return c.backfilled(key), nil
+		return c.backfilled(c.history.points(key), backfill{subjectHistory, encodeKey(key)}), nil
 	}
 	if key.Topic != "" {
 		return nil, call.Allows(server.Observe, key.Topic)
@@ -91,15 +98,17 @@ func (c *Console) visiblePoints(call *server.Call, key seriesKey) ([]point, erro
 // are retried.
 const backfillTTL = time.Minute
 
-// backfilled returns a chart's time series. In this node's first hour, the points from before its start come from another node.
-func (c *Console) backfilled(key seriesKey) []point {
-	points := c.history.points(key)
+// A backfill is the request for another node's points of a time series.
+type backfill struct{ subject, question string }
+
+// backfilled completes a chart's time series. In this node's first hour, the points from before its start come from another node.
+func (c *Console) backfilled(points []point, from backfill) []point {
 	if time.Since(c.started) > historySpan {
 		return points
 	}
-	earlier, _ := c.backfills.get(key, func() ([]point, error) {
+	earlier, _ := c.backfills.get(from, func() ([]point, error) {
 		var longest []point
-		for _, r := range askMembers[[]point](c, subjectHistory, []byte(encodeKey(key))) {
+		for _, r := range askMembers[[]point](c, from.subject, []byte(from.question)) {
 			if r.err == nil && len(r.value) > 0 && (len(longest) == 0 || r.value[0].At < longest[0].At) {
 				longest = r.value
 			}

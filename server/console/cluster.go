@@ -20,6 +20,7 @@ const (
 	subjectReport  = "console report"
 	subjectHistory = "console history"
 	subjectValkey  = "console valkey"
+	subjectTraffic = "console valkey history"
 	subjectKill    = "console kill"
 	subjectPart    = "console part"
 )

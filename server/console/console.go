@@ -58,11 +58,12 @@ type Console struct {
 	checks    checks
 	tracker   tracker
 	history   history
+	traffic   traffic
 	observer  observer
 	members   cache[struct{}, []member]
 	expiring  cache[groupKey, float64]
 	leases    cache[seriesKey, []runningMessage]
-	backfills cache[seriesKey, []point]
+	backfills cache[backfill, []point]
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -86,11 +87,13 @@ func New(o Options) *Console {
 	o.Node.OnAsk(subjectReport, c.answerReport)
 	o.Node.OnAsk(subjectHistory, c.answerHistory)
 	o.Node.OnAsk(subjectValkey, c.answerValkey)
+	o.Node.OnAsk(subjectTraffic, c.answerTraffic)
 	o.Node.OnAsk(subjectKill, c.answerKill)
 	o.Node.OnAsk(subjectPart, c.answerPart)
 	ctx, stop := context.WithCancel(context.Background())
 	c.stop = stop
 	c.running.Go(func() { c.run(ctx) })
+	c.running.Go(func() { c.sampleTraffic(ctx) })
 	return c
 }
 
@@ -125,6 +128,7 @@ func (c *Console) Extension() server.Extension {
 		get("topics/{topic}/messages/{messageId}/body", server.Receive, false, need.Stale, c.serveBody),
 		get("cluster", operator, false, need.Local, c.serveCluster),
 		get("valkey/activity", operator, false, need.Local, c.serveValkey),
+		get("valkey/history", operator, false, need.Local, c.serveTrafficHistory),
 		get("valkey/keys", server.Admin, false, need.Local, c.serveKeys),
 		get("valkey/value", server.Admin, false, need.Local, c.serveValue),
 		{Method: http.MethodPost, Pattern: "/v1/console/nodes/{id}/kill", Access: server.Admin, Needs: need.Local, Handle: c.serveKill},

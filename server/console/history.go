@@ -24,6 +24,8 @@ type point struct {
 	AckRate       float64 `json:"ackRate"`
 	Backlog       uint64  `json:"backlog"`
 	OldestSeconds float64 `json:"oldestSeconds"`
+	// CommandRate is the only value of the Valkey port's series, and no other series has it.
+	CommandRate float64 `json:"commandRate,omitempty"`
 }
 
 // values are the counters and gauges of one chart series. The counters published and acked never fall, even when a topic or group that

@@ -24,9 +24,9 @@ paths:
       parameters:
         - {name: topic, in: query, schema: {type: string}}
         - &group {name: group, in: query, schema: {type: string}}
-        - {name: seconds, in: query, schema: {type: integer, minimum: 60, maximum: 3600}, description: "Default: the shortest of 300, 900 and 3600 that covers all points."}
-        - {name: width, in: query, schema: {type: integer, minimum: 120, maximum: 4000}, description: Adds SVG charts of this width in pixels.}
-        - {name: utcOffsetMinutes, in: query, schema: {type: integer, minimum: -1440, maximum: 1440, default: 0}, description: The time zone of the charts' labels.}
+        - &seconds {name: seconds, in: query, schema: {type: integer, minimum: 60, maximum: 3600}, description: "Default: the shortest of 300, 900 and 3600 that covers all points."}
+        - &width {name: width, in: query, schema: {type: integer, minimum: 120, maximum: 4000}, description: Adds SVG charts of this width in pixels.}
+        - &utcOffset {name: utcOffsetMinutes, in: query, schema: {type: integer, minimum: -1440, maximum: 1440, default: 0}, description: The time zone of the charts' labels.}
       responses: *responses
   /v1/console/topics:
     get:
@@ -84,7 +84,14 @@ paths:
     get:
       tags: [console]
       operationId: consoleValkey
-      summary: The number of keys in each database, and the clients and unsupported commands of every node's Valkey port.
+      summary: The number of keys in each database, the cluster's busiest commands, and the clients and unsupported commands of every node's Valkey port.
+      responses: *responses
+  /v1/console/valkey/history:
+    get:
+      tags: [console]
+      operationId: consoleValkeyHistory
+      summary: Up to an hour of the cluster's Valkey commands per second.
+      parameters: [*seconds, *width, *utcOffset]
       responses: *responses
   /v1/console/valkey/keys:
     get:

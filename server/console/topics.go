@@ -221,6 +221,8 @@ type overview struct {
 	// Findings are the worst of FindingsTotal.
 	Findings      []linkedFinding `json:"findings,omitempty"`
 	FindingsTotal int             `json:"findingsTotal"`
+	// Valkey is set if the Valkey port is in use, and the token may see it.
+	Valkey *valkeySummary `json:"valkey,omitempty"`
 }
 
 const (
@@ -259,6 +261,9 @@ func (c *Console) serveOverview(call *server.Call) (any, error) {
 	}
 	out.Attention = (&listing{sort: "state", descending: true, limit: overviewRows}).list(attention)
 	out.Busiest = (&listing{sort: "publishRate", descending: true, limit: overviewRows}).list(busy)
+	if call.Principal().Allows(server.Admin|server.Monitor, "") {
+		out.Valkey = c.summariseValkey(out.Topics)
+	}
 	return out, nil
 }
 

@@ -123,6 +123,7 @@ interface Overview {
   busiest: List;
   findings?: Finding[];
   findingsTotal: number;
+  valkey?: ValkeyTraffic & { keys: number };
 }
 
 interface Finding {
@@ -175,6 +176,7 @@ interface Schedule extends ScheduleSpec {
 
 interface Point {
   at: number;
+  commandRate?: number;
   publishRate: number;
   ackRate: number;
   backlog: number;
@@ -369,8 +371,16 @@ interface ValkeyRefusal {
   remedy: string;
 }
 
+interface ValkeyTraffic {
+  commandRate: number;
+  connections: number;
+  busiest: { command: string; rate: number }[] | null;
+  missing: string[] | null;
+}
+
 interface Valkey {
   keys: number;
+  traffic: ValkeyTraffic;
   databases: { db: number; keys: number }[];
   nodes: {
     id: string;

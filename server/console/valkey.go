@@ -20,12 +20,16 @@ const (
 	keysPerStep     = 1000
 )
 
-func (c *Console) answerValkey([]byte) ([]byte, error) {
+func (c *Console) answerValkey(question []byte) ([]byte, error) {
 	port := c.valkey.Load()
 	if port == nil {
 		return json.Marshal(nil)
 	}
-	activity, err := (*port).Activity(clientsPerNodeMax)
+	clients := clientsPerNodeMax
+	if string(question) == withoutClients {
+		clients = 0
+	}
+	activity, err := (*port).Activity(clients)
 	if err != nil {
 		return nil, err
 	}
@@ -48,13 +52,15 @@ type database struct {
 type valkeyResponse struct {
 	Keys int `json:"keys"`
 	// Databases lists the numbered Valkey databases that contain keys.
-	Databases []database   `json:"databases"`
-	Nodes     []valkeyNode `json:"nodes"`
+	Databases []database    `json:"databases"`
+	Nodes     []valkeyNode  `json:"nodes"`
+	Traffic   trafficSample `json:"traffic"`
 }
 
 func (c *Console) serveValkey(*server.Call) (any, error) {
 	keyspace := c.node.Keyspace()
 	out := valkeyResponse{Keys: keyspace.Keys, Databases: []database{}, Nodes: []valkeyNode{}}
+	out.Traffic = c.traffic.current()
 	for db, d := range keyspace.DBs {
 		if d.Keys > 0 {
 			out.Databases = append(out.Databases, database{db, d.Keys})

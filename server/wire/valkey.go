@@ -5,6 +5,8 @@ type ValkeyActivity struct {
 	// Connections counts all open connections; Clients may list fewer.
 	Connections int            `json:"connections"`
 	Clients     []ValkeyClient `json:"clients"`
+	// Calls counts, by name, the commands that have run since the node's start or the last CONFIG RESETSTAT.
+	Calls map[string]uint64 `json:"calls"`
 	// Unsupported counts, by name, the commands that clients sent and Tercet does not implement.
 	Unsupported map[string]uint64 `json:"unsupported"`
 	// Refused lists the commands that were refused as unsupported or disabled within the last day, without the probes of client libraries.

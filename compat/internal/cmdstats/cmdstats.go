@@ -1,4 +1,4 @@
-// Package cmdstats counts one node's Valkey commands and key lookups for INFO.
+// Package cmdstats counts one node's Valkey commands and key lookups for INFO and the console.
 package cmdstats
 
 import (
@@ -73,6 +73,19 @@ func (t *Table) Reset() {
 			counter.Store(0)
 		}
 	}
+}
+
+// Calls returns the calls of each command that has run, by name.
+func (t *Table) Calls() map[string]uint64 {
+	byName := map[string]uint64{}
+	for _, parent := range command.Specs() {
+		for _, spec := range append([]*command.Spec{parent}, parent.Subcommands...) {
+			if calls := t.Of(spec).Calls.Load(); calls > 0 {
+				byName[spec.Name] = calls
+			}
+		}
+	}
+	return byName
 }
 
 // WriteInfo writes the lines of INFO commandstats.

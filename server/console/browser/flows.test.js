@@ -64,6 +64,7 @@ test("a new cluster shows its health and the next command", async () => {
   await follow("Show all", region("Checks"));
   await see("3 of 3 respond", region("Checks"));
   await see("tercet send orders");
+  assert.equal(await region("Valkey").count(), 0);
 });
 
 test("log in", async () => {

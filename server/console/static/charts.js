@@ -1,4 +1,4 @@
-// The rate, backlog and age charts. The server draws them; this module adds the readout under the pointer.
+// The charts of rates, backlog, age and Valkey commands. The server draws them; this module adds the readout under the pointer.
 
 import { get } from "./api.js";
 import { byId, h, patch } from "./dom.js";
@@ -14,7 +14,11 @@ const layout = { threeColumnsFrom: 840, gap: 12, padding: 34 };
 const policy = window.trustedTypes?.createPolicy("chart", { createHTML: (svg) => svg });
 
 /** @typedef {Omit<Point, "at">} Reading */
-/** @type {{name: string, title: string, lines: {label: string, class: string, text: (r: Reading) => string}[]}[]} */
+/**
+ * @template R
+ * @typedef {{name: string, title: string, lines: {label: string, class: string, text: (r: R) => string}[]}} Spec
+ */
+/** @type {Spec<Reading>[]} */
 const specs = [
   { name: "rates", title: "Publish and ack rate", lines: [
     { label: "Published", class: "published", text: (r) => rate(r.publishRate) },
@@ -24,21 +28,22 @@ const specs = [
   { name: "oldest", title: "Oldest age", lines: [{ label: "Oldest unacknowledged", class: "oldest", text: (r) => duration(r.oldestSeconds) }] },
 ];
 
+/** @type {Spec<Pick<Point, "commandRate">>} */
+const commandsSpec = { name: "commands", title: "Commands per second", lines: [{ label: "Commands", class: "commands", text: (r) => rate(r.commandRate ?? 0) }] };
+
 /** @type {{key: string, at: number, series: Series} | undefined} */
 let cached;
 
 /**
- * Loads the history of the cluster, a topic or a group.
  * @param {Route} route
- * @param {string} [topicPath]
- * @param {string} [groupPath]
+ * @param {string} path
+ * @param {number} span how many of the three columns a chart takes
  * @returns {Promise<Series>}
  */
-export async function loadSeries(route, topicPath = "", groupPath = "") {
+async function load(route, path, span) {
   const available = byId("main").clientWidth;
-  const column = available >= layout.threeColumnsFrom ? (available - 2 * layout.gap) / 3 : available;
+  const column = available >= layout.threeColumnsFrom ? (span * (available + layout.gap)) / 3 - layout.gap : available;
   const width = Math.min(Math.max(Math.round(column - layout.padding), 120), 4000);
-  const path = `v1/console/history?topic=${topicPath}&group=${groupPath}`;
   const query = { width, seconds: route.query.get("range"), utcOffsetMinutes: -new Date().getTimezoneOffset() };
   const key = JSON.stringify([path, query, route.status.token]);
   if (cached?.key !== key || Date.now() - cached.at >= sampleIntervalMs - 1500) cached = { key, at: Date.now(), series: await get(path, query) };
@@ -46,7 +51,18 @@ export async function loadSeries(route, topicPath = "", groupPath = "") {
 }
 
 /**
- * @param {(typeof specs)[number]} spec
+ * Loads the history of the cluster, a topic or a group.
+ * @param {Route} route
+ * @param {string} [topicPath]
+ * @param {string} [groupPath]
+ */
+export const loadSeries = (route, topicPath = "", groupPath = "") => load(route, `v1/console/history?topic=${topicPath}&group=${groupPath}`, 1);
+
+/** @param {Route} route */
+export const loadCommandSeries = (route) => load(route, "v1/console/valkey/history", 2);
+
+/**
+ * @param {Spec<Point>} spec
  * @param {Series} series
  */
 function plot(spec, series) {
@@ -72,15 +88,37 @@ function plot(spec, series) {
 }
 
 /**
+ * @template R
+ * @param {Spec<R> & Spec<Point>} spec
+ * @param {Series} series
+ * @param {R} now
+ */
+const figure = (spec, series, now) => h("figure", { class: "card" },
+  h("figcaption", {}, spec.lines.map((line) => h("div", {}, h("span", { class: `key ${line.class}` }, line.label), h("strong", {}, line.text(now))))),
+  plot(spec, series));
+
+/**
+ * @param {Series} series
+ * @param {Child} content
+ */
+function trafficSection(series, content) {
+  const ranges = [300, 900, 3600].map((seconds) => ({ label: duration(seconds), href: withQuery({ range: seconds }), current: series.to - series.from === seconds * 1000 }));
+  return h("section", { "aria-label": "Traffic" }, h("div", { class: "bar" }, h("h2", {}, "Traffic"), tabs("Time range", ranges)), content);
+}
+
+/**
  * @param {Series} series
  * @param {Figures} now
  */
 export function charts(series, now) {
   const reading = { ...now, backlog: now.ready + now.inflight + now.retrying };
-  const ranges = [300, 900, 3600].map((seconds) => ({ label: duration(seconds), href: withQuery({ range: seconds }), current: series.to - series.from === seconds * 1000 }));
-  return h("section", { "aria-label": "Traffic" },
-    h("div", { class: "bar" }, h("h2", {}, "Traffic"), tabs("Time range", ranges)),
-    h("div", { class: "charts" }, specs.map((spec) => h("figure", { class: "card" },
-      h("figcaption", {}, spec.lines.map((line) => h("div", {}, h("span", { class: `key ${line.class}` }, line.label), h("strong", {}, line.text(reading))))),
-      plot(spec, series)))));
+  return trafficSection(series, h("div", { class: "charts" }, specs.map((spec) => figure(spec, series, reading))));
 }
+
+/**
+ * @param {Series} series
+ * @param {ValkeyTraffic} now
+ * @param {Child} beside takes the third column
+ */
+export const commandChart = (series, now, beside) =>
+  trafficSection(series, h("div", { class: "charts traffic" }, figure(commandsSpec, series, now), beside));

@@ -8,6 +8,7 @@ import { count, plural } from "./format.js";
 import { jobsSummary } from "./jobs.js";
 import { withQuery } from "./location.js";
 import { noTopics } from "./topics.js";
+import { valkeySummary } from "./traffic.js";
 import { badge, card, empty, footer, heading, notice, prose, table, tiles } from "./ui.js";
 
 /** @param {Status} status */
@@ -49,10 +50,11 @@ export async function overviewPage(route) {
   }
   /** @type {[Overview, Series, Child]} */
   const [o, series, jobs] = await Promise.all([get("v1/console/overview"), loadSeries(route), jobsSummary(route)]);
+  const valkey = o.valkey && !status.cells?.self && valkeySummary(o.valkey); // the keyspace is in the first cell
   const top = [heading("Overview", { note: `${plural(o.topics, "topic")}, ${plural(o.groups, "consumer group")}` }),
     !status.health.link && healthNotice(status), // the card lists every finding
     checksCard(o, route.query.has("checks")),
-    h("div", { class: "stack" }, jobs, jobs && h("h2", {}, "Topics and consumer groups"))];
+    h("div", { class: "stack" }, valkey, jobs, (valkey || jobs) && h("h2", {}, "Topics and consumer groups"))];
   if (o.topics === 0) return [top, h("div", { class: "card" }, noTopics())];
   const { attention, busiest } = o;
   return [

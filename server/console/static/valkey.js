@@ -1,12 +1,14 @@
-// The Valkey port: keys, clients and refused commands.
+// The Valkey port: traffic, keys, clients and refused commands.
 
 import { get } from "./api.js";
 import { consoleLink } from "./cells.js";
+import { commandChart, loadCommandSeries } from "./charts.js";
 import { h } from "./dom.js";
 import { nameLink } from "./figures.js";
 import { count, duration, plural, sentence } from "./format.js";
 import { withQuery } from "./location.js";
 import { commandLine } from "./shell.js";
+import { busiestCard, missingNotice, totalTiles } from "./traffic.js";
 import { badge, card, empty, footer, globOf, heading, linkButton, muted, notice, search, table, tabs, tiles } from "./ui.js";
 import { keyLength } from "./value.js";
 
@@ -57,8 +59,8 @@ async function keyspaceElsewhere() {
 /** @param {Route} route */
 export async function valkeyPage(route) {
   if (route.status.cells?.self) return keyspaceElsewhere();
-  /** @type {Valkey} */
-  const { keys, databases, nodes } = await get("v1/console/valkey/activity");
+  /** @type {[Valkey, Series]} */
+  const [{ keys, databases, nodes, traffic }, series] = await Promise.all([get("v1/console/valkey/activity"), loadCommandSeries(route)]);
   const addresses = nodes.map((n) => n.address).filter(Boolean);
   const [, host, port] = /^\[?(.*?)\]?:(\d+)$/.exec(addresses[0] ?? "") ?? [];
   if (!port) {
@@ -78,12 +80,13 @@ export async function valkeyPage(route) {
   }
   return [
     heading("Valkey", { note: addresses.join(" · ") }),
-    h("div", { class: "stack" }, nodes.map((n) => n.error && notice("warn", `The clients of ${n.id} are missing.`, sentence(n.error)))),
+    h("div", { class: "stack" }, nodes.map((n) => n.error && notice("warn", `The clients and commands of ${n.id} are missing.`, sentence(n.error))),
+      missingNotice((traffic.missing ?? []).filter((id) => !nodes.some((n) => n.id === id && n.error)))),
     tiles([
-      { label: "Keys", value: count(keys) },
-      { label: "Connected clients", value: count(connections) },
+      ...totalTiles({ ...traffic, connections, keys }),
       { label: "Refused commands", value: count(refused.size), tone: refused.size > 0 && "warn" },
     ]),
+    commandChart(series, traffic, busiestCard(traffic)),
     h("div", { class: "pair" },
       await keysCard(route, cli, databases),
       card("Refused commands", null, refused.size === 0
