@@ -30,7 +30,7 @@ type JobTotals struct {
 
 // JobQueue is one queue of a job framework. A number that its keys do not tell is nil.
 type JobQueue struct {
-	// Framework is bullmq, bull, sidekiq, celery, rq or asynq.
+	// Framework is bullmq, bull, sidekiq, celery, rq, resque or asynq.
 	Framework string `json:"framework"`
 	DB        int    `json:"db"`
 	// Name is the queue's key, or the common prefix of its keys.

@@ -1,5 +1,5 @@
-// Package jobqueues finds the queues of BullMQ, Bull, Sidekiq, Celery, RQ and Asynq among a node's Valkey keys, and counts their jobs.
-// It only reads, through the queries that the engine has for any client. DESIGN.md has the layouts and the costs.
+// Package jobqueues finds the queues of BullMQ, Bull, Sidekiq, Celery, RQ, Resque and Asynq among a node's Valkey keys, and counts their
+// jobs. It only reads, through the queries that the engine has for any client. DESIGN.md has the layouts and the costs.
 package jobqueues
 
 import (
@@ -25,7 +25,7 @@ type framework struct {
 	read func(k *keys, root string) []queue
 }
 
-var frameworks = []*framework{&bullMQ, &bull, &sidekiq, &celery, &rq, &asynq}
+var frameworks = []*framework{&bullMQ, &bull, &sidekiq, &celery, &rq, &resque, &asynq}
 
 // namespaceOf returns what precedes suffix in a key: nothing, or a prefix that ends with a colon.
 func namespaceOf(key, suffix string) (string, bool) {

@@ -106,6 +106,9 @@ const (
 		hset bull:mail:meta opts.maxLenEvents 10000
 		hset bull:mail:1 timestamp 1799999940000 opts {}
 		lpush bull:mail:wait 1`
+	resqueQueue = `
+		sadd resque:queues mail
+		rpush resque:queue:mail {"class":"Mail","args":[]}`
 	sidekiqQueue = `
 		sadd queues default
 		lpush queue:default {"jid":"a","queue":"default","enqueued_at":1799999880.5}`
@@ -133,9 +136,24 @@ func TestLayouts(t *testing.T) {
 			sadd rq:queues a queue:a
 			sadd asynq:queues a
 			sadd _kombu.binding.celery nonsense`, nil},
-		{"Resque", `
+		{"Resque", resqueQueue + `
+			sadd resque:queues idle
+			sadd resque:workers host:1:mail host:2:*
+			set resque:worker:host:1:mail {"queue":"mail","run_at":"2027-01-15T07:59:30Z","payload":{"class":"Mail","args":[]}}
+			rpush resque:failed {"queue":"mail","payload":{"class":"Mail","args":[1]},"backtrace":[]}
+			rpush resque:mail_failed {}`, []string{"resque resque:queue:mail 1 1 0 2 ?", "resque resque:queue:idle 0 0 0 0 0"}},
+		{"Resque with a namespace, paused, and with resque-scheduler", `
+			sadd shop:queues mail
+			sadd shop:workers host:1:mail
+			set shop:worker:host:1:mail:started today
+			set shop:pause-all-workers true
+			zadd shop:delayed_queue_schedule 1800000060 1800000060`, []string{"resque shop:queue:mail 0 0 ? 0 0 paused"}},
+		{"keys that are named like Resque's", `
 			sadd resque:queues mail
-			rpush resque:queue:mail {"class":"Mail","args":[]}`, nil},
+			sadd resque:workers ada
+			set resque:worker:ada {"queue":"mail"}
+			rpush resque:failed {"queue":"mail"}
+			rpush resque:queue:mail {"class":"first"}`, nil},
 		{"Sidekiq with a namespace and a paused queue", `
 			sadd shop:queues a b
 			sadd shop:paused a
@@ -198,6 +216,16 @@ func TestUndatedJobAgesWhileItIsSeen(t *testing.T) {
 	if len(r.firstSeen) > 0 {
 		t.Error(r.firstSeen)
 	}
+}
+
+func TestResqueJobAgesUntilItsWorkersProgress(t *testing.T) {
+	r := newRig(t)
+	r.script(resqueQueue + "\nsadd resque:workers host:1:high,ma* host:2:other")
+	r.expect(noon, "resque resque:queue:mail 1 0 0 0 ?")
+	r.do("incr", "resque:stat:processed:host:2:other")
+	r.expect(noon.Add(time.Minute), "resque resque:queue:mail 1 0 0 0 >=60")
+	r.do("incr", "resque:stat:processed:host:1:high,ma*")
+	r.expect(noon.Add(time.Hour), "resque resque:queue:mail 1 0 0 0 ?")
 }
 
 func TestLargeSetIsNotDividedAmongQueues(t *testing.T) {

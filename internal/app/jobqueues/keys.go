@@ -128,12 +128,21 @@ func (k *keys) eachInHash(key string, visit func(value []byte) bool) bool {
 
 // eachInSortedSet is eachInHash for the members of a sorted set.
 func (k *keys) eachInSortedSet(key string, visit func(member []byte) bool) bool {
-	n := k.count("zcard", key)
+	return k.eachInRange("zcard", "zrange", key, visit)
+}
+
+// eachInList is eachInHash for the elements of a list.
+func (k *keys) eachInList(key string, visit func(element []byte) bool) bool {
+	return k.eachInRange("llen", "lrange", key, visit)
+}
+
+func (k *keys) eachInRange(lengthCommand, rangeCommand, key string, visit func(member []byte) bool) bool {
+	n := k.count(lengthCommand, key)
 	if n == nil || *n > jobsReadMax {
 		return false
 	}
 	for first, read := 0, 0; first < int(*n); first += elementsPerRead {
-		reply, ok := k.call("zrange", key, strconv.Itoa(first), strconv.Itoa(first+elementsPerRead-1))
+		reply, ok := k.call(rangeCommand, key, strconv.Itoa(first), strconv.Itoa(first+elementsPerRead-1))
 		if !ok || read >= jobBytesReadMax {
 			return false
 		}

@@ -3,7 +3,7 @@ paths:
     get:
       tags: [topics]
       operationId: listJobQueues
-      summary: Lists the queues of BullMQ, Bull, Sidekiq, Celery, RQ and Asynq, those with the oldest waiting job first.
+      summary: Lists the queues of BullMQ, Bull, Sidekiq, Celery, RQ, Resque and Asynq, those with the oldest waiting job first.
       description: Needs the scope monitor or admin for all topics. Without admin, the names are omitted unless the request gives them.
       parameters:
         - {$ref: "#/components/parameters/jobQueue"}
@@ -78,7 +78,7 @@ components:
       description: A number that the keys do not tell is absent.
       required: [framework, db, paused]
       properties:
-        framework: {type: string, description: "bullmq, bull, sidekiq, celery, rq or asynq."}
+        framework: {type: string, description: "bullmq, bull, sidekiq, celery, rq, resque or asynq."}
         db: {type: integer}
         name: {type: string, description: "The queue's key, or the common prefix of its keys."}
         paused: {type: boolean}

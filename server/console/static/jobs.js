@@ -7,7 +7,7 @@ import { count, duration, plural, sentence } from "./format.js";
 import { badge, card, empty, footer, globOf, heading, muted, notice, pageSize, search, table, tiles } from "./ui.js";
 
 /** @type {Record<string, string>} */
-const frameworks = { bullmq: "BullMQ", bull: "Bull", sidekiq: "Sidekiq", celery: "Celery", rq: "RQ", asynq: "Asynq" };
+const frameworks = { bullmq: "BullMQ", bull: "Bull", sidekiq: "Sidekiq", celery: "Celery", rq: "RQ", resque: "Resque", asynq: "Asynq" };
 
 const overviewRows = 6;
 /** How long the overview waits for the queues, which may be in a cell that is down. */
@@ -55,7 +55,7 @@ const partialNotice = ({ partial }) =>
 function queuesCard({ queues, total, namesHidden }, aside) {
   const notes = [total > queues.length && `The first ${queues.length} of ${count(total)}.`, namesHidden && "The names need a token with the scope admin."];
   return card("Job queues", aside, total === 0
-    ? empty("No job queues found", "The queues of BullMQ, Bull, Sidekiq, Celery, RQ and Asynq appear here by themselves.")
+    ? empty("No job queues found", "The queues of BullMQ, Bull, Sidekiq, Celery, RQ, Resque and Asynq appear here by themselves.")
     : [table(columns, queues), notes.some(Boolean) && footer(notes.filter(Boolean).join(" "))]);
 }
 

@@ -17,7 +17,7 @@ import (
 
 func (a *app) jobsCommand() *cobra.Command {
 	var pattern string
-	cmd := a.verb("jobs [QUEUE...]", "List the queues of BullMQ, Bull, Sidekiq, Celery, RQ and Asynq", `Lists the queues that job frameworks keep in Valkey keys, in all databases, those with the oldest
+	cmd := a.verb("jobs [QUEUE...]", "List the queues of BullMQ, Bull, Sidekiq, Celery, RQ, Resque and Asynq", `Lists the queues that job frameworks keep in Valkey keys, in all databases, those with the oldest
 waiting job first. A dash is a number that the keys do not tell. A queue is named by its key, or by
 the common prefix of its keys, such as bull:mail, queue:default or celery.
 
