@@ -108,7 +108,7 @@ func NewHolder(backend Backend, node string, log hclog.Logger) *Holder {
 		probeDue: make(chan struct{}, 1), verifyDue: make(chan struct{}, 1),
 	}
 	h.Setting.current.Store(&Patterns{Replaced: make(chan struct{})})
-	h.Unheld = Unheld{setting: &h.Setting, byPattern: map[string]*suggestion{}, rqPrefixes: map[string]bool{}}
+	h.Unheld = Unheld{setting: &h.Setting, byPattern: map[string]*suggestion{}, prefixes: map[string]string{}}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
 }

@@ -21,15 +21,15 @@ const (
 	queueBytesMax  = 256
 )
 
-// Unheld finds the queues of Sidekiq, Celery and RQ that the setting does not cover. It recognises a worker by the whole form of its
-// pop, because any other list may be a lock. It is a prometheus.Collector.
+// Unheld finds the queues of Sidekiq, Celery, RQ and Resque that the setting does not cover. It recognises a worker by the whole form of
+// its pop, because any other list may be a lock. It is a prometheus.Collector.
 type Unheld struct {
 	setting *Setting
 
 	mu        sync.Mutex
 	byPattern map[string]*suggestion
-	// rqPrefixes has the PREFIX:queue: of the RQ workers that have used this node.
-	rqPrefixes map[string]bool
+	// prefixes has the framework for each PREFIX:queue: of the RQ and Resque workers that have used this node.
+	prefixes map[string]string
 }
 
 type suggestion struct {
@@ -44,10 +44,10 @@ func (u *Unheld) Observe(row *kv.Command, args [][]byte) {
 	if row == nil {
 		return
 	}
-	if row.Name == "hset" && len(args) == 4 && string(args[2]) == "last_heartbeat" {
-		u.noteRQHeartbeat(args[1])
+	if row.Name == "hset" && len(args) == 4 {
+		u.noteHeartbeat(args[1], args[2])
 	}
-	framework, keys := recognise(row.Name, args, u.isRQ)
+	framework, keys := recognise(row.Name, args, u.ownerOf)
 	for _, key := range keys {
 		if len(key) <= queueBytesMax && !u.setting.Current().Covers(key) && (framework != celery || !takesReplies(key)) {
 			u.suggest(framework, key)
@@ -58,11 +58,12 @@ func (u *Unheld) Observe(row *kv.Command, args [][]byte) {
 const (
 	sidekiq, sidekiqPrefix = "Sidekiq", "queue:"
 	rq, rqPrefix           = "RQ", "rq:queue:"
+	resque, resquePrefix   = "Resque", "resque:queue:"
 	celery, celeryDefault  = "Celery", "celery"
 )
 
-// recognise returns the framework whose workers send a command, and its keys. BRPOP needs no isRQ.
-func recognise(name string, args [][]byte, isRQ func(key []byte) bool) (framework string, keys [][]byte) {
+// recognise returns the framework whose workers send a command, and its keys. BRPOP needs no ownerOf.
+func recognise(name string, args [][]byte, ownerOf func(key []byte) string) (framework string, keys [][]byte) {
 	switch name {
 	case "lpop":
 		keys = args[1:2]
@@ -75,9 +76,12 @@ func recognise(name string, args [][]byte, isRQ func(key []byte) bool) (framewor
 		return !slices.ContainsFunc(keys, func(key []byte) bool { return !is(key) })
 	}
 	isSidekiq := func(key []byte) bool { return prefixEnd(key, sidekiqPrefix) >= 0 }
+	isRQ := func(key []byte) bool { return ownerOf(key) == rq }
 	switch {
 	case name != "brpop" && all(isRQ):
 		return rq, keys
+	case name == "lpop" && ownerOf(keys[0]) == resque:
+		return resque, keys
 	case name == "brpop" && isCelery(keys):
 		return celery, keys
 	case name == "brpop" && string(args[len(args)-1]) == "2" && all(isSidekiq): // its timeout is a constant
@@ -86,32 +90,45 @@ func recognise(name string, args [][]byte, isRQ func(key []byte) bool) (framewor
 	return "", nil
 }
 
-// noteRQHeartbeat learns an RQ_KEY_PREFIX from the key of the heartbeat that a worker sends before each pop.
+// noteHeartbeat learns an RQ_KEY_PREFIX or a namespace of Resque from an HSET, if that is a worker's heartbeat.
 // The pop alone looks like that of any program with several queues.
-func (u *Unheld) noteRQHeartbeat(key []byte) {
-	end := bytes.LastIndex(key, []byte(":worker:"))
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if end >= 0 && end <= queueBytesMax && len(u.rqPrefixes) < suggestionsMax {
-		u.rqPrefixes[string(key[:end])+":queue:"] = true
+func (u *Unheld) noteHeartbeat(key, field []byte) {
+	const resqueHeartbeats = ":workers:heartbeat"
+	framework, end := "", -1
+	switch {
+	case string(field) == "last_heartbeat":
+		framework, end = rq, bytes.LastIndex(key, []byte(":worker:"))
+	case bytes.HasSuffix(key, []byte(resqueHeartbeats)):
+		framework, end = resque, len(key)-len(resqueHeartbeats)
 	}
-}
-
-func (u *Unheld) isRQ(key []byte) bool {
-	if prefixEnd(key, rqPrefix) >= 0 {
-		return true
-	}
-	end := rqPrefixEnd(key)
-	if end < 0 {
-		return false
+	if end < 0 || end > queueBytesMax {
+		return
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.rqPrefixes[string(key[:end])]
+	if len(u.prefixes) < suggestionsMax {
+		u.prefixes[string(key[:end])+":queue:"] = framework
+	}
 }
 
-// rqPrefixEnd returns where the name of an RQ queue begins in its key, or -1.
-func rqPrefixEnd(key []byte) int {
+// ownerOf returns RQ or Resque for a queue of theirs, and otherwise "".
+func (u *Unheld) ownerOf(key []byte) (framework string) {
+	end := queuePrefixEnd(key)
+	switch {
+	case end < 0:
+		return ""
+	case prefixEnd(key, rqPrefix) == end:
+		return rq
+	case prefixEnd(key, resquePrefix) == end:
+		return resque
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.prefixes[string(key[:end])]
+}
+
+// queuePrefixEnd returns where the name of a queue of RQ or Resque begins in its key, or -1.
+func queuePrefixEnd(key []byte) int {
 	if end := prefixEnd(key, rqPrefix); end >= 0 {
 		return end
 	}
@@ -168,8 +185,8 @@ func appendPattern(b []byte, framework string, key []byte) []byte {
 	switch queue := withoutPriority(key); {
 	case framework == sidekiq:
 		return append(appendLiteral(b, key[:prefixEnd(key, sidekiqPrefix)]), '*')
-	case framework == rq:
-		return append(appendLiteral(b, key[:rqPrefixEnd(key)]), '*')
+	case framework == rq || framework == resque:
+		return append(appendLiteral(b, key[:queuePrefixEnd(key)]), '*')
 	case string(queue) == celeryDefault:
 		return append(b, celeryDefault+"*"...)
 	case len(queue) < len(key): // not a star: the name of a lock can begin with that of a queue

@@ -27,7 +27,10 @@ var workerPops = map[string]string{
 	"blpop,app:queue:high,app:queue:low,405":                       "",
 	"blpop,{shop}:queue:a,other:queue:a,405":                       "",
 	"lpop,{shop}:queue:high":                                       "{shop}:queue:*:RQ",
-	"lpop,resque:queue:high":                                       "",
+	"lpop,resque:queue:high":                                       "resque:queue:*:Resque",
+	"lpop,resque:shop:queue:high":                                  "resque:shop:queue:*:Resque",
+	"lpop,app:queue:high":                                          "",
+	"blpop,resque:queue:lock,1":                                    "",
 	"blpop,queue:lock,2":                                           "",
 	"brpop,queue:lock,0":                                           "",
 	"brpop,queue:default,lock,2":                                   "",
@@ -42,6 +45,7 @@ var workerPops = map[string]string{
 func observe(command []byte) (*Unheld, [][]byte) {
 	u, args := &NewHolder(nil, "", nil).Unheld, bytes.Split(command, []byte(","))
 	u.Observe(kv.Lookup([]byte("hset")), bytes.Fields([]byte("hset {shop}:worker:1 last_heartbeat now")))
+	u.Observe(kv.Lookup([]byte("hset")), bytes.Fields([]byte("hset resque:shop:workers:heartbeat host:1:high now")))
 	if row := kv.Lookup(args[0]); row != nil && row.Accepts(len(args)) {
 		u.Observe(row, args)
 	}
