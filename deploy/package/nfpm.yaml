@@ -1,4 +1,4 @@
-# The .deb and .rpm packages. deploy/package/build sets the variables.
+# The .deb and .rpm packages. deploy/package/pack sets the variables.
 name: tercet
 version: ${VERSION}
 version_schema: none
