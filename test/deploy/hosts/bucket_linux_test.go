@@ -5,13 +5,19 @@ package hosts
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 )
 
-// A bucket stands in for s3://acme. It accepts the access keys "hosts" and "operator".
+// A bucket stands in for s3://acme. The secret of the access key ID is secret-of-ID.
 type bucket struct {
 	mu       sync.Mutex
 	objects  map[string][]byte
@@ -25,9 +31,33 @@ func (s *site) serveBucket() *bucket {
 	go http.Serve(l, b)
 	s.Setenv("AWS_ENDPOINT_URL", "http://"+l.Addr().String())
 	s.Setenv("AWS_ACCESS_KEY_ID", "operator")
-	s.Setenv("AWS_SECRET_ACCESS_KEY", "secret-of-the-operator")
-	s.run(`printf '[default]\naws_access_key_id = hosts\naws_secret_access_key = other\n' >hosts.key`)
+	s.Setenv("AWS_SECRET_ACCESS_KEY", "secret-of-operator")
+	s.writeAccessKey("hosts")
 	return b
+}
+
+// writeAccessKey writes the credentials file ID.key.
+func (s *site) writeAccessKey(id string) {
+	s.run(fmt.Sprintf(`printf '[default]\naws_access_key_id = %s\naws_secret_access_key = secret-of-%[1]s\n' >%[1]s.key`, id))
+}
+
+var authorization = regexp.MustCompile(`Credential=(\w+)/\d+/([\w-]+)/.*SignedHeaders=([^,]+)`)
+
+// isSigned signs a request again, and compares the signatures.
+func isSigned(r *http.Request) bool {
+	m := authorization.FindStringSubmatch(r.Header.Get("Authorization"))
+	date, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
+	if m == nil || err != nil {
+		return false
+	}
+	signed := r.Clone(r.Context())
+	maps.DeleteFunc(signed.Header, func(name string, _ []string) bool {
+		return !slices.Contains(strings.Split(m[3], ";"), strings.ToLower(name))
+	})
+	key := aws.Credentials{AccessKeyID: m[1], SecretAccessKey: "secret-of-" + m[1]}
+	err = v4.NewSigner().SignHTTP(r.Context(), key, signed, r.Header.Get("X-Amz-Content-Sha256"), "s3", m[2], date,
+		func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
+	return err == nil && signed.Header.Get("Authorization") == r.Header.Get("Authorization")
 }
 
 func (b *bucket) empty() {
@@ -40,9 +70,9 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	key, login := strings.Trim(strings.TrimPrefix(r.URL.Path, "/acme"), "/"), r.Header.Get("Authorization")
+	key := strings.Trim(strings.TrimPrefix(r.URL.Path, "/acme"), "/")
 	switch data, exists := b.objects[key]; {
-	case !strings.Contains(login, "=hosts/") && !strings.Contains(login, "=operator/"):
+	case !isSigned(r):
 		http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
 	case r.Method == http.MethodPut:
 		b.objects[key], b.modified[key] = body, time.Now().UTC()

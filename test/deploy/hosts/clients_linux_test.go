@@ -3,78 +3,80 @@
 package hosts
 
 import (
-	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"fmt"
-	"slices"
-	"strings"
-	"sync"
+	"net"
 	"time"
 
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/internal/node/certs"
-	"tercet.dev/tercet/internal/syncutil"
-	"tercet.dev/tercet/test/harness"
+	"tercet.dev/tercet/server/client"
 )
 
-// valkeyClient connects through the sentinels on the first three hosts.
-func (s *site) valkeyClient(user string) valkey.Client {
-	roots, err := certs.Pool(s.dir + "/prod/ca.pem")
+// An application has its own copies of the CA, the token and the password, so it notices if the cluster changes one.
+type application struct {
+	*site
+	tls             *tls.Config
+	token, password string
+	// hosts are those in its settings.
+	hosts []int
+}
+
+// newApplication copies the secrets of the directory prod, for a cluster on the first three hosts.
+func (s *site) newApplication() application {
+	s.run("mkdir -p application && cp prod/{ca.pem,app.token,valkey.password} application")
+	roots, err := certs.Pool(s.dir + "/application/ca.pem")
 	s.check(err)
-	password, secure := s.run("cat prod/valkey.password"), &tls.Config{RootCAs: roots}
-	o := valkey.ClientOption{
-		InitAddress: strings.Fields(s.localize("q1.example.com:6379 q2.example.com:6379 q3.example.com:6379")),
-		Username:    user, Password: password, TLSConfig: secure, DisableCache: true, ConnWriteTimeout: 2 * time.Second,
-		Sentinel: valkey.SentinelOption{MasterSet: "mymaster", Password: password, TLSConfig: secure},
+	return application{
+		site: s, tls: &tls.Config{RootCAs: roots}, hosts: []int{1, 2, 3},
+		token: s.run("cat application/app.token"), password: s.run("cat application/valkey.password"),
 	}
-	c, err := valkey.NewClient(o)
-	s.check(err)
-	s.Cleanup(c.Close)
+}
+
+// addresses formats each host's number.
+func (a application) addresses(format string) (all []string) {
+	for _, i := range a.hosts {
+		all = append(all, a.localize(fmt.Sprintf(format, i)))
+	}
+	return all
+}
+
+func (a application) urls() []string { return a.addresses("https://q%d.example.com:7300") }
+
+func (a application) httpClient() *client.Client {
+	c, err := client.New(client.Config{Servers: a.urls(), Token: a.token, TLS: a.tls})
+	a.check(err)
+	a.Cleanup(c.Close)
 	return c
 }
 
-// startClients starts a worker and a Valkey client that keeps writing. The result checks that both still work, with
+// valkeyClient connects through the sentinels, with the timeouts of docs/sentinel.md.
+func (a application) valkeyClient(user string) valkey.Client {
+	dialer := net.Dialer{Timeout: time.Second, KeepAlive: time.Second}
+	c, err := valkey.NewClient(valkey.ClientOption{
+		InitAddress: a.addresses("q%d.example.com:6379"),
+		Username:    user, Password: a.password, TLSConfig: a.tls, DisableCache: true, Dialer: dialer, ConnWriteTimeout: 2 * time.Second,
+		Sentinel: valkey.SentinelOption{MasterSet: "mymaster", Password: a.password, TLSConfig: a.tls, Dialer: dialer},
+	})
+	a.check(err)
+	a.Cleanup(c.Close)
+	return c
+}
+
+// startClients starts a worker with the manual's settings, and a ledger. The result checks that they still work, with
 // their first settings, and that no confirmed write is lost.
 func (s *site) startClients() (verify func()) {
 	connect := s.commands("production.md", "Connect an application") + "\n"
 	s.run(connect, "PONG")
 	s.start("worker", connect+`exec tercet receive jobs --group g --worker --exec 'cat >>finished'`)
-	c := s.valkeyClient("default")
-	var mu sync.Mutex
-	var confirmed []string
-	go func() {
-		for i := 0; syncutil.Sleep(s.Context(), 20*time.Millisecond); i++ {
-			ctx, cancel := context.WithTimeout(s.Context(), 5*time.Second)
-			if c.Do(ctx, c.B().Rpush().Key("list").Element(fmt.Sprint(i)).Build()).Error() == nil {
-				mu.Lock()
-				confirmed = append(confirmed, fmt.Sprint(i))
-				mu.Unlock()
-			}
-			cancel()
-		}
-	}()
-	written := func() []string {
-		mu.Lock()
-		defer mu.Unlock()
-		return confirmed
-	}
+	ledger := s.newApplication().startLedger()
 	return func() {
 		s.Helper()
-		before := written()
-		job := fmt.Sprintf("job-%d.", len(before))
+		job := "job-" + rand.Text()
 		s.run("tercet send jobs --context prod " + job)
 		s.await("cat finished", job)
-		var stored []string
-		harness.Until(s, 20*time.Second, "the Valkey client", func() (err error) {
-			if len(written()) < len(before)+2 {
-				return fmt.Errorf("no write after the first %d", len(before))
-			}
-			stored, err = c.Do(s.Context(), c.B().Lrange().Key("list").Start(0).Stop(-1).Build()).AsStrSlice()
-			return err
-		})
-		if i := slices.IndexFunc(before, func(e string) bool { return !slices.Contains(stored, e) }); i >= 0 {
-			s.Fatalf("element %s is lost", before[i])
-		}
+		ledger.verify()
 	}
 }

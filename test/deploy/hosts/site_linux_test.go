@@ -5,27 +5,29 @@ package hosts
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/test/harness"
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// operatorIP is the address of the test's own namespace. Host qN.example.com has 10.9.0.N.
+// operatorIP is the address of the site's own network namespace.
 const operatorIP = "10.9.0.100"
 
 // A site is a network without a route out, seen from the operator's machine.
 type site struct {
 	*testing.T
-	dir string
+	dir   string
+	hosts map[int]*host
 	// byAddress replaces the hosts' names in every command and expected text.
 	byAddress bool
 }
@@ -33,55 +35,36 @@ type site struct {
 // onSite runs the calling test again as the first process of new namespaces, so that everything ends with it.
 func onSite(t *testing.T, test func(*site)) { onSiteOfRelease(t, "", test) }
 
-// onSiteOfRelease is onSite with the path of a release's binary in $RELEASED, unless version is empty.
+// onSiteOfRelease is onSite with a release's binary in $RELEASED and its package in released.deb, unless version is empty.
 func onSiteOfRelease(t *testing.T, version string, test func(*site)) {
-	if dir := os.Getenv("SITE"); dir != "" && os.Getpid() == 1 {
-		s := &site{T: t, dir: dir}
-		s.run(`mkdir -m 755 bin && cp "$REPOSITORY"/test/deploy/hosts/testdata/* bin && cp "$BINARY" bin/tercet
-			mount --bind bin /usr/local/bin
-			(echo 127.0.0.1 localhost; for i in 1 2 3 4; do echo "10.9.0.$i q$i.example.com"; done) >hosts
-			mount --bind hosts /etc/hosts
-			ip link set lo up
-			ip link add name site address 02:00:00:00:00:01 up type bridge
-			ip address add dev site ` + operatorIP + "/24")
-		t.Cleanup(func() {
-			if t.Failed() {
-				t.Log(s.try("tail -n 15 *.log host.*/lib/journal"))
-			}
-		})
-		test(s)
+	dir := os.Getenv("SITE")
+	if dir == "" || os.Getpid() != 1 {
+		runInNamespaces(t, version)
 		return
 	}
-	asRoot := func(argv ...string) *exec.Cmd {
-		if os.Geteuid() != 0 {
-			argv = append([]string{"sudo", "-n"}, argv...)
+	s := &site{T: t, dir: dir, hosts: map[int]*host{}}
+	s.run(`mkdir -m 755 bin hosts nfs && cp "$BINARY" bin/tercet
+		mount --bind bin /usr/local/bin
+		(echo 127.0.0.1 localhost; for i in $(seq 9); do echo "10.9.0.$i q$i.example.com"; done) >etc-hosts
+		mount --bind etc-hosts /etc/hosts
+		mount --bind "$REPOSITORY/test/deploy/hosts/testdata/ssh_config" /etc/ssh/ssh_config
+		[ ! -d ~root/.ssh ] || mount -t tmpfs hidden ~root/.ssh
+		ssh-keygen -q -t ed25519 -N '' -f id_ed25519
+		ip link set lo up
+		ip link add name site address 02:00:00:00:00:01 up type bridge
+		ip address add dev site ` + operatorIP + "/24")
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(s.try("tail -n 15 *.log"))
+			s.logJournals()
 		}
-		return exec.Command(argv[0], argv[1:]...)
-	}
-	dir := t.TempDir()
-	t.Cleanup(func() { asRoot("rm", "-rf", dir).Run() })
-	repository, _ := filepath.Abs("../../..")
-	var released string
-	if version != "" {
-		released = harness.BinaryOfRelease(t, version)
-	}
-	cmd := asRoot("env", "-i", "SITE="+dir, "HOME="+dir, "REPOSITORY="+repository, "BINARY="+harness.Binary(t),
-		"PATH=/usr/local/bin:"+os.Getenv("PATH"), "AWS_EC2_METADATA_DISABLED=true", "RELEASED="+released,
-		"unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child",
-		os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
-	cmd.Stdout = t.Output()
-	cmd.Stderr = cmd.Stdout
-	p, err := launch.Start(cmd, "")
-	if err == nil {
-		_, err = p.Wait()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+		s.powerOff(slices.Collect(maps.Keys(s.hosts))...)
+	})
+	test(s)
 }
 
 func (s *site) localize(text string) string {
-	for i := 1; i <= 4 && s.byAddress; i++ {
+	for i := 1; i <= 9 && s.byAddress; i++ {
 		text = strings.ReplaceAll(text, fmt.Sprintf("q%d.example.com", i), fmt.Sprint("10.9.0.", i))
 	}
 	return text
@@ -134,18 +117,6 @@ func (s *site) await(script, text string) {
 
 func (s *site) start(name, script string) *harness.Process {
 	return harness.StartProcess(s, filepath.Join(s.dir, name+".log"), s.dir, nil, "bash", "-ec", s.localize(script))
-}
-
-func (s *site) boot(hosts ...int) {
-	for _, i := range hosts {
-		s.start(fmt.Sprint("boot", i), fmt.Sprintf("exec unshare --net --mount boot q%d.example.com 10.9.0.%[1]d", i))
-		s.await(fmt.Sprintf("cat boot%d.log", i), "booted")
-	}
-}
-
-// powerOff makes a host silent, without a reset of its connections.
-func (s *site) powerOff(host string) {
-	s.run("ssh " + host + ` 'ip link set eth0 down; kill -9 $(cat /run/tercet.pid)'`)
 }
 
 func (s *site) listen(addr string) net.Listener {
