@@ -96,6 +96,36 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 		cat stale/n1.bundle | tercet setup --dir host4`, "holds data of another n1")
 }
 
+// The first bundle exists until `finish`, and must not restore a second cluster beside the other two nodes.
+func TestRestoringNodeIsLostBeforeFinish(t *testing.T) {
+	t.Parallel()
+	o := newOperator(t)
+	o.found("")
+	o.run("tercet send orders kept" + asApplication + "\nsh host1.daily")
+	for i := 1; i <= 3; i++ {
+		o.nodes[i].Kill()
+	}
+	o.run(confirmed)
+	for i := 1; i <= 3; i++ {
+		o.setUp(3+i, fmt.Sprint("n", i))
+	}
+	// With a copy of the directory, so that the bundles stay.
+	o.run("mkdir copy; cp -r prod copy")
+	o.await(`grep "has no backup yet" <(tercet cluster finish copy/prod --wait 0s 2>&1)`)
+	o.nodes[4].Kill()
+	o.run("rm -r host1 host4")
+
+	o.fails(setup(4, "n1"), "the restored cluster already runs at", "tercet cluster replace n1")
+	o.fails("tercet cluster restore prod $Q1 $Q5 $Q6 --old-hosts-gone", "still runs at")
+
+	o.run("tercet cluster replace n1 --dir prod")
+	o.setUp(4, "n1")
+	o.await("sh host5.daily")
+	o.run("tercet cluster finish prod", "The cluster is ready")
+	o.run("tercet receive orders --group g --wait 0s"+asApplication, "kept")
+	o.run("sh host4.daily", "skipped")
+}
+
 //tier:processes
 func TestChangeAndReplace(t *testing.T) {
 	t.Parallel()

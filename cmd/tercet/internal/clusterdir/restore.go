@@ -46,14 +46,22 @@ func (d *Dir) NodesToRestore(hosts []string) (bundle.Nodes, error) {
 	return nodes, nil
 }
 
+// continues reports whether a restore onto these nodes repeats the current one. Another first host creates another cluster.
+func (d *Dir) continues(nodes bundle.Nodes) bool {
+	return d.Restoring() && slices.Contains(d.Nodes, nodes[0])
+}
+
 // MustBeDown returns the nodes that would serve beside a restore onto the given ones. When the command is repeated,
 // those that it has already restored may run.
 func (d *Dir) MustBeDown(nodes bundle.Nodes) bundle.Nodes {
 	all := slices.Concat(d.Nodes, nodes)
-	if !d.Restoring() {
+	if d.Restoring() {
+		all = append(all, d.Restore.OldNodes...)
+	}
+	if !d.continues(nodes) {
 		return all
 	}
-	return slices.DeleteFunc(append(all, d.Restore.OldNodes...), func(n bundle.Node) bool {
+	return slices.DeleteFunc(all, func(n bundle.Node) bool {
 		return slices.ContainsFunc(nodes, func(kept bundle.Node) bool { return kept.Host == n.Host && slices.Contains(d.Nodes, kept) })
 	})
 }
@@ -80,14 +88,18 @@ func (d *Dir) Identities(files []string) (all string, _ error) {
 }
 
 // BeginRestore makes the nodes the directory's, and writes their bundles. Only the first gets the identities. A repeated
-// call keeps the secrets, so the hosts that have a bundle already need no other.
+// call with the same first host keeps the secrets, so the hosts that have a bundle already need no other.
 func (d *Dir) BeginRestore(nodes bundle.Nodes, backupID, identities string) error {
+	state := d.Restore
 	if !d.Restoring() {
+		state = &Restore{OldNodes: d.Nodes}
+	}
+	if !d.continues(nodes) {
 		if err := d.DeleteUsed(); err != nil { // an earlier founding token must not admit anyone
 			return err
 		}
-		d.Restore = &Restore{OldNodes: d.Nodes}
 	}
+	d.Restore = state
 	token, err := d.ensureSecret(foundingToken, nodecert.NewFounding(time.Now()))
 	if err != nil {
 		return err

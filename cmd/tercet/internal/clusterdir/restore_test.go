@@ -63,6 +63,25 @@ func TestRestoreHasNewSecretsAndKeepsThemWhenRepeated(t *testing.T) {
 	}
 }
 
+// The other two hosts may have joined the earlier first host, and must not continue with that data.
+func TestAnotherFirstHostIsAnotherRestore(t *testing.T) {
+	d, founding := mustInit(t, t.TempDir(), options())
+	first := mustRestore(t, d, "q4", "q5", "q6")
+	nodes, _ := d.NodesToRestore([]string{"q7", "q5", "q6"})
+	for _, n := range slices.Concat(d.Nodes, founding[0].Install.Nodes) {
+		if !slices.Contains(d.MustBeDown(nodes), n) {
+			t.Errorf("%s may run", n.Host)
+		}
+	}
+	second := mustRestore(t, d, "q7", "q5", "q6")
+	if second[1].Install.PeerToken == first[1].Install.PeerToken {
+		t.Error("the founding token is the same")
+	}
+	if old := second[0].Install.Restore.OldNodes; !slices.Equal(old, founding[0].Install.Nodes) {
+		t.Errorf("the old nodes are %v", old)
+	}
+}
+
 func TestChangeReachesEveryKindOfBundle(t *testing.T) {
 	key := func(id string) string { return clitest.File(t, "aws_access_key_id="+id+"\naws_secret_access_key=b\n") }
 	o := options()

@@ -59,12 +59,16 @@ func (h *Host) restoreAsUser(ctx context.Context, b *bundle.Bundle) error {
 	return h.runWithNotes(ctx, env, text, "backup", RestoreCommand, "--", dest, h.data)
 }
 
-// checkRestore refuses a restore beside the old cluster, and a bundle for another backup than the restored one.
+// checkRestore refuses a restore beside the old cluster or an earlier restore, and a bundle for another backup than the restored one.
 func (h *Host) checkRestore(ctx context.Context, b *bundle.Bundle) error {
 	r := b.Install.Restore
 	if !raft.Belongs(h.data) {
 		if host := RunningHost(ctx, r.OldNodes, b.CA); host != "" {
 			return refuse("the old cluster still runs at %s, so nothing was restored; stop that node, and run setup again", host)
+		}
+		if host := RunningHost(ctx, b.Install.Nodes.Without(b.Node.ID), b.CA); host != "" {
+			return refuse("the restored cluster already runs at %s, so nothing was restored; to replace this node, get a new bundle from %s",
+				host, shell.Code("tercet cluster replace %s --dir DIR", b.Node.ID))
 		}
 	} else if found := h.Restored(); r.Backup != "" && r.Backup != found {
 		return refuse("the bundle is for backup %s, and this host has restored %s; nothing was changed\nhint: to start "+

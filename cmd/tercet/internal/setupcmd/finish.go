@@ -68,6 +68,11 @@ func (c *cluster) finish(ctx context.Context, wait time.Duration) error {
 		}
 	}
 	for _, n := range c.dir.Nodes {
+		if c.dir.Restoring() && c.dir.Pending(n) { // the backup has the tokens of the lost hosts
+			if err := c.revokeOldTokens(ctx, n); err != nil {
+				return err
+			}
+		}
 		if err := c.ensureBackupToken(ctx, n); err != nil {
 			return err
 		}
@@ -196,14 +201,10 @@ func (c *cluster) ensurePassword(ctx context.Context) error {
 	return err
 }
 
+// ensureBackupToken gives a new host's timer its token.
 func (c *cluster) ensureBackupToken(ctx context.Context, n bundle.Node) error {
 	if !c.dir.Pending(n) {
 		return nil
-	}
-	if c.dir.Restoring() { // the backup has the tokens of the lost hosts
-		if err := c.revokeOldTokens(ctx, n); err != nil {
-			return err
-		}
 	}
 	name, file := clusterdir.BackupToken(n)
 	return c.ensureToken(ctx, name, file, "admin")
