@@ -91,6 +91,8 @@ func (a *app) restore(ctx context.Context, d *clusterdir.Dir, o restoreOptions) 
 	if err := d.BeginRestore(nodes, id, identities); err != nil {
 		return err
 	}
+	a.Note("your own settings are not restored, and pushes resume at once: before `tercet setup`, put those that they need, " +
+		"such as TERCET_PUSH_ALLOW, into /etc/tercet/environment on each new host")
 	a.Note("%s holds the backups' key: pipe it to its host, and do not copy it there", d.Path(clusterdir.BundleFile(nodes[0])))
 	return a.printBundles(d, nodes, "  "+finishLine(d))
 }

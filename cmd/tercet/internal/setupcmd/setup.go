@@ -72,7 +72,8 @@ func (a *app) readBundle(ctx context.Context) (*bundle.Bundle, error) {
 	b, err := bundle.Parse(text)
 	if err == nil && b.Restores() && isFile(a.In) {
 		return nil, fmt.Errorf("this bundle holds the backups' key, which must not be stored on a host: delete this copy, "+
-			"and pipe the bundle from your machine, as in: %s < %s.bundle", shell.Line("ssh", b.Node.Host, "sudo", "tercet", "setup"), b.Node.ID)
+			"and pipe the bundle from your machine, as in: %s < %s.bundle\nhint: if sudo needs a password, "+
+			"send that ahead of the bundle (docs/production.md)", shell.Line("ssh", b.Node.Host, "sudo", "tercet", "setup"), b.Node.ID)
 	}
 	return b, err
 }
