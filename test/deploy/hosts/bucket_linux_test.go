@@ -20,16 +20,16 @@ import (
 // A bucket stands in for s3://acme. The secret of the access key ID is secret-of-ID.
 type bucket struct {
 	mu       sync.Mutex
+	revoked  []string
 	objects  map[string][]byte
 	modified map[string]time.Time
 }
 
 // serveBucket also gives the operator credentials, and writes others for the hosts into the file hosts.key.
 func (s *site) serveBucket() *bucket {
-	b, l := new(bucket), s.listen(operatorIP+":0")
+	b := new(bucket)
 	b.empty()
-	go http.Serve(l, b)
-	s.Setenv("AWS_ENDPOINT_URL", "http://"+l.Addr().String())
+	s.Setenv("AWS_ENDPOINT_URL", s.serve(b))
 	s.Setenv("AWS_ACCESS_KEY_ID", "operator")
 	s.Setenv("AWS_SECRET_ACCESS_KEY", "secret-of-operator")
 	s.writeAccessKey("hosts")
@@ -41,13 +41,19 @@ func (s *site) writeAccessKey(id string) {
 	s.run(fmt.Sprintf(`printf '[default]\naws_access_key_id = %s\naws_secret_access_key = secret-of-%[1]s\n' >%[1]s.key`, id))
 }
 
+func (b *bucket) revoke(id string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.revoked = append(b.revoked, id)
+}
+
 var authorization = regexp.MustCompile(`Credential=(\w+)/\d+/([\w-]+)/.*SignedHeaders=([^,]+)`)
 
-// isSigned signs a request again, and compares the signatures.
-func isSigned(r *http.Request) bool {
+// accepts signs a request again, and compares the signatures.
+func (b *bucket) accepts(r *http.Request) bool {
 	m := authorization.FindStringSubmatch(r.Header.Get("Authorization"))
 	date, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
-	if m == nil || err != nil {
+	if m == nil || err != nil || slices.Contains(b.revoked, m[1]) {
 		return false
 	}
 	signed := r.Clone(r.Context())
@@ -72,7 +78,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer b.mu.Unlock()
 	key := strings.Trim(strings.TrimPrefix(r.URL.Path, "/acme"), "/")
 	switch data, exists := b.objects[key]; {
-	case !isSigned(r):
+	case !b.accepts(r):
 		http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
 	case r.Method == http.MethodPut:
 		b.objects[key], b.modified[key] = body, time.Now().UTC()

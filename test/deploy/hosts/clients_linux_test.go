@@ -35,6 +35,12 @@ func (s *site) newApplication() application {
 	}
 }
 
+// on returns the application with other hosts in its settings.
+func (a application) on(hosts ...int) application {
+	a.hosts = hosts
+	return a
+}
+
 // addresses formats each host's number.
 func (a application) addresses(format string) (all []string) {
 	for _, i := range a.hosts {

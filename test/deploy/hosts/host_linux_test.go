@@ -103,12 +103,6 @@ func (s *site) awaitOff(i int) {
 	}
 }
 
-// startBackup returns the script that runs a host's backup service, and prints what that has logged.
-func startBackup(i int) string {
-	return fmt.Sprintf(`ssh q%d 'since=@$(date +%%s.%%6N); systemctl start tercet-backup; status=$?
-		journalctl --sync; journalctl -o cat -u tercet-backup --since $since; exit $status'`, i)
-}
-
 // logJournals logs the end of what the services of each host have logged, also of a host that is off.
 func (s *site) logJournals() {
 	journals, _ := filepath.Glob(s.dir + "/hosts/*/var/log/journal")

@@ -28,7 +28,7 @@ func (s *site) followPage() {
 	bucket := s.serveBucket()
 	s.setUp()
 	s.checkHosts()
-	s.checkChecklist()
+	s.checkChecklist(3)
 	verifyClients := s.startClients()
 	verifyClients()
 	s.renew()
@@ -38,7 +38,7 @@ func (s *site) followPage() {
 	s.replaceAtANewAddress(verifyClients)
 	s.replaceInPlace(bucket)
 	verifyClients()
-	s.checkChecklist()
+	s.checkChecklist(3)
 	s.checkManualsUser()
 	s.rehearse(bucket)
 }
@@ -98,9 +98,10 @@ func (s *site) expectServices(hosts ...int) {
 	}
 }
 
-func (s *site) checkChecklist() {
-	s.run(`curl -fsS -o /dev/null --cacert prod/ca.pem -H "Authorization: Bearer $(cat prod/monitor.token)" \
-		'https://q3.example.com:7300/metrics/topics?match=*'`)
+// checkChecklist scrapes a host, and runs the checklist.
+func (s *site) checkChecklist(i int) {
+	s.run(fmt.Sprintf(`curl -fsS -o /dev/null --cacert prod/ca.pem -H "Authorization: Bearer $(cat prod/monitor.token)" \
+		'https://q%d.example.com:7300/metrics/topics?match=*'`, i))
 	out := s.run(s.commands("production.md", "Checklist")+" || true", "ok    peer-tls", "ok    client-tls", "ok    valkey-users", "ok    backup")
 	for _, m := range regexp.MustCompile(`(?m)^fail +(\S+).*`).FindAllStringSubmatch(out, -1) {
 		if m[1] != "open-files" { // the hosts cannot exceed the machine's hard limit

@@ -9,7 +9,7 @@ import (
 )
 
 // TestReleasedSetupKeepsWorking sets up a cluster with 0.9.0, and upgrades the package on all machines. The operator's
-// directory, its bundles and the hosts' files then serve for a backup, a renewal and a replacement.
+// directory, its bundles and the hosts' files then serve for a backup, a renewal, a replacement, a change and a restore.
 func TestReleasedSetupKeepsWorking(t *testing.T) {
 	onSiteOfRelease(t, "0.9.0", func(s *site) {
 		s.installPackage("released.deb", 1, 2, 3, 4)
@@ -49,7 +49,34 @@ func TestReleasedSetupKeepsWorking(t *testing.T) {
 		s.run(s.commands("production.md", "Replace a dead node"))
 		s.run(`tercet receive orders --group g --server https://q4.example.com:7300 --ca prod/ca.pem --token-file prod/app.token`, "kept")
 		s.run(`REDISCLI_AUTH=$(cat prod/valkey.password) valkey-cli -h q4.example.com --tls --cacert prod/ca.pem XLEN orders`, "1")
+		s.restoreInPlace()
 	})
+}
+
+// restoreInPlace restores the release's cluster on its own hosts, whose sudo needs a password. Each has its own backups.
+func (s *site) restoreInPlace() {
+	s.run(change("--new-backup-key --backup-keep 30"), "now encrypts to", "now keeps 30")
+	s.run(startBackup(3), "created backup")
+	s.run(`for i in 1 3 4; do
+			ssh q$i 'systemctl stop tercet; echo admin:swordfish | chpasswd; sed -i s/NOPASSWD:// /etc/sudoers.d/admin'
+		done
+		ssh q3 tar -cC /var/lib/nfs . | ssh q1 tar -xC /var/lib/nfs
+		tercet cluster restore prod q1.example.com q4.example.com q3.example.com --old-hosts-gone`)
+	setup := func(host, node int) string {
+		manual := strings.NewReplacer("q1.", fmt.Sprintf("q%d.", host), "n1.", fmt.Sprintf("n%d.", node))
+		return "exec <<<swordfish\n" + manual.Replace(s.commands("production.md", "If sudo needs a password"))
+	}
+	s.fails(setup(1, 1), "holds data of another n1")
+	s.run("scp -q prod/n1.bundle q1:/run")
+	s.fails("ssh q1 'tercet setup </run/n1.bundle'", "holds the backups' key", "sudo needs a password")
+	s.run("for i in 1 3 4; do ssh q$i mv /var/lib/tercet /var/lib/tercet.old; done")
+	s.run(setup(3, 3))
+	s.run(setup(4, 2))
+	s.run(setup(1, 1), "keeping your version of /etc/tercet.yaml", "n1 has restored backup")
+	s.run("tercet cluster finish prod", "The cluster is ready")
+	s.run("tercet receive orders --group restored --context prod --token-file prod/app.token", "kept")
+	s.expectServices(1, 3, 4)
+	s.expectNoSecrets("")
 }
 
 // upgrade installs the package under test beside a running node, which neither dpkg nor needrestart may restart. As a

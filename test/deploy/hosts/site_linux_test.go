@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -119,11 +120,14 @@ func (s *site) start(name, script string) *harness.Process {
 	return harness.StartProcess(s, filepath.Join(s.dir, name+".log"), s.dir, nil, "bash", "-ec", s.localize(script))
 }
 
-func (s *site) listen(addr string) net.Listener {
-	l, err := net.Listen("tcp", addr)
+// serve returns the URL of an HTTP server on the operator's machine.
+func (s *site) serve(h http.Handler) string {
+	l, err := net.Listen("tcp", operatorIP+":0")
 	s.check(err)
-	s.Cleanup(func() { l.Close() })
-	return l
+	server := &http.Server{Handler: h}
+	s.Cleanup(func() { server.Close() })
+	go server.Serve(l)
+	return "http://" + l.Addr().String()
 }
 
 // commands returns the first shell block below a heading of the manual.

@@ -1,0 +1,53 @@
+//go:build integration && !portable
+
+package hosts
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestLostDirectory(t *testing.T) {
+	onSite(t, func(s *site) {
+		const dest = "s3://acme/stage1" // contains the prefix of an age key
+		founding := func(heading string) string {
+			return withInitOptions(strings.Replace(s.commands("production.md", heading), inS3, dest, 1), "--backup-credentials hosts.key")
+		}
+		s.install(1, 2, 3, 4)
+		s.serveBucket()
+		s.run(founding("Set it up") + "\n" + change("--new-backup-key"))
+		ledger := s.newApplication().startLedger()
+		unreadable := s.backups(dest)
+		s.run("cp prod/admin.token lost.token; rm -r prod")
+
+		s.run(founding("If the directory is lost"))
+		all := s.expectBackups(dest, unreadable, 1)
+		s.run("tercet backup verify "+dest+" --identity prod/backup.key --id "+all[1], "verified 1 backup")
+		for i := 2; i <= 3; i++ {
+			s.run(startBackup(i), "skipped: backup "+all[1])
+		}
+
+		s.run(s.commands("production.md", "Connect the new directory"), "refuses prod/app.token", "refuses prod/valkey.password")
+		s.fails("tercet topic list --context prod --token-file lost.token", "no valid token")
+		s.run("cp application/{app.token,valkey.password} prod\ntercet cluster finish prod | grep '^  tercet token' | sh -e")
+		s.run("tercet cluster finish prod", "The cluster is ready")
+		saved := ledger.advance()
+		ledger.stop()
+
+		// The application gets both CAs, and then the hosts get certificates from the new one.
+		ledger = s.newApplication().startLedger()
+		s.run(s.commands("production.md", "Renew the certificates"))
+		s.await("openssl s_client -connect q3.example.com:7300 </dev/null", s.run("jq -r .cert prod/n3.bundle"))
+		s.powerOff(2)
+		s.run(s.commands("production.md", "Replace a dead node"), "The cluster is ready")
+		ledger.verify()
+		ledger.expectStored(saved)
+
+		s.run(change("--new-backup-key"))
+		s.run(startBackup(3), "created backup")
+		s.run(startBackup(4), "skipped: backup")
+		all = s.expectBackups(dest, all, 1)
+		s.run("head -n 1 prod/backup.key >newest.key\ntercet backup verify "+dest+" --identity newest.key --id "+all[2], "verified 1 backup")
+		s.checkChecklist(4)
+	})
+}
