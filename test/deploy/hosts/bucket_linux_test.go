@@ -21,6 +21,7 @@ import (
 type bucket struct {
 	mu       sync.Mutex
 	revoked  []string
+	private  bool
 	objects  map[string][]byte
 	modified map[string]time.Time
 }
@@ -45,6 +46,13 @@ func (b *bucket) revoke(id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.revoked = append(b.revoked, id)
+}
+
+// refuseOperator lets only the hosts use the bucket.
+func (b *bucket) refuseOperator() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.private = true
 }
 
 var authorization = regexp.MustCompile(`Credential=(\w+)/\d+/([\w-]+)/.*SignedHeaders=([^,]+)`)
@@ -78,7 +86,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer b.mu.Unlock()
 	key := strings.Trim(strings.TrimPrefix(r.URL.Path, "/acme"), "/")
 	switch data, exists := b.objects[key]; {
-	case !b.accepts(r):
+	case !b.accepts(r), b.private && strings.HasPrefix(r.RemoteAddr, operatorIP+":"):
 		http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
 	case r.Method == http.MethodPut:
 		b.objects[key], b.modified[key] = body, time.Now().UTC()

@@ -85,6 +85,11 @@ func (s *site) changeKey() {
 	s.run("tercet backup verify "+inS3+" --identity prod/backup.key", "verified 5 backups")
 }
 
+// replaceOntoQ7 returns the manual's replacement with another host, because its restore needs q4.
+func (s *site) replaceOntoQ7() string {
+	return strings.ReplaceAll(s.commands("production.md", "Replace a dead node"), "q4.", "q7.")
+}
+
 // replaceWithStaleRetention moves n2 to q7, while the hosts keep more backups than the directory says.
 func (s *site) replaceWithStaleRetention() {
 	s.run(change("--backup-keep 2") + "\nfor i in 1 2 3; do ssh q$i sed -i '/KEEP/s/2/30/' /etc/tercet/backup.env; done")
@@ -92,7 +97,7 @@ func (s *site) replaceWithStaleRetention() {
 	s.powerOff(2)
 	s.install(7)
 	s.allowPushes(7)
-	s.run(strings.ReplaceAll(s.commands("production.md", "Replace a dead node"), "q4.", "q7."), "the destination has 5 backups")
+	s.run(s.replaceOntoQ7(), "the destination has 5 backups")
 	s.expectBalancerName(7)
 
 	// It could not skip with the revoked access key, and would not with the first key of the backups.

@@ -7,14 +7,15 @@ import (
 	"testing"
 )
 
+// TestLostDirectory follows the procedure, and then uses the new directory for each command.
 func TestLostDirectory(t *testing.T) {
 	onSite(t, func(s *site) {
 		const dest = "s3://acme/stage1" // contains the prefix of an age key
 		founding := func(heading string) string {
 			return withInitOptions(strings.Replace(s.commands("production.md", heading), inS3, dest, 1), "--backup-credentials hosts.key")
 		}
-		s.install(1, 2, 3, 4)
-		s.serveBucket()
+		s.install(1, 2, 3)
+		bucket := s.serveBucket()
 		s.run(founding("Set it up") + "\n" + change("--new-backup-key"))
 		ledger := s.newApplication().startLedger()
 		unreadable := s.backups(dest)
@@ -39,15 +40,26 @@ func TestLostDirectory(t *testing.T) {
 		s.run(s.commands("production.md", "Renew the certificates"))
 		s.await("openssl s_client -connect q3.example.com:7300 </dev/null", s.run("jq -r .cert prod/n3.bundle"))
 		s.powerOff(2)
-		s.run(s.commands("production.md", "Replace a dead node"), "The cluster is ready")
+		s.install(7)
+		s.run(s.replaceOntoQ7(), "The cluster is ready")
 		ledger.verify()
 		ledger.expectStored(saved)
 
 		s.run(change("--new-backup-key"))
+		saved = ledger.advance()
 		s.run(startBackup(3), "created backup")
-		s.run(startBackup(4), "skipped: backup")
+		s.run(startBackup(7), "skipped: backup")
 		all = s.expectBackups(dest, all, 1)
 		s.run("head -n 1 prod/backup.key >newest.key\ntercet backup verify "+dest+" --identity newest.key --id "+all[2], "verified 1 backup")
-		s.checkChecklist(4)
+		s.checkChecklist(7)
+
+		// The new directory also restores the cluster, here from a bucket that only the hosts reach.
+		s.powerOff(1, 3, 7)
+		ledger.stop()
+		bucket.refuseOperator()
+		s.install(4, 5, 6)
+		s.run(s.commands("production.md", restoreHeading), "this machine cannot read "+dest, "n1 has restored backup "+all[2], "The cluster is ready")
+		s.checkRestored(ledger, saved)
+		s.run("test ! -e prod/first-backup")
 	})
 }
