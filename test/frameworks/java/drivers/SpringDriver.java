@@ -20,6 +20,7 @@ import org.springframework.data.annotation.Id;
 import org.springframework.data.redis.cache.RedisCacheManager;
 import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.connection.stream.Consumer;
+import org.springframework.data.redis.connection.stream.MapRecord;
 import org.springframework.data.redis.connection.stream.ReadOffset;
 import org.springframework.data.redis.connection.stream.StreamOffset;
 import org.springframework.data.redis.core.RedisCallback;
@@ -28,7 +29,10 @@ import org.springframework.data.redis.core.StringRedisTemplate;
 import org.springframework.data.redis.core.index.Indexed;
 import org.springframework.data.redis.core.script.RedisScript;
 import org.springframework.data.redis.repository.configuration.EnableRedisRepositories;
+import org.springframework.data.redis.stream.StreamListener;
 import org.springframework.data.redis.stream.StreamMessageListenerContainer;
+import org.springframework.data.redis.stream.StreamMessageListenerContainer.StreamMessageListenerContainerOptions;
+import org.springframework.data.redis.stream.StreamMessageListenerContainer.StreamReadRequest;
 import org.springframework.data.repository.CrudRepository;
 import org.springframework.session.FindByIndexNameSessionRepository;
 import org.springframework.session.events.AbstractSessionEvent;
@@ -181,12 +185,18 @@ final class SpringDriver extends Driver {
     await("cleared", () -> cache.get("a") == null);
 
     var received = new LinkedBlockingQueue<Map<String, String>>();
-    template.opsForStream().createGroup("orders", ReadOffset.from("0"), "billing");
-    var container = StreamMessageListenerContainer.create(factory);
-    container.receiveAutoAck(Consumer.from("billing", "a"),
-        StreamOffset.create("orders", ReadOffset.lastConsumed()),
-        record -> received.add(record.getValue()));
+    var errors = new LinkedBlockingQueue<Throwable>(1);
+    var container = StreamMessageListenerContainer.create(factory,
+        StreamMessageListenerContainerOptions.builder().errorHandler(errors::offer).build());
+    StreamListener<String, MapRecord<String, String, String>> listener =
+        record -> received.add(record.getValue());
+    var orders = StreamOffset.create("orders", ReadOffset.lastConsumed());
+    var request = StreamReadRequest.builder(orders).cancelOnError(error -> false)
+        .consumer(Consumer.from("billing", "a")).autoAcknowledge(false).build();
+    container.register(request, listener);
     container.start();
+    next(errors); // the group is missing, and the listener must outlast that
+    template.opsForStream().createGroup("orders", ReadOffset.from("0"), "billing");
     template.opsForStream().add("orders", Map.of("id", "1"));
     show("stream listener", next(received));
     show("stream info", template.opsForStream().info("orders").streamLength());
