@@ -1,7 +1,9 @@
 // Package frameworks runs job frameworks and Sentinel clients, unmodified, against three real nodes.
 //
 // Each framework has a driver in its own language, which connects to $VALKEY_URL, or through Sentinel to the comma-separated
-// addresses in $VALKEY_NODES if that is set, with $VALKEY_PASSWORD and $SENTINEL_PASSWORD. It has two roles:
+// addresses in $VALKEY_NODES if that is set, with $VALKEY_PASSWORD. With $VALKEY_CA, it uses the recipe of docs/job-frameworks.md.
+// Otherwise it uses that of release 0.9.0, which must keep working: no TLS, and the user sentinel with $SENTINEL_PASSWORD.
+// It has two roles:
 //
 //   - The producer reads job names from its input, one a line. It adds each job, retrying until it succeeds, and prints
 //     "accepted NAME". The names delayed, retried, low, high and periodic get the options that they suggest.

@@ -40,12 +40,14 @@ func sentinelEnv(sentinels ...string) []string {
 	return []string{"VALKEY_NODES=" + strings.Join(sentinels, ","), "VALKEY_PASSWORD=SECRET", "SENTINEL_PASSWORD=OTHER"}
 }
 
+// manualPatterns returns the value of at-least-once-pops for all frameworks.
+func manualPatterns(t *testing.T) string {
+	return inManual(t, "job-frameworks.md", `CONFIG SET at-least-once-pops "(.+)"`)[0][1]
+}
+
 // holdPops sets the manual's patterns on a cluster that has its users.
 func holdPops(t *testing.T, c *harness.Cluster) {
-	patterns := inManual(t, "job-frameworks.md", `CONFIG SET at-least-once-pops "(.+)"`)[0][1]
-	for _, m := range inManual(t, "job-frameworks.md", "Add `(\\S+)` to `at-least-once-pops`") {
-		patterns += " " + m[1]
-	}
+	patterns := manualPatterns(t)
 	awaitText(t, "OK", func() string {
 		return ask("default:SECRET@"+c.Leader().Valkey, "CONFIG", "SET", "at-least-once-pops", patterns)
 	})

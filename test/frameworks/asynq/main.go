@@ -34,6 +34,12 @@ func main() {
 			ReadTimeout: 500 * time.Millisecond,
 		}
 	}
+	if os.Getenv("VALKEY_CA") != "" {
+		valkey, err = connection()
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
 	run := produce
 	if os.Args[1] == "work" {
 		run = work

@@ -2,13 +2,15 @@
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import Bull from "bull";
-import { nodes, redis } from "./sentinel.js";
+import { locks } from "./locks.js";
+import { nodes } from "./sentinel.js";
+
+const { redis } = await (process.env.VALKEY_CA ? import("./recipe.js") : import("./sentinel.js"));
 
 /** @param {Error} error */
 const report = (error) => console.error(error.message);
 
-// A job whose reply was lost returns when its lock expires. The defaults are 30 s each.
-const settings = { lockDuration: 3000, stalledInterval: 1000, maxStalledCount: 10, retryProcessDelay: 500, guardInterval: 1000, drainDelay: Number(process.env.DRAIN_DELAY ?? 5) };
+const settings = { ...locks, maxStalledCount: 10, retryProcessDelay: 500, guardInterval: 1000, drainDelay: Number(process.env.DRAIN_DELAY ?? 5) };
 // BullMQ has the same key prefix, so the two drivers need different queue names.
 const queue = nodes.length > 0
   ? new Bull("tasks", { redis, settings })

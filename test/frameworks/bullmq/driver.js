@@ -2,8 +2,10 @@
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { FlowProducer, Queue, Worker } from "bullmq";
-import { nodes, redis } from "./sentinel.js";
+import { locks } from "./locks.js";
+import { nodes } from "./sentinel.js";
 
+const { redis } = await (process.env.VALKEY_CA ? import("./recipe.js") : import("./sentinel.js"));
 const connection = nodes.length > 0 ? redis : { url: process.env.VALKEY_URL };
 const report = (error) => console.error(error.message);
 
@@ -46,8 +48,7 @@ async function handle(job) {
 
 async function work() {
   const concurrency = Number(process.env.CONCURRENCY);
-  // A job whose reply was lost returns when its lock expires. The defaults are 30 s each.
-  const worker = new Worker("jobs", handle, { connection, concurrency, lockDuration: 3000, stalledInterval: 1000, maxStalledCount: 10, runRetryDelay: 500 });
+  const worker = new Worker("jobs", handle, { connection, concurrency, ...locks, maxStalledCount: 10, runRetryDelay: 500 });
   worker.on("error", report);
   await worker.waitUntilReady();
   console.log("ready worker");

@@ -28,8 +28,11 @@ if nodes:
     app.conf.broker_transport_options = app.conf.result_backend_transport_options = options
     app.conf.redis_socket_timeout = 2
     app.steps["consumer"].add(PingBroker)
+if protocol.TLS:
+    import celery_recipe
+    app = celery_recipe.app
 # A job whose acknowledgement was lost returns after this. The default is an hour.
-app.conf.broker_transport_options["visibility_timeout"] = 3
+app.conf.broker_transport_options["visibility_timeout"] = 8 if protocol.TLS else 3
 app.conf.worker_redirect_stdouts = False
 
 OPTIONS = {"delayed": {"countdown": 1}, "low": {"priority": 9}, "high": {"priority": 0}}
@@ -54,7 +57,7 @@ def add(name):
     elif name == "result":
         assert job.delay(name).get() == name
     else:
-        job.apply_async([name], ignore_result=True, **OPTIONS.get(name, {}))
+        job.apply_async([name], ignore_result=not protocol.TLS, **OPTIONS.get(name, {}))
 
 
 if sys.argv[1] == "produce":

@@ -7,16 +7,22 @@ import django
 from django.core.management import execute_from_command_line
 
 import protocol
-from rq_driver import FollowLeader, patience
-from sentinel import nodes, password, sentinel_kwargs
+
+if protocol.TLS:
+    from recipe import FollowLeader, nodes, password, sentinel_kwargs
+    from rq_recipe import patience
+else:
+    from rq_driver import FollowLeader, patience
+    from sentinel import nodes, password, sentinel_kwargs
 
 SECRET_KEY = "unused"
 INSTALLED_APPS = ["django_rq"]
 valkey = {
     "SENTINELS": [node.split(":") for node in nodes], "MASTER_NAME": "mymaster", "SENTINEL_KWARGS": sentinel_kwargs,
-    "DB": 0, "PASSWORD": password, "SOCKET_TIMEOUT": 2,
-    "CONNECTION_KWARGS": {"retry": patience, "connection_class": FollowLeader},
+    "DB": 0, "PASSWORD": password, "CONNECTION_KWARGS": {"retry": patience, "connection_class": FollowLeader},
 }
+if not protocol.TLS:
+    valkey["SOCKET_TIMEOUT"] = 2
 RQ_QUEUES = {"default": valkey, "low": valkey}
 
 

@@ -7,6 +7,7 @@ import traceback
 
 NODES = os.environ.get("VALKEY_NODES", "").replace(",", " ").split()
 PASSWORDS = os.environ.get("VALKEY_PASSWORD"), os.environ.get("SENTINEL_PASSWORD")
+TLS = "VALKEY_CA" in os.environ
 
 
 def say(event, name):

@@ -5,7 +5,7 @@ import sys
 from datetime import timedelta
 
 import redis
-from rq import Queue, Retry, SimpleWorker, get_current_job
+from rq import Queue, SimpleWorker, Retry, get_current_job
 
 import protocol
 from sentinel import nodes, password, sentinel
@@ -18,7 +18,9 @@ class FollowLeader(redis.SentinelManagedConnection):
 
 
 JOB = "rq_driver.job"
-if nodes:
+if protocol.TLS:
+    from rq_recipe import connection
+elif nodes:
     patience = redis.retry.Retry(redis.backoff.ConstantBackoff(0.2), retries=300)
     connection = sentinel.master_for(
         "mymaster", password=password, socket_timeout=2, retry=patience, connection_class=FollowLeader)

@@ -19,6 +19,16 @@ sentinels = nodes.map { |node| %i[host port].zip(node.split(':')).to_h }
 valkey = { name: 'mymaster', sentinels:, password:, sentinel_username: 'sentinel', sentinel_password:, timeout: 1 }
 if nodes.empty?
   valkey = { url: ENV.fetch('VALKEY_URL') }
+elsif ENV.key?('VALKEY_CA')
+  nodes, password, ca_file = ENV.values_at('VALKEY_NODES', 'VALKEY_PASSWORD', 'VALKEY_CA')
+  sentinels = nodes.split(',').map { |node| %i[host port].zip(node.split(':')).to_h.merge(reconnect_attempts: 0) }
+  valkey = { ssl: true, ssl_params: { ca_file: }, password:, sentinels:, connect_timeout: 0.5, read_timeout: 3 }
+  if VERSION6
+    sentinels.each { |sentinel| sentinel.merge!(password:) }
+    valkey.merge!(url: 'redis://mymaster', role: :master)
+  else
+    valkey.merge!(name: 'mymaster', sentinel_password: password, reconnect_attempts: 2)
+  end
 elsif VERSION6
   sentinels.each { |sentinel| sentinel.merge!(username: 'sentinel', password: sentinel_password) }
   valkey = { url: 'redis://mymaster', sentinels:, role: :master, password:, timeout: 2 }
