@@ -150,7 +150,8 @@ func (r *watchReport) text(w io.Writer) error {
 	rows = append(rows, []string{"duplicated", count(r.Balance.Duplicates)}, []string{"longest pause", fmt.Sprintf("%.2f s", r.Longest.Seconds())})
 	if r.Failed > 0 {
 		rows = append(rows,
-			[]string{"failed", fmt.Sprintf("%s requests, which were not repeated; %s of them were stored", count(r.Failed), count(r.Balance.Unacknowledged))},
+			[]string{"failed", count(r.Failed) + " requests, which were not repeated"},
+			[]string{"unacknowledged", count(r.Balance.Unacknowledged) + " stored, although their request failed or the end of the run interrupted it"},
 			[]string{"first error", r.FirstError})
 	}
 	return cli.Table(w, rows)
