@@ -147,7 +147,9 @@ func checkNodes(f *Facts, report report) string {
 		case n.Unreachable && n.Divergence != "":
 			report(Failure, n.ID+" is unreachable", divergedFix)
 		case n.Unreachable:
-			report(Failure, n.ID+" is unreachable", "start it or repair its network; if its disk is lost, run "+shell.Code("tercet cluster replace %s", n.ID))
+			report(Failure, n.ID+" is unreachable", "start it or repair its network; if its disk is lost, run "+
+				shell.Code("tercet cluster replace %s", n.ID)+", or "+shell.Code("tercet cluster replace %s --dir DIR", n.ID)+
+				" if the cluster was set up from a directory")
 		case n.Err != nil:
 			report(Warning, fmt.Sprintf("%s was not checked: %v", n.ID, n.Err), "list a URL for every node in --server, with a token that has the monitor scope")
 		}
