@@ -4,8 +4,8 @@ topics:
   - {name: orders, retentionDefaultSeconds: 604800}
   - {name: emails, retentionDefaultSeconds: 604800}
 groups:
-  - {topic: orders, name: process-order, maxDeliveries: 32, park: true}
-  - {topic: emails, name: send-email, maxDeliveries: 10, park: true}
+  - {topic: orders, name: process-order, maxDeliveries: 32, park: true, parkedRetentionSeconds: 604800}
+  - {topic: emails, name: send-email, maxDeliveries: 10, park: true, parkedRetentionSeconds: 604800}
 schedules:
   - name: stock-reminder
     topic: emails
