@@ -152,6 +152,11 @@ func (all ledgers) settle() {
 		return nil
 	})
 	for _, l := range all {
+		for _, line := range l.others {
+			if strings.Contains(line, "raised unexpected") { // Celery has marked a job as failed
+				l.t.Errorf("%s: %s", l.name, line)
+			}
+		}
 		l.t.Logf("%s: %d jobs ran, %d more than once", l.name, len(l.added), len(l.jobsRun(l.added, 2)))
 	}
 }

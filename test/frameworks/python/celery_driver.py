@@ -63,4 +63,5 @@ def add(name):
 if sys.argv[1] == "produce":
     protocol.produce(add)
 else:
-    app.worker_main(["--quiet", "worker", "--pool=solo", "--without-mingle"])
+    # The recipe is tested with the default pool, whose processes have their own connections to the result backend.
+    app.worker_main(["--quiet", "worker", "--concurrency=1" if protocol.TLS else "--pool=solo", "--without-mingle"])

@@ -8,7 +8,7 @@ from celery import Celery, bootsteps
 from celery.backends.redis import SentinelBackend
 from kombu.transport.redis import SentinelChannel
 
-from recipe import FollowLeader, nodes, password
+from recipe import FollowLeader, nodes, password, sentinel_kwargs
 
 
 class LeaveTogether(FollowLeader):
@@ -38,7 +38,8 @@ class PingBroker(bootsteps.StartStopStep):
 SentinelChannel.connection_class_ssl = SentinelBackend.connection_class_ssl = LeaveTogether
 url = ";".join(f"sentinel://:{password}@{node}" for node in nodes)
 app = Celery("jobs", broker=url, backend=url)
-app.conf.task_acks_late = True
+app.conf.task_acks_late = app.conf.result_backend_always_retry = True
 app.conf.broker_use_ssl = app.conf.redis_backend_use_ssl = {"ssl_cert_reqs": ssl.CERT_REQUIRED}
-app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"master_name": "mymaster"}
+options = {"master_name": "mymaster", "sentinel_kwargs": sentinel_kwargs}
+app.conf.broker_transport_options = app.conf.result_backend_transport_options = options
 app.steps["consumer"].add(PingBroker)
