@@ -1,10 +1,10 @@
 package clusterdir
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"filippo.io/age"
@@ -79,10 +79,14 @@ func (d *Dir) Identities(files []string) (all string, _ error) {
 		if err != nil {
 			return "", err
 		}
-		if _, err := age.ParseIdentities(bytes.NewReader(text)); err != nil {
+		var keys strings.Builder
+		for line := range strings.Lines(string(text)) {
+			keys.WriteString(strings.TrimSpace(line) + "\n") // a copy from a password manager may have spaces
+		}
+		if _, err := age.ParseIdentities(strings.NewReader(keys.String())); err != nil {
 			return "", fmt.Errorf("%s: want age private keys, as in backup.key: %w", file, err)
 		}
-		all += string(text) + "\n"
+		all += keys.String()
 	}
 	return all, nil
 }

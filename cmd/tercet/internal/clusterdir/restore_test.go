@@ -135,3 +135,18 @@ func TestRefusedChangeWritesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestIdentitiesTakeAPastedKey(t *testing.T) {
+	d, _ := mustInit(t, t.TempDir(), options())
+	want, err := d.Identities(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pasted := "  " + strings.ReplaceAll(want, "\n", " \r\n\t")
+	if err := os.WriteFile(d.Path(BackupKey), []byte(pasted), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := d.Identities(nil); err != nil || strings.TrimSpace(got) != strings.TrimSpace(want) {
+		t.Errorf("%q, %v; want %q", got, err, want)
+	}
+}
