@@ -50,7 +50,7 @@ func checkUnheldQueues(f *Facts, report report) {
 	}
 	command := shell.Line(append(valkeyCLI(node), "CONFIG", "SET", "at-least-once-pops", strings.Join(patterns, " "))...)
 	report(Warning, fmt.Sprintf("workers of %s pop queues that at-least-once-pops does not cover, so a node that fails can lose jobs",
-		strings.Join(slices.Compact(frameworks), " and ")), "run `"+command+"`, with your login if the port needs one")
+		strings.Join(slices.Compact(frameworks), " and ")), "run `"+command+"`, with your login and --cacert if the port needs them")
 }
 
 // valkeyCLI returns the command that connects to a node's Valkey port.
