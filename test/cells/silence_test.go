@@ -3,6 +3,7 @@
 package cells
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -10,7 +11,9 @@ import (
 	"sync"
 	"testing"
 
+	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/server/client"
+	"tercet.dev/tercet/server/wire"
 )
 
 // A send reaches a starved node and is copied to another cell. While a third cell is down, the copy is refused, because that
@@ -64,6 +67,22 @@ func TestCopiedSendWhileACellIsDown(t *testing.T) {
 	send("b", slow, quick)
 	<-refused
 	equal(t, "with a cell down", other.consume("t", "g"), "b1 b2")
+}
+
+// A retry's key selects its cell, which for some of these keys is the one that is down.
+func TestRefusedRetryBarsNoFirstAttempt(t *testing.T) {
+	in := start(t, 1, 1, 1)
+	slow, other := in.at(0), in.at(1)
+	slow.ok("PUT /v1/topics/t/groups/g", "{}")
+	slow.ok("POST /v1/topics/t/spread", "")
+	in.Kill(in.at(2).Node)
+	slow.awaitUp(2)
+	other.awaitUp(2)
+	for i := range 12 {
+		key := fmt.Sprint("tercet-generated-", i)
+		other.refuses("cell_unavailable", "POST /api/v3/topic/t", "1", wire.HeaderIdempotencyKey, key)
+		slow.ok("POST /api/v3/topic/t", "1", wire.HeaderIdempotencyKey, key, cellhttp.HeaderFirstAttempt, "true")
+	}
 }
 
 // proxyTo returns the URL of a proxy that calls before for each request, and after for each response.

@@ -138,7 +138,8 @@ func (x *publish) lookUp(rt *route.Route, all []keys, targets []target) (sealed 
 	}
 	found := make([]bool, len(all))
 	// A retry that is about to fail for a cell that is down must not bar its first attempt, which can still succeed at a slow node.
-	if slices.ContainsFunc(questions, func(q question) bool { return q.bar && !x.r.net.Up(q.cell) }) {
+	bars := slices.ContainsFunc(questions, func(q question) bool { return q.bar })
+	if bars && slices.ContainsFunc(questions, func(q question) bool { return q.needed && !x.r.net.Up(q.cell) }) {
 		unbarred := slices.Clone(questions)
 		for i := range unbarred {
 			unbarred[i].bar = false
