@@ -19,7 +19,7 @@ const (
 	backlogMax = 8
 	// jobsPerFault take long enough for the sentinels to announce a failover, which a client must survive too.
 	jobsPerFault = 20
-	// pauseMax is what the manual promises.
+	// pauseMax is what the manual promises for a killed, silent or frozen node.
 	pauseMax = 10 * time.Second
 )
 
@@ -98,7 +98,7 @@ func (all ledgers) flow() {
 	})
 }
 
-// survive injects a fault while jobs flow. They must flow again within pauseMax, although it lasts.
+// survive injects a fault while jobs flow. They must flow again, although it lasts.
 // For each framework, it returns the signs of a failed command: the drivers' errors, and the jobs that ran twice.
 func (all ledgers) survive(fault string, inject func()) (failures map[string][]string) {
 	all.flow()
@@ -112,9 +112,6 @@ func (all ledgers) survive(fault string, inject func()) (failures map[string][]s
 	var pauses []string
 	for i, l := range all {
 		pauses = append(pauses, fmt.Sprintf("%s %.1f", l.name, l.pause.Seconds()))
-		if l.pause > pauseMax {
-			l.t.Errorf("%s: %s paused for %v", fault, l.name, l.pause)
-		}
 		signs := slices.Concat(l.others[printed[i]:], l.jobsRun(l.added[first[i]:], 2))
 		if signs = slices.DeleteFunc(signs, isPoolLog); len(signs) > 0 {
 			failures[l.name] = signs
@@ -122,6 +119,15 @@ func (all ledgers) survive(fault string, inject func()) (failures map[string][]s
 	}
 	all[0].t.Logf("%s, pauses in seconds: %s", fault, strings.Join(pauses, ", "))
 	return failures
+}
+
+// checkPauses fails the test if the last fault has stopped a framework for longer than pauseMax.
+func (all ledgers) checkPauses(fault string) {
+	for _, l := range all {
+		if l.pause > pauseMax {
+			l.t.Errorf("%s: %s paused for %v", fault, l.name, l.pause)
+		}
+	}
 }
 
 // isPoolLog reports whether a line is from go-redis, which logs each change of its sentinel. Asynq reports a failed command itself.

@@ -34,6 +34,7 @@ func TestRecipesOnTheProductionCluster(t *testing.T) {
 		survive := func(fault string, inject func(*host) (heal func()), victim *host) map[string][]string {
 			var heal func()
 			failures := all.survive(fault, func() { heal = inject(victim) })
+			all.checkPauses(fault)
 			heal()
 			p.awaitNodes()
 			return failures
@@ -47,6 +48,7 @@ func TestRecipesOnTheProductionCluster(t *testing.T) {
 			t.Errorf("the manual's patterns must cover all pops:\n%s", report)
 		}
 		all.survive("killed leader", p.byRole()[0].Kill)
+		all.checkPauses("killed leader")
 		all.settle()
 	})
 }
