@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"testing"
 
 	"tercet.dev/tercet/internal/testing/testcert"
@@ -40,20 +41,27 @@ func TestDirectLoopServesTLS(t *testing.T) {
 		fmt.Fprint(w, direct, " ", TLSState(r).ServerName)
 	})
 	in := bufio.NewReader(c)
-	for _, step := range []struct{ request, want string }{
-		{postHead + "Content-Length: 1\r\n\r\nx", fmt.Sprint(seesHangUpBehindData, " localhost")},
-		{postHead + "\r\n", fmt.Sprint(seesHangUpBehindData, " localhost")},
-		{postHead + "Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", "400 Bad Request"},
-	} {
-		io.WriteString(c, step.request)
+	for _, request := range []string{postHead + "Content-Length: 1\r\n\r\nx", postHead + "\r\n"} {
+		io.WriteString(c, request)
 		res, err := http.ReadResponse(in, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		body, _ := io.ReadAll(res.Body)
-		if res.Body.Close(); string(body) != step.want {
-			t.Errorf("%q: %q, want %q", step.request, body, step.want)
+		res.Body.Close()
+		if want := fmt.Sprint(seesHangUpBehindData, " localhost"); string(body) != want {
+			t.Errorf("%q: %q, want %q", request, body, want)
 		}
+	}
+
+	io.WriteString(c, postHead+"Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
+	want := "HTTP/1.1 400 Bad Request"
+	if !seesHangUpBehindData {
+		want = "" // net/http closes an idle connection after a read error, without a response
+	}
+	rest, _ := io.ReadAll(in)
+	if got, _, _ := strings.Cut(string(rest), "\r\n"); got != want {
+		t.Errorf("an ambiguous head: %q, want %q", got, want)
 	}
 }
 
