@@ -44,7 +44,7 @@ from tercet_queue import Message
 from tercet_queue.worker import run
 @orders.handler("print")
 def show(message: Message[Order]):
-    print("got", message.payload.id, message.key, message.headers["x-tenant"])
+    print(f"got {message.payload.id} {message.key} {message.headers['x-tenant']}")  # one write: another handler prints too
 run(outbox=lambda: psycopg.connect(os.environ["DATABASE_URL"]))`,
 	}},
 }
