@@ -321,13 +321,22 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 			t.Fatalf("%T: %+v, %v", command, r, err)
 		}
 	}
-	c.makeLeader("n2")
 	all := &engine.Query{Kind: engine.QueryStreamRange, Topic: "t", Stream: &engine.StreamQuery{End: engine.StreamIDMax, Count: 3}}
-	r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Query: all}, {Command: &engine.StreamGroup{Op: engine.GroupCreate, Key: "t", Group: "s"}}}})
-	if err != nil || r.Stream.Exec[0].Result.Code != errs.Unreadable || r.Stream.Exec[1].Result.Code != errs.OK {
-		t.Fatalf("a read and a write: %+v, %v", r.Stream, err)
-	}
-	read := &engine.StreamReadGroup{Group: "s", Consumer: "c", Count: 3, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	create := &engine.StreamGroup{Op: engine.GroupCreate, Key: "t"}
+	// A session keeps no answer to a read of a stream. So if n1 loses its leader and resends the transaction, the outcome is unknown.
+	c.eventually("a transaction with a known outcome", func() bool {
+		c.makeLeader("n2")
+		create.Group += "s"
+		r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Query: all}, {Command: create}}})
+		if r.Code == errs.OutcomeUnknown {
+			return false
+		}
+		if err != nil || r.Stream == nil || r.Stream.Exec[0].Result.Code != errs.Unreadable || r.Stream.Exec[1].Result.Code != errs.OK {
+			t.Fatalf("a read and a write: %v, %+v, %v", r.Code, r.Stream, err)
+		}
+		return true
+	})
+	read := &engine.StreamReadGroup{Group: create.Group, Consumer: "c", Count: 3, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
 	if r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}); err != nil || firstResult(r.Result).Given() != 2 {
 		t.Fatalf("XREADGROUP: %+v, %v", r, err)
 	}
