@@ -7,7 +7,8 @@ from redis import Redis
 from rq import Queue, SimpleWorker
 
 url = os.environ["VALKEY_URL"]
-connection = Redis.from_url(url)
+# On a busy machine, a large script can take longer than the default timeout of 5 s.
+connection = Redis.from_url(url, socket_timeout=60)
 
 queue = Queue(connection=connection)
 payload = os.urandom(5_000_000)  # RQ compresses its jobs.
