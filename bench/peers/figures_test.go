@@ -101,6 +101,22 @@ func TestRenderGrowth(t *testing.T) {
 	}
 }
 
+func TestSlowerGrowthIsListed(t *testing.T) {
+	step := func(peer, kind string, target int64, writes, reads float64) growthStep {
+		return growthStep{Peer: peer, Kind: kind, Target: target, Write: measurement{Rate: writes}, Read: measurement{Rate: reads}}
+	}
+	r := sample("get")
+	r.Growth = []growthStep{
+		step("", "messages", 1000, 1, 1),
+		step("", "keys", 1000, 100, 900), step(sysKvrocks, "keys", 1000, 400, 800),
+		step("", "keys", 9000, 500, 300), step(sysKvrocks, "keys", 9000, 200, 600),
+	}
+	want := "at a follower.\n- Writes with 1,000 keys: 0.25 of Kvrocks.\n- Reads with 9,000 keys: 0.50 of Kvrocks.\n\n"
+	if text := markdown(r, nil); !strings.Contains(text, want) {
+		t.Errorf("the page lacks %q:\n%s", want, text)
+	}
+}
+
 func TestRenderBacklogsOfPeers(t *testing.T) {
 	m := measurement{Rate: 2000, ServerMicros: 80}
 	text := markdown(&results{

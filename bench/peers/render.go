@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -156,7 +157,7 @@ func (p *page) slower(rows []row) {
 			items = append(items, fmt.Sprintf("- With TLS, %s: behind Valkey, with clients at the leader.", w.title))
 		}
 	}
-	items = append(items, p.slowerWithBacklog()...)
+	items = slices.Concat(items, p.slowerWithBacklog(), p.slowerWithGrowth())
 	if len(items) == 0 {
 		items = []string{"No peer beats Tercet in a valid row."}
 	}
@@ -210,6 +211,26 @@ func (p *page) growth() {
 			"A restart follows `kill -9` of all nodes, and lasts until a write is acknowledged.")
 		p.table("--:", []string{"stored", "writes/s", "CPU per write", "reads/s", "CPU per read", "a node's memory", "restart"}, cells)
 	}
+}
+
+// slowerWithGrowth lists the steps of the growth benchmark in which a peer is faster.
+func (p *page) slowerWithGrowth() (items []string) {
+	for _, own := range p.Growth {
+		for _, peer := range p.Growth {
+			if own.Peer != "" || peer.Peer == "" || peer.Kind != own.Kind || peer.Target != own.Target {
+				continue
+			}
+			compare := func(phase string, ours, theirs float64) {
+				if ours < theirs {
+					items = append(items, fmt.Sprintf("- %s with %s %s: %.2f of %s.",
+						phase, countText(own.Target), own.Kind, ours/theirs, p.productOf(peer.Peer)))
+				}
+			}
+			compare("Writes", own.Write.Rate, peer.Write.Rate)
+			compare("Reads", own.Read.Rate, peer.Read.Rate)
+		}
+	}
+	return items
 }
 
 // kindOf says what a growth step stores, and in which peer.
