@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net/http"
+	"os"
 	"path/filepath"
 
 	"tercet.dev/tercet/internal/sys/launch"
@@ -23,6 +24,9 @@ type credentials struct {
 
 // newCredentials creates a certificate and a token, and writes their files to dir.
 func newCredentials(dir string) (c credentials, err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return c, err
+	}
 	certificate, err := selfsigned.New(dir)
 	if err != nil {
 		return c, err
