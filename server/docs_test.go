@@ -17,17 +17,11 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-// TestReference checks that docs/http.md names every header of the protocol, every metric, operation and outcome.
+// TestReference checks that docs/http.md names every header and media type of the protocol.
 func TestReference(t *testing.T) {
 	page, err := os.ReadFile("../docs/http.md")
 	if err != nil {
 		t.Fatal(err)
-	}
-	named := func(what, name string) {
-		t.Helper()
-		if !strings.Contains(string(page), name) {
-			t.Errorf("docs/http.md does not name the %s %s", what, name)
-		}
 	}
 	file, err := parser.ParseFile(token.NewFileSet(), "wire/wire.go", nil, 0)
 	if err != nil {
@@ -43,8 +37,8 @@ func TestReference(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if value != wire.MediaJSON {
-			named("header or media type", value)
+		if value != wire.MediaJSON && !strings.Contains(string(page), value) {
+			t.Errorf("docs/http.md does not name the header or media type %s", value)
 		}
 		n++
 		return true
@@ -52,12 +46,11 @@ func TestReference(t *testing.T) {
 	if n < 20 {
 		t.Errorf("only %d constants were found", n)
 	}
-	for op := range request.OpCount {
-		named("operation", "`"+op.String()+"`")
-	}
-	for outcome := range request.OutcomeCount {
-		named("outcome", "`"+outcome.String()+"`")
-	}
+}
+
+// TestMetricsHelp checks the metrics' only reference, to which docs/monitoring.md refers: every metric has a help text,
+// and that of the request durations names every operation and outcome.
+func TestMetricsHelp(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	if _, err := New(Options{Backend: &fakeBackend{}, Registerer: registry, Gatherer: registry}); err != nil {
 		t.Fatal(err)
@@ -66,8 +59,24 @@ func TestReference(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	help := map[string]string{}
 	for _, f := range families {
-		named("metric", f.GetName())
+		help[f.GetName()] = f.GetHelp()
+		if !strings.HasSuffix(f.GetHelp(), ".") {
+			t.Errorf("the help of %s is no sentence: %q", f.GetName(), f.GetHelp())
+		}
+	}
+	named := func(label, value string) {
+		t.Helper()
+		if !regexp.MustCompile(`\b` + label + ` is [^.]*\b` + value + `\b`).MatchString(help["tercet_request_duration_seconds"]) {
+			t.Errorf("the help of tercet_request_duration_seconds does not name the %s %s", label, value)
+		}
+	}
+	for op := range request.OpCount {
+		named("op", op.String())
+	}
+	for outcome := range request.OutcomeCount {
+		named("outcome", outcome.String())
 	}
 }
 

@@ -29,8 +29,10 @@ var durationBuckets = []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .25,
 func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m := &metrics{
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name:    "tercet_request_duration_seconds",
-			Help:    "Time from the request headers to the end of the response, by operation and outcome. Successful long polls are not observed.",
+			Name: "tercet_request_duration_seconds",
+			Help: "Time from the request headers to the end of the response. Successful long polls are not observed. " +
+				"op is send, batch, receive, receive_wait, receive_by_id, peek, acknowledge, extend, admin, health or other. " +
+				"outcome is ok, refused, throttled, unavailable, unknown, or gone if the client disconnected.",
 			Buckets: durationBuckets,
 		}, []string{"op", "outcome"}),
 		publishes: prometheus.NewCounterVec(prometheus.CounterOpts{
