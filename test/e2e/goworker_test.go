@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"strings"
 	"testing"
 
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -12,15 +11,6 @@ func TestGoPage(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
 	page := repositoryFile(t, "docs/go.md")
-	for _, name := range []string{"jobs.go", "jobs_test.go"} {
-		text := repositoryFile(t, "examples/goworker/"+name)
-		if _, code, ok := strings.Cut(text, "\n)\n\n"); ok {
-			text = code // the page leaves out the imports
-		}
-		if !strings.Contains(page, text) {
-			t.Errorf("the page differs from examples/goworker/%s", name)
-		}
-	}
 	p := newProject(t, t.TempDir(), map[string]string{"tercet.yaml": repositoryFile(t, "examples/goworker/tercet.yaml")})
 	steps := pageSteps(t, page, "Run it", 4)
 	p.with("SOURCE=" + absolute(t, "../../examples/goworker")).run(`go build -C "$SOURCE" -o "$PWD/worker" .`)

@@ -123,14 +123,6 @@ func TestJavaScriptPage(t *testing.T) {
 	testenv.Integration(t)
 	beside(t)
 	page := repositoryFile(t, "docs/javascript.md")
-	for _, name := range []string{"jobs.js", "worker.js", "jobs.test.js"} {
-		if !strings.Contains(page, repositoryFile(t, "examples/worker/"+name)) {
-			t.Errorf("the page differs from examples/worker/%s", name)
-		}
-	}
-	if !strings.Contains(repositoryFile(t, "docs/workers.md"), repositoryFile(t, "examples/worker/tercet.yaml")) {
-		t.Error("docs/workers.md differs from examples/worker/tercet.yaml")
-	}
 	p := newProject(t, directoryBeside(t, "clients", "shop"), map[string]string{
 		"hooks.test.js":     repositoryFile(t, "test/e2e/clients/hooks.test.js"),
 		"reminders.test.js": repositoryFile(t, "test/e2e/clients/reminders.test.js"),

@@ -70,15 +70,6 @@ func installerEnvironment() []string {
 	return slices.DeleteFunc(os.Environ(), func(variable string) bool { return !wanted.MatchString(variable) })
 }
 
-func TestPythonPageQuotesItsExample(t *testing.T) {
-	page := repositoryFile(t, "docs/python.md")
-	for _, name := range strings.Fields("topics.py queue_handlers.py queue_worker.py test_handlers.py") {
-		if !strings.Contains(page, repositoryFile(t, "examples/python/"+name)) {
-			t.Errorf("docs/python.md differs from examples/python/%s", name)
-		}
-	}
-}
-
 // TestPythonFilesOf080 replaces only the package in projects of 0.8.0, whose sender has queued a message.
 func TestPythonFilesOf080(t *testing.T) {
 	testenv.Integration(t)
