@@ -4,7 +4,7 @@
 #   tls_config: {ca_file: /etc/prometheus/tercet-ca.pem}              # only for a private CA
 #   authorization: {credentials_file: /etc/prometheus/tercet.token}   # a token with the monitor scope
 #
-# docs/scaling.md#monitoring has the targets and labels for an installation with cells.
+# examples/prometheus-cells.yml has the targets and labels for an installation with cells.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
