@@ -55,6 +55,8 @@ func (w *WAL) markerDelay(busy bool) time.Duration {
 }
 
 // batchBytesMax returns how large a batch may grow. Open relies on the upper limit (invariant 3).
-func (w *WAL) batchBytesMax() int64 {
-	return min(max(w.SyncTime().Milliseconds()*batchBytesPerMilli, batchBytes), limits.WALRecordBytesMax)
+func (w *WAL) batchBytesMax() int64 { return batchBytesAt(w.SyncTime()) }
+
+func batchBytesAt(syncTime time.Duration) int64 {
+	return min(max(syncTime.Milliseconds()*batchBytesPerMilli, batchBytes), limits.WALRecordBytesMax)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -25,6 +26,8 @@ const (
 	zeroBytes = 2 << 20
 	// A cycle of larger batches has too few to save anything.
 	zeroBatchMax = zeroBytes / 4
+	// zeroBytesSlow is the cycle for larger batches on a disk so slow that even the largest batch mostly waits for its requests.
+	zeroBytesSlow = 4 * limits.WALRecordBytesMax
 	// After every plainEvery cycles, a few batches go without zeros, to measure them again.
 	plainEvery = 32
 	// Zeroing pauses after lossesMax cycles in a row that were slower, until the log has synced for lossShare times what the
@@ -51,10 +54,19 @@ type zeroer struct {
 	buf []byte
 }
 
-// wants reports whether a batch of that size, which reaches an unwritten extent, should begin a cycle.
-func (z *zeroer) wants(size int64) bool {
+// begin returns the size of the cycle that a batch begins when it reaches an unwritten extent, or 0 if it goes without zeros.
+// batchMax is how large a batch may grow at present.
+func (z *zeroer) begin(size, batchMax int64) int64 {
 	z.endCycle()
-	return z.measured >= len(z.plain) && z.pause <= 0 && size <= zeroBatchMax
+	switch {
+	case z.measured < len(z.plain) || z.pause > 0:
+		return 0
+	case size <= zeroBatchMax:
+		return zeroBytes
+	case batchMax == limits.WALRecordBytesMax:
+		return zeroBytesSlow
+	}
+	return 0
 }
 
 func (z *zeroer) endCycle() {
@@ -79,6 +91,17 @@ func (z *zeroer) endCycle() {
 	} else {
 		z.measured = 0 // the disk or the batches may have changed
 	}
+}
+
+// buffer returns n zeros. Only the buffer of an ordinary cycle is kept.
+func (z *zeroer) buffer(n int64) []byte {
+	if n > zeroBytes {
+		return disk.Aligned(int(n))
+	}
+	if int64(len(z.buf)) < n {
+		z.buf = disk.Aligned(int(n))
+	}
+	return z.buf[:n]
 }
 
 // writeKind says where a batch was written.
@@ -106,15 +129,11 @@ func (w *WAL) writeBatch(seg *segment, data []byte, off int64) (took time.Durati
 	z, size, kind := &w.zeroer, int64(len(data)), overwrite
 	if off+size > seg.zeroed {
 		kind = unwritten
-		if z.wants(size) {
-			if z.buf == nil {
-				z.buf = disk.Aligned(int(min(zeroBytes, w.opts.SegmentSize)))
-			}
-			if room := min(int64(len(z.buf)), seg.size-off); room > size {
-				copy(z.buf, data)
-				defer clear(z.buf[:size])
-				kind, data = withZeros, z.buf[:room]
-			}
+		if room := min(z.begin(size, w.batchBytesMax()), seg.size-off); room > size {
+			buf := z.buffer(room)
+			copy(buf, data)
+			defer clear(buf[:size])
+			kind, data = withZeros, buf
 		}
 	}
 	start := time.Now()

@@ -37,8 +37,8 @@ func (v volume) write(z *zeroer, batch int64) (mean, plain time.Duration) {
 		kind, took := overwrite, cost(v.overwrite, batch)
 		if zeroed < batch {
 			kind, took = unwritten, cost(v.unwritten, batch)
-			if z.wants(batch) {
-				kind, took, zeroed = withZeros, cost(v.unwritten, zeroBytes), zeroBytes
+			if cycle := z.begin(batch, batchBytesAt(v.overwrite)); cycle > 0 {
+				kind, took, zeroed = withZeros, cost(v.unwritten, cycle), cycle
 			}
 		}
 		z.observe(kind, took)
@@ -63,6 +63,8 @@ func TestZeroingFollowsTheCost(t *testing.T) {
 		{"large ones", gp3, 400 << 10, 1.03},
 		{"small ones again", gp3, 4 << 10, 0.5},
 		{"a volume that has turned slow", volume{100_000 * us, 300_000 * us, 125 << 20}, 16 << 10, 0.4},
+		{"the largest batches on a very slow one", volume{500_000 * us, 1_500_000 * us, 125 << 20}, 8 << 20, 0.6},
+		{"and with little bandwidth", volume{100_000 * us, 300_000 * us, 10 << 20}, 8 << 20, 1.15},
 		{"few IOPS", small, 16 << 10, 0.55},
 		{"little bandwidth", small, 200 << 10, 1.03},
 		{"a fast disk", volume{84 * us, 137 * us, 2 << 30}, 4 << 10, 1.03},
@@ -113,6 +115,28 @@ func TestZerosArePartOfABatchsWrite(t *testing.T) {
 		t.Errorf("%d cycles in a reused segment", cycles)
 	}
 	must(t, w.Close())
+}
+
+// On a very slow disk, a large batch begins a long cycle, whose zeros overwrite no entry either.
+func TestLargeBatchesAreWrittenWithZerosOnASlowDisk(t *testing.T) {
+	d := sim.New(1, sim.Options{})
+	o := Options{Dir: "/log", FS: d, SegmentSize: 4 * zeroBytes, Prefill: -1, stepped: true}
+	w := mustOpen(t, o)
+	size := func(uint64) int { return zeroBatchMax + 100_000 }
+	var index uint64
+	for ahead := int64(0); ahead <= zeroBytes; ahead = w.tail.seg.zeroed - w.tail.off {
+		if index++; index > 100 {
+			t.Fatal("no long cycle")
+		}
+		w.syncTime.estimate.Store(int64(500 * time.Millisecond))
+		must(t, w.WaitDurable(appendTo(t, w.Shard(0), index, 1, size(index)), nil))
+	}
+	index++
+	must(t, w.WaitDurable(appendTo(t, w.Shard(0), index, 1, size(index)), nil))
+	o.FS = d.Clone().Crash()
+	recovered := mustOpen(t, o)
+	checkEntries(t, recovered, index, size)
+	must(t, errors.Join(recovered.Close(), w.Close()))
 }
 
 // A failed write with zeros stops the log like any other, and loses nothing that was durable.
