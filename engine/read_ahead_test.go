@@ -69,3 +69,45 @@ func TestScriptsReadJobsAhead(t *testing.T) {
 		})
 	}
 }
+
+// Reading ahead in a queue that a transaction has not used must not hide a later change of that queue from it.
+func TestReadAheadHidesNoChange(t *testing.T) {
+	for _, otherDB := range []bool{false, true} {
+		l := openTest(t, Options{})
+		l.apply(&Level{Level: feature.Level8}, callOf("rpush wait"+strings.Repeat(" 7", 1000)))
+		db := 0
+		if otherDB {
+			db = 1
+		}
+		for range 256 {
+			txn := l.e.BeginTransaction(l.now)
+			call := func(db int, line string) (kv.Value, error) {
+				args := callOf(line).Args
+				return txn.Call(db, kv.Lookup(args[0]), args)
+			}
+			if _, err := call(0, "lpop wait"); err != nil {
+				t.Fatal(err)
+			}
+			if !otherDB {
+				txn.Close()
+				txn = l.e.BeginTransaction(l.now)
+			}
+			if _, err := call(db, "get job:7"); err != nil {
+				t.Fatal(err)
+			}
+			push := callOf("rpush wait 7")
+			push.DB = uint8(db)
+			l.apply(push)
+			got, err := call(db, "llen wait")
+			conflict := txn.Conflict()
+			txn.Close()
+
+			txn = l.e.BeginTransaction(l.now)
+			if want, _ := call(db, "llen wait"); !conflict && (err != nil || got.Int != want.Int) {
+				t.Fatalf("database %d: the length is %d (%v), want %d", db, got.Int, err, want.Int)
+			}
+			txn.Close()
+		}
+		l.close()
+	}
+}

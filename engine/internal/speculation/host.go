@@ -17,7 +17,8 @@ type Host struct {
 	Sh    *shard.Shard
 	open  atomic.Pointer[Speculation]
 	spare atomic.Pointer[scratch]
-	ahead readAhead
+	// pops is used only by the open speculation.
+	pops popCounts
 }
 
 // Speculate starts a speculation at now, or at the last entry's time if that is later. Its writes are replicated as

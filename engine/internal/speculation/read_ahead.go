@@ -18,18 +18,19 @@ const (
 	idBytesMax = 256
 )
 
-// readAhead is a Host's state for reading ahead. Only its open speculation uses it.
-type readAhead struct {
-	// queue, end and id describe the last pop, until a key that ends with id has been read.
-	// They are strings, so that engine.Engine stays comparable.
+// popCounts counts the pops that were followed by a read of their job, by a hash of their queue.
+type popCounts [256]uint8
+
+// lastPop is a speculation's last pop, until a key that ends with id has been read. It must not outlive the speculation:
+// reading the queue fills the row cache, which is valid only for keys that the speculation has recorded as read.
+type lastPop struct {
+	db        int
 	queue, id string
 	end       kv.PopEnd
-	// pops counts such pops by a hash of their queue.
-	pops [256]uint8
 }
 
-// notePop records the reply to a command, if it is a pop.
-func (a *readAhead) notePop(cmd *kv.Command, args [][]byte, reply kv.Value) {
+// note records the reply to a command, if it is a pop.
+func (a *lastPop) note(db int, cmd *kv.Command, args [][]byte, reply kv.Value) {
 	end := kv.EndOf(cmd, args)
 	if end == kv.NoEnd {
 		return
@@ -39,17 +40,17 @@ func (a *readAhead) notePop(cmd *kv.Command, args [][]byte, reply kv.Value) {
 	}
 	a.end = kv.NoEnd
 	if len(reply.Bytes) > 0 && len(reply.Bytes) <= idBytesMax && reply.Type == kv.TypeBulk {
-		a.queue, a.id, a.end = string(args[1]), string(reply.Bytes), end
+		*a = lastPop{db, string(args[1]), string(reply.Bytes), end}
 	}
 }
 
 // readAhead is called before a command on a key.
 func (s *Speculation) readAhead(key []byte) {
-	a := &s.host.ahead
-	if a.end == kv.NoEnd || !bytes.HasSuffix(key, []byte(a.id)) {
+	a := &s.pop
+	if a.end == kv.NoEnd || a.db != s.overlay.DB || !bytes.HasSuffix(key, []byte(a.id)) {
 		return
 	}
-	end, pops := a.end, &a.pops[uint8(xxhash.Sum64String(a.queue))]
+	end, pops := a.end, &s.host.pops[uint8(xxhash.Sum64String(a.queue))]
 	a.end = kv.NoEnd
 	*pops++
 	if *pops%readAheadStep != 0 {

@@ -53,6 +53,7 @@ type Speculation struct {
 	listed      bool
 	streamState speculatedStreams
 	changes     int
+	pop         lastPop
 
 	request
 	begun   request // as of Begin
@@ -178,6 +179,7 @@ func (s *Speculation) Skip() {
 	s.sh.Store.Mu.RLock()
 	defer s.sh.Store.Mu.RUnlock()
 	clear(s.keys)
+	s.pop = lastPop{}
 	s.streamState.reset()
 	s.effects, s.readBytes = proto.ScriptEffects{Reads: s.effects.Reads[:0], Writes: s.effects.Writes}, 0
 	s.hash, s.listed = s.sh.Keyspace.Rows.Hash, false
@@ -291,7 +293,7 @@ func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Val
 			s.readAhead(args[1])
 		}
 		if reply, err = s.overlay.Run(cmd, args); s.changes != before {
-			s.host.ahead.notePop(cmd, args, reply)
+			s.pop.note(db, cmd, args, reply)
 			s.stores = s.stores || cmd.Stores()
 			s.format.recordCall(db, args, reply)
 		}
