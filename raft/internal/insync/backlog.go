@@ -17,6 +17,7 @@ const (
 type backlog struct {
 	// history has the zone's positions in the log, from the last one that is older than lagMax.
 	history []position
+	notedAt time.Time
 	// allowed is the current limit, which was set when the zone was at allowedAt. It is 0 before the first.
 	allowed, allowedAt int64
 }
@@ -28,6 +29,7 @@ type position struct {
 
 // note records the zone's position in the log.
 func (b *backlog) note(now time.Time, bytes int64) {
+	b.notedAt = now
 	if len(b.history) == 0 || bytes > b.latest() {
 		b.history = append(b.history, position{now, bytes})
 	}
@@ -38,16 +40,22 @@ func (b *backlog) note(now time.Time, bytes int64) {
 
 func (b *backlog) latest() int64 { return b.history[len(b.history)-1].bytes }
 
-// target returns the size of the backlog that the zone writes in lagMax.
-func (b *backlog) target() int64 { return backlogMin + b.latest() - b.history[0].bytes }
+// advances reports whether the zone has written anything since the first note.
+func (b *backlog) advances() bool { return len(b.history) > 1 }
 
-// excess returns by how much a backlog exceeds the limit. The limit approaches a lower target by half of what the
-// zone writes, so publishes slow down and do not stop.
+// target returns the size of the backlog that the zone writes in lagMax. A shorter history is extrapolated, at most fourfold.
+func (b *backlog) target() int64 {
+	span := min(max(b.notedAt.Sub(b.history[0].at), lagMax/4), lagMax)
+	return backlogMin + (b.latest()-b.history[0].bytes)*lagMax.Milliseconds()/span.Milliseconds()
+}
+
+// excess returns by how much a backlog exceeds the limit. When the target falls, the limit follows it at once down to about
+// the present backlog. From there it falls by half of what the zone writes, so publishes slow down and do not stop.
 func (b *backlog) excess(behind int64) int64 {
 	if b.allowed == 0 {
 		b.allowed, b.allowedAt = behind, b.latest()
 	}
-	b.allowed = max(b.allowed-(b.latest()-b.allowedAt)/2, b.target())
+	b.allowed = max(min(b.allowed-(b.latest()-b.allowedAt)/2, behind+backlogMin), b.target())
 	b.allowedAt = b.latest()
 	return max(behind-b.allowed, 0)
 }

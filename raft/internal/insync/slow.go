@@ -224,7 +224,7 @@ func (p *Policy) followSlowZone(now time.Time, v Voter, r *voterRecord) (excess 
 	case v.Match > 0:
 		s.backlog.note(now, v.Position)
 		s.zone.Close = s.zone.Close || v.BehindBytes <= s.backlog.target()
-		if s.zone.Close {
+		if s.zone.Close || s.backlog.advances() {
 			return s.backlog.excess(v.BehindBytes)
 		}
 	}

@@ -331,8 +331,38 @@ func TestSlowZoneStaysClose(t *testing.T) {
 		t.Errorf("once it is dead: %.1f MiB a second; %+v", rate/mib, w.p.SlowZone())
 	}
 	c.down = false
-	if rate := w.run(10 * time.Second); rate < 70*mib || w.p.SlowZone().Awaits("c") {
+	if rate := w.run(10 * time.Second); rate < 2*mib || rate > 9*mib || w.p.SlowZone().Awaits("c") {
 		t.Errorf("once it is back, far behind: %.1f MiB a second; %+v", rate/mib, w.p.SlowZone())
+	}
+	if w.run(5 * time.Minute); !w.p.SlowZone().Awaits("c") {
+		t.Errorf("it is still %d MiB behind: %+v", (w.head-c.match)/mib, w.p.SlowZone())
+	}
+}
+
+// A zone that turns slow again is not allowed the backlog of its fast moments.
+func TestBacklogFollowsARelapse(t *testing.T) {
+	w := newDiskWorld(t)
+	c := w.nodes["c"]
+	w.perStep, c.bandwidth = mib, 4*mib
+	w.until(0, 10*time.Second, "a", "b")
+	c.bandwidth = 1000 * mib
+	w.run(20 * time.Second)
+	c.bandwidth = 4 * mib
+	for range 30 {
+		if w.run(time.Second); w.head-c.match > 250*mib {
+			t.Fatalf("%d MiB behind, after 400 MiB in its last fast 10 s", (w.head-c.match)/mib)
+		}
+	}
+}
+
+// A zone may lack 10 s of its writes even before it has been slow for that long.
+func TestNewSlowZoneIsJudgedByItsFirstWrites(t *testing.T) {
+	w := newDiskWorld(t)
+	healthy := w.run(time.Second)
+	w.perStep, w.nodes["c"].sync = 3*w.perStep, 900*ms
+	w.until(0, 10*time.Second, "a", "b")
+	if rate := w.run(4 * time.Second); rate < 0.8*3*healthy {
+		t.Errorf("%.1f MiB a second, of %.1f", rate/mib, 3*healthy/mib)
 	}
 }
 
