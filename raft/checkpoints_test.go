@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -125,14 +126,23 @@ func TestLogIsKeptForAnAbsentMember(t *testing.T) {
 			cfg.test.disk = narrow{cfg.test.disk, free}
 		}
 	})
-	logs := c.node("n3").replica.Log
-	c.stop("n3")
-	last := logs.Last()
 	n1, n2 := c.node("n1"), c.node("n2")
-	for range 100 {
-		must(t, n1, Proposal{Command: publishCommand("fill", strings.Repeat("x", 64<<10)), Require: Majority})
+	fill := func(entries int) {
+		for range entries {
+			must(t, n1, Proposal{Command: publishCommand("fill", strings.Repeat("x", 64<<10)), Require: Majority})
+		}
+		c.agree()
 	}
-	c.agree()
+	fill(32)
+	// A member reports entries that it has not synced, so a power loss can take it back this far.
+	last := n1.replica.Log.Last()
+	fill(8)
+	reported := c.node("n3").replica.Log.Last()
+	c.eventually("n3 to report its position", func() bool {
+		return !slices.ContainsFunc(c.all(), func(n *Node) bool { s, _ := n.directory.Get(c.node("n3").id); return s.Applied < reported })
+	})
+	c.stop("n3")
+	fill(100)
 	for _, n := range c.all() {
 		m, err := n.replica.Engine.Checkpoint()
 		if err = errors.Join(err, probe(n).TruncateLog(m.Index)); err != nil || n.replica.Log.Shard.First() > last {
@@ -141,7 +151,7 @@ func TestLogIsKeptForAnAbsentMember(t *testing.T) {
 	}
 	_, reserve := n1.space()
 	free.Store(reserve + 3<<20)
-	c.eventually("the log to give way", func() bool { return n1.replica.Log.Shard.First() > last+1 })
+	c.eventually("the log to give way", func() bool { return n1.replica.Log.Shard.First() > reported+1 })
 
 	c.elect("n2", "n1")
 	c.start("n3")

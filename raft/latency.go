@@ -18,8 +18,8 @@ type latency struct {
 	syncMean   recent.Mean
 	// timers is how late a timer's goroutine runs, which shows a lack of processor time.
 	timers recent.Mean
-	// suspect is set while background reads should pause (see yield.go).
-	suspect atomic.Bool
+	// suspectSince is when this node's disk became a suspect, or nil (see yield.go).
+	suspectSince atomic.Pointer[time.Time]
 }
 
 func (l *latency) observeSync(d time.Duration) {

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"context"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/insync"
 )
@@ -135,10 +137,58 @@ func TestBackupYieldsBeforeItsZoneLeaves(t *testing.T) {
 				if s := c.node("n1").Status(); len(s.InSync) < 3 {
 					t.Fatal(s.Hint)
 				}
-				return n.latency.suspect.Load() == suspect
+				return n.yields() == suspect
 			})
 		}
 	}
+}
+
+// A node whose leader has a larger margin stays a suspect. Its scrubs and backups pause once, and then go on.
+//
+//tier:unraced
+func TestSuspectYieldsOnce(t *testing.T) {
+	m := newMachines(2)
+	c := ruled(t, func(cfg *Config) {
+		m.use(cfg)
+		cfg.Dir, cfg.ZoneTimeout = t.TempDir(), time.Hour // a backup has a temporary file
+		if cfg.Name == "n1" {
+			cfg.SlowDiskMargin = time.Hour
+		}
+	})
+	n := c.node("n3")
+	must(t, n, Proposal{Command: publishCommand("t", strings.Repeat("x", 100<<10))})
+	b, err := n.Backup(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	file, err := b.Open(b.Files[0].Name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	defer startLoad(t, 2, func() *Node { return c.node("n1") }).stop()
+	m.logs["n3"].SetSyncLatency(func() time.Duration { return slowSync })
+	c.eventually("n3 to become a suspect", n.yields)
+
+	since := n.latency.suspectSince.Load()
+	paused := func(what string) {
+		if n.yields() && n.latency.suspectSince.Load() == since {
+			t.Errorf("the %s has not paused", what)
+		}
+	}
+	var read atomic.Bool
+	go func() {
+		defer read.Store(true)
+		if _, err := io.Copy(io.Discard, file); err != nil {
+			t.Error(err)
+		}
+		paused("backup")
+	}()
+	asked := scrubStatus(t, n, repairlog.Start).Now
+	c.eventually("the scrub to end", func() bool { return !scrubStatus(t, n, "").LastScrub.Started.Before(asked) })
+	paused("scrub")
+	c.eventually("the backup to end", read.Load)
 }
 
 func TestSlowLeaderHandsOver(t *testing.T) {

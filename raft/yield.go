@@ -13,7 +13,8 @@ import (
 // other nodes' syncs become quick. That looks like a slow disk. So such reads pause while the node is a suspect, and only
 // a disk that stays slow without them leaves the in-sync set.
 
-// yieldMax bounds one pause, so that the reads always advance. It exceeds the time that a suspect takes to be judged.
+// yieldMax exceeds the time that a suspect takes to be judged. After it the reads go on, since the leader may disagree: it
+// can have a larger margin, or lack a report.
 const yieldMax = 6 * time.Second
 
 // noteSuspicion records whether this node's status makes it a suspect whose zone could leave the in-sync set.
@@ -25,12 +26,22 @@ func (n *Node) noteSuspicion(mine directory.Status) {
 			suspect = other.Syncs != nil && insync.FarSlower(mine.Syncs.Median, other.Syncs.Median, n.cfg.SlowDiskMargin)
 		}
 	}
-	n.latency.suspect.Store(suspect && n.replica.SlowZone().Node == "")
+	if suspect && n.replica.SlowZone().Node == "" {
+		n.latency.suspectSince.CompareAndSwap(nil, new(time.Now()))
+	} else {
+		n.latency.suspectSince.Store(nil)
+	}
 }
 
-// yieldDisk delays a background read while this node is a suspect.
+// yields reports whether this node has recently become a suspect.
+func (n *Node) yields() bool {
+	since := n.latency.suspectSince.Load()
+	return since != nil && time.Since(*since) < yieldMax
+}
+
+// yieldDisk delays a background read while this node is a new suspect.
 func (n *Node) yieldDisk(ctx context.Context) {
-	for waited := time.Duration(0); n.latency.suspect.Load() && waited < yieldMax; waited += exchangeEvery / 5 {
+	for n.yields() {
 		if !syncutil.Sleep(ctx, exchangeEvery/5) {
 			return
 		}
