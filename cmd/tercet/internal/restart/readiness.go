@@ -39,7 +39,7 @@ func (n *Node) checkOthers(ctx context.Context) error {
 	problems := make([]error, len(others))
 	var probes sync.WaitGroup
 	for i, other := range others {
-		probes.Go(func() { problems[i] = n.inSync(ctx, httpAddr(other)) })
+		probes.Go(func() { problems[i] = n.otherInSync(ctx, other) })
 	}
 	probes.Wait()
 
@@ -60,6 +60,21 @@ func (n *Node) checkOthers(ctx context.Context) error {
 		return errors.New("the cluster has two zones, so it has no quorum without this node")
 	}
 	return nil
+}
+
+// otherInSync refuses a loopback address of another host, at which this host's own node would answer.
+func (n *Node) otherInSync(ctx context.Context, other memberfile.Node) error {
+	addr := httpAddr(other)
+	if isLoopback(addr) && !isLoopback(other.Peer) {
+		return fmt.Errorf("it cannot be checked from this host, because it runs at %s and its HTTP address is loopback; "+
+			"give it an `http` address that the other hosts reach", other.Peer)
+	}
+	return n.inSync(ctx, addr)
+}
+
+func isLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // httpAddr takes the host from the peer address if the node listens on all interfaces.

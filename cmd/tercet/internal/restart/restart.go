@@ -60,7 +60,7 @@ func (n *Node) Restart(ctx context.Context, o Options) (name string, _ error) {
 	if err != nil {
 		return "", err
 	}
-	if !before.Active {
+	if before.Exited { // a node that is still starting may already vote
 		n.Note("this node is down, so the others are not checked")
 	} else if !o.Force {
 		if err := n.checkOthers(ctx); err != nil {
@@ -95,6 +95,9 @@ func (n *Node) await(ctx context.Context, previous string, wait time.Duration) (
 			return "", fmt.Errorf("the node has exited after its restart:\n%s\n%s", n.log(ctx, invocation), wayBack)
 		case !status.Active:
 			state = "the node is starting"
+			if read := status.ReadBytes >> 20; read > 0 {
+				state += fmt.Sprintf(", and has read %d MiB", read)
+			}
 		default:
 			self, _, err := memberfile.Read(n.Data) // again, since the node records a changed address only now
 			if err == nil {
@@ -124,8 +127,8 @@ func (n *Node) await(ctx context.Context, previous string, wait time.Duration) (
 // steps is the set of states that a node has been in.
 type steps map[string]bool
 
-// incidental matches the numbers that change even for a node that is stuck: all but how much it has copied or replayed.
-var incidental = regexp.MustCompile(`(catching up: [\d.]+)|[\d.]+`)
+// incidental matches the numbers that change even for a node that is stuck: all but how much it has read, copied or replayed.
+var incidental = regexp.MustCompile(`((?:has read|catching up:) [\d.]+)|[\d.]+`)
 
 // advance records a state, and reports whether it is new. A node that starts its catch-up again makes no progress.
 func (s steps) advance(state string) bool {

@@ -18,6 +18,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/systemd"
 	"tercet.dev/tercet/internal/node/memberfile"
+	"tercet.dev/tercet/raft"
 )
 
 // A service has its first status until it is restarted, and then one further status for each call.
@@ -82,6 +83,9 @@ func newNode(t *testing.T, s *service, members ...memberfile.Node) *Node {
 func TestOthersMustBeInSync(t *testing.T) {
 	self, n2, n3 := member(t, "n1.a", "a", "ok"), member(t, "n2.a", "b", "ok"), member(t, "n3.a", "c", "ok")
 	behind := member(t, "n3.b", "c", "this node is not in sync")
+	// On its own host it listens on the loopback address that this node has here.
+	remote := memberfile.Node{ID: "n3.a", Zone: "c", HTTP: httpAddr(self), Peer: "q3.invalid:7400"}
+	starting := systemd.Status{Invocation: "old"}
 	for name, c := range map[string]struct {
 		before  systemd.Status
 		force   bool
@@ -93,6 +97,8 @@ func TestOthersMustBeInSync(t *testing.T) {
 		"a replaced predecessor": {old, false, []memberfile.Node{n2, n3, behind, member(t, "n1.b", "a", "gone")}, ""},
 		"one is behind":          {old, false, []memberfile.Node{n2, behind}, "n3 at 127.0.0.1:"},
 		"one is removed":         {old, false, []memberfile.Node{n2}, "two zones"},
+		"loopback elsewhere":     {old, false, []memberfile.Node{n2, remote}, "its HTTP address is loopback"},
+		"this node is starting":  {starting, false, []memberfile.Node{n2, behind}, "n3 at 127.0.0.1:"},
 		"forced":                 {old, true, []memberfile.Node{n2, behind}, ""},
 		"this node is down":      {down, false, []memberfile.Node{n2, behind}, ""},
 	} {
@@ -150,6 +156,34 @@ func TestWhatCountsAsProgress(t *testing.T) {
 	} {
 		if got := seen.advance(c.state); got != c.want {
 			t.Errorf("%s: %t", c.state, got)
+		}
+	}
+}
+
+func TestAStartThatReadsMakesProgress(t *testing.T) {
+	s := &service{statuses: []systemd.Status{
+		old, {Invocation: "new"}, {Invocation: "new", ReadBytes: 1 << 20}, {Invocation: "new", ReadBytes: 2 << 20}, started,
+	}}
+	if _, err := newNode(t, s, member(t, "n1.a", "a", "ok")).Restart(t.Context(), Options{}); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestProgressInTheTextOfACatchUp(t *testing.T) {
+	for _, c := range []raft.CatchUp{{Step: "copy"}, {Step: "verify"}, {Step: "replay"}} {
+		for _, total := range []int64{400 << 20, 4 << 30, 40 << 30} {
+			seen := make(steps)
+			advance := func(done, total int64) bool {
+				c.Done, c.Total = done, total
+				return seen.advance("this node is not in sync; it is catching up: " + c.String())
+			}
+			advance(total/4, total)
+			if advance(total/4, 2*total) {
+				t.Errorf("a larger total is progress: %s", c)
+			}
+			if !advance(total/2, 2*total) {
+				t.Errorf("no progress: %s", c)
+			}
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"regexp"
 	"strconv"
@@ -45,6 +46,8 @@ type Status struct {
 	Invocation string
 	// Active says that the process has reported that it is ready, and Exited that there is none.
 	Active, Exited bool
+	// ReadBytes is how much the process has read from storage, or 0 if that is unknown.
+	ReadBytes int64
 	// Command is ExecStart, with its variables unexpanded. It is empty if the unit does not exist.
 	Command string
 	// Environment has NAME=VALUE pairs, which those in EnvironmentFiles override.
@@ -53,7 +56,7 @@ type Status struct {
 
 // Status asks systemd.
 func (s Service) Status(ctx context.Context) (Status, error) {
-	const properties = "InvocationID,ActiveState,SubState,ExecStart,Environment,EnvironmentFiles"
+	const properties = "InvocationID,ActiveState,SubState,MainPID,ExecStart,Environment,EnvironmentFiles"
 	out, err := run(ctx, "systemctl", "show", "--property", properties, string(s))
 	return parseStatus(out), err
 }
@@ -69,6 +72,8 @@ func parseStatus(text string) (s Status) {
 			s.Active = value == "active" || value == "reloading"
 		case "SubState":
 			s.Exited = value == "failed" || strings.HasPrefix(value, "dead") || strings.HasPrefix(value, "auto-restart")
+		case "MainPID":
+			s.ReadBytes = readBytes(value)
 		case "ExecStart":
 			_, value, _ = strings.Cut(value, " argv[]=")
 			s.Command, _, _ = strings.Cut(value, " ; ")
@@ -84,6 +89,15 @@ func parseStatus(text string) (s Status) {
 		}
 	}
 	return s
+}
+
+// readBytes asks the kernel, because systemd counts a unit's reads only with IOAccounting.
+func readBytes(pid string) int64 {
+	text, _ := os.ReadFile("/proc/" + pid + "/io")
+	_, rest, _ := strings.Cut(string(text), "\nread_bytes: ")
+	value, _, _ := strings.Cut(rest, "\n")
+	n, _ := strconv.ParseInt(value, 10, 64)
+	return n
 }
 
 // Restart returns before the service has stopped, because a node's start has no time limit.
