@@ -80,7 +80,7 @@ func (h *Host) checkRestore(ctx context.Context, b *bundle.Bundle) error {
 func (h *Host) checkNoOtherCluster(ctx context.Context, b *bundle.Bundle) error {
 	in := b.Install
 	answers := probe.Hosts(ctx, slices.Concat(in.Restore.OldNodes, in.Nodes), b.CA)
-	switch running, found := answers.First(probe.Member); {
+	switch running, found := answers.Running(in.Nodes); {
 	case found && slices.Contains(in.Restore.OldNodes, running.Node):
 		return refuse("the old cluster still runs at %s, so nothing was restored\nhint: to keep it, run %s; or stop that node, "+
 			"and run setup again", running.Node.Host, shell.Code("tercet cluster restore DIR --cancel"))

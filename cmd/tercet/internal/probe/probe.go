@@ -70,6 +70,18 @@ func (all Answers) First(kind Kind) (_ Answer, found bool) {
 	return Answer{}, false
 }
 
+// Running returns the first answer that forbids a restore onto the given nodes: a Member, or a Trusted server at another
+// host. At one of their own hosts, a Trusted server may be a new node that waits for the restored one.
+func (all Answers) Running(restored bundle.Nodes) (_ Answer, found bool) {
+	for _, a := range all {
+		isNew := slices.ContainsFunc(restored, func(n bundle.Node) bool { return n.Host == a.Node.Host })
+		if a.Kind == Member || a.Kind == Trusted && !isNew {
+			return a, true
+		}
+	}
+	return Answer{}, false
+}
+
 // Hosts probes each host once, and omits those that accept no connection. ca is PEM, or empty for the system's CAs.
 func Hosts(ctx context.Context, nodes bundle.Nodes, ca string) Answers {
 	all := make(Answers, len(nodes))

@@ -89,7 +89,7 @@ func (a *app) restore(ctx context.Context, d *clusterdir.Dir, o restoreOptions) 
 		return cli.Usage(err)
 	}
 	answers := probe.Hosts(ctx, d.MustBeDown(nodes), ca)
-	if running, found := answers.First(probe.Member); found {
+	if running, found := answers.Running(nodes); found {
 		return cli.WithExit(cli.ExitPrecondition, fmt.Errorf("a node of this cluster still runs at %s, so nothing was changed\n"+
 			"hint: a cluster that has lost one node needs `tercet cluster replace`, and one that has lost two can be recovered "+
 			"from the third (docs/operating.md); to go back to a backup, first stop all its nodes%s", running.Node.Host, orCancel(d)))
