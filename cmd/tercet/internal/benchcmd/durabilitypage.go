@@ -2,6 +2,7 @@ package benchcmd
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -47,6 +48,34 @@ func lossSentence(server string, lost, acknowledged int64) string {
 		return fmt.Sprintf("%s lost none of %s acknowledged writes", server, count(acknowledged))
 	}
 	return fmt.Sprintf("%s lost %s of %s acknowledged writes", server, count(lost), count(acknowledged))
+}
+
+const statesDiffer = " But the replicas' states differ."
+
+func unfinishedSentence(failure error) string {
+	return page.Sentence("the check did not finish, so it is unknown whether writes were lost: " + failure.Error())
+}
+
+func faultCount(n int) string {
+	if n == 1 {
+		return "1 fault"
+	}
+	return fmt.Sprint(n, " faults")
+}
+
+// pauseMin is the shortest time without an acknowledgement that is a pause. A slow load has long gaps of its own.
+func pauseMin(w bench.Workload) time.Duration {
+	const usual = 250 * time.Millisecond
+	if w.Rate <= 0 {
+		return usual
+	}
+	return max(usual, time.Duration(2*float64(time.Second)/w.Rate))
+}
+
+// withoutGaps removes the pauses that are only the load's own gaps.
+func withoutGaps(t bench.Timeline, w bench.Workload) bench.Timeline {
+	t.Pauses = slices.DeleteFunc(slices.Clone(t.Pauses), func(p bench.Pause) bool { return p.For < pauseMin(w) })
+	return t
 }
 
 func pauseSentence(t bench.Timeline, longest time.Duration) string {
@@ -97,8 +126,8 @@ func loadFact(w bench.Workload) string {
 	if w.Rate > 0 {
 		rate = "at " + bench.FormatCount(w.Rate) + " a second, and made up for any delay in a burst"
 	}
-	return fmt.Sprintf("%d clients published numbered messages of %s %s. A pause is a quarter of a second or more without an acknowledgement.",
-		w.Publishers, bench.FormatBytes(int64(w.Size)), rate)
+	return fmt.Sprintf("%d clients published numbered messages of %s %s. A pause is %d ms or more without an acknowledgement.",
+		w.Publishers, bench.FormatBytes(int64(w.Size)), rate, pauseMin(w).Milliseconds())
 }
 
 func balanceCells(name string, b bench.Balance) []string {
@@ -109,10 +138,10 @@ var balanceHeading = []string{"read back from", "acknowledged", "lost", "duplica
 
 // page lays out a run on running servers.
 func (r *watchReport) page() page.Page {
-	server := r.Server.Product()
+	server, timeline := r.Server.Product(), withoutGaps(r.timeline, r.Workload)
 	p := page.Page{
 		Title: "Does " + server + " lose writes?", Command: r.Command, Version: r.Version, At: r.At, Machine: bench.ThisMachine(""),
-		Conclusion: []string{lossSentence(server, r.Balance.Lost, r.Balance.Acknowledged) + ".", pauseSentence(r.timeline, r.Longest)},
+		Conclusion: []string{lossSentence(server, r.Balance.Lost, r.Balance.Acknowledged) + ".", pauseSentence(timeline, r.Longest)},
 		Tables:     []page.Table{{balanceHeading, balanceCells("the current primary", r.Balance)}},
 		Facts: []string{
 			r.Server.Location() + ". An acknowledged write is " + r.Server.Acknowledgement + ".", loadFact(r.Workload),
@@ -128,25 +157,27 @@ func (r *watchReport) page() page.Page {
 	if r.Eviction != nil {
 		p.Warnings = append(p.Warnings, page.Sentence(r.Eviction.Error()))
 	}
+	p.Warnings = append(p.Warnings, r.Warnings...)
 	if r.Failed > 0 {
 		p.Facts = append(p.Facts, page.Sentence(fmt.Sprintf("%s requests failed, the first with: %s", count(r.Failed), r.FirstError)))
-	} else if len(r.timeline.Pauses) == 0 && r.Balance.Lost+r.Unknown == 0 {
+	} else if len(timeline.Pauses) == 0 && r.Balance.Lost+r.Unknown == 0 {
 		p.Warnings = append(p.Warnings, "No request failed or waited, so the clients may have met no fault. Kill a node or fail over during the run.")
 	}
-	chart := timelineChart(r.timeline, r.Workload, missing)
-	chart.Bands = append(chart.Bands, bands(page.Failed, r.timeline.Failed, "failed")...)
+	chart := timelineChart(timeline, r.Workload, missing)
+	chart.Bands = append(chart.Bands, bands(page.Failed, timeline.Failed, "failed")...)
 	p.Timelines = []page.Timeline{chart}
 	return p
 }
 
 // durabilityPage lays out a run on the command's own cluster. failure is why its check did not finish, or nil.
 func durabilityPage(r *bench.DurabilityReport, failure error) page.Page {
+	timeline := withoutGaps(r.Timeline, r.Workload)
 	p := page.Page{
 		Title: "Does Tercet lose writes?", Command: r.Command, Version: r.Version, At: r.At, Machine: r.Machine,
 		Conclusion: []string{
-			fmt.Sprintf("%s in %d faults, counted in the cluster and in each zone alone.",
-				lossSentence("Tercet", r.Lost(), r.Balance.Acknowledged), len(r.Faults)),
-			pauseSentence(r.Timeline, r.Longest),
+			fmt.Sprintf("%s in %s, counted in the cluster and in each zone alone.",
+				lossSentence("Tercet", r.Lost(), r.Balance.Acknowledged), faultCount(len(r.Faults))),
+			pauseSentence(timeline, r.Longest),
 		},
 		Facts: []string{r.Machine.Storage.String(), loadFact(r.Workload), "The clients wrote to both ports of all three nodes."},
 	}
@@ -155,9 +186,9 @@ func durabilityPage(r *bench.DurabilityReport, failure error) page.Page {
 	}
 	switch {
 	case failure != nil:
-		p.Conclusion[0] = page.Sentence("the check did not finish, so it is unknown whether writes were lost: " + failure.Error())
+		p.Conclusion[0] = unfinishedSentence(failure)
 	case !r.Equal:
-		p.Conclusion[0] += " But the replicas' states differ."
+		p.Conclusion[0] += statesDiffer
 	}
 	if warning := r.Machine.Storage.Warning(); warning != "" {
 		p.Warnings = append(p.Warnings, warning)
@@ -166,7 +197,7 @@ func durabilityPage(r *bench.DurabilityReport, failure error) page.Page {
 	for _, z := range r.Zones {
 		balances = append(balances, balanceCells(z.Node+" alone", z.Balance))
 	}
-	chart, faults, power := timelineChart(r.Timeline, r.Workload, "lost"), page.Table{{"fault", "at", "details"}}, false
+	chart, faults, power := timelineChart(timeline, r.Workload, "lost"), page.Table{{"fault", "at", "details"}}, false
 	for _, f := range r.Faults {
 		name := string(f.Kind) + " " + strings.Join(f.Victims, ", ")
 		chart.Bands = append(chart.Bands, page.Band{Kind: page.Fault, At: f.At, For: f.For, Label: name})

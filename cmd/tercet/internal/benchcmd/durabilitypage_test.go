@@ -1,6 +1,7 @@
 package benchcmd
 
 import (
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -44,5 +45,28 @@ func TestSlowSentenceSeparatesASecondFault(t *testing.T) {
 	const want = "for at most 5.0 s, and for all of its 12.0 s when another zone was already out of sync."
 	if got := slowSentence(faults); !strings.HasSuffix(got, want) || slowSentence(faults[:1]) != "" {
 		t.Errorf("%q", got)
+	}
+}
+
+func TestGapsOfASlowLoadAreNoPauses(t *testing.T) {
+	timeline := bench.Timeline{Pauses: []bench.Pause{{For: 510 * time.Millisecond}, {At: time.Second, For: 3 * time.Second}}}
+	for rate, want := range map[float64]string{2: "paused once, for 3.0 s", 500: "paused 2 times", 0: "paused 2 times"} {
+		w := bench.Workload{Rate: rate}
+		own := &bench.DurabilityReport{Machine: bench.Machine{Storage: new(bench.Storage)}, Workload: w, Timeline: timeline}
+		for _, p := range []page.Page{(&watchReport{Workload: w, timeline: timeline}).page(), durabilityPage(own, nil)} {
+			if !strings.Contains(p.Conclusion[1], want) {
+				t.Errorf("at %g a second: %s", rate, p.Conclusion[1])
+			}
+		}
+	}
+}
+
+func TestEveryFormOfAWatchHasItsWarnings(t *testing.T) {
+	const warning = "The rate is lowered"
+	r := &watchReport{Warnings: []string{warning}}
+	var out strings.Builder
+	err := errors.Join(r.text(&out), r.page().HTML(&out), json.NewEncoder(&out).Encode(r))
+	if err != nil || strings.Count(out.String(), warning) != 3 {
+		t.Errorf("%v\n%s", err, &out)
 	}
 }

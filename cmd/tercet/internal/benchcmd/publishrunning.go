@@ -66,6 +66,9 @@ func (a *app) openForPublish(ctx context.Context, o *target.Flags, valkey *targe
 		return 0, cli.WithExit(cli.ExitPrecondition, err)
 	}
 	fmt.Fprintln(a.Err, strings.TrimSpace("The server is "+valkey.Describe().Location()+".\n"+limited))
+	for _, warning := range target.EvictionWarnings(valkey) {
+		fmt.Fprintln(a.Err, warning)
+	}
 	return bytes, nil
 }
 

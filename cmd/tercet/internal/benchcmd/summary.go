@@ -67,6 +67,8 @@ type summary struct {
 	SharedFlush bench.ProbeResult `json:"sharedFlush"`
 
 	storage *bench.Storage
+	// failure is why the fault runs did not finish, or nil.
+	failure error
 }
 
 type summaryFlags struct {
@@ -168,8 +170,8 @@ func (a *app) summarize(ctx context.Context, o *summaryFlags) error {
 		return err
 	}
 	return a.withCluster(ctx, &o.benchCluster, true, func(ctx context.Context, s *bench.Subject) error {
-		failed := r.disrupt(ctx, s, a.Err)
-		return errors.Join(a.Print(r, r.page().Text), writeHTML(o.html, r.page()), failed, r.check())
+		r.failure = r.disrupt(ctx, s, a.Err)
+		return errors.Join(a.Print(r, r.page().Text), writeHTML(o.html, r.page()), r.failure, r.check())
 	})
 }
 

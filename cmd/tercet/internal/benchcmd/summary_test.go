@@ -1,6 +1,7 @@
 package benchcmd
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -82,6 +83,29 @@ func TestSummaryWarnsOfABusyMachine(t *testing.T) {
 		var out strings.Builder
 		if err := r.page().Text(&out); err != nil || strings.Contains(out.String(), "machine is busy") != want {
 			t.Errorf("%v\n%s", err, &out)
+		}
+	}
+}
+
+func TestSummaryConcludesOnlyWhatWasChecked(t *testing.T) {
+	noLeader := errors.New("no leader")
+	for want, c := range map[string]struct {
+		lost    int64
+		equal   bool
+		failure error
+	}{
+		"They lost none of 9 acknowledged writes in 1 fault.":       {0, true, nil},
+		"But the replicas' states differ.":                          {0, false, nil},
+		"unknown whether writes were lost: no leader":               {0, true, noLeader},
+		"2 of 9 acknowledged writes in 1 fault. The next check did": {2, true, noLeader},
+	} {
+		r := summary{
+			Loads:   []*bench.Report{{}},
+			Faults:  []*bench.DisruptReport{{Balance: bench.Balance{Acknowledged: 9, Lost: c.lost}, Equal: c.equal}},
+			failure: c.failure,
+		}
+		if got := r.conclusion()[1]; !strings.Contains(got, want) || c.failure != nil && strings.Contains(got, "lost none") {
+			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }

@@ -75,16 +75,32 @@ func (r *summary) conclusion() []string {
 			rate, latency = max(rate, l.MessagesPerSecond), min(latency, l.Latency.P50)
 		}
 	}
-	var sum bench.Balance
-	for _, f := range r.Faults {
-		sum.Acknowledged += f.Balance.Acknowledged
-		sum.Lost += f.Balance.Lost
-	}
 	return []string{
 		fmt.Sprintf("Three nodes on this machine acknowledged up to %s messages a second, and a single publish took %s ms.",
 			bench.FormatCount(rate), page.Milliseconds(latency)),
-		fmt.Sprintf("%s in %d faults.", lossSentence("They", sum.Lost, sum.Acknowledged), len(r.Faults)),
+		r.faultsSentence(),
 	}
+}
+
+func (r *summary) faultsSentence() string {
+	var sum bench.Balance
+	equal := true
+	for _, f := range r.Faults {
+		sum.Acknowledged += f.Balance.Acknowledged
+		sum.Lost += f.Balance.Lost
+		equal = equal && f.Equal
+	}
+	sentence := fmt.Sprintf("%s in %s.", lossSentence("They", sum.Lost, sum.Acknowledged), faultCount(len(r.Faults)))
+	if !equal {
+		sentence += statesDiffer
+	}
+	switch {
+	case r.failure == nil:
+		return sentence
+	case sum.Lost == 0 && equal:
+		return unfinishedSentence(r.failure)
+	}
+	return sentence + " " + page.Sentence("the next check did not finish: "+r.failure.Error())
 }
 
 // pauseText marks the pause as a lower bound if it lasted until the load ended.

@@ -33,6 +33,8 @@ type watchReport struct {
 	Longest    time.Duration `json:"longest"`
 	// Eviction is set if the load was stopped for one.
 	Eviction *target.Eviction `json:"eviction,omitempty"`
+	// Warnings say what the server hides, and how that has changed the run.
+	Warnings []string `json:"warnings,omitempty"`
 
 	timeline bench.Timeline
 }
@@ -48,7 +50,7 @@ func (a *app) watchRunning(ctx context.Context, o *durabilityFlags, w bench.Work
 	if http != nil {
 		defer http.Close()
 	}
-	port, names, err := a.prepareWatch(loading, o, http, valkey, &w)
+	port, names, warnings, err := a.prepareWatch(loading, o, http, valkey, &w)
 	if err != nil {
 		return unverified(loading, err)
 	}
@@ -57,14 +59,14 @@ func (a *app) watchRunning(ctx context.Context, o *durabilityFlags, w bench.Work
 	if r == nil {
 		return unverified(ctx, err)
 	}
-	r.Command, r.Version, r.Server = commandLine(), a.Version, port.Describe()
+	r.Command, r.Version, r.Server, r.Warnings = commandLine(), a.Version, port.Describe(), warnings
 	return errors.Join(a.Print(r, r.text), writeHTML(o.html, r.page()), r.check(), err)
 }
 
 // prepareWatch opens and checks the one port that is set, names and limits the workload, and announces it.
 func (a *app) prepareWatch(
 	ctx context.Context, o *durabilityFlags, http *target.HTTP, valkey *target.Valkey, w *bench.Workload,
-) (port target.Port, names *target.Names, err error) {
+) (port target.Port, names *target.Names, warnings []string, err error) {
 	prefix := target.NewPrefix()
 	if http != nil {
 		port, err = http, http.Open(ctx)
@@ -72,31 +74,37 @@ func (a *app) prepareWatch(
 		err = cli.WithExit(cli.ExitUnavailable, err)
 	}
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	entry := int64(w.Size + target.EntryOverhead)
 	bytes, limited, err := o.Allowance(entry, valkey)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	w.Warmup, w.Limit = 0, bytes/entry
-	if limited != "" && !o.rateGiven { // the load must outlast the user's faults
-		w.Rate = min(w.Rate, float64(w.Limit)/w.Duration.Seconds())
+	// The load must outlast the user's faults.
+	if fits := float64(w.Limit) / w.Duration.Seconds(); limited != "" && !o.rateGiven && fits < w.Rate {
+		w.Rate = fits
+		limited += fmt.Sprintf(" The rate is lowered to %.3g writes a second, so a fault has fewer to lose.", fits)
 	}
 	if w.Rate > 0 {
 		bytes = min(bytes, entry*(int64(w.Rate*w.Duration.Seconds())+int64(w.Publishers)))
 	}
 	names = target.NewNames(port, prefix)
 	if err := names.Check(ctx, bytes); err != nil {
-		return nil, nil, cli.WithExit(cli.ExitPrecondition, err)
+		return nil, nil, nil, cli.WithExit(cli.ExitPrecondition, err)
 	}
 	w.Topic = names.Next()
 	if limited != "" {
-		fmt.Fprintln(a.Err, limited)
+		warnings = append(warnings, limited)
+	}
+	warnings = append(warnings, target.EvictionWarnings(valkey)...)
+	for _, warning := range warnings {
+		fmt.Fprintln(a.Err, warning)
 	}
 	fmt.Fprintln(a.Err, "The server is", port.Describe().Location()+".")
 	fmt.Fprintln(a.Err, watchStatement(*w, bytes))
-	return port, names, nil
+	return port, names, warnings, nil
 }
 
 func watchStatement(w bench.Workload, bytes int64) string {
@@ -189,6 +197,9 @@ func (r *watchReport) text(w io.Writer) error {
 	}
 	if r.Eviction != nil {
 		rows = append(rows, []string{"WARNING", r.Eviction.Error()})
+	}
+	for _, warning := range r.Warnings {
+		rows = append(rows, []string{"WARNING", warning})
 	}
 	return cli.Table(w, rows)
 }

@@ -112,7 +112,7 @@ func (p *Plan) Statement() string {
 // The first eviction ends the run, and the report has the rows until then.
 func (p *Plan) Run(ctx context.Context) (r *Report, err error) {
 	r = &Report{At: time.Now(), Machine: bench.ThisMachine(""), Size: p.Size, Turn: p.Turn, Limited: p.Limited}
-	r.Machine.Storage = p.Storage
+	r.Machine.Storage, r.Warnings = p.Storage, target.EvictionWarnings(p.Valkey, p.Beside)
 	sides := map[bench.Via][]*side{}
 	for _, port := range p.ports() {
 		s := &side{Port: port, names: target.NewNames(port, fmt.Sprint(p.Prefix, "-", len(r.Servers)))}

@@ -115,6 +115,7 @@ func (r *Report) warnings() (all []string) {
 	if r.Eviction != nil {
 		all = append(all, page.Sentence(r.Eviction.Error()))
 	}
+	all = append(all, r.Warnings...)
 	if s := r.Machine.Storage; s != nil && s.Warning() != "" {
 		all = append(all, s.Warning())
 	}
@@ -144,7 +145,9 @@ func (r *Report) warnings() (all []string) {
 // failures has a sentence for each cause of missing results, and for each side with failed requests.
 func (r *Report) failures() (all []string) {
 	server, beside := r.names()
+	own, other := r.pair()
 	for i, name := range []string{server, beside} {
+		waits := [...]Server{own, other}[i].Replicas > 0
 		var causes []string
 		var errors int64
 		rows := map[string][]string{}
@@ -153,7 +156,9 @@ func (r *Report) failures() (all []string) {
 			if f == nil {
 				continue
 			}
-			errors += f.Errors
+			if waits || !row.Wait { // otherwise the row repeats this side's figures
+				errors += f.Errors
+			}
 			if f.Failure != "" && rows[f.Failure] == nil {
 				causes = append(causes, f.Failure)
 			}

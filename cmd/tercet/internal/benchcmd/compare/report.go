@@ -23,6 +23,8 @@ type Report struct {
 	// Eviction is set if the run was stopped for one, and Limited if it wrote less than usual.
 	Eviction *target.Eviction `json:"eviction,omitempty"`
 	Limited  string           `json:"limited,omitempty"`
+	// Warnings name the servers whose evictions could not be watched.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // A Server is one port that was measured.

@@ -63,3 +63,22 @@ func TestEqualDurabilityNeedsVisibleSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedRequestsAreCountedOnce(t *testing.T) {
+	failed := func(n int64) *tally { return &tally{Figures: Figures{Rates: []float64{1}, Errors: n}} }
+	shared := failed(7)
+	r := Report{
+		Servers: []Server{
+			{Description: target.Description{Name: "Tercet 1"}},
+			{Description: target.Description{Name: "Valkey 9", Replicas: 2}, Beside: true},
+		},
+		Rows:     []Row{newRow("XADD", false, shared, failed(1)), newRow("XADD", true, shared, failed(2))},
+		Warnings: []string{"It does not show evicted_keys."},
+	}
+	got := strings.Join(r.warnings(), " ")
+	for _, want := range []string{"7 requests to Tercet", "3 requests to Valkey", "evicted_keys"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("no %q in %q", want, got)
+		}
+	}
+}

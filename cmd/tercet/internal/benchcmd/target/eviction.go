@@ -53,7 +53,7 @@ func WatchEvictions(ctx context.Context, ports ...*Valkey) *EvictionWatch {
 	var watching context.Context
 	watching, w.cancel = context.WithCancel(ctx)
 	for _, v := range ports {
-		if v == nil || v.info.isTercet() || v.info["evicted_keys"] == "" {
+		if v == nil || v.info.isTercet() || v.info.hidesEvictions() {
 			continue
 		}
 		for _, addr := range v.members {
@@ -71,6 +71,19 @@ func WatchEvictions(ctx context.Context, ports ...*Valkey) *EvictionWatch {
 		}
 	}
 	return w
+}
+
+func (i info) hidesEvictions() bool { return !i.isTercet() && i["evicted_keys"] == "" }
+
+// EvictionWarnings has a sentence for each of the open ports, of which some may be nil, that WatchEvictions cannot watch.
+func EvictionWarnings(ports ...*Valkey) (all []string) {
+	for _, v := range ports {
+		if v != nil && v.info.hidesEvictions() {
+			all = append(all, fmt.Sprintf("The server at %s does not show evicted_keys, so the run cannot tell whether it evicts keys, "+
+				"the benchmark's or your own.", v.serving[0]))
+		}
+	}
+	return all
 }
 
 // Until returns a context that also ends at the first eviction.

@@ -89,3 +89,11 @@ func FuzzParseInfo(f *testing.F) {
 		}
 	})
 }
+
+func TestWarningOfAHiddenEvictionCounter(t *testing.T) {
+	for text, want := range map[string]int{"used_memory:1": 1, "evicted_keys:0": 0, "tercet_version:1": 0} {
+		if got := EvictionWarnings(nil, &Valkey{serving: []string{"a:1"}, info: parseInfo(text)}); len(got) != want {
+			t.Errorf("%q: %q", text, got)
+		}
+	}
+}
