@@ -72,12 +72,16 @@ func (a *attempts) next(ctx context.Context, q request) (node *failover.Node, re
 
 // limit gives the call's next attempt its share of the deadline.
 func (a *attempts) limit(q request) request {
+	retry := a.begun && len(a.running) == 0
 	if !a.begun {
 		a.begun, q.uploading = true, a.deadline.restart
 		a.deadline.since.CompareAndSwap(nil, new(time.Now()))
 	}
 	if q.copies {
 		q.stallAfter, q.timeout = stallAfter, a.deadline.timeout()
+		if retry && len(q.body) > progressBytesMin { // on a slow link, its progress shows only every few seconds
+			q.timeout = holdMax + refusalGrace
+		}
 	}
 	return q
 }

@@ -163,3 +163,17 @@ func TestAllConnectionsDie(t *testing.T) {
 	generation.Add(1)
 	send()
 }
+
+// The retry begins a second before the deadline, and its upload advances less often than that.
+func TestLateRetryHasTimeToUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := &fakeNodes{
+			a: fakeNode{unready: true, takes: holdMax - time.Second, refusal: "no_leader"},
+			b: fakeNode{unready: true, readEvery: 4 * time.Second, takes: time.Second},
+		}
+		id, _, err := nodes.client(t).Send(t.Context(), "t", Message{Key: "k", Body: make([]byte, 8<<20)}, Default)
+		if id != "b" {
+			t.Errorf("%q, %v", id, err)
+		}
+	})
+}
