@@ -1,10 +1,12 @@
 import threading
+import time
 
 import httpx2
 import pytest
 
-from tercet_queue import BatchError, Topic, backend, publish
+from tercet_queue import BatchError, Topic, backend, nodes, publish
 from tercet_queue.client import Client
+from tercet_queue.flight import Flight
 
 
 def test_a_receive_outlasts_the_refusal_of_its_copy(monkeypatch, node):
@@ -88,3 +90,38 @@ def test_a_message_whose_copy_is_refused_may_be_stored(monkeypatch, node):
     ended.set()
     stored, refused = raised.value.results
     assert (stored, refused.code, refused.outcome_unknown) == ("m", "forbidden", True)
+
+
+def test_a_request_that_keeps_stalling_runs_at_most_three_times(monkeypatch, node):
+    """Each copy of a slow upload takes bandwidth from the others."""
+    monkeypatch.undo()  # the real clock
+    monkeypatch.setattr(nodes, "STALL_TICKS", 1)
+    sends, probed = [], threading.Event()
+
+    def respond(request):
+        if request.url.path == "/readyz":  # after 20 ticks
+            probed.set()
+        else:
+            sends.append(request)
+            assert probed.wait(30)
+        return node.respond({})
+
+    transport = httpx2.MockTransport(respond)
+    monkeypatch.setenv("TERCET_URL", "http://a")
+    monkeypatch.setattr(httpx2, "HTTPTransport", lambda **_: transport)
+    client = Client()
+    client.http = httpx2.Client(transport=transport)
+    client.request("POST", "/", bool, content=b"body")
+    assert len(sends) <= 3
+
+
+def test_an_upload_of_8_kib_a_second_does_not_stall():
+    flight = Flight(None, None, None)
+    largest = max(len(part) for part in flight.upload(bytes(1 << 20)))
+    assert largest / (8 << 10) < nodes.STALL_TICKS * nodes.TICK_SECONDS
+
+
+def test_a_late_retry_has_time_to_upload(node):
+    node.intercept = lambda _: time.monotonic() < 14 and node.refuse(503, "no_leader")
+    backend.client().request("POST", "/", bool, content=bytes(1 << 20))
+    assert node.requests[-1].extensions["timeout"]["write"] >= 10

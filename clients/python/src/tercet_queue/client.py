@@ -24,6 +24,7 @@ PROBE_TIMEOUT_SECONDS = 5
 RETRY_SECONDS = 15
 REFUSAL_GRACE_SECONDS = 1  # for that node's refusal to arrive
 UNCOPIED_TIMEOUT_SECONDS = 5
+STALLED_MAX = 2  # flights of one request; more copies would starve a slow upload
 BATCH_MAX = 100  # messages or leases in one request
 REJECTED = {"unauthorized", "forbidden", "invalid_name"}
 THROTTLED = {"concurrency_limit", "delivery_rate_limit", "paused", "unsettled_limit"}
@@ -145,7 +146,10 @@ class Client:
                 fields.pop(FIRST_ATTEMPT, None)
             if flight:
                 left = max(end - time.monotonic(), 0)
-                options.setdefault("timeout", left + REFUSAL_GRACE_SECONDS)
+                # An upload that advances is not cut short by the end of the retries.
+                write = max(left, RETRY_SECONDS) + REFUSAL_GRACE_SECONDS
+                timeout = httpx2.Timeout(left + REFUSAL_GRACE_SECONDS, write=write)
+                options.setdefault("timeout", timeout)
             if flight and len(options.get("content", b"")) > CHUNK_BYTES:
                 fields["content-length"] = b"%d" % len(options["content"])
                 options["content"] = flight.upload(options["content"])
@@ -189,7 +193,8 @@ class Client:
         copied, failures = False, 0
 
         def start() -> Flight:
-            flight = Flight(self.nodes, self.nodes.in_use, events, may_stall=True)
+            may_stall = len(running) < STALLED_MAX
+            flight = Flight(self.nodes, self.nodes.in_use, events, may_stall)
             running.add(flight)
             flight.start(partial(send, flight=flight, copy=copied))
             return flight

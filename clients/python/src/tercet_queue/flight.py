@@ -11,7 +11,7 @@ import httpx2
 
 from .nodes import Node, Nodes, Watcher
 
-CHUNK_BYTES = 256 << 10
+CHUNK_BYTES = 32 << 10  # an upload stalls if one takes 5 s
 
 Outcome = httpx2.Response | BaseException
 # A flight reports its outcome, and before that None if it is left or stalls.
