@@ -60,6 +60,9 @@ const DATABASES = "the outbox needs a Pool of node-postgres, the sql of postgres
 
 const has = (value: unknown, method: string): boolean => typeof Object(value)[method] === "function";
 
+/** A custom driver may return a boolean as Postgres' text. */
+const isTrue = (value: unknown): boolean => ["true", "t", "1"].includes(String(value));
+
 /** `accepted` is the error's text for an object that it does not recognise. */
 export function queryOf(transaction: Transaction, accepted: string = TRANSACTIONS): Query {
   const run = driverOf(Object(transaction)._?.session?.client ?? transaction, accepted);
@@ -143,8 +146,8 @@ function inLibrary<T>(open: Opener, use: (query: Query) => Promise<T>): Promise<
       };
       try {
         await query(ISOLATION);
-        const [mode] = await query<{ readonly: boolean }>(SETTINGS_AND_MODE);
-        if (mode?.readonly) {
+        const [mode] = await query<{ readonly: unknown }>(SETTINGS_AND_MODE);
+        if (isTrue(mode?.readonly)) {
           // A library keeps its connection to a former primary, and has no method that closes it. So Postgres does that.
           failure = new Error("the connection was read-only, as after a failover, and has been closed");
           await query(END_CONNECTION);

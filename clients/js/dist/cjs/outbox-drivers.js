@@ -16,6 +16,8 @@ const DATABASES = "the outbox needs a Pool of node-postgres, the sql of postgres
     + "Knex, or an object with a transaction method that passes one with a query(text, values) method, "
     + "and not an open transaction";
 const has = (value, method) => typeof Object(value)[method] === "function";
+/** A custom driver may return a boolean as Postgres' text. */
+const isTrue = (value) => ["true", "t", "1"].includes(String(value));
 /** `accepted` is the error's text for an object that it does not recognise. */
 function queryOf(transaction, accepted = TRANSACTIONS) {
     const run = driverOf(Object(transaction)._?.session?.client ?? transaction, accepted);
@@ -107,7 +109,7 @@ function inLibrary(open, use) {
             try {
                 await query(outbox_table_js_1.ISOLATION);
                 const [mode] = await query(outbox_table_js_1.SETTINGS_AND_MODE);
-                if (mode?.readonly) {
+                if (isTrue(mode?.readonly)) {
                     // A library keeps its connection to a former primary, and has no method that closes it. So Postgres does that.
                     failure = new Error("the connection was read-only, as after a failover, and has been closed");
                     await query(outbox_table_js_1.END_CONNECTION);
