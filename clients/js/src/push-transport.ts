@@ -12,6 +12,7 @@ import { nodesOf } from "./nodes.js";
 import type { Nodes } from "./nodes.js";
 import { parseResults } from "./publish.js";
 import { receivedDetails } from "./push-delivery.js";
+import { beginUpload } from "./push-upload.js";
 import { retry, RETRY_SECONDS } from "./retry.js";
 import type { Attempts } from "./retry.js";
 import { handOffRequest } from "./settle.js";
@@ -24,8 +25,6 @@ type ApiClient = { fetch(url: string, init: RequestInit): Promise<Response>; wit
 const OUTAGES = ["no_leader", "not_leader", "draining", "outcome_unknown", "intake_closed", "internal"];
 /** A request that only prepares another is retried briefly. */
 const LOOKUP_RETRY_SECONDS = 5;
-/** `fetch` does not report the progress of an upload, which is therefore assumed to have this rate. */
-const UPLOAD_BYTES_PER_SECOND = 256 << 10;
 /** A receive, of any message or of one by its ID. The first group is the consumer group's path. */
 const RECEIVE_PATH = /^(\/api\/v3\/topic\/[^/]+\/consumer\/[^/]+)(\/id\/[^/]+)?$/;
 
@@ -157,14 +156,19 @@ function checkCopiedBatch(body: Buffer, reply: Reply, copied: boolean): Reply {
 async function exchangeByFetch(request: Exchange): Promise<Reply> {
   const { url, method, headers, body, timeoutSeconds, controls, background } = request;
   const timeout = new AbortController();
-  const uploadSeconds = body.length / UPLOAD_BYTES_PER_SECOND;
-  const seconds = timeoutSeconds + uploadSeconds;
-  const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);
-  if (background) timer.unref();
-  if (controls) {
-    controls.abort = () => timeout.abort(new Error("the request was aborted"));
-    controls.idleTicks = -Math.floor(10 * uploadSeconds);
+  let uploadSeconds = 0; // not yet in the timer
+  function expire(): void {
+    if (uploadSeconds === 0) return timeout.abort(new Error("no response in time"));
+    timer = setTimeout(expire, uploadSeconds * 1000);
+    uploadSeconds = 0;
   }
+  let timer = setTimeout(expire, timeoutSeconds * 1000);
+  if (background) timer.unref();
+  if (controls) controls.abort = () => timeout.abort(new Error("the request was aborted"));
+  const endUpload = beginUpload(body.length, (seconds) => {
+    uploadSeconds += seconds;
+    if (controls) controls.idleTicks = (controls.idleTicks ?? 0) - 10 * seconds;
+  });
   try {
     const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
     const fields: Record<string, string> = {};
@@ -174,6 +178,8 @@ async function exchangeByFetch(request: Exchange): Promise<Reply> {
   } catch (error) {
     clearTimeout(timer);
     throw Object(error).cause ?? error;
+  } finally {
+    endUpload();
   }
 }
 

@@ -20,14 +20,13 @@ const http_js_1 = require("./http.js");
 const nodes_js_1 = require("./nodes.js");
 const publish_js_1 = require("./publish.js");
 const push_delivery_js_1 = require("./push-delivery.js");
+const push_upload_js_1 = require("./push-upload.js");
 const retry_js_1 = require("./retry.js");
 const settle_js_1 = require("./settle.js");
 /** These say that a node or the cluster is down. A send gets some of them with the status 429. */
 const OUTAGES = ["no_leader", "not_leader", "draining", "outcome_unknown", "intake_closed", "internal"];
 /** A request that only prepares another is retried briefly. */
 const LOOKUP_RETRY_SECONDS = 5;
-/** `fetch` does not report the progress of an upload, which is therefore assumed to have this rate. */
-const UPLOAD_BYTES_PER_SECOND = 256 << 10;
 /** A receive, of any message or of one by its ID. The first group is the consumer group's path. */
 const RECEIVE_PATH = /^(\/api\/v3\/topic\/[^/]+\/consumer\/[^/]+)(\/id\/[^/]+)?$/;
 const readURLs = () => (0, config_js_1.nodeURLs)(process.env.TERCET_URL || (0, config_js_1.defaultURL)());
@@ -151,15 +150,23 @@ function checkCopiedBatch(body, reply, copied) {
 async function exchangeByFetch(request) {
     const { url, method, headers, body, timeoutSeconds, controls, background } = request;
     const timeout = new AbortController();
-    const uploadSeconds = body.length / UPLOAD_BYTES_PER_SECOND;
-    const seconds = timeoutSeconds + uploadSeconds;
-    const timer = setTimeout(() => timeout.abort(new Error("no response in time")), seconds * 1000);
+    let uploadSeconds = 0; // not yet in the timer
+    function expire() {
+        if (uploadSeconds === 0)
+            return timeout.abort(new Error("no response in time"));
+        timer = setTimeout(expire, uploadSeconds * 1000);
+        uploadSeconds = 0;
+    }
+    let timer = setTimeout(expire, timeoutSeconds * 1000);
     if (background)
         timer.unref();
-    if (controls) {
+    if (controls)
         controls.abort = () => timeout.abort(new Error("the request was aborted"));
-        controls.idleTicks = -Math.floor(10 * uploadSeconds);
-    }
+    const endUpload = (0, push_upload_js_1.beginUpload)(body.length, (seconds) => {
+        uploadSeconds += seconds;
+        if (controls)
+            controls.idleTicks = (controls.idleTicks ?? 0) - 10 * seconds;
+    });
     try {
         const response = await fetch(url, { method, headers, body: body.length > 0 ? new Uint8Array(body) : null, signal: timeout.signal });
         const fields = {};
@@ -170,6 +177,9 @@ async function exchangeByFetch(request) {
     catch (error) {
         clearTimeout(timer);
         throw Object(error).cause ?? error;
+    }
+    finally {
+        endUpload();
     }
 }
 function toResponse({ status, headers, body }) {
