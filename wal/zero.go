@@ -50,6 +50,9 @@ type zeroer struct {
 	losses  int
 	pause   time.Duration
 
+	// sizes has those of the last batches. A small batch among large ones would begin a cycle that saves nothing.
+	sizes [3]int64
+
 	// buf is all zeros between two writes, and nil until the first.
 	buf []byte
 }
@@ -61,7 +64,7 @@ func (z *zeroer) begin(size, batchMax int64) int64 {
 	switch {
 	case z.measured < len(z.plain) || z.pause > 0:
 		return 0
-	case size <= zeroBatchMax:
+	case max(size, slices.Max(z.sizes[:])) <= zeroBatchMax:
 		return zeroBytes
 	case batchMax == limits.WALRecordBytesMax:
 		return zeroBytesSlow
@@ -113,8 +116,9 @@ const (
 	withZeros
 )
 
-// observe records how long a batch took to write and sync.
-func (z *zeroer) observe(kind writeKind, took time.Duration) {
+// observe records how long a batch of that size took to write and sync.
+func (z *zeroer) observe(kind writeKind, size int64, took time.Duration) {
+	z.sizes = [...]int64{size, z.sizes[0], z.sizes[1]}
 	switch {
 	case kind == unwritten:
 		z.plain[z.measured%len(z.plain)] = took
@@ -146,9 +150,9 @@ func (w *WAL) writeBatch(seg *segment, data []byte, off int64) (took time.Durati
 	took = time.Since(start)
 	seg.zeroed = max(seg.zeroed, off+int64(len(data)))
 	if w.opts.stepped { // crash tests must not depend on the clock
-		z.observe(kind, map[writeKind]time.Duration{overwrite: 1, unwritten: 3, withZeros: 4}[kind])
+		z.observe(kind, size, map[writeKind]time.Duration{overwrite: 1, unwritten: 3, withZeros: 4}[kind])
 	} else {
-		z.observe(kind, took)
+		z.observe(kind, size, took)
 	}
 	return took, nil
 }

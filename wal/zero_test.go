@@ -41,7 +41,7 @@ func (v volume) write(z *zeroer, batch int64) (mean, plain time.Duration) {
 				kind, took, zeroed = withZeros, cost(v.unwritten, cycle), cycle
 			}
 		}
-		z.observe(kind, took)
+		z.observe(kind, batch, took)
 		total += took
 	}
 	return total / batches, cost(v.unwritten, batch)
@@ -73,6 +73,20 @@ func TestZeroingFollowsTheCost(t *testing.T) {
 		if mean, plain := c.disk.write(&z, c.batch); float64(mean) > c.most*float64(plain) {
 			t.Errorf("%s: a batch takes %v, and %v without zeros", c.name, mean, plain)
 		}
+	}
+}
+
+func TestSmallBatchAmongLargeOnesBeginsNoCycle(t *testing.T) {
+	var z zeroer
+	for _, size := range []int64{batchBytes, blockSize, blockSize} {
+		z.observe(unwritten, size, time.Millisecond)
+	}
+	if z.begin(blockSize, batchBytes) != 0 {
+		t.Error("a cycle begins soon after a large batch")
+	}
+	z.observe(unwritten, blockSize, time.Millisecond)
+	if z.begin(blockSize, batchBytes) != zeroBytes {
+		t.Error("no cycle begins after three small batches")
 	}
 }
 
