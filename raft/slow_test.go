@@ -98,6 +98,9 @@ func TestSlowFollowerLeavesTheSet(t *testing.T) {
 	c.slowZoneIsOut("n3")
 	m.logs["n3"].SetSyncLatency(nil)
 	c.eventually("the hint to change", func() bool { return strings.HasPrefix(lead.Status().Hint, "n3 had a slow disk") })
+	if took := c.node("n3").wal.SyncTime(); took < slowSync {
+		t.Errorf("the log of the slow zone expects syncs of %s, so it is not ready for a relapse", took)
+	}
 	l.check(c, lead)
 }
 

@@ -25,6 +25,8 @@ const (
 type syncTimer struct {
 	recent   [4]time.Duration // guarded by WAL.commitMu
 	estimate atomic.Int64
+	// slow is set by WAL.SetSlow. The estimate does not fall meanwhile.
+	slow atomic.Bool
 }
 
 func (s *syncTimer) observe(d time.Duration, bytes int64) {
@@ -36,8 +38,17 @@ func (s *syncTimer) observe(d time.Duration, bytes int64) {
 	}
 	copy(s.recent[1:], s.recent[:])
 	s.recent[0] = d
-	s.estimate.Store(int64(slices.Min(s.recent[:])))
+	if shortest := int64(slices.Min(s.recent[:])); !s.slow.Load() || shortest > s.estimate.Load() {
+		s.estimate.Store(shortest)
+	}
 }
+
+// SetSlow tells the log whether its disk is known to be slow, or to have been so just now. While it is, batches may grow to
+// their limit, and SyncTime does not fall.
+//
+// The log cannot always find that out by itself. If a disk turns slow while appends do not wait for it, every batch is full, and
+// the time of a full batch does not tell high latency from low bandwidth.
+func (w *WAL) SetSlow(slow bool) { w.syncTime.slow.Store(slow) }
 
 // SyncTime estimates how long the disk takes to write and sync a small batch.
 func (w *WAL) SyncTime() time.Duration { return time.Duration(w.syncTime.estimate.Load()) }
@@ -55,7 +66,12 @@ func (w *WAL) markerDelay(busy bool) time.Duration {
 }
 
 // batchBytesMax returns how large a batch may grow. Open relies on the upper limit (invariant 3).
-func (w *WAL) batchBytesMax() int64 { return batchBytesAt(w.SyncTime()) }
+func (w *WAL) batchBytesMax() int64 {
+	if w.syncTime.slow.Load() {
+		return limits.WALRecordBytesMax
+	}
+	return batchBytesAt(w.SyncTime())
+}
 
 func batchBytesAt(syncTime time.Duration) int64 {
 	return min(max(syncTime.Milliseconds()*batchBytesPerMilli, batchBytes), limits.WALRecordBytesMax)

@@ -24,6 +24,23 @@ func TestSyncTime(t *testing.T) {
 	}
 }
 
+// A disk that has been fast for a moment can turn slow again under full batches, which do not show its latency.
+func TestSyncTimeDoesNotFallWhileSlow(t *testing.T) {
+	var w WAL
+	for i, step := range []struct {
+		slow       bool
+		took, want time.Duration
+	}{{false, 100, 100}, {true, 500, 500}, {true, 1, 500}, {false, 1, 1}} {
+		w.SetSlow(step.slow)
+		for range w.syncTime.recent {
+			w.syncTime.observe(step.took, blockSize)
+		}
+		if w.SyncTime() != step.want {
+			t.Errorf("step %d: %d, want %d", i, w.SyncTime(), step.want)
+		}
+	}
+}
+
 // A log writes no marker while two other nodes sync on its disk, nor between the batches of a light load. It does write one
 // soon after a lone batch, and within 200 ms after the last of many. Time is virtual.
 func TestMarkerWaitsForOtherNodes(t *testing.T) {
@@ -99,4 +116,27 @@ func TestSlowDiskGetsLargeBatches(t *testing.T) {
 		defer w.Close()
 		checkEntries(t, w, entries, func(uint64) int { return size })
 	})
+}
+
+// The disk turns slow under full batches, so the log has to be told.
+func TestSetSlowAllowsLargeBatches(t *testing.T) {
+	for slow, want := range map[bool]int{false: batchBytes, true: limits.WALRecordBytesMax} {
+		synctest.Test(t, func(t *testing.T) {
+			d := sim.New(1, sim.Options{})
+			var largest int
+			w := mustOpen(t, Options{Dir: "/log", FS: d, SegmentSize: 12 << 20, Prefill: -1,
+				ObserveSync: func(_ time.Duration, bytes int) { largest = max(largest, bytes) }})
+			d.SetSyncLatency(func() time.Duration { return 300 * time.Millisecond })
+			w.SetSlow(slow)
+			var lsn LSN
+			for i := range uint64(300) {
+				lsn = appendTo(t, w.Shard(0), i+1, 1, 100<<10)
+			}
+			must(t, w.WaitDurable(lsn, nil))
+			must(t, w.Close())
+			if largest < want*7/8 || largest > want {
+				t.Errorf("slow %t: the largest batch has %d bytes, want about %d", slow, largest, want)
+			}
+		})
+	}
 }

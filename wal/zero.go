@@ -58,7 +58,7 @@ type zeroer struct {
 }
 
 // begin returns the size of the cycle that a batch begins when it reaches an unwritten extent, or 0 if it goes without zeros.
-// batchMax is how large a batch may grow at present.
+// batchMax is the size of batch that the disk's measured latency calls for.
 func (z *zeroer) begin(size, batchMax int64) int64 {
 	z.endCycle()
 	switch {
@@ -133,7 +133,7 @@ func (w *WAL) writeBatch(seg *segment, data []byte, off int64) (took time.Durati
 	z, size, kind := &w.zeroer, int64(len(data)), overwrite
 	if off+size > seg.zeroed {
 		kind = unwritten
-		if room := min(z.begin(size, w.batchBytesMax()), seg.size-off); room > size {
+		if room := min(z.begin(size, batchBytesAt(w.SyncTime())), seg.size-off); room > size {
 			buf := z.buffer(room)
 			copy(buf, data)
 			defer clear(buf[:size])

@@ -21,6 +21,7 @@ func (r *Replica) Tick(draining bool) {
 	r.stepEarlyElection()
 	r.watchLeader()
 	r.stepPolicy(draining)
+	r.cfg.WAL.SetSlow(r.SlowZone().Node == r.cfg.ID)
 	r.Service.ReleasePops()
 	r.stepDue()
 	r.date.step()
