@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"image/color"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/font"
@@ -26,6 +28,9 @@ const (
 
 // Okabe and Ito's colours, which colour-blind readers can tell apart.
 var blue, skyBlue, orange = color.RGBA{0, 114, 178, 255}, color.RGBA{86, 180, 233, 255}, color.RGBA{230, 159, 0, 255}
+
+// labelLine matches one line of a row's label, so that a long title leaves room for the bars.
+var labelLine = regexp.MustCompile(`\S.{0,52}(?: |$)`)
 
 // chart returns the name of the chart that shows the row.
 func (w row) chart() string {
@@ -68,7 +73,7 @@ func drawAll(r *results, dir string, png bool) (map[string]string, error) {
 		}
 		failed = errors.Join(failed, err)
 	}
-	if r.Kill != nil && len(r.Kill.Timeline) > 0 {
+	if r.Kill != nil && len(r.Kill.Timeline) > 1 {
 		p, err := timeline(r.Kill)
 		if err == nil {
 			err = save(chartKill, p, 7*vg.Centimeter)
@@ -87,7 +92,7 @@ func bars(title string, rows []row) (*plot.Plot, error) {
 	var values [3]plotter.Values
 	var labels [3]plotter.XYLabels
 	for y, w := range rows {
-		titles = append(titles, w.title)
+		titles = append(titles, strings.Join(labelLine.FindAllString(w.title, -1), "\n"))
 		best := append(w.peers, peerFigure{})[0]
 		for i, bar := range []peerFigure{{spread: w.leader}, {spread: w.follower}, best} {
 			values[i] = append(values[i], bar.median)
@@ -117,7 +122,8 @@ func bars(title string, rows []row) (*plot.Plot, error) {
 	}
 	p.NominalY(titles...)
 	p.HideX()
-	p.X.Max *= 1.3 // room for the legend
+	p.X.Max *= 1.3 // room for the figures
+	p.Legend.Top = true
 	p.Y.Min, p.Y.Max, p.Legend.TextStyle.Font.Size = -0.5, float64(len(rows))-0.5, 9
 	return p, nil
 }
@@ -128,7 +134,7 @@ func timeline(k *bench.DisruptReport) (*plot.Plot, error) {
 	p.Title.Text = fmt.Sprintf("The leader is killed at %.1f s", k.DisruptedAt.Seconds())
 	p.X.Label.Text, p.Y.Label.Text = "seconds", "acknowledged per second"
 	var points plotter.XYs
-	for i, step := range k.Timeline {
+	for i, step := range k.Timeline[:len(k.Timeline)-1] { // the run ends during the last step
 		points = append(points, plotter.XY{X: float64(i) * bench.TimelineEvery.Seconds(), Y: float64(step.Acknowledged) / bench.TimelineEvery.Seconds()})
 	}
 	line, err := plotter.NewLine(points)
