@@ -68,6 +68,31 @@ func TestLostQuorumRunbook(t *testing.T) {
 	})
 }
 
+// The first of the given nodes is cut off, so its view would blame the two that serve.
+func TestDoctorAsksBeyondACutOffNode(t *testing.T) {
+	testenv.Integration(t)
+	s := startSplitCluster(t)
+	s.Partition(func(a, b *harness.Node) bool { return (a == s.follower) != (b == s.follower) })
+	harness.Until(t, 30*time.Second, "the node to lose its quorum", func() error {
+		if out, errs, code := tercet(t, time.Minute, "cluster", "status", "--server", s.follower.URL()); code != exitUnavailable {
+			return fmt.Errorf("exit code %d:\n%s%s", code, out, errs)
+		}
+		return nil
+	})
+	servers := s.follower.URL() + "," + s.leader.URL()
+	harness.Until(t, 30*time.Second, "doctor to name only that node", func() error {
+		out, errs, _ := tercet(t, time.Minute, "doctor", "--server", servers)
+		if strings.Count(out, " is unreachable") != 1 || !strings.Contains(out, s.follower.ID+" is unreachable") || strings.Contains(out, "no quorum") {
+			return fmt.Errorf("%s%s", out, errs)
+		}
+		t.Log(out)
+		return nil
+	})
+	if out, errs, code := tercet(t, time.Minute, "cluster", "status", "--server", servers); code != 0 {
+		t.Errorf("status exits with %d:\n%s%s", code, out, errs)
+	}
+}
+
 func TestRemovedNodeExits(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

@@ -82,7 +82,7 @@ type Node struct {
 
 // Gather queries the cluster, or every cell, and each node. It fails only if no node reports the cluster's status.
 func Gather(ctx context.Context, c *client.Client, stuckAfter time.Duration) (*Facts, error) {
-	cluster, err := c.Cluster(ctx)
+	cluster, err := c.ClusterFromQuorum(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -85,25 +85,22 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	return a.verb("status", "Show members, leader, and the zones that are in sync", `Shows the cluster as the responding node sees it. A member is unreachable when its port is closed or it has
 been silent for 2 seconds. Only the leader knows the log index of the other nodes.
 
-The exit code is 5 if the node cannot reach a quorum. It is 0 during an election, while a zone is
+The exit code is 5 if none of the given nodes can reach a quorum. It is 0 during an election, while a zone is
 missing and while a disk is full; scripts read "health" in the JSON output: ok, degraded, electing or no_quorum.`, `
 			tercet cluster status
 			tercet cluster status --server http://127.0.0.1:7302
 			tercet cluster status -o json | jq -r .leader`, cobra.NoArgs, nil,
 		func(ctx context.Context, cl *client.Client, _ []string) error {
-			s, err := cl.Cluster(ctx)
+			s, err := cl.ClusterFromQuorum(ctx)
 			if err != nil {
 				return err
 			}
-			if err := a.printCluster(s); err != nil || s.Health != healthNoQuorum {
+			if err := a.printCluster(s); err != nil || s.Health != client.HealthNoQuorum {
 				return err
 			}
 			return cli.WithExit(cli.ExitUnavailable, errors.New("the cluster has no quorum"))
 		})
 }
-
-// healthNoQuorum is the wire.Cluster.Health of a cluster that cannot elect a leader.
-const healthNoQuorum = "no_quorum"
 
 func (a *app) printCluster(s wire.Cluster) error {
 	s.Hint = a.Targeted(s.Hint)

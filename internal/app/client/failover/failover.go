@@ -104,6 +104,13 @@ func (l *List) Current() *Node {
 	return l.current
 }
 
+// Use makes the node of the i-th URL the current one.
+func (l *List) Use(i int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.current = l.nodes[i]
+}
+
 // Outage returns why a node is not ready, unless the current one serves. Otherwise it returns "".
 func (l *List) Outage() string {
 	l.mu.Lock()
