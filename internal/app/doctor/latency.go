@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"tercet.dev/tercet/internal/input/shell"
 )
 
 const (
@@ -15,6 +13,8 @@ const (
 	// A node stands out if its figure is outlierMargin above all others', and outlierFactor times theirs.
 	outlierMargin = 10 * time.Millisecond
 	outlierFactor = 4
+	// replaceFailedDisk has no command to paste, because `cluster replace` would at once remove a node that still votes.
+	replaceFailedDisk = "; if the volume is failing, stop the node and replace it (docs/operating.md#replace-a-node)"
 )
 
 // durations returns a gauge in seconds, by node.
@@ -45,11 +45,9 @@ func checkFsync(f *Facts, report report) string {
 		worst = max(worst, syncs[n.ID])
 		switch {
 		case stalled != 0:
-			report(Failure, "the disk of "+n.ID+" is stalled",
-				"check the volume and the kernel log; if it has failed, run "+shell.Code("tercet cluster replace %s", n.ID))
+			report(Failure, "the disk of "+n.ID+" is stalled", "check the volume and the kernel log"+replaceFailedDisk)
 		case n.SlowDisk != "":
-			report(Warning, n.ID+" "+n.SlowDisk, "check the volume's limits and its other users; if it is failing, run "+
-				shell.Code("tercet cluster replace %s", n.ID))
+			report(Warning, n.ID+" "+n.SlowDisk, "check the volume's limits and its other users, and the node's CPU limit"+replaceFailedDisk)
 		case syncs[n.ID] > fsyncMax:
 			report(Warning, fmt.Sprintf("a sync on %s takes %v", n.ID, syncs[n.ID]), "give the node a faster or dedicated volume")
 		}

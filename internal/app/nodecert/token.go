@@ -57,7 +57,8 @@ func IsFounding(text string) bool {
 // EmptyDiskRemedy is the instruction for a node that has neither data nor a token.
 func EmptyDiskRemedy(node string) string {
 	node = cmp.Or(node, "NODE")
-	return "if this node is a member that has lost its disk, run " + shell.Code("tercet cluster replace %s --server URL", node) +
+	return "check that the data directory's volume is mounted; if this node is a member that has lost its disk, run " +
+		shell.Code("tercet cluster replace %s --server URL", node) +
 		", and start it with --join and a token from " + shell.Code("tercet cluster token create %s --server URL", node) +
 		" (docs/operating.md#replace-a-node)"
 }
