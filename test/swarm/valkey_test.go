@@ -79,6 +79,9 @@ func (s session) do(in string, commands ...[]string) (last valkey.ValkeyMessage,
 		limited = limited || (s.a.w.mounts || s.a.w.limited) && strings.Contains(err.Error(), "OOM")
 		// An advance of the clock makes an upload time out.
 		limited = limited || s.a.clock.now().begun > began.ended && strings.Contains(err.Error(), "upload")
+		// A payload is unavailable while the file of every copy is hidden.
+		limited = limited || strings.Contains(err.Error(), "cannot be read now") &&
+			!slices.ContainsFunc(s.a.w.cells[0].nodes, func(n *node) bool { return !n.hidden })
 		if replied && !limited && !refusal.MatchString(err.Error()) && !strings.Contains(err.Error(), "outcome unknown") && s.a.w.current() {
 			s.a.violate("valkey-"+strings.ToLower(name), "%s %s: %v", in, name, err)
 		}
