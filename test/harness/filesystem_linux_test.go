@@ -3,8 +3,10 @@
 package harness
 
 import (
+	"bufio"
 	"bytes"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -39,6 +41,33 @@ func TestPowerCut(t *testing.T) {
 	}
 	if b, err := os.ReadFile(filepath.Join(fs.Dir, "unsynced")); err == nil && bytes.Contains(b, []byte{7}) {
 		t.Error("the unsynced file survived the power cut: the fault shows nothing")
+	}
+}
+
+// TestRestoreBesideMountNamespace restores a file system of which another mount namespace has a copy.
+func TestRestoreBesideMountNamespace(t *testing.T) {
+	testenv.Integration(t)
+	fs := MountExt4(t, 32<<20)
+
+	argv := []string{"unshare", "--mount", "sh", "-c", "echo ready; exec cat"}
+	if os.Geteuid() != 0 {
+		argv = append([]string{"sudo", "-n"}, argv...)
+	}
+	namespace := exec.Command(argv[0], argv[1:]...)
+	stdin, err := namespace.StdinPipe()
+	fs.must(err)
+	stdout, err := namespace.StdoutPipe()
+	fs.must(err)
+	fs.must(namespace.Start())
+	defer namespace.Wait()
+	defer stdin.Close()
+	_, err = bufio.NewReader(stdout).ReadString('\n')
+	fs.must(err)
+
+	fs.CutPower()
+	fs.Restore()
+	if err := os.WriteFile(filepath.Join(fs.Dir, "after"), []byte("after"), 0o600); err != nil {
+		t.Errorf("write to the restored file system: %v", err)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -57,6 +58,13 @@ func Unmount(dir string) error {
 func Restore(dir string) error {
 	if err := Unmount(dir); err != nil {
 		return err
+	}
+	// A mount namespace that was created meanwhile has a copy of the mount. That keeps the file system in its shut-down
+	// state, and mount would attach it again. Removing the mount point detaches the copies in all namespaces.
+	if syscall.Rmdir(dir) == nil {
+		if err := os.Mkdir(dir, 0o700); err != nil {
+			return err
+		}
 	}
 	return Mount(context.Background(), dir, "-o", "loop", image(dir))
 }
