@@ -26,28 +26,28 @@ linters:
         # The order of the layers, and of the engine's packages, is in test/layers.
         # Only these start the process's memory guard, register a cache or an evictor with it, or act on its status.
         headroom:
-          files: ["!$test", "!**/cmd/tercet/internal/servercmd/memory.go", "!**/internal/node/budget/*", "!**/internal/sys/descriptors/*",
-            "!**/engine/internal/{lsm,store,keyspace}/*", "!**/engine/open.go", "!**/raft/*.go", "!**/raft/internal/directory/*",
-            "!**/compat/{evict,info}.go", "!**/compat/internal/memory/*"]
+          files: ["!$test", "!**/cmd/tercet/internal/servercmd/memory.go", "!**/internal/budget/*", "!**/internal/sys/descriptors/*",
+            "!**/engine/internal/{storage/lsm,storage/store,keyspace}/*", "!**/engine/open.go", "!**/raft/*.go", "!**/raft/internal/directory/*",
+            "!**/compat/{evict,info}.go", "!**/compat/internal/conn/memory/*"]
           deny:
             - {pkg: tercet.dev/tercet/internal/sys/headroom, desc: a request reserves a budget.Grant}
         codec:
           files: ["**/internal/codec/**"]
           allow: [$gostd]
         dedup:
-          files: ["**/engine/internal/dedup/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine/internal/spill, tercet.dev/tercet/internal/codec]
+          files: ["**/engine/internal/messages/dedup/**", "!$test"]
+          allow: [$gostd, tercet.dev/tercet/engine/internal/storage/spill, tercet.dev/tercet/internal/codec]
         spill:
-          files: ["**/engine/internal/spill/**", "!$test"]
+          files: ["**/engine/internal/storage/spill/**", "!$test"]
           allow: [$gostd, github.com/cespare/xxhash/v2]
         pack:
-          files: ["**/engine/internal/pack/**", "!$test"]
+          files: ["**/engine/internal/storage/pack/**", "!$test"]
           allow: [$gostd, github.com/cespare/xxhash/v2, github.com/cockroachdb/pebble/v2/vfs, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/codec]
         # Types between layers know neither side.
         contract:
           files: ["${config-path}/internal/contract/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/contract, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/feature,
-            tercet.dev/tercet/internal/kv$, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/node/access/need]
+          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/contract, tercet.dev/tercet/internal/errs, tercet.dev/tercet/engine/feature,
+            tercet.dev/tercet/engine/kv$, tercet.dev/tercet/internal/limits, tercet.dev/tercet/raft/access/need]
         server-admin:
           files: ["**/server/internal/admin/**"]
           deny:
@@ -60,47 +60,47 @@ linters:
             - {pkg: tercet.dev/tercet/server/internal, desc: imports point down}
         httpconn:
           files: ["**/server/internal/httpconn/**"]
-          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/node/budget,
+          allow: [$gostd, github.com/hashicorp/go-hclog, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys/descriptors, tercet.dev/tercet/internal/budget,
             tercet.dev/tercet/internal/sys/sockbuf, tercet.dev/tercet/internal/testing/testcert, tercet.dev/tercet/server/wire]
         feature:
-          files: ["**/internal/feature/**"]
+          files: ["**/engine/feature/**"]
           allow: [$gostd]
         # The CLI and the Go client import the settings table, so it links nothing of the engine.
         settings:
-          files: ["**/internal/settings/**"]
-          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/limits]
+          files: ["**/engine/settings/**"]
+          allow: [$gostd, tercet.dev/tercet/internal/codec, tercet.dev/tercet/engine/feature, tercet.dev/tercet/internal/limits]
         sys:
           files: ["${config-path}/internal/sys/**", "!$test"]
           allow: [$gostd, golang.org/x/sys/unix, tercet.dev/tercet/internal/sys]
         # The engine and the Valkey port both read this table, so it knows neither.
         kv:
-          files: ["**/internal/kv/**"]
+          files: ["**/engine/kv/**"]
           allow: [$gostd, github.com/cespare/xxhash/v2, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/input/glob,
-            tercet.dev/tercet/internal/feature, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing]
+            tercet.dev/tercet/engine/feature, tercet.dev/tercet/engine/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/testing]
         script:
-          files: ["**/internal/script/**", "!$test"]
-          allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/internal/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/node/budget]
+          files: ["**/compat/internal/lua/script/**", "!$test"]
+          allow: [$gostd, github.com/vmihailenco/msgpack/v5, github.com/yuin/gopher-lua, tercet.dev/tercet/engine/kv, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/budget]
         proxy:
-          files: ["**/compat/internal/proxy/**"]
-          allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/command, tercet.dev/tercet/compat/resp]
+          files: ["**/compat/internal/upstream/proxy/**"]
+          allow: [$gostd, github.com/hashicorp/go-hclog, tercet.dev/tercet/compat/internal/commands/command, tercet.dev/tercet/compat/resp]
         pubsub:
           files: ["**/compat/internal/pubsub/**"]
-          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/internal/contract/notify, tercet.dev/tercet/internal/node/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits,
-            tercet.dev/tercet/internal/kv/keyevent, tercet.dev/tercet/internal/sys/headroom]
+          allow: [$gostd, tercet.dev/tercet/compat/resp, tercet.dev/tercet/engine/proto/notify, tercet.dev/tercet/internal/budget, tercet.dev/tercet/internal/codec, tercet.dev/tercet/internal/input/glob, tercet.dev/tercet/internal/limits,
+            tercet.dev/tercet/engine/kv/keyevent, tercet.dev/tercet/internal/sys/headroom]
         # raft's internal packages, from the bottom up. Only replica knows the Raft library.
         raft-leaves:
           files: ["**/raft/internal/clock/**", "**/raft/internal/insync/**", "**/raft/internal/tasks/**", "**/raft/internal/catchup/**",
             "**/raft/internal/recent/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/contract/date, tercet.dev/tercet/internal/contract/progress,
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/engine/proto/date, tercet.dev/tercet/engine/progress,
             tercet.dev/tercet/raft/internal/recent]
         raft-datadir:
           files: ["**/raft/internal/datadir/**", "**/raft/internal/directory/**", "**/raft/internal/divergence/**", "!$test"]
           allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal/codec, tercet.dev/tercet/raft/internal/divergence, tercet.dev/tercet/internal/input/shell,
-            tercet.dev/tercet/internal/contract/progress, tercet.dev/tercet/raft/internal/catchup, tercet.dev/tercet/raft/internal/insync,
-            tercet.dev/tercet/internal/node/memberfile, tercet.dev/tercet/internal/node/repairlog, tercet.dev/tercet/internal/node/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk, tercet.dev/tercet/internal/sys/headroom]
+            tercet.dev/tercet/engine/progress, tercet.dev/tercet/raft/internal/catchup, tercet.dev/tercet/raft/internal/insync,
+            tercet.dev/tercet/raft/memberfile, tercet.dev/tercet/raft/repairlog, tercet.dev/tercet/wal/smallfile, tercet.dev/tercet/raft/internal/datadir, tercet.dev/tercet/wal/disk, tercet.dev/tercet/internal/sys/headroom]
         raft-proposal:
           files: ["**/raft/internal/proposal/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/proposal, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/peer]
+          allow: [$gostd, tercet.dev/tercet/engine, tercet.dev/tercet/internal, tercet.dev/tercet/raft/internal/clock, tercet.dev/tercet/raft/internal/proposal, tercet.dev/tercet/raft/internal/tasks, tercet.dev/tercet/raft/internal/peer]
         raft-replica:
           files: ["**/raft/internal/replica/**"]
           deny:
@@ -114,35 +114,35 @@ linters:
           allow: [$gostd, go.yaml.in/yaml/v3]
         # A node is assembled without the command line, so that programs can embed it.
         daemon:
-          files: ["**/internal/app/daemon/**", "**/server/node/**"]
+          files: ["**/server/daemon/**", "**/server/node/**"]
           deny:
             - {pkg: github.com/spf13, desc: flags belong to cmd/tercet}
             - {pkg: tercet.dev/tercet/compat/gateway, desc: the caller supplies the upstream}
         # A program that only publishes and consumes links nothing of the server.
         go-client:
-          files: ["**/server/client/**", "**/internal/app/client/**", "!$test"]
-          allow: [$gostd, tercet.dev/tercet/internal/app/client, tercet.dev/tercet/internal/contract/cellhttp, tercet.dev/tercet/internal/contract/preview, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/internal/settings, tercet.dev/tercet/internal/syncutil, tercet.dev/tercet/server/wire]
+          files: ["**/server/client/**", "**/server/api/**", "!$test"]
+          allow: [$gostd, tercet.dev/tercet/server/api, tercet.dev/tercet/server/wire/cellhttp, tercet.dev/tercet/server/wire/preview, tercet.dev/tercet/internal/errs, tercet.dev/tercet/internal/limits, tercet.dev/tercet/engine/settings, tercet.dev/tercet/internal/syncutil, tercet.dev/tercet/server/wire]
         cli:
           files: ["**/cmd/tercet/internal/cli/**"]
           deny:
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/clientcmd, desc: commands import cli}
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/benchcmd, desc: commands import cli}
-            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: only servercmd runs nodes}
+            - {pkg: tercet.dev/tercet/server/daemon, desc: only servercmd runs nodes}
         clientcmd:
           files: ["**/cmd/tercet/internal/clientcmd/**", "!$test"]
           deny:
             - {pkg: tercet.dev/tercet/engine, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/raft, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/wal, desc: these commands reach a cluster over HTTP}
-            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: these commands reach a cluster over HTTP}
+            - {pkg: tercet.dev/tercet/server/daemon, desc: these commands reach a cluster over HTTP}
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/benchcmd, desc: groups of commands do not know each other}
         benchcmd:
           files: ["**/cmd/tercet/internal/benchcmd/**"]
           deny:
             - {pkg: tercet.dev/tercet/cmd/tercet/internal/clientcmd, desc: groups of commands do not know each other}
-            - {pkg: tercet.dev/tercet/internal/app/daemon, desc: benchmarks start nodes as processes}
+            - {pkg: tercet.dev/tercet/server/daemon, desc: benchmarks start nodes as processes}
         s3:
-          files: ["!**/internal/app/backup/s3store/**", "!$test"]
+          files: ["!**/server/backup/s3store/**", "!$test"]
           deny:
             - {pkg: github.com/aws/aws-sdk-go-v2/service/s3, desc: an embedded node must not link the S3 client}
     errcheck:

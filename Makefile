@@ -191,5 +191,5 @@ bench-compare: ## the Go benchmarks of wal, codec, engine and RESP, here and at 
 	.ci/bench-compare $(BASE)
 
 clean: ## remove what the other targets made, the data of `make run` included
-	rm -rf bin dist tercet-data {clients/js,test/e2e/clients,test/e2e/orms,test/e2e/orms/drizzle1,test/e2e/sdk,test/e2e/push,test/compat/node,test/frameworks/bullmq,test/deploy/*,server/console,examples/contact-form,examples/workflow}/node_modules \
+	rm -rf bin dist tercet-data {clients/js,test/e2e/clients,test/e2e/orms,test/e2e/orms/drizzle1,test/e2e/sdk,test/e2e/push,test/compat/node,test/frameworks/bullmq,test/deploy/*,server/internal/console,examples/contact-form,examples/workflow}/node_modules \
 		examples/workflow/{.swc,.well-known}

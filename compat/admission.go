@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
 )
 
 // admission keeps a client from reaching the leader by ACL rules that are out of date; see package access.

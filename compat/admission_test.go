@@ -3,8 +3,8 @@ package compat
 import (
 	"testing"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/raft/access/need"
 )
 
 func TestEveryCommandSaysWhetherItNeedsTheLeader(t *testing.T) {

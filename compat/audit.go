@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // auditEvery is the minimum interval between rate-limited audit lines for one user, command and key. auditKeysMax limits how many such

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"

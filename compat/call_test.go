@@ -5,20 +5,20 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
 
-// stringCommand draws a string command of internal/kv for the differential tests.
+// stringCommand draws a string command of engine/kv for the differential tests.
 func (g *generator) stringCommand() step {
 	key := g.pick("str", "str", "number", "number", "s3")
 	number := g.pick("1", "7", "-3", "0", "007", "+1", "-0", " 1", "1.5", "", "9223372036854775807", "-9223372036854775808", "9223372036854775808")
@@ -34,7 +34,7 @@ func (g *generator) stringCommand() step {
 	}
 }
 
-// TestTableCommands sends the commands of internal/kv through each node of a cluster: alone, in a pipeline and in a transaction.
+// TestTableCommands sends the commands of engine/kv through each node of a cluster: alone, in a pipeline and in a transaction.
 func TestTableCommands(t *testing.T) {
 	for _, n := range servertest.Nodes(t, 3) {
 		_, addr := start(t, Options{Backend: n, FlushAllowed: true})

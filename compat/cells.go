@@ -1,6 +1,6 @@
 package compat
 
-import "tercet.dev/tercet/compat/command"
+import "tercet.dev/tercet/compat/internal/commands/command"
 
 // cellBackend is an optional interface of a Backend whose cluster can be one of several cells.
 type cellBackend interface {

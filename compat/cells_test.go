@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"

@@ -5,7 +5,7 @@ import (
 	"encoding/hex"
 	"slices"
 
-	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/peers"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/cluster/peers"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/sys/descriptors"

@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"strings"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/hashslot"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/cluster/hashslot"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/raft"
 )

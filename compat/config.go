@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/advice"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/held"
-	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/contract/advice"
-	"tercet.dev/tercet/internal/kv/keyevent"
+	"tercet.dev/tercet/engine/kv/keyevent"
 )
 
 // bound returns the hosts that the server listens on, separated by spaces, for CONFIG GET bind.

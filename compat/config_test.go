@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/render"
 )
 
 func TestConfigResetStat(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/cmdstats"
-	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/observe/cmdstats"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 )

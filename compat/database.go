@@ -1,14 +1,14 @@
 package compat
 
 import (
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 )
 
-// Commands implemented in internal/kv pass the selected database number to the engine in a field. For all other commands, the number is
+// Commands implemented in engine/kv pass the selected database number to the engine in a field. For all other commands, the number is
 // encoded as a prefix of each key; see kv.Qualify.
 
 const errSelectInCluster = "ERR SELECT is not allowed in cluster mode"

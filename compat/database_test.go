@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/server/servertest"
 )
 

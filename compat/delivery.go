@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 )

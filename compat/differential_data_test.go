@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/kv/kvtest"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/kvtest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/servertest"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/kv/kvtest"
+	"tercet.dev/tercet/engine/kv/kvtest"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/kv/kvtest"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/kvtest"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 

@@ -3,11 +3,11 @@ package compat
 import (
 	"time"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/cmdstats"
-	"tercet.dev/tercet/compat/internal/oldkeys"
-	"tercet.dev/tercet/compat/internal/pipeline"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/oldkeys"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/conn/pipeline"
+	"tercet.dev/tercet/compat/internal/observe/cmdstats"
 )
 
 func (c *conn) dispatch(args [][]byte) {

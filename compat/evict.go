@@ -3,7 +3,7 @@ package compat
 import (
 	"slices"
 
-	"tercet.dev/tercet/compat/internal/memory"
+	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 

@@ -1,9 +1,9 @@
 package compat
 
 import (
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/compat/internal/replies"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/engine"
 )
 

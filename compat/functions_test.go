@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/clusterstate"
+	"tercet.dev/tercet/compat/internal/cluster/clusterstate"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"

@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 
+	"tercet.dev/tercet/compat/internal/cluster/peers"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/held"
-	"tercet.dev/tercet/compat/internal/peers"
-	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // This file connects package held to connections and to CONFIG SET.

@@ -16,8 +16,8 @@ import (
 
 	"tercet.dev/tercet/compat/internal/held"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"

@@ -1,6 +1,6 @@
 package compat
 
-import "tercet.dev/tercet/compat/internal/render"
+import "tercet.dev/tercet/compat/internal/commands/render"
 
 func help(lines ...string) func(c *conn, a [][]byte) {
 	return func(c *conn, a [][]byte) { render.Help(&c.w, a[0], lines) }

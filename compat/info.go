@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/lua/script"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/script"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/sys/memory"
 	"tercet.dev/tercet/raft"

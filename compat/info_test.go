@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/sys/memory"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/servertest"

@@ -8,13 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/pipeline"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/tracking"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )

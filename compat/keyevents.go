@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/advice"
-	"tercet.dev/tercet/internal/kv/keyevent"
-	"tercet.dev/tercet/internal/node/documents"
+	"tercet.dev/tercet/compat/advice"
+	"tercet.dev/tercet/engine/kv/keyevent"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/documents"
 )
 
 // This file has the setting of keyspace notifications. The engine makes the events, and pubsub.Feed delivers them.

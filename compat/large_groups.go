@@ -3,10 +3,10 @@ package compat
 import (
 	"time"
 
-	"tercet.dev/tercet/compat/internal/staging"
+	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/large"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/proto/large"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )

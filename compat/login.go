@@ -4,9 +4,9 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
 )
 
 func (c *conn) needsLogin() bool { return !c.authenticated && !c.anonymous.Load() }

@@ -6,17 +6,17 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/memory"
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/commands/streamcmd"
+	"tercet.dev/tercet/compat/internal/conn/memory"
+	"tercet.dev/tercet/compat/internal/conn/pipeline"
+	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/compat/internal/staging"
-	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/raft"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/commands/command"
 )
 
 // metrics are the front end's Prometheus metrics. Label cardinality is bounded, even for names that clients choose.

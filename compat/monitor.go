@@ -3,10 +3,10 @@ package compat
 import (
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/monitor"
-	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/cluster/peers"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/observe/monitor"
 	"tercet.dev/tercet/compat/resp"
 )
 

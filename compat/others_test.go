@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // check sends lines and compares the replies; a reply that ends with … is only a beginning.

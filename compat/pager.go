@@ -1,13 +1,13 @@
 package compat
 
 import (
-	"tercet.dev/tercet/compat/internal/memory"
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/commands/streamcmd"
+	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/budget"
 )
 
 // pager runs a read of any size within the memory budget. The whole reply comes from one query, so it

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/streamcmd"
+	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"

@@ -3,9 +3,9 @@ package compat
 import (
 	"strconv"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/operation"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/resp"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/engine"
 )
 

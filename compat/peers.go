@@ -1,6 +1,6 @@
 package compat
 
-import "tercet.dev/tercet/compat/internal/peers"
+import "tercet.dev/tercet/compat/internal/cluster/peers"
 
 // peerHandlers returns this node's handlers for the requests that run on all nodes, such as CLIENT LIST.
 func (s *Server) peerHandlers() map[peers.Op]peers.Handler {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -1,9 +1,9 @@
 package compat
 
 import (
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/permit"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/access/permit"
+	"tercet.dev/tercet/compat/internal/commands/command"
 )
 
 // permission checks a command against the client's ACL rules and returns the error, or "".

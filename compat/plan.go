@@ -1,15 +1,15 @@
 package compat
 
 import (
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/delivery"
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/pipeline"
-	"tercet.dev/tercet/compat/internal/staging"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/conn/delivery"
+	"tercet.dev/tercet/compat/internal/conn/pipeline"
+	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/trait"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 )

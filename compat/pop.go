@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/held"
-	"tercet.dev/tercet/compat/internal/memory"
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/render"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/raft"
 )
 

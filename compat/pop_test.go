@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"

@@ -6,15 +6,15 @@ import (
 	"slices"
 	"strconv"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/memory"
-	"tercet.dev/tercet/compat/internal/peers"
-	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/cluster/peers"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/conn/memory"
+	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/internal/budget"
 )
 
 // Broadcaster carries messages to the front ends of the other nodes. A Backend that is one makes PUBLISH reach the

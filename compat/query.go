@@ -6,14 +6,14 @@ import (
 	"net"
 	"slices"
 
-	"tercet.dev/tercet/compat/internal/oldkeys"
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/compat/internal/replies"
+	"tercet.dev/tercet/compat/internal/commands/oldkeys"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/raft"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/engine/kv/keyread"
 )
 
 // checkingBackend counts the quorum checks that a leader would make for stream lengths.

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/replies"
-	"tercet.dev/tercet/internal/contract/keyread"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/conn/replies"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/keyread"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strconv"
 
-	"tercet.dev/tercet/internal/contract/advice"
+	"tercet.dev/tercet/compat/advice"
 )
 
 // refuseFlush returns the error for FLUSHALL, or FLUSHDB in a database, or "" if the node allows it.

@@ -3,10 +3,10 @@ package compat
 import (
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/raft"
 )
 

@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/budget"
 )
 
 // grant tracks a running blocking command, so that an ACL change which forbids the command can end its wait.

@@ -4,15 +4,15 @@ import (
 	"bytes"
 	"strings"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/hashslot"
-	"tercet.dev/tercet/compat/internal/oldkeys"
+	"tercet.dev/tercet/compat/internal/cluster/hashslot"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/oldkeys"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 )
 
 // slotKeys counts the keys of a slot that the client's user may read, and returns up to limit. They are those of one

@@ -3,7 +3,7 @@ package compat
 import (
 	"slices"
 
-	"tercet.dev/tercet/compat/internal/sentinel"
+	"tercet.dev/tercet/compat/internal/cluster/sentinel"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/raft"
 )

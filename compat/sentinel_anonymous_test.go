@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/internal/testing/testenv"
 )

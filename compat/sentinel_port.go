@@ -5,7 +5,7 @@ import (
 	"net"
 	"strings"
 
-	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/pubsub"
 )
 

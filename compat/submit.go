@@ -4,13 +4,13 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/conn/pipeline"
+	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/compat/internal/staging"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )

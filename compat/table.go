@@ -3,16 +3,16 @@ package compat
 import (
 	"strings"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/operation"
-	"tercet.dev/tercet/compat/internal/pipeline"
+	"tercet.dev/tercet/compat/internal/cluster/sentinel"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/internal/commands/streamcmd"
+	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/compat/internal/render"
-	"tercet.dev/tercet/compat/internal/sentinel"
-	"tercet.dev/tercet/compat/internal/streamcmd"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/raft/access/need"
 )
 
 // handler executes a command. A command that has both local and build uses build inside a transaction.
@@ -41,7 +41,7 @@ var handlers []handler
 const refusedClusterCommands = "addslots addslotsrange bumpepoch count-failure-reports delslots delslotsrange failover flushslots " +
 	"forget meet replicate reset set-config-epoch setslot slot-stats"
 
-// init binds a handler to every command of the catalog, and panics on a gap. The commands of internal/kv and streamcmd need no line here.
+// init binds a handler to every command of the catalog, and panics on a gap. The commands of engine/kv and streamcmd need no line here.
 func init() {
 	const script, message = pipeline.Script | pipeline.Writes, pipeline.Publishes | pipeline.Scriptable
 	handlers = make([]handler, command.Count())

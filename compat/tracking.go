@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/engine/proto/origin"
 )
 
 // Client-side caching. A client receives an invalidation when a log entry changes a key, whichever node proposed it. With BCAST it covers

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/tracking"
-	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"

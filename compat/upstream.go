@@ -5,8 +5,8 @@ import (
 	"net"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/passthrough"
-	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/internal/upstream/passthrough"
+	"tercet.dev/tercet/compat/internal/upstream/proxy"
 )
 
 // Upstream is a Valkey server or cluster behind the Valkey port. Keys that match Options.UpstreamKeep are stored in Tercet. Commands on

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/hashslot"
+	"tercet.dev/tercet/compat/internal/cluster/hashslot"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/proxy"
+	"tercet.dev/tercet/compat/internal/upstream/proxy"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"

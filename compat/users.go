@@ -8,18 +8,18 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
-	"tercet.dev/tercet/compat/command"
-	"tercet.dev/tercet/compat/internal/peers"
+	"tercet.dev/tercet/compat/internal/access/acl"
+	"tercet.dev/tercet/compat/internal/cluster/peers"
+	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/input/userfile"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/access"
-	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/access"
+	"tercet.dev/tercet/raft/documents"
 )
 
 // usersTable names the replicated key-value table that maps each ACL user's name to its rules.

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access/need"
-	"tercet.dev/tercet/internal/node/documents"
+	"tercet.dev/tercet/raft/access/need"
+	"tercet.dev/tercet/raft/documents"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
 )

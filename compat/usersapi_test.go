@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/compat/acl"
+	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/resp"
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/syncutil"

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/internal/render"
+	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/engine"
 )
 

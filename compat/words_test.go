@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/compat/command"
+	"tercet.dev/tercet/compat/internal/commands/command"
 )
 
 // spellings are the words of a command: with what it needs alone, and with each argument that may be left out. Those in upper case are

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // accountModel follows every message through every group from the results of commands alone. It does not predict which message a receive

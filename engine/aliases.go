@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/speculation"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/trait"
 )
 
 // This file re-exports the public part of the internal packages, where each name is documented.

@@ -1,10 +1,10 @@
 package engine
 
 import (
-	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/keys"
-	"tercet.dev/tercet/engine/internal/waiter"
+	"tercet.dev/tercet/engine/internal/commands/apply"
+	"tercet.dev/tercet/engine/internal/commands/keys"
+	"tercet.dev/tercet/engine/internal/groups/waiter"
 )
 
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/apply"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/commands/apply"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Apply applies a committed entry and appends one Result per command to results, in entry order. It must be called from one goroutine

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/groups/group"
 )
 
 // publishEntry is an entry of n messages of size bytes each in one publish command per message, as the

@@ -15,8 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/contract/progress"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/progress"
 )
 
 const firstPack = firstGeneration + "/pack-000001"

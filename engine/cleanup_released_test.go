@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 )
 
 var recordCleanups = flag.Bool("record-cleanups", false, "write testdata/cleanups.txt; only in the source of 0.7.0")

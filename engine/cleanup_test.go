@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/handle"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // smallChunks gives 4,000 messages 250 chunks, which are nearly all evicted, and a step 3 or 4 of them.

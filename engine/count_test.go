@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // TestCountsAreLive: messages that expire or are deleted behind a longer-lived one are not counted.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // The two clocks of a stamp are rounded separately. Level 5 keeps its result, for replay.

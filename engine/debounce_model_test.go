@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 )

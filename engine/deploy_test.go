@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/apply"
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/commands/apply"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
 )

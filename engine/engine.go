@@ -5,10 +5,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/speculation"
-	"tercet.dev/tercet/internal/contract/integrity"
 )
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/lsm"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/storage/lsm"
 )
 
 // watchedDB remembers the buffer of the last committed batch, without keeping it alive.

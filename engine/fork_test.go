@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 )

@@ -16,21 +16,21 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/engine/internal/dedup"
-	"tercet.dev/tercet/engine/internal/delay"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/document"
 	"tercet.dev/tercet/engine/internal/golden"
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/idempotency"
-	"tercet.dev/tercet/engine/internal/ledger"
-	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/ledger"
+	"tercet.dev/tercet/engine/internal/messages/dedup"
+	"tercet.dev/tercet/engine/internal/messages/delay"
+	"tercet.dev/tercet/engine/internal/messages/idempotency"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/session"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // protoVectors is the file with the encodings of commands, results, queries and answers.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 )
 
 func TestMessageBeforeAGroupsStartIsNotAcknowledged(t *testing.T) {

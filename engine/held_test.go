@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // The ticket is slot 0 with sequence number 1.

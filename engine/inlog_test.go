@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/storage/pack"
 	"tercet.dev/tercet/internal/limits"
 )
 

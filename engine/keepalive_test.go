@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 

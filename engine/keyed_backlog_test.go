@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/handle"
-	"tercet.dev/tercet/engine/internal/spill"
+	"tercet.dev/tercet/engine/internal/storage/spill"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 )
 
 // A backlogShape gives the key and deployment of message i in a backlog of n.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 )
 
 // BenchmarkKeyedBacklog publishes b.N messages and then drains them, with the index in memory and with 16 MiB for it.

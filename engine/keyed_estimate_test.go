@@ -3,7 +3,7 @@ package engine
 import (
 	"testing"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 )
 
 func TestKeyCountIncludesUnindexedMessages(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 )
 
 var keyedSeeds = flag.Int("keyedseeds", 0, "seeds of the tests of keyed groups; 0 runs a few")

@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv/keyevent"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv/keyevent"
 )
 
 func keyEventsSetting(value string) *Document {

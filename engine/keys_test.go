@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"tercet.dev/tercet/engine/internal/dedup"
+	"tercet.dev/tercet/engine/internal/messages/dedup"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/memfs"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/testing/memfs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )

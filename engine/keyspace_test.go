@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -32,7 +32,7 @@ func showReply(v kv.Value) string {
 	return fmt.Sprint(items)
 }
 
-// call runs a command of internal/kv in a database and returns its reply, or the name of its refusal.
+// call runs a command of engine/kv in a database and returns its reply, or the name of its refusal.
 func (l *testLog) call(db uint8, line string) string {
 	l.t.Helper()
 	c := callOf(line)

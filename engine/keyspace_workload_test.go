@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"strings"
 
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // drawKey is mostly the key for a type, and sometimes one of another type or a topic of the crash tests.

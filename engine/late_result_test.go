@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // takeAtRetention delivers n messages, each with its own key, a second before they expire.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 func (l backlogLog) info() GroupInfo {

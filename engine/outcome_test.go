@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 )
 
 // atLevels4And5 runs the same steps at both levels, with resident and with evicted chunks.

@@ -28,7 +28,7 @@ var (
 // trespasser is the negative control. Each statement breaks a rule.
 const trespasser = `package trespasser
 
-import "tercet.dev/tercet/engine/internal/group"
+import "tercet.dev/tercet/engine/internal/groups/group"
 
 func f(gs *group.Set, g *group.Group) {
 	g.Inc++

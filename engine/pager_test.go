@@ -11,13 +11,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 )

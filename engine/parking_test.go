@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/checkpoint"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 )
 
 var withPark = GroupSettings{Park: true, MaxDeliveries: 5}

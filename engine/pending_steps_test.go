@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/commands/stream"
 	"tercet.dev/tercet/engine/internal/handle"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/stream"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 func readAs(consumer string, count uint64) *StreamReadGroup {

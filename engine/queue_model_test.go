@@ -13,10 +13,10 @@ import (
 
 	"pgregory.net/rapid"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
 )

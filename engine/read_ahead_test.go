@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // A script that pops an ID and reads its job finds the job in memory, whatever kind of queue it uses.

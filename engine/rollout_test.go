@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // atLevels5And6 runs the same steps at both levels, with resident and with evicted chunks.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 )
 
 type standings = map[string]settings.Standing

@@ -12,10 +12,10 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/memfs"
 )

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"sync"
 
-	"tercet.dev/tercet/engine/internal/keys"
+	"tercet.dev/tercet/engine/internal/commands/keys"
+	"tercet.dev/tercet/engine/internal/commands/queue"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/queue"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // topicsPerLock limits the topics that Stats and Totals visit each time they block Apply.

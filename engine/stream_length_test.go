@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 )
 
 func TestNoAckDeliversOnlyARestThatItsGroupCanTakeBack(t *testing.T) {

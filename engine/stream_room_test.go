@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 )
 

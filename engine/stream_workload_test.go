@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // streamCommands draws stream and key commands on the keys that queueCommands and the queue's own commands work on too, so

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 )
 
 // BenchmarkManyTopics publishes entries of 200 messages of 100 bytes to random topics, with a

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // TestTotals: figures of more topics than are looked at in one go.

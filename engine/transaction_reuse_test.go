@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 )
 
 func TestTransactionReadsNoOutdatedCachedRow(t *testing.T) {

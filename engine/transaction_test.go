@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/apply"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/commands/apply"
 	"tercet.dev/tercet/engine/internal/speculation"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/kvtest"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/kv/kvtest"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 )

@@ -6,9 +6,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // expireAsDeadLetters dead-letters the twenty messages of openTwins and a large one, whose record is

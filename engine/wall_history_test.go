@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // TestDatesSurviveAnOutage: cluster time stands still while no node runs. When a message was leased and parked stays what it was, and

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 )
 
 func TestCatchUpWithAWindowForEachTopic(t *testing.T) {

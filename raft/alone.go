@@ -10,7 +10,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/raft/internal/datadir"
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // A node with an empty directory and neither Peers nor Join bootstraps alone. It may also be the

@@ -17,13 +17,13 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/input/shell"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/peer"
-	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/raft/internal/transport"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // How a node with an empty data directory enters a cluster (decision 7).

@@ -15,9 +15,9 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/logstore"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/logstore"
-	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )

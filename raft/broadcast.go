@@ -5,11 +5,11 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/fanout"
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // kindBroadcast carries a message from a front end to the front ends of the other nodes. It is not stored.

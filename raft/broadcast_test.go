@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/raft/internal/fanout"
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // A broadcast reaches every other node that is there, none twice, and not its sender; one that is away is left out at once.

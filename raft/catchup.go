@@ -11,9 +11,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/input/shell"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/rebuild"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // askPeer is AskMember for a node that this node's configuration may not list yet.

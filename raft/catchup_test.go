@@ -13,9 +13,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/directory"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // narrowStore is a store's file system with as much room as a test says.

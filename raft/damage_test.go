@@ -12,9 +12,9 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )

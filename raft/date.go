@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/raft/handle"
 )
 
 // ResetDate declares that the voters' clocks are right, and lowers WallTime to their date if wrong clocks have left it ahead. No stream's

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/node/handle"
-	"tercet.dev/tercet/internal/node/smallfile"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/wal/disk"
+	"tercet.dev/tercet/wal/smallfile"
 )
 
 // This file connects package divergence to the other nodes, and stops a node that has diverged.

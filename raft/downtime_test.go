@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/raft/handle"
 )
 
 // dated is a cluster whose nodes' dates a test moves.

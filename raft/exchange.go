@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // exchangeEvery is how often nodes exchange status messages.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/engine/kv/keyread"
 )
 
 var getK = engine.Query{Kind: engine.QueryString, Topic: "k"}

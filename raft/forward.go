@@ -7,12 +7,12 @@ import (
 	"fmt"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/fanout"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // Frame kinds of the requests on forward connections. They continue the numbering of package proposal.

@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // A command that does not fit one entry is refused before anything is proposed, through the leader and through others.

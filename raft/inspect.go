@@ -9,7 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // Stats returns the counters of all topics as this node has applied them (engine.Engine.Stats). It needs no quorum.

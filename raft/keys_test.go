@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"testing"
 
-	"tercet.dev/tercet/internal/contract/keyread"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/keyread"
 )
 
 // readK reads the key k from a node's own state. It returns "" if the node declines.

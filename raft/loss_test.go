@@ -12,8 +12,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 func (c *scrubbed) declareLost(node, file string) (r repairlog.LoseResult) {

@@ -12,11 +12,11 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // Membership changes proceed in small steps, and it is safe to stop after any of them:

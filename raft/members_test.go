@@ -18,8 +18,8 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/directory"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // load publishes through the given node until stop is called, and returns what was acknowledged.

@@ -3,9 +3,9 @@ package raft
 import (
 	"math"
 
-	"tercet.dev/tercet/internal/node/budget"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
 

@@ -4,8 +4,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/internal/sys/headroom"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 

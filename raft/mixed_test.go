@@ -18,7 +18,7 @@ import (
 // everyCommand returns a sample of each command of the engine, of which the golden vectors hold at least one, by name.
 func everyCommand(t *testing.T) (names []string, commands map[string][]byte) {
 	t.Helper()
-	f, err := os.Open("../engine/internal/proto/testdata/golden.txt")
+	f, err := os.Open("../engine/proto/testdata/golden.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

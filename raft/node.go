@@ -26,12 +26,12 @@ import (
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/fanout"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/rebuild"
 	"tercet.dev/tercet/raft/internal/repair"
 	"tercet.dev/tercet/raft/internal/replica"
 	"tercet.dev/tercet/raft/internal/tasks"
-	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )

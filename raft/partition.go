@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/raft/internal/fanout"
 )
 

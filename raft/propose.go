@@ -5,7 +5,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
 

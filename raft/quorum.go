@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // Health summarises whether the cluster can serve, as one node sees it.

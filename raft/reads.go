@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/contract/keyread"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/internal/sys/pause"
+	"tercet.dev/tercet/raft/access"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // Query reads the applied state. The result is linearizable: it reflects everything acknowledged before the call.

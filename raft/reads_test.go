@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 

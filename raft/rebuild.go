@@ -14,9 +14,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft/internal/divergence"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/rebuild"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // ErrRepairPending matches the Err of a node that has stopped because its store or log is damaged, and that the next Start will try to

@@ -16,9 +16,9 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal/disk"
 )
 

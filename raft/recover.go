@@ -12,11 +12,11 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/logstore"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )

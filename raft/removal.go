@@ -12,9 +12,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/input/shell"
-	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
+	"tercet.dev/tercet/wal/smallfile"
 )
 
 // Raft does not tell a node that its removal has committed, and tells it nothing if it was down. A node without a leader therefore

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // lossyConn discards what is written to a data connection while lose is set.

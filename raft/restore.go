@@ -11,7 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft/internal/datadir"
-	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/wal"
 )
 

@@ -4,11 +4,11 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/repair"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // openScrubber creates the scrub and repair service, which must exist before the engine is opened.

@@ -20,7 +20,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // scrubbed is a cluster with messages in every kind of pack. Each body starts with its label, and so does each part of a large one.

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/internal/input/userfile"
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // PeerFiles names the PEM files that secure connections between nodes: this node's certificate and key, and the CAs that sign node

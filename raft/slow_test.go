@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // slowSync is far above the margin, and five times what a busy machine makes of a simulated sync.

@@ -9,8 +9,8 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/keyread"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/keyread"
 )
 
 //tier:unraced

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/contract/progress"
+	"tercet.dev/tercet/engine/progress"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/tasks"

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/settings"
 )
 
 func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {

@@ -1,7 +1,7 @@
 package raft
 
 import (
-	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 

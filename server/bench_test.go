@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -5,10 +5,10 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/cellhttp"
-	"tercet.dev/tercet/internal/contract/debounce"
+	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 // addDebounceHeaders validates the debounce key and the maximum wait, and appends them to the headers, where the engine reads them.

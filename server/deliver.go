@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/debounce"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/internal/request"
 )
 

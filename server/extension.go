@@ -10,7 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"

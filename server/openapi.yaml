@@ -743,7 +743,7 @@ components:
         secondsToDrain: {type: number, description: Absent when the group never catches up.}
         delayed: {type: integer, format: int64}
         expiringUnreached: {type: integer, format: int64, description: "Undelivered messages that will expire before their first delivery at the rate reachedPerSecond, which is 0 for a paused group; what its receives skip (excludeDeployments) is not counted."}
-    # The server replaces x-settings with the rows of internal/settings/table.go.
+    # The server replaces x-settings with the rows of engine/settings/table.go.
     TopicRetention:
       type: object
       required: [retentionDefaultSeconds, retentionMaxSeconds]

@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/forward"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/forward"
 )
 
 // regional is the state of a publish that involves another region. The send and batch handlers call it for each message. It is nil for

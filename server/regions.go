@@ -13,16 +13,16 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/cellhttp"
-	"tercet.dev/tercet/internal/contract/forward"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/httpconn"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
+	"tercet.dev/tercet/server/wire/forward"
 )
 
 // This file routes publishes between regions. Its handlers do their own authorization, because another region's rules may apply.
@@ -30,7 +30,7 @@ import (
 
 const regionsPrefix = "/regions/"
 
-// regionRouter is what the server needs from region failover. internal/app/region implements it and documents each method.
+// regionRouter is what the server needs from region failover. server/region implements it and documents each method.
 type regionRouter interface {
 	// These methods describe the local region and this node's health.
 	Local() string

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/server/internal/request"
 )
 

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"testing"
 
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

@@ -3,10 +3,10 @@ package server
 import (
 	"strings"
 
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/internal/admin"
 	"tercet.dev/tercet/server/internal/request"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/internal/request"
 )
 

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"

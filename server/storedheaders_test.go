@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"

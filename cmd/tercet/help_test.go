@@ -108,7 +108,7 @@ func TestWrittenCommands(t *testing.T) {
 	root := newApp(nil, nil, nil, nil).root()
 	texts := map[string]string{}
 	visit(root, nil, func(c *cobra.Command, _ []string) { texts[c.CommandPath()+" --help"] = c.Example })
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "examples/*/*.md", "internal/feature/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "examples/*/*.md", "engine/feature/*.md"} {
 		files, err := filepath.Glob("../../" + pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %d files, %v", pattern, len(files), err)

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/rollout"
+	"tercet.dev/tercet/cmd/tercet/internal/container/rollout"
 )
 
 // rolloutCommand is hidden, because only the Helm chart's hook runs it.

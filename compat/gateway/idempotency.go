@@ -7,7 +7,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/compat/internal/tuple"
+	"tercet.dev/tercet/compat/gateway/internal/tuple"
 )
 
 // idempotencyKey is the upstream key that stores an idempotency key of a topic and deployment. It has no TTL, because the

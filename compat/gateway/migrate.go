@@ -9,7 +9,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/compat/internal/tuple"
+	"tercet.dev/tercet/compat/gateway/internal/tuple"
 )
 
 // This file gives package bridge access to the gateway's message fields and auxiliary keys.

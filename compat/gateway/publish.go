@@ -13,9 +13,9 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 )
 

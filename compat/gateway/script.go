@@ -9,7 +9,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/compat/internal/tuple"
+	"tercet.dev/tercet/compat/gateway/internal/tuple"
 )
 
 //go:embed lua/*.lua

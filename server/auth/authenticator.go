@@ -19,7 +19,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/raft/access"
 )
 
 var errLimits = errors.New("limits must not be negative, and burst needs requests-per-second")

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/raft/access"
 )
 
 func TestLastKnownTokensAdmitOnlyWhatANodeServesAlone(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
-	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/access"
+	"tercet.dev/tercet/raft/documents"
 )
 
 // Table names the replicated key-value table that holds the cluster's tokens, keyed by name.

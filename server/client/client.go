@@ -19,11 +19,11 @@ import (
 	"strings"
 	"time"
 
-	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/cellhttp"
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
+	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire/cellhttp"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // Config configures a [Client]. Only Servers is required.

@@ -18,8 +18,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/sys/freeport"
+	api "tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/node"
 	"tercet.dev/tercet/server/wire"

@@ -10,9 +10,9 @@ import (
 	"runtime/debug"
 	"time"
 
-	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/limits"
+	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api/worker"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"os"
 	"strings"
 
-	api "tercet.dev/tercet/internal/app/client"
+	api "tercet.dev/tercet/server/api"
 )
 
 // ConfigFromEnv returns the Config for the variables that the JavaScript and Python clients read:

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	api "tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/errs"
+	api "tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api/worker"
 )
 
 // The classes of errors, for [errors.Is]. An [Error] belongs to at most one. Only after ErrOutcomeUnknown may a failed request

@@ -21,10 +21,10 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/internal/buildinfo"
-	"tercet.dev/tercet/internal/node/logging"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/daemon"
+	"tercet.dev/tercet/server/logging"
 )
 
 // Config configures a node. The zero value is a cluster of one node with a temporary directory and free ports.

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/internal/application"

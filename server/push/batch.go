@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
 )

@@ -17,7 +17,7 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/debounce"
+	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"

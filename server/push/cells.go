@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )

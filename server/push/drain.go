@@ -10,11 +10,11 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto/census"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"

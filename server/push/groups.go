@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 )
 
 // A groupChange updates the settings that subscriptions request for one group. The engine stores them as an override, separate from the

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // Below feature level 4 a group has one set of settings, and the subscriptions' values are merged into it. A setting is assumed to come

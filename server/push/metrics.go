@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/contract/preview"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // metrics are the dispatcher's Prometheus metrics. None has a user-chosen label; GET /v1/subscriptions/{id} has the figures for one

@@ -175,7 +175,7 @@ components:
     Subscription:
       type: object
       required: [topic, consumerGroup, url]
-      x-settings: subscription # the server adds the rows of internal/settings/table.go
+      x-settings: subscription # the server adds the rows of engine/settings/table.go
       properties:
         id: {type: string, readOnly: true}
         topic: {type: string, description: "A name, or a prefix of names and one *."}

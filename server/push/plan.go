@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/internal/application"
 )
 

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // checkPreviews refuses a subscription with which two applications would share a preview's topics. A

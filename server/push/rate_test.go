@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 

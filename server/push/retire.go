@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // The leader checks retiring subscriptions every retirePoll, but spends at most 1/retireShare of its

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )

@@ -17,12 +17,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
 )

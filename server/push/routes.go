@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access/need"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/application"
 )

@@ -15,9 +15,9 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // A target is what delivery knows of a subscription. It has no readable group settings, because a

@@ -27,9 +27,9 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/testing/faultproxy"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"

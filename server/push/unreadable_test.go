@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/server/internal/application"
 )
 

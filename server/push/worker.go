@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"

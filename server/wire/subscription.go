@@ -3,7 +3,7 @@ package wire
 import (
 	"slices"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // Subscription types, which select the format of a push.

@@ -8,7 +8,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // Header names in canonical form, so that they can index an http.Header directly.

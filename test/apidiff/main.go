@@ -29,7 +29,7 @@ type api map[string]*types.Package
 // harmless lists incompatible changes that no program outside the module can depend on.
 var harmless = []string{
 	// The released type is internal and no public function returns one, so the only value that a program can assign is nil.
-	"tercet.dev/tercet/server: Options.Regions: changed from *tercet.dev/tercet/internal/app/region.Router to regionRouter",
+	"tercet.dev/tercet/server: Options.Regions: changed from *tercet.dev/tercet/server/region.Router to regionRouter",
 }
 
 func main() {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/server/wire"
 )
 

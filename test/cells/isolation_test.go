@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 func TestOwnClientsPublishWithoutTheFirstCell(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"testing"
 
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 // A send reaches a starved node and is copied to another cell. While a third cell is down, the copy is refused, because that

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/testing/testenv"
+	api "tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/history"
 	"tercet.dev/tercet/test/workload"

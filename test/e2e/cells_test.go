@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/sys/launch"
 	"tercet.dev/tercet/internal/testing/testenv"
+	api "tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server/wire/preview"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -13,9 +13,9 @@ import (
 
 	"filippo.io/age"
 
-	"tercet.dev/tercet/internal/app/nodecert"
-	"tercet.dev/tercet/internal/contract/finding"
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server/doctor/finding"
+	"tercet.dev/tercet/server/nodecert"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/testing/testenv"
+	api "tercet.dev/tercet/server/api"
 	goclient "tercet.dev/tercet/server/client"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"

@@ -24,12 +24,12 @@ type order struct {
 
 var orders = []order{
 	// The table in docs/development/architecture.md.
-	{tested: "engine wal internal/node/smallfile", layers: []string{
+	{tested: "engine wal wal/smallfile", layers: []string{
 		"internal",
-		"internal/script",
-		"wal internal/node/smallfile",
-		"engine internal/node/handle",
-		"raft internal/node/documents internal/node/settle",
+		"compat/internal/lua/script",
+		"wal wal/smallfile",
+		"engine raft/handle",
+		"raft raft/documents raft/settle",
 		"server",
 		"compat",
 		"internal/app",
@@ -119,13 +119,13 @@ func TestEveryLayerExists(t *testing.T) {
 
 func TestUpwardImportsAreFound(t *testing.T) {
 	for file, imported := range map[string]string{
-		"engine/a.go":                     "wal/disk",
-		"wal/a_test.go":                   "engine",
-		"internal/kv/a.go":                "internal/script",
-		"server/push/a.go":                "server/client",
-		"test/e2e/a_test.go":              "cmd/tercet",
-		"engine/internal/order/a.go":      "engine/internal/proto",
-		"engine/internal/group/a_test.go": "engine/internal/keys",
+		"engine/a.go":                            "wal/disk",
+		"wal/a_test.go":                          "engine",
+		"engine/kv/a.go":                         "compat/internal/lua/script",
+		"server/push/a.go":                       "server/client",
+		"test/e2e/a_test.go":                     "cmd/tercet",
+		"engine/internal/order/a.go":             "engine/proto",
+		"engine/internal/groups/group/a_test.go": "engine/internal/commands/keys",
 	} {
 		if !forbidden(file, imported) {
 			t.Errorf("%s may import %s", file, imported)

@@ -146,7 +146,7 @@ var (
 
 // differential runs the comparisons with real servers once, with fresh seeds.
 func (tr *trial) differential(until time.Duration) string {
-	for _, pkg := range []string{"compat", "internal/kv", "internal/script"} {
+	for _, pkg := range []string{"compat", "engine/kv", "compat/internal/lua/script"} {
 		if tr.spent >= until {
 			break
 		}

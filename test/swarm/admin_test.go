@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"slices"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/test/harness"
 )
 

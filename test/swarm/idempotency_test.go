@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/test/harness"
 )
 

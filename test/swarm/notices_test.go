@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

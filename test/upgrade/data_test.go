@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/test/harness"
 )
 

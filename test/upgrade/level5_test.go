@@ -7,7 +7,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/internal/contract/forward"
+	"tercet.dev/tercet/server/wire/forward"
 )
 
 // populateLevel5 adds sparse index rows, merged SETs, the ring of deletions, loss ranges and regional keys. No request shows the ring,

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
 	"tercet.dev/tercet/test/workload"

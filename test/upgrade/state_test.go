@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/test/harness"
 )
 

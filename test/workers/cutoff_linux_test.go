@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

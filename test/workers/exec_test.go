@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"sync/atomic"
 
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

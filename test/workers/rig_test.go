@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/sys/launch"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
 )

@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/test/harness"
 )
 

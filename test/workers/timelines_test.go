@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -24,7 +24,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/compat/internal/tuple"
+	"tercet.dev/tercet/compat/gateway/internal/tuple"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/internal/sys/sockbuf"
 )

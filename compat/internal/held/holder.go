@@ -19,8 +19,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"

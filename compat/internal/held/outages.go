@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/documents"
 )
 
 // A worker records a job before it runs it, and drops the job if that write fails. This file finds out whether it may have failed.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/compat/internal/argv"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // The reasons for a return, in the log and the metric.

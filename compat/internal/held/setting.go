@@ -7,14 +7,14 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/compat/internal/argv"
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/glob"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/documents"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/documents"
 )
 
 // Parameter is the setting's name in CONFIG, and the key of its document.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/contract/advice"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/compat/advice"
+	"tercet.dev/tercet/engine/kv"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 )
 
 const uuid = "0b1f6a52-7c0e-3d41-9a55-2f8e6c1d7b90"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 )

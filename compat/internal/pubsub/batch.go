@@ -5,8 +5,8 @@ import (
 	"math"
 	"time"
 
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/notify"
 )
 
 // Message is the arguments of PUBLISH, or of SPUBLISH if Shard is set.

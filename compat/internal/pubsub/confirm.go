@@ -5,8 +5,8 @@ import (
 	"math"
 	"sync"
 
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine/kv/keyevent"
 	"tercet.dev/tercet/internal/input/glob"
-	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // An eventSender delivers keyspace notifications. It gives each subscriber many in one write, because a

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/internal/contract/notify"
-	"tercet.dev/tercet/internal/kv/keyevent"
-	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/engine/kv/keyevent"
+	"tercet.dev/tercet/engine/proto/notify"
+	"tercet.dev/tercet/internal/budget"
 )
 
 type appliedLog struct{ notify.Log }

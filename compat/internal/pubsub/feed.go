@@ -6,9 +6,9 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tercet.dev/tercet/engine/kv/keyevent"
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/notify"
-	"tercet.dev/tercet/internal/kv/keyevent"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"testing"
 
-	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 

@@ -11,10 +11,10 @@ import (
 	"time"
 	"unsafe"
 
+	"tercet.dev/tercet/engine/proto/notify"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/notify"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Transport sends a payload to the other nodes and returns the responses that arrive before ctx ends.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/internal/contract/notify"
-	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/engine/proto/notify"
+	"tercet.dev/tercet/internal/budget"
 )
 
 type discarding struct{}

@@ -6,11 +6,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/dedup"
-	"tercet.dev/tercet/engine/internal/lsm"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/messages/dedup"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/storage/lsm"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Write makes a checkpoint and waits until it is durable. It blocks Apply only while it encodes the changed state.

@@ -8,17 +8,17 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/engine/internal/delay"
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/lsm"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/delay"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/lsm"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
 )
 
 // Dead letters may outlive their block. Each checkpoint copies every dead letter that is retained past its message's expiry into its own

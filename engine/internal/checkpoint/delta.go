@@ -8,11 +8,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/rowsync"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/rowsync"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // sideStore returns a store, without a database yet, whose failure does not stop the engine.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/internal/storage/pack"
 )
 
 // makeRoom deletes packs of the open store if the snapshot fits only without them, and other nodes

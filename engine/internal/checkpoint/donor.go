@@ -6,11 +6,11 @@ import (
 	"io/fs"
 	"math"
 
-	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 

@@ -12,17 +12,17 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/engine/internal/lsm"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/internal/messages/upload"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/upload"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/contract/progress"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/lsm"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/progress"
+	"tercet.dev/tercet/engine/proto"
 )
 
 const (

@@ -9,17 +9,17 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/engine/internal/dedup"
-	"tercet.dev/tercet/engine/internal/delay"
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/idempotency"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/dedup"
+	"tercet.dev/tercet/engine/internal/messages/delay"
+	"tercet.dev/tercet/engine/internal/messages/idempotency"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // StateHash returns the applied index and the hash of the replicated state in memory, which is equal on all replicas at that index.

@@ -8,13 +8,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/contract/progress"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/progress"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Install receives a checkpoint from another node into a new store directory (a generation) beside the one in use.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

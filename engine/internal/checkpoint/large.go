@@ -1,10 +1,10 @@
 package checkpoint
 
 import (
-	"tercet.dev/tercet/engine/internal/lsm"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/engine/internal/messages/upload"
+	"tercet.dev/tercet/engine/internal/storage/lsm"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // goneLarge lists the large messages, up to Raft index applied, that have expired or were removed.

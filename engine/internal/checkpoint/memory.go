@@ -2,7 +2,7 @@ package checkpoint
 
 import (
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/internal/budget"
 )
 
 // MakeRoom precedes a request that may be large. It flushes an earlier large write, for whose memory the request would otherwise be refused.

@@ -6,7 +6,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/keyspace"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // OpenStore opens the store directory that the CURRENT file names, creating it on first start, and loads its checkpoint.

@@ -2,8 +2,8 @@ package checkpoint
 
 import (
 	"tercet.dev/tercet/engine/internal/keyspace"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Disk space is reclaimed by checkpoints: they delete expired packs, rewrite those that are mostly dead, and compact the rows of delayed

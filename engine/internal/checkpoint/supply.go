@@ -7,12 +7,12 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -3,13 +3,13 @@ package checkpoint
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/engine/internal/delay"
-	"tercet.dev/tercet/engine/internal/lsm"
+	"tercet.dev/tercet/engine/internal/messages/delay"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/lsm"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // Sweep adds to the checkpoint of s the deletion of every block whose messages have all expired or been removed, and returns each topic's

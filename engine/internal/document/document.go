@@ -6,14 +6,14 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/kv/keyevent"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv/keyevent"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -1,6 +1,6 @@
 package document
 
-import "tercet.dev/tercet/internal/kv/keyevent"
+import "tercet.dev/tercet/engine/kv/keyevent"
 
 // KeyEvents returns the setting of keyspace notifications.
 func (dt *Tables) KeyEvents() keyevent.Flags {

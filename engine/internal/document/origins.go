@@ -3,7 +3,7 @@ package document
 import (
 	"encoding/binary"
 
-	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/engine/proto/seal"
 )
 
 const originsKey = "until"

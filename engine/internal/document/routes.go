@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )

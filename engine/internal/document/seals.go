@@ -5,8 +5,8 @@ import (
 	"iter"
 	"maps"
 
+	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/seal"
 	"tercet.dev/tercet/internal/limits"
 )
 

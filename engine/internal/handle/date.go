@@ -1,8 +1,8 @@
 package handle
 
 import (
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/contract/date"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/date"
 )
 
 // Date calls store.State.Date.

@@ -1,9 +1,9 @@
 package handle
 
 import (
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // DeliveryLimit returns 1 for XREADGROUP NOACK, and otherwise the lowest limit on deliveries among the groups.

@@ -1,11 +1,11 @@
-// Package handle implements the operations that package raft needs and the engine does not export. internal/node/handle declares
+// Package handle implements the operations that package raft needs and the engine does not export. raft/handle declares
 // and documents them.
 package handle
 
 import (
-	"tercet.dev/tercet/engine/internal/keys"
+	"tercet.dev/tercet/engine/internal/commands/keys"
 	"tercet.dev/tercet/engine/internal/scrub"
-	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/engine/kv/keyread"
 )
 
 // Handle is the value that Engine.Integrity returns.

@@ -1,6 +1,6 @@
 package handle
 
-import "tercet.dev/tercet/internal/node/budget"
+import "tercet.dev/tercet/internal/budget"
 
 // SetTightest calls store.Store.SetTightest.
 func (h *Handle) SetTightest(v budget.Voter) { h.Shard.Store.SetTightest(v) }

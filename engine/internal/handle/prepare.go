@@ -1,11 +1,11 @@
 package handle
 
 import (
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/keyed"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/contract/large"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/groups/keyed"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/large"
+	"tercet.dev/tercet/engine/proto/trait"
 )
 
 // expiryUnseenMax is the time, in ms, whose expired messages a receive may have to pass unprepared.

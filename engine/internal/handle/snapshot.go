@@ -1,9 +1,9 @@
 package handle
 
 import (
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // ExportRows calls checkpoint.ExportRows.

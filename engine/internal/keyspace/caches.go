@@ -3,7 +3,7 @@ package keyspace
 import (
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/internal/storage/rowbuf"
 	"tercet.dev/tercet/internal/sys/headroom"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine/internal/store"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // keyspaceCompactor frees the disk space of deleted keyspace rows. Pebble compacts only as writes arrive, so a queue that was drained

@@ -4,9 +4,9 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 

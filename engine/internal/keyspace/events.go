@@ -1,9 +1,9 @@
 package keyspace
 
 import (
-	"tercet.dev/tercet/internal/contract/notify"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/kv/keyevent"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/keyevent"
+	"tercet.dev/tercet/engine/proto/notify"
 )
 
 // Keyspace notifications change no state. They only appear among the messages in an entry's Effects.

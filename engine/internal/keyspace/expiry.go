@@ -1,9 +1,9 @@
 package keyspace
 
 import (
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/internal/limits"
 )
 

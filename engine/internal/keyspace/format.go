@@ -3,13 +3,13 @@ package keyspace
 import (
 	"slices"
 
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // A format is a way to store the keys that are not topics.
 type format interface {
-	// hasRows reports whether every key has rows of internal/kv.
+	// hasRows reports whether every key has rows of engine/kv.
 	hasRows() bool
 	holdsValue(name string, now int64) bool
 	// version is State.Version for a key that is not a live topic.

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Halt lists the client sessions whose commands Apply returns to the leader unapplied, because an earlier command of the session exceeded a

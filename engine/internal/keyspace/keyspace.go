@@ -8,20 +8,20 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/document"
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/messages/upload"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/rowbuf"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/engine/internal/upload"
-	"tercet.dev/tercet/internal/contract/origin"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/internal/storage/rowbuf"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/origin"
 )
 
-// State is the store.StatePart for the Valkey keyspace from feature level 3: the rows of internal/kv. Every key has a header row,
+// State is the store.StatePart for the Valkey keyspace from feature level 3: the rows of engine/kv. Every key has a header row,
 // including topics. Below that level it is empty, and level2.go implements the keyspace.
 type State struct {
 	Store     *store.Store
@@ -29,7 +29,7 @@ type State struct {
 	Topics    *topic.Set
 	Groups    *group.Set
 	Uploads   *upload.Set
-	// Streams updates a topic after internal/kv has changed its key's header row. engine.Open sets it.
+	// Streams updates a topic after engine/kv has changed its key's header row. engine.Open sets it.
 	Streams kv.Streams
 
 	Rows   *rowbuf.Buffer
@@ -42,7 +42,7 @@ type State struct {
 	onChange func(db int, key []byte, kind kv.Kind)
 	// onExpired keeps an expiry from being attributed to the command that came upon it.
 	onExpired func()
-	// Mirroring is set while a topic is updated to match a change that internal/kv made to its key's header row.
+	// Mirroring is set while a topic is updated to match a change that engine/kv made to its key's header row.
 	Mirroring bool
 	// Buffered is the size of the write buffer after the last entry, for callers without Mu.
 	Buffered atomic.Int64

@@ -8,14 +8,14 @@ import (
 	"sort"
 	"sync"
 
-	"tercet.dev/tercet/engine/internal/lsm"
+	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/storage/lsm"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/input/glob"
-	"tercet.dev/tercet/internal/kv"
 )
 
 // Below feature level 3 the only keys are topics and strings, all in memory. This file has that
@@ -33,7 +33,7 @@ type memoryKeys struct {
 	ScanVersion uint64
 }
 
-// level2 is the format of the keys below feature level 3. It has no rows of internal/kv.
+// level2 is the format of the keys below feature level 3. It has no rows of engine/kv.
 type level2 struct{ ks *State }
 
 func (level2) hasRows() bool { return false }

@@ -1,6 +1,6 @@
 package keyspace
 
-import "tercet.dev/tercet/internal/node/budget"
+import "tercet.dev/tercet/internal/budget"
 
 // Reserve resizes a grant, and leaves room for the next checkpoint's copy of the write buffer.
 func (ks *State) Reserve(grant *budget.Grant, c budget.Cost) error {

@@ -1,16 +1,16 @@
 package keyspace
 
 import (
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/topic"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/keyevent"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // From feature level 3, a topic and its header in the keyspace are kept in sync (invariant I22 in
 // DESIGN.md). The engine updates the header when it creates or deletes a topic. keys.Mirror updates
-// the topic when a command of internal/kv changes the header.
+// the topic when a command of engine/kv changes the header.
 
 // AddHeader writes a new topic's keyspace header row, which makes the topic a Valkey key.
 func (ks *State) AddHeader(t *topic.Topic) {

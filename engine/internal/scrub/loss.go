@@ -4,12 +4,12 @@ import (
 	"errors"
 	"slices"
 
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/internal/messages/upload"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/upload"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // lossMessagesMax limits the messages of one Loss, and so the work of its command.

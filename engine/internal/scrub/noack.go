@@ -1,8 +1,8 @@
 package scrub
 
 import (
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 )
 
 var _ integrity.ReadGuard = (*Store)(nil)

@@ -6,12 +6,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"tercet.dev/tercet/engine/internal/block"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/pack"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/engine/internal/upload"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/internal/messages/upload"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/internal/storage/store"
 )
 
 // A batch of payloads is read in the order of their locations, so larger batches need fewer disk reads. A pass resumes at a batch.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine/internal/pack"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/internal/storage/pack"
 )
 
 // Store implements integrity.Store.

@@ -3,8 +3,8 @@ package scrub
 import (
 	"errors"
 
-	"tercet.dev/tercet/engine/internal/block"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/internal/storage/block"
 )
 
 // cursor returns a group's cursor, and whether the topic has messages from there on.

@@ -5,7 +5,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"

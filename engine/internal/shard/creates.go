@@ -3,10 +3,10 @@ package shard
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/contract/seal"
-	"tercet.dev/tercet/internal/contract/trait"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/seal"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/limits"
 )
 

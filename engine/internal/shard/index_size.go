@@ -1,10 +1,10 @@
 package shard
 
 import (
-	"tercet.dev/tercet/engine/internal/group"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/seal"
 )
 
 const (

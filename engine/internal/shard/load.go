@@ -1,6 +1,6 @@
 package shard
 
-import "tercet.dev/tercet/engine/internal/store"
+import "tercet.dev/tercet/engine/internal/storage/store"
 
 func (sh *Shard) names() store.Names {
 	names := store.Names{}

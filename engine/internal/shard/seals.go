@@ -3,7 +3,7 @@ package shard
 import (
 	"bytes"
 
-	"tercet.dev/tercet/internal/contract/seal"
+	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 )
 

@@ -3,8 +3,8 @@ package shard
 import (
 	"time"
 
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/engine/internal/messages/upload"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -1,10 +1,10 @@
 package shard
 
 import (
-	"tercet.dev/tercet/engine/internal/group"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/messages/upload"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/topic"
-	"tercet.dev/tercet/engine/internal/upload"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )

@@ -1,9 +1,9 @@
 package speculation
 
 import (
-	"tercet.dev/tercet/engine/internal/apply"
+	"tercet.dev/tercet/engine/internal/commands/apply"
+	"tercet.dev/tercet/engine/kv/keyevent"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/kv/keyevent"
 )
 
 // eventRecorder is a Transaction as the kv.EventSink of its commands. Replicas get only their rows, so

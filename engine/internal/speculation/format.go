@@ -1,9 +1,9 @@
 package speculation
 
 import (
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/internal/contract/trait"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/trait"
 )
 
 // A commitFormat records the changes of a speculation in the form in which they are replicated. A

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/rowbuf"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/internal/storage/rowbuf"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -1,6 +1,6 @@
 package speculation
 
-import "tercet.dev/tercet/engine/internal/topic"
+import "tercet.dev/tercet/engine/internal/messages/topic"
 
 // These accessors serve the tests of package engine. They are functions because a method of Speculation would be public API.
 

@@ -3,11 +3,11 @@ package speculation
 import (
 	"cmp"
 
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/budget"
 )
 
 // A voter cannot refuse a committed entry, so the leader ends a transaction that it, or the voter with the least memory, could not hold.

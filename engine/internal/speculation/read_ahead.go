@@ -5,7 +5,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/kv"
 )
 
 // A job queue's script pops an ID and then reads the job, whose key is a prefix and that ID. With a backlog beyond the

@@ -1,9 +1,9 @@
 package speculation
 
 import (
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/store"
-	"tercet.dev/tercet/internal/kv"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // scratch is the memory that a speculation passes on to the next. Nothing that outlives Close may

@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/shard"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/keyevent"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
-	"tercet.dev/tercet/internal/kv/keyevent"
-	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Speculation runs commands against the applied state at a fixed time, keeps their writes private, and records what they read and write. It
@@ -275,7 +275,7 @@ func (s *Speculation) Unchanged(watches []proto.Watch) (unchanged bool, err erro
 	return unchanged, err
 }
 
-// Call runs a command of internal/kv. An error is an ordinary command error, unless Ended reports true.
+// Call runs a command of engine/kv. An error is an ordinary command error, unless Ended reports true.
 func (s *Speculation) Call(db int, cmd *kv.Command, args [][]byte) (reply kv.Value, err error) {
 	err = s.run(func() (err error) {
 		if cmd.MinLevel() > s.overlay.Level {

@@ -6,18 +6,18 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"tercet.dev/tercet/engine/internal/apply"
 	"tercet.dev/tercet/engine/internal/checkpoint"
-	"tercet.dev/tercet/engine/internal/keys"
+	"tercet.dev/tercet/engine/internal/commands/apply"
+	"tercet.dev/tercet/engine/internal/commands/keys"
+	"tercet.dev/tercet/engine/internal/messages/upload"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/internal/proto"
-	"tercet.dev/tercet/engine/internal/rowbuf"
-	"tercet.dev/tercet/engine/internal/upload"
+	"tercet.dev/tercet/engine/internal/storage/rowbuf"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/budget"
 )
 
 // Transaction is a Speculation whose changes of keys are replicated as rows, from feature level 4 on. The leader runs scripts, and commands

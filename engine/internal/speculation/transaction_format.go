@@ -4,12 +4,12 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine/internal/proto"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 

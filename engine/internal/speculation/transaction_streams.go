@@ -4,11 +4,11 @@ import (
 	"encoding/binary"
 	"io"
 
-	"tercet.dev/tercet/engine/internal/apply"
-	"tercet.dev/tercet/engine/internal/rowbuf"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/commands/apply"
+	"tercet.dev/tercet/engine/internal/storage/rowbuf"
+	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/kv"
 	"tercet.dev/tercet/internal/limits"
 )
 

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/progress"
+	"tercet.dev/tercet/engine/progress"
 )
 
 const (

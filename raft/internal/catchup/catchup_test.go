@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/progress"
+	"tercet.dev/tercet/engine/progress"
 )
 
 func TestOldest(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/date"
+	"tercet.dev/tercet/engine/proto/date"
 )
 
 // Clock estimates the cluster time and the wall time for an entry's timestamp (R9).

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/date"
+	"tercet.dev/tercet/engine/proto/date"
 )
 
 // testClock is a pair of clocks that a test moves.

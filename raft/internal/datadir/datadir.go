@@ -18,10 +18,10 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/input/shell"
-	"tercet.dev/tercet/internal/node/memberfile"
-	"tercet.dev/tercet/internal/node/repairlog"
-	"tercet.dev/tercet/internal/node/smallfile"
+	"tercet.dev/tercet/raft/memberfile"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal/disk"
+	"tercet.dev/tercet/wal/smallfile"
 )
 
 // What a data directory holds:

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/progress"
-	"tercet.dev/tercet/internal/node/repairlog"
-	"tercet.dev/tercet/internal/node/smallfile"
+	"tercet.dev/tercet/engine/progress"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal/disk"
+	"tercet.dev/tercet/wal/smallfile"
 )
 
 // Status is the status message that a node sends the others twice a second. Raft does not depend on it. The leader uses the free space

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // Peer is what a node knows of another at one moment.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 func TestDetector(t *testing.T) {

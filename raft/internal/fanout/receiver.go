@@ -3,8 +3,8 @@ package fanout
 import (
 	"sync"
 
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/tasks"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // Receiver delivers each node's messages in the order of their arrival. A publisher stops waiting for a slow node,

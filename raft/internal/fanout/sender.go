@@ -13,11 +13,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/node/smallfile"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/tasks"
-	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/wal/disk"
+	"tercet.dev/tercet/wal/smallfile"
 )
 
 const (

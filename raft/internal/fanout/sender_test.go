@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/internal/testing/testenv"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/tasks"
-	"tercet.dev/tercet/raft/peer"
 	"tercet.dev/tercet/wal/disk"
 )
 

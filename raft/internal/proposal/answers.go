@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/origin"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/proto/origin"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 

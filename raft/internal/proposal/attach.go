@@ -5,7 +5,7 @@ import (
 	"unsafe"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )

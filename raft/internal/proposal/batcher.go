@@ -8,8 +8,8 @@ import (
 	"unsafe"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"

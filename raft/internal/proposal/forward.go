@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/internal/sys/pause"
+	"tercet.dev/tercet/raft/handle"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal/command"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // Frame kinds on forward connections. Each command is its own request; the connection batches them, because it writes its whole queue

@@ -18,9 +18,9 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/clock"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/rafttest"
-	"tercet.dev/tercet/raft/peer"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

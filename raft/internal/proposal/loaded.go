@@ -3,7 +3,7 @@ package proposal
 import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/raft/handle"
 )
 
 // CheckLoaded fails if a result has a message or stream entry whose payload was not loaded. A consumer would take it

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/large"
-	"tercet.dev/tercet/internal/contract/trait"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/engine/proto/large"
+	"tercet.dev/tercet/engine/proto/trait"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 

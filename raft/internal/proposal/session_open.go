@@ -8,8 +8,8 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal/command"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // SessionOptions configure a Session.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 )
 

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // This file checks that a repair can finish, before the node gives up anything for it.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
 )

@@ -15,13 +15,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/node/repairlog"
-	"tercet.dev/tercet/internal/node/smallfile"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/raft/internal/datadir"
-	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/raft/internal/logstore"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
+	"tercet.dev/tercet/wal/smallfile"
 )
 
 const (

@@ -16,12 +16,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
+	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/raft/internal/replica"
-	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/integrity"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // ExamineSubject is the subject of requests for the condition of payloads: see

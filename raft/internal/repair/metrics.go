@@ -3,7 +3,7 @@ package repair
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 var (

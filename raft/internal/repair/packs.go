@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 const (

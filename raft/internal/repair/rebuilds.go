@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal"
 )
 

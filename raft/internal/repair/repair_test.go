@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 func TestSchedule(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // Node is what a Service needs from its node.

@@ -7,10 +7,10 @@ import (
 	"fmt"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/node/repairlog"
+	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/repairlog"
 )
 
 // damageError makes an error match datadir.ErrDamaged.

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/date"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto/date"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 )
 

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // A follower asks the leader for a read index:

@@ -6,10 +6,10 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/node/handle"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/divergence"
-	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/raft/internal/logstore"
 )
 
 // This file records the points at which replicas are compared.

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/keyread"
-	"tercet.dev/tercet/internal/contract/large"
-	"tercet.dev/tercet/internal/contract/origin"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto/large"
+	"tercet.dev/tercet/engine/proto/origin"
+	"tercet.dev/tercet/raft/handle"
 )
 
 // ReadKeys implements keyread.Replica.

@@ -9,7 +9,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/raft/logstore"
+	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/wal"
 )
 

@@ -3,7 +3,7 @@ package replica
 import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/proposal/command"

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/notify"
-	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/engine/proto/notify"
+	"tercet.dev/tercet/raft/internal/transport"
 )
 
 var _ notify.Log = (*Replica)(nil)

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/engine/proto/notify"
 )
 
 // A subscription that begins during a partition skips the entries up to the next commit index that it hears of.

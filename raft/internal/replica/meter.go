@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/raft/internal/transport"
 	"tercet.dev/tercet/wal"
 )
 

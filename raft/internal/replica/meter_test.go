@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/raft/internal/transport"
 	"tercet.dev/tercet/wal"
 )
 

@@ -12,16 +12,16 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
-	"tercet.dev/tercet/internal/node/budget"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/internal/budget"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/tasks"
-	"tercet.dev/tercet/raft/logstore"
-	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/raft/internal/transport"
 	"tercet.dev/tercet/wal"
 )
 

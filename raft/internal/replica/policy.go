@@ -9,7 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/raft/internal/insync"
-	"tercet.dev/tercet/raft/peer"
+	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // stepPolicy gives the in-sync policy the voters' progress, and carries out its decisions.

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/internal/contract/keyread"
+	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

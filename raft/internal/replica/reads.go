@@ -9,9 +9,9 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/integrity"
+	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/budget"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )

@@ -15,16 +15,16 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/notify"
+	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/insync"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/tasks"
-	"tercet.dev/tercet/raft/peer"
-	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/raft/internal/transport"
 	"tercet.dev/tercet/wal"
 )
 

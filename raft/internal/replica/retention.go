@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/progress"
+	"tercet.dev/tercet/engine/progress"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/insync"

@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/datadir"
+	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal"
-	"tercet.dev/tercet/raft/peer"
 )
 
 // transferPoll is the polling interval during a leadership transfer.

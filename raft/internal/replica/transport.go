@@ -5,7 +5,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/raft/transport"
+	"tercet.dev/tercet/raft/internal/transport"
 )
 
 // Raft limits an append request by its number of entries, which must be low because an entry can be large. A follower

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/internal/contract/origin"
+	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/internal/syncutil"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/handle"
+	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 

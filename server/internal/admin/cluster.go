@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )

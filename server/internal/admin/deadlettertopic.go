@@ -3,12 +3,12 @@ package admin
 import (
 	"encoding/json"
 
-	"tercet.dev/tercet/internal/contract/preview"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // checkDeadLetterTopic checks a group's new deadLetterTopic. Notices copy payloads from one topic to another,

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 )

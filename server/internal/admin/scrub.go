@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/node/access"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/access"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )

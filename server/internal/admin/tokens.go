@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/node/access"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"

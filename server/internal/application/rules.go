@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 

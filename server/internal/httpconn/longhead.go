@@ -4,7 +4,7 @@ import (
 	"net"
 	"sync/atomic"
 
-	"tercet.dev/tercet/internal/node/budget"
+	"tercet.dev/tercet/internal/budget"
 )
 
 // One connection for each longHeadShare of the memory limit may wait for the rest of a head above longHeadBytes.

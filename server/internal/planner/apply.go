@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/server/wire"
 )

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/internal/contract/census"
+	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // sourceCollision finds a manifest that seems to have another application's source, as when two projects have the

@@ -8,8 +8,8 @@ import (
 
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/access"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/raft/access"
+	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
 )
 

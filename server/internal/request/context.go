@@ -17,12 +17,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/node/access"
-	"tercet.dev/tercet/internal/node/access/need"
+	"tercet.dev/tercet/raft/access"
+	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 // Env is the state that all requests of one server share. Set the exported fields, then call Init.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/settings"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/access"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 )

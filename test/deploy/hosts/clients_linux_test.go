@@ -11,7 +11,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/internal/node/certs"
+	"tercet.dev/tercet/server/certs"
 	"tercet.dev/tercet/server/client"
 )
 

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/sys/sockbuf"
 	"tercet.dev/tercet/internal/testing/resptest"
+	api "tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/test/harness"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	api "tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/limits"
+	api "tercet.dev/tercet/server/api"
 )
 
 func TestRescheduledMessages(t *testing.T) {

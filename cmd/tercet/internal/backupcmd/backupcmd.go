@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/backup"
-	"tercet.dev/tercet/internal/app/backup/s3store"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/backup"
+	"tercet.dev/tercet/server/backup/s3store"
 )
 
 type app struct {

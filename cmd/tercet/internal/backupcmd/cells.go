@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/backup"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/backup"
 	"tercet.dev/tercet/server/wire"
 )
 

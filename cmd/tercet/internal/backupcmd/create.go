@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/backup"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/backup"
 )
 
 // defaultRate leaves most of a node's disk and CPU to its clients.

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/keyfile"
+	"tercet.dev/tercet/cmd/tercet/internal/host/keyfile"
 )
 
 type identityFiles []string

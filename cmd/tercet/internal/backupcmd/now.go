@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/hostsetup"
+	"tercet.dev/tercet/cmd/tercet/internal/host/hostsetup"
 )
 
 func (a *app) now() *cobra.Command {

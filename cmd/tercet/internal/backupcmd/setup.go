@@ -11,9 +11,9 @@ import (
 	"filippo.io/age"
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
-	"tercet.dev/tercet/cmd/tercet/internal/hostsetup"
-	"tercet.dev/tercet/internal/app/backup"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/hostsetup"
+	"tercet.dev/tercet/server/backup"
 )
 
 // These hidden commands serve `tercet setup` and `tercet cluster restore`, which run them with another user or environment.

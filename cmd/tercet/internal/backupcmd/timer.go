@@ -6,9 +6,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"tercet.dev/tercet/internal/app/backup"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/backup"
 )
 
 // This file lets the timers of several hosts share a destination.

@@ -18,7 +18,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/benchcmd/target"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/internal/input/problems"
-	"tercet.dev/tercet/internal/node/certs"
+	"tercet.dev/tercet/server/certs"
 )
 
 // refuseFlags notes those of the flags that were given, although they need something else.

@@ -20,7 +20,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/process"
 	"tercet.dev/tercet/cmd/tercet/internal/upstream"
 	"tercet.dev/tercet/compat/gateway/bridge"
-	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/server/daemon"
 )
 
 type bridgeOptions struct {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 )
 
 // completionTimeout bounds how long a shell waits for names from the cluster.

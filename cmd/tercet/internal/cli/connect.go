@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tercet.dev/tercet/cmd/tercet/internal/containernode"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/cmd/tercet/internal/container/containernode"
 	"tercet.dev/tercet/internal/input/userfile"
-	"tercet.dev/tercet/internal/node/certs"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/certs"
 )
 
 // localServers are the nodes of `tercet dev`: what the client commands talk to unless told otherwise.

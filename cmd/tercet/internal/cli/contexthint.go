@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"net/http"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/api"
 )
 
 // contextNote says which cluster a command uses, if the user has a choice and the command line does not show it.

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/cmd/tercet/internal/local"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/api"
 )
 
 // The exit codes. Scripts branch on them: they never change.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/nodecert"
 )
 
 // peerTokenProblem judges an error in reading the peer token. Its file may be deleted or emptied once the

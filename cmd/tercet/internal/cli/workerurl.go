@@ -1,6 +1,6 @@
 package cli
 
-import "tercet.dev/tercet/internal/app/client"
+import "tercet.dev/tercet/server/api"
 
 // PreferWorkerURL takes the servers from TERCET_URL, as the workers of `tercet init` do, unless the command line names a cluster.
 // Like --server, that deselects the current context.

@@ -15,12 +15,12 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/userfile"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )

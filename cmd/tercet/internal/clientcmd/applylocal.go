@@ -9,8 +9,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/api"
 )
 
 // A LocalManifest is what `tercet dev` applies of a manifest: its topics, groups and schedules.

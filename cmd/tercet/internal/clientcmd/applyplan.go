@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )

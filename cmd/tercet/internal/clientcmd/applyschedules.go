@@ -8,9 +8,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -8,13 +8,13 @@ import (
 	"fmt"
 	"strings"
 
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/push"
 	"tercet.dev/tercet/server/wire"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

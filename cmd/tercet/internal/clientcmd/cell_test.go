@@ -9,7 +9,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
-	"tercet.dev/tercet/internal/app/cell/celltest"
+	"tercet.dev/tercet/server/celltest"
 )
 
 func TestCellCommands(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/routefile"
+	"tercet.dev/tercet/server/api"
 )
 
 // completionsMax bounds the names offered at once.

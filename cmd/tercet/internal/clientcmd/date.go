@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 )
 
 func (a *app) clusterResetDateCommand() *cobra.Command {

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/debug"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/debug"
 )
 
 func (a *app) debugCommand() *cobra.Command {

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/routefile"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

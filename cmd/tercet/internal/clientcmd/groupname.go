@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

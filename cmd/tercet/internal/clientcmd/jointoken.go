@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/nodecert"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/input/problems"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/api"
 )
 
 // A manifestItem is the YAML of one entry of a manifest's lists. It gives messages their line.

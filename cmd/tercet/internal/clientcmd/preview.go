@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // previewPrefix returns the prefix of the preview that the environment names, or "" for production.

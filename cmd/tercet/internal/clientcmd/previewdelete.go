@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 func (a *app) previewCommand() *cobra.Command {

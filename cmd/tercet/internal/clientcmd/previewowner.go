@@ -9,9 +9,9 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 // checkPreviewOwner returns an error if the project's manifest names a source, and a preview is known to have another.

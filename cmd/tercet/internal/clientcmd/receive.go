@@ -19,8 +19,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/input/problems"
@@ -28,6 +26,8 @@ import (
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api/worker"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/launch"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/api/worker"
 )
 
 // checkWorker checks the flags that --worker needs or excludes.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/node"
 	"tercet.dev/tercet/server/wire"
 )

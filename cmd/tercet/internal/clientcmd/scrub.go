@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/raft/repairlog"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

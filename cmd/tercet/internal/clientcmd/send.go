@@ -16,15 +16,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/cellhttp"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/problems"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
+	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 type sendOptions struct {

@@ -20,13 +20,13 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/cellhttp"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 // batchBytesTarget is where a batch of lines is closed: well below what a server takes.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/settings"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/feature"
-	"tercet.dev/tercet/internal/settings"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/node"
 )
 

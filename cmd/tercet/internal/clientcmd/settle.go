@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/server/api"
 )
 
 // settled is what ack, release and extend print for a receipt with -o json.

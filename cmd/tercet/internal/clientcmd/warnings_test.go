@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
-	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/server/daemon"
 )
 
 type lockedLog struct {

@@ -15,10 +15,10 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/preview"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire/preview"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/local"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

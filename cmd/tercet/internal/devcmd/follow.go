@@ -9,9 +9,9 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
-	"tercet.dev/tercet/cmd/tercet/internal/pushwatch"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/cmd/tercet/internal/project/pushwatch"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
 )
 
 // followEvery is how often `tercet dev` looks whether a project's file has changed.

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/image"
+	"tercet.dev/tercet/cmd/tercet/internal/container/image"
 	"tercet.dev/tercet/cmd/tercet/internal/local"
 	"tercet.dev/tercet/internal/input/shell"
 )

@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 

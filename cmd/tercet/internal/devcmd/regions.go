@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"tercet.dev/tercet/cmd/tercet/internal/local"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/app/region"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/launch"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/region"
 	"tercet.dev/tercet/server/wire"
 )
 

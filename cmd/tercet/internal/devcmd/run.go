@@ -13,8 +13,8 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/initcmd"
-	"tercet.dev/tercet/internal/app/client/worker"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server/api/worker"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 )
 
 func TestDevChecksItsCommand(t *testing.T) {

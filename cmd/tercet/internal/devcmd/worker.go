@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/cmd/tercet/internal/clientcmd"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/server/api"
 )
 
 // checkWorker reports a mistake in the manifest, or a forgotten --app, before any node starts.

@@ -20,8 +20,8 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/process"
 	"tercet.dev/tercet/cmd/tercet/internal/upstream"
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/internal/app/daemon"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/daemon"
 )
 
 type gatewayOptions struct {

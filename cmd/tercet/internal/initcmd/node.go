@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
+	"tercet.dev/tercet/cmd/tercet/internal/project/clientcopy"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 

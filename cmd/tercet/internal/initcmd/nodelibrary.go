@@ -3,7 +3,7 @@ package initcmd
 import (
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
+	"tercet.dev/tercet/cmd/tercet/internal/project/clientcopy"
 )
 
 // library describes the project's copy of the client: the entry points that it has, and those for a mode.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
-	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/cmd/tercet/internal/project/clientcopy"
+	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"
 )
 
 // planPush gives the project the helper for @vercel/queue, and a route unless it has one.

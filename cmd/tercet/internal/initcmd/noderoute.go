@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"
 )
 
 const sampleRoute = "api/queues/process-order"

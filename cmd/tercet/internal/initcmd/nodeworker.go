@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"regexp"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
+	"tercet.dev/tercet/cmd/tercet/internal/project/clientcopy"
 )
 
 // planWorker gives the project a sender and a worker, which depend on no package.

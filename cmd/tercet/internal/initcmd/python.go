@@ -7,7 +7,7 @@ import (
 	"path"
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
+	"tercet.dev/tercet/cmd/tercet/internal/project/clientcopy"
 )
 
 // pythonSources are plain Python files, so that Ruff and mypy can check them.

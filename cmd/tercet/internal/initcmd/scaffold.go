@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
+	"tercet.dev/tercet/cmd/tercet/internal/project/clientcopy"
 )
 
 const (

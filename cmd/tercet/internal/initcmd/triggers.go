@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"tercet.dev/tercet/internal/app/vercel"
+	"tercet.dev/tercet/cmd/tercet/internal/project/vercel"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 

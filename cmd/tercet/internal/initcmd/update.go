@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/clientcopy"
+	"tercet.dev/tercet/cmd/tercet/internal/project/clientcopy"
 )
 
 // existingCopies returns the current files for each copy of a client library that the project has.

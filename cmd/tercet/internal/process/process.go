@@ -18,11 +18,11 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/app/daemon"
-	"tercet.dev/tercet/internal/node/logging"
-	"tercet.dev/tercet/internal/node/repairlog"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/server"
+	"tercet.dev/tercet/server/daemon"
+	"tercet.dev/tercet/server/logging"
 	"tercet.dev/tercet/wal"
 )
 

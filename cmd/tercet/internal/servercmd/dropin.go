@@ -14,11 +14,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/containernode"
-	"tercet.dev/tercet/cmd/tercet/internal/dropin"
-	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/cmd/tercet/internal/container/containernode"
+	"tercet.dev/tercet/cmd/tercet/internal/container/dropin"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
+	"tercet.dev/tercet/server/daemon"
 )
 
 // valkeyVolume is where Valkey's image keeps its data.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/cmd/tercet/internal/dropin"
+	"tercet.dev/tercet/cmd/tercet/internal/container/dropin"
 )
 
 func TestDropInChecksTheNeighboursFiles(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/image"
-	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/cmd/tercet/internal/container/image"
+	"tercet.dev/tercet/server/daemon"
 )
 
 // This file holds the defaults of the container image. As ENV or CMD of the Dockerfile, they would

@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/upstream"
-	"tercet.dev/tercet/internal/app/rehearsal"
+	"tercet.dev/tercet/server/rehearsal"
 )
 
 // confineRehearsal drops the settings that a rehearsal's node may not have, and notes their names. It comes before the

@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/process"
 	"tercet.dev/tercet/cmd/tercet/internal/upstream"
-	"tercet.dev/tercet/internal/app/daemon"
+	"tercet.dev/tercet/server/daemon"
 )
 
 type serverOptions struct {

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/internal/app/nodecert"
 	"tercet.dev/tercet/raft"
+	"tercet.dev/tercet/server/nodecert"
 )
 
 // parseServer reads a `tercet server` command line as the command does.

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
 )
 
 // firstBackup is where the first backup of a new, empty cluster goes if only the hosts reach the destination.

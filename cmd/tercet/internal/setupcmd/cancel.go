@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
-	"tercet.dev/tercet/cmd/tercet/internal/probe"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/probe"
 	"tercet.dev/tercet/internal/input/shell"
 )
 

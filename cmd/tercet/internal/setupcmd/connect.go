@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
 )

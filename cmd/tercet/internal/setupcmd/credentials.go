@@ -8,10 +8,10 @@ import (
 	"net/http"
 	"slices"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
-	"tercet.dev/tercet/internal/app/client"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 	"tercet.dev/tercet/internal/input/shell"
+	"tercet.dev/tercet/server/api"
 )
 
 // A refusal is a secret of the directory that the cluster does not accept. It was revoked since, or a restore has brought

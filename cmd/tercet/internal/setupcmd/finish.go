@@ -12,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
-	"tercet.dev/tercet/internal/app/client"
-	"tercet.dev/tercet/internal/contract/progress"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
+	"tercet.dev/tercet/engine/progress"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

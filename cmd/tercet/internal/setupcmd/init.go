@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 )
 
 func (a *app) initCommand() *cobra.Command {

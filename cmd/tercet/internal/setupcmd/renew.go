@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 )
 
 func (a *app) renewCommand() *cobra.Command {

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/hostsetup"
-	"tercet.dev/tercet/cmd/tercet/internal/restart"
+	"tercet.dev/tercet/cmd/tercet/internal/host/hostsetup"
+	"tercet.dev/tercet/cmd/tercet/internal/host/restart"
 	"tercet.dev/tercet/internal/input/userfile"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"tercet.dev/tercet/cmd/tercet/internal/restart"
+	"tercet.dev/tercet/cmd/tercet/internal/host/restart"
 	"tercet.dev/tercet/internal/testing/testcert"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
-	"tercet.dev/tercet/cmd/tercet/internal/probe"
-	"tercet.dev/tercet/internal/app/backup"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/probe"
+	"tercet.dev/tercet/server/backup"
 )
 
 type restoreOptions struct {

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 )
 
 func TestOldHostsGoneDoesNotOverrideAStartingNode(t *testing.T) {

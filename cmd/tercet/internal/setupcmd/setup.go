@@ -12,12 +12,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/hostsetup"
-	"tercet.dev/tercet/internal/app/backup"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/hostsetup"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/internal/input/userfile"
+	"tercet.dev/tercet/server/backup"
 )
 
 func (a *app) setupCommand() *cobra.Command {

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 	"tercet.dev/tercet/internal/input/shell"
 )
 

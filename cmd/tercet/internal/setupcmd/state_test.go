@@ -12,7 +12,7 @@ import (
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
 	"tercet.dev/tercet/cmd/tercet/internal/clitest"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 )
 
 // A directory belongs to a cluster whose hosts are all down. Host N is $N in a command, and the directory is $DIR.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/cmd/tercet/internal/bundle"
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/cmd/tercet/internal/clusterdir"
+	"tercet.dev/tercet/cmd/tercet/internal/host/bundle"
+	"tercet.dev/tercet/cmd/tercet/internal/host/clusterdir"
 	"tercet.dev/tercet/internal/input/shell"
 )
 

@@ -2,7 +2,7 @@ package command
 
 import (
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/trait"
+	"tercet.dev/tercet/engine/proto/trait"
 )
 
 // Require is the durability that a proposal's entry must reach before Propose returns its result.

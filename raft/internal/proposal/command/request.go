@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto/seal"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/codec"
-	"tercet.dev/tercet/internal/contract/seal"
-	"tercet.dev/tercet/internal/contract/trait"
 	"tercet.dev/tercet/internal/limits"
 )
 

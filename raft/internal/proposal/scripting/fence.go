@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"tercet.dev/tercet/engine"
-	"tercet.dev/tercet/internal/contract/trait"
-	"tercet.dev/tercet/internal/feature"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )

@@ -13,8 +13,8 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/bench"
-	"tercet.dev/tercet/internal/app/client"
 	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 

@@ -1,0 +1,82 @@
+// Package operation describes a parsed command, which connections and scripts both run.
+package operation
+
+import (
+	"time"
+
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto/notify"
+)
+
+// Op is what a command asks of the engine: a command or a query.
+type Op struct {
+	Command engine.Command
+	Query   *engine.Query
+	Format  render.Func
+	// Call is the command's table entry if package engine/kv implements it.
+	Call *kv.Command
+	// Block is how long a read that finds no entries waits for some: negative for not at all, 0 for no limit.
+	Block time.Duration
+	// Group is set for a blocking XREADGROUP that asks only for new entries (ID ">").
+	Group *engine.StreamReadGroup
+	// Runs is set for a command that may form a run with adjacent ones: an XADD, XACK or SET that is
+	// merged with them, or a read of keys.
+	Runs bool
+	// Polls is set for XREADGROUP and XAUTOCLAIM, which often find no entries. Outside a pipeline they are proposed synchronously, so that
+	// the leader can answer an empty result without writing a log entry.
+	Polls bool
+	// Paged is set for an XREADGROUP or XCLAIM that may take several commands, and for an XTRIM or
+	// XADD whose trim may fill an apply step. Unless Polls or Runs is set, all later commands wait for it.
+	Paged bool
+	// Keeps is set for KEYS below feature level 3, and selects the keys: see oldkeys.ScanAll.
+	Keeps func(key string) bool
+	// Size is an estimate of the encoded command's size in bytes.
+	Size int
+}
+
+// NoBlock is the blocking timeout of an operation that does not wait.
+const NoBlock = time.Duration(-1)
+
+// Encode returns the encoded Command.
+func (op *Op) Encode() []byte {
+	return op.Command.AppendTo(make([]byte, 0, op.Size+64))
+}
+
+// KeysQuery returns an operation that looks keys up.
+func KeysQuery(keys []string, format func(w *resp.Buffer, keys []engine.KeyInfo)) Op {
+	return Op{
+		Query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}}, Block: NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if !render.Failed(w, r) {
+				format(w, a.Stream.Keys)
+			}
+		},
+	}
+}
+
+// Auditing says when a command writes an audit line to the node's log, like changes under /v1. Commands are audited if they change
+// configuration or destroy stream data.
+type Auditing uint8
+
+const (
+	NotAudited Auditing = iota
+	// Audited commands are always logged.
+	Audited
+	// AuditedOnStreams commands are logged only if they delete, replace or expire a stream.
+	AuditedOnStreams
+	// AuditedRateLimited commands are logged at most once a minute for each user, command and stream, because some clients trim with
+	// every XADD.
+	AuditedRateLimited
+)
+
+// AuditArguments is the number of arguments that an audit line shows.
+const AuditArguments = 32
+
+// Notify is the engine command of a PUBLISH in a script or transaction.
+type Notify struct{ notify.Message }
+
+// Kind implements engine.Command.
+func (*Notify) Kind() engine.Kind { return notify.Kind }

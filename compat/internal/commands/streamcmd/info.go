@@ -1,0 +1,158 @@
+package streamcmd
+
+import (
+	"tercet.dev/tercet/compat/internal/commands/argv"
+	"tercet.dev/tercet/compat/internal/commands/command"
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/compat/internal/commands/render"
+	"tercet.dev/tercet/compat/resp"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/internal/errs"
+)
+
+func buildXInfoStream(_ *Parser, a [][]byte) (operation.Op, error) {
+	key := string(a[2])
+	sq := &engine.StreamQuery{}
+	if len(a) > 3 {
+		noKey := func(w *resp.Buffer, _ bool) { w.Error(render.ErrNoKey) }
+		if len(a) != 4 && len(a) != 6 || !command.Is(a[3], "full") || len(a) == 6 && !command.Is(a[4], "count") {
+			return unlessMissing(key, "", render.SubcommandSyntax(a), noKey), nil
+		}
+		sq.Full, sq.Count = true, 10
+		if len(a) == 6 {
+			n, ok := resp.ParseInt(a[5])
+			if !ok {
+				return unlessMissing(key, "", argv.ErrNotInteger, noKey), nil
+			}
+			if n >= 0 {
+				sq.Count = uint64(n)
+			}
+		}
+	}
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamInfo, Topic: key, Stream: sq}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if !render.Failed(w, r) {
+				writeStreamInfo(w, a.Stream.Info, sq.Full)
+			}
+		}}, nil
+}
+
+func writeStreamInfo(w *resp.Buffer, s *engine.StreamInfo, full bool) {
+	info := render.Pairs{
+		"length", s.Length,
+		"radix-tree-keys", int64(s.RadixKeys),
+		"radix-tree-nodes", int64(s.RadixNodes),
+		"last-generated-id", s.Last,
+		"max-deleted-entry-id", s.MaxDeleted,
+		"entries-added", s.EntriesAdded,
+		"recorded-first-entry-id", s.FirstID,
+	}
+	if full {
+		info = append(info,
+			"entries", func() { writeEntries(w, s.Entries, false) },
+			"groups", func() { writeFullGroups(w, s.Groups) })
+	} else {
+		info = append(info,
+			"groups", s.GroupCount,
+			"first-entry", func() { writeEntryOrNull(w, s.First) },
+			"last-entry", func() { writeEntryOrNull(w, s.Final) })
+	}
+	render.Map(w, info...)
+}
+
+func writeEntryOrNull(w *resp.Buffer, e *engine.StreamEntry) {
+	if e == nil {
+		w.Null()
+	} else {
+		writeEntry(w, e, false)
+	}
+}
+
+// writeFullGroups writes the consumer groups of XINFO STREAM FULL.
+func writeFullGroups(w *resp.Buffer, groups []engine.StreamGroupInfo) {
+	w.Array(len(groups))
+	for _, g := range groups {
+		render.Map(w,
+			"name", g.Name,
+			"last-delivered-id", g.LastDelivered,
+			"entries-read", func() { writeUnknown(w, g.EntriesRead) },
+			"lag", func() { writeUnknown(w, g.Lag) },
+			"pel-count", g.Pending,
+			"pending", func() { writeFullPending(w, g.Entries, true) },
+			"consumers", func() { writeFullConsumers(w, g.Consumers) })
+	}
+}
+
+// writeFullConsumers writes a group's consumers for XINFO STREAM FULL.
+func writeFullConsumers(w *resp.Buffer, consumers []engine.ConsumerInfo) {
+	w.Array(len(consumers))
+	for _, k := range consumers {
+		render.Map(w,
+			"name", k.Name,
+			"seen-time", k.SeenAt,
+			"active-time", max(k.ActiveAt, -1),
+			"pel-count", k.Pending,
+			"pending", func() { writeFullPending(w, k.Entries, false) })
+	}
+}
+
+// writeFullPending writes a group's or a consumer's pending entries for XINFO STREAM FULL.
+func writeFullPending(w *resp.Buffer, entries []engine.PendingEntry, withConsumer bool) {
+	w.Array(len(entries))
+	for _, e := range entries {
+		if withConsumer {
+			w.Array(4)
+			render.ID(w, e.ID)
+			w.String(e.Consumer)
+		} else {
+			w.Array(3)
+			render.ID(w, e.ID)
+		}
+		w.Int(e.DeliveredAt)
+		writeDeliveries(w, e.Count)
+	}
+}
+
+// writeUnknown writes n, or null if it is negative (unknown).
+func writeUnknown(w *resp.Buffer, n int64) {
+	if n < 0 {
+		w.Null()
+		return
+	}
+	w.Int(n)
+}
+
+func buildXInfoGroups(_ *Parser, a [][]byte) (operation.Op, error) {
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: string(a[2]), Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if render.Failed(w, r) {
+				return
+			}
+			w.Array(len(a.Stream.Info.Groups))
+			for _, g := range a.Stream.Info.Groups {
+				render.Map(w,
+					"name", g.Name,
+					"consumers", g.ConsumerCount,
+					"pending", g.Pending,
+					"last-delivered-id", g.LastDelivered,
+					"entries-read", func() { writeUnknown(w, g.EntriesRead) },
+					"lag", func() { writeUnknown(w, g.Lag) })
+			}
+		}}, nil
+}
+
+func buildXInfoConsumers(_ *Parser, a [][]byte) (operation.Op, error) {
+	key, group := string(a[2]), string(a[3])
+	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamConsumers, Topic: key, Group: group, Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+			if r.Code == errs.GroupNotFound {
+				w.Error(errNoGroupOfKey(key, group))
+			} else if !render.Failed(w, r) {
+				consumers := a.Stream.Info.Groups[0].Consumers
+				w.Array(len(consumers))
+				for _, k := range consumers {
+					render.Map(w, "name", k.Name, "pending", k.Pending, "idle", k.Idle, "inactive", max(k.Inactive, -1))
+				}
+			}
+		}}, nil
+}

@@ -1,0 +1,136 @@
+package staging
+
+import (
+	"context"
+	"slices"
+
+	"tercet.dev/tercet/compat/internal/commands/operation"
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft"
+)
+
+// A key command, script or transaction that is too large for a log entry, such as a bulk enqueue, is uploaded in parts like a large stream
+// entry. A small command then applies it atomically, in pipeline order.
+
+// InlineBytesMax is the size up to which a command is proposed as it is.
+const InlineBytesMax = limits.EntryBytesMax - 4<<10
+
+// Command uploads an oversized encoded command in parts, and returns the small command that makes the engine apply the upload. After an
+// error the command has had no effect.
+func (s *Stager) Command(cmd []byte) ([]byte, *Uploads, error) {
+	if err := s.checkBulk(cmd); err != nil {
+		return nil, nil, err
+	}
+	var uploaded engine.Uploaded
+	st, err := s.stageWith(1, func(p *partWriter, _ int) error {
+		uploaded = engine.Uploaded{Upload: p.large.Upload, Bytes: int64(len(cmd))}
+		_, err := p.Write(cmd)
+		return err
+	})
+	return uploaded.AppendTo(nil), st, err
+}
+
+// Propose applies a key command of any size that belongs to no connection.
+func (s *Stager) Propose(ctx context.Context, cmd []byte) (reply raft.Reply, err error) {
+	if len(cmd) > InlineBytesMax {
+		st := &Uploads{s: s}
+		defer func() { st.End(err != nil || reply.Code != errs.OK) }()
+		if err := s.stageOne(st, func(p *partWriter) error { _, err := p.Write(cmd); return err }); err != nil {
+			return reply, err
+		}
+		cmd = (&engine.Uploaded{Upload: st.uploads[0], Bytes: int64(len(cmd))}).AppendTo(nil)
+	}
+	return s.backend.Propose(ctx, raft.Proposal{Command: cmd})
+}
+
+// checkBulk checks the size of a command that does not fit a log entry.
+func (s *Stager) checkBulk(cmd []byte) error {
+	limit := limits.TransactionBytesMax
+	switch ok, err := s.cluster.HasLevel(feature.Level4); {
+	case err != nil:
+		return err
+	case ok:
+	case engine.Kind(cmd[0]) == engine.CmdCall || engine.Kind(cmd[0]) == engine.CmdExec:
+		limit = limits.BulkWriteBytesMax
+	default:
+		limit = limits.EntryBytesMax
+	}
+	if len(cmd) > limit || limit == limits.EntryBytesMax {
+		return errs.New(errs.MessageTooLarge, "the write is larger than %d MiB: split it", limit>>20)
+	}
+	return nil
+}
+
+// Uploadable reports whether a command of this kind is uploaded in parts when it is too large for one log entry.
+func Uploadable(cmd engine.Command) bool {
+	return cmd.Kind() == engine.CmdCall || cmd.Kind() == engine.CmdKeyDelete
+}
+
+// ExecRoom is the most bytes that a transaction's commands may take in one log entry. Entries that are uploaded separately do not count.
+const ExecRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
+
+// Exec encodes a transaction, after it has uploaded what does not fit in a log entry. ops are its operations.
+func (s *Stager) Exec(exec *engine.Exec, ops []operation.Op) ([]byte, *Uploads, error) {
+	switch st, err := s.execEntries(ops); {
+	case err != nil:
+		return nil, nil, err
+	case st != nil:
+		return exec.AppendTo(nil), st, nil
+	}
+	size := 0
+	for i := range ops {
+		size += ops[i].Size + 16
+	}
+	cmd := exec.AppendTo(make([]byte, 0, size))
+	if len(cmd) > InlineBytesMax {
+		return s.Command(cmd)
+	}
+	return cmd, nil, nil
+}
+
+// execEntries uploads the XADD entries of a transaction separately, largest first, until none is oversized and the remaining commands fit in
+// one log entry. It returns nil if no upload is needed, or if the caller should upload the whole transaction with Command instead.
+func (s *Stager) execEntries(ops []operation.Op) (*Uploads, error) {
+	size, added := 0, 0
+	var adds []int
+	for i := range ops {
+		size += ops[i].Size + 64
+		if _, ok := ops[i].Command.(*engine.StreamAdd); ok {
+			adds, added = append(adds, i), added+ops[i].Size
+		}
+	}
+	if size > ExecRoom && (len(adds) == 0 || size-added > ExecRoom/2) {
+		level := uint32(kv.FirstLevel)
+		if len(adds) > 0 {
+			level = feature.Level4
+		}
+		if bulk, err := s.cluster.HasLevel(level); bulk || err != nil {
+			return nil, err
+		}
+	}
+	slices.SortStableFunc(adds, func(a, b int) int { return ops[b].Size - ops[a].Size })
+	var large []*engine.StreamAdd
+	for _, i := range adds {
+		if size <= ExecRoom && ops[i].Size <= limits.FieldsBytesMax {
+			break
+		}
+		size -= ops[i].Size
+		large = append(large, ops[i].Command.(*engine.StreamAdd))
+	}
+	if size > ExecRoom || len(large) > stagedMax {
+		if bulk, err := s.cluster.HasLevel(feature.Level5); bulk || err != nil {
+			return nil, err
+		}
+	}
+	if size > ExecRoom {
+		return nil, errs.New(errs.MessageTooLarge, "it has more than %d bytes, not counting its large entries", ExecRoom)
+	}
+	if len(large) == 0 {
+		return nil, nil
+	}
+	return s.Entries(large...)
+}

@@ -1,0 +1,30 @@
+package queue
+
+import (
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/shard"
+)
+
+// allGroupsRequest lists the groups of all topics, from the one that follows a topic's group.
+type allGroupsRequest struct {
+	topic, after string
+	limit        int
+}
+
+func (r allGroupsRequest) run(sh *shard.Shard, now int64) (p groupPage, _ error) {
+	for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool {
+		return t.Name >= r.topic && len(group.Of(t).ByName) > 0 && !sh.Store.Hidden(t.Name)
+	}) {
+		one := groupsRequest{topic: name, limit: r.limit - len(p.groups)}
+		if name == r.topic {
+			one.after = r.after
+		}
+		part, err := one.run(sh, now)
+		if p.groups, p.more = append(p.groups, part.groups...), part.more; err != nil || p.more {
+			return p, err
+		}
+	}
+	return p, nil
+}

@@ -1,0 +1,102 @@
+package queue
+
+import (
+	"unicode/utf8"
+
+	"tercet.dev/tercet/engine/internal/groups/backlog"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/census"
+)
+
+// censusWork bounds a page of a census. A topic, a group and 16 delayed messages each cost 1 per deployment.
+const censusWork = 2000
+
+type censusRequest census.Request
+
+type censusPage census.Page
+
+func (p censusPage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Census: (*census.Page)(&p)}, nil
+}
+
+func (r censusRequest) run(sh *shard.Shard, now int64) (censusPage, error) {
+	p := censusPage{Now: now}
+	for _, name := range r.Deployments {
+		p.Usages = append(p.Usages, census.Usage{Idle: now - sh.Topics.LastPublish(proto.Deployment(name))})
+	}
+	if !r.Search {
+		return p, nil
+	}
+	work := 0
+	for _, name := range order.SortedWhere(sh.Topics.ByName, func(t *topic.Topic) bool {
+		return t.Name > r.After && (!r.Groupless || len(group.Of(t).ByName) == 0) && searchable(sh, t)
+	}) {
+		t := sh.Topics.ByName[name]
+		for i, deployment := range r.Deployments {
+			if err := searchTopic(sh, t, deployment, &p.Usages[i], now); err != nil {
+				return p, err
+			}
+			work += 1 + len(group.Of(t).ByName) + int(t.Delayed()/16)
+		}
+		if work >= censusWork {
+			p.Next = name
+			break
+		}
+	}
+	return p, nil
+}
+
+// searchable leaves out empty and internal topics, and streams whose names JSON would change.
+func searchable(sh *shard.Shard, t *topic.Topic) bool {
+	return t.Next()+t.Delayed() > 0 && !sh.Store.Hidden(t.Name) && utf8.ValidString(t.Name)
+}
+
+// searchTopic adds a deployment's messages in one topic to u.
+func searchTopic(sh *shard.Shard, t *topic.Topic, deployment string, u *census.Usage, now int64) error {
+	dep := proto.Deployment(deployment)
+	live, _, err := sh.Topics.NextOf(t, dep, 0, now)
+	if err != nil {
+		return err
+	}
+	delayed, more, err := sh.Delays.CountDelayed(t, func(run *block.RefRun) bool { return run.Dep == dep }, 0, now)
+	if err != nil {
+		return err
+	}
+	u.Stored = u.Stored || live != nil || delayed > 0
+	groups := group.Of(t).ByName
+	if len(groups) == 0 || sh.Groups.Unrouted(t) != nil {
+		groups = map[string]*group.Group{"": group.New(t, "", 0)}
+	}
+	for _, name := range order.SortedKeys(groups) {
+		g := groups[name]
+		var info proto.GroupInfo
+		g.Tally(&info, deployment, now)
+		found := census.Group{Topic: t.Name, Name: name}
+		unfinished := info.Unsettled+info.Parked > 0 || name != "" && g.Owes(dep) && (delayed > 0 || more > 0)
+		switch {
+		case live == nil:
+		case name == "" || !g.Owes(dep):
+			found.Unrouted, err = backlog.ReadyOf(sh.Groups, g, dep, now)
+		case !unfinished:
+			var b *block.Block
+			b, _, err = backlog.FirstUndeliveredOf(sh.Groups, g, dep, order.Endless, now)
+			unfinished = b != nil
+		}
+		if err != nil {
+			return err
+		}
+		if name == "" {
+			found.Unrouted += delayed
+		}
+		found.Polled = unfinished && !g.Subscribed() && !g.Abandoned() && !g.Excluded(dep) && g.Selects(g.Settings.Deployment)(dep)
+		if unfinished || found.Unrouted > 0 {
+			u.Groups = append(u.Groups, found)
+		}
+	}
+	return nil
+}

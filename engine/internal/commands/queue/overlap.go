@@ -1,0 +1,155 @@
+package queue
+
+import (
+	"cmp"
+
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/proto/census"
+)
+
+// overlapRequest counts a census.Overlap among proto.BrowseScanMax messages from an offset on.
+type overlapRequest struct {
+	target
+	census.Overlap
+	from uint64
+}
+
+type overlapPage struct{ count, next uint64 }
+
+func (p overlapPage) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Census: &census.Page{Overlap: p.count}, Next: p.next}, nil
+}
+
+func (r overlapRequest) run(sh *shard.Shard, now int64) (p overlapPage, err error) {
+	t, err := findTopic(sh, r.topic)
+	if err != nil {
+		return p, err
+	}
+	groups := group.Of(t).ByName
+	c := comparison{sh: sh, now: now, topic: t, group: groups[r.group], other: groups[r.Other],
+		only: proto.Deployment(r.deployment), except: deploymentSet(r.Except), continuing: deploymentSet(r.Continuing)}
+	switch {
+	case c.other == nil && len(c.continuing) == 0, c.group == nil && r.Parked:
+		return p, nil
+	case r.Parked:
+		return c.deadLetters(r.from)
+	case r.from > 0:
+		return c.stored(r.from)
+	case c.group != nil && !c.group.SetsAside(c.only):
+		p, err = c.stored(min(c.group.NearestCursor(), c.group.Tally(new(proto.GroupInfo), r.deployment, now)))
+	case c.group != nil || !r.FromEnd:
+		p, err = c.stored(0)
+	}
+	delayed, errDelayed := c.delayed()
+	redriven, errRedriven := c.redriven()
+	p.count += delayed + redriven
+	return p, cmp.Or(err, errDelayed, errRedriven)
+}
+
+// A comparison is an overlapRequest with its names resolved. Either group may be nil.
+type comparison struct {
+	sh                 *shard.Shard
+	now                int64
+	topic              *topic.Topic
+	group, other       *group.Group
+	only               uint64
+	except, continuing map[uint64]bool
+}
+
+func (c *comparison) selects(dep uint64) bool {
+	return (c.only == 0 || dep == c.only) && !c.except[dep]
+}
+func (c *comparison) continues(dep uint64) bool { return c.continuing[0] || c.continuing[dep] }
+
+func (c *comparison) state(g *group.Group, off, dep uint64) proto.MessageState {
+	if g == nil {
+		return proto.StateReady
+	}
+	state, _ := g.StateOf(off, dep, c.now)
+	return state
+}
+
+func awaitsDelivery(s proto.MessageState) bool {
+	return s == proto.StateReady || s == proto.StateWaiting
+}
+
+// handled reports whether a message is selected, and the other group has run it or will. One that expired
+// before that group's cursor passed it also counts.
+func (c *comparison) handled(off, dep uint64) bool {
+	if !c.selects(dep) {
+		return false
+	}
+	s := c.state(c.other, off, dep)
+	return s == proto.StateAcknowledged || s == proto.StateFinished || s == proto.StateLeased || awaitsDelivery(s) && c.continues(dep)
+}
+
+func (c *comparison) stored(off uint64) (p overlapPage, err error) {
+	var b *block.Block
+	for range proto.BrowseScanMax {
+		var i uint32
+		if c.only != 0 && (b == nil || off >= b.End()) {
+			b, i, err = c.sh.Topics.NextOf(c.topic, c.only, off, c.now)
+		} else {
+			b, i, err = c.sh.Topics.FirstLive(c.topic, b, off, c.now, false)
+		}
+		if b == nil || err != nil {
+			return p, err
+		}
+		at, dep := b.Base+uint64(i), b.Dep(i)
+		if awaitsDelivery(c.state(c.group, at, dep)) && c.handled(at, dep) {
+			p.count++
+		}
+		off = at + 1
+	}
+	p.next = off
+	return p, nil
+}
+
+func (c *comparison) deadLetters(from uint64) (overlapPage, error) {
+	offs, next, err := c.sh.Groups.SelectDeadLetters(c.group, &proto.ParkedFilter{}, from, browseMax, c.now)
+	p := overlapPage{next: next}
+	for _, off := range offs {
+		if c.handled(off, c.group.Find(off).Dep()) {
+			p.count++
+		}
+	}
+	return p, err
+}
+
+// delayed examines the first page of the delayed messages.
+func (c *comparison) delayed() (n uint64, err error) {
+	if len(c.continuing) > 0 {
+		twice := func(run *block.RefRun) bool { return c.selects(run.Dep) && c.continues(run.Dep) }
+		n, _, err = c.sh.Delays.CountDelayed(c.topic, twice, 0, c.now)
+	}
+	return n, err
+}
+
+// redriven examines the first retries that have outlived their messages, which stored does not see.
+func (c *comparison) redriven() (n uint64, _ error) {
+	if c.group == nil || len(c.group.Retained) == 0 {
+		return 0, nil
+	}
+	for _, retry := range c.group.DueRetries(c.only, browseMax, c.now) {
+		b, i, err := c.sh.Topics.FirstLive(c.topic, nil, retry.Off, c.now, false)
+		if err != nil {
+			return n, err
+		}
+		if (b == nil || b.Base+uint64(i) != retry.Off) && c.handled(retry.Off, c.group.Find(retry.Off).Dep()) {
+			n++
+		}
+	}
+	return n, nil
+}
+
+func deploymentSet(names []string) map[uint64]bool {
+	set := make(map[uint64]bool, len(names))
+	for _, name := range names {
+		set[proto.Deployment(name)] = true
+	}
+	return set
+}

@@ -1,0 +1,281 @@
+package queue
+
+import (
+	"cmp"
+	"errors"
+	"hash/crc32"
+	"time"
+
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/shard"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// leaseRequest asks for a group's lease on the message at an offset.
+type leaseRequest struct {
+	target
+	offset        uint64
+	maxDeliveries int
+}
+
+type leaseResult struct {
+	epoch     uint64 // 0 unless the delivery can be settled
+	exhausted bool   // the lease is live, and the message was delivered more than maxDeliveries times since its last redrive
+	times     *proto.Story
+}
+
+func (l leaseResult) answer() (proto.Answer, []uint64) {
+	return proto.Answer{Next: l.epoch, More: l.exhausted, Story: l.times}, nil
+}
+
+func (r leaseRequest) run(sh *shard.Shard, now int64) (res leaseResult, _ error) {
+	t, g, err := r.find(sh)
+	if t == nil {
+		return res, err
+	} else if g == nil {
+		return res, nil
+	}
+	l := g.Find(r.offset)
+	if l == nil {
+		return res, nil
+	}
+	if v, there := g.View(r.offset, l, now); there && v.AwaitsResult() {
+		parked := proto.GroupStory{Group: g.Name, State: proto.StateParked, Count: v.Count(),
+			LeasedAt: sh.Store.WallAt(v.DeliveredAt()), LeasedUntil: sh.Store.WallAt(now)}
+		return leaseResult{epoch: v.Epoch(), times: &proto.Story{VisibleAt: parked.LeasedUntil, Groups: []proto.GroupStory{parked}}}, nil
+	}
+	if l.State() == group.Leased {
+		if l.Deadline() > now {
+			res.epoch, res.exhausted = l.Epoch(), int64(l.Count()-l.Exempt()) > int64(r.maxDeliveries)
+		}
+		res.times = &proto.Story{VisibleAt: sh.Store.WallAt(now), Groups: []proto.GroupStory{{Group: g.Name, State: proto.StateLeased, Count: l.Count(),
+			LeasedAt: sh.Store.WallAt(l.DeliveredAt()), LeasedUntil: sh.Store.WallAt(l.Deadline())}}}
+	}
+	return res, nil
+}
+
+type timelineRequest struct {
+	topic string
+	id    proto.MessageID
+}
+
+type timeline struct {
+	message proto.Delivery
+	story   *proto.Story
+}
+
+func (t timeline) answer() (proto.Answer, []uint64) {
+	if t.story != nil && t.story.State == proto.StateReplaced {
+		return proto.Answer{Story: t.story}, nil // it has no payload to load
+	}
+	return proto.Answer{Messages: []proto.Delivery{t.message}, Story: t.story}, nil
+}
+
+// run returns a message's timeline. The caller loads the payload. An expired message is still found if a group has dead-lettered it with a
+// longer retention.
+func (r timelineRequest) run(sh *shard.Shard, now int64) (a timeline, _ error) {
+	t, err := findTopic(sh, r.topic)
+	if err != nil {
+		return a, err
+	}
+	id := r.id.Original()
+	b, i, err := sh.Topics.ByID(t, id)
+	var off uint64
+	var copied bool
+	if b == nil && err == nil {
+		off, copied, err = sh.Topics.CopyOf(t, id)
+	}
+	if copied = copied && err == nil && group.KeepsDeadLetter(t, off); copied {
+		b, i, err = sh.Topics.BlockAt(t, nil, off)
+	}
+	over := b != nil && (copied || b.Expiry(i) <= now) // the message's retention has ended, so it exists only in groups that hold it as a dead letter
+	if err != nil {
+		return a, err
+	}
+	if b == nil {
+		d, due, ok, err := sh.Delays.DelayedMessage(t, id, now)
+		if err == nil && !ok {
+			a.story, err = sh.Delays.ReplacedStory(t, id, now)
+		}
+		if a.story != nil {
+			return a, err
+		}
+		if err != nil || !ok {
+			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
+		}
+		a.message = d
+		a.story = &proto.Story{State: proto.StateDelayed, VisibleAt: sh.Store.WallAt(due)}
+		for _, name := range order.SortedKeys(group.Of(t).ByName) {
+			a.story.Groups = append(a.story.Groups, proto.GroupStory{Group: name, State: proto.StateDelayed, NextAt: sh.Store.WallAt(due)})
+		}
+		return a, nil
+	}
+	a.message = sh.Groups.DeliveryAt(t, nil, b, i)
+	off = b.Base + uint64(i)
+	a.story = &proto.Story{State: proto.StateReady, VisibleAt: b.Wall}
+	if copied && b.Refs != nil {
+		a.story.VisibleAt = 0 // a dead-letter copy does not record when it became visible
+	}
+	until := now
+	for _, name := range order.SortedKeys(group.Of(t).ByName) {
+		g := group.Of(t).ByName[name]
+		state, l := g.StateOf(off, b.Dep(i), now)
+		if over && (!l.Retained() || l.Expiry() <= now) {
+			continue // the message has expired, and this group does not hold it as a dead letter
+		}
+		if l.Retained() && (over || l.State() != group.AckedAhead) {
+			until = max(until, l.Expiry())
+		}
+		s := proto.GroupStory{Group: name, State: state, Count: l.Count(), Error: g.LastError(off, &l)}
+		if l.Count() > 0 {
+			s.LeasedAt = sh.Store.WallWhen(l.DeliveredAt())
+		}
+		if l.State() == group.Leased || l.State() == group.Released {
+			s.Consumer, s.By = g.Holder(l.Consumer()), sh.Groups.Past.By(g.Inc, off, l.Epoch())
+		}
+		switch state {
+		case proto.StateLeased:
+			s.LeasedUntil = sh.Store.WallAt(l.Deadline())
+			s.NextAt = sh.Store.WallAt(l.Due())
+		case proto.StateWaiting:
+			s.NextAt = sh.Store.WallAt(l.Due())
+		case proto.StateParked:
+			s.ParkedAt, s.Reason = sh.Store.WallWhen(l.Deadline()), l.Reason()
+		case proto.StateReady:
+			if held := g.Held(b, i); l.Count() == 0 && held > now {
+				s.NextAt = sh.Store.WallAt(held)
+			}
+		case proto.StateAcknowledged, proto.StateLost, proto.StateFinished:
+			_, s.Loss = g.Outcome(off, now)
+			if p := sh.Groups.Past.Slot(g.Inc, off); p.Group == g.Inc && p.Off == off && p.Until > 0 {
+				s.By = sh.Groups.Past.By(g.Inc, off, p.Epoch)
+				s.Count, s.Consumer, s.LeasedAt, s.LeasedUntil = p.Count, g.Holder(p.Consumer), sh.Store.WallWhen(p.Granted), sh.Store.WallWhen(p.Until)
+			}
+		case proto.StateAny, proto.StateDelayed:
+		}
+		a.story.Groups = append(a.story.Groups, s)
+	}
+	if over && len(a.story.Groups) == 0 {
+		return a, errs.Of(errs.MessageNotFound)
+	}
+	if until > now {
+		a.message.ExpiresAt = sh.Store.WallAt(until)
+	}
+	return a, nil
+}
+
+type messageRequest struct {
+	target
+	id proto.MessageID
+}
+
+// messageResult has the message, or the error result of a receive by ID.
+type messageResult struct {
+	message proto.Delivery
+	refusal *proto.Result
+}
+
+func (m messageResult) answer() (proto.Answer, []uint64) {
+	if m.refusal != nil {
+		return proto.Answer{Refusal: m.refusal}, nil
+	}
+	return proto.Answer{Messages: []proto.Delivery{m.message}}, nil
+}
+
+// run returns what a receive by ID (ReceiveID) would, without leasing the message.
+func (r messageRequest) run(sh *shard.Shard, now int64) (a messageResult, err error) {
+	t := sh.Topics.ByName[r.topic]
+	if t == nil {
+		return a, errs.Of(errs.MessageNotFound)
+	}
+	refuse := func(code errs.Code, until int64) (messageResult, error) {
+		a.refusal = &proto.Result{Code: code}
+		if until > 0 {
+			a.refusal.RetryAfter = time.Duration(max(until-now, 1)) * time.Millisecond
+		}
+		return a, nil
+	}
+	if r.id.Kind == proto.KindDuplicate {
+		live, err := sh.Delays.MessageExists(t, r.id.Original(), now)
+		if err != nil || !live {
+			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
+		}
+		a.refusal = &proto.Result{Code: errs.Duplicate, Original: r.id.Original()}
+		return a, nil
+	}
+	other := func(dep uint64) bool { return r.deployment != "" && dep != proto.Deployment(r.deployment) }
+	b, i, err := sh.Topics.ByID(t, r.id)
+	if err == nil && (b == nil || b.Expiry(i) <= now) {
+		b, i, err = sh.Groups.ExpiredRouted(group.Of(t).ByName[r.group], r.id, now)
+	}
+	if err != nil {
+		return a, err
+	}
+	if b == nil {
+		run, due, ok, err := sh.Delays.FindDelayed(t, r.id)
+		if err != nil || !ok || run.Expiry() <= now || other(run.Dep) {
+			return a, cmp.Or[error](err, errs.Of(errs.MessageNotFound))
+		}
+		return refuse(errs.NotYetVisible, due)
+	}
+	off, g := b.Base+uint64(i), group.Of(t).ByName[r.group]
+	state, l := proto.StateReady, group.Lease{}
+	if g != nil {
+		state, l = g.StateOf(off, b.Dep(i), now)
+	}
+	count := l.Count() + 1
+	switch {
+	case other(b.Dep(i)):
+		return a, errs.Of(errs.MessageNotFound)
+	case state == proto.StateAcknowledged, state == proto.StateLost, state == proto.StateFinished:
+		return refuse(errs.AlreadyAcknowledged, 0)
+	case state == proto.StateParked:
+		return refuse(errs.Parked, 0)
+	case state == proto.StateLeased && l.Routed():
+		count = l.Count() // a receive by ID takes this lease over as the same delivery, so the count does not rise
+	case t.Settings.Paused || g != nil && g.Paused():
+		return refuse(errs.Paused, 0)
+	case state == proto.StateLeased:
+		return refuse(errs.LeasedElsewhere, l.Deadline())
+	case state == proto.StateWaiting:
+		return refuse(errs.NotYetVisible, l.Due())
+	case g != nil && l.Count() == 0 && g.Held(b, i) > now:
+		return refuse(errs.NotYetVisible, g.Held(b, i))
+	}
+	d := sh.Groups.DeliveryAt(t, g, b, i)
+	d.Count, d.Handoffs, d.LeaseUntil = count, l.Handoffs(), sh.Store.Stamp.Wall
+	if l.Retained() && l.Expiry() != order.Never {
+		d.ExpiresAt = sh.Store.WallAt(l.Expiry())
+	}
+	a.message = d
+	return a, nil
+}
+
+// Verify reads the message that Query found from this node's disk, and returns its size and checksum. A large message is read one part at a
+// time. The caller holds DBMu, but not the shard's lock.
+func Verify(sh *shard.Shard, q *proto.Query, a *proto.Answer) (proto.Answer, error) {
+	if a.Story.State == proto.StateReplaced {
+		return proto.Answer{}, errs.Of(errs.MessageNotFound)
+	}
+	d := &a.Messages[0]
+	proto.SourceOf(d).Disk = true
+	s := &proto.Story{State: a.Story.State}
+	err := sh.Topics.LoadStored(a.Messages)
+	if err == nil {
+		s.Bytes, s.CRC = int64(len(d.Body)), crc32.Checksum(d.Body, proto.Castagnoli)
+		if d.Large != nil {
+			s.Bytes, s.CRC, err = sh.Uploads.SumParts(d.Large)
+		}
+	}
+	if c, damaged := errors.AsType[*store.CorruptError](err); damaged {
+		sh.Store.Config.Logger.Error("a message is damaged", "topic", q.Topic, "error", err)
+		err = errs.New(errs.Internal, "damaged on this node's disk: %s; %s", c.Detail, c.Remedy)
+	}
+	if err != nil {
+		return proto.Answer{}, err
+	}
+	return proto.Answer{Story: s}, nil
+}

@@ -1,0 +1,42 @@
+package group
+
+import (
+	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/internal/errs"
+)
+
+// A backlog that has reached its retention delivers each message just before it expires, so the message
+// becomes a dead letter while its handler runs. That delivery's result still counts. It has no deadline,
+// because a lease cannot be extended past the expiry.
+
+// AwaitsResult reports whether the entry is a dead letter whose last delivery can still be acknowledged or released.
+func (l *Lease) AwaitsResult() bool { return l.flags&flagUnsettled != 0 }
+
+// SettleLate applies a delivery's result to the dead letter that awaits it: an acknowledgement removes the
+// dead letter, and a release records the error.
+func (gs *Set) SettleLate(g *Group, off uint64, l *Lease, v *proto.SettleView) errs.Code {
+	switch {
+	case v.Op == proto.Acknowledge, v.Op == proto.AcknowledgeCoalesced:
+		g.Acknowledge(off, l)
+		gs.NoteAcknowledged(g, off)
+	case v.Op == proto.Release, v.Op == proto.Postpone, v.Op == proto.Reject, v.Op == proto.Extend && v.Visibility == 0:
+		l.flags &^= flagUnsettled
+		g.setLastError(off, v.Reason)
+		g.touch(off)
+	default:
+		return errs.NotInFlight
+	}
+	return errs.OK
+}
+
+// FindAcknowledgeable is FindID that also finds a dead letter that awaits its result.
+func (g *Group) FindAcknowledgeable(id proto.StreamID, now int64) (uint64, *Lease) {
+	g.assertFolded()
+	return g.findWith(id, func(off uint64, l *Lease) bool {
+		if !l.AwaitsResult() {
+			return g.isPending(off, l, now)
+		}
+		g.Observe(off, l)
+		return true
+	})
+}

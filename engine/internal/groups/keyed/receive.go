@@ -1,0 +1,205 @@
+package keyed
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/internal/groups/backlog"
+	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/internal/messages/topic"
+	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/internal/storage/block"
+	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
+)
+
+// lookAheadRoom returns how many more messages fit in the look-ahead window, the part of the log that a group that delivers by key has
+// indexed. It first uses a quick count that includes expired and removed messages. If that leaves no room and exact is set, it counts only
+// live messages, which scans the unacknowledged set.
+func lookAheadRoom(ts *topic.Set, g *group.Group, exact bool) int {
+	from := min(g.FurthestCursor(), g.LookAheadEnd())
+	most := ts.Store.Config.LookAhead - (g.Unacked() - g.AckedAhead())
+	room := most - max(int(g.LookAheadEnd()-from)-g.Ahead(), 0)
+	if room > 0 || !exact {
+		return room
+	}
+	undelivered := func(from uint64) (n uint64) {
+		b, i, err := ts.FirstLive(g.Topic, nil, from, ts.Store.Stamp.Cluster, false)
+		if b != nil {
+			n, err = g.UndeliveredAtLeast(ts, b.Base+uint64(i), ts.Store.Stamp.Cluster)
+		}
+		store.MustRead(err)
+		return n
+	}
+	all, beyond := undelivered(from), undelivered(g.LookAheadEnd())
+	return most - int(all-min(beyond, all))
+}
+
+// LookAhead moves the end of a group's look-ahead window towards the end of the log, and returns its message key index, which may still have
+// changes to process. Only Apply may call it.
+func LookAhead(gs *group.Set, g *group.Group, exact bool) *Index {
+	gs.Fold(g)
+	x := attach(gs, g)
+	x.updateRules()
+	if gs.MayLookAhead(g) {
+		if room := lookAheadRoom(gs.Topics, g, exact); room > 0 {
+			work := lookAheadWork(gs.Store)
+			gs.ExtendLookAhead(g, func(from, to uint64) (uint64, bool) { return x.enqueue(from, to, room, work) })
+		}
+	}
+	if !g.CleaningUp() {
+		x.catchUp()
+	}
+	gs.Weigh(g)
+	return x
+}
+
+// lookAheadWork bounds the work of one LookAhead: from feature level 8, between 2,500 and 100,000 messages.
+func lookAheadWork(st *store.Store) int {
+	if st.Level < feature.Level8 {
+		return 16 * st.ScanLimit()
+	}
+	return max(st.ScanLimit(), 2*blockWork)
+}
+
+// NoticePublish lets a topic's groups set aside and index its new messages, which begin at offset from, while their block is in memory.
+// It also has the long polls of all its groups rechecked.
+func NoticePublish(gs *group.Set, t *topic.Topic, from uint64) {
+	gs.NoticeAppended(t, from)
+	for _, g := range group.Of(t).Keyed {
+		LookAhead(gs, g, false)
+	}
+	for _, g := range group.Of(t).Waiting {
+		gs.RecheckWaiters(g)
+	}
+}
+
+// Receive leases the next messages of a group that delivers by message key, both new ones and retries.
+func Receive(gs *group.Set, g *group.Group, v *proto.ReceiveView, ds []proto.Delivery, room int, bytes *proto.ReplyBudget,
+	skips *group.SkipBudget) ([]proto.Delivery, error) {
+	now, dep := gs.Store.Stamp.Cluster, gs.Topics.DeploymentOf(v.Deployment)
+	if room > 0 {
+		indexOf(gs, g) // all changes at once is cheaper than a step of them and then the rest
+	}
+	x := LookAhead(gs, g, false)
+	if g.LookAheadEnd() < g.Topic.Next() && x.nextAt(dep) > now && lookAheadRoom(gs.Topics, g, false) <= 0 {
+		LookAhead(gs, g, true)
+	}
+	for oneLast := false; len(ds) < room && skips.Removed > 0 && gs.HasRoom(g); {
+		q := x.first(dep)
+		if q == nil || q.next.At > now {
+			break
+		}
+		key, off, before := q.key, q.next.Off, len(ds)
+		x.touch(key)
+		if !q.retry {
+			b, i := x.firstQueued(q)
+			if !bytes.Charge(b.SizeOf(i), !bytes.NonEmpty) {
+				break
+			}
+			x.pop(q)
+			ds = gs.DeliverNew(ds, g, b, i, v.Visibility)
+		} else if l := g.Find(off); g.Topic.Removed(off) {
+			g.RemoveAsLost(off, l, proto.LostRemoved)
+			skips.Removed--
+			continue
+		} else {
+			var granted bool
+			if ds, granted = gs.DeliverAgain(ds, g, v, x.pendingBlock(off), off, l, bytes, &oneLast); !granted {
+				break
+			}
+		}
+		if len(ds) > before { // a coalesced message is no delivery
+			gs.TakeKeyToken(g, key)
+		}
+		if g.Settings.Fair {
+			x.takeTurn(key)
+		}
+	}
+	if g.HasKeyRate() {
+		x.catchUp()
+	}
+	if x.backlog.straddled() {
+		x.raiseFloor()
+	}
+	return ds, Pass(gs, g)
+}
+
+// Pass advances the cursors of a group that delivers by message key over the messages that it has delivered.
+func Pass(gs *group.Set, g *group.Group) error {
+	now := gs.Store.Stamp.Cluster
+	for left := gs.Store.ScanLimit(); left > 0; gs.Pager.Trim() {
+		b, from, err := g.AtCursor(gs.Topics, now)
+		if err != nil {
+			return err
+		}
+		if b == nil {
+			break
+		}
+		i := from
+		for ; i < b.Count; i++ {
+			off := b.Base + uint64(i)
+			if l := g.Find(off); l != nil && l.Consumer() != 0 || l == nil && proto.Less(g.LastID(), b.StreamOf(i)) || g.Topic.Removed(off) {
+				break
+			}
+			g.Skip(b, i, now)
+		}
+		if i == from {
+			break
+		}
+		g.AdvanceIn(b, i)
+		left -= int(i - from)
+	}
+	if len(g.Parts) == 0 {
+		return nil
+	}
+	return backlog.SkipDeliveredByID(gs, g, 0, now)
+}
+
+// Admits reports whether a group's per-key order and limits let it lease a message that is asked for by ID. It invalidates every *Lease.
+func Admits(gs *group.Set, g *group.Group, b *block.Block, i uint32) bool {
+	x, key := LookAhead(gs, g, false), b.Key(i).ID()
+	x.update(nil)
+	if x.spare(key) <= 0 {
+		return false
+	}
+	if !g.Orders(key) {
+		return true
+	}
+	k := x.open(key)
+	x.flush()
+	return slices.ContainsFunc(k.queues, func(q keyQueue) bool { return q.next.Off == b.Base+uint64(i) })
+}
+
+// Deliverable reports whether a receive from a keyed group that is not paused would get a message at now. It also reports true if
+// one step cannot tell: the leader then prepares the receive.
+func Deliverable(gs *group.Set, g *group.Group, dep uint64, now int64) bool {
+	if found := findsFirst(gs, g, dep); !found {
+		return true
+	}
+	x := indexOf(gs, g)
+	if g.NextRoom() <= now {
+		return true
+	}
+	return gs.HasRoom(g) && (x.nextAt(dep) <= now || x.nextExpiry() <= now || g.LookAheadEnd() < g.Topic.Next() && lookAheadRoom(gs.Topics, g, true) > 0)
+}
+
+// Next returns the first time after now at which a keyed group's message becomes due for a waiting long poll, or order.Never.
+// If one step cannot tell, that is the next millisecond.
+func Next(gs *group.Set, g *group.Group, now int64) int64 {
+	if len(g.Waits) == 0 && prepares(gs, g) {
+		return order.Never
+	}
+	for _, d := range g.AwaitedDeployments() {
+		if found := findsFirst(gs, g, proto.Deployment(d)); !found {
+			return now + 1
+		}
+	}
+	x, at := indexOf(gs, g), int64(order.Never)
+	for _, d := range g.AwaitedDeployments() {
+		if next := x.nextAt(proto.Deployment(d)); next > now {
+			at = min(at, next)
+		}
+	}
+	return min(at, x.nextExpiry())
+}

@@ -1,0 +1,118 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
+)
+
+// ErrLeaseLost is the cause of a handler's context when the message's lease could not be renewed.
+var ErrLeaseLost = errors.New("tercet: lease lost")
+
+// process runs the handler while renewing the lease, then acknowledges or releases the message.
+func (r *run) process(handlers context.Context, m *client.Delivery) {
+	detached := context.WithoutCancel(handlers)
+	ctx, cancel := context.WithCancelCause(handlers)
+	defer cancel(nil)
+	stopRenewing := r.keepLease(detached, m, cancel)
+	failure := r.handle(ctx, m)
+	err := stopRenewing()
+	if failure == nil {
+		r.acks.add(detached, m.Receipt)
+		return
+	}
+	defer r.endLeases(1)
+	if err == nil {
+		r.Log.Warn("tercet: handler failed", "id", m.ID, "attempt", m.Count, "error", failure)
+		var delay time.Duration // if the shutdown cancelled the handler, another consumer can take over at once
+		if handlers.Err() == nil {
+			delay = r.RetryDelay(m, failure)
+		}
+		reason := failure.Error()
+		reason = strings.ToValidUTF8(reason[:min(len(reason), limits.ReasonBytesMax)], "")
+		err = withinExpiry(m, delay, func(delay time.Duration) error {
+			if !errors.Is(failure, client.ErrFinal) {
+				return r.Client.Release(detached, r.Topic, r.Group, m.Receipt, delay, reason)
+			}
+			rejected, err := r.Client.Reject(detached, r.Topic, r.Group, m.Receipt, delay, reason)
+			if err == nil && !rejected {
+				r.Log.Warn("tercet: "+client.NotRejected, "id", m.ID)
+			}
+			return err
+		})
+	}
+	if err != nil {
+		r.Log.Warn("tercet: the message was neither acknowledged nor released and may be delivered again", "id", m.ID, "error", err)
+	}
+}
+
+// giveBack returns a message that has arrived after its poll was stopped.
+func (w *Worker) giveBack(ctx context.Context, m *client.Delivery) {
+	if err := w.Client.HandOff(ctx, w.Topic, w.Group, m.Receipt); err != nil {
+		w.Log.Warn("tercet: an unstarted message stays hidden until its lease expires", "id", m.ID, "error", err)
+	}
+}
+
+// keepLease renews a lease until stop is called, which returns why the lease was lost, if it was.
+func (w *Worker) keepLease(ctx context.Context, m *client.Delivery, lose context.CancelCauseFunc) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	expires, lost := time.Now().Add(w.Lease), make(chan error, 1)
+	first := time.AfterFunc(w.Lease/3, func() { // most handlers end before this, and need no goroutine
+		err := w.renew(ctx, m, expires)
+		if err != nil {
+			lose(ErrLeaseLost)
+		}
+		lost <- err
+	})
+	return func() error {
+		if cancel(); first.Stop() {
+			return nil
+		}
+		return <-lost
+	}
+}
+
+// renew extends a lease now and after each third of it, until ctx ends. It returns an error when the lease is lost.
+func (w *Worker) renew(ctx context.Context, m *client.Delivery, expires time.Time) error {
+	for ; ctx.Err() == nil; syncutil.Sleep(ctx, min(w.Lease/3, time.Until(expires))) {
+		began := time.Now()
+		attempt, cancel := context.WithDeadline(ctx, expires)
+		err := withinExpiry(m, w.Lease, func(lease time.Duration) error {
+			if lease == 0 {
+				return nil // an extension by zero seconds would release the message, which is about to expire anyway
+			}
+			return w.Client.Extend(attempt, w.Topic, w.Group, m.Receipt, lease)
+		})
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+		case err == nil:
+			expires = began.Add(w.Lease)
+		case leaseRefused(err) || !time.Now().Before(expires):
+			return err
+		}
+	}
+	return nil
+}
+
+// withinExpiry calls change with the lease duration or retry delay d. If the node refuses because the message expires before d ends, it
+// calls change again with the time until the message expires.
+func withinExpiry(m *client.Delivery, d time.Duration, change func(time.Duration) error) error {
+	err := change(d)
+	if errors.Is(err, errs.Of(errs.ExtendPastExpiry)) {
+		return change(max(time.Until(m.ExpiresAt)-time.Second, 0).Truncate(time.Second))
+	}
+	return err
+}
+
+// leaseRefused reports whether a node has said that a lease cannot be renewed. A proxy's 404 has no code, and does not say that.
+func leaseRefused(err error) bool {
+	return rejected(err) || hasCode(err, errs.LeaseExpired, errs.NotHolder, errs.NotInFlight, errs.InvalidReceipt,
+		errs.MessageNotFound, errs.GroupNotFound, errs.TopicNotFound)
+}

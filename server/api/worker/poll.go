@@ -1,0 +1,102 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http/httptrace"
+	"os"
+	"regexp"
+	"sync"
+	"time"
+
+	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
+)
+
+const (
+	// pollGrace is the age below which a poll may be about to return messages, which a proxy would drop once it is closed.
+	pollGrace = 250 * time.Millisecond
+	// pollEndTimeout bounds the wait for the response to a poll that has been stopped.
+	pollEndTimeout = 2 * time.Second
+)
+
+var processName = sync.OnceValue(func() string {
+	host, _ := os.Hostname() // the name is only for display
+	return fmt.Sprintf("%.80s/%d", regexp.MustCompile(`[^\w.-]`).ReplaceAllString(host, "-"), os.Getpid())
+})
+
+// poll receives up to n messages. If the client leaves the poll's node, it polls again at once. The old poll is
+// stopped, and gives back what it still brings, because its slots now belong to the new one.
+func (r *run) poll(stop context.Context, n int) ([]*client.Delivery, error) {
+	type result struct {
+		messages []*client.Delivery
+		err      error
+	}
+	for {
+		ended, leave := context.WithCancel(stop)
+		results, left := make(chan result), make(chan struct{})
+		r.running.Go(func() {
+			defer leave()
+			messages, err := r.pollUntil(ended, n, sync.OnceFunc(func() { close(left) }))
+			select {
+			case results <- result{messages, err}:
+			case <-ended.Done():
+				for _, m := range messages {
+					r.running.Go(func() { r.giveBack(context.WithoutCancel(stop), m) })
+				}
+			}
+		})
+		select {
+		case res := <-results:
+			return res.messages, res.err
+		case <-stop.Done():
+			return nil, nil
+		case <-left:
+			leave()
+		}
+	}
+}
+
+// pollUntil makes one receive. When stop ends, it still returns the messages that are on their way: cancelling the request
+// would leave them leased. It half-closes the connection instead, and the node then takes back what it has not sent.
+func (w *Worker) pollUntil(stop context.Context, n int, left func()) ([]*client.Delivery, error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(stop))
+	defer cancel()
+	var mu sync.Mutex
+	var waiting net.Conn // nil once the response has begun, because the connection then serves other requests
+	setWaiting := func(c net.Conn) {
+		mu.Lock()
+		defer mu.Unlock()
+		waiting = c
+	}
+	began := time.Now()
+	defer context.AfterFunc(stop, func() {
+		defer cancel()
+		if !syncutil.Sleep(ctx, pollGrace-time.Since(began)) {
+			return
+		}
+		mu.Lock()
+		if c, ok := waiting.(interface{ CloseWrite() error }); ok {
+			_ = c.CloseWrite() // if that fails, so does the request
+		}
+		mu.Unlock()
+		syncutil.Sleep(ctx, pollEndTimeout)
+	})()
+	response, err := w.Client.Receive(ctx, w.Topic, w.Group, client.ReceiveOptions{
+		Max: n, Visibility: w.Lease, Wait: pollWait, Latest: w.Latest, Worker: processName(), Left: left,
+		Trace: &httptrace.ClientTrace{
+			GetConn: func(string) {
+				if stop.Err() != nil {
+					cancel() // no further attempt
+				}
+			},
+			GotConn:              func(info httptrace.GotConnInfo) { setWaiting(info.Conn) },
+			GotFirstResponseByte: func() { setWaiting(nil) },
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return response.All()
+}

@@ -1,0 +1,210 @@
+// Package worker is the consumer loop of the Go client and of `tercet receive --worker`. The package test/workers checks its contract.
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/internal/syncutil"
+	"tercet.dev/tercet/server/api"
+	"tercet.dev/tercet/server/wire"
+)
+
+const (
+	// ShutdownTimeoutDefault is the usual Worker.ShutdownTimeout.
+	ShutdownTimeoutDefault = 30 * time.Second
+	// pollWait is the length of a long poll.
+	pollWait = 20 * time.Second
+	// pollInterval is the minimum time between two receives that return no messages.
+	pollInterval = 250 * time.Millisecond
+	// failurePause is how long a worker waits after a failed receive.
+	failurePause = time.Second
+)
+
+// A Worker runs a handler for each message of a group. Its fields have no defaults, and leases and retry delays are in whole seconds.
+type Worker struct {
+	Client       *client.Client
+	Topic, Group string
+	// PreviewPrefix is the part of Topic that a manifest leaves out.
+	PreviewPrefix string
+	// Latest makes a new group skip the stored messages.
+	Latest      bool
+	Concurrency int
+	Lease       time.Duration
+	// ShutdownTimeout is how long handlers may continue after the worker has stopped receiving.
+	ShutdownTimeout time.Duration
+	// Timeout, if set, is a handler's time limit. One that has not returned CancelTimeout later is stuck, and keeps its slot.
+	Timeout, CancelTimeout time.Duration
+	// Handle returns nil to acknowledge the message, or an error to release it. Its context ends with the lease, at the time limit,
+	// or after ShutdownTimeout.
+	Handle     func(context.Context, *client.Delivery) error
+	RetryDelay func(*client.Delivery, error) time.Duration
+	Log        *slog.Logger
+}
+
+// Backoff is the usual retry delay: 1 second, doubling with each failed delivery up to 5 minutes.
+func Backoff(m *client.Delivery) time.Duration {
+	handoffs, _ := strconv.Atoi(m.Header.Get(wire.HeaderHandoffCount))
+	return min(time.Second<<min(max(int(m.Count)-handoffs-1, 0), 10), 5*time.Minute)
+}
+
+// A run is the state of one call of Run.
+type run struct {
+	*Worker
+	stop context.CancelCauseFunc
+	// busy counts the messages that are requested or being handled, and leased those whose leases have not ended.
+	busy   slots
+	leased atomic.Int64
+	// leaseEnded is signalled when leased falls.
+	leaseEnded chan struct{}
+	stuck      atomic.Int64
+	acks       acknowledger
+	// running has the goroutines that Run waits for.
+	running sync.WaitGroup
+}
+
+// Run handles messages until ctx ends, the cluster rejects the worker, or all handlers are stuck. It then waits for
+// the handlers that are not.
+func (w *Worker) Run(ctx context.Context) error {
+	handlers, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	ctx, stop := context.WithCancelCause(ctx)
+	r := &run{Worker: w, stop: stop, busy: make(slots, w.Concurrency), leaseEnded: make(chan struct{}, 1)}
+	r.acks.w, r.acks.done = w, r.endLeases
+	context.AfterFunc(ctx, func() {
+		syncutil.Sleep(handlers, w.ShutdownTimeout)
+		abort()
+	})
+	r.running.Go(func() { w.warnWithoutDeadLetters(ctx) })
+	err := r.receive(ctx, func(m *client.Delivery) {
+		if ctx.Err() != nil {
+			r.running.Go(func() { r.giveBack(context.WithoutCancel(ctx), m) })
+		} else {
+			r.running.Go(func() { r.process(handlers, m) })
+		}
+	})
+	stop(nil)
+	r.running.Wait()
+	if errors.Is(context.Cause(ctx), errStuck) {
+		return errStuck
+	}
+	return err
+}
+
+// warnWithoutDeadLetters says nothing if the group's settings cannot be read.
+func (w *Worker) warnWithoutDeadLetters(ctx context.Context) {
+	g, err := w.Client.Group(ctx, w.Topic, w.Group)
+	if err == nil && !g.Settings.Park || hasCode(err, errs.TopicNotFound, errs.GroupNotFound) {
+		w.Log.Warn("tercet: the group keeps no dead letters, so a message that keeps failing is lost; add this line under groups in tercet.yaml",
+			"line", fmt.Sprintf("- {topic: '%s', name: '%s', maxDeliveries: 32, park: true}", strings.TrimPrefix(w.Topic, w.PreviewPrefix), w.Group))
+	}
+}
+
+func (r *run) endLeases(n int) {
+	r.leased.Add(int64(-n))
+	syncutil.Signal(r.leaseEnded)
+}
+
+// pause waits until a time, or until a lease has ended.
+func (r *run) pause(ctx context.Context, until time.Time) {
+	select {
+	case <-ctx.Done():
+	case <-r.leaseEnded:
+	case <-time.After(time.Until(until)):
+	}
+}
+
+// letHandlersFinish yields to quick handlers, so that one request serves many of them.
+func letHandlersFinish() { runtime.Gosched() }
+
+// receive passes each message to start, which takes over one of the slots.
+func (r *run) receive(ctx context.Context, start func(*client.Delivery)) error {
+	for connected := false; ; {
+		// A slot is free once its handler returns, so a receive overlaps the acknowledgements, unless those fall behind.
+		for int(r.leased.Load()) >= 2*r.Concurrency && ctx.Err() == nil {
+			r.pause(ctx, time.Now().Add(pollWait))
+		}
+		letHandlersFinish()
+		free := r.busy.reserve(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		next := time.Now().Add(pollInterval)
+		leave := r.Client.Leaver()
+		messages, err := r.poll(ctx, free)
+		connected = connected || err == nil
+		r.leased.Add(int64(len(messages)))
+		for _, m := range messages {
+			start(m)
+		}
+		r.busy.release(free - len(messages))
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil && len(messages) > 0:
+			continue
+		case err == nil || hasCode(err, errs.ConcurrencyLimit, errs.UnsettledLimit, errs.Paused):
+			r.pause(ctx, next)
+		case rejected(err) || !connected && misconfigured(err):
+			return err
+		default:
+			r.Log.Warn("tercet: receive failed; retrying", "error", err)
+			leave()
+			syncutil.Sleep(ctx, failurePause)
+		}
+	}
+}
+
+// rejected reports whether the token or a name was refused.
+func rejected(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden || hasCode(e, errs.InvalidName))
+}
+
+// misconfigured reports whether the worker's own settings are the likely cause. Once they have worked, the same error is
+// an outage, such as an expired certificate.
+func misconfigured(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Misconfigured() ||
+		hasCode(err, errs.InvalidHeader, errs.BadRequest, errs.MisdirectedHost, errs.NotFound, errs.MethodNotAllowed, errs.WrongType)
+}
+
+func hasCode(err error, codes ...errs.Code) bool {
+	return slices.ContainsFunc(codes, func(c errs.Code) bool { return errors.Is(err, errs.Of(c)) })
+}
+
+// slots is a semaphore that counts the messages being requested or processed. Nothing is prefetched, so no lease runs out in a buffer.
+type slots chan struct{}
+
+// reserve waits until a slot is free, then takes as many as one receive can fill. It returns their number, or 0 when ctx ends.
+func (s slots) reserve(ctx context.Context) int {
+	select {
+	case s <- struct{}{}:
+	case <-ctx.Done():
+		return 0
+	}
+	// Only one goroutine reserves, so taking the free capacity does not block.
+	more := min(cap(s)-len(s), limits.ReceiveBatchMax-1)
+	for range more {
+		s <- struct{}{}
+	}
+	return 1 + more
+}
+
+func (s slots) release(n int) {
+	for range n {
+		<-s
+	}
+}

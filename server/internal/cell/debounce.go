@@ -1,0 +1,43 @@
+package cell
+
+import (
+	"slices"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto/debounce"
+)
+
+// DebounceWarning implements cellhttp.Backend.
+func (r *Router) DebounceWarning(topic string) string {
+	view := r.net.View()
+	switch rt := view.Route(topic); {
+	case len(rt.Holders()) > 1:
+		return "may not be debounced: the topic is in several cells, and a message replaces only one in its own cell"
+	case !rt.Holds(view.Self) && view.Level() < engine.DebounceLevel:
+		return "may not be debounced: not every cell is known to be at feature level 8; run tercet cluster finalize"
+	}
+	return ""
+}
+
+// debounceSeries names the messages that replace each other.
+type debounceSeries struct{ deployment, key string }
+
+func isDebounceKey(h engine.Header) bool { return h.Name == engine.HeaderDebounceKey }
+
+// disarmOvertaken removes the debounce key from each message of a batch that is yet to be sent, if a later one of its series may be stored
+// already. After a change of the route, it could otherwise replace that one.
+func disarmOvertaken(messages []engine.NewMessage, sent []bool) {
+	overtaken := map[debounceSeries]bool{}
+	for i, m := range slices.Backward(messages) {
+		at := slices.IndexFunc(m.Headers, isDebounceKey)
+		if at < 0 {
+			continue
+		}
+		series := debounceSeries{m.Deployment, m.Headers[at].Value}
+		if sent[i] {
+			overtaken[series] = true
+		} else if overtaken[series] {
+			messages[i].Headers = debounce.Strip(m.Headers)
+		}
+	}
+}

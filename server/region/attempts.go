@@ -1,0 +1,104 @@
+package region
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/internal/errs"
+	"tercet.dev/tercet/internal/limits"
+	"tercet.dev/tercet/raft/documents"
+)
+
+// attemptsTable has the attempts of each neighbour.
+const attemptsTable = "relocation"
+
+// attempts is a write-ahead record of the messages of an outbox that the home may have stored. The home must
+// look for those in all its cells, and takes the others while cells are down.
+type attempts struct {
+	// The record is void in a restored cluster, which has another ID. Below feature level 6 a leader may not
+	// keep it, so it is valid only in Term.
+	ClusterID string `json:"clusterId"`
+	Term      uint64 `json:"term,omitempty"`
+	// Incarnation is the outbox's.
+	Incarnation uint64 `json:"incarnation"`
+	// The messages below Floor count as sent, and so do a topic's below its entry in Next.
+	Floor uint64            `json:"floor"`
+	Next  map[string]uint64 `json:"next,omitempty"`
+
+	stored engine.StoredDocument
+}
+
+// loadAttempts reads the record. Without a valid one, all messages of the outbox count as sent.
+func (n *Neighbour) loadAttempts(ctx context.Context) (*attempts, error) {
+	query := documents.Linearizable(ctx, n.router.node)
+	var outbox engine.TopicInfo
+	if answer, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()}); err == nil {
+		outbox = answer.Topics[0]
+	} else if errs.CodeOf(err) != errs.TopicNotFound {
+		return nil, err
+	}
+	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: attemptsTable, Key: n.Region})
+	if err != nil {
+		return nil, err
+	}
+	a, status := &attempts{Next: map[string]uint64{}}, n.router.node.Status()
+	if len(answer.Documents) > 0 {
+		a.stored = answer.Documents[0]
+	}
+	if json.Unmarshal(a.stored.Value, a) != nil || a.ClusterID != status.ClusterID || a.Term != 0 && a.Term != status.Term {
+		a.Floor = outbox.Next
+	} else if a.Incarnation != outbox.Incarnation {
+		a.Floor, a.Next = 0, map[string]uint64{}
+	}
+	a.ClusterID, a.Term, a.Incarnation, a.Floor = status.ClusterID, status.Term, outbox.Incarnation, max(a.Floor, outbox.First)
+	if status.Level >= feature.Level6 {
+		a.Term = 0
+	}
+	maps.DeleteFunc(a.Next, func(_ string, next uint64) bool { return next <= a.Floor })
+	return a, nil
+}
+
+// saveAttempts stores the record as if the pending messages had been sent. It fails if another leader has
+// changed it.
+func (n *Neighbour) saveAttempts(ctx context.Context, a *attempts, pending map[string][]*engine.Delivery) error {
+	ahead := *a
+	ahead.Next = maps.Clone(a.Next)
+	for topic, messages := range pending {
+		ahead.sent(topic, messages)
+	}
+	value := encode(ahead)
+	if len(value) > limits.DocumentBytesMax {
+		ahead.Floor, ahead.Next = max(a.Floor, slices.Max(slices.Collect(maps.Values(ahead.Next)))), nil
+		value = encode(ahead)
+	}
+	if len(pending) == 0 && bytes.Equal(value, a.stored.Value) {
+		return nil
+	}
+	reply, err := n.router.propose(ctx, &engine.Document{
+		Table: attemptsTable, Key: n.Region, Value: value, IfRevision: a.stored.Revision, IfAbsent: a.stored.Revision == 0,
+	})
+	a.stored = engine.StoredDocument{Value: value, Revision: reply.Revision}
+	return err
+}
+
+// sent notes that the home may have stored messages of a topic.
+func (a *attempts) sent(topic string, messages []*engine.Delivery) {
+	for _, d := range messages {
+		a.Next[topic] = max(a.Next[topic], d.Receipt.Offset+1)
+	}
+}
+
+// unsent returns how many of a topic's first messages the home cannot have stored.
+func (a *attempts) unsent(topic string, messages []*engine.Delivery) int {
+	for i, d := range messages {
+		if d.Receipt.Offset < max(a.Floor, a.Next[topic]) || headerOf(d, forwardingHeader) != "" {
+			return i
+		}
+	}
+	return len(messages)
+}
