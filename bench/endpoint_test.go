@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -16,14 +16,14 @@ import (
 // fakeNode keeps the commands it is given and hands messages out once.
 type fakeNode struct {
 	mu       sync.Mutex
-	commands []engine.Command
+	commands []proto.Command
 	requires map[raft.Require]int
 	waiting  int
 	settled  int
 }
 
 func (n *fakeNode) Propose(_ context.Context, p raft.Proposal) (raft.Reply, error) {
-	command, err := engine.DecodeCommand(p.Command)
+	command, err := proto.DecodeCommand(p.Command)
 	if err != nil {
 		return raft.Reply{}, err
 	}
@@ -35,22 +35,22 @@ func (n *fakeNode) Propose(_ context.Context, p raft.Proposal) (raft.Reply, erro
 	}
 	n.requires[p.Require]++
 	switch c := command.(type) {
-	case *engine.Publish:
+	case *proto.Publish:
 		n.waiting += len(c.Messages)
 		return raft.Reply{Zones: 3}, nil
-	case *engine.Receive:
+	case *proto.Receive:
 		give := min(c.Max, n.waiting)
 		n.waiting -= give
-		r := raft.Reply{Result: engine.Result{Deliveries: make([]engine.Delivery, give)}}
+		r := raft.Reply{Result: proto.Result{Deliveries: make([]proto.Delivery, give)}}
 		for i := range r.Deliveries {
-			r.Deliveries[i].Receipt = engine.Receipt{Offset: uint64(i), Epoch: 1}
+			r.Deliveries[i].Receipt = proto.Receipt{Offset: uint64(i), Epoch: 1}
 		}
 		return r, nil
-	case *engine.Settle:
+	case *proto.Settle:
 		n.settled += len(c.Receipts)
-		return raft.Reply{Result: engine.Result{Codes: make([]errs.Code, len(c.Receipts))}}, nil
+		return raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(c.Receipts))}}, nil
 	}
-	return raft.Reply{Result: engine.Result{Code: errs.Unsupported}}, nil
+	return raft.Reply{Result: proto.Result{Code: errs.Unsupported}}, nil
 }
 
 func TestEndpoint(t *testing.T) {
@@ -79,7 +79,7 @@ func TestEndpoint(t *testing.T) {
 	}
 	bodies := map[string]bool{}
 	for _, c := range n.commands {
-		p := c.(*engine.Publish)
+		p := c.(*proto.Publish)
 		if p.Topic != "t" || len(p.Messages) != 5 {
 			t.Fatalf("%+v", p)
 		}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -41,10 +41,10 @@ func (d *NodeDriver) Prepare() {
 }
 
 func (d *NodeDriver) command(topic string, bodies [][]byte) request {
-	publish := engine.Publish{Topic: topic, Messages: make([]engine.NewMessage, len(bodies))}
+	publish := proto.Publish{Topic: topic, Messages: make([]proto.NewMessage, len(bodies))}
 	room := 64 + len(topic)
 	for i, body := range bodies {
-		publish.Messages[i] = engine.NewMessage{ContentType: wire.MediaOctets, Retention: d.Workload.Retention, Delay: d.Workload.Delay, Body: body}
+		publish.Messages[i] = proto.NewMessage{ContentType: wire.MediaOctets, Retention: d.Workload.Retention, Delay: d.Workload.Delay, Body: body}
 		if d.Workload.Keyed {
 			publish.Messages[i].Key = keyPlaceholder
 		}
@@ -123,7 +123,7 @@ func (p *nodePublisher) Close() error { return nil }
 // Consumer implements Driver.
 func (d *NodeDriver) Consumer(i int, found func(body []byte)) (Consumer, error) {
 	topic, group := d.Workload.Consumes(i)
-	receive := engine.Receive{
+	receive := proto.Receive{
 		Topic: topic, Group: group, Max: min(d.Workload.ReceiveMax, limits.ReceiveBatchMax), Visibility: limits.VisibilityDefault,
 	}
 	return &nodeConsumer{d: d, topic: topic, group: group, found: found, receive: receive.AppendTo(nil)}, nil
@@ -135,7 +135,7 @@ type nodeConsumer struct {
 	group    string
 	found    func(body []byte)
 	receive  []byte
-	receipts []engine.Receipt
+	receipts []proto.Receipt
 }
 
 // Receive implements Consumer.
@@ -164,9 +164,9 @@ func (c *nodeConsumer) Overlap() func(ctx context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) { return c.settle(ctx, receipts) }
 }
 
-func (c *nodeConsumer) settle(ctx context.Context, receipts []engine.Receipt) (int, error) {
-	settle := engine.Settle{
-		Topic: c.topic, Group: c.group, Op: engine.Acknowledge, Receipts: receipts,
+func (c *nodeConsumer) settle(ctx context.Context, receipts []proto.Receipt) (int, error) {
+	settle := proto.Settle{
+		Topic: c.topic, Group: c.group, Op: proto.Acknowledge, Receipts: receipts,
 	}
 	reply, err := c.d.Node.Propose(ctx, raft.Proposal{Command: settle.AppendTo(nil)})
 	if err = failed(reply, err); err != nil {

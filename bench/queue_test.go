@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -28,13 +28,13 @@ type keyNode struct {
 }
 
 func (n *keyNode) Propose(_ context.Context, p raft.Proposal) (raft.Reply, error) {
-	c, err := engine.DecodeCommand(p.Command)
+	c, err := proto.DecodeCommand(p.Command)
 	if err != nil {
 		return raft.Reply{}, err
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, m := range c.(*engine.Publish).Messages {
+	for _, m := range c.(*proto.Publish).Messages {
 		n.keys, n.delays, n.bodies = append(n.keys, m.Key), append(n.delays, m.Delay), append(n.bodies, bytes.Clone(m.Body))
 	}
 	return raft.Reply{}, nil

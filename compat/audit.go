@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/operation"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // auditEvery is the minimum interval between rate-limited audit lines for one user, command and key. auditKeysMax limits how many such
@@ -62,7 +62,7 @@ func auditingOf(row *kv.Command) operation.Auditing {
 }
 
 // audit logs a command before it runs.
-func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
+func (c *conn) audit(spec *command.Spec, args [][]byte, cmd proto.Command) {
 	if h := &handlers[spec.ID]; h.audit == operation.NotAudited || h.call == nil && cmd == nil {
 		return // a stream command with invalid arguments has no engine command
 	}
@@ -79,7 +79,7 @@ func (c *conn) audit(spec *command.Spec, args [][]byte, cmd engine.Command) {
 	args = args[1+strings.Count(spec.Name, "|"):]
 	switch spec.Name {
 	case "xadd":
-		if cmd.(*engine.StreamAdd).Trim.By == engine.TrimNone {
+		if cmd.(*proto.StreamAdd).Trim.By == proto.TrimNone {
 			return
 		}
 		args = args[:1] // never log an entry's fields
@@ -141,6 +141,6 @@ func (c *conn) namesStream(keys [][]byte) bool {
 	}) {
 		return false
 	}
-	a, err := c.s.backend.StaleQuery(engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: c.qualifyAll(keys)}})
-	return err != nil || slices.ContainsFunc(a.Stream.Keys, func(k engine.KeyInfo) bool { return k.Type == engine.KeyStream })
+	a, err := c.s.backend.StaleQuery(proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: c.qualifyAll(keys)}})
+	return err != nil || slices.ContainsFunc(a.Stream.Keys, func(k proto.KeyInfo) bool { return k.Type == proto.KeyStream })
 }

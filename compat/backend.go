@@ -3,7 +3,7 @@ package compat
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -17,12 +17,12 @@ type Backend interface {
 	// Propose proposes a command and returns its result, with payloads loaded.
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	// Query is a linearizable read. StaleQuery reads this node's local state.
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
-	StaleQuery(q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
+	StaleQuery(q proto.Query) (proto.Answer, error)
 	// Keyspace returns this node's key statistics.
-	Keyspace() engine.Keyspace
-	// LoadPart returns one part of a large entry; see engine.StreamEntry.Parts.
-	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
+	Keyspace() proto.Keyspace
+	// LoadPart returns one part of a large entry; see proto.StreamEntry.Parts.
+	LoadPart(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error)
 	// Watch returns a channel of capacity 1 that is signalled after changes of the kind were applied on this node.
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 	// Leading reports whether this node is the leader and is ready to serve.

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -199,7 +199,7 @@ const blockedAfter = 3 * time.Millisecond
 
 type outcome struct {
 	reply  raft.Reply
-	answer engine.Answer
+	answer proto.Answer
 	err    error
 }
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -28,8 +28,8 @@ func (b *stoppedBackend) Propose(ctx context.Context, p raft.Proposal) (raft.Rep
 	select {
 	case <-p.Stop:
 		if !b.silent {
-			read := engine.StreamRead{Key: "k", Entries: []engine.StreamEntry{{ID: engine.StreamID{Ms: 1, Seq: 1}, Fields: [][]byte{[]byte("f"), []byte("v")}}}}
-			return raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Reads: []engine.StreamRead{read}}}}, nil
+			read := proto.StreamRead{Key: "k", Entries: []proto.StreamEntry{{ID: proto.StreamID{Ms: 1, Seq: 1}, Fields: [][]byte{[]byte("f"), []byte("v")}}}}
+			return raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Reads: []proto.StreamRead{read}}}}, nil
 		}
 		<-ctx.Done()
 	case <-ctx.Done():
@@ -104,9 +104,9 @@ func TestReplyIsSentBeforeNextCommandWaits(t *testing.T) {
 
 func TestReplyIsSentBeforeSlowRead(t *testing.T) {
 	f, release := newFake(), make(chan struct{})
-	f.query = func(engine.Query) (engine.Answer, error) {
+	f.query = func(proto.Query) (proto.Answer, error) {
 		<-release
-		return engine.Answer{}, errs.Of(errs.NoLeader)
+		return proto.Answer{}, errs.Of(errs.NoLeader)
 	}
 	_, addr := start(t, Options{Backend: f})
 	defer close(release)

@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -35,15 +35,15 @@ func (c *client) connOf(s *Server) (k *conn) {
 }
 
 // entryOf is an answer of one entry with a value of that size.
-func entryOf(size int) engine.Answer {
-	return engine.Answer{Stream: &engine.StreamAnswer{Reads: []engine.StreamRead{{Entries: []engine.StreamEntry{{Fields: [][]byte{[]byte("f"), make([]byte, size)}}}}}}}
+func entryOf(size int) proto.Answer {
+	return proto.Answer{Stream: &proto.StreamAnswer{Reads: []proto.StreamRead{{Entries: []proto.StreamEntry{{Fields: [][]byte{[]byte("f"), make([]byte, size)}}}}}}}
 }
 
 // TestReplyToTheDead: a reply that is made when its client has been cut off takes nothing from the budget.
 func TestReplyToTheDead(t *testing.T) {
 	f := newFake()
 	asked, answer := make(chan struct{}), make(chan struct{})
-	f.query = func(engine.Query) (engine.Answer, error) {
+	f.query = func(proto.Query) (proto.Answer, error) {
 		asked <- struct{}{}
 		<-answer
 		return entryOf(1 << 20), nil
@@ -67,7 +67,7 @@ func TestReplyToTheDead(t *testing.T) {
 func TestRepliesBehindWrite(t *testing.T) {
 	f := newFake()
 	held := make(chan func(raft.Reply, error), 1000)
-	f.submit = func(_ engine.Command, done func(raft.Reply, error)) { held <- done }
+	f.submit = func(_ proto.Command, done func(raft.Reply, error)) { held <- done }
 	reg := prometheus.NewRegistry()
 	s, addr := start(t, Options{Backend: f, Registerer: reg, Limits: Limits{OutputBytes: 1 << 20}})
 	c := dial(t, addr)
@@ -95,9 +95,9 @@ func TestRepliesBehindWrite(t *testing.T) {
 	}
 	// Results that are there before their turn count too.
 	write := <-held
-	x := engine.Answer{Stream: &engine.StreamAnswer{Value: new(kv.Bulk(make([]byte, 300<<10))).AppendTo(nil)}}
+	x := proto.Answer{Stream: &proto.StreamAnswer{Value: new(kv.Bulk(make([]byte, 300<<10))).AppendTo(nil)}}
 	for range 5 {
-		(<-held)(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &x}}}}}, nil)
+		(<-held)(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &x}}}}}, nil)
 	}
 	waitFor(t, "the client to be cut off", func() bool { return closedBy(t, reg, "output") == 2 })
 	write(raft.Reply{}, nil)
@@ -150,12 +150,12 @@ func TestRememberedNames(t *testing.T) {
 func TestKeysOfLargeStore(t *testing.T) {
 	f := newFake()
 	f.status.Level = feature.Level2
-	f.query = func(q engine.Query) (engine.Answer, error) {
-		a := &engine.StreamAnswer{Next: q.Stream.Cursor + 1}
+	f.query = func(q proto.Query) (proto.Answer, error) {
+		a := &proto.StreamAnswer{Next: q.Stream.Cursor + 1}
 		for range 1000 {
-			a.Keys = append(a.Keys, engine.KeyInfo{Name: strings.Repeat("k", 1000), Type: engine.KeyString})
+			a.Keys = append(a.Keys, proto.KeyInfo{Name: strings.Repeat("k", 1000), Type: proto.KeyString})
 		}
-		return engine.Answer{Stream: a}, nil
+		return proto.Answer{Stream: a}, nil
 	}
 	_, addr := start(t, Options{Backend: f, Limits: Limits{OutputBytes: 1 << 20}})
 	dial(t, addr).want("KEYS *", "-ERR too many keys: use SCAN")

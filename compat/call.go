@@ -14,9 +14,9 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/setrun"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -112,7 +112,7 @@ func (s *Server) lacksRow(spec *command.Spec, args [][]byte) (bool, error) {
 func (c *conn) bind(op *operation.Op, spec *command.Spec, args [][]byte) {
 	if op.Call != nil {
 		if args[0] = handlers[spec.ID].name; op.Call.Writes() {
-			op.Command = &engine.Call{DB: c.db, Args: args}
+			op.Command = &proto.Call{DB: c.db, Args: args}
 		} else {
 			op.Query = callQuery(c.db, args)
 		}
@@ -120,13 +120,13 @@ func (c *conn) bind(op *operation.Op, spec *command.Spec, args [][]byte) {
 	c.s.countLookups(op)
 }
 
-func callQuery(db uint8, args [][]byte) *engine.Query {
-	return &engine.Query{Kind: engine.QueryCall, DB: db, Stream: &engine.StreamQuery{Keys: argv.Strings(args)}}
+func callQuery(db uint8, args [][]byte) *proto.Query {
+	return &proto.Query{Kind: proto.QueryCall, DB: db, Stream: &proto.StreamQuery{Keys: argv.Strings(args)}}
 }
 
 // formatKeysFor returns formatCall for a list of keys, of which a user may read only some.
 func formatKeysFor(user *acl.User) render.Func {
-	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		if a == nil || a.Stream == nil {
 			formatCall(w, r, nil)
 		} else if v, err := kv.Decode(a.Stream.Value); err != nil {
@@ -140,7 +140,7 @@ func formatKeysFor(user *acl.User) render.Func {
 
 // formatCorrected returns formatCall for a write with kv.Command.Correct.
 func formatCorrected(row *kv.Command) render.Func {
-	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		if r.Code == errs.OK && r.Stream != nil {
 			if v, err := kv.Decode(r.Stream.Value); err == nil {
 				writeValue(w, new(row.Correct(v)))
@@ -151,7 +151,7 @@ func formatCorrected(row *kv.Command) render.Func {
 	}
 }
 
-func formatCall(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatCall(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 	var encoded []byte
 	switch {
 	case r.Code == errs.ReplyTooLarge:

@@ -8,9 +8,9 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -103,7 +103,7 @@ func TestTableCommandLimitsAndRules(t *testing.T) {
 func TestTableCommandBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = kv.FirstLevel - 1
-	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
+	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{
 		{"STRLEN k", "-ERR 'strlen' needs feature level 3: upgrade all nodes, then run tercet cluster finalize"},
@@ -171,8 +171,8 @@ func TestTableCommandsPassThrough(t *testing.T) {
 func TestEmptyPatternMatchesOnlyTheEmptyKey(t *testing.T) {
 	old := newFake()
 	old.status.Level = feature.Level2
-	old.query = func(engine.Query) (engine.Answer, error) {
-		return engine.Answer{Stream: &engine.StreamAnswer{Keys: []engine.KeyInfo{{Name: "k"}, {Name: ""}}}}, nil
+	old.query = func(proto.Query) (proto.Answer, error) {
+		return proto.Answer{Stream: &proto.StreamAnswer{Keys: []proto.KeyInfo{{Name: "k"}, {Name: ""}}}}, nil
 	}
 	for _, backend := range []Backend{servertest.Nodes(t, 1)[0], old} {
 		_, addr := start(t, Options{Backend: backend})

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -24,7 +24,7 @@ func TestSealedTopic(t *testing.T) {
 		}
 	}
 	raise := func(topic string) []byte { return (&seal.Command{Op: seal.Raise, Topic: topic, Epoch: 1}).Encode() }
-	propose((&engine.Publish{Topic: "t", Messages: []engine.NewMessage{{Retention: time.Hour, Body: []byte("m")}}}).AppendTo(nil), errs.OK)
+	propose((&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Retention: time.Hour, Body: []byte("m")}}}).AppendTo(nil), errs.OK)
 	c.want("SET k v", "+OK")
 	c.checkInScripts([][2]string{{"XADD s 1-1 f v", "$3|1-1"}})
 	propose(raise("s"), errs.Precondition)

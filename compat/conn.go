@@ -26,7 +26,7 @@ import (
 	"tercet.dev/tercet/compat/internal/observe/monitor"
 	"tercet.dev/tercet/compat/internal/upstream/passthrough"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -116,7 +116,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		return ok
 	})
 	c.reads.c, c.reads.run.Reply = c, c.reads.reply
-	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: func(q *engine.Query) (engine.Answer, error) {
+	c.streams = streamcmd.Parser{Cluster: s.cluster, Query: func(q *proto.Query) (proto.Answer, error) {
 		c.planLocal(pipeline.Ordered)
 		return c.read(q)
 	}}

@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/observe/cmdstats"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // counts holds the statistics counters that INFO reports.
@@ -58,7 +58,7 @@ func (s *Server) countLookups(op *operation.Op) {
 		return
 	}
 	kind, format := op.Query.Kind, op.Format
-	op.Format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	op.Format = func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		if a != nil && a.Stream != nil {
 			s.stats.Answered(kind, a.Stream)
 		}

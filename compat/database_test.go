@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -97,7 +97,7 @@ func TestQualifiedNamesAreOrdinaryKeys(t *testing.T) {
 func TestSelectBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = feature.Level2
-	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
+	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{
 		{"SELECT 0", "+OK"},

@@ -6,7 +6,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -22,7 +22,7 @@ func (c *conn) poll(op *operation.Op) {
 }
 
 // formatDelivery is formatResult for a command that delivers stream entries.
-func (c *conn) formatDelivery(op *operation.Op, r *engine.Result, err error) {
+func (c *conn) formatDelivery(op *operation.Op, r *proto.Result, err error) {
 	if err == nil {
 		err = c.deliveries.Finish(op.Command, r, c.replies.Held())
 	}
@@ -33,7 +33,7 @@ func (c *conn) formatDelivery(op *operation.Op, r *engine.Result, err error) {
 const withdrawTimeout = 100 * time.Millisecond
 
 // abandonRead ends a blocking read without its result, and has any entries taken back. out is valid once received is closed.
-func (c *conn) abandonRead(read *engine.StreamReadGroup, ended ending, out *outcome, received <-chan struct{}, cancel context.CancelFunc) {
+func (c *conn) abandonRead(read *proto.StreamReadGroup, ended ending, out *outcome, received <-chan struct{}, cancel context.CancelFunc) {
 	go func() {
 		defer cancel()
 		defer time.AfterFunc(pushBackTimeout, cancel).Stop()

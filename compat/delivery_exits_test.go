@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -102,8 +102,8 @@ type crowdedNode struct {
 }
 
 func (n *crowdedNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	cmd, _ := engine.DecodeCommand(p.Command)
-	if _, ack := cmd.(*engine.StreamAck); ack && n.refusals.Add(1) <= 2 {
+	cmd, _ := proto.DecodeCommand(p.Command)
+	if _, ack := cmd.(*proto.StreamAck); ack && n.refusals.Add(1) <= 2 {
 		return raft.Reply{}, errQueueFull
 	}
 	return n.Node.Propose(ctx, p)
@@ -121,8 +121,8 @@ func TestNoAckReadIsSettledAfterABriefOverload(t *testing.T) {
 type steppingNode struct{ shortNode }
 
 func (n *steppingNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	cmd, _ := engine.DecodeCommand(p.Command)
-	if read, ok := cmd.(*engine.StreamReadGroup); ok && read.RestMiB > 0 {
+	cmd, _ := proto.DecodeCommand(p.Command)
+	if read, ok := cmd.(*proto.StreamReadGroup); ok && read.RestMiB > 0 {
 		read.RestMiB = 1
 		p.Command = read.AppendTo(nil)
 	}
@@ -162,11 +162,11 @@ func TestNoAckKeepsAnEntryThatDoesNotFit(t *testing.T) {
 	})
 	t.Run("at the lease limit", func(t *testing.T) {
 		node, c := setUp(t)
-		fill := []engine.Command{&engine.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second}} // such a group has a lower limit
+		fill := []proto.Command{&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second}} // such a group has a lower limit
 		for range limits.UnsettledPerGroupMax / 10_000 {
-			fill = append(fill, &engine.Publish{Topic: "s", Messages: make([]engine.NewMessage, 10_000)})
+			fill = append(fill, &proto.Publish{Topic: "s", Messages: make([]proto.NewMessage, 10_000)})
 		}
-		fill = append(fill, &engine.StreamReadGroup{Group: "g", Consumer: "other", Streams: []engine.StreamPosition{{Key: "s", New: true}}})
+		fill = append(fill, &proto.StreamReadGroup{Group: "g", Consumer: "other", Streams: []proto.StreamPosition{{Key: "s", New: true}}})
 		for _, cmd := range fill {
 			if r, err := node.Propose(t.Context(), raft.Proposal{Command: cmd.AppendTo(nil)}); err != nil || r.Code != errs.OK {
 				t.Fatalf("%T: %v, %v", cmd, r.Code, err)

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -46,15 +46,15 @@ func (n *interruptedNode) Submit(p raft.Proposal, done func(raft.Reply, error)) 
 	})
 }
 
-func (n *interruptedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == engine.QueryStreamRest && n.failPages.Load() {
-		return engine.Answer{}, errs.Of(errs.NoLeader)
+func (n *interruptedNode) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
+	if q.Kind == proto.QueryStreamRest && n.failPages.Load() {
+		return proto.Answer{}, errs.Of(errs.NoLeader)
 	}
-	q, _ = engine.DecodeQuery(engine.AppendQuery(nil, &q)) // as if forwarded
+	q, _ = proto.DecodeQuery(proto.AppendQuery(nil, &q)) // as if forwarded
 	return n.Node.Query(ctx, q)
 }
 
-func (*interruptedNode) LoadPart(context.Context, *engine.Delivery, uint32) ([]byte, error) {
+func (*interruptedNode) LoadPart(context.Context, *proto.Delivery, uint32) ([]byte, error) {
 	return nil, errs.Of(errs.MessageNotFound)
 }
 
@@ -190,7 +190,7 @@ type shortNode struct {
 	refusals atomic.Int64
 }
 
-func (n *shortNode) LoadPart(ctx context.Context, d *engine.Delivery, part uint32) ([]byte, error) {
+func (n *shortNode) LoadPart(ctx context.Context, d *proto.Delivery, part uint32) ([]byte, error) {
 	if n.refusals.Add(-1) >= 0 {
 		return nil, errs.Of(errs.MemoryLimit)
 	}
@@ -233,14 +233,14 @@ type damagedNode struct {
 	damaged atomic.Bool
 }
 
-func (n *damagedNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == engine.QueryStreamRest && n.damaged.Load() && slices.ContainsFunc(q.Stream.Entries, func(e engine.StreamEntry) bool { return e.ID.Ms == 5 }) {
-		return engine.Answer{}, errs.Of(errs.Unreadable)
+func (n *damagedNode) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
+	if q.Kind == proto.QueryStreamRest && n.damaged.Load() && slices.ContainsFunc(q.Stream.Entries, func(e proto.StreamEntry) bool { return e.ID.Ms == 5 }) {
+		return proto.Answer{}, errs.Of(errs.Unreadable)
 	}
 	return n.Node.Query(ctx, q)
 }
 
-func (n *damagedNode) LoadPart(ctx context.Context, d *engine.Delivery, part uint32) ([]byte, error) {
+func (n *damagedNode) LoadPart(ctx context.Context, d *proto.Delivery, part uint32) ([]byte, error) {
 	if n.damaged.Load() {
 		return nil, errs.Of(errs.Unreadable)
 	}

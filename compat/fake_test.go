@@ -13,9 +13,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/testing/resptest"
@@ -26,19 +26,19 @@ import (
 // fakeBackend is a node that does what a test says.
 type fakeBackend struct {
 	mu       sync.Mutex
-	submit   func(cmd engine.Command, done func(raft.Reply, error))
-	query    func(q engine.Query) (engine.Answer, error)
+	submit   func(cmd proto.Command, done func(raft.Reply, error))
+	query    func(q proto.Query) (proto.Answer, error)
 	status   raft.Status
 	leading  bool
-	docs     map[string]engine.StoredDocument
+	docs     map[string]proto.StoredDocument
 	revision uint64
 	watches  map[string][]chan struct{}
-	commands []engine.Command
+	commands []proto.Command
 }
 
 func newFake() *fakeBackend {
 	return &fakeBackend{
-		leading: true, docs: map[string]engine.StoredDocument{}, watches: map[string][]chan struct{}{},
+		leading: true, docs: map[string]proto.StoredDocument{}, watches: map[string][]chan struct{}{},
 		status: raft.Status{ID: "n1", Zone: "a", Incarnation: "i1", ClusterID: "c", Level: feature.Max, Term: 3, Leader: "n1", InSync: []string{"a", "b", "c"}, Nodes: []raft.NodeStatus{
 			{ID: "n1", Zone: "a", Incarnation: "i1", Valkey: "127.0.0.1:6379", InSync: true, Role: raft.Leader},
 			{ID: "n2", Zone: "b", Incarnation: "i2", Valkey: "127.0.0.1:6380", InSync: true, Role: raft.Follower},
@@ -48,7 +48,7 @@ func newFake() *fakeBackend {
 }
 
 func (f *fakeBackend) Submit(p raft.Proposal, done func(raft.Reply, error)) {
-	cmd, err := engine.DecodeCommand(p.Command)
+	cmd, err := proto.DecodeCommand(p.Command)
 	if err != nil {
 		done(raft.Reply{}, errs.Of(errs.BadRequest).With(err))
 		return
@@ -57,14 +57,14 @@ func (f *fakeBackend) Submit(p raft.Proposal, done func(raft.Reply, error)) {
 	f.commands = append(f.commands, cmd)
 	submit := f.submit
 	f.mu.Unlock()
-	if doc, ok := cmd.(*engine.Document); ok {
+	if doc, ok := cmd.(*proto.Document); ok {
 		done(f.document(doc), nil)
 		return
 	}
 	if submit == nil {
 		r := raft.Reply{Zones: 3}
-		if cmd.Kind() == engine.CmdCall {
-			r.Stream = &engine.StreamResult{Value: kv.OK.AppendTo(nil)}
+		if cmd.Kind() == proto.CmdCall {
+			r.Stream = &proto.StreamResult{Value: kv.OK.AppendTo(nil)}
 		}
 		done(r, nil)
 		return
@@ -72,7 +72,7 @@ func (f *fakeBackend) Submit(p raft.Proposal, done func(raft.Reply, error)) {
 	submit(cmd, done)
 }
 
-func (f *fakeBackend) document(d *engine.Document) (r raft.Reply) {
+func (f *fakeBackend) document(d *proto.Document) (r raft.Reply) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r.Zones = 3
@@ -86,7 +86,7 @@ func (f *fakeBackend) document(d *engine.Document) (r raft.Reply) {
 		delete(f.docs, d.Key)
 	default:
 		f.revision++
-		f.docs[d.Key] = engine.StoredDocument{Table: d.Table, Key: d.Key, Value: bytes.Clone(d.Value), Revision: f.revision}
+		f.docs[d.Key] = proto.StoredDocument{Table: d.Table, Key: d.Key, Value: bytes.Clone(d.Value), Revision: f.revision}
 	}
 	for _, ch := range f.watches[usersTable] {
 		syncutil.Signal(ch)
@@ -109,17 +109,17 @@ func (f *fakeBackend) Propose(ctx context.Context, p raft.Proposal) (raft.Reply,
 	}
 }
 
-func (f *fakeBackend) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (f *fakeBackend) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if q.Wait > 0 {
 		ctx, cancel := context.WithTimeout(ctx, q.Wait)
 		defer cancel()
 		<-ctx.Done()
-		return engine.Answer{Stream: &engine.StreamAnswer{}}, nil
+		return proto.Answer{Stream: &proto.StreamAnswer{}}, nil
 	}
-	if q.Kind == engine.QueryDocuments {
+	if q.Kind == proto.QueryDocuments {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		var a engine.Answer
+		var a proto.Answer
 		for k, d := range f.docs {
 			if q.Key == "" || q.Key == k {
 				a.Documents = append(a.Documents, d)
@@ -130,23 +130,23 @@ func (f *fakeBackend) Query(ctx context.Context, q engine.Query) (engine.Answer,
 	f.mu.Lock()
 	query := f.query
 	f.mu.Unlock()
-	if query == nil && q.Kind == engine.QueryCall {
-		return engine.Answer{Stream: &engine.StreamAnswer{Value: kv.Null.AppendTo(nil)}}, nil
+	if query == nil && q.Kind == proto.QueryCall {
+		return proto.Answer{Stream: &proto.StreamAnswer{Value: kv.Null.AppendTo(nil)}}, nil
 	} else if query == nil {
-		return engine.Answer{Stream: &engine.StreamAnswer{}}, nil
+		return proto.Answer{Stream: &proto.StreamAnswer{}}, nil
 	}
 	return query(q)
 }
 
-func (f *fakeBackend) StaleQuery(q engine.Query) (engine.Answer, error) {
+func (f *fakeBackend) StaleQuery(q proto.Query) (proto.Answer, error) {
 	return f.Query(context.Background(), q)
 }
 
-func (f *fakeBackend) LoadPart(context.Context, *engine.Delivery, uint32) ([]byte, error) {
+func (f *fakeBackend) LoadPart(context.Context, *proto.Delivery, uint32) ([]byte, error) {
 	return nil, errs.Of(errs.MessageNotFound)
 }
 
-func (f *fakeBackend) Keyspace() engine.Keyspace { return engine.Keyspace{} }
+func (f *fakeBackend) Keyspace() proto.Keyspace { return proto.Keyspace{} }
 
 func (f *fakeBackend) Secret() []byte { return []byte("a secret of tests") }
 

@@ -4,11 +4,11 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/replies"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // formatAnswer writes the reply to a query into c.w.
-func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
+func (c *conn) formatAnswer(a *proto.Answer, err error, op *operation.Op) {
 	if c.marksStale() && c.readsStale() {
 		// A RESP3 attribute before the reply: stale = true.
 		c.w.Raw([]byte("|1\r\n+stale\r\n#t\r\n"))
@@ -21,11 +21,11 @@ func (c *conn) formatAnswer(a *engine.Answer, err error, op *operation.Op) {
 }
 
 // succeeded is the result that goes with an answer. Nobody changes it.
-var succeeded engine.Result
+var succeeded proto.Result
 
 // formatResult writes the reply to a synchronously proposed command into c.w. It first loads the bodies of any entries that are stored in
 // parts.
-func (c *conn) formatResult(format render.Func, r *engine.Result, err error) {
+func (c *conn) formatResult(format render.Func, r *proto.Result, err error) {
 	if err == nil && r.Stream != nil {
 		if entries := r.Stream.InParts(); len(entries) > 0 {
 			if err = c.replies.LoadParts(entries); err != nil {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/cluster/clusterstate"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -124,7 +124,7 @@ func TestFunctionsThroughFailover(t *testing.T) {
 func TestFunctionsBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = feature.Level5
-	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
+	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{{"FCALL f 0", "-ERR unknown command 'FCALL', with args beginning with: 'f' '0' ('fcall' needs feature level 6…"}})
 }

@@ -7,9 +7,9 @@ import (
 	"tercet.dev/tercet/compat/internal/cluster/peers"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/held"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // This file connects package held to connections and to CONFIG SET.
@@ -27,7 +27,7 @@ func (c *conn) heldKeys(patterns *held.Patterns, row *kv.Command, args [][]byte)
 }
 
 // hold turns the call of a pop into a held one. It returns nil after it has replied with an error.
-func (c *conn) hold(call *engine.Call, keys []byte) *held.Pop {
+func (c *conn) hold(call *proto.Call, keys []byte) *held.Pop {
 	pop, args, err := c.holds.Begin(keys, call.Args)
 	if err != nil {
 		c.replies.Fail(render.ErrorText(err))

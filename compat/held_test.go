@@ -15,8 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat/internal/held"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testcert"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -59,10 +59,10 @@ func (n *faultyNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, 
 	return n.Node.Propose(ctx, p)
 }
 
-func (n *faultyNode) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (n *faultyNode) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if n.noQuorum.Load() {
 		n.failedQueries.Add(1)
-		return engine.Answer{}, errs.Of(errs.NoLeader)
+		return proto.Answer{}, errs.Of(errs.NoLeader)
 	}
 	return n.Node.Query(ctx, q)
 }
@@ -111,7 +111,7 @@ func startHolding(t *testing.T, node *raft.Node, tune ...func(*Server)) *holding
 
 // state returns the sums over all holders.
 func (h *holding) state() (holders int, beats, holds int64) {
-	a, err := h.node.Query(context.Background(), engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{kv.HoldList}}})
+	a, err := h.node.Query(context.Background(), proto.Query{Kind: proto.QueryCall, Stream: &proto.StreamQuery{Keys: []string{kv.HoldList}}})
 	if err != nil {
 		h.t.Fatal(err)
 	}

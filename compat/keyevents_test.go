@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -126,20 +126,20 @@ func TestKeyEventsOfEachWayToWrite(t *testing.T) {
 func TestKeyEventsOfExpiryAndNoneOfHTTP(t *testing.T) {
 	s, addr := nodeServer(t)
 	c, w := dial(t, addr), watchEvents(t, addr, "*")
-	propose := func(cmd engine.Command) {
+	propose := func(cmd proto.Command) {
 		if r, err := s.backend.Propose(t.Context(), raft.Proposal{Command: cmd.AppendTo(nil)}); err != nil || r.Code != errs.OK {
 			t.Fatal(r.Code, err)
 		}
 	}
 	c.want(setEvents+"EA", "+OK")
-	propose(&engine.Publish{Topic: "t", Messages: []engine.NewMessage{{ContentType: "text/plain", Retention: time.Hour}}})
-	propose(&engine.TopicDelete{Topic: "t"})
+	propose(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{ContentType: "text/plain", Retention: time.Hour}}})
+	propose(&proto.TopicDelete{Topic: "t"})
 	w.want("")
 
 	c.together("XADD s * f v", "EXPIRE s 1000", "SET a 1 EX 1001", "HSETEX h EX 1002 FIELDS 1 f v", "HSET g kept v",
 		"HSETEX g EX 1003 FIELDS 1 f v", "SELECT 3", "SET b 1 EX 1004")
 	w.take()
-	propose(&engine.Advance{By: time.Hour})
+	propose(&proto.Advance{By: time.Hour})
 	for _, want := range []string{"0__:expired s", "0__:expired a", "0__:hexpired h", "0__:del h", "0__:hexpired g", "3__:expired b"} {
 		if got := w.next(); got != "__keyevent@"+want {
 			t.Errorf("got %s, want %s", got, want)
@@ -178,7 +178,7 @@ func TestKeyEventsFollowTheWriteAtEachNode(t *testing.T) {
 		var keys []string
 		for n, w := range watchers {
 			keys = append(keys, strings.Fields(w.next())[1])
-			if a, err := nodes[n].StaleQuery(engine.Query{Kind: engine.QueryString, Topic: keys[n]}); err != nil || a.Stream.Value == nil {
+			if a, err := nodes[n].StaleQuery(proto.Query{Kind: proto.QueryString, Topic: keys[n]}); err != nil || a.Stream.Value == nil {
 				t.Errorf("node %d announced %s before it had it: %v", n, keys[n], err)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -28,7 +28,7 @@ func (b *stepBackend) Propose(ctx context.Context, p raft.Proposal) (raft.Reply,
 }
 
 func (b *stepBackend) Submit(p raft.Proposal, done func(raft.Reply, error)) {
-	if engine.Kind(p.Command[0]) == engine.CmdStreamAdd {
+	if proto.Kind(p.Command[0]) == proto.CmdStreamAdd {
 		b.before(b.steps.Add(1) - 1)
 	}
 	b.Node.Submit(p, done)

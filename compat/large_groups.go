@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/conn/staging"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
@@ -13,7 +13,7 @@ import (
 
 // waitsAlone reports whether a command is the connection's only one, and may have to wait for the steps of a large group. It is then
 // sent outside the pipeline, whose commands the leader never holds back.
-func (c *conn) waitsAlone(cmd engine.Command) bool {
+func (c *conn) waitsAlone(cmd proto.Command) bool {
 	if cmd == nil || !cmd.Kind().Is(trait.Waits) || c.r.Buffered() > 0 || c.replies.InFlight() {
 		return false
 	}
@@ -21,7 +21,7 @@ func (c *conn) waitsAlone(cmd engine.Command) bool {
 	if !ok {
 		return false
 	}
-	use, _ := engine.UseOf(cmd)
+	use, _ := proto.UseOf(cmd)
 	return use.Traits.Has(trait.Waits) && use.AnyTopic(source.LargeTopics().Contains)
 }
 
@@ -38,13 +38,13 @@ func (b *wait) nextAfterSteps() ending {
 }
 
 // deleteConsumerInSteps runs XGROUP DELCONSUMER as several commands, and adds up their counts.
-func deleteConsumerInSteps(cmd engine.StreamGroup, propose func([]byte, *staging.Uploads) (raft.Reply, error)) (engine.Result, error) {
+func deleteConsumerInSteps(cmd proto.StreamGroup, propose func([]byte, *staging.Uploads) (raft.Reply, error)) (proto.Result, error) {
 	cmd.OneStep = true
 	for dropped := int64(0); ; {
 		r, err := propose(cmd.AppendTo(nil), nil)
 		switch {
 		case dropped > 0 && (err != nil || r.Code != errs.OK): // it must not say that nothing has happened
-			return engine.Result{}, errs.Of(errs.OutcomeUnknown)
+			return proto.Result{}, errs.Of(errs.OutcomeUnknown)
 		case err != nil || r.Next == 0:
 			r.Count += dropped
 			return r.Result, err

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -19,7 +19,7 @@ type largeGroup struct {
 	node *raft.Node
 }
 
-func (g largeGroup) do(c engine.Command) raft.Reply {
+func (g largeGroup) do(c proto.Command) raft.Reply {
 	r, err := g.node.Propose(g.Context(), raft.Proposal{Command: c.AppendTo(nil)})
 	if err != nil || r.Code != errs.OK {
 		g.Errorf("%T: %v, %v", c, r.Code, err)
@@ -29,16 +29,16 @@ func (g largeGroup) do(c engine.Command) raft.Reply {
 
 // fill leaves a million retries that expire in an hour.
 func (g largeGroup) fill(ordered bool) {
-	g.do(&engine.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &engine.GroupSettings{MaxDeliveries: 5, Park: true, Ordered: ordered}})
+	g.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 5, Park: true, Ordered: ordered}})
 	for batch := range 1000 {
-		publish := &engine.Publish{Topic: "s"}
+		publish := &proto.Publish{Topic: "s"}
 		for i := range 1000 {
-			key := []engine.Header{{Name: engine.HeaderKey, Value: strconv.Itoa(1000*batch + i)}}
-			publish.Messages = append(publish.Messages, engine.NewMessage{Retention: time.Hour, Body: []byte("x"), Headers: key})
+			key := []proto.Header{{Name: proto.HeaderKey, Value: strconv.Itoa(1000*batch + i)}}
+			publish.Messages = append(publish.Messages, proto.NewMessage{Retention: time.Hour, Body: []byte("x"), Headers: key})
 		}
 		g.do(publish)
-		release := &engine.Settle{Topic: "s", Group: "g", Op: engine.Release, Visibility: 50 * time.Minute}
-		for _, d := range g.do(&engine.Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Minute}).Deliveries {
+		release := &proto.Settle{Topic: "s", Group: "g", Op: proto.Release, Visibility: 50 * time.Minute}
+		for _, d := range g.do(&proto.Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Minute}).Deliveries {
 			release.Receipts = append(release.Receipts, d.Receipt)
 		}
 		g.do(release)
@@ -54,7 +54,7 @@ func (g largeGroup) longestPublish(action func()) time.Duration {
 		var longest time.Duration
 		for ctx.Err() == nil {
 			began := time.Now()
-			g.do(&engine.Publish{Topic: "other", Messages: make([]engine.NewMessage, 1)})
+			g.do(&proto.Publish{Topic: "other", Messages: make([]proto.NewMessage, 1)})
 			longest = max(longest, time.Since(began))
 		}
 		result <- longest
@@ -67,10 +67,10 @@ func (g largeGroup) longestPublish(action func()) time.Duration {
 // BenchmarkStall reports how long other topics wait when commands meet a cleanup or a mass expiry. Run it with -benchtime 1x.
 func BenchmarkStall(b *testing.B) {
 	const read = "XREADGROUP GROUP g c COUNT 1 STREAMS s >"
-	changes := map[string]engine.Command{
-		"limit":  &engine.GroupSet{Topic: "s", Group: "g", Only: engine.OnlyMaxDeliveries, Settings: &engine.GroupSettings{MaxDeliveries: 1}},
-		"seek":   &engine.GroupSet{Topic: "s", Group: "g", Seek: true},
-		"expiry": &engine.Advance{By: 2 * time.Hour},
+	changes := map[string]proto.Command{
+		"limit":  &proto.GroupSet{Topic: "s", Group: "g", Only: proto.OnlyMaxDeliveries, Settings: &proto.GroupSettings{MaxDeliveries: 1}},
+		"seek":   &proto.GroupSet{Topic: "s", Group: "g", Seek: true},
+		"expiry": &proto.Advance{By: 2 * time.Hour},
 	}
 	pipelines := map[string][]string{
 		"read":    {read},

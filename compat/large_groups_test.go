@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 )
@@ -38,7 +38,7 @@ func TestCommandsWaitForTheStepsOfALargeGroup(t *testing.T) {
 	} {
 		readAll()
 		takesSteps(command, func() {
-			seek := &engine.GroupSet{Topic: "s", Group: "g", Seek: true}
+			seek := &proto.GroupSet{Topic: "s", Group: "g", Seek: true}
 			if _, err := node.Propose(t.Context(), raft.Proposal{Command: seek.AppendTo(nil)}); err != nil {
 				t.Fatal(err)
 			}

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -224,7 +224,7 @@ func TestLargeMessageOfHTTP(t *testing.T) {
 	_, addr := start(t, Options{Backend: node})
 	c := dial(t, addr)
 	body := noise(7, 3*limits.PartBytes+5, false)
-	do := func(cmd engine.Command) raft.Reply {
+	do := func(cmd proto.Command) raft.Reply {
 		t.Helper()
 		r, err := node.Propose(context.Background(), raft.Proposal{Command: cmd.AppendTo(nil)})
 		if err != nil || r.Code != errs.OK {
@@ -232,11 +232,11 @@ func TestLargeMessageOfHTTP(t *testing.T) {
 		}
 		return r
 	}
-	id := do(&engine.UploadOpen{Topic: "k"}).Upload
-	commit := &engine.UploadCommit{Upload: id, Message: engine.NewMessage{ContentType: "image/png", Headers: []engine.Header{{Name: "x", Value: "y"}}}, Bytes: int64(len(body))}
+	id := do(&proto.UploadOpen{Topic: "k"}).Upload
+	commit := &proto.UploadCommit{Upload: id, Message: proto.NewMessage{ContentType: "image/png", Headers: []proto.Header{{Name: "x", Value: "y"}}}, Bytes: int64(len(body))}
 	for from := 0; from < len(body); from += limits.PartBytes {
 		part := []byte(body[from:min(len(body), from+limits.PartBytes)])
-		do(&engine.UploadPart{Upload: id, Number: commit.Parts, Data: part})
+		do(&proto.UploadPart{Upload: id, Number: commit.Parts, Data: part})
 		commit.Parts++
 		commit.CRC = crc32.Update(commit.CRC, crc32.MakeTable(crc32.Castagnoli), part)
 	}

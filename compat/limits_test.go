@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/compat/internal/access/acl"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -245,21 +245,21 @@ func TestTransactionLimit(t *testing.T) {
 func TestPipelineOrder(t *testing.T) {
 	f := newFake()
 	type pending struct {
-		cmd  *engine.StreamAdd
+		cmd  *proto.StreamAdd
 		done func(raft.Reply, error)
 	}
 	submitted := make(chan pending, 100)
-	f.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
-		if add, ok := cmd.(*engine.StreamAdd); ok {
+	f.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
+		if add, ok := cmd.(*proto.StreamAdd); ok {
 			submitted <- pending{add, done}
 			return
 		}
 		done(raft.Reply{}, errs.Of(errs.Overloaded))
 	}
 	asked := make(chan struct{}, 1)
-	f.query = func(engine.Query) (engine.Answer, error) {
+	f.query = func(proto.Query) (proto.Answer, error) {
 		asked <- struct{}{}
-		return engine.Answer{Stream: &engine.StreamAnswer{Count: 42}}, nil
+		return proto.Answer{Stream: &proto.StreamAnswer{Count: 42}}, nil
 	}
 	_, addr := start(t, Options{Backend: f})
 	c := dial(t, addr)
@@ -321,7 +321,7 @@ func TestSplit(t *testing.T) {
 func TestShutdownAnswersFirst(t *testing.T) {
 	f := newFake()
 	release := make(chan func(raft.Reply, error), 1)
-	f.submit = func(_ engine.Command, done func(raft.Reply, error)) { release <- done }
+	f.submit = func(_ proto.Command, done func(raft.Reply, error)) { release <- done }
 	s, addr := start(t, Options{Backend: f})
 	c := dial(t, addr)
 	c.send("XADD", "k", "5-1", "a", "b")
@@ -330,7 +330,7 @@ func TestShutdownAnswersFirst(t *testing.T) {
 	go func() { stopped <- s.Shutdown(t.Context()) }()
 	waitFor(t, "the shutdown to begin", func() bool { return s.ctx.Err() != nil })
 	var r raft.Reply
-	r.Published.Stream = engine.StreamID{Ms: 5, Seq: 1}
+	r.Published.Stream = proto.StreamID{Ms: 5, Seq: 1}
 	done(r, nil)
 	c.closed("$3|5-1|")
 	if err := <-stopped; err != nil {

@@ -15,7 +15,7 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/raft"
 )
@@ -82,7 +82,7 @@ func (c *conn) buildMessage(tally *pubsub.Tally, q queued) (operation.Op, string
 	c.postponeOwnMessages()
 	at := c.s.messages.Add(tally, &m)
 	return operation.Op{Command: &operation.Notify{Message: m}, Size: len(m.Channel) + len(m.Payload) + 24,
-		Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 			if !render.Failed(w, r) {
 				w.Int(int64(tally.Counts[at]))
 			}

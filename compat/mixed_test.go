@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -62,7 +62,7 @@ func TestMixedPipelineRepliesLikeSingleCommands(t *testing.T) {
 func TestMixedPipelineSharesLogEntries(t *testing.T) {
 	nodes, _, addrs := threeServers(t, Limits{})
 	index := func() uint64 {
-		r, err := nodes[0].Propose(t.Context(), raft.Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+		r, err := nodes[0].Propose(t.Context(), raft.Proposal{Command: (&proto.Tick{}).AppendTo(nil)})
 		if err != nil {
 			t.Fatal(err)
 		}

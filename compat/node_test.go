@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -115,18 +115,18 @@ func TestEmptyPolls(t *testing.T) {
 // TestBlockInFullGroup: a read that waits in a group which holds as much as it may is given what comes free, and told why if nothing does.
 func TestBlockInFullGroup(t *testing.T) {
 	s, addr := nodeServer(t)
-	propose := func(cmd engine.Command) {
+	propose := func(cmd proto.Command) {
 		t.Helper()
 		if r, err := s.backend.Propose(t.Context(), raft.Proposal{Command: cmd.AppendTo(nil)}); err != nil || r.Code != errs.OK {
 			t.Fatalf("%T: %v, %v", cmd, r.Code, err)
 		}
 	}
-	propose(&engine.Receive{Topic: "k", Group: "g", Max: 1, Visibility: time.Second}) // a group of the queue protocol holds less
-	propose(&engine.StreamAdd{Key: "k", By: engine.AddExplicit, ID: engine.StreamID{Ms: 1}, Fields: [][]byte{nil, nil}})
+	propose(&proto.Receive{Topic: "k", Group: "g", Max: 1, Visibility: time.Second}) // a group of the queue protocol holds less
+	propose(&proto.StreamAdd{Key: "k", By: proto.AddExplicit, ID: proto.StreamID{Ms: 1}, Fields: [][]byte{nil, nil}})
 	for range limits.UnsettledPerGroupMax / 10_000 {
-		propose(&engine.Publish{Topic: "k", Messages: make([]engine.NewMessage, 10_000)})
+		propose(&proto.Publish{Topic: "k", Messages: make([]proto.NewMessage, 10_000)})
 	}
-	propose(&engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: []engine.StreamPosition{{Key: "k", New: true}}})
+	propose(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "k", New: true}}})
 	c, other := dial(t, addr), dial(t, addr)
 	full := c.do("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">")
 	if !strings.HasPrefix(full, "-OOM ") {

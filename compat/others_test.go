@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // check sends lines and compares the replies; a reply that ends with … is only a beginning.
@@ -116,9 +116,9 @@ func TestPatternSubscriptions(t *testing.T) {
 // TestClusterCommands: what cluster clients and tools ask of a cluster of one shard.
 func TestClusterCommands(t *testing.T) {
 	f := newFake()
-	f.query = func(engine.Query) (engine.Answer, error) {
+	f.query = func(proto.Query) (proto.Answer, error) {
 		keys := kv.Array([]kv.Value{kv.Bulk([]byte("k")), kv.Bulk([]byte("other")), kv.Bulk([]byte("{k}2"))})
-		return engine.Answer{Stream: &engine.StreamAnswer{Value: keys.AppendTo(nil)}}, nil
+		return proto.Answer{Stream: &proto.StreamAnswer{Value: keys.AppendTo(nil)}}, nil
 	}
 	_, addr := start(t, Options{Backend: f, Cluster: true})
 	c := dial(t, addr)

@@ -4,7 +4,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/internal/conn/memory"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -16,13 +16,13 @@ type pager struct {
 	memory *memory.Client
 	// held is the memory that the reply has reserved.
 	held *int64
-	ask  func(engine.Query) (engine.Answer, error)
+	ask  func(proto.Query) (proto.Answer, error)
 }
 
 // read returns the answer to q. The size of a large one is known only when it has been built. Unless
 // it is the client's turn to exceed the budget, the query is tried with growing bounds.
-func (p pager) read(q engine.Query) (engine.Answer, error) {
-	ofKeys := q.Kind == engine.QueryCall || q.Kind == engine.QueryString
+func (p pager) read(q proto.Query) (proto.Answer, error) {
+	ofKeys := q.Kind == proto.QueryCall || q.Kind == proto.QueryString
 	if ofKeys {
 		q.Max = 1 // makes the engine refuse a large read
 	}
@@ -38,7 +38,7 @@ func (p pager) read(q engine.Query) (engine.Answer, error) {
 		}
 		unbounded, err := p.memory.ReserveUnknown(p.held, int64(bound))
 		if err != nil {
-			return engine.Answer{}, err
+			return proto.Answer{}, err
 		}
 		if q.Max = bound; unbounded || bound >= limits.TransactionBytesMax {
 			q.Max = limits.TransactionBytesMax
@@ -47,12 +47,12 @@ func (p pager) read(q engine.Query) (engine.Answer, error) {
 }
 
 // encodingCost returns about the memory for turning an answer into RESP.
-func encodingCost(a *engine.StreamAnswer) budget.Cost {
-	return budget.Buffer(len(a.Value)) + budget.Entries(render.ContentBytes(&engine.StreamResult{Reads: a.Reads}))
+func encodingCost(a *proto.StreamAnswer) budget.Cost {
+	return budget.Buffer(len(a.Value)) + budget.Entries(render.ContentBytes(&proto.StreamResult{Reads: a.Reads}))
 }
 
 // cutEntries cuts an answer where its fields exceed room. The engine does not count the parts of large entries.
-func cutEntries(a *engine.StreamAnswer, room int64) {
+func cutEntries(a *proto.StreamAnswer, room int64) {
 	for i := range a.Reads {
 		read := &a.Reads[i]
 		for n := range read.Entries {
@@ -61,7 +61,7 @@ func cutEntries(a *engine.StreamAnswer, room int64) {
 				room -= int64(len(field))
 			}
 			if e.Parts() != nil {
-				room -= render.PartBytes(render.Unloaded([]*engine.StreamEntry{e}))
+				room -= render.PartBytes(render.Unloaded([]*proto.StreamEntry{e}))
 			}
 			if room < 0 {
 				read.Entries, read.Cut = read.Entries[:n], true

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/internal/access/acl"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // SetDefaultPassword replaces the passwords of the replicated user default, as Valkey's requirepass does. An empty password is none.
@@ -29,7 +29,7 @@ func SetDefaultPassword(ctx context.Context, b UserDocuments, password string) e
 
 // HasDefaultPassword reports whether the replicated user default needs a password.
 func HasDefaultPassword(ctx context.Context, b UserDocuments) (bool, error) {
-	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Key: acl.DefaultName})
+	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: usersTable, Key: acl.DefaultName})
 	if err != nil || len(a.Documents) == 0 {
 		return false, err
 	}

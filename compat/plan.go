@@ -6,9 +6,9 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/delivery"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/staging"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -27,13 +27,13 @@ func takes(op *operation.Op) bool {
 
 // refine adds to the effects of a command what its arguments say.
 func refine(e pipeline.Effects, op *operation.Op) pipeline.Effects {
-	add, _ := op.Command.(*engine.StreamAdd)
+	add, _ := op.Command.(*proto.StreamAdd)
 	switch q := op.Query; {
 	case blocks(op):
 		e |= pipeline.Exclusive
 	case q != nil && e.Has(pipeline.Writes): // it only decides between two errors
 		e = pipeline.Reads
-	case q != nil && q.Kind == engine.QueryPendingRange && q.Stream.Count > loggedPendingMax:
+	case q != nil && q.Kind == proto.QueryPendingRange && q.Stream.Count > loggedPendingMax:
 		e |= pipeline.Unbounded
 	case op.Polls:
 		e |= pipeline.Polls
@@ -41,7 +41,7 @@ func refine(e pipeline.Effects, op *operation.Op) pipeline.Effects {
 		e = e&^pipeline.Scriptable | pipeline.Heavy
 	case op.Paged:
 		e |= pipeline.Exclusive
-	case add != nil && add.Trim.By == engine.TrimNone:
+	case add != nil && add.Trim.By == proto.TrimNone:
 		e &^= pipeline.RemovesEntries
 	}
 	if op.Size > pipeline.SmallBytes || add != nil && add.Delay > 0 {
@@ -110,7 +110,7 @@ func (c *conn) mayUseRunner() bool {
 
 // execute takes a command on keys or streams along its route.
 func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stale bool) {
-	_, c.replies.Command().Adds = op.Command.(*engine.StreamAdd)
+	_, c.replies.Command().Adds = op.Command.(*proto.StreamAdd)
 	e := refine(handlers[spec.ID].effects, op)
 	if c.waitsAlone(op.Command) {
 		e |= pipeline.Exclusive
@@ -144,7 +144,7 @@ func (c *conn) execute(spec *command.Spec, args [][]byte, op *operation.Op, stal
 		c.runs.Begin(op, args, c.db)
 	default:
 		c.bind(op, spec, args)
-		if heldKeys == nil || c.hold(op.Command.(*engine.Call), heldKeys) != nil {
+		if heldKeys == nil || c.hold(op.Command.(*proto.Call), heldKeys) != nil {
 			c.executeSingle(spec, args, op, step, stale)
 		}
 	}
@@ -156,7 +156,7 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 	if op.Paged && c.s.cluster.Reached(feature.Level7) {
 		delivery.AllowRest(op.Command)
 	}
-	group, _ := op.Command.(*engine.StreamGroup)
+	group, _ := op.Command.(*proto.StreamGroup)
 	switch {
 	case step.Route == pipeline.Read:
 		c.answerQuery(op, stale)
@@ -168,13 +168,13 @@ func (c *conn) executeSingle(spec *command.Spec, args [][]byte, op *operation.Op
 		c.runBlocking(spec, args, new(*op), c.readBlocking)
 	case op.Query != nil:
 		c.submitRead(op)
-	case op.Size > limits.FieldsBytesMax && op.Command.Kind() == engine.CmdStreamAdd:
+	case op.Size > limits.FieldsBytesMax && op.Command.Kind() == proto.CmdStreamAdd:
 		c.submitLarge(op)
 	case op.Size > staging.InlineBytesMax && staging.Uploadable(op.Command):
 		c.submitBulk(op)
 	case step.Sync && op.Polls:
 		c.poll(op)
-	case step.Sync && group != nil && group.Op == engine.GroupDelConsumer && c.s.cluster.Reached(feature.Level8):
+	case step.Sync && group != nil && group.Op == proto.GroupDelConsumer && c.s.cluster.Reached(feature.Level8):
 		result, err := deleteConsumerInSteps(*group, c.propose)
 		c.formatResult(op.Format, &result, err)
 		c.replies.Emit()

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/held"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -35,7 +35,7 @@ var noRows = kv.NewOverlay(nil)
 
 type blockedPop struct {
 	row  *kv.Command
-	call *engine.Call
+	call *proto.Call
 	// heldKeys is what patterns has selected, or nil if the pop is not held.
 	patterns *held.Patterns
 	heldKeys []byte
@@ -64,7 +64,7 @@ func (p *blockedPop) reserve(kept context.Context, bytes int64) bool {
 // pop runs a blocking command outside a transaction.
 func (c *conn) pop(op *operation.Op) {
 	defer c.replies.Emit()
-	call := op.Command.(*engine.Call)
+	call := op.Command.(*proto.Call)
 	// Validate the arguments by running the command on an empty keyspace, where it has no other effect.
 	empty := kv.Keyspace{Rows: noRows}
 	if v, err := empty.Run(op.Call, call.Args); err != nil {
@@ -90,9 +90,9 @@ func (c *conn) pop(op *operation.Op) {
 }
 
 // tryPop waits once, and writes the reply unless it returns reconfigured.
-func (c *conn) tryPop(row *kv.Command, call *engine.Call, timeout time.Duration) ending {
+func (c *conn) tryPop(row *kv.Command, call *proto.Call, timeout time.Duration) ending {
 	p := &blockedPop{row: row, call: call, memory: c.memory, patterns: c.s.holder.Setting.Current()}
-	proposed := engine.BlockingCall{Call: *call}
+	proposed := proto.BlockingCall{Call: *call}
 	var hold *held.Pop
 	if p.heldKeys = c.heldKeys(p.patterns, row, call.Args); p.heldKeys != nil {
 		if hold = c.hold(&proposed.Call, p.heldKeys); hold == nil {
@@ -204,7 +204,7 @@ func (s *Server) pushBack(p *blockedPop) {
 	if err == nil && p.reply.Stream != nil {
 		var reply raft.Reply
 		if args := kv.UndoPop(p.call.Args, p.reply.Stream.Value); args != nil && (p.heldKeys == nil || !p.patterns.Covers(args[1])) {
-			reply, err = s.stager.Propose(ctx, (&engine.Call{DB: p.call.DB, Args: args}).AppendTo(nil))
+			reply, err = s.stager.Propose(ctx, (&proto.Call{DB: p.call.DB, Args: args}).AppendTo(nil))
 		}
 		if err == nil && reply.Code != errs.OK {
 			err = errs.Of(reply.Code)

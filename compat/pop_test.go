@@ -8,7 +8,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -102,7 +102,7 @@ type lateReplies struct {
 
 func (l lateReplies) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	r, err := l.Backend.Propose(ctx, p)
-	if engine.Kind(p.Command[0]) == engine.CmdBlockingCall {
+	if proto.Kind(p.Command[0]) == proto.CmdBlockingCall {
 		l.applied <- struct{}{}
 		<-p.Stop
 	}

@@ -11,8 +11,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -29,7 +29,7 @@ func (c *conn) readsStale() bool {
 }
 
 // read runs a query for a command that has waited for the earlier ones, such as WATCH.
-func (c *conn) read(q *engine.Query) (engine.Answer, error) {
+func (c *conn) read(q *proto.Query) (proto.Answer, error) {
 	if c.readsStale() {
 		return c.readWhole(q, c.s.backend.StaleQuery)
 	}
@@ -40,7 +40,7 @@ func (c *conn) read(q *engine.Query) (engine.Answer, error) {
 const readAttempts = 8
 
 // readWhole runs a query of any size, and loads its large entries.
-func (c *conn) readWhole(q *engine.Query, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
+func (c *conn) readWhole(q *proto.Query, ask func(proto.Query) (proto.Answer, error)) (proto.Answer, error) {
 	c.replies.AwaitLarge()
 	for range readAttempts {
 		a, err := pager{c.memory, c.replies.Held(), ask}.read(*q)
@@ -51,23 +51,23 @@ func (c *conn) readWhole(q *engine.Query, ask func(engine.Query) (engine.Answer,
 		if errs.CodeOf(err) == errs.RequestTimeout {
 			err = errs.New(errs.Overloaded, "this node is behind the leader")
 		}
-		if err != nil || !slices.ContainsFunc(entries, func(e *engine.StreamEntry) bool { return e.Deleted }) {
+		if err != nil || !slices.ContainsFunc(entries, func(e *proto.StreamEntry) bool { return e.Deleted }) {
 			return a, err
 		}
 		c.memory.Release(c.replies.Held())
 	}
-	return engine.Answer{}, errs.New(errs.Overloaded, "large entries kept being removed during the read")
+	return proto.Answer{}, errs.New(errs.Overloaded, "large entries kept being removed during the read")
 }
 
 // answerQuery answers a read that a readRun cannot, under the same read index.
 func (c *conn) answerQuery(op *operation.Op, stale bool) {
-	ask := func(q engine.Query) (engine.Answer, error) {
+	ask := func(q proto.Query) (proto.Answer, error) {
 		if stale {
 			return c.s.backend.StaleQuery(q)
 		}
 		return c.s.backend.Query(c.reads.context(), q)
 	}
-	var answer engine.Answer
+	var answer proto.Answer
 	var err error
 	if op.Keeps != nil {
 		answer, err = oldkeys.ScanAll(op.Keeps, ask)
@@ -80,7 +80,7 @@ func (c *conn) answerQuery(op *operation.Op, stale bool) {
 }
 
 // query runs a linearizable query with a quorum check of its own.
-func (c *conn) query(q engine.Query) (engine.Answer, error) {
+func (c *conn) query(q proto.Query) (proto.Answer, error) {
 	ctx, cancel := c.requestContext()
 	defer cancel()
 	return c.s.backend.Query(ctx, q)
@@ -91,7 +91,7 @@ func (c *conn) query(q engine.Query) (engine.Answer, error) {
 func (c *conn) submitRead(op *operation.Op) {
 	q, format := *op.Query, op.Format
 	number := c.repeats.Read()
-	unwrap := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	unwrap := func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		if r.Stream == nil {
 			format(w, r, nil) // the result is an error, which the formatter writes
 			return
@@ -99,7 +99,7 @@ func (c *conn) submitRead(op *operation.Op) {
 		x := &r.Stream.Exec[0]
 		format(w, &x.Result, x.Answer)
 	}
-	exec := engine.Exec{Ops: []engine.ExecOp{{Query: &q}}}
+	exec := proto.Exec{Ops: []proto.ExecOp{{Query: &q}}}
 	cmd := exec.AppendTo(make([]byte, 0, op.Size+64))
 	s := c.replies.Enqueue(unwrap, len(cmd)+c.replyRoom(op))
 	reserve, _ := s.Callbacks()
@@ -118,7 +118,7 @@ func (c *conn) submitRead(op *operation.Op) {
 
 // repeatRead runs a read that the log has not answered as a query, once all earlier commands have
 // completed. The read fails if that would put it behind a later command.
-func (c *conn) repeatRead(s *replies.Slot, q engine.Query, number uint64) {
+func (c *conn) repeatRead(s *replies.Slot, q proto.Query, number uint64) {
 	if !s.AwaitTurn(context.Background(), math.MaxInt) {
 		s.Complete(raft.Reply{}, net.ErrClosed)
 		return
@@ -128,5 +128,5 @@ func (c *conn) repeatRead(s *replies.Slot, q engine.Query, number uint64) {
 	if render.IsCommandResult(errs.CodeOf(err)) && !c.repeats.Repeated(number) && (c.repeats.Overwritten(number) || c.s.cluster.Reached(feature.Level4)) {
 		err = errs.New(errs.Overloaded, "the read could not be served ahead of later commands in the pipeline")
 	}
-	s.Complete(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Answer: &a}}}}}, err)
+	s.Complete(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Answer: &a}}}}}, err)
 }

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // checkingBackend counts the quorum checks that a leader would make for stream lengths.
@@ -15,8 +15,8 @@ type checkingBackend struct {
 	checks atomic.Int32
 }
 
-func (b *checkingBackend) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if shared := keyread.CheckFrom(ctx); q.Kind == engine.QueryStreamLen && !shared.Covers(1) {
+func (b *checkingBackend) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
+	if shared := keyread.CheckFrom(ctx); q.Kind == proto.QueryStreamLen && !shared.Covers(1) {
 		b.checks.Add(1)
 		shared.Record(1)
 	}

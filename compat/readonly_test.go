@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // staleBackend counts the reads of its own state.
@@ -13,8 +13,8 @@ type staleBackend struct {
 	stale atomic.Int32
 }
 
-func (s *staleBackend) StaleQuery(q engine.Query) (engine.Answer, error) {
-	if q.Kind != engine.QueryDocuments { // not the server's own read of its users
+func (s *staleBackend) StaleQuery(q proto.Query) (proto.Answer, error) {
+	if q.Kind != proto.QueryDocuments { // not the server's own read of its users
 		s.stale.Add(1)
 	}
 	return s.fakeBackend.StaleQuery(q)

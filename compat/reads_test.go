@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 )
@@ -15,8 +15,8 @@ type keyQueryCounter struct {
 	queries atomic.Int64
 }
 
-func (n *keyQueryCounter) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == engine.QueryCall {
+func (n *keyQueryCounter) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
+	if q.Kind == proto.QueryCall {
 		n.queries.Add(1)
 	}
 	return n.Node.Query(ctx, q)

@@ -4,15 +4,15 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
 
 func TestOnlyXAddIsToldToRetryWithIDMP(t *testing.T) {
 	b := newFake()
-	b.submit = func(_ engine.Command, done func(raft.Reply, error)) { done(raft.Reply{}, errs.Of(errs.OutcomeUnknown)) }
+	b.submit = func(_ proto.Command, done func(raft.Reply, error)) { done(raft.Reply{}, errs.Of(errs.OutcomeUnknown)) }
 	_, addr := start(t, Options{Backend: b})
 	c := dial(t, addr)
 	const add, other = "-ERR outcome unknown, retry with IDMP", "-" + render.ErrUnknownOutcome
@@ -34,7 +34,7 @@ func TestIncrExOfAMissingKeyWithXX(t *testing.T) {
 	c.want("EXISTS n", ":0")
 
 	// A client session records the engine's reply, so replicas of all releases must agree on it.
-	call := engine.Call{Args: [][]byte{[]byte("increx"), []byte("n"), []byte("xx")}}
+	call := proto.Call{Args: [][]byte{[]byte("increx"), []byte("n"), []byte("xx")}}
 	reply, err := s.backend.Propose(t.Context(), raft.Proposal{Command: call.AppendTo(nil)})
 	if want := new(kv.Array([]kv.Value{kv.Null, kv.Int(0)})).AppendTo(nil); err != nil || string(reply.Stream.Value) != string(want) {
 		t.Errorf("the engine replies %+v, %v", reply.Stream, err)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/servertest"
 )
 
@@ -34,7 +34,7 @@ func TestUnreadableRules(t *testing.T) {
 	// As a release wrote them that knows other rules.
 	f := newFake()
 	for name, rules := range map[string]string{"admin": "on nopass ~* &* +@all", "default": "on nopass ~* +@newer"} {
-		f.document(&engine.Document{Key: name, Value: []byte(rules)})
+		f.document(&proto.Document{Key: name, Value: []byte(rules)})
 	}
 	_, addr = start(t, Options{Backend: f})
 	c = dial(t, addr)

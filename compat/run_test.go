@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -24,14 +24,14 @@ func TestRuns(t *testing.T) {
 	b := newFake()
 	var got []string
 	seq := uint64(0)
-	b.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
-		if ack, ok := cmd.(*engine.StreamAck); ok {
+	b.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
+		if ack, ok := cmd.(*proto.StreamAck); ok {
 			got = append(got, fmt.Sprint("ack", ack.Group, len(ack.IDs)))
-			r := raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{}}}
+			r := raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{}}}
 			for _, id := range ack.IDs { // entries of odd milliseconds are pending
-				status := engine.StatusNotFound
+				status := proto.StatusNotFound
 				if id.Ms%2 == 1 {
-					status = engine.StatusDeleted
+					status = proto.StatusDeleted
 					r.Count++
 				}
 				if ack.Each {
@@ -41,7 +41,7 @@ func TestRuns(t *testing.T) {
 			done(r, nil)
 			return
 		}
-		add, ok := cmd.(*engine.StreamAdd)
+		add, ok := cmd.(*proto.StreamAdd)
 		if !ok {
 			got = append(got, fmt.Sprintf("%T", cmd))
 			done(raft.Reply{}, nil)
@@ -50,7 +50,7 @@ func TestRuns(t *testing.T) {
 		n := 1 + len(add.More)
 		got = append(got, fmt.Sprint(add.Key, n))
 		var r raft.Reply
-		r.Published.Stream = engine.StreamID{Ms: 1, Seq: seq}
+		r.Published.Stream = proto.StreamID{Ms: 1, Seq: seq}
 		switch add.Key {
 		case "part": // every other one is refused
 			r.Codes = make([]errs.Code, n)
@@ -119,23 +119,23 @@ func TestGetThenDelete(t *testing.T) {
 }
 
 func replyOf(v kv.Value) raft.Reply {
-	return raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Value: v.AppendTo(nil)}}}
+	return raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Value: v.AppendTo(nil)}}}
 }
 
 func testGetThen(t *testing.T, line, reply string) {
 	b := newFake()
 	var deleted atomic.Bool
 	held := make(chan func(raft.Reply, error), 2)
-	b.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
-		if call, ok := cmd.(*engine.Call); ok && kv.Lookup(call.Args[0]).Deletes() {
+	b.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
+		if call, ok := cmd.(*proto.Call); ok && kv.Lookup(call.Args[0]).Deletes() {
 			deleted.Store(true)
 			done(replyOf(map[string]kv.Value{":1": kv.Int(1), "+OK": kv.OK}[reply]), nil)
 			return
 		}
 		held <- done
 	}
-	b.query = func(engine.Query) (engine.Answer, error) {
-		a := engine.Answer{Stream: &engine.StreamAnswer{Value: kv.Null.AppendTo(nil)}}
+	b.query = func(proto.Query) (proto.Answer, error) {
+		a := proto.Answer{Stream: &proto.StreamAnswer{Value: kv.Null.AppendTo(nil)}}
 		if !deleted.Load() {
 			a.Stream.Value = new(kv.Bulk([]byte("v"))).AppendTo(nil)
 		}
@@ -203,11 +203,11 @@ func TestMergedSetsKeepTheirOwnOutcomes(t *testing.T) {
 func TestSetsAreNotMergedBelowLevel5(t *testing.T) {
 	b := newFake()
 	b.status.Level = feature.Level4
-	b.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
-		if name := cmd.(*engine.Call).Args[0]; string(name) != "set" {
+	b.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
+		if name := cmd.(*proto.Call).Args[0]; string(name) != "set" {
 			t.Errorf("submitted %s", name)
 		}
-		done(raft.Reply{Result: engine.Result{Stream: &engine.StreamResult{Value: kv.OK.AppendTo(nil)}}}, nil)
+		done(raft.Reply{Result: proto.Result{Stream: &proto.StreamResult{Value: kv.OK.AppendTo(nil)}}}, nil)
 	}
 	_, addr := start(t, Options{Backend: b})
 	if got := strings.Join(dial(t, addr).together("SET a 1", "SET b 2"), " "); got != "+OK +OK" {

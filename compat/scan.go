@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/oldkeys"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -42,7 +42,7 @@ func (c *conn) slotKeys(slot int, limit int64) (keys []string, count int64, err 
 			return nil, 0, err
 		}
 	}
-	_, err = oldkeys.ScanAll(collect, func(q engine.Query) (engine.Answer, error) { return c.read(&q) })
+	_, err = oldkeys.ScanAll(collect, func(q proto.Query) (proto.Answer, error) { return c.read(&q) })
 	return keys, count, err
 }
 

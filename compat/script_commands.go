@@ -7,8 +7,8 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // isScripting reports whether a command is about scripts or functions.
@@ -54,7 +54,7 @@ func formatScript(w *resp.Buffer, o *scripting.Outcome) {
 
 // execScripts has the leader's script runner execute a transaction.
 // refused holds, by index, the errors for commands that the ACL no longer allows.
-func (c *conn) execScripts(t *transaction, watches []engine.Watch, refused map[int]string, planned pipeline.Step) {
+func (c *conn) execScripts(t *transaction, watches []proto.Watch, refused map[int]string, planned pipeline.Step) {
 	u := scripting.Unit{Transaction: true, V3: c.w.V3, Watches: watches, Logged: t.logged}
 	p, parts := &scripting.Pending{Tally: t.tally}, make([]execPart, len(t.commands))
 	db := c.db

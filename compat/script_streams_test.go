@@ -14,8 +14,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -81,7 +81,7 @@ func TestGroupCommandsInScripts(t *testing.T) {
 func TestGroupCommandsBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = feature.Level3
-	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
+	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{{"MULTI", "+OK"}, {"EVAL return 0", "+QUEUED"}, {"XACK s g 1-1", "+QUEUED"}, {"EXEC", "-EXECABORT…"}})
 }

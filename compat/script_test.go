@@ -13,8 +13,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/lua/script"
 	"tercet.dev/tercet/compat/internal/lua/scripting"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/redistest"
@@ -337,7 +337,7 @@ func TestScriptsOnHotKeysThroughFailover(t *testing.T) {
 func TestScriptsBeforeFinalize(t *testing.T) {
 	f := newFake()
 	f.status.Level = kv.FirstLevel - 1
-	f.query = func(engine.Query) (engine.Answer, error) { return engine.Answer{}, errs.Of(errs.Unsupported) }
+	f.query = func(proto.Query) (proto.Answer, error) { return proto.Answer{}, errs.Of(errs.Unsupported) }
 	_, addr := start(t, Options{Backend: f})
 	dial(t, addr).check([][2]string{{"EVAL return 0", "-ERR 'eval' needs feature level 3…"}, {"SCRIPT LOAD return", "-ERR 'script|load' needs feature level 3…"}})
 }

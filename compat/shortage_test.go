@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -52,7 +52,7 @@ type uploadNode struct {
 }
 
 func (n *uploadNode) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	if engine.Kind(p.Command[0]) == new(engine.UploadOpen).Kind() {
+	if proto.Kind(p.Command[0]) == new(proto.UploadOpen).Kind() {
 		n.granted.Store(headroom.Granted())
 	}
 	return n.Node.Propose(ctx, p)

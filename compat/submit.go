@@ -9,7 +9,7 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -39,14 +39,14 @@ func (c *conn) replyRoom(op *operation.Op) int {
 	switch cmd := op.Command.(type) {
 	case nil:
 		switch op.Query.Kind {
-		case engine.QueryStreamRange, engine.QueryStreamRead, engine.QueryStreamInfo, engine.QueryStreamParked, engine.QueryPendingRange, engine.QueryScan, engine.QueryString:
+		case proto.QueryStreamRange, proto.QueryStreamRead, proto.QueryStreamInfo, proto.QueryStreamParked, proto.QueryPendingRange, proto.QueryScan, proto.QueryString:
 			gives = true
 		}
-	case *engine.StringGetDel:
+	case *proto.StringGetDel:
 		gives = true
-	case *engine.StringSet:
+	case *proto.StringSet:
 		gives = cmd.Get
-	case *engine.Call:
+	case *proto.Call:
 		gives = gives || op.Call.Name == "set" && slices.ContainsFunc(cmd.Args[3:], func(a []byte) bool { return is(a, "get") })
 	default:
 		gives = gives || cmd.Kind().Is(trait.Delivers)
@@ -60,7 +60,7 @@ func (c *conn) replyRoom(op *operation.Op) int {
 // submitLarge uploads the entry of an XADD that does not fit in one command, then submits the XADD.
 func (c *conn) submitLarge(op *operation.Op) {
 	c.memory.ReleaseInput() // the entry is copied one part at a time
-	st, err := c.s.stager.Entries(op.Command.(*engine.StreamAdd))
+	st, err := c.s.stager.Entries(op.Command.(*proto.StreamAdd))
 	if err != nil {
 		c.replies.Fail(render.ErrorText(err))
 		return

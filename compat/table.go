@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
 	"tercet.dev/tercet/compat/internal/pubsub"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/access/need"
 )
 
@@ -221,7 +221,7 @@ func init() {
 }
 
 // A queryNoter is a backend that remembers which streams clients read.
-type queryNoter interface{ NoteQuery(*engine.Query) }
+type queryNoter interface{ NoteQuery(*proto.Query) }
 
 func streamHandler(cmd streamcmd.Command) handler {
 	if cmd.Help != nil {

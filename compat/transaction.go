@@ -16,8 +16,8 @@ import (
 	"tercet.dev/tercet/compat/internal/observe/cmdstats"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -215,9 +215,9 @@ func (c *conn) transactionEffects(t *transaction, watches, refused bool) pipelin
 
 // execLogged proposes the engine operations of a transaction as one atomic command. Local commands run
 // while the reply is formatted, which needs sync.
-func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[int]string, sync bool) {
+func (c *conn) execLogged(t *transaction, watches []proto.Watch, refused map[int]string, sync bool) {
 	parts := make([]execPart, len(t.commands))
-	exec := engine.Exec{Watches: watches}
+	exec := proto.Exec{Watches: watches}
 	var ops []operation.Op
 	room, db := 0, c.db
 	for i, q := range t.commands {
@@ -245,7 +245,7 @@ func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[in
 		c.bind(&op, q.spec, q.args)
 		p.format = op.Format
 		op.Command = streamcmd.Detach(op.Command)
-		exec.Ops = append(exec.Ops, engine.ExecOp{Command: op.Command, Query: op.Query})
+		exec.Ops = append(exec.Ops, proto.ExecOp{Command: op.Command, Query: op.Query})
 		ops = append(ops, op)
 		room = max(room, c.replyRoom(&op))
 	}
@@ -254,7 +254,7 @@ func (c *conn) execLogged(t *transaction, watches []engine.Watch, refused map[in
 		c.formatExec(&c.w, parts, nil)
 		return
 	}
-	format := func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	format := func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		switch {
 		case r.Code == errs.KeyChanged:
 			w.NullArray()
@@ -359,7 +359,7 @@ type execPart struct {
 	stats  *cmdstats.Command
 }
 
-func (c *conn) formatExec(w *resp.Buffer, parts []execPart, results []engine.ExecResult) {
+func (c *conn) formatExec(w *resp.Buffer, parts []execPart, results []proto.ExecResult) {
 	w.Array(len(parts))
 	for i := range parts {
 		p, before := &parts[i], len(w.B)
@@ -415,7 +415,7 @@ func cmdWatch(c *conn, a [][]byte) {
 		return
 	}
 	for i, k := range answer.Stream.Keys {
-		c.watches.add(engine.Watch{Key: keys[i], Version: k.Version})
+		c.watches.add(proto.Watch{Key: keys[i], Version: k.Version})
 	}
 	c.desc.set(func(d *description) { d.watch = len(c.watches.list) })
 	c.w.OK()

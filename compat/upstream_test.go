@@ -10,7 +10,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -44,17 +44,17 @@ func startOn(t *testing.T, up Upstream) (*fakeBackend, string) {
 func startWithin(t *testing.T, up Upstream, l Limits) (*fakeBackend, *Server, string) {
 	t.Helper()
 	b := newFake()
-	b.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
+	b.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
 		reply := raft.Reply{Zones: 3}
-		if _, ok := cmd.(*engine.StreamAdd); ok {
-			reply.Published = engine.Published{Count: 1, Stream: engine.StreamID{Ms: 7, Seq: 1}}
+		if _, ok := cmd.(*proto.StreamAdd); ok {
+			reply.Published = proto.Published{Count: 1, Stream: proto.StreamID{Ms: 7, Seq: 1}}
 		}
 		done(reply, nil)
 	}
-	b.query = func(q engine.Query) (engine.Answer, error) {
-		a := engine.Answer{Stream: &engine.StreamAnswer{}}
+	b.query = func(q proto.Query) (proto.Answer, error) {
+		a := proto.Answer{Stream: &proto.StreamAnswer{}}
 		if q.Stream != nil {
-			a.Stream.Keys = make([]engine.KeyInfo, len(q.Stream.Keys))
+			a.Stream.Keys = make([]proto.KeyInfo, len(q.Stream.Keys))
 		}
 		return a, nil
 	}
@@ -107,7 +107,7 @@ func TestPassThrough(t *testing.T) {
 		t.Errorf("the log's stream is on the upstream")
 	}
 	for _, cmd := range b.commands {
-		if add, ok := cmd.(*engine.StreamAdd); ok && add.Key != "orders" {
+		if add, ok := cmd.(*proto.StreamAdd); ok && add.Key != "orders" {
 			t.Errorf("the log got %+v", add)
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"tercet.dev/tercet/compat/internal/access/acl"
 	"tercet.dev/tercet/compat/internal/cluster/peers"
 	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/userfile"
 	"tercet.dev/tercet/internal/limits"
@@ -193,7 +193,7 @@ func announceUsers(ctx context.Context, b UserDocuments, revokes bool) {
 // UserDocuments is the part of a node that stores users. *raft.Node implements it.
 type UserDocuments interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 }
 
 // userChange computes a user's new state. It may call stored to get the current one.
@@ -202,11 +202,11 @@ type userChange func(stored func() (*acl.User, error)) (*acl.User, error)
 // changeUser applies change to a stored user, retrying on a concurrent update, and returns the result.
 func changeUser(ctx context.Context, b UserDocuments, name string, change userChange) (*acl.User, error) {
 	for attempt := 0; ; attempt++ {
-		a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Key: name})
+		a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: usersTable, Key: name})
 		if err != nil {
 			return nil, err
 		}
-		doc := engine.Document{Table: usersTable, Key: name, IfAbsent: true}
+		doc := proto.Document{Table: usersTable, Key: name, IfAbsent: true}
 		if len(a.Documents) > 0 {
 			doc.IfAbsent, doc.IfRevision = false, a.Documents[0].Revision
 		}
@@ -281,7 +281,7 @@ func ruleLevel(rule string) uint32 {
 
 // deleteUser reports whether the user existed. The caller must then call announceUsers.
 func deleteUser(ctx context.Context, b UserDocuments, name string) (bool, error) {
-	doc := engine.Document{Table: usersTable, Key: name, Delete: true}
+	doc := proto.Document{Table: usersTable, Key: name, Delete: true}
 	reply, err := b.Propose(ctx, raft.Proposal{Command: doc.AppendTo(nil)})
 	switch {
 	case err != nil:

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/internal/access/acl"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/raft/documents"
@@ -67,7 +67,7 @@ func errNoUser(name string) error {
 
 func (u usersAPI) show(c *server.Call) (int, any, error) {
 	name := c.Param("name")
-	a, err := u.b.Query(c.Context(), engine.Query{Kind: engine.QueryDocuments, Table: usersTable, Key: name})
+	a, err := u.b.Query(c.Context(), proto.Query{Kind: proto.QueryDocuments, Table: usersTable, Key: name})
 	if err != nil {
 		return 0, nil, err
 	}

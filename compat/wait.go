@@ -7,7 +7,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
 )
@@ -108,7 +108,7 @@ func (c *conn) zonesHoldingAll(n int64, most time.Duration) int64 {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	tick := engine.Tick{}
+	tick := proto.Tick{}
 	reply, err := c.s.backend.Propose(ctx, raft.Proposal{Command: tick.AppendTo(nil), Require: require})
 	if err != nil {
 		return 0

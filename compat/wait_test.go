@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -13,13 +13,13 @@ import (
 func zoneAway() *fakeBackend {
 	f := newFake()
 	f.status.InSync = []string{"a", "b"}
-	f.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
+	f.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
 		r := raft.Reply{Zones: 2}
 		switch cmd := cmd.(type) {
-		case *engine.Tick:
+		case *proto.Tick:
 			return
-		case *engine.Exec:
-			r.Stream = &engine.StreamResult{Exec: make([]engine.ExecResult, len(cmd.Ops))}
+		case *proto.Exec:
+			r.Stream = &proto.StreamResult{Exec: make([]proto.ExecResult, len(cmd.Ops))}
 		}
 		done(r, nil)
 	}
@@ -83,7 +83,7 @@ func TestWaitAfterTransaction(t *testing.T) {
 	f := zoneAway()
 	zones := atomic.Int32{}
 	away := f.submit
-	f.submit = func(cmd engine.Command, done func(raft.Reply, error)) {
+	f.submit = func(cmd proto.Command, done func(raft.Reply, error)) {
 		away(cmd, func(r raft.Reply, err error) {
 			r.Zones = int(zones.Load())
 			done(r, err)

@@ -3,14 +3,14 @@ package compat
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
 
 // watchSet has a client's watched keys, each with its version at its first WATCH.
 type watchSet struct {
-	list []engine.Watch
+	list []proto.Watch
 	// later has the keys after the first watchesScanned, so that a usual transaction needs no map.
 	later map[string]bool
 	bytes int
@@ -18,9 +18,9 @@ type watchSet struct {
 
 const watchesScanned = 8
 
-func (s *watchSet) add(w engine.Watch) {
+func (s *watchSet) add(w proto.Watch) {
 	first := s.list[:min(len(s.list), watchesScanned)]
-	if s.later[w.Key] || slices.ContainsFunc(first, func(old engine.Watch) bool { return old.Key == w.Key }) {
+	if s.later[w.Key] || slices.ContainsFunc(first, func(old proto.Watch) bool { return old.Key == w.Key }) {
 		return
 	}
 	if len(s.list) == watchesScanned {
@@ -37,21 +37,21 @@ const watchRounds = 4
 
 // readVersions returns the current versions of keys for WATCH. It first deletes those that have expired and are still stored, because
 // their deletion would later count as a change.
-func (c *conn) readVersions(keys []string) (engine.Answer, error) {
+func (c *conn) readVersions(keys []string) (proto.Answer, error) {
 	readOnly := c.readOnly
 	c.readOnly = false // WATCH must not read key versions from a stale replica
 	defer func() { c.readOnly = readOnly }()
 	for round := 0; ; round++ {
-		answer, err := c.read(&engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}})
+		answer, err := c.read(&proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: keys}})
 		if err != nil {
 			return answer, err
 		}
-		del := &engine.KeyDelete{}
-		exec := engine.Exec{Ops: []engine.ExecOp{{Command: del}}}
+		del := &proto.KeyDelete{}
+		exec := proto.Exec{Ops: []proto.ExecOp{{Command: del}}}
 		for i, k := range answer.Stream.Keys {
 			if k.Expired() {
 				del.Keys = append(del.Keys, keys[i])
-				exec.Watches = append(exec.Watches, engine.Watch{Key: keys[i], Version: k.Version})
+				exec.Watches = append(exec.Watches, proto.Watch{Key: keys[i], Version: k.Version})
 			}
 		}
 		if len(del.Keys) == 0 {

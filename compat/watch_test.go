@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestWatchExpiredKey(t *testing.T) {
@@ -65,10 +65,10 @@ func TestWatchSetKeepsTheFirstVersion(t *testing.T) {
 	var s watchSet
 	for version := range uint64(2) {
 		for key := 'a'; key <= 'z'; key++ {
-			s.add(engine.Watch{Key: string(key), Version: version})
+			s.add(proto.Watch{Key: string(key), Version: version})
 		}
 	}
-	if len(s.list) != 26 || s.bytes != 26 || s.list[25] != (engine.Watch{Key: "z"}) {
+	if len(s.list) != 26 || s.bytes != 26 || s.list[25] != (proto.Watch{Key: "z"}) {
 		t.Errorf("%d bytes in %v", s.bytes, s.list)
 	}
 }

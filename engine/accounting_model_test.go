@@ -29,35 +29,35 @@ type accountModel struct {
 }
 
 type accountMessage struct {
-	id              MessageID
+	id              proto.MessageID
 	concurrencyKey  string
 	dep             string
 	due, expiry     int64
 	visibleAt       uint64 // the index of the entry that appended it to the log; 0 while it is delayed
 	off             uint64
-	stream          StreamID
+	stream          proto.StreamID
 	deleted, purged bool
 }
 
 type accountGroup struct {
 	name     string
-	settings GroupSettings
+	settings proto.GroupSettings
 	owed     map[*accountMessage]*accountEntry // pending and parked messages
 	gone     map[*accountMessage]bool          // lost messages
-	lost     Lost
-	reported Lost
+	lost     proto.Lost
+	reported proto.Lost
 }
 
 type accountEntry struct {
-	state         MessageState // StateReady, StateLeased or StateParked
+	state         proto.MessageState // StateReady, StateLeased or StateParked
 	until, expiry int64
 	attempts      uint32 // deliveries that count against MaxDeliveries
 	tried         uint32 // the same, with a hold and those before a redrive
 	grantedAt     uint64 // log index
-	receipt       Receipt
+	receipt       proto.Receipt
 }
 
-func (g *accountGroup) lose(x *accountMessage, why LossReason) {
+func (g *accountGroup) lose(x *accountMessage, why proto.LossReason) {
 	proto.LossCounts(&g.lost)[why]++
 	g.gone[x] = true
 	delete(g.owed, x)
@@ -66,45 +66,45 @@ func (g *accountGroup) lose(x *accountMessage, why LossReason) {
 func (g *accountGroup) fail(x *accountMessage, at int64) {
 	switch o, s := g.owed[x], &g.settings; {
 	case x.deleted:
-		g.lose(x, LostRemoved)
+		g.lose(x, proto.LostRemoved)
 	case s.MaxDeliveries == 0 || o.attempts < s.MaxDeliveries:
-		o.state = StateReady
+		o.state = proto.StateReady
 	case !s.Park:
-		g.lose(x, LostMaxDeliveries)
+		g.lose(x, proto.LostMaxDeliveries)
 	default:
-		o.state, o.expiry = StateParked, max(o.expiry, at+s.ParkedRetention.Milliseconds())
+		o.state, o.expiry = proto.StateParked, max(o.expiry, at+s.ParkedRetention.Milliseconds())
 	}
 }
 
 // parkIfExpired makes a failed message a dead letter at the time at, if it expires by the time by.
 func (g *accountGroup) parkIfExpired(x *accountMessage, by, at int64) {
-	if o := g.owed[x]; o != nil && g.settings.Park && o.state != StateParked && o.tried > 0 && o.expiry <= by && !x.deleted {
-		o.state, o.expiry = StateParked, max(o.expiry, at+cmp.Or(g.settings.ParkedRetention, 7*24*time.Hour).Milliseconds())
+	if o := g.owed[x]; o != nil && g.settings.Park && o.state != proto.StateParked && o.tried > 0 && o.expiry <= by && !x.deleted {
+		o.state, o.expiry = proto.StateParked, max(o.expiry, at+cmp.Or(g.settings.ParkedRetention, 7*24*time.Hour).Milliseconds())
 	}
 }
 
 func (g *accountGroup) advance(now int64) {
 	for x, o := range g.owed {
-		if o.state == StateLeased && o.until <= now && o.until < o.expiry {
+		if o.state == proto.StateLeased && o.until <= now && o.until < o.expiry {
 			g.fail(x, o.until)
 		}
 		g.parkIfExpired(x, now, o.expiry)
 		switch {
 		case g.owed[x] == nil || o.expiry > now:
-		case o.state == StateParked:
-			g.lose(x, LostDeadLetterExpired)
+		case o.state == proto.StateParked:
+			g.lose(x, proto.LostDeadLetterExpired)
 		default:
-			g.lose(x, LostExpired)
+			g.lose(x, proto.LostExpired)
 		}
 	}
 }
 
-func (m *accountModel) do(c Command) Result {
+func (m *accountModel) do(c proto.Command) proto.Result {
 	m.t.Helper()
 	m.b.now = m.a.now
 	x, y := m.a.do(c), m.b.do(c)
 	_, hashA := m.a.e.StateHash()
-	if _, hashB := m.b.e.StateHash(); !bytes.Equal(AppendResult(nil, &x), AppendResult(nil, &y)) || hashA != hashB {
+	if _, hashB := m.b.e.StateHash(); !bytes.Equal(proto.AppendResult(nil, &x), proto.AppendResult(nil, &y)) || hashA != hashB {
 		m.t.Fatalf("entry %d, %T %+v: the replicas differ:\n%s\n%s", len(m.a.entries), c, c, describeKeyed(m.a.e), describeKeyed(m.b.e))
 	}
 	for _, x := range m.messages {
@@ -128,26 +128,26 @@ func (m *accountModel) pass(d time.Duration) {
 	for _, g := range m.groups {
 		g.advance(m.a.now.Cluster)
 	}
-	m.do(&Tick{})
+	m.do(&proto.Tick{})
 }
 
-func (m *accountModel) newMessage() NewMessage {
-	n := keyedMessage(oneOf(m.r, HeaderKey, HeaderConcurrencyKey, HeaderConcurrencyKey), oneOf(m.r, "a", "a", "b", "c", ""))
+func (m *accountModel) newMessage() proto.NewMessage {
+	n := keyedMessage(oneOf(m.r, proto.HeaderKey, proto.HeaderConcurrencyKey, proto.HeaderConcurrencyKey), oneOf(m.r, "a", "a", "b", "c", ""))
 	n.Deployment, n.Retention = oneOf(m.r, "", "", "x", "y"), oneOf(m.r, 4*time.Second, 20*time.Second, time.Minute, time.Hour)
 	return n
 }
 
-func (m *accountModel) accepted(n *NewMessage, id MessageID) {
+func (m *accountModel) accepted(n *proto.NewMessage, id proto.MessageID) {
 	now := m.a.now.Cluster
 	x := &accountMessage{id: id, dep: n.Deployment, due: now + n.Delay.Milliseconds(), expiry: now + n.Retention.Milliseconds()}
-	if len(n.Headers) > 0 && n.Headers[0].Name == HeaderConcurrencyKey {
+	if len(n.Headers) > 0 && n.Headers[0].Name == proto.HeaderConcurrencyKey {
 		x.concurrencyKey = n.Headers[0].Value
 	}
 	if m.messages = append(m.messages, x); n.Delay == 0 {
 		m.locate(x)
 	}
 	for _, g := range m.groups {
-		g.owed[x] = &accountEntry{state: StateReady, expiry: x.expiry}
+		g.owed[x] = &accountEntry{state: proto.StateReady, expiry: x.expiry}
 	}
 }
 
@@ -155,49 +155,49 @@ func (m *accountModel) find(is func(x *accountMessage) bool) *accountMessage {
 	return m.messages[slices.IndexFunc(m.messages, is)]
 }
 
-func (m *accountModel) lease(g *accountGroup, x *accountMessage, receipt Receipt, until int64) {
+func (m *accountModel) lease(g *accountGroup, x *accountMessage, receipt proto.Receipt, until int64) {
 	o := g.owed[x]
-	if o == nil || o.state != StateReady {
+	if o == nil || o.state != proto.StateReady {
 		m.t.Fatalf("entry %d: group %s received offset %d, which is %+v", len(m.a.entries), g.name, x.off, o)
 	}
-	o.state, o.until, o.receipt, o.grantedAt = StateLeased, until, receipt, uint64(len(m.a.entries))
+	o.state, o.until, o.receipt, o.grantedAt = proto.StateLeased, until, receipt, uint64(len(m.a.entries))
 	o.attempts++
 	o.tried++
 	delete(g.gone, x)
 }
 
-func (m *accountModel) delivered(g *accountGroup, ds []Delivery, visibility time.Duration) {
+func (m *accountModel) delivered(g *accountGroup, ds []proto.Delivery, visibility time.Duration) {
 	for _, d := range ds {
 		m.lease(g, m.find(func(x *accountMessage) bool { return x.id == d.ID }), d.Receipt, m.a.now.Cluster+visibility.Milliseconds())
 	}
 }
 
-func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) MessageState {
+func (m *accountModel) stateOf(g *accountGroup, x *accountMessage) proto.MessageState {
 	state, _ := group.Of(m.a.e.shard.Topics.ByName["t"]).ByName[g.name].StateOf(x.off, proto.Deployment(x.dep), m.a.now.Cluster)
 	return state
 }
 
 func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
 	o, now := g.owed[x], m.a.now.Cluster
-	s := &Settle{Topic: "t", Group: g.name, Receipts: []Receipt{o.receipt}, Op: oneOf(m.r, Acknowledge, Acknowledge, Release, Release, HandOff, TakeBack, Extend)}
-	if s.Op == Release || s.Op == Extend {
+	s := &proto.Settle{Topic: "t", Group: g.name, Receipts: []proto.Receipt{o.receipt}, Op: oneOf(m.r, proto.Acknowledge, proto.Acknowledge, proto.Release, proto.Release, proto.HandOff, proto.TakeBack, proto.Extend)}
+	if s.Op == proto.Release || s.Op == proto.Extend {
 		s.Visibility = oneOf(m.r, 0, time.Second, 5*time.Second)
 	}
 	res := m.do(s)
 	if res.Codes[0] == errs.CoalescedPending && m.r.IntN(3) > 0 {
-		s.Op, s.Coalesced = AcknowledgeCoalesced, uint32(res.Count)
+		s.Op, s.Coalesced = proto.AcknowledgeCoalesced, uint32(res.Count)
 		res = m.do(s)
 	}
 	switch code := res.Codes[0]; {
 	case code == errs.CoalescedPending || code == errs.ExtendPastExpiry:
 	case code != errs.OK:
 		m.t.Fatalf("entry %d: %+v gave %v", len(m.a.entries), s, code)
-	case s.Op == Acknowledge || s.Op == AcknowledgeCoalesced:
+	case s.Op == proto.Acknowledge || s.Op == proto.AcknowledgeCoalesced:
 		delete(g.owed, x)
 		m.covered(g, x, o.grantedAt, int(s.Coalesced))
-	case s.Op == Extend && s.Visibility > 0:
+	case s.Op == proto.Extend && s.Visibility > 0:
 		o.until = now + s.Visibility.Milliseconds()
-	case s.Op == HandOff || s.Op == TakeBack:
+	case s.Op == proto.HandOff || s.Op == proto.TakeBack:
 		o.attempts, o.tried = max(o.attempts, 1)-1, o.tried-1
 		fallthrough
 	default:
@@ -211,7 +211,7 @@ func (m *accountModel) settle(g *accountGroup, x *accountMessage) {
 func (m *accountModel) covered(g *accountGroup, holder *accountMessage, grantedAt uint64, confirmed int) {
 	for _, x := range m.messages {
 		o := g.owed[x]
-		if o == nil || o.state != StateReady || x.visibleAt == 0 || x.concurrencyKey == "" || x.concurrencyKey != holder.concurrencyKey || m.stateOf(g, x) != StateAcknowledged {
+		if o == nil || o.state != proto.StateReady || x.visibleAt == 0 || x.concurrencyKey == "" || x.concurrencyKey != holder.concurrencyKey || m.stateOf(g, x) != proto.StateAcknowledged {
 			continue
 		}
 		if x.visibleAt > grantedAt {
@@ -232,7 +232,7 @@ func (m *accountModel) check(final bool) {
 			if x.visibleAt == 0 {
 				continue
 			}
-			if got := m.stateOf(g, x); got != o.state && (got != StateWaiting || o.state != StateReady) {
+			if got := m.stateOf(g, x); got != o.state && (got != proto.StateWaiting || o.state != proto.StateReady) {
 				m.t.Fatalf("%s: offset %d is %v, want %v", where, x.off, got, o.state)
 			}
 		}
@@ -240,11 +240,11 @@ func (m *accountModel) check(final bool) {
 			if x.visibleAt == 0 || x.expiry <= m.a.now.Cluster || m.a.e.shard.Topics.ByName["t"].Removed(x.off) {
 				continue
 			}
-			if got := m.stateOf(g, x); got == StateLost != g.gone[x] {
+			if got := m.stateOf(g, x); got == proto.StateLost != g.gone[x] {
 				m.t.Fatalf("%s: offset %d is %v, and lost is %t", where, x.off, got, g.gone[x])
 			}
 		}
-		q := Query{Kind: QueryGroup, Topic: "t", Group: g.name}
+		q := proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: g.name}
 		a, errA := m.a.e.Query(q)
 		b, errB := m.b.e.Query(q)
 		if errA != nil || errB != nil {
@@ -263,51 +263,51 @@ func (m *accountModel) check(final bool) {
 }
 
 // start makes a group owe all live messages, or only the delayed ones. Dead letters stay.
-func (m *accountModel) start(g *accountGroup, at StartKind) {
+func (m *accountModel) start(g *accountGroup, at proto.StartKind) {
 	for _, x := range m.messages {
 		o := g.owed[x]
-		live := !x.purged && x.expiry > m.a.now.Cluster && (x.visibleAt == 0 || at == StartBeginning && !m.a.e.shard.Topics.ByName["t"].Removed(x.off))
+		live := !x.purged && x.expiry > m.a.now.Cluster && (x.visibleAt == 0 || at == proto.StartBeginning && !m.a.e.shard.Topics.ByName["t"].Removed(x.off))
 		switch {
-		case o != nil && o.state == StateParked:
+		case o != nil && o.state == proto.StateParked:
 		case live:
 			delete(g.gone, x)
-			g.owed[x] = &accountEntry{state: StateReady, expiry: x.expiry}
-		case o != nil && at == StartBeginning && !x.deleted: // a redriven dead letter that has outlived its message
+			g.owed[x] = &accountEntry{state: proto.StateReady, expiry: x.expiry}
+		case o != nil && at == proto.StartBeginning && !x.deleted: // a redriven dead letter that has outlived its message
 		case o != nil:
-			g.lose(x, LostSkipped)
+			g.lose(x, proto.LostSkipped)
 		}
 	}
 }
 
 func (m *accountModel) addGroup(name string) {
-	g, at := &accountGroup{name: name, owed: make(map[*accountMessage]*accountEntry)}, oneOf(m.r, StartBeginning, StartBeginning, StartEnd)
+	g, at := &accountGroup{name: name, owed: make(map[*accountMessage]*accountEntry)}, oneOf(m.r, proto.StartBeginning, proto.StartBeginning, proto.StartEnd)
 	g.gone = make(map[*accountMessage]bool)
 	if name == "valkey" {
-		m.do(&StreamGroup{Op: GroupCreate, Key: "t", Group: name, Last: at == StartEnd, EntriesRead: -1})
+		m.do(&proto.StreamGroup{Op: proto.GroupCreate, Key: "t", Group: name, Last: at == proto.StartEnd, EntriesRead: -1})
 	} else {
-		g.settings = GroupSettings{MaxDeliveries: oneOf[uint32](m.r, 0, 1, 2, 3), Park: m.r.IntN(2) == 0, ParkedRetention: oneOf(m.r, 0, 2*time.Minute)}
-		m.do(&GroupSet{Topic: "t", Group: name, Create: true, Start: Start{Kind: at}, Settings: &g.settings})
+		g.settings = proto.GroupSettings{MaxDeliveries: oneOf[uint32](m.r, 0, 1, 2, 3), Park: m.r.IntN(2) == 0, ParkedRetention: oneOf(m.r, 0, 2*time.Minute)}
+		m.do(&proto.GroupSet{Topic: "t", Group: name, Create: true, Start: proto.Start{Kind: at}, Settings: &g.settings})
 	}
 	m.groups = append(m.groups, g)
 	m.start(g, at)
 }
 
 func (m *accountModel) readStream(g *accountGroup) {
-	c := &StreamReadGroup{Group: g.name, Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Count: 3, NoAck: m.r.IntN(4) == 0}
+	c := &proto.StreamReadGroup{Group: g.name, Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}, Count: 3, NoAck: m.r.IntN(4) == 0}
 	res := m.do(c)
 	if res.Stream == nil {
 		return
 	}
 	for _, entry := range res.Stream.Reads[0].Entries {
 		x := m.find(func(x *accountMessage) bool { return x.stream == entry.ID })
-		if m.lease(g, x, Receipt{}, order.Never); c.NoAck || m.r.IntN(2) == 0 && m.do(&StreamAck{Key: "t", Group: g.name, IDs: []StreamID{x.stream}}).Count == 1 {
+		if m.lease(g, x, proto.Receipt{}, order.Never); c.NoAck || m.r.IntN(2) == 0 && m.do(&proto.StreamAck{Key: "t", Group: g.name, IDs: []proto.StreamID{x.stream}}).Count == 1 {
 			delete(g.owed, x)
 		}
 	}
 }
 
 // remove deletes messages from the topic. A leased one can still be acknowledged.
-func (m *accountModel) remove(c Command) {
+func (m *accountModel) remove(c proto.Command) {
 	m.do(c)
 	for _, x := range m.messages {
 		if x.visibleAt == 0 || x.off == order.Endless || !m.a.e.shard.Topics.ByName["t"].Removed(x.off) {
@@ -315,8 +315,8 @@ func (m *accountModel) remove(c Command) {
 		}
 		x.deleted = true
 		for _, g := range m.groups {
-			if o := g.owed[x]; o != nil && o.state != StateLeased {
-				g.lose(x, LostRemoved)
+			if o := g.owed[x]; o != nil && o.state != proto.StateLeased {
+				g.lose(x, proto.LostRemoved)
 			}
 		}
 	}
@@ -325,38 +325,38 @@ func (m *accountModel) remove(c Command) {
 func (m *accountModel) manage(g *accountGroup, x *accountMessage) {
 	switch op := m.r.IntN(20); {
 	case op < 6:
-		s := &GroupSettings{Ordered: m.r.IntN(4) == 0, Fair: m.r.IntN(3) == 0, KeyConcurrency: oneOf(m.r, 0, 0, 2), InitialDelay: oneOf(m.r, 0, 0, time.Second),
+		s := &proto.GroupSettings{Ordered: m.r.IntN(4) == 0, Fair: m.r.IntN(3) == 0, KeyConcurrency: oneOf(m.r, 0, 0, 2), InitialDelay: oneOf(m.r, 0, 0, time.Second),
 			ExcludeDeployments: oneOf(m.r, nil, nil, []string{"x"})}
-		m.do(oneOf[Command](m.r, &GroupOverride{Topic: "t", Group: g.name, Settings: oneOf(m.r, s, nil)},
-			&GroupSet{Topic: "t", Group: g.name, Settings: s, Only: OnlyOrdered | OnlyFair | OnlyKeyConcurrency | OnlyInitialDelay | OnlyDeployment}))
+		m.do(oneOf[proto.Command](m.r, &proto.GroupOverride{Topic: "t", Group: g.name, Settings: oneOf(m.r, s, nil)},
+			&proto.GroupSet{Topic: "t", Group: g.name, Settings: s, Only: proto.OnlyOrdered | proto.OnlyFair | proto.OnlyKeyConcurrency | proto.OnlyInitialDelay | proto.OnlyDeployment}))
 	case op < 11:
-		c := &Parked{Topic: "t", Group: g.name, Op: oneOf(m.r, Redrive, Redrive, Drop), Max: 1000}
+		c := &proto.Parked{Topic: "t", Group: g.name, Op: oneOf(m.r, proto.Redrive, proto.Redrive, proto.Drop), Max: 1000}
 		m.do(c)
 		for x, o := range g.owed {
-			if o.state == StateParked && c.Op == Drop {
-				g.lose(x, LostDropped)
-			} else if o.state == StateParked {
-				o.state, o.attempts = StateReady, 0
+			if o.state == proto.StateParked && c.Op == proto.Drop {
+				g.lose(x, proto.LostDropped)
+			} else if o.state == proto.StateParked {
+				o.state, o.attempts = proto.StateReady, 0
 			}
 		}
 	case op < 13:
-		at := oneOf(m.r, StartBeginning, StartEnd)
-		m.do(&GroupSet{Topic: "t", Group: g.name, Seek: true, Start: Start{Kind: at}})
+		at := oneOf(m.r, proto.StartBeginning, proto.StartEnd)
+		m.do(&proto.GroupSet{Topic: "t", Group: g.name, Seek: true, Start: proto.Start{Kind: at}})
 		m.start(g, at)
 	case op < 14:
-		m.do(&Purge{Topic: "t"})
+		m.do(&proto.Purge{Topic: "t"})
 		for _, x := range m.messages {
 			x.purged = true
 		}
 		for _, g := range m.groups {
 			for x := range g.owed {
-				g.lose(x, LostPurged)
+				g.lose(x, proto.LostPurged)
 			}
 		}
 	case op < 16 && len(m.groups) < 3:
 		m.addGroup([]string{"", "late", "valkey"}[len(m.groups)])
 	case m.deletes:
-		m.remove(oneOf[Command](m.r, &StreamDelete{Key: "t", IDs: []StreamID{x.stream}}, &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 8}}))
+		m.remove(oneOf[proto.Command](m.r, &proto.StreamDelete{Key: "t", IDs: []proto.StreamID{x.stream}}, &proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 8}}))
 	}
 }
 
@@ -364,7 +364,7 @@ func (m *accountModel) step() {
 	r, g, visibility := m.r, oneOf(m.r, m.groups...), oneOf(m.r, time.Second, 3*time.Second, 10*time.Second)
 	op := r.IntN(100)
 	if op < 16 || len(m.messages) == 0 {
-		p := &Publish{Topic: "t", Messages: []NewMessage{m.newMessage(), m.newMessage(), m.newMessage()}[:1+r.IntN(3)]}
+		p := &proto.Publish{Topic: "t", Messages: []proto.NewMessage{m.newMessage(), m.newMessage(), m.newMessage()}[:1+r.IntN(3)]}
 		p.Messages[0].Delay = oneOf(r, 0, 0, 3*time.Second)
 		published := m.do(p).Published
 		for i := range p.Messages {
@@ -385,18 +385,18 @@ func (m *accountModel) step() {
 	case g.name == "valkey":
 		m.readStream(g)
 	case op < 58:
-		m.delivered(g, m.do(&Receive{Topic: "t", Group: g.name, Max: 1 + r.IntN(4), Visibility: visibility, Deployment: oneOf(r, "", "", "x", "y")}).Deliveries, visibility)
+		m.delivered(g, m.do(&proto.Receive{Topic: "t", Group: g.name, Max: 1 + r.IntN(4), Visibility: visibility, Deployment: oneOf(r, "", "", "x", "y")}).Deliveries, visibility)
 	case op < 62:
-		m.delivered(g, m.do(&ReceiveID{Topic: "t", Group: g.name, ID: x.id, Visibility: visibility}).Deliveries, visibility)
+		m.delivered(g, m.do(&proto.ReceiveID{Topic: "t", Group: g.name, ID: x.id, Visibility: visibility}).Deliveries, visibility)
 	case op < 67:
 		n := m.newMessage()
-		res := m.do(&Hold{Topic: "t", Group: g.name, Visibility: visibility, Publish: &Publish{Topic: "t", Messages: []NewMessage{n}}})
+		res := m.do(&proto.Hold{Topic: "t", Group: g.name, Visibility: visibility, Publish: &proto.Publish{Topic: "t", Messages: []proto.NewMessage{n}}})
 		m.accepted(&n, res.Published.ID(0))
 		m.delivered(g, res.Deliveries, visibility)
 		g.owed[m.messages[len(m.messages)-1]].attempts = 0
 	case op < 88:
 		for _, x := range m.messages {
-			if o := g.owed[x]; o != nil && o.state == StateLeased && r.IntN(2) == 0 {
+			if o := g.owed[x]; o != nil && o.state == proto.StateLeased && r.IntN(2) == 0 {
 				m.settle(g, x)
 			}
 		}
@@ -411,9 +411,9 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 		m := &accountModel{t: t, r: r, deletes: r.IntN(3) == 0, a: openTest(t, Options{pageShift: 2}),
 			b: openTest(t, Options{pageShift: 2, residentSlots: oneOf(r, -1, -1, 0), RecentBytes: -1})}
 		defer func() { m.a.close(); m.b.close() }()
-		m.do(&Init{ClusterID: "c", Level: feature.Max})
+		m.do(&proto.Init{ClusterID: "c", Level: feature.Max})
 		m.addGroup("g")
-		m.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
+		m.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
 		for range 400 {
 			m.step()
 			m.check(false)

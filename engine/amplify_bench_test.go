@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 // countingFS counts the bytes written to its files, apart those of packs.
@@ -57,12 +59,12 @@ func BenchmarkAmplification(b *testing.B) {
 			}
 			cmds := make([][]byte, topics)
 			for i := range cmds {
-				p := &Publish{Topic: fmt.Sprint("topic-", i), Messages: []NewMessage{{ContentType: "application/json", Retention: time.Minute, Body: body}}}
+				p := &proto.Publish{Topic: fmt.Sprint("topic-", i), Messages: []proto.NewMessage{{ContentType: "application/json", Retention: time.Minute, Body: body}}}
 				cmds[i] = p.AppendTo(nil)
 			}
 			now := testStart
-			var fx Effects
-			var res []Result
+			var fx proto.Effects
+			var res []proto.Result
 			var packs0, store0 int64
 			var cpu0 time.Duration
 			counted := 0
@@ -72,7 +74,7 @@ func BenchmarkAmplification(b *testing.B) {
 						packs0, store0 = fs.packs.Load(), fs.store.Load()
 						cpu0 = cpu(b)
 					}
-					var eb EntryBuilder
+					var eb proto.EntryBuilder
 					eb.Reset(1, now, perEntry*(size+128))
 					for i := range perEntry {
 						eb.Add(0, 0, 0, cmds[(n+i)%topics])

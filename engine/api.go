@@ -5,10 +5,11 @@ import (
 	"tercet.dev/tercet/engine/internal/commands/apply"
 	"tercet.dev/tercet/engine/internal/commands/keys"
 	"tercet.dev/tercet/engine/internal/groups/waiter"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
-func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
+func (e *Engine) Poppable(key proto.PopKey, now int64) (int, error) {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return keys.Poppable(e.shard, key, now)
@@ -18,7 +19,7 @@ func (e *Engine) Poppable(key PopKey, now int64) (int, error) {
 // The log below that index is then no longer needed. It may run concurrently with Apply, which it blocks only while encoding. Rows of
 // entries applied meanwhile may reach the disk with it; after a crash, reads ignore such rows until their entries are replayed (rule 16(a)
 // in DESIGN.md).
-func (e *Engine) Checkpoint() (Meta, error) { return checkpoint.Write(e.shard) }
+func (e *Engine) Checkpoint() (proto.Meta, error) { return checkpoint.Write(e.shard) }
 
 // Full reports whether the shard has reached its limit of unacknowledged messages. Consumer groups then receive new messages only up to a
 // small guaranteed allowance.
@@ -44,7 +45,7 @@ func (e *Engine) Err() error { return e.shard.Store.Err() }
 func (e *Engine) Level() uint32 { return e.shard.Store.CurrentLevel() }
 
 // Durable returns the log position of the last durable checkpoint, or the zero Meta if there is none.
-func (e *Engine) Durable() Meta { return e.shard.Store.DurableMeta() }
+func (e *Engine) Durable() proto.Meta { return e.shard.Store.DurableMeta() }
 
 // Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
 // previous one that was left open is deleted, so that leaked exports cannot fill the disk.
@@ -75,14 +76,14 @@ func (e *Engine) BeginInstall() (*Install, error) { return checkpoint.BeginInsta
 // Load reads the payloads of deliveries returned by Apply or Query. It is safe for concurrent use. Bodies may point into the engine's
 // caches and must not be modified. A message that was deleted in the meantime is marked Gone; Load still loads the others and then returns
 // errs.MessageNotFound.
-func (e *Engine) Load(ds []Delivery) error { return e.shard.Topics.LoadDeliveries(ds) }
+func (e *Engine) Load(ds []proto.Delivery) error { return e.shard.Topics.LoadDeliveries(ds) }
 
 // Park reports whether a receive would find nothing at now and can therefore wait as a long poll. That requires all of
 // its groups to exist and have nothing deliverable. In that case Park calls register under the lock that Apply takes,
 // and Effects reports any later change that makes a message deliverable. With a nil register, Park only checks.
 //
 // If a group is at its limit and r.Park is not set, Park returns false so that Apply can return the error.
-func (e *Engine) Park(r *Receive, now Stamp, register func()) (parked bool, err error) {
+func (e *Engine) Park(r *proto.Receive, now proto.Stamp, register func()) (parked bool, err error) {
 	e.shard.Store.Mu.Lock()
 	defer e.shard.Store.Mu.Unlock()
 	return waiter.TryWait(e.shard.Groups, r, now, register)
@@ -113,11 +114,13 @@ func (e *Engine) SetDiskPressure(on bool) { e.shard.Store.Pressure.Store(on) }
 func (e *Engine) NeedsReclaim(now int64) bool { return checkpoint.NeedsReclaim(e.shard.Keyspace, now) }
 
 // DiskUsage returns the disk usage at cluster time now. It reads no rows.
-func (e *Engine) DiskUsage(now int64) DiskUsage { return checkpoint.DiskUsage(e.shard.Store, now) }
+func (e *Engine) DiskUsage(now int64) proto.DiskUsage {
+	return checkpoint.DiskUsage(e.shard.Store, now)
+}
 
 // LoadResult loads the payloads of a result's deliveries and stream entries. An entry whose payload a checkpoint has removed meanwhile
 // stays pending and is omitted. In a read of a consumer's history it is marked Deleted instead.
-func (e *Engine) LoadResult(r *Result) error { return e.shard.Topics.LoadResult(r) }
+func (e *Engine) LoadResult(r *proto.Result) error { return e.shard.Topics.LoadResult(r) }
 
 // BusyMarks counts the "busy" notices (Fence.Busy) applied on this node. The leader logs them while it runs long transactions, so that
 // waiting commands do not time out. It also rises while a large commit is applied. It takes no lock.
@@ -125,11 +128,13 @@ func (e *Engine) BusyMarks() uint64 { return e.shard.Keyspace.Busy() }
 
 // Unwrap returns the result that r carries if r.Wrapped() is true: a transaction's result, encoded in r or stored in the upload r.Upload.
 // In the second case this engine must have applied r's log entry, and the caller aborts the upload afterwards.
-func (e *Engine) Unwrap(r *Result) (Result, error) { return apply.Unwrap(e.shard.Uploads, r) }
+func (e *Engine) Unwrap(r *proto.Result) (proto.Result, error) {
+	return apply.Unwrap(e.shard.Uploads, r)
+}
 
 // LoadPart returns one part of a large message's body; number is from 0 to Parts-1, and all parts but the last have
 // limits.PartBytes. A message that expired meanwhile is errs.MessageNotFound. It may be called from any goroutine, on
 // any node that has applied the message's entry.
-func (e *Engine) LoadPart(l Large, number uint32) (data []byte, err error) {
+func (e *Engine) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
 	return e.shard.Uploads.LoadPart(l, number)
 }

@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func (l *testLog) backlogGroup() *group.Group {
@@ -25,15 +26,15 @@ func (l *testLog) rowsRead(action func()) int64 {
 
 func (l *testLog) finishCleanup() {
 	for l.backlogGroup().CleaningUp() {
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 	}
 }
 
 // settleAll receives all that is deliverable to a deployment, and settles it.
-func (l *testLog) settleAll(deployment string, s Settle) {
+func (l *testLog) settleAll(deployment string, s proto.Settle) {
 	for {
 		s.Topic, s.Group, s.Receipts = "t", "g", nil
-		for _, d := range l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1000, Visibility: time.Minute}).Deliveries {
+		for _, d := range l.do(&proto.Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1000, Visibility: time.Minute}).Deliveries {
 			s.Receipts = append(s.Receipts, d.Receipt)
 		}
 		if len(s.Receipts) == 0 {
@@ -44,15 +45,15 @@ func (l *testLog) settleAll(deployment string, s Settle) {
 }
 
 func TestExpiredHeadersAreBisected(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{RecentBytes: -1}, GroupSettings{})
+	l := openBacklog(t, feature.Max, Options{RecentBytes: -1}, proto.GroupSettings{})
 	for i := range 5000 {
-		l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Body: []byte(strconv.Itoa(i)), Deployment: "d", Retention: time.Minute}}})
+		l.apply(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Body: []byte(strconv.Itoa(i)), Deployment: "d", Retention: time.Minute}}})
 		l.pass(time.Millisecond)
 	}
 	for _, deployment := range []string{"", "d"} {
 		for _, first := range []int64{4999, 4000, 33, 32, 31} {
 			reads := l.rowsRead(func() {
-				a, err := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g", Deployment: deployment, Now: testStart.Cluster + 59_999 + first})
+				a, err := l.e.Query(proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g", Deployment: deployment, Now: testStart.Cluster + 59_999 + first})
 				if err != nil || len(a.Messages) != 1 || string(a.Messages[0].Body) != fmt.Sprint(first) {
 					t.Fatalf("peeking at message %d gave %+v, %v", first, a.Messages, err)
 				}
@@ -73,19 +74,19 @@ func TestEarlyAcknowledgementsAreNotRead(t *testing.T) {
 		}
 		return i, "new"
 	}}
-	for name, c := range map[string]Command{
-		"seek":  &GroupSet{Topic: "t", Group: "g", Seek: true},
-		"setid": &StreamGroup{Op: GroupSetID, Key: "t", Group: "g", Last: true, EntriesRead: -1},
+	for name, c := range map[string]proto.Command{
+		"seek":  &proto.GroupSet{Topic: "t", Group: "g", Seek: true},
+		"setid": &proto.StreamGroup{Op: proto.GroupSetID, Key: "t", Group: "g", Last: true, EntriesRead: -1},
 	} {
 		l := openKeyedBacklog(t, Options{pageShift: 4, residentSlots: 100, scanLimit: 500}, stuck, n)
-		l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
-		l.settleAll("", Settle{Op: Acknowledge})
-		l.do(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
+		l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+		l.settleAll("", proto.Settle{Op: proto.Acknowledge})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}})
 		for _, deployment := range []string{"", "new"} {
 			reads := l.rowsRead(func() {
-				a, _ := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g", Deployment: deployment, Max: 10})
+				a, _ := l.e.Query(proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g", Deployment: deployment, Max: 10})
 				want(t, "peeked messages", len(a.Messages), 2)
-				a, _ = l.e.Query(Query{Kind: QueryNewestUndelivered, Topic: "t", Group: "g", Deployment: deployment})
+				a, _ = l.e.Query(proto.Query{Kind: proto.QueryNewestUndelivered, Topic: "t", Group: "g", Deployment: deployment})
 				want(t, "newest offset", a.Story.Message.Receipt.Offset, uint64(n-1))
 			})
 			if reads > 50 {
@@ -101,7 +102,7 @@ func TestEarlyAcknowledgementsAreNotRead(t *testing.T) {
 }
 
 func TestLargeGroupIsFoldedByTicks(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{}, GroupSettings{Park: true, MaxDeliveries: 5, ParkedRetention: 24 * time.Hour})
+	l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{Park: true, MaxDeliveries: 5, ParkedRetention: 24 * time.Hour})
 	for range 20 {
 		l.fail(1000, time.Minute, 59*time.Second)
 	}
@@ -109,7 +110,7 @@ func TestLargeGroupIsFoldedByTicks(t *testing.T) {
 	g := l.backlogGroup()
 	for at, ok := l.e.NextTick(); ok && at <= l.now.Cluster; at, ok = l.e.NextTick() {
 		before := g.DeadLetters()
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 		if folded := g.DeadLetters() - before; folded == 0 || folded > 10_000 {
 			t.Fatalf("a tick folded %d retries", folded)
 		}
@@ -119,15 +120,15 @@ func TestLargeGroupIsFoldedByTicks(t *testing.T) {
 
 func TestReceiveDropsABoundedNumberOfTrimmedRetries(t *testing.T) {
 	for level, left := range map[uint32]int{feature.Level7: 0, feature.Level8: 1000} {
-		for _, s := range []GroupSettings{{}, {Ordered: true}} {
+		for _, s := range []proto.GroupSettings{{}, {Ordered: true}} {
 			l := openBacklog(t, level, Options{}, s)
 			for range 5 {
 				l.fail(1000, time.Hour, time.Minute)
 			}
-			l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen}})
+			l.do(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen}})
 			l.pass(time.Minute)
 			for _, left := range []int{left, 0} {
-				r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+				r := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
 				want(t, "is to be repeated", r.Next != 0, left > 0)
 				want(t, fmt.Sprint("retries at level ", level), l.backlogGroup().Unacked(), left)
 			}
@@ -139,10 +140,10 @@ func TestNewKeyRateSortsBucketsInSteps(t *testing.T) {
 	const n = 10_000
 	l := openKeyedBacklog(t, Options{scanLimit: 8000}, backlogShapes[0], n)
 	setRate := func(rate string) {
-		l.do(&GroupSet{Topic: "t", Group: "g", Settings: new(withRates(GroupSettings{Ordered: true}, "", 0, rate, 5))})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: new(withRates(proto.GroupSettings{Ordered: true}, "", 0, rate, 5))})
 	}
 	setRate("1/m")
-	l.settleAll("", Settle{Op: Acknowledge})
+	l.settleAll("", proto.Settle{Op: proto.Acknowledge})
 	m := meter(t.Context(), l)
 	setRate("1/s")
 	m.endStep()
@@ -153,33 +154,33 @@ func TestNewKeyRateSortsBucketsInSteps(t *testing.T) {
 	l.checkpoint()
 	l.pass(time.Second)
 	for range 5 {
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 	}
 	hash := l.fullHash()
 	l.close()
 	l.open()
 	want(t, "hash after a restart while sorting", l.fullHash(), hash)
 	for at, ok := l.e.NextTick(); ok && at <= l.now.Cluster; at, ok = l.e.NextTick() {
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 	}
 	want(t, "refill time", l.backlogGroup().Rates(l.now.Cluster).KeysFullIn, int64(0))
 }
 
 // A follower gets only the log, so the steps must be in it.
 func TestFollowerIsPreparedForAReceive(t *testing.T) {
-	receive := &Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute, Park: true}
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute, Park: true}
 	pairs := backlogShape{of: func(i, _ int) (int, string) { return i / 2, "new" }}
-	for name, change := range map[string]Command{
-		"blocked keys":    &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true, InitialDelay: time.Second}},
-		"trimmed retries": &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 2000}},
+	for name, change := range map[string]proto.Command{
+		"blocked keys":    &proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Ordered: true, InitialDelay: time.Second}},
+		"trimmed retries": &proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 2000}},
 	} {
 		o := Options{segmentMessages: 1024, scanLimit: 1000}
 		l, follower := openKeyedBacklog(t, o, pairs, 10_000), openTest(t, o)
 		t.Cleanup(follower.close)
-		l.settleAll("", Settle{Op: Release, Visibility: 10 * time.Minute})
+		l.settleAll("", proto.Settle{Op: proto.Release, Visibility: 10 * time.Minute})
 		l.apply(receive)
 		from := l.next()
-		l.apply(change, &Publish{Topic: "t", Messages: []NewMessage{keyedMessage(HeaderKey, "last")}})
+		l.apply(change, &proto.Publish{Topic: "t", Messages: []proto.NewMessage{keyedMessage(proto.HeaderKey, "last")}})
 		l.pass(time.Second)
 		m := meter(t.Context(), l)
 		for l.prepare(receive) {
@@ -206,13 +207,13 @@ func TestFollowerIsPreparedForAReceive(t *testing.T) {
 
 func TestRemovingRetriesReadsFewChunks(t *testing.T) {
 	const n = 8000
-	for name, c := range map[string]Command{
-		"purge":          &Purge{Topic: "t"},
-		"seek backwards": &GroupSet{Topic: "t", Group: "g", Seek: true},
-		"seek forwards":  &GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartEnd}},
+	for name, c := range map[string]proto.Command{
+		"purge":          &proto.Purge{Topic: "t"},
+		"seek backwards": &proto.GroupSet{Topic: "t", Group: "g", Seek: true},
+		"seek forwards":  &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartEnd}},
 	} {
 		l := openKeyedBacklog(t, Options{pageShift: 4, residentSlots: 100, scanLimit: 600}, backlogShapes[0], n)
-		l.settleAll("", Settle{Op: Release, Visibility: time.Minute})
+		l.settleAll("", proto.Settle{Op: proto.Release, Visibility: time.Minute})
 		m := meter(t.Context(), l)
 		reads := l.rowsRead(func() { l.do(c) })
 		m.endStep()
@@ -221,25 +222,25 @@ func TestRemovingRetriesReadsFewChunks(t *testing.T) {
 		}
 		l.finishCleanup()
 		state, _ := l.backlogGroup().Outcome(n/2, l.now.Cluster)
-		want(t, "retries and recorded loss after "+name, fmt.Sprint(l.backlogGroup().Unacked(), state == StateLost),
+		want(t, "retries and recorded loss after "+name, fmt.Sprint(l.backlogGroup().Unacked(), state == proto.StateLost),
 			fmt.Sprint(0, name == "seek forwards"))
 	}
 }
 
 func TestExpiredHeadersAmongMixedRetentionsAreSkipped(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{RecentBytes: -1}, GroupSettings{})
+	l := openBacklog(t, feature.Max, Options{RecentBytes: -1}, proto.GroupSettings{})
 	for i := range 2000 {
-		m := NewMessage{Body: []byte(strconv.Itoa(i)), Deployment: "d", Retention: time.Minute}
+		m := proto.NewMessage{Body: []byte(strconv.Itoa(i)), Deployment: "d", Retention: time.Minute}
 		if i == 1000 {
 			m.Retention = time.Hour
 		}
-		l.apply(&Publish{Topic: "t", Messages: slices.Repeat([]NewMessage{m}, 20)})
+		l.apply(&proto.Publish{Topic: "t", Messages: slices.Repeat([]proto.NewMessage{m}, 20)})
 	}
 	l.pass(time.Minute)
 	reads := l.rowsRead(func() {
-		want(t, "length", l.ask(Query{Kind: QueryStreamInfo, Topic: "t"}).Info.Length, 20)
+		want(t, "length", l.ask(proto.Query{Kind: proto.QueryStreamInfo, Topic: "t"}).Info.Length, 20)
 		for _, deployment := range []string{"", "d"} {
-			r := l.do(&Receive{Topic: "t", Group: "g" + deployment, Deployment: deployment, Max: 100, Visibility: time.Minute})
+			r := l.do(&proto.Receive{Topic: "t", Group: "g" + deployment, Deployment: deployment, Max: 100, Visibility: time.Minute})
 			want(t, "deliveries", len(r.Deliveries), 20)
 		}
 	})
@@ -249,23 +250,23 @@ func TestExpiredHeadersAmongMixedRetentionsAreSkipped(t *testing.T) {
 }
 
 func TestPendingByIdleTimeSkipsRecentChunks(t *testing.T) {
-	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{})
+	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{})
 	l.publishKeys(4000, "")
-	read := &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Count: 5}
+	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}, Count: 5}
 	l.do(read)
 	l.pass(time.Minute)
 	read.Count = 4000
 	l.do(read)
 	reads := l.rowsRead(func() {
-		a := l.ask(Query{Kind: QueryPendingRange, Topic: "t", Group: "g", Stream: &StreamQuery{End: StreamIDMax, Count: 10, MinIdle: 60_000}})
+		a := l.ask(proto.Query{Kind: proto.QueryPendingRange, Topic: "t", Group: "g", Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 10, MinIdle: 60_000}})
 		want(t, "idle entries", len(a.Pending.Entries), 5)
 	})
 	want(t, "chunks read", reads, 1)
 }
 
 // mostVisitsOf applies a command, and then a receive with its preparation. It returns the most visits of a step.
-func (l *testLog) mostVisitsOf(t *testing.T, c Command) int64 {
-	m, receive := meter(t.Context(), l), &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
+func (l *testLog) mostVisitsOf(t *testing.T, c proto.Command) int64 {
+	m, receive := meter(t.Context(), l), &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
 	l.apply(c)
 	for more := true; more; {
 		m.endStep()
@@ -278,24 +279,24 @@ func (l *testLog) mostVisitsOf(t *testing.T, c Command) int64 {
 }
 
 func TestIndexTakesOverRetriesInSteps(t *testing.T) {
-	l := openBacklog(t, feature.Max, scaledDown, GroupSettings{})
+	l := openBacklog(t, feature.Max, scaledDown, proto.GroupSettings{})
 	l.publishKeys(10_000, "")
-	l.settleAll("", Settle{Op: Release, Visibility: time.Minute})
-	if most := l.mostVisitsOf(t, &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true}}); most > 20_000 {
+	l.settleAll("", proto.Settle{Op: proto.Release, Visibility: time.Minute})
+	if most := l.mostVisitsOf(t, &proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Ordered: true}}); most > 20_000 {
 		t.Errorf("a step took %d visits", most)
 	}
 }
 
 func TestGenerationsAreMergedInSteps(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{segmentMessages: 1024, scanLimit: 8000}, GroupSettings{Ordered: true})
+	l := openBacklog(t, feature.Max, Options{segmentMessages: 1024, scanLimit: 8000}, proto.GroupSettings{Ordered: true})
 	for round := range 18 {
-		p := &Publish{Topic: "t"}
+		p := &proto.Publish{Topic: "t"}
 		for i := range 2000 {
-			p.Messages = append(p.Messages, keyedMessage(HeaderKey, fmt.Sprint(round, "-", i)))
+			p.Messages = append(p.Messages, keyedMessage(proto.HeaderKey, fmt.Sprint(round, "-", i)))
 		}
 		l.apply(p)
-		l.settleAll("", Settle{Op: Release, Visibility: time.Minute})
-		change := &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true, ExcludeDeployments: []string{strconv.Itoa(round)}}}
+		l.settleAll("", proto.Settle{Op: proto.Release, Visibility: time.Minute})
+		change := &proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Ordered: true, ExcludeDeployments: []string{strconv.Itoa(round)}}}
 		if most := l.mostVisitsOf(t, change); most > 20_000 {
 			t.Errorf("a step of change %d took %d visits", round, most)
 		}
@@ -305,7 +306,7 @@ func TestGenerationsAreMergedInSteps(t *testing.T) {
 func TestSegmentIsReindexedInSteps(t *testing.T) {
 	const n = 32_000
 	l := openKeyedBacklog(t, Options{segmentMessages: n, scanLimit: 1000}, backlogShapes[0], n)
-	if most := l.mostVisitsOf(t, &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: n - 1000}}); most > n*3/2 {
+	if most := l.mostVisitsOf(t, &proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: n - 1000}}); most > n*3/2 {
 		t.Errorf("a step took %d visits", most)
 	}
 	want(t, "the other messages", len(l.receiveAll("")), n-1001)

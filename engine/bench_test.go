@@ -17,21 +17,22 @@ import (
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // publishEntry is an entry of n messages of size bytes each in one publish command per message, as the
 // coalescer makes it from single publishes.
-func publishEntry(now Stamp, n, size, perCommand int) []byte {
-	var eb EntryBuilder
+func publishEntry(now proto.Stamp, n, size, perCommand int) []byte {
+	var eb proto.EntryBuilder
 	eb.Reset(1, now, n*(size+64))
 	body := make([]byte, size)
 	for i := range body {
 		body[i] = byte(i * 7)
 	}
 	for i := 0; i < n; i += perCommand {
-		p := &Publish{Topic: "bench"}
+		p := &proto.Publish{Topic: "bench"}
 		for range perCommand {
-			p.Messages = append(p.Messages, NewMessage{ContentType: "application/json", Retention: 24 * time.Hour, Body: body})
+			p.Messages = append(p.Messages, proto.NewMessage{ContentType: "application/json", Retention: 24 * time.Hour, Body: body})
 		}
 		eb.Add(0, uint64(i), 0, p.AppendTo(nil))
 	}
@@ -50,7 +51,7 @@ func BenchmarkApplyPublish(b *testing.B) {
 			entry := publishEntry(l.now, c.n, c.size, c.per)
 			b.SetBytes(int64(len(entry)))
 			b.ReportAllocs()
-			var res []Result
+			var res []proto.Result
 			var err error
 			start := cpu(b)
 			for b.Loop() {
@@ -84,10 +85,10 @@ func BenchmarkReceiveAck(b *testing.B) {
 					}
 				}
 			}
-			cmd := (&Receive{Topic: "bench", Group: "g", Max: max, Visibility: time.Minute}).AppendTo(nil)
+			cmd := (&proto.Receive{Topic: "bench", Group: "g", Max: max, Visibility: time.Minute}).AppendTo(nil)
 			left, received := 0, 0
-			var acks []Receipt
-			var res []Result
+			var acks []proto.Receipt
+			var res []proto.Result
 			b.ReportAllocs()
 			for b.Loop() {
 				if left < 100*max {
@@ -96,7 +97,7 @@ func BenchmarkReceiveAck(b *testing.B) {
 					left += 10000
 					b.StartTimer()
 				}
-				var eb EntryBuilder
+				var eb proto.EntryBuilder
 				eb.Reset(1, l.now, 100*len(cmd))
 				for range 100 {
 					eb.Add(0, 0, 0, cmd)
@@ -113,7 +114,7 @@ func BenchmarkReceiveAck(b *testing.B) {
 					for _, d := range res[i].Deliveries {
 						acks = append(acks, d.Receipt)
 					}
-					eb.Add(0, 0, 0, (&Settle{Topic: "bench", Group: "g", Op: Acknowledge, Receipts: acks}).AppendTo(nil))
+					eb.Add(0, 0, 0, (&proto.Settle{Topic: "bench", Group: "g", Op: proto.Acknowledge, Receipts: acks}).AppendTo(nil))
 					received += len(acks)
 				}
 				index++
@@ -146,8 +147,8 @@ func BenchmarkColdDrain(b *testing.B) {
 	if _, err := l.e.Checkpoint(); err != nil {
 		b.Fatal(err)
 	}
-	apply := func(c Command) []Result {
-		var eb EntryBuilder
+	apply := func(c proto.Command) []proto.Result {
+		var eb proto.EntryBuilder
 		eb.Reset(1, l.now, 256)
 		eb.Add(0, 0, 0, c.AppendTo(nil))
 		index++
@@ -158,13 +159,13 @@ func BenchmarkColdDrain(b *testing.B) {
 		return res
 	}
 	group, left := 0, 0
-	var acks []Receipt
+	var acks []proto.Receipt
 	for b.Loop() {
 		if left == 0 {
 			group, left = group+1, rounds*2000
 		}
 		name := fmt.Sprint("g", group)
-		ds := apply(&Receive{Topic: "bench", Group: name, Max: 10, Visibility: time.Minute})[0].Deliveries
+		ds := apply(&proto.Receive{Topic: "bench", Group: name, Max: 10, Visibility: time.Minute})[0].Deliveries
 		if len(ds) != 10 {
 			b.Fatal(len(ds))
 		}
@@ -176,7 +177,7 @@ func BenchmarkColdDrain(b *testing.B) {
 		for _, d := range ds {
 			acks = append(acks, d.Receipt)
 		}
-		apply(&Settle{Topic: "bench", Group: name, Op: Acknowledge, Receipts: acks})
+		apply(&proto.Settle{Topic: "bench", Group: name, Op: proto.Acknowledge, Receipts: acks})
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*10), "ns/msg")
 	b.StopTimer()
@@ -186,9 +187,9 @@ func BenchmarkColdDrain(b *testing.B) {
 }
 
 func BenchmarkSealer(b *testing.B) {
-	s := NewSealer(make([]byte, 32))
-	id := MessageID{Shard: 0, Index: 1 << 24, Pos: 77, Kind: KindPlain}
-	rc := Receipt{Topic: 300, Group: 301, Offset: 1 << 30, Epoch: 1 << 28}
+	s := proto.NewSealer(make([]byte, 32))
+	id := proto.MessageID{Shard: 0, Index: 1 << 24, Pos: 77, Kind: proto.KindPlain}
+	rc := proto.Receipt{Topic: 300, Group: 301, Offset: 1 << 30, Epoch: 1 << 28}
 	b.Run("id", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
@@ -213,26 +214,26 @@ func BenchmarkSealer(b *testing.B) {
 }
 
 func BenchmarkInspect(b *testing.B) {
-	p := &Publish{Topic: "bench"}
+	p := &proto.Publish{Topic: "bench"}
 	for range 100 {
-		p.Messages = append(p.Messages, NewMessage{ContentType: "application/json", Retention: 24 * time.Hour, Body: make([]byte, 1024)})
+		p.Messages = append(p.Messages, proto.NewMessage{ContentType: "application/json", Retention: 24 * time.Hour, Body: make([]byte, 1024)})
 	}
 	cmd := p.AppendTo(nil)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := Inspect(cmd); err != nil {
+		if _, err := proto.Inspect(cmd); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
 func BenchmarkEntryBuild(b *testing.B) {
-	cmd := (&Publish{Topic: "bench", Messages: []NewMessage{{Body: make([]byte, 1024)}}}).AppendTo(nil)
+	cmd := (&proto.Publish{Topic: "bench", Messages: []proto.NewMessage{{Body: make([]byte, 1024)}}}).AppendTo(nil)
 	b.SetBytes(int64(len(cmd)) * 240)
 	b.ReportAllocs()
 	for b.Loop() {
-		var eb EntryBuilder
-		eb.Reset(1, Stamp{Cluster: 1, Wall: 1}, 240*(len(cmd)+EntryOverhead))
+		var eb proto.EntryBuilder
+		eb.Reset(1, proto.Stamp{Cluster: 1, Wall: 1}, 240*(len(cmd)+proto.EntryOverhead))
 		for i := range 240 {
 			eb.Add(1, uint64(i), 0, cmd)
 		}
@@ -249,9 +250,9 @@ func BenchmarkBacklog(b *testing.B) {
 		b.Fatal(err)
 	}
 	index := uint64(0)
-	var fx Effects
+	var fx proto.Effects
 	since := map[uint64][]byte{} // the log since the last checkpoint
-	apply := func(entry []byte) []Result {
+	apply := func(entry []byte) []proto.Result {
 		index++
 		since[index] = entry
 		res, err := e.Apply(index, 1, entry, nil, &fx)
@@ -271,8 +272,8 @@ func BenchmarkBacklog(b *testing.B) {
 		}
 		return res
 	}
-	command := func(cs ...Command) []Result {
-		var eb EntryBuilder
+	command := func(cs ...proto.Command) []proto.Result {
+		var eb proto.EntryBuilder
 		eb.Reset(1, testStart, 256*len(cs))
 		for _, c := range cs {
 			eb.Add(0, 0, 0, c.AppendTo(nil))
@@ -282,9 +283,9 @@ func BenchmarkBacklog(b *testing.B) {
 	receive := func(topic string) time.Duration {
 		best := time.Duration(1 << 62)
 		for range 200 {
-			command(&Publish{Topic: topic, Messages: messages(time.Hour, "x")})
+			command(&proto.Publish{Topic: topic, Messages: messages(time.Hour, "x")})
 			start := time.Now()
-			res := command(&Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour})
+			res := command(&proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour})
 			best = min(best, time.Since(start))
 			if len(res[0].Deliveries) != 1 {
 				b.Fatal("nothing received")
@@ -323,14 +324,14 @@ func BenchmarkBacklog(b *testing.B) {
 		b.ReportMetric(float64(index-applied), "replayed")
 		start = time.Now()
 		for n := 0; n < *backlog; {
-			var cs []Command
+			var cs []proto.Command
 			for range 100 {
-				cs = append(cs, &Receive{Topic: "bench", Group: "g", Max: 10, Visibility: time.Minute})
+				cs = append(cs, &proto.Receive{Topic: "bench", Group: "g", Max: 10, Visibility: time.Minute})
 			}
 			res := command(cs...)
 			cs = cs[:0]
 			for i := range res {
-				c := &Settle{Topic: "bench", Group: "g", Op: Acknowledge}
+				c := &proto.Settle{Topic: "bench", Group: "g", Op: proto.Acknowledge}
 				for _, d := range res[i].Deliveries {
 					c.Receipts = append(c.Receipts, d.Receipt)
 				}
@@ -385,7 +386,7 @@ func BenchmarkRetention(b *testing.B) {
 	}
 	const perEntry = 256
 	now := testStart
-	var fx Effects
+	var fx proto.Effects
 	var published, worst int64
 	body := make([]byte, 1000)
 	size := func() int64 {
@@ -406,11 +407,11 @@ func BenchmarkRetention(b *testing.B) {
 	for b.Loop() {
 		index, _ := e.Applied()
 		for range *retained * 4 {
-			var eb EntryBuilder
-			p := &Publish{Topic: "t"}
+			var eb proto.EntryBuilder
+			p := &proto.Publish{Topic: "t"}
 			for i := range perEntry {
 				body[i%1000]++
-				p.Messages = append(p.Messages, NewMessage{Retention: time.Minute, Body: body})
+				p.Messages = append(p.Messages, proto.NewMessage{Retention: time.Minute, Body: body})
 			}
 			eb.Reset(1, now, perEntry*1024)
 			eb.Add(0, 0, 0, p.AppendTo(nil))
@@ -446,7 +447,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 		b.Fatal(err)
 	}
 	index := uint64(0)
-	apply := func(entry []byte) []Result {
+	apply := func(entry []byte) []proto.Result {
 		index++
 		res, err := e.Apply(index, 1, entry, nil, nil)
 		if err != nil {
@@ -462,11 +463,11 @@ func BenchmarkCheckpoint(b *testing.B) {
 	var locked time.Duration
 	for b.Loop() {
 		b.StopTimer()
-		var eb EntryBuilder
+		var eb proto.EntryBuilder
 		now.Cluster += 60_000
 		eb.Reset(1, now, 0)
 		for range n / 1000 {
-			eb.Add(0, 0, 0, (&Receive{Topic: "bench", Group: "g", Max: 1000, Visibility: time.Minute}).AppendTo(nil))
+			eb.Add(0, 0, 0, (&proto.Receive{Topic: "bench", Group: "g", Max: 1000, Visibility: time.Minute}).AppendTo(nil))
 		}
 		apply(eb.Bytes())
 		b.StartTimer()

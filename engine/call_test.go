@@ -7,14 +7,15 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
-func callOf(line string) *Call { return &Call{Args: fieldsOf(strings.Fields(line)...)} }
+func callOf(line string) *proto.Call { return &proto.Call{Args: fieldsOf(strings.Fields(line)...)} }
 
-func readOf(line string) *Query {
-	return &Query{Kind: QueryCall, Stream: &StreamQuery{Keys: strings.Fields(line)}}
+func readOf(line string) *proto.Query {
+	return &proto.Query{Kind: proto.QueryCall, Stream: &proto.StreamQuery{Keys: strings.Fields(line)}}
 }
 
 func replyOf(t *testing.T, b []byte) kv.Value {
@@ -30,14 +31,14 @@ func replyOf(t *testing.T, b []byte) kv.Value {
 func TestCallBelowItsLevel(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2})
-	tx := &Exec{Ops: []ExecOp{{Command: &StringSet{Key: "k", Value: []byte("1")}}, {Command: callOf("incr k")}}}
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2})
+	tx := &proto.Exec{Ops: []proto.ExecOp{{Command: &proto.StringSet{Key: "k", Value: []byte("1")}}, {Command: callOf("incr k")}}}
 	want(t, "a call", l.apply(callOf("incr k"))[0].Code, errs.Unsupported)
 	want(t, "a transaction", l.apply(tx)[0].Code, errs.BadRequest)
 	want(t, "keys", l.e.Keyspace().Keys, 0)
 	_, err := l.e.Query(*readOf("strlen k"))
 	want(t, "a read", errs.CodeOf(err), errs.Unsupported)
-	l.do(&Level{Level: feature.Level3})
+	l.do(&proto.Level{Level: feature.Level3})
 	want(t, "the reply at level 3", replyOf(t, l.do(tx).Stream.Exec[1].Result.Stream.Value).Int, 2)
 	for line, code := range map[string]errs.Code{"nosuch k": errs.Unsupported, "incr": errs.BadRequest, "strlen k": errs.BadRequest, "": errs.BadRequest} {
 		want(t, line, l.apply(callOf(line))[0].Code, code)
@@ -50,11 +51,11 @@ func TestCallBelowItsLevel(t *testing.T) {
 func TestCallIsAppliedOnce(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
-	session := l.do(&OpenIntake{Node: "n1", Nonce: 1}).Intake
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
+	session := l.do(&proto.OpenIntake{Node: "n1", Nonce: 1}).Intake
 	l.do(callOf("psetex k 5000 41"))
 	for range 2 {
-		var eb EntryBuilder
+		var eb proto.EntryBuilder
 		eb.Reset(feature.Level3, l.now, 0)
 		eb.Add(session, 0, 0, callOf("incr k").AppendTo(nil))
 		want(t, "INCR", replyOf(t, l.append(logEntry{data: eb.Bytes()})[0].Stream.Value).Int, 42)
@@ -73,13 +74,13 @@ func TestCallIsAppliedOnce(t *testing.T) {
 func TestCallReplyLimits(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
-	replace := &Exec{}
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
+	replace := &proto.Exec{}
 	for _, key := range []string{"a", "b", "c", "d"} {
-		l.do(&StringSet{Key: key, Value: make([]byte, limits.StringBytesMax)})
-		replace.Ops = append(replace.Ops, ExecOp{Command: callOf("getset " + key + " x")})
+		l.do(&proto.StringSet{Key: key, Value: make([]byte, limits.StringBytesMax)})
+		replace.Ops = append(replace.Ops, proto.ExecOp{Command: callOf("getset " + key + " x")})
 	}
-	drain := &Exec{Ops: []ExecOp{{Query: readOf("mget a b c d")}, {Command: &KeyDelete{Keys: []string{"a"}}}}}
+	drain := &proto.Exec{Ops: []proto.ExecOp{{Query: readOf("mget a b c d")}, {Command: &proto.KeyDelete{Keys: []string{"a"}}}}}
 	want(t, "MGET, then DEL", l.apply(drain)[0].Code, errs.ReplyTooLarge)
 	want(t, "keys", l.e.Keyspace().Keys, 4)
 	want(t, "the fourth GETSET", l.do(replace).Stream.Exec[3].Result.Code, errs.ReplyTooLarge)
@@ -87,8 +88,8 @@ func TestCallReplyLimits(t *testing.T) {
 }
 
 func TestCallStores(t *testing.T) {
-	for _, c := range []Command{callOf("incr k"), &Exec{Ops: []ExecOp{{Command: callOf("setnx k v")}}}} {
-		if info, err := Inspect(c.AppendTo(nil)); err != nil || !info.Stores {
+	for _, c := range []proto.Command{callOf("incr k"), &proto.Exec{Ops: []proto.ExecOp{{Command: callOf("setnx k v")}}}} {
+		if info, err := proto.Inspect(c.AppendTo(nil)); err != nil || !info.Stores {
 			t.Errorf("%T would not wait for all in-sync zones: %+v, %v", c, info, err)
 		}
 	}
@@ -98,15 +99,15 @@ func TestCallStores(t *testing.T) {
 func TestCallPushes(t *testing.T) {
 	inThree := callOf("zadd z 1 a 2 b")
 	inThree.DB = 3
-	x := &Exec{Ops: []ExecOp{{Command: callOf("rpush l a b c")}, {Query: readOf("llen l")}, {Command: callOf("lpop l")}, {Command: callOf("flushdb")}, {Command: inThree}}}
-	got := map[PopKey]int{}
-	Pushes(x.AppendTo(nil), func(key PopKey, elements int) { got[key] += elements })
-	if len(got) != 2 || got[PopKey{Name: "l"}] != 3 || got[PopKey{Name: kv.Qualify(3, "z"), Sorted: true}] != 2 {
+	x := &proto.Exec{Ops: []proto.ExecOp{{Command: callOf("rpush l a b c")}, {Query: readOf("llen l")}, {Command: callOf("lpop l")}, {Command: callOf("flushdb")}, {Command: inThree}}}
+	got := map[proto.PopKey]int{}
+	proto.Pushes(x.AppendTo(nil), func(key proto.PopKey, elements int) { got[key] += elements })
+	if len(got) != 2 || got[proto.PopKey{Name: "l"}] != 3 || got[proto.PopKey{Name: kv.Qualify(3, "z"), Sorted: true}] != 2 {
 		t.Errorf("got %v", got)
 	}
 	cmd := callOf("hset h f v").AppendTo(nil)
 	want(t, "allocations", testing.AllocsPerRun(100, func() {
-		Inspect(cmd)
-		Pushes(cmd, nil)
+		proto.Inspect(cmd)
+		proto.Pushes(cmd, nil)
 	}), 0)
 }

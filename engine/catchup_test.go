@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/progress"
+	"tercet.dev/tercet/engine/proto"
 )
 
 const firstPack = firstGeneration + "/pack-000001"
@@ -65,9 +66,9 @@ func mustCatchUp(t *testing.T, from, to *testLog, donors ...string) integrity.Tr
 
 // publishFilled publishes one block of 2n messages, each 1,000 times the byte b.
 func publishFilled(l *testLog, b byte, n int) {
-	p := &Publish{Topic: "t"}
+	p := &proto.Publish{Topic: "t"}
 	for range n {
-		p.Messages = append(p.Messages, NewMessage{ContentType: "a/b", Retention: time.Hour, Body: bytes.Repeat([]byte{b}, 1000)})
+		p.Messages = append(p.Messages, proto.NewMessage{ContentType: "a/b", Retention: time.Hour, Body: bytes.Repeat([]byte{b}, 1000)})
 	}
 	l.apply(p, p)
 }
@@ -90,7 +91,7 @@ func TestCatchUpFetchesOnlyWhatIsLacking(t *testing.T) {
 		}, 2},
 		"the sender has dropped dead records": {func(_ *testing.T, _, sender *testLog) {
 			sender.pass(2 * time.Minute)
-			sender.apply(&Tick{})
+			sender.apply(&proto.Tick{})
 			sender.e.shard.Store.Packs.Damage.RequestRewrite(1)
 		}, 0},
 	} {
@@ -264,8 +265,8 @@ func TestCatchUpReusesAStoreThatWasSetAside(t *testing.T) {
 func TestCatchUpNeedsRoomOnlyForChangedKeysAndDelayedMessages(t *testing.T) {
 	set := func(l *testLog, i int, b byte) {
 		value := bytes.Repeat([]byte{b}, 5000)
-		l.apply(&Call{Args: [][]byte{[]byte("set"), {'k', byte(i)}, value}},
-			&Publish{Topic: "later", Messages: []NewMessage{{ContentType: "a/b", Retention: time.Hour, Delay: time.Minute, Body: value}}})
+		l.apply(&proto.Call{Args: [][]byte{[]byte("set"), {'k', byte(i)}, value}},
+			&proto.Publish{Topic: "later", Messages: []proto.NewMessage{{ContentType: "a/b", Retention: time.Hour, Delay: time.Minute, Body: value}}})
 	}
 	for _, setAside := range []bool{false, true} {
 		fs := vfs.NewMem()
@@ -275,7 +276,7 @@ func TestCatchUpNeedsRoomOnlyForChangedKeysAndDelayedMessages(t *testing.T) {
 			set(sender, i, 'o')
 		}
 		set(sender, 100, 'n')
-		sender.apply(&Call{Args: fieldsOf("del", "k\x07")})
+		sender.apply(&proto.Call{Args: fieldsOf("del", "k\x07")})
 		room := int64(4000)
 		sources := integrity.Sources{AskRows: sender.e.handle.SupplyRows, Room: func() int64 { return room }}
 		if l.checkpoint(); setAside {

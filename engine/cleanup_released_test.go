@@ -10,53 +10,54 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 )
 
 var recordCleanups = flag.Bool("record-cleanups", false, "write testdata/cleanups.txt; only in the source of 0.7.0")
 
 // commandsOnAGroup has each command that may meet a cleanup, and the variants that return before they would finish it.
-func commandsOnAGroup(ids []StreamID, message MessageID) []Command {
+func commandsOnAGroup(ids []proto.StreamID, message proto.MessageID) []proto.Command {
 	history, blocking := readAs("b", 5), readAs("a", 5)
 	history.Streams[0].New, blocking.Park = false, true
-	return []Command{
+	return []proto.Command{
 		readAs("a", 5), history, blocking,
-		&StreamAck{Key: "t", Group: "g", IDs: ids},
-		&StreamAck{Key: "t", Group: "g", IDs: ids, Delete: true},
-		&StreamAck{Key: "t", Group: "missing", IDs: ids, Each: true},
-		&StreamNack{Key: "t", Group: "g", IDs: ids, RetryCount: -1},
-		&StreamNack{Key: "t", Group: "missing", IDs: ids},
-		&StreamClaim{Key: "t", Group: "g", Consumer: "a", IDs: ids, JustID: true, Idle: -1, Time: -1, RetryCount: -1},
-		&StreamClaim{Key: "t", Group: "g", Consumer: HTTPConsumer, IDs: ids},
-		&StreamAutoClaim{Key: "t", Group: "g", Consumer: "a", Count: 5},
-		&StreamGroup{Op: GroupSetID, Key: "t", Group: "g"},
-		&StreamGroup{Op: GroupAddConsumer, Key: "t", Group: "g", Consumer: "c"},
-		&StreamGroup{Op: GroupDelConsumer, Key: "t", Group: "g", Consumer: "a"},
-		&StreamGroup{Op: GroupDelConsumer, Key: "t", Group: "g", Consumer: "missing"},
-		&StreamDelete{Key: "t", IDs: ids},
-		&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 100, Refs: DelRef}},
-		&KeyCopy{From: "t", To: "copy"},
-		&Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Second},
-		&ReceiveID{Topic: "t", Group: "g", ID: message, Visibility: time.Second},
-		&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 5},
-		&Parked{Topic: "t", Group: "g", Op: Redrive},
-		&GroupSet{Topic: "t", Group: "g"},
-		&GroupSet{Topic: "t", Group: "g", Seek: true},
-		&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{MaxDeliveries: 9}},
-		transactionOf(&StreamAck{Key: "t", Group: "g", IDs: ids}, readAs("a", 5)),
+		&proto.StreamAck{Key: "t", Group: "g", IDs: ids},
+		&proto.StreamAck{Key: "t", Group: "g", IDs: ids, Delete: true},
+		&proto.StreamAck{Key: "t", Group: "missing", IDs: ids, Each: true},
+		&proto.StreamNack{Key: "t", Group: "g", IDs: ids, RetryCount: -1},
+		&proto.StreamNack{Key: "t", Group: "missing", IDs: ids},
+		&proto.StreamClaim{Key: "t", Group: "g", Consumer: "a", IDs: ids, JustID: true, Idle: -1, Time: -1, RetryCount: -1},
+		&proto.StreamClaim{Key: "t", Group: "g", Consumer: proto.HTTPConsumer, IDs: ids},
+		&proto.StreamAutoClaim{Key: "t", Group: "g", Consumer: "a", Count: 5},
+		&proto.StreamGroup{Op: proto.GroupSetID, Key: "t", Group: "g"},
+		&proto.StreamGroup{Op: proto.GroupAddConsumer, Key: "t", Group: "g", Consumer: "c"},
+		&proto.StreamGroup{Op: proto.GroupDelConsumer, Key: "t", Group: "g", Consumer: "a"},
+		&proto.StreamGroup{Op: proto.GroupDelConsumer, Key: "t", Group: "g", Consumer: "missing"},
+		&proto.StreamDelete{Key: "t", IDs: ids},
+		&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 100, Refs: proto.DelRef}},
+		&proto.KeyCopy{From: "t", To: "copy"},
+		&proto.Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Second},
+		&proto.ReceiveID{Topic: "t", Group: "g", ID: message, Visibility: time.Second},
+		&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 5},
+		&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive},
+		&proto.GroupSet{Topic: "t", Group: "g"},
+		&proto.GroupSet{Topic: "t", Group: "g", Seek: true},
+		&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 9}},
+		transactionOf(&proto.StreamAck{Key: "t", Group: "g", IDs: ids}, readAs("a", 5)),
 	}
 }
 
 // Cleanups are replicated, so at level 8 each command must finish exactly those that it does in 0.7.0.
 func TestCommandsFinishTheCleanupsOfTheRelease(t *testing.T) {
 	var got []string
-	for _, change := range []*GroupSet{{Seek: true}, {Settings: &GroupSettings{MaxDeliveries: 1, Park: true}}} {
+	for _, change := range []*proto.GroupSet{{Seek: true}, {Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}}} {
 		change.Topic, change.Group = "t", "g"
-		for i := range commandsOnAGroup(nil, MessageID{}) {
-			l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{MaxDeliveries: 5, Park: true})
+		for i := range commandsOnAGroup(nil, proto.MessageID{}) {
+			l := openBacklog(t, feature.Level8, smallChunks, proto.GroupSettings{MaxDeliveries: 5, Park: true})
 			messages, _ := l.fail(300, time.Hour, time.Minute)
 			l.fail(100, time.Minute, 59*time.Second)
 			l.publishKeys(200, "")
-			var ids []StreamID
+			var ids []proto.StreamID
 			for _, e := range l.apply(readAs("a", 100), readAs("b", 5))[1].Stream.Reads[0].Entries {
 				ids = append(ids, e.ID)
 			}
@@ -67,7 +68,7 @@ func TestCommandsFinishTheCleanupsOfTheRelease(t *testing.T) {
 			result := l.do(c)
 			_, hash := l.e.StateHash()
 			got = append(got, fmt.Sprintf("seek=%t %T finished=%t result=%08x state=%016x", change.Seek, c,
-				!l.backlogGroup().CleaningUp(), crc32.ChecksumIEEE(AppendResult(nil, &result)), hash))
+				!l.backlogGroup().CleaningUp(), crc32.ChecksumIEEE(proto.AppendResult(nil, &result)), hash))
 		}
 	}
 	const file = "testdata/cleanups.txt"

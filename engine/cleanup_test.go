@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/handle"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 )
 
@@ -19,9 +20,9 @@ const stepReadsMax = 90
 
 func (l *testLog) publishKeys(n int, deployments ...string) {
 	for i := 0; i < n; l.pass(time.Millisecond) {
-		p := &Publish{Topic: "t"}
+		p := &proto.Publish{Topic: "t"}
 		for ; len(p.Messages) < 100; i++ {
-			m := keyedMessage(HeaderKey, strconv.Itoa(i))
+			m := keyedMessage(proto.HeaderKey, strconv.Itoa(i))
 			m.Deployment = deployments[i%len(deployments)]
 			p.Messages = append(p.Messages, m)
 		}
@@ -30,9 +31,9 @@ func (l *testLog) publishKeys(n int, deployments ...string) {
 }
 
 // receiveAll leases all that is deliverable. Like a node, it repeats a receive that has stopped early.
-func (l *testLog) receiveAll(deployment string) (all []Delivery) {
+func (l *testLog) receiveAll(deployment string) (all []proto.Delivery) {
 	for {
-		r := l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1000, Visibility: time.Second})
+		r := l.do(&proto.Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 1000, Visibility: time.Second})
 		if len(r.Deliveries) == 0 && r.Next == 0 {
 			return all
 		}
@@ -44,7 +45,7 @@ func (l *testLog) receiveAll(deployment string) (all []Delivery) {
 func scatter(l backlogLog) {
 	l.publishKeys(4000, "")
 	for range 2 {
-		settles := [4]Settle{{Op: Release}, {Op: Release, Visibility: time.Minute}, {Op: Extend, Visibility: time.Second}, {Op: Acknowledge}}
+		settles := [4]proto.Settle{{Op: proto.Release}, {Op: proto.Release, Visibility: time.Minute}, {Op: proto.Extend, Visibility: time.Second}, {Op: proto.Acknowledge}}
 		for _, d := range l.receiveAll("") {
 			s := &settles[d.Receipt.Offset%4]
 			s.Topic, s.Group, s.Receipts = "t", "g", append(s.Receipts, d.Receipt)
@@ -52,49 +53,51 @@ func scatter(l backlogLog) {
 		l.apply(&settles[0], &settles[1], &settles[2], &settles[3])
 	}
 	l.pass(time.Second)
-	l.apply(&GroupSet{Topic: "t", Group: "g"})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "g"})
 }
 
 func setAside(l backlogLog) {
 	l.do(rosterOverride(1, standings{"old": settings.Elsewhere}, "new"))
-	l.do(&GroupSet{Topic: "t", Group: "other", Create: true})
+	l.do(&proto.GroupSet{Topic: "t", Group: "other", Create: true})
 	l.publishKeys(4000, "new", "old")
 }
 
 func setAsideWithoutRoster(l backlogLog) {
 	l.publishKeys(100, "old")
-	pinned := settings.WithSubscribers(GroupSettings{}, []settings.Subscriber{{Group: GroupSettings{Deployment: "new"}}})
-	l.do(&GroupOverride{Topic: "t", Group: "g", Revision: 1, Settings: &pinned})
+	pinned := settings.WithSubscribers(proto.GroupSettings{}, []settings.Subscriber{{Group: proto.GroupSettings{Deployment: "new"}}})
+	l.do(&proto.GroupOverride{Topic: "t", Group: "g", Revision: 1, Settings: &pinned})
 	l.publishKeys(4000, "new", "old")
 }
 
 // Level 7 makes each change in one step. It is the reference for the outcome, and shows that the count of reads would notice.
 func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
-	seek := func(s Start) Command { return &GroupSet{Topic: "t", Group: "g", Seek: true, Start: s} }
-	lower := func(park bool) Command {
-		return &GroupSet{Topic: "t", Group: "g", Only: OnlyMaxDeliveries | OnlyPark, Settings: &GroupSettings{MaxDeliveries: 1, Park: park}}
+	seek := func(s proto.Start) proto.Command {
+		return &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: s}
 	}
-	middle := Start{Kind: StartID, ID: StreamID{Ms: uint64(testStart.Wall + 20)}}
+	lower := func(park bool) proto.Command {
+		return &proto.GroupSet{Topic: "t", Group: "g", Only: proto.OnlyMaxDeliveries | proto.OnlyPark, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: park}}
+	}
+	middle := proto.Start{Kind: proto.StartID, ID: proto.StreamID{Ms: uint64(testStart.Wall + 20)}}
 	withOld := func(l backlogLog) {
 		l.publishKeys(400, "old", "new")
 		scatter(l)
 	}
-	seekAndSet := func(to Start, s GroupSettings) Command {
-		return &GroupSet{Topic: "t", Group: "g", Seek: true, Start: to, Settings: &s}
+	seekAndSet := func(to proto.Start, s proto.GroupSettings) proto.Command {
+		return &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: to, Settings: &s}
 	}
 	for name, c := range map[string]struct {
 		fill   func(backlogLog)
-		change Command
+		change proto.Command
 	}{
 		"lower limit":           {scatter, lower(true)},
 		"lower limit, no park":  {scatter, lower(false)},
-		"seek to the end":       {scatter, seek(Start{Kind: StartEnd})},
-		"seek to the beginning": {scatter, seek(Start{})},
+		"seek to the end":       {scatter, seek(proto.Start{Kind: proto.StartEnd})},
+		"seek to the beginning": {scatter, seek(proto.Start{})},
 		"seek to the middle":    {scatter, seek(middle)},
-		"seek and lower":        {scatter, seekAndSet(middle, GroupSettings{MaxDeliveries: 1})},
-		"skip and lower":        {scatter, seekAndSet(Start{Kind: StartEnd}, GroupSettings{MaxDeliveries: 1, Park: true})},
-		"seek and order":        {scatter, seekAndSet(Start{}, GroupSettings{Ordered: true})},
-		"seek and exclude":      {withOld, seekAndSet(Start{}, GroupSettings{ExcludeDeployments: []string{"old"}})},
+		"seek and lower":        {scatter, seekAndSet(middle, proto.GroupSettings{MaxDeliveries: 1})},
+		"skip and lower":        {scatter, seekAndSet(proto.Start{Kind: proto.StartEnd}, proto.GroupSettings{MaxDeliveries: 1, Park: true})},
+		"seek and order":        {scatter, seekAndSet(proto.Start{}, proto.GroupSettings{Ordered: true})},
+		"seek and exclude":      {withOld, seekAndSet(proto.Start{}, proto.GroupSettings{ExcludeDeployments: []string{"old"}})},
 		"restore":               {setAside, rosterOverride(2, nil, "old", "new")},
 		"restore all":           {setAsideWithoutRoster, rosterOverride(2, nil, "")},
 	} {
@@ -103,7 +106,7 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 				t.Parallel()
 				var outcomes []string
 				for _, level := range []uint32{feature.Level7, feature.Level8} {
-					l := openBacklog(t, level, smallChunks, GroupSettings{Ordered: ordered, MaxDeliveries: 2, Park: true})
+					l := openBacklog(t, level, smallChunks, proto.GroupSettings{Ordered: ordered, MaxDeliveries: 2, Park: true})
 					c.fill(l)
 					if most := l.mostReadsOf(c.change); (most > stepReadsMax) != (level == feature.Level7) {
 						t.Errorf("at level %d, a step read %d rows", level, most)
@@ -117,13 +120,13 @@ func TestCleanupHasTheOutcomeOfOneStep(t *testing.T) {
 }
 
 // mostReadsOf applies a command and its cleanup, with receives and a restart in between, and returns the most reads of an entry.
-func (l backlogLog) mostReadsOf(c Command) int64 {
+func (l backlogLog) mostReadsOf(c proto.Command) int64 {
 	most := l.rowsRead(func() { l.do(c) })
 	for step := 0; l.backlogGroup().CleaningUp(); step++ {
 		at, ok := l.e.NextTick()
 		want(l.t, "a tick is due", ok && at <= l.now.Cluster, true)
 		most = max(most, l.rowsRead(func() {
-			r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second})
+			r := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second})
 			want(l.t, "deliveries and Next during the cleanup", fmt.Sprint(len(r.Deliveries), r.Next), "0 1")
 		}))
 		if step == 10 {
@@ -148,10 +151,10 @@ func (l backlogLog) outcome() string {
 }
 
 func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
-	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{MaxDeliveries: 2, Park: true})
+	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 2, Park: true})
 	scatter(l)
-	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
-	read := &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Park: true}
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
+	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}, Park: true}
 	want(t, "a blocking read waits", l.do(read).Parked && l.backlogGroup().CleaningUp(), true)
 	read.Park, read.Count = false, 10
 	want(t, "entries", len(l.do(read).Stream.Reads[0].Entries), 10)
@@ -160,7 +163,7 @@ func TestCommandThatCannotWaitFinishesTheCleanup(t *testing.T) {
 
 // openExpiringRetries returns 70,000 retries that become dead letters in a minute.
 func openExpiringRetries(t *testing.T) backlogLog {
-	l := openBacklog(t, feature.Max, Options{residentSlots: -1}, GroupSettings{Park: true, MaxDeliveries: 5})
+	l := openBacklog(t, feature.Max, Options{residentSlots: -1}, proto.GroupSettings{Park: true, MaxDeliveries: 5})
 	for range 70 {
 		l.fail(1000, time.Minute, 59*time.Second)
 	}
@@ -170,7 +173,7 @@ func openExpiringRetries(t *testing.T) backlogLog {
 func TestQueryFirstFoldsAnOverdueGroup(t *testing.T) {
 	l := openExpiringRetries(t)
 	l.pass(2 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	want(t, "dead letters", l.info().Parked, 70_000)
 	if left := l.backlogGroup().Unacked(); left > 25_000 {
 		t.Errorf("the query had to read %d retries in one step", left)
@@ -178,24 +181,24 @@ func TestQueryFirstFoldsAnOverdueGroup(t *testing.T) {
 }
 
 // mustWait reports whether a leader would hold back a lone command on topic "t".
-func (l backlogLog) mustWait(c Command) bool {
+func (l backlogLog) mustWait(c proto.Command) bool {
 	h := l.e.Integrity().(*handle.Handle)
-	use, _ := UseOf(c)
+	use, _ := proto.UseOf(c)
 	return slices.Contains(h.BusyTopics(l.now.Cluster), "t") && h.MustWait(use, l.now.Cluster)
 }
 
 func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
 	l := openExpiringRetries(t)
-	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
 	l.apply(receive)
 	g, waits := l.backlogGroup(), l.mustWait
 	want(t, "a receive waits before the expiry", waits(receive), false)
 	l.pass(2 * time.Minute)
-	want(t, "a publish waits", waits(&Publish{Topic: "t", Messages: messages(time.Hour, "x")}), false)
+	want(t, "a publish waits", waits(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "x")}), false)
 	for more := true; more; {
-		before, next := g.DeadLetters(), Command(receive)
+		before, next := g.DeadLetters(), proto.Command(receive)
 		if more = waits(receive); more {
-			next = &Tick{}
+			next = &proto.Tick{}
 		}
 		l.apply(next)
 		l.e.NextDue("t", "g")
@@ -208,28 +211,30 @@ func TestRetriesThatExpireTogetherAreFoldedInSteps(t *testing.T) {
 
 // beginReplay seeks to the beginning, and leaves the cleanup unfinished after some steps.
 func (l backlogLog) beginReplay(steps int) {
-	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 	for range steps {
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 	}
 	want(l.t, "cleaning up", l.backlogGroup().CleaningUp(), true)
 }
 
 func TestCleanupCountsTheLossOfReopenedMessages(t *testing.T) {
 	trim := func(left uint64) func(backlogLog) {
-		return func(l backlogLog) { l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}}) }
+		return func(l backlogLog) {
+			l.do(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: left}})
+		}
 	}
 	for name, c := range map[string]struct {
 		remove func(backlogLog)
 		lost   uint64
 	}{
-		"purge":      {func(l backlogLog) { l.do(&Purge{Topic: "t"}) }, 4000},
+		"purge":      {func(l backlogLog) { l.do(&proto.Purge{Topic: "t"}) }, 4000},
 		"expiry":     {func(l backlogLog) { l.pass(2 * time.Hour) }, 4000},
 		"long trim":  {trim(100), 3900},
 		"short trim": {trim(3000), 1000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := openBacklog(t, feature.Max, smallChunks, GroupSettings{})
+			l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{})
 			scatter(l)
 			l.beginReplay(30)
 			c.remove(l)
@@ -237,7 +242,7 @@ func TestCleanupCountsTheLossOfReopenedMessages(t *testing.T) {
 			var lost uint64
 			for why, n := range l.info().Lost.All() {
 				lost += n
-				if n > 0 && (why == LostExpired) != (name == "expiry") {
+				if n > 0 && (why == proto.LostExpired) != (name == "expiry") {
 					t.Errorf("%d lost as %v", n, why)
 				}
 			}
@@ -249,48 +254,48 @@ func TestCleanupCountsTheLossOfReopenedMessages(t *testing.T) {
 
 func TestCleanupReplaysLastDeliveries(t *testing.T) {
 	for _, park := range []bool{false, true} {
-		l := openBacklog(t, feature.Max, smallChunks, GroupSettings{MaxDeliveries: 1, Park: park})
+		l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 1, Park: park})
 		_, receipts := l.fail(1000, time.Hour, -1)
 		l.beginReplay(0)
-		l.do(&Settle{Topic: "t", Group: "g", Op: Release, Receipts: receipts[:100]})
+		l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Receipts: receipts[:100]})
 		l.pass(time.Second)
-		l.mostReadsOf(&Tick{})
+		l.mostReadsOf(&proto.Tick{})
 		want(t, "replayed", len(l.receiveAll("")), 1000)
 		want(t, "lost", l.lost(), "")
 	}
 }
 
 func TestCleanupHoldsOnlyTheMessagesThatItReopens(t *testing.T) {
-	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{})
+	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{})
 	l.publishKeys(1000, "")
 	ds := l.receiveAll("")
-	acknowledge := func(d Delivery) {
-		l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
+	acknowledge := func(d proto.Delivery) {
+		l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{d.Receipt}})
 	}
 	acknowledge(ds[0])
-	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartID, ID: ds[100].Stream}})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartID, ID: ds[100].Stream}})
 	acknowledge(ds[200])
-	r := l.do(&StreamDelete{Key: "t", IDs: []StreamID{ds[0].Stream, ds[1].Stream, ds[200].Stream}, Refs: Acked})
+	r := l.do(&proto.StreamDelete{Key: "t", IDs: []proto.StreamID{ds[0].Stream, ds[1].Stream, ds[200].Stream}, Refs: proto.Acked})
 	want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
 	want(t, "deleted", r.Count, 1)
 }
 
 func TestCleanupContinuesAfterUnchangedSettings(t *testing.T) {
-	s := GroupSettings{MaxDeliveries: 2, Park: true}
+	s := proto.GroupSettings{MaxDeliveries: 2, Park: true}
 	l := openBacklog(t, feature.Max, smallChunks, s)
 	scatter(l)
-	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true, Settings: &s})
-	l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true, Settings: &s})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
 	want(t, "cleaning up", l.backlogGroup().CleaningUp(), true)
 }
 
 func TestCleanupAmongRemovedMessagesTakesSteps(t *testing.T) {
-	l := openBacklog(t, feature.Max, smallChunks, GroupSettings{MaxDeliveries: 2, Park: true})
-	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true}})
+	l := openBacklog(t, feature.Max, smallChunks, proto.GroupSettings{MaxDeliveries: 2, Park: true})
+	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: true}})
 	scatter(l)
-	if most := l.mostReadsOf(&GroupSet{Topic: "t", Group: "g", Seek: true}); most > stepReadsMax {
+	if most := l.mostReadsOf(&proto.GroupSet{Topic: "t", Group: "g", Seek: true}); most > stepReadsMax {
 		t.Errorf("a step read %d rows", most)
 	}
-	l.do(&Purge{Topic: "t"})
+	l.do(&proto.Purge{Topic: "t"})
 	want(t, "lost", l.lost(), "purged=3000")
 }

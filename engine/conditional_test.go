@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -13,20 +14,20 @@ import (
 func TestConditionalPublish(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
-	l.do(&TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DepthMax: 2}})
-	first := l.do(&Document{Table: "cursors", Key: "k", Value: []byte("0")}).Revision
-	step := func(key string, revision uint64, value string) *ConditionalPublish {
-		return &ConditionalPublish{Table: "cursors", Key: key, IfRevision: revision, Value: []byte(value),
-			Publish: Publish{Topic: "t", Messages: messages(time.Hour, "m"+value[:1])}}
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3})
+	l.do(&proto.TopicSet{Topic: "t", Create: true, Settings: &proto.TopicSettings{DepthMax: 2}})
+	first := l.do(&proto.Document{Table: "cursors", Key: "k", Value: []byte("0")}).Revision
+	step := func(key string, revision uint64, value string) *proto.ConditionalPublish {
+		return &proto.ConditionalPublish{Table: "cursors", Key: key, IfRevision: revision, Value: []byte(value),
+			Publish: proto.Publish{Topic: "t", Messages: messages(time.Hour, "m"+value[:1])}}
 	}
 	expect := func(value string, revision uint64, bodies string) {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryDocuments, Table: "cursors", Key: "k"})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryDocuments, Table: "cursors", Key: "k"})
 		if err != nil || string(a.Documents[0].Value) != value || a.Documents[0].Revision != revision {
 			t.Fatalf("documents %+v, %v; want %q at %d", a.Documents, err, value, revision)
 		}
-		a, err = l.e.Query(Query{Kind: QueryBrowse, Topic: "t", Max: 10, Now: l.now.Cluster})
+		a, err = l.e.Query(proto.Query{Kind: proto.QueryBrowse, Topic: "t", Max: 10, Now: l.now.Cluster})
 		got := ""
 		for _, m := range a.Messages {
 			got += string(m.Body)
@@ -35,7 +36,7 @@ func TestConditionalPublish(t *testing.T) {
 			t.Fatalf("messages %q, %v; want %q", got, err, bodies)
 		}
 	}
-	refused := func(c *ConditionalPublish, code errs.Code) {
+	refused := func(c *proto.ConditionalPublish, code errs.Code) {
 		t.Helper()
 		if got := l.apply(c)[0].Code; got != code {
 			t.Fatalf("code %v, want %v", got, code)
@@ -43,7 +44,7 @@ func TestConditionalPublish(t *testing.T) {
 	}
 
 	refused(step("k", first, "1"), errs.BadRequest)
-	l.do(&Level{Level: feature.Level4})
+	l.do(&proto.Level{Level: feature.Level4})
 	refused(step("k", 0, "1"), errs.Conflict)
 	refused(step("k", first+1, "1"), errs.Conflict)
 	refused(step("missing", 0, "1"), errs.Conflict)

@@ -14,18 +14,18 @@ import (
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
-func converged(version uint64, plan seal.Plan, steps ...seal.Step) Command {
+func converged(version uint64, plan seal.Plan, steps ...seal.Step) proto.Command {
 	plan.Steps = steps
 	return &proto.Seal{Op: seal.Converge, Topic: "t", Epoch: 1, Number: version, Inner: plan.Encode()}
 }
 
 func purgeStep(version uint64) seal.Step {
-	return seal.Step{Version: version, Destructive: true, Command: (&Purge{Topic: "t"}).AppendTo(nil)}
+	return seal.Step{Version: version, Destructive: true, Command: (&proto.Purge{Topic: "t"}).AppendTo(nil)}
 }
 
 func (l sealLog) stores(want uint64) {
 	l.t.Helper()
-	a, err := l.e.Query(Query{Kind: QueryTopic, Topic: "t"})
+	a, err := l.e.Query(proto.Query{Kind: proto.QueryTopic, Topic: "t"})
 	if err != nil || a.Topics[0].Next-a.Topics[0].First-a.Topics[0].Dead != want {
 		l.t.Fatalf("%+v, %v; want %d stored messages", a.Topics, err, want)
 	}
@@ -36,13 +36,13 @@ var servingPlan, fencedPlan = seal.Plan{Mode: seal.Serving}, seal.Plan{Mode: sea
 func TestPurgeReachesOnlyWhatWasFenced(t *testing.T) {
 	l := openSealLog(t, feature.Level4)
 	l.expect(errs.BadRequest, converged(1, servingPlan))
-	l.do(&Level{Level: feature.Level5})
+	l.do(&proto.Level{Level: feature.Level5})
 	l.expect(errs.OK, converged(1, servingPlan), routed(1, idempotent("a")), converged(2, servingPlan, purgeStep(2)))
 	l.stores(1)
 
 	l.do(converged(3, fencedPlan, purgeStep(2)))
 	l.survives()
-	l.expect(errs.Moved, routed(1, idempotent("b")), routed(1, idempotent("a")), routed(1, &UploadOpen{Topic: "t", Key: "a"}))
+	l.expect(errs.Moved, routed(1, idempotent("b")), routed(1, idempotent("a")), routed(1, &proto.UploadOpen{Topic: "t", Key: "a"}))
 	l.do(converged(4, servingPlan, purgeStep(4)))
 	l.stores(0)
 
@@ -56,7 +56,7 @@ func TestPurgeReachesOnlyWhatWasFenced(t *testing.T) {
 
 func TestRouteIsStoredWithItsGroups(t *testing.T) {
 	l := openSealLog(t, feature.Level5)
-	store := func(topic string, revision, version uint64, groups ...string) Command {
+	store := func(topic string, revision, version uint64, groups ...string) proto.Command {
 		w := seal.RouteWrite{Route: fmt.Append(nil, version)}
 		for _, g := range groups {
 			w.Groups = append(w.Groups, seal.GroupWrite{Name: []byte(g[:1]), Value: []byte(g[1:])})
@@ -66,7 +66,7 @@ func TestRouteIsStoredWithItsGroups(t *testing.T) {
 	has := func(since uint64, want string) {
 		t.Helper()
 		l.survives()
-		a, err := l.e.Query(Query{Kind: QueryDocuments, Table: seal.GroupsTable, Key: "t", From: since})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryDocuments, Table: seal.GroupsTable, Key: "t", From: since})
 		got := ""
 		for _, d := range a.Documents {
 			got += d.Key + string(d.Value)
@@ -76,7 +76,7 @@ func TestRouteIsStoredWithItsGroups(t *testing.T) {
 		}
 	}
 	l.expect(errs.BadRequest, store("t", 0, 1, "a1"))
-	l.do(&Level{Level: feature.Level6})
+	l.do(&proto.Level{Level: feature.Level6})
 	first := l.do(store("t", 0, 1, "\x001", "b1", "c1")).Revision
 	has(0, "t1\x001b1c1")
 	l.expect(errs.OK, store("t", first, 2, "b", "c2", "d2"))
@@ -86,25 +86,25 @@ func TestRouteIsStoredWithItsGroups(t *testing.T) {
 	for i := range limits.DocumentTablesMax {
 		l.expect(errs.OK, store(fmt.Sprint(i), 0, 1, "a1"))
 	}
-	l.expect(errs.OK, &Document{Table: "new", Key: "k"}, &Document{Table: seal.RoutesTable, Key: "t", Delete: true})
+	l.expect(errs.OK, &proto.Document{Table: "new", Key: "k"}, &proto.Document{Table: seal.RoutesTable, Key: "t", Delete: true})
 	has(0, "")
 }
 
 func TestLateGroupCountsNoAcknowledgedMessageAsLost(t *testing.T) {
 	for level, want := range map[uint32]uint64{feature.Level5: 4, feature.Level6: 1} {
 		l := openSealLog(t, level)
-		l.expect(errs.OK, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DropAcknowledged: true}})
+		l.expect(errs.OK, &proto.TopicSet{Topic: "t", Create: true, Settings: &proto.TopicSettings{DropAcknowledged: true}})
 		for i, retention := range []time.Duration{time.Hour, time.Hour, time.Hour, time.Hour, time.Minute} {
-			l.do(&Publish{Topic: "t", Messages: []NewMessage{{Retention: retention}}})
-			if d := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: 30 * time.Second}).Deliveries[0]; i%4 != 0 {
-				l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
+			l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Retention: retention}}})
+			if d := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: 30 * time.Second}).Deliveries[0]; i%4 != 0 {
+				l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{d.Receipt}})
 			}
 		}
 		l.now.Cluster += 120_000
-		for i, start := range []StartKind{StartBeginning, StartID} {
-			set := GroupSet{Topic: "t", Group: fmt.Sprint("late", i), Create: true, Start: Start{Kind: start}}
+		for i, start := range []proto.StartKind{proto.StartBeginning, proto.StartID} {
+			set := proto.GroupSet{Topic: "t", Group: fmt.Sprint("late", i), Create: true, Start: proto.Start{Kind: start}}
 			l.do(converged(uint64(i+1), servingPlan, seal.Step{Version: uint64(i + 1), Command: set.AppendTo(nil), Owed: new(uint64)}))
-			if a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: set.Group}); err != nil || a.Groups[0].Lost.Total() != want {
+			if a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: set.Group}); err != nil || a.Groups[0].Lost.Total() != want {
 				t.Errorf("level %d: %+v, %v; want %d lost", level, a.Groups, err, want)
 			}
 		}
@@ -115,19 +115,19 @@ func TestOpenSealOnlyRefusesLateCommands(t *testing.T) {
 	l := openSealLog(t, feature.Level5)
 	l.expect(errs.OK, converged(1, servingPlan), converged(3, seal.Plan{Mode: seal.Open}), converged(2, fencedPlan))
 	l.survives()
-	l.expect(errs.KeyChanged, raised(1), sealed(seal.Manage, 1, 9, &TopicDelete{Topic: "t"}))
-	l.expect(errs.OK, idempotent(""), &Purge{Topic: "t"}, raised(2))
-	l.expect(errs.Moved, idempotent(""), &Purge{Topic: "t"})
+	l.expect(errs.KeyChanged, raised(1), sealed(seal.Manage, 1, 9, &proto.TopicDelete{Topic: "t"}))
+	l.expect(errs.OK, idempotent(""), &proto.Purge{Topic: "t"}, raised(2))
+	l.expect(errs.Moved, idempotent(""), &proto.Purge{Topic: "t"})
 }
 
 func TestAcknowledgedMessagesAreDroppedOnlyUnderTheLease(t *testing.T) {
 	l := openSealLog(t, feature.Level5)
-	l.expect(errs.OK, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DropAcknowledged: true}},
-		&GroupSet{Topic: "t", Group: "g", Create: true}, converged(1, servingPlan))
+	l.expect(errs.OK, &proto.TopicSet{Topic: "t", Create: true, Settings: &proto.TopicSettings{DropAcknowledged: true}},
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true}, converged(1, servingPlan))
 	pass := func() {
 		l.do(routed(1, idempotent("")))
-		d := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0]
-		l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
+		d := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0]
+		l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{d.Receipt}})
 	}
 	_, term := l.e.Applied()
 	renew := func(term uint64) {
@@ -149,12 +149,12 @@ func TestMessagesKeptWithoutTheDropLeaseDoNotFillATopic(t *testing.T) {
 	for _, deployment := range []string{"", "d"} {
 		for _, level := range []uint32{feature.Level5, feature.Level6} {
 			l := openSealLog(t, level)
-			l.expect(errs.OK, &TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DropAcknowledged: true, DepthMax: 3}},
-				&GroupSet{Topic: "t", Group: "a", Create: true}, &GroupSet{Topic: "t", Group: "b", Create: true}, converged(1, servingPlan))
-			publish := routed(1, &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("m"), Retention: time.Hour, Deployment: deployment}}})
-			receive := func(group string) *Settle {
-				d := l.do(&Receive{Topic: "t", Group: group, Deployment: deployment, Max: 1, Visibility: time.Minute}).Deliveries[0]
-				return &Settle{Topic: "t", Group: group, Op: Acknowledge, Receipts: []Receipt{d.Receipt}}
+			l.expect(errs.OK, &proto.TopicSet{Topic: "t", Create: true, Settings: &proto.TopicSettings{DropAcknowledged: true, DepthMax: 3}},
+				&proto.GroupSet{Topic: "t", Group: "a", Create: true}, &proto.GroupSet{Topic: "t", Group: "b", Create: true}, converged(1, servingPlan))
+			publish := routed(1, &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Body: []byte("m"), Retention: time.Hour, Deployment: deployment}}})
+			receive := func(group string) *proto.Settle {
+				d := l.do(&proto.Receive{Topic: "t", Group: group, Deployment: deployment, Max: 1, Visibility: time.Minute}).Deliveries[0]
+				return &proto.Settle{Topic: "t", Group: group, Op: proto.Acknowledge, Receipts: []proto.Receipt{d.Receipt}}
 			}
 			l.expect(errs.OK, publish, publish, publish)
 			receive("a") // it stays at the head of the topic
@@ -186,11 +186,11 @@ func TestRetryFencesOnlyItsOwnFirstAttempt(t *testing.T) {
 func TestOnlyReleasedSealsAreEvicted(t *testing.T) {
 	testenv.Integration(t)
 	l := openSealLog(t, feature.Level5)
-	converge := func(topic, version int, mode seal.Mode) Command {
+	converge := func(topic, version int, mode seal.Mode) proto.Command {
 		plan := seal.Plan{Mode: mode}
 		return &proto.Seal{Op: seal.Converge, Topic: fmt.Sprint("t", topic), Epoch: 1, Number: uint64(version), Inner: plan.Encode()}
 	}
-	var all []Command
+	var all []proto.Command
 	for i := range limits.SealsMax {
 		all = append(all, converge(i, 1, seal.Serving))
 	}
@@ -211,9 +211,9 @@ func TestOnlyReleasedSealsAreEvicted(t *testing.T) {
 
 func TestCopyIsFencedByTheRevisionOfItsStamp(t *testing.T) {
 	l := openSealLog(t, feature.Level5)
-	claim := &Document{Table: seal.StampsTable, Key: "tokens", Value: []byte("{}")}
-	token := &Document{Table: "tokens", Key: "a", Value: []byte("{}"), IfAbsent: true}
-	copied := func(fence uint64) Command {
+	claim := &proto.Document{Table: seal.StampsTable, Key: "tokens", Value: []byte("{}")}
+	token := &proto.Document{Table: "tokens", Key: "a", Value: []byte("{}"), IfAbsent: true}
+	copied := func(fence uint64) proto.Command {
 		return &proto.Seal{Op: seal.Copy, Topic: "tokens", Number: fence, Inner: token.AppendTo(nil)}
 	}
 	overtaken, current := l.do(claim).Revision, l.do(claim).Revision

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
@@ -38,19 +39,19 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	l := openTest(t, Options{})
 	w := &workload{done: map[string]int{}}
-	var receipts []Receipt
-	var owner []GroupRef
-	var ids []MessageID
-	var intake IntakeID
+	var receipts []proto.Receipt
+	var owner []proto.GroupRef
+	var ids []proto.MessageID
+	var intake proto.IntakeID
 	number, lowest, heard := uint64(1), uint64(1), int64(0)
 	var sent [][]byte
 	topics, groups := []string{"a", "b", "c"}, []string{"g", "h"}
 	pick := func(s []string) string { return s[rng.IntN(len(s))] }
-	command := func() Command {
+	command := func() proto.Command {
 		topic, group := pick(topics), pick(groups)
 		switch rng.IntN(10) {
 		case 0, 1, 2:
-			p := &Publish{Topic: topic}
+			p := &proto.Publish{Topic: topic}
 			for range 1 + rng.IntN(6) {
 				body := make([]byte, rng.IntN(300))
 				if rng.IntN(20) == 0 {
@@ -59,7 +60,7 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 				for i := range body {
 					body[i] = byte(rng.Uint32())
 				}
-				m := NewMessage{Body: body, ContentType: "x/y", Retention: []time.Duration{0, 60, 60, 60, 120, 3600}[rng.IntN(6)] * time.Second}
+				m := proto.NewMessage{Body: body, ContentType: "x/y", Retention: []time.Duration{0, 60, 60, 60, 120, 3600}[rng.IntN(6)] * time.Second}
 				switch rng.IntN(8) {
 				case 0:
 					m.Delay = time.Duration(1+rng.IntN(40)) * time.Second
@@ -74,29 +75,29 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 			}
 			return p
 		case 3, 4, 5:
-			return &Receive{Topic: topic, Group: group, Max: 1 + rng.IntN(10), Visibility: time.Duration(1+rng.IntN(40)) * time.Second, Park: rng.IntN(4) == 0, MaxConcurrency: rng.IntN(3) * 8,
+			return &proto.Receive{Topic: topic, Group: group, Max: 1 + rng.IntN(10), Visibility: time.Duration(1+rng.IntN(40)) * time.Second, Park: rng.IntN(4) == 0, MaxConcurrency: rng.IntN(3) * 8,
 				Deployment: []string{"", "", "", "x", "y"}[rng.IntN(5)]}
 		case 6:
-			c := &ReceiveID{Topic: topic, Group: group, Visibility: 10 * time.Second}
+			c := &proto.ReceiveID{Topic: topic, Group: group, Visibility: 10 * time.Second}
 			if len(ids) > 0 && rng.IntN(2) == 0 {
 				c.ID = ids[len(ids)-1-rng.IntN(min(len(ids), 40))]
 			} else {
-				c.ID = MessageID{Index: l.next() + uint64(rng.IntN(4)), Pos: uint32(rng.IntN(3)), Kind: KindPlain}
+				c.ID = proto.MessageID{Index: l.next() + uint64(rng.IntN(4)), Pos: uint32(rng.IntN(3)), Kind: proto.KindPlain}
 			}
 			return c
 		}
 		if len(receipts) == 0 {
-			return &Tick{}
+			return &proto.Tick{}
 		}
 		i := max(0, len(receipts)-1-rng.IntN(60))
-		c := &Settle{Topic: owner[i].Topic, Group: owner[i].Group, Op: Acknowledge}
+		c := &proto.Settle{Topic: owner[i].Topic, Group: owner[i].Group, Op: proto.Acknowledge}
 		switch rng.IntN(9) {
 		case 0, 1, 2:
-			c.Op, c.Visibility = Extend, time.Duration(rng.IntN(20))*time.Second
+			c.Op, c.Visibility = proto.Extend, time.Duration(rng.IntN(20))*time.Second
 		case 3, 4:
-			c.Op, c.Visibility, c.Reason = Release, time.Duration(rng.IntN(3)*5)*time.Second, []string{"", "bad", "worse"}[rng.IntN(3)]
+			c.Op, c.Visibility, c.Reason = proto.Release, time.Duration(rng.IntN(3)*5)*time.Second, []string{"", "bad", "worse"}[rng.IntN(3)]
 		case 5:
-			c.Op = Route
+			c.Op = proto.Route
 		}
 		for j := i; j < len(receipts) && len(c.Receipts) < 8; j++ {
 			if owner[j] == owner[i] {
@@ -114,19 +115,19 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 			l.pass(time.Duration(rng.IntN(30)) * time.Second)
 		}
 		en := logEntry{index: l.next()}
-		var cmds []Command
+		var cmds []proto.Command
 		switch {
 		case rng.IntN(60) == 0:
-			for _, id := range []NodeID{"n1", "n2", "n3"} {
-				en.members = append(en.members, Member{ID: id, Voter: rng.IntN(4) > 0})
+			for _, id := range []proto.NodeID{"n1", "n2", "n3"} {
+				en.members = append(en.members, proto.Member{ID: id, Voter: rng.IntN(4) > 0})
 			}
 			en.members[0].Voter = true
 		case rng.IntN(60) == 0:
 		default:
-			var eb EntryBuilder
+			var eb proto.EntryBuilder
 			eb.Reset(1, l.now, 0)
 			if intake == 0 || l.now.Cluster-heard > 600_000 {
-				c := &OpenIntake{Node: "n1", Nonce: rng.Uint64()}
+				c := &proto.OpenIntake{Node: "n1", Nonce: rng.Uint64()}
 				cmds = append(cmds, c)
 				eb.Add(0, 0, 0, c.AppendTo(nil))
 				intake = 0
@@ -134,7 +135,7 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 				heard = l.now.Cluster
 			}
 			if seed%2 == 0 && len(w.entries) > n/3 && l.e.Level() < feature.Max { // half of the logs see the level rise
-				c := &Level{Level: feature.Max}
+				c := &proto.Level{Level: feature.Max}
 				cmds = append(cmds, c)
 				eb.Add(0, 0, 0, c.AppendTo(nil))
 			}
@@ -185,10 +186,10 @@ func makeWorkload(t testing.TB, seed uint64, n int) *workload {
 			for _, d := range res[i].Deliveries {
 				receipts = append(receipts, d.Receipt)
 				switch c := cmds[i].(type) {
-				case *Receive:
-					owner = append(owner, GroupRef{Topic: c.Topic, Group: c.Group})
-				case *ReceiveID:
-					owner = append(owner, GroupRef{Topic: c.Topic, Group: c.Group})
+				case *proto.Receive:
+					owner = append(owner, proto.GroupRef{Topic: c.Topic, Group: c.Group})
+				case *proto.ReceiveID:
+					owner = append(owner, proto.GroupRef{Topic: c.Topic, Group: c.Group})
 				}
 			}
 			for k := range res[i].Published.Count {
@@ -221,7 +222,7 @@ func (w *workload) follow(e *Engine, end int) error {
 	return nil
 }
 
-func (w *workload) compare(e *Engine, index uint64, res []Result) error {
+func (w *workload) compare(e *Engine, index uint64, res []proto.Result) error {
 	if got := showResults(res); got != w.results[index-1] {
 		return fmt.Errorf("entry %d gave\n%s, want\n%s", index, got, w.results[index-1])
 	}
@@ -486,10 +487,10 @@ func TestWorkloadDoesEverything(t *testing.T) {
 			done[name] += n
 		}
 	}
-	for _, c := range []Command{
-		&Publish{}, &Receive{}, &ReceiveID{}, &Settle{}, &GroupSet{}, &GroupDelete{}, &TopicDelete{}, &Purge{}, &Parked{}, &Delayed{},
-		&StreamAdd{}, &StreamReadGroup{}, &StreamAck{}, &StreamClaim{}, &StreamAutoClaim{}, &StreamNack{}, &StreamDelete{}, &StreamTrim{},
-		&StreamGroup{}, &StreamSetID{}, &KeyDelete{}, &KeyRename{}, &KeyExpire{}, &KeyCopy{}, &StringSet{}, &StringGetDel{}, &Flush{}, &Exec{},
+	for _, c := range []proto.Command{
+		&proto.Publish{}, &proto.Receive{}, &proto.ReceiveID{}, &proto.Settle{}, &proto.GroupSet{}, &proto.GroupDelete{}, &proto.TopicDelete{}, &proto.Purge{}, &proto.Parked{}, &proto.Delayed{},
+		&proto.StreamAdd{}, &proto.StreamReadGroup{}, &proto.StreamAck{}, &proto.StreamClaim{}, &proto.StreamAutoClaim{}, &proto.StreamNack{}, &proto.StreamDelete{}, &proto.StreamTrim{},
+		&proto.StreamGroup{}, &proto.StreamSetID{}, &proto.KeyDelete{}, &proto.KeyRename{}, &proto.KeyExpire{}, &proto.KeyCopy{}, &proto.StringSet{}, &proto.StringGetDel{}, &proto.Flush{}, &proto.Exec{},
 	} {
 		if name := fmt.Sprintf("%T", c); done[name] == 0 {
 			t.Errorf("no %s was done; there were %v", name, done)
@@ -557,7 +558,7 @@ func TestMetamorphic(t *testing.T) {
 func ask(t testing.TB, e *Engine, rng *rand.Rand) {
 	topic, group, now := []string{"a", "b", "c"}[rng.IntN(3)], []string{"g", "h"}[rng.IntN(2)], e.Stamp()
 	now.Cluster += rng.Int64N(50_000)
-	q := Query{Kind: []QueryKind{QueryPeek, QueryGroup, QueryParked}[rng.IntN(3)], Topic: topic, Group: group, Max: 20, Now: now.Cluster, DrainRate: 100}
+	q := proto.Query{Kind: []proto.QueryKind{proto.QueryPeek, proto.QueryGroup, proto.QueryParked}[rng.IntN(3)], Topic: topic, Group: group, Max: 20, Now: now.Cluster, DrainRate: 100}
 	var err error
 	switch rng.IntN(4) {
 	case 0:
@@ -565,7 +566,7 @@ func ask(t testing.TB, e *Engine, rng *rand.Rand) {
 	case 1:
 		e.NextDue(topic, group)
 	case 2:
-		_, err = e.Park(&Receive{Topic: topic, Group: group, Max: 1, Park: true, Deployment: []string{"", "x"}[rng.IntN(2)]}, now, func() {})
+		_, err = e.Park(&proto.Receive{Topic: topic, Group: group, Max: 1, Park: true, Deployment: []string{"", "x"}[rng.IntN(2)]}, now, func() {})
 	case 3:
 		_, err = e.Query(q)
 	}
@@ -590,61 +591,61 @@ func (q *queueCommands) began(id uint64) {
 	q.uploads = append(q.uploads, testUpload{id: id, body: largeBody(1+q.rng.IntN(2*limits.PartBytes), byte(id))})
 }
 
-func (q *queueCommands) draw(ids []MessageID) Command {
+func (q *queueCommands) draw(ids []proto.MessageID) proto.Command {
 	rng := q.rng
 	topic, group := []string{"a", "b", "c"}[rng.IntN(3)], []string{"g", "h"}[rng.IntN(2)]
-	id := MessageID{Index: 1, Kind: KindDelayed}
+	id := proto.MessageID{Index: 1, Kind: proto.KindDelayed}
 	if len(ids) > 0 {
 		id = ids[len(ids)-1-rng.IntN(min(len(ids), 30))]
 	}
 	switch rng.IntN(15) {
 	case 14:
-		return &Advance{By: time.Duration(rng.IntN(5000)) * time.Millisecond}
+		return &proto.Advance{By: time.Duration(rng.IntN(5000)) * time.Millisecond}
 	case 0, 1:
-		s := &GroupSettings{Visibility: time.Duration(rng.IntN(2)*4) * time.Second, StartDelay: time.Duration(rng.IntN(2)*3) * time.Second, Paused: rng.IntN(8) == 0, MaxDeliveries: uint32(rng.IntN(3)), Park: rng.IntN(3) > 0, MaxConcurrency: rng.IntN(2) * 9,
+		s := &proto.GroupSettings{Visibility: time.Duration(rng.IntN(2)*4) * time.Second, StartDelay: time.Duration(rng.IntN(2)*3) * time.Second, Paused: rng.IntN(8) == 0, MaxDeliveries: uint32(rng.IntN(3)), Park: rng.IntN(3) > 0, MaxConcurrency: rng.IntN(2) * 9,
 			ParkedRetention: time.Duration(rng.IntN(2)*5) * time.Minute, InitialDelay: time.Duration(rng.IntN(2)*3) * time.Second}
 		if rng.IntN(3) == 0 {
 			s.ExcludeDeployments = []string{"x"}
 		} else if rng.IntN(3) == 0 {
 			s.Deployment = "x"
 		}
-		return &GroupSet{Topic: topic, Group: group, Create: true, Settings: s}
+		return &proto.GroupSet{Topic: topic, Group: group, Create: true, Settings: s}
 	case 2:
-		return &GroupSet{Topic: topic, Group: group, Create: true, Seek: rng.IntN(2) == 0, Start: Start{Kind: StartKind(rng.IntN(4)), Time: testStart.Wall + rng.Int64N(300_000), ID: StreamID{Ms: uint64(testStart.Wall + rng.Int64N(300_000))}}}
+		return &proto.GroupSet{Topic: topic, Group: group, Create: true, Seek: rng.IntN(2) == 0, Start: proto.Start{Kind: proto.StartKind(rng.IntN(4)), Time: testStart.Wall + rng.Int64N(300_000), ID: proto.StreamID{Ms: uint64(testStart.Wall + rng.Int64N(300_000))}}}
 	case 3:
 		if rng.IntN(4) > 0 {
-			return &GroupDelete{Topic: topic, Group: group}
+			return &proto.GroupDelete{Topic: topic, Group: group}
 		}
-		return &TopicDelete{Topic: topic}
+		return &proto.TopicDelete{Topic: topic}
 	case 4:
-		return &Purge{Topic: topic}
+		return &proto.Purge{Topic: topic}
 	case 5:
-		return &TopicSet{Topic: topic, Settings: &TopicSettings{Paused: rng.IntN(8) == 0, RetentionMax: time.Duration(rng.IntN(2)*100) * time.Second, DropAcknowledged: rng.IntN(2) == 0}}
+		return &proto.TopicSet{Topic: topic, Settings: &proto.TopicSettings{Paused: rng.IntN(8) == 0, RetentionMax: time.Duration(rng.IntN(2)*100) * time.Second, DropAcknowledged: rng.IntN(2) == 0}}
 	case 6, 7:
-		return &Parked{Topic: topic, Group: group, Op: ParkedOp(1 + rng.IntN(2)), Max: 1 + rng.IntN(5)}
+		return &proto.Parked{Topic: topic, Group: group, Op: proto.ParkedOp(1 + rng.IntN(2)), Max: 1 + rng.IntN(5)}
 	case 8, 9:
 		for i := len(ids) - 1; i >= 0 && i >= len(ids)-200; i-- {
-			if ids[i].Kind == KindDelayed { // one that may still be due
+			if ids[i].Kind == proto.KindDelayed { // one that may still be due
 				id = ids[i]
 				break
 			}
 		}
-		return &Delayed{Topic: topic, ID: id, Cancel: rng.IntN(2) == 0, Delay: time.Duration(rng.IntN(20)) * time.Second}
+		return &proto.Delayed{Topic: topic, ID: id, Cancel: rng.IntN(2) == 0, Delay: time.Duration(rng.IntN(20)) * time.Second}
 	case 10:
-		return &Document{Table: "d", Key: fmt.Sprint(rng.IntN(4)), Value: []byte{byte(rng.Uint32())}}
+		return &proto.Document{Table: "d", Key: fmt.Sprint(rng.IntN(4)), Value: []byte{byte(rng.Uint32())}}
 	case 11:
-		return &UploadOpen{Topic: topic, Key: []string{"", "k1"}[rng.IntN(2)]}
+		return &proto.UploadOpen{Topic: topic, Key: []string{"", "k1"}[rng.IntN(2)]}
 	}
 	if len(q.uploads) == 0 {
-		return &Document{Table: "d", Key: fmt.Sprint(rng.IntN(4)), Delete: true}
+		return &proto.Document{Table: "d", Key: fmt.Sprint(rng.IntN(4)), Delete: true}
 	}
 	u := &q.uploads[rng.IntN(len(q.uploads))]
 	list := parts(u.body)
 	if u.sent == len(list) {
-		c := commitOf(u.id, u.body, NewMessage{Retention: 100 * time.Second, Key: []string{"", "k1"}[rng.IntN(2)], Deployment: "x"})
+		c := commitOf(u.id, u.body, proto.NewMessage{Retention: 100 * time.Second, Key: []string{"", "k1"}[rng.IntN(2)], Deployment: "x"})
 		u.sent = 0 // what follows finds it gone
 		return c
 	}
 	u.sent++
-	return &UploadPart{Upload: u.id, Number: uint32(u.sent - 1), Data: list[u.sent-1]}
+	return &proto.UploadPart{Upload: u.id, Number: uint32(u.sent - 1), Data: list[u.sent-1]}
 }

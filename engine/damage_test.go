@@ -18,6 +18,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // twinPeers fetches payloads from one other engine.
@@ -44,13 +45,13 @@ func openTwins(t *testing.T, fs vfs.FS) (l, twin *testLog) {
 	l = openTest(t, Options{FS: fs, RecentBytes: -1, Peers: twinPeers{twin}})
 	for _, x := range []*testLog{l, twin} {
 		t.Cleanup(func() { _ = x.e.Close() })
-		x.apply(&Init{ClusterID: "c", Secret: bytes.Repeat([]byte{1}, 32), Level: feature.Level4})
+		x.apply(&proto.Init{ClusterID: "c", Secret: bytes.Repeat([]byte{1}, 32), Level: feature.Level4})
 		for i := 0; i < 20; i += 2 {
-			x.apply(&Publish{Topic: "t", Messages: []NewMessage{
+			x.apply(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{
 				{ContentType: "text/plain", Retention: time.Minute, Body: fmt.Appendf(nil, "body-%02d", i)},
 				{ContentType: "text/plain", Retention: time.Hour, Body: fmt.Appendf(nil, "body-%02d", i+1)}}})
 		}
-		x.apply(&Publish{Topic: "later", Messages: []NewMessage{
+		x.apply(&proto.Publish{Topic: "later", Messages: []proto.NewMessage{
 			{ContentType: "text/plain", Retention: 2 * time.Hour, Delay: time.Hour, Body: bytes.Repeat([]byte("delayed!"), 1000)}}})
 		if _, err := x.e.Checkpoint(); err != nil {
 			t.Fatal(err)
@@ -119,7 +120,7 @@ func TestApplyFetchesADamagedPayload(t *testing.T) {
 	l, twin := openTwins(t, fs)
 	flipIn(t, fs, firstGeneration, "pack-", atText("body-07"))
 	for _, x := range []*testLog{l, twin} {
-		if res := x.apply(&KeyCopy{From: "t", To: "u"}); res[0].Count != 1 {
+		if res := x.apply(&proto.KeyCopy{From: "t", To: "u"}); res[0].Count != 1 {
 			t.Fatalf("%+v", res[0])
 		}
 	}
@@ -133,7 +134,7 @@ func TestRepairWaitsWhileThePeerHasDroppedALiveRecord(t *testing.T) {
 	fs := vfs.NewMem()
 	l, twin := openTwins(t, fs)
 	twin.now.Cluster += 2 * time.Minute.Milliseconds()
-	twin.apply(&Tick{})
+	twin.apply(&proto.Tick{})
 	twin.e.shard.Store.Packs.Damage.RequestRewrite(1)
 	if _, err := twin.e.Checkpoint(); err != nil {
 		t.Fatal(err)
@@ -143,7 +144,7 @@ func TestRepairWaitsWhileThePeerHasDroppedALiveRecord(t *testing.T) {
 		t.Fatal("the repair used a copy without a live record")
 	}
 	l.now = twin.now
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	if scrubAndRepair(t, l.e) != 0 {
 		t.Fatal("not repaired after catching up")
 	}
@@ -155,9 +156,9 @@ func TestDeadLetterCopyWaitsForItsPayload(t *testing.T) {
 	fs := vfs.NewMem()
 	l, twin := openTwins(t, fs)
 	for _, x := range []*testLog{l, twin} {
-		x.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Start: Start{Kind: StartBeginning},
-			Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
-		x.apply(&Receive{Topic: "t", Group: "g", Max: 20, Visibility: time.Second})
+		x.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartBeginning},
+			Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
+		x.apply(&proto.Receive{Topic: "t", Group: "g", Max: 20, Visibility: time.Second})
 		x.pass(2 * time.Second)
 	}
 	flipIn(t, fs, firstGeneration, "pack-", atText("body-07"))
@@ -165,8 +166,8 @@ func TestDeadLetterCopyWaitsForItsPayload(t *testing.T) {
 	flipIn(t, twinFS, firstGeneration, "pack-", atText("body-07"))
 	copies := func(n int) {
 		t.Helper()
-		l.apply(&Tick{})
-		twin.apply(&Tick{})
+		l.apply(&proto.Tick{})
+		twin.apply(&proto.Tick{})
 		l.checkpoint()
 		want(t, "copies", bits.OnesCount64(l.e.shard.Topics.ByName["t"].Copied[0]), n)
 	}
@@ -178,7 +179,7 @@ func TestDeadLetterCopyWaitsForItsPayload(t *testing.T) {
 	copies(20)
 	for _, x := range []*testLog{l, twin} {
 		x.pass(2 * time.Hour)
-		x.apply(&Tick{})
+		x.apply(&proto.Tick{})
 		x.checkpoint()
 	}
 	sameContents(t, l.e, twin.e)

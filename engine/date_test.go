@@ -14,7 +14,7 @@ const dayMs = 24 * 3600 * 1000
 func TestCorrectionOfSlowClocksIsNoDowntime(t *testing.T) {
 	for level, downtime := range map[uint32]int64{feature.Level6: dayMs + 500, feature.Level7: 500} {
 		l := openTest(t, Options{})
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
 		for _, wrong := range []int64{-dayMs, -dayMs / 2, 500} {
 			l.do(&proto.SetDate{Offset: l.now.Wall - l.now.Cluster + wrong, Outage: true})
 			l.checkpoint()
@@ -29,13 +29,13 @@ func TestCorrectionOfSlowClocksIsNoDowntime(t *testing.T) {
 func TestResetDateFindsTheJumpAndKeepsSeeksExact(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level6})
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level6})
 	published := map[string]int64{}
 	publish := func(body string, wrong int64) {
 		l.pass(time.Minute)
 		published[body] = l.now.Wall
 		l.now.Wall += wrong
-		l.do(&Publish{Topic: "t", Messages: messages(time.Hour, body)})
+		l.do(&proto.Publish{Topic: "t", Messages: messages(time.Hour, body)})
 		l.now.Wall -= wrong
 	}
 	publish("before", 0)
@@ -43,10 +43,10 @@ func TestResetDateFindsTheJumpAndKeepsSeeksExact(t *testing.T) {
 	publish("wrong again", dayMs)
 	for range 2 * store.WallStepsMax { // each entry adds a step while wall time stands still
 		l.pass(time.Second)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 	}
 	publish("still", 0)
-	l.do(&Level{Level: feature.Level7})
+	l.do(&proto.Level{Level: feature.Level7})
 	l.do(&proto.SetDate{Offset: l.now.Wall - l.now.Cluster, Reset: true})
 	publish("after", 0)
 	l.checkpoint()
@@ -55,8 +55,8 @@ func TestResetDateFindsTheJumpAndKeepsSeeksExact(t *testing.T) {
 	want(t, "wall time", l.e.Stamp().Wall, l.now.Wall)
 	want(t, "reached", l.e.shard.Store.Date().Reached, published["wrong"]+dayMs)
 	for body, at := range published {
-		l.do(&GroupSet{Topic: "t", Group: body, Create: true, Start: Start{Kind: StartTime, Time: at}})
-		d := l.do(&Receive{Topic: "t", Group: body, Max: 1, Visibility: time.Minute}).Deliveries
+		l.do(&proto.GroupSet{Topic: "t", Group: body, Create: true, Start: proto.Start{Kind: proto.StartTime, Time: at}})
+		d := l.do(&proto.Receive{Topic: "t", Group: body, Max: 1, Visibility: time.Minute}).Deliveries
 		want(t, "the first message", string(d[0].Body), body)
 	}
 }

@@ -12,13 +12,13 @@ import (
 func TestEqualDeadlineIsNeitherGreaterNorLess(t *testing.T) {
 	for level, accepted := range map[uint32]int64{feature.Level5: 1, feature.Level6: 0} {
 		l := openTest(t, Options{})
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
-		at := Deadline{Set: true, Absolute: true, Ms: l.now.Wall + 60_000}
-		l.do(&StringSet{Key: "k", Value: []byte("v"), By: at})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+		at := proto.Deadline{Set: true, Absolute: true, Ms: l.now.Wall + 60_000}
+		l.do(&proto.StringSet{Key: "k", Value: []byte("v"), By: at})
 		l.now.Cluster++
 		want(t, "GT", replyOf(t, l.do(callOf(fmt.Sprint("pexpireat k ", at.Ms, " gt"))).Stream.Value).Int, accepted)
 		l.now.Wall += 2
-		want(t, "LT", l.do(&KeyExpire{Key: "k", By: at, When: IfLess}).Count, accepted)
+		want(t, "LT", l.do(&proto.KeyExpire{Key: "k", By: at, When: proto.IfLess}).Count, accepted)
 		l.close()
 	}
 }
@@ -26,7 +26,7 @@ func TestEqualDeadlineIsNeitherGreaterNorLess(t *testing.T) {
 func TestDowntimeIsStoredAndScheduled(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level6})
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level6})
 	l.do(callOf("setex k 100 v"))
 	l.now.Wall += 99_500
 	for range 2 { // a repeated command counts once
@@ -35,7 +35,7 @@ func TestDowntimeIsStoredAndScheduled(t *testing.T) {
 		l.close()
 		l.open()
 	}
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 	want(t, "PTTL", replyOf(t, l.ask(*readOf("pttl k")).Value).Int, 500)
 	next, _ := l.e.NextTick()
 	want(t, "the next sweep", next, l.now.Cluster+500)

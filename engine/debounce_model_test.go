@@ -10,14 +10,15 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 // edit is a delayed message of debounceModel.
 type edit struct {
-	NewMessage
-	id, replacedBy MessageID
+	proto.NewMessage
+	id, replacedBy proto.MessageID
 	debounceKey    string
 	maxWait        time.Duration
 	// due is its due time, since the start of its series, and deadline the earliest that a maximum wait has set.
@@ -44,16 +45,16 @@ func (m *debounceModel) newEdit() *edit {
 	}
 	e.NewMessage = debounced(fmt.Sprint(m.r.Uint32()), e.debounceKey, delay, e.maxWait)
 	e.Deployment = []string{"", "", "blue"}[m.r.IntN(3)]
-	e.Headers = append(e.Headers, Header{Name: HeaderKey, Value: fmt.Sprint(m.r.IntN(2))})
+	e.Headers = append(e.Headers, proto.Header{Name: proto.HeaderKey, Value: fmt.Sprint(m.r.IntN(2))})
 	if m.r.IntN(4) == 0 {
 		e.Key = fmt.Sprint(m.r.IntN(10))
 	}
 	return e
 }
 
-func (m *debounceModel) store(e *edit, id MessageID) {
+func (m *debounceModel) store(e *edit, id proto.MessageID) {
 	if e.Key != "" && m.keys[e.Deployment+"/"+e.Key] {
-		want(m.T, "kind", id.Kind, KindDuplicate)
+		want(m.T, "kind", id.Kind, proto.KindDuplicate)
 		m.seen["duplicate"]++
 		return
 	}
@@ -82,17 +83,17 @@ func (m *debounceModel) store(e *edit, id MessageID) {
 }
 
 // command returns a random command, and the function that applies its result to the model.
-func (m *debounceModel) command() (Command, func(Result)) {
+func (m *debounceModel) command() (proto.Command, func(proto.Result)) {
 	switch n := m.r.IntN(60); {
 	case n < 2:
-		return []Command{&Purge{Topic: m.topic}, &TopicDelete{Topic: m.topic}}[n], func(Result) {
+		return []proto.Command{&proto.Purge{Topic: m.topic}, &proto.TopicDelete{Topic: m.topic}}[n], func(proto.Result) {
 			m.waiting, m.stored, m.keys = nil, nil, map[string]bool{}
 			m.seen["purged"]++
 		}
 	case n < 25 && len(m.stored) > 0:
 		e := m.stored[len(m.stored)-1-m.r.IntN(min(len(m.stored), 4))]
-		c := &Delayed{Topic: m.topic, ID: e.id, Cancel: n < 8, Delay: time.Duration(m.r.IntN(4)) * 3 * time.Second}
-		return c, func(res Result) {
+		c := &proto.Delayed{Topic: m.topic, ID: e.id, Cancel: n < 8, Delay: time.Duration(m.r.IntN(4)) * 3 * time.Second}
+		return c, func(res proto.Result) {
 			i := slices.Index(m.waiting, e)
 			want(m.T, "changed", res.Code == errs.OK, i >= 0)
 			if i >= 0 && c.Cancel {
@@ -104,16 +105,16 @@ func (m *debounceModel) command() (Command, func(Result)) {
 			}
 		}
 	}
-	p, edits := &Publish{Topic: m.topic}, make([]*edit, 1+m.r.IntN(5))
+	p, edits := &proto.Publish{Topic: m.topic}, make([]*edit, 1+m.r.IntN(5))
 	for i := range edits {
 		edits[i] = m.newEdit()
 		p.Messages = append(p.Messages, edits[i].NewMessage)
 	}
 	if m.r.IntN(10) == 0 {
 		p.Messages = append(p.Messages, debounced("outlasts its retention", "a", 2*time.Hour, 0))
-		return p, func(res Result) { want(m.T, "refused", res.Code, errs.BadRequest) }
+		return p, func(res proto.Result) { want(m.T, "refused", res.Code, errs.BadRequest) }
 	}
-	return p, func(res Result) {
+	return p, func(res proto.Result) {
 		for i, e := range edits {
 			m.store(e, res.Published.ID(i))
 		}
@@ -171,7 +172,7 @@ func runDebounceModel(t *testing.T, r *rand.Rand) {
 		topics = append(topics, &debounceModel{T: t, l: l, r: r, topic: name, keys: map[string]bool{}, seen: seen})
 	}
 	for step := range 200 {
-		commands, applied := make([]Command, 1+r.IntN(4)), make([]func(Result), 4)
+		commands, applied := make([]proto.Command, 1+r.IntN(4)), make([]func(proto.Result), 4)
 		for i := range commands {
 			commands[i], applied[i] = topics[r.IntN(2)].command()
 		}
@@ -199,7 +200,7 @@ func runDebounceModel(t *testing.T, r *rand.Rand) {
 	want(t, fmt.Sprint("cases in ", seen), len(seen), 7)
 	l.pass(2 * time.Hour)
 	for range 2 {
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 		l.checkpoint()
 	}
 	want(t, "indexed after the expiry", l.e.shard.Delays.Debounced(), 0)

@@ -14,25 +14,26 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
-func debounced(body, key string, delay, maxWait time.Duration) NewMessage {
-	m := NewMessage{Body: []byte(body), Delay: delay, Retention: time.Hour}
+func debounced(body, key string, delay, maxWait time.Duration) proto.NewMessage {
+	m := proto.NewMessage{Body: []byte(body), Delay: delay, Retention: time.Hour}
 	if key != "" {
-		m.Headers = []Header{{Name: HeaderDebounceKey, Value: key}}
+		m.Headers = []proto.Header{{Name: proto.HeaderDebounceKey, Value: key}}
 	}
 	if maxWait > 0 {
-		m.Headers = append(m.Headers, Header{Name: HeaderDebounceMaxWait, Value: fmt.Sprint(maxWait.Seconds())})
+		m.Headers = append(m.Headers, proto.Header{Name: proto.HeaderDebounceMaxWait, Value: fmt.Sprint(maxWait.Seconds())})
 	}
 	return m
 }
 
 // edits publishes messages with a delay of a second. The first letter of each is its debounce key.
-func edits(bodies ...string) *Publish {
-	p := &Publish{Topic: "t"}
+func edits(bodies ...string) *proto.Publish {
+	p := &proto.Publish{Topic: "t"}
 	for _, body := range bodies {
 		p.Messages = append(p.Messages, debounced(body, body[:1], time.Second, 0))
 	}
@@ -41,10 +42,10 @@ func edits(bodies ...string) *Publish {
 
 // consumeOrdered acknowledges all that an ordered group can receive.
 func (l *testLog) consumeOrdered(topic string) (bodies []string) {
-	l.apply(&GroupSet{Topic: topic, Group: "g", Create: true, Settings: &GroupSettings{Ordered: true}})
+	l.apply(&proto.GroupSet{Topic: topic, Group: "g", Create: true, Settings: &proto.GroupSettings{Ordered: true}})
 	for {
-		ack := &Settle{Topic: topic, Group: "g", Op: Acknowledge}
-		for _, d := range l.do(&Receive{Topic: topic, Group: "g", Max: 10, Visibility: time.Minute}).Deliveries {
+		ack := &proto.Settle{Topic: topic, Group: "g", Op: proto.Acknowledge}
+		for _, d := range l.do(&proto.Receive{Topic: topic, Group: "g", Max: 10, Visibility: time.Minute}).Deliveries {
 			bodies, ack.Receipts = append(bodies, string(d.Body)), append(ack.Receipts, d.Receipt)
 		}
 		if ack.Receipts == nil {
@@ -55,10 +56,10 @@ func (l *testLog) consumeOrdered(topic string) (bodies []string) {
 }
 
 // storyOf returns the zero Story for a message that is not found.
-func (l *testLog) storyOf(topic string, id MessageID) Story {
-	a, err := l.e.Query(Query{Kind: QueryStory, Topic: topic, ID: id})
+func (l *testLog) storyOf(topic string, id proto.MessageID) proto.Story {
+	a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: topic, ID: id})
 	if errs.CodeOf(err) == errs.MessageNotFound {
-		return Story{}
+		return proto.Story{}
 	}
 	if err != nil {
 		l.t.Fatal(err)
@@ -71,8 +72,8 @@ func addDebounceVectors(t testing.TB, out map[string][]byte) {
 	l := openTest(t, Options{CheckpointDirtyBytes: 1})
 	defer l.close()
 	l.initLevel(feature.Level8)
-	p := l.do(&Publish{Topic: "t", Messages: slices.Repeat([]NewMessage{debounced("x", "k", time.Second, time.Minute)}, 2)}).Published
-	l.do(&Delayed{Topic: "t", ID: p.ID(1), Delay: time.Minute})
+	p := l.do(&proto.Publish{Topic: "t", Messages: slices.Repeat([]proto.NewMessage{debounced("x", "k", time.Second, time.Minute)}, 2)}).Published
+	l.do(&proto.Delayed{Topic: "t", ID: p.ID(1), Delay: time.Minute})
 	l.do(edits("a1", "a2"))
 	l.checkpoint()
 	for _, kind := range []byte{store.RowDue, store.RowChange, store.RowReplaced, store.RowDebounce, store.RowSettled} {
@@ -86,24 +87,24 @@ func addDebounceVectors(t testing.TB, out map[string][]byte) {
 }
 
 func TestDebounceNeedsLevel8(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{})
 	l.do(edits("a1", "a2"))
 	l.checkpoint()
 	want(t, "rows", rowCount(t, l.e, store.RowDebounce, store.RowReplaced), 0)
-	l.apply(&Level{Level: feature.Level8}, edits("a3", "a4"))
+	l.apply(&proto.Level{Level: feature.Level8}, edits("a3", "a4"))
 	l.pass(time.Second)
 	want(t, "delivered", fmt.Sprint(l.consumeOrdered("t")), "[a1 a2 a4]")
 }
 
 func TestReplacementAddsNoDepthAndIsNoLoss(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, GroupSettings{Park: true})
-	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DepthMax: 2}})
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{Park: true})
+	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DepthMax: 2}})
 	first := edits("a1", "b1", "a2")
 	first.Messages[0].Key = "once"
 	want(t, "within a batch", l.do(first).Code, errs.OK)
 	want(t, "at a full topic", l.do(edits("b2")).Code, errs.OK)
 	want(t, "with a new key", l.do(edits("a3", "c1")).Code, errs.TopicFull)
-	for _, p := range []*Publish{edits("a4", "c2"), edits("c3", "c4")} {
+	for _, p := range []*proto.Publish{edits("a4", "c2"), edits("c3", "c4")} {
 		p.Messages[0].Key = "once"
 		want(t, "with a duplicate", l.do(p).Code, errs.TopicFull)
 	}
@@ -111,9 +112,9 @@ func TestReplacementAddsNoDepthAndIsNoLoss(t *testing.T) {
 	want(t, "when it is due", l.do(edits("a5")).Code, errs.TopicFull)
 	want(t, "delivered", fmt.Sprint(l.consumeOrdered("t")), "[a2 b2]")
 	l.pass(2 * time.Hour)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	stats, _, _ := l.e.StatsOf("t", 0)
-	want(t, "lost", stats.Groups[0].Lost, GroupInfo{}.Lost)
+	want(t, "lost", stats.Groups[0].Lost, proto.GroupInfo{}.Lost)
 	want(t, "counts as keyed for the balancer", l.e.shard.Topics.ByName["t"].Usage().KeyedUntil > 0, true)
 	want(t, "dead letters", stats.Groups[0].Parked, 0)
 }
@@ -122,7 +123,7 @@ func TestDueMessageBehindOthersIsNotReplaced(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.initLevel(feature.Level8)
 		for range 2 {
-			l.do(&Publish{Topic: "busy", Messages: slices.Repeat([]NewMessage{{Delay: time.Second}}, limits.MaturePerEntryMax)})
+			l.do(&proto.Publish{Topic: "busy", Messages: slices.Repeat([]proto.NewMessage{{Delay: time.Second}}, limits.MaturePerEntryMax)})
 		}
 		l.do(edits("a1"))
 		l.pass(time.Second)
@@ -136,14 +137,14 @@ func TestDueMessageBehindOthersIsNotReplaced(t *testing.T) {
 }
 
 func TestLargeMessageReplacesAtItsCommit(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{})
 	body := []byte("large")
-	upload := l.do(&UploadOpen{Topic: "t"}).Upload
-	l.do(&UploadPart{Upload: upload, Data: body})
+	upload := l.do(&proto.UploadOpen{Topic: "t"}).Upload
+	l.do(&proto.UploadPart{Upload: upload, Data: body})
 	small := l.do(edits("a1")).Published
 	commit := commitOf(upload, body, edits("a").Messages[0])
 	want(t, "a wrong commit", l.do(commitOf(upload, []byte("other"), commit.Message)).Code, errs.Conflict)
-	want(t, "before the commit", l.storyOf("t", small.ID(0)).State, StateDelayed)
+	want(t, "before the commit", l.storyOf("t", small.ID(0)).State, proto.StateDelayed)
 	large := l.do(commit).Published
 	want(t, "after the commit", l.storyOf("t", small.ID(0)).ReplacedBy, large.ID(0))
 	l.do(edits("a2"))
@@ -154,7 +155,7 @@ func TestLargeMessageReplacesAtItsCommit(t *testing.T) {
 //tier:concurrent
 func TestReplacementsBesideCheckpoints(t *testing.T) {
 	const keys, batch = 400, 20
-	l := openBacklog(t, feature.Level8, Options{CheckpointDirtyBytes: 1, MemTableBytes: 1 << 20}, GroupSettings{})
+	l := openBacklog(t, feature.Level8, Options{CheckpointDirtyBytes: 1, MemTableBytes: 1 << 20}, proto.GroupSettings{})
 	r, last := rand.New(rand.NewPCG(testenv.Seed(t), 8)), map[int]string{}
 	for range 20 {
 		done := make(chan error)
@@ -163,7 +164,7 @@ func TestReplacementsBesideCheckpoints(t *testing.T) {
 			done <- err
 		}()
 		for range 10 {
-			p := &Publish{Topic: "t"}
+			p := &proto.Publish{Topic: "t"}
 			for range batch {
 				key := r.IntN(keys)
 				last[key] = fmt.Sprint(r.Uint64())
@@ -189,7 +190,7 @@ func BenchmarkDebounce(b *testing.B) {
 			l := openTest(b, Options{FS: vfs.Default, Dir: b.TempDir()})
 			defer l.close()
 			l.initLevel(feature.Level8)
-			p, body := &Publish{Topic: "t", Messages: make([]NewMessage, 100)}, string(make([]byte, 100))
+			p, body := &proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 100)}, string(make([]byte, 100))
 			for n := 0; n < b.N; n += len(p.Messages) {
 				for i := range p.Messages {
 					var key string

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
@@ -32,7 +33,7 @@ func heapNow() int64 {
 type flood struct {
 	t     *testing.T
 	e     *Engine
-	now   Stamp
+	now   proto.Stamp
 	index uint64
 }
 
@@ -56,7 +57,7 @@ func (f *flood) pass(d time.Duration) {
 	f.now.Wall += d.Milliseconds()
 }
 
-func (f *flood) apply(cmds ...Command) []Result {
+func (f *flood) apply(cmds ...proto.Command) []proto.Result {
 	f.t.Helper()
 	f.index++
 	results, err := f.e.Apply(f.index, 1, entryOf(f.now, cmds), nil, nil)
@@ -79,10 +80,10 @@ type given struct {
 
 // neverAcknowledge publishes a backlog and receives beside it, from the group g of the topic t. Up to the limit everything is
 // new; from then on there are retries and refusals, and nothing grows.
-func (f *flood) neverAcknowledge(limit, total int, every time.Duration, receive Command, deliveries func(*Result) []given) {
+func (f *flood) neverAcknowledge(limit, total int, every time.Duration, receive proto.Command, deliveries func(*proto.Result) []given) {
 	t := f.t
 	const batch, perReceive = 100, 10
-	cmds := []Command{&Publish{Topic: "t", Messages: messages(24*time.Hour, slices.Repeat([]string{strings.Repeat("x", 100)}, batch)...)}}
+	cmds := []proto.Command{&proto.Publish{Topic: "t", Messages: messages(24*time.Hour, slices.Repeat([]string{strings.Repeat("x", 100)}, batch)...)}}
 	for range batch / perReceive {
 		cmds = append(cmds, receive)
 	}
@@ -126,7 +127,7 @@ func (f *flood) neverAcknowledge(limit, total int, every time.Duration, receive 
 	if grown := end - atLimit; grown > 16<<20 {
 		t.Errorf("memory grew by %d MiB while nothing was acknowledged", grown>>20)
 	}
-	a, err := f.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: f.now.Cluster})
+	a, err := f.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Now: f.now.Cluster})
 	if err != nil || len(a.Groups) != 1 || a.Groups[0].Unsettled != limit {
 		t.Errorf("%+v, %v", a.Groups, err)
 	}
@@ -149,8 +150,8 @@ func TestConsumerThatNeverAcknowledges(t *testing.T) {
 	const every = 50 * time.Millisecond
 	// Longer than it takes to give out everything once, so that some polls find everything under a lease.
 	visibility := time.Duration(limit/100) * every * 6 / 5
-	receive := &Receive{Topic: "t", Group: "g", Max: 10, Visibility: visibility}
-	f.neverAcknowledge(limit, total, every, receive, func(r *Result) (out []given) {
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: visibility}
+	f.neverAcknowledge(limit, total, every, receive, func(r *proto.Result) (out []given) {
 		for _, d := range r.Deliveries {
 			out = append(out, given{d.Receipt.Offset, int64(d.Count)})
 		}
@@ -159,7 +160,7 @@ func TestConsumerThatNeverAcknowledges(t *testing.T) {
 	// It is not lost for good: what is acknowledged makes room for new messages.
 	f.pass(visibility)
 	ds := f.apply(receive)[0].Deliveries
-	settle := &Settle{Topic: "t", Group: "g", Op: Acknowledge}
+	settle := &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge}
 	for _, d := range ds {
 		settle.Receipts = append(settle.Receipts, d.Receipt)
 	}
@@ -174,13 +175,13 @@ func TestReaderThatNeverAcknowledges(t *testing.T) {
 	testenv.Integration(t)
 	limit, total := unsettledBacklog(limits.UnsettledPerValkeyGroupMax)
 	f := newFlood(t, limit, Options{RecentBytes: -1, MemTableBytes: 1 << 20, CacheBytes: 1 << 20})
-	if r := f.apply(&StreamGroup{Op: GroupCreate, Key: "t", Group: "g", Create: true})[0]; r.Code != errs.OK {
+	if r := f.apply(&proto.StreamGroup{Op: proto.GroupCreate, Key: "t", Group: "g", Create: true})[0]; r.Code != errs.OK {
 		t.Fatal(r.Code)
 	}
 	const every = 50 * time.Millisecond
 	idle := time.Duration(limit/100) * every * 6 / 5
-	read := &StreamReadGroup{Group: "g", Consumer: "c", Count: 10, Streams: []StreamPosition{{Key: "t", New: true}}, Claim: true, ClaimIdle: idle.Milliseconds()}
-	entries := func(r *Result) (out []given) {
+	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Count: 10, Streams: []proto.StreamPosition{{Key: "t", New: true}}, Claim: true, ClaimIdle: idle.Milliseconds()}
+	entries := func(r *proto.Result) (out []given) {
 		if r.Stream == nil {
 			return nil
 		}
@@ -191,7 +192,7 @@ func TestReaderThatNeverAcknowledges(t *testing.T) {
 	}
 	f.neverAcknowledge(limit, total, every, read, entries)
 	f.pass(idle)
-	ack := &StreamAck{Key: "t", Group: "g"}
+	ack := &proto.StreamAck{Key: "t", Group: "g"}
 	for _, e := range f.apply(read)[0].Stream.Reads[0].Entries {
 		ack.IDs = append(ack.IDs, e.ID)
 	}
@@ -206,7 +207,7 @@ func TestReaderThatNeverAcknowledges(t *testing.T) {
 }
 
 // outcomes renders results for a comparison.
-func outcomes(results []Result) string {
+func outcomes(results []proto.Result) string {
 	var b strings.Builder
 	for _, r := range results {
 		fmt.Fprintf(&b, "%v %v %v", r.Code, r.Codes, r.Published)
@@ -300,14 +301,14 @@ func crashAfter(l *testLog, crash, at uint64, want []string, hash uint64, broken
 func TestTopicMadeAnewBetweenCheckpoints(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	var want []string
-	apply := func(cmds ...Command) []Result {
+	apply := func(cmds ...proto.Command) []proto.Result {
 		t.Helper()
 		l.pass(time.Second)
 		r := l.apply(cmds...)
 		want = append(want, outcomes(r))
 		return r
 	}
-	bodies := func(ds []Delivery) []string {
+	bodies := func(ds []proto.Delivery) []string {
 		t.Helper()
 		if err := l.e.Load(ds); err != nil {
 			t.Fatal(err)
@@ -318,37 +319,37 @@ func TestTopicMadeAnewBetweenCheckpoints(t *testing.T) {
 		}
 		return all
 	}
-	receive := &Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute}
-	keyed := func(life string) *Publish {
-		p := &Publish{Topic: "t", Messages: messages(time.Hour, life+"-0", life+"-1", life+"-2")}
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute}
+	keyed := func(life string) *proto.Publish {
+		p := &proto.Publish{Topic: "t", Messages: messages(time.Hour, life+"-0", life+"-1", life+"-2")}
 		for i := range p.Messages {
 			p.Messages[i].Key = fmt.Sprint("key ", i) // the same in each life
 		}
 		return p
 	}
-	apply(&Publish{Topic: "short", Messages: messages(time.Minute, "soon gone")})
-	apply(&Publish{Topic: "short", Messages: messages(time.Hour, "stays")})
+	apply(&proto.Publish{Topic: "short", Messages: messages(time.Minute, "soon gone")})
+	apply(&proto.Publish{Topic: "short", Messages: messages(time.Hour, "stays")})
 	apply(keyed("old"))
 	old := apply(receive)[0].Deliveries
 	l.checkpoint()
 	checkpoint := uint64(len(l.entries))
 	// What replay needs is not to be taken away by what comes later: a block that expires before the crash, and a group
 	// that has changed.
-	if ds := apply(&Receive{Topic: "short", Group: "g", Max: 10, Visibility: time.Minute})[0].Deliveries; len(ds) != 2 {
+	if ds := apply(&proto.Receive{Topic: "short", Group: "g", Max: 10, Visibility: time.Minute})[0].Deliveries; len(ds) != 2 {
 		t.Fatalf("%+v", ds)
 	}
-	if r := apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{old[2].Receipt}}); r[0].Codes[0] != errs.OK {
+	if r := apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{old[2].Receipt}}); r[0].Codes[0] != errs.OK {
 		t.Fatal(r[0].Codes)
 	}
 	l.pass(2 * time.Minute)
-	apply(&Publish{Topic: "short", Messages: messages(time.Hour, "stays, too")})
+	apply(&proto.Publish{Topic: "short", Messages: messages(time.Hour, "stays, too")})
 	if ds := apply(receive)[0].Deliveries; len(ds) != 2 || ds[0].Count != 2 {
 		t.Fatalf("%+v", ds)
 	}
 	incarnations := map[uint64]bool{}
 	incarnation := func() {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
 		if err != nil || len(a.Groups) != 1 {
 			t.Fatalf("%+v, %v", a, err)
 		}
@@ -356,8 +357,8 @@ func TestTopicMadeAnewBetweenCheckpoints(t *testing.T) {
 	}
 	incarnation()
 	for _, life := range []string{"second", "third"} {
-		apply(&TopicDelete{Topic: "t"})
-		if r := apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{old[0].Receipt}}); r[0].Code == errs.OK && r[0].Codes[0] == errs.OK {
+		apply(&proto.TopicDelete{Topic: "t"})
+		if r := apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{old[0].Receipt}}); r[0].Code == errs.OK && r[0].Codes[0] == errs.OK {
 			t.Fatalf("a receipt of a deleted topic was taken: %+v", r[0])
 		}
 		if r := apply(keyed(life)); r[0].Code != errs.OK {
@@ -369,17 +370,17 @@ func TestTopicMadeAnewBetweenCheckpoints(t *testing.T) {
 		}
 		incarnation()
 		// Offset and grant of an old receipt may well be those of a new one: the incarnation tells them apart.
-		for _, op := range []SettleOp{Acknowledge, Extend} {
-			r := apply(&Settle{Topic: "t", Group: "g", Op: op, Visibility: time.Minute, Receipts: []Receipt{old[0].Receipt, old[1].Receipt}})
+		for _, op := range []proto.SettleOp{proto.Acknowledge, proto.Extend} {
+			r := apply(&proto.Settle{Topic: "t", Group: "g", Op: op, Visibility: time.Minute, Receipts: []proto.Receipt{old[0].Receipt, old[1].Receipt}})
 			if r[0].Codes[0] != errs.MessageNotFound || r[0].Codes[1] != errs.MessageNotFound {
 				t.Fatalf("receipts of the topic before the %s: %v", life, r[0].Codes)
 			}
 		}
-		r := apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{ds[0].Receipt}})
+		r := apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{ds[0].Receipt}})
 		if r[0].Codes[0] != errs.OK {
 			t.Fatalf("a receipt of the %s topic: %v", life, r[0].Codes)
 		}
-		if r := apply(&ReceiveID{Topic: "t", Group: "h", ID: old[0].ID, Visibility: time.Minute}); r[0].Code != errs.MessageNotFound {
+		if r := apply(&proto.ReceiveID{Topic: "t", Group: "h", ID: old[0].ID, Visibility: time.Minute}); r[0].Code != errs.MessageNotFound {
 			t.Fatalf("a message of the topic before the %s: %v", life, r[0].Code)
 		}
 		old = ds
@@ -398,35 +399,35 @@ func TestTopicMadeAnewBetweenCheckpoints(t *testing.T) {
 func TestGroupAtAFutureID(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	var want []string
-	apply := func(cmds ...Command) []Result {
+	apply := func(cmds ...proto.Command) []proto.Result {
 		t.Helper()
 		r := l.apply(cmds...)
 		want = append(want, outcomes(r))
 		return r
 	}
-	future := StreamID{Ms: uint64(testStart.Wall + time.Hour.Milliseconds()), Seq: 0}
-	apply(&Publish{Topic: "t", Messages: messages(24*time.Hour, "before")})
-	if r := apply(&GroupSet{Topic: "t", Group: "g", Create: true, Start: Start{Kind: StartID, ID: future}}); r[0].Code != errs.OK {
+	future := proto.StreamID{Ms: uint64(testStart.Wall + time.Hour.Milliseconds()), Seq: 0}
+	apply(&proto.Publish{Topic: "t", Messages: messages(24*time.Hour, "before")})
+	if r := apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartID, ID: future}}); r[0].Code != errs.OK {
 		t.Fatal(r[0].Code)
 	}
 	l.checkpoint()
 	checkpoint := uint64(len(l.entries))
-	receive := &Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute}
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute}
 	for range 3 {
 		l.pass(10 * time.Minute)
-		apply(&Publish{Topic: "t", Messages: messages(24*time.Hour, "too early", "too early")})
+		apply(&proto.Publish{Topic: "t", Messages: messages(24*time.Hour, "too early", "too early")})
 		if ds := apply(receive)[0].Deliveries; len(ds) != 0 {
 			t.Fatalf("%d messages were delivered that lie before the group's position", len(ds))
 		}
 	}
 	l.pass(40 * time.Minute)
-	apply(&Publish{Topic: "t", Messages: messages(24*time.Hour, "behind", "it")})
+	apply(&proto.Publish{Topic: "t", Messages: messages(24*time.Hour, "behind", "it")})
 	ds := apply(receive)[0].Deliveries
 	if err := l.e.Load(ds); err != nil || len(ds) != 2 || string(ds[0].Body) != "behind" {
 		t.Fatalf("%+v, %v", ds, err)
 	}
 	// Another group of the same topic has everything.
-	if ds := apply(&Receive{Topic: "t", Group: "h", Max: 10, Visibility: time.Minute})[0].Deliveries; len(ds) != 9 {
+	if ds := apply(&proto.Receive{Topic: "t", Group: "h", Max: 10, Visibility: time.Minute})[0].Deliveries; len(ds) != 9 {
 		t.Fatalf("another group was given %d messages, want 9", len(ds))
 	}
 	everyCrash(t, l, checkpoint, want, l.fullHash())

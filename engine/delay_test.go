@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -24,16 +25,16 @@ func TestDelaysWithoutCheckpoints(t *testing.T) {
 	for seed := first; seed < first+uint64(runs); seed++ {
 		r := rand.New(rand.NewPCG(seed, 3))
 		l, other := openTest(t, Options{}), openTest(t, Options{})
-		var ids []MessageID
-		of := map[MessageID]string{}
-		apply := func(cmds ...Command) {
+		var ids []proto.MessageID
+		of := map[proto.MessageID]string{}
+		apply := func(cmds ...proto.Command) {
 			other.now = l.now
 			got, want := l.apply(cmds...), other.apply(cmds...)
 			for i := range got {
-				if a, b := AppendResult(nil, &got[i]), AppendResult(nil, &want[i]); !bytes.Equal(a, b) {
+				if a, b := proto.AppendResult(nil, &got[i]), proto.AppendResult(nil, &want[i]); !bytes.Equal(a, b) {
 					t.Fatalf("seed %d: %T %+v: %+v, without checkpoints %+v", seed, cmds[i], cmds[i], got[i], want[i])
 				}
-				if p, ok := cmds[i].(*Publish); ok {
+				if p, ok := cmds[i].(*proto.Publish); ok {
 					for k := range p.Messages {
 						id := got[i].Published.ID(k)
 						ids, of[id] = append(ids, id), p.Topic
@@ -44,28 +45,28 @@ func TestDelaysWithoutCheckpoints(t *testing.T) {
 				t.Fatalf("seed %d: another state without checkpoints after %T", seed, cmds[0])
 			}
 		}
-		apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: uint32(1 + r.IntN(2))})
+		apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: uint32(1 + r.IntN(2))})
 		for range 40 {
-			var cmds []Command
+			var cmds []proto.Command
 			for range 1 + r.IntN(4) {
 				topic := []string{"a", "b"}[r.IntN(2)]
 				switch n := r.IntN(40); {
 				case n == 0:
-					cmds = append(cmds, &Purge{Topic: topic})
+					cmds = append(cmds, &proto.Purge{Topic: topic})
 				case n == 1:
-					cmds = append(cmds, &TopicDelete{Topic: topic})
+					cmds = append(cmds, &proto.TopicDelete{Topic: topic})
 				case n == 2:
-					cmds = append(cmds, &StreamTrim{Key: topic, Trim: Trim{By: TrimMaxLen}})
+					cmds = append(cmds, &proto.StreamTrim{Key: topic, Trim: proto.Trim{By: proto.TrimMaxLen}})
 				case n == 3 && l.e.Level() < feature.Max:
-					cmds = append(cmds, &Level{Level: feature.Max})
+					cmds = append(cmds, &proto.Level{Level: feature.Max})
 				case n < 16:
-					p := &Publish{Topic: topic, Messages: make([]NewMessage, 1+r.IntN([]int{3, 700}[r.IntN(2)]))}
+					p := &proto.Publish{Topic: topic, Messages: make([]proto.NewMessage, 1+r.IntN([]int{3, 700}[r.IntN(2)]))}
 					delay := time.Duration(1+r.IntN(3)) * time.Second
 					for i := range p.Messages {
 						if r.IntN(10) == 0 {
 							delay = time.Duration(1+r.IntN(3)) * time.Second
 						}
-						p.Messages[i] = NewMessage{Delay: delay, Body: make([]byte, r.IntN(9))}
+						p.Messages[i] = proto.NewMessage{Delay: delay, Body: make([]byte, r.IntN(9))}
 					}
 					cmds = append(cmds, p)
 				case len(ids) > 0:
@@ -73,12 +74,12 @@ func TestDelaysWithoutCheckpoints(t *testing.T) {
 					at := len(ids) - 1 - r.IntN(min(len(ids), 1000))
 					cancel := r.IntN(4) > 0
 					for _, id := range ids[at:min(len(ids), at+1+r.IntN([]int{10, 600}[r.IntN(2)]))] {
-						cmds = append(cmds, &Delayed{Topic: of[id], ID: id, Cancel: cancel, Delay: time.Duration(r.IntN(4)) * time.Second})
+						cmds = append(cmds, &proto.Delayed{Topic: of[id], ID: id, Cancel: cancel, Delay: time.Duration(r.IntN(4)) * time.Second})
 					}
 				}
 			}
 			if len(cmds) == 0 {
-				cmds = []Command{&Tick{}}
+				cmds = []proto.Command{&proto.Tick{}}
 			}
 			apply(cmds...)
 			if r.IntN(3) == 0 {
@@ -102,15 +103,15 @@ func TestCancelledOneByOne(t *testing.T) {
 	const many = 4000
 	l := openTest(t, Options{})
 	defer l.close()
-	p := &Publish{Topic: "t", Messages: make([]NewMessage, many)}
+	p := &proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, many)}
 	for i := range p.Messages {
 		p.Messages[i].Delay = time.Duration(many-i) * time.Second
 	}
-	published := l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max}, p)[1].Published
+	published := l.apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max}, p)[1].Published
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for i := range many / 2 {
-		cancel := &Delayed{Topic: "t", ID: published.ID(2 * i), Cancel: true}
+		cancel := &proto.Delayed{Topic: "t", ID: published.ID(2 * i), Cancel: true}
 		want(t, "cancelled", l.do(cancel).Code, errs.OK)
 		if i%1000 == 999 {
 			l.checkpoint()
@@ -123,7 +124,7 @@ func TestCancelledOneByOne(t *testing.T) {
 	}
 	l.pass(many * time.Second)
 	for range many/limits.MaturePerEntryMax + 1 {
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 	}
 	want(t, "left", l.e.shard.Topics.ByName["t"].Next(), many/2)
 }

@@ -10,16 +10,17 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/commands/apply"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
 )
 
 // deployed returns n messages of a deployment.
-func deployed(dep string, n int) []NewMessage {
-	out := make([]NewMessage, n)
+func deployed(dep string, n int) []proto.NewMessage {
+	out := make([]proto.NewMessage, n)
 	for i := range out {
-		out[i] = NewMessage{Deployment: dep, Body: fmt.Appendf(nil, "%s%d", dep, i)}
+		out[i] = proto.NewMessage{Deployment: dep, Body: fmt.Appendf(nil, "%s%d", dep, i)}
 	}
 	return out
 }
@@ -30,12 +31,12 @@ func TestExcludedFollowUp(t *testing.T) {
 	fs := memfs.New()
 	l := openTest(t, Options{FS: fs})
 	defer func() { l.close() }()
-	l.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{ExcludeDeployments: []string{"x"}}})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{ExcludeDeployments: []string{"x"}}})
 	for range 2*group.SkipsMax + 100 {
-		l.apply(&Publish{Topic: "t", Messages: deployed("x", 3)})
+		l.apply(&proto.Publish{Topic: "t", Messages: deployed("x", 3)})
 	}
-	l.apply(&Publish{Topic: "t", Messages: deployed("y", 1)})
-	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
+	l.apply(&proto.Publish{Topic: "t", Messages: deployed("y", 1)})
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
 	for step := 1; ; step++ {
 		r := l.apply(receive)[0]
 		if len(r.Deliveries) == 1 {
@@ -66,7 +67,7 @@ func TestDeploymentsForgotten(t *testing.T) {
 		dep := fmt.Sprint("dpl", i)
 		m := deployed(dep, 1)
 		m[0].Retention = time.Minute
-		r := l.apply(&Publish{Topic: "t", Messages: m}, &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour, Deployment: dep})
+		r := l.apply(&proto.Publish{Topic: "t", Messages: m}, &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour, Deployment: dep})
 		if len(r[1].Deliveries) != 1 {
 			t.Fatalf("deployment %d gave %+v", i, r[1])
 		}
@@ -81,10 +82,10 @@ func TestDeploymentsForgotten(t *testing.T) {
 func TestDeploymentAcknowledged(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.apply(&Publish{Topic: "t", Messages: deployed("x", 100)})
+	l.apply(&proto.Publish{Topic: "t", Messages: deployed("x", 100)})
 	for range 10 {
-		r := l.apply(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour, Deployment: "x"})[0]
-		c := &Settle{Topic: "t", Group: "g", Op: Acknowledge, Deployment: "x"}
+		r := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour, Deployment: "x"})[0]
+		c := &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Deployment: "x"}
 		for _, d := range r.Deliveries {
 			c.Receipts = append(c.Receipts, d.Receipt)
 		}
@@ -93,7 +94,7 @@ func TestDeploymentAcknowledged(t *testing.T) {
 	if g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]; g.Tracked() != 0 || g.Acked() != 100 {
 		t.Errorf("%d entries are left of %d acknowledged", g.Tracked(), g.Acked())
 	}
-	if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour})[0]; len(r.Deliveries) != 0 {
+	if r := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Hour})[0]; len(r.Deliveries) != 0 {
 		t.Errorf("without a deployment it came again: %+v", r.Deliveries)
 	}
 }
@@ -103,20 +104,20 @@ func TestDeploymentAcknowledged(t *testing.T) {
 func TestDeploymentBacklog(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{Deployment: "x"}})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{Deployment: "x"}})
 	ready := func() uint64 {
-		a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Max: 1})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Max: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return a.Groups[0].Ready
 	}
 	for range 3 * group.SkipsMax {
-		l.do(&Publish{Topic: "t", Messages: append(deployed("y", 1), deployed("x", 2)...)})
+		l.do(&proto.Publish{Topic: "t", Messages: append(deployed("y", 1), deployed("x", 2)...)})
 	}
 	want(t, "ready", ready(), 6*group.SkipsMax)
 	for range group.SkipsMax {
-		l.do(&Publish{Topic: "t", Messages: deployed("y", 1)})
+		l.do(&proto.Publish{Topic: "t", Messages: deployed("y", 1)})
 	}
 	want(t, "ready before another's messages", ready(), 6*group.SkipsMax)
 }
@@ -126,19 +127,19 @@ func TestDeploymentLeavesNoBacklog(t *testing.T) {
 	for _, excluded := range []string{"", "x"} { // by receives without a deployment
 		l := openTest(t, Options{})
 		defer l.close()
-		l.do(&Level{Level: feature.Level2})
-		s := &GroupSettings{}
+		l.do(&proto.Level{Level: feature.Level2})
+		s := &proto.GroupSettings{}
 		if excluded != "" {
 			s.ExcludeDeployments = []string{excluded}
 		}
-		l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: s})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: s})
 		const n = 2*group.SkipsMax + 100
 		for range n {
-			l.do(&Publish{Topic: "t", Messages: deployed("x", 1)})
+			l.do(&proto.Publish{Topic: "t", Messages: deployed("x", 1)})
 		}
 		for given := 0; given < n; {
-			c := &Settle{Topic: "t", Group: "g", Op: Acknowledge}
-			for _, d := range l.do(&Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Hour, Deployment: "x"}).Deliveries {
+			c := &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge}
+			for _, d := range l.do(&proto.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Hour, Deployment: "x"}).Deliveries {
 				c.Receipts = append(c.Receipts, d.Receipt)
 			}
 			if len(c.Receipts) == 0 {
@@ -148,7 +149,7 @@ func TestDeploymentLeavesNoBacklog(t *testing.T) {
 			l.do(c)
 			want(t, "ready of all groups", l.e.Totals().Ready, uint64(n-given))
 		}
-		a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Max: 1})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Max: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -162,25 +163,25 @@ func TestDeploymentLeavesNoBacklog(t *testing.T) {
 func TestDeploymentDeleted(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.apply(&Publish{Topic: "t", Messages: deployed("x", 3)},
-		&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1}})
-	ds := l.apply(&Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute, Deployment: "x"})[0].Deliveries
+	l.apply(&proto.Publish{Topic: "t", Messages: deployed("x", 3)},
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1}})
+	ds := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute, Deployment: "x"})[0].Deliveries
 	if len(ds) != 2 {
 		t.Fatalf("%+v", ds)
 	}
 	ask := func(i int, want int8) {
 		t.Helper()
-		r := l.apply(&StreamDelete{Key: "t", IDs: []StreamID{ds[i].Stream}, Refs: Acked, Each: true})[0]
+		r := l.apply(&proto.StreamDelete{Key: "t", IDs: []proto.StreamID{ds[i].Stream}, Refs: proto.Acked, Each: true})[0]
 		if r.Code != errs.OK || len(r.Stream.Statuses) != 1 || r.Stream.Statuses[0] != want {
 			t.Errorf("message %d: %v, %+v, want status %d", i, r.Code, r.Stream, want)
 		}
 	}
-	ask(0, StatusKept)
-	l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Deployment: "x", Receipts: []Receipt{ds[0].Receipt}})
-	ask(0, StatusDeleted)
+	ask(0, proto.StatusKept)
+	l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Deployment: "x", Receipts: []proto.Receipt{ds[0].Receipt}})
+	ask(0, proto.StatusDeleted)
 	l.pass(2 * time.Minute) // the other one is spent
-	l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Deployment: "x"})
-	ask(1, StatusDeleted)
+	l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Deployment: "x"})
+	ask(1, proto.StatusDeleted)
 }
 
 // TestDeploymentBehind (decision 23): a receive for a deployment finds its message behind many of another deployment, ten million in
@@ -194,17 +195,17 @@ func TestDeploymentBehind(t *testing.T) {
 	if campaign() {
 		before = 10_000_000
 	}
-	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Deployment: "y"}
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Deployment: "y"}
 	measure := func(before int) float64 {
 		t.Helper()
 		f := newFlood(t, limits.UnsettledPerGroupMax, Options{})
 		x := deployed("x", 100)
 		for range before / len(x) {
-			f.apply(&Publish{Topic: "t", Messages: x})
+			f.apply(&proto.Publish{Topic: "t", Messages: x})
 		}
-		f.apply(&Publish{Topic: "t", Messages: deployed("y", 1)},
-			&GroupSet{Topic: "t", Group: "passes over", Create: true, Settings: &GroupSettings{ExcludeDeployments: []string{"x"}}})
-		over := f.apply(&Receive{Topic: "t", Group: "passes over", Max: 1, Visibility: time.Minute})[0]
+		f.apply(&proto.Publish{Topic: "t", Messages: deployed("y", 1)},
+			&proto.GroupSet{Topic: "t", Group: "passes over", Create: true, Settings: &proto.GroupSettings{ExcludeDeployments: []string{"x"}}})
+		over := f.apply(&proto.Receive{Topic: "t", Group: "passes over", Max: 1, Visibility: time.Minute})[0]
 		if found := len(over.Deliveries) == 1; found != (before == 0) {
 			t.Errorf("behind %d messages, a receive that looks at them gives %+v", before, over)
 		}
@@ -221,7 +222,7 @@ func TestDeploymentBehind(t *testing.T) {
 			if len(ds) != 1 {
 				t.Fatalf("behind %d messages: %+v", before, ds)
 			}
-			f.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Deployment: "y", Receipts: []Receipt{ds[0].Receipt}}, &Publish{Topic: "t", Messages: deployed("y", 1)})
+			f.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Deployment: "y", Receipts: []proto.Receipt{ds[0].Receipt}}, &proto.Publish{Topic: "t", Messages: deployed("y", 1)})
 			ds = f.apply(receive)[0].Deliveries
 		}
 		since = time.Now()
@@ -241,19 +242,21 @@ func TestLeftBehindOfMany(t *testing.T) {
 	measure := func(deployments int) uint64 {
 		l := openTest(t, Options{})
 		defer l.close()
-		s := &GroupSettings{}
+		s := &proto.GroupSettings{}
 		for i := range deployments {
 			s.ExcludeDeployments = append(s.ExcludeDeployments, fmt.Sprint("dpl", i))
 		}
-		l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: s})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: s})
 		for i := range per * max(1, deployments/per) {
-			l.do(&Publish{Topic: "t", Messages: deployed(fmt.Sprint("dpl", i%deployments), 1)})
+			l.do(&proto.Publish{Topic: "t", Messages: deployed(fmt.Sprint("dpl", i%deployments), 1)})
 		}
-		l.do(&Publish{Topic: "t", Messages: messages(0, "plain")})
-		want(t, "given while they are excluded", len(l.do(&Receive{Topic: "t", Group: "g", Max: per, Visibility: time.Hour}).Deliveries), 1)
-		l.do(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
-		var ds []Delivery
-		n := allocated(func() { ds = l.apply(&Receive{Topic: "t", Group: "g", Max: per, Visibility: time.Hour})[0].Deliveries })
+		l.do(&proto.Publish{Topic: "t", Messages: messages(0, "plain")})
+		want(t, "given while they are excluded", len(l.do(&proto.Receive{Topic: "t", Group: "g", Max: per, Visibility: time.Hour}).Deliveries), 1)
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}})
+		var ds []proto.Delivery
+		n := allocated(func() {
+			ds = l.apply(&proto.Receive{Topic: "t", Group: "g", Max: per, Visibility: time.Hour})[0].Deliveries
+		})
 		for i := range ds {
 			want(t, "offset", ds[i].Receipt.Offset, uint64(i))
 		}
@@ -271,22 +274,22 @@ func TestLeftBehindOfMany(t *testing.T) {
 func TestManyDeploymentsWait(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Publish{Topic: "t", Messages: deployed("dpl0", 1)})
-	rc := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}).Deliveries[0].Receipt
-	var waits []*Receive
+	l.do(&proto.Publish{Topic: "t", Messages: deployed("dpl0", 1)})
+	rc := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}).Deliveries[0].Receipt
+	var waits []*proto.Receive
 	for i := range 100 {
-		waits = append(waits, &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true, Deployment: fmt.Sprint("dpl", i)})
+		waits = append(waits, &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true, Deployment: fmt.Sprint("dpl", i)})
 		want(t, "parked", l.do(waits[i]).Parked, true)
 	}
-	l.do(&Publish{Topic: "t", Messages: deployed("other", 1)})
+	l.do(&proto.Publish{Topic: "t", Messages: deployed("other", 1)})
 	want(t, "woken by another's message", len(l.fx.Deliverable), 0)
 	for i, c := range waits {
 		if parked, err := l.e.Park(c, l.now, nil); !parked || err != nil {
 			t.Fatalf("deployment %d: parked %v, %v", i, parked, err)
 		}
 	}
-	l.do(&Settle{Topic: "t", Group: "g", Op: Release, Receipts: []Receipt{rc}})
-	want(t, "woken by their own", fmt.Sprint(l.fx.Deliverable), fmt.Sprint([]GroupRef{{Topic: "t", Group: "g", Deployment: "dpl0"}}))
+	l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Receipts: []proto.Receipt{rc}})
+	want(t, "woken by their own", fmt.Sprint(l.fx.Deliverable), fmt.Sprint([]proto.GroupRef{{Topic: "t", Group: "g", Deployment: "dpl0"}}))
 	want(t, "given", len(l.do(waits[0]).Deliveries), 1)
 }
 
@@ -294,22 +297,22 @@ func TestManyDeploymentsWait(t *testing.T) {
 func TestWaitsAreForgotten(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	waits := map[GroupRef]bool{}
-	l.fx.Waits = func(ref GroupRef) bool { return waits[ref] }
+	waits := map[proto.GroupRef]bool{}
+	l.fx.Waits = func(ref proto.GroupRef) bool { return waits[ref] }
 	park := func(deployment string) {
-		want(t, "parked", l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true, Deployment: deployment}).Parked, true)
+		want(t, "parked", l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true, Deployment: deployment}).Parked, true)
 	}
 	park("first")
-	waits[GroupRef{Topic: "t", Group: "g", Deployment: "first"}] = true
+	waits[proto.GroupRef{Topic: "t", Group: "g", Deployment: "first"}] = true
 	for i := range 50 {
 		park(fmt.Sprint("dpl", i))
 	}
 	if n := len(group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"].Waits); n > group.WaitsKept+1 {
 		t.Errorf("%d deployments are looked for", n)
 	}
-	waits[GroupRef{Topic: "t", Group: "g", Deployment: "dpl49"}] = true
+	waits[proto.GroupRef{Topic: "t", Group: "g", Deployment: "dpl49"}] = true
 	for _, d := range []string{"first", "dpl49"} {
-		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Deployment: d, Retention: time.Hour, Body: []byte("m")}}})
-		want(t, "woken", slices.Contains(l.fx.Deliverable, GroupRef{Topic: "t", Group: "g", Deployment: d}), true)
+		l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Deployment: d, Retention: time.Hour, Body: []byte("m")}}})
+		want(t, "woken", slices.Contains(l.fx.Deliverable, proto.GroupRef{Topic: "t", Group: "g", Deployment: d}), true)
 	}
 }

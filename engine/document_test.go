@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
@@ -17,9 +18,9 @@ import (
 func TestDocuments(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	one := func(key string) *StoredDocument {
+	one := func(key string) *proto.StoredDocument {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryDocuments, Table: "tokens", Key: key})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryDocuments, Table: "tokens", Key: key})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -28,7 +29,7 @@ func TestDocuments(t *testing.T) {
 		}
 		return &a.Documents[0]
 	}
-	expect := func(c *Document, want errs.Code) uint64 {
+	expect := func(c *proto.Document, want errs.Code) uint64 {
 		t.Helper()
 		before := l.fullHash()
 		r := l.apply(c)[0]
@@ -41,32 +42,32 @@ func TestDocuments(t *testing.T) {
 		_ = before
 		return r.Revision
 	}
-	first := expect(&Document{Table: "tokens", Key: "a", Value: []byte("1"), IfAbsent: true}, errs.OK)
-	expect(&Document{Table: "tokens", Key: "a", Value: []byte("2"), IfAbsent: true}, errs.Conflict)
-	expect(&Document{Table: "tokens", Key: "a", Value: []byte("2"), IfRevision: first + 1}, errs.Conflict)
-	second := expect(&Document{Table: "tokens", Key: "a", Value: []byte("2"), IfRevision: first}, errs.OK)
+	first := expect(&proto.Document{Table: "tokens", Key: "a", Value: []byte("1"), IfAbsent: true}, errs.OK)
+	expect(&proto.Document{Table: "tokens", Key: "a", Value: []byte("2"), IfAbsent: true}, errs.Conflict)
+	expect(&proto.Document{Table: "tokens", Key: "a", Value: []byte("2"), IfRevision: first + 1}, errs.Conflict)
+	second := expect(&proto.Document{Table: "tokens", Key: "a", Value: []byte("2"), IfRevision: first}, errs.OK)
 	if d := one("a"); d == nil || string(d.Value) != "2" || d.Revision != second || second <= first {
 		t.Fatalf("stored %+v, revisions %d, %d", d, first, second)
 	}
-	expect(&Document{Table: "tokens", Key: "b", Delete: true}, errs.NotFound)
-	expect(&Document{Table: "tokens", Key: "b", IfRevision: 1}, errs.Conflict)
-	expect(&Document{Table: "tokens", Key: "a", Delete: true, IfRevision: first}, errs.Conflict)
-	expect(&Document{Table: "tokens", Key: "", Value: []byte("2")}, errs.InvalidName)
-	expect(&Document{Table: "to\x00kens", Key: "a"}, errs.InvalidName)
-	expect(&Document{Table: "tokens", Key: "a", Value: make([]byte, limits.DocumentBytesMax+1)}, errs.MessageTooLarge)
-	expect(&Document{Table: "tokens", Key: strings.Repeat("k", limits.DocumentKeyBytesMax+1)}, errs.InvalidName)
-	expect(&Document{Table: "tokens", Key: "a", Delete: true, IfAbsent: true}, errs.BadRequest)
-	expect(&Document{Table: "tokens", Key: "a", Delete: true, IfRevision: second}, errs.OK)
+	expect(&proto.Document{Table: "tokens", Key: "b", Delete: true}, errs.NotFound)
+	expect(&proto.Document{Table: "tokens", Key: "b", IfRevision: 1}, errs.Conflict)
+	expect(&proto.Document{Table: "tokens", Key: "a", Delete: true, IfRevision: first}, errs.Conflict)
+	expect(&proto.Document{Table: "tokens", Key: "", Value: []byte("2")}, errs.InvalidName)
+	expect(&proto.Document{Table: "to\x00kens", Key: "a"}, errs.InvalidName)
+	expect(&proto.Document{Table: "tokens", Key: "a", Value: make([]byte, limits.DocumentBytesMax+1)}, errs.MessageTooLarge)
+	expect(&proto.Document{Table: "tokens", Key: strings.Repeat("k", limits.DocumentKeyBytesMax+1)}, errs.InvalidName)
+	expect(&proto.Document{Table: "tokens", Key: "a", Delete: true, IfAbsent: true}, errs.BadRequest)
+	expect(&proto.Document{Table: "tokens", Key: "a", Delete: true, IfRevision: second}, errs.OK)
 	if d := one("a"); d != nil {
 		t.Fatalf("deleted, and still %+v", d)
 	}
 	for i := range 5 {
-		expect(&Document{Table: "tokens", Key: fmt.Sprint("k", i), Value: bytes.Repeat([]byte("v"), i)}, errs.OK)
+		expect(&proto.Document{Table: "tokens", Key: fmt.Sprint("k", i), Value: bytes.Repeat([]byte("v"), i)}, errs.OK)
 	}
 	var keys []string
 	after := ""
 	for {
-		a, err := l.e.Query(Query{Kind: QueryDocuments, Table: "tokens", Max: 2, After: after})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryDocuments, Table: "tokens", Max: 2, After: after})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,9 +87,9 @@ func TestDocuments(t *testing.T) {
 func TestDocumentLimits(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	var cmds []Command
+	var cmds []proto.Command
 	for i := range limits.DocumentsPerTableMax + 1 {
-		cmds = append(cmds, &Document{Table: "t", Key: fmt.Sprint(i)})
+		cmds = append(cmds, &proto.Document{Table: "t", Key: fmt.Sprint(i)})
 	}
 	res := l.apply(cmds...)
 	if n := len(res); res[n-1].Code != errs.Overloaded || res[n-2].Code != errs.OK {
@@ -97,7 +98,7 @@ func TestDocumentLimits(t *testing.T) {
 	// Tables that were emptied take no room.
 	for i := range limits.DocumentTablesMax * 2 {
 		name := fmt.Sprint("table", i)
-		if r := l.apply(&Document{Table: name, Key: "k"}, &Document{Table: name, Key: "k", Delete: true}); r[0].Code != errs.OK || r[1].Code != errs.OK {
+		if r := l.apply(&proto.Document{Table: name, Key: "k"}, &proto.Document{Table: name, Key: "k", Delete: true}); r[0].Code != errs.OK || r[1].Code != errs.OK {
 			t.Fatalf("%s: %v, %v", name, r[0].Code, r[1].Code)
 		}
 	}
@@ -106,7 +107,7 @@ func TestDocumentLimits(t *testing.T) {
 		if i == limits.DocumentTablesMax-1 {
 			want = errs.Overloaded
 		}
-		if r := l.apply(&Document{Table: fmt.Sprint("kept", i), Key: "k"}); r[0].Code != want {
+		if r := l.apply(&proto.Document{Table: fmt.Sprint("kept", i), Key: "k"}); r[0].Code != want {
 			t.Fatalf("table %d: %v", i, r[0].Code)
 		}
 	}
@@ -117,11 +118,13 @@ func TestDocumentLimits(t *testing.T) {
 func TestDocumentCrash(t *testing.T) {
 	fs := memfs.New()
 	l := openTest(t, Options{FS: fs})
-	set := func(key, value string) Command { return &Document{Table: "t", Key: key, Value: []byte(value)} }
-	remove := func(key string) Command { return &Document{Table: "t", Key: key, Delete: true} }
-	steps := [][]Command{
-		{set("a", "1"), set("b", "1"), &Document{Table: "u", Key: "x"}},
-		{remove("a"), set("a", "2"), remove("b"), &Document{Table: "u", Key: "x", Delete: true}},
+	set := func(key, value string) proto.Command {
+		return &proto.Document{Table: "t", Key: key, Value: []byte(value)}
+	}
+	remove := func(key string) proto.Command { return &proto.Document{Table: "t", Key: key, Delete: true} }
+	steps := [][]proto.Command{
+		{set("a", "1"), set("b", "1"), &proto.Document{Table: "u", Key: "x"}},
+		{remove("a"), set("a", "2"), remove("b"), &proto.Document{Table: "u", Key: "x", Delete: true}},
 		{set("b", "3"), remove("b"), set("a", "4")},
 		{set("b", "5")},
 	}

@@ -9,6 +9,7 @@ import (
 	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/speculation"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.
@@ -31,17 +32,17 @@ func (e *Engine) Applied() (index, term uint64) {
 }
 
 // Stamp returns the cluster time and wall time as of the last applied entry, virtual advances included.
-func (e *Engine) Stamp() Stamp {
+func (e *Engine) Stamp() proto.Stamp {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.Store.Stamp
 }
 
 // InSync returns the in-sync set: the nodes whose disks a publish waits for by default.
-func (e *Engine) InSync() InSync {
+func (e *Engine) InSync() proto.InSync {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
-	return InSync{Epoch: e.shard.Store.InSync.Epoch, Nodes: slices.Clone(e.shard.Store.InSync.Nodes)}
+	return proto.InSync{Epoch: e.shard.Store.InSync.Epoch, Nodes: slices.Clone(e.shard.Store.InSync.Nodes)}
 }
 
 // ClusterID returns the cluster id, empty before Init.
@@ -60,7 +61,7 @@ func (e *Engine) Secret() []byte {
 }
 
 // Members returns the membership of the last applied configuration.
-func (e *Engine) Members() []Member {
+func (e *Engine) Members() []proto.Member {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return slices.Clone(e.shard.Store.Members)
@@ -74,7 +75,7 @@ func (e *Engine) Configuration() (encoded []byte, index uint64) {
 }
 
 // Intake reports whether a client session is open.
-func (e *Engine) Intake(id IntakeID) bool {
+func (e *Engine) Intake(id proto.IntakeID) bool {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.Sessions.ByID[id] != nil
@@ -100,10 +101,10 @@ func (e *Engine) Metrics() *pebble.Metrics {
 
 // Speculate starts a Speculation, in which a script runs against the applied state while its writes stay private. The writes are then
 // replicated as commands, as feature level 3 requires. The caller must close the Speculation.
-func (e *Engine) Speculate(now Stamp) *Speculation { return e.speculations.Speculate(now) }
+func (e *Engine) Speculate(now proto.Stamp) *Speculation { return e.speculations.Speculate(now) }
 
 // BeginTransaction starts a Transaction, in which the leader runs scripts and large commands privately and replicates the rows that they
 // changed. The caller must close it once its commit has been applied or given up.
-func (e *Engine) BeginTransaction(now Stamp) *Transaction {
+func (e *Engine) BeginTransaction(now proto.Stamp) *Transaction {
 	return e.speculations.BeginTransaction(now)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -16,12 +17,12 @@ func TestPublishReceiveAcknowledge(t *testing.T) {
 		t.Run(fmt.Sprint(recent), func(t *testing.T) {
 			fs := vfs.NewMem()
 			l := openTest(t, Options{FS: fs, RecentBytes: recent})
-			var msgs []NewMessage
+			var msgs []proto.NewMessage
 			for i := range 5 {
-				msgs = append(msgs, NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: fmt.Appendf(nil, "m%d", i), Headers: []Header{{Name: "a", Value: "b"}}})
+				msgs = append(msgs, proto.NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: fmt.Appendf(nil, "m%d", i), Headers: []proto.Header{{Name: "a", Value: "b"}}})
 			}
-			l.apply(&Publish{Topic: "t", Messages: msgs})
-			res := l.apply(&Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute})
+			l.apply(&proto.Publish{Topic: "t", Messages: msgs})
+			res := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute})
 			ds := res[0].Deliveries
 			if len(ds) != 3 {
 				t.Fatalf("got %d deliveries", len(ds))
@@ -34,11 +35,11 @@ func TestPublishReceiveAcknowledge(t *testing.T) {
 					t.Fatalf("delivery %d is %+v", i, d)
 				}
 			}
-			var rcs []Receipt
+			var rcs []proto.Receipt
 			for _, d := range ds {
 				rcs = append(rcs, d.Receipt)
 			}
-			res = l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: rcs}, &Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: rcs[:1]})
+			res = l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: rcs}, &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: rcs[:1]})
 			if res[0].Codes[2] != errs.OK || res[1].Codes[0] != errs.MessageNotFound {
 				t.Fatalf("settled %v", res)
 			}
@@ -60,7 +61,7 @@ func TestPublishReceiveAcknowledge(t *testing.T) {
 				t.Fatalf("hash %x, want %x: %v", got, want, err)
 			}
 			l.pass(time.Second)
-			res = l.apply(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute})
+			res = l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute})
 			if ds = res[0].Deliveries; len(ds) != 2 {
 				t.Fatalf("got %d deliveries", len(ds))
 			}

@@ -16,6 +16,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/memfs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -407,7 +408,7 @@ func TestInstallRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.checkpoint()
-	try := func(meta Meta, mangle func(name string, b []byte) []byte) error {
+	try := func(meta proto.Meta, mangle func(name string, b []byte) []byte) error {
 		in, err := l.e.BeginInstall()
 		if err != nil {
 			t.Fatal(err)
@@ -442,7 +443,7 @@ func TestInstallRefuses(t *testing.T) {
 		return err
 	}
 	same := func(_ string, b []byte) []byte { return b }
-	if err := try(Meta{Index: x.Meta.Index + 1, Term: 1}, same); err == nil {
+	if err := try(proto.Meta{Index: x.Meta.Index + 1, Term: 1}, same); err == nil {
 		t.Error("a state of another index was taken")
 	}
 	tables := 0

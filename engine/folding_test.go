@@ -57,9 +57,9 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 	}
 	var trace []string
 	ids := &refModel{keys: map[string]*refStream{}, now: l.now.Cluster, wall: uint64(l.now.Wall)} // to draw from: it knows one protocol alone
-	keys, receipts, published := []string{"s", "t"}, []Receipt(nil), []MessageID(nil)
+	keys, receipts, published := []string{"s", "t"}, []proto.Receipt(nil), []proto.MessageID(nil)
 	var upload uint64
-	apply := func(cmds ...Command) bool {
+	apply := func(cmds ...proto.Command) bool {
 		got := l.apply(cmds...)
 		en := l.entries[len(l.entries)-1]
 		want, err := lazy.Apply(en.index, 1, en.data, nil, nil)
@@ -68,7 +68,7 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		}
 		for i, c := range cmds {
 			trace = append(trace, fmt.Sprintf("%d %T %+v: %v", l.now.Cluster, c, c, got[i].Code))
-			if a, b := AppendResult(nil, &got[i]), AppendResult(nil, &want[i]); !bytes.Equal(a, b) {
+			if a, b := proto.AppendResult(nil, &got[i]), proto.AppendResult(nil, &want[i]); !bytes.Equal(a, b) {
 				t.Errorf("%s\ngot  %+v\nwant %+v", strings.Join(trace[max(0, len(trace)-40):], "\n"), got[i], want[i])
 				return false
 			}
@@ -90,132 +90,132 @@ func foldingRun(t *testing.T, seed uint64, paged bool) bool {
 		}
 		return a == b
 	}
-	apply(&Init{ClusterID: "c", Secret: []byte("a secret"), Level: level - uint32(r.IntN(2))})
-	var idle []Command
+	apply(&proto.Init{ClusterID: "c", Secret: []byte("a secret"), Level: level - uint32(r.IntN(2))})
+	var idle []proto.Command
 	for i := range 40 { // which keep the other engine's tidying busy
-		idle = append(idle, &Receive{Topic: "idle", Group: fmt.Sprint(i), Max: 1, Visibility: time.Second})
+		idle = append(idle, &proto.Receive{Topic: "idle", Group: fmt.Sprint(i), Max: 1, Visibility: time.Second})
 	}
 	apply(idle...)
 	retention := func() time.Duration { return []time.Duration{0, 0, 5 * time.Second, 30 * time.Second}[r.IntN(4)] }
-	one := func() Command {
+	one := func() proto.Command {
 		topic, group := keys[r.IntN(2)], []string{"g", "h"}[r.IntN(2)]
 		vis := time.Duration(1+r.IntN(5)) * time.Second
 		switch r.IntN(20) {
 		case 0, 1:
-			var ms []NewMessage
+			var ms []proto.NewMessage
 			for range 1 + r.IntN(6) {
-				ms = append(ms, NewMessage{Retention: retention(), Deployment: []string{"", "", "x"}[r.IntN(3)], Body: []byte("b")})
+				ms = append(ms, proto.NewMessage{Retention: retention(), Deployment: []string{"", "", "x"}[r.IntN(3)], Body: []byte("b")})
 			}
-			return &Publish{Topic: topic, Messages: ms}
+			return &proto.Publish{Topic: topic, Messages: ms}
 		case 2:
-			return &Publish{Topic: topic, Messages: []NewMessage{{Retention: 30 * time.Second, Delay: vis, Body: []byte("d")}}}
+			return &proto.Publish{Topic: topic, Messages: []proto.NewMessage{{Retention: 30 * time.Second, Delay: vis, Body: []byte("d")}}}
 		case 3, 4, 5:
-			return &Receive{Topic: topic, Group: group, Max: 1 + r.IntN(5), Visibility: vis, MaxConcurrency: r.IntN(2) * 3}
+			return &proto.Receive{Topic: topic, Group: group, Max: 1 + r.IntN(5), Visibility: vis, MaxConcurrency: r.IntN(2) * 3}
 		case 6:
 			if len(published) > 0 {
-				return &ReceiveID{Topic: topic, Group: group, ID: published[len(published)-1-r.IntN(min(len(published), 20))], Visibility: vis}
+				return &proto.ReceiveID{Topic: topic, Group: group, ID: published[len(published)-1-r.IntN(min(len(published), 20))], Visibility: vis}
 			}
 		case 7, 8, 9:
 			if len(receipts) > 0 {
-				return &Settle{Topic: topic, Group: group, Op: oneOf(r, Acknowledge, Extend, Release, Route, Reject), Reason: "no", Visibility: time.Duration(r.IntN(3)) * time.Second,
-					Receipts: []Receipt{receipts[len(receipts)-1-r.IntN(min(len(receipts), 10))]}}
+				return &proto.Settle{Topic: topic, Group: group, Op: oneOf(r, proto.Acknowledge, proto.Extend, proto.Release, proto.Route, proto.Reject), Reason: "no", Visibility: time.Duration(r.IntN(3)) * time.Second,
+					Receipts: []proto.Receipt{receipts[len(receipts)-1-r.IntN(min(len(receipts), 10))]}}
 			}
 		case 10, 11:
-			s := &GroupSettings{MaxDeliveries: uint32(r.IntN(3)), Park: r.IntN(3) > 0, ParkedRetention: time.Duration(r.IntN(2)) * time.Minute, Visibility: time.Duration(r.IntN(2)) * vis}
+			s := &proto.GroupSettings{MaxDeliveries: uint32(r.IntN(3)), Park: r.IntN(3) > 0, ParkedRetention: time.Duration(r.IntN(2)) * time.Minute, Visibility: time.Duration(r.IntN(2)) * vis}
 			if r.IntN(3) == 0 {
 				s.ExcludeDeployments = []string{"x"}
 			}
 			if s.Park && l.e.Level() >= feature.Level9 && r.IntN(4) > 0 {
 				*s = announcing(*s)
 			}
-			return &GroupSet{Topic: topic, Group: group, Create: true, Seek: r.IntN(4) == 0, Start: Start{Kind: StartKind(r.IntN(2))}, Settings: s}
+			return &proto.GroupSet{Topic: topic, Group: group, Create: true, Seek: r.IntN(4) == 0, Start: proto.Start{Kind: proto.StartKind(r.IntN(2))}, Settings: s}
 		case 12:
-			c := &Parked{Topic: topic, Group: group, Op: ParkedOp(1 + r.IntN(2)), Max: 1 + r.IntN(3)}
+			c := &proto.Parked{Topic: topic, Group: group, Op: proto.ParkedOp(1 + r.IntN(2)), Max: 1 + r.IntN(3)}
 			if l.unsettledMax > 0 {
-				c.Op = Drop // what is redriven may go beyond the limit
+				c.Op = proto.Drop // what is redriven may go beyond the limit
 			}
 			return c
 		case 13:
 			switch r.IntN(8) {
 			case 0:
-				return &TopicSet{Topic: topic, Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}}
+				return &proto.TopicSet{Topic: topic, Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(2) == 0}}
 			case 1:
-				return &Purge{Topic: topic}
+				return &proto.Purge{Topic: topic}
 			case 2:
-				return &Level{Level: level}
+				return &proto.Level{Level: level}
 			case 3:
-				return &GroupDelete{Topic: topic, Group: group}
+				return &proto.GroupDelete{Topic: topic, Group: group}
 			}
 		case 14:
 			switch r.IntN(8) {
 			case 0:
-				return &StringSet{Key: topic, Value: []byte("v")}
+				return &proto.StringSet{Key: topic, Value: []byte("v")}
 			case 1:
-				return &StringGetDel{Key: topic}
+				return &proto.StringGetDel{Key: topic}
 			}
-			up := &UploadOpen{}
+			up := &proto.UploadOpen{}
 			if r.IntN(2) == 0 {
 				up.Topic = topic
 			}
 			upload = 0
 			apply(up)
 			form, body := proto.FieldsBody([][]byte{[]byte("a"), []byte("b")})
-			apply(&UploadPart{Upload: upload, Data: body})
+			apply(&proto.UploadPart{Upload: upload, Data: body})
 			if up.Topic != "" {
-				return commitOf(upload, body, NewMessage{Retention: retention()})
+				return commitOf(upload, body, proto.NewMessage{Retention: retention()})
 			}
-			large := commitOf(upload, body, NewMessage{})
-			return &StreamAdd{Key: topic, ContentType: form, Retention: retention(), Large: &Large{Upload: upload, Parts: 1, Bytes: int64(len(body)), CRC: large.CRC}}
+			large := commitOf(upload, body, proto.NewMessage{})
+			return &proto.StreamAdd{Key: topic, ContentType: form, Retention: retention(), Large: &proto.Large{Upload: upload, Parts: 1, Bytes: int64(len(body)), CRC: large.CRC}}
 		case 16:
-			if a, _ := l.e.Query(Query{Kind: QueryUnannounced, Topic: topic, Group: group, Max: 2}); len(a.Parked) > 0 {
-				return &Announced{Topic: topic, Group: group, Receipts: parkings(a.Parked)}
+			if a, _ := l.e.Query(proto.Query{Kind: proto.QueryUnannounced, Topic: topic, Group: group, Max: 2}); len(a.Parked) > 0 {
+				return &proto.Announced{Topic: topic, Group: group, Receipts: parkings(a.Parked)}
 			}
 		case 15:
 			if len(published) > 0 {
-				return &Delayed{Topic: topic, ID: published[len(published)-1-r.IntN(min(len(published), 10))], Cancel: r.IntN(2) == 0, Delay: vis}
+				return &proto.Delayed{Topic: topic, ID: published[len(published)-1-r.IntN(min(len(published), 10))], Cancel: r.IntN(2) == 0, Delay: vis}
 			}
 		}
 		c := randomStreamCommand(r, ids, keys)
-		if _, ok := c.(*KeyExpire); !ok {
+		if _, ok := c.(*proto.KeyExpire); !ok {
 			ids.apply(c)
 		}
-		refs := RefPolicy(r.IntN(3))
+		refs := proto.RefPolicy(r.IntN(3))
 		switch c := c.(type) { // what the reference does not know
-		case *StreamDelete:
+		case *proto.StreamDelete:
 			c.Refs = refs
-		case *StreamGroup:
-			c.OneStep = c.Op == GroupDelConsumer && level == feature.Max
-		case *StreamTrim:
+		case *proto.StreamGroup:
+			c.OneStep = c.Op == proto.GroupDelConsumer && level == feature.Max
+		case *proto.StreamTrim:
 			c.Trim.Refs = refs
-		case *StreamReadGroup:
+		case *proto.StreamReadGroup:
 			c.Claim, c.ClaimIdle = c.Streams[0].New && r.IntN(4) == 0, int64(r.IntN(3000))
-		case *StreamAck:
+		case *proto.StreamAck:
 			if c.Delete, c.Refs = r.IntN(4) == 0, refs; r.IntN(3) == 0 {
-				return &StreamNack{Key: c.Key, Group: c.Group, IDs: c.IDs, Mode: []NackMode{NackSilent, NackFail, NackFatal}[r.IntN(3)], RetryCount: -1, Force: r.IntN(2) == 0}
+				return &proto.StreamNack{Key: c.Key, Group: c.Group, IDs: c.IDs, Mode: []proto.NackMode{proto.NackSilent, proto.NackFail, proto.NackFatal}[r.IntN(3)], RetryCount: -1, Force: r.IntN(2) == 0}
 			}
 		}
 		return c
 	}
 	for step := range 150 {
-		if paged && step == 50 && !apply(&Level{Level: level}) {
+		if paged && step == 50 && !apply(&proto.Level{Level: level}) {
 			return false
 		}
 		if r.IntN(2) == 0 {
 			l.pass(time.Duration(r.IntN(4000)) * time.Millisecond)
 		}
 		ids.now, ids.wall = l.now.Cluster, uint64(l.now.Wall)
-		var cmds []Command
+		var cmds []proto.Command
 		for range 1 + r.IntN(3) {
 			cmds = append(cmds, one())
 		}
 		if r.IntN(4) == 0 {
-			x := &Exec{}
+			x := &proto.Exec{}
 			for _, c := range cmds {
-				if c.Kind() >= CmdStreamAdd {
-					x.Ops = append(x.Ops, ExecOp{Command: c})
+				if c.Kind() >= proto.CmdStreamAdd {
+					x.Ops = append(x.Ops, proto.ExecOp{Command: c})
 				}
 			}
-			cmds = []Command{x}
+			cmds = []proto.Command{x}
 		}
 		if !apply(cmds...) {
 			return false

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -13,15 +14,15 @@ import (
 func openStreamOf(b *testing.B, n int) *testLog {
 	l := openTest(b, Options{})
 	b.Cleanup(l.close)
-	l.apply(&Level{Level: feature.Level4})
+	l.apply(&proto.Level{Level: feature.Level4})
 	for range n / 1000 {
-		l.apply(&Publish{Topic: "s", Messages: make([]NewMessage, 1000)})
+		l.apply(&proto.Publish{Topic: "s", Messages: make([]proto.NewMessage, 1000)})
 	}
 	return l
 }
 
 // benchmarkSpeculation measures a transaction with one request, which makes its own fork.
-func benchmarkSpeculation(b *testing.B, l *testLog, cmds ...Command) {
+func benchmarkSpeculation(b *testing.B, l *testLog, cmds ...proto.Command) {
 	b.ReportAllocs()
 	for b.Loop() {
 		s := l.e.BeginTransaction(l.now)
@@ -41,10 +42,10 @@ func benchmarkSpeculation(b *testing.B, l *testLog, cmds ...Command) {
 func BenchmarkScriptAdd(b *testing.B) {
 	for _, n := range []int{1000, 1_000_000} {
 		l := openStreamOf(b, n)
-		add := &StreamAdd{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: uint64(n), Approx: true}, Fields: fieldsOf("event", "completed", "jobId", "1")}
+		add := &proto.StreamAdd{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: uint64(n), Approx: true}, Fields: fieldsOf("event", "completed", "jobId", "1")}
 		b.Run(fmt.Sprint("entries=", n), func(b *testing.B) { benchmarkSpeculation(b, l, add) })
 		if n == 1000 {
-			hundred := make([]Command, 100)
+			hundred := make([]proto.Command, 100)
 			for i := range hundred {
 				hundred[i] = add
 			}
@@ -60,16 +61,16 @@ func BenchmarkScriptAck(b *testing.B) {
 			b.Run(fmt.Sprint("pending=", n, "/http=", http), func(b *testing.B) {
 				l := openTest(b, Options{})
 				defer l.close()
-				l.apply(&Level{Level: feature.Level4}, &StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-				var id StreamID
+				l.apply(&proto.Level{Level: feature.Level4}, &proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
+				var id proto.StreamID
 				for range n / 1000 {
-					publish, receive := &Publish{Topic: "s", Messages: make([]NewMessage, 1000)}, Command(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}})
+					publish, receive := &proto.Publish{Topic: "s", Messages: make([]proto.NewMessage, 1000)}, proto.Command(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "s", New: true}}})
 					if http {
-						publish.Messages, receive = messages(24*time.Hour, make([]string, 1000)...), &Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Minute}
+						publish.Messages, receive = messages(24*time.Hour, make([]string, 1000)...), &proto.Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Minute}
 					}
 					id = l.apply(publish, receive)[0].Published.Stream
 				}
-				benchmarkSpeculation(b, l, &StreamAck{Key: "s", Group: "g", IDs: []StreamID{id}})
+				benchmarkSpeculation(b, l, &proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{id}})
 			})
 		}
 	}

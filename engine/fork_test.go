@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/speculation"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -20,27 +21,27 @@ import (
 func openForGroupScripts(t *testing.T, o Options) *testLog {
 	l := openTest(t, o)
 	t.Cleanup(func() { l.close() })
-	l.apply(&Level{Level: feature.Level4})
+	l.apply(&proto.Level{Level: feature.Level4})
 	return l
 }
 
-func readNewOf(key, consumer string, count uint64) *StreamReadGroup {
-	return &StreamReadGroup{Group: "g", Consumer: consumer, Count: count, Streams: []StreamPosition{{Key: key, New: true}}}
+func readNewOf(key, consumer string, count uint64) *proto.StreamReadGroup {
+	return &proto.StreamReadGroup{Group: "g", Consumer: consumer, Count: count, Streams: []proto.StreamPosition{{Key: key, New: true}}}
 }
 
 // withPending returns an engine whose stream "s" has the entries 1-0 to 9-0. The first three are pending for consumer "c" of group "g".
-func withPending(t *testing.T, settings GroupSettings) *testLog {
+func withPending(t *testing.T, settings proto.GroupSettings) *testLog {
 	l := openForGroupScripts(t, Options{})
 	for ms := range uint64(9) {
 		l.add("s", sid(ms+1, 0), "f", "v")
 	}
-	l.apply(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"}, &StreamGroup{Op: GroupCreate, Key: "s", Group: "other"},
-		&GroupSet{Topic: "s", Group: "g", Settings: &settings}, readNewOf("s", "c", 3))
+	l.apply(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"}, &proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "other"},
+		&proto.GroupSet{Topic: "s", Group: "g", Settings: &settings}, readNewOf("s", "c", 3))
 	return l
 }
 
 // commitOfScript runs operations in a transaction, and returns its commit.
-func commitOfScript(t *testing.T, txn *Transaction, ops ...scriptOp) Command {
+func commitOfScript(t *testing.T, txn *Transaction, ops ...scriptOp) proto.Command {
 	t.Helper()
 	for _, op := range ops {
 		speculate(txn.Speculation, op)
@@ -49,7 +50,7 @@ func commitOfScript(t *testing.T, txn *Transaction, ops ...scriptOp) Command {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd, err := DecodeCommand(encoded)
+	cmd, err := proto.DecodeCommand(encoded)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,18 +59,18 @@ func commitOfScript(t *testing.T, txn *Transaction, ops ...scriptOp) Command {
 
 func outcomeOf(s *Speculation, op scriptOp) string {
 	switch op := op.(type) {
-	case Command:
+	case proto.Command:
 		res, err := s.Apply(op)
 		return showOutcome(res, nil, err)
-	case *Query:
+	case *proto.Query:
 		a, err := s.Query(op)
-		return showOutcome(Result{}, &a, err)
+		return showOutcome(proto.Result{}, &a, err)
 	}
 	return speculate(s, op)
 }
 
 // script runs operations as one transaction, again after a conflict, and returns their replies and the commit.
-func (l *testLog) script(t *testing.T, ops ...scriptOp) (replies []string, commit Command) {
+func (l *testLog) script(t *testing.T, ops ...scriptOp) (replies []string, commit proto.Command) {
 	t.Helper()
 	for range 2 * len(ops) {
 		txn := l.e.BeginTransaction(l.now)
@@ -90,10 +91,12 @@ func (l *testLog) script(t *testing.T, ops ...scriptOp) (replies []string, commi
 	return nil, nil
 }
 
-func (l *testLog) refuses(commit Command) bool { return l.apply(commit)[0].Code == errs.KeyChanged }
+func (l *testLog) refuses(commit proto.Command) bool {
+	return l.apply(commit)[0].Code == errs.KeyChanged
+}
 
 // showOutcome writes what a client sees of a command or query.
-func showOutcome(res Result, a *Answer, err error) string {
+func showOutcome(res proto.Result, a *proto.Answer, err error) string {
 	if err != nil {
 		res.Code = errs.CodeOf(err)
 	}
@@ -120,15 +123,15 @@ func showOutcome(res Result, a *Answer, err error) string {
 
 // transaction runs operations as one EXEC.
 func (l *testLog) transaction(ops []scriptOp) (replies []string) {
-	x := &Exec{}
+	x := &proto.Exec{}
 	for _, op := range ops {
 		switch op := op.(type) {
-		case Command:
-			x.Ops = append(x.Ops, ExecOp{Command: op})
-		case *Query:
-			x.Ops = append(x.Ops, ExecOp{Query: op})
+		case proto.Command:
+			x.Ops = append(x.Ops, proto.ExecOp{Command: op})
+		case *proto.Query:
+			x.Ops = append(x.Ops, proto.ExecOp{Query: op})
 		default:
-			x.Ops = append(x.Ops, ExecOp{Command: callOf(op.(string))})
+			x.Ops = append(x.Ops, proto.ExecOp{Command: callOf(op.(string))})
 		}
 	}
 	l.fx.Answer = true
@@ -153,48 +156,48 @@ type forkWorkload struct {
 func (w *forkWorkload) key() string   { return []string{"a", "b", "c"}[w.rng.IntN(3)] }
 func (w *forkWorkload) group() string { return []string{"g", "h"}[w.rng.IntN(2)] }
 
-func (w *forkWorkload) between() Command {
+func (w *forkWorkload) between() proto.Command {
 	rng := w.rng
 	switch n := rng.IntN(20); {
 	case n < 4:
-		return &Publish{Topic: w.key(), Messages: messages(time.Duration(20+rng.IntN(3)*20)*time.Second, make([]string, 1+rng.IntN(8))...)}
+		return &proto.Publish{Topic: w.key(), Messages: messages(time.Duration(20+rng.IntN(3)*20)*time.Second, make([]string, 1+rng.IntN(8))...)}
 	case n < 7:
-		return &Receive{Topic: w.key(), Group: w.group(), Max: 1 + rng.IntN(4), Visibility: time.Duration(1+rng.IntN(9)) * time.Second}
+		return &proto.Receive{Topic: w.key(), Group: w.group(), Max: 1 + rng.IntN(4), Visibility: time.Duration(1+rng.IntN(9)) * time.Second}
 	case n < 10:
 		switch c := w.queue.draw(nil).(type) {
-		case *GroupSet, *TopicSet, *Parked:
+		case *proto.GroupSet, *proto.TopicSet, *proto.Parked:
 			return c
 		}
 	}
-	if c, ok := w.command().(Command); ok {
+	if c, ok := w.command().(proto.Command); ok {
 		return c
 	}
-	return &Tick{}
+	return &proto.Tick{}
 }
 
 func (w *forkWorkload) command() scriptOp {
 	for {
 		switch c := w.draw().(type) {
-		case *StreamAdd:
+		case *proto.StreamAdd:
 			c.More, c.Delay = nil, 0
 			return c
-		case *StreamReadGroup:
+		case *proto.StreamReadGroup:
 			if c.Park = false; w.rng.IntN(5) == 0 {
-				c.Streams = append(c.Streams, StreamPosition{Key: w.key(), New: true})
+				c.Streams = append(c.Streams, proto.StreamPosition{Key: w.key(), New: true})
 			}
 			return c
-		case *StreamTrim:
-			c.Trim.Refs = RefPolicy(w.rng.IntN(3))
+		case *proto.StreamTrim:
+			c.Trim.Refs = proto.RefPolicy(w.rng.IntN(3))
 			return c
-		case *StreamAck, *StreamClaim, *StreamAutoClaim, *StreamNack, *StreamDelete, *StreamGroup, *StreamSetID:
+		case *proto.StreamAck, *proto.StreamClaim, *proto.StreamAutoClaim, *proto.StreamNack, *proto.StreamDelete, *proto.StreamGroup, *proto.StreamSetID:
 			return c
-		case *KeyRename:
+		case *proto.KeyRename:
 			return "rename " + c.From + " " + c.To
-		case *KeyCopy:
+		case *proto.KeyCopy:
 			if c.From != "string" {
 				return "copy " + c.From + " " + c.To + " replace"
 			}
-		case *KeyDelete:
+		case *proto.KeyDelete:
 			return []string{"del c", "set c 1 nx"}[w.rng.IntN(2)]
 		}
 	}
@@ -203,11 +206,11 @@ func (w *forkWorkload) command() scriptOp {
 func (w *forkWorkload) op() scriptOp {
 	switch n := w.rng.IntN(20); {
 	case n < 5:
-		kinds := []QueryKind{QueryStreamRange, QueryStreamLen, QueryStreamInfo, QueryStreamGroups, QueryStreamConsumers, QueryPending, QueryPendingRange, QueryStreamParked, QueryGroup}
-		return &Query{Kind: kinds[w.rng.IntN(len(kinds))], Topic: w.key(), Group: w.group(), Stream: &StreamQuery{End: StreamIDMax, Count: 50, Full: n < 2, Reverse: n%2 == 0}}
+		kinds := []proto.QueryKind{proto.QueryStreamRange, proto.QueryStreamLen, proto.QueryStreamInfo, proto.QueryStreamGroups, proto.QueryStreamConsumers, proto.QueryPending, proto.QueryPendingRange, proto.QueryStreamParked, proto.QueryGroup}
+		return &proto.Query{Kind: kinds[w.rng.IntN(len(kinds))], Topic: w.key(), Group: w.group(), Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 50, Full: n < 2, Reverse: n%2 == 0}}
 	case n == 5:
 		switch c := w.queue.draw(nil).(type) {
-		case *GroupSet, *TopicSet, *Parked:
+		case *proto.GroupSet, *proto.TopicSet, *proto.Parked:
 			return c
 		}
 	}
@@ -218,7 +221,7 @@ func (w *forkWorkload) op() scriptOp {
 func (l *testLog) groupsView() string {
 	var b strings.Builder
 	for _, key := range []string{"a", "b", "c"} {
-		a, err := l.e.Query(Query{Kind: QueryStreamInfo, Topic: key, Stream: &StreamQuery{Full: true}})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryStreamInfo, Topic: key, Stream: &proto.StreamQuery{Full: true}})
 		if err != nil {
 			fmt.Fprintln(&b, key, errs.CodeOf(err))
 			continue
@@ -269,7 +272,7 @@ func TestForkEqualsTransaction(t *testing.T) {
 				if round == rounds-1 { // afterwards, the times of publication differ
 					lag = time.Duration(rng.IntN(3000)) * time.Millisecond
 					scripted.pass(lag)
-					scripted.apply(&Tick{})
+					scripted.apply(&proto.Tick{})
 				}
 				if res := scripted.apply(effects)[0]; res.Code == errs.KeyChanged && lag > 0 {
 					return
@@ -285,8 +288,8 @@ func TestForkEqualsTransaction(t *testing.T) {
 					late++
 				}
 				plain.pass(lag)
-				plain.apply(&Tick{})
-				scripted.apply(&Tick{})
+				plain.apply(&proto.Tick{})
+				scripted.apply(&proto.Tick{})
 				if got, want := scripted.groupsView(), plain.groupsView(); got != want {
 					var b strings.Builder
 					for _, op := range ops {
@@ -308,41 +311,43 @@ func TestForkEqualsTransaction(t *testing.T) {
 }
 
 func TestEffectsNeedTheirGroupsUnchanged(t *testing.T) {
-	ack := &StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(1, 0)}}
-	trim := &StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 8}}
-	settle := func(op SettleOp) func(Delivery) Command {
-		return func(d Delivery) Command {
-			return &Settle{Topic: "s", Group: "g", Op: op, Visibility: time.Second, Receipts: []Receipt{d.Receipt}}
+	ack := &proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{sid(1, 0)}}
+	trim := &proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 8}}
+	settle := func(op proto.SettleOp) func(proto.Delivery) proto.Command {
+		return func(d proto.Delivery) proto.Command {
+			return &proto.Settle{Topic: "s", Group: "g", Op: op, Visibility: time.Second, Receipts: []proto.Receipt{d.Receipt}}
 		}
 	}
-	just := func(c Command) func(Delivery) Command { return func(Delivery) Command { return c } }
+	just := func(c proto.Command) func(proto.Delivery) proto.Command {
+		return func(proto.Delivery) proto.Command { return c }
+	}
 	for i, x := range []struct {
 		use      scriptOp
-		between  func(Delivery) Command
+		between  func(proto.Delivery) proto.Command
 		conflict bool
 	}{
 		{ack, just(ack), true},
 		{ack, just(readNewOf("s", "d", 1)), true},
-		{ack, just(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second}), true},
-		{ack, func(d Delivery) Command {
-			return &ReceiveID{Topic: "s", Group: "g", ID: d.ID, Visibility: time.Second}
+		{ack, just(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second}), true},
+		{ack, func(d proto.Delivery) proto.Command {
+			return &proto.ReceiveID{Topic: "s", Group: "g", ID: d.ID, Visibility: time.Second}
 		}, true},
-		{ack, settle(Acknowledge), true},
-		{ack, settle(Release), true},
-		{ack, just(&StreamNack{Key: "s", Group: "g", IDs: ack.IDs}), true},
-		{ack, just(&StreamAutoClaim{Key: "s", Group: "g", Consumer: "d", Count: 1}), true},
-		{ack, just(&StreamGroup{Op: GroupDelConsumer, Key: "s", Group: "g", Consumer: "c"}), true},
-		{ack, just(&StreamGroup{Op: GroupDestroy, Key: "s", Group: "g"}), true},
-		{ack, just(&GroupSet{Topic: "s", Group: "g", Settings: &GroupSettings{Paused: true}}), true},
-		{ack, just(&Parked{Topic: "s", Group: "g", Op: Redrive, Max: 1}), true},
-		{ack, just(&Receive{Topic: "s", Group: "other", Max: 1, Visibility: time.Second}), false},
-		{&Query{Kind: QueryPending, Topic: "s", Group: "g"}, just(ack), true},
-		{&Query{Kind: QueryStreamGroups, Topic: "s"}, just(&Receive{Topic: "s", Group: "other", Max: 1, Visibility: time.Second}), true},
-		{&Query{Kind: QueryStreamInfo, Topic: "s"}, just(ack), false},
+		{ack, settle(proto.Acknowledge), true},
+		{ack, settle(proto.Release), true},
+		{ack, just(&proto.StreamNack{Key: "s", Group: "g", IDs: ack.IDs}), true},
+		{ack, just(&proto.StreamAutoClaim{Key: "s", Group: "g", Consumer: "d", Count: 1}), true},
+		{ack, just(&proto.StreamGroup{Op: proto.GroupDelConsumer, Key: "s", Group: "g", Consumer: "c"}), true},
+		{ack, just(&proto.StreamGroup{Op: proto.GroupDestroy, Key: "s", Group: "g"}), true},
+		{ack, just(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{Paused: true}}), true},
+		{ack, just(&proto.Parked{Topic: "s", Group: "g", Op: proto.Redrive, Max: 1}), true},
+		{ack, just(&proto.Receive{Topic: "s", Group: "other", Max: 1, Visibility: time.Second}), false},
+		{&proto.Query{Kind: proto.QueryPending, Topic: "s", Group: "g"}, just(ack), true},
+		{&proto.Query{Kind: proto.QueryStreamGroups, Topic: "s"}, just(&proto.Receive{Topic: "s", Group: "other", Max: 1, Visibility: time.Second}), true},
+		{&proto.Query{Kind: proto.QueryStreamInfo, Topic: "s"}, just(ack), false},
 		{trim, just(ack), false},
 	} {
-		l := withPending(t, GroupSettings{})
-		d := l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0]
+		l := withPending(t, proto.GroupSettings{})
+		d := l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0]
 		s := l.e.BeginTransaction(l.now)
 		effects := commitOfScript(t, s, x.use, "set out 1")
 		l.apply(x.between(d))
@@ -357,40 +362,42 @@ func TestEffectsNeedTheirGroupsUnchanged(t *testing.T) {
 }
 
 func TestGroupEffectsAndTime(t *testing.T) {
-	ack := func(ms uint64) Command { return &StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(ms, 0)}} }
+	ack := func(ms uint64) proto.Command {
+		return &proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{sid(ms, 0)}}
+	}
 	// late returns the pending list after effects that were applied two seconds after their script.
 	late := func(l *testLog, ops ...scriptOp) string {
 		_, effects := l.script(t, ops...)
 		l.pass(2 * time.Second)
-		if l.apply(&Tick{}); l.refuses(effects) {
+		if l.apply(&proto.Tick{}); l.refuses(effects) {
 			return "conflict"
 		}
 		return l.pendings("s", "g")
 	}
-	l := withPending(t, GroupSettings{})
-	want(t, "entries that became idle meanwhile are not claimed", late(l, &StreamAutoClaim{Key: "s", Group: "g", Consumer: "d", MinIdle: 1000, Count: 9}, ack(1)),
+	l := withPending(t, proto.GroupSettings{})
+	want(t, "entries that became idle meanwhile are not claimed", late(l, &proto.StreamAutoClaim{Key: "s", Group: "g", Consumer: "d", MinIdle: 1000, Count: 9}, ack(1)),
 		"2-0 c 2000 1; 3-0 c 2000 1")
 
-	l = withPending(t, GroupSettings{Visibility: time.Second})
+	l = withPending(t, proto.GroupSettings{Visibility: time.Second})
 	want(t, "retries that came due meanwhile are not delivered", late(l, readNewOf("s", "d", 0), ack(4), ack(5), ack(6), ack(7), ack(8)),
 		"1-0 c 2000 1; 2-0 c 2000 1; 3-0 c 2000 1; 9-0 d 2000 1")
 
-	l = withPending(t, GroupSettings{Visibility: time.Second, MaxDeliveries: 1, Park: true})
+	l = withPending(t, proto.GroupSettings{Visibility: time.Second, MaxDeliveries: 1, Park: true})
 	want(t, "a dead letter is not acknowledged", late(l, ack(1), "set published 1"), "conflict")
 
-	l = withPending(t, GroupSettings{Visibility: 10 * time.Second, MaxDeliveries: 1, Park: true})
+	l = withPending(t, proto.GroupSettings{Visibility: 10 * time.Second, MaxDeliveries: 1, Park: true})
 	l.pass(9 * time.Second)
 	l.apply(readNewOf("s", "c", 2))
 	want(t, "other dead letters are no conflict", late(l, ack(4)), "5-0 c 2000 1")
 
 	l = openForGroupScripts(t, Options{})
-	l.apply(&Publish{Topic: "s", Messages: append(messages(time.Second, "a"), messages(time.Hour, make([]string, 109)...)...)}, &StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+	l.apply(&proto.Publish{Topic: "s", Messages: append(messages(time.Second, "a"), messages(time.Hour, make([]string, 109)...)...)}, &proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 	_, effects := l.script(t, readNewOf("s", "d", 1))
-	_, trim := l.script(t, &StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 10, Approx: true}})
+	_, trim := l.script(t, &proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 10, Approx: true}})
 	l.pass(time.Second)
 	want(t, "delivering a message that has expired is a conflict", l.refuses(effects), true)
 	l.apply(trim)
-	want(t, "what a late trim leaves", l.ask(Query{Kind: QueryStreamLen, Topic: "s"}).Count, 10)
+	want(t, "what a late trim leaves", l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: "s"}).Count, 10)
 }
 
 // The source folds a group while a script uses its copy.
@@ -398,21 +405,21 @@ func TestGroupEffectsAndTime(t *testing.T) {
 //tier:concurrent
 func TestForkBesideFolding(t *testing.T) {
 	l := openForGroupScripts(t, Options{pageShift: 2})
-	first := l.apply(&Publish{Topic: "s", Messages: messages(time.Hour, make([]string, 12)...)},
-		&GroupSet{Topic: "s", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1}},
-		&Receive{Topic: "s", Group: "g", Max: 8, Visibility: time.Second}, &Receive{Topic: "s", Group: "g", Max: 4, Visibility: time.Minute})[0].Published.Stream
+	first := l.apply(&proto.Publish{Topic: "s", Messages: messages(time.Hour, make([]string, 12)...)},
+		&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1}},
+		&proto.Receive{Topic: "s", Group: "g", Max: 8, Visibility: time.Second}, &proto.Receive{Topic: "s", Group: "g", Max: 4, Visibility: time.Minute})[0].Published.Stream
 	s := l.e.BeginTransaction(l.now)
 	defer s.Close()
 	pending := func() uint64 {
-		a, err := s.Query(&Query{Kind: QueryPending, Topic: "s", Group: "g"})
+		a, err := s.Query(&proto.Query{Kind: proto.QueryPending, Topic: "s", Group: "g"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return a.Stream.Pending.Total
 	}
-	speculate(s.Speculation, &StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(first.Ms, 11)}})
+	speculate(s.Speculation, &proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{sid(first.Ms, 11)}})
 	l.pass(time.Second)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	want(t, "the source's entries", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Tracked(), 4)
 	want(t, "pending entries", pending(), 3)
 	want(t, "the copy's entries", group.Of(speculation.ForkedTopic(s.Speculation, "s")).ByName["g"].Tracked(), 3)
@@ -420,23 +427,23 @@ func TestForkBesideFolding(t *testing.T) {
 }
 
 func TestForkOfLargeEntries(t *testing.T) {
-	l := &leaderLog{testLog: withPending(t, GroupSettings{})}
+	l := &leaderLog{testLog: withPending(t, proto.GroupSettings{})}
 	uploaded, oversized := fieldsOf("a", strings.Repeat("u", limits.FieldsBytesMax+1)), fieldsOf("b", strings.Repeat("o", limits.FieldsBytesMax+1))
 	l.do(l.upload(uploaded))
 	add, aborted := l.upload(uploaded), l.upload(uploaded)
 	_, commit := l.script(t, aborted)
-	l.do(&UploadAbort{Upload: aborted.Large.Upload})
+	l.do(&proto.UploadAbort{Upload: aborted.Large.Upload})
 	want(t, "a commit whose upload has ended is refused", l.refuses(commit), true)
 
 	txn := l.e.BeginTransaction(l.now)
 	defer txn.Close()
-	for i, c := range []*StreamAdd{add, {Key: "s", Fields: oversized}, add} {
+	for i, c := range []*proto.StreamAdd{add, {Key: "s", Fields: oversized}, add} {
 		res, err := txn.Apply(c)
 		want(t, fmt.Sprint("XADD ", i), fmt.Sprint(res.Code, err), fmt.Sprint([]errs.Code{errs.OK, errs.OK, errs.UploadNotFound}[i], nil))
 	}
 	speculate(txn.Speculation, "copy s copy")
 	for _, key := range []string{"s", "copy"} {
-		a, err := txn.Query(&Query{Kind: QueryStreamRange, Topic: key, Stream: &StreamQuery{End: StreamIDMax, Count: 3, Reverse: true}})
+		a, err := txn.Query(&proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 3, Reverse: true}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -448,26 +455,26 @@ func TestForkOfLargeEntries(t *testing.T) {
 	}
 	l.stage(txn)
 	want(t, "the commit is refused", l.refuses(commitOfScript(t, txn)), false)
-	want(t, "the length of the copy", l.ask(Query{Kind: QueryStreamLen, Topic: "copy"}).Count, 12)
+	want(t, "the length of the copy", l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: "copy"}).Count, 12)
 }
 
 // Release 0.2.0 applies these effects, so they may have only its commands, with explicit IDs.
 func TestStreamsInScriptsAtLevelThree(t *testing.T) {
 	l := openForScripts(t)
-	l.apply(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
+	l.apply(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
 	s := l.e.Speculate(l.now)
 	defer s.Close()
-	for _, op := range []scriptOp{readNewOf("s", "c", 1), &Query{Kind: QueryPending, Topic: "s", Group: "g"}, &StreamAdd{Key: "s", Token: "t"},
-		&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, Refs: Acked}}} {
-		want(t, fmt.Sprintf("%+v", op), outcomeOf(s, op), showOutcome(Result{Code: errs.Unsupported}, nil, nil))
+	for _, op := range []scriptOp{readNewOf("s", "c", 1), &proto.Query{Kind: proto.QueryPending, Topic: "s", Group: "g"}, &proto.StreamAdd{Key: "s", Token: "t"},
+		&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, Refs: proto.Acked}}} {
+		want(t, fmt.Sprintf("%+v", op), outcomeOf(s, op), showOutcome(proto.Result{Code: errs.Unsupported}, nil, nil))
 	}
-	fields, trim := fieldsOf("f", "v"), Trim{By: TrimMaxLen, MaxLen: 1}
-	effects := effectsOf(t, s, &StreamAdd{Key: "s", Fields: fields}, &StreamAdd{Key: "s", Fields: fields, Trim: trim})
-	for seq, trim := range []Trim{{}, trim} {
-		add := &StreamAdd{Key: "s", By: AddExplicit, ID: sid(uint64(l.now.Wall), uint64(seq)), Fields: fields, Trim: trim}
+	fields, trim := fieldsOf("f", "v"), proto.Trim{By: proto.TrimMaxLen, MaxLen: 1}
+	effects := effectsOf(t, s, &proto.StreamAdd{Key: "s", Fields: fields}, &proto.StreamAdd{Key: "s", Fields: fields, Trim: trim})
+	for seq, trim := range []proto.Trim{{}, trim} {
+		add := &proto.StreamAdd{Key: "s", By: proto.AddExplicit, ID: sid(uint64(l.now.Wall), uint64(seq)), Fields: fields, Trim: trim}
 		want(t, fmt.Sprint("XADD ", seq, " is recorded"), bytes.Contains(effects.AppendTo(nil), add.AppendTo(nil)), true)
 	}
-	want(t, "kind", effects.Kind(), CmdScriptEffects)
+	want(t, "kind", effects.Kind(), proto.CmdScriptEffects)
 	l.apply(effects, readNewOf("s", "c", 1))
 	want(t, "the group's version", group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].Version(), 0)
 }

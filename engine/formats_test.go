@@ -42,7 +42,7 @@ func storedVectors(t testing.TB) map[string][]byte {
 	accounted := group.New(nil, "g", 1)
 	*proto.LossCounts(&accounted.Lost) = [9]uint64{1, 2, 3, 4, 5, 6, 7, 8}
 	accounted.Ledger = ledger.Ledger{Low: 2, Credits: []ledger.Credit{{From: 4, To: 9, N: 3}}}
-	accounted.Override = group.OverrideState{Layers: &SettingsLayers{Own: GroupSettings{Park: true}, Override: GroupSettings{MaxDeliveries: 3}}, Revision: 10, Merged: true}
+	accounted.Override = group.OverrideState{Layers: &proto.SettingsLayers{Own: proto.GroupSettings{Park: true}, Override: proto.GroupSettings{MaxDeliveries: 3}}, Revision: 10, Merged: true}
 	out["row group level 4"] = accounted.AppendRow(nil)
 
 	for name, at := range map[string][]byte{"place": {1, 2, 3},
@@ -53,34 +53,34 @@ func storedVectors(t testing.TB) map[string][]byte {
 
 	addDebounceVectors(t, out)
 	l := openTest(t, Options{RecentBytes: -1})
-	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: 1}, &OpenIntake{Node: "n1", Nonce: 2}, &Document{Table: "tokens", Key: "k", Value: []byte("v")})
-	l.append(logEntry{members: []Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: false}}})
-	p := &Publish{Topic: "t", Messages: messages(time.Hour, "a", "b", "c")}
+	l.apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 1}, &proto.OpenIntake{Node: "n1", Nonce: 2}, &proto.Document{Table: "tokens", Key: "k", Value: []byte("v")})
+	l.append(logEntry{members: []proto.Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: false}}})
+	p := &proto.Publish{Topic: "t", Messages: messages(time.Hour, "a", "b", "c")}
 	p.Messages[2].Retention = 0
-	var eb EntryBuilder
+	var eb proto.EntryBuilder
 	eb.Reset(1, l.now, 0)
 	eb.Add(1, 5, 5, p.AppendTo(nil))
-	eb.Add(1, 6, 5, (&Publish{Topic: "u", Messages: messages(time.Minute, "x")}).AppendTo(nil))
-	eb.Add(1, 7, 5, (&Publish{Topic: "t", Messages: messages(time.Hour, "d")}).AppendTo(nil))
-	eb.Add(1, 9, 5, (&Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute}).AppendTo(nil))
+	eb.Add(1, 6, 5, (&proto.Publish{Topic: "u", Messages: messages(time.Minute, "x")}).AppendTo(nil))
+	eb.Add(1, 7, 5, (&proto.Publish{Topic: "t", Messages: messages(time.Hour, "d")}).AppendTo(nil))
+	eb.Add(1, 9, 5, (&proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute}).AppendTo(nil))
 	l.append(logEntry{data: eb.Bytes()})
 	l.pass(time.Second)
-	l.apply(&Settle{Topic: "t", Group: "g", Op: Extend, Receipts: []Receipt{{Topic: 2, Group: 4, Offset: 1, Epoch: 2}}},
-		&ReceiveID{Topic: "t", Group: "g", ID: MessageID{Index: 3, Pos: 4, Kind: KindPlain}, Visibility: time.Minute},
-		&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{{Topic: 2, Group: 4, Offset: 3, Epoch: 4}}})
+	l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Extend, Receipts: []proto.Receipt{{Topic: 2, Group: 4, Offset: 1, Epoch: 2}}},
+		&proto.ReceiveID{Topic: "t", Group: "g", ID: proto.MessageID{Index: 3, Pos: 4, Kind: proto.KindPlain}, Visibility: time.Minute},
+		&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{{Topic: 2, Group: 4, Offset: 3, Epoch: 4}}})
 	l.checkpoint()
 	l.pass(2 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
-	l.apply(&Publish{Topic: "d", Messages: []NewMessage{{Retention: time.Hour, Delay: 5 * time.Second, Key: "k", Body: []byte("x")}, {Delay: 9 * time.Second, Body: []byte("y")}}},
-		&TopicSet{Topic: "d", Settings: &TopicSettings{DepthMax: 9}}, &GroupSet{Topic: "d", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
-	l.apply(&Delayed{Topic: "d", ID: MessageID{Index: l.next() - 1, Pos: 1, Kind: KindDelayed}, Delay: time.Minute})
+	l.apply(&proto.Publish{Topic: "d", Messages: []proto.NewMessage{{Retention: time.Hour, Delay: 5 * time.Second, Key: "k", Body: []byte("x")}, {Delay: 9 * time.Second, Body: []byte("y")}}},
+		&proto.TopicSet{Topic: "d", Settings: &proto.TopicSettings{DepthMax: 9}}, &proto.GroupSet{Topic: "d", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
+	l.apply(&proto.Delayed{Topic: "d", ID: proto.MessageID{Index: l.next() - 1, Pos: 1, Kind: proto.KindDelayed}, Delay: time.Minute})
 	l.pass(5 * time.Second)
-	r := l.apply(&Receive{Topic: "d", Group: "g", Max: 1, Visibility: time.Minute})
-	l.apply(&Settle{Topic: "d", Group: "g", Op: Release, Reason: "no", Receipts: []Receipt{r[0].Deliveries[0].Receipt}})
-	id := l.apply(&UploadOpen{})[0].Upload
-	l.apply(&UploadPart{Upload: id, Data: []byte("{}")})
-	l.apply(&StreamAdd{Key: "x", ContentType: proto.FieldsContentType, Large: &Large{Upload: id, Parts: 1, Bytes: 2, CRC: crc32.Checksum([]byte("{}"), proto.Castagnoli)}})
+	r := l.apply(&proto.Receive{Topic: "d", Group: "g", Max: 1, Visibility: time.Minute})
+	l.apply(&proto.Settle{Topic: "d", Group: "g", Op: proto.Release, Reason: "no", Receipts: []proto.Receipt{r[0].Deliveries[0].Receipt}})
+	id := l.apply(&proto.UploadOpen{})[0].Upload
+	l.apply(&proto.UploadPart{Upload: id, Data: []byte("{}")})
+	l.apply(&proto.StreamAdd{Key: "x", ContentType: proto.FieldsContentType, Large: &proto.Large{Upload: id, Parts: 1, Bytes: 2, CRC: crc32.Checksum([]byte("{}"), proto.Castagnoli)}})
 	for _, kind := range []byte{store.RowDue} { // a checkpoint removes it
 		if err := l.e.shard.Store.Scan(kind, func(key, v []byte) error {
 			out[fmt.Sprintf("row %c %x", kind, key[1:])] = slices.Clone(v)
@@ -134,21 +134,21 @@ func TestGolden(t *testing.T) {
 // TestUnknown: what a newer release writes halts the node with an UnknownError, in Inspect and in Apply.
 func TestUnknown(t *testing.T) {
 	entry := func(level uint32, cmd []byte) []byte {
-		var eb EntryBuilder
+		var eb proto.EntryBuilder
 		eb.Reset(level, testStart, 0)
 		eb.Add(0, 0, 0, cmd)
 		return eb.Bytes()
 	}
-	tick := (&Tick{}).AppendTo(nil)
+	tick := (&proto.Tick{}).AppendTo(nil)
 	newer := entry(1, tick)
 	newer[0] = 2
 	for name, e := range map[string][]byte{
-		"kind": entry(1, []byte{99, 1}), "kind zero": entry(1, []byte{0, 1}), "version": entry(1, []byte{byte(CmdTick), 2}), "level": entry(feature.Max+1, tick), "entry version": newer,
-		"init level": entry(1, (&Init{ClusterID: "c", Level: feature.Max + 1}).AppendTo(nil)),
+		"kind": entry(1, []byte{99, 1}), "kind zero": entry(1, []byte{0, 1}), "version": entry(1, []byte{byte(proto.CmdTick), 2}), "level": entry(feature.Max+1, tick), "entry version": newer,
+		"init level": entry(1, (&proto.Init{ClusterID: "c", Level: feature.Max + 1}).AppendTo(nil)),
 	} {
 		l := openTest(t, Options{})
 		_, err := l.e.Apply(1, 1, e, nil, nil)
-		var u *UnknownError
+		var u *proto.UnknownError
 		if !errors.As(err, &u) || !strings.Contains(err.Error(), "install the release") {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -175,11 +175,11 @@ func allocated(f func()) uint64 {
 func TestClaimedLengths(t *testing.T) {
 	huge := []byte{0xff, 0xff, 0xff, 0xff, 0x0f} // 2^32-1
 	decoders := map[string]func([]byte) error{
-		"command": func(b []byte) error { _, err := DecodeCommand(b); return err },
-		"result":  func(b []byte) error { _, err := DecodeResult(b); return err },
-		"answer":  func(b []byte) error { _, err := DecodeAnswer(b); return err },
-		"query":   func(b []byte) error { _, err := DecodeQuery(b); return err },
-		"entry":   func(b []byte) error { _, err := InspectEntry(b); return err },
+		"command": func(b []byte) error { _, err := proto.DecodeCommand(b); return err },
+		"result":  func(b []byte) error { _, err := proto.DecodeResult(b); return err },
+		"answer":  func(b []byte) error { _, err := proto.DecodeAnswer(b); return err },
+		"query":   func(b []byte) error { _, err := proto.DecodeQuery(b); return err },
+		"entry":   func(b []byte) error { _, err := proto.InspectEntry(b); return err },
 		"block":   func(b []byte) error { _, err := block.Parse(1, 1, b); return err },
 		"chunk": func(b []byte) error {
 			_, err := group.ParseChunk(group.New(topic.New("t", 1), "g", 1), 0, b)
@@ -274,7 +274,7 @@ func FuzzEntry(f *testing.F) {
 		if !strings.HasPrefix(name, "command ") {
 			continue
 		}
-		var eb EntryBuilder
+		var eb proto.EntryBuilder
 		eb.Reset(1, testStart, 0)
 		eb.Add(1, 1, 1, vectors[name])
 		f.Add(eb.Bytes())
@@ -283,8 +283,8 @@ func FuzzEntry(f *testing.F) {
 		run := func(o Options) (string, uint64) {
 			o.FS, o.MemTableBytes, o.CacheBytes = vfs.NewMem(), 64<<10, 64<<10
 			l := openTest(t, o)
-			l.apply(&OpenIntake{Node: "n", Nonce: 1}, &Publish{Topic: "t", Messages: messages(time.Minute, "a", "b", "c")},
-				&Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute})
+			l.apply(&proto.OpenIntake{Node: "n", Nonce: 1}, &proto.Publish{Topic: "t", Messages: messages(time.Minute, "a", "b", "c")},
+				&proto.Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute})
 			en := logEntry{index: l.next(), data: entry}
 			res, err := en.applyTo(l.e, nil)
 			if err != nil {
@@ -302,7 +302,7 @@ func FuzzEntry(f *testing.F) {
 			l.close()
 			var all []byte
 			for i := range res {
-				all = AppendResult(all, &res[i])
+				all = proto.AppendResult(all, &res[i])
 			}
 			return fmt.Sprintf("%x", all), h
 		}

@@ -5,22 +5,23 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestMessageBeforeAGroupsStartIsNotAcknowledged(t *testing.T) {
-	for _, create := range []Command{
-		&GroupSet{Topic: "t", Group: "g", Create: true, Start: Start{Kind: StartEnd}},
-		&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Latest: true},
-		&StreamGroup{Op: GroupCreate, Key: "t", Group: "g", ID: StreamIDMax},
+	for _, create := range []proto.Command{
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartEnd}},
+		&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Latest: true},
+		&proto.StreamGroup{Op: proto.GroupCreate, Key: "t", Group: "g", ID: proto.StreamIDMax},
 	} {
-		l := openBacklog(t, feature.Max, Options{}, GroupSettings{})
+		l := openBacklog(t, feature.Max, Options{}, proto.GroupSettings{})
 		ids, _ := l.fail(1, time.Hour, 0)
-		l.apply(&GroupDelete{Topic: "t", Group: "g"}, create)
+		l.apply(&proto.GroupDelete{Topic: "t", Group: "g"}, create)
 		l.restart()
-		want(t, "before the start", l.storyOf("t", ids[0]).Groups[0].State, StateFinished)
-		l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+		want(t, "before the start", l.storyOf("t", ids[0]).Groups[0].State, proto.StateFinished)
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 		ds, _ := l.take(1)
-		l.settle(Settle{Op: Acknowledge}, ds[0])
-		want(t, "after a seek", l.storyOf("t", ids[0]).Groups[0].State, StateAcknowledged)
+		l.settle(proto.Settle{Op: proto.Acknowledge}, ds[0])
+		want(t, "after a seek", l.storyOf("t", ids[0]).Groups[0].State, proto.StateAcknowledged)
 	}
 }

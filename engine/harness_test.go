@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/goleak"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestMain(m *testing.M) {
@@ -23,8 +25,8 @@ type testLog struct {
 	t       failer
 	o       Options
 	e       *Engine
-	now     Stamp
-	fx      Effects
+	now     proto.Stamp
+	fx      proto.Effects
 	entries []logEntry
 	// unsettledMax, if set, replaces the limit of the unsettled set.
 	unsettledMax int
@@ -45,10 +47,10 @@ type failer interface {
 type logEntry struct {
 	index   uint64
 	data    []byte
-	members []Member
+	members []proto.Member
 }
 
-var testStart = Stamp{Cluster: 1_000_000, Wall: 1_700_000_000_000}
+var testStart = proto.Stamp{Cluster: 1_000_000, Wall: 1_700_000_000_000}
 
 func openTest(t testing.TB, o Options) *testLog {
 	t.Helper()
@@ -88,7 +90,7 @@ func (l *testLog) open() {
 	}
 }
 
-func (en logEntry) applyTo(e *Engine, fx *Effects) ([]Result, error) {
+func (en logEntry) applyTo(e *Engine, fx *proto.Effects) ([]proto.Result, error) {
 	switch {
 	case en.members != nil:
 		return nil, e.ApplyConfiguration(en.index, 1, fmt.Append(nil, en.members), en.members, fx)
@@ -107,7 +109,7 @@ func (l *testLog) close() {
 
 func (l *testLog) next() uint64 { return uint64(len(l.entries)) + 1 }
 
-func (l *testLog) append(en logEntry) []Result {
+func (l *testLog) append(en logEntry) []proto.Result {
 	l.t.Helper()
 	en.index = l.next()
 	l.entries = append(l.entries, en)
@@ -119,14 +121,14 @@ func (l *testLog) append(en logEntry) []Result {
 }
 
 // apply applies the commands as one entry, outside any intake.
-func (l *testLog) apply(cmds ...Command) []Result {
+func (l *testLog) apply(cmds ...proto.Command) []proto.Result {
 	l.t.Helper()
 	return l.append(logEntry{data: entryOf(l.now, cmds)})
 }
 
 // entryOf makes an entry of commands that come from no intake.
-func entryOf(now Stamp, cmds []Command) []byte {
-	var eb EntryBuilder
+func entryOf(now proto.Stamp, cmds []proto.Command) []byte {
+	var eb proto.EntryBuilder
 	eb.Reset(1, now, 0)
 	for _, c := range cmds {
 		eb.Add(0, 0, 0, c.AppendTo(nil))
@@ -155,10 +157,10 @@ func (l *testLog) checkpoint() {
 	}
 }
 
-func messages(retention time.Duration, bodies ...string) []NewMessage {
-	var out []NewMessage
+func messages(retention time.Duration, bodies ...string) []proto.NewMessage {
+	var out []proto.NewMessage
 	for _, b := range bodies {
-		out = append(out, NewMessage{ContentType: "text/plain", Retention: retention, Body: []byte(b)})
+		out = append(out, proto.NewMessage{ContentType: "text/plain", Retention: retention, Body: []byte(b)})
 	}
 	return out
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -19,12 +20,12 @@ const (
 // openWithHold returns an engine that holds the only element of the list q.
 func openWithHold(t *testing.T) *leaderLog {
 	l := openLeaderLog(t)
-	l.do(&Level{Level: feature.Level6})
+	l.do(&proto.Level{Level: feature.Level6})
 	l.do(callOf("rpush q " + strings.Repeat("x", 50_000)))
 	if code := l.submit(callOf(holdPop))[0].Code; code != errs.Unsupported {
 		t.Fatal("a held pop below its level: ", code)
 	}
-	l.do(&Level{Level: feature.Level7})
+	l.do(&proto.Level{Level: feature.Level7})
 	l.do(callOf(holdPop))
 	l.calls(0, "llen q -> 0")
 	return l

@@ -17,6 +17,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/storage/pack"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -174,11 +175,11 @@ func TestPayloadsStayInTheLog(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1, CacheBytes: 1, InLogBytes: 1000})
 	want := map[string]int{}
 	entry := func(n int, retention time.Duration) {
-		var cmds []Command
+		var cmds []proto.Command
 		for i := range n { // one message a command, as publishers send them
 			body := fmt.Sprintf("%d-%d-%s", l.next(), i, strings.Repeat("x", 300+i%3))
 			want[body] = 1
-			cmds = append(cmds, &Publish{Topic: "t", Messages: messages(retention, body)}, &Tick{})
+			cmds = append(cmds, &proto.Publish{Topic: "t", Messages: messages(retention, body)}, &proto.Tick{})
 		}
 		l.apply(cmds...)
 	}
@@ -215,14 +216,14 @@ func TestPayloadsStayInTheLog(t *testing.T) {
 	l.open()
 	check("after a restart", 40*32)
 	l.pass(61 * time.Second)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if s.recycled == 0 {
 		t.Fatal("no segment was given back")
 	}
 	check("later", 20*30)
 	l.pass(61 * time.Second)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if n := packTotal(t, l); n != 0 {
 		t.Fatalf("%d bytes are kept of what has expired", n)
@@ -236,14 +237,14 @@ func TestPayloadsStayInTheLog(t *testing.T) {
 func TestSegmentsAreRewritten(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1, CacheBytes: 1, InLogBytes: 1000, packBytes: 4 << 10})
 	for i := range 40 {
-		l.apply(&Publish{Topic: "long", Messages: messages(time.Hour, fmt.Sprint(i, strings.Repeat("l", 1100)))},
-			&Publish{Topic: "short", Messages: messages(time.Minute, strings.Repeat("s", 3000))})
+		l.apply(&proto.Publish{Topic: "long", Messages: messages(time.Hour, fmt.Sprint(i, strings.Repeat("l", 1100)))},
+			&proto.Publish{Topic: "short", Messages: messages(time.Minute, strings.Repeat("s", 3000))})
 	}
 	l.checkpoint()
 	l.pass(2 * time.Minute)
 	disk := l.o.FS.(*vfs.MemFS)
 	disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2000})
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if s.recycled > 0 {
 		t.Fatalf("%d segments were rewritten on a full disk", s.recycled)
@@ -253,7 +254,7 @@ func TestSegmentsAreRewritten(t *testing.T) {
 	checkpoints, most := 0, int64(0)
 	for s.recycled < s.linked-1 { // the last one goes on
 		before, had := packTotal(t, l), s.recycled
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 		l.checkpoint()
 		if checkpoints++; s.recycled == had {
 			t.Fatalf("%d of %d segments were given back, and no more", s.recycled, s.linked)
@@ -278,7 +279,7 @@ func TestSegmentExpiry(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1, InLogBytes: 1000})
 	publish := func(at int64, retention time.Duration, size int) {
 		s.size = at
-		l.apply(&Publish{Topic: "t", Messages: messages(retention, strings.Repeat("x", size))})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages(retention, strings.Repeat("x", size))})
 		l.checkpoint()
 	}
 	publish(0, time.Minute, 1000)
@@ -287,7 +288,7 @@ func TestSegmentExpiry(t *testing.T) {
 	l.close()
 	l.open()
 	l.pass(2 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if got := drain(t, l, "t", "g"); len(got) != 1 {
 		t.Fatalf("%d messages came", len(got))
@@ -299,18 +300,18 @@ func TestSegmentExpiry(t *testing.T) {
 func TestPartsStayInTheLog(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1})
 	body := largeBody(3*limits.PartBytes+40_000, 3)
-	id := l.apply(&UploadOpen{Topic: "t"})[0].Upload
+	id := l.apply(&proto.UploadOpen{Topic: "t"})[0].Upload
 	for i, p := range parts(body) {
-		l.apply(&UploadPart{Upload: id, Number: uint32(i), Data: p})
+		l.apply(&proto.UploadPart{Upload: id, Number: uint32(i), Data: p})
 	}
-	l.apply(commitOf(id, body, NewMessage{Retention: time.Minute}))
+	l.apply(commitOf(id, body, proto.NewMessage{Retention: time.Minute}))
 	l.checkpoint()
 	if n := int64(len(body)); packTotal(t, l) > n+n/8 || s.linked == 0 {
 		t.Fatalf("%d bytes in packs, %d segments linked", packTotal(t, l), s.linked)
 	}
 	l.close()
 	l.open()
-	ds := l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})[0].Deliveries
+	ds := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})[0].Deliveries
 	if err := l.e.Load(ds); err != nil {
 		t.Fatal(err)
 	}
@@ -327,7 +328,7 @@ func TestPartsStayInTheLog(t *testing.T) {
 	}
 	for range 2 { // the first looks, the second removes
 		l.pass(2 * time.Minute)
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 		l.checkpoint()
 	}
 	if n := packTotal(t, l); n != 0 {
@@ -350,7 +351,7 @@ func testWithoutLinks(t *testing.T, refusal error) {
 	l := openTest(t, Options{FS: fs, RecentBytes: -1, InLogBytes: 1, Log: s})
 	s.entry = func(index uint64) []byte { return l.entries[index-1].data }
 	for i := range 5 {
-		l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, fmt.Sprint(i))})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, fmt.Sprint(i))})
 	}
 	l.checkpoint()
 	disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1000})
@@ -388,7 +389,7 @@ func TestSegmentsBesideApply(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1, InLogBytes: 1000})
 	publish := func(at int64) {
 		s.size = at
-		l.apply(&Publish{Topic: "t", Messages: messages(time.Minute, strings.Repeat("x", 1000))})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Minute, strings.Repeat("x", 1000))})
 	}
 	stays := func(what string, counted uint64) {
 		t.Helper()
@@ -410,13 +411,13 @@ func TestSegmentsBesideApply(t *testing.T) {
 func TestSegmentIsKeptAgain(t *testing.T) {
 	l, s := inLogTest(t, Options{RecentBytes: -1, InLogBytes: 1000})
 	for range 3 {
-		l.apply(&Publish{Topic: "t", Messages: messages(time.Minute, strings.Repeat("x", 1000))})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Minute, strings.Repeat("x", 1000))})
 		if got := drain(t, l, "t", fmt.Sprint(s.linked)); len(got) != 1 {
 			t.Fatalf("%d messages came", len(got))
 		}
 		l.checkpoint()
 		l.pass(2 * time.Minute)
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 		l.checkpoint()
 	}
 	if s.linked != 3 || s.recycled != 3 || s.segment != 1 {

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/storage/spill"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -30,27 +31,27 @@ var backlogShapes = []backlogShape{
 	{"spanning", func(i, _ int) (int, string) { return i / 2, []string{"old", "new"}[i%2] }},
 }
 
-func rosterOverride(revision uint64, roster standings, deployments ...string) *GroupOverride {
+func rosterOverride(revision uint64, roster standings, deployments ...string) *proto.GroupOverride {
 	var subscribers []settings.Subscriber
 	for _, d := range deployments {
-		subscribers = append(subscribers, settings.Subscriber{Group: GroupSettings{Deployment: d}})
+		subscribers = append(subscribers, settings.Subscriber{Group: proto.GroupSettings{Deployment: d}})
 	}
-	override := settings.WithRoster(settings.WithSubscribers(GroupSettings{}, subscribers), &settings.Roster{Standings: roster})
-	return &GroupOverride{Topic: "t", Group: "g", Revision: revision, Settings: &override}
+	override := settings.WithRoster(settings.WithSubscribers(proto.GroupSettings{}, subscribers), &settings.Roster{Standings: roster})
+	return &proto.GroupOverride{Topic: "t", Group: "g", Revision: revision, Settings: &override}
 }
 
 // openKeyedBacklog returns an ordered group with n waiting messages, which were published during 100 s.
 func openKeyedBacklog(t testing.TB, o Options, shape backlogShape, n int) *testLog {
 	l := openTest(t, o)
 	t.Cleanup(l.close)
-	l.apply(&Init{ClusterID: "c", Level: feature.Max},
-		&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{Ordered: true}}, rosterOverride(1, nil, "old", "new"))
+	l.apply(&proto.Init{ClusterID: "c", Level: feature.Max},
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{Ordered: true}}, rosterOverride(1, nil, "old", "new"))
 	for i := 0; i < n; {
 		l.pass(time.Duration(testStart.Cluster+int64(i)*100_000/int64(n)-l.now.Cluster) * time.Millisecond)
-		p := &Publish{Topic: "t"}
+		p := &proto.Publish{Topic: "t"}
 		for ; i < n && len(p.Messages) < 100; i++ {
 			key, deployment := shape.of(i, n)
-			m := keyedMessage(HeaderKey, strconv.Itoa(key))
+			m := keyedMessage(proto.HeaderKey, strconv.Itoa(key))
 			m.Deployment = deployment
 			p.Messages = append(p.Messages, m)
 		}
@@ -63,19 +64,19 @@ func openKeyedBacklog(t testing.TB, o Options, shape backlogShape, n int) *testL
 // backlogQueries are the queries that look at a backlog.
 var backlogQueries = []struct {
 	name string
-	Query
+	proto.Query
 }{
-	{"keys", Query{Kind: QueryGroupKeys, Topic: "t", Group: "g", Max: 20}},
-	{"peek", Query{Kind: QueryPeek, Topic: "t", Group: "g", Max: 100}},
-	{"newest", Query{Kind: QueryNewestUndelivered, Topic: "t", Group: "g"}},
-	{"group", Query{Kind: QueryGroup, Topic: "t", Group: "g", Deployment: "new", DrainRate: 1000}},
-	{"backlogs", Query{Kind: QueryBacklogs, Topic: "t", Max: 100}},
-	{"topics", Query{Kind: QueryTopics, Max: 100}},
-	{"browse", Query{Kind: QueryBrowse, Topic: "t", Group: "g", Max: 100, Filter: MessageFilter{State: StateParked}}},
+	{"keys", proto.Query{Kind: proto.QueryGroupKeys, Topic: "t", Group: "g", Max: 20}},
+	{"peek", proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g", Max: 100}},
+	{"newest", proto.Query{Kind: proto.QueryNewestUndelivered, Topic: "t", Group: "g"}},
+	{"group", proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Deployment: "new", DrainRate: 1000}},
+	{"backlogs", proto.Query{Kind: proto.QueryBacklogs, Topic: "t", Max: 100}},
+	{"topics", proto.Query{Kind: proto.QueryTopics, Max: 100}},
+	{"browse", proto.Query{Kind: proto.QueryBrowse, Topic: "t", Group: "g", Max: 100, Filter: proto.MessageFilter{State: proto.StateParked}}},
 }
 
 // prepare applies the command that a leader would propose in place of a receive, and reports whether there was one.
-func (l *testLog) prepare(receive Command) bool {
+func (l *testLog) prepare(receive proto.Command) bool {
 	step := l.e.Integrity().(*handle.Handle).Preparation(receive.AppendTo(nil), l.now.Cluster, false)
 	if step != nil {
 		l.apply(step)
@@ -85,10 +86,10 @@ func (l *testLog) prepare(receive Command) bool {
 
 // changeBacklog applies each kind of change to a backlog, and a receive after it. measure runs each log entry.
 func changeBacklog(l *testLog, measure func(change string, entry func())) {
-	var last StreamID
-	change := func(name string, c Command) {
-		for _, c := range []Command{c, &Receive{Topic: "t", Group: "g", Deployment: "new", Max: 10, Visibility: time.Second}} {
-			for more := c.Kind() == CmdReceive; more; {
+	var last proto.StreamID
+	change := func(name string, c proto.Command) {
+		for _, c := range []proto.Command{c, &proto.Receive{Topic: "t", Group: "g", Deployment: "new", Max: 10, Visibility: time.Second}} {
+			for more := c.Kind() == proto.CmdReceive; more; {
 				measure(name, func() { more = l.prepare(c) })
 			}
 			measure(name, func() {
@@ -102,26 +103,30 @@ func changeBacklog(l *testLog, measure func(change string, entry func())) {
 			})
 		}
 	}
-	set := func(name string, s GroupSettings) { change(name, &GroupSet{Topic: "t", Group: "g", Settings: &s}) }
-	after := func(d time.Duration) StreamID { return StreamID{Ms: uint64(testStart.Wall + d.Milliseconds())} }
-	set("key-rate", withRates(GroupSettings{Ordered: true}, "", 0, "1/s", 1))
+	set := func(name string, s proto.GroupSettings) {
+		change(name, &proto.GroupSet{Topic: "t", Group: "g", Settings: &s})
+	}
+	after := func(d time.Duration) proto.StreamID {
+		return proto.StreamID{Ms: uint64(testStart.Wall + d.Milliseconds())}
+	}
+	set("key-rate", withRates(proto.GroupSettings{Ordered: true}, "", 0, "1/s", 1))
 	change("retire", rosterOverride(2, standings{"old": settings.Pruned}, "new"))
-	set("key-rate", withRates(GroupSettings{Ordered: true}, "", 0, "5/s", 1))
-	set("fair", GroupSettings{Ordered: true, Fair: true})
-	set("concurrency", GroupSettings{KeyConcurrency: 2})
-	set("concurrency", GroupSettings{KeyConcurrency: 3})
-	set("delay", GroupSettings{Ordered: true, InitialDelay: time.Second})
-	change("xack", &StreamAck{Key: "t", Group: "g", IDs: []StreamID{last}})
-	change("xdel", &StreamDelete{Key: "t", IDs: []StreamID{after(90 * time.Second)}})
-	set("exclude", GroupSettings{Ordered: true, ExcludeDeployments: []string{"old"}})
-	set("exclude", GroupSettings{Ordered: true})
-	change("xtrim", &StreamTrim{Key: "t", Trim: Trim{By: TrimMinID, MinID: after(20 * time.Second)}})
-	change("setid", &StreamGroup{Op: GroupSetID, Key: "t", Group: "g", ID: after(40 * time.Second), EntriesRead: -1})
+	set("key-rate", withRates(proto.GroupSettings{Ordered: true}, "", 0, "5/s", 1))
+	set("fair", proto.GroupSettings{Ordered: true, Fair: true})
+	set("concurrency", proto.GroupSettings{KeyConcurrency: 2})
+	set("concurrency", proto.GroupSettings{KeyConcurrency: 3})
+	set("delay", proto.GroupSettings{Ordered: true, InitialDelay: time.Second})
+	change("xack", &proto.StreamAck{Key: "t", Group: "g", IDs: []proto.StreamID{last}})
+	change("xdel", &proto.StreamDelete{Key: "t", IDs: []proto.StreamID{after(90 * time.Second)}})
+	set("exclude", proto.GroupSettings{Ordered: true, ExcludeDeployments: []string{"old"}})
+	set("exclude", proto.GroupSettings{Ordered: true})
+	change("xtrim", &proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMinID, MinID: after(20 * time.Second)}})
+	change("setid", &proto.StreamGroup{Op: proto.GroupSetID, Key: "t", Group: "g", ID: after(40 * time.Second), EntriesRead: -1})
 	l.pass(time.Hour - 40*time.Second)
-	change("expiry", &Tick{})
+	change("expiry", &proto.Tick{})
 	l.checkpoint() // deletes the expired blocks, as a node does within seconds
-	change("seek", &GroupSet{Topic: "t", Group: "g", Seek: true})
-	change("purge", &Purge{Topic: "t"})
+	change("seek", &proto.GroupSet{Topic: "t", Group: "g", Seek: true})
+	change("purge", &proto.Purge{Topic: "t"})
 }
 
 // scaledDown makes a backlog of scaledMessages as large, against the segments and the memory, as one of millions.
@@ -194,17 +199,17 @@ func TestKeysOfALargeBacklog(t *testing.T) {
 	}}
 	for _, indexBytes := range []int64{0, 16 << 10} {
 		l := openKeyedBacklog(t, Options{segmentMessages: 4096, indexBytes: indexBytes}, hot, n)
-		for _, d := range l.do(&Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute}).Deliveries {
-			l.do(&Settle{Topic: "t", Group: "g", Op: Release, Visibility: time.Minute, Receipts: []Receipt{d.Receipt}})
+		for _, d := range l.do(&proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute}).Deliveries {
+			l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Visibility: time.Minute, Receipts: []proto.Receipt{d.Receipt}})
 		}
-		q := Query{Kind: QueryGroupKeys, Topic: "t", Group: "g", Max: 3}
+		q := proto.Query{Kind: proto.QueryGroupKeys, Topic: "t", Group: "g", Max: 3}
 		a, err := l.e.Query(q)
 		if err != nil {
 			t.Fatal(err)
 		}
 		failing := 0
 		for _, k := range a.Keys {
-			if k.State == KeyFailing {
+			if k.State == proto.KeyFailing {
 				failing++
 			}
 		}
@@ -225,14 +230,14 @@ func TestKeysOfALargeBacklog(t *testing.T) {
 
 func TestAnEntryMovesTheLookAheadByOneBudget(t *testing.T) {
 	for level, expected := range map[uint32]string{feature.Level7: "[240 400]", feature.Level8: "[4 8]"} {
-		l := openBacklog(t, level, Options{scanLimit: 47}, GroupSettings{}) // enough for a block and 80 keys, or 4
-		p := &Publish{Topic: "t"}
+		l := openBacklog(t, level, Options{scanLimit: 47}, proto.GroupSettings{}) // enough for a block and 80 keys, or 4
+		p := &proto.Publish{Topic: "t"}
 		for i := range 1000 {
-			p.Messages = append(p.Messages, keyedMessage(HeaderKey, strconv.Itoa(i)))
+			p.Messages = append(p.Messages, keyedMessage(proto.HeaderKey, strconv.Itoa(i)))
 		}
 		l.apply(p)
-		g, receive := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"], &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
-		l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: true}}, receive, receive)
+		g, receive := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"], &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
+		l.apply(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Ordered: true}}, receive, receive)
 		first := g.LookAheadEnd()
 		l.apply(receive, receive)
 		want(t, fmt.Sprint("level ", level), fmt.Sprint([]uint64{first, g.LookAheadEnd()}), expected)
@@ -243,7 +248,7 @@ func TestAnEntryMovesTheLookAheadByOneBudget(t *testing.T) {
 type interruption struct {
 	context.Context
 	l    *testLog
-	next func() Command
+	next func() proto.Command
 }
 
 func (i interruption) Err() error {
@@ -258,18 +263,18 @@ func TestQuerySurvivesCommandsBetweenItsSteps(t *testing.T) {
 		for _, q := range backlogQueries[:3] {
 			l := openKeyedBacklog(t, Options{segmentMessages: 64, indexBytes: -1}, oneOf(r, backlogShapes...), 200)
 			steps, last := 0, r.IntN(60)
-			_, err := l.e.QueryContext(interruption{t.Context(), l, func() Command {
+			_, err := l.e.QueryContext(interruption{t.Context(), l, func() proto.Command {
 				steps++
 				l.pass(oneOf(r, 0, 0, time.Second, 5*time.Minute))
 				if steps == last {
-					return oneOf[Command](r, &Purge{Topic: "t"}, &GroupDelete{Topic: "t", Group: "g"},
-						&GroupSet{Topic: "t", Group: "g", Seek: true}, &GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
+					return oneOf[proto.Command](r, &proto.Purge{Topic: "t"}, &proto.GroupDelete{Topic: "t", Group: "g"},
+						&proto.GroupSet{Topic: "t", Group: "g", Seek: true}, &proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}})
 				}
-				return oneOf[Command](r, &Tick{}, &Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Second, Existing: true},
-					&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Fair: true, Ordered: r.IntN(2) == 0}},
-					&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: uint64(max(200-3*steps, 1))}})
+				return oneOf[proto.Command](r, &proto.Tick{}, &proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Second, Existing: true},
+					&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Fair: true, Ordered: r.IntN(2) == 0}},
+					&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: uint64(max(200-3*steps, 1))}})
 			}}, q.Query)
-			if err != nil && errs.CodeOf(err) != errs.GroupNotFound || steps == 0 && q.Kind == QueryGroupKeys {
+			if err != nil && errs.CodeOf(err) != errs.GroupNotFound || steps == 0 && q.Kind == proto.QueryGroupKeys {
 				t.Errorf("%s ended after %d steps with %v", q.name, steps, err)
 			}
 		}

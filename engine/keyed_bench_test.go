@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // BenchmarkKeyedBacklog publishes b.N messages and then drains them, with the index in memory and with 16 MiB for it.
@@ -17,7 +18,7 @@ func BenchmarkKeyedBacklog(b *testing.B) {
 	b.Run("plain", func(b *testing.B) {
 		l := openTest(b, Options{Dir: b.TempDir(), FS: vfs.Default})
 		defer l.close()
-		l.apply(&Init{ClusterID: "c", Level: feature.Max})
+		l.apply(&proto.Init{ClusterID: "c", Level: feature.Max})
 		drainKeyed(b, l, 1000)
 	})
 	for _, fair := range []bool{false, true} {
@@ -26,8 +27,8 @@ func BenchmarkKeyedBacklog(b *testing.B) {
 				b.Run(fmt.Sprintf("fair=%t/keys=%d/MiB=%d", fair, keys, mib), func(b *testing.B) {
 					l := openTest(b, Options{Dir: b.TempDir(), FS: vfs.Default, indexBytes: mib << 20})
 					defer l.close()
-					l.apply(&Init{ClusterID: "c", Level: feature.Max},
-						&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{Ordered: true, Fair: fair}})
+					l.apply(&proto.Init{ClusterID: "c", Level: feature.Max},
+						&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{Ordered: true, Fair: fair}})
 					drainKeyed(b, l, keys)
 				})
 			}
@@ -38,9 +39,9 @@ func BenchmarkKeyedBacklog(b *testing.B) {
 func drainKeyed(b *testing.B, l *testLog, keys int) {
 	began := time.Now()
 	for n := 0; n < b.N; {
-		p := &Publish{Topic: "t"}
+		p := &proto.Publish{Topic: "t"}
 		for ; n < b.N && len(p.Messages) < 100; n++ {
-			p.Messages = append(p.Messages, keyedMessage(HeaderKey, strconv.Itoa(n%keys)))
+			p.Messages = append(p.Messages, keyedMessage(proto.HeaderKey, strconv.Itoa(n%keys)))
 		}
 		l.apply(p)
 	}
@@ -49,8 +50,8 @@ func drainKeyed(b *testing.B, l *testLog, keys int) {
 	b.ResetTimer()
 	used := cpu(b)
 	for n := 0; n < b.N; {
-		s := &Settle{Topic: "t", Group: "g", Op: Acknowledge}
-		for _, d := range l.apply(&Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute})[0].Deliveries {
+		s := &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge}
+		for _, d := range l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute})[0].Deliveries {
 			s.Receipts = append(s.Receipts, d.Receipt)
 		}
 		if n += len(s.Receipts); len(s.Receipts) == 0 {

@@ -12,6 +12,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -47,17 +48,17 @@ func describeKeyed(e *Engine) (text string) {
 
 func oneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
 
-func keyedMessage(header, key string) NewMessage {
-	m := NewMessage{Body: []byte(key), Retention: time.Hour}
+func keyedMessage(header, key string) proto.NewMessage {
+	m := proto.NewMessage{Body: []byte(key), Retention: time.Hour}
 	if key != "" {
-		m.Headers = []Header{{Name: header, Value: key}}
+		m.Headers = []proto.Header{{Name: header, Value: key}}
 	}
 	return m
 }
 
 // keyedModel is a keyed group as the documentation describes it: a list of messages that every receive searches in full.
 type keyedModel struct {
-	settings GroupSettings
+	settings proto.GroupSettings
 	messages []*keyedModelMessage
 	turns    map[string]group.Turn
 	epoch    uint64
@@ -66,27 +67,27 @@ type keyedModel struct {
 type keyedModelMessage struct {
 	key, dep          string
 	published, expiry int64
-	state             MessageState // StateAny before the first delivery
-	until             int64        // the end of the lease, or when the retry is due
+	state             proto.MessageState // StateAny before the first delivery
+	until             int64              // the end of the lease, or when the retry is due
 	attempts          uint32
 	removed           bool // by XDEL or a purge
-	d                 Delivery
+	d                 proto.Delivery
 }
 
 func (m *keyedModel) advance(now int64) {
 	for _, x := range m.messages {
-		if x.state == StateLeased && x.until <= now {
+		if x.state == proto.StateLeased && x.until <= now {
 			m.fail(x, x.until)
 		}
 		if x.expiry <= now {
-			x.state = StateAcknowledged
+			x.state = proto.StateAcknowledged
 		}
 	}
 }
 
 func (m *keyedModel) fail(x *keyedModelMessage, due int64) {
-	if x.state, x.until = StateWaiting, due; x.attempts >= m.settings.MaxDeliveries {
-		x.state = StateParked
+	if x.state, x.until = proto.StateWaiting, due; x.attempts >= m.settings.MaxDeliveries {
+		x.state = proto.StateParked
 	}
 }
 
@@ -97,10 +98,10 @@ func (m *keyedModel) blocked(at int) bool {
 		if o.key != x.key || x.key == "" || i == at {
 			continue
 		}
-		if o.state == StateLeased {
+		if o.state == proto.StateLeased {
 			leases++
 		}
-		first := o.state == x.state && i < at || o.state == StateWaiting && x.state == StateAny
+		first := o.state == x.state && i < at || o.state == proto.StateWaiting && x.state == proto.StateAny
 		if m.settings.Ordered && (first || leases > 0) {
 			return true
 		}
@@ -113,11 +114,11 @@ func (m *keyedModel) next(dep string, now int64) int {
 	// Each key and deployment offers its longest-waiting message.
 	offers := make(map[[2]string]group.Rank)
 	for i, x := range m.messages {
-		if x.state != StateAny && x.state != StateWaiting || dep != "" && x.dep != dep || m.blocked(i) {
+		if x.state != proto.StateAny && x.state != proto.StateWaiting || dep != "" && x.dep != dep || m.blocked(i) {
 			continue
 		}
 		r := group.Rank{At: x.published, Off: uint64(i)}
-		if x.state == StateWaiting {
+		if x.state == proto.StateWaiting {
 			r.At = x.until
 		}
 		if old, ok := offers[[2]string{x.key, x.dep}]; !ok || r.Before(old) {
@@ -139,16 +140,16 @@ func (m *keyedModel) next(dep string, now int64) int {
 	return int(best.Off)
 }
 
-func (m *keyedModel) lease(x *keyedModelMessage, d Delivery, until int64) {
+func (m *keyedModel) lease(x *keyedModelMessage, d proto.Delivery, until int64) {
 	m.epoch++
-	x.state, x.until, x.d = StateLeased, until, d
+	x.state, x.until, x.d = proto.StateLeased, until, d
 	x.attempts++
 }
 
 func (m *keyedModel) takeTurn(key string, now int64) {
 	delete(m.turns, key)
 	if m.settings.Fair && slices.ContainsFunc(m.messages, func(x *keyedModelMessage) bool {
-		return x.key == key && (x.state == StateAny || x.state == StateWaiting)
+		return x.key == key && (x.state == proto.StateAny || x.state == proto.StateWaiting)
 	}) {
 		m.turns[key] = group.Turn{At: now, Epoch: m.epoch}
 	}
@@ -162,13 +163,13 @@ func TestKeyedModel(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
 		l := openTest(t, Options{residentSlots: oneOf(r, -1, 0), pageShift: 2, RecentBytes: oneOf[int64](r, -1, 0), indexBytes: oneOf[int64](r, -1, 0), segmentMessages: oneOf(r, 2, 8, 0)})
 		defer func() { l.close() }()
-		l.do(&Init{ClusterID: "c", Level: KeyLevel})
+		l.do(&proto.Init{ClusterID: "c", Level: proto.KeyLevel})
 		m := &keyedModel{turns: make(map[string]group.Turn)}
 		configure := func() {
-			m.settings = oneOf(r, GroupSettings{Ordered: true}, GroupSettings{Ordered: true, Fair: true}, GroupSettings{Fair: true},
-				GroupSettings{KeyConcurrency: 2}, GroupSettings{Fair: true, KeyConcurrency: 1})
+			m.settings = oneOf(r, proto.GroupSettings{Ordered: true}, proto.GroupSettings{Ordered: true, Fair: true}, proto.GroupSettings{Fair: true},
+				proto.GroupSettings{KeyConcurrency: 2}, proto.GroupSettings{Fair: true, KeyConcurrency: 1})
 			m.settings.MaxDeliveries, m.settings.Park = 3, true
-			if l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &m.settings}); !m.settings.Fair {
+			if l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &m.settings}); !m.settings.Fair {
 				clear(m.turns)
 			}
 		}
@@ -180,20 +181,20 @@ func TestKeyedModel(t *testing.T) {
 			at := len(m.messages) - 1 - r.IntN(min(len(m.messages), 25)+1)
 			switch op := r.IntN(100); {
 			case op < 18 || at < 0:
-				p := &Publish{Topic: "t"}
+				p := &proto.Publish{Topic: "t"}
 				for range 1 + r.IntN(3) {
-					n := keyedMessage(HeaderKey, oneOf(r, "a", "a", "b", "c", "d", ""))
+					n := keyedMessage(proto.HeaderKey, oneOf(r, "a", "a", "b", "c", "d", ""))
 					n.Deployment, n.Retention = oneOf(r, deps...), oneOf(r, 7*time.Second, time.Minute, time.Hour)
 					p.Messages = append(p.Messages, n)
 				}
 				published := l.do(p).Published
 				for i, n := range p.Messages {
 					m.messages = append(m.messages, &keyedModelMessage{key: string(n.Body), dep: n.Deployment, published: now,
-						expiry: now + n.Retention.Milliseconds(), d: Delivery{ID: published.ID(i), Stream: StreamID{Ms: published.Stream.Ms, Seq: published.Stream.Seq + uint64(i)}}})
+						expiry: now + n.Retention.Milliseconds(), d: proto.Delivery{ID: published.ID(i), Stream: proto.StreamID{Ms: published.Stream.Ms, Seq: published.Stream.Seq + uint64(i)}}})
 				}
 			case op < 45:
 				// Existing, as push sends it, leaves last deliveries in their place.
-				c := &Receive{Topic: "t", Group: "g", Max: 1 + r.IntN(4), Visibility: 5 * time.Second, Deployment: oneOf(r, deps...), Existing: true}
+				c := &proto.Receive{Topic: "t", Group: "g", Max: 1 + r.IntN(4), Visibility: 5 * time.Second, Deployment: oneOf(r, deps...), Existing: true}
 				parked, err := l.e.Park(c, l.now, nil)
 				ds := l.do(c).Deliveries
 				if err != nil || parked && len(ds) > 0 {
@@ -215,14 +216,14 @@ func TestKeyedModel(t *testing.T) {
 				}
 			case op < 72:
 				for _, x := range m.messages {
-					if x.state != StateLeased || r.IntN(2) == 0 {
+					if x.state != proto.StateLeased || r.IntN(2) == 0 {
 						continue
 					}
-					s := &Settle{Topic: "t", Group: "g", Op: oneOf(r, Acknowledge, Acknowledge, Release, HandOff), Receipts: []Receipt{x.d.Receipt}}
+					s := &proto.Settle{Topic: "t", Group: "g", Op: oneOf(r, proto.Acknowledge, proto.Acknowledge, proto.Release, proto.HandOff), Receipts: []proto.Receipt{x.d.Receipt}}
 					switch s.Op {
-					case Acknowledge:
-						x.state = StateAcknowledged
-					case HandOff:
+					case proto.Acknowledge:
+						x.state = proto.StateAcknowledged
+					case proto.HandOff:
 						x.attempts--
 						m.fail(x, now)
 					default:
@@ -235,39 +236,39 @@ func TestKeyedModel(t *testing.T) {
 				}
 			case op < 78:
 				x := m.messages[at]
-				got := l.do(&ReceiveID{Topic: "t", Group: "g", ID: x.d.ID, Visibility: 5 * time.Second})
-				if want := (x.state == StateAny || x.state == StateWaiting && x.until <= now) && !m.blocked(at); want != (got.Code == errs.OK) {
+				got := l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: x.d.ID, Visibility: 5 * time.Second})
+				if want := (x.state == proto.StateAny || x.state == proto.StateWaiting && x.until <= now) && !m.blocked(at); want != (got.Code == errs.OK) {
 					t.Fatalf("step %d, %+v: receiving offset %d by ID gave %v", step, m.settings, at, got.Code)
 				} else if want {
 					m.lease(x, got.Deliveries[0], now+5000)
 				}
 			case op < 80:
-				l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1000})
+				l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1000})
 				for _, x := range m.messages {
-					if x.state == StateParked {
-						x.state, x.until, x.attempts = StateWaiting, now, 0
+					if x.state == proto.StateParked {
+						x.state, x.until, x.attempts = proto.StateWaiting, now, 0
 					}
 				}
 			case op < 83:
-				if x := m.messages[at]; x.state == StateAny {
-					l.do(&StreamDelete{Key: "t", IDs: []StreamID{x.d.Stream}})
-					x.state, x.removed = StateAcknowledged, true
+				if x := m.messages[at]; x.state == proto.StateAny {
+					l.do(&proto.StreamDelete{Key: "t", IDs: []proto.StreamID{x.d.Stream}})
+					x.state, x.removed = proto.StateAcknowledged, true
 				}
 			case op < 84:
 				configure()
 			case op == 88:
-				l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+				l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 				clear(m.turns)
 				for _, x := range m.messages {
-					if x.state != StateParked && !x.removed {
-						x.state, x.attempts = StateAny, 0
+					if x.state != proto.StateParked && !x.removed {
+						x.state, x.attempts = proto.StateAny, 0
 					}
 				}
 			case op == 89 && r.IntN(3) == 0:
-				l.do(&Purge{Topic: "t"})
+				l.do(&proto.Purge{Topic: "t"})
 				clear(m.turns)
 				for _, x := range m.messages {
-					x.state, x.removed = StateAcknowledged, true
+					x.state, x.removed = proto.StateAcknowledged, true
 				}
 			case op < 86:
 				l.checkpoint()
@@ -295,88 +296,88 @@ func TestKeyedReplicasAgree(t *testing.T) {
 		o.residentSlots, o.RecentBytes, o.indexBytes = -1, -1, -1
 		b := openTest(t, o)
 		defer func() { a.close(); b.close() }()
-		var seen []Delivery
-		do := func(c Command) Result {
+		var seen []proto.Delivery
+		do := func(c proto.Command) proto.Result {
 			t.Helper()
 			b.now = a.now
-			for c.Kind() == CmdReceive && a.prepare(c) {
+			for c.Kind() == proto.CmdReceive && a.prepare(c) {
 				b.append(a.entries[len(a.entries)-1])
 			}
 			x, y := a.do(c), b.do(c)
 			_, hashA := a.e.StateHash()
-			if _, hashB := b.e.StateHash(); !bytes.Equal(AppendResult(nil, &x), AppendResult(nil, &y)) || hashA != hashB {
+			if _, hashB := b.e.StateHash(); !bytes.Equal(proto.AppendResult(nil, &x), proto.AppendResult(nil, &y)) || hashA != hashB {
 				t.Fatalf("entry %d, %T %+v:\n%v %s\n%s\n%v %s\n%s", len(a.entries), c, c, x.Code, keysAndOffsets(x.Deliveries), describeKeyed(a.e),
 					y.Code, keysAndOffsets(y.Deliveries), describeKeyed(b.e))
 			}
 			seen = append(seen, x.Deliveries...)
 			return x
 		}
-		message := func() NewMessage {
-			m := keyedMessage(oneOf(r, HeaderKey, HeaderKey, HeaderConcurrencyKey), oneOf(r, "a", "a", "b", "c", ""))
+		message := func() proto.NewMessage {
+			m := keyedMessage(oneOf(r, proto.HeaderKey, proto.HeaderKey, proto.HeaderConcurrencyKey), oneOf(r, "a", "a", "b", "c", ""))
 			m.Deployment, m.Retention = oneOf(r, "", "", "x", "y"), oneOf(r, 6*time.Second, time.Minute, 0)
 			return m
 		}
-		level := oneOf[uint32](r, KeyLevel, feature.Max, feature.Max)
+		level := oneOf[uint32](r, proto.KeyLevel, feature.Max, feature.Max)
 		standing := func() settings.Standing {
 			return oneOf(r, 0, settings.Pruned, settings.Pruned, settings.Elsewhere, settings.Unrouted)
 		}
-		settings := func() *GroupSettings {
-			s := GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
+		settings := func() *proto.GroupSettings {
+			s := proto.GroupSettings{Ordered: r.IntN(2) == 0, Fair: r.IntN(2) == 0, KeyConcurrency: oneOf(r, 0, 0, 2), MaxDeliveries: oneOf[uint32](r, 0, 2),
 				Park: r.IntN(4) > 0, ParkedRetention: oneOf(r, 0, time.Hour), InitialDelay: oneOf(r, 0, 0, 0, time.Second), ExcludeDeployments: oneOf(r, nil, nil, []string{"x"})}
 			if level >= feature.Level4 && r.IntN(2) == 0 {
 				s = withRates(s, oneOf(r, "", "2/s"), 3, oneOf(r, "", "1/s", "20/m"), oneOf[uint64](r, 1, 2))
 			}
 			return &s
 		}
-		do(&Init{ClusterID: "c", Level: level})
-		do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: settings()})
-		do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
+		do(&proto.Init{ClusterID: "c", Level: level})
+		do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: settings()})
+		do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(4) == 0}})
 		changes := oneOf(r, 0, 20)
 		for range 300 {
-			topic, d := oneOf(r, "t", "t", "t", "t", "t", "t", "copy"), Delivery{}
+			topic, d := oneOf(r, "t", "t", "t", "t", "t", "t", "copy"), proto.Delivery{}
 			if len(seen) > 0 {
 				d = seen[len(seen)-1-r.IntN(min(len(seen), 8))]
 			}
-			ids := []StreamID{d.Stream}
+			ids := []proto.StreamID{d.Stream}
 			switch op := r.IntN(100 + changes); {
 			case op >= 114 && level >= feature.Level7:
 				do(rosterOverride(a.next(), standings{"x": standing(), "y": standing()}, oneOf(r, "x", "y", "z")))
 			case op >= 100:
-				only := oneOf(r, OnlyOrdered, OnlyFair, OnlyKeyConcurrency, OnlyInitialDelay, OnlyDeployment, 0)
-				c := &GroupSet{Topic: "t", Group: "g", Settings: settings(), Only: only}
+				only := oneOf(r, proto.OnlyOrdered, proto.OnlyFair, proto.OnlyKeyConcurrency, proto.OnlyInitialDelay, proto.OnlyDeployment, 0)
+				c := &proto.GroupSet{Topic: "t", Group: "g", Settings: settings(), Only: only}
 				if only == 0 && level >= feature.Level4 {
 					c.Also = "keyRate"
 				}
 				do(c)
 			case op < 16:
-				p := &Publish{Topic: "t", Messages: []NewMessage{message(), message()}}
+				p := &proto.Publish{Topic: "t", Messages: []proto.NewMessage{message(), message()}}
 				p.Messages[1].Delay = oneOf(r, 0, 0, 2*time.Second)
 				got := do(p).Published
-				if seen = append(seen, Delivery{ID: got.ID(0), Stream: got.Stream}); p.Messages[1].Delay > 0 && r.IntN(2) == 0 {
-					do(&Delayed{Topic: "t", ID: got.ID(1), Delay: 3 * time.Second})
+				if seen = append(seen, proto.Delivery{ID: got.ID(0), Stream: got.Stream}); p.Messages[1].Delay > 0 && r.IntN(2) == 0 {
+					do(&proto.Delayed{Topic: "t", ID: got.ID(1), Delay: 3 * time.Second})
 				}
 			case op < 40:
-				do(&Receive{Topic: topic, Group: "g", Max: 1 + r.IntN(3), Visibility: 3 * time.Second, Deployment: oneOf(r, "", "", "x", "y"), Park: r.IntN(2) == 0})
+				do(&proto.Receive{Topic: topic, Group: "g", Max: 1 + r.IntN(3), Visibility: 3 * time.Second, Deployment: oneOf(r, "", "", "x", "y"), Park: r.IntN(2) == 0})
 			case op < 58:
-				do(&Settle{Topic: "t", Group: "g", Op: oneOf(r, Acknowledge, AcknowledgeCoalesced, Release, Extend, HandOff, TakeBack), Coalesced: 9,
-					Visibility: oneOf(r, 0, time.Second), Receipts: []Receipt{d.Receipt}})
+				do(&proto.Settle{Topic: "t", Group: "g", Op: oneOf(r, proto.Acknowledge, proto.AcknowledgeCoalesced, proto.Release, proto.Extend, proto.HandOff, proto.TakeBack), Coalesced: 9,
+					Visibility: oneOf(r, 0, time.Second), Receipts: []proto.Receipt{d.Receipt}})
 			case op < 61:
-				do(&ReceiveID{Topic: "t", Group: "g", ID: d.ID, Visibility: time.Second})
+				do(&proto.ReceiveID{Topic: "t", Group: "g", ID: d.ID, Visibility: time.Second})
 			case op < 64:
-				do(&Hold{Topic: "t", Group: "g", Visibility: time.Second, Publish: &Publish{Topic: "t", Messages: []NewMessage{message()}}})
+				do(&proto.Hold{Topic: "t", Group: "g", Visibility: time.Second, Publish: &proto.Publish{Topic: "t", Messages: []proto.NewMessage{message()}}})
 			case op < 76:
-				do(oneOf[Command](r, &StreamDelete{Key: "t", IDs: ids}, &StreamAck{Key: "t", Group: "g", IDs: ids},
-					&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 12}},
-					&StreamClaim{Key: "t", Group: "g", Consumer: "c", IDs: ids, Idle: -1, Time: -1, RetryCount: -1, Force: true},
-					&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}, Count: 1},
-					&Parked{Topic: topic, Group: "g", Op: oneOf(r, Redrive, Redrive, Drop), Max: 10}))
+				do(oneOf[proto.Command](r, &proto.StreamDelete{Key: "t", IDs: ids}, &proto.StreamAck{Key: "t", Group: "g", IDs: ids},
+					&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 12}},
+					&proto.StreamClaim{Key: "t", Group: "g", Consumer: "c", IDs: ids, Idle: -1, Time: -1, RetryCount: -1, Force: true},
+					&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}, Count: 1},
+					&proto.Parked{Topic: topic, Group: "g", Op: oneOf(r, proto.Redrive, proto.Redrive, proto.Drop), Max: 10}))
 			case op < 79:
-				do(oneOf[Command](r, &GroupSet{Topic: "t", Group: "g", Settings: settings()}, &GroupSet{Topic: "t", Group: "g", Settings: settings()},
-					&GroupSet{Topic: "t", Group: "g", Seek: true}, &KeyCopy{From: "t", To: "copy", Replace: true}, &Purge{Topic: topic},
-					&StreamGroup{Op: GroupSetID, Key: "t", Group: "g", ID: d.Stream, EntriesRead: -1}))
+				do(oneOf[proto.Command](r, &proto.GroupSet{Topic: "t", Group: "g", Settings: settings()}, &proto.GroupSet{Topic: "t", Group: "g", Settings: settings()},
+					&proto.GroupSet{Topic: "t", Group: "g", Seek: true}, &proto.KeyCopy{From: "t", To: "copy", Replace: true}, &proto.Purge{Topic: topic},
+					&proto.StreamGroup{Op: proto.GroupSetID, Key: "t", Group: "g", ID: d.Stream, EntriesRead: -1}))
 			case op < 83:
-				q := Query{Kind: oneOf(r, QueryPeek, QueryGroupKeys, QueryNewestUndelivered, QueryDue), Topic: "t", Group: "g", Max: 5, Now: a.now.Cluster + 4000}
-				if q.Kind == QueryDue {
+				q := proto.Query{Kind: oneOf(r, proto.QueryPeek, proto.QueryGroupKeys, proto.QueryNewestUndelivered, proto.QueryDue), Topic: "t", Group: "g", Max: 5, Now: a.now.Cluster + 4000}
+				if q.Kind == proto.QueryDue {
 					q.Group = ""
 				}
 				if _, err := oneOf(r, a, b).e.Query(q); err != nil {
@@ -407,7 +408,7 @@ func TestKeyedReplicasAgree(t *testing.T) {
 		if a.fullHash() != b.fullHash() {
 			t.Error("the stored rows differ")
 		}
-		do(&KeyDelete{Keys: []string{"t", "copy"}})
+		do(&proto.KeyDelete{Keys: []string{"t", "copy"}})
 		if memory, file := b.e.shard.Store.Spill.Usage(); memory+file != 0 {
 			t.Errorf("deleted topics leave %d bytes of indexes", memory+file)
 		}

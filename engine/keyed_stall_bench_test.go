@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 // coldFS simulates a spill file that has left the page cache, on a disk of 100 IOPS without read-ahead.
@@ -93,7 +95,7 @@ func BenchmarkKeyedStall(b *testing.B) {
 	}
 }
 
-func longestPublishDuring(l *testLog, q Query) (longest time.Duration) {
+func longestPublishDuring(l *testLog, q proto.Query) (longest time.Duration) {
 	done := make(chan error)
 	go func() {
 		_, err := l.e.Query(q)
@@ -108,7 +110,7 @@ func longestPublishDuring(l *testLog, q Query) (longest time.Duration) {
 			return longest
 		case <-time.After(200 * time.Microsecond):
 			began := time.Now()
-			l.apply(&Publish{Topic: "other", Messages: messages(time.Hour, "x")})
+			l.apply(&proto.Publish{Topic: "other", Messages: messages(time.Hour, "x")})
 			longest = max(longest, time.Since(began))
 		}
 	}

@@ -12,13 +12,14 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
 // send publishes one message for each key.
-func (l backlogLog) send(header string, keys ...string) Published {
-	p := &Publish{Topic: "t"}
+func (l backlogLog) send(header string, keys ...string) proto.Published {
+	p := &proto.Publish{Topic: "t"}
 	for _, key := range keys {
 		p.Messages = append(p.Messages, keyedMessage(header, key))
 	}
@@ -26,16 +27,16 @@ func (l backlogLog) send(header string, keys ...string) Published {
 }
 
 // take returns the deliveries, and their bodies and offsets as text.
-func (l backlogLog) take(n int) ([]Delivery, string) {
+func (l backlogLog) take(n int) ([]proto.Delivery, string) {
 	l.t.Helper()
-	ds := l.do(&Receive{Topic: "t", Group: "g", Max: n, Visibility: time.Minute}).Deliveries
+	ds := l.do(&proto.Receive{Topic: "t", Group: "g", Max: n, Visibility: time.Minute}).Deliveries
 	if err := l.e.Load(ds); err != nil {
 		l.t.Fatal(err)
 	}
 	return ds, keysAndOffsets(ds)
 }
 
-func keysAndOffsets(ds []Delivery) string {
+func keysAndOffsets(ds []proto.Delivery) string {
 	var names []string
 	for _, d := range ds {
 		names = append(names, fmt.Sprint(string(d.Body), d.Receipt.Offset))
@@ -43,7 +44,7 @@ func keysAndOffsets(ds []Delivery) string {
 	return strings.Join(names, " ")
 }
 
-func (l backlogLog) settle(s Settle, ds ...Delivery) Result {
+func (l backlogLog) settle(s proto.Settle, ds ...proto.Delivery) proto.Result {
 	s.Topic, s.Group = "t", "g"
 	for _, d := range ds {
 		s.Receipts = append(s.Receipts, d.Receipt)
@@ -52,24 +53,24 @@ func (l backlogLog) settle(s Settle, ds ...Delivery) Result {
 }
 
 func TestOrderedKeyWaitsForItsFailingMessage(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Ordered: true, MaxDeliveries: 2, Park: true})
-	l.send(HeaderKey, "a", "a", "b", "", "", "b")
-	peek, _ := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g", Max: 10})
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{Ordered: true, MaxDeliveries: 2, Park: true})
+	l.send(proto.HeaderKey, "a", "a", "b", "", "", "b")
+	peek, _ := l.e.Query(proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g", Max: 10})
 	want(t, "peek", keysAndOffsets(peek.Messages), "a0 b2 3 4")
 	ds, got := l.take(10)
 	want(t, "first messages", got, "a0 b2 3 4")
-	l.settle(Settle{Op: Release, Visibility: 5 * time.Second, Reason: "no"}, ds[0])
-	l.settle(Settle{Op: Acknowledge}, ds[1:]...)
+	l.settle(proto.Settle{Op: proto.Release, Visibility: 5 * time.Second, Reason: "no"}, ds[0])
+	l.settle(proto.Settle{Op: proto.Acknowledge}, ds[1:]...)
 	_, got = l.take(10)
 	want(t, "while a0 waits", got, "b5")
 
-	a, err := l.e.Query(Query{Kind: QueryGroupKeys, Topic: "t", Group: "g", Max: 1})
+	a, err := l.e.Query(proto.Query{Kind: proto.QueryGroupKeys, Topic: "t", Group: "g", Max: 1})
 	if err != nil || len(a.Keys) != 1 || a.Next != 2 {
 		t.Fatalf("keys: %+v, %v", a, err)
 	}
 	k := a.Keys[0]
 	want(t, "the blocked key", fmt.Sprintln(k.Key, k.State, k.Ready, k.Inflight, k.Waiting, k.Count, k.Error, k.ID == ds[0].ID), "a failing 1 0 1 1 no true\n")
-	if decoded, err := DecodeAnswer(AppendAnswer(nil, &a)); err != nil || !reflect.DeepEqual(decoded.Keys, a.Keys) {
+	if decoded, err := proto.DecodeAnswer(proto.AppendAnswer(nil, &a)); err != nil || !reflect.DeepEqual(decoded.Keys, a.Keys) {
 		t.Errorf("decoded keys: %+v, %v", decoded.Keys, err)
 	}
 
@@ -77,33 +78,33 @@ func TestOrderedKeyWaitsForItsFailingMessage(t *testing.T) {
 	l.pass(5 * time.Second)
 	ds, got = l.take(10)
 	want(t, "the retry", got, "a0")
-	want(t, "a long poll waits", l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}).Parked, true)
-	l.settle(Settle{Op: Release}, ds...)
+	want(t, "a long poll waits", l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}).Parked, true)
+	l.settle(proto.Settle{Op: proto.Release}, ds...)
 	want(t, "groups woken by the dead letter", len(l.fx.Deliverable), 1)
 	_, got = l.take(10)
 	want(t, "after the dead letter", got, "a1")
-	want(t, "XREADGROUP", l.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}}).Code, errs.KeyedGroup)
+	want(t, "XREADGROUP", l.do(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}}).Code, errs.KeyedGroup)
 }
 
 // A plain group that becomes ordered waits for the leases that a key has, and retries them in publish order.
 func TestLiveGroupBecomesOrdered(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{})
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{})
 	set := func(ordered bool) {
-		l.do(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{Ordered: ordered}, Only: OnlyOrdered})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{Ordered: ordered}, Only: proto.OnlyOrdered})
 	}
-	l.send(HeaderKey, "a", "a", "a", "a", "b")
+	l.send(proto.HeaderKey, "a", "a", "a", "a", "b")
 	ds, _ := l.take(2)
 	set(true)
-	l.settle(Settle{Op: Release}, ds[1])
+	l.settle(proto.Settle{Op: proto.Release}, ds[1])
 	others, got := l.take(10)
 	want(t, "while a0 is leased", got, "b4")
-	l.settle(Settle{Op: Acknowledge}, others...)
+	l.settle(proto.Settle{Op: proto.Acknowledge}, others...)
 	l.pass(time.Second)
-	l.settle(Settle{Op: Release}, ds[0])
+	l.settle(proto.Settle{Op: proto.Release}, ds[0])
 	for _, next := range []string{"a0", "a1"} {
 		ds, got = l.take(10)
 		want(t, "retry", got, next)
-		l.settle(Settle{Op: Acknowledge}, ds...)
+		l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
 	}
 	set(false)
 	_, got = l.take(10)
@@ -112,100 +113,100 @@ func TestLiveGroupBecomesOrdered(t *testing.T) {
 
 // Messages that are acknowledged behind a blocked key do not count against the topic's depth limit.
 func TestBlockedKeyDoesNotFillTheTopic(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Ordered: true})
-	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true, DepthMax: 3}})
-	l.send(HeaderKey, "a", "a")
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{Ordered: true})
+	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: true, DepthMax: 3}})
+	l.send(proto.HeaderKey, "a", "a")
 	l.take(1)
 	for i := range 10 {
-		l.send(HeaderKey, "b")
+		l.send(proto.HeaderKey, "b")
 		ds, got := l.take(10)
 		want(t, "delivered", got, fmt.Sprint("b", 2+i))
-		l.settle(Settle{Op: Acknowledge}, ds...)
+		l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
 	}
 }
 
 func TestFairKeysTakeTurns(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Fair: true})
-	l.send(HeaderKey, slices.Repeat([]string{"a"}, 100)...)
-	l.send(HeaderKey, "b", "b", "c")
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{Fair: true})
+	l.send(proto.HeaderKey, slices.Repeat([]string{"a"}, 100)...)
+	l.send(proto.HeaderKey, "b", "b", "c")
 	_, got := l.take(2)
 	want(t, "first receive", got, "a0 b100")
 	l.restart()
 	_, got = l.take(5)
 	want(t, "after a restart", got, "c102 a1 b101 a2 a3")
-	l.do(&GroupDelete{Topic: "t", Group: "g"})
+	l.do(&proto.GroupDelete{Topic: "t", Group: "g"})
 	l.checkpoint()
 	want(t, "turns of a deleted group", rowCount(t, l.e, store.RowTurn), 0)
 }
 
 // Expired messages behind a blocked cursor must not use up the look-ahead.
 func TestLookAheadCountsOnlyUnacknowledgedMessages(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{lookAhead: 4}, GroupSettings{Ordered: true})
-	l.send(HeaderKey, "a", "a")
+	l := openBacklog(t, proto.KeyLevel, Options{lookAhead: 4}, proto.GroupSettings{Ordered: true})
+	l.send(proto.HeaderKey, "a", "a")
 	ds, _ := l.take(1)
-	l.settle(Settle{Op: Release, Visibility: time.Hour}, ds...)
+	l.settle(proto.Settle{Op: proto.Release, Visibility: time.Hour}, ds...)
 	for i := range 10 {
-		m := keyedMessage(HeaderKey, "b")
+		m := keyedMessage(proto.HeaderKey, "b")
 		m.Retention = time.Second
-		l.do(&Publish{Topic: "t", Messages: []NewMessage{m}})
+		l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{m}})
 		ds, got := l.take(1)
 		want(t, "delivered", got, fmt.Sprint("b", 2+i))
-		l.settle(Settle{Op: Acknowledge}, ds...)
+		l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
 		l.pass(time.Second)
 	}
-	l.send(HeaderKey, "a", "a", "c")
+	l.send(proto.HeaderKey, "a", "a", "c")
 	_, got := l.take(1)
 	want(t, "beyond the look-ahead", got, "")
 }
 
 func TestDelayedAndRedrivenMessagesKeepTheirKeys(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{RecentBytes: -1}, GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour})
-	l.send(HeaderKey, "a")
+	l := openBacklog(t, proto.KeyLevel, Options{RecentBytes: -1}, proto.GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour})
+	l.send(proto.HeaderKey, "a")
 	ds, _ := l.take(1)
-	l.settle(Settle{Op: Release}, ds...)
+	l.settle(proto.Settle{Op: proto.Release}, ds...)
 	l.pass(2 * time.Hour)
-	delayed := keyedMessage(HeaderKey, "a")
+	delayed := keyedMessage(proto.HeaderKey, "a")
 	delayed.Delay = time.Second
-	l.do(&Publish{Topic: "t", Messages: []NewMessage{delayed, delayed}})
+	l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{delayed, delayed}})
 	l.restart() // the dead letter's block is gone
 	l.pass(time.Second)
 	ds, got := l.take(10)
 	want(t, "delayed", got, "a1")
-	l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1})
+	l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1})
 	_, got = l.take(10)
 	want(t, "while a1 is leased", got, "")
-	l.settle(Settle{Op: Acknowledge}, ds...)
+	l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
 	_, got = l.take(10)
 	want(t, "redriven", got, "a0")
 }
 
 func TestConcurrencyKeyCoalesces(t *testing.T) {
-	for _, s := range []GroupSettings{{MaxDeliveries: 3}, {MaxDeliveries: 3, Fair: true}} {
-		l := openBacklog(t, KeyLevel, Options{}, s)
-		l.send(HeaderConcurrencyKey, "a", "b", "a")
+	for _, s := range []proto.GroupSettings{{MaxDeliveries: 3}, {MaxDeliveries: 3, Fair: true}} {
+		l := openBacklog(t, proto.KeyLevel, Options{}, s)
+		l.send(proto.HeaderConcurrencyKey, "a", "b", "a")
 		ds, got := l.take(10)
 		want(t, "holders", got, "a0 b1")
 		l.restart()
-		third := l.send(HeaderConcurrencyKey, "a")
-		want(t, "by ID", l.do(&ReceiveID{Topic: "t", Group: "g", ID: third.ID(0), Visibility: time.Minute}).Code, errs.Coalesced)
-		for _, s := range []Settle{{Op: Acknowledge}, {Op: AcknowledgeCoalesced, Coalesced: 1}} {
+		third := l.send(proto.HeaderConcurrencyKey, "a")
+		want(t, "by ID", l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: third.ID(0), Visibility: time.Minute}).Code, errs.Coalesced)
+		for _, s := range []proto.Settle{{Op: proto.Acknowledge}, {Op: proto.AcknowledgeCoalesced, Coalesced: 1}} {
 			r := l.settle(s, ds[0])
 			want(t, "an acknowledgement that covers too few", fmt.Sprint(r.Codes, r.Count), "[concurrency_coalesced_pending] 2")
 		}
-		want(t, "one that covers all", fmt.Sprint(l.settle(Settle{Op: AcknowledgeCoalesced, Coalesced: 2}, ds...).Codes), "[ok ok]")
+		want(t, "one that covers all", fmt.Sprint(l.settle(proto.Settle{Op: proto.AcknowledgeCoalesced, Coalesced: 2}, ds...).Codes), "[ok ok]")
 
 		// A redelivery covers what was coalesced before. Nothing is coalesced into the last one.
-		l.send(HeaderConcurrencyKey, "a", "a")
+		l.send(proto.HeaderConcurrencyKey, "a", "a")
 		for range 2 {
 			ds, got = l.take(10)
 			want(t, "holder", got, "a4")
-			l.settle(Settle{Op: Release}, ds...)
+			l.settle(proto.Settle{Op: proto.Release}, ds...)
 		}
 		ds, _ = l.take(10)
-		l.send(HeaderConcurrencyKey, "a")
+		l.send(proto.HeaderConcurrencyKey, "a")
 		_, got = l.take(10)
 		want(t, "beside a last delivery", got, "")
-		want(t, "its acknowledgement", fmt.Sprint(l.settle(Settle{Op: Acknowledge}, ds...).Codes), "[ok]")
+		want(t, "its acknowledgement", fmt.Sprint(l.settle(proto.Settle{Op: proto.Acknowledge}, ds...).Codes), "[ok]")
 		l.pass(time.Second)
 		ds, got = l.take(10)
 		want(t, "the message that waited", fmt.Sprintln(got, ds[0].Count), "a6 1\n")
@@ -213,21 +214,21 @@ func TestConcurrencyKeyCoalesces(t *testing.T) {
 }
 
 func TestHandoffIsNotAFailure(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{MaxDeliveries: 2})
-	l.send(HeaderKey, "")
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{MaxDeliveries: 2})
+	l.send(proto.HeaderKey, "")
 	for i := range 2 * group.BackoffFrom {
 		ds, _ := l.take(1)
 		if len(ds) != 1 || int(ds[0].Count) != i+1 || int(ds[0].Handoffs) != i {
 			t.Fatalf("after %d handoffs: %+v", i, ds)
 		}
-		want(t, "accepted", l.settle(Settle{Op: HandOff}, ds...).Count, int64(1))
+		want(t, "accepted", l.settle(proto.Settle{Op: proto.HandOff}, ds...).Count, int64(1))
 	}
 	l.restart()
 	ds, _ := l.take(1)
-	if r, err := DecodeResult(AppendResult(nil, &Result{Deliveries: ds})); err != nil || r.Deliveries[0].Handoffs != 2*group.BackoffFrom {
+	if r, err := proto.DecodeResult(proto.AppendResult(nil, &proto.Result{Deliveries: ds})); err != nil || r.Deliveries[0].Handoffs != 2*group.BackoffFrom {
 		t.Errorf("decoded: %+v, %v", r, err)
 	}
-	l.settle(Settle{Op: Release}, ds...)
+	l.settle(proto.Settle{Op: proto.Release}, ds...)
 	ds, got := l.take(1)
 	want(t, "the second attempt, without backoff", got, "0")
 	g := group.Of(l.e.shard.Topics.ByName["t"]).ByName["g"]
@@ -235,17 +236,17 @@ func TestHandoffIsNotAFailure(t *testing.T) {
 		g.HandOff(0, lease, l.now.Cluster)
 		g.StartLease(0, lease, l.now.Cluster, 60_000)
 	}
-	want(t, "accepted beyond the limit", l.settle(Settle{Op: HandOff}, ds...).Count, int64(0))
+	want(t, "accepted beyond the limit", l.settle(proto.Settle{Op: proto.HandOff}, ds...).Count, int64(0))
 	_, got = l.take(1)
 	want(t, "after the last attempt", got, "")
 }
 
 func TestHold(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{MaxConcurrency: 2})
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{MaxConcurrency: 2})
 	hold := func(key, idempotencyKey string) string {
-		m := keyedMessage(HeaderConcurrencyKey, key)
+		m := keyedMessage(proto.HeaderConcurrencyKey, key)
 		m.Key = idempotencyKey
-		r := l.do(&Hold{Topic: "t", Group: "g", Visibility: time.Second, Publish: &Publish{Topic: "t", Messages: []NewMessage{m}}})
+		r := l.do(&proto.Hold{Topic: "t", Group: "g", Visibility: time.Second, Publish: &proto.Publish{Topic: "t", Messages: []proto.NewMessage{m}}})
 		return fmt.Sprint(r.Codes, len(r.Deliveries), r.Published.Count)
 	}
 	want(t, "held", hold("a", "1"), "[ok] 1 1")
@@ -259,15 +260,15 @@ func TestHold(t *testing.T) {
 }
 
 func TestKeysNeedTheirLevel(t *testing.T) {
-	l := openBacklog(t, feature.Level2, Options{}, GroupSettings{})
-	l.send(HeaderConcurrencyKey, "a", "a")
+	l := openBacklog(t, feature.Level2, Options{}, proto.GroupSettings{})
+	l.send(proto.HeaderConcurrencyKey, "a", "a")
 	ds, got := l.take(2)
 	want(t, "deliveries", got, "a0 a1")
-	for _, c := range []Command{
-		&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{KeyConcurrency: 1}},
-		&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}, Only: OnlyFair},
-		&Settle{Topic: "t", Group: "g", Op: HandOff, Receipts: []Receipt{ds[0].Receipt}},
-		&Settle{Topic: "t", Group: "g", Op: AcknowledgeCoalesced, Receipts: []Receipt{ds[0].Receipt}},
+	for _, c := range []proto.Command{
+		&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{KeyConcurrency: 1}},
+		&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}, Only: proto.OnlyFair},
+		&proto.Settle{Topic: "t", Group: "g", Op: proto.HandOff, Receipts: []proto.Receipt{ds[0].Receipt}},
+		&proto.Settle{Topic: "t", Group: "g", Op: proto.AcknowledgeCoalesced, Receipts: []proto.Receipt{ds[0].Receipt}},
 	} {
 		want(t, fmt.Sprintf("%+v", c), l.do(c).Code, errs.BadRequest)
 	}
@@ -282,20 +283,20 @@ func TestLeaseSize(t *testing.T) {
 
 // Within a key's turn the lower offset goes first, also if it takes an expiry to make that its deployment's next message.
 func TestRetryOvertakesWithinATurn(t *testing.T) {
-	l := openBacklog(t, KeyLevel, Options{}, GroupSettings{Fair: true})
-	p := &Publish{Topic: "t"}
+	l := openBacklog(t, proto.KeyLevel, Options{}, proto.GroupSettings{Fair: true})
+	p := &proto.Publish{Topic: "t"}
 	for _, deployment := range []string{"x", "y", "y", "x"} {
-		m := keyedMessage(HeaderKey, "a")
+		m := keyedMessage(proto.HeaderKey, "a")
 		m.Deployment = deployment
 		p.Messages = append(p.Messages, m)
 	}
 	p.Messages[3].Retention = 5 * time.Second
 	l.do(p)
-	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
-	l.settle(Settle{Op: Release, Visibility: time.Second}, l.do(receive).Deliveries...)
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
+	l.settle(proto.Settle{Op: proto.Release, Visibility: time.Second}, l.do(receive).Deliveries...)
 	l.pass(2 * time.Second)
 	want(t, "before the expiry", keysAndOffsets(l.do(receive).Deliveries), "a1")
-	l.do(&Publish{Topic: "t", Messages: p.Messages[1:2]}) // updates the index
+	l.do(&proto.Publish{Topic: "t", Messages: p.Messages[1:2]}) // updates the index
 	l.pass(5 * time.Second)
 	want(t, "after it", keysAndOffsets(l.do(receive).Deliveries), "a0")
 }

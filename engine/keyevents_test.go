@@ -6,17 +6,18 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv/keyevent"
+	"tercet.dev/tercet/engine/proto"
 )
 
-func keyEventsSetting(value string) *Document {
-	return &Document{Table: keyevent.Table, Key: keyevent.Parameter, Value: []byte(value)}
+func keyEventsSetting(value string) *proto.Document {
+	return &proto.Document{Table: keyevent.Table, Key: keyevent.Parameter, Value: []byte(value)}
 }
 
 func TestKeyEventsNeedTheirLevelAndSurviveASnapshot(t *testing.T) {
 	l := openLeaderLog(t)
 	l.do(keyEventsSetting("KEA"))
 	for want, level := range []uint32{feature.Level7, feature.Level8} {
-		l.do(&Level{Level: level})
+		l.do(&proto.Level{Level: level})
 		l.do(callOf("set k v"))
 		if len(l.fx.Messages) != want {
 			t.Errorf("level %d: %v", level, l.fx.Messages)
@@ -37,7 +38,7 @@ func TestKeyEventsNeedTheirLevelAndSurviveASnapshot(t *testing.T) {
 
 func TestTurningKeyEventsOnConflictsWithATransaction(t *testing.T) {
 	l := openLeaderLog(t)
-	l.do(&Level{Level: feature.Level8})
+	l.do(&proto.Level{Level: feature.Level8})
 	txn := l.e.BeginTransaction(l.now)
 	defer txn.Close()
 	l.add(txn, callOf("set k v"))

@@ -10,25 +10,26 @@ import (
 
 	"tercet.dev/tercet/engine/internal/messages/dedup"
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/memfs"
 )
 
 // publishKeys publishes a message for each key and returns the IDs of those that hold them.
-func publishKeys(l *testLog, keys []string) []MessageID {
-	p := &Publish{Topic: "t"}
+func publishKeys(l *testLog, keys []string) []proto.MessageID {
+	p := &proto.Publish{Topic: "t"}
 	for _, k := range keys {
-		p.Messages = append(p.Messages, NewMessage{Retention: time.Hour, Key: k})
+		p.Messages = append(p.Messages, proto.NewMessage{Retention: time.Hour, Key: k})
 	}
 	r := l.apply(p)[0]
 	if r.Code != errs.OK {
 		l.t.Fatalf("publishing: %v", r.Code)
 	}
-	var ids []MessageID
+	var ids []proto.MessageID
 	originals := r.Published.Originals
 	for i := range keys {
 		id := r.Published.ID(i)
-		if id.Kind == KindDuplicate {
+		if id.Kind == proto.KindDuplicate {
 			id, originals = originals[0], originals[1:]
 		}
 		ids = append(ids, id)
@@ -49,7 +50,7 @@ func TestKeysAfterCrash(t *testing.T) {
 	c.durable = func() uint64 { return l.e.Durable().Index }
 	c.mu.Unlock()
 	var keys [][]string
-	var held [][]MessageID
+	var held [][]proto.MessageID
 	for round := range rounds {
 		if round == rounds-1 {
 			l.e.shard.Dedup.NewKeysMax = 2 * perEntry // Apply itself writes some
@@ -110,7 +111,7 @@ func TestKeysBesideCheckpoint(t *testing.T) {
 		}
 	}()
 	var keys []string
-	var held []MessageID
+	var held []proto.MessageID
 	for i := range 300 {
 		// The new ones of this entry, and those of the last ones.
 		for k := range 20 {
@@ -136,7 +137,7 @@ func TestKeysAreSecret(t *testing.T) {
 	seen := map[dedup.Hash]bool{}
 	for _, secret := range []string{"0123456789abcdef", "1123456789abcdef"} {
 		l := openTest(t, Options{})
-		l.apply(&Init{ClusterID: "c", Secret: []byte(secret)}, &Publish{Topic: "t", Messages: []NewMessage{{Body: []byte("x")}}})
+		l.apply(&proto.Init{ClusterID: "c", Secret: []byte(secret)}, &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Body: []byte("x")}}})
 		seen[l.e.shard.Dedup.HashKey(l.e.shard.Topics.ByName["t"], nil, []byte("key"))] = true
 		l.close()
 	}

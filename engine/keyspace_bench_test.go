@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -19,8 +20,8 @@ type keyBench struct {
 	b       *testing.B
 	e       *Engine
 	index   uint64
-	fx      Effects
-	results []Result
+	fx      proto.Effects
+	results []proto.Result
 }
 
 func newKeyBench(b *testing.B) *keyBench {
@@ -48,7 +49,7 @@ func newKeyBench(b *testing.B) *keyBench {
 		e.Close()
 	})
 	k := &keyBench{b: b, e: e}
-	k.apply(entryOf(testStart, []Command{&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3}}))
+	k.apply(entryOf(testStart, []proto.Command{&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level3}}))
 	return k
 }
 
@@ -67,15 +68,15 @@ func BenchmarkListPushPop(b *testing.B) {
 	for _, c := range []struct{ pushed, popped int }{{10_000, 0}, {10_000_000, 0}, {10_010_000, 10_000_000}} {
 		b.Run(fmt.Sprintf("pushed=%d/popped=%d", c.pushed, c.popped), func(b *testing.B) {
 			k := newKeyBench(b)
-			fill := entryOf(testStart, []Command{callOf("lpush q" + strings.Repeat(element, 1000))})
+			fill := entryOf(testStart, []proto.Command{callOf("lpush q" + strings.Repeat(element, 1000))})
 			for range c.pushed / 1000 {
 				k.apply(fill)
 			}
-			drain := entryOf(testStart, []Command{callOf("rpop q 1000")})
+			drain := entryOf(testStart, []proto.Command{callOf("rpop q 1000")})
 			for range c.popped / 1000 {
 				k.apply(drain)
 			}
-			var pairs []Command
+			var pairs []proto.Command
 			for range batch {
 				pairs = append(pairs, callOf("lpush q"+element), callOf("rpop q"))
 			}
@@ -98,7 +99,7 @@ func BenchmarkBulkWrite(b *testing.B) {
 			}
 			for i := 0; b.Loop(); i++ {
 				args[1] = strconv.AppendInt(nil, int64(i), 10)
-				k.apply(entryOf(testStart, []Command{&Call{Args: args}}))
+				k.apply(entryOf(testStart, []proto.Command{&proto.Call{Args: args}}))
 			}
 		})
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/memfs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -21,12 +22,12 @@ func makeKeyWorkload(t *testing.T, rng *rand.Rand, n int) *workload {
 	w, streams := &workload{}, streamCommands{rng: rng}
 	for i := range n {
 		l.pass(time.Duration(rng.IntN(2000)) * time.Millisecond)
-		cmds := []Command{streams.draw(), streams.draw(), drawCall(rng), drawCalls(rng)}
+		cmds := []proto.Command{streams.draw(), streams.draw(), drawCall(rng), drawCalls(rng)}
 		switch i {
 		case 0:
-			cmds[0] = &Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2}
+			cmds[0] = &proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2}
 		case n / 10:
-			cmds[0], cmds[1] = &StringSet{Key: "string", Value: []byte("7"), By: Deadline{Set: true, Ms: 30_000}}, &Level{Level: feature.Level3}
+			cmds[0], cmds[1] = &proto.StringSet{Key: "string", Value: []byte("7"), By: proto.Deadline{Set: true, Ms: 30_000}}, &proto.Level{Level: feature.Level3}
 		}
 		w.results = append(w.results, showResults(l.apply(cmds...)))
 		_, hash := l.e.StateHash()

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -68,12 +69,12 @@ func (l *testLog) calls(db uint8, lines ...string) {
 }
 
 func (l *testLog) initLevel(level uint32) {
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
 }
 
-func (l *testLog) watch(name string) *Exec {
-	version := l.ask(Query{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{name}}}).Keys[0].Version
-	return &Exec{Watches: []Watch{{Key: name, Version: version}}, Ops: []ExecOp{{Command: &KeyDelete{Keys: []string{"unused"}}}}}
+func (l *testLog) watch(name string) *proto.Exec {
+	version := l.ask(proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: []string{name}}}).Keys[0].Version
+	return &proto.Exec{Watches: []proto.Watch{{Key: name, Version: version}}, Ops: []proto.ExecOp{{Command: &proto.KeyDelete{Keys: []string{"unused"}}}}}
 }
 
 // storedRows counts the rows of a kind in Pebble.
@@ -94,17 +95,17 @@ func TestKeyMigration(t *testing.T) {
 		l.initLevel(feature.Level2)
 		odd, long := kv.Qualify(1, "odd"), strings.Repeat("x", limits.StringBytesMax)
 		for key, value := range map[string]string{"plain": "41", "empty": "", "long": long, odd + "string": "v"} {
-			l.do(&StringSet{Key: key, Value: []byte(value)})
+			l.do(&proto.StringSet{Key: key, Value: []byte(value)})
 		}
-		l.do(&StringSet{Key: "lock", Value: []byte("v"), By: Deadline{Set: true, Ms: 5000}})
+		l.do(&proto.StringSet{Key: "lock", Value: []byte("v"), By: proto.Deadline{Set: true, Ms: 5000}})
 		l.add("stream", sid(1, 0), "a", "1")
 		l.add(odd, sid(2, 0), "b", "2")
-		l.do(&KeyExpire{Key: odd, By: Deadline{Set: true, Ms: 9000}})
-		watches := []*Exec{l.watch("plain"), l.watch("stream"), l.watch("missing")}
+		l.do(&proto.KeyExpire{Key: odd, By: proto.Deadline{Set: true, Ms: 9000}})
+		watches := []*proto.Exec{l.watch("plain"), l.watch("stream"), l.watch("missing")}
 		l.checkpoint()
 		want(t, "rows of level 3 at level 2", l.storedRows(store.RowKeyspace)+l.storedRows(store.RowKeyspaceHash), 0)
 		again()
-		l.do(&Level{Level: feature.Level3})
+		l.do(&proto.Level{Level: feature.Level3})
 		again()
 		for _, x := range watches {
 			want(t, "WATCH of "+x.Watches[0].Key, l.do(x).Code, errs.OK)
@@ -114,7 +115,7 @@ func TestKeyMigration(t *testing.T) {
 		l.calls(1, "dbsize -> 0")
 		want(t, "a stream whose name reads as qualified", l.all(kv.Qualify(0, odd)), "2-0[b 2]")
 		l.pass(9 * time.Second)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		again()
 		l.calls(0, "dbsize -> 5")
 		l.checkpoint()
@@ -140,8 +141,8 @@ func TestKeyCommands(t *testing.T) {
 		l.calls(4, "randomkey -> nil", "scan 0 -> [0 []]")
 
 		// Streams and the other types replace each other.
-		want(t, "XADD to a list", l.do(&StreamAdd{Key: "list", Fields: fieldsOf("a", "b")}).Code, errs.WrongType)
-		want(t, "a publish to a hash", l.do(&Publish{Topic: "h", Messages: messages(0, "x")}).Code, errs.WrongType)
+		want(t, "XADD to a list", l.do(&proto.StreamAdd{Key: "list", Fields: fieldsOf("a", "b")}).Code, errs.WrongType)
+		want(t, "a publish to a hash", l.do(&proto.Publish{Topic: "h", Messages: messages(0, "x")}).Code, errs.WrongType)
 		l.calls(0, "lpush s x -> WRONGTYPE Operation against a key holding the wrong kind of value", "pexpire s 7000 -> 1", "copy s list replace -> 1",
 			"copy s list replace -> 1", "rename s h -> OK", "copy h s db 2 -> 1", "move h 2 -> 1", "pttl list -> 7000")
 		again()
@@ -154,21 +155,21 @@ func TestKeyCommands(t *testing.T) {
 
 		// The kinds of level 2 work on all types.
 		twin := kv.Qualify(3, "twin")
-		want(t, "EXPIRE", l.do(&KeyExpire{Key: twin, By: Deadline{Set: true, Ms: 500}}).Count, 1)
-		want(t, "EXPIRE NX", l.do(&KeyExpire{Key: twin, By: Deadline{Set: true, Ms: 900}, When: IfAbsent}).Count, 0)
-		want(t, "COPY", l.do(&KeyCopy{From: twin, To: "a"}).Count, 1)
-		want(t, "RENAMENX", l.do(&KeyRename{From: "a", To: "list", KeepTarget: true}).Count, 0)
-		want(t, "RENAME", l.do(&KeyRename{From: "a", To: "b"}).Count, 1)
-		want(t, "GETDEL", l.do(&StringGetDel{Key: "b"}).Code, errs.WrongType)
-		want(t, "SET NX", l.do(&StringSet{Key: "b", When: IfAbsent}).Count, 0)
-		info := l.ask(Query{Kind: QueryScan, DB: 3, Stream: &StreamQuery{Type: "list"}}).Keys[0]
+		want(t, "EXPIRE", l.do(&proto.KeyExpire{Key: twin, By: proto.Deadline{Set: true, Ms: 500}}).Count, 1)
+		want(t, "EXPIRE NX", l.do(&proto.KeyExpire{Key: twin, By: proto.Deadline{Set: true, Ms: 900}, When: proto.IfAbsent}).Count, 0)
+		want(t, "COPY", l.do(&proto.KeyCopy{From: twin, To: "a"}).Count, 1)
+		want(t, "RENAMENX", l.do(&proto.KeyRename{From: "a", To: "list", KeepTarget: true}).Count, 0)
+		want(t, "RENAME", l.do(&proto.KeyRename{From: "a", To: "b"}).Count, 1)
+		want(t, "GETDEL", l.do(&proto.StringGetDel{Key: "b"}).Code, errs.WrongType)
+		want(t, "SET NX", l.do(&proto.StringSet{Key: "b", When: proto.IfAbsent}).Count, 0)
+		info := l.ask(proto.Query{Kind: proto.QueryScan, DB: 3, Stream: &proto.StreamQuery{Type: "list"}}).Keys[0]
 		want(t, "SCAN", fmt.Sprint(info.Name, " ", info.Type, info.TTL), "twin list 500")
-		want(t, "SET KEEPTTL", l.do(&StringSet{Key: "b", KeepTTL: true}).Count, 1)
+		want(t, "SET KEEPTTL", l.do(&proto.StringSet{Key: "b", KeepTTL: true}).Count, 1)
 		l.calls(0, "pttl b -> 500")
-		want(t, "GETDEL of an empty string", l.do(&StringGetDel{Key: "b"}).Stream.Value != nil, true)
-		want(t, "DEL", l.do(&KeyDelete{Keys: []string{twin, twin, "b", "list"}}).Count, 2)
+		want(t, "GETDEL of an empty string", l.do(&proto.StringGetDel{Key: "b"}).Stream.Value != nil, true)
+		want(t, "DEL", l.do(&proto.KeyDelete{Keys: []string{twin, twin, "b", "list"}}).Count, 2)
 		again()
-		want(t, "sizes", l.e.Keyspace(), Keyspace{Keys: 2, Expired: l.e.shard.Keyspace.Expired, DBs: [kv.Databases]DatabaseSize{2: {Keys: 2}}})
+		want(t, "sizes", l.e.Keyspace(), proto.Keyspace{Keys: 2, Expired: l.e.shard.Keyspace.Expired, DBs: [kv.Databases]proto.DatabaseSize{2: {Keys: 2}}})
 	})
 }
 
@@ -182,7 +183,7 @@ func TestDatabases(t *testing.T) {
 			l.calls(uint8(db), fmt.Sprint("set k ", db, " ex 100 -> OK"))
 		}
 		again()
-		listed, _ := l.e.Query(Query{Kind: QueryTopics, Max: 10})
+		listed, _ := l.e.Query(proto.Query{Kind: proto.QueryTopics, Max: 10})
 		stats, _, _ := l.e.Stats(0)
 		want(t, "topics that HTTP lists", fmt.Sprint(len(listed.Topics), len(stats), l.e.Totals().Topics), "2 2 6")
 		watch := l.watch(kv.Qualify(1, "k"))
@@ -193,7 +194,7 @@ func TestDatabases(t *testing.T) {
 		l.calls(1, "dbsize -> 0", "get k -> nil", "incr k -> 1", "ttl k -> -1")
 		l.calls(2, "dbsize -> 3", "get k -> 2")
 		want(t, "streams", l.all("events")+l.all(kv.Qualify(1, "events"))+l.all(kv.Qualify(2, "events")), "1-0[db 0]1-0[db 2]")
-		l.do(&Flush{})
+		l.do(&proto.Flush{})
 		want(t, "after FLUSHALL", l.e.Keyspace().Keys+len(l.e.shard.Topics.ByName), 0)
 	})
 }
@@ -210,7 +211,7 @@ func TestScanSeesEveryKey(t *testing.T) {
 		}
 	}
 	for next, step := uint64(0), 0; step == 0 || next != 0; step++ {
-		a := l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Cursor: next, Count: 7, Match: "stays*"}})
+		a := l.ask(proto.Query{Kind: proto.QueryScan, Stream: &proto.StreamQuery{Cursor: next, Count: 7, Match: "stays*"}})
 		for _, k := range a.Keys {
 			seen = append(seen, k.Name)
 		}
@@ -227,7 +228,7 @@ func TestKeySweep(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.initLevel(feature.Level3)
 		const keys = 2*limits.ExpirePerEntryMax + 100
-		var set []Command
+		var set []proto.Command
 		for i := range keys {
 			set = append(set, callOf(fmt.Sprint("psetex k", i, " 1000 v")))
 		}
@@ -237,7 +238,7 @@ func TestKeySweep(t *testing.T) {
 		}
 		l.pass(time.Second)
 		l.calls(0, "keys * -> [late]", "exists k0 k999 -> 0")
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		want(t, "keys after one entry", l.e.Keyspace().Keys, keys+1-limits.ExpirePerEntryMax)
 		want(t, "notifications", len(l.fx.Keys), limits.ExpirePerEntryMax)
 		again()
@@ -245,7 +246,7 @@ func TestKeySweep(t *testing.T) {
 		ticks := 0
 		for at, ok := l.e.NextTick(); ok; at, ok = l.e.NextTick() {
 			l.pass(time.Duration(max(at-l.now.Cluster, 0)) * time.Millisecond)
-			l.do(&Tick{})
+			l.do(&proto.Tick{})
 			if ticks++; ticks > 50 {
 				t.Fatal("an idle day takes too many ticks")
 			}
@@ -274,7 +275,7 @@ func TestWatchAllTypes(t *testing.T) {
 		{"del k", "psetex k 10 v", time.Second, true},
 		{"set k v", "set other w;rename other k", 0, true},
 	} {
-		l.do(&Flush{})
+		l.do(&proto.Flush{})
 		l.call(0, c.before)
 		x := l.watch("k")
 		for line := range strings.SplitSeq(c.between, ";") {
@@ -292,7 +293,7 @@ func TestDroppedRowsAreDeleted(t *testing.T) {
 	l.initLevel(feature.Level3)
 	for _, line := range []string{"del list", "set list v", "pexpire list 0", "flushall"} {
 		for _, elements := range []int{30, 2000} {
-			l.do(&Flush{})
+			l.do(&proto.Flush{})
 			l.pushMany(0, "list", elements)
 			l.checkpoint()
 			l.pushMany(0, "list", 30)
@@ -326,7 +327,7 @@ func TestRemovedRowsFreeTheDisk(t *testing.T) {
 		l.checkpoint()
 		for deadline := time.Now().Add(time.Minute); l.e.DiskUsage(0).Live > full/4; time.Sleep(time.Millisecond) { // Pebble estimates in the background
 			if l.pass(time.Minute); l.e.NeedsReclaim(l.now.Cluster) {
-				l.do(&Tick{})
+				l.do(&proto.Tick{})
 				l.checkpoint()
 			}
 			if time.Now().After(deadline) {
@@ -346,7 +347,7 @@ func TestNewKeysReadNoBlocks(t *testing.T) {
 	defer l.close()
 	l.initLevel(feature.Level3)
 	create := func(prefix string) {
-		var cmds []Command
+		var cmds []proto.Command
 		for i := range 200 {
 			cmds = append(cmds, callOf(fmt.Sprint("incr ", prefix, i)))
 		}
@@ -420,11 +421,11 @@ func TestEntryWritesAreBounded(t *testing.T) {
 		l := openTest(t, Options{entryRowBytes: 25_000})
 		l.initLevel(feature.Level3)
 		l.pushMany(0, "list", 30)
-		grow := func(key string) Command { return callOf("setrange " + key + " 10000 x") }
+		grow := func(key string) proto.Command { return callOf("setrange " + key + " 10000 x") }
 		if l.apply(grow("a"), grow("b")); checkpoint {
 			l.checkpoint()
 		}
-		codes := func(cmds ...Command) (out string) {
+		codes := func(cmds ...proto.Command) (out string) {
 			for _, r := range l.apply(cmds...) {
 				if out += " " + r.Code.String(); r.Stream != nil {
 					for _, x := range r.Stream.Exec {
@@ -434,7 +435,7 @@ func TestEntryWritesAreBounded(t *testing.T) {
 			}
 			return strings.NewReplacer(errs.OK.String(), "ok", errs.Overloaded.String(), "no").Replace(out[1:])
 		}
-		both := &Exec{Ops: []ExecOp{{Command: grow("c")}, {Command: grow("d")}}}
+		both := &proto.Exec{Ops: []proto.ExecOp{{Command: grow("c")}, {Command: grow("d")}}}
 		want(t, "one row many times", codes(grow("a"), grow("a"), grow("a"), grow("a"), grow("a")), "ok ok ok ok ok")
 		want(t, "many rows", codes(grow("a"), grow("b"), grow("c"), grow("d"), callOf("move list 1"), both, callOf("lpop list")), "ok ok ok no no no ok")
 		want(t, "a transaction that begins below the bound", codes(grow("a"), grow("b"), both, grow("e")), "ok ok ok/ok/ok no")
@@ -446,17 +447,17 @@ func TestEntryWritesAreBounded(t *testing.T) {
 func TestExecRepeatsItsReads(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.initLevel(feature.Level3)
-		session := l.do(&OpenIntake{Node: "n1", Nonce: 1}).Intake
+		session := l.do(&proto.OpenIntake{Node: "n1", Nonce: 1}).Intake
 		l.calls(0, "rpush q a b -> 2")
-		x := &Exec{Ops: []ExecOp{{Query: readOf("lrange q 0 -1")}, {Command: callOf("lpop q")}, {Query: &Query{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{"q"}}}}}}
+		x := &proto.Exec{Ops: []proto.ExecOp{{Query: readOf("lrange q 0 -1")}, {Command: callOf("lpop q")}, {Query: &proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: []string{"q"}}}}}}
 		for range 2 {
-			var eb EntryBuilder
+			var eb proto.EntryBuilder
 			eb.Reset(feature.Level3, l.now, 0)
 			eb.Add(session, 0, 0, x.AppendTo(nil))
 			got := l.append(logEntry{data: eb.Bytes()})[0].Stream.Exec
 			want(t, "LRANGE", showReply(replyOf(t, got[0].Answer.Stream.Value)), "[a b]")
 			want(t, "LPOP", showReply(replyOf(t, got[1].Result.Stream.Value)), "a")
-			want(t, "TYPE", got[2].Answer.Stream.Keys[0].Type, KeyList)
+			want(t, "TYPE", got[2].Answer.Stream.Keys[0].Type, proto.KeyList)
 			again()
 		}
 		l.calls(0, "llen q -> 1")
@@ -477,7 +478,7 @@ func TestUnreadableKeyStopsTheEngine(t *testing.T) {
 		return nil
 	})
 	l.e.shard.Keyspace.Rows.Set(header, []byte{0xff})
-	_, err := l.e.Apply(l.next(), 1, entryOf(l.now, []Command{&StreamAdd{Key: "victim", Fields: fieldsOf("a", "b")}}), nil, nil)
+	_, err := l.e.Apply(l.next(), 1, entryOf(l.now, []proto.Command{&proto.StreamAdd{Key: "victim", Fields: fieldsOf("a", "b")}}), nil, nil)
 	if err == nil || !errors.Is(err, l.e.Err()) {
 		t.Errorf("Apply gave %v, and the engine has %v", err, l.e.Err())
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // drawKey is mostly the key for a type, and sometimes one of another type or a topic of the crash tests.
@@ -18,7 +19,7 @@ func drawKey(rng *rand.Rand, usual string) string {
 }
 
 // drawCall draws a write of any type. Collections soon outgrow their header.
-func drawCall(rng *rand.Rand) *Call {
+func drawCall(rng *rand.Rand) *proto.Call {
 	element := func() string { return fmt.Sprint(rng.IntN(60), strings.Repeat("x", 200)) }
 	many := func(pairs bool) (s string) {
 		for range 1 + rng.IntN(40) {
@@ -58,16 +59,16 @@ func drawCall(rng *rand.Rand) *Call {
 }
 
 // drawCalls draws a transaction of writes and of reads whose answers are recorded.
-func drawCalls(rng *rand.Rand) *Exec {
-	x := &Exec{}
+func drawCalls(rng *rand.Rand) *proto.Exec {
+	x := &proto.Exec{}
 	for range 2 + rng.IntN(8) {
-		x.Ops = append(x.Ops, ExecOp{Command: drawCall(rng)})
+		x.Ops = append(x.Ops, proto.ExecOp{Command: drawCall(rng)})
 	}
-	for _, q := range []*Query{
+	for _, q := range []*proto.Query{
 		readOf("lrange list 0 3"), readOf("srandmember set"), readOf("scan 0 count 100"),
-		{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{"a", "zset", kv.Qualify(1, "hash")}}},
+		{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: []string{"a", "zset", kv.Qualify(1, "hash")}}},
 	} {
-		x.Ops = append(x.Ops, ExecOp{Query: q})
+		x.Ops = append(x.Ops, proto.ExecOp{Query: q})
 	}
 	return x
 }

@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -18,43 +19,43 @@ import (
 // next reader gets it. A log that holds both comes to the same whenever it is read.
 func TestFatalIsLeftToClaims(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 1})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 1})
 		for i := range uint64(4) {
 			l.add("s", sid(i+1, 0), "v", fmt.Sprint(i+1))
 		}
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 		l.readGroup("s", "g", "a", 0)
-		nack := func(mode NackMode, n uint64) {
+		nack := func(mode proto.NackMode, n uint64) {
 			t.Helper()
-			want(t, "XNACK", l.do(&StreamNack{Key: "s", Group: "g", Mode: mode, IDs: []StreamID{sid(n, 0)}, RetryCount: -1}).Count, 1)
+			want(t, "XNACK", l.do(&proto.StreamNack{Key: "s", Group: "g", Mode: mode, IDs: []proto.StreamID{sid(n, 0)}, RetryCount: -1}).Count, 1)
 			again()
 		}
 		receive := func() int {
-			return len(l.do(&Receive{Topic: "s", Group: "g", Max: 9, Visibility: time.Minute}).Deliveries)
+			return len(l.do(&proto.Receive{Topic: "s", Group: "g", Max: 9, Visibility: time.Minute}).Deliveries)
 		}
-		nack(NackFatal, 1)
+		nack(proto.NackFatal, 1)
 		want(t, "at level 1", l.readGroup("s", "g", "b", 0), "s: 1-0[v 1]")
-		nack(NackFatal, 1)
-		l.do(&Level{Level: 2})
+		nack(proto.NackFatal, 1)
+		l.do(&proto.Level{Level: 2})
 		again()
 		want(t, "given back before the level rose", l.readGroup("s", "g", "b", 0), "s: 1-0[v 1]")
 
 		for n := range uint64(4) {
-			nack(NackFatal, n+1)
+			nack(proto.NackFatal, n+1)
 		}
 		l.pass(time.Hour)
 		want(t, "at level 2", l.readGroup("s", "g", "b", 0), "nil")
 		want(t, "over HTTP", receive(), 0)
-		r := l.do(&StreamReadGroup{Group: "g", Consumer: "b", Count: 1, Streams: []StreamPosition{{Key: "s", New: true}}, Claim: true, ClaimIdle: 1 << 40})
+		r := l.do(&proto.StreamReadGroup{Group: "g", Consumer: "b", Count: 1, Streams: []proto.StreamPosition{{Key: "s", New: true}}, Claim: true, ClaimIdle: 1 << 40})
 		want(t, "CLAIM", showReads(r.Stream.Reads), fmt.Sprintf("s: 1-0[v 1](%d,%d)", l.now.Wall, uint32(math.MaxUint32)))
 		again()
-		want(t, "XAUTOCLAIM", showEntries(l.do(&StreamAutoClaim{Key: "s", Group: "g", Consumer: "b", MinIdle: 1 << 40, Count: 1}).Stream.Entries), "2-0[v 2]")
-		want(t, "XACK", l.do(&StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(3, 0)}}).Count, 1)
+		want(t, "XAUTOCLAIM", showEntries(l.do(&proto.StreamAutoClaim{Key: "s", Group: "g", Consumer: "b", MinIdle: 1 << 40, Count: 1}).Stream.Entries), "2-0[v 2]")
+		want(t, "XACK", l.do(&proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{sid(3, 0)}}).Count, 1)
 		want(t, "pending", l.pendings("s", "g"), fmt.Sprintf("1-0 b 0 %d; 2-0 b 0 %[1]d; 4-0  -1 %[1]d", uint32(math.MaxUint32)))
 
-		nack(NackFail, 1) // whoever claimed it was no luckier
+		nack(proto.NackFail, 1) // whoever claimed it was no luckier
 		want(t, "after FAIL", l.readGroup("s", "g", "a", 0), "nil")
-		nack(NackSilent, 2)
+		nack(proto.NackSilent, 2)
 		want(t, "after SILENT", receive(), 1)
 	})
 }
@@ -64,25 +65,25 @@ func TestFatalIsLeftToClaims(t *testing.T) {
 func TestDropTogether(t *testing.T) {
 	for level := uint32(1); level <= 2; level++ {
 		l := openTest(t, Options{})
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
 		topics := []string{"a", "b", "c"}
 		read := func(topics ...string) {
-			var all []Command
+			var all []proto.Command
 			for _, topic := range topics {
-				all = append(all, &Publish{Topic: topic, Messages: make([]NewMessage, limits.DropPerEntryMax)},
-					&StreamReadGroup{Group: "g", Consumer: "c", NoAck: true, Streams: []StreamPosition{{Key: topic, New: true}}})
+				all = append(all, &proto.Publish{Topic: topic, Messages: make([]proto.NewMessage, limits.DropPerEntryMax)},
+					&proto.StreamReadGroup{Group: "g", Consumer: "c", NoAck: true, Streams: []proto.StreamPosition{{Key: topic, New: true}}})
 			}
 			l.apply(all...)
 		}
 		held := func() (all uint64) {
 			for _, topic := range topics {
-				all += l.ask(Query{Kind: QueryStreamLen, Topic: topic}).Count
+				all += l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: topic}).Count
 			}
 			return all
 		}
 		for _, topic := range topics {
-			l.do(&TopicSet{Topic: topic, Create: true, Settings: &TopicSettings{DropAcknowledged: true}})
-			l.group(&StreamGroup{Op: GroupCreate, Key: topic, Group: "g"})
+			l.do(&proto.TopicSet{Topic: topic, Create: true, Settings: &proto.TopicSettings{DropAcknowledged: true}})
+			l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: topic, Group: "g"})
 		}
 		read(topics...)
 		want(t, fmt.Sprintf("left at level %d", level), held(), map[uint32]uint64{1: 0, 2: 2 * limits.DropPerEntryMax}[level])
@@ -93,9 +94,9 @@ func TestDropTogether(t *testing.T) {
 		for range 6 {
 			read("a")
 		}
-		want(t, "left of the others", held()-l.ask(Query{Kind: QueryStreamLen, Topic: "a"}).Count, 0)
+		want(t, "left of the others", held()-l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: "a"}).Count, 0)
 		for range 9 {
-			l.do(&Tick{})
+			l.do(&proto.Tick{})
 		}
 		want(t, "left in the end", held(), 0)
 		l.close()
@@ -106,12 +107,12 @@ func TestDropTogether(t *testing.T) {
 func TestReceiveExisting(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
-	c := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Existing: true}
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+	c := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Existing: true}
 	want(t, "without a topic", l.apply(c)[0].Code, errs.TopicNotFound)
-	l.do(&Publish{Topic: "t", Messages: make([]NewMessage, 1)})
+	l.do(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 1)})
 	want(t, "without a group", l.apply(c)[0].Code, errs.GroupNotFound)
-	l.do(&GroupSet{Topic: "t", Group: "g", Create: true})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true})
 	want(t, "deliveries of a group", len(l.apply(c)[0].Deliveries), 1)
 }
 
@@ -119,14 +120,14 @@ func TestReceiveExisting(t *testing.T) {
 func TestDroppedLeavesRoom(t *testing.T) {
 	for level, code := range map[uint32]errs.Code{1: errs.TopicFull, 2: errs.OK} {
 		l := openTest(t, Options{})
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
-		l.do(&TopicSet{Topic: "t", Create: true, Settings: &TopicSettings{DropAcknowledged: true, DepthMax: 3}})
-		l.do(&Publish{Topic: "t", Messages: make([]NewMessage, 3)})
-		res := l.do(&Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Hour})
-		l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{res.Deliveries[1].Receipt, res.Deliveries[2].Receipt}})
-		want(t, fmt.Sprintf("publish at level %d", level), l.apply(&Publish{Topic: "t", Messages: make([]NewMessage, 2)})[0].Code, code)
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+		l.do(&proto.TopicSet{Topic: "t", Create: true, Settings: &proto.TopicSettings{DropAcknowledged: true, DepthMax: 3}})
+		l.do(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 3)})
+		res := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Hour})
+		l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{res.Deliveries[1].Receipt, res.Deliveries[2].Receipt}})
+		want(t, fmt.Sprintf("publish at level %d", level), l.apply(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 2)})[0].Code, code)
 		if level == 2 {
-			want(t, "publish beyond the depth", l.apply(&Publish{Topic: "t", Messages: make([]NewMessage, 1)})[0].Code, errs.TopicFull)
+			want(t, "publish beyond the depth", l.apply(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 1)})[0].Code, errs.TopicFull)
 		}
 		l.close()
 	}
@@ -136,22 +137,22 @@ func TestDroppedLeavesRoom(t *testing.T) {
 // comes.
 func TestEndOfStreamKeepsDelayed(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		l.add("s", sid(1, 0), "v", "1")
-		l.do(&StreamAdd{Key: "s", Delay: time.Second, Retention: time.Hour, Fields: fieldsOf("v", "late")})
+		l.do(&proto.StreamAdd{Key: "s", Delay: time.Second, Retention: time.Hour, Fields: fieldsOf("v", "late")})
 		again()
-		add := func(id StreamID) errs.Code {
-			return l.do(&StreamAdd{Key: "s", By: AddExplicit, ID: id, Fields: fieldsOf("v", "2")}).Code
+		add := func(id proto.StreamID) errs.Code {
+			return l.do(&proto.StreamAdd{Key: "s", By: proto.AddExplicit, ID: id, Fields: fieldsOf("v", "2")}).Code
 		}
-		beforeMax, _ := StreamIDMax.Prev()
-		want(t, "XADD", add(StreamIDMax), errs.StreamExhausted)
-		want(t, "XSETID", l.do(&StreamSetID{Key: "s", ID: StreamIDMax, EntriesAdded: -1}).Code, errs.StreamExhausted)
+		beforeMax, _ := proto.StreamIDMax.Prev()
+		want(t, "XADD", add(proto.StreamIDMax), errs.StreamExhausted)
+		want(t, "XSETID", l.do(&proto.StreamSetID{Key: "s", ID: proto.StreamIDMax, EntriesAdded: -1}).Code, errs.StreamExhausted)
 		want(t, "XADD below", add(beforeMax), errs.OK)
-		want(t, "XADD *", l.do(&StreamAdd{Key: "s", Fields: fieldsOf("v", "3")}).Code, errs.StreamExhausted)
+		want(t, "XADD *", l.do(&proto.StreamAdd{Key: "s", Fields: fieldsOf("v", "3")}).Code, errs.StreamExhausted)
 		again()
 		l.pass(time.Minute)
-		l.do(&Tick{})
-		want(t, "all", l.all("s"), fmt.Sprintf("1-0[v 1] %d-%d[v 2] %d-%d[v late]", beforeMax.Ms, beforeMax.Seq, StreamIDMax.Ms, StreamIDMax.Seq))
+		l.do(&proto.Tick{})
+		want(t, "all", l.all("s"), fmt.Sprintf("1-0[v 1] %d-%d[v 2] %d-%d[v late]", beforeMax.Ms, beforeMax.Seq, proto.StreamIDMax.Ms, proto.StreamIDMax.Seq))
 	})
 }
 
@@ -162,17 +163,17 @@ func TestOutOfTurnFillsSet(t *testing.T) {
 		l.unsettledMax, l.always, l.most = 10, 3, 1000
 		l.close()
 		l.open()
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
-		published := l.do(&Publish{Topic: "t", Messages: make([]NewMessage, 21)}).Published
-		settle := func(ds []Delivery) {
-			c := &Settle{Topic: "t", Group: "g", Op: Acknowledge}
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+		published := l.do(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 21)}).Published
+		settle := func(ds []proto.Delivery) {
+			c := &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge}
 			for _, d := range ds {
 				c.Receipts = append(c.Receipts, d.Receipt)
 			}
 			l.do(c)
 		}
-		byID := func(i int) Result {
-			return l.do(&ReceiveID{Topic: "t", Group: "g", ID: published.ID(i), Visibility: time.Minute})
+		byID := func(i int) proto.Result {
+			return l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: published.ID(i), Visibility: time.Minute})
 		}
 		for i := 10; i < 20; i++ {
 			settle(byID(i).Deliveries)
@@ -180,7 +181,7 @@ func TestOutOfTurnFillsSet(t *testing.T) {
 		want(t, "another out of turn", byID(20).Code, errs.UnsettledLimit)
 		got := 0
 		for {
-			r := l.do(&Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Minute})
+			r := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Minute})
 			if len(r.Deliveries) == 0 {
 				break
 			}
@@ -201,20 +202,20 @@ func TestReadByIDsAlone(t *testing.T) {
 		l.unsettledMax = limit
 		l.close()
 		l.open()
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
-		published := l.do(&Publish{Topic: "t", Messages: make([]NewMessage, 4*limit)}).Published
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+		published := l.do(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 4*limit)}).Published
 		settled := 0
 		for i := range 4 * limit {
-			r := l.do(&ReceiveID{Topic: "t", Group: "g", ID: published.ID(i), Visibility: time.Minute})
+			r := l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: published.ID(i), Visibility: time.Minute})
 			if len(r.Deliveries) == 0 {
 				want(t, "refused", r.Code, errs.UnsettledLimit)
 				break
 			}
-			settled += int(l.do(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{r.Deliveries[0].Receipt}}).Codes[0]) + 1
+			settled += int(l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{r.Deliveries[0].Receipt}}).Codes[0]) + 1
 		}
 		want(t, fmt.Sprintf("settled at level %d", level), settled, most)
-		back := l.do(&Settle{Topic: "t", Group: "g", Op: TakeBack, Receipts: []Receipt{{}}}).Code
-		want(t, "TakeBack is refused", back == errs.BadRequest, level < TakeBackLevel)
+		back := l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.TakeBack, Receipts: []proto.Receipt{{}}}).Code
+		want(t, "TakeBack is refused", back == errs.BadRequest, level < proto.TakeBackLevel)
 		l.close()
 	}
 }
@@ -223,39 +224,39 @@ func TestReadByIDsAlone(t *testing.T) {
 func TestReadByIDsGoesOn(t *testing.T) {
 	const limit, n = 10, 40
 	for name, c := range map[string]struct {
-		topic TopicSettings
-		group GroupSettings
-		first SettleOp // what becomes of the first message
-		of    string   // the deployment that is read alone
+		topic proto.TopicSettings
+		group proto.GroupSettings
+		first proto.SettleOp // what becomes of the first message
+		of    string         // the deployment that is read alone
 	}{
-		"a lease":                      {first: Route},
-		"one given up":                 {group: GroupSettings{MaxDeliveries: 1, Park: true}, first: Release},
-		"one put off":                  {first: Release},
-		"nothing, since it is dropped": {topic: TopicSettings{DropAcknowledged: true}, first: Acknowledge},
-		"an excluded deployment":       {group: GroupSettings{ExcludeDeployments: []string{"x"}}, first: Acknowledge},
-		"what nobody reads":            {first: Acknowledge, of: "x"},
-		"what nobody reads, excluded":  {group: GroupSettings{ExcludeDeployments: []string{"x"}}, first: Acknowledge, of: "x"},
+		"a lease":                      {first: proto.Route},
+		"one given up":                 {group: proto.GroupSettings{MaxDeliveries: 1, Park: true}, first: proto.Release},
+		"one put off":                  {first: proto.Release},
+		"nothing, since it is dropped": {topic: proto.TopicSettings{DropAcknowledged: true}, first: proto.Acknowledge},
+		"an excluded deployment":       {group: proto.GroupSettings{ExcludeDeployments: []string{"x"}}, first: proto.Acknowledge},
+		"what nobody reads":            {first: proto.Acknowledge, of: "x"},
+		"what nobody reads, excluded":  {group: proto.GroupSettings{ExcludeDeployments: []string{"x"}}, first: proto.Acknowledge, of: "x"},
 	} {
 		l := openTest(t, Options{})
 		l.unsettledMax = limit
 		l.close()
 		l.open()
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
-		l.do(&TopicSet{Topic: "t", Create: true, Settings: &c.topic})
-		l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &c.group})
-		published := l.do(&Publish{Topic: "t", Messages: slices.Repeat([]NewMessage{{}, {Deployment: "x"}, {Deployment: "x"}}, n)}).Published
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+		l.do(&proto.TopicSet{Topic: "t", Create: true, Settings: &c.topic})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &c.group})
+		published := l.do(&proto.Publish{Topic: "t", Messages: slices.Repeat([]proto.NewMessage{{}, {Deployment: "x"}, {Deployment: "x"}}, n)}).Published
 		op := c.first
 		for i := range n {
 			if c.of != "" && i%3 == 0 {
 				continue
 			}
-			r := l.do(&ReceiveID{Topic: "t", Group: "g", ID: published.ID(i), Visibility: time.Hour, Deployment: c.of})
+			r := l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: published.ID(i), Visibility: time.Hour, Deployment: c.of})
 			if len(r.Deliveries) == 0 {
 				t.Errorf("%s: message %d: %v", name, i, r.Code)
 				break
 			}
-			l.do(&Settle{Topic: "t", Group: "g", Op: op, Visibility: time.Minute, Receipts: []Receipt{r.Deliveries[0].Receipt}})
-			op = Acknowledge
+			l.do(&proto.Settle{Topic: "t", Group: "g", Op: op, Visibility: time.Minute, Receipts: []proto.Receipt{r.Deliveries[0].Receipt}})
+			op = proto.Acknowledge
 		}
 		l.close()
 	}
@@ -266,12 +267,12 @@ func TestFailingTakesNoneAlong(t *testing.T) {
 	for _, dep := range []string{"", "x"} {
 		for level, want := range map[uint32]string{1: "[bad good fine] [bad good fine] []", 2: "[bad good fine] [bad] [good new] [fine] [new] []"} {
 			l := openTest(t, Options{})
-			l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
-			l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 2}})
+			l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+			l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2}})
 			publish := func(bodies ...string) {
-				p := &Publish{Topic: "t"}
+				p := &proto.Publish{Topic: "t"}
 				for _, body := range bodies {
-					p.Messages = append(p.Messages, NewMessage{Body: []byte(body), Deployment: dep})
+					p.Messages = append(p.Messages, proto.NewMessage{Body: []byte(body), Deployment: dep})
 				}
 				l.do(p)
 			}
@@ -281,7 +282,7 @@ func TestFailingTakesNoneAlong(t *testing.T) {
 				if level == 2 && len(got) == 2 {
 					publish("new")
 				}
-				ds := l.do(&Receive{Topic: "t", Group: "g", Max: limits.ReceiveMessagesMax, Visibility: time.Second, Deployment: dep}).Deliveries
+				ds := l.do(&proto.Receive{Topic: "t", Group: "g", Max: limits.ReceiveMessagesMax, Visibility: time.Second, Deployment: dep}).Deliveries
 				if err := l.e.Load(ds); err != nil {
 					t.Fatal(err)
 				}
@@ -304,10 +305,10 @@ func TestFailingTakesNoneAlong(t *testing.T) {
 func TestPushedTogether(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 2}})
-	l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "a", "b", "c")})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2}})
+	l.do(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "a", "b", "c")})
 	for range 2 {
-		want(t, "given", len(l.do(&Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Second, Existing: true}).Deliveries), 3)
+		want(t, "given", len(l.do(&proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Second, Existing: true}).Deliveries), 3)
 		l.pass(time.Second)
 	}
 }
@@ -316,26 +317,26 @@ func TestPushedTogether(t *testing.T) {
 // does not count, either.
 func TestParkedGoWithTheirMessages(t *testing.T) {
 	l := openTest(t, Options{})
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 	const n = limits.ParkedPerGroupMax + 1
 	for i := range n / 1000 {
-		l.do(&Publish{Topic: "s", Messages: make([]NewMessage, 1000+min(i, 1))})
+		l.do(&proto.Publish{Topic: "s", Messages: make([]proto.NewMessage, 1000+min(i, 1))})
 	}
-	l.do(&GroupSet{Topic: "s", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true}})
+	l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
 	receive := func() int {
-		return len(l.do(&Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Second}).Deliveries)
+		return len(l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Second}).Deliveries)
 	}
 	for range n / 1000 {
 		receive()
 	}
 	l.pass(time.Minute)
 	want(t, "given beside as many parked ones as there may be", receive(), 0)
-	l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1000}})
+	l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 1000}})
 	want(t, "given after XTRIM", receive() > 0, true)
 	parked := func() int { return group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"].DeadLetters() }
 	before := parked()
-	first := l.ask(Query{Kind: QueryStreamRange, Topic: "s", Stream: &StreamQuery{End: StreamIDMax, Count: 1}}).Reads[0].Entries[0].ID
-	l.do(&StreamDelete{Key: "s", IDs: []StreamID{first}})
+	first := l.ask(proto.Query{Kind: proto.QueryStreamRange, Topic: "s", Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 1}}).Reads[0].Entries[0].ID
+	l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{first}})
 	want(t, "parked after XDEL", parked(), before-1)
 	l.close()
 }
@@ -343,18 +344,18 @@ func TestParkedGoWithTheirMessages(t *testing.T) {
 // TestDeletedIsNotParked: what was deleted or trimmed while it was under a lease is not parked when that ends.
 func TestDeletedIsNotParked(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		for i := range uint64(6) {
 			l.add("s", sid(i+1, 0), "v", fmt.Sprint(i+1))
 		}
-		l.do(&GroupSet{Topic: "s", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
-		given := l.do(&Receive{Topic: "s", Group: "g", Max: 6, Visibility: time.Second}).Deliveries
-		l.do(&StreamDelete{Key: "s", IDs: []StreamID{sid(3, 0), sid(5, 0)}})
-		l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMinID, MinID: sid(2, 0)}})
+		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
+		given := l.do(&proto.Receive{Topic: "s", Group: "g", Max: 6, Visibility: time.Second}).Deliveries
+		l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(3, 0), sid(5, 0)}})
+		l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMinID, MinID: sid(2, 0)}})
 		again()
-		l.do(&Settle{Topic: "s", Group: "g", Op: Release, Receipts: []Receipt{given[2].Receipt}})
+		l.do(&proto.Settle{Topic: "s", Group: "g", Op: proto.Release, Receipts: []proto.Receipt{given[2].Receipt}})
 		l.pass(time.Minute)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		again()
 		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
 		want(t, "parked and held", fmt.Sprint(g.DeadLetters(), g.Tracked()), "3 3")
@@ -364,10 +365,10 @@ func TestDeletedIsNotParked(t *testing.T) {
 // TestParkedAreNoCrowd: what groups have parked is not among what all of them hold together, on which hangs how much an entry looks at.
 func TestParkedAreNoCrowd(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
-		l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true}})
-		l.do(&Publish{Topic: "t", Messages: make([]NewMessage, 6)})
-		l.do(&Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Second})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
+		l.do(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 6)})
+		l.do(&proto.Receive{Topic: "t", Group: "g", Max: 5, Visibility: time.Second})
 		held := func(what string, n int) {
 			t.Helper()
 			again()
@@ -375,13 +376,13 @@ func TestParkedAreNoCrowd(t *testing.T) {
 		}
 		held("5 given", 5)
 		l.pass(time.Minute)
-		l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
+		l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
 		held("5 parked", 1)
-		l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 2})
+		l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 2})
 		held("2 redriven", 3)
-		l.do(&Parked{Topic: "t", Group: "g", Op: Drop, Max: 2})
+		l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 2})
 		held("2 dropped", 3)
-		l.do(&GroupDelete{Topic: "t", Group: "g"})
+		l.do(&proto.GroupDelete{Topic: "t", Group: "g"})
 		held("the group deleted", 0)
 	})
 }
@@ -389,11 +390,11 @@ func TestParkedAreNoCrowd(t *testing.T) {
 // TestForcedClaimIsADelivery: XCLAIM FORCE of what nobody was given is its first delivery, and not one too many.
 func TestForcedClaimIsADelivery(t *testing.T) {
 	l := openTest(t, Options{})
-	l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+	l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 	l.add("s", sid(5, 0), "a", "1")
-	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
-	l.do(&GroupSet{Topic: "s", Group: "g", Settings: &GroupSettings{MaxDeliveries: 1}})
-	claim := &StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []StreamID{sid(5, 0)}, Idle: -1, Time: -1, RetryCount: -1, Force: true}
+	l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
+	l.do(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 1}})
+	claim := &proto.StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []proto.StreamID{sid(5, 0)}, Idle: -1, Time: -1, RetryCount: -1, Force: true}
 	want(t, "claimed", showEntries(l.do(claim).Stream.Entries), "5-0[a 1]")
 	want(t, "claimed again", showEntries(l.do(claim).Stream.Entries), "")
 	l.close()
@@ -404,20 +405,20 @@ func TestForcedClaimIsADelivery(t *testing.T) {
 func TestGivenBackAndGone(t *testing.T) {
 	for level := uint32(1); level <= 2; level++ {
 		l := openTest(t, Options{})
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: level})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: level})
 		for i := range uint64(4) {
 			l.add("s", sid(i+1, 0), "v", fmt.Sprint(i+1))
 		}
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "h"})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "h"})
 		l.readGroup("s", "g", "a", 0)
 		l.readGroup("s", "h", "a", 0)
-		ids := []StreamID{sid(1, 0), sid(2, 0)}
-		want(t, "XNACK", l.do(&StreamNack{Key: "s", Group: "g", Mode: NackFail, IDs: ids, RetryCount: -1}).Count, 2)
-		claimed := l.do(&StreamAutoClaim{Key: "s", Group: "g", Consumer: "b", MinIdle: 1 << 40, Count: 1}).Stream.Entries
-		claimed = append(claimed, l.do(&StreamClaim{Key: "s", Group: "g", Consumer: "b", MinIdle: 1 << 40, IDs: ids[1:], Idle: -1, Time: -1, RetryCount: -1}).Stream.Entries...)
-		l.do(&StreamDelete{Key: "s", IDs: []StreamID{sid(3, 0)}})
-		r := l.do(&StreamDelete{Key: "s", IDs: []StreamID{sid(3, 0)}, Each: true, Refs: DelRef})
+		ids := []proto.StreamID{sid(1, 0), sid(2, 0)}
+		want(t, "XNACK", l.do(&proto.StreamNack{Key: "s", Group: "g", Mode: proto.NackFail, IDs: ids, RetryCount: -1}).Count, 2)
+		claimed := l.do(&proto.StreamAutoClaim{Key: "s", Group: "g", Consumer: "b", MinIdle: 1 << 40, Count: 1}).Stream.Entries
+		claimed = append(claimed, l.do(&proto.StreamClaim{Key: "s", Group: "g", Consumer: "b", MinIdle: 1 << 40, IDs: ids[1:], Idle: -1, Time: -1, RetryCount: -1}).Stream.Entries...)
+		l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(3, 0)}})
+		r := l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(3, 0)}, Each: true, Refs: proto.DelRef})
 		want(t, "XDELEX", fmt.Sprint(r.Stream.Statuses), "[-1]")
 		if level == 1 {
 			want(t, "claimed at level 1", showEntries(claimed), "")
@@ -435,10 +436,10 @@ func TestGivenBackAndGone(t *testing.T) {
 func TestChangesLeaveRoom(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.changesMax, l.e.shard.Delays.ChangesMax = 10, 10
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		move := func(topic string) (n int) {
-			p := l.do(&Publish{Topic: topic, Messages: slices.Repeat([]NewMessage{{Delay: time.Hour, Retention: 2 * time.Hour}}, 20)}).Published
-			for n < 20 && l.do(&Delayed{Topic: topic, ID: p.ID(n), Delay: time.Minute}).Code == errs.OK {
+			p := l.do(&proto.Publish{Topic: topic, Messages: slices.Repeat([]proto.NewMessage{{Delay: time.Hour, Retention: 2 * time.Hour}}, 20)}).Published
+			for n < 20 && l.do(&proto.Delayed{Topic: topic, ID: p.ID(n), Delay: time.Minute}).Code == errs.OK {
 				n++
 			}
 			again()
@@ -446,15 +447,15 @@ func TestChangesLeaveRoom(t *testing.T) {
 		}
 		want(t, "moved", move("a"), 10)
 		want(t, "beside the others", move("b"), 5)
-		l.do(&TopicDelete{Topic: "a"})
+		l.do(&proto.TopicDelete{Topic: "a"})
 		again()
 		want(t, "after a deletion", move("c"), 8)
-		l.do(&Purge{Topic: "c"})
-		l.do(&Purge{Topic: "b"})
+		l.do(&proto.Purge{Topic: "c"})
+		l.do(&proto.Purge{Topic: "b"})
 		again()
 		want(t, "after a purge", move("c"), 10)
 		l.pass(time.Minute)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		want(t, "kept behind their time", l.e.shard.Delays.Changes.N, 0)
 	})
 }
@@ -463,22 +464,22 @@ func TestChangesLeaveRoom(t *testing.T) {
 func TestCancelsLeaveRoom(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.changesMax, l.e.shard.Delays.ChangesMax = 2, 2
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		const n = 2 * limits.MaturePerEntryMax
-		var all []NewMessage
+		var all []proto.NewMessage
 		for i := range n {
-			all = append(all, NewMessage{Delay: time.Minute + time.Duration(2*i/n)*time.Second, Body: fmt.Append(nil, i)})
+			all = append(all, proto.NewMessage{Delay: time.Minute + time.Duration(2*i/n)*time.Second, Body: fmt.Append(nil, i)})
 		}
-		p := l.do(&Publish{Topic: "t", Messages: all}).Published
-		single := l.do(&Publish{Topic: "t", Messages: all[:1]}).Published
+		p := l.do(&proto.Publish{Topic: "t", Messages: all}).Published
+		single := l.do(&proto.Publish{Topic: "t", Messages: all[:1]}).Published
 		again()
-		move := func(i int) errs.Code { return l.do(&Delayed{Topic: "t", ID: p.ID(i), Delay: time.Second}).Code }
+		move := func(i int) errs.Code { return l.do(&proto.Delayed{Topic: "t", ID: p.ID(i), Delay: time.Second}).Code }
 		want(t, "moved", fmt.Sprint(move(n-2), move(n-3), move(n-5)), fmt.Sprint(errs.OK, errs.OK, errs.Overloaded))
 		cancel := func(from, to, step int) {
 			t.Helper()
-			var cmds []Command
+			var cmds []proto.Command
 			for i := from; i < to; i += step {
-				cmds = append(cmds, &Delayed{Topic: "t", ID: p.ID(i), Cancel: true})
+				cmds = append(cmds, &proto.Delayed{Topic: "t", ID: p.ID(i), Cancel: true})
 			}
 			for _, r := range l.apply(cmds...) {
 				want(t, "cancelled", r.Code, errs.OK)
@@ -487,18 +488,18 @@ func TestCancelsLeaveRoom(t *testing.T) {
 		}
 		cancel(0, n/2, 1)
 		cancel(n/2, n, 3)
-		want(t, "the only one of its entry", l.do(&Delayed{Topic: "t", ID: single.ID(0), Cancel: true}).Code, errs.OK)
+		want(t, "the only one of its entry", l.do(&proto.Delayed{Topic: "t", ID: single.ID(0), Cancel: true}).Code, errs.OK)
 		again()
-		for _, id := range []MessageID{p.ID(0), single.ID(0)} {
-			want(t, "cancelled twice", l.do(&Delayed{Topic: "t", ID: id, Cancel: true}).Code, errs.MessageNotFound)
+		for _, id := range []proto.MessageID{p.ID(0), single.ID(0)} {
+			want(t, "cancelled twice", l.do(&proto.Delayed{Topic: "t", ID: id, Cancel: true}).Code, errs.MessageNotFound)
 		}
 		l.pass(time.Second)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		again()
 		l.pass(time.Hour)
-		l.do(&Tick{}) // as many as one entry makes visible: the others were cancelled
+		l.do(&proto.Tick{}) // as many as one entry makes visible: the others were cancelled
 		again()
-		want(t, "visible", l.ask(Query{Kind: QueryStreamLen, Topic: "t"}).Count, n/2-(n/2+2)/3)
+		want(t, "visible", l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: "t"}).Count, n/2-(n/2+2)/3)
 		want(t, "delayed", l.e.shard.Topics.ByName["t"].Delayed(), 0)
 		l.checkpoint()
 		want(t, "remembered", len(l.e.shard.Delays.Settled)+len(l.e.shard.Delays.Leaving)+l.e.shard.Delays.Changes.N, 0)
@@ -513,25 +514,25 @@ func TestCancelsLeaveRoom(t *testing.T) {
 // TestAckedAheadOfStream: a group needs no entry up to its position, also if XGROUP has put that ahead of the stream.
 func TestAckedAheadOfStream(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 1})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 1})
 		add := func(n uint64) { l.add("s", sid(n, 0), "v", "") }
 		trim := func(keep uint64) int64 {
 			again()
-			return l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: keep, Refs: Acked}}).Count
+			return l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: keep, Refs: proto.Acked}}).Count
 		}
 		for n := range uint64(3) {
 			add(n + 1)
 		}
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 		l.readGroup("s", "g", "a", 1)
-		l.group(&StreamGroup{Op: GroupSetID, Key: "s", Group: "g", ID: sid(7, 0)})
+		l.group(&proto.StreamGroup{Op: proto.GroupSetID, Key: "s", Group: "g", ID: sid(7, 0)})
 		for n := range uint64(5) {
 			add(n + 4)
 		}
 		want(t, "trimmed at level 1", trim(4), 2)
-		l.do(&Level{Level: 2})
+		l.do(&proto.Level{Level: 2})
 		want(t, "trimmed", trim(4), 1)
-		want(t, "XDELEX", fmt.Sprint(l.do(&StreamDelete{Key: "s", IDs: []StreamID{sid(6, 0), sid(8, 0)}, Refs: Acked, Each: true}).Stream.Statuses), "[1 2]")
+		want(t, "XDELEX", fmt.Sprint(l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(6, 0), sid(8, 0)}, Refs: proto.Acked, Each: true}).Stream.Statuses), "[1 2]")
 		want(t, "trimmed to nothing", trim(0), 2)
 		want(t, "left", l.all("s"), "1-0[v ] 8-0[v ]")
 	})

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Deliveries from a stored block point into its payload only if they are a good part of it.
@@ -15,13 +17,13 @@ func TestLoadCopiesFewMessagesOfABlock(t *testing.T) {
 	defer l.close()
 	body := func(i int) []byte { return fmt.Appendf(nil, "%0100d", i) }
 	for first := 0; first < 2*perBlock; first += perBlock {
-		publish := &Publish{Topic: "t"}
+		publish := &proto.Publish{Topic: "t"}
 		for i := range perBlock {
-			publish.Messages = append(publish.Messages, NewMessage{Body: body(first + i), Retention: time.Hour})
+			publish.Messages = append(publish.Messages, proto.NewMessage{Body: body(first + i), Retention: time.Hour})
 		}
 		l.apply(publish)
 	}
-	ds := l.apply(&Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute})[0].Deliveries
+	ds := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute})[0].Deliveries
 	for _, c := range []struct {
 		name       string
 		from, to   int
@@ -31,8 +33,8 @@ func TestLoadCopiesFewMessagesOfABlock(t *testing.T) {
 		{"half a block", 0, perBlock / 2, perBlock / 2},
 		{"a block and one message of the next", 0, perBlock + 1, perBlock},
 	} {
-		loaded := append([]Delivery(nil), ds[c.from:c.to]...)
-		again := append([]Delivery(nil), loaded...)
+		loaded := append([]proto.Delivery(nil), ds[c.from:c.to]...)
+		again := append([]proto.Delivery(nil), loaded...)
 		if err := errors.Join(l.e.Load(loaded), l.e.Load(again)); err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/memfs"
@@ -45,7 +46,7 @@ type modelTopic struct {
 }
 
 type modelMessage struct {
-	id     MessageID
+	id     proto.MessageID
 	body   string
 	expiry int64
 }
@@ -230,14 +231,14 @@ func (m *model) earliest(topic, group string) int64 {
 	return at
 }
 
-func (m *model) publish(name string, index uint64, pos *uint32, msgs []NewMessage) {
+func (m *model) publish(name string, index uint64, pos *uint32, msgs []proto.NewMessage) {
 	t := m.topic(name)
 	for _, n := range msgs {
 		e := int64(order.Never)
 		if n.Retention > 0 {
 			e = m.now + n.Retention.Milliseconds()
 		}
-		t.messages = append(t.messages, modelMessage{id: MessageID{Index: index, Pos: *pos, Kind: KindPlain}, body: string(n.Body), expiry: e})
+		t.messages = append(t.messages, modelMessage{id: proto.MessageID{Index: index, Pos: *pos, Kind: proto.KindPlain}, body: string(n.Body), expiry: e})
 		*pos++
 	}
 }
@@ -255,7 +256,7 @@ func (m *model) grant(g *modelGroup, off int, vis time.Duration) string {
 	return fmt.Sprintf("%d@%d#%d ", off, l.epoch, l.count)
 }
 
-func (m *model) receive(c *Receive) string {
+func (m *model) receive(c *proto.Receive) string {
 	t := m.topic(c.Topic)
 	g := t.group(c.Group, c.Latest)
 	room := c.Max
@@ -300,7 +301,7 @@ func (m *model) receive(c *Receive) string {
 	return code.String() + " "
 }
 
-func (m *model) receiveID(c *ReceiveID) string {
+func (m *model) receiveID(c *proto.ReceiveID) string {
 	t := m.topics[c.Topic]
 	if t == nil {
 		return errs.MessageNotFound.String()
@@ -335,7 +336,7 @@ func (m *model) receiveID(c *ReceiveID) string {
 	return "ok " + m.grant(g, off, c.Visibility)
 }
 
-func (m *model) settle(c *Settle, off int, epoch uint64) errs.Code {
+func (m *model) settle(c *proto.Settle, off int, epoch uint64) errs.Code {
 	t := m.topics[c.Topic]
 	if t == nil || t.groups[c.Group] == nil || off >= len(t.messages) {
 		return errs.MessageNotFound
@@ -356,12 +357,12 @@ func (m *model) settle(c *Settle, off int, epoch uint64) errs.Code {
 		return errs.LeaseExpired
 	}
 	switch {
-	case c.Op == Acknowledge:
+	case c.Op == proto.Acknowledge:
 		delete(g.given, off)
 		g.done[off] = true
-	case c.Op == Route:
+	case c.Op == proto.Route:
 		l.routed = true
-	case c.Op == TakeBack:
+	case c.Op == proto.TakeBack:
 		l.count--
 		l.deadline = m.releaseAt(l)
 		l.released = true
@@ -383,11 +384,11 @@ func (m *model) releaseAt(l *modelLease) int64 {
 	return probe.due()
 }
 
-func show(c Command, r *Result) string {
+func show(c proto.Command, r *proto.Result) string {
 	switch c.(type) {
-	case *Receive, *ReceiveID:
+	case *proto.Receive, *proto.ReceiveID:
 		out := r.Code.String()
-		if _, ok := c.(*Receive); ok || len(r.Deliveries) > 0 {
+		if _, ok := c.(*proto.Receive); ok || len(r.Deliveries) > 0 {
 			out += " "
 		}
 		if r.Parked {
@@ -397,7 +398,7 @@ func show(c Command, r *Result) string {
 			out += fmt.Sprintf("%d@%d#%d ", d.Receipt.Offset, d.Receipt.Epoch, d.Count)
 		}
 		return out
-	case *Settle:
+	case *proto.Settle:
 		return fmt.Sprint(r.Codes)
 	}
 	return r.Code.String()
@@ -431,18 +432,18 @@ type machine struct {
 	fs      *memfs.FS
 	m       *model
 	h       history
-	receipt []Receipt // all ever granted
+	receipt []proto.Receipt // all ever granted
 	of      []grantKey
-	ids     []MessageID
+	ids     []proto.MessageID
 	idTopic []string
-	waiters map[GroupRef]*modelWaiter
-	intake  IntakeID
+	waiters map[proto.GroupRef]*modelWaiter
+	intake  proto.IntakeID
 	nonce   uint64
 	heard   int64
 	number  uint64
 	lowest  uint64
 	results map[uint64]string
-	numbers map[uint64]Command
+	numbers map[uint64]proto.Command
 	hits    map[string]int
 	serial  int
 }
@@ -454,18 +455,18 @@ func (mc *machine) check(rt *rapid.T, ok bool, format string, args ...any) {
 }
 
 // apply proposes the commands as one entry and compares every result with the model's.
-func (mc *machine) apply(rt *rapid.T, cmds []Command, numbered bool) []Result {
+func (mc *machine) apply(rt *rapid.T, cmds []proto.Command, numbered bool) []proto.Result {
 	l := mc.l
 	l.t = rt
 	if numbered && len(cmds) > 0 {
 		mc.openIntake(rt)
 		mc.heard = l.now.Cluster
 	}
-	var eb EntryBuilder
+	var eb proto.EntryBuilder
 	eb.Reset(1, l.now, 0)
 	var numbers []uint64
 	for _, c := range cmds {
-		intake, n := IntakeID(0), uint64(0)
+		intake, n := proto.IntakeID(0), uint64(0)
 		if numbered {
 			intake, n = mc.intake, mc.number
 			mc.numbers[n] = c
@@ -481,17 +482,17 @@ func (mc *machine) apply(rt *rapid.T, cmds []Command, numbered bool) []Result {
 	for i, c := range cmds {
 		var want string
 		switch c := c.(type) {
-		case *Publish:
+		case *proto.Publish:
 			mc.m.publish(c.Topic, index, &pos, c.Messages)
 			want = "ok"
 			for k := range c.Messages {
 				mc.ids, mc.idTopic = append(mc.ids, res[i].Published.ID(k)), append(mc.idTopic, c.Topic)
 			}
-		case *Receive:
+		case *proto.Receive:
 			want = mc.m.receive(c)
-		case *ReceiveID:
+		case *proto.ReceiveID:
 			want = mc.m.receiveID(c)
-		case *Settle:
+		case *proto.Settle:
 			var codes []errs.Code
 			for _, rc := range c.Receipts {
 				codes = append(codes, mc.m.settle(c, int(rc.Offset), rc.Epoch))
@@ -519,12 +520,12 @@ func (mc *machine) openIntake(rt *rapid.T) {
 	mc.m.now = mc.l.now.Cluster
 	if mc.intake != 0 {
 		mc.hits["silent"]++
-		r := mc.l.append(mc.numberedEntry(mc.number, &Publish{Topic: "t", Messages: messages(0, "late")}))
+		r := mc.l.append(mc.numberedEntry(mc.number, &proto.Publish{Topic: "t", Messages: messages(0, "late")}))
 		mc.check(rt, r[0].Code == errs.IntakeClosed, "a command of a silent intake gave %v", r[0].Code)
 		mc.reported(rt)
 	}
 	mc.nonce++
-	r := mc.l.apply(&OpenIntake{Node: "n", Nonce: mc.nonce})
+	r := mc.l.apply(&proto.OpenIntake{Node: "n", Nonce: mc.nonce})
 	mc.reported(rt)
 	mc.intake, mc.heard = r[0].Intake, mc.l.now.Cluster
 	mc.number = mc.lowest + mc.nonce
@@ -532,33 +533,33 @@ func (mc *machine) openIntake(rt *rapid.T) {
 	clear(mc.results)
 }
 
-func (mc *machine) numberedEntry(n uint64, c Command) logEntry {
-	var eb EntryBuilder
+func (mc *machine) numberedEntry(n uint64, c proto.Command) logEntry {
+	var eb proto.EntryBuilder
 	eb.Reset(1, mc.l.now, 0)
 	eb.Add(mc.intake, n, mc.lowest, c.AppendTo(nil))
 	return logEntry{data: eb.Bytes()}
 }
 
-func (mc *machine) observe(rt *rapid.T, c Command, r *Result) {
+func (mc *machine) observe(rt *rapid.T, c proto.Command, r *proto.Result) {
 	now := mc.m.now
 	var topic, group string
 	switch c := c.(type) {
-	case *Receive:
+	case *proto.Receive:
 		topic, group = c.Topic, c.Group
-	case *ReceiveID:
+	case *proto.ReceiveID:
 		topic, group = c.Topic, c.Group
-	case *Settle:
+	case *proto.Settle:
 		for i, rc := range r.Codes {
 			k := grantKey{c.Topic, c.Group, c.Receipts[i].Offset}
 			if rc != errs.OK {
 				continue
 			}
 			switch {
-			case c.Op == Acknowledge:
+			case c.Op == proto.Acknowledge:
 				mc.h.acked[k] = true
-			case c.Op == Route:
+			case c.Op == proto.Route:
 				mc.h.routed[k] = true
-			case c.Op == TakeBack:
+			case c.Op == proto.TakeBack:
 				mc.h.count[k]--
 				mc.h.until[k] = now
 			default:
@@ -575,7 +576,7 @@ func (mc *machine) observe(rt *rapid.T, c Command, r *Result) {
 	for _, d := range r.Deliveries {
 		k := grantKey{topic, group, d.Receipt.Offset}
 		mc.check(rt, !mc.h.acked[k], "%v was delivered after its acknowledgement", k)
-		if _, byID := c.(*ReceiveID); byID && mc.h.routed[k] && mc.h.until[k] > now {
+		if _, byID := c.(*proto.ReceiveID); byID && mc.h.routed[k] && mc.h.until[k] > now {
 			mc.hits["taken over"]++
 			mc.check(rt, d.Count == mc.h.count[k], "count of %v rises when a routed lease is taken over", k)
 		} else {
@@ -639,48 +640,48 @@ var (
 	concGen  = rapid.SampledFrom([]int{0, 0, 0, 1, 2})
 )
 
-func (mc *machine) draw(rt *rapid.T) Command {
+func (mc *machine) draw(rt *rapid.T) proto.Command {
 	topic, group := topicGen.Draw(rt, "topic"), groupGen.Draw(rt, "group")
 	switch rapid.SampledFrom([]string{"publish", "receive", "receive", "byid", "ack", "ack", "extend", "release", "route", "takeback"}).Draw(rt, "verb") {
 	case "publish":
-		p := &Publish{Topic: topic}
+		p := &proto.Publish{Topic: topic}
 		for range rapid.IntRange(1, 4).Draw(rt, "count") {
 			mc.serial++
-			p.Messages = append(p.Messages, NewMessage{Body: fmt.Appendf(nil, "m%d", mc.serial),
+			p.Messages = append(p.Messages, proto.NewMessage{Body: fmt.Appendf(nil, "m%d", mc.serial),
 				Retention: rapid.SampledFrom([]time.Duration{0, 10 * time.Second, 60 * time.Second, 600 * time.Second}).Draw(rt, "retention")})
 		}
 		return p
 	case "receive":
-		return &Receive{Topic: topic, Group: group, Max: rapid.IntRange(1, 5).Draw(rt, "max"), Visibility: visGen.Draw(rt, "vis"),
+		return &proto.Receive{Topic: topic, Group: group, Max: rapid.IntRange(1, 5).Draw(rt, "max"), Visibility: visGen.Draw(rt, "vis"),
 			MaxConcurrency: concGen.Draw(rt, "conc"), Latest: rapid.Bool().Draw(rt, "latest")}
 	case "byid":
-		c := &ReceiveID{Topic: topic, Group: group, Visibility: visGen.Draw(rt, "vis"), MaxConcurrency: concGen.Draw(rt, "conc")}
+		c := &proto.ReceiveID{Topic: topic, Group: group, Visibility: visGen.Draw(rt, "vis"), MaxConcurrency: concGen.Draw(rt, "conc")}
 		if len(mc.ids) > 0 && rapid.IntRange(0, 9).Draw(rt, "known") > 0 {
 			i := rapid.IntRange(max(0, len(mc.ids)-12), len(mc.ids)-1).Draw(rt, "id")
 			c.ID, c.Topic = mc.ids[i], mc.idTopic[i]
 		} else {
 			// An ID that does not exist yet may well exist in the store after a crash.
-			c.ID = MessageID{Index: uint64(len(mc.l.entries)) + uint64(rapid.IntRange(0, 3).Draw(rt, "ahead")), Pos: uint32(rapid.IntRange(0, 2).Draw(rt, "pos")), Kind: KindPlain}
+			c.ID = proto.MessageID{Index: uint64(len(mc.l.entries)) + uint64(rapid.IntRange(0, 3).Draw(rt, "ahead")), Pos: uint32(rapid.IntRange(0, 2).Draw(rt, "pos")), Kind: proto.KindPlain}
 		}
 		return c
 	case "ack":
-		return mc.drawSettle(rt, Acknowledge, 0)
+		return mc.drawSettle(rt, proto.Acknowledge, 0)
 	case "extend":
-		return mc.drawSettle(rt, Extend, visGen.Draw(rt, "vis"))
+		return mc.drawSettle(rt, proto.Extend, visGen.Draw(rt, "vis"))
 	case "route":
-		return mc.drawSettle(rt, Route, 0)
+		return mc.drawSettle(rt, proto.Route, 0)
 	case "takeback":
-		return mc.drawSettle(rt, TakeBack, 0)
+		return mc.drawSettle(rt, proto.TakeBack, 0)
 	}
-	return mc.drawSettle(rt, Extend, 0)
+	return mc.drawSettle(rt, proto.Extend, 0)
 }
 
-func (mc *machine) drawSettle(rt *rapid.T, op SettleOp, vis time.Duration) Command {
+func (mc *machine) drawSettle(rt *rapid.T, op proto.SettleOp, vis time.Duration) proto.Command {
 	if len(mc.receipt) == 0 {
-		return &Tick{}
+		return &proto.Tick{}
 	}
 	first := rapid.IntRange(max(0, len(mc.receipt)-10), len(mc.receipt)-1).Draw(rt, "receipt")
-	c := &Settle{Topic: mc.of[first].topic, Group: mc.of[first].group, Op: op, Visibility: vis}
+	c := &proto.Settle{Topic: mc.of[first].topic, Group: mc.of[first].group, Op: op, Visibility: vis}
 	for i := first; i < len(mc.receipt) && i < first+rapid.IntRange(1, 3).Draw(rt, "receipts"); i++ {
 		if mc.of[i].topic == c.Topic && mc.of[i].group == c.Group {
 			c.Receipts = append(c.Receipts, mc.receipt[i])
@@ -746,7 +747,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 	most := rapid.SampledFrom([]int{7, 1000}).Draw(rt, "all")
 	const always = 3
 	fs := memfs.New()
-	mc := &machine{fs: fs, m: newModel(limit, always, most), waiters: map[GroupRef]*modelWaiter{}, results: map[uint64]string{}, numbers: map[uint64]Command{}, hits: hits,
+	mc := &machine{fs: fs, m: newModel(limit, always, most), waiters: map[proto.GroupRef]*modelWaiter{}, results: map[uint64]string{}, numbers: map[uint64]proto.Command{}, hits: hits,
 		h: history{until: map[grantKey]int64{}, count: map[grantKey]uint32{}, epochs: map[string]uint64{}, acked: map[grantKey]bool{}, routed: map[grantKey]bool{}}}
 	o := Options{FS: fs, Dir: "engine", RecentBytes: rapid.SampledFrom([]int64{-1, 300, 1 << 20}).Draw(rt, "recent"), CacheBytes: 1 << 20, MemTableBytes: 256 << 10}
 	drawPaging(rt, &o)
@@ -755,25 +756,25 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 	defer func() { mc.l.close() }()
 	mc.m.now = mc.l.now.Cluster
 	mc.m.leasesOnly = rapid.Bool().Draw(rt, "level 3")
-	mc.l.apply(&Init{ClusterID: "c", Level: map[bool]uint32{false: feature.Level2, true: feature.Max}[mc.m.leasesOnly]})
+	mc.l.apply(&proto.Init{ClusterID: "c", Level: map[bool]uint32{false: feature.Level2, true: feature.Max}[mc.m.leasesOnly]})
 	rt.Repeat(map[string]func(*rapid.T){
 		"finalize": func(rt *rapid.T) {
 			if mc.m.leasesOnly || rapid.IntRange(0, 3).Draw(rt, "really") > 0 {
 				rt.Skip("the level rises once, and rarely, so that both levels get many steps")
 			}
 			mc.apply(rt, nil, false)
-			mc.l.apply(&Level{Level: feature.Max})
+			mc.l.apply(&proto.Level{Level: feature.Max})
 			mc.m.leasesOnly = true
 			mc.m.recount()
 			clear(mc.waiters)
 		},
 		"apply": func(rt *rapid.T) {
 			mc.l.pass(rapid.SampledFrom([]time.Duration{0, 0, time.Millisecond, time.Second, 3 * time.Second}).Draw(rt, "pass"))
-			var cmds []Command
+			var cmds []proto.Command
 			for range rapid.IntRange(1, 5).Draw(rt, "commands") {
 				cmds = append(cmds, mc.draw(rt))
 			}
-			mc.apply(rt, slices.DeleteFunc(cmds, func(c Command) bool { _, tick := c.(*Tick); return tick }), rapid.Bool().Draw(rt, "numbered"))
+			mc.apply(rt, slices.DeleteFunc(cmds, func(c proto.Command) bool { _, tick := c.(*proto.Tick); return tick }), rapid.Bool().Draw(rt, "numbered"))
 			for i := range mc.h.count {
 				if mc.h.count[i] > 1 {
 					hits["redelivered"]++
@@ -796,21 +797,21 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 			// Many deliveries of one message, up to the forced backoff.
 			topic, group := topicGen.Draw(rt, "topic"), groupGen.Draw(rt, "group")
 			for range rapid.IntRange(1, 36).Draw(rt, "times") {
-				r := mc.apply(rt, []Command{&Receive{Topic: topic, Group: group, Max: 1, Visibility: time.Second}}, false)
+				r := mc.apply(rt, []proto.Command{&proto.Receive{Topic: topic, Group: group, Max: 1, Visibility: time.Second}}, false)
 				if len(r[0].Deliveries) == 0 {
 					return
 				}
-				mc.apply(rt, []Command{&Settle{Topic: topic, Group: group, Op: Extend, Receipts: []Receipt{r[0].Deliveries[0].Receipt}}}, false)
+				mc.apply(rt, []proto.Command{&proto.Settle{Topic: topic, Group: group, Op: proto.Extend, Receipts: []proto.Receipt{r[0].Deliveries[0].Receipt}}}, false)
 			}
 		},
 		"park": func(rt *rapid.T) {
 			topic, group := topicGen.Draw(rt, "topic"), groupGen.Draw(rt, "group")
-			ref := GroupRef{Topic: topic, Group: group}
+			ref := proto.GroupRef{Topic: topic, Group: group}
 			conc := concGen.Draw(rt, "conc")
 			if mc.m.topics[topic] == nil || mc.m.topics[topic].groups[group] == nil {
 				return
 			}
-			parked, err := mc.l.e.Park(&Receive{Topic: topic, Group: group, Max: 1, MaxConcurrency: conc, Park: true}, mc.l.now, func() {})
+			parked, err := mc.l.e.Park(&proto.Receive{Topic: topic, Group: group, Max: 1, MaxConcurrency: conc, Park: true}, mc.l.now, func() {})
 			if err != nil {
 				rt.Fatal(err)
 			}
@@ -825,22 +826,22 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 				mc.wait(ref, conc)
 			case free:
 				// Something has run out that was not folded yet: the receive goes through the log, which parks it.
-				r := mc.apply(rt, []Command{&Receive{Topic: topic, Group: group, Max: 1, Visibility: time.Second, MaxConcurrency: conc, Park: true}}, true)
+				r := mc.apply(rt, []proto.Command{&proto.Receive{Topic: topic, Group: group, Max: 1, Visibility: time.Second, MaxConcurrency: conc, Park: true}}, true)
 				mc.check(rt, r[0].Parked, "%v found %v", ref, r[0])
 				mc.wait(ref, conc)
 			}
 		},
 		"wake": func(rt *rapid.T) {
 			// The leader proposes the receive of a group that was reported, behind a publish or alone.
-			for _, ref := range []GroupRef{{Topic: "t", Group: "g"}, {Topic: "t", Group: "h"}, {Topic: "u", Group: "g"}, {Topic: "u", Group: "h"}} {
+			for _, ref := range []proto.GroupRef{{Topic: "t", Group: "g"}, {Topic: "t", Group: "h"}, {Topic: "u", Group: "g"}, {Topic: "u", Group: "h"}} {
 				w := mc.waiters[ref]
 				if w == nil || !w.notified {
 					continue
 				}
 				hits["woken"]++
-				c := &Receive{Topic: ref.Topic, Group: ref.Group, Max: 2, Visibility: visGen.Draw(rt, "vis"), MaxConcurrency: w.conc, Park: true}
+				c := &proto.Receive{Topic: ref.Topic, Group: ref.Group, Max: 2, Visibility: visGen.Draw(rt, "vis"), MaxConcurrency: w.conc, Park: true}
 				delete(mc.waiters, ref)
-				r := mc.apply(rt, []Command{c}, true)
+				r := mc.apply(rt, []proto.Command{c}, true)
 				if r[0].Parked {
 					mc.wait(ref, w.conc)
 				}
@@ -901,7 +902,7 @@ func modelRun(rt *rapid.T, hits map[string]int) {
 	mc.drain(rt)
 }
 
-func (mc *machine) wait(ref GroupRef, conc int) {
+func (mc *machine) wait(ref proto.GroupRef, conc int) {
 	w := &modelWaiter{conc: conc, timer: order.Never}
 	if at, ok := mc.l.e.NextDue(ref.Topic, ref.Group); ok {
 		w.timer = at
@@ -915,15 +916,15 @@ func (mc *machine) drain(rt *rapid.T) {
 	for _, topic := range []string{"t", "u"} {
 		for _, group := range []string{"g", "h"} {
 			for {
-				r := mc.apply(rt, []Command{&Receive{Topic: topic, Group: group, Max: 5, Visibility: time.Minute}}, false)
+				r := mc.apply(rt, []proto.Command{&proto.Receive{Topic: topic, Group: group, Max: 5, Visibility: time.Minute}}, false)
 				if len(r[0].Deliveries) == 0 {
 					break
 				}
-				c := &Settle{Topic: topic, Group: group, Op: Acknowledge}
+				c := &proto.Settle{Topic: topic, Group: group, Op: proto.Acknowledge}
 				for _, d := range r[0].Deliveries {
 					c.Receipts = append(c.Receipts, d.Receipt)
 				}
-				mc.apply(rt, []Command{c}, false)
+				mc.apply(rt, []proto.Command{c}, false)
 			}
 			t := mc.m.topics[topic]
 			for off := range t.messages {

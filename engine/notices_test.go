@@ -10,6 +10,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -17,32 +18,32 @@ import (
 
 const week = 7 * 24 * time.Hour
 
-func announcing(s GroupSettings) GroupSettings {
+func announcing(s proto.GroupSettings) proto.GroupSettings {
 	s.Park = true
 	settings.Groups.Find(settings.DeadLetterTopicName).Set(&s, settings.Value{Names: []string{"failed"}})
 	return s
 }
 
-func parkings(dead []ParkedMessage) (receipts []Receipt) {
+func parkings(dead []proto.ParkedMessage) (receipts []proto.Receipt) {
 	for _, d := range dead {
 		receipts = append(receipts, d.Delivery.Receipt)
 	}
 	return receipts
 }
 
-func (l backlogLog) answer(kind QueryKind) Answer {
+func (l backlogLog) answer(kind proto.QueryKind) proto.Answer {
 	l.t.Helper()
 	return l.page(kind, 0, 1000)
 }
 
 // announce marks some dead letters, and returns those that are then unannounced.
-func (l backlogLog) announce(dead ...ParkedMessage) []ParkedMessage {
+func (l backlogLog) announce(dead ...proto.ParkedMessage) []proto.ParkedMessage {
 	l.t.Helper()
-	want(l.t, "mark", l.do(&Announced{Topic: "t", Group: "g", Receipts: parkings(dead)}).Code, errs.OK)
-	return l.answer(QueryUnannounced).Parked
+	want(l.t, "mark", l.do(&proto.Announced{Topic: "t", Group: "g", Receipts: parkings(dead)}).Code, errs.OK)
+	return l.answer(proto.QueryUnannounced).Parked
 }
 
-func causes(dead []ParkedMessage) (text string) {
+func causes(dead []proto.ParkedMessage) (text string) {
 	for _, d := range dead {
 		text += fmt.Sprintf("[%s: %s]", d.Reason, d.Error)
 	}
@@ -50,32 +51,32 @@ func causes(dead []ParkedMessage) (text string) {
 }
 
 func TestReject(t *testing.T) {
-	for kept, s := range map[time.Duration]GroupSettings{week: {}, 2 * time.Hour: {ParkedRetention: 2 * time.Hour}} {
+	for kept, s := range map[time.Duration]proto.GroupSettings{week: {}, 2 * time.Hour: {ParkedRetention: 2 * time.Hour}} {
 		s.Park, s.Ordered = true, true
 		l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, s)
-		l.send(HeaderKey, "k")
-		l.send(HeaderKey, "k")
+		l.send(proto.HeaderKey, "k")
+		l.send(proto.HeaderKey, "k")
 		ds, _ := l.take(2)
-		want(t, "rejected", l.settle(Settle{Op: Reject, Reason: "no such order"}, ds[0]).Count, 1)
+		want(t, "rejected", l.settle(proto.Settle{Op: proto.Reject, Reason: "no such order"}, ds[0]).Count, 1)
 		ds, _ = l.take(2)
 		want(t, "the key's next message", ds[0].Receipt.Offset, 1)
-		l.settle(Settle{Op: Acknowledge}, ds[0])
+		l.settle(proto.Settle{Op: proto.Acknowledge}, ds[0])
 		l.elapse(kept - time.Second)
 		l.restart()
-		want(t, "dead letters", causes(l.answer(QueryParked).Parked), "[rejected: no such order]")
+		want(t, "dead letters", causes(l.answer(proto.QueryParked).Parked), "[rejected: no such order]")
 		l.elapse(time.Second)
 		want(t, "after their retention", l.info().Parked, 0)
 	}
 }
 
 func TestRejectWithoutParkIsARelease(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, GroupSettings{})
-	l.send(HeaderKey, "k")
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{})
+	l.send(proto.HeaderKey, "k")
 	ds, _ := l.take(1)
-	want(t, "at level 8", l.settle(Settle{Op: Reject}, ds[0]).Code, errs.BadRequest)
-	l.do(&Level{Level: feature.Level9})
-	want(t, "past the expiry", l.settle(Settle{Op: Reject, Visibility: 2 * time.Hour}, ds[0]).Codes[0], errs.ExtendPastExpiry)
-	want(t, "rejected", l.settle(Settle{Op: Reject, Visibility: time.Minute}, ds[0]).Count, 0)
+	want(t, "at level 8", l.settle(proto.Settle{Op: proto.Reject}, ds[0]).Code, errs.BadRequest)
+	l.do(&proto.Level{Level: feature.Level9})
+	want(t, "past the expiry", l.settle(proto.Settle{Op: proto.Reject, Visibility: 2 * time.Hour}, ds[0]).Codes[0], errs.ExtendPastExpiry)
+	want(t, "rejected", l.settle(proto.Settle{Op: proto.Reject, Visibility: time.Minute}, ds[0]).Count, 0)
 	ds, _ = l.take(1)
 	want(t, "during the delay", len(ds), 0)
 	l.elapse(time.Minute)
@@ -84,49 +85,49 @@ func TestRejectWithoutParkIsARelease(t *testing.T) {
 }
 
 func TestFatalNackHasNoEarlierError(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, GroupSettings{Park: true, MaxDeliveries: 5})
-	l.send(HeaderKey, "k")
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{Park: true, MaxDeliveries: 5})
+	l.send(proto.HeaderKey, "k")
 	ds, _ := l.take(1)
-	l.settle(Settle{Op: Release, Reason: "earlier"}, ds[0])
-	l.do(&StreamNack{Key: "t", Group: "g", IDs: []StreamID{ds[0].Stream}, Mode: NackFatal, RetryCount: -1})
-	want(t, "dead letters", causes(l.answer(QueryParked).Parked), "[rejected: rejected by the consumer]")
+	l.settle(proto.Settle{Op: proto.Release, Reason: "earlier"}, ds[0])
+	l.do(&proto.StreamNack{Key: "t", Group: "g", IDs: []proto.StreamID{ds[0].Stream}, Mode: proto.NackFatal, RetryCount: -1})
+	want(t, "dead letters", causes(l.answer(proto.QueryParked).Parked), "[rejected: rejected by the consumer]")
 }
 
 func TestUnannouncedDeadLetters(t *testing.T) {
 	for _, slots := range []int{0, -1} {
-		l := openBacklog(t, feature.Level9, Options{residentSlots: slots}, GroupSettings{Park: true, MaxDeliveries: 1})
+		l := openBacklog(t, feature.Level9, Options{residentSlots: slots}, proto.GroupSettings{Park: true, MaxDeliveries: 1})
 		l.fail(1, week, -1)
 		l.pass(time.Minute)
-		l.do(&GroupSet{Topic: "t", Group: "g", Settings: new(announcing(GroupSettings{MaxDeliveries: 1}))})
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: new(announcing(proto.GroupSettings{MaxDeliveries: 1}))})
 		want(t, "from before the setting", causes(l.announce()), "")
 
 		ids, _ := l.fail(3, time.Minute, -1)
-		want(t, "groups with work", len(l.answer(QueryAnnouncing).Groups), 0)
+		want(t, "groups with work", len(l.answer(proto.QueryAnnouncing).Groups), 0)
 		l.pass(time.Hour)
-		want(t, "groups with work after the leases", len(l.answer(QueryAnnouncing).Groups), 1)
-		want(t, "before an entry has ended the leases", causes(l.answer(QueryUnannounced).Parked), "")
+		want(t, "groups with work after the leases", len(l.answer(proto.QueryAnnouncing).Groups), 1)
+		want(t, "before an entry has ended the leases", causes(l.answer(proto.QueryUnannounced).Parked), "")
 		l.announce()
 		l.restart()
 		first := l.announce()
 		want(t, "after the messages' retention", len(first), 3)
 
-		l.do(&Parked{Topic: "t", Group: "g", Op: Drop, Max: 1, Filter: ParkedFilter{IDs: ids[:1]}})
-		l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1, Filter: ParkedFilter{IDs: ids[1:2]}})
+		l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 1, Filter: proto.ParkedFilter{IDs: ids[:1]}})
+		l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1, Filter: proto.ParkedFilter{IDs: ids[1:2]}})
 		want(t, "after a drop and a redrive", len(l.announce()), 1)
-		l.do(&StreamNack{Key: "t", Group: "g", IDs: []StreamID{first[1].Delivery.Stream}, Mode: NackFatal, RetryCount: -1})
+		l.do(&proto.StreamNack{Key: "t", Group: "g", IDs: []proto.StreamID{first[1].Delivery.Stream}, Mode: proto.NackFatal, RetryCount: -1})
 		second := l.announce(first...)
 		want(t, "parked again without a delivery", causes(second), "[rejected: rejected by the consumer]")
 		l.announce(second...)
 		l.restart()
-		want(t, "groups with work at the end", len(l.answer(QueryAnnouncing).Groups), 0)
+		want(t, "groups with work at the end", len(l.answer(proto.QueryAnnouncing).Groups), 0)
 		want(t, "dead letters", l.info().Parked, 3)
 	}
 }
 
 // page returns one page of a query about notices.
-func (l backlogLog) page(kind QueryKind, from uint64, size int) Answer {
+func (l backlogLog) page(kind proto.QueryKind, from uint64, size int) proto.Answer {
 	l.t.Helper()
-	a, err := l.e.Query(Query{Kind: kind, Topic: "t", Group: "g", From: from, Max: size, Now: l.now.Cluster})
+	a, err := l.e.Query(proto.Query{Kind: kind, Topic: "t", Group: "g", From: from, Max: size, Now: l.now.Cluster})
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -137,8 +138,8 @@ func (l backlogLog) page(kind QueryKind, from uint64, size int) Answer {
 func (l backlogLog) unannouncedPages(size int) string {
 	l.t.Helper()
 	var pages [][]uint64
-	for a := (Answer{More: true}); a.More && len(pages) < 20; {
-		a = l.page(QueryUnannounced, a.Next, size)
+	for a := (proto.Answer{More: true}); a.More && len(pages) < 20; {
+		a = l.page(proto.QueryUnannounced, a.Next, size)
 		var offsets []uint64
 		for _, r := range parkings(a.Parked) {
 			offsets = append(offsets, r.Offset)
@@ -150,52 +151,52 @@ func (l backlogLog) unannouncedPages(size int) string {
 
 func TestPagesOfUnannouncedDeadLetters(t *testing.T) {
 	for _, slots := range []int{0, -1} {
-		l := openBacklog(t, feature.Level9, Options{residentSlots: slots}, announcing(GroupSettings{MaxDeliveries: 1}))
+		l := openBacklog(t, feature.Level9, Options{residentSlots: slots}, announcing(proto.GroupSettings{MaxDeliveries: 1}))
 		for range 30 {
 			l.fail(100, time.Hour, 0)
 		}
 		left := []uint64{0, 1, 2, 1500, 1501, 2998, 2999} // in several chunks, and beside announced ones
 		for from := uint64(0); from < 3000; from += 500 {
-			announced := slices.DeleteFunc(l.page(QueryUnannounced, from, 500).Parked, func(d ParkedMessage) bool {
+			announced := slices.DeleteFunc(l.page(proto.QueryUnannounced, from, 500).Parked, func(d proto.ParkedMessage) bool {
 				return slices.Contains(left, d.Delivery.Receipt.Offset)
 			})
-			l.do(&Announced{Topic: "t", Group: "g", Receipts: parkings(announced)})
+			l.do(&proto.Announced{Topic: "t", Group: "g", Receipts: parkings(announced)})
 		}
 		l.restart()
 		want(t, "pages of 2", l.unannouncedPages(2), "[[0 1] [2 1500] [1501 2998] [2999]]")
 		want(t, "a full page", l.unannouncedPages(7), "[[0 1 2 1500 1501 2998 2999]]")
 		l.restart()
-		if n := l.rowsRead(func() { l.page(QueryUnannounced, 3000, 1) }); n > 1 {
+		if n := l.rowsRead(func() { l.page(proto.QueryUnannounced, 3000, 1) }); n > 1 {
 			t.Errorf("a page after the last dead letter took %d reads", n)
 		}
-		want(t, "count", l.answer(QueryAnnouncing).Groups[0].Parked, len(left))
+		want(t, "count", l.answer(proto.QueryAnnouncing).Groups[0].Parked, len(left))
 	}
 }
 
 func TestPageOfUnannouncedDeadLettersIsBoundedInBytes(t *testing.T) {
-	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{}))
+	l := openBacklog(t, feature.Level9, Options{}, announcing(proto.GroupSettings{}))
 	for range 6 {
-		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Retention: time.Hour, Body: make([]byte, limits.MessageBytesMax)}}})
-		l.settle(Settle{Op: Reject}, l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries...)
+		l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Retention: time.Hour, Body: make([]byte, limits.MessageBytesMax)}}})
+		l.settle(proto.Settle{Op: proto.Reject}, l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries...)
 	}
 	want(t, "pages", l.unannouncedPages(100), "[[0 1 2 3] [4 5]]")
 }
 
 func TestPagesOfAnnouncingGroups(t *testing.T) {
-	l := openBacklog(t, feature.Level9, Options{}, GroupSettings{})
-	l.send(HeaderKey, "k")
+	l := openBacklog(t, feature.Level9, Options{}, proto.GroupSettings{})
+	l.send(proto.HeaderKey, "k")
 	for _, name := range []string{"a", "b", "idle", "c", "off", "deleted", "d", "e"} {
-		l.apply(&GroupSet{Topic: "t", Group: name, Create: true, Settings: new(announcing(GroupSettings{}))})
+		l.apply(&proto.GroupSet{Topic: "t", Group: name, Create: true, Settings: new(announcing(proto.GroupSettings{}))})
 		if name != "idle" {
-			d := l.do(&Receive{Topic: "t", Group: name, Max: 1, Visibility: time.Minute}).Deliveries[0]
-			l.apply(&Settle{Topic: "t", Group: name, Op: Reject, Receipts: []Receipt{d.Receipt}})
+			d := l.do(&proto.Receive{Topic: "t", Group: name, Max: 1, Visibility: time.Minute}).Deliveries[0]
+			l.apply(&proto.Settle{Topic: "t", Group: name, Op: proto.Reject, Receipts: []proto.Receipt{d.Receipt}})
 		}
 	}
-	l.apply(&GroupSet{Topic: "t", Group: "off", Settings: &GroupSettings{Park: true}}, &GroupDelete{Topic: "t", Group: "deleted"})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "off", Settings: &proto.GroupSettings{Park: true}}, &proto.GroupDelete{Topic: "t", Group: "deleted"})
 	for range 2 {
 		var pages string
-		for a := (Answer{More: true}); a.More && len(pages) < 20; pages += " " {
-			a = l.page(QueryAnnouncing, a.Next, 2)
+		for a := (proto.Answer{More: true}); a.More && len(pages) < 20; pages += " " {
+			a = l.page(proto.QueryAnnouncing, a.Next, 2)
 			for _, g := range a.Groups {
 				pages += g.Name
 			}
@@ -207,10 +208,10 @@ func TestPagesOfAnnouncingGroups(t *testing.T) {
 
 // openAmongOthers opens an announcing group that the next entries do not fold in passing, as each does with one group.
 func openAmongOthers(t *testing.T) backlogLog {
-	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
-	var others []Command
+	l := openBacklog(t, feature.Level9, Options{}, announcing(proto.GroupSettings{MaxDeliveries: 1}))
+	var others []proto.Command
 	for i := range 50 {
-		others = append(others, &GroupSet{Topic: "other", Group: fmt.Sprint(i), Create: true})
+		others = append(others, &proto.GroupSet{Topic: "other", Group: fmt.Sprint(i), Create: true})
 	}
 	l.apply(others...)
 	return l
@@ -226,8 +227,8 @@ func TestMarkEndsLeasesAndRaisesTheVersion(t *testing.T) {
 }
 
 func TestErrorsOfTheQueryForUnannouncedDeadLetters(t *testing.T) {
-	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
-	if _, err := l.e.Query(Query{Kind: QueryUnannounced, Topic: "t", Group: "missing"}); err == nil {
+	l := openBacklog(t, feature.Level9, Options{}, announcing(proto.GroupSettings{MaxDeliveries: 1}))
+	if _, err := l.e.Query(proto.Query{Kind: proto.QueryUnannounced, Topic: "t", Group: "missing"}); err == nil {
 		t.Error("a missing group is no error")
 	}
 	l.fail(1, week, 0)
@@ -237,7 +238,7 @@ func TestErrorsOfTheQueryForUnannouncedDeadLetters(t *testing.T) {
 	if err := st.DB.Set(st.Key(store.RowBlock, l.backlogGroup().Topic.Inc, 0), []byte{0xff}, pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := l.e.Query(Query{Kind: QueryUnannounced, Topic: "t", Group: "g", Max: 2}); err == nil {
+	if a, err := l.e.Query(proto.Query{Kind: proto.QueryUnannounced, Topic: "t", Group: "g", Max: 2}); err == nil {
 		t.Errorf("the first message's header is damaged, and the page is %+v", a.Parked)
 	}
 }
@@ -246,9 +247,9 @@ func TestUnannouncedDeadLetterOfADeletedMessage(t *testing.T) {
 	l := openAmongOthers(t)
 	l.fail(4, time.Hour, 0)
 	dead := l.announce()
-	l.apply(&StreamDelete{Key: "t", IDs: []StreamID{dead[2].Delivery.Stream}})
+	l.apply(&proto.StreamDelete{Key: "t", IDs: []proto.StreamID{dead[2].Delivery.Stream}})
 	present := func() (offsets []uint64) {
-		for _, d := range l.answer(QueryUnannounced).Parked {
+		for _, d := range l.answer(proto.QueryUnannounced).Parked {
 			if !d.Delivery.Gone {
 				offsets = append(offsets, d.Delivery.Receipt.Offset)
 			}
@@ -256,32 +257,32 @@ func TestUnannouncedDeadLetterOfADeletedMessage(t *testing.T) {
 		return offsets
 	}
 	want(t, "after a deletion", fmt.Sprint(present()), "[0 1 3]")
-	l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 2}})
+	l.apply(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 2}})
 	want(t, "after a trim that keeps the dead letters", fmt.Sprint(len(l.announce()), present()), "3 [1 3]")
-	l.apply(&Purge{Topic: "t"})
+	l.apply(&proto.Purge{Topic: "t"})
 	want(t, "after a purge", fmt.Sprint(present()), "[]")
 
 	l.fail(1, time.Hour, 0)
 	want(t, "a new one", fmt.Sprint(present()), "[4]")
 	l.pass(week + time.Hour)
-	l.apply(&Publish{Topic: "other", Messages: []NewMessage{{Retention: time.Hour}}})
+	l.apply(&proto.Publish{Topic: "other", Messages: []proto.NewMessage{{Retention: time.Hour}}})
 	want(t, "after its retention", fmt.Sprint(present()), "[]")
-	want(t, "left after a mark", len(l.announce(l.answer(QueryUnannounced).Parked...)), 0)
-	want(t, "groups with work", len(l.answer(QueryAnnouncing).Groups), 0)
+	want(t, "left after a mark", len(l.announce(l.answer(proto.QueryUnannounced).Parked...)), 0)
+	want(t, "groups with work", len(l.answer(proto.QueryAnnouncing).Groups), 0)
 }
 
 func TestDroppedDeadLetterNeedsNoNotice(t *testing.T) {
-	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
-	l.send(HeaderKey, "a", "b", "c", "d")
-	dead := l.do(&Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute}).Deliveries
+	l := openBacklog(t, feature.Level9, Options{}, announcing(proto.GroupSettings{MaxDeliveries: 1}))
+	l.send(proto.HeaderKey, "a", "b", "c", "d")
+	dead := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute}).Deliveries
 	last := dead[0].ID
 	last.Pos = 3
-	ahead := l.do(&ReceiveID{Topic: "t", Group: "g", ID: last, Visibility: time.Minute}).Deliveries
-	l.settle(Settle{Op: Reject}, append(dead, ahead...)...)
+	ahead := l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: last, Visibility: time.Minute}).Deliveries
+	l.settle(proto.Settle{Op: proto.Reject}, append(dead, ahead...)...)
 	want(t, "unannounced", len(l.announce()), 3)
-	for i, d := range []Delivery{dead[0], ahead[0]} { // behind the group's cursor, and ahead of it
-		l.apply(&Parked{Topic: "t", Group: "g", Op: Drop, Max: 1, Filter: ParkedFilter{IDs: []MessageID{d.ID}}})
-		want(t, "after a drop", l.answer(QueryAnnouncing).Groups[0].Parked, 2-i)
+	for i, d := range []proto.Delivery{dead[0], ahead[0]} { // behind the group's cursor, and ahead of it
+		l.apply(&proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 1, Filter: proto.ParkedFilter{IDs: []proto.MessageID{d.ID}}})
+		want(t, "after a drop", l.answer(proto.QueryAnnouncing).Groups[0].Parked, 2-i)
 	}
 }
 
@@ -295,46 +296,46 @@ func TestGroupsThatNeedAFold(t *testing.T) {
 		"the third is left":      {3, 2, 1},
 		"too many timers to see": {200, 200, 1},
 	} {
-		l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{MaxDeliveries: 1}))
+		l := openBacklog(t, feature.Level9, Options{}, announcing(proto.GroupSettings{MaxDeliveries: 1}))
 		for range 300 { // live timers, so that the stale ones are not discarded
-			l.send(HeaderKey, "k")
-			l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: 30 * time.Minute})
+			l.send(proto.HeaderKey, "k")
+			l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: 30 * time.Minute})
 		}
 		_, receipts := l.fail(c.messages, time.Hour, -1)
-		l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: receipts[:c.acknowledged]})
+		l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: receipts[:c.acknowledged]})
 		l.pass(time.Second)
-		want(t, name, len(l.answer(QueryAnnouncing).Groups), c.listed)
+		want(t, name, len(l.answer(proto.QueryAnnouncing).Groups), c.listed)
 	}
 
-	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{}))
+	l := openBacklog(t, feature.Level9, Options{}, announcing(proto.GroupSettings{}))
 	l.fail(1, time.Hour, time.Minute)
-	want(t, "before a retry expires", len(l.answer(QueryAnnouncing).Groups), 0)
+	want(t, "before a retry expires", len(l.answer(proto.QueryAnnouncing).Groups), 0)
 	l.pass(time.Hour)
-	want(t, "when it expires", len(l.answer(QueryAnnouncing).Groups), 1)
+	want(t, "when it expires", len(l.answer(proto.QueryAnnouncing).Groups), 1)
 	want(t, "unannounced", len(l.announce()), 1)
 }
 
 func TestPurgeOfEvictedDeadLettersLeavesNoNotices(t *testing.T) {
-	l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, announcing(GroupSettings{MaxDeliveries: 1}))
+	l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, announcing(proto.GroupSettings{MaxDeliveries: 1}))
 	for range 30 {
 		l.fail(100, time.Hour, 0)
 	}
 	l.restart()
-	l.apply(&Purge{Topic: "t"})
+	l.apply(&proto.Purge{Topic: "t"})
 	want(t, "unannounced", len(l.announce()), 0)
-	want(t, "groups with work", len(l.answer(QueryAnnouncing).Groups), 0)
+	want(t, "groups with work", len(l.answer(proto.QueryAnnouncing).Groups), 0)
 }
 
 func TestInvalidMarks(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, GroupSettings{})
-	mark := func(group string, receipts ...Receipt) errs.Code {
-		return l.do(&Announced{Topic: "t", Group: group, Receipts: receipts}).Code
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{})
+	mark := func(group string, receipts ...proto.Receipt) errs.Code {
+		return l.do(&proto.Announced{Topic: "t", Group: group, Receipts: receipts}).Code
 	}
 	want(t, "at level 8", mark("g"), errs.BadRequest)
-	l.apply(&Level{Level: feature.Level9}, &GroupSet{Topic: "t", Group: "g", Settings: new(announcing(GroupSettings{MaxDeliveries: 1}))})
+	l.apply(&proto.Level{Level: feature.Level9}, &proto.GroupSet{Topic: "t", Group: "g", Settings: new(announcing(proto.GroupSettings{MaxDeliveries: 1}))})
 	l.fail(1, time.Hour, 0)
 	r := parkings(l.announce())[0]
-	want(t, "too many", mark("g", slices.Repeat([]Receipt{r}, limits.ParkedPerCommandMax+1)...), errs.BadRequest)
+	want(t, "too many", mark("g", slices.Repeat([]proto.Receipt{r}, limits.ParkedPerCommandMax+1)...), errs.BadRequest)
 	want(t, "a missing group", mark("missing", r) != errs.OK, true)
 	otherGroup, otherOffset := r, r
 	otherGroup.Group++
@@ -342,44 +343,44 @@ func TestInvalidMarks(t *testing.T) {
 	want(t, "other dead letters", mark("g", otherGroup, otherOffset), errs.OK)
 	want(t, "unannounced", len(l.announce()), 1)
 	l.restart()
-	want(t, "the most", mark("g", slices.Repeat([]Receipt{r}, limits.ParkedPerCommandMax)...), errs.OK)
+	want(t, "the most", mark("g", slices.Repeat([]proto.Receipt{r}, limits.ParkedPerCommandMax)...), errs.OK)
 	l.restart()
 	want(t, "unannounced at the end", len(l.announce()), 0)
 }
 
 func TestUndeliveredDeadLetterIsUnannounced(t *testing.T) {
-	l := openBacklog(t, feature.Level9, Options{}, announcing(GroupSettings{}))
-	l.do(&GroupOverride{Topic: "t", Group: "g", Revision: 1, Settings: new(settings.WithSubscribers(GroupSettings{}, []settings.Subscriber{{}}))})
-	l.send(HeaderKey, "k")
+	l := openBacklog(t, feature.Level9, Options{}, announcing(proto.GroupSettings{}))
+	l.do(&proto.GroupOverride{Topic: "t", Group: "g", Revision: 1, Settings: new(settings.WithSubscribers(proto.GroupSettings{}, []settings.Subscriber{{}}))})
+	l.send(proto.HeaderKey, "k")
 	l.elapse(2 * time.Hour)
 	want(t, "unannounced", causes(l.announce()), "[expired: expired before its first delivery]")
 }
 
 func TestAnnouncedDeadLettersAreNotRead(t *testing.T) {
-	l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, announcing(GroupSettings{MaxDeliveries: 1}))
+	l := openBacklog(t, feature.Level9, Options{residentSlots: -1}, announcing(proto.GroupSettings{MaxDeliveries: 1}))
 	for range 60 {
 		l.fail(100, time.Hour, 0)
 		l.announce(l.announce()...)
 	}
 	l.fail(1, time.Hour, 0)
 	l.restart()
-	want(t, "rows to find the group", l.rowsRead(func() { l.answer(QueryAnnouncing) }), 0)
-	if n := l.rowsRead(func() { want(t, "unannounced", len(l.answer(QueryUnannounced).Parked), 1) }); n > 3 {
+	want(t, "rows to find the group", l.rowsRead(func() { l.answer(proto.QueryAnnouncing) }), 0)
+	if n := l.rowsRead(func() { want(t, "unannounced", len(l.answer(proto.QueryUnannounced).Parked), 1) }); n > 3 {
 		t.Errorf("one unannounced dead letter took %d reads", n)
 	}
 }
 
 func TestDeadLetterTopicInTheEngine(t *testing.T) {
-	l := openBacklog(t, feature.Level8, Options{}, GroupSettings{})
-	set := &GroupSet{Topic: "t", Group: "g", Settings: new(announcing(GroupSettings{MaxDeliveries: 1}))}
+	l := openBacklog(t, feature.Level8, Options{}, proto.GroupSettings{})
+	set := &proto.GroupSet{Topic: "t", Group: "g", Settings: new(announcing(proto.GroupSettings{MaxDeliveries: 1}))}
 	want(t, "at level 8", l.do(set).Code, errs.BadRequest)
-	l.apply(&Level{Level: feature.Level9}, set)
-	want(t, "park off", l.do(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}, Only: OnlyPark}).Code, errs.Conflict)
+	l.apply(&proto.Level{Level: feature.Level9}, set)
+	want(t, "park off", l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}, Only: proto.OnlyPark}).Code, errs.Conflict)
 	l.fail(2, time.Hour, -1)
 	l.copyKey("t", "copy", false)
 	l.pass(time.Minute)
-	want(t, "groups with notices after COPY", len(l.answer(QueryAnnouncing).Groups), 1)
-	l.do(&Purge{Topic: "t"})
+	want(t, "groups with notices after COPY", len(l.answer(proto.QueryAnnouncing).Groups), 1)
+	l.do(&proto.Purge{Topic: "t"})
 	for _, d := range l.announce() {
 		want(t, "gone after a purge", d.Delivery.Gone, true)
 	}

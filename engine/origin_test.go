@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestAChangeHasAnOriginOnlyIfOneCommandCausedIt(t *testing.T) {
 	l := openLevel5Log(t)
 	// changes applies one entry, and lists its changes with the position of their command in it.
-	changes := func(cmds ...Command) string {
+	changes := func(cmds ...proto.Command) string {
 		before := l.number
 		l.submit(cmds...)
 		var list []string
@@ -23,7 +25,7 @@ func TestAChangeHasAnOriginOnlyIfOneCommandCausedIt(t *testing.T) {
 		}
 		return strings.Join(list, " ")
 	}
-	add := func(key string) Command { return &StreamAdd{Key: key, Fields: fieldsOf("f", "v")} }
+	add := func(key string) proto.Command { return &proto.StreamAdd{Key: key, Fields: fieldsOf("f", "v")} }
 	l.apply(add("s"), add("t"))
 	want(t, "two writers", changes(callOf("incr a"), callOf("setnx a 1"), callOf("incr a")), "a1 a3")
 	want(t, "a shared block", changes(add("s"), add("s"), add("t")), "s t3")

@@ -12,6 +12,7 @@ import (
 	"tercet.dev/tercet/engine/internal/storage/block"
 	"tercet.dev/tercet/engine/internal/storage/pack"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // packFiles returns the sizes of the packs in the engine's directory.
@@ -50,7 +51,7 @@ func drain(t *testing.T, l *testLog, topic, group string) map[string]int {
 	t.Helper()
 	out := map[string]int{}
 	for {
-		ds := l.apply(&Receive{Topic: topic, Group: group, Max: 10, Visibility: time.Hour})[0].Deliveries
+		ds := l.apply(&proto.Receive{Topic: topic, Group: group, Max: 10, Visibility: time.Hour})[0].Deliveries
 		if len(ds) == 0 {
 			return out
 		}
@@ -78,8 +79,8 @@ func TestBlocksAreRewritten(t *testing.T) {
 		}
 	}
 	want := map[string]int{}
-	entry := func(i int) []NewMessage {
-		var ms []NewMessage
+	entry := func(i int) []proto.NewMessage {
+		var ms []proto.NewMessage
 		for k := range 10 {
 			body := fmt.Sprintf("%04d-%d-%s", i, k, strings.Repeat("x", 1000))
 			m := messages(10*time.Second, body)[0]
@@ -92,11 +93,11 @@ func TestBlocksAreRewritten(t *testing.T) {
 		return ms
 	}
 	for i := range 30 {
-		both(func(l *testLog) { l.apply(&Publish{Topic: "t", Messages: entry(i)}) })
+		both(func(l *testLog) { l.apply(&proto.Publish{Topic: "t", Messages: entry(i)}) })
 	}
 	both(func(l *testLog) { l.checkpoint() })
 	before, untouched := packTotal(t, l), packTotal(t, twin)
-	both(func(l *testLog) { l.pass(20 * time.Second); l.apply(&Tick{}) })
+	both(func(l *testLog) { l.pass(20 * time.Second); l.apply(&proto.Tick{}) })
 	// What lives may be rewritten now: enough was appended. While an export has the packs, that would free nothing.
 	x, err := l.e.Export()
 	if err != nil {
@@ -109,7 +110,7 @@ func TestBlocksAreRewritten(t *testing.T) {
 	if err := x.Close(); err != nil {
 		t.Fatal(err)
 	}
-	both(func(l *testLog) { l.apply(&Tick{}); l.checkpoint() })
+	both(func(l *testLog) { l.apply(&proto.Tick{}); l.checkpoint() })
 	after := packTotal(t, l)
 	if alive := int64(30 * 1010); after > 2*alive+l.o.packBytes { // the current pack stays
 		t.Fatalf("%d bytes in packs before, %d after the checkpoint, %d of messages live", before, after, alive)
@@ -144,7 +145,7 @@ func TestPacksGo(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1, packBytes: 16 << 10, Spawn: beside})
 	fill := func(topic string, retention time.Duration) {
 		for range 90 {
-			l.apply(&Publish{Topic: topic, Messages: messages(retention, strings.Repeat("x", 1000))})
+			l.apply(&proto.Publish{Topic: topic, Messages: messages(retention, strings.Repeat("x", 1000))})
 		}
 		l.checkpoint()
 	}
@@ -153,17 +154,17 @@ func TestPacksGo(t *testing.T) {
 		t.Fatalf("%d packs", n)
 	}
 	l.pass(2 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if n := packTotal(t, l); n != 0 {
 		t.Fatalf("%d bytes are left of what has expired", n)
 	}
 	fill("deleted", 0)
 	fill("kept", 0)
-	l.apply(&TopicDelete{Topic: "deleted"})
+	l.apply(&proto.TopicDelete{Topic: "deleted"})
 	l.checkpoint()
 	l.pass(2 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if n := packTotal(t, l); n < 90_000 || n > 120_000 {
 		t.Fatalf("%d bytes are left, 90 000 of them live", n)
@@ -196,7 +197,7 @@ func packMoved(t *testing.T, l *testLog) {
 		if i == 0 {
 			ms = append(ms, messages(time.Hour, long)...)
 		}
-		l.apply(&Publish{Topic: "t", Messages: ms})
+		l.apply(&proto.Publish{Topic: "t", Messages: ms})
 	}
 	inc := l.e.shard.Topics.ByName["t"].Inc
 	where := func() pack.Place {
@@ -213,7 +214,7 @@ func packMoved(t *testing.T, l *testLog) {
 	old := where()
 	l.checkpoint()
 	l.pass(time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if where() == old {
 		t.Fatal("nothing was rewritten")
@@ -244,14 +245,14 @@ func packMoved(t *testing.T, l *testLog) {
 // TestLooksWhereSomethingWent: a block that is removed in part has the packs looked at once, not after every checkpoint until it is gone.
 func TestLooksWhereSomethingWent(t *testing.T) {
 	l := openTest(t, Options{})
-	l.apply(&Publish{Topic: "t", Messages: make([]NewMessage, 4)})
+	l.apply(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 4)})
 	l.checkpoint()
 	for left := uint64(3); left > 0; left-- {
 		for _, fresh := range []bool{true, false} {
 			if fresh {
-				l.apply(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: left}})
+				l.apply(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: left}})
 			}
-			l.apply(&Tick{})
+			l.apply(&proto.Tick{})
 			l.e.shard.Store.Packs.BeginScan() // as after a look
 			l.checkpoint()
 			want(t, fmt.Sprintf("%d left, trimmed since the last checkpoint: %t", left, fresh), l.e.shard.Store.Packs.Loosened(), fresh)
@@ -265,17 +266,17 @@ func TestLooksWhereSomethingWent(t *testing.T) {
 func TestNothingAliveInBlock(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1, packBytes: 1 << 10})
 	body := strings.Repeat("x", 1000)
-	res := l.apply(&Publish{Topic: "t", Messages: append(messages(time.Second, body), messages(time.Hour, body)...)})
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "kept")})
+	res := l.apply(&proto.Publish{Topic: "t", Messages: append(messages(time.Second, body), messages(time.Hour, body)...)})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "kept")})
 	l.checkpoint()
 	id := res[0].Published.Stream
 	id.Seq++
-	if n := l.apply(&StreamDelete{Key: "t", IDs: []StreamID{id}})[0].Count; n != 1 {
+	if n := l.apply(&proto.StreamDelete{Key: "t", IDs: []proto.StreamID{id}})[0].Count; n != 1 {
 		t.Fatalf("%d removed", n)
 	}
 	l.checkpoint()
 	l.pass(2 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	before := l.fullHash()
 	l.checkpoint()
 	if packFiles(t, l)[1] != 0 {
@@ -298,7 +299,7 @@ func TestNothingAliveInBlock(t *testing.T) {
 //tier:concurrent
 func TestPacksAreListed(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, strings.Repeat("x", 1000))})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, strings.Repeat("x", 1000))})
 	l.checkpoint()
 	path := l.e.shard.Store.Packs.Path(1)
 	l.close()

@@ -49,24 +49,24 @@ func pageOne(r *rand.Rand, a, b *Options) {
 
 // sameAnswers asks two engines everything that reads the unsettled set of a group.
 func sameAnswers(a, b *Engine, topic, groupName string, now int64) error {
-	all := StreamQuery{End: StreamIDMax, Count: 1000}
-	queries := []Query{
-		{Kind: QueryGroup}, {Kind: QueryGroup, Deployment: "x"}, {Kind: QueryParked, Max: 3}, {Kind: QueryParked, Max: 1000},
-		{Kind: QueryBrowse, Max: 1000, Filter: MessageFilter{State: StateWaiting}},
-		{Kind: QueryPending}, {Kind: QueryStreamConsumers}, {Kind: QueryPendingRange, Stream: &all}, {Kind: QueryStreamParked, Stream: &all},
-		{Kind: QueryPendingRange, Stream: &StreamQuery{End: StreamIDMax, Count: 1000, Consumer: HTTPConsumer}},
+	all := proto.StreamQuery{End: proto.StreamIDMax, Count: 1000}
+	queries := []proto.Query{
+		{Kind: proto.QueryGroup}, {Kind: proto.QueryGroup, Deployment: "x"}, {Kind: proto.QueryParked, Max: 3}, {Kind: proto.QueryParked, Max: 1000},
+		{Kind: proto.QueryBrowse, Max: 1000, Filter: proto.MessageFilter{State: proto.StateWaiting}},
+		{Kind: proto.QueryPending}, {Kind: proto.QueryStreamConsumers}, {Kind: proto.QueryPendingRange, Stream: &all}, {Kind: proto.QueryStreamParked, Stream: &all},
+		{Kind: proto.QueryPendingRange, Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 1000, Consumer: proto.HTTPConsumer}},
 	}
 	for _, q := range queries {
 		q.Topic, q.Group, q.Now = topic, groupName, now
 		x, errX := a.Query(q)
 		y, errY := b.Query(q)
-		for _, groups := range [][]GroupInfo{x.Groups, y.Groups} {
+		for _, groups := range [][]proto.GroupInfo{x.Groups, y.Groups} {
 			for i := range groups {
 				groups[i].AgeMax, groups[i].CountMax, groups[i].LostAt = 0, 0, 0 // each node notes these for itself
 				groups[i].Ready = 0                                              // an estimate, which changes with folding
 			}
 		}
-		if errs.CodeOf(errX) != errs.CodeOf(errY) || !reflect.DeepEqual(AppendAnswer(nil, &x), AppendAnswer(nil, &y)) {
+		if errs.CodeOf(errX) != errs.CodeOf(errY) || !reflect.DeepEqual(proto.AppendAnswer(nil, &x), proto.AppendAnswer(nil, &y)) {
 			return fmt.Errorf("query %+v:\n%+v %+v, %w\n%+v %+v, %w", q, x, x.Stream, errX, y, y.Stream, errY)
 		}
 	}
@@ -87,21 +87,21 @@ type backlogLog struct {
 	t *testing.T
 }
 
-func openBacklog(t *testing.T, level uint32, o Options, s GroupSettings) backlogLog {
+func openBacklog(t *testing.T, level uint32, o Options, s proto.GroupSettings) backlogLog {
 	l := backlogLog{openTest(t, o), t}
 	t.Cleanup(l.close)
-	l.apply(&Init{ClusterID: "c", Level: level}, &GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
+	l.apply(&proto.Init{ClusterID: "c", Level: level}, &proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
 	return l
 }
 
 // fail publishes n messages, receives them and releases them for a delay. With a negative delay their leases are left to expire.
-func (l backlogLog) fail(n int, retention, delay time.Duration) (ids []MessageID, receipts []Receipt) {
+func (l backlogLog) fail(n int, retention, delay time.Duration) (ids []proto.MessageID, receipts []proto.Receipt) {
 	l.t.Helper()
-	p := &Publish{Topic: "t", Messages: make([]NewMessage, n)}
+	p := &proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, n)}
 	for i := range p.Messages {
-		p.Messages[i] = NewMessage{Retention: retention, Body: []byte("poison")}
+		p.Messages[i] = proto.NewMessage{Retention: retention, Body: []byte("poison")}
 	}
-	got := l.apply(p, &Receive{Topic: "t", Group: "g", Max: n, Visibility: time.Second})[1]
+	got := l.apply(p, &proto.Receive{Topic: "t", Group: "g", Max: n, Visibility: time.Second})[1]
 	for _, d := range got.Deliveries {
 		ids, receipts = append(ids, d.ID), append(receipts, d.Receipt)
 	}
@@ -109,14 +109,14 @@ func (l backlogLog) fail(n int, retention, delay time.Duration) (ids []MessageID
 		l.t.Fatalf("received %d of %d new messages: %v", len(ids), n, got.Code)
 	}
 	if delay >= 0 {
-		l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Visibility: delay, Reason: "no", Receipts: receipts})
+		l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Visibility: delay, Reason: "no", Receipts: receipts})
 	}
 	return ids, receipts
 }
 
 // receive describes the next delivery, or the refusal.
 func (l backlogLog) receive() string {
-	r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+	r := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
 	if len(r.Deliveries) == 0 {
 		return r.Code.String()
 	}
@@ -125,7 +125,7 @@ func (l backlogLog) receive() string {
 
 func (l backlogLog) counts() string {
 	l.t.Helper()
-	a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
+	a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -146,25 +146,25 @@ func (l backlogLog) restart() {
 // until the level rises.
 func TestPoisonBlocksNothing(t *testing.T) {
 	for name, c := range map[string]struct {
-		settings    GroupSettings
+		settings    proto.GroupSettings
 		delay       time.Duration
 		before, end string
 	}{
 		"released": {delay: time.Hour, before: "unsettled_limit", end: "ok"},
 		"expired":  {delay: -1, before: "poison #2", end: "poison #2"},
-		"parked":   {settings: GroupSettings{MaxDeliveries: 1, Park: true}, before: "unsettled_limit", end: "ok"},
+		"parked":   {settings: proto.GroupSettings{MaxDeliveries: 1, Park: true}, before: "unsettled_limit", end: "ok"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := openBacklog(t, feature.Level2, Options{residentSlots: 4000}, c.settings)
 			l.fail(limits.UnsettledPerGroupMax, 0, c.delay)
 			l.pass(time.Minute)
-			l.apply(&Publish{Topic: "t", Messages: messages(0, "good")})
+			l.apply(&proto.Publish{Topic: "t", Messages: messages(0, "good")})
 			want(t, "at level 2", l.receive(), c.before)
 			l.checkpoint()
 			want(t, "rows at level 2", rowCount(t, l.e, store.RowChunk), limits.UnsettledPerGroupMax>>store.ChunkShift+1)
 			counts := l.counts()
-			l.apply(&Level{Level: feature.Level3})
+			l.apply(&proto.Level{Level: feature.Level3})
 			want(t, "counts at level 3", l.counts(), counts)
 			l.restart()
 			want(t, "rows at level 3", rowCount(t, l.e, store.RowChunk), limits.UnsettledPerGroupMax>>store.PageShift+1)
@@ -179,19 +179,19 @@ func TestPoisonBlocksNothing(t *testing.T) {
 
 // TestLiveLeasesAreLimited: retries count against the limit once they are leased again.
 func TestLiveLeasesAreLimited(t *testing.T) {
-	l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, GroupSettings{})
+	l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, proto.GroupSettings{})
 	l.e.shard.Groups.UnackedMax = 3
 	ids, _ := l.fail(3, 0, time.Second)
 	l.fail(3, 0, time.Second)
 	l.pass(time.Second)
-	got := l.do(&Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute}).Deliveries
+	got := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 10, Visibility: time.Minute}).Deliveries
 	want(t, "retries", len(got), 3)
-	r := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+	r := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
 	want(t, "refusal", fmt.Sprint(r.Code, r.Inflight, r.RetryAfter), "unsettled_limit 3 1m0s")
-	want(t, "XREADGROUP", l.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}}).Code, errs.UnsettledLimit)
-	l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Receipts: []Receipt{got[0].Receipt}}, &Publish{Topic: "t", Messages: messages(0, "good")})
+	want(t, "XREADGROUP", l.do(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}}).Code, errs.UnsettledLimit)
+	l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Receipts: []proto.Receipt{got[0].Receipt}}, &proto.Publish{Topic: "t", Messages: messages(0, "good")})
 	want(t, "the free place", l.receive(), "good #1")
-	want(t, "a retry by its ID", l.do(&ReceiveID{Topic: "t", Group: "g", ID: ids[0], Visibility: time.Minute}).Code, errs.UnsettledLimit)
+	want(t, "a retry by its ID", l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: ids[0], Visibility: time.Minute}).Code, errs.UnsettledLimit)
 }
 
 // loseChunks deletes the rows of all evicted chunks, so that reading one fails.
@@ -207,23 +207,23 @@ func TestBulkChangesReadNoChunks(t *testing.T) {
 	const none = "0 unsettled, 0 in flight, 0 parked"
 	for name, c := range map[string]struct {
 		pass time.Duration
-		do   Command
+		do   proto.Command
 		left string
 	}{
-		"expiry": {2 * time.Hour, &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}, none},
-		"purge":  {0, &Purge{Topic: "t"}, none},
-		"trim":   {0, &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, Refs: DelRef}}, none},
-		"seek":   {0, &GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartEnd}}, "0 unsettled, 0 in flight, 64 parked"},
+		"expiry": {2 * time.Hour, &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}, none},
+		"purge":  {0, &proto.Purge{Topic: "t"}, none},
+		"trim":   {0, &proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, Refs: proto.DelRef}}, none},
+		"seek":   {0, &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartEnd}}, "0 unsettled, 0 in flight, 64 parked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 3}, GroupSettings{MaxDeliveries: 1, Park: true})
+			l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 3}, proto.GroupSettings{MaxDeliveries: 1, Park: true})
 			l.fail(64, time.Hour, 0)
-			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}})
+			l.apply(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}})
 			l.fail(64, time.Hour, time.Minute)
 			l.loseChunks()
 			l.e.shard.BeforeStore = func() error { return nil } // turns off the invariant checks, which read every chunk
 			l.pass(2 * time.Minute)
-			l.apply(&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{MaxDeliveries: 1}}) // the retries come due
+			l.apply(&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 1}}) // the retries come due
 			l.e.StateHash()
 			want(t, "waiting", l.e.Totals().Waiting, 64)
 			l.pass(c.pass)
@@ -237,24 +237,24 @@ func TestBulkChangesReadNoChunks(t *testing.T) {
 func TestLostChunkStopsTheEngine(t *testing.T) {
 	for name, use := range map[string]func(l backlogLog) error{
 		"apply": func(l backlogLog) error {
-			_, err := l.e.Apply(l.next(), 1, entryOf(l.now, []Command{&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}}), nil, nil)
+			_, err := l.e.Apply(l.next(), 1, entryOf(l.now, []proto.Command{&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}}), nil, nil)
 			return err
 		},
 		"query": func(l backlogLog) error {
-			_, err := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g"})
+			_, err := l.e.Query(proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g"})
 			return err
 		},
 		"XPENDING": func(l backlogLog) error {
-			_, err := l.e.Query(Query{Kind: QueryPending, Topic: "t", Group: "g"})
+			_, err := l.e.Query(proto.Query{Kind: proto.QueryPending, Topic: "t", Group: "g"})
 			return err
 		},
 		"park": func(l backlogLog) error {
-			_, err := l.e.Park(&Receive{Topic: "t", Group: "g", Max: 1}, l.now, nil)
+			_, err := l.e.Park(&proto.Receive{Topic: "t", Group: "g", Max: 1}, l.now, nil)
 			return err
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, GroupSettings{})
+			l := openBacklog(t, feature.Level3, Options{residentSlots: -1}, proto.GroupSettings{})
 			l.e.shard.BeforeStore = func() error { return nil } // the invariant checks would cache a copy
 			l.fail(3, 0, 0)
 			l.loseChunks()
@@ -269,29 +269,29 @@ func TestLostChunkStopsTheEngine(t *testing.T) {
 // before the level rose or after, and copies and index rows go together.
 func TestCopiesAreFoundByID(t *testing.T) {
 	const many = (checkpoint.EarlyWords + 2) << topic.WordShift
-	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
+	l := openBacklog(t, feature.Level2, Options{residentSlots: -1, RecentBytes: -1}, proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour})
 	old, _ := l.fail(5, time.Minute, 0)
 	l.restart()
 	want(t, "index rows at level 2", rowCount(t, l.e, store.RowKeptID), 0)
-	l.apply(&Level{Level: feature.Level3})
+	l.apply(&proto.Level{Level: feature.Level3})
 	recent, _ := l.fail(many, time.Minute, 0)
 	l.pass(10 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	want(t, "IDs in memory", len(l.e.shard.Topics.ByName["t"].Unindexed), 0)
 	l.restart()
 	want(t, "blocks, copies, index rows", fmt.Sprint(rowCount(t, l.e, store.RowBlock), rowCount(t, l.e, store.RowKept), rowCount(t, l.e, store.RowKeptID)), fmt.Sprint(0, many+5, many+5))
-	for _, id := range []MessageID{old[2], recent[0], recent[many-1]} {
-		a, err := l.e.Query(Query{Kind: QueryStory, Topic: "t", ID: id})
+	for _, id := range []proto.MessageID{old[2], recent[0], recent[many-1]} {
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: id})
 		if err != nil {
 			t.Fatal(err)
 		}
-		want(t, "story", fmt.Sprintf("%s %v %s", a.Story.Message.Body, a.Story.Groups[0].State == StateParked, a.Story.Groups[0].Error), "poison true no")
-		want(t, "redriven", l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1, Filter: ParkedFilter{IDs: []MessageID{id}}}).Count, 1)
+		want(t, "story", fmt.Sprintf("%s %v %s", a.Story.Message.Body, a.Story.Groups[0].State == proto.StateParked, a.Story.Groups[0].Error), "poison true no")
+		want(t, "redriven", l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1, Filter: proto.ParkedFilter{IDs: []proto.MessageID{id}}}).Count, 1)
 		want(t, "delivered", l.receive(), "poison #2")
 	}
 	l.pass(2 * time.Hour)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	want(t, "rows after the parked retention", rowCount(t, l.e, store.RowKept, store.RowKeptID, store.RowChunk), 0)
 }
@@ -299,14 +299,14 @@ func TestCopiesAreFoundByID(t *testing.T) {
 // TestSnapshotOfEvictedChunks: a snapshot holds the chunks as of its checkpoint, though the donor has changed and evicted them since.
 func TestSnapshotOfEvictedChunks(t *testing.T) {
 	o := Options{residentSlots: -1, pageShift: 2}
-	l := openBacklog(t, feature.Level3, o, GroupSettings{MaxDeliveries: 2, Park: true, ParkedRetention: time.Hour})
+	l := openBacklog(t, feature.Level3, o, proto.GroupSettings{MaxDeliveries: 2, Park: true, ParkedRetention: time.Hour})
 	l.fail(40, 2*time.Minute, 0)
 	for range 3 {
 		l.checkpoint()
-		l.apply(&Receive{Topic: "t", Group: "g", Max: 11, Visibility: time.Second})
+		l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 11, Visibility: time.Second})
 		l.pass(time.Minute)
 	}
-	l.apply(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 5})
+	l.apply(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 5})
 	follower := openTest(t, o)
 	defer follower.close()
 	if err := install(follower.e, l.e, new(atomic.Uint64)); err != nil {
@@ -326,7 +326,7 @@ func TestSnapshotOfEvictedChunks(t *testing.T) {
 
 // TestEvictionDuringCheckpoint: a chunk that a checkpoint has encoded is clean, but the store has its row only after the commit.
 func TestEvictionDuringCheckpoint(t *testing.T) {
-	l := openBacklog(t, feature.Level3, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level3, Options{}, proto.GroupSettings{})
 	l.fail(3, 0, 0)
 	l.checkpoint()
 	want(t, "first retry", l.receive(), "poison #2")
@@ -335,7 +335,7 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 	l.e.shard.Groups.EncodeChunks(batch, l.e.shard.Groups.All[0])
 
 	l.e.shard.Store.Config.ResidentSlots = -1
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	want(t, "before the commit", l.counts(), "3 unsettled, 1 in flight, 0 parked")
 	want(t, "second retry", l.receive(), "poison #2")
 	if err := batch.Commit(pebble.NoSync); err != nil {
@@ -348,16 +348,16 @@ func TestEvictionDuringCheckpoint(t *testing.T) {
 
 // TestScansAreBounded: a command passes over a bounded number of dead letters, and the next one goes on.
 func TestScansAreBounded(t *testing.T) {
-	l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, GroupSettings{MaxDeliveries: 1, Park: true})
+	l := openBacklog(t, feature.Level3, Options{residentSlots: -1, pageShift: 2, scanLimit: 10}, proto.GroupSettings{MaxDeliveries: 1, Park: true})
 	l.fail(25, 0, 0)
-	drop := &Parked{Topic: "t", Group: "g", Op: Drop, Max: 100, Filter: ParkedFilter{Error: "another"}}
+	drop := &proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 100, Filter: proto.ParkedFilter{Error: "another"}}
 	for _, next := range []uint64{10, 20, 0} {
 		drop.From = l.do(drop).Next
 		want(t, "where the drop goes on", drop.From, next)
 	}
-	l.apply(&Publish{Topic: "t", Messages: messages(0, "good")}, &GroupSet{Topic: "t", Group: "g", Seek: true, Start: Start{Kind: StartBeginning}})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(0, "good")}, &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartBeginning}})
 	for _, next := range []string{"ok", "ok", "good #1"} {
-		if waits, err := l.e.Park(&Receive{Topic: "t", Group: "g", Max: 1, Park: true}, l.now, nil); waits || err != nil {
+		if waits, err := l.e.Park(&proto.Receive{Topic: "t", Group: "g", Max: 1, Park: true}, l.now, nil); waits || err != nil {
 			t.Fatalf("a receive would wait: %v, %v", waits, err)
 		}
 		want(t, "after the seek", l.receive(), next)
@@ -368,11 +368,11 @@ func TestScansAreBounded(t *testing.T) {
 func BenchmarkPageFault(b *testing.B) {
 	l := openTest(b, Options{residentSlots: -1})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Level: feature.Level3}, &Publish{Topic: "t", Messages: make([]NewMessage, 1<<store.PageShift)},
-		&Receive{Topic: "t", Group: "g", Max: 1 << store.PageShift, Visibility: time.Second})
+	l.apply(&proto.Init{ClusterID: "c", Level: feature.Level3}, &proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 1<<store.PageShift)},
+		&proto.Receive{Topic: "t", Group: "g", Max: 1 << store.PageShift, Visibility: time.Second})
 	for b.Loop() {
 		l.pass(time.Hour)
-		if r := l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}); len(r[0].Deliveries) != 1 {
+		if r := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}); len(r[0].Deliveries) != 1 {
 			b.Fatal(r[0].Code)
 		}
 	}

@@ -8,31 +8,32 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/checkpoint"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
-var withPark = GroupSettings{Park: true, MaxDeliveries: 5}
+var withPark = proto.GroupSettings{Park: true, MaxDeliveries: 5}
 
 func (l backlogLog) unsubscribeAll() {
-	l.do(&GroupOverride{Topic: "t", Group: "g", Revision: l.next()})
+	l.do(&proto.GroupOverride{Topic: "t", Group: "g", Revision: l.next()})
 }
 
 func (l backlogLog) elapse(d time.Duration) {
 	l.pass(d)
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 }
 
 func (l backlogLog) fates() string { return fmt.Sprintf("%d parked [%s]", l.info().Parked, l.lost()) }
 
 func (l backlogLog) redriveAll() {
 	for more := true; more; {
-		more = l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1000}).Count > 0
+		more = l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1000}).Count > 0
 	}
 }
 
-func copiesOf(n int, m NewMessage) *Publish {
-	p := &Publish{Topic: "t"}
+func copiesOf(n int, m proto.NewMessage) *proto.Publish {
+	p := &proto.Publish{Topic: "t"}
 	for range n {
 		p.Messages = append(p.Messages, m)
 	}
@@ -61,11 +62,11 @@ func TestWhichUndeliveredMessagesAreParked(t *testing.T) {
 			l.subscribe(withPark, "")
 			l.sendFor("", 0)
 			ds, _ := l.take(1)
-			l.settle(Settle{Op: TakeBack}, ds...)
+			l.settle(proto.Settle{Op: proto.TakeBack}, ds...)
 		}, parked},
 		"after the prune": {func(l backlogLog) {
 			l.subscribe(withPark, "a")
-			l.subscribe(GroupSettings{}, "b")
+			l.subscribe(proto.GroupSettings{}, "b")
 			l.elapse(time.Second)
 			l.sendFor("a", 0)
 		}, parked},
@@ -73,7 +74,7 @@ func TestWhichUndeliveredMessagesAreParked(t *testing.T) {
 			l.sendFor("", 0)
 			l.finish("", 1)
 			l.subscribe(withPark, "")
-			l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+			l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 		}, parked},
 		"route removed": {func(l backlogLog) {
 			l.subscribe(withPark, "")
@@ -81,11 +82,18 @@ func TestWhichUndeliveredMessagesAreParked(t *testing.T) {
 			l.elapse(time.Second)
 			l.sendFor("", 0)
 		}, lost},
-		"park turned off": {func(l backlogLog) { l.subscribe(withPark, ""); l.sendFor("", 0); l.subscribe(GroupSettings{}, "") }, lost},
-		"polling":         {func(l backlogLog) { l.do(&GroupSet{Topic: "t", Group: "g", Settings: &withPark}); l.sendFor("", 0) }, lost},
+		"park turned off": {func(l backlogLog) {
+			l.subscribe(withPark, "")
+			l.sendFor("", 0)
+			l.subscribe(proto.GroupSettings{}, "")
+		}, lost},
+		"polling": {func(l backlogLog) {
+			l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &withPark})
+			l.sendFor("", 0)
+		}, lost},
 	} {
 		for level, expected := range map[uint32]string{feature.Level6: lost, feature.Level7: c.want} {
-			l := openBacklog(t, level, Options{}, GroupSettings{})
+			l := openBacklog(t, level, Options{}, proto.GroupSettings{})
 			c.steps(l)
 			l.restart()
 			if l.pass(2 * time.Hour); expected == parked {
@@ -93,7 +101,7 @@ func TestWhichUndeliveredMessagesAreParked(t *testing.T) {
 				g := l.info()
 				want(t, name+", counted before the next entry", g.Ready+uint64(g.Parked+g.Unsettled)+l.e.shard.Topics.ByName["t"].Delayed(), 1)
 			}
-			l.do(&Tick{})
+			l.do(&proto.Tick{})
 			l.restart()
 			if want(t, fmt.Sprint(name, " at level ", level), l.fates(), expected); expected != parked {
 				continue
@@ -122,8 +130,8 @@ func TestPushedDeadLettersLastAWeek(t *testing.T) {
 		{feature.Level7, false, 0, gone}, {feature.Level6, true, 0, gone},
 	} {
 		for _, slots := range []int{0, -1} {
-			l := openBacklog(t, c.level, Options{residentSlots: slots}, GroupSettings{Park: true, MaxDeliveries: 1, ParkedRetention: c.retention})
-			if l.subscribe(GroupSettings{}, ""); !c.pushed {
+			l := openBacklog(t, c.level, Options{residentSlots: slots}, proto.GroupSettings{Park: true, MaxDeliveries: 1, ParkedRetention: c.retention})
+			if l.subscribe(proto.GroupSettings{}, ""); !c.pushed {
 				l.unsubscribeAll()
 				l.pass(time.Second)
 			}
@@ -143,11 +151,11 @@ func TestPushedDeadLettersLastAWeek(t *testing.T) {
 func TestDeadLettersThatOutliveTheirMessagesHideNoBacklog(t *testing.T) {
 	for _, slots := range []int{0, -1} {
 		for _, expiring := range []int{1, 1000} {
-			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, GroupSettings{})
+			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, proto.GroupSettings{})
 			l.subscribe(withPark, "")
 			for range 3 {
-				l.do(copiesOf(1, NewMessage{Retention: 5 * time.Hour}))
-				l.do(copiesOf(expiring, NewMessage{Retention: time.Hour}))
+				l.do(copiesOf(1, proto.NewMessage{Retention: 5 * time.Hour}))
+				l.do(copiesOf(expiring, proto.NewMessage{Retention: time.Hour}))
 			}
 			l.elapse(2 * time.Hour)
 			for range 2 {
@@ -160,20 +168,20 @@ func TestDeadLettersThatOutliveTheirMessagesHideNoBacklog(t *testing.T) {
 }
 
 func TestUpgradeParksTheBacklog(t *testing.T) {
-	l := openBacklog(t, feature.Level6, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level6, Options{}, proto.GroupSettings{})
 	l.subscribe(withPark, "")
 	l.sendFor("", 0)
-	l.do(&Level{Level: feature.Level7})
-	l.do(&Advance{By: 2 * time.Hour})
+	l.do(&proto.Level{Level: feature.Level7})
+	l.do(&proto.Advance{By: 2 * time.Hour})
 	want(t, "after the retention", l.fates(), "1 parked []")
 }
 
 func TestUndeliveredDeadLettersHaveALimit(t *testing.T) {
-	var own GroupSettings
+	var own proto.GroupSettings
 	settings.Groups.Find("parkedUndeliveredBytesMax").Set(&own, settings.Value{N: 35_000})
 	l := openBacklog(t, feature.Level7, Options{residentSlots: -1}, own)
 	l.subscribe(withPark, "")
-	five := copiesOf(5, NewMessage{Retention: time.Hour, Body: make([]byte, 10_000)})
+	five := copiesOf(5, proto.NewMessage{Retention: time.Hour, Body: make([]byte, 10_000)})
 	l.do(five)
 	want(t, "the forecast", l.info().ParkedUndeliveredPercent, 144)
 	l.elapse(time.Hour)
@@ -191,10 +199,10 @@ func TestUndeliveredDeadLettersHaveALimit(t *testing.T) {
 
 // More delayed messages expire than one entry appends, and a checkpoint runs in between.
 func TestOverdueDelayedMessagesKeepTheirPayloads(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{})
 	l.subscribe(withPark, "")
 	for range 3 {
-		l.do(copiesOf(1000, NewMessage{Retention: time.Hour, Delay: time.Minute, Body: []byte("late")}))
+		l.do(copiesOf(1000, proto.NewMessage{Retention: time.Hour, Delay: time.Minute, Body: []byte("late")}))
 	}
 	for range 4 {
 		l.elapse(2 * time.Hour)
@@ -205,7 +213,7 @@ func TestOverdueDelayedMessagesKeepTheirPayloads(t *testing.T) {
 	for n := 0; n < 3000; {
 		ds, _ := l.take(1000)
 		want(t, "body", string(ds[0].Body), "late")
-		l.settle(Settle{Op: Acknowledge}, ds...)
+		l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
 		n += len(ds)
 	}
 }
@@ -213,7 +221,7 @@ func TestOverdueDelayedMessagesKeepTheirPayloads(t *testing.T) {
 // expireTogether publishes messages with one expiry, and then ticks like an idle leader until they are parked.
 func expireTogether(l backlogLog, n, batch int, tick func()) {
 	l.subscribe(withPark, "a")
-	p := copiesOf(batch, NewMessage{Retention: time.Hour, Deployment: "a", Body: make([]byte, 100)})
+	p := copiesOf(batch, proto.NewMessage{Retention: time.Hour, Deployment: "a", Body: make([]byte, 100)})
 	for range n / batch {
 		l.do(p)
 	}
@@ -224,10 +232,10 @@ func expireTogether(l backlogLog, n, batch int, tick func()) {
 }
 
 func TestMassExpiryIsSpreadOverEntries(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{})
 	parked := 0
 	expireTogether(l, 60_000, 1000, func() {
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		n := l.info().Parked - parked
 		if early := time.Hour.Milliseconds() - (l.now.Cluster - testStart.Cluster); n > 8192 || n > 0 && early > 1000 {
 			t.Fatalf("one entry parked %d messages, %d ms early", n, early)
@@ -245,10 +253,10 @@ func TestMassExpiryIsSpreadOverEntries(t *testing.T) {
 }
 
 func TestCheckpointsKeepUpWithParking(t *testing.T) {
-	l := openBacklog(t, feature.Max, Options{scanLimit: 10_000}, GroupSettings{})
+	l := openBacklog(t, feature.Max, Options{scanLimit: 10_000}, proto.GroupSettings{})
 	copied, clockWaited := 0, false
 	expireTogether(l, 60_000, 1000, func() {
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		parked := l.backlogGroup().DeadLetters()
 		want(t, fmt.Sprint("a checkpoint is due for ", parked-copied), l.e.NeedsCheckpoint(), parked-copied > 10_000)
 		if l.e.NeedsCheckpoint() {
@@ -264,10 +272,10 @@ func BenchmarkMillionExpireTogether(b *testing.B) {
 	var longest, total time.Duration
 	for b.Loop() {
 		l := backlogLog{testLog: openTest(b, Options{})}
-		l.do(&Init{ClusterID: "c", Level: feature.Level7})
+		l.do(&proto.Init{ClusterID: "c", Level: feature.Level7})
 		expireTogether(l, 1_000_000, 10, func() {
 			began := time.Now()
-			l.do(&Tick{})
+			l.do(&proto.Tick{})
 			longest, total = max(longest, time.Since(began)), total+time.Since(began)
 		})
 		l.close()
@@ -281,24 +289,24 @@ func BenchmarkMillionExpireTogether(b *testing.B) {
 func TestParkingAccountsForEveryMessage(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 5))
-		l := openBacklog(t, feature.Level7, Options{}, GroupSettings{Ordered: seed%3 == 0})
-		l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: seed%2 == 0}})
+		l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{Ordered: seed%3 == 0})
+		l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: seed%2 == 0}})
 		l.subscribe(withPark, "a", "b")
-		published, acknowledged := 0, map[MessageID]bool{}
+		published, acknowledged := 0, map[proto.MessageID]bool{}
 		finish := func(deployment string) bool {
-			ds := l.do(&Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 50, Visibility: time.Minute}).Deliveries
+			ds := l.do(&proto.Receive{Topic: "t", Group: "g", Deployment: deployment, Max: 50, Visibility: time.Minute}).Deliveries
 			for _, d := range ds {
 				want(t, "acknowledged before", acknowledged[d.ID], false)
 				acknowledged[d.ID] = true
 			}
-			return len(ds) > 0 && l.settle(Settle{Op: Acknowledge}, ds...).Code == errs.OK
+			return len(ds) > 0 && l.settle(proto.Settle{Op: proto.Acknowledge}, ds...).Code == errs.OK
 		}
 		for range 80 {
 			switch deployment := []string{"a", "b"}[rng.IntN(2)]; rng.IntN(9) {
 			case 0, 1, 2:
-				p := copiesOf(1+rng.IntN(1<<rng.IntN(10)), NewMessage{})
+				p := copiesOf(1+rng.IntN(1<<rng.IntN(10)), proto.NewMessage{})
 				for i := range p.Messages {
-					m := keyedMessage(HeaderKey, fmt.Sprint(rng.IntN(40)))
+					m := keyedMessage(proto.HeaderKey, fmt.Sprint(rng.IntN(40)))
 					m.Deployment, m.Retention, m.Delay = deployment, time.Minute<<rng.IntN(4), time.Duration(rng.IntN(9)/8)*time.Minute
 					p.Messages[i] = m
 				}
@@ -344,9 +352,9 @@ func TestMessageOutlivesItsDelay(t *testing.T) {
 		{most: day + time.Minute, delay: day, want: day + time.Minute},
 		{named: day + time.Second, delay: day, want: day + time.Second},
 	} {
-		l, s := openBacklog(t, feature.Level7, Options{}, GroupSettings{}), TopicSettings{RetentionDefault: c.usual, RetentionMax: c.most}
-		l.do(&TopicSet{Topic: "t", Settings: &s})
-		l.do(copiesOf(1, NewMessage{Retention: c.named, RetentionDefault: c.named == 0, Delay: c.delay}))
+		l, s := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{}), proto.TopicSettings{RetentionDefault: c.usual, RetentionMax: c.most}
+		l.do(&proto.TopicSet{Topic: "t", Settings: &s})
+		l.do(copiesOf(1, proto.NewMessage{Retention: c.named, RetentionDefault: c.named == 0, Delay: c.delay}))
 		l.pass(c.delay)
 		ds, _ := l.take(1)
 		want(t, "messages", len(ds), 1)

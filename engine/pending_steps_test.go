@@ -13,13 +13,13 @@ import (
 	"tercet.dev/tercet/internal/errs"
 )
 
-func readAs(consumer string, count uint64) *StreamReadGroup {
-	return &StreamReadGroup{Group: "g", Consumer: consumer, Count: count, Streams: []StreamPosition{{Key: "t", New: true}}}
+func readAs(consumer string, count uint64) *proto.StreamReadGroup {
+	return &proto.StreamReadGroup{Group: "g", Consumer: consumer, Count: count, Streams: []proto.StreamPosition{{Key: "t", New: true}}}
 }
 
 // openPending delivers 4,000 entries to consumers "a" and "b" in turns, and returns those of "b". Every chunk has both.
-func openPending(t *testing.T, level uint32, o Options) (l backlogLog, ofB []StreamID) {
-	l = openBacklog(t, level, o, GroupSettings{MaxDeliveries: 5, Park: true})
+func openPending(t *testing.T, level uint32, o Options) (l backlogLog, ofB []proto.StreamID) {
+	l = openBacklog(t, level, o, proto.GroupSettings{MaxDeliveries: 5, Park: true})
 	l.publishKeys(4000, "")
 	for range 250 {
 		for _, e := range l.apply(readAs("a", 12), readAs("b", 4))[1].Stream.Reads[0].Entries {
@@ -30,7 +30,7 @@ func openPending(t *testing.T, level uint32, o Options) (l backlogLog, ofB []Str
 }
 
 // step applies a command, which must not read much.
-func (l backlogLog) step(c Command) (r Result) {
+func (l backlogLog) step(c proto.Command) (r proto.Result) {
 	l.t.Helper()
 	if reads := l.rowsRead(func() { r = l.do(c) }); reads > stepReadsMax {
 		l.t.Fatalf("%T read %d rows", c, reads)
@@ -43,7 +43,7 @@ func TestConsumerIsDeletedInTheSameStepsOnEveryReplica(t *testing.T) {
 	resident.residentSlots = 1 << 20
 	l, _ := openPending(t, feature.Level8, smallChunks)
 	other, _ := openPending(t, feature.Level8, resident)
-	del := &StreamGroup{Op: GroupDelConsumer, Key: "t", Group: "g", Consumer: "a", OneStep: true}
+	del := &proto.StreamGroup{Op: proto.GroupDelConsumer, Key: "t", Group: "g", Consumer: "a", OneStep: true}
 	dropped := int64(0)
 	for more := true; more; {
 		r := l.step(del)
@@ -51,15 +51,15 @@ func TestConsumerIsDeletedInTheSameStepsOnEveryReplica(t *testing.T) {
 		dropped, more = dropped+r.Count, r.Next != 0
 	}
 	want(t, "dropped, consumers and losses", fmt.Sprint(dropped, len(l.backlogGroup().Consumers), " ", l.lost()), "3000 1 skipped=3000")
-	want(t, "at level 7", openBacklog(t, feature.Level7, Options{}, GroupSettings{}).apply(del)[0].Code, errs.BadRequest)
+	want(t, "at level 7", openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{}).apply(del)[0].Code, errs.BadRequest)
 }
 
 func TestTrimDropsReferencesAmongDeletedEntriesUnread(t *testing.T) {
 	// Only the first four chunks keep their references to entries that were deleted before.
-	for refs, left := range map[RefPolicy]int{DelRef: 0, KeepRef: 16} {
+	for refs, left := range map[proto.RefPolicy]int{DelRef: 0, KeepRef: 16} {
 		l, ofB := openPending(t, feature.Level8, smallChunks)
-		l.do(&StreamDelete{Key: "t", IDs: ofB, Refs: refs})
-		want(t, "trimmed", l.step(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, Refs: DelRef}}).Count, 3000)
+		l.do(&proto.StreamDelete{Key: "t", IDs: ofB, Refs: refs})
+		want(t, "trimmed", l.step(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, Refs: proto.DelRef}}).Count, 3000)
 		if n := l.backlogGroup().Unacked(); n < left || n > left+4 {
 			t.Errorf("%d entries are pending, want about %d", n, left)
 		}
@@ -68,9 +68,9 @@ func TestTrimDropsReferencesAmongDeletedEntriesUnread(t *testing.T) {
 
 func TestFullGroupDropsTrimmedReferencesInSteps(t *testing.T) {
 	l, ofB := openPending(t, feature.Level8, smallChunks)
-	l.do(&StreamNack{Key: "t", Group: "g", IDs: ofB, Mode: NackFatal, RetryCount: -1})
+	l.do(&proto.StreamNack{Key: "t", Group: "g", IDs: ofB, Mode: proto.NackFatal, RetryCount: -1})
 	l.e.shard.Groups.UnackedMax = 3000
-	if most := l.mostReadsOf(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 8}}); most > stepReadsMax {
+	if most := l.mostReadsOf(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 8}}); most > stepReadsMax {
 		t.Errorf("a step read %d rows", most)
 	}
 	want(t, "pending entries and dead letters", fmt.Sprint(l.backlogGroup().Unacked(), l.backlogGroup().DeadLetters()), "4 1000")
@@ -81,11 +81,11 @@ func TestReadFindsARetryBehindManyTrimmedOnes(t *testing.T) {
 	resident.residentSlots = 1 << 20
 	var hashes []uint64
 	for _, o := range []Options{smallChunks, resident} {
-		l := openBacklog(t, feature.Level8, o, GroupSettings{})
+		l := openBacklog(t, feature.Level8, o, proto.GroupSettings{})
 		for range 4 {
 			l.fail(1000, time.Hour, time.Minute)
 		}
-		l.do(&StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 1}})
+		l.do(&proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 1}})
 		l.pass(time.Minute)
 		if r := l.step(readAs("a", 1)); r.Stream == nil {
 			t.Fatal("the read is empty")
@@ -107,18 +107,18 @@ func TestClaimingReadSkipsRecentDeliveries(t *testing.T) {
 }
 
 func TestHoldLeavesARestoreToItsSteps(t *testing.T) {
-	l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{})
+	l := openBacklog(t, feature.Level8, smallChunks, proto.GroupSettings{})
 	setAside(l)
-	p := Publish{Topic: "t", Messages: []NewMessage{{Retention: time.Hour, Deployment: "old"}}}
-	r := l.step(&Hold{Topic: "t", Group: "g", Visibility: time.Minute, Publish: &p})
+	p := proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Retention: time.Hour, Deployment: "old"}}}
+	r := l.step(&proto.Hold{Topic: "t", Group: "g", Visibility: time.Minute, Publish: &p})
 	want(t, "the hold", r.Codes[0], errs.Paused)
 	want(t, "delivered", len(l.receiveAll("old")), 2001)
 }
 
 func TestRestorePrecedesAStreamRead(t *testing.T) {
-	l := openBacklog(t, feature.Level8, smallChunks, GroupSettings{})
+	l := openBacklog(t, feature.Level8, smallChunks, proto.GroupSettings{})
 	setAside(l)
-	h, ref := l.e.Integrity().(*handle.Handle), GroupRef{Topic: "t", Group: "g"}
+	h, ref := l.e.Integrity().(*handle.Handle), proto.GroupRef{Topic: "t", Group: "g"}
 	if most := l.mostReadsOf(h.Restoration(ref)); most > stepReadsMax {
 		t.Errorf("a step read %d rows", most)
 	}
@@ -132,14 +132,14 @@ func TestSettleFoldsOnlyItsOwnLeases(t *testing.T) {
 	for _, folded := range []bool{false, true} {
 		l := openExpiringRetries(t)
 		_, receipts := l.fail(3, time.Hour, -1)
-		l.do(&Settle{Topic: "t", Group: "g", Op: Extend, Visibility: 10 * time.Minute, Receipts: receipts[:2]})
+		l.do(&proto.Settle{Topic: "t", Group: "g", Op: proto.Extend, Visibility: 10 * time.Minute, Receipts: receipts[:2]})
 		l.pass(2 * time.Minute)
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 		if folded {
 			l.e.shard.Groups.Fold(l.backlogGroup())
 		}
-		r := l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Reason: "no", Receipts: receipts[:1]},
-			&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: receipts})
+		r := l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Reason: "no", Receipts: receipts[:1]},
+			&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: receipts})
 		want(t, "codes", fmt.Sprint(r[1].Codes), fmt.Sprint([]errs.Code{errs.NotInFlight, errs.OK, errs.LeaseExpired}))
 		want(t, "all retries are folded", l.backlogGroup().DeadLetters() == 70_000, folded)
 		_, hash := l.e.StateHash()
@@ -151,8 +151,8 @@ func TestSettleFoldsOnlyItsOwnLeases(t *testing.T) {
 // Between the steps, an entry at each end of the list is acknowledged, and another changes its owner.
 func TestPendingListInStepsShowsOneInstant(t *testing.T) {
 	l, ofB := openPending(t, feature.Level8, smallChunks)
-	q := &Query{Kind: QueryPendingRange, Topic: "t", Group: "g", Stream: &StreamQuery{Start: ofB[2], End: StreamIDMax, Count: 3900}}
-	describe := func(a Answer, err error) (s []string) {
+	q := &proto.Query{Kind: proto.QueryPendingRange, Topic: "t", Group: "g", Stream: &proto.StreamQuery{Start: ofB[2], End: proto.StreamIDMax, Count: 3900}}
+	describe := func(a proto.Answer, err error) (s []string) {
 		for _, e := range a.Stream.Pending.Entries {
 			s = append(s, fmt.Sprint(e.ID, e.Consumer, err))
 		}
@@ -168,8 +168,8 @@ func TestPendingListInStepsShowsOneInstant(t *testing.T) {
 		}
 		atLastStep = describe(stream.AnswerStream(l.e.shard, q, &proto.ReplyBudget{}))
 		l.pass(time.Millisecond)
-		l.apply(&StreamAck{Key: "t", Group: "g", IDs: []StreamID{ofB[2+steps], ofB[900-steps]}},
-			&StreamClaim{Key: "t", Group: "g", Consumer: "c", IDs: ofB[40+steps:][:1], Idle: -1, Time: -1, RetryCount: -1})
+		l.apply(&proto.StreamAck{Key: "t", Group: "g", IDs: []proto.StreamID{ofB[2+steps], ofB[900-steps]}},
+			&proto.StreamClaim{Key: "t", Group: "g", Consumer: "c", IDs: ofB[40+steps:][:1], Idle: -1, Time: -1, RetryCount: -1})
 		then()
 		reads.Store(0)
 	}))
@@ -178,46 +178,46 @@ func TestPendingListInStepsShowsOneInstant(t *testing.T) {
 	}
 }
 
-func transactionOf(commands ...Command) *Exec {
-	exec := &Exec{}
+func transactionOf(commands ...proto.Command) *proto.Exec {
+	exec := &proto.Exec{}
 	for _, c := range commands {
-		exec.Ops = append(exec.Ops, ExecOp{Command: c})
+		exec.Ops = append(exec.Ops, proto.ExecOp{Command: c})
 	}
 	return exec
 }
 
 func TestWhichCommandsWaitForALargeGroup(t *testing.T) {
 	cleaning, _ := openPending(t, feature.Level8, smallChunks)
-	cleaning.do(&GroupSet{Topic: "t", Group: "small", Create: true})
+	cleaning.do(&proto.GroupSet{Topic: "t", Group: "small", Create: true})
 	cleaning.beginReplay(0)
 	cleaning.checkpoint()
 	cleaning.close()
 	cleaning.open()
-	overdue := openBacklog(t, feature.Level8, Options{scanLimit: 400}, GroupSettings{})
-	overdue.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true}})
+	overdue := openBacklog(t, feature.Level8, Options{scanLimit: 400}, proto.GroupSettings{})
+	overdue.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: true}})
 	overdue.fail(1000, time.Hour, -1)
 	overdue.pass(time.Minute)
-	for waits, commands := range map[[2]bool][]Command{
+	for waits, commands := range map[[2]bool][]proto.Command{
 		{true, true}: {
 			readAs("a", 1),
-			&StreamReadGroup{Group: "g", Streams: []StreamPosition{{Key: "other"}, {Key: "t"}}},
-			&Receive{Topic: "t", Group: "g"},
-			&StreamClaim{Key: "t", Group: "g"},
-			&StreamClaim{Key: "t", Group: "g", JustID: true, MinIdle: 1},
-			&StreamGroup{Op: GroupSetID, Key: "t", Group: "g"},
-			&Parked{Topic: "t", Group: "g"},
-			&Purge{Topic: "t"},
+			&proto.StreamReadGroup{Group: "g", Streams: []proto.StreamPosition{{Key: "other"}, {Key: "t"}}},
+			&proto.Receive{Topic: "t", Group: "g"},
+			&proto.StreamClaim{Key: "t", Group: "g"},
+			&proto.StreamClaim{Key: "t", Group: "g", JustID: true, MinIdle: 1},
+			&proto.StreamGroup{Op: proto.GroupSetID, Key: "t", Group: "g"},
+			&proto.Parked{Topic: "t", Group: "g"},
+			&proto.Purge{Topic: "t"},
 		},
-		{false, true}: {&StreamTrim{Key: "t"}, &Publish{Topic: "t"}},
+		{false, true}: {&proto.StreamTrim{Key: "t"}, &proto.Publish{Topic: "t"}},
 		{false, false}: {
-			&StreamClaim{Key: "t", Group: "small"},
-			&StreamClaim{Key: "other", Group: "g", Consumer: "t"},
-			&StreamClaim{Key: "t", Group: "g", JustID: true},
-			&StreamAck{Key: "t", Group: "g"},
-			&StreamNack{Key: "t", Group: "g"},
-			&Settle{Topic: "t", Group: "g", Op: Extend},
-			&StreamGroup{Op: GroupDestroy, Key: "t", Group: "g"},
-			&TopicDelete{Topic: "t"},
+			&proto.StreamClaim{Key: "t", Group: "small"},
+			&proto.StreamClaim{Key: "other", Group: "g", Consumer: "t"},
+			&proto.StreamClaim{Key: "t", Group: "g", JustID: true},
+			&proto.StreamAck{Key: "t", Group: "g"},
+			&proto.StreamNack{Key: "t", Group: "g"},
+			&proto.Settle{Topic: "t", Group: "g", Op: proto.Extend},
+			&proto.StreamGroup{Op: proto.GroupDestroy, Key: "t", Group: "g"},
+			&proto.TopicDelete{Topic: "t"},
 			transactionOf(readAs("a", 1)),
 		},
 	} {

@@ -22,37 +22,39 @@ import (
 )
 
 // Query answers a read from the applied state. Returned messages include their payloads. It may be called from any goroutine.
-func (e *Engine) Query(q Query) (Answer, error) { return e.QueryContext(context.Background(), q) }
+func (e *Engine) Query(q proto.Query) (proto.Answer, error) {
+	return e.QueryContext(context.Background(), q)
+}
 
 // QueryContext is Query, but a query of a keyed group's index fails with errs.RequestTimeout between two steps if ctx has ended.
-func (e *Engine) QueryContext(ctx context.Context, q Query) (Answer, error) {
+func (e *Engine) QueryContext(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if proto.KeyQuery(q.Kind) && e.Level() >= feature.Level3 {
 		return e.queryKeys(&q)
 	}
 	return e.queryTopics(ctx, q) // a copy, so that a query of keys stays on the stack
 }
 
-func (e *Engine) queryTopics(ctx context.Context, q Query) (Answer, error) {
+func (e *Engine) queryTopics(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil { // checked under DBMu, so that Close cannot run between the check and the read
-		return Answer{}, err
+		return proto.Answer{}, err
 	}
 	if readsGroups(&q) {
 		e.shard.Groups.FoldOverdue(&e.shard.Store.Mu, q.Topic)
 	}
 	if q.Kind >= proto.QueryStreamFirst {
-		if q.Kind == QueryStreamLen || q.Kind == QueryStreamInfo || q.Kind == QueryStreamGroups || q.Kind == QueryStreamConsumers {
-			warmCounts(e.shard.Topics, &Query{Kind: QueryTopic, Topic: q.Topic, Now: q.Now})
+		if q.Kind == proto.QueryStreamLen || q.Kind == proto.QueryStreamInfo || q.Kind == proto.QueryStreamGroups || q.Kind == proto.QueryStreamConsumers {
+			warmCounts(e.shard.Topics, &proto.Query{Kind: proto.QueryTopic, Topic: q.Topic, Now: q.Now})
 		}
 		return stream.Query(e.shard, &q)
 	}
 	warmCounts(e.shard.Topics, &q)
 	a, sizes, err := answerQueue(ctx, e.shard, &q)
 	if err != nil {
-		return Answer{}, err
+		return proto.Answer{}, err
 	}
-	if q.Kind == QueryVerify {
+	if q.Kind == proto.QueryVerify {
 		return queue.Verify(e.shard, &q, &a)
 	}
 	total := uint64(0)
@@ -68,24 +70,24 @@ func (e *Engine) queryTopics(ctx context.Context, q Query) (Answer, error) {
 		err = e.shard.Topics.LoadAll(a.Messages)
 		if errs.CodeOf(err) == errs.MessageNotFound {
 			err = nil
-			if a.Story != nil || q.Kind == QueryMessage {
+			if a.Story != nil || q.Kind == proto.QueryMessage {
 				err = errs.Of(errs.MessageNotFound)
 			}
 		}
 		queue.FinishAnswer(&a, &q)
 	}
-	if q.Kind == QueryBrowse {
+	if q.Kind == proto.QueryBrowse {
 		for i := range a.Messages {
-			a.Messages[i].Receipt = Receipt{Shard: a.Messages[i].Receipt.Shard, Offset: a.Messages[i].Receipt.Offset}
+			a.Messages[i].Receipt = proto.Receipt{Shard: a.Messages[i].Receipt.Shard, Offset: a.Messages[i].Receipt.Offset}
 		}
 	}
 	return a, err
 }
 
 // readsGroups reports whether a query may visit the unacknowledged messages of q.Topic or, without one, of all topics.
-func readsGroups(q *Query) bool {
+func readsGroups(q *proto.Query) bool {
 	switch q.Kind {
-	case QueryTopic, QueryTopics, QueryGroups, proto.QueryAllGroups, QueryBacklogs, QueryStreamGroups, QueryStreamInfo:
+	case proto.QueryTopic, proto.QueryTopics, proto.QueryGroups, proto.QueryAllGroups, proto.QueryBacklogs, proto.QueryStreamGroups, proto.QueryStreamInfo:
 		return true
 	default:
 		return q.Group != ""
@@ -94,12 +96,12 @@ func readsGroups(q *Query) bool {
 
 // queryKeys answers a key query outside a transaction: under the lock if it is small, otherwise on a snapshot.
 // A nonzero q.Max bounds the bytes of a large reply.
-func (e *Engine) queryKeys(q *Query) (Answer, error) {
+func (e *Engine) queryKeys(q *proto.Query) (proto.Answer, error) {
 	for {
-		out := &StreamAnswer{}
+		out := &proto.StreamAnswer{}
 		lapsed, err := readSmall(e.shard, q, out)
 		if errors.Is(err, keys.ErrLargeRead) && (q.Max == 0 || q.Max > limits.StepWorkMax) {
-			*out = StreamAnswer{}
+			*out = proto.StreamAnswer{}
 			if err = checkpoint.MakeRoom(e.shard); err == nil {
 				lapsed, err = readLarge(e.shard.Keyspace, q, out)
 			}
@@ -110,13 +112,13 @@ func (e *Engine) queryKeys(q *Query) (Answer, error) {
 			continue
 		}
 		if err != nil {
-			return Answer{}, err
+			return proto.Answer{}, err
 		}
-		return Answer{Stream: out, Lapsed: lapsed}, nil
+		return proto.Answer{Stream: out, Lapsed: lapsed}, nil
 	}
 }
 
-func readSmall(sh *shard.Shard, q *Query, out *StreamAnswer) (lapsed int64, err error) {
+func readSmall(sh *shard.Shard, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	sh.Store.Mu.RLock()
 	defer sh.Store.Mu.RUnlock()
 	return keys.ReadSmall(sh, q, out)
@@ -128,7 +130,7 @@ const keysWorkMax = 64 * limits.CommandWorkMax
 
 // readLarge answers a key query on a snapshot. One such read runs at a time, which bounds their
 // memory.
-func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, err error) {
+func readLarge(ks *keyspace.State, q *proto.Query, out *proto.StreamAnswer) (lapsed int64, err error) {
 	ks.LargeRead.Lock()
 	defer ks.LargeRead.Unlock()
 	ks.Store.DBMu.RLock()
@@ -152,7 +154,7 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 	memory := &keyspace.ReadMemory{Keyspace: ks}
 	defer memory.Release()
 	k.Budget, k.Room = &kv.Budget{Command: limits.CommandWorkMax, Memory: memory}, limits.TransactionBytesMax
-	if q.Kind == QueryCall && q.Stream != nil && len(q.Stream.Keys) > 0 && q.Stream.Keys[0] == "keys" {
+	if q.Kind == proto.QueryCall && q.Stream != nil && len(q.Stream.Keys) > 0 && q.Stream.Keys[0] == "keys" {
 		k.Budget.Command = keysWorkMax
 	}
 	if q.Max != 0 {
@@ -164,7 +166,7 @@ func readLarge(ks *keyspace.State, q *Query, out *StreamAnswer) (lapsed int64, e
 
 // answerQueue builds the answer without loading payloads. sizes holds the estimated size of each
 // message.
-func answerQueue(ctx context.Context, sh *shard.Shard, q *Query) (a Answer, sizes []uint64, err error) {
+func answerQueue(ctx context.Context, sh *shard.Shard, q *proto.Query) (a proto.Answer, sizes []uint64, err error) {
 	st := sh.Store
 	st.Mu.RLock()
 	if !keyed.UsesKeyIndex(sh.Groups, q) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -18,16 +19,16 @@ func TestQueriesBesideEachOther(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	const chunks, size = 4, store.ChunkMask + 1
-	p := &Publish{Topic: "t"}
+	p := &proto.Publish{Topic: "t"}
 	for i := range chunks * size {
-		p.Messages = append(p.Messages, NewMessage{Body: fmt.Append(nil, i), Retention: time.Hour})
+		p.Messages = append(p.Messages, proto.NewMessage{Body: fmt.Append(nil, i), Retention: time.Hour})
 	}
 	first := l.apply(p)[0].Published
-	given := l.apply(&Receive{Topic: "t", Group: "g", Max: chunks * size, Visibility: time.Minute})[0].Deliveries
+	given := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: chunks * size, Visibility: time.Minute})[0].Deliveries
 	if len(given) != chunks*size {
 		t.Fatalf("%d were given", len(given))
 	}
-	done := &Settle{Topic: "t", Group: "g", Op: Acknowledge}
+	done := &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge}
 	for i := range chunks {
 		done.Receipts = append(done.Receipts, given[i*size+i].Receipt) // another one of each chunk
 	}
@@ -37,10 +38,10 @@ func TestQueriesBesideEachOther(t *testing.T) {
 		all.Go(func() {
 			for range 200 {
 				for k := range chunks {
-					a, err := l.e.Query(Query{Kind: QueryStory, Topic: "t", ID: first.ID(i*size + k)})
-					want := StateLeased
+					a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: first.ID(i*size + k)})
+					want := proto.StateLeased
 					if k == i {
-						want = StateAcknowledged
+						want = proto.StateAcknowledged
 					}
 					if err != nil || a.Story.Groups[0].State != want {
 						t.Errorf("message %d of chunk %d: %+v, %v; want %v", k, i, a.Story, err, want)
@@ -59,11 +60,11 @@ func TestQueriesBesideEachOther(t *testing.T) {
 func TestEveryQueryBesideApply(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	id := l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "first")})[0].Published.ID(0)
-	receive := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
+	id := l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "first")})[0].Published.ID(0)
+	receive := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}
 	l.apply(receive)
-	for kind := range QueryKind(128) {
-		q := Query{Kind: kind, Topic: "t", Group: "g", Key: "t", ID: id, Max: 10}
+	for kind := range proto.QueryKind(128) {
+		q := proto.Query{Kind: kind, Topic: "t", Group: "g", Key: "t", ID: id, Max: 10}
 		_, alone := l.e.Query(q)
 		var reader sync.WaitGroup
 		reader.Go(func() {
@@ -75,8 +76,8 @@ func TestEveryQueryBesideApply(t *testing.T) {
 			}
 		})
 		for i := range 5 {
-			l.apply(&Publish{Topic: fmt.Sprintf("t-%d-%d", kind, i), Messages: messages(time.Hour, "other")})
-			l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "more")}, receive)
+			l.apply(&proto.Publish{Topic: fmt.Sprintf("t-%d-%d", kind, i), Messages: messages(time.Hour, "other")})
+			l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "more")}, receive)
 		}
 		reader.Wait()
 	}

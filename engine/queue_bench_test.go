@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/internal/order"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -29,9 +30,9 @@ func TestDelayedMass(t *testing.T) {
 		count = 1_000_000
 	}
 	for i := 0; i < count; i += 100 {
-		p := &Publish{Topic: fmt.Sprint("t", i/100%3)}
+		p := &proto.Publish{Topic: fmt.Sprint("t", i/100%3)}
 		for k := range 100 {
-			p.Messages = append(p.Messages, NewMessage{Body: []byte("x"), Retention: time.Hour, Delay: time.Duration(60+(i+k*601)%60) * time.Second})
+			p.Messages = append(p.Messages, proto.NewMessage{Body: []byte("x"), Retention: time.Hour, Delay: time.Duration(60+(i+k*601)%60) * time.Second})
 		}
 		l.apply(p)
 	}
@@ -46,7 +47,7 @@ func TestDelayedMass(t *testing.T) {
 				break
 			}
 			before, since := visible(l.e), time.Now()
-			l.apply(&Tick{})
+			l.apply(&proto.Tick{})
 			took = append(took, time.Since(since))
 			n := visible(l.e) - before
 			if n > limits.MaturePerEntryMax+100 {
@@ -92,9 +93,9 @@ func BenchmarkDelayedMass(b *testing.B) {
 	for range b.N {
 		l := openTest(b, Options{FS: vfs.Default, Dir: b.TempDir()})
 		for i := 0; i < *delayedCount; i += 100 {
-			p := &Publish{Topic: "t"}
+			p := &proto.Publish{Topic: "t"}
 			for k := range 100 {
-				p.Messages = append(p.Messages, NewMessage{Body: make([]byte, 100), Retention: time.Hour, Delay: time.Duration(60+(i/100+k)%60) * time.Second})
+				p.Messages = append(p.Messages, proto.NewMessage{Body: make([]byte, 100), Retention: time.Hour, Delay: time.Duration(60+(i/100+k)%60) * time.Second})
 			}
 			l.apply(p)
 			l.entries = l.entries[:len(l.entries):len(l.entries)]
@@ -111,7 +112,7 @@ func BenchmarkDelayedMass(b *testing.B) {
 				l.pass(time.Duration(at-l.now.Cluster) * time.Millisecond)
 			}
 			start := time.Now()
-			l.apply(&Tick{})
+			l.apply(&proto.Tick{})
 			took = append(took, time.Since(start))
 			total += took[len(took)-1]
 		}
@@ -135,15 +136,15 @@ func BenchmarkPublishKeys(b *testing.B) {
 				l := openTest(b, Options{FS: vfs.Default, Dir: b.TempDir()})
 				defer l.close()
 				serial, index := 0, uint64(0)
-				var eb EntryBuilder
+				var eb proto.EntryBuilder
 				var cmd []byte
 				publish := func(topic string, perEntry, batch, size int, keyed bool) {
 					eb.Reset(1, l.now, perEntry*(size+64))
 					for range perEntry / batch {
-						p := &Publish{Topic: topic}
+						p := &proto.Publish{Topic: topic}
 						for range batch {
 							serial++
-							m := NewMessage{Body: make([]byte, size), Retention: 24 * time.Hour}
+							m := proto.NewMessage{Body: make([]byte, size), Retention: 24 * time.Hour}
 							if keyed {
 								m.Key = fmt.Sprint("key-", serial)
 							}
@@ -192,15 +193,15 @@ func BenchmarkDeploymentBehind(b *testing.B) {
 			l := openTest(b, Options{FS: vfs.Default, Dir: b.TempDir()})
 			defer l.close()
 			for i := 0; i < before; i += 100 {
-				l.apply(&Publish{Topic: "t", Messages: deployed("x", 100)})
+				l.apply(&proto.Publish{Topic: "t", Messages: deployed("x", 100)})
 			}
 			l.checkpoint()
 			for b.Loop() {
-				r := l.apply(&Publish{Topic: "t", Messages: deployed("y", 1)}, &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Deployment: "y"})[1]
+				r := l.apply(&proto.Publish{Topic: "t", Messages: deployed("y", 1)}, &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Deployment: "y"})[1]
 				if len(r.Deliveries) != 1 {
 					b.Fatalf("received %+v", r)
 				}
-				l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{r.Deliveries[0].Receipt}})
+				l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{r.Deliveries[0].Receipt}})
 			}
 		})
 	}

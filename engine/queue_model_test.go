@@ -37,36 +37,36 @@ type queueModel struct {
 
 type qTopic struct {
 	made     int
-	settings TopicSettings
+	settings proto.TopicSettings
 	messages []*qMessage // in the order of the log
 	delayed  []*qMessage
-	byID     map[MessageID]*qMessage
+	byID     map[proto.MessageID]*qMessage
 	keys     map[string]qKey
 	groups   map[string]*qGroup
 }
 
 type qKey struct {
-	id      MessageID
+	id      proto.MessageID
 	expires int64
 }
 
 type qMessage struct {
-	id                MessageID
+	id                proto.MessageID
 	body              []byte
 	large             bool
 	dep, key          string
 	published, expiry int64
 	due, first        int64 // of a delayed one; first is where it was staged
 	moved, gone       bool
-	visible           int64    // when it came into the log
-	stream            StreamID // once it was given
-	off               int      // -1 while it is delayed
+	visible           int64          // when it came into the log
+	stream            proto.StreamID // once it was given
+	off               int            // -1 while it is delayed
 }
 
 type qGroup struct {
 	start    int
 	epoch    uint64
-	settings GroupSettings
+	settings proto.GroupSettings
 	given    map[int]*qLease
 	done     map[int]bool
 }
@@ -103,7 +103,7 @@ func (m *queueModel) topic(name string) *qTopic {
 	t := m.topics[name]
 	if t == nil {
 		m.made++
-		t = &qTopic{made: m.made, byID: map[MessageID]*qMessage{}, keys: map[string]qKey{}, groups: map[string]*qGroup{}}
+		t = &qTopic{made: m.made, byID: map[proto.MessageID]*qMessage{}, keys: map[string]qKey{}, groups: map[string]*qGroup{}}
 		m.topics[name] = t
 	}
 	return t
@@ -308,7 +308,7 @@ func (m *queueModel) expiring(t *qTopic, g *qGroup, dep string, rate uint64) (co
 			continue
 		}
 		rank++
-		late := rate == DrainNone || max(m.now+rank*1_000_000/int64(rate), m.held(g, x)) >= x.expiry
+		late := rate == proto.DrainNone || max(m.now+rank*1_000_000/int64(rate), m.held(g, x)) >= x.expiry
 		if x.expiry != order.Never && (late || t.settings.Paused || g.settings.Paused) {
 			count++
 		}
@@ -340,7 +340,7 @@ func (m *queueModel) grant(t *qTopic, g *qGroup, off int, vis time.Duration) str
 	return fmt.Sprintf("%d@%d#%d ", off, l.epoch, l.count)
 }
 
-func (m *queueModel) receive(c *Receive) string {
+func (m *queueModel) receive(c *proto.Receive) string {
 	t := m.topic(c.Topic)
 	g := t.group(c.Group, c.Latest)
 	dep := c.Deployment
@@ -380,12 +380,12 @@ func (m *queueModel) receive(c *Receive) string {
 	return "ok "
 }
 
-func (m *queueModel) receiveID(c *ReceiveID) string {
+func (m *queueModel) receiveID(c *proto.ReceiveID) string {
 	t := m.topics[c.Topic]
 	if t == nil {
 		return errs.MessageNotFound.String()
 	}
-	if c.ID.Kind == KindDuplicate {
+	if c.ID.Kind == proto.KindDuplicate {
 		if x := t.byID[c.ID.Original()]; x != nil && !x.gone && x.expiry > m.now {
 			return errs.Duplicate.String()
 		}
@@ -433,7 +433,7 @@ func (m *queueModel) routedStill(t *qTopic, g *qGroup, x *qMessage) bool {
 }
 
 // settle is what becomes of one receipt; of is the group that gave it.
-func (m *queueModel) settle(c *Settle, of *qGroup, off int, epoch uint64) errs.Code {
+func (m *queueModel) settle(c *proto.Settle, of *qGroup, off int, epoch uint64) errs.Code {
 	t := m.topics[c.Topic]
 	if t == nil || t.groups[c.Group] != of {
 		return errs.MessageNotFound
@@ -446,8 +446,8 @@ func (m *queueModel) settle(c *Settle, of *qGroup, off int, epoch uint64) errs.C
 		return errs.MessageNotFound
 	case l.epoch != epoch:
 		return errs.NotHolder
-	case l.late && c.Op == Acknowledge:
-	case l.late && (c.Op == Release || c.Op == Extend && c.Visibility == 0):
+	case l.late && c.Op == proto.Acknowledge:
+	case l.late && (c.Op == proto.Release || c.Op == proto.Extend && c.Visibility == 0):
 		l.late, l.note = false, c.Reason
 		return errs.OK
 	case l.released || l.parked:
@@ -457,13 +457,13 @@ func (m *queueModel) settle(c *Settle, of *qGroup, off int, epoch uint64) errs.C
 	}
 	until := m.now + c.Visibility.Milliseconds()
 	switch {
-	case c.Op == Acknowledge:
+	case c.Op == proto.Acknowledge:
 		delete(g.given, off)
 		g.done[off] = true
 		m.noteDone(t, off)
-	case c.Op == Route:
+	case c.Op == proto.Route:
 		l.routed = true
-	case c.Op == Release || c.Visibility == 0:
+	case c.Op == proto.Release || c.Visibility == 0:
 		l.note = c.Reason
 		l.deadline = m.now
 		if most := g.settings.MaxDeliveries; most > 0 && l.count-l.base >= most {
@@ -484,7 +484,7 @@ func (m *queueModel) settle(c *Settle, of *qGroup, off int, epoch uint64) errs.C
 }
 
 // publish judges a publish and, if it is not refused, makes its messages: the IDs tell where they are.
-func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []NewMessage, large []byte) errs.Code {
+func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []proto.NewMessage, large []byte) errs.Code {
 	s := &t.settings
 	var retentions []time.Duration
 	for i := range messages {
@@ -539,7 +539,7 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []Ne
 	}
 	for i := range messages {
 		n := &messages[i]
-		x := &qMessage{id: MessageID{Index: index, Pos: *pos, Kind: KindPlain}, body: n.Body, large: large != nil, dep: n.Deployment, key: n.Key,
+		x := &qMessage{id: proto.MessageID{Index: index, Pos: *pos, Kind: proto.KindPlain}, body: n.Body, large: large != nil, dep: n.Deployment, key: n.Key,
 			published: m.now, expiry: order.Never, visible: m.now, off: -1}
 		*pos++
 		if large != nil {
@@ -551,7 +551,7 @@ func (m *queueModel) publish(t *qTopic, index uint64, pos *uint32, messages []Ne
 			x.expiry = m.now + window
 		}
 		if n.Delay > 0 {
-			x.id.Kind = KindDelayed
+			x.id.Kind = proto.KindDelayed
 		}
 		if n.Key != "" {
 			name := n.Deployment + "/" + n.Key
@@ -585,7 +585,7 @@ func (m *queueModel) purge(t *qTopic) {
 	}
 }
 
-func (m *queueModel) groupSet(c *GroupSet) errs.Code {
+func (m *queueModel) groupSet(c *proto.GroupSet) errs.Code {
 	t := m.topics[c.Topic]
 	var g *qGroup
 	if t != nil {
@@ -606,9 +606,9 @@ func (m *queueModel) groupSet(c *GroupSet) errs.Code {
 		before := g.start
 		g.start = 0
 		switch c.Start.Kind {
-		case StartEnd:
+		case proto.StartEnd:
 			g.start = len(t.messages)
-		case StartTime:
+		case proto.StartTime:
 			at := c.Start.Time - testStart.Wall + testStart.Cluster
 			g.start = len(t.messages)
 			for off, x := range t.messages {
@@ -617,10 +617,10 @@ func (m *queueModel) groupSet(c *GroupSet) errs.Code {
 					break
 				}
 			}
-		case StartID:
+		case proto.StartID:
 			g.start = 1 + slices.IndexFunc(t.messages, func(x *qMessage) bool { return x.stream == c.Start.ID })
 		}
-		backwards := c.Start.Kind == StartBeginning
+		backwards := c.Start.Kind == proto.StartBeginning
 		for off, x := range t.messages {
 			backwards = backwards || off >= g.start && !x.gone && x.expiry > m.now && (off < before || g.done[off] || g.given[off] != nil)
 		}
@@ -648,7 +648,7 @@ func (m *queueModel) groupSet(c *GroupSet) errs.Code {
 	return errs.OK
 }
 
-func (m *queueModel) parked(c *Parked) string {
+func (m *queueModel) parked(c *proto.Parked) string {
 	t := m.topics[c.Topic]
 	switch {
 	case t == nil:
@@ -677,7 +677,7 @@ func (m *queueModel) parked(c *Parked) string {
 		l := g.given[off]
 		switch {
 		case c.DryRun:
-		case c.Op == Redrive:
+		case c.Op == proto.Redrive:
 			l.late, l.parked, l.released, l.deadline, l.base = false, false, true, m.now, l.count
 		default:
 			delete(g.given, off)
@@ -701,7 +701,7 @@ func (t *qTopic) changes() (n int) {
 	return n
 }
 
-func (m *queueModel) change(c *Delayed) errs.Code {
+func (m *queueModel) change(c *proto.Delayed) errs.Code {
 	t := m.topics[c.Topic]
 	if t == nil {
 		return errs.MessageNotFound
@@ -735,7 +735,7 @@ func (m *queueModel) change(c *Delayed) errs.Code {
 
 // qGrant is a grant that was seen, and what the observer knows of it.
 type qGrant struct {
-	receipt      Receipt
+	receipt      proto.Receipt
 	topic, group string
 	of           *qGroup
 	dep          string
@@ -753,15 +753,15 @@ type queueMachine struct {
 	l       *testLog
 	fs      *memfs.FS
 	m       *queueModel
-	ids     []MessageID
+	ids     []proto.MessageID
 	idTopic []string
 	grants  []qGrant
 	uploads []uint64
 	seen    map[[3]uint64]*qSeen // topic incarnation, group incarnation, offset
 	epochs  map[[2]uint64]uint64
 	bodies  map[string]int64 // of every message that was accepted: when it may first be given
-	keyed   map[string]MessageID
-	waiters map[GroupRef]bool
+	keyed   map[string]proto.MessageID
+	waiters map[proto.GroupRef]bool
 	hits    map[string]int
 	serial  int
 	// removing: the entry at hand empties or deletes a topic.
@@ -776,9 +776,9 @@ var (
 	qGroupGen = rapid.SampledFrom([]string{"g", "g", "g", "h"})
 )
 
-func (q *queueMachine) message(rt *rapid.T) NewMessage {
+func (q *queueMachine) message(rt *rapid.T) proto.NewMessage {
 	q.serial++
-	n := NewMessage{Body: fmt.Appendf(nil, "m%d", q.serial), Retention: lifeGen.Draw(rt, "retention"), Deployment: depGen.Draw(rt, "dep")}
+	n := proto.NewMessage{Body: fmt.Appendf(nil, "m%d", q.serial), Retention: lifeGen.Draw(rt, "retention"), Deployment: depGen.Draw(rt, "dep")}
 	switch rapid.IntRange(0, 5).Draw(rt, "extra") {
 	case 0:
 		n.Delay = rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, 10 * time.Second, 45 * time.Second, 24 * time.Hour}).Draw(rt, "delay")
@@ -792,8 +792,8 @@ func (q *queueMachine) message(rt *rapid.T) NewMessage {
 	return n
 }
 
-func (q *queueMachine) settings(rt *rapid.T) *GroupSettings {
-	s := &GroupSettings{Paused: rapid.IntRange(0, 7).Draw(rt, "paused") == 5, MaxDeliveries: uint32(rapid.SampledFrom([]int{0, 0, 1, 2}).Draw(rt, "deliveries")),
+func (q *queueMachine) settings(rt *rapid.T) *proto.GroupSettings {
+	s := &proto.GroupSettings{Paused: rapid.IntRange(0, 7).Draw(rt, "paused") == 5, MaxDeliveries: uint32(rapid.SampledFrom([]int{0, 0, 1, 2}).Draw(rt, "deliveries")),
 		Park: rapid.Bool().Draw(rt, "park"), ParkedRetention: rapid.SampledFrom([]time.Duration{0, time.Hour}).Draw(rt, "keep"),
 		InitialDelay: rapid.SampledFrom([]time.Duration{0, 0, 0, 4 * time.Second}).Draw(rt, "initial"),
 		StartDelay:   rapid.SampledFrom([]time.Duration{0, 0, 0, 3 * time.Second}).Draw(rt, "start"), MaxConcurrency: concGen.Draw(rt, "conc")}
@@ -809,85 +809,85 @@ func (q *queueMachine) settings(rt *rapid.T) *GroupSettings {
 }
 
 // someID is an ID that was given out, or one that does not exist.
-func (q *queueMachine) someID(rt *rapid.T, topic string) (string, MessageID) {
+func (q *queueMachine) someID(rt *rapid.T, topic string) (string, proto.MessageID) {
 	if len(q.ids) == 0 || rapid.IntRange(0, 9).Draw(rt, "known") == 0 {
-		return topic, MessageID{Index: uint64(len(q.l.entries)) + 1, Pos: uint32(rapid.IntRange(0, 2).Draw(rt, "pos")), Kind: KindDelayed}
+		return topic, proto.MessageID{Index: uint64(len(q.l.entries)) + 1, Pos: uint32(rapid.IntRange(0, 2).Draw(rt, "pos")), Kind: proto.KindDelayed}
 	}
 	i := rapid.IntRange(max(0, len(q.ids)-12), len(q.ids)-1).Draw(rt, "id")
 	return q.idTopic[i], q.ids[i]
 }
 
-func (q *queueMachine) draw(rt *rapid.T) Command {
+func (q *queueMachine) draw(rt *rapid.T) proto.Command {
 	topic, group := qTopicGen.Draw(rt, "topic"), qGroupGen.Draw(rt, "group")
 	verbs := []string{"publish", "publish", "publish", "publish", "receive", "receive", "receive", "receive", "receive", "exclude", "exclude", "byid", "ack", "ack", "release", "release", "extend", "route",
 		"set", "set", "seek", "topic", "purge", "delete", "ungroup", "parked", "parked", "delayed", "upload", "upload"}
 	switch rapid.SampledFrom(verbs).Draw(rt, "verb") {
 	case "publish":
-		p := &Publish{Topic: topic}
+		p := &proto.Publish{Topic: topic}
 		for range rapid.IntRange(1, 4).Draw(rt, "count") {
 			p.Messages = append(p.Messages, q.message(rt))
 		}
 		return p
 	case "receive":
-		return &Receive{Topic: topic, Group: group, Max: rapid.IntRange(1, 5).Draw(rt, "max"), Visibility: visGen.Draw(rt, "vis"),
+		return &proto.Receive{Topic: topic, Group: group, Max: rapid.IntRange(1, 5).Draw(rt, "max"), Visibility: visGen.Draw(rt, "vis"),
 			MaxConcurrency: concGen.Draw(rt, "conc"), Deployment: depGen.Draw(rt, "dep"), Latest: rapid.Bool().Draw(rt, "latest")}
 	case "byid":
-		c := &ReceiveID{Group: group, Visibility: visGen.Draw(rt, "vis"), MaxConcurrency: concGen.Draw(rt, "conc"), Deployment: depGen.Draw(rt, "dep")}
+		c := &proto.ReceiveID{Group: group, Visibility: visGen.Draw(rt, "vis"), MaxConcurrency: concGen.Draw(rt, "conc"), Deployment: depGen.Draw(rt, "dep")}
 		c.Topic, c.ID = q.someID(rt, topic)
 		return c
 	case "ack":
-		return q.drawSettle(rt, &Settle{Op: Acknowledge})
+		return q.drawSettle(rt, &proto.Settle{Op: proto.Acknowledge})
 	case "release":
-		return q.drawSettle(rt, &Settle{Op: Release, Visibility: rapid.SampledFrom([]time.Duration{0, 0, 2 * time.Second, time.Minute}).Draw(rt, "vis"),
+		return q.drawSettle(rt, &proto.Settle{Op: proto.Release, Visibility: rapid.SampledFrom([]time.Duration{0, 0, 2 * time.Second, time.Minute}).Draw(rt, "vis"),
 			Reason: rapid.SampledFrom([]string{"", "bad", "worse"}).Draw(rt, "reason")})
 	case "extend":
-		return q.drawSettle(rt, &Settle{Op: Extend, Visibility: visGen.Draw(rt, "vis")})
+		return q.drawSettle(rt, &proto.Settle{Op: proto.Extend, Visibility: visGen.Draw(rt, "vis")})
 	case "route":
-		return q.drawSettle(rt, &Settle{Op: Route})
+		return q.drawSettle(rt, &proto.Settle{Op: proto.Route})
 	case "set":
-		return &GroupSet{Topic: topic, Group: group, Create: rapid.Bool().Draw(rt, "create"), Settings: q.settings(rt)}
+		return &proto.GroupSet{Topic: topic, Group: group, Create: rapid.Bool().Draw(rt, "create"), Settings: q.settings(rt)}
 	case "exclude":
-		return &GroupSet{Topic: topic, Group: group, Create: true, Settings: &GroupSettings{
+		return &proto.GroupSet{Topic: topic, Group: group, Create: true, Settings: &proto.GroupSettings{
 			ExcludeDeployments: rapid.SampledFrom([][]string{nil, {"x"}, {"x", "y"}, {"y"}}).Draw(rt, "excluded")}}
 	case "seek":
-		c := &GroupSet{Topic: topic, Group: group, Seek: true}
-		c.Start.Kind = rapid.SampledFrom([]StartKind{StartBeginning, StartEnd, StartTime}).Draw(rt, "kind")
-		if c.Start.Kind == StartTime {
+		c := &proto.GroupSet{Topic: topic, Group: group, Seek: true}
+		c.Start.Kind = rapid.SampledFrom([]proto.StartKind{proto.StartBeginning, proto.StartEnd, proto.StartTime}).Draw(rt, "kind")
+		if c.Start.Kind == proto.StartTime {
 			c.Start.Time = q.l.now.Wall - rapid.Int64Range(0, 20_000).Draw(rt, "ago")
 		}
 		if t := q.m.topics[topic]; t != nil && rapid.Bool().Draw(rt, "behind") {
-			if i := slices.IndexFunc(t.messages, func(x *qMessage) bool { return x.stream != StreamID{} && !x.gone }); i >= 0 {
-				c.Start = Start{Kind: StartID, ID: t.messages[i].stream}
+			if i := slices.IndexFunc(t.messages, func(x *qMessage) bool { return x.stream != proto.StreamID{} && !x.gone }); i >= 0 {
+				c.Start = proto.Start{Kind: proto.StartID, ID: t.messages[i].stream}
 			}
 		}
 		return c
 	case "topic":
-		return &TopicSet{Topic: topic, Create: true, Settings: &TopicSettings{Paused: rapid.IntRange(0, 9).Draw(rt, "paused") == 5,
+		return &proto.TopicSet{Topic: topic, Create: true, Settings: &proto.TopicSettings{Paused: rapid.IntRange(0, 9).Draw(rt, "paused") == 5,
 			RetentionMax: rapid.SampledFrom([]time.Duration{0, 0, 30 * time.Second}).Draw(rt, "longest"), RetentionDefault: 20 * time.Second,
 			DepthMax: uint64(rapid.SampledFrom([]int{0, 0, 12}).Draw(rt, "depth")), DropAcknowledged: rapid.Bool().Draw(rt, "drop")}}
 	case "purge":
 		if rapid.IntRange(0, 7).Draw(rt, "really") == 5 {
-			return &Purge{Topic: topic}
+			return &proto.Purge{Topic: topic}
 		}
 	case "delete":
 		if rapid.IntRange(0, 7).Draw(rt, "really") == 5 {
-			return &TopicDelete{Topic: topic}
+			return &proto.TopicDelete{Topic: topic}
 		}
 	case "ungroup":
 		if rapid.IntRange(0, 7).Draw(rt, "really") == 5 {
-			return &GroupDelete{Topic: topic, Group: group}
+			return &proto.GroupDelete{Topic: topic, Group: group}
 		}
 	case "parked":
-		c := &Parked{Topic: topic, Group: group, Op: rapid.SampledFrom([]ParkedOp{Redrive, Drop}).Draw(rt, "op"), Max: rapid.IntRange(1, 3).Draw(rt, "max"),
+		c := &proto.Parked{Topic: topic, Group: group, Op: rapid.SampledFrom([]proto.ParkedOp{proto.Redrive, proto.Drop}).Draw(rt, "op"), Max: rapid.IntRange(1, 3).Draw(rt, "max"),
 			DryRun: rapid.IntRange(0, 3).Draw(rt, "dry") == 0}
 		c.Filter.Error = rapid.SampledFrom([]string{"", "", "ba", "worse"}).Draw(rt, "error")
 		if rapid.IntRange(0, 3).Draw(rt, "ids") == 0 {
 			_, id := q.someID(rt, topic)
-			c.Filter.IDs = []MessageID{id}
+			c.Filter.IDs = []proto.MessageID{id}
 		}
 		return c
 	case "delayed":
-		c := &Delayed{Cancel: rapid.Bool().Draw(rt, "cancel"), Delay: rapid.SampledFrom([]time.Duration{0, time.Second, 20 * time.Second, time.Hour}).Draw(rt, "delay")}
+		c := &proto.Delayed{Cancel: rapid.Bool().Draw(rt, "cancel"), Delay: rapid.SampledFrom([]time.Duration{0, time.Second, 20 * time.Second, time.Hour}).Draw(rt, "delay")}
 		c.Topic, c.ID = q.someID(rt, topic)
 		if c.Cancel {
 			c.Delay = 0
@@ -896,37 +896,37 @@ func (q *queueMachine) draw(rt *rapid.T) Command {
 	case "upload":
 		return q.drawUpload(rt, topic)
 	}
-	return &Tick{}
+	return &proto.Tick{}
 }
 
-func (q *queueMachine) drawUpload(rt *rapid.T, topic string) Command {
+func (q *queueMachine) drawUpload(rt *rapid.T, topic string) proto.Command {
 	if len(q.uploads) == 0 || rapid.IntRange(0, 3).Draw(rt, "open") == 0 {
-		return &UploadOpen{Topic: topic, Key: rapid.SampledFrom([]string{"", "", "k"}).Draw(rt, "key"), Deployment: depGen.Draw(rt, "dep")}
+		return &proto.UploadOpen{Topic: topic, Key: rapid.SampledFrom([]string{"", "", "k"}).Draw(rt, "key"), Deployment: depGen.Draw(rt, "dep")}
 	}
 	id := q.uploads[rapid.IntRange(max(0, len(q.uploads)-3), len(q.uploads)-1).Draw(rt, "upload")]
 	u := q.m.uploads[id]
 	if u == nil {
-		return &UploadPart{Upload: id, Data: []byte("late")}
+		return &proto.UploadPart{Upload: id, Data: []byte("late")}
 	}
 	switch rapid.SampledFrom([]string{"part", "commit", "commit", "abort"}).Draw(rt, "step") {
 	case "part":
 		size := rapid.SampledFrom([]int{1, 9, 9, limits.PartBytes}).Draw(rt, "size")
 		q.serial++
 		data := bytes.Repeat([]byte{byte(q.serial)}, size)
-		return &UploadPart{Upload: id, Number: u.parts, Data: data}
+		return &proto.UploadPart{Upload: id, Number: u.parts, Data: data}
 	case "commit":
 		if u.parts > 0 {
 			n := q.message(rt)
 			n.Body = nil
-			return &UploadCommit{Upload: id, Message: n, Parts: u.parts, Bytes: int64(len(u.data)), CRC: crc32.Checksum(u.data, proto.Castagnoli)}
+			return &proto.UploadCommit{Upload: id, Message: n, Parts: u.parts, Bytes: int64(len(u.data)), CRC: crc32.Checksum(u.data, proto.Castagnoli)}
 		}
 	}
-	return &UploadAbort{Upload: id}
+	return &proto.UploadAbort{Upload: id}
 }
 
-func (q *queueMachine) drawSettle(rt *rapid.T, c *Settle) Command {
+func (q *queueMachine) drawSettle(rt *rapid.T, c *proto.Settle) proto.Command {
 	if len(q.grants) == 0 {
-		return &Tick{}
+		return &proto.Tick{}
 	}
 	first := rapid.IntRange(max(0, len(q.grants)-10), len(q.grants)-1).Draw(rt, "receipt")
 	g := q.grants[first]
@@ -943,9 +943,9 @@ func (q *queueMachine) drawSettle(rt *rapid.T, c *Settle) Command {
 }
 
 // apply proposes the commands as one entry and compares every result with the model's.
-func (q *queueMachine) apply(rt *rapid.T, cmds []Command) []Result {
+func (q *queueMachine) apply(rt *rapid.T, cmds []proto.Command) []proto.Result {
 	q.l.t = rt
-	q.removing = slices.ContainsFunc(cmds, func(c Command) bool { return c.Kind() == CmdPurge || c.Kind() == CmdTopicDelete })
+	q.removing = slices.ContainsFunc(cmds, func(c proto.Command) bool { return c.Kind() == proto.CmdPurge || c.Kind() == proto.CmdTopicDelete })
 	res := q.l.apply(cmds...)
 	index := uint64(len(q.l.entries))
 	q.m.begin(q.l.now.Cluster)
@@ -955,22 +955,22 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []Command) []Result {
 		got, want := r.Code.String(), "ok"
 		before := pos
 		switch c := c.(type) {
-		case *Publish:
+		case *proto.Publish:
 			t := q.m.topics[c.Topic]
-			if t == nil && !slices.ContainsFunc(c.Messages, func(n NewMessage) bool { return n.Retention > 0 && n.Delay > n.Retention }) {
+			if t == nil && !slices.ContainsFunc(c.Messages, func(n proto.NewMessage) bool { return n.Retention > 0 && n.Delay > n.Retention }) {
 				t = q.m.topic(c.Topic)
 			}
 			if want = errs.BadRequest.String(); t != nil {
 				want = q.m.publish(t, index, &pos, c.Messages, nil).String()
 			}
 			q.published(rt, c.Topic, r, c.Messages)
-		case *Receive:
+		case *proto.Receive:
 			want, got = q.m.receive(c), show(c, r)
 			q.observe(rt, c.Topic, c.Group, c.Deployment, r, false)
-		case *ReceiveID:
+		case *proto.ReceiveID:
 			want, got = q.m.receiveID(c), show(c, r)
 			q.observe(rt, c.Topic, c.Group, c.Deployment, r, true)
-		case *Settle:
+		case *proto.Settle:
 			var codes []errs.Code
 			for _, rc := range c.Receipts {
 				of := q.grants[slices.IndexFunc(q.grants, func(g qGrant) bool { return g.receipt == rc })].of
@@ -978,10 +978,10 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []Command) []Result {
 			}
 			want, got = fmt.Sprint(codes), fmt.Sprint(r.Codes)
 			q.settled(rt, c, r)
-		case *TopicSet:
+		case *proto.TopicSet:
 			q.m.topic(c.Topic).settings = *c.Settings
 			q.m.catching[q.m.topic(c.Topic)] = true
-		case *TopicDelete:
+		case *proto.TopicDelete:
 			if t := q.m.topics[c.Topic]; t == nil {
 				want = errs.TopicNotFound.String()
 			} else {
@@ -993,19 +993,19 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []Command) []Result {
 				}
 				q.forget(c.Topic)
 			}
-		case *Purge:
+		case *proto.Purge:
 			if t := q.m.topics[c.Topic]; t == nil {
 				want = errs.TopicNotFound.String()
 			} else {
 				q.m.purge(t)
 				q.forget(c.Topic)
 			}
-		case *GroupSet:
+		case *proto.GroupSet:
 			want = q.m.groupSet(c).String()
 			if c.Seek {
 				clear(q.seen) // an explicit repetition: what was seen of the group says nothing any more
 			}
-		case *GroupDelete:
+		case *proto.GroupDelete:
 			switch t := q.m.topics[c.Topic]; {
 			case t == nil:
 				want = errs.TopicNotFound.String()
@@ -1015,22 +1015,22 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []Command) []Result {
 				delete(t.groups, c.Group)
 				q.m.catching[t] = true
 			}
-		case *Parked:
+		case *proto.Parked:
 			want, got = q.m.parked(c), fmt.Sprintf("%v %d %d", r.Code, r.Count, r.Next)
 			if r.Count > 0 && !c.DryRun {
 				q.hits[fmt.Sprint("parked op ", c.Op)]++
 			}
-		case *Delayed:
+		case *proto.Delayed:
 			want = q.m.change(c).String()
-		case *UploadOpen:
+		case *proto.UploadOpen:
 			want = q.open(c, r, &pos)
 			got = fmt.Sprint(r.Upload != 0)
-		case *UploadPart:
+		case *proto.UploadPart:
 			want = q.part(c).String()
-		case *UploadCommit:
+		case *proto.UploadCommit:
 			u := q.m.uploads[c.Upload]
 			if want = errs.UploadNotFound.String(); u != nil {
-				code := q.m.publish(u.topic, index, &pos, []NewMessage{c.Message}, u.data)
+				code := q.m.publish(u.topic, index, &pos, []proto.NewMessage{c.Message}, u.data)
 				if want = code.String(); code == errs.OK {
 					delete(q.m.uploads, c.Upload)
 					q.bodies[string(u.data)] = q.m.now + c.Message.Delay.Milliseconds()
@@ -1041,7 +1041,7 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []Command) []Result {
 					}
 				}
 			}
-		case *UploadAbort:
+		case *proto.UploadAbort:
 			if _, ok := q.m.uploads[c.Upload]; !ok {
 				want = errs.UploadNotFound.String()
 			}
@@ -1079,7 +1079,7 @@ func (q *queueMachine) apply(rt *rapid.T, cmds []Command) []Result {
 // forget: what was seen of a topic that was emptied says nothing any more.
 func (q *queueMachine) forget(string) { clear(q.seen) }
 
-func (q *queueMachine) open(c *UploadOpen, r *Result, pos *uint32) string {
+func (q *queueMachine) open(c *proto.UploadOpen, r *proto.Result, pos *uint32) string {
 	t := q.m.topic(c.Topic)
 	if k, ok := t.keys[c.Deployment+"/"+c.Key]; ok && c.Key != "" && k.expires > q.m.now {
 		*pos++
@@ -1090,7 +1090,7 @@ func (q *queueMachine) open(c *UploadOpen, r *Result, pos *uint32) string {
 	return "true"
 }
 
-func (q *queueMachine) part(c *UploadPart) errs.Code {
+func (q *queueMachine) part(c *proto.UploadPart) errs.Code {
 	u := q.m.uploads[c.Upload]
 	switch {
 	case u == nil:
@@ -1107,12 +1107,12 @@ func (q *queueMachine) part(c *UploadPart) errs.Code {
 
 // published notes the IDs of a publish: those of messages, and those of duplicates, which lead to the first of their
 // key (S7).
-func (q *queueMachine) published(rt *rapid.T, topic string, r *Result, messages []NewMessage) {
+func (q *queueMachine) published(rt *rapid.T, topic string, r *proto.Result, messages []proto.NewMessage) {
 	for k := range r.Published.Count {
 		id := r.Published.ID(int(k))
 		q.ids, q.idTopic = append(q.ids, id), append(q.idTopic, topic)
 		t := q.m.topics[topic]
-		if id.Kind == KindDuplicate {
+		if id.Kind == proto.KindDuplicate {
 			q.hits["duplicate"]++
 			if t.byID[id.Original()] == nil {
 				rt.Fatalf("%v leads to a message that does not exist", id)
@@ -1128,16 +1128,16 @@ func (q *queueMachine) published(rt *rapid.T, topic string, r *Result, messages 
 	}
 }
 
-func (q *queueMachine) settled(rt *rapid.T, c *Settle, r *Result) {
+func (q *queueMachine) settled(rt *rapid.T, c *proto.Settle, r *proto.Result) {
 	for i, rc := range c.Receipts {
 		s := q.seen[[3]uint64{rc.Topic, rc.Group, rc.Offset}]
 		if r.Codes[i] != errs.OK || s == nil {
 			continue
 		}
 		switch c.Op {
-		case Acknowledge:
+		case proto.Acknowledge:
 			s.acked = true
-		case Route:
+		case proto.Route:
 			s.until = 0 // whoever asks for it may have it
 		default:
 			s.until = q.m.now + c.Visibility.Milliseconds()
@@ -1145,7 +1145,7 @@ func (q *queueMachine) settled(rt *rapid.T, c *Settle, r *Result) {
 	}
 }
 
-func (q *queueMachine) observe(rt *rapid.T, topic, group, dep string, r *Result, byID bool) {
+func (q *queueMachine) observe(rt *rapid.T, topic, group, dep string, r *proto.Result, byID bool) {
 	if len(r.Deliveries) == 0 {
 		return
 	}
@@ -1153,7 +1153,7 @@ func (q *queueMachine) observe(rt *rapid.T, topic, group, dep string, r *Result,
 		rt.Fatal(err)
 	}
 	t := q.m.topics[topic]
-	granted := slices.SortedFunc(slices.Values(r.Deliveries), func(a, b Delivery) int { return cmp.Compare(a.Receipt.Epoch, b.Receipt.Epoch) })
+	granted := slices.SortedFunc(slices.Values(r.Deliveries), func(a, b proto.Delivery) int { return cmp.Compare(a.Receipt.Epoch, b.Receipt.Epoch) })
 	for _, d := range granted {
 		x := t.messages[d.Receipt.Offset]
 		x.stream = d.Stream
@@ -1237,7 +1237,7 @@ func (q *queueMachine) inspect(rt *rapid.T, topic, group, dep string) {
 	g := t.groups[group]
 	q.m.begin(q.m.now)
 	q.m.fold(t, g)
-	a, err := q.l.e.Query(Query{Kind: QueryGroup, Topic: topic, Group: group, Deployment: dep, Max: 1})
+	a, err := q.l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group, Deployment: dep, Max: 1})
 	if err != nil {
 		rt.Fatal(err)
 	}
@@ -1258,9 +1258,9 @@ func (q *queueMachine) inspect(rt *rapid.T, topic, group, dep string) {
 	if i := a.Groups[0]; int(i.Ready) != ready || i.Unsettled != unsettled || i.Parked != parked {
 		rt.Fatalf("%s/%s of %q: ready %d unsettled %d parked %d, want %d %d %d", topic, group, dep, i.Ready, i.Unsettled, i.Parked, ready, unsettled, parked)
 	}
-	rate := rapid.SampledFrom([]uint64{1, 100, 500, 10_000, DrainNone}).Draw(rt, "rate")
+	rate := rapid.SampledFrom([]uint64{1, 100, 500, 10_000, proto.DrainNone}).Draw(rt, "rate")
 	for _, asked := range []string{"", dep} {
-		a, err := q.l.e.Query(Query{Kind: QueryGroup, Topic: topic, Group: group, Deployment: asked, Max: 1, DrainRate: rate})
+		a, err := q.l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group, Deployment: asked, Max: 1, DrainRate: rate})
 		if err != nil {
 			rt.Fatal(err)
 		}
@@ -1288,31 +1288,31 @@ func TestQueueModel(t *testing.T) {
 func queueModelRun(rt *rapid.T, hits map[string]int) {
 	fs := memfs.New()
 	q := &queueMachine{fs: fs, m: &queueModel{done: map[*qTopic][]int{}, catching: map[*qTopic]bool{}, topics: map[string]*qTopic{}, uploads: map[uint64]*qUpload{}}, seen: map[[3]uint64]*qSeen{}, epochs: map[[2]uint64]uint64{},
-		bodies: map[string]int64{}, keyed: map[string]MessageID{}, waiters: map[GroupRef]bool{}, hits: hits}
+		bodies: map[string]int64{}, keyed: map[string]proto.MessageID{}, waiters: map[proto.GroupRef]bool{}, hits: hits}
 	o := Options{FS: fs, Dir: "engine", RecentBytes: rapid.SampledFrom([]int64{-1, 300, 1 << 20}).Draw(rt, "recent"), CacheBytes: 1 << 20, MemTableBytes: 256 << 10}
 	drawPaging(rt, &o)
 	q.l = &testLog{t: rt, o: o, now: testStart, changesMax: changesMax}
 	q.l.open()
 	defer func() { q.l.close() }()
 	q.m.now = q.l.now.Cluster
-	q.l.apply(&Init{ClusterID: "c", Level: feature.Max})
+	q.l.apply(&proto.Init{ClusterID: "c", Level: feature.Max})
 	rt.Repeat(map[string]func(*rapid.T){
 		"apply": func(rt *rapid.T) {
 			q.l.pass(rapid.SampledFrom([]time.Duration{0, 0, time.Millisecond, time.Second, 3 * time.Second}).Draw(rt, "pass"))
-			var cmds []Command
+			var cmds []proto.Command
 			for range rapid.SampledFrom([]int{1, 3, 5, 8, 12}).Draw(rt, "commands") {
 				c := q.draw(rt)
 				cmds = append(cmds, c)
-				if _, ok := c.(*UploadPart); ok {
+				if _, ok := c.(*proto.UploadPart); ok {
 					break // the next step depends on what comes of it
 				}
 			}
 			uploads := 0
-			q.apply(rt, slices.DeleteFunc(cmds, func(c Command) bool {
+			q.apply(rt, slices.DeleteFunc(cmds, func(c proto.Command) bool {
 				switch c.(type) {
-				case *Tick:
+				case *proto.Tick:
 					return true
-				case *UploadPart, *UploadCommit, *UploadAbort:
+				case *proto.UploadPart, *proto.UploadCommit, *proto.UploadAbort:
 					uploads++
 					return uploads > 1
 				}
@@ -1324,8 +1324,8 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 			q.apply(rt, nil)
 		},
 		"park": func(rt *rapid.T) {
-			ref := GroupRef{Topic: qTopicGen.Draw(rt, "topic"), Group: qGroupGen.Draw(rt, "group"), Deployment: depGen.Draw(rt, "dep")}
-			parked, err := q.l.e.Park(&Receive{Topic: ref.Topic, Group: ref.Group, Max: 1, Deployment: ref.Deployment, Park: true}, q.l.now, func() {})
+			ref := proto.GroupRef{Topic: qTopicGen.Draw(rt, "topic"), Group: qGroupGen.Draw(rt, "group"), Deployment: depGen.Draw(rt, "dep")}
+			parked, err := q.l.e.Park(&proto.Receive{Topic: ref.Topic, Group: ref.Group, Max: 1, Deployment: ref.Deployment, Park: true}, q.l.now, func() {})
 			if err != nil {
 				rt.Fatal(err)
 			}
@@ -1342,31 +1342,31 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 		"exhaust": func(rt *rapid.T) {
 			// Messages that are given up, and what can be done about them, before and after their own ends.
 			topic, group := qTopicGen.Draw(rt, "topic"), qGroupGen.Draw(rt, "group")
-			q.apply(rt, []Command{&Publish{Topic: topic, Messages: []NewMessage{q.message(rt), q.message(rt)}},
-				&GroupSet{Topic: topic, Group: group, Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: rapid.IntRange(0, 3).Draw(rt, "park") > 0, ParkedRetention: time.Hour}},
-				&Receive{Topic: topic, Group: group, Max: 5, Visibility: time.Second}})
+			q.apply(rt, []proto.Command{&proto.Publish{Topic: topic, Messages: []proto.NewMessage{q.message(rt), q.message(rt)}},
+				&proto.GroupSet{Topic: topic, Group: group, Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: rapid.IntRange(0, 3).Draw(rt, "park") > 0, ParkedRetention: time.Hour}},
+				&proto.Receive{Topic: topic, Group: group, Max: 5, Visibility: time.Second}})
 			if len(q.grants) > 0 && rapid.Bool().Draw(rt, "released") {
-				q.apply(rt, []Command{q.drawSettle(rt, &Settle{Op: Release, Reason: "bad"})})
+				q.apply(rt, []proto.Command{q.drawSettle(rt, &proto.Settle{Op: proto.Release, Reason: "bad"})})
 			}
 			q.l.pass(rapid.SampledFrom([]time.Duration{2 * time.Second, 12 * time.Second, 65 * time.Second}).Draw(rt, "pass"))
-			c := &ReceiveID{Group: group, Visibility: time.Second}
+			c := &proto.ReceiveID{Group: group, Visibility: time.Second}
 			c.Topic, c.ID = q.someID(rt, topic)
-			p := &Parked{Topic: topic, Group: group, Op: rapid.SampledFrom([]ParkedOp{Redrive, Redrive, Drop}).Draw(rt, "op"), Max: 5}
+			p := &proto.Parked{Topic: topic, Group: group, Op: rapid.SampledFrom([]proto.ParkedOp{proto.Redrive, proto.Redrive, proto.Drop}).Draw(rt, "op"), Max: 5}
 			if rapid.Bool().Draw(rt, "id") {
 				_, id := q.someID(rt, topic)
-				p.Filter.IDs = []MessageID{id}
+				p.Filter.IDs = []proto.MessageID{id}
 			}
 			if rapid.Bool().Draw(rt, "stored") {
 				q.l.checkpoint()
 			}
-			q.apply(rt, []Command{c, p, &Receive{Topic: topic, Group: group, Max: 5, Visibility: time.Second}})
+			q.apply(rt, []proto.Command{c, p, &proto.Receive{Topic: topic, Group: group, Max: 5, Visibility: time.Second}})
 		},
 		"upload": func(rt *rapid.T) {
-			q.apply(rt, []Command{&UploadOpen{Topic: qTopicGen.Draw(rt, "topic"), Deployment: depGen.Draw(rt, "dep")}})
+			q.apply(rt, []proto.Command{&proto.UploadOpen{Topic: qTopicGen.Draw(rt, "topic"), Deployment: depGen.Draw(rt, "dep")}})
 			for range rapid.IntRange(1, 3).Draw(rt, "steps") {
 				q.l.pass(rapid.SampledFrom([]time.Duration{0, time.Second, 40 * time.Second}).Draw(rt, "pass"))
-				if c := q.drawUpload(rt, "t"); c.Kind() != CmdUploadOpen {
-					q.apply(rt, []Command{c})
+				if c := q.drawUpload(rt, "t"); c.Kind() != proto.CmdUploadOpen {
+					q.apply(rt, []proto.Command{c})
 				}
 			}
 		},
@@ -1408,28 +1408,28 @@ func queueModelRun(rt *rapid.T, hits map[string]int) {
 // drain acknowledges everything there is, for every deployment: then each message that lives is done, or parked (S1).
 func (q *queueMachine) drain(rt *rapid.T) {
 	q.l.pass(2 * time.Hour)
-	var open []Command
+	var open []proto.Command
 	for name, t := range q.m.topics {
-		open = append(open, &TopicSet{Topic: name, Settings: &TopicSettings{}})
+		open = append(open, &proto.TopicSet{Topic: name, Settings: &proto.TopicSettings{}})
 		for group := range t.groups {
-			open = append(open, &GroupSet{Topic: name, Group: group, Settings: &GroupSettings{ExcludeDeployments: []string{"y"}}})
+			open = append(open, &proto.GroupSet{Topic: name, Group: group, Settings: &proto.GroupSettings{ExcludeDeployments: []string{"y"}}})
 		}
 	}
-	slices.SortFunc(open, func(a, b Command) int { return bytes.Compare(a.AppendTo(nil), b.AppendTo(nil)) })
+	slices.SortFunc(open, func(a, b proto.Command) int { return bytes.Compare(a.AppendTo(nil), b.AppendTo(nil)) })
 	q.apply(rt, open)
 	for name, t := range q.m.topics {
 		for group, g := range t.groups {
 			for _, dep := range []string{"", "y"} {
 				for {
-					r := q.apply(rt, []Command{&Receive{Topic: name, Group: group, Max: 5, Visibility: time.Minute, Deployment: dep}})
+					r := q.apply(rt, []proto.Command{&proto.Receive{Topic: name, Group: group, Max: 5, Visibility: time.Minute, Deployment: dep}})
 					if len(r[0].Deliveries) == 0 {
 						break
 					}
-					c := &Settle{Topic: name, Group: group, Op: Acknowledge}
+					c := &proto.Settle{Topic: name, Group: group, Op: proto.Acknowledge}
 					for _, d := range r[0].Deliveries {
 						c.Receipts = append(c.Receipts, d.Receipt)
 					}
-					q.apply(rt, []Command{c})
+					q.apply(rt, []proto.Command{c})
 				}
 			}
 			for off, x := range t.messages {

@@ -11,12 +11,13 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // withRates returns s with rate limits in their written form. "" is no limit.
-func withRates(s GroupSettings, rate string, burst uint64, keyRate string, keyBurst uint64) GroupSettings {
+func withRates(s proto.GroupSettings, rate string, burst uint64, keyRate string, keyBurst uint64) proto.GroupSettings {
 	for name, text := range map[string]string{"rate": rate, "keyRate": keyRate} {
 		v, err := settings.Groups.Find(name).ParseText(text)
 		if err != nil {
@@ -29,12 +30,12 @@ func withRates(s GroupSettings, rate string, burst uint64, keyRate string, keyBu
 	return s
 }
 
-func (l backlogLog) configure(s GroupSettings) errs.Code {
-	return l.do(&GroupSet{Topic: "t", Group: "g", Settings: &s}).Code
+func (l backlogLog) configure(s proto.GroupSettings) errs.Code {
+	return l.do(&proto.GroupSet{Topic: "t", Group: "g", Settings: &s}).Code
 }
 
 // wantTaken receives up to 10 messages and compares their keys and offsets.
-func (l backlogLog) wantTaken(what, messages string) []Delivery {
+func (l backlogLog) wantTaken(what, messages string) []proto.Delivery {
 	l.t.Helper()
 	ds, got := l.take(10)
 	want(l.t, what, got, messages)
@@ -43,9 +44,9 @@ func (l backlogLog) wantTaken(what, messages string) []Delivery {
 
 func (l backlogLog) rateLimited() bool {
 	l.t.Helper()
-	a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
+	a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
 	if err == nil {
-		a, err = DecodeAnswer(AppendAnswer(nil, &a))
+		a, err = proto.DecodeAnswer(proto.AppendAnswer(nil, &a))
 	}
 	if err != nil {
 		l.t.Fatal(err)
@@ -54,48 +55,48 @@ func (l backlogLog) rateLimited() bool {
 }
 
 func TestRate(t *testing.T) {
-	l := openBacklog(t, feature.Level4, Options{}, withRates(GroupSettings{}, "1/s", 2, "", 0))
-	sent := l.send(HeaderKey, slices.Repeat([]string{"a"}, 8)...)
+	l := openBacklog(t, feature.Level4, Options{}, withRates(proto.GroupSettings{}, "1/s", 2, "", 0))
+	sent := l.send(proto.HeaderKey, slices.Repeat([]string{"a"}, 8)...)
 	want(t, "limited before any delivery", l.rateLimited(), false)
 	ds := l.wantTaken("the burst", "a0 a1")
-	l.settle(Settle{Op: Release}, ds[0])
+	l.settle(proto.Settle{Op: proto.Release}, ds[0])
 	l.restart()
 	l.pass(999 * time.Millisecond)
 	l.wantTaken("too early", "")
 	want(t, "limited", l.rateLimited(), true)
 
-	retry := &ReceiveID{Topic: "t", Group: "g", ID: sent.ID(0), Visibility: time.Minute}
+	retry := &proto.ReceiveID{Topic: "t", Group: "g", ID: sent.ID(0), Visibility: time.Minute}
 	refused := l.do(retry)
 	want(t, "by ID", fmt.Sprint(refused.Code, refused.RetryAfter), "delivery_rate_limit 1ms")
-	l.settle(Settle{Op: Route}, ds[1])
-	want(t, "taking over a routed lease", l.do(&ReceiveID{Topic: "t", Group: "g", ID: sent.ID(1), Visibility: time.Minute}).Code, errs.OK)
+	l.settle(proto.Settle{Op: proto.Route}, ds[1])
+	want(t, "taking over a routed lease", l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: sent.ID(1), Visibility: time.Minute}).Code, errs.OK)
 	l.pass(time.Millisecond)
 	want(t, "by ID in time", l.do(retry).Code, errs.OK)
 	l.wantTaken("after the retry", "")
 
-	l.configure(withRates(GroupSettings{}, "10/s", 0, "", 0))
+	l.configure(withRates(proto.GroupSettings{}, "10/s", 0, "", 0))
 	l.pass(100 * time.Millisecond)
 	l.wantTaken("at a higher rate", "a2")
 	l.pass(time.Second)
 	want(t, "limited without consumers", l.rateLimited(), false)
-	l.configure(GroupSettings{})
+	l.configure(proto.GroupSettings{})
 	l.wantTaken("without a rate", "a3 a4 a5 a6 a7")
 }
 
 func TestRateNeedsLevel4(t *testing.T) {
-	l := openBacklog(t, feature.Level3, Options{}, GroupSettings{})
-	want(t, "rate", l.configure(withRates(GroupSettings{}, "1/s", 0, "", 0)), errs.BadRequest)
-	want(t, "key rate", l.configure(withRates(GroupSettings{}, "", 0, "1/s", 0)), errs.BadRequest)
+	l := openBacklog(t, feature.Level3, Options{}, proto.GroupSettings{})
+	want(t, "rate", l.configure(withRates(proto.GroupSettings{}, "1/s", 0, "", 0)), errs.BadRequest)
+	want(t, "key rate", l.configure(withRates(proto.GroupSettings{}, "", 0, "1/s", 0)), errs.BadRequest)
 }
 
 // A long poll is due when both a token and a message are available, and at no other time.
 func TestRateWakesLongPolls(t *testing.T) {
-	for name, s := range map[string]GroupSettings{
-		"group": withRates(GroupSettings{}, "1/m", 0, "", 0), "ordered": withRates(GroupSettings{Ordered: true}, "1/m", 0, "", 0), "key": withRates(GroupSettings{}, "", 0, "1/m", 0),
+	for name, s := range map[string]proto.GroupSettings{
+		"group": withRates(proto.GroupSettings{}, "1/m", 0, "", 0), "ordered": withRates(proto.GroupSettings{Ordered: true}, "1/m", 0, "", 0), "key": withRates(proto.GroupSettings{}, "", 0, "1/m", 0),
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := openBacklog(t, feature.Level4, Options{}, s)
-			poll := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
+			poll := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute, Park: true}
 			check := func(what string, waits bool, due time.Duration) {
 				t.Helper()
 				parked, err := l.e.Park(poll, l.now, func() {})
@@ -104,43 +105,43 @@ func TestRateWakesLongPolls(t *testing.T) {
 					t.Errorf("%s: waits: %t, due after %d ms: %t, %v", what, parked, at-testStart.Cluster, ok, err)
 				}
 			}
-			publish := &Publish{Topic: "t", Messages: []NewMessage{keyedMessage(HeaderKey, "a")}}
+			publish := &proto.Publish{Topic: "t", Messages: []proto.NewMessage{keyedMessage(proto.HeaderKey, "a")}}
 			publish.Messages[0].Retention = 0
 			l.do(publish)
-			l.settle(Settle{Op: Acknowledge}, l.wantTaken("first", "a0")...)
+			l.settle(proto.Settle{Op: proto.Acknowledge}, l.wantTaken("first", "a0")...)
 			check("without a message", true, 0)
 			l.do(publish)
 			want(t, "groups woken by the publish, and rescheduled", fmt.Sprint(len(l.fx.Deliverable), len(l.fx.Due)), "0 1")
 			check("without a token", true, time.Minute)
 			l.pass(time.Minute)
 			check("with both", false, time.Minute)
-			l.do(&Tick{})
+			l.do(&proto.Tick{})
 			want(t, "groups woken by the token", len(l.fx.Deliverable), 1)
 		})
 	}
 }
 
 func TestKeyRate(t *testing.T) {
-	l := openBacklog(t, feature.Level4, Options{}, withRates(GroupSettings{}, "", 0, "1/m", 2))
-	l.send(HeaderKey, slices.Repeat([]string{"a"}, 1000)...)
-	l.send(HeaderKey, "b", "", "", "")
-	l.settle(Settle{Op: Acknowledge}, l.wantTaken("a's burst and the other keys", "a0 a1 b1000 1001 1002 1003")...)
+	l := openBacklog(t, feature.Level4, Options{}, withRates(proto.GroupSettings{}, "", 0, "1/m", 2))
+	l.send(proto.HeaderKey, slices.Repeat([]string{"a"}, 1000)...)
+	l.send(proto.HeaderKey, "b", "", "", "")
+	l.settle(proto.Settle{Op: proto.Acknowledge}, l.wantTaken("a's burst and the other keys", "a0 a1 b1000 1001 1002 1003")...)
 	l.restart()
 	want(t, "stored buckets", rowCount(t, l.e, store.RowBucket), 2)
 	want(t, "limited", l.rateLimited(), true)
-	a, err := l.e.Query(Query{Kind: QueryGroupKeys, Topic: "t", Group: "g", Max: 1})
-	if err != nil || len(a.Keys) != 1 || a.Keys[0].State != KeyLimited || a.Keys[0].NextAt != l.now.Wall+60_000 {
+	a, err := l.e.Query(proto.Query{Kind: proto.QueryGroupKeys, Topic: "t", Group: "g", Max: 1})
+	if err != nil || len(a.Keys) != 1 || a.Keys[0].State != proto.KeyLimited || a.Keys[0].NextAt != l.now.Wall+60_000 {
 		t.Errorf("keys: %+v, %v", a.Keys, err)
 	}
-	l.do(&GroupSet{Topic: "t", Group: "g", Seek: true})
+	l.do(&proto.GroupSet{Topic: "t", Group: "g", Seek: true})
 	l.wantTaken("a seek refills no bucket", "b1000 1001 1002 1003")
 
 	l.pass(2 * time.Minute)
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 	l.restart()
 	want(t, "stored buckets of an idle group", rowCount(t, l.e, store.RowBucket), 0)
-	for _, remove := range []Command{&GroupSet{Topic: "t", Group: "g", Settings: &GroupSettings{}}, &GroupDelete{Topic: "t", Group: "g"}, &TopicDelete{Topic: "t"}} {
-		l.do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: new(withRates(GroupSettings{}, "", 0, "1/m", 2))})
+	for _, remove := range []proto.Command{&proto.GroupSet{Topic: "t", Group: "g", Settings: &proto.GroupSettings{}}, &proto.GroupDelete{Topic: "t", Group: "g"}, &proto.TopicDelete{Topic: "t"}} {
+		l.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: new(withRates(proto.GroupSettings{}, "", 0, "1/m", 2))})
 		l.take(1)
 		l.checkpoint()
 		want(t, "stored buckets", rowCount(t, l.e, store.RowBucket), 1)
@@ -151,10 +152,10 @@ func TestKeyRate(t *testing.T) {
 }
 
 func TestCoalescedMessagesTakeNoToken(t *testing.T) {
-	l := openBacklog(t, feature.Level4, Options{}, withRates(GroupSettings{}, "1/h", 3, "1/h", 2))
-	l.send(HeaderConcurrencyKey, "a", "a", "a", "b")
-	l.settle(Settle{Op: AcknowledgeCoalesced, Coalesced: 2}, l.wantTaken("holders", "a0 b3")...)
-	l.send(HeaderConcurrencyKey, "a", "c")
+	l := openBacklog(t, feature.Level4, Options{}, withRates(proto.GroupSettings{}, "1/h", 3, "1/h", 2))
+	l.send(proto.HeaderConcurrencyKey, "a", "a", "a", "b")
+	l.settle(proto.Settle{Op: proto.AcknowledgeCoalesced, Coalesced: 2}, l.wantTaken("holders", "a0 b3")...)
+	l.send(proto.HeaderConcurrencyKey, "a", "c")
 	l.wantTaken("the last token", "a4")
 }
 
@@ -166,12 +167,12 @@ func TestRateModel(t *testing.T) {
 	eachKeyedSeed(t, func(t *testing.T, r *rand.Rand) {
 		a, b := openTest(t, Options{}), openTest(t, Options{residentSlots: -1, RecentBytes: -1, indexBytes: -1, segmentMessages: 4})
 		defer func() { a.close(); b.close() }()
-		do := func(c Command) Result {
+		do := func(c proto.Command) proto.Result {
 			t.Helper()
 			b.now = a.now
 			x, y := a.do(c), b.do(c)
 			_, hashA := a.e.StateHash()
-			if _, hashB := b.e.StateHash(); !bytes.Equal(AppendResult(nil, &x), AppendResult(nil, &y)) || hashA != hashB {
+			if _, hashB := b.e.StateHash(); !bytes.Equal(proto.AppendResult(nil, &x), proto.AppendResult(nil, &y)) || hashA != hashB {
 				t.Fatalf("entry %d, %T: the replicas differ: %s and %s", len(a.entries), c, keysAndOffsets(x.Deliveries), keysAndOffsets(y.Deliveries))
 			}
 			return x
@@ -179,17 +180,17 @@ func TestRateModel(t *testing.T) {
 		group := &rateHistory{perSecond: oneOf[int64](r, 0, 7, 30), burst: 1 + r.Int64N(4)}
 		perKey := rateHistory{perSecond: oneOf[int64](r, 0, 3, 3), burst: 1 + r.Int64N(3)}
 		keys := map[string]*rateHistory{"": {}, "a": new(perKey), "b": new(perKey), "c": new(perKey)}
-		s := withRates(GroupSettings{Fair: r.IntN(2) == 0, Ordered: r.IntN(2) == 0}, group.String(), uint64(group.burst), perKey.String(), uint64(perKey.burst))
-		do(&Init{ClusterID: "c", Level: feature.Level4})
-		do(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
+		s := withRates(proto.GroupSettings{Fair: r.IntN(2) == 0, Ordered: r.IntN(2) == 0}, group.String(), uint64(group.burst), perKey.String(), uint64(perKey.burst))
+		do(&proto.Init{ClusterID: "c", Level: feature.Level4})
+		do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
 
-		waiting := map[MessageID]string{} // the keys of the undelivered and released messages
-		var ids []MessageID
+		waiting := map[proto.MessageID]string{} // the keys of the undelivered and released messages
+		var ids []proto.MessageID
 		allowed := func(key string) bool { return group.allows(a.now.Cluster) && keys[key].allows(a.now.Cluster) }
 		anyAllowed := func() bool {
-			return slices.ContainsFunc(ids, func(id MessageID) bool { key, ok := waiting[id]; return ok && allowed(key) })
+			return slices.ContainsFunc(ids, func(id proto.MessageID) bool { key, ok := waiting[id]; return ok && allowed(key) })
 		}
-		delivered := func(ds []Delivery) {
+		delivered := func(ds []proto.Delivery) {
 			for _, d := range ds {
 				key := waiting[d.ID]
 				if !allowed(key) {
@@ -198,10 +199,10 @@ func TestRateModel(t *testing.T) {
 				group.times, keys[key].times = append(group.times, a.now.Cluster), append(keys[key].times, a.now.Cluster)
 			}
 		}
-		settle := func(ds []Delivery) {
+		settle := func(ds []proto.Delivery) {
 			for _, d := range ds {
-				op := oneOf(r, Acknowledge, Acknowledge, Release)
-				if do(&Settle{Topic: "t", Group: "g", Op: op, Receipts: []Receipt{d.Receipt}}); op == Acknowledge {
+				op := oneOf(r, proto.Acknowledge, proto.Acknowledge, proto.Release)
+				if do(&proto.Settle{Topic: "t", Group: "g", Op: op, Receipts: []proto.Receipt{d.Receipt}}); op == proto.Acknowledge {
 					delete(waiting, d.ID)
 				}
 			}
@@ -210,10 +211,10 @@ func TestRateModel(t *testing.T) {
 			switch op := r.IntN(100); {
 			case op < 25 || len(ids) == 0:
 				key := oneOf(r, "a", "a", "a", "b", "c", "")
-				published := do(&Publish{Topic: "t", Messages: []NewMessage{keyedMessage(HeaderKey, key)}}).Published
+				published := do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{keyedMessage(proto.HeaderKey, key)}}).Published
 				ids, waiting[published.ID(0)] = append(ids, published.ID(0)), key
 			case op < 55:
-				c := &Receive{Topic: "t", Group: "g", Max: 1 + r.IntN(5), Visibility: time.Hour}
+				c := &proto.Receive{Topic: "t", Group: "g", Max: 1 + r.IntN(5), Visibility: time.Hour}
 				expected := anyAllowed()
 				parked, err := a.e.Park(c, a.now, nil)
 				ds := do(c).Deliveries
@@ -224,7 +225,7 @@ func TestRateModel(t *testing.T) {
 				settle(ds)
 			case op < 62:
 				id := oneOf(r, ids...)
-				got := do(&ReceiveID{Topic: "t", Group: "g", ID: id, Visibility: time.Hour})
+				got := do(&proto.ReceiveID{Topic: "t", Group: "g", ID: id, Visibility: time.Hour})
 				if got.Code == errs.DeliveryRateLimit {
 					key, at := waiting[id], a.now.Cluster+got.RetryAfter.Milliseconds()
 					if !group.allows(at) || !keys[key].allows(at) || group.allows(at-1) && keys[key].allows(at-1) {

@@ -11,6 +11,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // A script that pops an ID and reads its job finds the job in memory, whatever kind of queue it uses.
@@ -33,7 +34,7 @@ func TestScriptsReadJobsAhead(t *testing.T) {
 				f()
 				spawned = false
 			}})
-			l.apply(&Level{Level: feature.Level8})
+			l.apply(&proto.Level{Level: feature.Level8})
 			id := func(i int) string { return fmt.Sprintf("id-%04d", i) }
 			for i := range jobs {
 				l.apply(callOf(fmt.Sprintf("hset job:%s data %s", id(i), strings.Repeat(id(i), 400))), callOf(fmt.Sprintf(push, i, id(i))))
@@ -74,7 +75,7 @@ func TestScriptsReadJobsAhead(t *testing.T) {
 func TestReadAheadHidesNoChange(t *testing.T) {
 	for _, otherDB := range []bool{false, true} {
 		l := openTest(t, Options{})
-		l.apply(&Level{Level: feature.Level8}, callOf("rpush wait"+strings.Repeat(" 7", 1000)))
+		l.apply(&proto.Level{Level: feature.Level8}, callOf("rpush wait"+strings.Repeat(" 7", 1000)))
 		db := 0
 		if otherDB {
 			db = 1

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 // idle lets time pass without traffic, making the checkpoints that a node would: one for what was applied last, then only those that
@@ -13,7 +15,7 @@ func (l *testLog) idle(d time.Duration) (checkpoints int) {
 	for range d / (2 * time.Second) {
 		l.pass(2 * time.Second)
 		if l.e.NeedsReclaim(l.now.Cluster) {
-			l.apply(&Tick{})
+			l.apply(&proto.Tick{})
 			l.checkpoint()
 			checkpoints++
 		}
@@ -34,7 +36,7 @@ func TestIdleEngineReclaims(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		retention func(i int) time.Duration
-		remove    Command
+		remove    proto.Command
 		restart   bool
 		live      int
 	}{
@@ -42,8 +44,8 @@ func TestIdleEngineReclaims(t *testing.T) {
 		{name: "mixed expiry", retention: every(20, time.Minute), live: count / 20},
 		{name: "a third live", retention: every(3, time.Minute), live: count/3 + 1},
 		{name: "mixed expiry after a restart", retention: every(20, time.Minute), restart: true, live: count / 20},
-		{name: "purge", retention: every(1, 0), remove: &Purge{Topic: "t"}},
-		{name: "trim", retention: every(1, 0), remove: &StreamTrim{Key: "t", Trim: Trim{By: TrimMaxLen, MaxLen: 10}}, live: 10},
+		{name: "purge", retention: every(1, 0), remove: &proto.Purge{Topic: "t"}},
+		{name: "trim", retention: every(1, 0), remove: &proto.StreamTrim{Key: "t", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 10}}, live: 10},
 	} {
 		for _, inLog := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, in the log: %t", c.name, inLog), func(t *testing.T) {
@@ -59,7 +61,7 @@ func TestIdleEngineReclaims(t *testing.T) {
 				}
 				defer func() { l.close() }()
 				for i := range count {
-					l.apply(&Publish{Topic: "t", Messages: messages(c.retention(i), fmt.Sprintf("%0*d", size, i))})
+					l.apply(&proto.Publish{Topic: "t", Messages: messages(c.retention(i), fmt.Sprintf("%0*d", size, i))})
 					if i%50 == 0 {
 						l.checkpoint()
 					}
@@ -99,7 +101,7 @@ func TestDiskPressureReclaimsMore(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1, packBytes: 64 << 10})
 	defer l.close()
 	for i := range 300 {
-		l.apply(&Publish{Topic: "t", Messages: messages([]time.Duration{time.Hour, time.Hour, time.Second}[i%3], fmt.Sprintf("%02000d", i))})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages([]time.Duration{time.Hour, time.Hour, time.Second}[i%3], fmt.Sprintf("%02000d", i))})
 	}
 	l.checkpoint()
 	before := packTotal(t, l)
@@ -114,12 +116,12 @@ func TestDiskPressureReclaimsMore(t *testing.T) {
 }
 
 func TestDelayedPayloadsAreReclaimed(t *testing.T) {
-	for name, remove := range map[string]Command{"expiry": &Tick{}, "purge": &Purge{Topic: "t"}} {
+	for name, remove := range map[string]proto.Command{"expiry": &proto.Tick{}, "purge": &proto.Purge{Topic: "t"}} {
 		t.Run(name, func(t *testing.T) {
 			l := openTest(t, Options{RecentBytes: -1, packBytes: 64 << 10})
 			defer l.close()
 			for range 200 {
-				l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Body: make([]byte, 10_000), Delay: time.Second, Retention: time.Minute}}})
+				l.apply(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Body: make([]byte, 10_000), Delay: time.Second, Retention: time.Minute}}})
 			}
 			l.checkpoint()
 			if got := l.e.DiskUsage(l.now.Cluster).Live; got < 1_000_000 {
@@ -141,7 +143,7 @@ func TestBackupDefersRewriting(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1, packBytes: 64 << 10})
 	defer l.close()
 	for i := range 100 {
-		l.apply(&Publish{Topic: "t", Messages: append(messages(time.Second, fmt.Sprintf("%02000d", i)), messages(time.Hour, "long")...)})
+		l.apply(&proto.Publish{Topic: "t", Messages: append(messages(time.Second, fmt.Sprintf("%02000d", i)), messages(time.Hour, "long")...)})
 	}
 	x, err := l.e.ExportBackup()
 	if err != nil {
@@ -149,7 +151,7 @@ func TestBackupDefersRewriting(t *testing.T) {
 	}
 	before := packTotal(t, l)
 	l.pass(time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	want(t, "checkpoints to reclaim during a backup", l.idle(time.Minute), 0)
 	want(t, "bytes stored during a backup", packTotal(t, l), before)
 	if err := x.Close(); err != nil {
@@ -164,7 +166,7 @@ func TestBackupDefersRewriting(t *testing.T) {
 func TestDiskPressureAsksForTheFirstCheckpoint(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "x")})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "x")})
 	want(t, "NeedsReclaim without pressure", l.e.NeedsReclaim(l.now.Cluster), false)
 	l.e.SetDiskPressure(true)
 	want(t, "NeedsReclaim under pressure", l.e.NeedsReclaim(l.now.Cluster), true)

@@ -5,25 +5,26 @@ import (
 	"testing"
 	"time"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // TestRefoundIDs: where the log of a cluster founded anew goes on, it gives indexes of lost entries to others. Their messages get other IDs.
 func TestRefoundIDs(t *testing.T) {
-	publish := func(then Command) MessageID {
+	publish := func(then proto.Command) proto.MessageID {
 		l := openTest(t, Options{})
 		defer func() { l.close() }()
-		l.do(&Init{ClusterID: "old", Secret: []byte("secret"), Level: 1})
+		l.do(&proto.Init{ClusterID: "old", Secret: []byte("secret"), Level: 1})
 		l.do(then)
 		l.checkpoint()
 		l.close()
 		l.open()
-		p := l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "m")}).Published
+		p := l.do(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "m")}).Published
 		id := p.ID(0)
-		want(t, "by ID", l.do(&ReceiveID{Topic: "t", Group: "g", ID: id, Visibility: time.Minute}).Code, errs.OK)
+		want(t, "by ID", l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: id, Visibility: time.Minute}).Code, errs.OK)
 		return id
 	}
-	lost, id := publish(&Tick{}), publish(&Init{ClusterID: "new", Level: 1, Refound: true})
+	lost, id := publish(&proto.Tick{}), publish(&proto.Init{ClusterID: "new", Level: 1, Refound: true})
 	if lost == id || lost.Index != id.Index {
 		t.Errorf("%+v was lost, %+v came after it", lost, id)
 	}
@@ -32,10 +33,10 @@ func TestRefoundIDs(t *testing.T) {
 // TestRefound founds a cluster anew from a node that lacks the last entries of the old one. Receipts of the lost
 // leases fit nothing in the new one, though it gives out messages at the same places; receipts of what it has stay good.
 func TestRefound(t *testing.T) {
-	receive := func(l *testLog, topic, group string, n int) []Receipt {
+	receive := func(l *testLog, topic, group string, n int) []proto.Receipt {
 		t.Helper()
-		var rs []Receipt
-		for _, d := range l.apply(&Receive{Topic: topic, Group: group, Max: n, Visibility: time.Minute})[0].Deliveries {
+		var rs []proto.Receipt
+		for _, d := range l.apply(&proto.Receive{Topic: topic, Group: group, Max: n, Visibility: time.Minute})[0].Deliveries {
 			rs = append(rs, d.Receipt)
 		}
 		if len(rs) != n {
@@ -45,9 +46,9 @@ func TestRefound(t *testing.T) {
 	}
 	send := func(l *testLog, topic string, n int) {
 		t.Helper()
-		p := &Publish{Topic: topic}
+		p := &proto.Publish{Topic: topic}
 		for range n {
-			p.Messages = append(p.Messages, NewMessage{ContentType: "text/plain", Body: []byte("x"), Retention: time.Hour})
+			p.Messages = append(p.Messages, proto.NewMessage{ContentType: "text/plain", Body: []byte("x"), Retention: time.Hour})
 		}
 		if r := l.apply(p)[0]; r.Code != errs.OK {
 			t.Fatalf("publish: %v", r.Code)
@@ -55,11 +56,11 @@ func TestRefound(t *testing.T) {
 	}
 	old := openTest(t, Options{})
 	defer old.close()
-	old.apply(&Init{ClusterID: "old", Secret: []byte("secret"), Level: 1})
+	old.apply(&proto.Init{ClusterID: "old", Secret: []byte("secret"), Level: 1})
 	send(old, "t", 2)
 	kept := receive(old, "t", "g", 1)
 	receive(old, "t", "deleted", 1)
-	old.do(&GroupDelete{Topic: "t", Group: "deleted"})
+	old.do(&proto.GroupDelete{Topic: "t", Group: "deleted"})
 	have := slices.Clone(old.entries)
 
 	// What the survivor never sees: more of the known group, a new group, a new topic.
@@ -75,7 +76,7 @@ func TestRefound(t *testing.T) {
 		survivor.append(en)
 	}
 	survivor.now = old.now
-	survivor.apply(&Init{ClusterID: "new", Level: 1, Refound: true})
+	survivor.apply(&proto.Init{ClusterID: "new", Level: 1, Refound: true})
 	send(survivor, "t", 2)
 	given := receive(survivor, "t", "g", 3)
 	given = append(given, receive(survivor, "t", "h", 1)...)
@@ -86,8 +87,8 @@ func TestRefound(t *testing.T) {
 			t.Errorf("lease %d has receipt %+v, which was given out before", i, r)
 		}
 	}
-	settle := func(topic, group string, r Receipt) errs.Code {
-		return survivor.apply(&Settle{Topic: topic, Group: group, Op: Acknowledge, Receipts: []Receipt{r}})[0].Codes[0]
+	settle := func(topic, group string, r proto.Receipt) errs.Code {
+		return survivor.apply(&proto.Settle{Topic: topic, Group: group, Op: proto.Acknowledge, Receipts: []proto.Receipt{r}})[0].Codes[0]
 	}
 	for _, r := range lost[:3] {
 		if code := settle("t", "g", r); code == errs.OK {

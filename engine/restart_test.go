@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -16,15 +17,15 @@ func TestSeekOverExpiredIDs(t *testing.T) {
 	receive := func(restarted bool) errs.Code {
 		l := openTest(t, Options{})
 		defer func() { l.close() }()
-		add := func(ms uint64, retention time.Duration) Published {
-			return l.apply(&StreamAdd{Key: "t", By: AddExplicit, ID: StreamID{Ms: ms}, Fields: fieldsOf("a", "b"), Retention: retention})[0].Published
+		add := func(ms uint64, retention time.Duration) proto.Published {
+			return l.apply(&proto.StreamAdd{Key: "t", By: proto.AddExplicit, ID: proto.StreamID{Ms: ms}, Fields: fieldsOf("a", "b"), Retention: retention})[0].Published
 		}
 		add(100, 0)
 		for ms := range uint64(20) {
 			add(200+ms, time.Minute)
 		}
 		l.pass(2 * time.Minute)
-		if r := l.apply(&StreamSetID{Key: "t", ID: StreamID{Ms: 100}, EntriesAdded: -1}); r[0].Code != errs.OK {
+		if r := l.apply(&proto.StreamSetID{Key: "t", ID: proto.StreamID{Ms: 100}, EntriesAdded: -1}); r[0].Code != errs.OK {
 			t.Fatal(r[0].Code)
 		}
 		first := add(101, 0)
@@ -34,8 +35,8 @@ func TestSeekOverExpiredIDs(t *testing.T) {
 			l.close()
 			l.open()
 		}
-		l.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Seek: true, Start: Start{Kind: StartID, ID: StreamID{Ms: 150}}})
-		return l.apply(&ReceiveID{Topic: "t", Group: "g", ID: first.ID(0), Visibility: time.Minute})[0].Code
+		l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Seek: true, Start: proto.Start{Kind: proto.StartID, ID: proto.StreamID{Ms: 150}}})
+		return l.apply(&proto.ReceiveID{Topic: "t", Group: "g", ID: first.ID(0), Visibility: time.Minute})[0].Code
 	}
 	if a, b := receive(false), receive(true); a != b || a != errs.AlreadyAcknowledged {
 		t.Errorf("an entry behind which the group begins is %v, on a node that was restarted %v", a, b)
@@ -46,28 +47,28 @@ func TestSeekOverExpiredIDs(t *testing.T) {
 func TestNotesFillTheirRoom(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 2, Park: true}})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: true}})
 	const each, most = 100, limits.ReasonsPerGroupBytesMax / limits.ReasonBytesMax
 	bodies := make([]string, each)
-	give := func(visibility time.Duration) *Settle {
-		r := l.apply(&Receive{Topic: "t", Group: "g", Max: each, Visibility: visibility})
-		c := &Settle{Topic: "t", Group: "g", Op: Release, Reason: strings.Repeat("e", limits.ReasonBytesMax)}
+	give := func(visibility time.Duration) *proto.Settle {
+		r := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: each, Visibility: visibility})
+		c := &proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Reason: strings.Repeat("e", limits.ReasonBytesMax)}
 		for _, d := range r[0].Deliveries {
 			c.Receipts = append(c.Receipts, d.Receipt)
 		}
 		return c
 	}
-	l.apply(&Publish{Topic: "t", Messages: messages(0, bodies...)})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(0, bodies...)})
 	l.apply(give(time.Minute))
 	give(time.Minute)
 	for range (store.ChunkMask + 1) / each { // what follows is in other chunks
-		l.apply(&Publish{Topic: "t", Messages: messages(0, bodies...)})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages(0, bodies...)})
 		give(time.Hour)
 	}
 	l.checkpoint()
 	l.pass(2 * time.Minute) // the last leases of the first ones run out
 	for range most/each + 1 {
-		l.apply(&Publish{Topic: "t", Messages: messages(0, bodies...)})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages(0, bodies...)})
 		c := give(time.Minute)
 		c.Visibility = time.Hour
 		l.apply(c)
@@ -87,17 +88,17 @@ func TestRewindAfterLastLease(t *testing.T) {
 	receive := func(noticed bool) int {
 		l := openTest(t, Options{})
 		defer l.close()
-		l.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1}})
-		l.apply(&Publish{Topic: "t", Messages: messages(0, "m")})
-		c := &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}
+		l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1}})
+		l.apply(&proto.Publish{Topic: "t", Messages: messages(0, "m")})
+		c := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}
 		l.apply(c)
 		l.pass(time.Second)
 		if noticed {
 			l.apply(c)
 		} else {
-			l.apply(&Receive{Topic: "other", Group: "g", Max: 1, Visibility: time.Second})
+			l.apply(&proto.Receive{Topic: "other", Group: "g", Max: 1, Visibility: time.Second})
 		}
-		l.apply(&StreamGroup{Op: GroupSetID, Key: "t", Group: "g", EntriesRead: -1})
+		l.apply(&proto.StreamGroup{Op: proto.GroupSetID, Key: "t", Group: "g", EntriesRead: -1})
 		return len(l.apply(c)[0].Deliveries)
 	}
 	if a, b := receive(true), receive(false); a != 1 || b != 1 {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 // mostlyExpired stores entries of five 1 KiB messages, and lets all expire but one message in every nth entry.
@@ -18,11 +20,11 @@ func mostlyExpired(l *testLog, entries, nth int) {
 		if i%nth == 0 {
 			ms[0].Retention = time.Hour
 		}
-		l.apply(&Publish{Topic: "t", Messages: ms})
+		l.apply(&proto.Publish{Topic: "t", Messages: ms})
 	}
 	l.checkpoint()
 	l.pass(2 * time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 }
 
 // prefetchFS counts the bytes that are prefetched from packs.

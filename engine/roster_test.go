@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 )
 
@@ -20,11 +21,11 @@ func (l backlogLog) route(group string, roster standings, deployments ...string)
 func (l backlogLog) sharedRoute(group string, sharing settings.Sharing, roster standings, deployments ...string) {
 	var subscribers []settings.Subscriber
 	for _, d := range deployments {
-		subscribers = append(subscribers, settings.Subscriber{Group: GroupSettings{Deployment: d}})
+		subscribers = append(subscribers, settings.Subscriber{Group: proto.GroupSettings{Deployment: d}})
 	}
-	override := settings.WithRoster(settings.WithSubscribers(GroupSettings{}, subscribers),
+	override := settings.WithRoster(settings.WithSubscribers(proto.GroupSettings{}, subscribers),
 		&settings.Roster{Standings: roster, Partial: sharing != 0, Sharing: sharing})
-	l.do(&GroupOverride{Topic: "t", Group: group, Revision: l.next(), Settings: &override})
+	l.do(&proto.GroupOverride{Topic: "t", Group: group, Revision: l.next(), Settings: &override})
 }
 
 func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
@@ -35,7 +36,7 @@ func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
 		settings.Unrouted:  "[1 3 5] 3 ready, expired=3",
 	} {
 		for _, slots := range []int{0, -1} {
-			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, GroupSettings{Ordered: true})
+			l := openBacklog(t, feature.Level7, Options{residentSlots: slots}, proto.GroupSettings{Ordered: true})
 			l.route("g", nil, "own")
 			if standing == settings.Elsewhere {
 				l.route("second", nil, "other")
@@ -47,7 +48,7 @@ func TestRosterDecidesWhatBlocksAndCounts(t *testing.T) {
 				l.sendFor("other", delay)
 				l.restart()
 				l.pass(time.Second)
-				l.do(&Tick{})
+				l.do(&proto.Tick{})
 				l.sendFor("own", 0)
 			}
 			got, ready := l.finish("own", 9), l.info().Ready
@@ -67,7 +68,7 @@ func TestSharingDecidesWhichLaterMessagesCount(t *testing.T) {
 		{feature.Level8, settings.SharesUnknown, "[] expired=2"},
 		{feature.Level8, settings.SharesUnpinned, "[3] "},
 	} {
-		l := openBacklog(t, x.level, Options{}, GroupSettings{Ordered: true})
+		l := openBacklog(t, x.level, Options{}, proto.GroupSettings{Ordered: true})
 		l.sendFor("production", 0)
 		l.sharedRoute("g", x.sharing, nil, "first")
 		l.sharedRoute("g", x.sharing, standings{"first": settings.Pruned}, "second")
@@ -82,20 +83,20 @@ func TestSharingDecidesWhichLaterMessagesCount(t *testing.T) {
 }
 
 func TestRedrivenMessageOfARetiredDeploymentBlocksNoKey(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true})
+	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{Ordered: true, MaxDeliveries: 1, Park: true})
 	l.sendFor("old", 0)
 	ds, _ := l.take(1)
-	l.settle(Settle{Op: Release}, ds...)
+	l.settle(proto.Settle{Op: proto.Release}, ds...)
 	l.route("g", standings{"old": settings.Pruned}, "new")
-	l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 1})
+	l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 1})
 	l.sendFor("new", 0)
 	l.sendFor("old", 0)
 	want(t, "deliveries", fmt.Sprint(l.finish("new", 9), l.finish("old", 9)), "[1] [0 2]")
 }
 
 func TestRemovedRouteHoldsNoSpace(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{})
-	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: true, DepthMax: 3}})
+	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{})
+	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: true, DepthMax: 3}})
 	l.route("removed", nil, "old")
 	l.route("removed", standings{"old": settings.Pruned, "new": settings.Elsewhere})
 	l.route("g", standings{"old": settings.Elsewhere}, "new")
@@ -107,20 +108,20 @@ func TestRemovedRouteHoldsNoSpace(t *testing.T) {
 }
 
 func TestMessageCountsWhileItsRouteHasNoGroup(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{}, GroupSettings{})
+	l := openBacklog(t, feature.Level7, Options{}, proto.GroupSettings{})
 	l.route("g", standings{"other": settings.Elsewhere}, "own")
 	l.sendFor("other", 0)
 	want(t, "before the group exists", l.info().Ready, 1)
 	l.route("second", nil, "other")
 	want(t, "once it does", l.info().Ready, 0)
-	l.do(&GroupDelete{Topic: "t", Group: "second"})
+	l.do(&proto.GroupDelete{Topic: "t", Group: "second"})
 	l.sendFor("other", 0)
 	l.pass(2 * time.Hour)
 	want(t, "after it was deleted", l.lost(), "expired=1")
 }
 
 func TestLongSweepSpansEntriesAndRestarts(t *testing.T) {
-	l := openBacklog(t, feature.Level7, Options{scanLimit: 20}, GroupSettings{Ordered: true})
+	l := openBacklog(t, feature.Level7, Options{scanLimit: 20}, proto.GroupSettings{Ordered: true})
 	for range 40 {
 		l.sendFor("old", 0)
 	}
@@ -129,7 +130,7 @@ func TestLongSweepSpansEntriesAndRestarts(t *testing.T) {
 	l.restart()
 	ticks := 0
 	for _, more := l.e.NextTick(); more; _, more = l.e.NextTick() {
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		ticks++
 	}
 	want(t, "several entries", ticks > 1, true)
@@ -154,12 +155,12 @@ func changeRosters(t *testing.T, seed uint64) {
 	if level == feature.Level8 && seed%9 != 0 { // a cleanup visits two messages in each entry
 		o.pageShift, o.scanLimit = 1, 64
 	}
-	l := openBacklog(t, level, o, GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
-	l.do(&TopicSet{Topic: "t", Settings: &TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
+	l := openBacklog(t, level, o, proto.GroupSettings{Ordered: r.IntN(3) == 0, Fair: r.IntN(3) == 0})
+	l.do(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: r.IntN(2) == 0}})
 	if seed%5 > 0 {
 		l.route("second", nil, "b", "c")
 	}
-	var ids []MessageID
+	var ids []proto.MessageID
 	send := func() {
 		ids = append(ids, l.sendFor(oneOf(r, "a", "b", "b", "c", "c", ""), oneOf(r, 0, 0, 3*time.Second)))
 	}
@@ -169,7 +170,7 @@ func changeRosters(t *testing.T, seed uint64) {
 	if sharing != 0 {
 		l.sharedRoute("g", sharing, nil, "a")
 	} else if seed%2 == 0 {
-		l.subscribe(GroupSettings{}, "a")
+		l.subscribe(proto.GroupSettings{}, "a")
 	}
 	standing := func() settings.Standing {
 		return oneOf(r, 0, settings.Pruned, settings.Elsewhere, settings.Elsewhere, settings.Unrouted)
@@ -180,12 +181,12 @@ func changeRosters(t *testing.T, seed uint64) {
 			l.sharedRoute("g", sharing, standings{"a": standing(), "b": standing(), "c": standing()},
 				oneOf(r, nil, []string{"a"}, []string{"a", "b"})...)
 		case 4:
-			l.subscribe(GroupSettings{}, "b", "")
+			l.subscribe(proto.GroupSettings{}, "b", "")
 		case 5, 6:
 			l.finish(oneOf(r, "b", "c", ""), 2)
 		case 7:
-			if ds := l.do(&ReceiveID{Topic: "t", Group: "g", ID: oneOf(r, ids...), Visibility: time.Minute}).Deliveries; len(ds) > 0 {
-				l.settle(Settle{Op: Acknowledge}, ds...)
+			if ds := l.do(&proto.ReceiveID{Topic: "t", Group: "g", ID: oneOf(r, ids...), Visibility: time.Minute}).Deliveries; len(ds) > 0 {
+				l.settle(proto.Settle{Op: proto.Acknowledge}, ds...)
 			}
 		case 8:
 			l.restart()
@@ -196,7 +197,7 @@ func changeRosters(t *testing.T, seed uint64) {
 		}
 	}
 	l.pass(time.Minute)
-	l.subscribe(GroupSettings{}, "")
+	l.subscribe(proto.GroupSettings{}, "")
 	l.finish("", 99)
 	l.pass(2 * time.Hour)
 	want(t, "acknowledged and lost", fmt.Sprint(l.info().Acknowledged, l.lost()), fmt.Sprint(len(ids)))

@@ -136,10 +136,10 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 	case "apply":
 		s.apply(d, arg, out)
 	case "config":
-		var members []Member
+		var members []proto.Member
 		for _, w := range words(1) {
 			id, nonVoter := strings.CutSuffix(w, "-")
-			members = append(members, Member{ID: NodeID(id), Voter: !nonVoter})
+			members = append(members, proto.Member{ID: proto.NodeID(id), Voter: !nonVoter})
 		}
 		s.log.append(logEntry{members: members})
 		s.effects(out)
@@ -164,7 +164,7 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 		}
 	case "park":
 		w := words(2)
-		r := &Receive{Topic: w[0], Group: w[1], Max: 1, Park: true}
+		r := &proto.Receive{Topic: w[0], Group: w[1], Max: 1, Park: true}
 		if v, ok := arg("conc"); ok {
 			r.MaxConcurrency = int(num(v))
 		}
@@ -209,7 +209,7 @@ func (s *scenario) run(d *datadriven.TestData, out *strings.Builder) {
 }
 
 func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg func(string) (string, bool), out *strings.Builder) {
-	q := Query{Max: 10}
+	q := proto.Query{Max: 10}
 	if v, ok := arg("max"); ok {
 		q.Max = int(num(v))
 	}
@@ -222,7 +222,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 	}
 	q.Deployment, _ = arg("deployment")
 	if v, ok := arg("state"); ok {
-		if q.Filter.State, ok = ParseMessageState(v); !ok {
+		if q.Filter.State, ok = proto.ParseMessageState(v); !ok {
 			d.Fatalf(s.t, "no state %q", v)
 		}
 	}
@@ -236,17 +236,17 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		q.Filter.Until = testStart.Wall + dur(v).Milliseconds()
 	}
 	if v, ok := arg("rate"); ok && v == "none" {
-		q.DrainRate = DrainNone
+		q.DrainRate = proto.DrainNone
 	} else if ok {
 		q.DrainRate = num(v)
 	}
 	switch d.Cmd {
 	case "peek":
 		w := words(2)
-		q.Kind, q.Topic, q.Group = QueryPeek, w[0], w[1]
+		q.Kind, q.Topic, q.Group = proto.QueryPeek, w[0], w[1]
 	case "browse":
 		w := words(1)
-		q.Kind, q.Topic = QueryBrowse, w[0]
+		q.Kind, q.Topic = proto.QueryBrowse, w[0]
 		if len(w) > 1 {
 			q.Group = w[1]
 		}
@@ -254,46 +254,46 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 			q.From = num(v)
 		}
 	case "topic":
-		q.Kind, q.Topic = QueryTopic, words(1)[0]
+		q.Kind, q.Topic = proto.QueryTopic, words(1)[0]
 	case "topics":
-		q.Kind = QueryTopics
+		q.Kind = proto.QueryTopics
 	case "group":
 		w := words(2)
-		q.Kind, q.Topic, q.Group = QueryGroup, w[0], w[1]
+		q.Kind, q.Topic, q.Group = proto.QueryGroup, w[0], w[1]
 	case "groups":
-		q.Kind, q.Topic = QueryGroups, words(1)[0]
+		q.Kind, q.Topic = proto.QueryGroups, words(1)[0]
 	case "delayed":
-		q.Kind, q.Topic = QueryDelayed, words(1)[0]
+		q.Kind, q.Topic = proto.QueryDelayed, words(1)[0]
 	case "parked":
 		w := words(2)
-		q.Kind, q.Topic, q.Group = QueryParked, w[0], w[1]
+		q.Kind, q.Topic, q.Group = proto.QueryParked, w[0], w[1]
 		if v, ok := arg("from"); ok {
 			q.From = num(v)
 		}
 	case "story":
 		w := words(2)
-		q.Kind, q.Topic, q.ID = QueryStory, w[0], messageID(w[1])
+		q.Kind, q.Topic, q.ID = proto.QueryStory, w[0], messageID(w[1])
 	case "grant":
 		w := words(3)
-		q.Kind, q.Topic, q.Group, q.From = QueryGrant, w[0], w[1], num(w[2])
+		q.Kind, q.Topic, q.Group, q.From = proto.QueryGrant, w[0], w[1], num(w[2])
 	case "next":
-		q.Kind = QueryDue
+		q.Kind = proto.QueryDue
 	case "totals":
 		fmt.Fprintf(out, "%+v\n", s.log.e.Totals())
 		return
 	case "message":
 		w := words(2)
-		q.Kind, q.Topic, q.ID = QueryMessage, w[0], messageID(w[1])
+		q.Kind, q.Topic, q.ID = proto.QueryMessage, w[0], messageID(w[1])
 		if len(w) > 2 {
 			q.Group = w[2]
 		}
 	case "delayed-of":
-		q.Kind, q.Topic = QueryDelayedOf, words(1)[0]
+		q.Kind, q.Topic = proto.QueryDelayedOf, words(1)[0]
 	default:
 		d.Fatalf(s.t, "unknown directive %s", d.Cmd)
 	}
 	_, before := s.log.e.StateHash()
-	q, err := DecodeQuery(AppendQuery(nil, &q))
+	q, err := proto.DecodeQuery(proto.AppendQuery(nil, &q))
 	if err != nil {
 		d.Fatalf(s.t, "%v", err)
 	}
@@ -302,7 +302,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		fmt.Fprintf(out, "error %v\n", errs.CodeOf(err))
 		return
 	}
-	if a, err = DecodeAnswer(AppendAnswer(nil, &a)); err != nil {
+	if a, err = proto.DecodeAnswer(proto.AppendAnswer(nil, &a)); err != nil {
 		d.Fatalf(s.t, "%v", err)
 	}
 	if _, after := s.log.e.StateHash(); after != before {
@@ -312,7 +312,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		s.delivery(&a.Messages[i], out)
 	}
 	for _, t := range a.Topics {
-		if q.Kind == QueryDelayedOf {
+		if q.Kind == proto.QueryDelayedOf {
 			fmt.Fprintf(out, "%d delayed\n", t.Delayed)
 			continue
 		}
@@ -320,7 +320,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		if t.Delayed > 0 {
 			fmt.Fprintf(out, " delayed %d", t.Delayed)
 		}
-		if t.Settings != (TopicSettings{}) {
+		if t.Settings != (proto.TopicSettings{}) {
 			fmt.Fprint(out, strings.Replace(fmt.Sprintf(" settings %+v", t.Settings), " Extra:{encoded:}", "", 1))
 		}
 		fmt.Fprintln(out)
@@ -345,13 +345,13 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 		s.delivery(&p.Delivery, out)
 	}
 	switch st := a.Story; {
-	case q.Kind == QueryGrant && st != nil:
+	case q.Kind == proto.QueryGrant && st != nil:
 		fmt.Fprintf(out, "grant %d count %d\n", a.Next, st.Groups[0].Count)
-	case q.Kind == QueryGrant:
+	case q.Kind == proto.QueryGrant:
 		fmt.Fprintln(out, "none")
-	case q.Kind == QueryDue && a.Next == 0:
+	case q.Kind == proto.QueryDue && a.Next == 0:
 		fmt.Fprintln(out, "never")
-	case q.Kind == QueryDue:
+	case q.Kind == proto.QueryDue:
 		fmt.Fprintf(out, "in %v\n", time.Duration(a.Next-1)*time.Millisecond)
 	case st != nil:
 		fmt.Fprintf(out, "%v visible at %s, %d bytes %08x\n", st.State, s.at(st.VisibleAt), st.Bytes, st.CRC)
@@ -369,7 +369,7 @@ func (s *scenario) query(d *datadriven.TestData, words func(int) []string, arg f
 					fmt.Fprintf(out, " %s %s", x.name, s.at(x.at))
 				}
 			}
-			if g.Reason != ParkUnknown {
+			if g.Reason != proto.ParkUnknown {
 				fmt.Fprintf(out, " %v", g.Reason)
 			}
 			if g.Error != "" {
@@ -397,14 +397,14 @@ func (s *scenario) at(wall int64) string {
 	return (time.Duration(wall-testStart.Wall) * time.Millisecond).String()
 }
 
-func (s *scenario) stream(id StreamID) string {
-	if id == (StreamID{}) {
+func (s *scenario) stream(id proto.StreamID) string {
+	if id == (proto.StreamID{}) {
 		return "0-0"
 	}
 	return fmt.Sprintf("%v-%d", time.Duration(int64(id.Ms)-testStart.Wall)*time.Millisecond, id.Seq)
 }
 
-func (s *scenario) delivery(d *Delivery, out *strings.Builder) {
+func (s *scenario) delivery(d *proto.Delivery, out *strings.Builder) {
 	fmt.Fprintf(out, "  %s id %s receipt %d@%d stream %s", d.Body, showID(d.ID), d.Receipt.Offset, d.Receipt.Epoch, s.stream(d.Stream))
 	if d.Count > 0 {
 		fmt.Fprintf(out, " count %d", d.Count)
@@ -420,26 +420,26 @@ func (s *scenario) delivery(d *Delivery, out *strings.Builder) {
 }
 
 // messageID reads "INDEX.POS", "dINDEX.POS" for a delayed message, and "INDEX.POS>ORIGINAL" for a duplicate.
-func messageID(s string) MessageID {
+func messageID(s string) proto.MessageID {
 	s, original, duplicate := strings.Cut(s, ">")
-	id := MessageID{Kind: KindPlain}
+	id := proto.MessageID{Kind: proto.KindPlain}
 	if rest, ok := strings.CutPrefix(s, "d"); ok {
-		s, id.Kind = rest, KindDelayed
+		s, id.Kind = rest, proto.KindDelayed
 	}
 	index, pos, _ := strings.Cut(s, ".")
 	id.Index, id.Pos = num(index), uint32(num(pos))
 	if duplicate {
 		o := messageID(original)
-		id.Kind, id.OriginalIndex, id.OriginalPos, id.OriginalKind = KindDuplicate, o.Index, o.Pos, o.Kind
+		id.Kind, id.OriginalIndex, id.OriginalPos, id.OriginalKind = proto.KindDuplicate, o.Index, o.Pos, o.Kind
 	}
 	return id
 }
 
-func showID(id MessageID) string {
+func showID(id proto.MessageID) string {
 	switch id.Kind {
-	case KindDelayed:
+	case proto.KindDelayed:
 		return fmt.Sprintf("d%d.%d", id.Index, id.Pos)
-	case KindDuplicate:
+	case proto.KindDuplicate:
 		return fmt.Sprintf("%d.%d>%s", id.Index, id.Pos, showID(id.Original()))
 	}
 	return fmt.Sprintf("%d.%d", id.Index, id.Pos)
@@ -461,9 +461,9 @@ func (s *scenario) apply(d *datadriven.TestData, arg func(string) (string, bool)
 	if v, ok := arg("lowest"); ok {
 		lowest = num(v)
 	}
-	var eb EntryBuilder
+	var eb proto.EntryBuilder
 	eb.Reset(1, s.log.now, 0)
-	var cmds []Command
+	var cmds []proto.Command
 	for _, line := range strings.Split(d.Input, "\n") {
 		number := uint64(0)
 		if head, rest, ok := strings.Cut(line, ": "); ok {
@@ -472,15 +472,15 @@ func (s *scenario) apply(d *datadriven.TestData, arg func(string) (string, bool)
 		c := s.command(d, line)
 		cmds = append(cmds, c)
 		raw := c.AppendTo(nil)
-		if _, err := Inspect(raw); err != nil {
+		if _, err := proto.Inspect(raw); err != nil {
 			d.Fatalf(s.t, "%s: %v", line, err)
 		}
-		eb.Add(IntakeID(intake), number, lowest, raw)
+		eb.Add(proto.IntakeID(intake), number, lowest, raw)
 	}
 	en := logEntry{index: s.log.next(), data: eb.Bytes()}
 	results, err := en.applyTo(s.log.e, &s.log.fx)
 	if err != nil {
-		var u *UnknownError
+		var u *proto.UnknownError
 		fmt.Fprintf(out, "halt %v: %v\n", errors.As(err, &u), err)
 		return
 	}
@@ -514,7 +514,7 @@ func (s *scenario) deployment(name string) string {
 	return " of " + name
 }
 
-func (s *scenario) result(d *datadriven.TestData, c Command, r *Result, out *strings.Builder) {
+func (s *scenario) result(d *datadriven.TestData, c proto.Command, r *proto.Result, out *strings.Builder) {
 	fmt.Fprintf(out, "%v", r.Code)
 	if r.Repeat {
 		out.WriteString(" repeat")
@@ -547,7 +547,7 @@ func (s *scenario) result(d *datadriven.TestData, c Command, r *Result, out *str
 	if r.Upload != 0 {
 		fmt.Fprintf(out, " upload %d", r.Upload)
 	}
-	if r.Original != (MessageID{}) {
+	if r.Original != (proto.MessageID{}) {
 		fmt.Fprintf(out, " original %s", showID(r.Original))
 	}
 	if r.ExpiresAt != 0 {
@@ -568,13 +568,13 @@ func (s *scenario) result(d *datadriven.TestData, c Command, r *Result, out *str
 	for i := range sent.Deliveries {
 		proto.SourceOf(&sent.Deliveries[i]).Index = 0 // stays on the node
 	}
-	back, err := DecodeResult(AppendResult(nil, &sent))
+	back, err := proto.DecodeResult(proto.AppendResult(nil, &sent))
 	if err != nil || fmt.Sprint(back) != fmt.Sprint(sent) {
 		d.Fatalf(s.t, "result %v came back as %v: %v", sent, back, err)
 	}
 }
 
-func (s *scenario) command(d *datadriven.TestData, line string) Command {
+func (s *scenario) command(d *datadriven.TestData, line string) proto.Command {
 	fields := strings.Fields(line)
 	verb, rest := fields[0], fields[1:]
 	opts := map[string]string{}
@@ -601,43 +601,43 @@ func (s *scenario) command(d *datadriven.TestData, line string) Command {
 	has := func(word string) bool { return slices.Contains(w, word) }
 	switch verb {
 	case "init":
-		return &Init{ClusterID: w[0], Secret: []byte("secret"), Level: uint32(onum("level", 1)), Refound: slices.Contains(w, "refound")}
+		return &proto.Init{ClusterID: w[0], Secret: []byte("secret"), Level: uint32(onum("level", 1)), Refound: slices.Contains(w, "refound")}
 	case "intake":
-		return &OpenIntake{Node: NodeID(w[0]), Nonce: num(w[1])}
+		return &proto.OpenIntake{Node: proto.NodeID(w[0]), Nonce: num(w[1])}
 	case "tick":
-		return &Tick{}
+		return &proto.Tick{}
 	case "publish":
-		p := &Publish{Topic: w[0]}
+		p := &proto.Publish{Topic: w[0]}
 		for _, body := range w[1:] {
-			p.Messages = append(p.Messages, NewMessage{ContentType: "text/plain", Retention: odur("retention", 24*time.Hour), Delay: odur("delay", 0),
+			p.Messages = append(p.Messages, proto.NewMessage{ContentType: "text/plain", Retention: odur("retention", 24*time.Hour), Delay: odur("delay", 0),
 				Key: opts["key"], Deployment: opts["deployment"], Body: []byte(body)})
 		}
 		return p
 	case "receive":
-		return &Receive{Topic: w[0], Group: w[1], Max: int(onum("max", 1)), Visibility: odur("vis", time.Minute), MaxConcurrency: int(onum("conc", 0)),
+		return &proto.Receive{Topic: w[0], Group: w[1], Max: int(onum("max", 1)), Visibility: odur("vis", time.Minute), MaxConcurrency: int(onum("conc", 0)),
 			Latest: slices.Contains(w[2:], "latest"), Park: slices.Contains(w[2:], "park"), Deployment: opts["deployment"]}
 	case "byid":
-		return &ReceiveID{Topic: w[0], Group: w[1], ID: messageID(w[2]), Visibility: odur("vis", time.Minute), MaxConcurrency: int(onum("conc", 0)), Deployment: opts["deployment"]}
+		return &proto.ReceiveID{Topic: w[0], Group: w[1], ID: messageID(w[2]), Visibility: odur("vis", time.Minute), MaxConcurrency: int(onum("conc", 0)), Deployment: opts["deployment"]}
 	case "topicset":
-		return &TopicSet{Topic: w[0], Create: has("create"), Settings: &TopicSettings{Paused: has("paused"), DepthMax: onum("depth", 0), MessageBytesMax: int64(onum("bytes", 0)),
+		return &proto.TopicSet{Topic: w[0], Create: has("create"), Settings: &proto.TopicSettings{Paused: has("paused"), DepthMax: onum("depth", 0), MessageBytesMax: int64(onum("bytes", 0)),
 			RetentionDefault: odur("default", 0), RetentionMax: odur("longest", 0), DropAcknowledged: has("drop")}}
 	case "topicdelete":
-		return &TopicDelete{Topic: w[0]}
+		return &proto.TopicDelete{Topic: w[0]}
 	case "purge":
-		return &Purge{Topic: w[0]}
+		return &proto.Purge{Topic: w[0]}
 	case "group":
-		c := &GroupSet{Topic: w[0], Group: w[1], Create: has("create"), Seek: has("seek")}
+		c := &proto.GroupSet{Topic: w[0], Group: w[1], Create: has("create"), Seek: has("seek")}
 		switch v := opts["start"]; {
 		case v == "end":
-			c.Start.Kind = StartEnd
+			c.Start.Kind = proto.StartEnd
 		case strings.Contains(v, "-"):
 			ms, seq, _ := strings.Cut(v, "-")
-			c.Start = Start{Kind: StartID, ID: StreamID{Ms: uint64(testStart.Wall + dur(ms).Milliseconds()), Seq: num(seq)}}
+			c.Start = proto.Start{Kind: proto.StartID, ID: proto.StreamID{Ms: uint64(testStart.Wall + dur(ms).Milliseconds()), Seq: num(seq)}}
 		case v != "":
-			c.Start = Start{Kind: StartTime, Time: testStart.Wall + dur(v).Milliseconds()}
+			c.Start = proto.Start{Kind: proto.StartTime, Time: testStart.Wall + dur(v).Milliseconds()}
 		}
 		if has("settings") {
-			c.Settings = &GroupSettings{Paused: has("paused"), Park: has("park"), MaxDeliveries: uint32(onum("deliveries", 0)), ParkedRetention: odur("keep", 0),
+			c.Settings = &proto.GroupSettings{Paused: has("paused"), Park: has("park"), MaxDeliveries: uint32(onum("deliveries", 0)), ParkedRetention: odur("keep", 0),
 				InitialDelay: odur("initial", 0), StartDelay: odur("startdelay", 0), MaxConcurrency: int(onum("conc", 0)), Deployment: opts["deployment"]}
 			if v, ok := opts["exclude"]; ok {
 				c.Settings.ExcludeDeployments = strings.Split(v, ",")
@@ -645,35 +645,35 @@ func (s *scenario) command(d *datadriven.TestData, line string) Command {
 		}
 		return c
 	case "groupdelete":
-		return &GroupDelete{Topic: w[0], Group: w[1]}
+		return &proto.GroupDelete{Topic: w[0], Group: w[1]}
 	case "redrive", "drop":
-		c := &Parked{Topic: w[0], Group: w[1], Op: Redrive, Max: int(onum("max", 100)), From: onum("from", 0), DryRun: has("dry"), Filter: ParkedFilter{Error: opts["error"]}}
+		c := &proto.Parked{Topic: w[0], Group: w[1], Op: proto.Redrive, Max: int(onum("max", 100)), From: onum("from", 0), DryRun: has("dry"), Filter: proto.ParkedFilter{Error: opts["error"]}}
 		if verb == "drop" {
-			c.Op = Drop
+			c.Op = proto.Drop
 		}
 		if v, ok := opts["id"]; ok {
-			c.Filter.IDs = []MessageID{messageID(v)}
+			c.Filter.IDs = []proto.MessageID{messageID(v)}
 		}
 		return c
 	case "cancel":
-		return &Delayed{Topic: w[0], ID: messageID(w[1]), Cancel: true}
+		return &proto.Delayed{Topic: w[0], ID: messageID(w[1]), Cancel: true}
 	case "move":
-		return &Delayed{Topic: w[0], ID: messageID(w[1]), Delay: odur("delay", 0)}
+		return &proto.Delayed{Topic: w[0], ID: messageID(w[1]), Delay: odur("delay", 0)}
 	case "ack", "release", "extend", "nack", "route":
-		c := &Settle{Topic: w[0], Group: w[1], Op: Extend, Visibility: odur("vis", 0), Deployment: opts["deployment"]}
+		c := &proto.Settle{Topic: w[0], Group: w[1], Op: proto.Extend, Visibility: odur("vis", 0), Deployment: opts["deployment"]}
 		switch verb {
 		case "ack":
-			c.Op = Acknowledge
+			c.Op = proto.Acknowledge
 		case "nack":
-			c.Op, c.Visibility, c.Reason = Release, odur("delay", 0), opts["reason"]
+			c.Op, c.Visibility, c.Reason = proto.Release, odur("delay", 0), opts["reason"]
 		}
 		if verb == "route" {
-			c.Op = Route
+			c.Op = proto.Route
 		}
 		e := s.log.e
 		for _, r := range w[2:] {
 			off, epoch, _ := strings.Cut(r, "@")
-			rc := Receipt{Offset: num(off), Epoch: num(epoch)}
+			rc := proto.Receipt{Offset: num(off), Epoch: num(epoch)}
 			rc.Topic, rc.Group = onum("topic", 0), onum("group", 0)
 			if t := e.shard.Topics.ByName[w[0]]; t != nil && rc.Topic == 0 {
 				rc.Topic = t.Inc
@@ -685,13 +685,13 @@ func (s *scenario) command(d *datadriven.TestData, line string) Command {
 		}
 		return c
 	case "shrink":
-		return &Shrink{Node: NodeID(w[0]), Epoch: num(w[1])}
+		return &proto.Shrink{Node: proto.NodeID(w[0]), Epoch: num(w[1])}
 	case "expand":
-		return &Expand{Node: NodeID(w[0]), Epoch: num(w[1])}
+		return &proto.Expand{Node: proto.NodeID(w[0]), Epoch: num(w[1])}
 	case "advance":
-		return &Advance{By: dur(w[0])}
+		return &proto.Advance{By: dur(w[0])}
 	case "level":
-		return &Level{Level: uint32(num(w[0]))}
+		return &proto.Level{Level: uint32(num(w[0]))}
 	}
 	d.Fatalf(s.t, "unknown command %q", line)
 	return nil

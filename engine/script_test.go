@@ -9,6 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -16,24 +17,24 @@ import (
 func openForScripts(t *testing.T) *testLog {
 	l := openTest(t, Options{})
 	t.Cleanup(func() { l.close() })
-	l.apply(&Level{Level: feature.Level3})
+	l.apply(&proto.Level{Level: feature.Level3})
 	return l
 }
 
 // scriptOp is a line of a data command, a stream Command, or a *Query.
 type scriptOp any
 
-func showAnswer(a Answer, err error) string {
+func showAnswer(a proto.Answer, err error) string {
 	if code := errs.CodeOf(err); code != errs.OK && code != errs.TopicNotFound {
 		return code.String()
 	}
 	if a.Stream == nil {
-		a.Stream = &StreamAnswer{}
+		a.Stream = &proto.StreamAnswer{}
 	}
 	return fmt.Sprint(a.Stream.Count, showReads(a.Stream.Reads))
 }
 
-func showStreamResult(r Result, err error) string {
+func showStreamResult(r proto.Result, err error) string {
 	if err != nil {
 		r.Code = errs.CodeOf(err)
 	}
@@ -42,9 +43,9 @@ func showStreamResult(r Result, err error) string {
 
 func speculate(s *Speculation, op scriptOp) string {
 	switch op := op.(type) {
-	case Command:
+	case proto.Command:
 		return showStreamResult(s.Apply(op))
-	case *Query:
+	case *proto.Query:
 		return showAnswer(s.Query(op))
 	}
 	args := callOf(op.(string)).Args
@@ -58,9 +59,9 @@ func speculate(s *Speculation, op scriptOp) string {
 // direct runs an operation without a speculation.
 func (l *testLog) direct(op scriptOp) string {
 	switch op := op.(type) {
-	case Command:
+	case proto.Command:
 		return showStreamResult(l.do(op), nil)
-	case *Query:
+	case *proto.Query:
 		op.Now = l.now.Cluster
 		return showAnswer(l.e.Query(*op))
 	}
@@ -71,13 +72,13 @@ func (l *testLog) direct(op scriptOp) string {
 }
 
 // effectsOf runs operations as one request of a speculation.
-func effectsOf(t *testing.T, s *Speculation, ops ...scriptOp) Command {
+func effectsOf(t *testing.T, s *Speculation, ops ...scriptOp) proto.Command {
 	t.Helper()
 	for _, op := range ops {
 		speculate(s, op)
 	}
 	encoded, _ := s.Commit([]byte("reply"))
-	cmd, err := DecodeCommand(encoded)
+	cmd, err := proto.DecodeCommand(encoded)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,33 +88,33 @@ func effectsOf(t *testing.T, s *Speculation, ops ...scriptOp) Command {
 func randomScriptOp(r *rand.Rand, wall int64) scriptOp {
 	keys := []string{"a", "b", "c", "d"}
 	key, other, n := keys[r.IntN(4)], keys[r.IntN(4)], r.IntN(6)
-	id := func() StreamID { return sid(uint64(wall)-uint64(r.IntN(4)), uint64(r.IntN(12))) }
-	trim := Trim{By: TrimMinID, MinID: id(), Approx: r.IntN(3) == 0}
+	id := func() proto.StreamID { return sid(uint64(wall)-uint64(r.IntN(4)), uint64(r.IntN(12))) }
+	trim := proto.Trim{By: proto.TrimMinID, MinID: id(), Approx: r.IntN(3) == 0}
 	if r.IntN(3) > 0 {
-		trim.By, trim.MaxLen = TrimMaxLen, uint64(r.IntN(30))
+		trim.By, trim.MaxLen = proto.TrimMaxLen, uint64(r.IntN(30))
 	}
 	stream := keys[r.IntN(2)]
 	switch p := r.IntN(100); {
 	case p < 35:
-		add := &StreamAdd{Key: stream, By: AddID(r.IntN(3) * r.IntN(2)), ID: id(), NoCreate: n == 0, Fields: fieldsOf("n", fmt.Sprint(r.IntN(999)))}
+		add := &proto.StreamAdd{Key: stream, By: proto.AddID(r.IntN(3) * r.IntN(2)), ID: id(), NoCreate: n == 0, Fields: fieldsOf("n", fmt.Sprint(r.IntN(999)))}
 		if r.IntN(8) == 0 {
 			add.Trim = trim
 		}
 		return add
 	case p < 42:
-		return &StreamDelete{Key: stream, IDs: []StreamID{id(), id(), id()}}
+		return &proto.StreamDelete{Key: stream, IDs: []proto.StreamID{id(), id(), id()}}
 	case p < 45:
-		return &StreamTrim{Key: stream, Trim: trim}
+		return &proto.StreamTrim{Key: stream, Trim: trim}
 	case p < 55:
-		q := &StreamQuery{Start: id(), End: StreamIDMax, Count: uint64(n), Reverse: r.IntN(2) == 0}
+		q := &proto.StreamQuery{Start: id(), End: proto.StreamIDMax, Count: uint64(n), Reverse: r.IntN(2) == 0}
 		if r.IntN(2) == 0 {
-			q.Start, q.End = StreamIDMin, id()
+			q.Start, q.End = proto.StreamIDMin, id()
 		}
-		return &Query{Kind: QueryStreamRange, Topic: key, Stream: q}
+		return &proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: q}
 	case p < 60:
-		return &Query{Kind: QueryStreamLen, Topic: key}
+		return &proto.Query{Kind: proto.QueryStreamLen, Topic: key}
 	case p < 65:
-		return &Query{Kind: QueryStreamRead, Stream: &StreamQuery{Count: uint64(n), Streams: []StreamPosition{{Key: stream, ID: id()}, {Key: other, Tail: n < 3, New: n == 5}}}}
+		return &proto.Query{Kind: proto.QueryStreamRead, Stream: &proto.StreamQuery{Count: uint64(n), Streams: []proto.StreamPosition{{Key: stream, ID: id()}, {Key: other, Tail: n < 3, New: n == 5}}}}
 	case p < 69:
 		lines := []string{"del K", "rename K O", "pexpire K N", "set K N px 3", "persist K"}
 		return strings.NewReplacer("K", key, "O", other, "N", fmt.Sprint(n)).Replace(lines[r.IntN(len(lines))])
@@ -137,15 +138,15 @@ func TestSpeculationEqualsApply(t *testing.T) {
 			l.pass(step)
 			switch round % 40 {
 			case 10:
-				l.apply(&Publish{Topic: "a", Messages: make([]NewMessage, 220)})
+				l.apply(&proto.Publish{Topic: "a", Messages: make([]proto.NewMessage, 220)})
 			case 20:
-				l.apply(&TopicSet{Topic: "b", Settings: &TopicSettings{DepthMax: 12}})
+				l.apply(&proto.TopicSet{Topic: "b", Settings: &proto.TopicSettings{DepthMax: 12}})
 			default:
-				l.apply(&Tick{})
+				l.apply(&proto.Tick{})
 			}
 		}
 		s := scripted.e.Speculate(scripted.now)
-		var batch []Command
+		var batch []proto.Command
 		for range 1 + r.IntN(3) {
 			for range r.IntN(12) {
 				op := randomScriptOp(r, plain.now.Wall)
@@ -169,7 +170,7 @@ func TestSpeculationEqualsApply(t *testing.T) {
 			scripted.checkpoint()
 		}
 		for _, key := range []string{"a", "b", "c", "d"} {
-			for _, op := range []scriptOp{"type " + key, "pttl " + key, "get " + key, "lrange " + key + " 0 -1", &Query{Kind: QueryStreamRange, Topic: key, Stream: &StreamQuery{End: StreamIDMax}}} {
+			for _, op := range []scriptOp{"type " + key, "pttl " + key, "get " + key, "lrange " + key + " 0 -1", &proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: &proto.StreamQuery{End: proto.StreamIDMax}}} {
 				if got, want := scripted.direct(op), plain.direct(op); got != want {
 					t.Fatalf("after round %d: %+v\n got %q\nwant %q", round, op, got, want)
 				}
@@ -179,7 +180,7 @@ func TestSpeculationEqualsApply(t *testing.T) {
 }
 
 func TestEffectsNeedTheirReadsUnchanged(t *testing.T) {
-	xadd := &StreamAdd{Key: "stream", Fields: fieldsOf("f", "v")}
+	xadd := &proto.StreamAdd{Key: "stream", Fields: fieldsOf("f", "v")}
 	for _, x := range []struct {
 		read, between scriptOp
 		conflict      bool
@@ -192,10 +193,10 @@ func TestEffectsNeedTheirReadsUnchanged(t *testing.T) {
 		{"get missing", "rename string missing", true},
 		{"get missing", "del string", false},
 		{"keys *", "set other 2", true},
-		{"keys *", &Tick{}, false},
+		{"keys *", &proto.Tick{}, false},
 		{"exists stream", "pexpire stream 5000", true},
 		{xadd, xadd, true},
-		{xadd, &Publish{Topic: "other", Messages: make([]NewMessage, 1)}, false},
+		{xadd, &proto.Publish{Topic: "other", Messages: make([]proto.NewMessage, 1)}, false},
 	} {
 		l := openForScripts(t)
 		l.apply(callOf("set string 1"), xadd)
@@ -231,9 +232,9 @@ func TestEffectsAndTime(t *testing.T) {
 
 func TestEffectsApplyOnceAndRepeatTheirReply(t *testing.T) {
 	l := openForScripts(t)
-	intake := l.apply(&OpenIntake{Node: "a", Nonce: 1})[0].Intake
-	propose := func(cmds ...Command) []Result {
-		var eb EntryBuilder
+	intake := l.apply(&proto.OpenIntake{Node: "a", Nonce: 1})[0].Intake
+	propose := func(cmds ...proto.Command) []proto.Result {
+		var eb proto.EntryBuilder
 		eb.Reset(feature.Level3, l.now, 0)
 		for i, c := range cmds {
 			eb.Add(intake, uint64(i+1), 1, c.AppendTo(nil))
@@ -256,11 +257,11 @@ func TestEffectsApplyOnceAndRepeatTheirReply(t *testing.T) {
 
 func TestSpeculationRecordsOnlyChanges(t *testing.T) {
 	l := openForScripts(t)
-	l.apply(callOf("sadd set a b c d e f"), &StreamAdd{Key: "stream", Fields: fieldsOf("f", "v")})
+	l.apply(callOf("sadd set a b c d e f"), &proto.StreamAdd{Key: "stream", Fields: fieldsOf("f", "v")})
 	s := l.e.Speculate(l.now)
 	defer s.Close()
 	for _, op := range []scriptOp{"rpoplpush none other", "sadd set a", "del none", "incr set", "zremrangebyscore none 0 1",
-		&StreamTrim{Key: "stream", Trim: Trim{By: TrimMaxLen, MaxLen: 5}}, &StreamDelete{Key: "stream", IDs: []StreamID{sid(1, 1)}}} {
+		&proto.StreamTrim{Key: "stream", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 5}}, &proto.StreamDelete{Key: "stream", IDs: []proto.StreamID{sid(1, 1)}}} {
 		if speculate(s, op); s.Wrote() {
 			t.Fatalf("%v counts as a write", op)
 		}

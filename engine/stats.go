@@ -10,6 +10,7 @@ import (
 	"tercet.dev/tercet/engine/internal/messages/topic"
 	"tercet.dev/tercet/engine/internal/order"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // topicsPerLock limits the topics that Stats and Totals visit each time they block Apply.
@@ -21,18 +22,18 @@ const storedScanMax = 1 << 19
 // Stats returns the counters of all topics, in no particular order, and the wall time in Unix ms
 // that corresponds to cluster time now. Apply may run between batches of topics, so the result is
 // not a consistent snapshot.
-func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
+func (e *Engine) Stats(now int64) (topics []proto.TopicStats, wall int64, err error) {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return nil, 0, err
 	}
-	warmCounts(e.shard.Topics, &Query{Kind: QueryTopics, Now: now})
+	warmCounts(e.shard.Topics, &proto.Query{Kind: proto.QueryTopics, Now: now})
 	e.shard.Store.Mu.RLock()
 	incs := slices.Collect(maps.Keys(e.shard.Topics.ByInc))
 	wall = e.shard.Store.WallAt(max(now, e.shard.Store.Stamp.Cluster))
 	e.shard.Store.Mu.RUnlock()
-	topics = make([]TopicStats, 0, len(incs))
+	topics = make([]proto.TopicStats, 0, len(incs))
 	for batch := range slices.Chunk(incs, topicsPerLock) {
 		withLock(e.shard.Store.Mu.RLocker(), func() { topics, err = queue.AppendStats(e.shard.Groups, topics, batch, now) })
 		if err != nil {
@@ -43,13 +44,13 @@ func (e *Engine) Stats(now int64) (topics []TopicStats, wall int64, err error) {
 }
 
 // StatsOf is Stats for one topic.
-func (e *Engine) StatsOf(topic string, now int64) (s TopicStats, wall int64, err error) {
+func (e *Engine) StatsOf(topic string, now int64) (s proto.TopicStats, wall int64, err error) {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil {
 		return s, 0, err
 	}
-	warmCounts(e.shard.Topics, &Query{Kind: QueryTopic, Topic: topic, Now: now})
+	warmCounts(e.shard.Topics, &proto.Query{Kind: proto.QueryTopic, Topic: topic, Now: now})
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return queue.StatsOf(e.shard.Groups, topic, now)
@@ -63,7 +64,7 @@ func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
 	if err := e.Err(); err != nil {
 		return 0, err
 	}
-	warmCounts(e.shard.Topics, &Query{Kind: QueryTopic, Topic: topic, Now: now})
+	warmCounts(e.shard.Topics, &proto.Query{Kind: proto.QueryTopic, Topic: topic, Now: now})
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return queue.OldestOffset(e.shard.Groups, topic, group, now)
@@ -72,7 +73,7 @@ func (e *Engine) OldestOffset(topic, group string, now int64) (uint64, error) {
 // Consumers lists the consumers of each group of a topic, by group name. HTTP consumers are not
 // replicated state: they come from the latest deliveries that this node has applied since it
 // started.
-func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
+func (e *Engine) Consumers(topic string, now int64) map[string][]proto.ConsumerStats {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return queue.Consumers(e.shard.Groups, topic, now)
@@ -84,7 +85,7 @@ func (e *Engine) Consumers(topic string, now int64) map[string][]ConsumerStats {
 // Sizes come from block headers and are cached with the counts of each chunk. Messages that are
 // delayed, not applied here yet, or beyond what one call reads count with the topic's average size,
 // so repeated calls on a large backlog converge. Apply runs between chunks.
-func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
+func (e *Engine) StoredBytes(topics []proto.TopicInfo, now int64) ([]uint64, error) {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
 	if err := e.Err(); err != nil {
@@ -118,7 +119,7 @@ func (e *Engine) StoredBytes(topics []TopicInfo, now int64) ([]uint64, error) {
 }
 
 // Keyspace returns key statistics as of the last applied entry.
-func (e *Engine) Keyspace() Keyspace {
+func (e *Engine) Keyspace() proto.Keyspace {
 	e.shard.Store.Mu.RLock()
 	defer e.shard.Store.Mu.RUnlock()
 	return keys.Stats(e.shard)
@@ -126,14 +127,14 @@ func (e *Engine) Keyspace() Keyspace {
 
 // Totals returns statistics summed over all topics and groups. It lets Apply run between batches of
 // topics, so the result is not a consistent snapshot.
-func (e *Engine) Totals() Totals {
+func (e *Engine) Totals() proto.Totals {
 	e.shard.Store.DBMu.RLock()
 	defer e.shard.Store.DBMu.RUnlock()
 	e.shard.Groups.FoldOverdue(&e.shard.Store.Mu, "")
-	warmCounts(e.shard.Topics, &Query{Kind: QueryTopics})
+	warmCounts(e.shard.Topics, &proto.Query{Kind: proto.QueryTopics})
 	e.shard.Store.Mu.RLock()
 	incs := order.SortedKeys(e.shard.Topics.ByInc)
-	out := Totals{Topics: len(e.shard.Topics.ByName), Uploads: len(e.shard.Uploads.ByID), Replaced: e.shard.Delays.ReplacedTotal()}
+	out := proto.Totals{Topics: len(e.shard.Topics.ByName), Uploads: len(e.shard.Uploads.ByID), Replaced: e.shard.Delays.ReplacedTotal()}
 	e.shard.Store.Mu.RUnlock()
 	for batch := range slices.Chunk(incs, topicsPerLock) {
 		withLock(&e.shard.Store.Mu, func() { queue.AddTotals(e.shard.Topics, &out, batch) })
@@ -144,7 +145,7 @@ func (e *Engine) Totals() Totals {
 // warmCounts fills the count caches of the topics that a query will count. It locks once per chunk,
 // so that Apply is not blocked while the headers of a large backlog are read. The caller holds
 // DBMu.
-func warmCounts(ts *topic.Set, q *Query) {
+func warmCounts(ts *topic.Set, q *proto.Query) {
 	ts.Store.Mu.RLock()
 	topics := ts.SlowToCount(q)
 	ts.Store.Mu.RUnlock()

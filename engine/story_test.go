@@ -54,14 +54,14 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
 	small, large := bytes.Repeat([]byte("small"), 40), largeBody(3*limits.PartBytes+7, 1)
-	ids := map[string]MessageID{"small": l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, string(small))})[0].Published.ID(0)}
-	upload := l.apply(&UploadOpen{Topic: "t"})[0].Upload
+	ids := map[string]proto.MessageID{"small": l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, string(small))})[0].Published.ID(0)}
+	upload := l.apply(&proto.UploadOpen{Topic: "t"})[0].Upload
 	for i, p := range parts(large) {
-		l.apply(&UploadPart{Upload: upload, Number: uint32(i), Data: p})
+		l.apply(&proto.UploadPart{Upload: upload, Number: uint32(i), Data: p})
 	}
-	ids["large"] = l.apply(commitOf(upload, large, NewMessage{Retention: time.Hour}))[0].Published.ID(0)
-	verify := func(name string) (*Story, error) {
-		a, err := l.e.Query(Query{Kind: QueryVerify, Topic: "t", ID: ids[name]})
+	ids["large"] = l.apply(commitOf(upload, large, proto.NewMessage{Retention: time.Hour}))[0].Published.ID(0)
+	verify := func(name string) (*proto.Story, error) {
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryVerify, Topic: "t", ID: ids[name]})
 		return a.Story, err
 	}
 	for name, body := range map[string][]byte{"small": small, "large": large} {
@@ -88,7 +88,7 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 	if err := l.e.Err(); err != nil {
 		t.Errorf("the engine has failed: %v", err)
 	}
-	if a, err := l.e.Query(Query{Kind: QueryStory, Topic: "t", ID: ids["small"]}); err != nil || !bytes.Equal(a.Story.Message.Body, small) {
+	if a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: ids["small"]}); err != nil || !bytes.Equal(a.Story.Message.Body, small) {
 		t.Errorf("what is in memory: %v", err)
 	}
 }
@@ -98,26 +98,26 @@ func TestVerifyReadsTheDisk(t *testing.T) {
 func TestDelayedPages(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
+	l.apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
 	for range 10 {
-		p := &Publish{Topic: "t"}
+		p := &proto.Publish{Topic: "t"}
 		for range 10 {
-			p.Messages = append(p.Messages, NewMessage{Delay: time.Hour, Body: make([]byte, 64<<10)})
+			p.Messages = append(p.Messages, proto.NewMessage{Delay: time.Hour, Body: make([]byte, 64<<10)})
 		}
 		l.apply(p)
 	}
-	var cancels []Command
+	var cancels []proto.Command
 	for range proto.BrowseScanMax + 10 { // each in a moment of its own
 		l.pass(time.Millisecond)
-		p := l.apply(&Publish{Topic: "others", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("x")}}})[0].Published
-		cancels = append(cancels, &Delayed{Topic: "others", ID: p.ID(0), Cancel: true})
+		p := l.apply(&proto.Publish{Topic: "others", Messages: []proto.NewMessage{{Delay: time.Hour, Body: []byte("x")}}})[0].Published
+		cancels = append(cancels, &proto.Delayed{Topic: "others", ID: p.ID(0), Cancel: true})
 	}
 	l.pass(time.Second)
-	last := l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("last")}, {Delay: 2 * time.Hour, Body: []byte("moved")}}})[0].Published
-	l.apply(&Delayed{Topic: "t", ID: last.ID(1), Delay: time.Hour - time.Second})
-	seen := make(map[MessageID]bool)
+	last := l.apply(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Delay: time.Hour, Body: []byte("last")}, {Delay: 2 * time.Hour, Body: []byte("moved")}}})[0].Published
+	l.apply(&proto.Delayed{Topic: "t", ID: last.ID(1), Delay: time.Hour - time.Second})
+	seen := make(map[proto.MessageID]bool)
 	var sizes []int
-	q := Query{Kind: QueryDelayed, Topic: "t", Max: 1000}
+	q := proto.Query{Kind: proto.QueryDelayed, Topic: "t", Max: 1000}
 	for more := true; more; {
 		a, err := l.e.Query(q)
 		if err != nil {
@@ -137,7 +137,7 @@ func TestDelayedPages(t *testing.T) {
 	}
 	l.apply(cancels...)
 	for _, more := range []bool{true, false} { // cancelled ones are looked at as well
-		a, err := l.e.Query(Query{Kind: QueryDelayed, Topic: "others", Max: 10, After: q.After})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryDelayed, Topic: "others", Max: 10, After: q.After})
 		if err != nil || len(a.Messages) > 0 || a.More != more {
 			t.Errorf("%d cancelled messages, more %v: %v", len(a.Messages), a.More, err)
 		}
@@ -148,30 +148,30 @@ func TestDelayedPages(t *testing.T) {
 // TestParkReasons: a parked message tells how its last delivery ended, and an error only if that delivery had one.
 func TestParkReasons(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "lapses", "silent", "fails", "fatal", "stuck")},
-		&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 2, Park: true}})
-	receive := func() map[string]Receipt {
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "lapses", "silent", "fails", "fatal", "stuck")},
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: true}})
+	receive := func() map[string]proto.Receipt {
 		t.Helper()
-		ds := l.apply(&Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute})[0].Deliveries
+		ds := l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 3, Visibility: time.Minute})[0].Deliveries
 		if len(ds) != 3 {
 			t.Fatalf("%d were given", len(ds))
 		}
 		if err := l.e.Load(ds); err != nil {
 			t.Fatal(err)
 		}
-		out := make(map[string]Receipt)
+		out := make(map[string]proto.Receipt)
 		for i := range ds {
 			out[string(ds[i].Body)] = ds[i].Receipt
 		}
 		return out
 	}
-	release := func(rc Receipt, reason string) {
-		l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Reason: reason, Receipts: []Receipt{rc}})
+	release := func(rc proto.Receipt, reason string) {
+		l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Reason: reason, Receipts: []proto.Receipt{rc}})
 	}
 	// Both protocols take their messages; the first delivery of each ends with an error.
 	first := receive()
-	read := func() []StreamEntry {
-		return l.apply(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "t", New: true}}})[0].Stream.Reads[0].Entries
+	read := func() []proto.StreamEntry {
+		return l.apply(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}})[0].Stream.Reads[0].Entries
 	}
 	entries := read()
 	if len(entries) != 2 {
@@ -183,16 +183,16 @@ func TestParkReasons(t *testing.T) {
 	second := receive()
 	release(second["fails"], "the second time")
 	release(second["silent"], "")
-	l.apply(&StreamNack{Key: "t", Group: "g", Mode: NackFatal, IDs: []StreamID{entries[0].ID}, RetryCount: -1})
+	l.apply(&proto.StreamNack{Key: "t", Group: "g", Mode: proto.NackFatal, IDs: []proto.StreamID{entries[0].ID}, RetryCount: -1})
 	for range 2 {
-		l.apply(&StreamClaim{Key: "t", Group: "g", Consumer: "d", IDs: []StreamID{entries[1].ID}, Idle: -1, Time: -1, RetryCount: -1})
+		l.apply(&proto.StreamClaim{Key: "t", Group: "g", Consumer: "d", IDs: []proto.StreamID{entries[1].ID}, Idle: -1, Time: -1, RetryCount: -1})
 	}
 	l.pass(time.Hour / 2)
 	want := []string{`lapses lease_expired "the lease ran out"`, `silent released "released without a reason"`, `fails released "the second time"`,
 		`fatal rejected "rejected by the consumer"`, `stuck max_deliveries "claimed once more than the group allows"`}
 	check := func(when string) {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryParked, Topic: "t", Group: "g", Max: 10, Now: l.now.Cluster})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryParked, Topic: "t", Group: "g", Max: 10, Now: l.now.Cluster})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -205,7 +205,7 @@ func TestParkReasons(t *testing.T) {
 		}
 	}
 	check("before anything is tidied")
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	check("tidied")
 	l.checkpoint()
 	hash := l.fullHash()
@@ -216,7 +216,7 @@ func TestParkReasons(t *testing.T) {
 		t.Errorf("hash is %x, was %x", got, hash)
 	}
 	check("from the disk")
-	if n := l.apply(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 10, Filter: ParkedFilter{Error: "first"}})[0].Count; n != 0 {
+	if n := l.apply(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 10, Filter: proto.ParkedFilter{Error: "first"}})[0].Count; n != 0 {
 		t.Errorf("%d were selected by the error of an earlier delivery", n)
 	}
 }
@@ -225,18 +225,18 @@ func TestParkReasons(t *testing.T) {
 func TestAgeMax(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "a", "b")})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "a", "b")})
 	age := func() time.Duration {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return time.Duration(a.Groups[0].AgeMax) * time.Millisecond
 	}
 	l.pass(90 * time.Second)
-	l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "c")})
+	l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "c")})
 	if got := age(); got != 90*time.Second {
 		t.Errorf("at the delivery: %v", got)
 	}
@@ -256,21 +256,21 @@ func TestCountMax(t *testing.T) {
 	defer l.close()
 	count := func() int64 {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Now: l.now.Cluster})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return a.Groups[0].CountMax
 	}
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "a")})
-	var d Delivery
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "a")})
+	var d proto.Delivery
 	for n := range int64(3) {
 		l.pass(5 * time.Minute)
-		d = l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})[0].Deliveries[0]
+		d = l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})[0].Deliveries[0]
 		want(t, "while it is leased", count(), n+1)
 	}
-	l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
-	l.apply(&Publish{Topic: "t", Messages: messages(time.Hour, "b")}, &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
+	l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{d.Receipt}})
+	l.apply(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "b")}, &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
 	l.pass(time.Minute)
 	want(t, "a minute after it was acknowledged", count(), 3)
 	l.pass(time.Minute)
@@ -281,25 +281,25 @@ func TestCountMax(t *testing.T) {
 func TestLookIsAReceive(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
-	keyed := NewMessage{Retention: time.Hour, Key: "k", Body: []byte("keyed")}
-	p := l.apply(&Publish{Topic: "t", Messages: append(messages(time.Hour, "ready", "leased", "routed", "released", "acknowledged", "parked"),
-		NewMessage{Retention: time.Hour, Deployment: "x", Body: []byte("of x")}, NewMessage{Retention: time.Hour, Delay: time.Minute, Body: []byte("delayed")}, keyed, keyed)},
-		&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 2, Park: true}})[0].Published
-	take := func(i int) Receipt {
-		return l.apply(&ReceiveID{Topic: "t", Group: "g", ID: p.ID(i), Visibility: time.Minute})[0].Deliveries[0].Receipt
+	keyed := proto.NewMessage{Retention: time.Hour, Key: "k", Body: []byte("keyed")}
+	p := l.apply(&proto.Publish{Topic: "t", Messages: append(messages(time.Hour, "ready", "leased", "routed", "released", "acknowledged", "parked"),
+		proto.NewMessage{Retention: time.Hour, Deployment: "x", Body: []byte("of x")}, proto.NewMessage{Retention: time.Hour, Delay: time.Minute, Body: []byte("delayed")}, keyed, keyed)},
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 2, Park: true}})[0].Published
+	take := func(i int) proto.Receipt {
+		return l.apply(&proto.ReceiveID{Topic: "t", Group: "g", ID: p.ID(i), Visibility: time.Minute})[0].Deliveries[0].Receipt
 	}
-	settle := func(op SettleOp, delay time.Duration, rc Receipt) {
-		l.apply(&Settle{Topic: "t", Group: "g", Op: op, Visibility: delay, Receipts: []Receipt{rc}})
+	settle := func(op proto.SettleOp, delay time.Duration, rc proto.Receipt) {
+		l.apply(&proto.Settle{Topic: "t", Group: "g", Op: op, Visibility: delay, Receipts: []proto.Receipt{rc}})
 	}
 	take(1)
-	settle(Route, 0, take(2))
-	settle(Release, time.Minute, take(3))
-	settle(Acknowledge, 0, take(4))
-	settle(Release, 0, take(5))
-	settle(Release, 0, take(5))
-	look := func(group, deployment string, id MessageID) string {
+	settle(proto.Route, 0, take(2))
+	settle(proto.Release, time.Minute, take(3))
+	settle(proto.Acknowledge, 0, take(4))
+	settle(proto.Release, 0, take(5))
+	settle(proto.Release, 0, take(5))
+	look := func(group, deployment string, id proto.MessageID) string {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryMessage, Topic: "t", Group: group, Deployment: deployment, ID: id, Max: 1})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryMessage, Topic: "t", Group: group, Deployment: deployment, ID: id, Max: 1})
 		switch {
 		case err != nil:
 			return errs.CodeOf(err).String()
@@ -313,13 +313,13 @@ func TestLookIsAReceive(t *testing.T) {
 		return fmt.Sprint("count ", d.Count)
 	}
 	seen := make(map[string]bool)
-	both := func(group, deployment string, id MessageID) {
+	both := func(group, deployment string, id proto.MessageID) {
 		t.Helper()
 		shown := look(group, deployment, id)
 		if again := look(group, deployment, id); again != shown {
 			t.Errorf("looking changed %q into %q", shown, again)
 		}
-		r := l.apply(&ReceiveID{Topic: "t", Group: group, Deployment: deployment, ID: id, Visibility: time.Minute})[0]
+		r := l.apply(&proto.ReceiveID{Topic: "t", Group: group, Deployment: deployment, ID: id, Visibility: time.Minute})[0]
 		given := r.Code.String()
 		switch {
 		case r.Code == errs.OK:
@@ -338,11 +338,11 @@ func TestLookIsAReceive(t *testing.T) {
 	both("h", "", p.ID(0))
 	both("h", "x", p.ID(1))
 	both("h", "x", p.ID(7))
-	both("g", "", MessageID{Index: 1, Pos: 99, Kind: KindPlain})
-	l.apply(&GroupSet{Topic: "t", Group: "i", Create: true, Settings: &GroupSettings{Paused: true}})
+	both("g", "", proto.MessageID{Index: 1, Pos: 99, Kind: proto.KindPlain})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "i", Create: true, Settings: &proto.GroupSettings{Paused: true}})
 	both("i", "", p.ID(0))
 	l.pass(time.Hour)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	both("h", "", p.ID(0))
 	if len(seen) < 8 {
 		t.Errorf("answers: %v", seen)
@@ -353,20 +353,20 @@ func TestLookIsAReceive(t *testing.T) {
 func TestStoryOfParked(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem(), RecentBytes: -1})
 	defer l.close()
-	p := l.apply(&Publish{Topic: "t", Messages: append(messages(time.Hour, "a"), NewMessage{Retention: time.Hour, Delay: time.Second, Body: []byte("b")})},
-		&GroupSet{Topic: "t", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}},
-		&GroupSet{Topic: "t", Group: "h", Create: true})[0].Published
+	p := l.apply(&proto.Publish{Topic: "t", Messages: append(messages(time.Hour, "a"), proto.NewMessage{Retention: time.Hour, Delay: time.Second, Body: []byte("b")})},
+		&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}},
+		&proto.GroupSet{Topic: "t", Group: "h", Create: true})[0].Published
 	l.pass(time.Second)
-	for _, d := range l.apply(&Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute})[0].Deliveries {
-		l.apply(&Settle{Topic: "t", Group: "g", Op: Release, Reason: "no", Receipts: []Receipt{d.Receipt}})
+	for _, d := range l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 2, Visibility: time.Minute})[0].Deliveries {
+		l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Release, Reason: "no", Receipts: []proto.Receipt{d.Receipt}})
 	}
-	story := func(i int) (*Story, errs.Code) {
-		a, err := l.e.Query(Query{Kind: QueryStory, Topic: "t", ID: p.ID(i), Now: l.now.Cluster})
+	story := func(i int) (*proto.Story, errs.Code) {
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "t", ID: p.ID(i), Now: l.now.Cluster})
 		return a.Story, errs.CodeOf(err)
 	}
 	check := func(when string) {
 		t.Helper()
-		listed, err := l.e.Query(Query{Kind: QueryBrowse, Topic: "t", Max: 10, Now: l.now.Cluster, Filter: MessageFilter{Since: testStart.Wall}})
+		listed, err := l.e.Query(proto.Query{Kind: proto.QueryBrowse, Topic: "t", Max: 10, Now: l.now.Cluster, Filter: proto.MessageFilter{Since: testStart.Wall}})
 		if m := listed.Messages; err != nil || len(m) != 2 || string(m[0].Body)+string(m[1].Body) != "ab" {
 			t.Errorf("%s: listed %+v, %v", when, m, err)
 		}
@@ -376,7 +376,7 @@ func TestStoryOfParked(t *testing.T) {
 				t.Errorf("%s: %v", when, code)
 				continue
 			}
-			if len(s.Groups) != 1 || s.Groups[0].Group != "g" || s.Groups[0].State != StateParked || s.Groups[0].Error != "no" || string(s.Message.Body) != body ||
+			if len(s.Groups) != 1 || s.Groups[0].Group != "g" || s.Groups[0].State != proto.StateParked || s.Groups[0].Error != "no" || string(s.Message.Body) != body ||
 				s.Message.ID != p.ID(i) || s.Message.ExpiresAt != testStart.Wall+(48*time.Hour+time.Second).Milliseconds() {
 				t.Errorf("%s: %+v", when, s)
 			}
@@ -384,17 +384,17 @@ func TestStoryOfParked(t *testing.T) {
 	}
 	l.pass(time.Hour)
 	check("expired")
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	l.pass(time.Minute)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if n := rowCount(t, l.e, store.RowBlock); n != 0 {
 		t.Fatalf("%d blocks are left", n)
 	}
 	check("removed")
 	l.pass(48 * time.Hour)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	if _, code := story(0); code != errs.MessageNotFound {
 		t.Errorf("at last: %v", code)
 	}

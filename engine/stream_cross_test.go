@@ -5,116 +5,120 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tercet.dev/tercet/engine/proto"
 )
 
 // twoWorlds is a topic with one message that both protocols work on.
 type twoWorlds struct {
 	*testLog
-	rc Receipt // of the message under an HTTP lease
-	id MessageID
+	rc proto.Receipt // of the message under an HTTP lease
+	id proto.MessageID
 }
 
 func leaseHTTP(w *twoWorlds) {
-	w.rc = w.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0].Receipt
+	w.rc = w.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0].Receipt
 }
 
 func leaseByID(w *twoWorlds) {
-	w.rc = w.do(&ReceiveID{Topic: "s", Group: "g", ID: w.id, Visibility: time.Minute}).Deliveries[0].Receipt
+	w.rc = w.do(&proto.ReceiveID{Topic: "s", Group: "g", ID: w.id, Visibility: time.Minute}).Deliveries[0].Receipt
 }
 
 func pendValkey(w *twoWorlds) {
-	w.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+	w.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 	w.readGroup("s", "g", "c", 0)
 }
 
 // TestTwoProtocols has a row for each pair of verbs of decision 25: one protocol acts on a message that the other
 // one holds, has acknowledged, or is about to be given.
 func TestTwoProtocols(t *testing.T) {
-	one := StreamID{Ms: uint64(testStart.Wall)}
+	one := proto.StreamID{Ms: uint64(testStart.Wall)}
 	receive := func(w *twoWorlds) string {
-		r := w.do(&Receive{Topic: "s", Group: "g", Max: 10, Visibility: time.Minute})
+		r := w.do(&proto.Receive{Topic: "s", Group: "g", Max: 10, Visibility: time.Minute})
 		s := r.Code.String()
 		for _, d := range r.Deliveries {
 			s += fmt.Sprintf(" %s(%d) %s", d.Body, d.Count, d.ContentType)
 		}
 		return s
 	}
-	settle := func(op SettleOp, vis time.Duration) func(w *twoWorlds) string {
+	settle := func(op proto.SettleOp, vis time.Duration) func(w *twoWorlds) string {
 		return func(w *twoWorlds) string {
-			return w.do(&Settle{Topic: "s", Group: "g", Op: op, Visibility: vis, Receipts: []Receipt{w.rc}}).Codes[0].String()
+			return w.do(&proto.Settle{Topic: "s", Group: "g", Op: op, Visibility: vis, Receipts: []proto.Receipt{w.rc}}).Codes[0].String()
 		}
 	}
-	ack, release, extend := settle(Acknowledge, 0), settle(Release, 0), settle(Extend, time.Minute)
+	ack, release, extend := settle(proto.Acknowledge, 0), settle(proto.Release, 0), settle(proto.Extend, time.Minute)
 	byID := func(w *twoWorlds) string {
-		return w.do(&ReceiveID{Topic: "s", Group: "g", ID: w.id, Visibility: time.Minute}).Code.String()
+		return w.do(&proto.ReceiveID{Topic: "s", Group: "g", ID: w.id, Visibility: time.Minute}).Code.String()
 	}
 	read := func(w *twoWorlds) string { return w.readGroup("s", "g", "c", 0) }
 	xack := func(w *twoWorlds) string {
-		return fmt.Sprint(w.do(&StreamAck{Key: "s", Group: "g", IDs: []StreamID{one}}).Count)
+		return fmt.Sprint(w.do(&proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{one}}).Count)
 	}
 	claim := func(w *twoWorlds) string {
-		return showEntries(w.do(&StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []StreamID{one}, Idle: -1, Time: -1, RetryCount: -1, Force: true}).Stream.Entries)
+		return showEntries(w.do(&proto.StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []proto.StreamID{one}, Idle: -1, Time: -1, RetryCount: -1, Force: true}).Stream.Entries)
 	}
 	autoclaim := func(w *twoWorlds) string {
-		return showEntries(w.do(&StreamAutoClaim{Key: "s", Group: "g", Consumer: "c", Count: 10}).Stream.Entries)
+		return showEntries(w.do(&proto.StreamAutoClaim{Key: "s", Group: "g", Consumer: "c", Count: 10}).Stream.Entries)
 	}
 	nack := func(w *twoWorlds) string {
-		return fmt.Sprint(w.do(&StreamNack{Key: "s", Group: "g", Mode: NackFail, IDs: []StreamID{one}, RetryCount: -1}).Count)
+		return fmt.Sprint(w.do(&proto.StreamNack{Key: "s", Group: "g", Mode: proto.NackFail, IDs: []proto.StreamID{one}, RetryCount: -1}).Count)
 	}
 	xdel := func(w *twoWorlds) string {
-		return fmt.Sprint(w.do(&StreamDelete{Key: "s", IDs: []StreamID{one}}).Count)
+		return fmt.Sprint(w.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{one}}).Count)
 	}
 	xtrim := func(w *twoWorlds) string {
-		return fmt.Sprint(w.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen}}).Count)
+		return fmt.Sprint(w.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen}}).Count)
 	}
 	addTrimmed := func(w *twoWorlds) string {
-		return w.do(&StreamAdd{Key: "s", Fields: fieldsOf("a", "b"), Trim: Trim{By: TrimMaxLen}}).Code.String()
+		return w.do(&proto.StreamAdd{Key: "s", Fields: fieldsOf("a", "b"), Trim: proto.Trim{By: proto.TrimMaxLen}}).Code.String()
 	}
 	ackdel := func(w *twoWorlds) string {
-		r := w.do(&StreamAck{Key: "s", Group: "g", IDs: []StreamID{one}, Delete: true})
+		r := w.do(&proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{one}, Delete: true})
 		return fmt.Sprint(r.Count, r.Stream.Statuses)
 	}
 	readClaim := func(w *twoWorlds) string {
-		r := w.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}, Claim: true})
+		r := w.do(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "s", New: true}}, Claim: true})
 		if r.Stream == nil {
 			return "nil"
 		}
 		return showReads(r.Stream.Reads)
 	}
 	destroy := func(w *twoWorlds) string {
-		return fmt.Sprint(w.group(&StreamGroup{Op: GroupDestroy, Key: "s", Group: "g"}).Count)
+		return fmt.Sprint(w.group(&proto.StreamGroup{Op: proto.GroupDestroy, Key: "s", Group: "g"}).Count)
 	}
-	seek := func(to StartKind) func(w *twoWorlds) string {
+	seek := func(to proto.StartKind) func(w *twoWorlds) string {
 		return func(w *twoWorlds) string {
-			return w.do(&GroupSet{Topic: "s", Group: "g", Seek: true, Start: Start{Kind: to}}).Code.String()
+			return w.do(&proto.GroupSet{Topic: "s", Group: "g", Seek: true, Start: proto.Start{Kind: to}}).Code.String()
 		}
 	}
-	purge := func(w *twoWorlds) string { return w.do(&Purge{Topic: "s"}).Code.String() }
+	purge := func(w *twoWorlds) string { return w.do(&proto.Purge{Topic: "s"}).Code.String() }
 	setid := func(w *twoWorlds) string {
-		return w.group(&StreamGroup{Op: GroupSetID, Key: "s", Group: "g"}).Code.String()
+		return w.group(&proto.StreamGroup{Op: proto.GroupSetID, Key: "s", Group: "g"}).Code.String()
 	}
 	delconsumer := func(name string) func(w *twoWorlds) string {
 		return func(w *twoWorlds) string {
-			r := w.group(&StreamGroup{Op: GroupDelConsumer, Key: "s", Group: "g", Consumer: name})
+			r := w.group(&proto.StreamGroup{Op: proto.GroupDelConsumer, Key: "s", Group: "g", Consumer: name})
 			return fmt.Sprint(r.Code, r.Count)
 		}
 	}
-	del := func(w *twoWorlds) string { return fmt.Sprint(w.do(&KeyDelete{Keys: []string{"s"}}).Count) }
+	del := func(w *twoWorlds) string { return fmt.Sprint(w.do(&proto.KeyDelete{Keys: []string{"s"}}).Count) }
 	rename := func(w *twoWorlds) string {
-		w.do(&StreamAdd{Key: "other", Fields: fieldsOf("a", "b")})
-		return fmt.Sprint(w.do(&KeyRename{From: "other", To: "s"}).Count)
+		w.do(&proto.StreamAdd{Key: "other", Fields: fieldsOf("a", "b")})
+		return fmt.Sprint(w.do(&proto.KeyRename{From: "other", To: "s"}).Count)
 	}
-	flush := func(w *twoWorlds) string { return w.do(&Flush{}).Code.String() }
+	flush := func(w *twoWorlds) string { return w.do(&proto.Flush{}).Code.String() }
 	expire := func(w *twoWorlds) string {
-		return fmt.Sprint(w.do(&KeyExpire{Key: "s", By: Deadline{Set: true, Ms: -1}}).Count)
+		return fmt.Sprint(w.do(&proto.KeyExpire{Key: "s", By: proto.Deadline{Set: true, Ms: -1}}).Count)
 	}
 	copyOnto := func(w *twoWorlds) string {
-		w.do(&StreamAdd{Key: "other", Fields: fieldsOf("a", "b")})
+		w.do(&proto.StreamAdd{Key: "other", Fields: fieldsOf("a", "b")})
 		return fmt.Sprint(w.copyKey("other", "s", true).Count)
 	}
-	setOnto := func(w *twoWorlds) string { return fmt.Sprint(w.do(&StringSet{Key: "s", Value: []byte("v")}).Count) }
+	setOnto := func(w *twoWorlds) string {
+		return fmt.Sprint(w.do(&proto.StringSet{Key: "s", Value: []byte("v")}).Count)
+	}
 	delAcked := func(w *twoWorlds) string {
-		return fmt.Sprint(w.do(&StreamDelete{Key: "s", IDs: []StreamID{one}, Refs: Acked, Each: true}).Stream.Statuses)
+		return fmt.Sprint(w.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{one}, Refs: proto.Acked, Each: true}).Stream.Statuses)
 	}
 	lapse := func(w *twoWorlds) string { w.pass(2 * time.Minute); return "" }
 	pending := func(w *twoWorlds) string { return w.pendings("s", "g") }
@@ -130,7 +134,7 @@ func TestTwoProtocols(t *testing.T) {
 		first func(w *twoWorlds) // what holds the message
 		steps []step
 	}{
-		{"HTTP lease, XREADGROUP", leaseHTTP, []step{{read, "nil"}, {pending, "1700000000000-0 " + HTTPConsumer + " 0 1"}, {ack, "ok"}}},
+		{"HTTP lease, XREADGROUP", leaseHTTP, []step{{read, "nil"}, {pending, "1700000000000-0 " + proto.HTTPConsumer + " 0 1"}, {ack, "ok"}}},
 		{"HTTP lease, XACK, settle", leaseHTTP, []step{{xack, "1"}, {ack, "message_not_found"}, {receive, "ok"}}},
 		{"HTTP lease, XACK, extend", leaseHTTP, []step{{xack, "1"}, {extend, "message_not_found"}, {byID, "already_acknowledged"}}},
 		{"HTTP lease, XCLAIM", leaseHTTP, []step{{claim, ""}, {autoclaim, ""}, {ack, "ok"}, {claim, "1700000000000-0[body m content-type text/plain]"}}},
@@ -149,7 +153,7 @@ func TestTwoProtocols(t *testing.T) {
 		{"HTTP lease, XGROUP DESTROY", leaseHTTP, []step{{destroy, "1"}, {ack, "message_not_found"}, {receive, again(1)}, {ack, "message_not_found"}}},
 		{"HTTP lease, XGROUP SETID", leaseHTTP, []step{{setid, "ok"}, {read, "nil"}, {receive, "ok"}, {ack, "ok"}, {receive, "ok"}}},
 		{"HTTP ack, XGROUP SETID", leaseHTTP, []step{{ack, "ok"}, {read, "nil"}, {setid, "ok"}, {read, fields}}},
-		{"HTTP lease, DELCONSUMER", leaseHTTP, []step{{delconsumer(HTTPConsumer), "reserved_consumer 0"}, {ack, "ok"}}},
+		{"HTTP lease, DELCONSUMER", leaseHTTP, []step{{delconsumer(proto.HTTPConsumer), "reserved_consumer 0"}, {ack, "ok"}}},
 		{"HTTP lease, DEL", leaseHTTP, []step{{del, "1"}, {ack, "message_not_found"}, {byID, "message_not_found"}}},
 		{"HTTP lease, RENAME onto", leaseHTTP, []step{{rename, "1"}, {ack, "message_not_found"}}},
 		{"HTTP lease, FLUSHALL", leaseHTTP, []step{{flush, "ok"}, {extend, "message_not_found"}}},
@@ -165,8 +169,8 @@ func TestTwoProtocols(t *testing.T) {
 		{"pending, XNACK, receive", pendValkey, []step{{nack, "1"}, {receive, again(2)}, {xack, "1"}}},
 		{"pending, DELCONSUMER, receive", pendValkey, []step{{delconsumer("c"), "ok 1"}, {receive, "ok"}, {byID, "already_acknowledged"}}},
 		{"pending, XGROUP SETID, receive", pendValkey, []step{{setid, "ok"}, {receive, "ok"}, {read, "nil"}, {autoclaim, "1700000000000-0[body m content-type text/plain]"}}},
-		{"pending, seek to the beginning", pendValkey, []step{{seek(StartBeginning), "ok"}, {pending, ""}, {xack, "0"}, {receive, again(1)}, {read, "nil"}}},
-		{"pending, seek to the end", pendValkey, []step{{seek(StartEnd), "ok"}, {pending, ""}, {xack, "0"}, {receive, "ok"}, {read, "nil"}}},
+		{"pending, seek to the beginning", pendValkey, []step{{seek(proto.StartBeginning), "ok"}, {pending, ""}, {xack, "0"}, {receive, again(1)}, {read, "nil"}}},
+		{"pending, seek to the end", pendValkey, []step{{seek(proto.StartEnd), "ok"}, {pending, ""}, {xack, "0"}, {receive, "ok"}, {read, "nil"}}},
 		{"pending, purge", pendValkey, []step{{purge, "ok"}, {pending, ""}, {xack, "0"}, {claim, ""}, {receive, "ok"}}},
 		{"pending, XGROUP DESTROY, receive", pendValkey, []step{{destroy, "1"}, {receive, again(1)}, {read, "nil"}}},
 		{"pending, XTRIM", pendValkey, []step{{xtrim, "1"}, {pending, "1700000000000-0 c 0 1"}, {receive, "ok"}, {xack, "1"}}},
@@ -180,7 +184,7 @@ func TestTwoProtocols(t *testing.T) {
 			l := openTest(t, Options{})
 			defer l.close()
 			w := &twoWorlds{testLog: l}
-			p := l.do(&Publish{Topic: "s", Messages: messages(0, "m")}).Published
+			p := l.do(&proto.Publish{Topic: "s", Messages: messages(0, "m")}).Published
 			w.id = p.ID(0)
 			row.first(w)
 			for i, s := range row.steps {
@@ -195,35 +199,35 @@ func TestTwoProtocols(t *testing.T) {
 // TestStoryNamesTheHolder: a story says which consumer has a message, or had it last.
 func TestStoryNamesTheHolder(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		add := func(ms uint64) MessageID {
-			r := l.do(&StreamAdd{Key: "s", By: AddExplicit, ID: sid(ms, 0), Fields: fieldsOf("v", "x")})
+		add := func(ms uint64) proto.MessageID {
+			r := l.do(&proto.StreamAdd{Key: "s", By: proto.AddExplicit, ID: sid(ms, 0), Fields: fieldsOf("v", "x")})
 			return r.Published.ID(0)
 		}
 		id := add(1)
 		holder := func() string {
 			t.Helper()
 			again()
-			a, err := l.e.Query(Query{Kind: QueryStory, Topic: "s", ID: id})
+			a, err := l.e.Query(proto.Query{Kind: proto.QueryStory, Topic: "s", ID: id})
 			if err != nil {
 				t.Fatal(err)
 			}
 			g := a.Story.Groups[0]
 			return fmt.Sprint(g.State, " ", g.Count, " ", g.Consumer)
 		}
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 		want(t, "never given", holder(), "ready 0 ")
 		l.readGroup("s", "g", "alice", 1)
 		want(t, "read", holder(), "leased 1 alice")
-		l.do(&StreamClaim{Key: "s", Group: "g", Consumer: "bob", IDs: []StreamID{sid(1, 0)}, RetryCount: -1})
+		l.do(&proto.StreamClaim{Key: "s", Group: "g", Consumer: "bob", IDs: []proto.StreamID{sid(1, 0)}, RetryCount: -1})
 		want(t, "claimed", holder(), "leased 2 bob")
-		l.do(&StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(1, 0)}})
+		l.do(&proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{sid(1, 0)}})
 		want(t, "acknowledged", strings.Fields(holder())[0], "acknowledged") // a node that was started since knows no more
 		id = add(2)
-		l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second})
-		want(t, "received", holder(), "leased 1 "+HTTPConsumer)
+		l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second})
+		want(t, "received", holder(), "leased 1 "+proto.HTTPConsumer)
 		l.pass(time.Minute)
-		l.do(&Tick{})
-		want(t, "lease over", holder(), "ready 1 "+HTTPConsumer)
+		l.do(&proto.Tick{})
+		want(t, "lease over", holder(), "ready 1 "+proto.HTTPConsumer)
 	})
 }
 
@@ -237,7 +241,7 @@ func TestCopiedMessages(t *testing.T) {
 	l.add("s", sid(uint64(published)+2, 0), "body", "c", "kind", "native")
 	l.add("s", sid(uint64(published)+3, 0), "body", "d", "content-type", "text/plain")
 	var got []string
-	for _, d := range l.do(&Receive{Topic: "s", Group: "g", Max: 10, Visibility: time.Minute}).Deliveries {
+	for _, d := range l.do(&proto.Receive{Topic: "s", Group: "g", Max: 10, Visibility: time.Minute}).Deliveries {
 		got = append(got, fmt.Sprintf("%s %s %v %d", d.Body, d.ContentType, d.Headers, d.PublishedAt-published))
 	}
 	want(t, "received", strings.Join(got, "; "), `a text/plain [{x-app 7}] 0; b text/plain [] -5; {"body":"c","kind":"native"} application/json [] 3600000; d text/plain [] 3600000`)

@@ -18,25 +18,25 @@ import (
 )
 
 // upload sends fields in parts and returns what an XADD names them by.
-func (l *testLog) upload(fields [][]byte) *StreamAdd {
+func (l *testLog) upload(fields [][]byte) *proto.StreamAdd {
 	l.t.Helper()
 	var b bytes.Buffer
-	form, err := WriteFields(&b, fields)
+	form, err := proto.WriteFields(&b, fields)
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	id := l.do(&UploadOpen{}).Upload
+	id := l.do(&proto.UploadOpen{}).Upload
 	for n, p := range parts(b.Bytes()) {
-		if r := l.do(&UploadPart{Upload: id, Number: uint32(n), Data: p}); r.Code != errs.OK {
+		if r := l.do(&proto.UploadPart{Upload: id, Number: uint32(n), Data: p}); r.Code != errs.OK {
 			l.t.Fatal(r.Code)
 		}
 	}
-	return &StreamAdd{Key: "s", ContentType: form,
-		Large: &Large{Upload: id, Parts: uint32(len(parts(b.Bytes()))), Bytes: int64(b.Len()), CRC: crc32.Checksum(b.Bytes(), proto.Castagnoli)}}
+	return &proto.StreamAdd{Key: "s", ContentType: form,
+		Large: &proto.Large{Upload: id, Parts: uint32(len(parts(b.Bytes()))), Bytes: int64(b.Len()), CRC: crc32.Checksum(b.Bytes(), proto.Castagnoli)}}
 }
 
 // whole puts an entry's parts together.
-func (l *testLog) whole(s *StreamEntry) {
+func (l *testLog) whole(s *proto.StreamEntry) {
 	l.t.Helper()
 	d := s.Parts()
 	if d == nil {
@@ -58,7 +58,7 @@ func (l *testLog) whole(s *StreamEntry) {
 // sums is what a range holds: each entry with its fields, long ones by length and checksum.
 func (l *testLog) sums(key string) string {
 	l.t.Helper()
-	a := l.ask(Query{Kind: QueryStreamRange, Topic: key, Stream: &StreamQuery{End: StreamIDMax}})
+	a := l.ask(proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: &proto.StreamQuery{End: proto.StreamIDMax}})
 	var b strings.Builder
 	for _, r := range a.Reads {
 		for i := range r.Entries {
@@ -104,17 +104,17 @@ func TestFieldsForm(t *testing.T) {
 			fields = append(fields, f)
 		}
 		form, body := proto.FieldsBody(fields)
-		got, err := ReadFields(bytes.Clone(body))
+		got, err := proto.ReadFields(bytes.Clone(body))
 		if err != nil || summed(got) != summed(fields) || !equalFields(got, fields) {
 			t.Fatalf("round %d, as %s: %v", round, form, err)
 		}
 		for range 20 {
-			if got, err := ReadFields(bytes.Clone(body[:rng.IntN(len(body))])); err == nil {
+			if got, err := proto.ReadFields(bytes.Clone(body[:rng.IntN(len(body))])); err == nil {
 				t.Fatalf("a part of %d fields was taken for %d", len(fields), len(got))
 			}
 			changed := bytes.Clone(body)
 			changed[rng.IntN(len(changed))] ^= byte(1 + rng.IntN(255))
-			_, _ = ReadFields(changed) // must not panic
+			_, _ = proto.ReadFields(changed) // must not panic
 		}
 	}
 	// An object of control characters would be six times as large as what it holds.
@@ -122,7 +122,7 @@ func TestFieldsForm(t *testing.T) {
 		t.Errorf("20 MiB of zeros are %d bytes of %s", len(body), form)
 	}
 	failing := errors.New("no")
-	if _, err := WriteFields(writerFunc(func([]byte) (int, error) { return 0, failing }), [][]byte{[]byte("a"), []byte("b")}); !errors.Is(err, failing) {
+	if _, err := proto.WriteFields(writerFunc(func([]byte) (int, error) { return 0, failing }), [][]byte{[]byte("a"), []byte("b")}); !errors.Is(err, failing) {
 		t.Errorf("a writer's error became %v", err)
 	}
 }
@@ -153,7 +153,7 @@ func TestEntriesInParts(t *testing.T) {
 			t.Helper()
 			for range 3 { // the first checkpoint removes the entry, the next looks for its parts
 				l.pass(2 * time.Minute)
-				l.apply(&Tick{})
+				l.apply(&proto.Tick{})
 				l.checkpoint()
 			}
 			if n := rowCount(t, l.e, store.RowPart); n != want {
@@ -161,15 +161,15 @@ func TestEntriesInParts(t *testing.T) {
 			}
 		}
 		first := l.upload(text)
-		want(t, "an upload is no stream", l.ask(Query{Kind: QueryDBSize}).Count, 0)
-		if r := l.do(first); r.Code != errs.OK || r.Published.Stream == (StreamID{}) {
+		want(t, "an upload is no stream", l.ask(proto.Query{Kind: proto.QueryDBSize}).Count, 0)
+		if r := l.do(first); r.Code != errs.OK || r.Published.Stream == (proto.StreamID{}) {
 			t.Fatalf("%+v", r)
 		}
 		again()
 		want(t, "the upload has ended", l.do(first).Code, errs.UploadNotFound)
-		l.add("s", StreamID{Ms: 1 << 60}, "small", "x")
+		l.add("s", proto.StreamID{Ms: 1 << 60}, "small", "x")
 		last := l.upload(binary)
-		last.By, last.ID = AddExplicit, StreamID{Ms: 1 << 61}
+		last.By, last.ID = proto.AddExplicit, proto.StreamID{Ms: 1 << 61}
 		l.do(last)
 		again()
 		all := summed(text) + "[small x]" + summed(binary)
@@ -179,7 +179,7 @@ func TestEntriesInParts(t *testing.T) {
 		want(t, "read from the copy", l.sums("c"), all)
 
 		// The queue protocol has them as any large message.
-		r := l.do(&Receive{Topic: "s", Group: "h", Max: 3, Visibility: time.Second})
+		r := l.do(&proto.Receive{Topic: "s", Group: "h", Max: 3, Visibility: time.Second})
 		if err := l.e.Load(r.Deliveries); err != nil {
 			t.Fatal(err)
 		}
@@ -188,8 +188,8 @@ func TestEntriesInParts(t *testing.T) {
 			t.Errorf("delivered %+v", d)
 		}
 
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
-		read := &StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}}
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
+		read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "s", New: true}}}
 		given := l.do(read)
 		if err := l.e.LoadResult(&given); err != nil {
 			t.Fatal(err)
@@ -201,10 +201,10 @@ func TestEntriesInParts(t *testing.T) {
 		}
 		want(t, "given to a group", got, all)
 
-		for _, refused := range []Command{&StringSet{Key: "str", Value: []byte("x")}, nil} {
+		for _, refused := range []proto.Command{&proto.StringSet{Key: "str", Value: []byte("x")}, nil} {
 			up := l.upload(binary)
 			if up.Key = "str"; refused == nil {
-				up.Key, up.By, up.ID = "s", AddExplicit, StreamID{Ms: 1}
+				up.Key, up.By, up.ID = "s", proto.AddExplicit, proto.StreamID{Ms: 1}
 			} else {
 				l.do(refused)
 			}
@@ -217,13 +217,13 @@ func TestEntriesInParts(t *testing.T) {
 		}
 		perCopy := rowParts(text) + rowParts(binary)
 		left("two streams", 2*perCopy)
-		l.do(&StreamDelete{Key: "s", IDs: []StreamID{last.ID}})
+		l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{last.ID}})
 		left("one entry deleted", 2*perCopy-rowParts(binary))
 		again()
-		l.do(&KeyDelete{Keys: []string{"c"}})
+		l.do(&proto.KeyDelete{Keys: []string{"c"}})
 		left("the copy deleted", rowParts(text))
 		want(t, "what stays", l.sums("s"), summed(text)+"[small x]")
-		l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1}})
+		l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 1}})
 		left("trimmed", 0)
 		again()
 		want(t, "what stays", l.sums("s"), "[small x]")
@@ -232,8 +232,8 @@ func TestEntriesInParts(t *testing.T) {
 		}
 
 		// With a retention they go by themselves, and what is parked outlives it.
-		l.do(&GroupSet{Topic: "p", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour, Visibility: time.Second}})
-		l.do(&StreamAdd{Key: "p", Fields: fieldsOf("a", "b"), Retention: time.Minute})
+		l.do(&proto.GroupSet{Topic: "p", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour, Visibility: time.Second}})
+		l.do(&proto.StreamAdd{Key: "p", Fields: fieldsOf("a", "b"), Retention: time.Minute})
 		up := l.upload(text)
 		up.Key, up.Retention = "p", time.Minute
 		l.do(up)
@@ -241,7 +241,7 @@ func TestEntriesInParts(t *testing.T) {
 		l.pass(2 * time.Second)
 		left("parked", rowParts(text))
 		again()
-		a := l.ask(Query{Kind: QueryStreamParked, Topic: "p", Group: "g", Stream: &StreamQuery{Count: 10}})
+		a := l.ask(proto.Query{Kind: proto.QueryStreamParked, Topic: "p", Group: "g", Stream: &proto.StreamQuery{Count: 10}})
 		got = ""
 		for i := range a.Parked {
 			l.whole(&a.Parked[i].Entry)
@@ -256,7 +256,7 @@ func TestEntriesInParts(t *testing.T) {
 		l.readGroup("p", "g", "c", 0)
 		l.pass(2 * time.Second)
 		left("parked once more", rowParts(text))
-		l.do(&KeyDelete{Keys: []string{"p"}})
+		l.do(&proto.KeyDelete{Keys: []string{"p"}})
 		left("deleted with what it had parked", 0)
 	})
 }
@@ -271,7 +271,7 @@ func TestLargeInTransaction(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		fields := [][]byte{[]byte("b"), largeBody(limits.PartBytes+3, 5)}
 		one, two := l.upload(fields), l.upload(fields)
-		exec := &Exec{Ops: []ExecOp{{Command: one}, {Command: &StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}}, {Command: two}}}
+		exec := &proto.Exec{Ops: []proto.ExecOp{{Command: one}, {Command: &proto.StreamAdd{Key: "s", Fields: fieldsOf("a", "b")}}, {Command: two}}}
 		again()
 		r := l.do(exec)
 		if r.Code != errs.OK || len(r.Stream.Exec) != 3 || r.Stream.Exec[2].Result.Code != errs.OK {
@@ -280,9 +280,9 @@ func TestLargeInTransaction(t *testing.T) {
 		again()
 		want(t, "after EXEC", l.sums("s"), summed(fields)+"[a b]"+summed(fields))
 		three := l.upload(fields)
-		r = l.do(&Exec{Ops: []ExecOp{{Command: &StreamAdd{Key: "s", Fields: fieldsOf("c", "d")}}, {Command: three}, {Command: two}}})
+		r = l.do(&proto.Exec{Ops: []proto.ExecOp{{Command: &proto.StreamAdd{Key: "s", Fields: fieldsOf("c", "d")}}, {Command: three}, {Command: two}}})
 		want(t, "with an upload that has ended", r.Code, errs.UploadNotFound)
-		want(t, "nothing has happened", l.ask(Query{Kind: QueryStreamLen, Topic: "s"}).Count, 3)
+		want(t, "nothing has happened", l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: "s"}).Count, 3)
 		want(t, "nor to the other upload", l.do(three).Code, errs.OK)
 	})
 }

@@ -22,25 +22,25 @@ func TestMixedLength(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	l := openTest(t, Options{})
 	defer l.close()
-	ids := []StreamID{}
+	ids := []proto.StreamID{}
 	for step := range 200 {
-		var cmds []Command
+		var cmds []proto.Command
 		switch n := r.IntN(10); {
 		case n < 5 || step < 2:
 			for range 1 + r.IntN(100) {
-				cmds = append(cmds, &StreamAdd{Key: "s", Fields: fieldsOf("f", "v"), Retention: time.Duration(r.IntN(40)) * time.Second})
+				cmds = append(cmds, &proto.StreamAdd{Key: "s", Fields: fieldsOf("f", "v"), Retention: time.Duration(r.IntN(40)) * time.Second})
 			}
 		case n < 7:
-			cmds = append(cmds, &StreamDelete{Key: "s", IDs: []StreamID{ids[r.IntN(len(ids))], ids[r.IntN(len(ids))]}})
+			cmds = append(cmds, &proto.StreamDelete{Key: "s", IDs: []proto.StreamID{ids[r.IntN(len(ids))], ids[r.IntN(len(ids))]}})
 		case n < 8:
-			cmds = append(cmds, &StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: uint64(3000 + r.IntN(3000)), Approx: r.IntN(2) == 0}})
+			cmds = append(cmds, &proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: uint64(3000 + r.IntN(3000)), Approx: r.IntN(2) == 0}})
 		case n < 9:
 			l.pass(time.Duration(r.IntN(3000)) * time.Millisecond)
 		default:
 			l.checkpoint()
 		}
 		for _, res := range l.apply(cmds...) {
-			if id := res.Published.Stream; id != (StreamID{}) {
+			if id := res.Published.Stream; id != (proto.StreamID{}) {
 				ids = append(ids, id)
 			}
 		}
@@ -73,9 +73,9 @@ func TestMixedLength(t *testing.T) {
 func TestLargeTrim(t *testing.T) {
 	for _, other := range []time.Duration{0, time.Hour, time.Minute} { // none expire, in order, not in order
 		l := openTest(t, Options{})
-		var ids []StreamID
+		var ids []proto.StreamID
 		for i := range 14 {
-			c := &StreamAdd{Key: "s", Fields: fieldsOf("f", "v"), Retention: other}
+			c := &proto.StreamAdd{Key: "s", Fields: fieldsOf("f", "v"), Retention: other}
 			if i%2 == 0 && other > 0 {
 				c.Retention = time.Hour
 			}
@@ -86,10 +86,10 @@ func TestLargeTrim(t *testing.T) {
 				ids = append(ids, id)
 			}
 		}
-		l.do(&StreamDelete{Key: "s", IDs: []StreamID{ids[3], ids[5000], ids[9000]}})
+		l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{ids[3], ids[5000], ids[9000]}})
 		l.pass(2 * time.Minute)
 		s := l.e.shard.Topics.ByName["s"]
-		for _, c := range []Trim{{By: TrimMaxLen, MaxLen: 6500}, {By: TrimMaxLen, MaxLen: 6499}, {By: TrimMinID, MinID: ids[8500]}, {By: TrimMaxLen, MaxLen: 100}} {
+		for _, c := range []proto.Trim{{By: proto.TrimMaxLen, MaxLen: 6500}, {By: proto.TrimMaxLen, MaxLen: 6499}, {By: proto.TrimMinID, MinID: ids[8500]}, {By: proto.TrimMaxLen, MaxLen: 100}} {
 			var live []uint64
 			for off := s.First(); ; off++ {
 				b, i, err := l.e.shard.Topics.FirstLive(s, nil, off, l.now.Cluster, false)
@@ -103,13 +103,13 @@ func TestLargeTrim(t *testing.T) {
 				live = append(live, off)
 			}
 			n := len(live) - int(c.MaxLen)
-			if c.By == TrimMinID {
+			if c.By == proto.TrimMinID {
 				n = 0
 				for live[n] < 8500 {
 					n++
 				}
 			}
-			went := l.do(&StreamTrim{Key: "s", Trim: c}).Count
+			went := l.do(&proto.StreamTrim{Key: "s", Trim: c}).Count
 			want(t, fmt.Sprintf("%v, %+v", other, c), fmt.Sprint(went, s.First()), fmt.Sprint(n, live[n-1]+1))
 		}
 		l.close()
@@ -121,12 +121,12 @@ func TestTrimLooksAtTheEnd(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
 	for range 10 * topic.ReadAhead {
-		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "m")})
+		l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour, "m")})
 	}
 	l.checkpoint()
 	l.close()
 	l.open()
-	want(t, "trimmed", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1}}).Count, 10*topic.ReadAhead-1)
+	want(t, "trimmed", l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 1}}).Count, 10*topic.ReadAhead-1)
 	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
 		t.Errorf("%d of %d blocks were looked at", n, 10*topic.ReadAhead)
 	}
@@ -137,13 +137,13 @@ func TestTrimKeepsTheCount(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
 	for i := range 10 * topic.ReadAhead {
-		l.do(&Publish{Topic: "s", Messages: messages(time.Hour-time.Duration(i)*time.Second, "m")})
+		l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour-time.Duration(i)*time.Second, "m")})
 	}
 	l.checkpoint()
 	l.close()
 	l.open()
 	trim := func(left uint64) int64 {
-		return l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: left}}).Count
+		return l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: left}}).Count
 	}
 	want(t, "trimmed", trim(200), 10*topic.ReadAhead-200)
 	l.e.shard.Topics.Headers.Reset(8 << 20)
@@ -151,7 +151,7 @@ func TestTrimKeepsTheCount(t *testing.T) {
 	if n := len(l.e.shard.Topics.Headers.M); n > 3*topic.ReadAhead {
 		t.Errorf("%d of 200 blocks were looked at", n)
 	}
-	want(t, "length", l.ask(Query{Kind: QueryStreamLen, Topic: "s"}).Count, 199)
+	want(t, "length", l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: "s"}).Count, 199)
 }
 
 // TestScanWithinEntry: SCAN in a transaction, or behind a write in a pipeline, does not sort all keys anew.
@@ -159,12 +159,12 @@ func TestScanWithinEntry(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.fx.Answer = true
-	sets := make([]Command, 20_000)
+	sets := make([]proto.Command, 20_000)
 	for i := range sets {
-		sets[i] = &StringSet{Key: fmt.Sprint("k", i)}
+		sets[i] = &proto.StringSet{Key: fmt.Sprint("k", i)}
 	}
 	l.apply(sets...)
-	scan := &Exec{Ops: []ExecOp{{Query: &Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1}}}}}
+	scan := &proto.Exec{Ops: []proto.ExecOp{{Query: &proto.Query{Kind: proto.QueryScan, Stream: &proto.StreamQuery{Count: 1}}}}}
 	l.do(scan)
 	if n := allocated(func() { l.do(scan) }); n > 200<<10 {
 		t.Errorf("%d bytes were allocated", n)
@@ -176,15 +176,15 @@ func TestScanIsBounded(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.fx.Answer = true
-	l.do(&Level{Level: feature.Level2})
+	l.do(&proto.Level{Level: feature.Level2})
 	const count = 10
-	sets := []Command{&StringSet{Key: "b"}}
+	sets := []proto.Command{&proto.StringSet{Key: "b"}}
 	for i := range count {
-		sets = append(sets, &StringSet{Key: fmt.Sprint(i) + strings.Repeat("a", 4000)})
+		sets = append(sets, &proto.StringSet{Key: fmt.Sprint(i) + strings.Repeat("a", 4000)})
 	}
-	l.apply(append(sets, &StringSet{Key: strings.Repeat("a", 1000) + "b"})...)
-	q := Query{Kind: QueryScan, Stream: &StreamQuery{Count: 1000, Match: "*" + strings.Repeat("a", 1000) + "b"}}
-	exec := &Exec{Ops: slices.Repeat([]ExecOp{{Query: &q}}, 5)}
+	l.apply(append(sets, &proto.StringSet{Key: strings.Repeat("a", 1000) + "b"})...)
+	q := proto.Query{Kind: proto.QueryScan, Stream: &proto.StreamQuery{Count: 1000, Match: "*" + strings.Repeat("a", 1000) + "b"}}
+	exec := &proto.Exec{Ops: slices.Repeat([]proto.ExecOp{{Query: &q}}, 5)}
 	got := l.do(exec).Stream.Exec
 	if first, last := got[0], got[len(got)-1]; first.Answer == nil || last.Result.Code != errs.ReplyTooLarge {
 		t.Errorf("the first of many in a transaction: %v, the last: %v", first.Result.Code, last.Result.Code)

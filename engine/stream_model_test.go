@@ -19,7 +19,7 @@ var streamSeed = flag.Uint64("streamseed", 0, "run the stream model, and TestFol
 
 // The reference: streams as Valkey's documentation has them, with nothing of how the engine does it.
 type refEntry struct {
-	id     StreamID
+	id     proto.StreamID
 	fields string
 }
 
@@ -30,15 +30,15 @@ type refPending struct {
 }
 
 type refGroup struct {
-	last      StreamID
+	last      proto.StreamID
 	read      int64
-	pel       map[StreamID]*refPending
+	pel       map[proto.StreamID]*refPending
 	consumers map[string]bool
 }
 
 type refStream struct {
 	entries          []refEntry
-	last, maxDeleted StreamID
+	last, maxDeleted proto.StreamID
 	added            uint64
 	groups           map[string]*refGroup
 	expire           int64
@@ -59,20 +59,20 @@ func (m *refModel) get(key string) *refStream {
 	return s
 }
 
-func (s *refStream) find(id StreamID) int {
+func (s *refStream) find(id proto.StreamID) int {
 	return slices.IndexFunc(s.entries, func(e refEntry) bool { return e.id == id })
 }
 
-func (s *refStream) first() StreamID {
+func (s *refStream) first() proto.StreamID {
 	if len(s.entries) == 0 {
-		return StreamID{}
+		return proto.StreamID{}
 	}
 	return s.entries[0].id
 }
 
-func (m *refModel) trim(s *refStream, c Trim) int {
+func (m *refModel) trim(s *refStream, c proto.Trim) int {
 	n := 0
-	for n < len(s.entries) && (c.By == TrimMaxLen && uint64(len(s.entries)-n) > c.MaxLen || c.By == TrimMinID && proto.Less(s.entries[n].id, c.MinID)) {
+	for n < len(s.entries) && (c.By == proto.TrimMaxLen && uint64(len(s.entries)-n) > c.MaxLen || c.By == proto.TrimMinID && proto.Less(s.entries[n].id, c.MinID)) {
 		n++
 	}
 	if c.Approx {
@@ -87,11 +87,11 @@ func (m *refModel) trim(s *refStream, c Trim) int {
 	return n
 }
 
-func (s *refStream) holes(from StreamID) bool {
-	return len(s.entries) > 0 && s.maxDeleted != (StreamID{}) && s.first().Compare(s.maxDeleted) <= 0 && from.Compare(s.maxDeleted) <= 0
+func (s *refStream) holes(from proto.StreamID) bool {
+	return len(s.entries) > 0 && s.maxDeleted != (proto.StreamID{}) && s.first().Compare(s.maxDeleted) <= 0 && from.Compare(s.maxDeleted) <= 0
 }
 
-func (s *refStream) counter(id StreamID) int64 {
+func (s *refStream) counter(id proto.StreamID) int64 {
 	n := uint64(len(s.entries))
 	switch {
 	case s.added == 0:
@@ -102,10 +102,10 @@ func (s *refStream) counter(id StreamID) int64 {
 		return int64(s.added)
 	case proto.Less(s.last, id):
 		return -1
-	case id != (StreamID{}) && proto.Less(id, s.maxDeleted):
+	case id != (proto.StreamID{}) && proto.Less(id, s.maxDeleted):
 		return -1
 	}
-	if s.maxDeleted == (StreamID{}) || proto.Less(s.maxDeleted, s.first()) {
+	if s.maxDeleted == (proto.StreamID{}) || proto.Less(s.maxDeleted, s.first()) {
 		if proto.Less(id, s.first()) {
 			return int64(s.added - n)
 		}
@@ -131,21 +131,21 @@ func (s *refStream) lag(g *refGroup) int64 {
 	return -1
 }
 
-func (g *refGroup) ids(consumer string) []StreamID {
-	var out []StreamID
+func (g *refGroup) ids(consumer string) []proto.StreamID {
+	var out []proto.StreamID
 	for id, p := range g.pel {
 		if consumer == "" || p.consumer == consumer {
 			out = append(out, id)
 		}
 	}
-	slices.SortFunc(out, StreamID.Compare)
+	slices.SortFunc(out, proto.StreamID.Compare)
 	return out
 }
 
-func refID(id StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }
+func refID(id proto.StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }
 
 // apply does what the command says and tells the result in words.
-func (m *refModel) apply(c Command) string {
+func (m *refModel) apply(c proto.Command) string {
 	group := func(key, name string) (*refStream, *refGroup) {
 		s := m.get(key)
 		if s == nil {
@@ -155,25 +155,25 @@ func (m *refModel) apply(c Command) string {
 	}
 	var b strings.Builder
 	switch c := c.(type) {
-	case *StreamAdd:
+	case *proto.StreamAdd:
 		s := m.get(c.Key)
-		if c.ID == (StreamID{}) && c.By == AddExplicit {
+		if c.ID == (proto.StreamID{}) && c.By == proto.AddExplicit {
 			return errs.StreamIDZero.String()
 		}
 		if s == nil && c.NoCreate {
 			return errs.TopicNotFound.String()
 		}
-		var last StreamID
+		var last proto.StreamID
 		if s != nil {
 			last = s.last
 		}
 		id := c.ID
 		switch c.By {
-		case AddAuto:
-			if id = (StreamID{Ms: m.wall}); m.wall <= last.Ms {
+		case proto.AddAuto:
+			if id = (proto.StreamID{Ms: m.wall}); m.wall <= last.Ms {
 				id = proto.NextID(last)
 			}
-		case AddAutoSeq:
+		case proto.AddAutoSeq:
 			if id.Seq = 0; id.Ms == last.Ms {
 				id.Seq = last.Seq + 1
 			}
@@ -194,7 +194,7 @@ func (m *refModel) apply(c Command) string {
 		}
 		m.trim(s, c.Trim)
 		return refID(first)
-	case *StreamDelete:
+	case *proto.StreamDelete:
 		n := 0
 		if s := m.get(c.Key); s != nil {
 			for _, id := range c.IDs {
@@ -208,12 +208,12 @@ func (m *refModel) apply(c Command) string {
 			}
 		}
 		return fmt.Sprint(n)
-	case *StreamTrim:
+	case *proto.StreamTrim:
 		if s := m.get(c.Key); s != nil {
 			return fmt.Sprint(m.trim(s, c.Trim))
 		}
 		return "0"
-	case *StreamSetID:
+	case *proto.StreamSetID:
 		s := m.get(c.Key)
 		switch {
 		case s == nil:
@@ -225,17 +225,17 @@ func (m *refModel) apply(c Command) string {
 		}
 		s.last = c.ID
 		return "ok"
-	case *StreamGroup:
+	case *proto.StreamGroup:
 		s := m.get(c.Key)
 		if s == nil {
-			if c.Op != GroupCreate || !c.Create {
+			if c.Op != proto.GroupCreate || !c.Create {
 				return errs.TopicNotFound.String()
 			}
 			s = &refStream{groups: map[string]*refGroup{}}
 			m.keys[c.Key] = s
 		}
 		g := s.groups[c.Group]
-		if g == nil && c.Op != GroupCreate && c.Op != GroupDestroy {
+		if g == nil && c.Op != proto.GroupCreate && c.Op != proto.GroupDestroy {
 			return errs.GroupNotFound.String()
 		}
 		id := c.ID
@@ -243,21 +243,21 @@ func (m *refModel) apply(c Command) string {
 			id = s.last
 		}
 		switch c.Op {
-		case GroupCreate:
+		case proto.GroupCreate:
 			if g != nil {
 				return errs.GroupExists.String()
 			}
-			s.groups[c.Group] = &refGroup{last: id, read: c.EntriesRead, pel: map[StreamID]*refPending{}, consumers: map[string]bool{}}
-		case GroupSetID:
+			s.groups[c.Group] = &refGroup{last: id, read: c.EntriesRead, pel: map[proto.StreamID]*refPending{}, consumers: map[string]bool{}}
+		case proto.GroupSetID:
 			g.last, g.read = id, c.EntriesRead
-		case GroupDestroy:
+		case proto.GroupDestroy:
 			delete(s.groups, c.Group)
 			return fmt.Sprint(map[bool]int{true: 1}[g != nil])
-		case GroupAddConsumer:
+		case proto.GroupAddConsumer:
 			was := g.consumers[c.Consumer]
 			g.consumers[c.Consumer] = true
 			return fmt.Sprint(map[bool]int{false: 1}[was])
-		case GroupDelConsumer:
+		case proto.GroupDelConsumer:
 			ids := g.ids(c.Consumer)
 			for _, id := range ids {
 				delete(g.pel, id)
@@ -266,7 +266,7 @@ func (m *refModel) apply(c Command) string {
 			return fmt.Sprint(len(ids))
 		}
 		return "ok"
-	case *StreamReadGroup:
+	case *proto.StreamReadGroup:
 		p := c.Streams[0]
 		s, g := group(p.Key, c.Group)
 		if g == nil {
@@ -309,7 +309,7 @@ func (m *refModel) apply(c Command) string {
 			return "nil"
 		}
 		return "[" + b.String() + "]"
-	case *StreamAck:
+	case *proto.StreamAck:
 		n := 0
 		if _, g := group(c.Key, c.Group); g != nil {
 			for _, id := range c.IDs {
@@ -320,7 +320,7 @@ func (m *refModel) apply(c Command) string {
 			}
 		}
 		return fmt.Sprint(n)
-	case *StreamClaim:
+	case *proto.StreamClaim:
 		s, g := group(c.Key, c.Group)
 		if s == nil {
 			return errs.TopicNotFound.String()
@@ -361,7 +361,7 @@ func (m *refModel) apply(c Command) string {
 			}
 		}
 		return "[" + b.String() + "]"
-	case *StreamAutoClaim:
+	case *proto.StreamAutoClaim:
 		s, g := group(c.Key, c.Group)
 		if s == nil {
 			return errs.TopicNotFound.String()
@@ -371,8 +371,8 @@ func (m *refModel) apply(c Command) string {
 		}
 		g.consumers[c.Consumer] = true
 		left, scan := c.Count, c.Count*10
-		var next StreamID
-		var gone []StreamID
+		var next proto.StreamID
+		var gone []proto.StreamID
 		for _, id := range g.ids("") {
 			if proto.Less(id, c.Start) {
 				continue
@@ -402,7 +402,7 @@ func (m *refModel) apply(c Command) string {
 			}
 		}
 		return fmt.Sprintf("[%s] %v %s", b.String(), gone, refID(next))
-	case *KeyDelete:
+	case *proto.KeyDelete:
 		n := 0
 		for _, k := range c.Keys {
 			if m.get(k) != nil {
@@ -411,7 +411,7 @@ func (m *refModel) apply(c Command) string {
 			}
 		}
 		return fmt.Sprint(n)
-	case *KeyRename:
+	case *proto.KeyRename:
 		s := m.get(c.From)
 		if s == nil {
 			return errs.TopicNotFound.String()
@@ -419,7 +419,7 @@ func (m *refModel) apply(c Command) string {
 		delete(m.keys, c.From)
 		m.keys[c.To] = s
 		return "1"
-	case *KeyCopy:
+	case *proto.KeyCopy:
 		s := m.get(c.From)
 		if s == nil || c.From == c.To || m.get(c.To) != nil && !c.Replace {
 			return "0"
@@ -428,7 +428,7 @@ func (m *refModel) apply(c Command) string {
 		n.entries = slices.Clone(s.entries)
 		n.groups = make(map[string]*refGroup)
 		for name, g := range s.groups {
-			h := &refGroup{last: g.last, read: g.read, pel: make(map[StreamID]*refPending), consumers: maps.Clone(g.consumers)}
+			h := &refGroup{last: g.last, read: g.read, pel: make(map[proto.StreamID]*refPending), consumers: maps.Clone(g.consumers)}
 			for id, p := range g.pel {
 				one := *p
 				h.pel[id] = &one
@@ -437,7 +437,7 @@ func (m *refModel) apply(c Command) string {
 		}
 		m.keys[c.To] = &n
 		return "1"
-	case *KeyExpire:
+	case *proto.KeyExpire:
 		s := m.get(c.Key)
 		if s == nil {
 			return "0"
@@ -449,11 +449,11 @@ func (m *refModel) apply(c Command) string {
 }
 
 // told is the engine's result in the reference's words.
-func told(c Command, r *Result) string {
+func told(c proto.Command, r *proto.Result) string {
 	if r.Code != errs.OK {
 		return r.Code.String()
 	}
-	entries := func(list []StreamEntry) string {
+	entries := func(list []proto.StreamEntry) string {
 		var b strings.Builder
 		for _, e := range list {
 			b.WriteString(refID(e.ID))
@@ -468,22 +468,22 @@ func told(c Command, r *Result) string {
 		return "[" + b.String() + "]"
 	}
 	switch c := c.(type) {
-	case *StreamAdd:
+	case *proto.StreamAdd:
 		return refID(r.Published.Stream)
-	case *StreamSetID:
+	case *proto.StreamSetID:
 		return "ok"
-	case *StreamGroup:
-		if c.Op == GroupCreate || c.Op == GroupSetID {
+	case *proto.StreamGroup:
+		if c.Op == proto.GroupCreate || c.Op == proto.GroupSetID {
 			return "ok"
 		}
-	case *StreamReadGroup:
+	case *proto.StreamReadGroup:
 		if r.Stream == nil {
 			return "nil"
 		}
 		return entries(r.Stream.Reads[0].Entries)
-	case *StreamClaim:
+	case *proto.StreamClaim:
 		return entries(r.Stream.Entries)
-	case *StreamAutoClaim:
+	case *proto.StreamAutoClaim:
 		return fmt.Sprintf("%s %v %s", entries(r.Stream.Entries), r.Stream.Deleted, refID(r.Stream.Next))
 	}
 	return fmt.Sprint(r.Count)
@@ -522,12 +522,12 @@ func (l *testLog) view(keys []string) string {
 	l.t.Helper()
 	var b strings.Builder
 	for _, key := range keys {
-		if l.ask(Query{Kind: QueryKeys, Stream: &StreamQuery{Keys: []string{key}}}).Keys[0].Type == KeyNone {
+		if l.ask(proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: []string{key}}}).Keys[0].Type == proto.KeyNone {
 			fmt.Fprintf(&b, "%s none\n", key)
 			continue
 		}
-		i := l.ask(Query{Kind: QueryStreamInfo, Topic: key, Stream: &StreamQuery{Full: true}}).Info
-		if n := l.ask(Query{Kind: QueryStreamLen, Topic: key}).Count; n != i.Length {
+		i := l.ask(proto.Query{Kind: proto.QueryStreamInfo, Topic: key, Stream: &proto.StreamQuery{Full: true}}).Info
+		if n := l.ask(proto.Query{Kind: proto.QueryStreamLen, Topic: key}).Count; n != i.Length {
 			l.t.Fatalf("XLEN is %d, XINFO says %d", n, i.Length)
 		}
 		fmt.Fprintf(&b, "%s len %d last %s deleted %s added %d first %s\n", key, i.Length, refID(i.Last), refID(i.MaxDeleted), i.EntriesAdded, refID(i.FirstID))
@@ -535,7 +535,7 @@ func (l *testLog) view(keys []string) string {
 			fmt.Fprintf(&b, " %s%s", refID(e.ID), e.Fields)
 		}
 		b.WriteByte('\n')
-		back := l.ask(Query{Kind: QueryStreamRange, Topic: key, Stream: &StreamQuery{End: StreamIDMax, Reverse: true}}).Reads[0].Entries
+		back := l.ask(proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: &proto.StreamQuery{End: proto.StreamIDMax, Reverse: true}}).Reads[0].Entries
 		slices.Reverse(back)
 		if showEntries(back) != showEntries(i.Entries) {
 			l.t.Fatalf("backwards %s, forwards %s", showEntries(back), showEntries(i.Entries))
@@ -545,7 +545,7 @@ func (l *testLog) view(keys []string) string {
 				continue // a sample will do of many
 			}
 			a := l.rng(key, e.ID, e.ID, 0, false)
-			r := l.ask(Query{Kind: QueryStreamRead, Stream: &StreamQuery{Count: 1, Streams: []StreamPosition{{Key: key, ID: proto.PrevID(e.ID)}}}}).Reads[0].Entries
+			r := l.ask(proto.Query{Kind: proto.QueryStreamRead, Stream: &proto.StreamQuery{Count: 1, Streams: []proto.StreamPosition{{Key: key, ID: proto.PrevID(e.ID)}}}}).Reads[0].Entries
 			if one := showEntries(i.Entries[n : n+1]); a != one || showEntries(r) != one {
 				l.t.Fatalf("%s is found as %q and %q", one, a, showEntries(r))
 			}
@@ -567,14 +567,14 @@ func (l *testLog) view(keys []string) string {
 }
 
 // randomStreamCommand makes a command about what may be there.
-func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
+func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) proto.Command {
 	key := keys[r.IntN(len(keys))]
 	grp := []string{"g", "h"}[r.IntN(2)]
 	consumer := []string{"a", "b", "c"}[r.IntN(3)]
 	s := m.get(key)
-	id := func() StreamID {
+	id := func() proto.StreamID {
 		if s == nil || len(s.entries) == 0 || r.IntN(4) == 0 {
-			return StreamID{Ms: uint64(r.IntN(40)), Seq: uint64(r.IntN(4))}
+			return proto.StreamID{Ms: uint64(r.IntN(40)), Seq: uint64(r.IntN(4))}
 		}
 		e := s.entries[r.IntN(len(s.entries))].id
 		if r.IntN(4) == 0 {
@@ -582,7 +582,7 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 		}
 		return e
 	}
-	pendingID := func() StreamID {
+	pendingID := func() proto.StreamID {
 		if s != nil && s.groups[grp] != nil && r.IntN(5) > 0 {
 			if ids := s.groups[grp].ids(""); len(ids) > 0 {
 				return ids[r.IntN(len(ids))]
@@ -590,17 +590,17 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 		}
 		return id()
 	}
-	ids := func(one func() StreamID) []StreamID {
-		var out []StreamID
+	ids := func(one func() proto.StreamID) []proto.StreamID {
+		var out []proto.StreamID
 		for range 1 + r.IntN(4) {
 			out = append(out, one())
 		}
 		return out
 	}
-	trim := func() Trim {
-		c := Trim{By: TrimMinID, MinID: id()}
+	trim := func() proto.Trim {
+		c := proto.Trim{By: proto.TrimMinID, MinID: id()}
 		if r.IntN(2) == 0 {
-			c = Trim{By: TrimMaxLen, MaxLen: uint64(r.IntN(20))}
+			c = proto.Trim{By: proto.TrimMaxLen, MaxLen: uint64(r.IntN(20))}
 		}
 		if c.Approx = r.IntN(2) == 0; c.Approx {
 			c.Limit = []uint64{0, 10_000, 150, 99}[r.IntN(4)]
@@ -609,15 +609,15 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 	}
 	switch n := r.IntN(100); {
 	case n < 38:
-		c := &StreamAdd{Key: key, NoCreate: r.IntN(10) == 0, Fields: fieldsOf("n", fmt.Sprint(r.IntN(1000)))}
+		c := &proto.StreamAdd{Key: key, NoCreate: r.IntN(10) == 0, Fields: fieldsOf("n", fmt.Sprint(r.IntN(1000)))}
 		switch r.IntN(4) {
 		case 0:
-			c.By, c.ID = AddExplicit, StreamID{Ms: uint64(r.IntN(40)), Seq: uint64(r.IntN(4))}
+			c.By, c.ID = proto.AddExplicit, proto.StreamID{Ms: uint64(r.IntN(40)), Seq: uint64(r.IntN(4))}
 			if s != nil && r.IntN(5) > 0 {
-				c.ID = StreamID{Ms: s.last.Ms, Seq: s.last.Seq + 1 + uint64(r.IntN(3))}
+				c.ID = proto.StreamID{Ms: s.last.Ms, Seq: s.last.Seq + 1 + uint64(r.IntN(3))}
 			}
 		case 1:
-			c.By, c.ID = AddAutoSeq, StreamID{Ms: uint64(r.IntN(40))}
+			c.By, c.ID = proto.AddAutoSeq, proto.StreamID{Ms: uint64(r.IntN(40))}
 			if s != nil && r.IntN(5) > 0 {
 				c.ID.Ms = s.last.Ms + uint64(r.IntN(2))
 			}
@@ -635,43 +635,43 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 		}
 		return c
 	case n < 46:
-		return &StreamDelete{Key: key, IDs: ids(id)}
+		return &proto.StreamDelete{Key: key, IDs: ids(id)}
 	case n < 49:
-		return &StreamTrim{Key: key, Trim: trim()}
+		return &proto.StreamTrim{Key: key, Trim: trim()}
 	case n < 52:
 		if s != nil {
 			for _, g := range s.groups { // a pending list holds IDs; ours holds entries: see DESIGN.md
 				for p := range g.pel {
 					if s.find(p) < 0 {
-						return &StreamSetID{Key: key, ID: proto.NextID(s.last), EntriesAdded: -1}
+						return &proto.StreamSetID{Key: key, ID: proto.NextID(s.last), EntriesAdded: -1}
 					}
 				}
 			}
 		}
-		c := &StreamSetID{Key: key, ID: id(), EntriesAdded: -1}
+		c := &proto.StreamSetID{Key: key, ID: id(), EntriesAdded: -1}
 		if s != nil && r.IntN(3) > 0 && len(s.entries) > 0 {
 			c.ID = s.entries[len(s.entries)-1].id
 		}
 		return c
 	case n < 57:
-		return &StreamGroup{Op: GroupCreate, Key: key, Group: grp, ID: id(), Last: r.IntN(3) == 0, Create: r.IntN(2) == 0, EntriesRead: -1}
+		return &proto.StreamGroup{Op: proto.GroupCreate, Key: key, Group: grp, ID: id(), Last: r.IntN(3) == 0, Create: r.IntN(2) == 0, EntriesRead: -1}
 	case n < 59:
-		return &StreamGroup{Op: GroupSetID, Key: key, Group: grp, ID: id(), Last: r.IntN(3) == 0, EntriesRead: -1}
+		return &proto.StreamGroup{Op: proto.GroupSetID, Key: key, Group: grp, ID: id(), Last: r.IntN(3) == 0, EntriesRead: -1}
 	case n < 60:
-		return &StreamGroup{Op: GroupDestroy, Key: key, Group: grp}
+		return &proto.StreamGroup{Op: proto.GroupDestroy, Key: key, Group: grp}
 	case n < 63:
-		return &StreamGroup{Op: GroupOp(4 + r.IntN(2)), Key: key, Group: grp, Consumer: consumer}
+		return &proto.StreamGroup{Op: proto.GroupOp(4 + r.IntN(2)), Key: key, Group: grp, Consumer: consumer}
 	case n < 78:
-		c := &StreamReadGroup{Group: grp, Consumer: consumer, Count: uint64(r.IntN(5)), NoAck: r.IntN(10) == 0, Streams: []StreamPosition{{Key: key, New: true}}}
+		c := &proto.StreamReadGroup{Group: grp, Consumer: consumer, Count: uint64(r.IntN(5)), NoAck: r.IntN(10) == 0, Streams: []proto.StreamPosition{{Key: key, New: true}}}
 		if r.IntN(3) == 0 {
-			c.Streams[0] = StreamPosition{Key: key, ID: proto.PrevID(pendingID())}
+			c.Streams[0] = proto.StreamPosition{Key: key, ID: proto.PrevID(pendingID())}
 			c.NoAck = false
 		}
 		return c
 	case n < 86:
-		return &StreamAck{Key: key, Group: grp, IDs: ids(pendingID)}
+		return &proto.StreamAck{Key: key, Group: grp, IDs: ids(pendingID)}
 	case n < 90:
-		c := &StreamClaim{Key: key, Group: grp, Consumer: consumer, MinIdle: int64(r.IntN(3000)), IDs: ids(pendingID), Idle: -1, Time: -1, RetryCount: -1, Force: r.IntN(3) == 0, JustID: r.IntN(3) == 0}
+		c := &proto.StreamClaim{Key: key, Group: grp, Consumer: consumer, MinIdle: int64(r.IntN(3000)), IDs: ids(pendingID), Idle: -1, Time: -1, RetryCount: -1, Force: r.IntN(3) == 0, JustID: r.IntN(3) == 0}
 		if r.IntN(4) == 0 {
 			c.Idle = int64(r.IntN(5000))
 		}
@@ -680,15 +680,15 @@ func randomStreamCommand(r *rand.Rand, m *refModel, keys []string) Command {
 		}
 		return c
 	case n < 94:
-		return &StreamAutoClaim{Key: key, Group: grp, Consumer: consumer, MinIdle: int64(r.IntN(3000)), Start: id(), Count: 1 + uint64(r.IntN(3)), JustID: r.IntN(3) == 0}
+		return &proto.StreamAutoClaim{Key: key, Group: grp, Consumer: consumer, MinIdle: int64(r.IntN(3000)), Start: id(), Count: 1 + uint64(r.IntN(3)), JustID: r.IntN(3) == 0}
 	case n < 95:
-		return &KeyDelete{Keys: []string{key}}
+		return &proto.KeyDelete{Keys: []string{key}}
 	case n < 96:
-		return &KeyRename{From: key, To: keys[r.IntN(len(keys))]}
+		return &proto.KeyRename{From: key, To: keys[r.IntN(len(keys))]}
 	case n < 98:
-		return &KeyCopy{From: key, To: keys[r.IntN(len(keys))], Replace: r.IntN(3) > 0}
+		return &proto.KeyCopy{From: key, To: keys[r.IntN(len(keys))], Replace: r.IntN(3) > 0}
 	default:
-		return &KeyExpire{Key: key, By: Deadline{Set: true, Ms: int64(1 + r.IntN(20000))}}
+		return &proto.KeyExpire{Key: key, By: proto.Deadline{Set: true, Ms: int64(1 + r.IntN(20000))}}
 	}
 }
 
@@ -736,12 +736,12 @@ func streamModelRun(t *testing.T, seed uint64, steps int) {
 			t.Fatal("time ran backwards")
 		}
 		m.now, m.wall = l.now.Cluster, uint64(l.now.Wall)
-		var cmds []Command
+		var cmds []proto.Command
 		var wanted []string
 		for range 1 + r.IntN(3) {
 			c := randomStreamCommand(r, m, keys)
 			switch c.(type) {
-			case *KeyDelete, *KeyRename, *KeyCopy:
+			case *proto.KeyDelete, *proto.KeyRename, *proto.KeyCopy:
 				// What was given earlier in the entry that drops the key cannot be loaded any more: see DESIGN.md.
 				if len(cmds) > 0 {
 					continue

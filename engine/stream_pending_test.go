@@ -20,22 +20,22 @@ import (
 )
 
 // xclaim is XCLAIM with its defaults.
-func (l *testLog) xclaim(force bool, ids ...StreamID) string {
+func (l *testLog) xclaim(force bool, ids ...proto.StreamID) string {
 	l.t.Helper()
-	r := l.do(&StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: ids, Idle: -1, Time: -1, RetryCount: -1, Force: force})
+	r := l.do(&proto.StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: ids, Idle: -1, Time: -1, RetryCount: -1, Force: force})
 	return showEntries(r.Stream.Entries)
 }
 
 // TestNackOfRoutedLease: a message that XNACK gives back is not routed any more.
 func TestNackOfRoutedLease(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&Publish{Topic: "s", Messages: messages(0, "m")})
-		d := l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0]
-		l.do(&Settle{Topic: "s", Group: "g", Op: Route, Receipts: []Receipt{d.Receipt}})
+		l.do(&proto.Publish{Topic: "s", Messages: messages(0, "m")})
+		d := l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries[0]
+		l.do(&proto.Settle{Topic: "s", Group: "g", Op: proto.Route, Receipts: []proto.Receipt{d.Receipt}})
 		l.pass(2 * time.Minute)
-		want(t, "XNACK", l.do(&StreamNack{Key: "s", Group: "g", Mode: NackFail, IDs: []StreamID{d.Stream}, RetryCount: -1}).Count, 1)
+		want(t, "XNACK", l.do(&proto.StreamNack{Key: "s", Group: "g", Mode: proto.NackFail, IDs: []proto.StreamID{d.Stream}, RetryCount: -1}).Count, 1)
 		again()
-		want(t, "given again", len(l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries), 1)
+		want(t, "given again", len(l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries), 1)
 	})
 }
 
@@ -44,16 +44,16 @@ func TestNackOfRoutedLease(t *testing.T) {
 func TestHighestCount(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.do(&GroupSet{Topic: "q", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true}})
-	id := l.do(&Publish{Topic: "q", Messages: messages(0, "m")}).Published.Stream
-	receive := func() []Delivery {
-		return l.do(&Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second}).Deliveries
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
+	id := l.do(&proto.Publish{Topic: "q", Messages: messages(0, "m")}).Published.Stream
+	receive := func() []proto.Delivery {
+		return l.do(&proto.Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second}).Deliveries
 	}
 	receive()
 	l.pass(time.Second)
-	want(t, "redriven", l.do(&Parked{Topic: "q", Group: "g", Op: Redrive, Max: 1}).Count, 1)
-	l.do(&GroupSet{Topic: "q", Group: "g", Settings: &GroupSettings{}})
-	want(t, "XNACK", l.do(&StreamNack{Key: "q", Group: "g", Mode: NackFatal, IDs: []StreamID{id}, RetryCount: -1}).Count, 1)
+	want(t, "redriven", l.do(&proto.Parked{Topic: "q", Group: "g", Op: proto.Redrive, Max: 1}).Count, 1)
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Settings: &proto.GroupSettings{}})
+	want(t, "XNACK", l.do(&proto.StreamNack{Key: "q", Group: "g", Mode: proto.NackFatal, IDs: []proto.StreamID{id}, RetryCount: -1}).Count, 1)
 	want(t, "count", receive()[0].Count, math.MaxUint32)
 	before := l.fullHash()
 	l.checkpoint()
@@ -66,13 +66,13 @@ func TestHighestCount(t *testing.T) {
 func TestParkedOfDeletedConsumer(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.do(&GroupSet{Topic: "q", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, Visibility: time.Second}})
-	l.do(&Publish{Topic: "q", Messages: messages(time.Hour, "m")})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, Visibility: time.Second}})
+	l.do(&proto.Publish{Topic: "q", Messages: messages(time.Hour, "m")})
 	l.readGroup("q", "g", "c", 1)
 	l.checkpoint()
 	l.pass(2 * time.Second)
-	want(t, "given again", len(l.do(&Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second}).Deliveries), 0)
-	l.group(&StreamGroup{Op: GroupDelConsumer, Key: "q", Group: "g", Consumer: "c"})
+	want(t, "given again", len(l.do(&proto.Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second}).Deliveries), 0)
+	l.group(&proto.StreamGroup{Op: proto.GroupDelConsumer, Key: "q", Group: "g", Consumer: "c"})
 	l.checkpoint()
 	l.close()
 	l.open()
@@ -83,11 +83,11 @@ func TestParkedOfDeletedConsumer(t *testing.T) {
 func TestForcedClaimParks(t *testing.T) {
 	l := openTest(t, Options{})
 	defer func() { l.close() }()
-	l.do(&GroupSet{Topic: "q", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true}})
-	id := l.do(&Publish{Topic: "q", Messages: messages(time.Hour, "m")}).Published.Stream
-	l.do(&StreamClaim{Key: "q", Group: "g", Consumer: "c", IDs: []StreamID{id}, MinIdle: math.MaxInt64, Idle: -1, Time: -1, RetryCount: -1, Force: true})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true}})
+	id := l.do(&proto.Publish{Topic: "q", Messages: messages(time.Hour, "m")}).Published.Stream
+	l.do(&proto.StreamClaim{Key: "q", Group: "g", Consumer: "c", IDs: []proto.StreamID{id}, MinIdle: math.MaxInt64, Idle: -1, Time: -1, RetryCount: -1, Force: true})
 	parked := func() string {
-		a, err := l.e.Query(Query{Kind: QueryParked, Topic: "q", Group: "g"})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryParked, Topic: "q", Group: "g"})
 		if err != nil || len(a.Parked) != 1 {
 			t.Fatal(a, err)
 		}
@@ -103,32 +103,32 @@ func TestForcedClaimParks(t *testing.T) {
 // TestRemovedWhileKept: a group has parked messages for longer than they live. What is removed of them is in nobody's way.
 func TestRemovedWhileKept(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		l.do(&GroupSet{Topic: "s", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}})
-		p := l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "a", "b", "c")}).Published
-		ds := l.do(&Receive{Topic: "s", Group: "g", Max: 3, Visibility: time.Minute}).Deliveries
-		l.do(&Settle{Topic: "s", Group: "g", Op: Release, Receipts: []Receipt{ds[0].Receipt, ds[1].Receipt, ds[2].Receipt}})
-		want(t, "XDEL", l.do(&StreamDelete{Key: "s", IDs: []StreamID{ds[0].Stream}}).Count, 1)
+		l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}})
+		p := l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour, "a", "b", "c")}).Published
+		ds := l.do(&proto.Receive{Topic: "s", Group: "g", Max: 3, Visibility: time.Minute}).Deliveries
+		l.do(&proto.Settle{Topic: "s", Group: "g", Op: proto.Release, Receipts: []proto.Receipt{ds[0].Receipt, ds[1].Receipt, ds[2].Receipt}})
+		want(t, "XDEL", l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{ds[0].Stream}}).Count, 1)
 		again()
 		l.pass(2 * time.Hour)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		again()
 		redrive := func(i int) int64 {
-			return l.do(&Parked{Topic: "s", Group: "g", Op: Redrive, Max: 1, Filter: ParkedFilter{IDs: []MessageID{p.ID(i)}}}).Count
+			return l.do(&proto.Parked{Topic: "s", Group: "g", Op: proto.Redrive, Max: 1, Filter: proto.ParkedFilter{IDs: []proto.MessageID{p.ID(i)}}}).Count
 		}
 		want(t, "redriven", redrive(1), 1)
 		want(t, "XCLAIM", l.xclaim(false, ds[1].Stream), fmt.Sprintf("%d-%d[body b content-type text/plain]", ds[1].Stream.Ms, ds[1].Stream.Seq))
 		want(t, "redriven", redrive(2), 1)
-		rc := l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Hour}).Deliveries[0].Receipt
+		rc := l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Hour}).Deliveries[0].Receipt
 		route := func() errs.Code {
-			return l.do(&Settle{Topic: "s", Group: "g", Op: Route, Receipts: []Receipt{rc}}).Codes[0]
+			return l.do(&proto.Settle{Topic: "s", Group: "g", Op: proto.Route, Receipts: []proto.Receipt{rc}}).Codes[0]
 		}
 		want(t, "routed", route(), errs.OK)
-		l.do(&Publish{Topic: "s", Messages: messages(0, "d", "e")})
-		want(t, "XTRIM", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen, MaxLen: 1}}).Count, 1)
+		l.do(&proto.Publish{Topic: "s", Messages: messages(0, "d", "e")})
+		want(t, "XTRIM", l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 1}}).Count, 1)
 		again()
-		want(t, "by ID", l.do(&ReceiveID{Topic: "s", Group: "g", ID: p.ID(2), Visibility: time.Minute}).Code, errs.MessageNotFound)
+		want(t, "by ID", l.do(&proto.ReceiveID{Topic: "s", Group: "g", ID: p.ID(2), Visibility: time.Minute}).Code, errs.MessageNotFound)
 		want(t, "routed", route(), errs.OK)
-		want(t, "by ID", l.do(&ReceiveID{Topic: "s", Group: "g", ID: p.ID(2), Visibility: time.Minute}).Code, errs.MessageNotFound)
+		want(t, "by ID", l.do(&proto.ReceiveID{Topic: "s", Group: "g", ID: p.ID(2), Visibility: time.Minute}).Code, errs.MessageNotFound)
 		want(t, "redriven", redrive(0), 0)
 	})
 }
@@ -137,11 +137,11 @@ func TestRemovedWhileKept(t *testing.T) {
 func TestRedriveLooksAtWhatItNames(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
-	l.do(&GroupSet{Topic: "q", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}})
-	p := l.do(&Publish{Topic: "q", Messages: messages(time.Hour, "a", "b", "c")}).Published
-	l.do(&Receive{Topic: "q", Group: "g", Max: 3, Visibility: time.Minute})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 48 * time.Hour}})
+	p := l.do(&proto.Publish{Topic: "q", Messages: messages(time.Hour, "a", "b", "c")}).Published
+	l.do(&proto.Receive{Topic: "q", Group: "g", Max: 3, Visibility: time.Minute})
 	l.pass(2 * time.Hour)
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 	l.checkpoint()
 	l.close()
 	l.open()
@@ -151,8 +151,8 @@ func TestRedriveLooksAtWhatItNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want(t, "redriven", l.do(&Parked{Topic: "q", Group: "g", Op: Redrive, Max: 1, Filter: ParkedFilter{IDs: []MessageID{p.ID(2)}}}).Count, 1)
-	ds := l.do(&Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries
+	want(t, "redriven", l.do(&proto.Parked{Topic: "q", Group: "g", Op: proto.Redrive, Max: 1, Filter: proto.ParkedFilter{IDs: []proto.MessageID{p.ID(2)}}}).Count, 1)
+	ds := l.do(&proto.Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries
 	if len(ds) != 1 || string(ds[0].Body) != "c" {
 		t.Errorf("given %+v", ds)
 	}
@@ -162,10 +162,10 @@ func TestRedriveLooksAtWhatItNames(t *testing.T) {
 func TestClaimOfReusedID(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		l.add("s", sid(5, 0), "a", "1")
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 		want(t, "read", l.readGroup("s", "g", "c", 0), "s: 5-0[a 1]")
-		l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen}})
-		want(t, "XSETID", l.do(&StreamSetID{Key: "s", ID: sid(4, 0), EntriesAdded: -1}).Code, errs.OK)
+		l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen}})
+		want(t, "XSETID", l.do(&proto.StreamSetID{Key: "s", ID: sid(4, 0), EntriesAdded: -1}).Code, errs.OK)
 		l.add("s", sid(5, 0), "a", "2")
 		again()
 		want(t, "XCLAIM", l.xclaim(false, sid(5, 0)), "")
@@ -178,20 +178,20 @@ func TestClaimOfReusedID(t *testing.T) {
 func TestClaimPassesOver(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
+	l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
 	for i := range uint64(3) {
 		l.add("s", sid(i+1, 0), "v", "1")
 	}
 	l.readGroup("s", "g", "c", 0)
 	claim := func() string {
-		r := l.do(&StreamReadGroup{Group: "g", Consumer: "d", Count: 10, Streams: []StreamPosition{{Key: "s", New: true}}, Claim: true, ClaimIdle: 60_000})
+		r := l.do(&proto.StreamReadGroup{Group: "g", Consumer: "d", Count: 10, Streams: []proto.StreamPosition{{Key: "s", New: true}}, Claim: true, ClaimIdle: 60_000})
 		if r.Stream == nil {
 			return ""
 		}
 		return showReads(r.Stream.Reads)
 	}
 	want(t, "claimed at once", claim(), "")
-	l.do(&StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []StreamID{sid(2, 0)}, Idle: 70_000, Time: -1, RetryCount: -1, JustID: true})
+	l.do(&proto.StreamClaim{Key: "s", Group: "g", Consumer: "c", IDs: []proto.StreamID{sid(2, 0)}, Idle: 70_000, Time: -1, RetryCount: -1, JustID: true})
 	want(t, "claimed when idle", claim(), "s: 2-0[v 1](70000,1)")
 	l.pass(time.Minute)
 	want(t, "claimed later", claim(), "s: 1-0[v 1](60000,1) 2-0[v 1](60000,2) 3-0[v 1](60000,1)")
@@ -201,22 +201,22 @@ func TestClaimPassesOver(t *testing.T) {
 func TestAcknowledgedTakesNoMemory(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
+	l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
 	g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
 	for range 100 {
-		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "1", "2", "3", "4", "5", "6", "7", "8", "9", "10")})
-		var ids []StreamID
-		for _, s := range l.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}}).Stream.Reads[0].Entries {
+		l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour, "1", "2", "3", "4", "5", "6", "7", "8", "9", "10")})
+		var ids []proto.StreamID
+		for _, s := range l.do(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "s", New: true}}}).Stream.Reads[0].Entries {
 			ids = append(ids, s.ID)
 		}
-		want(t, "XACK", l.do(&StreamAck{Key: "s", Group: "g", IDs: ids[1:]}).Count, 9)
+		want(t, "XACK", l.do(&proto.StreamAck{Key: "s", Group: "g", IDs: ids[1:]}).Count, 9)
 		if len(g.Expiring) > 2*g.Tracked()+75 {
 			t.Fatalf("%d items for %d entries", len(g.Expiring), g.Tracked())
 		}
 	}
 	want(t, "pending", g.Tracked(), 100)
 	l.pass(2 * time.Hour)
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 	want(t, "pending", l.pendings("s", "g"), "")
 }
 
@@ -225,26 +225,26 @@ func TestAcknowledgedTakesNoMemory(t *testing.T) {
 func TestMarksTakeNoMemory(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&TopicSet{Topic: "q", Create: true, Settings: &TopicSettings{DropAcknowledged: true}})
-	l.do(&GroupSet{Topic: "q", Group: "g", Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
-	l.do(&StreamAdd{Key: "s", Fields: fieldsOf("a", "b"), Retention: time.Minute})
-	l.do(&Publish{Topic: "q", Messages: messages(time.Minute, "parked")})
-	l.do(&Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second})
+	l.do(&proto.TopicSet{Topic: "q", Create: true, Settings: &proto.TopicSettings{DropAcknowledged: true}})
+	l.do(&proto.GroupSet{Topic: "q", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: time.Hour}})
+	l.do(&proto.StreamAdd{Key: "s", Fields: fieldsOf("a", "b"), Retention: time.Minute})
+	l.do(&proto.Publish{Topic: "q", Messages: messages(time.Minute, "parked")})
+	l.do(&proto.Receive{Topic: "q", Group: "g", Max: 1, Visibility: time.Second})
 	l.pass(time.Minute)
 	body := make([]string, 1000)
 	for round := range 12 {
-		add := &StreamAdd{Key: "s", Fields: fieldsOf("a", "b"), Retention: time.Minute}
+		add := &proto.StreamAdd{Key: "s", Fields: fieldsOf("a", "b"), Retention: time.Minute}
 		for range 999 {
 			add.More = append(add.More, fieldsOf("a", "b"))
 		}
-		remove := &StreamDelete{Key: "s"}
+		remove := &proto.StreamDelete{Key: "s"}
 		for id := l.do(add).Published.Stream; len(remove.IDs) < 1000; id = proto.NextID(id) {
 			remove.IDs = append(remove.IDs, id)
 		}
 		want(t, "XDEL", l.do(remove).Count, 1000)
-		l.do(&Publish{Topic: "q", Messages: messages(time.Minute, body...)})
-		ack := &Settle{Topic: "q", Group: "g", Op: Acknowledge}
-		for _, d := range l.do(&Receive{Topic: "q", Group: "g", Max: 1000, Visibility: time.Second}).Deliveries {
+		l.do(&proto.Publish{Topic: "q", Messages: messages(time.Minute, body...)})
+		ack := &proto.Settle{Topic: "q", Group: "g", Op: proto.Acknowledge}
+		for _, d := range l.do(&proto.Receive{Topic: "q", Group: "g", Max: 1000, Visibility: time.Second}).Deliveries {
 			ack.Receipts = append(ack.Receipts, d.Receipt)
 		}
 		l.do(ack)
@@ -263,7 +263,7 @@ func TestLookupInsideABlockDoesNotReadAhead(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
 	for range topic.ReadAhead {
-		l.do(&Publish{Topic: "s", Messages: messages(time.Hour, "a", "b")})
+		l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour, "a", "b")})
 	}
 	l.checkpoint()
 	ts := l.e.shard.Topics
@@ -280,12 +280,12 @@ func TestLookupInsideABlockDoesNotReadAhead(t *testing.T) {
 func TestReadLooksAtWhatItGives(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
-	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
+	l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
 	for i := range 10 * topic.ReadAhead {
-		l.do(&Publish{Topic: "s", Messages: messages(time.Hour-time.Duration(i)*time.Second, "m")})
+		l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour-time.Duration(i)*time.Second, "m")})
 	}
 	read := func() int {
-		return len(l.do(&StreamReadGroup{Group: "g", Consumer: "c", Count: 2, Streams: []StreamPosition{{Key: "s", New: true}}}).Stream.Reads[0].Entries)
+		return len(l.do(&proto.StreamReadGroup{Group: "g", Consumer: "c", Count: 2, Streams: []proto.StreamPosition{{Key: "s", New: true}}}).Stream.Reads[0].Entries)
 	}
 	want(t, "read", read(), 2)
 	l.checkpoint()
@@ -302,20 +302,20 @@ func TestReadLooksAtWhatItGives(t *testing.T) {
 func TestDeadlinesTakeNoMemory(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&StringSet{Key: "other", Value: []byte("v"), By: Deadline{Set: true, Ms: 60_000}})
+	l.do(&proto.StringSet{Key: "other", Value: []byte("v"), By: proto.Deadline{Set: true, Ms: 60_000}})
 	l.add("s", sid(1, 0), "a", "b")
-	p := l.do(&Publish{Topic: "d", Messages: []NewMessage{{Delay: time.Minute, Retention: 48 * time.Hour, Body: []byte("a")}, {Delay: time.Hour, Retention: 48 * time.Hour, Body: []byte("b")}}}).Published
+	p := l.do(&proto.Publish{Topic: "d", Messages: []proto.NewMessage{{Delay: time.Minute, Retention: 48 * time.Hour, Body: []byte("a")}, {Delay: time.Hour, Retention: 48 * time.Hour, Body: []byte("b")}}}).Published
 	first, id := p.ID(0), p.ID(1)
-	l.do(&Delayed{Topic: "d", ID: first, Delay: 2 * time.Minute})
+	l.do(&proto.Delayed{Topic: "d", ID: first, Delay: 2 * time.Minute})
 	for i := range 1000 {
-		want(t, "EXPIRE", l.do(&KeyExpire{Key: "s", By: Deadline{Set: true, Ms: 3_600_000 + int64(i)}}).Count, 1)
-		want(t, "moved", l.do(&Delayed{Topic: "d", ID: id, Delay: time.Hour + time.Duration(i)*time.Millisecond}).Code, errs.OK)
+		want(t, "EXPIRE", l.do(&proto.KeyExpire{Key: "s", By: proto.Deadline{Set: true, Ms: 3_600_000 + int64(i)}}).Count, 1)
+		want(t, "moved", l.do(&proto.Delayed{Topic: "d", ID: id, Delay: time.Hour + time.Duration(i)*time.Millisecond}).Code, errs.OK)
 	}
 	if n, m := len(l.e.shard.Keyspace.Expiries), len(l.e.shard.Delays.Moved); n > 70 || m > 70 {
 		t.Errorf("%d and %d items for two keys and two messages", n, m)
 	}
 	received := func() int {
-		return len(l.do(&Receive{Topic: "d", Group: "g", Max: 10, Visibility: 24 * time.Hour}).Deliveries)
+		return len(l.do(&proto.Receive{Topic: "d", Group: "g", Max: 10, Visibility: 24 * time.Hour}).Deliveries)
 	}
 	keys := func() int { return l.e.Keyspace().Keys }
 	l.pass(time.Hour)
@@ -331,22 +331,22 @@ func TestReadBehindRemovedOnes(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	const n = 100
-	var all []NewMessage
+	var all []proto.NewMessage
 	for range n {
 		all = append(all, messages(0, "m")...)
 	}
-	p := l.do(&Publish{Topic: "s", Messages: all}).Published
-	var ids []StreamID
+	p := l.do(&proto.Publish{Topic: "s", Messages: all}).Published
+	var ids []proto.StreamID
 	for i := range n {
-		d := l.do(&ReceiveID{Topic: "s", Group: "g", ID: p.ID(i), Visibility: time.Minute}).Deliveries[0]
+		d := l.do(&proto.ReceiveID{Topic: "s", Group: "g", ID: p.ID(i), Visibility: time.Minute}).Deliveries[0]
 		if i < n-1 {
-			l.do(&Settle{Topic: "s", Group: "g", Op: Acknowledge, Receipts: []Receipt{d.Receipt}})
+			l.do(&proto.Settle{Topic: "s", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{d.Receipt}})
 		}
 		ids = append(ids, d.Stream)
 	}
-	l.do(&StreamDelete{Key: "s", IDs: ids[:n-1]})
+	l.do(&proto.StreamDelete{Key: "s", IDs: ids[:n-1]})
 	l.pass(2 * time.Minute)
-	r := l.do(&StreamReadGroup{Group: "g", Consumer: "c", Streams: []StreamPosition{{Key: "s", New: true}}, Count: 10})
+	r := l.do(&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "s", New: true}}, Count: 10})
 	want(t, "read", len(r.Stream.Reads[0].Entries), 1)
 	want(t, "pending", l.pendings("s", "g"), fmt.Sprintf("%d-%d c 0 1", ids[n-1].Ms, ids[n-1].Seq))
 }
@@ -355,16 +355,16 @@ func TestReadBehindRemovedOnes(t *testing.T) {
 func TestStreamParkSettings(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&GroupSet{Topic: "s", Group: "g", Create: true, Settings: &GroupSettings{Deployment: "x", MaxConcurrency: 1}})
-	c := &StreamReadGroup{Group: "g", Consumer: "c", Park: true, Streams: []StreamPosition{{Key: "s", New: true}}}
-	probe := ParkProbe(c.AppendTo(nil))
+	l.do(&proto.GroupSet{Topic: "s", Group: "g", Create: true, Settings: &proto.GroupSettings{Deployment: "x", MaxConcurrency: 1}})
+	c := &proto.StreamReadGroup{Group: "g", Consumer: "c", Park: true, Streams: []proto.StreamPosition{{Key: "s", New: true}}}
+	probe := proto.ParkProbe(c.AppendTo(nil))
 	want(t, "parked", l.do(c).Parked, true)
 	for i := range uint64(2) {
 		if parked, err := l.e.Park(probe, l.now, func() {}); !parked || err != nil {
 			t.Fatalf("parked %v: %v", parked, err)
 		}
 		l.add("s", sid(i+1, 0), "v", "1")
-		want(t, "woken", slices.Contains(l.fx.Deliverable, GroupRef{Topic: "s", Group: "g"}), true)
+		want(t, "woken", slices.Contains(l.fx.Deliverable, proto.GroupRef{Topic: "s", Group: "g"}), true)
 		if parked, err := l.e.Park(probe, l.now, nil); parked || err != nil {
 			t.Fatalf("parked %v though there is something: %v", parked, err)
 		}
@@ -377,18 +377,18 @@ func TestStreamParkSettings(t *testing.T) {
 func TestKeptCopies(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		const n = 3000
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: 2})
 		for _, group := range []string{"g", "h"} {
-			l.do(&GroupSet{Topic: "s", Group: group, Create: true, Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
+			l.do(&proto.GroupSet{Topic: "s", Group: group, Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
 		}
 		for range n / 1000 {
-			l.do(&Publish{Topic: "s", Messages: messages(time.Hour, make([]string, 1000)...)})
-			l.do(&Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Second})
+			l.do(&proto.Publish{Topic: "s", Messages: messages(time.Hour, make([]string, 1000)...)})
+			l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1000, Visibility: time.Second})
 		}
-		l.do(&Receive{Topic: "s", Group: "h", Max: 10, Visibility: time.Second})
+		l.do(&proto.Receive{Topic: "s", Group: "h", Max: 10, Visibility: time.Second})
 		copies := func(what string, most int) {
 			t.Helper()
-			l.do(&Tick{})
+			l.do(&proto.Tick{})
 			l.checkpoint()
 			again()
 			want(t, what, rowCount(t, l.e, store.RowKept), most)
@@ -408,12 +408,12 @@ func TestKeptCopies(t *testing.T) {
 		if allocated > 10 {
 			t.Errorf("a look at nothing new takes %v allocations", allocated)
 		}
-		l.do(&Parked{Topic: "s", Group: "g", Op: Drop, Max: 20})
+		l.do(&proto.Parked{Topic: "s", Group: "g", Op: proto.Drop, Max: 20})
 		copies("dropped by one group of two", n-10)
-		l.do(&GroupDelete{Topic: "s", Group: "h"})
+		l.do(&proto.GroupDelete{Topic: "s", Group: "h"})
 		copies("the other group is gone", n-20)
-		l.do(&Publish{Topic: "s", Messages: messages(0, "last")})
-		l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen}})
+		l.do(&proto.Publish{Topic: "s", Messages: messages(0, "last")})
+		l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen}})
 		copies("trimmed", 0)
 	})
 }
@@ -422,10 +422,10 @@ func TestKeptCopies(t *testing.T) {
 // cancelled.
 func TestStagedWithoutRetention(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
-		delayed := func(delays ...time.Duration) Published {
-			p := &Publish{Topic: "s"}
+		delayed := func(delays ...time.Duration) proto.Published {
+			p := &proto.Publish{Topic: "s"}
 			for _, d := range delays {
-				p.Messages = append(p.Messages, NewMessage{Delay: d, Body: []byte("m")})
+				p.Messages = append(p.Messages, proto.NewMessage{Delay: d, Body: []byte("m")})
 			}
 			return l.do(p).Published
 		}
@@ -441,32 +441,32 @@ func TestStagedWithoutRetention(t *testing.T) {
 			}
 			return fmt.Sprint(n)
 		}
-		trim := func() int64 { return l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen}}).Count }
-		cancel := func(id MessageID) errs.Code { return l.do(&Delayed{Topic: "s", ID: id, Cancel: true}).Code }
+		trim := func() int64 { return l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen}}).Count }
+		cancel := func(id proto.MessageID) errs.Code { return l.do(&proto.Delayed{Topic: "s", ID: id, Cancel: true}).Code }
 		first := delayed(time.Second, time.Second, time.Minute, time.Hour)
 		moved := delayed(time.Second)
-		want(t, "moved", l.do(&Delayed{Topic: "s", ID: moved.ID(0), Delay: time.Minute}).Code, errs.OK)
+		want(t, "moved", l.do(&proto.Delayed{Topic: "s", ID: moved.ID(0), Delay: time.Minute}).Code, errs.OK)
 		want(t, "staged", rows(), "[2 2 0]")
 		l.pass(time.Second)
 		want(t, "trimmed", trim(), 2)
 		want(t, "one waits, one was moved", rows(), "[2 2 1]")
 		l.pass(time.Minute)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		want(t, "not trimmed", rows(), "[2 2 3]")
 		want(t, "trimmed", trim(), 2)
 		want(t, "one waits", rows(), "[1 1 2]")
 		want(t, "cancelled", cancel(first.ID(3)), errs.OK)
 		want(t, "cancelled before its time", rows(), "[1 1 2]")
 		l.pass(time.Hour)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		want(t, "nothing is left", rows(), "[0 0 0]")
 		last := delayed(time.Second, time.Second)
 		l.pass(time.Second)
-		ids := []StreamID{l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Hour}).Deliveries[0].Stream}
-		want(t, "XDEL", l.do(&StreamDelete{Key: "s", IDs: ids}).Count, 1)
+		ids := []proto.StreamID{l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Hour}).Deliveries[0].Stream}
+		want(t, "XDEL", l.do(&proto.StreamDelete{Key: "s", IDs: ids}).Count, 1)
 		want(t, "one of two is left", rows(), "[1 1 1]")
 		want(t, "cancelled too late", cancel(last.ID(1)), errs.Conflict)
-		want(t, "received", len(l.do(&Receive{Topic: "s", Group: "g", Max: 2, Visibility: time.Hour}).Deliveries), 1)
+		want(t, "received", len(l.do(&proto.Receive{Topic: "s", Group: "g", Max: 2, Visibility: time.Hour}).Deliveries), 1)
 	})
 }
 
@@ -475,10 +475,10 @@ func TestPurgedDelays(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	for range 2 {
-		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("m")}}})
+		l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Delay: time.Hour, Body: []byte("m")}}})
 		l.checkpoint()
-		l.do(&Purge{Topic: "t"})
-		l.do(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Minute, Body: []byte("later")}}})
+		l.do(&proto.Purge{Topic: "t"})
+		l.do(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Delay: time.Minute, Body: []byte("later")}}})
 		l.checkpoint()
 		n := 0
 		if err := l.e.shard.Store.Scan(store.RowStaged, func(_, _ []byte) error { n++; return nil }); err != nil {
@@ -486,18 +486,18 @@ func TestPurgedDelays(t *testing.T) {
 		}
 		want(t, "staged", n, 1)
 	}
-	l.do(&Level{Level: feature.Max})
-	l.apply(&Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Hour, Body: []byte("m")}}}, &Purge{Topic: "t"})
+	l.do(&proto.Level{Level: feature.Max})
+	l.apply(&proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Delay: time.Hour, Body: []byte("m")}}}, &proto.Purge{Topic: "t"})
 	l.checkpoint()
 	if err := l.e.shard.Store.Scan(store.RowStaged, func(key, _ []byte) error { return fmt.Errorf("%x is left", key) }); err != nil {
 		t.Error("purged by the entry that brought it:", err)
 	}
 	add := l.upload([][]byte{[]byte("f"), []byte("v")})
 	add.Delay = time.Hour
-	l.apply(add, &Purge{Topic: "s"})
+	l.apply(add, &proto.Purge{Topic: "s"})
 	l.checkpoint()
 	l.pass(2 * time.Minute)
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 	l.checkpoint()
 	want(t, "parts", rowCount(t, l.e, store.RowPart), 0)
 }
@@ -507,11 +507,11 @@ func TestPausedClaims(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.add("s", sid(1, 0), "v", "1")
-	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+	l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 	l.readGroup("s", "g", "c", 0)
 	for _, paused := range []bool{true, false} {
-		l.do(&GroupSet{Topic: "s", Group: "g", Settings: &GroupSettings{Paused: paused}})
-		r := l.do(&StreamReadGroup{Group: "g", Consumer: "d", Streams: []StreamPosition{{Key: "s", New: true}}, Claim: true})
+		l.do(&proto.GroupSet{Topic: "s", Group: "g", Settings: &proto.GroupSettings{Paused: paused}})
+		r := l.do(&proto.StreamReadGroup{Group: "g", Consumer: "d", Streams: []proto.StreamPosition{{Key: "s", New: true}}, Claim: true})
 		want(t, "given nothing", r.Stream == nil, paused)
 	}
 }
@@ -521,16 +521,16 @@ func TestPausedClaims(t *testing.T) {
 func TestReplayLooksAtTheNext(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer func() { l.close() }()
-	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
+	l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
 	for range 10 * topic.ReadAhead {
-		l.do(&Publish{Topic: "s", Messages: messages(0, "m")})
+		l.do(&proto.Publish{Topic: "s", Messages: messages(0, "m")})
 	}
 	l.readGroup("s", "g", "c", 0)
-	l.group(&StreamGroup{Op: GroupSetID, Key: "s", Group: "g"})
+	l.group(&proto.StreamGroup{Op: proto.GroupSetID, Key: "s", Group: "g"})
 	l.checkpoint()
 	l.close()
 	l.open()
-	probe := ParkProbe((&StreamReadGroup{Group: "g", Consumer: "c", Park: true, Streams: []StreamPosition{{Key: "s", New: true}}}).AppendTo(nil))
+	probe := proto.ParkProbe((&proto.StreamReadGroup{Group: "g", Consumer: "c", Park: true, Streams: []proto.StreamPosition{{Key: "s", New: true}}}).AppendTo(nil))
 	if parked, err := l.e.Park(probe, l.now, nil); parked || err != nil {
 		t.Errorf("parked %v, %v", parked, err)
 	}
@@ -545,31 +545,31 @@ func TestNotWokenForLeases(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	l.add("s", sid(1, 0), "v", "1")
-	want(t, "leased", len(l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries), 1)
-	back := &StreamGroup{Op: GroupSetID, Key: "s", Group: "g"}
+	want(t, "leased", len(l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries), 1)
+	back := &proto.StreamGroup{Op: proto.GroupSetID, Key: "s", Group: "g"}
 	l.group(back)
-	want(t, "parked", l.do(&StreamReadGroup{Group: "g", Consumer: "c", Park: true, Streams: []StreamPosition{{Key: "s", New: true}}}).Parked, true)
+	want(t, "parked", l.do(&proto.StreamReadGroup{Group: "g", Consumer: "c", Park: true, Streams: []proto.StreamPosition{{Key: "s", New: true}}}).Parked, true)
 	l.group(back)
 	want(t, "woken", len(l.fx.Deliverable), 0)
 	l.pass(time.Minute)
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 	want(t, "woken when the lease is over", len(l.fx.Deliverable), 1)
 }
 
 // TestRoomIsAnnounced: what ends pending entries wakes receives that wait for room.
 func TestRoomIsAnnounced(t *testing.T) {
-	for _, end := range []Command{&StreamGroup{Op: GroupDelConsumer, Key: "s", Group: "g", Consumer: "c"}, &StreamDelete{Key: "s", IDs: []StreamID{sid(1, 0)}, Refs: DelRef}} {
+	for _, end := range []proto.Command{&proto.StreamGroup{Op: proto.GroupDelConsumer, Key: "s", Group: "g", Consumer: "c"}, &proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(1, 0)}, Refs: proto.DelRef}} {
 		l := openTest(t, Options{})
 		l.add("s", sid(1, 0), "v", "1")
 		l.add("s", sid(2, 0), "v", "2")
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 		want(t, "read", l.readGroup("s", "g", "c", 1), "s: 1-0[v 1]")
-		receive := &Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute, MaxConcurrency: 1, Park: true}
+		receive := &proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute, MaxConcurrency: 1, Park: true}
 		want(t, "parked", l.do(receive).Parked, true)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		want(t, "woken by nothing", len(l.fx.Deliverable), 0)
 		l.do(end)
-		want(t, fmt.Sprintf("woken by %T", end), slices.Contains(l.fx.Deliverable, GroupRef{Topic: "s", Group: "g"}), true)
+		want(t, fmt.Sprintf("woken by %T", end), slices.Contains(l.fx.Deliverable, proto.GroupRef{Topic: "s", Group: "g"}), true)
 		want(t, "given", len(l.do(receive).Deliveries), 1)
 		l.close()
 	}
@@ -577,16 +577,16 @@ func TestRoomIsAnnounced(t *testing.T) {
 
 // TestFullOfWhatIsGone: consumers that acknowledge nothing go on as long as the stream loses what they have read.
 func TestFullOfWhatIsGone(t *testing.T) {
-	for name, trim := range map[string]Trim{"trimmed": {By: TrimMaxLen, MaxLen: 3}, "deleted": {}} {
+	for name, trim := range map[string]proto.Trim{"trimmed": {By: proto.TrimMaxLen, MaxLen: 3}, "deleted": {}} {
 		l := openTest(t, Options{})
 		l.e.shard.Groups.ValkeyMax = 10
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
 		for i := range uint64(30) {
 			id := sid(i+1, 0)
-			l.do(&StreamAdd{Key: "s", By: AddExplicit, ID: id, Fields: fieldsOf("f", "v"), Trim: trim})
+			l.do(&proto.StreamAdd{Key: "s", By: proto.AddExplicit, ID: id, Fields: fieldsOf("f", "v"), Trim: trim})
 			want(t, name, l.readGroup("s", "g", "c", 1), fmt.Sprintf("s: %d-0[f v]", id.Ms))
-			if trim.By == TrimNone {
-				l.do(&StreamDelete{Key: "s", IDs: []StreamID{id}})
+			if trim.By == proto.TrimNone {
+				l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{id}})
 			}
 		}
 		l.close()
@@ -597,11 +597,11 @@ func TestFullOfWhatIsGone(t *testing.T) {
 func TestSweepOfDeletedTopic(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Publish{Topic: "t", Messages: messages(time.Hour, "m")})
+	l.do(&proto.Publish{Topic: "t", Messages: messages(time.Hour, "m")})
 	l.pass(2 * time.Hour)
-	l.do(&Tick{})
+	l.do(&proto.Tick{})
 	s := l.e.shard.Store.CloneState()
-	l.do(&TopicDelete{Topic: "t"})
+	l.do(&proto.TopicDelete{Topic: "t"})
 	batch := l.e.shard.Store.DB.NewBatch()
 	if _, _, err := checkpoint.Sweep(l.e.shard, batch, &s, checkpoint.NewHorizon(l.e.shard.Store), nil, nil); err != nil {
 		t.Fatal(err)
@@ -621,7 +621,7 @@ func TestSweepOfDeletedTopic(t *testing.T) {
 func TestScanKeepsItsList(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	set := func(name string) { l.do(&StringSet{Key: name, Value: []byte("v")}) }
+	set := func(name string) { l.do(&proto.StringSet{Key: name, Value: []byte("v")}) }
 	all := make(map[string]bool)
 	for i := range 100 {
 		set(fmt.Sprint("k", i))
@@ -629,13 +629,13 @@ func TestScanKeepsItsList(t *testing.T) {
 	}
 	lists := make(map[uint64]bool)
 	for _, change := range []func(){
-		func() { l.do(&KeyDelete{Keys: []string{"k7"}}); set("k7") },
-		func() { l.do(&KeyRename{From: "k50", To: "renamed"}); delete(all, "k50"); all["renamed"] = true },
+		func() { l.do(&proto.KeyDelete{Keys: []string{"k7"}}); set("k7") },
+		func() { l.do(&proto.KeyRename{From: "k50", To: "renamed"}); delete(all, "k50"); all["renamed"] = true },
 		func() {},
 	} {
 		left := maps.Clone(all)
 		for next, page := uint64(0), 0; page == 0 || next != 0; page++ {
-			a := l.ask(Query{Kind: QueryScan, Stream: &StreamQuery{Cursor: next, Count: 5}})
+			a := l.ask(proto.Query{Kind: proto.QueryScan, Stream: &proto.StreamQuery{Cursor: next, Count: 5}})
 			for _, k := range a.Keys {
 				if all[k.Name] && !left[k.Name] {
 					t.Errorf("%s came twice", k.Name)
@@ -645,7 +645,7 @@ func TestScanKeepsItsList(t *testing.T) {
 			next = a.Next
 			lists[l.e.shard.Keyspace.ScanVersion] = true
 			set(fmt.Sprint("other", page))
-			l.do(&KeyDelete{Keys: []string{fmt.Sprint("other", page-1)}})
+			l.do(&proto.KeyDelete{Keys: []string{fmt.Sprint("other", page-1)}})
 		}
 		want(t, "missed", fmt.Sprint(left), "map[]")
 		change()
@@ -659,11 +659,11 @@ func TestScanKeepsItsList(t *testing.T) {
 func TestManyTopicsGo(t *testing.T) {
 	l := openTest(t, Options{RecentBytes: -1})
 	defer l.close()
-	gone := &KeyDelete{}
+	gone := &proto.KeyDelete{}
 	for i := range 100 {
 		name := fmt.Sprint("t", i)
-		l.do(&Publish{Topic: name, Messages: messages(0, name)})
-		l.do(&Receive{Topic: name, Group: "g", Max: 1, Visibility: time.Minute})
+		l.do(&proto.Publish{Topic: name, Messages: messages(0, name)})
+		l.do(&proto.Receive{Topic: name, Group: "g", Max: 1, Visibility: time.Minute})
 		if i != 50 {
 			gone.Keys = append(gone.Keys, name)
 		}
@@ -688,19 +688,19 @@ func TestManyTopicsGo(t *testing.T) {
 func TestUnknownIDAfterRewind(t *testing.T) {
 	restarts(t, func(t *testing.T, l *testLog, again func()) {
 		const chunks = 3
-		l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g", Create: true})
-		high := l.do(&Publish{Topic: "s", Messages: make([]NewMessage, chunks<<store.ChunkShift)}).Published.Stream
+		l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g", Create: true})
+		high := l.do(&proto.Publish{Topic: "s", Messages: make([]proto.NewMessage, chunks<<store.ChunkShift)}).Published.Stream
 		l.readGroup("s", "g", "c", 0)
-		want(t, "XTRIM", l.do(&StreamTrim{Key: "s", Trim: Trim{By: TrimMaxLen}}).Count, chunks<<store.ChunkShift)
-		want(t, "XSETID", l.do(&StreamSetID{Key: "s", ID: sid(5, 0), EntriesAdded: -1}).Code, errs.OK)
+		want(t, "XTRIM", l.do(&proto.StreamTrim{Key: "s", Trim: proto.Trim{By: proto.TrimMaxLen}}).Count, chunks<<store.ChunkShift)
+		want(t, "XSETID", l.do(&proto.StreamSetID{Key: "s", ID: sid(5, 0), EntriesAdded: -1}).Code, errs.OK)
 		l.add("s", sid(6, 0), "v", "low")
 		l.add("s", sid(8, 0), "v", "low")
-		l.group(&StreamGroup{Op: GroupSetID, Key: "s", Group: "g", ID: sid(5, 0)})
+		l.group(&proto.StreamGroup{Op: proto.GroupSetID, Key: "s", Group: "g", ID: sid(5, 0)})
 		want(t, "low ones", l.readGroup("s", "g", "c", 0), "s: 6-0[v low] 8-0[v low]")
 		again()
 		g := group.Of(l.e.shard.Topics.ByName["s"]).ByName["g"]
 		want(t, "chunks", len(g.Chunks), chunks+1)
-		for _, id := range []StreamID{sid(4, 0), sid(7, 0), {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}} {
+		for _, id := range []proto.StreamID{sid(4, 0), sid(7, 0), {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}} {
 			n := 0
 			for _, c := range g.Chunks {
 				if c.Covers(id) {
@@ -711,7 +711,7 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 				t.Errorf("%v is looked for in %d chunks", id, n)
 			}
 		}
-		ack := &StreamAck{Key: "s", Group: "g", IDs: []StreamID{sid(6, 0), sid(7, 0), sid(8, 0), high, {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}}}
+		ack := &proto.StreamAck{Key: "s", Group: "g", IDs: []proto.StreamID{sid(6, 0), sid(7, 0), sid(8, 0), high, {Ms: high.Ms, Seq: 5000}, {Ms: high.Ms + 1}}}
 		want(t, "XACK", l.do(ack).Count, 4)
 		want(t, "XACK again", l.do(ack).Count, 0)
 	})
@@ -721,27 +721,27 @@ func TestUnknownIDAfterRewind(t *testing.T) {
 func TestRoomOfWhatIsGone(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Level{Level: feature.Level2})
+	l.do(&proto.Level{Level: feature.Level2})
 	l.add("s", sid(1, 0), "v", "1")
 	l.add("s", sid(2, 0), "v", "2")
-	l.group(&StreamGroup{Op: GroupCreate, Key: "s", Group: "g"})
+	l.group(&proto.StreamGroup{Op: proto.GroupCreate, Key: "s", Group: "g"})
 	want(t, "read", l.readGroup("s", "g", "c", 1), "s: 1-0[v 1]")
-	l.do(&StreamDelete{Key: "s", IDs: []StreamID{sid(1, 0)}})
-	want(t, "parked", l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute, MaxConcurrency: 1, Park: true}).Parked, true)
-	l.do(&Tick{})
-	l.do(&StreamDelete{Key: "s", IDs: []StreamID{sid(1, 0)}, Refs: DelRef})
-	want(t, "woken", slices.Contains(l.fx.Deliverable, GroupRef{Topic: "s", Group: "g"}), true)
+	l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(1, 0)}})
+	want(t, "parked", l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Minute, MaxConcurrency: 1, Park: true}).Parked, true)
+	l.do(&proto.Tick{})
+	l.do(&proto.StreamDelete{Key: "s", IDs: []proto.StreamID{sid(1, 0)}, Refs: proto.DelRef})
+	want(t, "woken", slices.Contains(l.fx.Deliverable, proto.GroupRef{Topic: "s", Group: "g"}), true)
 }
 
 // TestPendingOfALapsedLease: the summary and the list say the same of a lease that is over, whether or not an entry has come since.
 func TestPendingOfALapsedLease(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.do(&Level{Level: feature.Level2})
+	l.do(&proto.Level{Level: feature.Level2})
 	l.add("s", sid(1, 0), "v", "1")
-	l.do(&Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second})
+	l.do(&proto.Receive{Topic: "s", Group: "g", Max: 1, Visibility: time.Second})
 	pending := func() string {
-		p := l.ask(Query{Kind: QueryPending, Topic: "s", Group: "g"}).Pending
+		p := l.ask(proto.Query{Kind: proto.QueryPending, Topic: "s", Group: "g"}).Pending
 		return fmt.Sprint(p.Total, len(p.Consumers))
 	}
 	want(t, "leased", pending(), "1 1")

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/pebbletest"
 )
 
@@ -34,7 +35,7 @@ func addRareBlocks(l *testLog) {
 	set("blob", 1)
 	set("value", 100)
 	db.DeleteRange([]byte("_x"), []byte("_y"), pebble.NoSync)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 }
 
@@ -47,7 +48,7 @@ func TestDamageInEachKindOfBlock(t *testing.T) {
 			old, sender := openTwins(t, fs)
 			earlier, _ := fs.List(firstGeneration)
 			for range payloads {
-				p := &Publish{Topic: "t", Messages: []NewMessage{{ContentType: "a/b", Retention: time.Hour, Body: []byte("small")}}}
+				p := &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{ContentType: "a/b", Retention: time.Hour, Body: []byte("small")}}}
 				old.apply(p)
 				sender.apply(p)
 			}

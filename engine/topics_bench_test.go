@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // BenchmarkManyTopics publishes entries of 200 messages of 100 bytes to random topics, with a
@@ -20,7 +21,7 @@ func BenchmarkManyTopics(b *testing.B) {
 		b.Run(fmt.Sprintf("%d/pinned=%t", c.topics, c.deployment != ""), func(b *testing.B) {
 			l := benchEngine(b)
 			index, random := uint64(0), rand.New(rand.NewPCG(1, 1))
-			var res []Result
+			var res []proto.Result
 			apply := func(entry []byte) {
 				var err error
 				index++
@@ -31,20 +32,20 @@ func BenchmarkManyTopics(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			entryOf := func(n int, command func() Command) []byte {
-				var eb EntryBuilder
+			entryOf := func(n int, command func() proto.Command) []byte {
+				var eb proto.EntryBuilder
 				eb.Reset(1, l.now, n*160)
 				for range n {
 					eb.Add(0, 0, 0, command().AppendTo(nil))
 				}
 				return eb.Bytes()
 			}
-			apply(entryOf(1, func() Command { return &Level{Level: feature.Max} }))
-			messages := []NewMessage{{Retention: time.Hour, Deployment: c.deployment, Body: make([]byte, 100)}}
+			apply(entryOf(1, func() proto.Command { return &proto.Level{Level: feature.Max} }))
+			messages := []proto.NewMessage{{Retention: time.Hour, Deployment: c.deployment, Body: make([]byte, 100)}}
 			entries := make([][]byte, 500)
 			for i := range entries {
-				entries[i] = entryOf(perEntry, func() Command {
-					return &Publish{Topic: fmt.Sprint("t", random.IntN(c.topics)), Messages: messages}
+				entries[i] = entryOf(perEntry, func() proto.Command {
+					return &proto.Publish{Topic: fmt.Sprint("t", random.IntN(c.topics)), Messages: messages}
 				})
 			}
 			b.ReportAllocs()

@@ -8,6 +8,7 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // TestTotals: figures of more topics than are looked at in one go.
@@ -17,13 +18,13 @@ func TestTotals(t *testing.T) {
 	const topics = 2*topicsPerLock + 10
 	for i := range topics {
 		topic := fmt.Sprint("t", i)
-		l.apply(&Publish{Topic: topic, Messages: []NewMessage{{Body: []byte("a"), Retention: time.Hour}, {Body: []byte("b"), Retention: time.Hour},
-			{Body: []byte("c"), Retention: time.Hour, Delay: time.Minute}}}, &Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Minute}, &Receive{Topic: topic, Group: "h", Max: 2, Visibility: time.Second})
+		l.apply(&proto.Publish{Topic: topic, Messages: []proto.NewMessage{{Body: []byte("a"), Retention: time.Hour}, {Body: []byte("b"), Retention: time.Hour},
+			{Body: []byte("c"), Retention: time.Hour, Delay: time.Minute}}}, &proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Minute}, &proto.Receive{Topic: topic, Group: "h", Max: 2, Visibility: time.Second})
 	}
 	l.pass(time.Second)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	got := l.e.Totals()
-	want := Totals{Topics: topics, Groups: 2 * topics, Ready: topics, Inflight: topics, Waiting: 2 * topics, Delayed: topics, OldestAt: testStart.Wall}
+	want := proto.Totals{Topics: topics, Groups: 2 * topics, Ready: topics, Inflight: topics, Waiting: 2 * topics, Delayed: topics, OldestAt: testStart.Wall}
 	if got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -34,19 +35,19 @@ func TestTotals(t *testing.T) {
 func TestBacklogBehindRetiredDeployment(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	l.apply(&Init{ClusterID: "c", Level: feature.Max})
-	publish := func(deployment string) Command {
-		return &Publish{Topic: "t", Messages: []NewMessage{{Deployment: deployment, Body: []byte("m")}}}
+	l.apply(&proto.Init{ClusterID: "c", Level: feature.Max})
+	publish := func(deployment string) proto.Command {
+		return &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Deployment: deployment, Body: []byte("m")}}}
 	}
-	serve := func(n int, also ...Command) {
+	serve := func(n int, also ...proto.Command) {
 		for range n {
-			r := l.apply(append([]Command{publish("new"), &Receive{Topic: "t", Group: "g", Deployment: "new", Max: 1, Visibility: time.Minute}}, also...)...)
-			l.apply(&Settle{Topic: "t", Group: "g", Op: Acknowledge, Receipts: []Receipt{r[1].Deliveries[0].Receipt}})
+			r := l.apply(append([]proto.Command{publish("new"), &proto.Receive{Topic: "t", Group: "g", Deployment: "new", Max: 1, Visibility: time.Minute}}, also...)...)
+			l.apply(&proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{r[1].Deliveries[0].Receipt}})
 		}
 	}
 	backlog := func(exact, tolerance int64) {
 		t.Helper()
-		a, err := l.e.Query(Query{Kind: QueryGroup, Topic: "t", Group: "g"})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g"})
 		if err != nil {
 			t.Fatal(err)
 		}

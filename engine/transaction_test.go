@@ -13,6 +13,7 @@ import (
 	"tercet.dev/tercet/engine/internal/speculation"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/kv/kvtest"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -21,7 +22,7 @@ import (
 // leaderLog is a testLog at feature level 4 that does the leader's part for the commands of one intake.
 type leaderLog struct {
 	*testLog
-	intake IntakeID
+	intake proto.IntakeID
 	number uint64
 }
 
@@ -29,13 +30,13 @@ func openLeaderLog(t *testing.T) *leaderLog {
 	l := &leaderLog{testLog: openTest(t, Options{})}
 	t.Cleanup(func() { l.close() })
 	l.initLevel(feature.Level4)
-	l.intake = l.do(&OpenIntake{Node: "n", Nonce: 1}).Intake
+	l.intake = l.do(&proto.OpenIntake{Node: "n", Nonce: 1}).Intake
 	return l
 }
 
 // propose applies one entry: the leader's own commands, and behind them commands of the intake, numbered from first.
-func (l *leaderLog) propose(own [][]byte, first uint64, numbered ...[]byte) []Result {
-	var eb EntryBuilder
+func (l *leaderLog) propose(own [][]byte, first uint64, numbered ...[]byte) []proto.Result {
+	var eb proto.EntryBuilder
 	eb.Reset(feature.Level4, l.now, 0)
 	for _, cmd := range own {
 		eb.Add(0, 0, 0, cmd)
@@ -47,7 +48,7 @@ func (l *leaderLog) propose(own [][]byte, first uint64, numbered ...[]byte) []Re
 }
 
 // submit applies commands of the intake in one entry.
-func (l *leaderLog) submit(cmds ...Command) []Result {
+func (l *leaderLog) submit(cmds ...proto.Command) []proto.Result {
 	var encoded [][]byte
 	for _, c := range cmds {
 		encoded = append(encoded, c.AppendTo(nil))
@@ -58,13 +59,13 @@ func (l *leaderLog) submit(cmds ...Command) []Result {
 
 func (l *leaderLog) stage(txn *Transaction) {
 	l.t.Helper()
-	if err := txn.Stage(func(cmds [][]byte) ([]Result, error) { return l.propose(cmds, 0), nil }); err != nil {
+	if err := txn.Stage(func(cmds [][]byte) ([]proto.Result, error) { return l.propose(cmds, 0), nil }); err != nil {
 		l.t.Fatal(err)
 	}
 }
 
 // add runs a request under the next number.
-func (l *leaderLog) add(txn *Transaction, c Command) {
+func (l *leaderLog) add(txn *Transaction, c proto.Command) {
 	l.t.Helper()
 	res, err := txn.Run(c.AppendTo(nil), nil)
 	if err != nil {
@@ -75,7 +76,7 @@ func (l *leaderLog) add(txn *Transaction, c Command) {
 }
 
 // commit applies a transaction whose requests have the last numbers, and returns their results.
-func (l *leaderLog) commit(txn *Transaction) []Result {
+func (l *leaderLog) commit(txn *Transaction) []proto.Result {
 	l.t.Helper()
 	defer txn.Close()
 	if txn.Large() {
@@ -92,7 +93,7 @@ func (l *leaderLog) commit(txn *Transaction) []Result {
 	return l.unwrap(results[1:])
 }
 
-func (l *leaderLog) unwrap(results []Result) []Result {
+func (l *leaderLog) unwrap(results []proto.Result) []proto.Result {
 	for i := range results {
 		if results[i].Wrapped() {
 			var err error
@@ -104,7 +105,7 @@ func (l *leaderLog) unwrap(results []Result) []Result {
 	return results
 }
 
-func (l *leaderLog) transact(c Command) Result {
+func (l *leaderLog) transact(c proto.Command) proto.Result {
 	l.t.Helper()
 	txn := l.e.BeginTransaction(l.now)
 	l.add(txn, c)
@@ -143,7 +144,7 @@ func TestTransactionEqualsApply(t *testing.T) {
 		step := time.Duration(r.IntN(3)/2) * time.Millisecond
 		for _, l := range []*leaderLog{ours, plain} {
 			l.pass(step)
-			l.apply(&Tick{})
+			l.apply(&proto.Tick{})
 		}
 		txn := ours.e.BeginTransaction(ours.now)
 		for range 1 + r.IntN(3) {
@@ -158,7 +159,7 @@ func TestTransactionEqualsApply(t *testing.T) {
 				}
 			}
 			ours.number++
-			txn.Add(ours.intake, ours.number, &Result{Count: 7})
+			txn.Add(ours.intake, ours.number, &proto.Result{Count: 7})
 		}
 		if r.IntN(4) == 0 {
 			txn.Begin()
@@ -181,7 +182,7 @@ func TestTransactionEqualsApply(t *testing.T) {
 		}
 		for _, key := range []string{"a", "b", "c", "d", "other0", "other1"} {
 			for _, op := range []scriptOp{"type " + key, "pttl " + key, "get " + key, "lrange " + key + " 0 -1", "hlen large", "dbsize",
-				&Query{Kind: QueryStreamRange, Topic: key, Stream: &StreamQuery{End: StreamIDMax}}} {
+				&proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: &proto.StreamQuery{End: proto.StreamIDMax}}} {
 				if got, want := ours.direct(op), plain.direct(op); got != want {
 					t.Fatalf("after round %d: %+v\n got %.200q\nwant %.200q", round, op, got, want)
 				}
@@ -194,10 +195,10 @@ func TestTransactionEqualsApply(t *testing.T) {
 func TestCommitNeedsTheCheckedState(t *testing.T) {
 	l := openLeaderLog(t)
 	l.testLog.add("s", sid(1, 0), "f", "v")
-	for name, between := range map[string]Command{"another key": callOf("incr other"), "a new topic": &Publish{Topic: "t", Messages: messages(0, "m")},
-		"an entry of its stream": &StreamAdd{Key: "s", Fields: fieldsOf("f", "v")}} {
+	for name, between := range map[string]proto.Command{"another key": callOf("incr other"), "a new topic": &proto.Publish{Topic: "t", Messages: messages(0, "m")},
+		"an entry of its stream": &proto.StreamAdd{Key: "s", Fields: fieldsOf("f", "v")}} {
 		txn := l.e.BeginTransaction(l.now)
-		l.add(txn, &Exec{Ops: []ExecOp{{Command: callOf("incr n")}, {Query: &Query{Kind: QueryStreamLen, Topic: "s"}}}})
+		l.add(txn, &proto.Exec{Ops: []proto.ExecOp{{Command: callOf("incr n")}, {Query: &proto.Query{Kind: proto.QueryStreamLen, Topic: "s"}}}})
 		commit, outcomes, err := txn.Commands()
 		if err != nil {
 			t.Fatal(err)
@@ -208,7 +209,7 @@ func TestCommitNeedsTheCheckedState(t *testing.T) {
 			t.Fatalf("%s: a commit for an earlier state gave %+v", name, results)
 		}
 		l.calls(0, "get n -> "+before)
-		if between.Kind() == CmdStreamAdd {
+		if between.Kind() == proto.CmdStreamAdd {
 			if _, _, err := txn.Commands(); err == nil {
 				t.Errorf("%s: no conflict", name)
 			}
@@ -241,7 +242,7 @@ func TestStagedTransactionSurvivesRestarts(t *testing.T) {
 	missing := leader.watch("k17")
 	value := strings.Repeat("v", 200)
 	txn := leader.e.BeginTransaction(leader.now)
-	leader.add(txn, &Exec{Ops: []ExecOp{{Command: callOf(manyArguments("mset", 2*apply.CopiedRowsMax, "k# "+value))}, {Command: callOf("pexpire k1 5")},
+	leader.add(txn, &proto.Exec{Ops: []proto.ExecOp{{Command: callOf(manyArguments("mset", 2*apply.CopiedRowsMax, "k# "+value))}, {Command: callOf("pexpire k1 5")},
 		{Query: readOf(manyArguments("mget", 2000, "k#"))}}})
 	leader.stage(txn)
 	follow()
@@ -258,7 +259,7 @@ func TestStagedTransactionSurvivesRestarts(t *testing.T) {
 	}
 	want(t, "a transaction that watched one of its keys", leader.do(missing).Code, errs.KeyChanged)
 	leader.pass(time.Second)
-	leader.apply(&Tick{})
+	leader.apply(&proto.Tick{})
 	follow()
 	for _, l := range []*leaderLog{leader, replica} {
 		l.calls(0, fmt.Sprint("dbsize -> ", 2*apply.CopiedRowsMax-1), "get k17 -> "+value)
@@ -268,29 +269,29 @@ func TestStagedTransactionSurvivesRestarts(t *testing.T) {
 func TestHaltKeepsAnIntakeInOrder(t *testing.T) {
 	l := openLeaderLog(t)
 	l.transact(callOf(manyArguments("sadd big", 30_000, strings.Repeat("m", 200)+"#")))
-	show := func(results []Result) (s string) {
+	show := func(results []proto.Result) (s string) {
 		for _, r := range results {
 			halted, oversized := r.Halted()
 			s += map[[2]bool]string{{}: "done ", {true}: "halted ", {true, true}: "oversized "}[[2]bool{halted, oversized}]
 		}
 		return s
 	}
-	add := &StreamAdd{Key: "s", Fields: fieldsOf("f", "v")}
+	add := &proto.StreamAdd{Key: "s", Fields: fieldsOf("f", "v")}
 	want(t, "an entry", show(l.submit(callOf("incr n"), callOf("sunionstore copy big"), callOf("incr n"), add)), "done oversized halted halted ")
 	halt := l.next() - 1
 	l.checkpoint()
 	l.restart()
 	want(t, "the next entry", show(l.submit(add)), "halted ")
 	l.calls(0, "incr other -> 1", "get n -> 1", "exists copy s -> 0")
-	l.apply(&Fence{Resume: halt - 1})
+	l.apply(&proto.Fence{Resume: halt - 1})
 	want(t, "after a fence that was built before the halt", show(l.submit(add)), "halted ")
-	l.apply(&Fence{Resume: halt})
+	l.apply(&proto.Fence{Resume: halt})
 	want(t, "after the fence", show(l.submit(add, callOf("incr n"))), "done done ")
 
-	big := &Exec{Ops: []ExecOp{{Command: callOf("incr n")}, {Query: readOf("smembers big")}}}
+	big := &proto.Exec{Ops: []proto.ExecOp{{Command: callOf("incr n")}, {Query: readOf("smembers big")}}}
 	want(t, "a transaction", show(l.submit(big)), "oversized ")
 	l.calls(0, "get n -> 2")
-	var eb EntryBuilder
+	var eb proto.EntryBuilder
 	eb.Reset(feature.Level4, l.now, 0)
 	eb.Add(l.intake, l.number+1, 1, add.AppendTo(nil))
 	results, err := l.e.Apply(l.next(), 2, eb.Bytes(), nil, nil)
@@ -338,13 +339,13 @@ func TestApplyStepIsBounded(t *testing.T) {
 			t.Errorf("no example of %s", cmd.Name)
 		}
 		for i, args := range byName[cmd.Name] {
-			op := ExecOp{Command: &Call{Args: fieldsOf(args...)}}
+			op := proto.ExecOp{Command: &proto.Call{Args: fieldsOf(args...)}}
 			if !cmd.Writes() {
-				op = ExecOp{Query: &Query{Kind: QueryCall, Stream: &StreamQuery{Keys: args}}}
+				op = proto.ExecOp{Query: &proto.Query{Kind: proto.QueryCall, Stream: &proto.StreamQuery{Keys: args}}}
 			}
 			c := op.Command
 			if c == nil || i%3 == 2 {
-				c = &Exec{Ops: []ExecOp{op, op, op}}
+				c = &proto.Exec{Ops: []proto.ExecOp{op, op, op}}
 			}
 			results := l.submit(c, c, c, c)
 			work, changed := l.e.shard.Keyspace.Budget.Spent, l.e.shard.Keyspace.Rows.EntryBytes()
@@ -353,7 +354,7 @@ func TestApplyStepIsBounded(t *testing.T) {
 			}
 			if halted, _ := results[3].Halted(); halted {
 				halts++
-				l.apply(&Fence{Resume: l.next()})
+				l.apply(&proto.Fence{Resume: l.next()})
 			}
 			if changed > 0 && cmd.Deletes() || cmd.Overwrites || strings.HasPrefix(cmd.Name, "flush") || strings.Contains(cmd.Name, "expire") {
 				l.close()
@@ -375,7 +376,7 @@ func TestLargeReadBesideWrites(t *testing.T) {
 	const members = 20_000
 	name := func(i int) string { return fmt.Sprint(strings.Repeat("m", 300), i) }
 	l.transact(callOf(manyArguments("sadd big", members, strings.Repeat("m", 300)+"#")))
-	if _, err := l.e.Query(Query{Kind: QueryCall, Max: 1, Stream: readOf("smembers big").Stream}); errs.CodeOf(err) != errs.ReplyTooLarge {
+	if _, err := l.e.Query(proto.Query{Kind: proto.QueryCall, Max: 1, Stream: readOf("smembers big").Stream}); errs.CodeOf(err) != errs.ReplyTooLarge {
 		t.Fatalf("a large read with Max: %v", err)
 	}
 	sizes := make(chan int)
@@ -413,12 +414,12 @@ func TestReadOfALapsedKeyWaitsForTheTransaction(t *testing.T) {
 	txn := l.e.BeginTransaction(l.now)
 	l.add(txn, callOf("pexpire lock 60000"))
 	l.pass(time.Second)
-	l.apply(&Fence{})
+	l.apply(&proto.Fence{})
 	q := readOf("get lock")
-	if lapsed, err := readSmall(l.e.shard, q, &StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
+	if lapsed, err := readSmall(l.e.shard, q, &proto.StreamAnswer{}); err != nil || lapsed <= txn.Now().Cluster {
 		t.Fatalf("the key has not lapsed: %d, %v", lapsed, err)
 	}
-	got := make(chan Answer)
+	got := make(chan proto.Answer)
 	go func() { a, _ := l.e.Query(*q); got <- a }()
 	l.calls(0, "exists other -> 0")
 	l.commit(txn)

@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -16,21 +17,21 @@ func TestNewestUndelivered(t *testing.T) {
 	for _, deployed := range []string{"", "blue"} {
 		l := openTest(t, Options{FS: vfs.NewMem()})
 		defer l.close()
-		l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
-		l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
+		l.apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
+		l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
 		r := rand.New(rand.NewPCG(3, 4))
 		for step := range 300 {
-			peek, err := l.e.Query(Query{Kind: QueryPeek, Topic: "t", Group: "g", Deployment: deployed, Max: 100})
+			peek, err := l.e.Query(proto.Query{Kind: proto.QueryPeek, Topic: "t", Group: "g", Deployment: deployed, Max: 100})
 			if err != nil || len(peek.Messages) == 100 {
 				t.Fatalf("a peek lists %d messages, %v", len(peek.Messages), err)
 			}
-			var want, got MessageID
+			var want, got proto.MessageID
 			for _, m := range peek.Messages {
 				if m.Count == 1 {
 					want = m.ID
 				}
 			}
-			a, err := l.e.Query(Query{Kind: QueryNewestUndelivered, Topic: "t", Group: "g", Deployment: deployed})
+			a, err := l.e.Query(proto.Query{Kind: proto.QueryNewestUndelivered, Topic: "t", Group: "g", Deployment: deployed})
 			if a.Story != nil {
 				got = a.Story.Message.ID
 			}
@@ -39,13 +40,13 @@ func TestNewestUndelivered(t *testing.T) {
 			}
 			switch n := r.IntN(4); {
 			case n == 0:
-				l.apply(&Receive{Topic: "t", Group: "g", Deployment: deployed, Max: 1 + r.IntN(6), Visibility: 5 * time.Second})
+				l.apply(&proto.Receive{Topic: "t", Group: "g", Deployment: deployed, Max: 1 + r.IntN(6), Visibility: 5 * time.Second})
 			case n == 1 && a.Story != nil:
-				l.apply(&ReceiveID{Topic: "t", Group: "g", Deployment: deployed, ID: got, Visibility: 5 * time.Second})
+				l.apply(&proto.ReceiveID{Topic: "t", Group: "g", Deployment: deployed, ID: got, Visibility: 5 * time.Second})
 			default:
-				p := &Publish{Topic: "t"}
+				p := &proto.Publish{Topic: "t"}
 				for range 1 + r.IntN(3) {
-					p.Messages = append(p.Messages, NewMessage{Retention: 20 * time.Second, Deployment: []string{"", "blue", "green"}[r.IntN(3)], Body: []byte("m")})
+					p.Messages = append(p.Messages, proto.NewMessage{Retention: 20 * time.Second, Deployment: []string{"", "blue", "green"}[r.IntN(3)], Body: []byte("m")})
 				}
 				l.apply(p)
 			}
@@ -58,11 +59,11 @@ func TestGroupLimitQuery(t *testing.T) {
 	l := openTest(t, Options{FS: vfs.NewMem()})
 	defer l.close()
 	l.e.shard.Groups.UnackedMax = 2
-	l.apply(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
-	l.apply(&Publish{Topic: "t", Messages: make([]NewMessage, 3)})
+	l.apply(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Max})
+	l.apply(&proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 3)})
 	for _, full := range []bool{false, true} {
-		l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
-		a, err := l.e.Query(Query{Kind: QueryGroupLimit, Topic: "t", Group: "g"})
+		l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour})
+		a, err := l.e.Query(proto.Query{Kind: proto.QueryGroupLimit, Topic: "t", Group: "g"})
 		if err != nil || (a.Refusal != nil) != full || full && a.Refusal.Code != errs.UnsettledLimit {
 			t.Errorf("at the limit: %t; %+v, %v", full, a.Refusal, err)
 		}

@@ -9,21 +9,22 @@ import (
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/internal/storage/store"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // expireAsDeadLetters dead-letters the twenty messages of openTwins and a large one, whose record is
 // in the first pack too, and lets them expire. That pack is missing meanwhile.
 func expireAsDeadLetters(t *testing.T, l *testLog) {
-	l.apply(&Level{Level: feature.Level5})
-	id := l.do(&UploadOpen{Topic: "t"}).Upload
-	l.do(&UploadPart{Upload: id, Data: []byte("large")})
-	l.do(commitOf(id, []byte("large"), NewMessage{ContentType: "a/b", Retention: time.Hour}))
+	l.apply(&proto.Level{Level: feature.Level5})
+	id := l.do(&proto.UploadOpen{Topic: "t"}).Upload
+	l.do(&proto.UploadPart{Upload: id, Data: []byte("large")})
+	l.do(commitOf(id, []byte("large"), proto.NewMessage{ContentType: "a/b", Retention: time.Hour}))
 	l.checkpoint()
 	hidePack(t, l)
-	l.apply(&GroupSet{Topic: "t", Group: "g", Create: true, Start: Start{Kind: StartBeginning},
-		Settings: &GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
+	l.apply(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartBeginning},
+		Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 24 * time.Hour}})
 	for range 2 {
-		l.apply(&Receive{Topic: "t", Group: "g", Max: 30, Visibility: time.Second})
+		l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 30, Visibility: time.Second})
 	}
 	passHours(l, 3)
 }
@@ -31,7 +32,7 @@ func expireAsDeadLetters(t *testing.T, l *testLog) {
 func passHours(l *testLog, hours int) {
 	for range hours {
 		l.pass(time.Hour + time.Minute)
-		l.apply(&Tick{})
+		l.apply(&proto.Tick{})
 		l.checkpoint()
 	}
 }
@@ -45,10 +46,10 @@ func TestExpiredDeadLetterWaitsForItsPack(t *testing.T) {
 		passHours(l, 2)
 		want(t, "damaged packs", scrubAndRepair(t, l.e), 0)
 		want(t, "blocks", rowCount(t, l.e, store.RowBlock, store.RowExpiry), 0)
-		l.do(&Parked{Topic: "t", Group: "g", Op: Redrive, Max: 30})
+		l.do(&proto.Parked{Topic: "t", Group: "g", Op: proto.Redrive, Max: 30})
 		delivered := 0
 		for range 30 {
-			ds := l.do(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries
+			ds := l.do(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute}).Deliveries
 			err := l.e.Load(ds)
 			if len(ds) == 1 && err == nil && ds[0].Large != nil {
 				ds[0].Body, err = l.e.LoadPart(*ds[0].Large, 0)
@@ -90,7 +91,7 @@ func TestExpiredDeadLetterWaitsForItsPack(t *testing.T) {
 			if len(losses) != 1 {
 				t.Fatal(losses, err)
 			}
-			lose, _ := DecodeCommand(losses[0].Command)
+			lose, _ := proto.DecodeCommand(losses[0].Command)
 			want(t, "lost", l.do(lose).Count, 21)
 			settled(t, l, 0)
 		},

@@ -60,14 +60,14 @@ func parts(body []byte) [][]byte {
 	return out
 }
 
-func commitOf(id uint64, body []byte, m NewMessage) *UploadCommit {
-	return &UploadCommit{Upload: id, Message: m, Parts: uint32(len(parts(body))), Bytes: int64(len(body)), CRC: crc32.Checksum(body, proto.Castagnoli)}
+func commitOf(id uint64, body []byte, m proto.NewMessage) *proto.UploadCommit {
+	return &proto.UploadCommit{Upload: id, Message: m, Parts: uint32(len(parts(body))), Bytes: int64(len(body)), CRC: crc32.Checksum(body, proto.Castagnoli)}
 }
 
 // checkLarge receives one message for a group and compares its body.
-func checkLarge(t *testing.T, l *testLog, group string, body []byte) Delivery {
+func checkLarge(t *testing.T, l *testLog, group string, body []byte) proto.Delivery {
 	t.Helper()
-	r := l.apply(&Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Minute})[0]
+	r := l.apply(&proto.Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Minute})[0]
 	if len(r.Deliveries) != 1 {
 		t.Fatalf("received %+v", r)
 	}
@@ -105,7 +105,7 @@ func TestUpload(t *testing.T) {
 			fs := memfs.New()
 			l := openTest(t, Options{FS: fs, RecentBytes: -1, MemTableBytes: 1 << 20})
 			step := 0
-			do := func(c Command) Result {
+			do := func(c proto.Command) proto.Result {
 				t.Helper()
 				r := l.apply(c)[0]
 				if r.Code != errs.OK {
@@ -122,19 +122,19 @@ func TestUpload(t *testing.T) {
 				}
 				return r
 			}
-			id := do(&UploadOpen{Topic: "t"}).Upload
+			id := do(&proto.UploadOpen{Topic: "t"}).Upload
 			for i, p := range parts(body) {
-				do(&UploadPart{Upload: id, Number: uint32(i), Data: p})
+				do(&proto.UploadPart{Upload: id, Number: uint32(i), Data: p})
 			}
-			r := do(commitOf(id, body, NewMessage{ContentType: "video/mp4", Retention: time.Hour}))
-			if r.Published.Count != 1 || r.Published.ID(0).Kind != KindPlain {
+			r := do(commitOf(id, body, proto.NewMessage{ContentType: "video/mp4", Retention: time.Hour}))
+			if r.Published.Count != 1 || r.Published.ID(0).Kind != proto.KindPlain {
 				t.Fatalf("published %+v", r.Published)
 			}
 			if d := checkLarge(t, l, "g", body); d.ContentType != "video/mp4" || d.ID != r.Published.ID(0) {
 				t.Fatalf("delivered %+v", d)
 			}
 			l.pass(2 * time.Hour)
-			l.apply(&Tick{})
+			l.apply(&proto.Tick{})
 			l.checkpoint()
 			if n := rowCount(t, l.e, store.RowPart, store.RowUpload, store.RowLargeExpiry, store.RowBlock); n != 0 {
 				t.Errorf("size %d: %d rows are left after the message has expired", size, n)
@@ -148,7 +148,7 @@ func TestUpload(t *testing.T) {
 func TestUploadRefusals(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	expect := func(want errs.Code, c Command) Result {
+	expect := func(want errs.Code, c proto.Command) proto.Result {
 		t.Helper()
 		r := l.apply(c)[0]
 		if r.Code != want {
@@ -158,67 +158,67 @@ func TestUploadRefusals(t *testing.T) {
 	}
 	full, short := largeBody(limits.PartBytes, 1), []byte("short")
 	body := append(append([]byte(nil), full...), short...)
-	expect(errs.UploadNotFound, &UploadPart{Upload: 99, Data: short})
-	expect(errs.UploadNotFound, commitOf(99, short, NewMessage{}))
-	expect(errs.UploadNotFound, &UploadAbort{Upload: 99})
-	id := expect(errs.OK, &UploadOpen{Topic: "t"}).Upload
-	expect(errs.Conflict, &UploadPart{Upload: id, Number: 1, Data: short})
-	expect(errs.BadRequest, &UploadPart{Upload: id})
-	expect(errs.BadRequest, &UploadPart{Upload: id, Data: make([]byte, limits.PartBytes+1)})
-	expect(errs.OK, &UploadPart{Upload: id, Data: full})
-	expect(errs.OK, &UploadPart{Upload: id, Data: full}) // again
-	expect(errs.OK, &UploadPart{Upload: id, Number: 1, Data: short})
-	expect(errs.Conflict, &UploadPart{Upload: id, Number: 2, Data: short})
-	expect(errs.Conflict, commitOf(id, short, NewMessage{}))
-	wrong := commitOf(id, body, NewMessage{})
+	expect(errs.UploadNotFound, &proto.UploadPart{Upload: 99, Data: short})
+	expect(errs.UploadNotFound, commitOf(99, short, proto.NewMessage{}))
+	expect(errs.UploadNotFound, &proto.UploadAbort{Upload: 99})
+	id := expect(errs.OK, &proto.UploadOpen{Topic: "t"}).Upload
+	expect(errs.Conflict, &proto.UploadPart{Upload: id, Number: 1, Data: short})
+	expect(errs.BadRequest, &proto.UploadPart{Upload: id})
+	expect(errs.BadRequest, &proto.UploadPart{Upload: id, Data: make([]byte, limits.PartBytes+1)})
+	expect(errs.OK, &proto.UploadPart{Upload: id, Data: full})
+	expect(errs.OK, &proto.UploadPart{Upload: id, Data: full}) // again
+	expect(errs.OK, &proto.UploadPart{Upload: id, Number: 1, Data: short})
+	expect(errs.Conflict, &proto.UploadPart{Upload: id, Number: 2, Data: short})
+	expect(errs.Conflict, commitOf(id, short, proto.NewMessage{}))
+	wrong := commitOf(id, body, proto.NewMessage{})
 	wrong.CRC++
 	expect(errs.Conflict, wrong)
-	expect(errs.BadRequest, commitOf(id, body, NewMessage{Delay: 2 * time.Hour, Retention: time.Hour}))
-	expect(errs.BadRequest, &Publish{Topic: "t", Messages: []NewMessage{{Large: &Large{Upload: id, Parts: 2, Bytes: int64(len(body))}}}})
-	expect(errs.OK, &UploadAbort{Upload: id})
-	expect(errs.UploadNotFound, commitOf(id, body, NewMessage{}))
+	expect(errs.BadRequest, commitOf(id, body, proto.NewMessage{Delay: 2 * time.Hour, Retention: time.Hour}))
+	expect(errs.BadRequest, &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Large: &proto.Large{Upload: id, Parts: 2, Bytes: int64(len(body))}}}})
+	expect(errs.OK, &proto.UploadAbort{Upload: id})
+	expect(errs.UploadNotFound, commitOf(id, body, proto.NewMessage{}))
 
 	// Deadlines count from the last part; NextTick tells of them.
-	id = expect(errs.OK, &UploadOpen{Topic: "t"}).Upload
+	id = expect(errs.OK, &proto.UploadOpen{Topic: "t"}).Upload
 	l.pass(50 * time.Second)
-	expect(errs.OK, &UploadPart{Upload: id, Data: short})
+	expect(errs.OK, &proto.UploadPart{Upload: id, Data: short})
 	if at, ok := l.e.NextTick(); !ok || at != l.now.Cluster+60_000 {
 		t.Fatalf("next tick at %d, %v", at, ok)
 	}
 	l.pass(59 * time.Second)
-	expect(errs.Conflict, &UploadPart{Upload: id, Number: 1, Data: short})
+	expect(errs.Conflict, &proto.UploadPart{Upload: id, Number: 1, Data: short})
 	l.pass(time.Second)
-	expect(errs.UploadNotFound, commitOf(id, short, NewMessage{}))
+	expect(errs.UploadNotFound, commitOf(id, short, proto.NewMessage{}))
 	if at, ok := l.e.NextTick(); ok {
 		t.Fatalf("next tick at %d with nothing to wait for", at)
 	}
 
 	// The topic's and the cluster's bounds.
-	l.apply(&TopicSet{Topic: "t", Settings: &TopicSettings{MessageBytesMax: 10, DepthMax: 1}})
-	id = expect(errs.OK, &UploadOpen{Topic: "t"}).Upload
-	expect(errs.MessageTooLarge, &UploadPart{Upload: id, Data: []byte("eleven bytes")})
-	expect(errs.OK, &UploadPart{Upload: id, Data: short})
-	expect(errs.OK, &Publish{Topic: "t", Messages: messages(time.Minute, "x")})
-	expect(errs.TopicFull, commitOf(id, short, NewMessage{}))
+	l.apply(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{MessageBytesMax: 10, DepthMax: 1}})
+	id = expect(errs.OK, &proto.UploadOpen{Topic: "t"}).Upload
+	expect(errs.MessageTooLarge, &proto.UploadPart{Upload: id, Data: []byte("eleven bytes")})
+	expect(errs.OK, &proto.UploadPart{Upload: id, Data: short})
+	expect(errs.OK, &proto.Publish{Topic: "t", Messages: messages(time.Minute, "x")})
+	expect(errs.TopicFull, commitOf(id, short, proto.NewMessage{}))
 	l.pass(30 * time.Second)
-	l.apply(&TopicSet{Topic: "t", Settings: &TopicSettings{}})
-	expect(errs.OK, commitOf(id, short, NewMessage{Retention: time.Minute, Delay: 10 * time.Second}))
+	l.apply(&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{}})
+	expect(errs.OK, commitOf(id, short, proto.NewMessage{Retention: time.Minute, Delay: 10 * time.Second}))
 	l.pass(10 * time.Second)
-	l.apply(&Tick{})
-	l.apply(&Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
-	if d := checkLarge(t, l, "g", short); d.ID.Kind != KindDelayed {
+	l.apply(&proto.Tick{})
+	l.apply(&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Minute})
+	if d := checkLarge(t, l, "g", short); d.ID.Kind != proto.KindDelayed {
 		t.Fatalf("delivered %+v", d)
 	}
 	for range limits.UploadsPerNodeMax {
-		expect(errs.OK, &UploadOpen{Topic: "t"})
+		expect(errs.OK, &proto.UploadOpen{Topic: "t"})
 	}
-	expect(errs.TooManyUploads, &UploadOpen{Topic: "t"})
+	expect(errs.TooManyUploads, &proto.UploadOpen{Topic: "t"})
 	l.pass(time.Minute)
-	id = expect(errs.OK, &UploadOpen{Topic: "t"}).Upload
-	l.apply(&TopicDelete{Topic: "t"})
-	expect(errs.UploadNotFound, &UploadPart{Upload: id, Data: short})
+	id = expect(errs.OK, &proto.UploadOpen{Topic: "t"}).Upload
+	l.apply(&proto.TopicDelete{Topic: "t"})
+	expect(errs.UploadNotFound, &proto.UploadPart{Upload: id, Data: short})
 	l.pass(time.Hour)
-	l.apply(&Tick{})
+	l.apply(&proto.Tick{})
 	l.checkpoint()
 	if n := rowCount(t, l.e, store.RowPart, store.RowUpload, store.RowLargeExpiry); n != 0 {
 		t.Errorf("%d rows are left", n)
@@ -230,27 +230,27 @@ func TestUploadKeys(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
 	body := largeBody(limits.PartBytes+1, 3)
-	send := func(id uint64) Result {
+	send := func(id uint64) proto.Result {
 		t.Helper()
 		for i, p := range parts(body) {
-			l.apply(&UploadPart{Upload: id, Number: uint32(i), Data: p})
+			l.apply(&proto.UploadPart{Upload: id, Number: uint32(i), Data: p})
 		}
-		r := l.apply(commitOf(id, body, NewMessage{Key: "k", Retention: time.Hour}))[0]
+		r := l.apply(commitOf(id, body, proto.NewMessage{Key: "k", Retention: time.Hour}))[0]
 		if r.Code != errs.OK {
 			t.Fatalf("commit gave %v", r.Code)
 		}
 		return r
 	}
-	a := l.apply(&UploadOpen{Topic: "t", Key: "k"})[0].Upload
-	b := l.apply(&UploadOpen{Topic: "t", Key: "k"})[0].Upload
+	a := l.apply(&proto.UploadOpen{Topic: "t", Key: "k"})[0].Upload
+	b := l.apply(&proto.UploadOpen{Topic: "t", Key: "k"})[0].Upload
 	if a == 0 || b == 0 {
 		t.Fatal("two uploads of one key did not both begin")
 	}
 	first, second := send(b), send(a)
-	if id := second.Published.ID(0); id.Kind != KindDuplicate || id.Original() != first.Published.ID(0) {
+	if id := second.Published.ID(0); id.Kind != proto.KindDuplicate || id.Original() != first.Published.ID(0) {
 		t.Fatalf("the second is %+v", id)
 	}
-	r := l.apply(&UploadOpen{Topic: "t", Key: "k"})[0]
+	r := l.apply(&proto.UploadOpen{Topic: "t", Key: "k"})[0]
 	if r.Upload != 0 || r.Code != errs.OK || r.Published.ID(0).Original() != first.Published.ID(0) {
 		t.Fatalf("the third began: %+v", r)
 	}
@@ -260,15 +260,15 @@ func TestUploadKeys(t *testing.T) {
 		t.Errorf("%d parts are stored, want those of one message", n)
 	}
 	// A purge takes the message's parts and leaves those of an upload under way.
-	c := l.apply(&UploadOpen{Topic: "t"})[0].Upload
-	l.apply(&UploadPart{Upload: c, Data: body[:limits.PartBytes]})
-	l.apply(&Purge{Topic: "t"})
+	c := l.apply(&proto.UploadOpen{Topic: "t"})[0].Upload
+	l.apply(&proto.UploadPart{Upload: c, Data: body[:limits.PartBytes]})
+	l.apply(&proto.Purge{Topic: "t"})
 	l.checkpoint()
 	if n := rowCount(t, l.e, store.RowPart); n != 1 {
 		t.Errorf("%d parts are stored after the purge, want that of the upload", n)
 	}
-	l.apply(&UploadPart{Upload: c, Number: 1, Data: body[limits.PartBytes:]})
-	if r := l.apply(commitOf(c, body, NewMessage{Key: "k"})); r[0].Code != errs.OK || r[0].Published.Kinds != nil {
+	l.apply(&proto.UploadPart{Upload: c, Number: 1, Data: body[limits.PartBytes:]})
+	if r := l.apply(commitOf(c, body, proto.NewMessage{Key: "k"})); r[0].Code != errs.OK || r[0].Published.Kinds != nil {
 		t.Fatalf("commit after the purge: %+v", r[0])
 	}
 	checkLarge(t, l, "g", body)
@@ -278,16 +278,16 @@ func TestUploadKeys(t *testing.T) {
 func TestUploadIntake(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	in := l.apply(&OpenIntake{Node: "n1", Nonce: 1})[0].Intake
-	var eb EntryBuilder
+	in := l.apply(&proto.OpenIntake{Node: "n1", Nonce: 1})[0].Intake
+	var eb proto.EntryBuilder
 	eb.Reset(1, l.now, 0)
-	eb.Add(in, 1, 1, (&UploadOpen{Topic: "t"}).AppendTo(nil))
+	eb.Add(in, 1, 1, (&proto.UploadOpen{Topic: "t"}).AppendTo(nil))
 	id := l.append(logEntry{data: eb.Bytes()})[0].Upload
-	if r := l.apply(&UploadPart{Upload: id, Data: []byte("x")}); r[0].Code != errs.OK {
+	if r := l.apply(&proto.UploadPart{Upload: id, Data: []byte("x")}); r[0].Code != errs.OK {
 		t.Fatal(r[0].Code)
 	}
-	l.apply(&OpenIntake{Node: "n1", Nonce: 2}) // the node has started anew
-	if r := l.apply(&UploadPart{Upload: id, Number: 1, Data: []byte("x")}); r[0].Code != errs.UploadNotFound {
+	l.apply(&proto.OpenIntake{Node: "n1", Nonce: 2}) // the node has started anew
+	if r := l.apply(&proto.UploadPart{Upload: id, Number: 1, Data: []byte("x")}); r[0].Code != errs.UploadNotFound {
 		t.Fatalf("the upload of a closed intake took a part: %v", r[0].Code)
 	}
 	l.checkpoint()
@@ -299,43 +299,43 @@ func TestUploadIntake(t *testing.T) {
 // TestUploadLeavesNoTopic: the leader is told of a topic that was made for an upload which came to nothing, unless somebody else has used it,
 // and what it then does takes nothing along.
 func TestUploadLeavesNoTopic(t *testing.T) {
-	publish := &Publish{Topic: "t", Messages: messages(time.Hour, "x")}
+	publish := &proto.Publish{Topic: "t", Messages: messages(time.Hour, "x")}
 	for name, c := range map[string]struct {
-		before, during, after Command
+		before, during, after proto.Command
 		told, gone            bool
 	}{
 		"unused":       {told: true, gone: true},
-		"old":          {before: &TopicSet{Topic: "t", Create: true}},
-		"asked for":    {during: &TopicSet{Topic: "t", Create: true}},
+		"old":          {before: &proto.TopicSet{Topic: "t", Create: true}},
+		"asked for":    {during: &proto.TopicSet{Topic: "t", Create: true}},
 		"published":    {during: publish},
-		"received":     {during: &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}},
+		"received":     {during: &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}},
 		"too late":     {after: publish, told: true},
-		"delayed":      {after: &Publish{Topic: "t", Messages: []NewMessage{{Delay: time.Minute, Retention: time.Hour}}}, told: true},
-		"tried on":     {after: &UploadOpen{Topic: "t"}, told: true},
-		"set":          {after: &TopicSet{Topic: "t", Create: true}, told: true},
-		"with a group": {after: &GroupSet{Topic: "t", Group: "g", Create: true}, told: true},
-		"waited for":   {after: &Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}, told: true},
+		"delayed":      {after: &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Delay: time.Minute, Retention: time.Hour}}}, told: true},
+		"tried on":     {after: &proto.UploadOpen{Topic: "t"}, told: true},
+		"set":          {after: &proto.TopicSet{Topic: "t", Create: true}, told: true},
+		"with a group": {after: &proto.GroupSet{Topic: "t", Group: "g", Create: true}, told: true},
+		"waited for":   {after: &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}, told: true},
 	} {
 		l := openTest(t, Options{FS: vfs.NewMem()})
-		l.do(&Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2})
-		do := func(c Command) {
+		l.do(&proto.Init{ClusterID: "c", Secret: []byte("s"), Level: feature.Level2})
+		do := func(c proto.Command) {
 			if c != nil {
 				l.do(c)
 			}
 		}
 		do(c.before)
-		first, second := l.do(&UploadOpen{Topic: "t"}).Upload, l.do(&UploadOpen{Topic: "t"}).Upload
+		first, second := l.do(&proto.UploadOpen{Topic: "t"}).Upload, l.do(&proto.UploadOpen{Topic: "t"}).Upload
 		do(c.during)
-		l.do(&UploadAbort{Upload: first})
+		l.do(&proto.UploadAbort{Upload: first})
 		want(t, name+": while there is another upload", len(l.fx.Unused), 0)
-		l.do(&UploadPart{Upload: second, Data: []byte("x")})
+		l.do(&proto.UploadPart{Upload: second, Data: []byte("x")})
 		l.pass(limits.UploadIdleMax)
-		l.do(&Tick{})
+		l.do(&proto.Tick{})
 		unused := slices.Clone(l.fx.Unused)
 		want(t, name+": told", len(unused) == 1, c.told)
 		do(c.after)
 		for _, w := range unused {
-			l.apply(&Exec{Ops: []ExecOp{{Command: &KeyDelete{Keys: []string{w.Key}}}}, Watches: []Watch{w}})
+			l.apply(&proto.Exec{Ops: []proto.ExecOp{{Command: &proto.KeyDelete{Keys: []string{w.Key}}}}, Watches: []proto.Watch{w}})
 		}
 		want(t, name+": gone", l.e.shard.Topics.ByName["t"] == nil, c.gone)
 		l.close()
@@ -346,13 +346,13 @@ func TestUploadLeavesNoTopic(t *testing.T) {
 func TestPartsAreNotKept(t *testing.T) {
 	l := openTest(t, Options{})
 	defer l.close()
-	id := l.apply(&UploadOpen{Topic: "t"})[0].Upload
-	var eb EntryBuilder
+	id := l.apply(&proto.UploadOpen{Topic: "t"})[0].Upload
+	var eb proto.EntryBuilder
 	eb.Reset(1, l.now, 0)
-	for _, c := range []Command{
-		&Publish{Topic: "t", Messages: messages(time.Hour, "a", "b")}, &UploadPart{Upload: id, Data: largeBody(limits.PartBytes, 1)},
-		&Publish{Topic: "u", Messages: messages(time.Hour, "c")}, &UploadPart{Upload: id, Number: 1, Data: []byte("end")},
-		&Publish{Topic: "t", Messages: messages(time.Hour, "d", "e")},
+	for _, c := range []proto.Command{
+		&proto.Publish{Topic: "t", Messages: messages(time.Hour, "a", "b")}, &proto.UploadPart{Upload: id, Data: largeBody(limits.PartBytes, 1)},
+		&proto.Publish{Topic: "u", Messages: messages(time.Hour, "c")}, &proto.UploadPart{Upload: id, Number: 1, Data: []byte("end")},
+		&proto.Publish{Topic: "t", Messages: messages(time.Hour, "d", "e")},
 	} {
 		eb.Add(0, 0, 0, c.AppendTo(nil))
 	}
@@ -382,11 +382,11 @@ func TestPartPacks(t *testing.T) {
 	l := openTest(t, Options{FS: fs, RecentBytes: -1, packBytes: 1 << 20})
 	send := func(retention time.Duration, body []byte) {
 		t.Helper()
-		id := l.apply(&UploadOpen{Topic: "t"})[0].Upload
+		id := l.apply(&proto.UploadOpen{Topic: "t"})[0].Upload
 		for i, p := range parts(body) {
-			l.apply(&UploadPart{Upload: id, Number: uint32(i), Data: p})
+			l.apply(&proto.UploadPart{Upload: id, Number: uint32(i), Data: p})
 		}
-		if r := l.apply(commitOf(id, body, NewMessage{Retention: retention}))[0]; r.Code != errs.OK {
+		if r := l.apply(commitOf(id, body, proto.NewMessage{Retention: retention}))[0]; r.Code != errs.OK {
 			t.Fatal(r.Code)
 		}
 	}
@@ -397,14 +397,14 @@ func TestPartPacks(t *testing.T) {
 			send(24*time.Hour, kept)
 		}
 	}
-	aborted := l.apply(&UploadOpen{Topic: "t"})[0].Upload
-	l.apply(&UploadPart{Upload: aborted, Data: largeBody(limits.PartBytes, 8)})
+	aborted := l.apply(&proto.UploadOpen{Topic: "t"})[0].Upload
+	l.apply(&proto.UploadPart{Upload: aborted, Data: largeBody(limits.PartBytes, 8)})
 	l.checkpoint()
 	before := packTotal(t, l)
 	if before < 20*limits.PartBytes {
 		t.Fatalf("%d bytes are stored", before)
 	}
-	look := func() { l.pass(2 * time.Minute); l.apply(&Tick{}); l.checkpoint() }
+	look := func() { l.pass(2 * time.Minute); l.apply(&proto.Tick{}); l.checkpoint() }
 	look() // removes the rows
 	look() // finds what they leave
 	if after := packTotal(t, l); after > 3*limits.PartBytes {

@@ -7,6 +7,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -14,12 +15,12 @@ import (
 
 func openLevel5Log(t *testing.T) *leaderLog {
 	l := openLeaderLog(t)
-	l.do(&Level{Level: feature.Level5})
+	l.do(&proto.Level{Level: feature.Level5})
 	return l
 }
 
 // wantExec checks the result of a transaction in the log and on the leader.
-func (l *leaderLog) wantExec(what string, x *Exec, code errs.Code) {
+func (l *leaderLog) wantExec(what string, x *proto.Exec, code errs.Code) {
 	l.t.Helper()
 	txn := l.e.BeginTransaction(l.now)
 	res, err := txn.Run(x.AppendTo(nil), nil)
@@ -33,20 +34,20 @@ func TestOnlyItsOwnKeyAbortsTheWatchOfAMissingKey(t *testing.T) {
 	for name, remove := range map[string]func(l *leaderLog){
 		"DEL":                    func(l *leaderLog) { l.apply(callOf("del used")) },
 		"RENAME":                 func(l *leaderLog) { l.apply(callOf("rename used other")) },
-		"flush":                  func(l *leaderLog) { l.apply(&Flush{}) },
-		"flush in a transaction": func(l *leaderLog) { l.transact(&Flush{}) },
+		"flush":                  func(l *leaderLog) { l.apply(&proto.Flush{}) },
+		"flush in a transaction": func(l *leaderLog) { l.transact(&proto.Flush{}) },
 		"expiry": func(l *leaderLog) {
 			l.apply(callOf("pexpire used 1"))
 			l.pass(time.Second)
-			l.apply(&Tick{})
+			l.apply(&proto.Tick{})
 		},
 		"large transaction": func(l *leaderLog) {
-			l.transact(&Exec{Ops: []ExecOp{{Command: callOf("del used")}, {Command: callOf(manyArguments("mset", 9000, "k# v"))}}})
+			l.transact(&proto.Exec{Ops: []proto.ExecOp{{Command: callOf("del used")}, {Command: callOf(manyArguments("mset", 9000, "k# v"))}}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := openLevel5Log(t)
-			for _, create := range []Command{callOf("set used v"), &StreamAdd{Key: "used", Fields: fieldsOf("f", "v")}} {
+			for _, create := range []proto.Command{callOf("set used v"), &proto.StreamAdd{Key: "used", Fields: fieldsOf("f", "v")}} {
 				unused, used := l.watch("new"), l.watch("used")
 				l.apply(callOf(manyArguments("mset", 4000, "x# v")), callOf(manyArguments("del", 4000, "x#")), create)
 				l.wantExec("a new key", used, errs.KeyChanged)
@@ -65,7 +66,7 @@ func TestOnlyItsOwnKeyAbortsTheWatchOfAMissingKey(t *testing.T) {
 func TestWatchSurvivesTheFeatureLevelChange(t *testing.T) {
 	l := openLeaderLog(t)
 	unused, used := l.watch("new"), l.watch("used")
-	l.apply(callOf("set used v"), callOf("del used"), &Level{Level: feature.Level5})
+	l.apply(callOf("set used v"), callOf("del used"), &proto.Level{Level: feature.Level5})
 	l.wantExec("an untouched key", unused, errs.OK)
 	l.wantExec("a key that came and went", used, errs.KeyChanged)
 }

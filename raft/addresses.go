@@ -9,7 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/peer"
 )
 
@@ -20,10 +20,10 @@ import (
 // addressOf returns a member's current peer address.
 func (n *Node) addressOf(s hraft.Server) string {
 	// Nodes that bootstrap compare the configured addresses with their --peers.
-	if engine.NodeID(s.ID) == n.id && n.clusterID.Load() != nil {
+	if proto.NodeID(s.ID) == n.id && n.clusterID.Load() != nil {
 		return n.cfg.PeerAddr
 	}
-	return cmp.Or(n.directory.ReachedAt(engine.NodeID(s.ID)), dialable(s.Address))
+	return cmp.Or(n.directory.ReachedAt(proto.NodeID(s.ID)), dialable(s.Address))
 }
 
 // uniqueAddress returns a joiner's address for the configuration, in which no two may be equal. Older
@@ -59,10 +59,10 @@ func (n *Node) reached(id peer.ID, addr string) {
 	n.peersMu.Lock()
 	defer n.peersMu.Unlock()
 	listed := slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.Addr == addr })
-	if status, _ := n.directory.Get(engine.NodeID(id)); !listed && bypassesDNS(addr, cmp.Or(status.Peer, n.mesh.Peers()[id])) {
+	if status, _ := n.directory.Get(proto.NodeID(id)); !listed && bypassesDNS(addr, cmp.Or(status.Peer, n.mesh.Peers()[id])) {
 		return // the name stays valid for longer
 	}
-	n.directory.SetReachedAt(engine.NodeID(id), addr)
+	n.directory.SetReachedAt(proto.NodeID(id), addr)
 	if peers := n.mesh.Peers(); peers[id] != "" && peers[id] != addr {
 		n.log.Info("member has moved", "member", id, "address", addr)
 		peers[id] = addr
@@ -78,11 +78,11 @@ func bypassesDNS(addr, advertised string) bool {
 }
 
 // connectedPeers returns the addresses of the members that this node is connected to.
-func (n *Node) connectedPeers() map[engine.NodeID]string {
-	connected := make(map[engine.NodeID]string)
+func (n *Node) connectedPeers() map[proto.NodeID]string {
+	connected := make(map[proto.NodeID]string)
 	for id := range n.mesh.Peers() {
 		if addr := n.mesh.At(id); addr != "" {
-			connected[engine.NodeID(id)] = addr
+			connected[proto.NodeID(id)] = addr
 		}
 	}
 	return connected
@@ -91,10 +91,10 @@ func (n *Node) connectedPeers() map[engine.NodeID]string {
 // alternativeAddr returns another address to dial for a node that may have moved.
 func (n *Node) alternativeAddr(id peer.ID) string {
 	current := n.mesh.Peers()[id]
-	if addr := n.directory.ReportedElsewhere(engine.NodeID(id), current, n.now()); addr != "" {
+	if addr := n.directory.ReportedElsewhere(proto.NodeID(id), current, n.now()); addr != "" {
 		return addr
 	}
-	status, heard := n.directory.Get(engine.NodeID(id))
+	status, heard := n.directory.Get(proto.NodeID(id))
 	if !heard.IsZero() {
 		return status.Peer
 	}

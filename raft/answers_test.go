@@ -4,18 +4,18 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestLostAnswerComesFromTheClientsNode(t *testing.T) {
 	c, w := patientCluster(t)
-	add := &engine.StreamAdd{Key: "s", By: engine.AddAuto, Fields: [][]byte{[]byte("f"), []byte("v")}}
-	length := engine.Query{Kind: engine.QueryStreamLen, Topic: "s"}
+	add := &proto.StreamAdd{Key: "s", By: proto.AddAuto, Fields: [][]byte{[]byte("f"), []byte("v")}}
+	length := proto.Query{Kind: proto.QueryStreamLen, Topic: "s"}
 	must(t, c.node("n3"), setK("the session is open", 0))
 	w.hold(link{"n1", "n3"})
 	defer w.hold()
 	read := make(chan Reply, 1)
-	for i, cmd := range []engine.Command{add, &engine.Exec{Ops: []engine.ExecOp{{Query: &length}}}, add} {
+	for i, cmd := range []proto.Command{add, &proto.Exec{Ops: []proto.ExecOp{{Query: &length}}}, add} {
 		c.node("n3").Submit(Proposal{Command: cmd.AppendTo(nil), Require: Majority, Timeout: time.Minute}, func(r Reply, _ error) {
 			if i == 1 {
 				read <- r

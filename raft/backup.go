@@ -13,6 +13,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/pin"
 	"tercet.dev/tercet/raft/internal/replica"
@@ -69,7 +70,7 @@ func (n *Node) Backup(ctx context.Context) (*Backup, error) {
 // copyTail proposes an empty entry, and copies the log from the checkpoint up to it into the backup. That entry follows every acknowledged
 // entry, and every entry that has rows in the checkpoint.
 func (n *Node) copyTail(ctx context.Context, b *Backup) error {
-	barrier, err := n.Propose(ctx, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+	barrier, err := n.Propose(ctx, Proposal{Command: (&proto.Tick{}).AppendTo(nil)})
 	if errs.CodeOf(err) == errs.OutcomeUnknown {
 		err = errs.Of(errs.NoLeader).With(err) // the command that failed was an empty one (Tick), so the caller can safely retry
 	}
@@ -157,7 +158,7 @@ func (b *Backup) release() error {
 // replayTail applies the log entries that a backup holds after its checkpoint.
 func replayTail(eng *engine.Engine, tail io.Reader) error {
 	r := bufio.NewReader(tail)
-	var fx engine.Effects
+	var fx proto.Effects
 	for {
 		var h tailHeader
 		if err := binary.Read(r, binary.LittleEndian, &h); errors.Is(err, io.EOF) {

@@ -14,7 +14,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -49,38 +49,38 @@ const joinEvery = 500 * time.Millisecond
 // introduction is the bootstrap or join request that a node sends before it is in a cluster, and also the response.
 type introduction struct {
 	// Want is the request's purpose: "found" (bootstrap), "join", "membership" or "history".
-	Want string        `json:"want,omitempty"`
-	ID   engine.NodeID `json:"id"`
-	Zone string        `json:"zone"`
-	Addr string        `json:"addr"`
+	Want string       `json:"want,omitempty"`
+	ID   proto.NodeID `json:"id"`
+	Zone string       `json:"zone"`
+	Addr string       `json:"addr"`
 	// Level is the highest feature level that the node's release supports.
 	Level *uint32 `json:"level,omitempty"`
 	// View maps the names of the bootstrap peers to their identities, once all are known.
-	View map[string]engine.NodeID `json:"view,omitempty"`
+	View map[string]proto.NodeID `json:"view,omitempty"`
 
 	// Bootstrapped is set if the responding node is part of a cluster. Members is then its configuration, and Leader the address of the
 	// leader that it knows.
-	Bootstrapped bool                     `json:"founded,omitempty"`
-	Cluster      string                   `json:"cluster,omitempty"`
-	Members      map[engine.NodeID]string `json:"members,omitempty"`
-	Leader       string                   `json:"leader,omitempty"`
+	Bootstrapped bool                    `json:"founded,omitempty"`
+	Cluster      string                  `json:"cluster,omitempty"`
+	Members      map[proto.NodeID]string `json:"members,omitempty"`
+	Leader       string                  `json:"leader,omitempty"`
 	// LeaderID is missing in the responses of older releases.
-	LeaderID engine.NodeID `json:"leaderId,omitempty"`
+	LeaderID proto.NodeID `json:"leaderId,omitempty"`
 	// Admitted is set in a response if the requesting node is a member of the cluster.
 	Admitted bool `json:"admitted,omitempty"`
 	// Applied says whether the answering node's applied configuration lists the asking node.
 	Applied membership `json:"applied,omitzero"`
 	// Known is set in a response to the ID of a member that has the requesting node's name but another data directory (incarnation).
-	Known engine.NodeID `json:"known,omitempty"`
+	Known proto.NodeID `json:"known,omitempty"`
 	// Taken is set in a response to the ID of a member that runs at the requesting node's address. Older
 	// releases go by the address in the configuration.
-	Taken engine.NodeID `json:"taken,omitempty"`
+	Taken proto.NodeID `json:"taken,omitempty"`
 	// NeedLevel is the cluster's feature level, set if the requesting node's release is too old for it.
 	NeedLevel uint32 `json:"needLevel,omitempty"`
 	// Source is set if the responding node serves snapshots to nodes that rebuild their store.
 	Source bool `json:"source,omitempty"`
 	// Voters are the voters among Members.
-	Voters []engine.NodeID `json:"voters,omitempty"`
+	Voters []proto.NodeID `json:"voters,omitempty"`
 	// Leaving is set if the responding node is about to stop.
 	Leaving bool `json:"leaving,omitempty"`
 	// History answers "history" with the responding node's term boundaries and last applied entry.
@@ -97,12 +97,12 @@ type introduction struct {
 type bootstrapView struct {
 	mu sync.Mutex
 	// ids holds the identities seen so far, by name. frozen is set once all are known.
-	ids    map[string]engine.NodeID
+	ids    map[string]proto.NodeID
 	frozen bool
 }
 
 // view returns the bootstrap peers' identities if all are known.
-func (f *bootstrapView) view() map[string]engine.NodeID {
+func (f *bootstrapView) view() map[string]proto.NodeID {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.frozen {
@@ -112,7 +112,7 @@ func (f *bootstrapView) view() map[string]engine.NodeID {
 }
 
 // saw records a peer's identity. names is the number of bootstrap peers; the set is final once all are known.
-func (f *bootstrapView) saw(id engine.NodeID, names int) {
+func (f *bootstrapView) saw(id proto.NodeID, names int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.frozen {
@@ -125,7 +125,7 @@ func (f *bootstrapView) saw(id engine.NodeID, names int) {
 // introduce handles another node's bootstrap or join request.
 func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]byte, error) {
 	var q introduction
-	if err := json.Unmarshal(body, &q); err != nil || q.ID != engine.NodeID(from.ID) {
+	if err := json.Unmarshal(body, &q); err != nil || q.ID != proto.NodeID(from.ID) {
 		return nil, codec.ErrMalformed
 	}
 	if n.repairing {
@@ -160,9 +160,9 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	if from.Cluster == a.Cluster && q.Rebuild.Attempts > 0 {
 		n.directory.PutRebuild(q.ID, q.Rebuild)
 	}
-	a.Members = make(map[engine.NodeID]string, len(config.Servers))
+	a.Members = make(map[proto.NodeID]string, len(config.Servers))
 	for _, s := range config.Servers {
-		id := engine.NodeID(s.ID)
+		id := proto.NodeID(s.ID)
 		a.Members[id] = n.addressOf(s)
 		switch {
 		case id == q.ID:
@@ -176,7 +176,7 @@ func (n *Node) introduce(_ context.Context, from peer.Remote, body []byte) ([]by
 	}
 	if n.ready.Load() {
 		addr, id := n.replica.Raft.LeaderWithID()
-		a.Leader, a.LeaderID = string(addr), engine.NodeID(id)
+		a.Leader, a.LeaderID = string(addr), proto.NodeID(id)
 		switch {
 		case q.Level == nil || q.Want != "join":
 		case n.tooOld(*q.Level):
@@ -217,7 +217,7 @@ func (n *Node) ask(ctx context.Context, addr string, q introduction) (introducti
 		return introduction{}, err
 	}
 	var a introduction
-	if err := json.Unmarshal(raw, &a); err != nil || a.ID != engine.NodeID(remote.ID) {
+	if err := json.Unmarshal(raw, &a); err != nil || a.ID != proto.NodeID(remote.ID) {
 		return introduction{}, codec.ErrMalformed
 	}
 	return a, nil
@@ -282,7 +282,7 @@ func (n *Node) enterCluster(ctx context.Context) error {
 }
 
 // configurationOf builds the bootstrap configuration from the peers' identities, sorted by name so that it is identical on all peers.
-func (n *Node) configurationOf(view map[string]engine.NodeID) hraft.Configuration {
+func (n *Node) configurationOf(view map[string]proto.NodeID) hraft.Configuration {
 	peers := slices.Clone(n.cfg.Peers)
 	slices.SortFunc(peers, func(a, b Peer) int {
 		if a.Name < b.Name {
@@ -306,7 +306,7 @@ var errBootstrapped = errors.New("the cluster was bootstrapped without this node
 // agreeOnPeers polls the peers until all agree on each other's identities, and returns the bootstrap configuration.
 func (n *Node) agreeOnPeers(ctx context.Context) (hraft.Configuration, error) {
 	begin := func() *bootstrapView {
-		f := &bootstrapView{ids: make(map[string]engine.NodeID)}
+		f := &bootstrapView{ids: make(map[string]proto.NodeID)}
 		f.saw(n.id, len(n.cfg.Peers))
 		n.bootstrapping.Store(f)
 		return f
@@ -387,7 +387,7 @@ func (n *Node) reportWaiting(format string, args ...any) {
 
 // adoptConfiguration returns the configuration of a peer that has already bootstrapped, after checking it against Peers.
 func (n *Node) adoptConfiguration(a introduction) (hraft.Configuration, error) {
-	view := make(map[string]engine.NodeID)
+	view := make(map[string]proto.NodeID)
 	for id := range a.Members {
 		view[datadir.NameOf(id)] = id
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -40,7 +40,7 @@ func (n *Node) Broadcast(ctx context.Context, payload []byte) [][]byte {
 		wg.Go(func() {
 			answer, err := n.mesh.Call(ctx, id, kindBroadcast, payload)
 			if err != nil {
-				n.log.Debug("broadcast failed", "to", engine.NodeID(id), "error", err)
+				n.log.Debug("broadcast failed", "to", proto.NodeID(id), "error", err)
 				return
 			}
 			mu.Lock()

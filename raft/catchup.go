@@ -9,7 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/rebuild"
@@ -17,13 +17,13 @@ import (
 )
 
 // askPeer is AskMember for a node that this node's configuration may not list yet.
-func (n *Node) askPeer(ctx context.Context, to engine.NodeID, subject string, question []byte) ([]byte, error) {
+func (n *Node) askPeer(ctx context.Context, to proto.NodeID, subject string, question []byte) ([]byte, error) {
 	return n.mesh.Call(ctx, peerID(to), kindAsk, []byte{byte(len(subject))}, []byte(subject), question)
 }
 
 // catchUps returns the leader's report of the members that are not in sync. stale is set if this node has not applied as
 // much as the leader had then, so that its own in-sync set may be outdated.
-func (n *Node) catchUps(leader engine.NodeID, applied uint64) (_ map[engine.NodeID]CatchUp, stale bool) {
+func (n *Node) catchUps(leader proto.NodeID, applied uint64) (_ map[proto.NodeID]CatchUp, stale bool) {
 	if leader == n.id {
 		return n.replica.CatchUps(), false
 	}
@@ -49,7 +49,7 @@ func (n *Node) intact() bool {
 	repaired := slices.ContainsFunc(record.Repairs, func(r repairlog.Repair) bool { return r.Time.After(record.LastScrub.Started) })
 	damaged := record.LastScrub.Damaged+record.Current.Damaged > 0 || len(n.replica.Engine.Integrity().DamagedPacks()) > 0
 	diverged := slices.ContainsFunc(n.replica.Configuration().Servers, func(s hraft.Server) bool {
-		return n.divergenceOf(engine.NodeID(s.ID)) != ""
+		return n.divergenceOf(proto.NodeID(s.ID)) != ""
 	})
 	return !repaired && !damaged && !diverged && record.Rebuild == (repairlog.Rebuild{}) && len(rebuild.Donors(n.dir)) == 0
 }
@@ -59,7 +59,7 @@ func (n *Node) intact() bool {
 func (n *Node) catchUpHint() string {
 	var hints []string
 	for _, s := range n.replica.Configuration().Servers {
-		id := engine.NodeID(s.ID)
+		id := proto.NodeID(s.ID)
 		if c, at := n.directory.Get(id); c.SnapshotShort > 0 && n.now().Sub(at) < diskStatusAgeMax {
 			hints = append(hints, fmt.Sprintf("%s cannot catch up, because its snapshot needs about %d MiB more free space: "+
 				"grow its volume; or, if the other nodes are undamaged and their data fits that volume, stop it, "+

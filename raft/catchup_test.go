@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/repairlog"
@@ -152,7 +152,7 @@ func withManyKeys(t *testing.T) (c *repairing, free *atomic.Uint64, setKeys func
 	free.Store(uint64(directory.StoreRoom(c.node("n3").cfg.DiskReserve)) + 4<<20)
 	setKeys = func(b byte) {
 		for i := range 48 {
-			set := engine.StringSet{Key: fmt.Sprint("large", i), Value: bytes.Repeat([]byte{b}, 512<<10)}
+			set := proto.StringSet{Key: fmt.Sprint("large", i), Value: bytes.Repeat([]byte{b}, 512<<10)}
 			must(t, c.node(c.leader()), Proposal{Command: set.AppendTo(nil)})
 		}
 	}
@@ -189,7 +189,7 @@ func TestNodeThatMissedMoreThanFitsKeepsItsStateUntilItIsReplaced(t *testing.T) 
 	c.eventually("the remedy in the status", func() bool {
 		return strings.Contains(c.node("n1").Status().Hint, "off the volume and run: tercet cluster replace n3")
 	})
-	a, err := c.node("n3").replica.Engine.Query(engine.Query{Kind: engine.QueryString, Topic: "large47"})
+	a, err := c.node("n3").replica.Engine.Query(proto.Query{Kind: proto.QueryString, Topic: "large47"})
 	if err != nil || a.Stream.Value[0] != 'a' {
 		t.Fatal("the old state is gone:", err)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/wal/disk"
 )
 
@@ -261,7 +261,7 @@ func TestLogIsKeptForRaft(t *testing.T) {
 	c.start("n2", "n3")
 	c.inSync(3)
 	c.agree()
-	a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryTopic, Topic: "t"})
+	a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryTopic, Topic: "t"})
 	if err != nil || a.Topics[0].Next != 20 {
 		t.Errorf("%+v, %v", a, err)
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -80,8 +80,8 @@ func (n *Node) saveClusterID(id, previous string) {
 }
 
 // isAppliedMember reports whether the last applied configuration lists id.
-func (n *Node) isAppliedMember(id engine.NodeID) bool {
-	return slices.ContainsFunc(n.replica.Engine.Members(), func(m engine.Member) bool { return m.ID == id })
+func (n *Node) isAppliedMember(id proto.NodeID) bool {
+	return slices.ContainsFunc(n.replica.Engine.Members(), func(m proto.Member) bool { return m.ID == id })
 }
 
 // Belongs reports whether a data directory already belongs to a cluster, so that its bootstrap settings no longer matter.

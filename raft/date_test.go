@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -17,7 +17,7 @@ func near(at time.Time, ahead time.Duration) bool {
 }
 
 // expectDate publishes a message, and checks its timestamp and the leader's date.
-func (c dated) expectDate(topic string, ahead time.Duration) engine.Delivery {
+func (c dated) expectDate(topic string, ahead time.Duration) proto.Delivery {
 	c.t.Helper()
 	n := c.node(c.leader())
 	d := lease(c.t, n, topic)

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -76,7 +76,7 @@ func (n *Node) askMembers(ctx context.Context, q introduction) (answers []introd
 }
 
 // compare checks a member's points, and returns an error if a majority now contradicts this node.
-func (n *Node) compare(member engine.NodeID, points []divergence.Point) error {
+func (n *Node) compare(member proto.NodeID, points []divergence.Point) error {
 	n.evidence.Compare(member, n.replica.Points(), points)
 	difference := n.evidence.Difference(member)
 	if difference == nil {
@@ -114,7 +114,7 @@ func (n *Node) askHistory(addr string, committed uint64) ([]divergence.Point, er
 }
 
 // divergenceOf says how a member is known to have diverged, or returns "".
-func (n *Node) divergenceOf(id engine.NodeID) string {
+func (n *Node) divergenceOf(id proto.NodeID) string {
 	if c, _ := n.directory.Get(id); c.Diverged != "" {
 		return fmt.Sprintf("%s has diverged and stopped: %s", datadir.NameOf(id), c.Diverged)
 	}
@@ -162,7 +162,7 @@ func (h scrubHost) CompareState(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	r, err := h.apply(ctx, replica.HashState().AppendTo(nil))
-	pending := func(id engine.NodeID) bool {
+	pending := func(id proto.NodeID) bool {
 		c, at := n.directory.Get(id)
 		older := !at.IsZero() && len(c.Points) == 0
 		return id != n.id && !older && n.evidence.StateComparedAt(id) < r.Index

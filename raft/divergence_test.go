@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/divergence"
 )
@@ -102,14 +102,14 @@ func TestLeaderWithAnotherChainStops(t *testing.T) {
 	// The engine takes a stray entry in place of the next one, which must have no waiting caller.
 	n := c.node("n1")
 	eng := n.replica.Engine
-	var eb engine.EntryBuilder
-	eb.Reset(eng.Level(), eng.Stamp(), engine.EntryOverhead)
+	var eb proto.EntryBuilder
+	eb.Reset(eng.Level(), eng.Stamp(), proto.EntryOverhead)
 	index, term := eng.Applied()
 	_, err := eng.Apply(index+1, term, eb.Bytes(), nil, nil)
 	c.check(err)
-	var next engine.EntryBuilder
-	next.Reset(eng.Level(), eng.Stamp(), engine.EntryOverhead)
-	next.Add(0, 0, 0, (&engine.Tick{}).AppendTo(nil))
+	var next proto.EntryBuilder
+	next.Reset(eng.Level(), eng.Stamp(), proto.EntryOverhead)
+	next.Add(0, 0, 0, (&proto.Tick{}).AppendTo(nil))
 	n.replica.Raft.Apply(next.Bytes(), 0)
 	c.stopsDiverged("n1", "the committed entries differ")
 	c.write(1)

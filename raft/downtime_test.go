@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/handle"
 )
 
@@ -55,15 +55,15 @@ func (c dated) outage(length time.Duration) {
 func (c dated) write(lines ...string) {
 	c.t.Helper()
 	for _, line := range lines {
-		must(c.t, c.node(c.leader()), Proposal{Command: (&engine.Call{Args: bytes.Fields([]byte(line))}).AppendTo(nil)})
+		must(c.t, c.node(c.leader()), Proposal{Command: (&proto.Call{Args: bytes.Fields([]byte(line))}).AppendTo(nil)})
 	}
 }
 
-func keyQuery(line string) engine.Query {
-	return engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: strings.Fields(line)}}
+func keyQuery(line string) proto.Query {
+	return proto.Query{Kind: proto.QueryCall, Stream: &proto.StreamQuery{Keys: strings.Fields(line)}}
 }
 
-func (c dated) number(a engine.Answer, err error) int64 {
+func (c dated) number(a proto.Answer, err error) int64 {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
@@ -185,7 +185,7 @@ func TestSleepCountsAsAPause(t *testing.T) {
 	c := newDated(t)
 	n := c.node(c.follower())
 	c.write("setex short 600 1", "setex long 36000 1")
-	delayed := &engine.Publish{Topic: "t", Messages: []engine.NewMessage{{Retention: day, Delay: 10 * time.Minute, Body: []byte("x")}}}
+	delayed := &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Retention: day, Delay: 10 * time.Minute, Body: []byte("x")}}}
 	must(t, n, Proposal{Command: delayed.AppendTo(nil)})
 	c.agree()
 

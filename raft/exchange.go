@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/headroom"
@@ -46,13 +46,13 @@ func (n *Node) exchange() {
 
 // sendStatus sends this node's encoded status to a peer, and records the peer's reply asynchronously.
 func (n *Node) sendStatus(id peer.ID, body []byte) {
-	conn, err := n.connTo(engine.NodeID(id))
+	conn, err := n.connTo(proto.NodeID(id))
 	if err != nil {
 		return
 	}
 	conn.Go(kindStatus, 0, [][]byte{body}, func(reply []byte, err error) {
 		var c directory.Status
-		if err == nil && json.Unmarshal(reply, &c) == nil && c.ID == engine.NodeID(id) {
+		if err == nil && json.Unmarshal(reply, &c) == nil && c.ID == proto.NodeID(id) {
 			n.recordStatus(c)
 		}
 	})
@@ -75,7 +75,7 @@ func (n *Node) recordStatus(c directory.Status) {
 
 func (n *Node) exchangeNow() { syncutil.Signal(n.exchangeKick) }
 
-func (n *Node) serveStatus(from engine.NodeID, body []byte) ([]byte, error) {
+func (n *Node) serveStatus(from proto.NodeID, body []byte) ([]byte, error) {
 	var c directory.Status
 	if err := json.Unmarshal(body, &c); err != nil || c.ID != from {
 		return nil, codec.ErrMalformed
@@ -139,7 +139,7 @@ const saveEvery = 250 * time.Millisecond
 // saveDirectory keeps members.json up to date. It runs in its own goroutine because it may block on the disk.
 func (n *Node) saveDirectory() {
 	for n.tasks.Sleep(context.Background(), saveEvery) == nil {
-		if err := n.directory.Save(func(id engine.NodeID, heard bool) bool {
+		if err := n.directory.Save(func(id proto.NodeID, heard bool) bool {
 			_, member := n.memberID(datadir.NameOf(id))
 			return member || heard
 		}); err != nil {

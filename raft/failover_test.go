@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -63,7 +63,7 @@ func leaderKilled(t *testing.T) {
 	}
 	consume := func(wait time.Duration, done func() bool) {
 		for !done() {
-			cmd := &engine.Receive{Topic: topic, Group: group, Max: 4, Visibility: 10 * time.Minute}
+			cmd := &proto.Receive{Topic: topic, Group: group, Max: 4, Visibility: 10 * time.Minute}
 			r, err := client(stay).Propose(testContext(t), Proposal{Command: cmd.AppendTo(nil), Wait: wait})
 			if err != nil {
 				t.Errorf("receive: %v", err)
@@ -169,7 +169,7 @@ func TestNoMajority(t *testing.T) {
 	if !ok || e.Outcome() != errs.None || e.Code != errs.NoLeader && e.Code != errs.NotLeader {
 		t.Fatalf("got %v", err)
 	}
-	_, err = c.node(stay).Query(ctx, engine.Query{Kind: engine.QueryTopics})
+	_, err = c.node(stay).Query(ctx, proto.Query{Kind: proto.QueryTopics})
 	if code := errs.CodeOf(err); code != errs.NoLeader && code != errs.NotLeader {
 		t.Fatalf("query without a leader: %v", err)
 	}

@@ -10,17 +10,18 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 )
 
-var getK = engine.Query{Kind: engine.QueryString, Topic: "k"}
+var getK = proto.Query{Kind: proto.QueryString, Topic: "k"}
 
 func setK(value string, ttl time.Duration) Proposal {
-	set := engine.StringSet{Key: "k", Value: []byte(value), By: engine.Deadline{Set: ttl > 0, Ms: ttl.Milliseconds()}}
+	set := proto.StringSet{Key: "k", Value: []byte(value), By: proto.Deadline{Set: ttl > 0, Ms: ttl.Milliseconds()}}
 	return Proposal{Command: set.AppendTo(nil)}
 }
 
 // valueAt returns what a node reads, or the text of the error.
-func valueAt(ctx context.Context, n *Node, q engine.Query) string {
+func valueAt(ctx context.Context, n *Node, q proto.Query) string {
 	a, err := n.Query(ctx, q)
 	if err != nil {
 		return "error: " + err.Error()
@@ -81,7 +82,7 @@ func TestDeposedLeaderGivesNoReadIndex(t *testing.T) {
 	w.hold(around("n1")...)
 	defer w.hold()
 	c.elect("n2", "n3")
-	for from, term := range map[engine.NodeID]uint64{voter.id: voter.replica.Raft.CurrentTerm(), "a non-voter": term} {
+	for from, term := range map[proto.NodeID]uint64{voter.id: voter.replica.Raft.CurrentTerm(), "a non-voter": term} {
 		if response := old.replica.ServeReadIndex(briefly(t), from, binary.AppendUvarint(nil, term)); response != nil {
 			t.Errorf("%s got the read index %v", from, response)
 		}
@@ -104,7 +105,7 @@ func TestKeyThatWasReadAsExpiredDoesNotReturn(t *testing.T) {
 
 	w.hold(around("n1")...)
 	last := leader.replica.Log.Last()
-	persisted := propose(t, leader, Proposal{Command: (&engine.KeyExpire{Key: "k"}).AppendTo(nil)})
+	persisted := propose(t, leader, Proposal{Command: (&proto.KeyExpire{Key: "k"}).AppendTo(nil)})
 	c.eventually("PERSIST in the log", func() bool { return leader.replica.Log.Last() > last })
 	if a, err := leader.Query(keyread.WithCheck(briefly(t), &shared), afterExpiry); err == nil {
 		t.Errorf("read %q while PERSIST was in flight", a.Stream.Value)
@@ -119,7 +120,7 @@ func TestKeyThatWasReadAsExpiredDoesNotReturn(t *testing.T) {
 func TestLeaderAnswersNothingOlderThanAFollowerHas(t *testing.T) {
 	c, _ := patientCluster(t)
 	leader, follower := c.node("n1"), c.node("n3")
-	receive := Proposal{Command: (&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}).AppendTo(nil)}
+	receive := Proposal{Command: (&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}).AppendTo(nil)}
 	must(t, leader, Proposal{Command: publishCommand("t", "one")})
 	must(t, leader, receive)
 	must(t, leader, setK("opens the session for keys", 0))
@@ -134,17 +135,17 @@ func TestLeaderAnswersNothingOlderThanAFollowerHas(t *testing.T) {
 	published := propose(t, leader, Proposal{Command: publishCommand("t", "two")})
 	defer func() { close(resume); <-set; <-published }()
 	c.eventually("the follower to show the message", func() bool {
-		a, served, err := follower.replica.ReadAsFollower(testContext(t), &engine.Query{Kind: engine.QueryStreamLen, Topic: "t"})
+		a, served, err := follower.replica.ReadAsFollower(testContext(t), &proto.Query{Kind: proto.QueryStreamLen, Topic: "t"})
 		return served && err == nil && a.Stream.Count == 2
 	})
 
-	if a, err := leader.Query(briefly(t), engine.Query{Kind: engine.QueryTopic, Topic: "t"}); err == nil {
+	if a, err := leader.Query(briefly(t), proto.Query{Kind: proto.QueryTopic, Topic: "t"}); err == nil {
 		t.Errorf("the leader counts %d messages", a.Topics[0].Next)
 	}
 	if _, err := leader.Propose(briefly(t), receive); err == nil {
 		t.Error("the leader has answered a receive")
 	}
-	if _, err := leader.Propose(briefly(t), Proposal{Command: (&engine.Script{}).AppendTo(nil)}); err == nil {
+	if _, err := leader.Propose(briefly(t), Proposal{Command: (&proto.Script{}).AppendTo(nil)}); err == nil {
 		t.Error("the leader has run a script")
 	}
 }

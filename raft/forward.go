@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -42,7 +42,7 @@ func (n *Node) take(r *peer.Request) bool {
 		return n.messages.Take(n.tasks, r.Session.Remote().ID, func() { r.Reply(n.serveBroadcast(r.Body)) })
 	}
 	if r.Kind == kindQuery {
-		if q, err := engine.DecodeQuery(r.Body); err == nil && q.Wait > 0 {
+		if q, err := proto.DecodeQuery(r.Body); err == nil && q.Wait > 0 {
 			r.Rest() // like a long poll, a waiting query does not count against the limit on forwarded requests
 		}
 	}
@@ -68,11 +68,11 @@ func (n *Node) forward(ctx context.Context, from peer.Remote, kind peer.Kind, bo
 	case kindQuery:
 		return n.serveQuery(ctx, body)
 	case kindReadIndex:
-		return n.replica.ServeReadIndex(ctx, engine.NodeID(from.ID), body), nil
+		return n.replica.ServeReadIndex(ctx, proto.NodeID(from.ID), body), nil
 	case kindQueryHere:
 		return n.serveQueryHere(body)
 	case kindStatus:
-		return n.serveStatus(engine.NodeID(from.ID), body)
+		return n.serveStatus(proto.NodeID(from.ID), body)
 	case kindBroadcast:
 		return n.serveBroadcast(body), nil
 	case kindAsk:

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/peer"
@@ -19,7 +19,7 @@ func TestCommandTooLarge(t *testing.T) {
 	c.start(founders...)
 	c.inSync(3)
 	lead, follower := c.roles()
-	large := &engine.KeyDelete{Keys: []string{strings.Repeat("k", limits.EntryBytesMax)}}
+	large := &proto.KeyDelete{Keys: []string{strings.Repeat("k", limits.EntryBytesMax)}}
 	for _, name := range []string{lead, follower} {
 		n := c.node(name)
 		if _, err := n.Propose(testContext(t), Proposal{Command: large.AppendTo(nil)}); errs.CodeOf(err) != errs.MessageTooLarge {

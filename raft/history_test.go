@@ -11,7 +11,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -176,7 +176,7 @@ func TestHistoryIsLinearizable(t *testing.T) {
 		for client := range 8 {
 			seq := rand.New(rand.NewPCG(seed+uint64(round), uint64(client)))
 			wg.Go(func() {
-				var leased []engine.Delivery
+				var leased []proto.Delivery
 				for ctx.Err() == nil && count.Add(1) < 1500 {
 					n := c.node(founders[seq.IntN(3)])
 					if n == nil {
@@ -197,7 +197,7 @@ func TestHistoryIsLinearizable(t *testing.T) {
 						}
 					case k < 6:
 						in.kind = "receive"
-						cmd := &engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}
+						cmd := &proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}
 						p := Proposal{}
 						if seq.IntN(4) == 0 {
 							cmd.Park, p.Wait = true, time.Duration(seq.IntN(20))*time.Millisecond
@@ -236,7 +236,7 @@ func TestHistoryIsLinearizable(t *testing.T) {
 						}
 					default:
 						in.kind = "read"
-						a, err := n.Query(opCtx, engine.Query{Kind: engine.QueryTopic, Topic: topic})
+						a, err := n.Query(opCtx, proto.Query{Kind: proto.QueryTopic, Topic: topic})
 						switch {
 						case errs.CodeOf(err) == errs.TopicNotFound:
 						case err != nil:

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -36,11 +36,11 @@ func TestAdvanceIsNotSilence(t *testing.T) {
 		}()
 		c.eventually("the receive to park", func() bool { return c.parked() > parked })
 	}
-	ids := make(map[string]engine.IntakeID)
+	ids := make(map[string]proto.IntakeID)
 	for _, name := range founders {
 		ids[name] = c.node(name).sessions.ID()
 	}
-	advance := &engine.Advance{By: 700 * time.Second}
+	advance := &proto.Advance{By: 700 * time.Second}
 	must(t, c.node(lead), Proposal{Command: advance.AppendTo(nil)})
 	// The leases of a minute are over.
 	for _, w := range waiters {
@@ -67,7 +67,7 @@ func TestClosedSessionIsReopened(t *testing.T) {
 		n := c.node(name)
 		must(t, n, Proposal{Command: publishCommand("before", name)})
 		// What closes a session: another opening of its node, or silence.
-		opening := &engine.OpenIntake{Node: n.id, Nonce: 4711}
+		opening := &proto.OpenIntake{Node: n.id, Nonce: 4711}
 		c.eventually("the session to be closed", func() bool { // unless the leader changes
 			closed := make(chan bool, 1)
 			c.node(c.leader()).replica.Service.Urge(opening, func(applied bool) { closed <- applied })

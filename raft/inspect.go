@@ -7,13 +7,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/peer"
 )
 
 // Stats returns the counters of all topics as this node has applied them (engine.Engine.Stats). It needs no quorum.
-func (n *Node) Stats() (topics []engine.TopicStats, wall int64, err error) {
+func (n *Node) Stats() (topics []proto.TopicStats, wall int64, err error) {
 	return n.replica.Engine.Stats(n.replica.Clock.Now().Cluster)
 }
 
@@ -23,17 +23,17 @@ func (n *Node) Stats() (topics []engine.TopicStats, wall int64, err error) {
 func (n *Node) WallTime() time.Time { return time.UnixMilli(n.replica.Clock.Now().Wall) }
 
 // StatsOf returns the counters of one topic as this node has applied them.
-func (n *Node) StatsOf(topic string) (s engine.TopicStats, wall int64, err error) {
+func (n *Node) StatsOf(topic string) (s proto.TopicStats, wall int64, err error) {
 	return n.replica.Engine.StatsOf(topic, n.replica.Clock.Now().Cluster)
 }
 
 // StoredBytes returns the approximate size of each topic's messages (engine.Engine.StoredBytes). It needs no quorum.
-func (n *Node) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
+func (n *Node) StoredBytes(topics []proto.TopicInfo) ([]uint64, error) {
 	return n.replica.Engine.StoredBytes(topics, n.replica.Clock.Now().Cluster)
 }
 
 // Consumers lists the consumers of a topic's groups as this node knows them (engine.Engine.Consumers).
-func (n *Node) Consumers(topic string) map[string][]engine.ConsumerStats {
+func (n *Node) Consumers(topic string) map[string][]proto.ConsumerStats {
 	return n.replica.Engine.Consumers(topic, n.replica.Clock.Now().Cluster)
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
@@ -24,14 +24,14 @@ func (n *Node) levelMax() uint32 {
 	if n.cfg.test.levelMax != nil {
 		return *n.cfg.test.levelMax
 	}
-	return engine.LevelMax()
+	return proto.LevelMax()
 }
 
 // bootstrapLevel returns the feature level of a new cluster: the lowest that its peers support.
 func (n *Node) bootstrapLevel() uint32 {
 	level := n.levelMax()
 	for _, s := range n.replica.Configuration().Servers {
-		if id := engine.NodeID(s.ID); id != n.id {
+		if id := proto.NodeID(s.ID); id != n.id {
 			// The peers reported their levels during bootstrap. After a restart, their status messages supply them.
 			if c, _ := n.directory.Get(id); c.LevelKnown() {
 				level = min(level, *c.Level)
@@ -46,7 +46,7 @@ func (n *Node) levelOfAll() (uint32, error) {
 	level := n.levelMax()
 	now := n.now()
 	for _, s := range n.replica.Configuration().Servers {
-		id := engine.NodeID(s.ID)
+		id := proto.NodeID(s.ID)
 		if id == n.id {
 			continue
 		}
@@ -72,7 +72,7 @@ func (n *Node) finalize(ctx context.Context) error {
 	if level <= n.replica.Engine.Level() {
 		return nil
 	}
-	if err := n.replica.Urgently(ctx, &engine.Level{Level: level}); err != nil {
+	if err := n.replica.Urgently(ctx, &proto.Level{Level: level}); err != nil {
 		return err
 	}
 	n.log.Info("raised the feature level", "level", level)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/directory"
 )
@@ -60,7 +60,7 @@ func TestFeatureLevel(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, n := range c.all() {
-			if n.Status().Level != engine.LevelMax() {
+			if n.Status().Level != proto.LevelMax() {
 				return false
 			}
 		}
@@ -98,7 +98,7 @@ func TestLevelRisesWhileANodeJoins(t *testing.T) {
 	c.start("n1")
 	c.leader()
 	n := c.node("n1")
-	newer, older := engine.LevelMax(), engine.LevelMax()-1
+	newer, older := proto.LevelMax(), proto.LevelMax()-1
 	st := joiner{id: "n2.a", addr: c.addrs["n2"]}
 	n.directory.Put(directory.Status{ID: st.id, Level: &older}, n.now())
 	if n.admit(st) != nil {

@@ -8,7 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
@@ -53,7 +53,7 @@ var ErrNoMajority = errors.New("a majority of the voters is unreachable or stopp
 const silentChecks = 20
 
 // whileMajority returns a context that is cancelled when this node and the available voters no longer form a majority.
-func (n *Node) whileMajority(ctx context.Context, there func(engine.NodeID) bool) (context.Context, context.CancelFunc) {
+func (n *Node) whileMajority(ctx context.Context, there func(proto.NodeID) bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	missing := func(silent bool) bool {
 		voters, left := n.replica.Voters(), 0
@@ -105,7 +105,7 @@ func (n *Node) Drain(ctx context.Context) error {
 	n.sessions.Refuse(errs.Of(errs.Draining))
 	if len(n.replica.Voters()) > 1 {
 		var stop context.CancelFunc
-		ctx, stop = n.whileMajority(ctx, func(id engine.NodeID) bool { return !n.directory.Refusing(id) })
+		ctx, stop = n.whileMajority(ctx, func(id proto.NodeID) bool { return !n.directory.Refusing(id) })
 		defer stop()
 	}
 	for n.sessions.Outstanding() > 0 {
@@ -163,7 +163,7 @@ func (n *Node) leaveSet(ctx context.Context) error {
 	if len(set.Nodes) == 1 {
 		return nil
 	}
-	cmd := &engine.Shrink{Node: n.id, Epoch: set.Epoch}
+	cmd := &proto.Shrink{Node: n.id, Epoch: set.Epoch}
 	c, err := proposal.NewCall(Proposal{Command: cmd.AppendTo(nil)}, Majority)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/repairlog"
@@ -72,11 +72,11 @@ func TestDelayedMessageIsLostBeforeItIsDue(t *testing.T) {
 	c := newScrubbed(t, true)
 	n := c.node(c.leader())
 	must(t, n, Proposal{Command: receiveCommand("t", "g", 1)})
-	delayed := func(i int) engine.MessageID {
+	delayed := func(i int) proto.MessageID {
 		return publishLarge(t, n, strings.Repeat("y", limits.PartBytes)+label(i), 30*time.Minute)
 	}
 	delayed(28)
-	must(t, n, Proposal{Command: (&engine.Delayed{Topic: "t", ID: delayed(29), Delay: 40 * time.Minute}).AppendTo(nil)})
+	must(t, n, Proposal{Command: (&proto.Delayed{Topic: "t", ID: delayed(29), Delay: 40 * time.Minute}).AppendTo(nil)})
 	intact := delayed(30)
 	c.agree()
 	c.discardLogs()
@@ -92,11 +92,11 @@ func TestDelayedMessageIsLostBeforeItIsDue(t *testing.T) {
 	c.restart(func() {})
 	c.sound()
 	n = c.node(c.leader())
-	a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g", Max: 1})
-	if err != nil || maps.Collect(a.Groups[0].Lost.All())[engine.LostDamaged] != 2 || a.Groups[0].Lost.Total() != 2 {
+	a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Max: 1})
+	if err != nil || maps.Collect(a.Groups[0].Lost.All())[proto.LostDamaged] != 2 || a.Groups[0].Lost.Total() != 2 {
 		t.Fatalf("%+v, %v", a.Groups, err)
 	}
-	must(t, n, Proposal{Command: (&engine.Delayed{Topic: "t", ID: intact}).AppendTo(nil)})
+	must(t, n, Proposal{Command: (&proto.Delayed{Topic: "t", ID: intact}).AppendTo(nil)})
 	c.bodies = append(c.bodies, strings.Repeat("y", limits.PartBytes)+label(30))
 	c.readAll()
 }

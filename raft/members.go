@@ -10,7 +10,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -29,7 +29,7 @@ import (
 // first step. A zone has one voter (decision 11): a second node stays a non-voter until the first is removed.
 
 type joiner struct {
-	id   engine.NodeID
+	id   proto.NodeID
 	addr string
 	at   time.Time
 }
@@ -48,11 +48,11 @@ func (n *Node) stepMembership() {
 	}
 	n.membersNext = now.Add(membershipEvery)
 	config := n.replica.Configuration()
-	voterOf := make(map[string]engine.NodeID)   // voters by node name
-	zoneVoter := make(map[string]engine.NodeID) // voters by zone
+	voterOf := make(map[string]proto.NodeID)   // voters by node name
+	zoneVoter := make(map[string]proto.NodeID) // voters by zone
 	for _, s := range config.Servers {
 		if s.Suffrage == hraft.Voter {
-			id := engine.NodeID(s.ID)
+			id := proto.NodeID(s.ID)
 			voterOf[datadir.NameOf(id)] = id
 			zoneVoter[n.directory.Zone(id)] = id
 		}
@@ -67,7 +67,7 @@ func (n *Node) stepMembership() {
 	}
 	n.replica.StepZones()
 	for _, s := range config.Servers {
-		id := engine.NodeID(s.ID)
+		id := proto.NodeID(s.ID)
 		if s.Suffrage == hraft.Voter || !n.replica.CaughtUp(id) {
 			continue
 		}
@@ -292,10 +292,10 @@ func (n *Node) administer(ctx context.Context, a adminRequest) error {
 	}
 }
 
-func (n *Node) memberID(name string) (engine.NodeID, bool) {
+func (n *Node) memberID(name string) (proto.NodeID, bool) {
 	for _, s := range n.replica.Configuration().Servers {
-		if datadir.NameOf(engine.NodeID(s.ID)) == name {
-			return engine.NodeID(s.ID), true
+		if datadir.NameOf(proto.NodeID(s.ID)) == name {
+			return proto.NodeID(s.ID), true
 		}
 	}
 	return "", false
@@ -319,4 +319,4 @@ func (n *Node) remove(ctx context.Context, name string, must bool) error {
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`).MatchString
 
-func peerID(id engine.NodeID) peer.ID { return peer.ID(id) }
+func peerID(id proto.NodeID) peer.ID { return peer.ID(id) }

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/directory"
@@ -90,7 +90,7 @@ func (l *load) check(c *cluster, n *Node) {
 	l.t.Helper()
 	stored := make(map[string]int)
 	for from := uint64(0); ; {
-		a, err := n.Query(testContext(l.t), engine.Query{Kind: engine.QueryBrowse, Topic: "load", From: from, Max: 500})
+		a, err := n.Query(testContext(l.t), proto.Query{Kind: proto.QueryBrowse, Topic: "load", From: from, Max: 500})
 		if err != nil {
 			l.t.Fatalf("browsing: %v", err)
 		}
@@ -294,7 +294,7 @@ func TestLatestIncarnationJoins(t *testing.T) {
 	n := c.node("n1")
 	var waiting []joiner
 	c.eventually("somebody to wait", func() bool {
-		for _, id := range []engine.NodeID{"n2.a", "n2.b", "n2.c"} {
+		for _, id := range []proto.NodeID{"n2.a", "n2.b", "n2.c"} {
 			question, err := json.Marshal(introduction{Want: "join", ID: id, Zone: "zone-n2", Addr: c.addrs["n2"]})
 			if err != nil {
 				t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -46,13 +46,13 @@ func everyCommand(t *testing.T) (names []string, commands map[string][]byte) {
 // givenAfterFatal reports whether an entry that XNACK FATAL gave back is given to the next reader, as below feature level 2.
 func givenAfterFatal(t *testing.T, n *Node) bool {
 	t.Helper()
-	do := func(c engine.Command) Reply { return must(t, n, Proposal{Command: c.AppendTo(nil)}) }
-	do(&engine.KeyDelete{Keys: []string{"poison"}})
-	id := do(&engine.StreamAdd{Key: "poison", Fields: [][]byte{[]byte("f"), []byte("v")}}).Published.Stream
-	do(&engine.StreamGroup{Op: engine.GroupCreate, Key: "poison", Group: "g", EntriesRead: -1})
-	read := &engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: []engine.StreamPosition{{Key: "poison", New: true}}}
+	do := func(c proto.Command) Reply { return must(t, n, Proposal{Command: c.AppendTo(nil)}) }
+	do(&proto.KeyDelete{Keys: []string{"poison"}})
+	id := do(&proto.StreamAdd{Key: "poison", Fields: [][]byte{[]byte("f"), []byte("v")}}).Published.Stream
+	do(&proto.StreamGroup{Op: proto.GroupCreate, Key: "poison", Group: "g", EntriesRead: -1})
+	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "poison", New: true}}}
 	do(read)
-	if r := do(&engine.StreamNack{Key: "poison", Group: "g", Mode: engine.NackFatal, IDs: []engine.StreamID{id}, RetryCount: -1}); r.Count != 1 {
+	if r := do(&proto.StreamNack{Key: "poison", Group: "g", Mode: proto.NackFatal, IDs: []proto.StreamID{id}, RetryCount: -1}); r.Count != 1 {
 		t.Fatalf("XNACK gave back %d entries", r.Count)
 	}
 	return do(read).Stream != nil
@@ -61,14 +61,14 @@ func givenAfterFatal(t *testing.T, n *Node) bool {
 // receivedBy reports whether the story of a message says by whom it was received, as from feature level 2 on.
 func receivedBy(t *testing.T, n *Node) bool {
 	t.Helper()
-	do := func(c engine.Command) Reply { return must(t, n, Proposal{Command: c.AppendTo(nil)}) }
-	do(&engine.KeyDelete{Keys: []string{"story"}})
+	do := func(c proto.Command) Reply { return must(t, n, Proposal{Command: c.AppendTo(nil)}) }
+	do(&proto.KeyDelete{Keys: []string{"story"}})
 	must(t, n, Proposal{Command: publishCommand("story", "x")})
-	got := do(&engine.Receive{Topic: "story", Group: "g", Max: 1, Visibility: time.Minute, By: "somebody"})
+	got := do(&proto.Receive{Topic: "story", Group: "g", Max: 1, Visibility: time.Minute, By: "somebody"})
 	if len(got.Deliveries) != 1 {
 		t.Fatalf("received %+v", got)
 	}
-	a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryStory, Topic: "story", ID: got.Deliveries[0].ID, Max: 1})
+	a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryStory, Topic: "story", ID: got.Deliveries[0].ID, Max: 1})
 	if err != nil || len(a.Story.Groups) != 1 {
 		t.Fatalf("%+v, %v", a, err)
 	}
@@ -81,7 +81,7 @@ func receivedBy(t *testing.T, n *Node) bool {
 func TestMixedReleases(t *testing.T) {
 	testenv.Integration(t)
 	names, commands := everyCommand(t)
-	older, newer := uint32(1), engine.LevelMax()
+	older, newer := uint32(1), proto.LevelMax()
 	var mu sync.Mutex
 	claims := map[string]uint32{"n1": older, "n2": older, "n3": older}
 	c := newCluster(t, func(cfg *Config) {
@@ -109,8 +109,8 @@ func TestMixedReleases(t *testing.T) {
 						t.Fatalf("mixture %d, %s through %s: %v", mixtures, name, via, err)
 					}
 				}
-				kind := engine.Kind(commands[name][0])
-				if kind == engine.CmdScriptEffects || kind == engine.CmdTransaction || kind == c.all()[0].replica.SetDateKind() { // only a leader proposes these
+				kind := proto.Kind(commands[name][0])
+				if kind == proto.CmdScriptEffects || kind == proto.CmdTransaction || kind == c.all()[0].replica.SetDateKind() { // only a leader proposes these
 					if code != errs.BadRequest {
 						t.Errorf("mixture %d: a client's %s through %s: %v", mixtures, name, via, code)
 					}

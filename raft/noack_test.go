@@ -5,16 +5,16 @@ import (
 	"os"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
 func TestReadWithoutAcknowledgementSkipsNoUnreadableEntry(t *testing.T) {
 	testenv.Integration(t)
-	read := &engine.StreamReadGroup{Group: "g", Consumer: "c", NoAck: true, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	read := &proto.StreamReadGroup{Group: "g", Consumer: "c", NoAck: true, Streams: []proto.StreamPosition{{Key: "t", New: true}}}
 	for name, k := range map[string]struct {
-		command engine.Command
+		command proto.Command
 		drops   bool
 		// The pack of the message hidden is missing, which leaves readable entries.
 		hidden, readable int
@@ -22,14 +22,14 @@ func TestReadWithoutAcknowledgementSkipsNoUnreadableEntry(t *testing.T) {
 		"small entries":    {read, false, 1, 6},
 		"parts":            {read, false, 24, 18},
 		"dropAcknowledged": {read, true, 1, 6},
-		"in a transaction": {&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}, false, 1, 6},
-		"both":             {&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}, true, 1, 6},
+		"in a transaction": {&proto.Exec{Ops: []proto.ExecOp{{Command: read}}}, false, 1, 6},
+		"both":             {&proto.Exec{Ops: []proto.ExecOp{{Command: read}}}, true, 1, 6},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newScrubbed(t, true)
-			for _, cmd := range []engine.Command{
-				&engine.GroupSet{Topic: "t", Group: "g", Create: true, Start: engine.Start{Kind: engine.StartBeginning}},
-				&engine.TopicSet{Topic: "t", Settings: &engine.TopicSettings{DropAcknowledged: k.drops}},
+			for _, cmd := range []proto.Command{
+				&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartBeginning}},
+				&proto.TopicSet{Topic: "t", Settings: &proto.TopicSettings{DropAcknowledged: k.drops}},
 			} {
 				must(t, c.node(c.leader()), Proposal{Command: cmd.AppendTo(nil)})
 			}
@@ -53,7 +53,7 @@ func TestReadWithoutAcknowledgementSkipsNoUnreadableEntry(t *testing.T) {
 				rest += firstResult(must(t, n, Proposal{Command: k.command.AppendTo(nil)}).Result).Given()
 				return got+rest >= 25
 			})
-			a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g"})
+			a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g"})
 			if err != nil || got < k.readable || got == 25 || got+rest != 25 || a.Groups[0].Unsettled != 0 {
 				t.Fatal(fmt.Sprintf("%d entries, then %d: %+v", got, rest, a.Groups), err)
 			}
@@ -62,7 +62,7 @@ func TestReadWithoutAcknowledgementSkipsNoUnreadableEntry(t *testing.T) {
 }
 
 // firstResult returns the result of a transaction's first operation, or of a single command.
-func firstResult(r engine.Result) *engine.Result {
+func firstResult(r proto.Result) *proto.Result {
 	if r.Stream != nil && r.Stream.Exec != nil {
 		return &r.Stream.Exec[0].Result
 	}
@@ -79,12 +79,12 @@ func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
 		}
 	})
 	leader := c.node(c.leader())
-	must(t, leader, Proposal{Command: (&engine.GroupSet{Topic: "t", Group: "g", Create: true, Start: engine.Start{Kind: engine.StartBeginning}}).AppendTo(nil)})
-	delivered := map[engine.StreamID]uint64{}
-	run := func(n *Node, cmd engine.Command) *engine.Result {
+	must(t, leader, Proposal{Command: (&proto.GroupSet{Topic: "t", Group: "g", Create: true, Start: proto.Start{Kind: proto.StartBeginning}}).AppendTo(nil)})
+	delivered := map[proto.StreamID]uint64{}
+	run := func(n *Node, cmd proto.Command) *proto.Result {
 		r := firstResult(must(t, n, Proposal{Command: cmd.AppendTo(nil)}).Result)
 		if r.Stream != nil {
-			for _, read := range append(r.Stream.Reads, engine.StreamRead{Entries: r.Stream.Entries}) {
+			for _, read := range append(r.Stream.Reads, proto.StreamRead{Entries: r.Stream.Entries}) {
 				for _, e := range read.Entries {
 					delivered[e.ID]++
 				}
@@ -92,8 +92,8 @@ func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
 		}
 		return r
 	}
-	multi := func(cmd engine.Command) engine.Command { return &engine.Exec{Ops: []engine.ExecOp{{Command: cmd}}} }
-	read := multi(&engine.StreamReadGroup{Group: "g", Consumer: "c", Count: 5, Streams: []engine.StreamPosition{{Key: "t", New: true}}})
+	multi := func(cmd proto.Command) proto.Command { return &proto.Exec{Ops: []proto.ExecOp{{Command: cmd}}} }
+	read := multi(&proto.StreamReadGroup{Group: "g", Consumer: "c", Count: 5, Streams: []proto.StreamPosition{{Key: "t", New: true}}})
 	for range 10 {
 		run(leader, read)
 	}
@@ -101,9 +101,9 @@ func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
 	if code := run(leader, read).Code; readable < 6 || code != errs.Unreadable {
 		t.Fatalf("%d entries, then %v", readable, code)
 	}
-	pending := func() (ids []engine.StreamID) {
-		a, err := leader.Query(testContext(t), engine.Query{Kind: engine.QueryPendingRange, Topic: "t", Group: "g",
-			Stream: &engine.StreamQuery{End: engine.StreamIDMax, Count: 100}})
+	pending := func() (ids []proto.StreamID) {
+		a, err := leader.Query(testContext(t), proto.Query{Kind: proto.QueryPendingRange, Topic: "t", Group: "g",
+			Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 100}})
 		if err != nil || len(a.Stream.Pending.Entries) != 25 {
 			t.Fatalf("%+v, %v", a.Stream, err)
 		}
@@ -114,11 +114,11 @@ func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
 		}
 		return ids
 	}
-	claim := &engine.StreamClaim{Key: "t", Group: "g", Consumer: "d", IDs: pending(), Idle: -1, Time: -1, RetryCount: -1}
-	auto := &engine.StreamAutoClaim{Key: "t", Group: "g", Consumer: "e", Count: 100}
-	one := &engine.StreamAutoClaim{Key: "t", Group: "g", Consumer: "f", Start: claim.IDs[1], Count: 1}
+	claim := &proto.StreamClaim{Key: "t", Group: "g", Consumer: "d", IDs: pending(), Idle: -1, Time: -1, RetryCount: -1}
+	auto := &proto.StreamAutoClaim{Key: "t", Group: "g", Consumer: "e", Count: 100}
+	one := &proto.StreamAutoClaim{Key: "t", Group: "g", Consumer: "f", Start: claim.IDs[1], Count: 1}
 	for _, n := range c.all() {
-		for cmd, want := range map[engine.Command]int{claim: readable, auto: readable, multi(claim): readable, multi(auto): readable, one: 1} {
+		for cmd, want := range map[proto.Command]int{claim: readable, auto: readable, multi(claim): readable, multi(auto): readable, one: 1} {
 			if got := run(n, cmd).Given(); got != want {
 				t.Errorf("%+v returned %d entries, want %d", cmd, got, want)
 			}
@@ -130,16 +130,16 @@ func TestClaimsAndTransactionsPassUnreadableEntries(t *testing.T) {
 func TestUnreadableHistoryReleasesTheRestOfALargeDelivery(t *testing.T) {
 	testenv.Integration(t)
 	c := newScrubbed(t, true)
-	do := func(cmd engine.Command) Reply {
+	do := func(cmd proto.Command) Reply {
 		return must(t, c.node(c.leader()), Proposal{Command: cmd.AppendTo(nil)})
 	}
-	read := func(streams ...engine.StreamPosition) *engine.StreamReadGroup {
-		return &engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: streams, RestMiB: 16}
+	read := func(streams ...engine.StreamPosition) *proto.StreamReadGroup {
+		return &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: streams, RestMiB: 16}
 	}
 	for _, key := range []string{"t", "s"} {
-		do(&engine.StreamGroup{Op: engine.GroupCreate, Key: key, Group: "g", Create: true, EntriesRead: -1})
+		do(&proto.StreamGroup{Op: proto.GroupCreate, Key: key, Group: "g", Create: true, EntriesRead: -1})
 	}
-	do(read(engine.StreamPosition{Key: "t", New: true}))
+	do(read(proto.StreamPosition{Key: "t", New: true}))
 	c.agree()
 	c.discardLogs()
 	c.restart(func() {
@@ -148,10 +148,10 @@ func TestUnreadableHistoryReleasesTheRestOfALargeDelivery(t *testing.T) {
 		}
 	})
 	for range 6 {
-		do(&engine.StreamAdd{Key: "s", Fields: [][]byte{[]byte("f"), make([]byte, 1<<20)}})
+		do(&proto.StreamAdd{Key: "s", Fields: [][]byte{[]byte("f"), make([]byte, 1<<20)}})
 	}
-	fresh := engine.StreamPosition{Key: "s", New: true}
-	both := read(engine.StreamPosition{Key: "t"}, fresh)
+	fresh := proto.StreamPosition{Key: "s", New: true}
+	both := read(proto.StreamPosition{Key: "t"}, fresh)
 	both.NoAck = true
 	_, err := c.node(c.leader()).Propose(testContext(t), Proposal{Command: both.AppendTo(nil)})
 	if next := do(read(fresh)); errs.CodeOf(err) != errs.Unreadable || next.Given() != 6 {

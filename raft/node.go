@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/hostclock"
@@ -91,7 +92,7 @@ type testHooks struct {
 type Node struct {
 	cfg Config
 	log hclog.Logger
-	id  engine.NodeID
+	id  proto.NodeID
 	// incarnation is the random part of id, generated with the data directory.
 	incarnation string
 
@@ -137,7 +138,7 @@ type Node struct {
 
 	// membersNext is when the next membership step is due. Only the tick goroutine uses it.
 	membersNext time.Time
-	shownLeader engine.NodeID
+	shownLeader proto.NodeID
 
 	// broadcast is the handler set by OnBroadcast.
 	broadcast atomic.Pointer[func([]byte) []byte]
@@ -413,7 +414,7 @@ func (n *Node) openStorage() error {
 		Bootstrapping: func() bool { return n.clusterID.Load() == nil },
 		Test: replica.TestHooks{RaftTimeout: cfg.test.raftTimeout, KeepLogBytes: cfg.test.keepLogBytes, InstallGrace: cfg.test.installGrace,
 			ShortLog: cfg.test.shortLog, EarlyElections: cfg.test.earlyElections, NoWatermark: cfg.test.noWatermark, NoCommitWait: cfg.test.noCommitWait, QuorumCheck: cfg.test.quorumCheck}})
-	if _, newer := errors.AsType[*engine.UnknownError](err); newer {
+	if _, newer := errors.AsType[*proto.UnknownError](err); newer {
 		return &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s holds data of a newer release", cfg.Dir), Remedy: sameRelease, Cause: err}
 	}
 	if err != nil {
@@ -445,7 +446,7 @@ func (n *Node) syncTime() time.Duration {
 
 // observe handles a connection event from the mesh.
 func (n *Node) observe(e peer.Event) {
-	id := engine.NodeID(e.Peer)
+	id := proto.NodeID(e.Peer)
 	switch e.Kind {
 	case peer.PortRefused:
 		if e.Redial {

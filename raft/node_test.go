@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/proposal"
@@ -53,7 +53,7 @@ func TestPublishReceiveAcknowledgeThroughEachNode(t *testing.T) {
 			if len(acked.Codes) != 1 || acked.Codes[0] != 0 {
 				t.Fatalf("acknowledge: %+v", acked)
 			}
-			a, err := c.node(to).Query(testContext(t), engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
+			a, err := c.node(to).Query(testContext(t), proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
 			if err != nil || len(a.Groups) != 1 || a.Groups[0].Acknowledged != 1 {
 				t.Fatalf("query through %s: %+v, %v", to, a, err)
 			}
@@ -85,10 +85,10 @@ func TestRestartOfAllNodes(t *testing.T) {
 		entries = 100_000
 	}
 	lead := c.node(c.leader())
-	tick := (&engine.Tick{}).AppendTo(nil)
+	tick := (&proto.Tick{}).AppendTo(nil)
 	for i := 0; i < entries; i++ {
-		var eb engine.EntryBuilder
-		eb.Reset(lead.replica.Engine.Level(), lead.replica.Clock.Now(), len(tick)+engine.EntryOverhead)
+		var eb proto.EntryBuilder
+		eb.Reset(lead.replica.Engine.Level(), lead.replica.Clock.Now(), len(tick)+proto.EntryOverhead)
 		eb.Add(0, 0, 0, tick)
 		applied := lead.replica.Raft.ApplyLog(hraft.Log{Data: eb.Bytes()}, 0)
 		if i%8 == 7 {
@@ -188,7 +188,7 @@ func TestCopyWithoutLinks(t *testing.T) {
 		cfg.WALSegmentSize = 512 << 10
 		cfg.test.checkpointLogBytes, cfg.test.keepLogBytes, cfg.test.shortLog = 512<<10, 1<<20, true
 	})
-	sums := make(map[engine.MessageID]uint32)
+	sums := make(map[proto.MessageID]uint32)
 	var linked int
 	for life := range 2 {
 		c.start("n1")
@@ -199,7 +199,7 @@ func TestCopyWithoutLinks(t *testing.T) {
 			sums[r.Published.ID(0)] = crc32.Checksum([]byte(body), crc32.MakeTable(crc32.Castagnoli))
 		}
 		for id, sum := range sums {
-			a, err := c.node("n1").replica.Engine.Query(engine.Query{Kind: engine.QueryVerify, Topic: "t", ID: id})
+			a, err := c.node("n1").replica.Engine.Query(proto.Query{Kind: proto.QueryVerify, Topic: "t", ID: id})
 			if err != nil || a.Story.CRC != sum {
 				t.Fatalf("message %+v in life %d: %v", id, life, err)
 			}
@@ -310,21 +310,21 @@ func TestDeliveredAndGone(t *testing.T) {
 	c.start("n1")
 	c.leader()
 	n := c.node("n1")
-	var ds []engine.Delivery
+	var ds []proto.Delivery
 	for _, topic := range []string{"gone", "kept"} {
 		must(t, n, Proposal{Command: publishCommand(topic, "x")})
 		ds = append(ds, must(t, n, Proposal{Command: receiveCommand(topic, "g", 1), Bare: true}).Deliveries...)
 	}
-	must(t, n, Proposal{Command: (&engine.TopicDelete{Topic: "gone"}).AppendTo(nil)})
+	must(t, n, Proposal{Command: (&proto.TopicDelete{Topic: "gone"}).AppendTo(nil)})
 	if _, err := n.replica.Engine.Checkpoint(); err != nil || len(ds) != 2 {
 		t.Fatalf("%+v, %v", ds, err)
 	}
-	r := engine.Result{Deliveries: slices.Clone(ds)}
-	if err := proposal.Load(n.replica.Engine, engine.CmdReceive, &r); err != nil || r.Code != errs.OK || len(r.Deliveries) != 1 || string(r.Deliveries[0].Body) != "x" {
+	r := proto.Result{Deliveries: slices.Clone(ds)}
+	if err := proposal.Load(n.replica.Engine, proto.CmdReceive, &r); err != nil || r.Code != errs.OK || len(r.Deliveries) != 1 || string(r.Deliveries[0].Body) != "x" {
 		t.Errorf("%+v, %v", r, err)
 	}
-	r = engine.Result{Deliveries: slices.Clone(ds[:1])}
-	if err := proposal.Load(n.replica.Engine, engine.CmdReceiveID, &r); err != nil || r.Code != errs.MessageNotFound || len(r.Deliveries) != 0 {
+	r = proto.Result{Deliveries: slices.Clone(ds[:1])}
+	if err := proposal.Load(n.replica.Engine, proto.CmdReceiveID, &r); err != nil || r.Code != errs.MessageNotFound || len(r.Deliveries) != 0 {
 		t.Errorf("by its ID: %+v, %v", r, err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal"
 )
@@ -59,7 +59,7 @@ func TestParkedReceiveRidesBehindTheAcknowledgement(t *testing.T) {
 		for _, body := range []string{"first", "second"} {
 			must(t, lead, Proposal{Command: publishCommand(topic, body)})
 		}
-		limited := (&engine.Receive{Topic: topic, Group: "g", Max: 10, Visibility: time.Hour, MaxConcurrency: 1, Existing: true}).AppendTo(nil)
+		limited := (&proto.Receive{Topic: topic, Group: "g", Max: 10, Visibility: time.Hour, MaxConcurrency: 1, Existing: true}).AppendTo(nil)
 		first := must(t, lead, Proposal{Command: receiveCommand(topic, "g", 1)})
 		got := propose(t, c.node(via), Proposal{Command: limited, Wait: time.Hour})
 		c.eventually("a parked receive", func() bool { return c.parked() == 1 })
@@ -82,7 +82,7 @@ func TestResentLongPollWaitsOnce(t *testing.T) {
 	before := leader.Status().AppliedIndex
 	follower.sessions.SetRoute(proposal.Route{})
 	c.eventually("the second attempt", func() bool { return c.holdsSince(leader, before, "workers") })
-	must(t, leader, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+	must(t, leader, Proposal{Command: (&proto.Tick{}).AppendTo(nil)})
 	if n := c.parked(); n != 1 {
 		t.Errorf("%d receives wait", n)
 	}
@@ -113,13 +113,13 @@ func TestParkedReceiveLeavesDeletedTopicAlone(t *testing.T) {
 		}()
 	}
 	c.eventually("parked receives", func() bool { return c.parked() == len(founders) })
-	must(t, c.node(c.leader()), Proposal{Command: (&engine.TopicDelete{Topic: "t"}).AppendTo(nil)})
+	must(t, c.node(c.leader()), Proposal{Command: (&proto.TopicDelete{Topic: "t"}).AppendTo(nil)})
 	for range founders {
 		if err := <-got; err != nil {
 			t.Error(err)
 		}
 	}
-	if a, err := c.node(c.leader()).Query(testContext(t), engine.Query{Kind: engine.QueryTopic, Topic: "t", Max: 1}); errs.CodeOf(err) != errs.TopicNotFound {
+	if a, err := c.node(c.leader()).Query(testContext(t), proto.Query{Kind: proto.QueryTopic, Topic: "t", Max: 1}); errs.CodeOf(err) != errs.TopicNotFound {
 		t.Errorf("the topic is there again: %+v, %v", a.Topics, err)
 	}
 	c.agree()
@@ -167,7 +167,7 @@ func TestParkedReceiveWakesByTime(t *testing.T) {
 	c.inSync(3)
 	n := c.node(c.follower())
 	must(t, n, Proposal{Command: publishCommand("t", "x")})
-	short := &engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}
+	short := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second}
 	first := must(t, n, Proposal{Command: short.AppendTo(nil)})
 	if len(first.Deliveries) != 1 {
 		t.Fatalf("%+v", first)
@@ -190,13 +190,13 @@ func TestAbandonedReceive(t *testing.T) {
 	const clients = 30
 	var wg sync.WaitGroup
 	cancels := make([]context.CancelFunc, clients)
-	got := make(chan engine.Delivery, clients)
+	got := make(chan proto.Delivery, clients)
 	for i := range clients {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancels[i] = cancel
 		via := c.node(founders[i%3])
 		wg.Go(func() {
-			long := &engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}
+			long := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}
 			r, err := via.Propose(ctx, Proposal{Command: long.AppendTo(nil), Wait: time.Minute})
 			if err != nil && ctx.Err() == nil {
 				t.Errorf("receive: %v", err)
@@ -244,7 +244,7 @@ func TestAbandonedReceive(t *testing.T) {
 
 	// What was on its way to such a client has been seen by nobody: that delivery does not count.
 	must(t, c.node(lead), Proposal{Command: publishCommand("t", "unseen")})
-	long := (&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}).AppendTo(nil)
+	long := (&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}).AppendTo(nil)
 	given := must(t, c.node(lead), Proposal{Command: long}).Deliveries
 	c.node(lead).release(long, given)
 	if r := must(t, c.node(lead), Proposal{Command: long, Wait: time.Minute}).Deliveries; len(given) != 1 || len(r) != 1 || r[0].ID != given[0].ID || r[0].Count != 1 {
@@ -284,7 +284,7 @@ func TestNoWakeUpIsLost(t *testing.T) {
 			via := c.node(founders[(gi+k)%3])
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					r := &engine.Receive{Topic: "t", Group: g, Max: 1 + rnd.IntN(3), Visibility: time.Duration(1+rnd.IntN(2)) * time.Second}
+					r := &proto.Receive{Topic: "t", Group: g, Max: 1 + rnd.IntN(3), Visibility: time.Duration(1+rnd.IntN(2)) * time.Second}
 					if gi == 2 {
 						r.MaxConcurrency = 4
 					}
@@ -296,16 +296,16 @@ func TestNoWakeUpIsLost(t *testing.T) {
 						return
 					}
 					for _, d := range got.Deliveries {
-						s := &engine.Settle{Topic: "t", Group: g, Op: engine.Acknowledge, Receipts: []engine.Receipt{d.Receipt}}
+						s := &proto.Settle{Topic: "t", Group: g, Op: proto.Acknowledge, Receipts: []proto.Receipt{d.Receipt}}
 						// About twenty of each, however many messages: an abandoned lease takes its time.
 						switch rnd.IntN(messages / 20) {
 						case 0:
 							continue // the lease runs out
 						case 1:
-							s.Op = engine.Extend // released at once
+							s.Op = proto.Extend // released at once
 						}
 						a, err := via.Propose(ctx, Proposal{Command: s.AppendTo(nil)})
-						if err == nil && s.Op == engine.Acknowledge && a.Codes[0] == errs.OK && remaining.Add(-1) == 0 {
+						if err == nil && s.Op == proto.Acknowledge && a.Codes[0] == errs.OK && remaining.Add(-1) == 0 {
 							return
 						}
 					}
@@ -336,20 +336,20 @@ func TestEachCauseWakes(t *testing.T) {
 	c.start(founders...)
 	c.inSync(3)
 	lead := c.node(c.leader())
-	for cause, wake := range map[string]func(topic string, held engine.Delivery) []byte{
-		"release": func(topic string, held engine.Delivery) []byte {
-			s := &engine.Settle{Topic: topic, Group: "g", Op: engine.Extend, Receipts: []engine.Receipt{held.Receipt}}
+	for cause, wake := range map[string]func(topic string, held proto.Delivery) []byte{
+		"release": func(topic string, held proto.Delivery) []byte {
+			s := &proto.Settle{Topic: topic, Group: "g", Op: proto.Extend, Receipts: []proto.Receipt{held.Receipt}}
 			return s.AppendTo(nil)
 		},
-		"freed concurrency": func(topic string, held engine.Delivery) []byte { return ackCommand(topic, "g", held) },
-		"shorter lease": func(topic string, held engine.Delivery) []byte {
-			s := &engine.Settle{Topic: topic, Group: "g", Op: engine.Extend, Visibility: time.Second, Receipts: []engine.Receipt{held.Receipt}}
+		"freed concurrency": func(topic string, held proto.Delivery) []byte { return ackCommand(topic, "g", held) },
+		"shorter lease": func(topic string, held proto.Delivery) []byte {
+			s := &proto.Settle{Topic: topic, Group: "g", Op: proto.Extend, Visibility: time.Second, Receipts: []proto.Receipt{held.Receipt}}
 			return s.AppendTo(nil)
 		},
 	} {
 		t.Run(cause, func(t *testing.T) {
 			topic := "t-" + cause[:3]
-			r := &engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}
+			r := &proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}
 			bodies := []string{"first"}
 			if cause == "freed concurrency" {
 				r.MaxConcurrency = 1
@@ -396,7 +396,7 @@ func TestEachCauseWakes(t *testing.T) {
 		}
 	})
 	t.Run("publish that is not for the first", func(t *testing.T) {
-		r := &engine.Receive{Topic: "bound", Group: "g", Max: 1, Visibility: time.Hour}
+		r := &proto.Receive{Topic: "bound", Group: "g", Max: 1, Visibility: time.Hour}
 		must(t, lead, Proposal{Command: publishCommand("bound", "first")})
 		must(t, lead, Proposal{Command: r.AppendTo(nil)})
 		got := make(chan int, 2)
@@ -423,10 +423,10 @@ func TestPollAtALimitSaysSo(t *testing.T) {
 		n := c.node(name)
 		topic := "limit-" + name
 		must(t, n, Proposal{Command: publishCommand(topic, "x", "y", "z")})
-		set := &engine.GroupSet{Topic: topic, Group: "g", Create: true, Settings: &engine.GroupSettings{MaxConcurrency: 1}}
+		set := &proto.GroupSet{Topic: topic, Group: "g", Create: true, Settings: &proto.GroupSettings{MaxConcurrency: 1}}
 		must(t, n, Proposal{Command: set.AppendTo(nil)})
 		for _, group := range []string{"g", "h"} {
-			r := &engine.Receive{Topic: topic, Group: group, Max: 1, Visibility: time.Minute}
+			r := &proto.Receive{Topic: topic, Group: group, Max: 1, Visibility: time.Minute}
 			if group == "h" {
 				r.MaxConcurrency = 1
 			}

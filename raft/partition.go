@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/fanout"
 )
 
@@ -21,8 +21,8 @@ func (n *Node) watchPartitions() {
 
 func (n *Node) peersAt(now time.Time) (peers []fanout.Peer) {
 	for id := range n.mesh.Peers() {
-		status, at := n.directory.Get(engine.NodeID(id))
-		p := fanout.Peer{ID: id, Silent: now.Sub(n.mesh.LastHeard(id)) > unreachableAfter, Refusing: n.directory.Refusing(engine.NodeID(id))}
+		status, at := n.directory.Get(proto.NodeID(id))
+		p := fanout.Peer{ID: id, Silent: now.Sub(n.mesh.LastHeard(id)) > unreachableAfter, Refusing: n.directory.Refusing(proto.NodeID(id))}
 		// Older releases do not list their connections.
 		p.Reports = now.Sub(at) <= unreachableAfter && status.LevelKnown() && *status.Level >= feature.Level6
 		for other := range status.Connected {

@@ -8,21 +8,21 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
-func callOf(line string) *engine.Call {
-	c := new(engine.Call)
+func callOf(line string) *proto.Call {
+	c := new(proto.Call)
 	for word := range strings.FieldsSeq(line) {
 		c.Args = append(c.Args, []byte(word))
 	}
 	return c
 }
 
-func popCommand(line string) []byte { return (&engine.BlockingCall{Call: *callOf(line)}).AppendTo(nil) }
+func popCommand(line string) []byte { return (&proto.BlockingCall{Call: *callOf(line)}).AppendTo(nil) }
 
 // popped returns the element of a reply to BLPOP, or "" for none.
 func popped(t *testing.T, r Reply, err error) string {
@@ -64,7 +64,7 @@ func TestBlockedPopsKeepTheirOrder(t *testing.T) {
 		t.Errorf("%d waiting pops took %d entries", waiters, after.AppliedIndex-before.AppliedIndex)
 	}
 	must(t, c.node(lead), Proposal{Command: callOf("rpush q 0").AppendTo(nil)})
-	move := engine.Exec{Ops: []engine.ExecOp{{Command: callOf("rpush source 1 2")}, {Command: &engine.KeyRename{From: "source", To: "q"}}}}
+	move := proto.Exec{Ops: []proto.ExecOp{{Command: callOf("rpush source 1 2")}, {Command: &proto.KeyRename{From: "source", To: "q"}}}}
 	c.eventually("the first to be served", func() bool { return c.parked() == waiters-1 })
 	must(t, c.node(lead), Proposal{Command: move.AppendTo(nil)}) // no push names the key
 	c.eventually("two more to be served", func() bool { return c.parked() == waiters-3 })

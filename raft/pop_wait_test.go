@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -24,7 +24,7 @@ func TestOnlyPopsPassASilentZone(t *testing.T) {
 	others := [][]byte{
 		call("rpush other x"), call("lmove list other left left"), call("hdel hash a"), call("lrem list 1 14"),
 		popCommand("blmove list other left left 0"),
-		(&engine.Exec{Ops: []engine.ExecOp{{Command: callOf("lpop list")}}}).AppendTo(nil),
+		(&proto.Exec{Ops: []proto.ExecOp{{Command: callOf("lpop list")}}}).AppendTo(nil),
 	}
 	ctx, cancel := context.WithCancel(testContext(t))
 	defer cancel()

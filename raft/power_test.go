@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/memfs"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -189,7 +189,7 @@ func TestPowerLossDuringInstall(t *testing.T) {
 			d.CrashAt(1 + rnd.IntN(600))
 			c.eventually("the power to fail", func() bool {
 				// The log of a node that only catches up is quiet soon: something has to be written.
-				_, _ = c.node(lead).Propose(testContext(t), Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+				_, _ = c.node(lead).Propose(testContext(t), Proposal{Command: (&proto.Tick{}).AppendTo(nil)})
 				installing = installing || c.node(victim).replica.Engine.Durable().Index > last
 				return d.Crashed()
 			})
@@ -218,14 +218,14 @@ type consumers struct {
 	wg   sync.WaitGroup
 	mu   sync.Mutex
 	// given holds the messages that were received, done those whose acknowledgement was confirmed.
-	given, done map[engine.MessageID]bool
+	given, done map[proto.MessageID]bool
 }
 
 // startConsumers starts one consumer for each function, which says through which node.
 func startConsumers(t *testing.T, via ...func() *Node) *consumers {
-	s := &consumers{t: t, given: make(map[engine.MessageID]bool), done: make(map[engine.MessageID]bool)}
+	s := &consumers{t: t, given: make(map[proto.MessageID]bool), done: make(map[proto.MessageID]bool)}
 	// Leases outlive the test, so that no message may come twice.
-	receive := &engine.Receive{Topic: "load", Group: "g", Max: 4, Visibility: time.Hour}
+	receive := &proto.Receive{Topic: "load", Group: "g", Max: 4, Visibility: time.Hour}
 	cmd := receive.AppendTo(nil)
 	for _, via := range via {
 		s.wg.Go(func() {
@@ -276,7 +276,7 @@ func (s *consumers) stop() {
 // check compares with what the group counted.
 func (s *consumers) check(c *cluster) {
 	s.t.Helper()
-	a, err := c.node(c.leader()).Query(testContext(s.t), engine.Query{Kind: engine.QueryGroup, Topic: "load", Group: "g"})
+	a, err := c.node(c.leader()).Query(testContext(s.t), proto.Query{Kind: proto.QueryGroup, Topic: "load", Group: "g"})
 	if err != nil || len(a.Groups) != 1 {
 		s.t.Fatalf("%+v, %v", a, err)
 	}
@@ -358,7 +358,7 @@ func TestDiskReserve(t *testing.T) {
 		t.Errorf("status with a full disk: %+v", s)
 	}
 	// The disk is exhausted, so a worker may move a job and not record anything about it.
-	fetch := &engine.Exec{Ops: []engine.ExecOp{{Command: callOf("lmove active list left left")}, {Command: callOf("hset job state active")}}}
+	fetch := &proto.Exec{Ops: []proto.ExecOp{{Command: callOf("lmove active list left left")}, {Command: callOf("hset job state active")}}}
 	m.logs[full].SetCapacity(1 << 20)
 	c.eventually("a growing fetch to be refused", func() bool {
 		_, err := via.Propose(testContext(t), Proposal{Command: fetch.AppendTo(nil)})
@@ -372,7 +372,7 @@ func TestDiskReserve(t *testing.T) {
 	})
 	got := must(t, via, Proposal{Command: receiveCommand("a", "g", 1)})
 	must(t, via, Proposal{Command: ackCommand("a", "g", got.Deliveries...)})
-	if _, err := via.Query(testContext(t), engine.Query{Kind: engine.QueryTopic, Topic: "a"}); err != nil {
+	if _, err := via.Query(testContext(t), proto.Query{Kind: proto.QueryTopic, Topic: "a"}); err != nil {
 		t.Fatal(err)
 	}
 	m.logs[full].SetCapacity(0)

@@ -3,7 +3,7 @@ package raft
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/internal/proposal"
@@ -58,7 +58,7 @@ func needsRead(r *Reply) bool { return r.Wrapped() || r.Bare && r.HasContents() 
 //
 // Commands submitted through one node are applied in the order of the Submit calls, across leader changes. Commands submitted close
 // together share log entries. A command rejected with an outcome of None does not affect the order of the others. Long polls
-// (Proposal.Wait) and engine.Script commands are not ordered. Commands passed to Propose are ordered only if one returns before the
+// (Proposal.Wait) and proto.Script commands are not ordered. Commands passed to Propose are ordered only if one returns before the
 // next is called.
 func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 	c, err := n.newCall(p)
@@ -81,18 +81,18 @@ func (n *Node) Submit(p Proposal, done func(Reply, error)) {
 
 // newCall validates a proposal and wraps it in a Call. It rejects commands that are internal to the cluster.
 func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
-	if n.replica.Engine.Level() < engine.ByLevel {
-		p.Command = engine.WithoutBy(p.Command)
+	if n.replica.Engine.Level() < proto.ByLevel {
+		p.Command = proto.WithoutBy(p.Command)
 	}
 	c, err := proposal.NewCall(p, n.cfg.Durability.require())
 	if err != nil {
 		return nil, err
 	}
 	switch c.Kind() {
-	case engine.CmdInit, engine.CmdOpenIntake, engine.CmdShrink, engine.CmdExpand, engine.CmdLevel, engine.CmdScriptEffects, engine.CmdTransaction,
+	case proto.CmdInit, proto.CmdOpenIntake, proto.CmdShrink, proto.CmdExpand, proto.CmdLevel, proto.CmdScriptEffects, proto.CmdTransaction,
 		n.replica.SetDateKind():
 		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
-	case engine.CmdAdvance:
+	case proto.CmdAdvance:
 		if !n.cfg.VirtualClock {
 			return nil, errs.New(errs.Unsupported, "the clock is not virtual")
 		}
@@ -102,22 +102,22 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 }
 
 // release ends the leases of the messages that a receive got after its client had gone, so that they can be delivered again.
-func (n *Node) release(receive []byte, ds []engine.Delivery) {
+func (n *Node) release(receive []byte, ds []proto.Delivery) {
 	var topic, group string
-	op := engine.Extend // extending a lease by zero ends it
-	switch cmd, err := engine.DecodeCommand(receive); cmd := cmd.(type) {
-	case *engine.Receive:
+	op := proto.Extend // extending a lease by zero ends it
+	switch cmd, err := proto.DecodeCommand(receive); cmd := cmd.(type) {
+	case *proto.Receive:
 		topic, group = cmd.Topic, cmd.Group
-		if n.replica.Engine.Level() >= engine.TakeBackLevel {
-			op = engine.TakeBack
+		if n.replica.Engine.Level() >= proto.TakeBackLevel {
+			op = proto.TakeBack
 		}
-	case *engine.ReceiveID:
+	case *proto.ReceiveID:
 		topic, group = cmd.Topic, cmd.Group // a receive by ID may have taken over a push's lease, whose delivery must still count, so do not use TakeBack, which would undo the count
 	default:
 		n.log.Warn("cannot release the messages of an abandoned receive", "error", err)
 		return
 	}
-	s := &engine.Settle{Topic: topic, Group: group, Op: op}
+	s := &proto.Settle{Topic: topic, Group: group, Op: op}
 	for i := range ds {
 		s.Receipts = append(s.Receipts, ds[i].Receipt)
 	}
@@ -132,4 +132,4 @@ func (n *Node) release(receive []byte, ds []engine.Delivery) {
 
 // Load loads the payloads of deliveries that were requested without them (Proposal.Bare). It returns errs.MessageNotFound if one of
 // them has since expired (Delivery.Gone).
-func (n *Node) Load(ds []engine.Delivery) error { return n.replica.Engine.Load(ds) }
+func (n *Node) Load(ds []proto.Delivery) error { return n.replica.Engine.Load(ds) }

@@ -3,7 +3,7 @@ package raft
 import (
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -14,13 +14,13 @@ func TestUnloadedPayloadIsWithheld(t *testing.T) {
 	must(t, n, Proposal{Command: publishCommand("t", "x")})
 	must(t, n, Proposal{Command: publishCommand("t", "y")})
 	received := must(t, n, Proposal{Command: receiveCommand("t", "g", 1), Bare: true}).Result
-	command := &engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	command := &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}}
 	read := must(t, n, Proposal{Command: command.AppendTo(nil), Bare: true}).Result
-	results := map[string]engine.Result{
+	results := map[string]proto.Result{
 		"receive":    received,
 		"XREADGROUP": read,
-		"XCLAIM":     {Stream: &engine.StreamResult{Entries: read.Stream.Reads[0].Entries}},
-		"MULTI":      {Stream: &engine.StreamResult{Exec: []engine.ExecResult{{Result: read}}}},
+		"XCLAIM":     {Stream: &proto.StreamResult{Entries: read.Stream.Reads[0].Entries}},
+		"MULTI":      {Stream: &proto.StreamResult{Exec: []proto.ExecResult{{Result: read}}}},
 	}
 	for name, result := range results {
 		if _, err := n.withPayloads(nil, &Reply{Result: result}, nil); errs.CodeOf(err) != errs.OutcomeUnknown {

@@ -7,7 +7,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/peer"
@@ -40,12 +40,12 @@ const noQuorumRemedy = "start the unreachable nodes or repair the network; if th
 type quorumView struct {
 	voters int
 	// unreachable lists the unreachable members, and lostVoters the names of the voters among them.
-	unreachable []engine.NodeID
+	unreachable []proto.NodeID
 	lostVoters  []string
 	// cutOff describes each joining member that this node cannot connect to.
 	cutOff []string
 	// leader is the known leader if it is reachable.
-	leader engine.NodeID
+	leader proto.NodeID
 	// explained counts the members that are not in sync for a reason that has its own hint. joining is
 	// replica.Replica.Joining. Only Status sets them.
 	explained int
@@ -56,7 +56,7 @@ func (n *Node) quorum() quorumView {
 	var q quorumView
 	now := n.now()
 	for _, s := range n.replica.Configuration().Servers {
-		id := engine.NodeID(s.ID)
+		id := proto.NodeID(s.ID)
 		lost := id != n.id && (n.directory.Refusing(id) || now.Sub(n.replica.LastHeard(id)) > unreachableAfter)
 		if lost {
 			q.unreachable = append(q.unreachable, id)
@@ -83,7 +83,7 @@ func (n *Node) quorum() quorumView {
 }
 
 // connectionFailure returns why this node has no connection to another member, or nil.
-func (n *Node) connectionFailure(id engine.NodeID) error {
+func (n *Node) connectionFailure(id proto.NodeID) error {
 	link, err := n.mesh.Link(peerID(id), peer.Control)
 	if err != nil {
 		return nil // it is this node, or has only just been added

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -63,7 +63,7 @@ func TestLostQuorumIsReported(t *testing.T) {
 			c.eventually("the node to give up its leader", func() bool { return n.replica.LeaderNow() == "" })
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
-			_, read := n.Query(ctx, engine.Query{Kind: engine.QueryTopics})
+			_, read := n.Query(ctx, proto.Query{Kind: proto.QueryTopics})
 			_, write := n.Propose(ctx, Proposal{Command: publishCommand("a", "x")})
 			for what, err := range map[string]error{"ready": n.Ready(), "read": read, "write": write, "admin": n.AddMember(ctx, "n4")} {
 				if e := errs.From(err); e == nil || e.Code != errs.NoLeader || !strings.Contains(e.Message, "no quorum: 1 of 3") || e.Hint != noQuorumRemedy {

@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -18,9 +18,9 @@ import (
 )
 
 // Query reads the applied state. The result is linearizable: it reflects everything acknowledged before the call.
-func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (n *Node) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if err := access.Check(ctx); err != nil {
-		return engine.Answer{}, n.explain(errs.From(err))
+		return proto.Answer{}, n.explain(errs.From(err))
 	}
 	for {
 		answer, err := n.tryQuery(ctx, &q)
@@ -28,19 +28,19 @@ func (n *Node) Query(ctx context.Context, q engine.Query) (engine.Answer, error)
 			return answer, nil
 		}
 		if !lacksLeader(err) {
-			return engine.Answer{}, err
+			return proto.Answer{}, err
 		}
 		if n.tasks.Stopping() {
-			return engine.Answer{}, errs.Of(errs.Draining)
+			return proto.Answer{}, errs.Of(errs.Draining)
 		}
 		select {
 		case <-ctx.Done():
 			e := errs.From(err)
 			e.RetryAfter = time.Second
-			return engine.Answer{}, n.explain(e)
+			return proto.Answer{}, n.explain(e)
 		case <-time.After(proposal.AgainDelay):
 		case <-n.tasks.Done():
-			return engine.Answer{}, errs.Of(errs.Draining)
+			return proto.Answer{}, errs.Of(errs.Draining)
 		}
 	}
 }
@@ -50,7 +50,7 @@ func (n *Node) LocalKeys() keyread.Replica { return n.replica }
 
 // connTo returns the current connection for forwarding requests to a node. It does not wait for one, because an unreachable leader is soon
 // replaced.
-func (n *Node) connTo(id engine.NodeID) (*peer.Conn, error) {
+func (n *Node) connTo(id proto.NodeID) (*peer.Conn, error) {
 	link, err := n.mesh.Link(peerID(id), peer.Forward)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func (n *Node) connTo(id engine.NodeID) (*peer.Conn, error) {
 }
 
 // askLeader forwards a read to the leader, and cancels it if the leader changes.
-func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, kind peer.Kind, body []byte) ([]byte, error) {
+func (n *Node) askLeader(ctx context.Context, leader proto.NodeID, kind peer.Kind, body []byte) ([]byte, error) {
 	leaderCtx := *n.leaderCtx.Load()
 	conn, err := n.connTo(leader)
 	if err != nil {
@@ -80,16 +80,16 @@ func (n *Node) askLeader(ctx context.Context, leader engine.NodeID, kind peer.Ki
 	return conn.Call(ctx, kind, 0, body)
 }
 
-func (n *Node) askReadIndex(ctx context.Context, leader engine.NodeID, request []byte) ([]byte, error) {
+func (n *Node) askReadIndex(ctx context.Context, leader proto.NodeID, request []byte) ([]byte, error) {
 	return n.askLeader(ctx, leader, kindReadIndex, request)
 }
 
 // StaleQuery reads this node's applied state, which may lag behind acknowledged writes.
-func (n *Node) StaleQuery(q engine.Query) (engine.Answer, error) { return n.replica.StaleQuery(q) }
+func (n *Node) StaleQuery(q proto.Query) (proto.Answer, error) { return n.replica.StaleQuery(q) }
 
 // LoadPart returns one part of a delivered or browsed large message from this node's store (see engine.Engine.LoadPart). A lagging
 // node first waits until it has applied the message's entry. Parts are rate-limited while other clients publish.
-func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error) {
+func (n *Node) LoadPart(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error) {
 	pause.Point("payloads: load part")
 	if d.Large == nil {
 		return nil, errs.New(errs.BadRequest, "the message is not in parts")
@@ -108,24 +108,24 @@ func (n *Node) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) 
 }
 
 // tryQuery makes one attempt at a query, on this node if it can.
-func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, error) {
+func (n *Node) tryQuery(ctx context.Context, q *proto.Query) (proto.Answer, error) {
 	leader := n.replica.LeaderNow()
 	switch leader {
 	case "":
-		return engine.Answer{}, errs.Of(errs.NoLeader)
+		return proto.Answer{}, errs.Of(errs.NoLeader)
 	case n.id:
 		return n.replica.ReadLocal(ctx, q)
 	}
 	if answer, served, err := n.replica.ReadAsFollower(ctx, q); served {
 		return answer, err
 	}
-	if q.Max > limits.StepWorkMax && (q.Kind == engine.QueryStreamRange || q.Kind == engine.QueryStreamRead || q.Kind == engine.QueryPendingRange) {
+	if q.Max > limits.StepWorkMax && (q.Kind == proto.QueryStreamRange || q.Kind == proto.QueryStreamRead || q.Kind == proto.QueryPendingRange) {
 		return n.readHere(ctx, q)
 	}
 	keyread.CheckFrom(ctx).Reset() // the other node may return a newer state than this one has
-	reply, err := n.askLeader(ctx, leader, kindQuery, engine.AppendQuery(nil, q))
+	reply, err := n.askLeader(ctx, leader, kindQuery, proto.AppendQuery(nil, q))
 	if err != nil {
-		return engine.Answer{}, errs.Of(errs.NotLeader).With(err)
+		return proto.Answer{}, errs.Of(errs.NotLeader).With(err)
 	}
 	answer, err := readAnswer(reply, q)
 	if errs.CodeOf(err) == errs.ReplyTooLarge {
@@ -136,8 +136,8 @@ func (n *Node) tryQuery(ctx context.Context, q *engine.Query) (engine.Answer, er
 
 // readHere runs a query locally because its result is too large to forward. To stay linearizable, it first proposes an empty command (Tick)
 // and waits until this node has applied it.
-func (n *Node) readHere(ctx context.Context, q *engine.Query) (engine.Answer, error) {
-	r, err := n.Propose(ctx, Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+func (n *Node) readHere(ctx context.Context, q *proto.Query) (proto.Answer, error) {
+	r, err := n.Propose(ctx, Proposal{Command: (&proto.Tick{}).AppendTo(nil)})
 	if errs.CodeOf(err) == errs.OutcomeUnknown {
 		err = errs.Of(errs.NotLeader).With(err) // a read has no effect, so report a retryable error
 	}
@@ -145,53 +145,53 @@ func (n *Node) readHere(ctx context.Context, q *engine.Query) (engine.Answer, er
 		err = n.replica.WaitApplied(ctx, r.Index)
 	}
 	if err != nil {
-		return engine.Answer{}, err
+		return proto.Answer{}, err
 	}
 	return n.StaleQuery(*q)
 }
 
 // QueryMember reads the named member's applied state, which may lag behind acknowledged writes. It is meant for inspecting individual
 // replicas.
-func (n *Node) QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error) {
+func (n *Node) QueryMember(ctx context.Context, name string, q proto.Query) (proto.Answer, error) {
 	id, ok := n.memberID(name)
 	switch {
 	case !ok:
-		return engine.Answer{}, errs.New(errs.NotFound, "there is no member %q", name)
+		return proto.Answer{}, errs.New(errs.NotFound, "there is no member %q", name)
 	case id == n.id:
 		return n.StaleQuery(q)
 	}
-	reply, err := n.mesh.Call(ctx, peerID(id), kindQueryHere, engine.AppendQuery(nil, &q))
+	reply, err := n.mesh.Call(ctx, peerID(id), kindQueryHere, proto.AppendQuery(nil, &q))
 	if err != nil {
-		return engine.Answer{}, errs.New(errs.Overloaded, "node %s does not respond", name).With(err)
+		return proto.Answer{}, errs.New(errs.Overloaded, "node %s does not respond", name).With(err)
 	}
 	return readAnswer(reply, &q)
 }
 
 // readAnswer decodes another node's response to a query into its result or error.
-func readAnswer(reply []byte, q *engine.Query) (engine.Answer, error) {
+func readAnswer(reply []byte, q *proto.Query) (proto.Answer, error) {
 	r := codec.Reader{Rest: reply}
 	code := errs.Code(r.Uvarint())
 	if r.Failed {
-		return engine.Answer{}, errs.Of(errs.NotLeader).With(codec.ErrMalformed)
+		return proto.Answer{}, errs.Of(errs.NotLeader).With(codec.ErrMalformed)
 	}
 	if code != errs.OK {
-		return engine.Answer{}, &errs.Error{Code: code, Message: string(r.Rest)}
+		return proto.Answer{}, &errs.Error{Code: code, Message: string(r.Rest)}
 	}
-	a, err := engine.DecodeAnswerTo(q, r.Rest)
+	a, err := proto.DecodeAnswerTo(q, r.Rest)
 	if err != nil {
-		return engine.Answer{}, errs.Of(errs.Internal).With(err)
+		return proto.Answer{}, errs.Of(errs.Internal).With(err)
 	}
 	return a, nil
 }
 
 func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 	pause.Point("read: forwarded")
-	q, err := engine.DecodeQuery(body)
+	q, err := proto.DecodeQuery(body)
 	if err != nil {
 		return nil, err
 	}
 	switch q.Kind {
-	case engine.QueryCall, engine.QueryKeys, engine.QueryString, engine.QueryScan:
+	case proto.QueryCall, proto.QueryKeys, proto.QueryString, proto.QueryScan:
 		q.Max = 1 // a nonzero Max makes the leader reject a large read, so that the client's node runs it on its own state
 	default:
 	}
@@ -200,7 +200,7 @@ func (n *Node) serveQuery(ctx context.Context, body []byte) ([]byte, error) {
 
 // serveQueryHere handles another node's QueryMember from this node's applied state.
 func (n *Node) serveQueryHere(body []byte) ([]byte, error) {
-	q, err := engine.DecodeQuery(body)
+	q, err := proto.DecodeQuery(body)
 	if err != nil {
 		return nil, err
 	}
@@ -208,9 +208,9 @@ func (n *Node) serveQueryHere(body []byte) ([]byte, error) {
 }
 
 // answerOf encodes a query's result or error. A result that does not fit in a frame becomes errs.ReplyTooLarge.
-func answerOf(a engine.Answer, err error) []byte {
+func answerOf(a proto.Answer, err error) []byte {
 	if err == nil {
-		b := engine.AppendAnswer(binary.AppendUvarint(nil, uint64(errs.OK)), &a)
+		b := proto.AppendAnswer(binary.AppendUvarint(nil, uint64(errs.OK)), &a)
 		if len(b) <= peer.BodyMax {
 			return b
 		}
@@ -224,7 +224,7 @@ func answerOf(a engine.Answer, err error) []byte {
 func (n *Node) HasTopic(name string) bool { return n.replica.Engine.HasTopic(name) }
 
 // Totals returns this node's statistics summed over all topics and groups (engine.Engine.Totals).
-func (n *Node) Totals() engine.Totals { return n.replica.Engine.Totals() }
+func (n *Node) Totals() proto.Totals { return n.replica.Engine.Totals() }
 
 // Keyspace returns this node's statistics for the whole Valkey keyspace (engine.Engine.Keyspace).
-func (n *Node) Keyspace() engine.Keyspace { return n.replica.Engine.Keyspace() }
+func (n *Node) Keyspace() proto.Keyspace { return n.replica.Engine.Keyspace() }

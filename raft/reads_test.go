@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
@@ -30,7 +30,7 @@ func TestSharedQuorumCheck(t *testing.T) {
 	read := func(what string, shared *keyread.Check, wantCheck bool) {
 		t.Helper()
 		before := checks.Load()
-		a, err := n1.Query(keyread.WithCheck(testContext(t), shared), engine.Query{Kind: engine.QueryTopic, Topic: "t"})
+		a, err := n1.Query(keyread.WithCheck(testContext(t), shared), proto.Query{Kind: proto.QueryTopic, Topic: "t"})
 		if err != nil || len(a.Topics) != 1 {
 			t.Fatalf("%s: %+v, %v", what, a, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/rebuild"
@@ -199,7 +200,7 @@ const connectTimeout = 3 * time.Second
 
 // call sends a request to another node. It limits the wait for a connection, but not the wait for the response, because that node may take
 // long to export its snapshot.
-func (c rebuildPeers) call(ctx context.Context, to engine.NodeID, kind peer.Kind, body ...[]byte) ([]byte, error) {
+func (c rebuildPeers) call(ctx context.Context, to proto.NodeID, kind peer.Kind, body ...[]byte) ([]byte, error) {
 	link, err := c.n.mesh.Link(peerID(to), peer.Forward)
 	if err != nil {
 		return nil, err

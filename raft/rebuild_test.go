@@ -15,8 +15,8 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/repairlog"
 	"tercet.dev/tercet/wal/disk"
@@ -51,7 +51,7 @@ func (c *repairing) write(n int) {
 	via := c.node(c.leader())
 	for range n {
 		must(c.t, via, Proposal{Command: publishCommand("kept", valueOf(c.written))})
-		must(c.t, via, Proposal{Command: (&engine.StringSet{Key: fmt.Sprint("key", c.written), Value: []byte(valueOf(c.written))}).AppendTo(nil)})
+		must(c.t, via, Proposal{Command: (&proto.StringSet{Key: fmt.Sprint("key", c.written), Value: []byte(valueOf(c.written))}).AppendTo(nil)})
 		c.written++
 	}
 }
@@ -76,14 +76,14 @@ func (c *repairing) verify() {
 	c.agree()
 	for _, n := range c.all() {
 		for i := range c.written {
-			a, err := n.replica.Engine.Query(engine.Query{Kind: engine.QueryString, Topic: fmt.Sprint("key", i)})
+			a, err := n.replica.Engine.Query(proto.Query{Kind: proto.QueryString, Topic: fmt.Sprint("key", i)})
 			if err != nil || a.Stream == nil || string(a.Stream.Value) != valueOf(i) {
 				c.t.Fatalf("%s: key %d: %+v, %v", n.cfg.Name, i, a.Stream, err)
 			}
 		}
 		read := 0
 		for from, more := uint64(0), true; more; {
-			a, err := n.replica.Engine.Query(engine.Query{Kind: engine.QueryBrowse, Topic: "kept", From: from, Max: 500})
+			a, err := n.replica.Engine.Query(proto.Query{Kind: proto.QueryBrowse, Topic: "kept", From: from, Max: 500})
 			if err != nil {
 				c.t.Fatal(err)
 			}
@@ -188,7 +188,7 @@ func (c *repairing) repaired(name string, kind repairlog.Kind) {
 //tier:slow
 func TestRebuildAfterSeededDamage(t *testing.T) {
 	c := newRepairing(t, nil)
-	delayed := &engine.Publish{Topic: "later", Messages: []engine.NewMessage{{Retention: 2 * time.Hour, Delay: time.Hour, Body: []byte(valueOf(0))}}}
+	delayed := &proto.Publish{Topic: "later", Messages: []proto.NewMessage{{Retention: 2 * time.Hour, Delay: time.Hour, Body: []byte(valueOf(0))}}}
 	must(t, c.node(c.leader()), Proposal{Command: delayed.AppendTo(nil)}) // its payload goes to a blob file
 	patterns := []string{tableFiles, blobFiles, "engine/gen-*/MANIFEST-*", "engine/gen-*/OPTIONS-*", "engine/gen-*/marker.manifest.*",
 		"engine/gen-*/marker.format-version.*", currentFile, "engine/DURABLE", datadir.MembersName, datadir.RepairsName, segmentFiles}

@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/logstore"
@@ -45,7 +46,7 @@ func Recover(dir string, force bool) (RecoverReport, error) {
 // RecoverStandalone is Recover, but also takes a cell's node out of its installation for good. It
 // then serves the messages that it stores, while the cell's other nodes keep running.
 func RecoverStandalone(dir string, force bool) (RecoverReport, error) {
-	leave := &engine.Document{Table: seal.IdentityTable, Key: seal.IdentityKey, Delete: true}
+	leave := &proto.Document{Table: seal.IdentityTable, Key: seal.IdentityKey, Delete: true}
 	return recoverDir(disk.OS(), vfs.Default, dir, force, leave)
 }
 
@@ -96,11 +97,11 @@ func recoverDir(files disk.FS, store vfs.FS, dir string, force bool, first ...en
 	_, config := log.Configuration()
 	addr := hraft.ServerAddress("")
 	for _, m := range config.Servers {
-		if engine.NodeID(m.ID) == self {
+		if proto.NodeID(m.ID) == self {
 			addr = m.Address
 			continue
 		}
-		report.Lost = append(report.Lost, datadir.NameOf(engine.NodeID(m.ID)))
+		report.Lost = append(report.Lost, datadir.NameOf(proto.NodeID(m.ID)))
 	}
 	report.Node, report.ClusterID = string(self), d.Identity.Cluster
 	report.Applied = max(s.Committed(), durable.Index)
@@ -180,15 +181,15 @@ func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, sel
 	if err := log.SetUint64(replica.CurrentTerm, term); err != nil {
 		return err
 	}
-	refound := &engine.Init{ClusterID: clusterID, Level: eng.Level(), Refound: true}
-	var eb engine.EntryBuilder
+	refound := &proto.Init{ClusterID: clusterID, Level: eng.Level(), Refound: true}
+	var eb proto.EntryBuilder
 	cmd := refound.AppendTo(nil)
-	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+engine.EntryOverhead)
+	eb.Reset(eng.Level(), eng.Stamp(), len(cmd)+proto.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
 	if voters > 1 {
 		eb.Add(0, 0, 0, replica.KeepZones(voters).AppendTo(nil)) // record how many zones durability "all" requires, unless a number is recorded already
 	}
-	record := engine.Document{Table: seal.TakeoversTable, Key: clusterID, IfAbsent: true,
+	record := proto.Document{Table: seal.TakeoversTable, Key: clusterID, IfAbsent: true,
 		Value: strconv.AppendUint(nil, committed, 10)}
 	eb.Add(0, 0, 0, record.AppendTo(nil))
 	for _, c := range also {

@@ -10,7 +10,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/wal/disk"
@@ -32,12 +32,12 @@ type membership struct {
 	Listed bool   `json:"listed"`
 }
 
-func (n *Node) appliedMembership(id engine.NodeID) membership {
+func (n *Node) appliedMembership(id proto.NodeID) membership {
 	encoded, index := n.replica.Engine.Configuration()
 	if len(encoded) == 0 {
 		return membership{}
 	}
-	return membership{index, slices.ContainsFunc(hraft.DecodeConfiguration(encoded).Servers, func(s hraft.Server) bool { return engine.NodeID(s.ID) == id })}
+	return membership{index, slices.ContainsFunc(hraft.DecodeConfiguration(encoded).Servers, func(s hraft.Server) bool { return proto.NodeID(s.ID) == id })}
 }
 
 // provesRemoval records whether a configuration lists this node, and reports whether it proves that the node was removed.

@@ -10,6 +10,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/wal"
@@ -26,7 +27,7 @@ type RestoreOptions struct {
 	// Prepare, if set, can read the restored state and add files to Dir before the directory becomes startable.
 	Prepare func(*engine.Engine) error
 	// Commands are applied with the new cluster's first log entry, before any request.
-	Commands []engine.Command
+	Commands []proto.Command
 }
 
 // Restore turns a Backup into the data directory of a new single-node cluster, and returns that cluster's ID. After an error
@@ -56,7 +57,7 @@ func Restore(o RestoreOptions) (clusterID string, err error) {
 }
 
 // startLog creates a log that continues the engine's checkpoint with this node as the only member.
-func startLog(d *datadir.Dir, eng *engine.Engine, commands []engine.Command) (err error) {
+func startLog(d *datadir.Dir, eng *engine.Engine, commands []proto.Command) (err error) {
 	w, err := wal.Open(wal.Options{Dir: d.Join(datadir.WALDirName), FS: d.FS, Prefill: -1})
 	if err != nil {
 		return err
@@ -92,7 +93,7 @@ func installBackup(eng *engine.Engine, o RestoreOptions) error {
 		return in.Create(name)
 	})
 	if err == nil {
-		err = in.Commit(engine.Meta{Index: o.Index, Term: o.Term})
+		err = in.Commit(proto.Meta{Index: o.Index, Term: o.Term})
 	}
 	if err == nil {
 		err = eng.Reopen()

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/freeport"
@@ -54,7 +54,7 @@ func (n *retryNode) start() {
 	}
 }
 
-func (n *retryNode) do(c engine.Command) raft.Reply {
+func (n *retryNode) do(c proto.Command) raft.Reply {
 	r, err := n.Propose(n.b.Context(), raft.Proposal{Command: c.AppendTo(nil), Timeout: time.Minute})
 	if err != nil || r.Code != errs.OK {
 		n.b.Fatalf("%T: %v, %v", c, r.Code, err)
@@ -62,16 +62,16 @@ func (n *retryNode) do(c engine.Command) raft.Reply {
 	return r
 }
 
-func (n *retryNode) set(s engine.GroupSettings) {
-	n.do(&engine.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
+func (n *retryNode) set(s proto.GroupSettings) {
+	n.do(&proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &s})
 }
 
-func (n *retryNode) receive(most int, lease time.Duration) []engine.Delivery {
-	return n.do(&engine.Receive{Topic: "t", Group: "g", Max: most, Visibility: lease}).Deliveries
+func (n *retryNode) receive(most int, lease time.Duration) []proto.Delivery {
+	return n.do(&proto.Receive{Topic: "t", Group: "g", Max: most, Visibility: lease}).Deliveries
 }
 
-func (n *retryNode) settle(op engine.SettleOp, delay time.Duration, ds []engine.Delivery) {
-	c := &engine.Settle{Topic: "t", Group: "g", Op: op, Visibility: delay}
+func (n *retryNode) settle(op proto.SettleOp, delay time.Duration, ds []proto.Delivery) {
+	c := &proto.Settle{Topic: "t", Group: "g", Op: op, Visibility: delay}
 	for i := range ds {
 		c.Receipts = append(c.Receipts, ds[i].Receipt)
 	}
@@ -79,11 +79,11 @@ func (n *retryNode) settle(op engine.SettleOp, delay time.Duration, ds []engine.
 }
 
 // fill publishes and receives count messages of 100 bytes, 2000 at a time, and hands their deliveries to then. They must all be new.
-func (n *retryNode) fill(count int, lease time.Duration, then func([]engine.Delivery)) {
+func (n *retryNode) fill(count int, lease time.Duration, then func([]proto.Delivery)) {
 	for ; count > 0; count -= 2000 {
-		p := &engine.Publish{Topic: "t", Messages: make([]engine.NewMessage, min(count, 2000))}
+		p := &proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, min(count, 2000))}
 		for i := range p.Messages {
-			p.Messages[i] = engine.NewMessage{Retention: 24 * time.Hour, Body: make([]byte, 100)}
+			p.Messages[i] = proto.NewMessage{Retention: 24 * time.Hour, Body: make([]byte, 100)}
 		}
 		n.do(p)
 		ds := n.receive(len(p.Messages), lease)
@@ -117,28 +117,28 @@ func BenchmarkRetries(b *testing.B) {
 		n.start()
 		b.Cleanup(func() { _ = n.Close() })
 		newFirst := func() {
-			n.fill(1, time.Minute, func(ds []engine.Delivery) { n.settle(engine.Acknowledge, 0, ds) })
+			n.fill(1, time.Minute, func(ds []proto.Delivery) { n.settle(proto.Acknowledge, 0, ds) })
 		}
 		counts := func(waiting, parked int) {
-			a, err := n.Query(b.Context(), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g"})
+			a, err := n.Query(b.Context(), proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g"})
 			if err != nil || a.Groups[0].Unsettled != waiting || a.Groups[0].Parked != parked {
 				b.Fatalf("%+v, %v; want %d waiting and %d parked", a.Groups, err, waiting, parked)
 			}
 		}
-		parking := engine.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 14 * 24 * time.Hour}
+		parking := proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: 14 * 24 * time.Hour}
 		n.set(parking)
 		n.timed("fill-parked", func() {
-			n.fill(third, time.Minute, func(ds []engine.Delivery) { n.settle(engine.Release, 0, ds) })
+			n.fill(third, time.Minute, func(ds []proto.Delivery) { n.settle(proto.Release, 0, ds) })
 		})
-		n.set(engine.GroupSettings{})
+		n.set(proto.GroupSettings{})
 		rng := rand.New(rand.NewPCG(1, 1))
 		n.timed("fill-waiting", func() {
-			n.fill(third, time.Minute, func(ds []engine.Delivery) {
-				n.settle(engine.Release, 2*time.Hour-time.Duration(rng.IntN(600))*time.Second, ds)
+			n.fill(third, time.Minute, func(ds []proto.Delivery) {
+				n.settle(proto.Release, 2*time.Hour-time.Duration(rng.IntN(600))*time.Second, ds)
 			})
 			for left := third; left > 0; left -= limits.UnsettledPerGroupMax {
-				n.fill(min(left, limits.UnsettledPerGroupMax), time.Second, func([]engine.Delivery) {})
-				n.do(&engine.Advance{By: time.Second})
+				n.fill(min(left, limits.UnsettledPerGroupMax), time.Second, func([]proto.Delivery) {})
+				n.do(&proto.Advance{By: time.Second})
 			}
 		})
 		n.timed("new-message", newFirst)
@@ -157,12 +157,12 @@ func BenchmarkRetries(b *testing.B) {
 				if len(ds) != 1000 || ds[0].Count != 2 {
 					b.Fatalf("%d retries", len(ds))
 				}
-				n.settle(engine.Release, 2*time.Hour, ds)
+				n.settle(proto.Release, 2*time.Hour, ds)
 			}
 		})
 		n.timed("park-waiting", func() { n.set(parking) })
 		counts(0, 3*third)
-		n.timed("purge", func() { n.do(&engine.Purge{Topic: "t"}) })
+		n.timed("purge", func() { n.do(&proto.Purge{Topic: "t"}) })
 		counts(0, 0)
 		b.ReportMetric(peakMemory(b), "peak-MiB")
 	}

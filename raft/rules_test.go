@@ -10,7 +10,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/replica"
@@ -38,7 +38,7 @@ func ruled(t *testing.T, tweak func(*Config)) *cluster {
 	// batcher would wait for that entry or for twice as many commands, and log nothing more.
 	for _, n := range c.all() {
 		c.eventually("open client sessions", n.sessions.IsOpen)
-		must(t, n, Proposal{Command: (&engine.Tick{}).AppendTo(nil)}) // follows any repeated request to open one
+		must(t, n, Proposal{Command: (&proto.Tick{}).AppendTo(nil)}) // follows any repeated request to open one
 	}
 	return c
 }
@@ -82,7 +82,7 @@ func propose(t *testing.T, n *Node, p Proposal) <-chan Reply {
 // count reads how many messages a topic has been given.
 func count(t *testing.T, n *Node, topic string) uint64 {
 	t.Helper()
-	a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryTopic, Topic: topic})
+	a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryTopic, Topic: topic})
 	if err != nil || len(a.Topics) != 1 {
 		t.Errorf("%+v, %v", a, err)
 		return 0
@@ -211,7 +211,7 @@ func TestRuleOfReading(t *testing.T) {
 			})
 			old, next := c.node("n1"), c.node("n2")
 			receive := func(group string, limit int) Proposal {
-				r := &engine.Receive{Topic: "t", Group: group, Max: limit, Visibility: time.Hour}
+				r := &proto.Receive{Topic: "t", Group: group, Max: limit, Visibility: time.Hour}
 				return Proposal{Command: r.AppendTo(nil)}
 			}
 			must(t, old, Proposal{Command: publishCommand("t", "one", "two")})
@@ -224,7 +224,7 @@ func TestRuleOfReading(t *testing.T) {
 			// The next leader takes the first message back and gives it to somebody else, beside a third. A fourth comes,
 			// and another group has done with all of them.
 			must(t, next, Proposal{Command: publishCommand("t", "three")})
-			back := &engine.Settle{Topic: "t", Group: "g", Op: engine.Extend, Receipts: []engine.Receipt{leased[0].Receipt}}
+			back := &proto.Settle{Topic: "t", Group: "g", Op: proto.Extend, Receipts: []proto.Receipt{leased[0].Receipt}}
 			must(t, next, Proposal{Command: back.AppendTo(nil)})
 			if again := must(t, next, receive("g", 2)).Deliveries; len(again) != 2 {
 				t.Fatalf("%+v", again)

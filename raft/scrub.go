@@ -3,8 +3,8 @@ package raft
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/repair"
@@ -35,7 +35,7 @@ type scrubHost struct{ n *Node }
 
 func (h scrubHost) Members() (names []string) {
 	for _, s := range h.n.replica.Configuration().Servers {
-		if id := engine.NodeID(s.ID); id != h.n.id {
+		if id := proto.NodeID(s.ID); id != h.n.id {
 			names = append(names, datadir.NameOf(id))
 		}
 	}
@@ -77,7 +77,7 @@ func (h scrubHost) DiscardLog(ctx context.Context) error {
 	if err := h.n.wal.Rotate(); err != nil {
 		return err
 	}
-	r, err := h.apply(ctx, (&engine.Tick{}).AppendTo(nil))
+	r, err := h.apply(ctx, (&proto.Tick{}).AppendTo(nil))
 	if err != nil {
 		return err
 	}

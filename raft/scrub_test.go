@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/repairlog"
@@ -54,13 +55,13 @@ func newScrubbed(t *testing.T, repair bool) *scrubbed {
 }
 
 // publishLarge uploads a message of two parts.
-func publishLarge(t *testing.T, n *Node, large string, delay time.Duration) engine.MessageID {
-	upload := must(t, n, Proposal{Command: (&engine.UploadOpen{Topic: "t"}).AppendTo(nil)}).Upload
+func publishLarge(t *testing.T, n *Node, large string, delay time.Duration) proto.MessageID {
+	upload := must(t, n, Proposal{Command: (&proto.UploadOpen{Topic: "t"}).AppendTo(nil)}).Upload
 	for i, part := range slices.Collect(slices.Chunk([]byte(large), limits.PartBytes)) {
-		must(t, n, Proposal{Command: (&engine.UploadPart{Upload: upload, Number: uint32(i), Data: part}).AppendTo(nil)})
+		must(t, n, Proposal{Command: (&proto.UploadPart{Upload: upload, Number: uint32(i), Data: part}).AppendTo(nil)})
 	}
-	m := engine.NewMessage{ContentType: "text/plain", Retention: time.Hour, Delay: delay}
-	reply := must(t, n, Proposal{Command: (&engine.UploadCommit{Upload: upload, Message: m,
+	m := proto.NewMessage{ContentType: "text/plain", Retention: time.Hour, Delay: delay}
+	reply := must(t, n, Proposal{Command: (&proto.UploadCommit{Upload: upload, Message: m,
 		Parts: 2, Bytes: int64(len(large)), CRC: crc32.Checksum([]byte(large), crc32.MakeTable(crc32.Castagnoli))}).AppendTo(nil)})
 	return reply.Published.ID(0)
 }
@@ -286,11 +287,11 @@ func TestMessagesWithoutAnIntactCopyAreCountedAsLost(t *testing.T) {
 		return sound
 	})
 	n := c.node(c.leader())
-	if id := engine.NewSealer(n.Secret()).MessageID(leased[1].ID); !strings.Contains(named, id) || preserved < 3 {
+	if id := proto.NewSealer(n.Secret()).MessageID(leased[1].ID); !strings.Contains(named, id) || preserved < 3 {
 		t.Fatalf("%d packs are preserved, and %s is not in: %s", preserved, id, named)
 	}
-	a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: "g", Max: 1})
-	if err != nil || maps.Collect(a.Groups[0].Lost.All())[engine.LostDamaged] != 3 || a.Groups[0].Lost.Total() != 3 {
+	a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: "g", Max: 1})
+	if err != nil || maps.Collect(a.Groups[0].Lost.All())[proto.LostDamaged] != 3 || a.Groups[0].Lost.Total() != 3 {
 		t.Fatalf("%+v, %v", a.Groups, err)
 	}
 	c.bodies = slices.Concat(c.bodies[:1], c.bodies[2:7], c.bodies[8:24])
@@ -312,22 +313,22 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 	}
 	c.start("n2") // only n1 has the block in its cache
 	c.makeLeader("n1")
-	propose := func(command engine.Command) (Reply, error) {
+	propose := func(command proto.Command) (Reply, error) {
 		return c.node("n1").Propose(testContext(t), Proposal{Command: command.AppendTo(nil)})
 	}
-	copyStream := &engine.KeyCopy{From: "t", To: "u"}
-	for _, command := range []engine.Command{copyStream, &engine.Exec{Ops: []engine.ExecOp{{Command: copyStream}}}} {
+	copyStream := &proto.KeyCopy{From: "t", To: "u"}
+	for _, command := range []proto.Command{copyStream, &proto.Exec{Ops: []proto.ExecOp{{Command: copyStream}}}} {
 		if r, err := propose(command); errs.CodeOf(err) != errs.Overloaded {
 			t.Fatalf("%T: %+v, %v", command, r, err)
 		}
 	}
-	all := &engine.Query{Kind: engine.QueryStreamRange, Topic: "t", Stream: &engine.StreamQuery{End: engine.StreamIDMax, Count: 3}}
-	create := &engine.StreamGroup{Op: engine.GroupCreate, Key: "t"}
+	all := &proto.Query{Kind: proto.QueryStreamRange, Topic: "t", Stream: &proto.StreamQuery{End: proto.StreamIDMax, Count: 3}}
+	create := &proto.StreamGroup{Op: proto.GroupCreate, Key: "t"}
 	// A session keeps no answer to a read of a stream. So if n1 loses its leader and resends the transaction, the outcome is unknown.
 	c.eventually("a transaction with a known outcome", func() bool {
 		c.makeLeader("n2")
 		create.Group += "s"
-		r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Query: all}, {Command: create}}})
+		r, err := propose(&proto.Exec{Ops: []proto.ExecOp{{Query: all}, {Command: create}}})
 		if r.Code == errs.OutcomeUnknown {
 			return false
 		}
@@ -336,8 +337,8 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 		}
 		return true
 	})
-	read := &engine.StreamReadGroup{Group: create.Group, Consumer: "c", Count: 3, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
-	if r, err := propose(&engine.Exec{Ops: []engine.ExecOp{{Command: read}}}); err != nil || firstResult(r.Result).Given() != 2 {
+	read := &proto.StreamReadGroup{Group: create.Group, Consumer: "c", Count: 3, Streams: []proto.StreamPosition{{Key: "t", New: true}}}
+	if r, err := propose(&proto.Exec{Ops: []proto.ExecOp{{Command: read}}}); err != nil || firstResult(r.Result).Given() != 2 {
 		t.Fatalf("XREADGROUP: %+v, %v", r, err)
 	}
 
@@ -357,7 +358,7 @@ func TestCommandsThatReadAnUnavailablePayload(t *testing.T) {
 // All nodes restart with different blocks damaged, and each must replay a COPY that reads them.
 func TestReplayWaitsForADamagedPayload(t *testing.T) {
 	c := newScrubbed(t, true)
-	must(t, c.node(c.leader()), Proposal{Command: (&engine.KeyCopy{From: "t", To: "u"}).AppendTo(nil)})
+	must(t, c.node(c.leader()), Proposal{Command: (&proto.KeyCopy{From: "t", To: "u"}).AppendTo(nil)})
 	c.agree()
 	c.restart(func() {
 		for i, name := range founders {

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/insync"
@@ -230,7 +230,7 @@ func TestPolicyGetsWhatVotersReport(t *testing.T) {
 	})
 	lead, n2, n3 := probe(c.node("n1")), c.node("n2").id, c.node("n3").id
 	c.eventually("both followers to turn the rule off", func() bool { return lead.View(n2).Disk.Off && lead.View(n3).Disk.Off })
-	must(t, c.node("n1"), Proposal{Command: (&engine.Tick{}).AppendTo(nil)})
+	must(t, c.node("n1"), Proposal{Command: (&proto.Tick{}).AppendTo(nil)})
 
 	w.hold(around("n3")...)
 	c.eventually("only the silent voter's silence to grow", func() (grown bool) {

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/directory"
 	"tercet.dev/tercet/raft/internal/pin"
@@ -121,7 +121,7 @@ func TestCatchUpAfterTheDataHasTurnedOver(t *testing.T) {
 			}
 			fill("old")
 			c.stop("n3")
-			must(t, c.node(c.leader()), Proposal{Command: (&engine.TopicDelete{Topic: "old"}).AppendTo(nil)})
+			must(t, c.node(c.leader()), Proposal{Command: (&proto.TopicDelete{Topic: "old"}).AppendTo(nil)})
 			fill("new")
 			(&scrubbed{cluster: c.cluster}).discardLogs()
 			if !damaged {

@@ -8,7 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
@@ -34,7 +34,7 @@ func (n *Node) Status() Status {
 	leads := n.replica.Raft.State() == hraft.Leader
 	s.Role = Outsider
 	for _, server := range n.replica.Configuration().Servers {
-		id := engine.NodeID(server.ID)
+		id := proto.NodeID(server.ID)
 		name, incarnation := datadir.SplitID(id)
 		c, at := n.directory.Get(id)
 		node := NodeStatus{ID: name, Incarnation: incarnation, Zone: n.directory.Zone(id), Peer: n.addressOf(server),

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -22,20 +22,20 @@ type streamLoad struct {
 
 	mu sync.Mutex
 	// pairs are transactions that were confirmed: the IDs they gave in both streams by the client's number; tried are all.
-	pairs map[string][2]engine.StreamID
+	pairs map[string][2]proto.StreamID
 	tried map[string]bool
 	// acked are entries of the first stream whose acknowledgement was confirmed.
-	acked map[engine.StreamID]bool
+	acked map[proto.StreamID]bool
 	// unknown counts outcomes that were not told.
 	unknown int
 }
 
-func addTo(key, value string) *engine.StreamAdd {
-	return &engine.StreamAdd{Key: key, Fields: [][]byte{[]byte("n"), []byte(value)}}
+func addTo(key, value string) *proto.StreamAdd {
+	return &proto.StreamAdd{Key: key, Fields: [][]byte{[]byte("n"), []byte(value)}}
 }
 
 func startStreams(t *testing.T, clients int, via func() *Node) *streamLoad {
-	s := &streamLoad{t: t, pairs: map[string][2]engine.StreamID{}, tried: map[string]bool{}, acked: map[engine.StreamID]bool{}}
+	s := &streamLoad{t: t, pairs: map[string][2]proto.StreamID{}, tried: map[string]bool{}, acked: map[proto.StreamID]bool{}}
 	for i := range clients {
 		s.wg.Go(func() { s.produce(i, via) })
 		s.wg.Go(func() { s.consume(i, via) })
@@ -57,7 +57,7 @@ func (s *streamLoad) produce(client int, via func() *Node) {
 			continue
 		}
 		name := fmt.Sprintf("%d-%d", client, n)
-		x := &engine.Exec{Ops: []engine.ExecOp{{Command: addTo("left", name)}, {Command: addTo("right", name)}}}
+		x := &proto.Exec{Ops: []proto.ExecOp{{Command: addTo("left", name)}, {Command: addTo("right", name)}}}
 		s.mu.Lock()
 		s.tried[name] = true
 		s.mu.Unlock()
@@ -65,7 +65,7 @@ func (s *streamLoad) produce(client int, via func() *Node) {
 		s.mu.Lock()
 		switch {
 		case err == nil && r.Stream != nil && len(r.Stream.Exec) == 2:
-			s.pairs[name] = [2]engine.StreamID{r.Stream.Exec[0].Result.Published.Stream, r.Stream.Exec[1].Result.Published.Stream}
+			s.pairs[name] = [2]proto.StreamID{r.Stream.Exec[0].Result.Published.Stream, r.Stream.Exec[1].Result.Published.Stream}
 		case errs.From(err).Outcome() == errs.None:
 			delete(s.tried, name)
 		default:
@@ -82,12 +82,12 @@ func (s *streamLoad) consume(client int, via func() *Node) {
 			<-time.After(time.Millisecond)
 			continue
 		}
-		read := &engine.StreamReadGroup{Group: "g", Consumer: fmt.Sprint("c", client), Count: 4, Park: true, Streams: []engine.StreamPosition{{Key: "left", New: true}}}
+		read := &proto.StreamReadGroup{Group: "g", Consumer: fmt.Sprint("c", client), Count: 4, Park: true, Streams: []proto.StreamPosition{{Key: "left", New: true}}}
 		r, err := node.Propose(testContext(s.t), Proposal{Command: read.AppendTo(nil), Wait: 50 * time.Millisecond})
 		if err != nil || r.Stream == nil || len(r.Stream.Reads) == 0 {
 			continue
 		}
-		var ids []engine.StreamID
+		var ids []proto.StreamID
 		s.mu.Lock()
 		for _, e := range r.Stream.Reads[0].Entries {
 			if s.acked[e.ID] {
@@ -96,7 +96,7 @@ func (s *streamLoad) consume(client int, via func() *Node) {
 			ids = append(ids, e.ID)
 		}
 		s.mu.Unlock()
-		a, err := node.Propose(testContext(s.t), Proposal{Command: (&engine.StreamAck{Key: "left", Group: "g", IDs: ids}).AppendTo(nil)})
+		a, err := node.Propose(testContext(s.t), Proposal{Command: (&proto.StreamAck{Key: "left", Group: "g", IDs: ids}).AppendTo(nil)})
 		if err != nil {
 			continue
 		}
@@ -123,12 +123,12 @@ func (s *streamLoad) more(c *cluster, n int) {
 }
 
 // content reads a whole stream: the values in order, with their IDs.
-func (s *streamLoad) content(n *Node, key string) map[string][]engine.StreamID {
+func (s *streamLoad) content(n *Node, key string) map[string][]proto.StreamID {
 	s.t.Helper()
-	found := map[string][]engine.StreamID{}
-	from := engine.StreamID{}
+	found := map[string][]proto.StreamID{}
+	from := proto.StreamID{}
 	for {
-		q := engine.Query{Kind: engine.QueryStreamRange, Topic: key, Stream: &engine.StreamQuery{Start: from, End: engine.StreamID{Ms: 1<<64 - 1, Seq: 1<<64 - 1}, Count: 1000}}
+		q := proto.Query{Kind: proto.QueryStreamRange, Topic: key, Stream: &proto.StreamQuery{Start: from, End: proto.StreamID{Ms: 1<<64 - 1, Seq: 1<<64 - 1}, Count: 1000}}
 		a, err := n.Query(testContext(s.t), q)
 		if err != nil {
 			s.t.Fatal(err)
@@ -138,7 +138,7 @@ func (s *streamLoad) content(n *Node, key string) map[string][]engine.StreamID {
 		}
 		for _, e := range a.Stream.Reads[0].Entries {
 			found[string(e.Fields[1])] = append(found[string(e.Fields[1])], e.ID)
-			from = engine.StreamID{Ms: e.ID.Ms, Seq: e.ID.Seq + 1}
+			from = proto.StreamID{Ms: e.ID.Ms, Seq: e.ID.Seq + 1}
 		}
 	}
 }
@@ -161,8 +161,8 @@ func (s *streamLoad) check(n *Node) {
 	if len(left) != len(right) {
 		s.t.Errorf("%d entries on the left, %d on the right", len(left), len(right))
 	}
-	a, err := n.Query(testContext(s.t), engine.Query{Kind: engine.QueryPendingRange, Topic: "left", Group: "g",
-		Stream: &engine.StreamQuery{End: engine.StreamID{Ms: 1<<64 - 1, Seq: 1<<64 - 1}, Count: 1 << 20}})
+	a, err := n.Query(testContext(s.t), proto.Query{Kind: proto.QueryPendingRange, Topic: "left", Group: "g",
+		Stream: &proto.StreamQuery{End: proto.StreamID{Ms: 1<<64 - 1, Seq: 1<<64 - 1}, Count: 1 << 20}})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestPowerLossesWithStreams(t *testing.T) {
 	c := newCluster(t, m.use)
 	c.start(founders...)
 	c.inSync(3)
-	must(t, c.node(c.leader()), Proposal{Command: (&engine.StreamGroup{Op: engine.GroupCreate, Key: "left", Group: "g", Create: true, EntriesRead: -1}).AppendTo(nil)})
+	must(t, c.node(c.leader()), Proposal{Command: (&proto.StreamGroup{Op: proto.GroupCreate, Key: "left", Group: "g", Create: true, EntriesRead: -1}).AppendTo(nil)})
 	c.tweak = func(cfg *Config) { m.use(cfg); cfg.Peers = nil }
 	var turn atomic.Int64
 	any := func() *Node { return c.node(founders[turn.Add(1)%3]) }

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 )
 
 //tier:unraced
@@ -108,7 +109,7 @@ func TestLongScriptOnASlowDiskIsNotStuck(t *testing.T) {
 		return []byte("ran")
 	})
 	term := n.replica.OpenTerm()
-	must(t, n, Proposal{Command: (&engine.Script{}).AppendTo(nil)})
+	must(t, n, Proposal{Command: (&proto.Script{}).AppendTo(nil)})
 	if n.replica.OpenTerm() != term {
 		t.Error("the leader has stepped aside")
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -203,7 +203,7 @@ func TestWatch(t *testing.T) {
 		default:
 		}
 		// The signal comes after the apply: the state holds the entry.
-		a, err := c.node(name).StaleQuery(engine.Query{Kind: engine.QueryBrowse, Topic: "watched", Max: 10})
+		a, err := c.node(name).StaleQuery(proto.Query{Kind: proto.QueryBrowse, Topic: "watched", Max: 10})
 		if err != nil || len(a.Messages) != 1 {
 			t.Errorf("%s: %v, %d messages", name, err, len(a.Messages))
 		}
@@ -237,14 +237,14 @@ func TestQueryThroughAnElection(t *testing.T) {
 	must(t, via, Proposal{Command: publishCommand("t", "x")})
 	// What no frame between nodes holds comes as well.
 	keys := append([]string{"t"}, slices.Repeat([]string{"no such key"}, 600_000)...)
-	a, err := via.Query(testContext(t), engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}})
-	if err != nil || len(a.Stream.Keys) != len(keys) || a.Stream.Keys[0].Type != engine.KeyStream {
+	a, err := via.Query(testContext(t), proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: keys}})
+	if err != nil || len(a.Stream.Keys) != len(keys) || a.Stream.Keys[0].Type != proto.KeyStream {
 		t.Fatalf("a large answer: %v", err)
 	}
 	c.stop(lead)
 	for {
 		// Until the others know, and through the time in which nobody leads.
-		a, err := via.Query(testContext(t), engine.Query{Kind: engine.QueryBrowse, Topic: "t", Max: 10})
+		a, err := via.Query(testContext(t), proto.Query{Kind: proto.QueryBrowse, Topic: "t", Max: 10})
 		if err != nil || len(a.Messages) != 1 {
 			t.Fatalf("%v, %d messages", err, len(a.Messages))
 		}

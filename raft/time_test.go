@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // lease publishes one message and leases it for a minute.
-func lease(t *testing.T, n *Node, topic string) engine.Delivery {
+func lease(t *testing.T, n *Node, topic string) proto.Delivery {
 	t.Helper()
 	must(t, n, Proposal{Command: publishCommand(topic, "x")})
 	r := must(t, n, Proposal{Command: receiveCommand(topic, "g", 1)})
@@ -79,15 +79,15 @@ func TestWallClockStepsUnderALeader(t *testing.T) {
 	c.inSync(3)
 	publish := func(n *Node, topic string, retention, delay time.Duration) {
 		t.Helper()
-		p := &engine.Publish{Topic: topic, Messages: []engine.NewMessage{{Retention: retention, Delay: delay, Body: []byte("x")}}}
+		p := &proto.Publish{Topic: topic, Messages: []proto.NewMessage{{Retention: retention, Delay: delay, Body: []byte("x")}}}
 		must(t, n, Proposal{Command: p.AppendTo(nil)})
 	}
-	receive := func(n *Node, topic string, lease time.Duration) []engine.Delivery {
+	receive := func(n *Node, topic string, lease time.Duration) []proto.Delivery {
 		t.Helper()
-		r := &engine.Receive{Topic: topic, Group: "g", Max: 10, Visibility: lease}
+		r := &proto.Receive{Topic: topic, Group: "g", Max: 10, Visibility: lease}
 		return must(t, n, Proposal{Command: r.AppendTo(nil)}).Deliveries
 	}
-	leased := make(map[string]engine.Delivery)
+	leased := make(map[string]proto.Delivery)
 	var last int64
 	for i, step := range []time.Duration{3 * time.Hour, -6 * time.Hour, 5 * time.Minute, -5 * time.Minute} {
 		name := founders[i%3]
@@ -136,7 +136,7 @@ func TestWallClockStepsUnderALeader(t *testing.T) {
 			})
 		}
 		c.eventually(fmt.Sprintf("step %v: the end of a second's retention", step), func() bool {
-			a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryBrowse, Topic: "gone", Max: 10})
+			a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryBrowse, Topic: "gone", Max: 10})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -158,7 +158,7 @@ func TestVirtualClock(t *testing.T) {
 	c.inSync(3)
 	n := c.node(c.follower())
 	first := lease(t, n, "t")
-	advance := &engine.Advance{By: 2 * time.Minute}
+	advance := &proto.Advance{By: 2 * time.Minute}
 	must(t, n, Proposal{Command: advance.AppendTo(nil)})
 	again := must(t, n, Proposal{Command: receiveCommand("t", "g", 1)})
 	if len(again.Deliveries) != 1 || again.Deliveries[0].Count != 2 {
@@ -182,7 +182,7 @@ func TestRealClockIsNotAdvanced(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) { cfg.Peers = nil })
 	c.start("n1")
 	c.leader()
-	advance := &engine.Advance{By: 2 * time.Minute}
+	advance := &proto.Advance{By: 2 * time.Minute}
 	_, err := c.node("n1").Propose(testContext(t), Proposal{Command: advance.AppendTo(nil)})
 	if errs.CodeOf(err) != errs.Unsupported {
 		t.Fatalf("got %v", err)
@@ -195,8 +195,8 @@ func TestCommandsThatAreNotForClients(t *testing.T) {
 	c.start("n1")
 	n := c.node(c.leader())
 	before := n.Status().AppliedIndex
-	for _, cmd := range []engine.Command{
-		&engine.Init{ClusterID: "x"}, &engine.OpenIntake{Node: "n1.x"}, &engine.Shrink{Node: n.id}, &engine.Expand{Node: n.id},
+	for _, cmd := range []proto.Command{
+		&proto.Init{ClusterID: "x"}, &proto.OpenIntake{Node: "n1.x"}, &proto.Shrink{Node: n.id}, &proto.Expand{Node: n.id},
 	} {
 		_, err := n.Propose(testContext(t), Proposal{Command: cmd.AppendTo(nil)})
 		if e := errs.From(err); err == nil || e.Code != errs.BadRequest {

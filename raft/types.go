@@ -110,7 +110,7 @@ type Config struct {
 	MemoryBudget int64
 	// Repair makes the node repair damaged data from the other nodes. Without it, damage that a read finds stops the node.
 	Repair bool
-	// VirtualClock allows engine.Advance commands.
+	// VirtualClock allows proto.Advance commands.
 	VirtualClock bool
 
 	// SyncDelay makes each sync of the log take this much longer: a slower disk, for benchmarks.
@@ -156,7 +156,7 @@ func (d Durability) require() Require {
 // how long a receive may wait (Wait), a channel that ends that wait (Stop), and a timeout for the outcome (Timeout).
 type Proposal = proposal.Proposal
 
-// Reply is the engine.Result of a proposal, with the Index and Term of its entry and the number of Zones that held it.
+// Reply is the proto.Result of a proposal, with the Index and Term of its entry and the number of Zones that held it.
 type Reply = proposal.Reply
 
 // Role is a node's current role in the cluster.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -26,11 +26,11 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 	n = c.node(c.leader())
 	must(t, n, Proposal{Command: publishCommand("t", "1", "2", "3", "4", "5")})
 
-	var limited engine.GroupSettings
+	var limited proto.GroupSettings
 	settings.Groups.Find("rate").Set(&limited, settings.Value{N: 1})
 	settings.Groups.Find("burst").Set(&limited, settings.Value{N: 500})
-	for name, s := range map[string]engine.GroupSettings{"plain": {}, "stream": {}, "limited": limited, "fair": {Fair: true}} {
-		set := engine.GroupSet{Topic: "t", Group: name, Create: true, Settings: &s, Start: engine.Start{Kind: engine.StartBeginning}}
+	for name, s := range map[string]proto.GroupSettings{"plain": {}, "stream": {}, "limited": limited, "fair": {Fair: true}} {
+		set := proto.GroupSet{Topic: "t", Group: name, Create: true, Settings: &s, Start: proto.Start{Kind: proto.StartBeginning}}
 		must(t, n, Proposal{Command: set.AppendTo(nil)})
 	}
 	for _, group := range []string{"plain", "limited", "fair"} {
@@ -38,14 +38,14 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 			t.Errorf("%s: %+v", group, ds)
 		}
 	}
-	read := engine.StreamReadGroup{Group: "stream", Consumer: "c", Count: 1, Streams: []engine.StreamPosition{{Key: "t", New: true}}}
+	read := proto.StreamReadGroup{Group: "stream", Consumer: "c", Count: 1, Streams: []proto.StreamPosition{{Key: "t", New: true}}}
 	for i, want := range []string{"1", "2", "3", "4", "5", "1"} {
 		entry := must(t, n, Proposal{Command: read.AppendTo(nil)}).Stream.Reads[0].Entries[0]
 		if string(entry.Fields[1]) != want {
 			t.Fatalf("XREADGROUP %d: %q, want %s", i, entry.Fields, want)
 		}
 		if i == 0 { // it is now behind the unreadable retries
-			nack := engine.StreamNack{Key: "t", Group: "stream", IDs: []engine.StreamID{entry.ID}, RetryCount: -1}
+			nack := proto.StreamNack{Key: "t", Group: "stream", IDs: []proto.StreamID{entry.ID}, RetryCount: -1}
 			must(t, n, Proposal{Command: nack.AppendTo(nil)})
 		}
 	}
@@ -55,7 +55,7 @@ func TestReadableMessagesDoNotWaitForUnreadableOnes(t *testing.T) {
 		_, readErr = n.Propose(testContext(t), Proposal{Command: read.AppendTo(nil)})
 		return readErr != nil
 	})
-	_, browseErr := n.Query(testContext(t), engine.Query{Kind: engine.QueryBrowse, Topic: "t", Max: 10})
+	_, browseErr := n.Query(testContext(t), proto.Query{Kind: proto.QueryBrowse, Topic: "t", Max: 10})
 	for _, err := range []error{readErr, browseErr} {
 		if err == nil || errs.From(err).Outcome() != errs.None {
 			t.Errorf("a read of unreadable messages: %v", err)

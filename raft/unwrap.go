@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -38,7 +38,7 @@ func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool) e
 	proposal.MarkLoaded(&result)
 	if reply.Result = result; upload != 0 {
 		n.tasks.Go(func() { // delete the upload that held the result; if that fails, it expires by itself
-			_, _ = n.Propose(context.Background(), Proposal{Command: (&engine.UploadAbort{Upload: upload}).AppendTo(nil), Timeout: 5 * time.Second})
+			_, _ = n.Propose(context.Background(), Proposal{Command: (&proto.UploadAbort{Upload: upload}).AppendTo(nil), Timeout: 5 * time.Second})
 		})
 	}
 	return nil
@@ -47,7 +47,7 @@ func (n *Node) unwrap(reply *Reply, reserve func(context.Context, int64) bool) e
 // keepUpload renews an upload's deadline until stop is called. kept ends if that fails.
 func (n *Node) keepUpload(upload uint64) (kept context.Context, stop context.CancelFunc) {
 	const every = limits.UploadIdleMax / 3
-	repeat := (&engine.UploadPart{Upload: upload, Data: []byte{0}}).AppendTo(nil)
+	repeat := (&proto.UploadPart{Upload: upload, Data: []byte{0}}).AppendTo(nil)
 	kept, stop = context.WithCancel(context.Background())
 	started := n.tasks.Go(func() {
 		defer stop()

@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
 func addCommand(key string, fields ...string) []byte {
-	c := &engine.StreamAdd{Key: key}
+	c := &proto.StreamAdd{Key: key}
 	for _, f := range fields {
 		c.Fields = append(c.Fields, []byte(f))
 	}
@@ -20,9 +20,9 @@ func addCommand(key string, fields ...string) []byte {
 }
 
 func readGroupCommand(group string, count uint64, keys ...string) []byte {
-	c := &engine.StreamReadGroup{Group: group, Consumer: "c", Count: count}
+	c := &proto.StreamReadGroup{Group: group, Consumer: "c", Count: count}
 	for _, k := range keys {
-		c.Streams = append(c.Streams, engine.StreamPosition{Key: k, New: true})
+		c.Streams = append(c.Streams, proto.StreamPosition{Key: k, New: true})
 	}
 	return c.AppendTo(nil)
 }
@@ -37,7 +37,7 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 	lead, via := c.roles()
 	keys := []string{"a", "b", "c"}
 	for _, k := range keys {
-		must(t, c.node(lead), Proposal{Command: (&engine.StreamGroup{Op: engine.GroupCreate, Key: k, Group: "g", Create: true, EntriesRead: -1}).AppendTo(nil)})
+		must(t, c.node(lead), Proposal{Command: (&proto.StreamGroup{Op: proto.GroupCreate, Key: k, Group: "g", Create: true, EntriesRead: -1}).AppendTo(nil)})
 	}
 	type result struct {
 		r   Reply
@@ -83,7 +83,7 @@ func TestParkedReadOfSeveralStreams(t *testing.T) {
 	for i := range longpoll.WakeBatch + 1 {
 		all = append(all, wait(i+1, "a", "b"))
 	}
-	must(t, c.node(lead), Proposal{Command: (&engine.StreamGroup{Op: engine.GroupDestroy, Key: "b", Group: "g"}).AppendTo(nil)})
+	must(t, c.node(lead), Proposal{Command: (&proto.StreamGroup{Op: proto.GroupDestroy, Key: "b", Group: "g"}).AppendTo(nil)})
 	for i, got := range all {
 		if r := <-got; errs.CodeOf(r.err) != errs.GroupNotFound && r.r.Code != errs.GroupNotFound {
 			t.Errorf("waiter %d, when a group went: %+v, %v", i, r.r, r.err)
@@ -101,12 +101,12 @@ func TestWaitingRead(t *testing.T) {
 	lead, via := c.roles()
 	must(t, c.node(lead), Proposal{Command: addCommand("a", "n", "old")})
 	type result struct {
-		a   engine.Answer
+		a   proto.Answer
 		err error
 	}
 	read := func(wait time.Duration) chan result {
 		got := make(chan result, 1)
-		q := engine.Query{Kind: engine.QueryStreamRead, Wait: wait, Stream: &engine.StreamQuery{Streams: []engine.StreamPosition{{Key: "a", ID: engine.StreamIDMax}, {Key: "b"}}}}
+		q := proto.Query{Kind: proto.QueryStreamRead, Wait: wait, Stream: &proto.StreamQuery{Streams: []proto.StreamPosition{{Key: "a", ID: proto.StreamIDMax}, {Key: "b"}}}}
 		go func() {
 			a, err := c.node(via).Query(testContext(t), q)
 			got <- result{a, err}
@@ -123,10 +123,10 @@ func TestWaitingRead(t *testing.T) {
 	waiting := func() bool { lead = c.leader(); return probe(c.node(lead)).WaitingReads() == inHand+1 }
 	c.eventually("the reads to wait on the leader", waiting)
 	// Another kind of key in the stream's place ends nothing.
-	must(t, c.node(lead), Proposal{Command: (&engine.StringSet{Key: "b", Value: []byte("x")}).AppendTo(nil)})
+	must(t, c.node(lead), Proposal{Command: (&proto.StringSet{Key: "b", Value: []byte("x")}).AppendTo(nil)})
 	c.leaderBut(lead)
 	c.eventually("the reads to wait on the next leader", waiting)
-	must(t, c.node(via), Proposal{Command: (&engine.KeyDelete{Keys: []string{"b"}}).AppendTo(nil)})
+	must(t, c.node(via), Proposal{Command: (&proto.KeyDelete{Keys: []string{"b"}}).AppendTo(nil)})
 	must(t, c.node(via), Proposal{Command: addCommand("b", "n", "new")})
 	for _, got := range all {
 		if r := <-got; r.err != nil || len(r.a.Stream.Reads) != 2 || len(r.a.Stream.Reads[1].Entries) != 1 {
@@ -139,19 +139,19 @@ func TestWaitingRead(t *testing.T) {
 // Whoever heard from another node that a key has changed reads the new value, though the leader has yet to apply it.
 func TestReadAfterOtherNodesApply(t *testing.T) {
 	t.Run("string", func(t *testing.T) {
-		a := readAfterOthers(t, (&engine.StringSet{Key: "k", Value: []byte("new")}).AppendTo(nil), engine.QueryString)
+		a := readAfterOthers(t, (&proto.StringSet{Key: "k", Value: []byte("new")}).AppendTo(nil), proto.QueryString)
 		if string(a.Value) != "new" {
 			t.Errorf("read %+v", a)
 		}
 	})
 	t.Run("stream", func(t *testing.T) {
-		if a := readAfterOthers(t, addCommand("k", "n", "1"), engine.QueryStreamLen); a.Count != 1 {
+		if a := readAfterOthers(t, addCommand("k", "n", "1"), proto.QueryStreamLen); a.Count != 1 {
 			t.Errorf("read %+v", a)
 		}
 	})
 }
 
-func readAfterOthers(t *testing.T, change []byte, kind engine.QueryKind) *engine.StreamAnswer {
+func readAfterOthers(t *testing.T, change []byte, kind proto.QueryKind) *proto.StreamAnswer {
 	c := ruled(t, nil) // n1 leads
 	held, told := make(chan struct{}), make(chan struct{})
 	release, tell := sync.OnceFunc(func() { close(held) }), sync.OnceFunc(func() { close(told) })
@@ -168,7 +168,7 @@ func readAfterOthers(t *testing.T, change []byte, kind engine.QueryKind) *engine
 			tell() // some changes are told of twice
 		}
 	})
-	for _, cmd := range [][]byte{(&engine.StringSet{Key: "before"}).AppendTo(nil), change} {
+	for _, cmd := range [][]byte{(&proto.StringSet{Key: "before"}).AppendTo(nil), change} {
 		before := c.node("n2").Status().AppliedIndex
 		sets.Go(func() {
 			if _, err := c.node("n1").Propose(testContext(t), Proposal{Command: cmd}); err != nil {
@@ -179,7 +179,7 @@ func readAfterOthers(t *testing.T, change []byte, kind engine.QueryKind) *engine
 	}
 	<-told
 	defer time.AfterFunc(100*time.Millisecond, release).Stop() // a read that does not wait is over by then
-	a, err := c.node("n2").Query(testContext(t), engine.Query{Kind: kind, Topic: "k"})
+	a, err := c.node("n2").Query(testContext(t), proto.Query{Kind: kind, Topic: "k"})
 	if err != nil || a.Stream == nil {
 		t.Fatal(err)
 	}

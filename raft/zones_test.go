@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/insync"
 )
@@ -64,7 +64,7 @@ func TestAllWithAZoneLostAfterProposing(t *testing.T) {
 		result <- err
 	}()
 	c.eventually("the publish to be applied", func() bool {
-		a, err := n.Query(testContext(t), engine.Query{Kind: engine.QueryTopic, Topic: "a"})
+		a, err := n.Query(testContext(t), proto.Query{Kind: proto.QueryTopic, Topic: "a"})
 		return err == nil && len(a.Topics) == 1 && a.Topics[0].Next == 1
 	})
 	unknown := func(err error) {
@@ -99,7 +99,7 @@ func TestReplayedDropsDoNotDelayAZone(t *testing.T) {
 	flapping := c.node("n3").id
 	for i := range 7 {
 		epoch := leader.replica.Engine.InSync().Epoch
-		changes := []engine.Command{&engine.Shrink{Node: flapping, Epoch: epoch}, &engine.Expand{Node: flapping, Epoch: epoch}}
+		changes := []proto.Command{&proto.Shrink{Node: flapping, Epoch: epoch}, &proto.Expand{Node: flapping, Epoch: epoch}}
 		leader.replica.Service.Urge(changes[i%2], nil)
 		c.eventually("the change", func() bool { return c.node("n2").replica.Engine.InSync().Epoch > epoch })
 	}
@@ -143,7 +143,7 @@ func TestDurabilityAll(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	must(t, c.node(lead), Proposal{Command: ackCommand("a", "g", got.Deliveries...)})
-	exec := engine.Exec{Ops: []engine.ExecOp{{Command: &engine.StreamAck{Key: "a", Group: "g", IDs: []engine.StreamID{got.Deliveries[0].Stream}}}}}
+	exec := proto.Exec{Ops: []proto.ExecOp{{Command: &proto.StreamAck{Key: "a", Group: "g", IDs: []proto.StreamID{got.Deliveries[0].Stream}}}}}
 	must(t, c.node(lead), Proposal{Command: exec.AppendTo(nil)})
 }
 

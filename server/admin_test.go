@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -79,7 +79,7 @@ func TestVirtualClock(t *testing.T) {
 	backend := &fakeBackend{}
 	_, base := start(t, Options{Backend: backend, VirtualClock: true})
 	expect(t, call(t, "POST", base+"/v1/clock/advance", []byte(`{"seconds":90061}`)), 200, "")
-	if a, ok := backend.last().(*engine.Advance); !ok || a.By.Seconds() != 90061 {
+	if a, ok := backend.last().(*proto.Advance); !ok || a.By.Seconds() != 90061 {
 		t.Errorf("proposed %+v", backend.last())
 	}
 	for _, body := range []string{`{"seconds":-1}`, `{"seconds":1e3}`, `{"seconds":1.5}`, `{"seconds":99999999999}`, `{"minutes":1}`, `[]`} {
@@ -207,13 +207,13 @@ func TestTopicsAndBrowse(t *testing.T) {
 func TestTopicMetricsTruncated(t *testing.T) {
 	testenv.Bulk(t)
 	for groups, truncated := range map[int]string{2500: "0", groupMetricsMax: "0", groupMetricsMax + 1: "1"} {
-		backend := &fakeBackend{query: func(_ context.Context, q engine.Query) (a engine.Answer, _ error) {
-			if q.Kind == engine.QueryTopic {
-				return engine.Answer{Topics: []engine.TopicInfo{{Name: q.Topic, Groups: groups}}}, nil
+		backend := &fakeBackend{query: func(_ context.Context, q proto.Query) (a proto.Answer, _ error) {
+			if q.Kind == proto.QueryTopic {
+				return proto.Answer{Topics: []proto.TopicInfo{{Name: q.Topic, Groups: groups}}}, nil
 			}
 			from, _ := strconv.Atoi(q.After)
 			for i := from + 1; i <= min(groups, from+min(q.Max, 1000)); i++ {
-				a.Groups = append(a.Groups, engine.GroupInfo{Topic: q.Topic, Name: strconv.Itoa(i), AgeMax: 1500, CountMax: 7})
+				a.Groups = append(a.Groups, proto.GroupInfo{Topic: q.Topic, Name: strconv.Itoa(i), AgeMax: 1500, CountMax: 7})
 			}
 			a.More = from+len(a.Groups) < groups
 			return a, nil
@@ -233,14 +233,14 @@ func TestTopicMetricsTruncated(t *testing.T) {
 
 // TestTopicMetricsWhileDeleted: a topic that goes during a scrape takes nothing of the others along.
 func TestTopicMetricsWhileDeleted(t *testing.T) {
-	backend := &fakeBackend{query: func(_ context.Context, q engine.Query) (engine.Answer, error) {
+	backend := &fakeBackend{query: func(_ context.Context, q proto.Query) (proto.Answer, error) {
 		switch {
-		case q.Kind == engine.QueryTopics:
-			return engine.Answer{Topics: []engine.TopicInfo{{Name: "a", Groups: 1}, {Name: "b", Groups: 1}}}, nil
+		case q.Kind == proto.QueryTopics:
+			return proto.Answer{Topics: []proto.TopicInfo{{Name: "a", Groups: 1}, {Name: "b", Groups: 1}}}, nil
 		case q.Topic == "a":
-			return engine.Answer{}, errs.Of(errs.TopicNotFound)
+			return proto.Answer{}, errs.Of(errs.TopicNotFound)
 		}
-		return engine.Answer{Groups: []engine.GroupInfo{{Topic: q.Topic, Name: "g"}}}, nil
+		return proto.Answer{Groups: []proto.GroupInfo{{Topic: q.Topic, Name: "g"}}}, nil
 	}}
 	_, base := start(t, Options{Backend: backend})
 	r := call(t, "GET", base+"/metrics/topics?match=*", nil)
@@ -321,8 +321,8 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestStatusPage(t *testing.T) {
-	backend := &fakeBackend{status: fakeStatus, query: func(ctx context.Context, q engine.Query) (engine.Answer, error) {
-		return engine.Answer{Topics: []engine.TopicInfo{{Name: "<script>alert(1)</script>", Published: 7}}}, nil
+	backend := &fakeBackend{status: fakeStatus, query: func(ctx context.Context, q proto.Query) (proto.Answer, error) {
+		return proto.Answer{Topics: []proto.TopicInfo{{Name: "<script>alert(1)</script>", Published: 7}}}, nil
 	}}
 	_, base := start(t, Options{Backend: backend})
 	r := call(t, "GET", base+"/", nil)

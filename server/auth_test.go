@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
@@ -45,8 +45,8 @@ func TestScopes(t *testing.T) {
 	}, auth.Limits{})
 	backend := &fakeBackend{status: fakeStatus}
 	_, base := start(t, Options{Backend: backend, Authorizer: a})
-	receipt := engine.NewSealer(fakeSecret).Receipt(engine.Receipt{Topic: 1, Group: 1, Epoch: 1})
-	id := engine.NewSealer(fakeSecret).MessageID(engine.MessageID{})
+	receipt := proto.NewSealer(fakeSecret).Receipt(proto.Receipt{Topic: 1, Group: 1, Epoch: 1})
+	id := proto.NewSealer(fakeSecret).MessageID(proto.MessageID{})
 	for _, c := range []struct {
 		method, path, body string
 		allowed            string
@@ -235,7 +235,7 @@ func TestQuotaOfRefused(t *testing.T) {
 		if full.Load() {
 			return raft.Reply{}, errs.Of(errs.DiskFull)
 		}
-		return raft.Reply{Result: engine.Result{Published: engine.Published{Index: 7, Pos: 1, Count: 1}}}, nil
+		return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 7, Pos: 1, Count: 1}}}, nil
 	}}
 	_, base := start(t, Options{Backend: backend, Authorizer: authenticator(t, map[string]string{"all": "publish"}, auth.Limits{BytesPerDay: 1000})})
 	send := func() reply {

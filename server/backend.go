@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -15,7 +15,7 @@ type Backend interface {
 	// Propose replicates and applies a command and returns its result. Deliveries include their payloads.
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	// Query reads the applied state linearizably.
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 	// Status returns this node's view of the cluster without contacting other nodes.
 	Status() raft.Status
 	// StateHash returns the applied index and the state's hash at that index. Its cost is proportional to the state's size.

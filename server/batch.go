@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"sync"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -16,11 +16,11 @@ import (
 
 // batch is the state of one batch request. It is pooled, so the only allocations per message are header strings.
 type batch struct {
-	messages []engine.NewMessage
+	messages []proto.NewMessage
 	// extents locates each message's body in the request body.
 	extents []extent
 	// ids holds the IDs of the messages stored so far.
-	ids []engine.MessageID
+	ids []proto.MessageID
 	// bodyMax limits each message's body; 0 means limits.MessageBytesMax. longest is the size of the largest accepted body.
 	bodyMax, longest int64
 	// failures has one entry per message of the request: its error, or nil if the message is in messages.
@@ -100,9 +100,9 @@ func (x *exchange) sendBatch() *errs.Error {
 			return e
 		}
 	case len(b.messages) > 0:
-		publish := engine.Publish{Topic: x.Topic, Messages: b.messages}
+		publish := proto.Publish{Topic: x.Topic, Messages: b.messages}
 		command := publish.AppendTo(make([]byte, 0, len(buf.B)+len(b.messages)*64+len(x.Topic)+16))
-		if len(command) > limits.EntryBytesMax-engine.EntryOverhead-64 {
+		if len(command) > limits.EntryBytesMax-proto.EntryOverhead-64 {
 			return errs.New(errs.MessageTooLarge, "the batch has %d bytes once encoded; the limit is %d", len(command), limits.EntryBytesMax)
 		}
 		reply, e := x.publish(command, require)
@@ -166,7 +166,7 @@ func (x *exchange) writeBatch(b *batch, buf *request.Buffer) *errs.Error {
 	return nil
 }
 
-func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
+func (b *batch) appendJSON(dst []byte, sealer *proto.Sealer) []byte {
 	dst = append(dst, `{"results":[`...)
 	sent := 0
 	for i, e := range b.failures {
@@ -202,7 +202,7 @@ func (b *batch) appendJSON(dst []byte, sealer *engine.Sealer) []byte {
 // appendFrames appends the results in the compact framing, one frame per message. A stored message has an empty head and its ID as the
 // body. A failed one has its status and code in the head and the error text as the body. A message stored on behalf of an unavailable
 // region has an empty frame.
-func (b *batch) appendFrames(dst []byte, sealer *engine.Sealer) []byte {
+func (b *batch) appendFrames(dst []byte, sealer *proto.Sealer) []byte {
 	sent := 0
 	var head []byte
 	id := make([]byte, 0, 64)

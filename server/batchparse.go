@@ -8,7 +8,7 @@ import (
 	"net/textproto"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
@@ -81,7 +81,7 @@ func (b *batch) add(head []byte, src source, at extent) *errs.Error {
 		e = b.times.check(msg)
 	}
 	if e == nil && b.regional != nil {
-		var prepared engine.NewMessage
+		var prepared proto.NewMessage
 		prepared, e = b.regional.prepare(*msg, len(b.failures), at.len(), head)
 		msg = &prepared
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
@@ -33,11 +33,11 @@ func (*replay) Close() error { return nil }
 func benchServer(b *testing.B) *Server {
 	b.Helper()
 	s, err := New(Options{Backend: &fakeBackend{propose: func(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-		info, err := engine.Inspect(p.Command)
+		info, err := proto.Inspect(p.Command)
 		if err != nil {
 			return raft.Reply{}, err
 		}
-		return raft.Reply{Index: 1 << 30, Term: 3, Zones: 3, Result: engine.Result{Published: engine.Published{Index: 1 << 30, Count: uint32(info.Messages)}}}, nil
+		return raft.Reply{Index: 1 << 30, Term: 3, Zones: 3, Result: proto.Result{Published: proto.Published{Index: 1 << 30, Count: uint32(info.Messages)}}}, nil
 	}}})
 	if err != nil {
 		b.Fatal(err)

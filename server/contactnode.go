@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -55,7 +55,7 @@ func (c *NodeContact) Topic() string { return c.o.Stream }
 func (c *NodeContact) Fields() []string { return c.o.Fields }
 
 // do applies a stream command and returns the engine's rejection as an error.
-func (c *NodeContact) do(ctx context.Context, command engine.Command) (raft.Reply, error) {
+func (c *NodeContact) do(ctx context.Context, command proto.Command) (raft.Reply, error) {
 	reply, err := c.backend.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)
@@ -65,7 +65,7 @@ func (c *NodeContact) do(ctx context.Context, command engine.Command) (raft.Repl
 
 // Produce implements ContactStore.
 func (c *NodeContact) Produce(ctx context.Context, m ContactMessage) (string, raft.Reply, error) {
-	add := engine.StreamAdd{Key: c.o.Stream, Trim: engine.Trim{By: engine.TrimMaxLen, MaxLen: c.o.Keep, Approx: true}}
+	add := proto.StreamAdd{Key: c.o.Stream, Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: c.o.Keep, Approx: true}}
 	for _, s := range m {
 		add.Fields = append(add.Fields, []byte(s))
 	}
@@ -80,7 +80,7 @@ func (c *NodeContact) Produce(ctx context.Context, m ContactMessage) (string, ra
 func (c *NodeContact) Consume(ctx context.Context, consumer string) (*ContactDelivery, error) {
 	d, err := c.consume(ctx, consumer)
 	if code := errs.CodeOf(err); code == errs.GroupNotFound || code == errs.TopicNotFound {
-		create := engine.StreamGroup{Op: engine.GroupCreate, Key: c.o.Stream, Group: c.o.Group, Create: true, EntriesRead: -1}
+		create := proto.StreamGroup{Op: proto.GroupCreate, Key: c.o.Stream, Group: c.o.Group, Create: true, EntriesRead: -1}
 		if _, err := c.do(ctx, &create); err != nil && errs.From(err).Code != errs.GroupExists {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func (c *NodeContact) Consume(ctx context.Context, consumer string) (*ContactDel
 // the consumer's own entries with a query, because XREADGROUP would reset their idle time and they would never time out.
 func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDelivery, error) {
 	for {
-		held, err := c.pending(ctx, engine.StreamQuery{End: engine.StreamIDMax, Count: 1, Consumer: consumer})
+		held, err := c.pending(ctx, proto.StreamQuery{End: proto.StreamIDMax, Count: 1, Consumer: consumer})
 		if err != nil {
 			return nil, err
 		}
@@ -104,8 +104,8 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 		if own.Idle >= c.o.Timeout.Milliseconds() {
 			break // the pending entry has timed out, so XAUTOCLAIM takes it like any other consumer's
 		}
-		answer, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryStreamRange, Topic: c.o.Stream,
-			Stream: &engine.StreamQuery{Start: own.ID, End: own.ID, Count: 1}})
+		answer, err := c.backend.Query(ctx, proto.Query{Kind: proto.QueryStreamRange, Topic: c.o.Stream,
+			Stream: &proto.StreamQuery{Start: own.ID, End: own.ID, Count: 1}})
 		if err != nil {
 			return nil, err
 		}
@@ -113,13 +113,13 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 			return c.deliveryOf(&answer.Stream.Reads[0].Entries[0], own.Count), nil
 		}
 		// The entry was trimmed or deleted, so remove it from the pending list.
-		if _, err := c.do(ctx, &engine.StreamAck{Key: c.o.Stream, Group: c.o.Group, IDs: []engine.StreamID{own.ID}}); err != nil {
+		if _, err := c.do(ctx, &proto.StreamAck{Key: c.o.Stream, Group: c.o.Group, IDs: []proto.StreamID{own.ID}}); err != nil {
 			return nil, err
 		}
 	}
-	for from := (engine.StreamID{}); ; {
+	for from := (proto.StreamID{}); ; {
 		// Each XAUTOCLAIM scans ten pending entries and returns a cursor for the next.
-		claimed, err := c.do(ctx, &engine.StreamAutoClaim{Key: c.o.Stream, Group: c.o.Group, Consumer: consumer,
+		claimed, err := c.do(ctx, &proto.StreamAutoClaim{Key: c.o.Stream, Group: c.o.Group, Consumer: consumer,
 			MinIdle: c.o.Timeout.Milliseconds(), Start: from, Count: 1})
 		if err != nil {
 			return nil, err
@@ -132,7 +132,7 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 			if e.Deleted {
 				continue
 			}
-			own, err := c.pending(ctx, engine.StreamQuery{Start: e.ID, End: e.ID, Count: 1})
+			own, err := c.pending(ctx, proto.StreamQuery{Start: e.ID, End: e.ID, Count: 1})
 			if err != nil {
 				return nil, err
 			}
@@ -141,12 +141,12 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 			}
 			return c.deliveryOf(e, own[0].Count), nil
 		}
-		if from = claimed.Stream.Next; from == (engine.StreamID{}) {
+		if from = claimed.Stream.Next; from == (proto.StreamID{}) {
 			break
 		}
 	}
-	read, err := c.do(ctx, &engine.StreamReadGroup{Group: c.o.Group, Consumer: consumer, Count: 1,
-		Streams: []engine.StreamPosition{{Key: c.o.Stream, New: true}}})
+	read, err := c.do(ctx, &proto.StreamReadGroup{Group: c.o.Group, Consumer: consumer, Count: 1,
+		Streams: []proto.StreamPosition{{Key: c.o.Stream, New: true}}})
 	if err != nil || read.Stream == nil {
 		return nil, err
 	}
@@ -158,15 +158,15 @@ func (c *NodeContact) consume(ctx context.Context, consumer string) (*ContactDel
 	return nil, nil
 }
 
-func (c *NodeContact) pending(ctx context.Context, q engine.StreamQuery) ([]engine.PendingEntry, error) {
-	answer, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryPendingRange, Topic: c.o.Stream, Group: c.o.Group, Stream: &q})
+func (c *NodeContact) pending(ctx context.Context, q proto.StreamQuery) ([]proto.PendingEntry, error) {
+	answer, err := c.backend.Query(ctx, proto.Query{Kind: proto.QueryPendingRange, Topic: c.o.Stream, Group: c.o.Group, Stream: &q})
 	if err != nil || answer.Stream == nil || answer.Stream.Pending == nil {
 		return nil, err
 	}
 	return answer.Stream.Pending.Entries, nil
 }
 
-func (c *NodeContact) deliveryOf(e *engine.StreamEntry, count uint64) *ContactDelivery {
+func (c *NodeContact) deliveryOf(e *proto.StreamEntry, count uint64) *ContactDelivery {
 	return NewContactDelivery(streamIDText(e.ID), c.o.Fields, func(name string) string {
 		for i := 0; i+1 < len(e.Fields); i += 2 {
 			if string(e.Fields[i]) == name {
@@ -185,11 +185,11 @@ func (c *NodeContact) Acknowledge(ctx context.Context, id string) (int, error) {
 	if !ok || err != nil || err2 != nil {
 		return 0, nil // not a stream ID, so no message has it
 	}
-	reply, err := c.do(ctx, &engine.StreamAck{Key: c.o.Stream, Group: c.o.Group, IDs: []engine.StreamID{{Ms: a, Seq: b}}})
+	reply, err := c.do(ctx, &proto.StreamAck{Key: c.o.Stream, Group: c.o.Group, IDs: []proto.StreamID{{Ms: a, Seq: b}}})
 	if err != nil {
 		return 0, err
 	}
 	return int(reply.Count), nil
 }
 
-func streamIDText(id engine.StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }
+func streamIDText(id proto.StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }

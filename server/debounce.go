@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strconv"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
@@ -23,23 +23,23 @@ func (p *messageHead) addDebounceHeaders() *errs.Error {
 	case p.maxWait > 0 && p.maxWait < p.delay:
 		return errs.New(errs.InvalidHeader, "%s is shorter than the delay of %d seconds", wire.HeaderDebounceMaxWait, p.delay)
 	}
-	e := p.addHeader(engine.HeaderDebounceKey, p.debounceKey)
+	e := p.addHeader(proto.HeaderDebounceKey, p.debounceKey)
 	if e == nil && p.maxWait > 0 {
-		e = p.addHeader(engine.HeaderDebounceMaxWait, strconv.FormatInt(p.maxWait, 10))
+		e = p.addHeader(proto.HeaderDebounceMaxWait, strconv.FormatInt(p.maxWait, 10))
 	}
 	return e
 }
 
-func debounced(m engine.NewMessage) bool {
+func debounced(m proto.NewMessage) bool {
 	return m.Delay > 0 && debounce.In(m.Headers)
 }
 
 // checkDebounce removes a debounce key that can have no effect here, with a warning.
-func (x *exchange) checkDebounce(m *engine.NewMessage) *errs.Error {
+func (x *exchange) checkDebounce(m *proto.NewMessage) *errs.Error {
 	if !debounced(*m) {
 		return nil
 	}
-	switch e := x.s.env.NeedLevel(engine.DebounceLevel, wire.HeaderDebounceKey); {
+	switch e := x.s.env.NeedLevel(proto.DebounceLevel, wire.HeaderDebounceKey); {
 	case x.regional.deferring():
 		x.warnOfDebounce("not debounced: a message that is deferred in another region replaces nothing")
 	case e != nil && e.Code == errs.Unsupported:

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
@@ -43,7 +43,7 @@ func TestDebounce(t *testing.T) {
 	if strings.Count(string(r.body), `"sent"`) != 2 || r.header.Get(wire.HeaderWarning) != "" {
 		t.Errorf("the batch: %v", r)
 	}
-	if s := m.timeline(m.timeline(large).ReplacedBy); s.State != "delayed" || s.Headers[engine.HeaderDebounceKey] != "k" {
+	if s := m.timeline(m.timeline(large).ReplacedBy); s.State != "delayed" || s.Headers[proto.HeaderDebounceKey] != "k" {
 		t.Errorf("the last message: %+v", s)
 	}
 
@@ -91,9 +91,9 @@ func TestDebounceWarnsWhereItHasNoEffect(t *testing.T) {
 			t.Errorf("with the warning %q, the first message is %s", warning, s.State)
 		}
 	}
-	cluster.level.Store(engine.DebounceLevel - 1)
+	cluster.level.Store(proto.DebounceLevel - 1)
 	check(gateway, "not debounced: the gateway", "delayed")
 	check(upgrading, "tercet cluster finalize", "delayed")
-	cluster.level.Store(engine.DebounceLevel)
+	cluster.level.Store(proto.DebounceLevel)
 	check(upgrading, "", "replaced")
 }

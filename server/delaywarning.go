@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -15,7 +15,7 @@ import (
 // warnOfDelays sets the warning header if a message expires at the moment its delay ends. Retention counts from the publish,
 // and the protocol accepts a delay that equals it.
 func (x *exchange) warnOfDelays(messages ...engine.NewMessage) {
-	var topic *engine.TopicSettings
+	var topic *proto.TopicSettings
 	var lost int
 	var delay time.Duration
 	for i := range messages {
@@ -59,11 +59,11 @@ func (x *exchange) warn(text string) {
 
 // topicSettings returns the topic's settings as this node has applied them, or the defaults. A warning is not worth a round
 // trip to the leader.
-func (x *exchange) topicSettings() *engine.TopicSettings {
+func (x *exchange) topicSettings() *proto.TopicSettings {
 	if b, ok := x.s.backend.(request.StaleReader); ok {
-		if a, err := b.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1}); err == nil && len(a.Topics) == 1 {
+		if a, err := b.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: x.Topic, Max: 1}); err == nil && len(a.Topics) == 1 {
 			return &a.Topics[0].Settings
 		}
 	}
-	return new(engine.TopicSettings)
+	return new(proto.TopicSettings)
 }

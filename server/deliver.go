@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/latin1"
@@ -43,7 +43,7 @@ const bodyWithHead = 2 << 10
 const partHeadBytes = 320
 
 // deliver writes messages in the requested format, flushing as the buffer fills.
-func (x *exchange) deliver(f format, messages []engine.Delivery) *errs.Error {
+func (x *exchange) deliver(f format, messages []proto.Delivery) *errs.Error {
 	n := 0
 	size, buffered := int64(0), 0
 	for i := range messages {
@@ -100,16 +100,16 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) *errs.Error {
 			x.Outcome = request.OutcomeGone
 			switch {
 			case errors.Is(err, integrity.ErrUnavailable):
-				x.takeBack(messages[i:i+1], engine.TakeBack, integrity.RedeliveryDelay)
-				if x.takeBack(messages[i+1:], engine.TakeBack, 0); !m.sent {
-					x.takeBack(messages[:i], engine.TakeBack, 0)
+				x.takeBack(messages[i:i+1], proto.TakeBack, integrity.RedeliveryDelay)
+				if x.takeBack(messages[i+1:], proto.TakeBack, 0); !m.sent {
+					x.takeBack(messages[:i], proto.TakeBack, 0)
 				}
 			case m.partsMissing && x.Op == request.OpReceiveID:
 				// A receive by ID may have taken over the lease of a push delivery, which must still
 				// count. Extending the lease by 0 s ends it.
-				x.takeBack(messages[i:], engine.Extend, 0)
+				x.takeBack(messages[i:], proto.Extend, 0)
 			case m.partsMissing:
-				x.takeBack(messages[i:], engine.TakeBack, 0)
+				x.takeBack(messages[i:], proto.TakeBack, 0)
 			}
 			return nil
 		}
@@ -122,8 +122,8 @@ func (x *exchange) deliver(f format, messages []engine.Delivery) *errs.Error {
 
 // takeBack ends the leases of messages whose bodies were not sent. If that fails, the leases expire
 // normally.
-func (x *exchange) takeBack(messages []engine.Delivery, op engine.SettleOp, delay time.Duration) {
-	settle := engine.Settle{Topic: x.Topic, Group: x.Group, Op: op, Visibility: delay}
+func (x *exchange) takeBack(messages []proto.Delivery, op proto.SettleOp, delay time.Duration) {
+	settle := proto.Settle{Topic: x.Topic, Group: x.Group, Op: op, Visibility: delay}
 	for i := range messages {
 		if d := &messages[i]; !d.Gone && d.Receipt.Epoch != 0 { // a peek leases nothing
 			settle.Receipts = append(settle.Receipts, d.Receipt)
@@ -135,7 +135,7 @@ func (x *exchange) takeBack(messages []engine.Delivery, op engine.SettleOp, dela
 }
 
 // mayFillSDKBuffer reports whether the multipart form of the messages may exceed sdkBuffer.
-func mayFillSDKBuffer(messages []engine.Delivery) bool {
+func mayFillSDKBuffer(messages []proto.Delivery) bool {
 	size := 0
 	for i := range messages {
 		d := &messages[i]
@@ -161,7 +161,7 @@ func newBoundary() string {
 type messageWriter struct {
 	x        *exchange
 	f        format
-	sealer   *engine.Sealer
+	sealer   *proto.Sealer
 	boundary string
 	buf      *request.Buffer
 	flushAt  int
@@ -176,7 +176,7 @@ type messageWriter struct {
 	partsMissing bool
 }
 
-func (m *messageWriter) write(d *engine.Delivery) error {
+func (m *messageWriter) write(d *proto.Delivery) error {
 	m.written++
 	b := m.buf.B
 	switch m.f {
@@ -280,7 +280,7 @@ func (m *messageWriter) end() error {
 }
 
 // appendHead appends the headers of a part, each line ended by eol.
-func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []byte {
+func (m *messageWriter) appendHead(b []byte, d *proto.Delivery, eol string) []byte {
 	line := func(name, value string) {
 		b = append(b, name...)
 		b = append(b, ':', ' ')
@@ -316,7 +316,7 @@ func (m *messageWriter) appendHead(b []byte, d *engine.Delivery, eol string) []b
 	return b
 }
 
-func (m *messageWriter) appendLine(b []byte, d *engine.Delivery) []byte {
+func (m *messageWriter) appendLine(b []byte, d *proto.Delivery) []byte {
 	b = append(b, `{"messageId":"`...)
 	b = m.sealer.AppendMessageID(b, d.ID)
 	b = append(b, `","receiptHandle":"`...)

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -24,13 +24,13 @@ import (
 
 // deliveries answers each command by its topic's name.
 func deliveries(_ context.Context, p raft.Proposal) (raft.Reply, error) {
-	command, err := engine.DecodeCommand(p.Command)
+	command, err := proto.DecodeCommand(p.Command)
 	if err != nil {
 		return raft.Reply{}, err
 	}
 	reply := raft.Reply{Index: 7, Term: 3, Zones: 3}
 	switch c := command.(type) {
-	case *engine.Publish:
+	case *proto.Publish:
 		switch c.Topic {
 		case "refused":
 			return reply, errs.Of(errs.NoLeader)
@@ -39,15 +39,15 @@ func deliveries(_ context.Context, p raft.Proposal) (raft.Reply, error) {
 		case "panic":
 			panic("a mistake")
 		}
-		reply.Published = engine.Published{Index: 7, Pos: 1, Count: uint32(len(c.Messages))}
-	case *engine.Settle:
+		reply.Published = proto.Published{Index: 7, Pos: 1, Count: uint32(len(c.Messages))}
+	case *proto.Settle:
 		reply.Codes = []errs.Code{errs.OK}
-	case *engine.Receive:
+	case *proto.Receive:
 		size := map[string]int{"small": 10, "middle": 5 << 10, "large": 300 << 10}[c.Topic]
 		for i := range c.Max {
 			if size > 0 {
-				reply.Deliveries = append(reply.Deliveries, engine.Delivery{ContentType: "text/plain", Body: bytes.Repeat([]byte{byte('a' + i)}, size), Count: 1, PublishedAt: 1,
-					ID: engine.MessageID{Index: 1, Kind: engine.KindPlain}, Receipt: engine.Receipt{Topic: 1, Group: 1, Epoch: 1}})
+				reply.Deliveries = append(reply.Deliveries, proto.Delivery{ContentType: "text/plain", Body: bytes.Repeat([]byte{byte('a' + i)}, size), Count: 1, PublishedAt: 1,
+					ID: proto.MessageID{Index: 1, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 1, Epoch: 1}})
 			}
 		}
 	}
@@ -75,7 +75,7 @@ func TestDirectAnswers(t *testing.T) {
 	defer s.Close()
 	base := "http://" + l.Addr().String()
 	host := strings.TrimPrefix(base, "http://")
-	receipt := engine.NewSealer(fakeSecret).Receipt(engine.Receipt{Topic: 1, Group: 1, Epoch: 1})
+	receipt := proto.NewSealer(fakeSecret).Receipt(proto.Receipt{Topic: 1, Group: 1, Epoch: 1})
 	request := func(method, path, body string, headers ...string) string {
 		head := method + " /api/v3/topic/" + path + " HTTP/1.1\r\nHost: " + host + "\r\nX-Request-Id: one\r\n"
 		for _, h := range headers {
@@ -213,7 +213,7 @@ func TestDirectHeads(t *testing.T) {
 			t.Fatalf("%q: %v, %v", head, res, err)
 		}
 		io.Copy(io.Discard, res.Body)
-		p := backend.commands[i].(*engine.Publish)
+		p := backend.commands[i].(*proto.Publish)
 		got = append(got, fmt.Sprintf("%s %s %d %s", p.Topic, p.Messages[0].ContentType, len(p.Messages[0].Headers), p.Messages[0].Key))
 	}
 	want := []string{"t0 text/plain 0 ", "t1 text/plain 0 ", "t2 text/html 1 ", "t3 application/octet-stream 0 k"}

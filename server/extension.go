@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server/auth"
@@ -32,7 +32,7 @@ type Extension struct {
 	// CheckHold, if set, may refuse a publish that asks to lease its own message, before anything is stored. deployment may be empty.
 	CheckHold func(ctx context.Context, topic, group, deployment string) error
 	// PlanRedrive, if set, returns the consequences of each step of a redrive, before that step. It is not for applications.
-	PlanRedrive func(ctx context.Context, step *engine.Parked, first bool) []wire.Finding
+	PlanRedrive func(ctx context.Context, step *proto.Parked, first bool) []wire.Finding
 	// Pages, if set, serves GET / in place of the status page, and the paths below /console/. They need no token.
 	Pages http.Handler
 }
@@ -92,15 +92,15 @@ func (c *Call) Allows(access Access, pattern string) error {
 
 // Message returns the message, without a body, that a send with these headers would publish. It returns the send's error, and also rejects
 // a header that a send would drop. The names must be in canonical form.
-func (c *Call) Message(h http.Header) (engine.NewMessage, error) {
+func (c *Call) Message(h http.Header) (proto.NewMessage, error) {
 	for name, values := range h {
 		switch {
 		case !request.ValidToken(name):
-			return engine.NewMessage{}, errs.New(errs.InvalidHeader, "%q is not a header name", name)
+			return proto.NewMessage{}, errs.New(errs.InvalidHeader, "%q is not a header name", name)
 		case slices.ContainsFunc(values, func(v string) bool { return !request.ValidValue(v) }):
-			return engine.NewMessage{}, errs.New(errs.InvalidHeader, "%s has a control character", name)
+			return proto.NewMessage{}, errs.New(errs.InvalidHeader, "%s has a control character", name)
 		case !interpreted(name) && (!stored(name) || c.dropped.has(name)):
-			return engine.NewMessage{}, errs.New(errs.InvalidHeader, "%s is not stored with messages", name)
+			return proto.NewMessage{}, errs.New(errs.InvalidHeader, "%s is not stored with messages", name)
 		}
 	}
 	m, e := parseMessage(h, *c.dropped)

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -37,7 +37,7 @@ func newBlocking() *blocking {
 		b.entered <- struct{}{}
 		select {
 		case <-b.release:
-			return raft.Reply{Result: engine.Result{Published: engine.Published{Index: 1, Count: 1}}, Index: 1, Term: 1, Zones: 3}, nil
+			return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 1, Count: 1}}, Index: 1, Term: 1, Zones: 3}, nil
 		case <-ctx.Done():
 			return raft.Reply{}, errs.Of(errs.OutcomeUnknown).With(ctx.Err())
 		case <-p.Stop:

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -15,14 +15,14 @@ import (
 // every code, and deliveries with fixed times for golden files.
 type fakeBackend struct {
 	propose func(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	query   func(ctx context.Context, q engine.Query) (engine.Answer, error)
+	query   func(ctx context.Context, q proto.Query) (proto.Answer, error)
 	status  raft.Status
 	ready   error
 	live    error
 	change  func(ctx context.Context, verb, name string) error
 
 	mu       sync.Mutex
-	commands []engine.Command
+	commands []proto.Command
 	// toLead is who leads after Status was asked leaderless times more.
 	toLead     string
 	leaderless int
@@ -39,7 +39,7 @@ func (f *fakeBackend) Propose(ctx context.Context, p raft.Proposal) (raft.Reply,
 		}
 		return f.propose(ctx, p)
 	}
-	command, err := engine.DecodeCommand(p.Command)
+	command, err := proto.DecodeCommand(p.Command)
 	if err != nil {
 		return raft.Reply{}, errs.Of(errs.Internal).With(err)
 	}
@@ -48,22 +48,22 @@ func (f *fakeBackend) Propose(ctx context.Context, p raft.Proposal) (raft.Reply,
 	f.mu.Unlock()
 	reply := raft.Reply{Index: 7, Term: 3, Zones: 3}
 	switch c := command.(type) {
-	case *engine.Publish:
-		reply.Published = engine.Published{Index: 7, Pos: 1, Count: uint32(len(c.Messages))}
-	case *engine.Settle:
+	case *proto.Publish:
+		reply.Published = proto.Published{Index: 7, Pos: 1, Count: uint32(len(c.Messages))}
+	case *proto.Settle:
 		reply.Codes = []errs.Code{errs.OK}
 	}
 	return reply, nil
 }
 
-func (f *fakeBackend) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (f *fakeBackend) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if f.query != nil {
 		return f.query(ctx, q)
 	}
-	return engine.Answer{}, nil
+	return proto.Answer{}, nil
 }
 
-func (f *fakeBackend) QueryMember(ctx context.Context, _ string, q engine.Query) (engine.Answer, error) {
+func (f *fakeBackend) QueryMember(ctx context.Context, _ string, q proto.Query) (proto.Answer, error) {
 	return f.Query(ctx, q)
 }
 
@@ -116,7 +116,7 @@ func (f *fakeBackend) TransferLeadership(ctx context.Context, name string) error
 }
 
 // last returns the last command that was proposed.
-func (f *fakeBackend) last() engine.Command {
+func (f *fakeBackend) last() proto.Command {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.commands) == 0 {
@@ -143,12 +143,12 @@ func TestNothingUnnamed(t *testing.T) {
 
 // TestChangesOnlyWhatDiffers: a PATCH leaves alone what others set at the same time.
 func TestChangesOnlyWhatDiffers(t *testing.T) {
-	f := &fakeBackend{query: func(context.Context, engine.Query) (engine.Answer, error) {
-		return engine.Answer{Groups: []engine.GroupInfo{{Topic: "t", Name: "g", Settings: engine.GroupSettings{MaxDeliveries: 3}}}}, nil
+	f := &fakeBackend{query: func(context.Context, proto.Query) (proto.Answer, error) {
+		return proto.Answer{Groups: []proto.GroupInfo{{Topic: "t", Name: "g", Settings: proto.GroupSettings{MaxDeliveries: 3}}}}, nil
 	}}
 	_, base := start(t, Options{Backend: f})
 	expect(t, call(t, "PATCH", base+"/v1/topics/t/groups/g", []byte(`{"maxConcurrency":5,"maxDeliveries":3}`)), 200, "")
-	if set, ok := f.commands[0].(*engine.GroupSet); !ok || set.Only != engine.OnlyMaxConcurrency || set.Settings.MaxConcurrency != 5 {
+	if set, ok := f.commands[0].(*proto.GroupSet); !ok || set.Only != proto.OnlyMaxConcurrency || set.Settings.MaxConcurrency != 5 {
 		t.Errorf("proposed: %+v", f.commands[0])
 	}
 }

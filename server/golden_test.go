@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -110,21 +110,21 @@ func TestRefusalBodies(t *testing.T) {
 	var b bytes.Buffer
 	for _, r := range []struct {
 		method, path, body string
-		result             engine.Result
+		result             proto.Result
 	}{
-		{"POST", "/consumer/g", "", engine.Result{Code: errs.ConcurrencyLimit, Inflight: 7, Count: 7}},
-		{"POST", "/consumer/g", "", engine.Result{Code: errs.UnsettledLimit, Inflight: 100000, RetryAfter: 1500 * time.Millisecond}},
-		{"POST", "/consumer/g/id/ID", "", engine.Result{Code: errs.Duplicate, Original: engine.MessageID{Index: 9, Pos: 2, Kind: engine.KindPlain}}},
-		{"POST", "/consumer/g/id/ID", "", engine.Result{Code: errs.LeasedElsewhere, RetryAfter: 41001 * time.Millisecond}},
-		{"POST", "/consumer/g/id/ID", "", engine.Result{Code: errs.NotYetVisible, RetryAfter: time.Hour}},
-		{"DELETE", "/consumer/g/lease/RECEIPT", "", engine.Result{Codes: []errs.Code{errs.NotHolder}}},
-		{"PATCH", "/consumer/g/lease/RECEIPT", `{"visibilityTimeoutSeconds":60}`, engine.Result{Codes: []errs.Code{errs.ExtendPastExpiry}, ExpiresAt: 1767225600123}},
+		{"POST", "/consumer/g", "", proto.Result{Code: errs.ConcurrencyLimit, Inflight: 7, Count: 7}},
+		{"POST", "/consumer/g", "", proto.Result{Code: errs.UnsettledLimit, Inflight: 100000, RetryAfter: 1500 * time.Millisecond}},
+		{"POST", "/consumer/g/id/ID", "", proto.Result{Code: errs.Duplicate, Original: proto.MessageID{Index: 9, Pos: 2, Kind: proto.KindPlain}}},
+		{"POST", "/consumer/g/id/ID", "", proto.Result{Code: errs.LeasedElsewhere, RetryAfter: 41001 * time.Millisecond}},
+		{"POST", "/consumer/g/id/ID", "", proto.Result{Code: errs.NotYetVisible, RetryAfter: time.Hour}},
+		{"DELETE", "/consumer/g/lease/RECEIPT", "", proto.Result{Codes: []errs.Code{errs.NotHolder}}},
+		{"PATCH", "/consumer/g/lease/RECEIPT", `{"visibilityTimeoutSeconds":60}`, proto.Result{Codes: []errs.Code{errs.ExtendPastExpiry}, ExpiresAt: 1767225600123}},
 	} {
 		backend := &fakeBackend{propose: func(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 			return raft.Reply{Result: r.result}, nil
 		}}
-		sealer := engine.NewSealer(fakeSecret)
-		path := strings.NewReplacer("ID", sealer.MessageID(engine.MessageID{Index: 8, Kind: engine.KindPlain}), "RECEIPT", sealer.Receipt(engine.Receipt{Topic: 1, Group: 1, Epoch: 1})).Replace(r.path)
+		sealer := proto.NewSealer(fakeSecret)
+		path := strings.NewReplacer("ID", sealer.MessageID(proto.MessageID{Index: 8, Kind: proto.KindPlain}), "RECEIPT", sealer.Receipt(proto.Receipt{Topic: 1, Group: 1, Epoch: 1})).Replace(r.path)
 		res := record(t, backend, r.method, "/api/v3/topic/orders"+path, []byte(r.body), "Accept", wire.MediaMultipart, wire.HeaderMaxConcurrency, "7")
 		text := regexp.MustCompile(`"requestedExpiresAt":"[^"]*"`).ReplaceAll(res.Body.Bytes(), []byte(`"requestedExpiresAt":"NOW + 60 s"`))
 		res.Body = bytes.NewBuffer(text)
@@ -137,25 +137,25 @@ func TestRefusalBodies(t *testing.T) {
 
 // TestAnswerForms shows one answer in each of the three forms.
 func TestAnswerForms(t *testing.T) {
-	deliveries := []engine.Delivery{
+	deliveries := []proto.Delivery{
 		{
-			ID: engine.MessageID{Index: 8, Pos: 1, Kind: engine.KindPlain}, Receipt: engine.Receipt{Topic: 1, Group: 2, Offset: 3, Epoch: 4}, Count: 1,
+			ID: proto.MessageID{Index: 8, Pos: 1, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 2, Offset: 3, Epoch: 4}, Count: 1,
 			PublishedAt: 1767225600123, ExpiresAt: 1767312000123, ContentType: "application/json",
-			Headers: []engine.Header{{Name: "traceparent", Value: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}, {Name: "x-order", Value: `"quoted" \ back`}},
+			Headers: []proto.Header{{Name: "traceparent", Value: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}, {Name: "x-order", Value: `"quoted" \ back`}},
 			Body:    []byte(`{"order":1}`),
 		},
 		{
-			ID: engine.MessageID{Index: 8, Pos: 2, Kind: engine.KindPlain}, Receipt: engine.Receipt{Topic: 1, Group: 2, Offset: 4, Epoch: 5}, Count: 1,
+			ID: proto.MessageID{Index: 8, Pos: 2, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 2, Offset: 4, Epoch: 5}, Count: 1,
 			Gone: true, Body: []byte("expired meanwhile: must not be shown"),
 		},
 		{
-			ID: engine.MessageID{Index: 1 << 40, Pos: 99, Kind: engine.KindPlain}, Receipt: engine.Receipt{Topic: 1, Group: 2, Offset: 5, Epoch: 6}, Count: 12,
+			ID: proto.MessageID{Index: 1 << 40, Pos: 99, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 2, Offset: 5, Epoch: 6}, Count: 12,
 			PublishedAt: 1767225600000, ContentType: "bad\r\nX-Injected: yes",
-			Headers: []engine.Header{{Name: "bad name", Value: "x"}, {Name: "x-bad-value", Value: "a\r\nb: c"}},
+			Headers: []proto.Header{{Name: "bad name", Value: "x"}, {Name: "x-bad-value", Value: "a\r\nb: c"}},
 		},
 	}
 	backend := &fakeBackend{propose: func(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-		return raft.Reply{Result: engine.Result{Deliveries: deliveries}}, nil
+		return raft.Reply{Result: proto.Result{Deliveries: deliveries}}, nil
 	}}
 	var b bytes.Buffer
 	for _, accept := range []string{wire.MediaMultipart, wire.MediaNDJSON, wire.MediaBatch} {

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -23,7 +23,7 @@ type hold struct {
 }
 
 // parseHold parses the headers with which a publisher asks to lease its own message m. It returns nil if they are absent.
-func parseHold(h http.Header, m *engine.NewMessage) (*hold, *errs.Error) {
+func parseHold(h http.Header, m *proto.NewMessage) (*hold, *errs.Error) {
 	group, present, e := singleHeader(h, wire.HeaderHoldGroup)
 	if e != nil || !present && h[wire.HeaderHoldVisibility] == nil {
 		return nil, e
@@ -69,19 +69,19 @@ func holdForbidden() *errs.Error {
 }
 
 // withHold wraps a publish command so that it also leases the message to the publisher, if the request asked for that.
-func (x *exchange) withHold(publish engine.Command) engine.Command {
+func (x *exchange) withHold(publish proto.Command) proto.Command {
 	if x.hold == nil {
 		return publish
 	}
-	return &engine.Hold{Topic: x.Topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.clientName(), Publish: publish}
+	return &proto.Hold{Topic: x.Topic, Group: x.hold.group, Visibility: x.hold.visibility, By: x.clientName(), Publish: publish}
 }
 
 // writeHeld responds to a publish that asked to lease its own message.
-func (x *exchange) writeHeld(reply raft.Reply, sealer *engine.Sealer) {
+func (x *exchange) writeHeld(reply raft.Reply, sealer *proto.Sealer) {
 	id := reply.Published.ID(0)
 	sent := wire.SentHeld{MessageID: sealer.MessageID(id), Hold: wire.Hold{ConsumerGroup: x.hold.group}}
 	switch h := &sent.Hold; {
-	case id.Kind == engine.KindDuplicate:
+	case id.Kind == proto.KindDuplicate:
 		h.Status = "duplicate"
 		if id.OriginalIndex != seal.UnknownOriginal {
 			h.OriginalMessageID = sealer.MessageID(id.Original())

@@ -1,7 +1,7 @@
 package server
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
@@ -22,16 +22,16 @@ func (s *Server) optionalKeys(header string) (available bool, e *errs.Error) {
 
 // checkKey rejects a message with a message key if the backend does not support keys. Until the cluster's upgrade is finalized, it removes
 // a concurrency key from the message instead, and reports that.
-func (s *Server) checkKey(m *engine.NewMessage) (dropped bool, e *errs.Error) {
+func (s *Server) checkKey(m *proto.NewMessage) (dropped bool, e *errs.Error) {
 	// Header parsing appends the message key and the concurrency key last, so only the last header needs checking.
 	endsWith := func(name string) bool { return len(m.Headers) > 0 && m.Headers[len(m.Headers)-1].Name == name }
-	if endsWith(engine.HeaderConcurrencyKey) {
+	if endsWith(proto.HeaderConcurrencyKey) {
 		if available, e := s.optionalKeys(wire.HeaderConcurrencyKey); available || e != nil {
 			return false, e
 		}
 		m.Headers, dropped = m.Headers[:len(m.Headers)-1], true
 	}
-	if endsWith(engine.HeaderKey) {
+	if endsWith(proto.HeaderKey) {
 		e = s.env.NeedKeys(wire.HeaderKey)
 	}
 	return dropped, e
@@ -69,10 +69,10 @@ func (p *messageHead) addKeyHeaders() (e *errs.Error) {
 		return errs.New(errs.InvalidHeader, "a message has one key, but %s and %s differ", wire.HeaderKey, wire.HeaderConcurrencyKey)
 	}
 	if p.key != "" {
-		e = p.addHeader(engine.HeaderKey, p.key)
+		e = p.addHeader(proto.HeaderKey, p.key)
 	}
 	if e == nil && p.concurrencyKey != "" {
-		e = p.addHeader(engine.HeaderConcurrencyKey, p.concurrencyKey)
+		e = p.addHeader(proto.HeaderConcurrencyKey, p.concurrencyKey)
 	}
 	return e
 }

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -83,7 +83,7 @@ func TestHoldCoalescingAndHandoff(t *testing.T) {
 	}
 }
 
-// unfinalized is a cluster below engine.KeyLevel until done is set.
+// unfinalized is a cluster below proto.KeyLevel until done is set.
 type unfinalized struct {
 	Backend
 	done *atomic.Bool
@@ -91,9 +91,9 @@ type unfinalized struct {
 
 func (u unfinalized) FeatureLevel() uint32 {
 	if u.done.Load() {
-		return engine.KeyLevel
+		return proto.KeyLevel
 	}
-	return engine.KeyLevel - 1
+	return proto.KeyLevel - 1
 }
 
 // The last release ignored the concurrency key, so a sender of it must keep working during an upgrade.

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -25,13 +25,13 @@ const largeMemory = 2 * limits.PartBytes
 const cleanupTimeout = 5 * time.Second
 
 type partLoader interface {
-	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
+	LoadPart(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error)
 }
 
 // sendLarge stores a message that is too large for one command. It proposes one part at a time, so memory use is independent of the
 // size. prefix is the part of the body that was already read. The message is invisible until the commit, so an earlier failure has no
 // effect.
-func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.Require) *errs.Error {
+func (x *exchange) sendLarge(msg proto.NewMessage, prefix []byte, require raft.Require) *errs.Error {
 	u := upload{x: x, require: require, msg: msg, from: x.R.Body, length: x.R.ContentLength, client: true}
 	e := u.run(prefix)
 	x.SetWriteDeadline(0)
@@ -45,7 +45,7 @@ func (x *exchange) sendLarge(msg engine.NewMessage, prefix []byte, require raft.
 type upload struct {
 	x       *exchange
 	require raft.Require
-	msg     engine.NewMessage
+	msg     proto.NewMessage
 	// from is the reader of the message body, and length is the body's size or -1 if unknown. client is set if that reader is the client's
 	// connection, which must be closed unless the whole body is read.
 	from   io.Reader
@@ -84,7 +84,7 @@ func (u *upload) run(prefix []byte) (e *errs.Error) {
 func (u *upload) store(prefix []byte) *errs.Error {
 	var key string
 	for _, h := range u.msg.Headers {
-		if h.Name == engine.HeaderKey || h.Name == engine.HeaderConcurrencyKey {
+		if h.Name == proto.HeaderKey || h.Name == proto.HeaderConcurrencyKey {
 			key = h.Value
 		}
 	}
@@ -93,7 +93,7 @@ func (u *upload) store(prefix []byte) *errs.Error {
 	u.x.R = plain.WithContext(seal.WithUpload(plain.Context(), u.x.Topic, key))
 	e := u.steps(prefix)
 	if e != nil && u.id != 0 && !u.committing {
-		u.x.cleanUp(&engine.UploadAbort{Upload: u.id}, raft.Majority, "cannot abort a failed upload; it will expire")
+		u.x.cleanUp(&proto.UploadAbort{Upload: u.id}, raft.Majority, "cannot abort a failed upload; it will expire")
 	}
 	return e
 }
@@ -103,7 +103,7 @@ func (u *upload) steps(prefix []byte) *errs.Error {
 	// Require the publish's durability already for the command that opens the upload, not only for its commit. If the idempotency key is a
 	// duplicate, no other command follows, so this reply must have that durability. Also, a durability that cannot be reached then fails
 	// before the client sends the body.
-	reply, e := u.propose(&engine.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
+	reply, e := u.propose(&proto.UploadOpen{Topic: x.Topic, Key: u.msg.Key, Deployment: u.msg.Deployment}, u.require)
 	if e != nil {
 		x.CloseConn = x.CloseConn || u.client
 		return u.notStored(e)
@@ -127,14 +127,14 @@ func (u *upload) steps(prefix []byte) *errs.Error {
 		}
 	}
 	u.committing = true
-	u.reply, e = u.propose(x.withHold(&engine.UploadCommit{Upload: u.id, Message: u.msg, Parts: u.parts, Bytes: u.bytes, CRC: u.crc}), u.require)
+	u.reply, e = u.propose(x.withHold(&proto.UploadCommit{Upload: u.id, Message: u.msg, Parts: u.parts, Bytes: u.bytes, CRC: u.crc}), u.require)
 	if e != nil && e.Outcome() == errs.None {
 		u.committing = false
 	}
 	return e
 }
 
-func (u *upload) propose(c engine.Command, require raft.Require) (raft.Reply, *errs.Error) {
+func (u *upload) propose(c proto.Command, require raft.Require) (raft.Reply, *errs.Error) {
 	return u.x.store(c.AppendTo(nil), require)
 }
 
@@ -180,7 +180,7 @@ func (u *upload) body(prefix []byte) *errs.Error {
 		if len(part) == 0 {
 			break
 		}
-		if _, e := u.propose(&engine.UploadPart{Upload: u.id, Number: u.parts, Data: part}, raft.Majority); e != nil {
+		if _, e := u.propose(&proto.UploadPart{Upload: u.id, Number: u.parts, Data: part}, raft.Majority); e != nil {
 			return u.notStored(e)
 		}
 		u.parts++
@@ -222,7 +222,7 @@ func (u *upload) discard() *errs.Error {
 const discardBuffer = 32 << 10
 
 // cleanUp applies a command that undoes part of a failed request, even if the client has disconnected. It only logs a failure.
-func (x *exchange) cleanUp(c engine.Command, require raft.Require, failure string) {
+func (x *exchange) cleanUp(c proto.Command, require raft.Require, failure string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.R.Context()), cleanupTimeout)
 	defer cancel()
 	reply, err := x.Backend.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil), Require: require})
@@ -235,7 +235,7 @@ func (x *exchange) cleanUp(c engine.Command, require raft.Require, failure strin
 }
 
 // largeBody writes a large message's body to w one part at a time, and verifies its size and checksum.
-func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
+func (m *messageWriter) largeBody(w io.Writer, d *proto.Delivery) error {
 	parts, ok := m.x.s.backend.(partLoader)
 	if !ok {
 		return errs.New(errs.Unsupported, "this backend cannot read large messages")
@@ -264,7 +264,7 @@ func (m *messageWriter) largeBody(w io.Writer, d *engine.Delivery) error {
 
 // writeLarge writes a large message whose headers are in the buffer. On an error it aborts the connection, so that the client cannot
 // mistake a partial body for a complete one.
-func (m *messageWriter) writeLarge(d *engine.Delivery) error {
+func (m *messageWriter) writeLarge(d *proto.Delivery) error {
 	if err := m.flush(true); err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -221,7 +221,7 @@ func TestLargeDurability(t *testing.T) {
 		if p.Require == raft.AllZones {
 			return raft.Reply{}, errs.Of(errs.ZonesUnavailable)
 		}
-		return raft.Reply{Result: engine.Result{Published: engine.Published{Index: 7, Pos: 1, Count: 1}}}, nil
+		return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 7, Pos: 1, Count: 1}}}, nil
 	}
 	_, base := start(t, Options{Backend: backend})
 	// In a batch, so that the body has been read when the answer comes.
@@ -239,7 +239,7 @@ type partsBackend struct {
 	fail error
 }
 
-func (b *partsBackend) LoadPart(_ context.Context, d *engine.Delivery, number uint32) ([]byte, error) {
+func (b *partsBackend) LoadPart(_ context.Context, d *proto.Delivery, number uint32) ([]byte, error) {
 	if number == d.Large.Parts-1 && b.fail != nil {
 		return nil, b.fail
 	}
@@ -251,9 +251,9 @@ func TestLargeBreaksOff(t *testing.T) {
 	for name, fail := range map[string]error{"part missing": errs.Of(errs.MessageNotFound), "wrong checksum": nil} {
 		backend := &partsBackend{&fakeBackend{}, fail}
 		backend.propose = func(context.Context, raft.Proposal) (raft.Reply, error) {
-			d := engine.Delivery{ID: engine.MessageID{Index: 1, Kind: engine.KindPlain}, Receipt: engine.Receipt{Topic: 1, Group: 1, Epoch: 1}, Count: 1, PublishedAt: 1,
-				Large: &engine.Large{Upload: 1, Parts: 3, Bytes: 3 * limits.PartBytes, CRC: 1}}
-			return raft.Reply{Result: engine.Result{Deliveries: []engine.Delivery{d}}}, nil
+			d := proto.Delivery{ID: proto.MessageID{Index: 1, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 1, Epoch: 1}, Count: 1, PublishedAt: 1,
+				Large: &proto.Large{Upload: 1, Parts: 3, Bytes: 3 * limits.PartBytes, CRC: 1}}
+			return raft.Reply{Result: proto.Result{Deliveries: []proto.Delivery{d}}}, nil
 		}
 		_, base := start(t, Options{Backend: backend})
 		for _, form := range []string{wire.MediaMultipart, wire.MediaNDJSON, wire.MediaBatch} {
@@ -281,7 +281,7 @@ type lateBackend struct {
 	fail error
 }
 
-func (b *lateBackend) LoadPart(_ context.Context, _ *engine.Delivery, number uint32) ([]byte, error) {
+func (b *lateBackend) LoadPart(_ context.Context, _ *proto.Delivery, number uint32) ([]byte, error) {
 	if number < b.has {
 		return make([]byte, limits.PartBytes), nil
 	}
@@ -304,32 +304,32 @@ func TestLateIsNoDelivery(t *testing.T) {
 		"gone":             {fail: errs.Of(errs.MessageNotFound), visibility: "30", want: "[]"},
 		"behind at a peek": {fail: late, visibility: "0", want: "[]"},
 	} {
-		deliveries := func(epoch uint64) []engine.Delivery {
-			ds := make([]engine.Delivery, 4)
+		deliveries := func(epoch uint64) []proto.Delivery {
+			ds := make([]proto.Delivery, 4)
 			for i := range ds {
-				ds[i] = engine.Delivery{ID: engine.MessageID{Index: 1, Kind: engine.KindPlain}, Receipt: engine.Receipt{Topic: 1, Group: 1, Offset: uint64(i + 1), Epoch: epoch}, Count: 1, PublishedAt: 1}
+				ds[i] = proto.Delivery{ID: proto.MessageID{Index: 1, Kind: proto.KindPlain}, Receipt: proto.Receipt{Topic: 1, Group: 1, Offset: uint64(i + 1), Epoch: epoch}, Count: 1, PublishedAt: 1}
 			}
 			ds[0].Body = []byte("the first")
-			ds[1].Large = &engine.Large{Upload: 1, Parts: 3, Bytes: 3 * limits.PartBytes, CRC: 1}
+			ds[1].Large = &proto.Large{Upload: 1, Parts: 3, Bytes: 3 * limits.PartBytes, CRC: 1}
 			ds[2].Gone = true
 			return ds
 		}
 		var mu sync.Mutex
 		taken := []uint64{}
 		backend := &lateBackend{&fakeBackend{}, c.has, c.fail}
-		backend.query = func(context.Context, engine.Query) (engine.Answer, error) {
-			return engine.Answer{Messages: deliveries(0)}, nil
+		backend.query = func(context.Context, proto.Query) (proto.Answer, error) {
+			return proto.Answer{Messages: deliveries(0)}, nil
 		}
 		backend.propose = func(_ context.Context, p raft.Proposal) (raft.Reply, error) {
-			command, err := engine.DecodeCommand(p.Command)
+			command, err := proto.DecodeCommand(p.Command)
 			if err != nil {
 				return raft.Reply{}, err
 			}
-			s, ok := command.(*engine.Settle)
+			s, ok := command.(*proto.Settle)
 			if !ok {
-				return raft.Reply{Result: engine.Result{Deliveries: deliveries(7)}}, nil
+				return raft.Reply{Result: proto.Result{Deliveries: deliveries(7)}}, nil
 			}
-			if (s.Op == engine.TakeBack) == c.byID || s.Visibility != 0 || s.Topic != "t" || s.Group != "g" {
+			if (s.Op == proto.TakeBack) == c.byID || s.Visibility != 0 || s.Topic != "t" || s.Group != "g" {
 				t.Errorf("%s: proposed %+v", name, s)
 			}
 			mu.Lock()
@@ -337,12 +337,12 @@ func TestLateIsNoDelivery(t *testing.T) {
 			for _, r := range s.Receipts {
 				taken = append(taken, r.Offset)
 			}
-			return raft.Reply{Result: engine.Result{Codes: make([]errs.Code, len(s.Receipts))}}, nil
+			return raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(s.Receipts))}}, nil
 		}
 		_, base := start(t, Options{Backend: backend})
 		path := base + "/api/v3/topic/t/consumer/g"
 		if c.byID {
-			path += "/id/" + engine.NewSealer(fakeSecret).MessageID(engine.MessageID{Index: 1, Kind: engine.KindPlain})
+			path += "/id/" + proto.NewSealer(fakeSecret).MessageID(proto.MessageID{Index: 1, Kind: proto.KindPlain})
 		}
 		req, err := http.NewRequest("POST", path, nil)
 		if err != nil {

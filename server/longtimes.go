@@ -3,7 +3,7 @@ package server
 import (
 	"cmp"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
@@ -14,13 +14,13 @@ import (
 type longTimes struct {
 	x *exchange
 	// topic is set once the topic's settings have been read, and failure if the leader could not be asked.
-	topic   *engine.TopicSettings
+	topic   *proto.TopicSettings
 	failure *errs.Error
 }
 
 // check returns an error if the message's retention or delay needs a raised limit that the topic does
 // not have. It may set the message's retention: see outlastDelay.
-func (l *longTimes) check(m *engine.NewMessage) *errs.Error {
+func (l *longTimes) check(m *proto.NewMessage) *errs.Error {
 	if l.x.regional.deferring() {
 		return nil // the home region checks the message when it arrives there
 	}
@@ -44,7 +44,7 @@ func (l *longTimes) check(m *engine.NewMessage) *errs.Error {
 
 // outlastDelay makes the default retention count from the end of a delay that would use it up, in a
 // topic with a raised limit. Only delays from a day are examined, which keeps others fast.
-func (l *longTimes) outlastDelay(m *engine.NewMessage) {
+func (l *longTimes) outlastDelay(m *proto.NewMessage) {
 	if !m.RetentionDefault || m.Delay < limits.RetentionDefault {
 		return
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -36,7 +36,7 @@ func TestLostMessagesAreReported(t *testing.T) {
 func TestOwnSettingsUnderAnOverride(t *testing.T) {
 	node := newNode(t)
 	_, base := start(t, Options{Backend: node})
-	override := &engine.GroupOverride{Topic: "orders", Group: "g", Settings: &engine.GroupSettings{MaxDeliveries: 3, Park: true}}
+	override := &proto.GroupOverride{Topic: "orders", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 3, Park: true}}
 	if _, err := node.Propose(t.Context(), raft.Proposal{Command: override.AppendTo(nil)}); err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
@@ -375,7 +375,7 @@ func TestRedriveNamed(t *testing.T) {
 	_, base := start(t, Options{Backend: backend})
 	var ids []string
 	for i := range 5 {
-		ids = append(ids, engine.NewSealer(fakeSecret).MessageID(engine.MessageID{Index: 7, Pos: uint32(i)}))
+		ids = append(ids, proto.NewSealer(fakeSecret).MessageID(proto.MessageID{Index: 7, Pos: uint32(i)}))
 	}
 	body, err := json.Marshal(wire.ParkedChange{MessageIDs: append(ids, ids[0]), RatePerSecond: 2})
 	if err != nil {
@@ -386,7 +386,7 @@ func TestRedriveNamed(t *testing.T) {
 	backend.mu.Lock()
 	defer backend.mu.Unlock()
 	for _, c := range backend.commands {
-		for _, id := range c.(*engine.Parked).Filter.IDs {
+		for _, id := range c.(*proto.Parked).Filter.IDs {
 			got += fmt.Sprint(id.Pos)
 		}
 		got += " "
@@ -411,7 +411,7 @@ func TestRedriveEndsEarly(t *testing.T) {
 		case 5:
 			stopping.Load().Drain()
 		}
-		return raft.Reply{Result: engine.Result{Count: 3, Next: 9}}, nil
+		return raft.Reply{Result: proto.Result{Count: 3, Next: 9}}, nil
 	}}
 	s, base := start(t, Options{Backend: backend})
 	stopping.Store(s)
@@ -433,14 +433,14 @@ func TestRedriveEndsEarly(t *testing.T) {
 // TestVerifyWaitsForFollowers has the other zones learn only after the leader that a message is committed.
 func TestVerifyWaitsForFollowers(t *testing.T) {
 	var asked atomic.Int32
-	backend := &fakeBackend{status: fakeStatus, query: func(context.Context, engine.Query) (engine.Answer, error) {
+	backend := &fakeBackend{status: fakeStatus, query: func(context.Context, proto.Query) (proto.Answer, error) {
 		if n := asked.Add(1); n > 1 && n < 6 {
-			return engine.Answer{}, errs.Of(errs.MessageNotFound)
+			return proto.Answer{}, errs.Of(errs.MessageNotFound)
 		}
-		return engine.Answer{Story: &engine.Story{Bytes: 5, CRC: 1}}, nil
+		return proto.Answer{Story: &proto.Story{Bytes: 5, CRC: 1}}, nil
 	}}
 	_, base := start(t, Options{Backend: backend})
-	id := engine.NewSealer(fakeSecret).MessageID(engine.MessageID{Index: 7})
+	id := proto.NewSealer(fakeSecret).MessageID(proto.MessageID{Index: 7})
 	var s wire.Story
 	manager{t, base}.do(200, "GET", "/v1/topics/orders/messages/"+id+"?verify=true", "", &s)
 	if s.Verified == nil || !*s.Verified || len(s.Zones) != 3 {
@@ -520,7 +520,7 @@ func TestStory(t *testing.T) {
 			t.Errorf("story %+v", s)
 		}
 		if len(s.Groups) != 2 || s.Groups[0].Group != "a" || s.Groups[0].State != "acknowledged" || s.Groups[0].Deliveries != 1 ||
-			s.Groups[0].Consumer != engine.HTTPConsumer || s.Groups[0].By != "127.0.0.1" || s.Groups[1].By != "127.0.0.1" || s.Groups[0].LeasedAt == "" || s.Groups[0].LeasedUntil == "" || s.Groups[1].State != "leased" || s.Groups[1].Deliveries != 1 || s.Groups[1].LeasedUntil == "" {
+			s.Groups[0].Consumer != proto.HTTPConsumer || s.Groups[0].By != "127.0.0.1" || s.Groups[1].By != "127.0.0.1" || s.Groups[0].LeasedAt == "" || s.Groups[0].LeasedUntil == "" || s.Groups[1].State != "leased" || s.Groups[1].Deliveries != 1 || s.Groups[1].LeasedUntil == "" {
 			t.Errorf("groups %+v", s.Groups)
 		}
 		if s.Verified == nil || !*s.Verified || len(s.Zones) != 3 {

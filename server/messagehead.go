@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
@@ -22,7 +22,7 @@ const (
 )
 
 // parseMessage builds a message without a body from the request's headers.
-func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Error) {
+func parseMessage(h http.Header, dropped headerSet) (proto.NewMessage, *errs.Error) {
 	var p messageHead
 	p.init()
 	for name, values := range h {
@@ -49,7 +49,7 @@ func parseMessage(h http.Header, dropped headerSet) (engine.NewMessage, *errs.Er
 	}
 	if len(p.msg.Headers) > 1 {
 		// http.Header is a map, so sort to make equal requests store equal messages.
-		slices.SortStableFunc(p.msg.Headers, func(a, b engine.Header) int { return strings.Compare(a.Name, b.Name) })
+		slices.SortStableFunc(p.msg.Headers, func(a, b proto.Header) int { return strings.Compare(a.Name, b.Name) })
 	}
 	e := p.finish()
 	return p.msg, e
@@ -67,7 +67,7 @@ func interpreted(name string) bool {
 
 // messageHead collects a message's headers, from a request or from a part of a batch.
 type messageHead struct {
-	msg            engine.NewMessage
+	msg            proto.NewMessage
 	bytes          int // total size of msg.Headers
 	delay          int64
 	retention      int64 // how long the message is kept, in seconds
@@ -125,7 +125,7 @@ func (p *messageHead) addHeader(name, value string) *errs.Error {
 	if len(p.msg.Headers) == messageHeadersMax {
 		return errs.New(errs.InvalidHeader, "the message has more than %d headers", messageHeadersMax)
 	}
-	p.msg.Headers = append(p.msg.Headers, engine.Header{Name: name, Value: value})
+	p.msg.Headers = append(p.msg.Headers, proto.Header{Name: name, Value: value})
 	return nil
 }
 

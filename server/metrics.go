@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/request"
 )
 
@@ -117,7 +117,7 @@ func (m *metrics) published(zones, n int) {
 	(*p).Add(float64(n))
 }
 
-type totaler interface{ Totals() engine.Totals }
+type totaler interface{ Totals() proto.Totals }
 
 // totalsCollector exports totals over all topics and groups. Each node computes them from its own replica, so one node's series
 // describe the whole cluster. Computing them visits every group, so the result is cached for totalsTTL.
@@ -126,7 +126,7 @@ type totalsCollector struct {
 
 	mu   sync.Mutex
 	at   time.Time
-	last engine.Totals
+	last proto.Totals
 }
 
 const totalsTTL = 5 * time.Second

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -93,12 +93,12 @@ func TestContactBehindMany(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	read, err := c.do(t.Context(), &engine.StreamReadGroup{Group: c.o.Group, Consumer: "busy", Count: 100, Streams: []engine.StreamPosition{{Key: c.o.Stream, New: true}}})
+	read, err := c.do(t.Context(), &proto.StreamReadGroup{Group: c.o.Group, Consumer: "busy", Count: 100, Streams: []proto.StreamPosition{{Key: c.o.Stream, New: true}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	entries := read.Stream.Reads[0].Entries
-	gone := &engine.StreamClaim{Key: c.o.Stream, Group: c.o.Group, Consumer: "gone", IDs: []engine.StreamID{entries[len(entries)-1].ID},
+	gone := &proto.StreamClaim{Key: c.o.Stream, Group: c.o.Group, Consumer: "gone", IDs: []proto.StreamID{entries[len(entries)-1].ID},
 		Idle: (2 * time.Hour).Milliseconds(), Time: -1, RetryCount: -1}
 	if _, err := c.do(t.Context(), gone); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -196,8 +196,8 @@ func TestOpenAPISchemas(t *testing.T) {
 // TestOpenAPIStates: a message's state is one of those that the document names, and each of them exists.
 func TestOpenAPIStates(t *testing.T) {
 	var want []any
-	for s := engine.StateDelayed; s.String() != "unknown"; s++ {
-		if s != engine.StateReplaced { // no group sees such a message
+	for s := proto.StateDelayed; s.String() != "unknown"; s++ {
+		if s != proto.StateReplaced { // no group sees such a message
 			want = append(want, s.String())
 		}
 	}

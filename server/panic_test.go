@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -18,14 +18,14 @@ import (
 func TestPanic(t *testing.T) {
 	var log bytes.Buffer
 	b := &fakeBackend{propose: func(_ context.Context, p raft.Proposal) (raft.Reply, error) {
-		command, err := engine.DecodeCommand(p.Command)
+		command, err := proto.DecodeCommand(p.Command)
 		if err != nil {
 			t.Error(err)
 		}
-		if command.(*engine.Publish).Topic == "bad" {
+		if command.(*proto.Publish).Topic == "bad" {
 			panic("a mistake")
 		}
-		return raft.Reply{Result: engine.Result{Published: engine.Published{Index: 1, Count: 1}}}, nil
+		return raft.Reply{Result: proto.Result{Published: proto.Published{Index: 1, Count: 1}}}, nil
 	}}
 	s, err := New(Options{Backend: b, Logger: hclog.New(&hclog.LoggerOptions{Output: &log}), Limits: Limits{Requests: 2}})
 	if err != nil {

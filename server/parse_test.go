@@ -20,7 +20,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
@@ -262,8 +262,8 @@ func FuzzPath(f *testing.F) {
 
 // FuzzReceiptText: only texts that the sealer wrote are receipts, and they are read back.
 func FuzzReceiptText(f *testing.F) {
-	sealer := engine.NewSealer(fakeSecret)
-	f.Add(sealer.Receipt(engine.Receipt{Topic: 1, Group: 2, Offset: 3, Epoch: 4}))
+	sealer := proto.NewSealer(fakeSecret)
+	f.Add(sealer.Receipt(proto.Receipt{Topic: 1, Group: 2, Offset: 3, Epoch: 4}))
 	f.Add("")
 	f.Add("AAAA")
 	f.Fuzz(func(t *testing.T, text string) {
@@ -367,5 +367,5 @@ func ExampleNew() {
 func newTestBatch() batch {
 	x := &exchange{s: new(Server)}
 	x.W, x.Env = httptest.NewRecorder(), &request.Env{Log: hclog.NewNullLogger()}
-	return batch{server: x.s, times: longTimes{x: x, topic: new(engine.TopicSettings)}}
+	return batch{server: x.s, times: longTimes{x: x, topic: new(proto.TopicSettings)}}
 }

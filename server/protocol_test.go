@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
@@ -82,7 +82,7 @@ func TestCompressedBatch(t *testing.T) {
 	}
 	for _, body := range []string{"small", strings.Repeat("spooled ", 100<<10)} {
 		expect(t, send("gzip", batch(5, body)), 200, "")
-		if m := backend.last().(*engine.Publish).Messages[0]; string(m.Body) != body || len(m.Headers) > 0 {
+		if m := backend.last().(*proto.Publish).Messages[0]; string(m.Body) != body || len(m.Headers) > 0 {
 			t.Errorf("stored %.40q with the headers %v", m.Body, m.Headers)
 		}
 	}
@@ -101,7 +101,7 @@ func TestCompressedBatch(t *testing.T) {
 			t.Errorf("%s: %v", name, c.r)
 		}
 	}
-	handles := gzipped([]byte(`{"receiptHandles":["` + engine.NewSealer(fakeSecret).Receipt(engine.Receipt{Topic: 1, Group: 1, Epoch: 1}) + `"]}`))
+	handles := gzipped([]byte(`{"receiptHandles":["` + proto.NewSealer(fakeSecret).Receipt(proto.Receipt{Topic: 1, Group: 1, Epoch: 1}) + `"]}`))
 	expect(t, call(t, "POST", base+"/api/v3/topic/t/consumer/g/acknowledge", handles, "Content-Encoding", "gzip"), 200, "")
 }
 

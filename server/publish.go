@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -57,7 +57,7 @@ func (x *exchange) send() *errs.Error {
 		return e
 	}
 	msg.Body = buf.B
-	publish := engine.Publish{Topic: x.Topic, Messages: []engine.NewMessage{msg}}
+	publish := proto.Publish{Topic: x.Topic, Messages: []proto.NewMessage{msg}}
 	size := len(x.Topic) + len(msg.ContentType) + len(msg.Key) + len(msg.Deployment) + len(msg.Body) + 64
 	for _, h := range msg.Headers {
 		size += len(h.Name) + len(h.Value) + 6
@@ -66,7 +66,7 @@ func (x *exchange) send() *errs.Error {
 	if x.hold == nil {
 		command = publish.AppendTo(command)
 	} else { // use a separate Publish value in this branch, so that the other branch's does not escape to the heap
-		command = x.withHold(&engine.Publish{Topic: x.Topic, Messages: []engine.NewMessage{msg}}).AppendTo(command)
+		command = x.withHold(&proto.Publish{Topic: x.Topic, Messages: []proto.NewMessage{msg}}).AppendTo(command)
 	}
 	reply, e := x.publish(command, require)
 	if e != nil {
@@ -78,7 +78,7 @@ func (x *exchange) send() *errs.Error {
 }
 
 type sendHead struct {
-	msg     engine.NewMessage // the message's metadata; its body is not set
+	msg     proto.NewMessage // the message's metadata; its body is not set
 	require raft.Require
 	hold    *hold
 }

@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -265,7 +265,7 @@ func TestRoundTrip(t *testing.T) {
 func TestEntryAsMessage(t *testing.T) {
 	node := newNode(t)
 	_, base := start(t, Options{Backend: node})
-	add := engine.StreamAdd{Key: "orders"}
+	add := proto.StreamAdd{Key: "orders"}
 	for _, field := range []string{
 		"body", "m", "content-type", "text/" + strings.Repeat("x", limits.ContentTypeBytesMax), "x-kept", "kept",
 		"vqs-receipt-handle", "forged", "Content-Type", "forged", "x-large", strings.Repeat("x", limits.HeaderBytesMax),
@@ -573,7 +573,7 @@ func TestDurabilityOfAPublish(t *testing.T) {
 	asked := make(chan raft.Require, 1)
 	_, base := start(t, Options{Backend: &fakeBackend{propose: func(_ context.Context, p raft.Proposal) (raft.Reply, error) {
 		asked <- p.Require
-		return raft.Reply{Zones: 2, Result: engine.Result{Published: engine.Published{Index: 7, Count: 1}}}, nil
+		return raft.Reply{Zones: 2, Result: proto.Result{Published: proto.Published{Index: 7, Count: 1}}}, nil
 	}}})
 	for _, path := range []string{"/api/v3/topic/t", "/api/v3/topic/t/batch"} {
 		for value, want := range map[string]raft.Require{"": raft.Default, "in-sync": raft.InSyncZones, "all": raft.AllZones} {
@@ -594,7 +594,7 @@ func TestDurabilityOfAPublish(t *testing.T) {
 // What the engine does not support yet is refused as such, once its headers were found valid.
 func TestUnsupported(t *testing.T) {
 	_, base := start(t, Options{Backend: &fakeBackend{propose: func(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-		return raft.Reply{Result: engine.Result{Code: errs.Unsupported}}, nil
+		return raft.Reply{Result: proto.Result{Code: errs.Unsupported}}, nil
 	}}})
 	for _, h := range [][]string{{wire.HeaderDelay, "5"}, {wire.HeaderIdempotencyKey, "k"}, {wire.HeaderDeployment, "d1"}} {
 		expect(t, call(t, "POST", base+"/api/v3/topic/t", nil, h...), 501, "unsupported")

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -105,12 +105,12 @@ func (x *exchange) receive() *errs.Error {
 		return e
 	}
 	if d.visibility == 0 {
-		return x.peek(d, engine.Query{Kind: engine.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
+		return x.peek(d, proto.Query{Kind: proto.QueryPeek, Topic: x.Topic, Group: x.Group, Max: int(d.max), Deployment: d.deployment})
 	}
 	if readers, ok := x.s.backend.(receiveNoter); ok {
 		readers.NoteReceive(x.Topic, x.Group, d.deployment)
 	}
-	receive := engine.Receive{
+	receive := proto.Receive{
 		Topic: x.Topic, Group: x.Group, Max: int(d.max), Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, Latest: d.latest, By: x.clientName(),
 	}
@@ -119,7 +119,7 @@ func (x *exchange) receive() *errs.Error {
 		x.Op, x.LongPoll = request.OpReceiveWait, true
 		proposal.Wait = time.Duration(d.wait) * time.Second
 	}
-	return x.deliverWithinBudget(d, func() ([]engine.Delivery, *errs.Error) {
+	return x.deliverWithinBudget(d, func() ([]proto.Delivery, *errs.Error) {
 		p := proposal
 		proposal.Wait = 0 // a second attempt holds memory
 		return x.proposeReceive(p)
@@ -137,13 +137,13 @@ func (x *exchange) receiveID() *errs.Error {
 		return e
 	}
 	if d.visibility == 0 {
-		return x.peek(d, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
+		return x.peek(d, proto.Query{Kind: proto.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Deployment: d.deployment, Max: 1})
 	}
-	receive := engine.ReceiveID{
+	receive := proto.ReceiveID{
 		Topic: x.Topic, Group: x.Group, ID: id, Visibility: time.Duration(d.visibility) * time.Second,
 		MaxConcurrency: int(d.concurrency), Deployment: d.deployment, By: x.clientName(),
 	}
-	return x.deliverWithinBudget(d, func() ([]engine.Delivery, *errs.Error) {
+	return x.deliverWithinBudget(d, func() ([]proto.Delivery, *errs.Error) {
 		messages, e := x.proposeReceive(raft.Proposal{Command: receive.AppendTo(make([]byte, 0, len(x.Topic)+len(x.Group)+len(d.deployment)+64))})
 		if e != nil && e.Code == errs.MessageNotFound && d.deployment != "" && x.handedOver(id) {
 			receive.Deployment, x.receiptSuffix = "", wire.HandedOver
@@ -155,20 +155,20 @@ func (x *exchange) receiveID() *errs.Error {
 
 // handedOver reports whether the message is leased by a push that was sent without the body, so that the handler may take the lease over
 // with a receive by ID.
-func (x *exchange) handedOver(id engine.MessageID) bool {
+func (x *exchange) handedOver(id proto.MessageID) bool {
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Max: 1})
+	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryMessage, Topic: x.Topic, Group: x.Group, ID: id, Max: 1})
 	if e != nil || answer.Refusal != nil || len(answer.Messages) == 0 {
 		return false
 	}
 	// The message lookup would have failed if a consumer held the message. So if the message has a lease, it belongs to a push delivery.
-	answer, e = x.Query(ctx, engine.Query{Kind: engine.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
+	answer, e = x.Query(ctx, proto.Query{Kind: proto.QueryGrant, Topic: x.Topic, Group: x.Group, From: answer.Messages[0].Receipt.Offset})
 	return e == nil && answer.Next != 0
 }
 
 // proposeReceive applies a receive command and returns the leased messages. A graceful shutdown ends a long poll early.
-func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Error) {
+func (x *exchange) proposeReceive(p raft.Proposal) ([]proto.Delivery, *errs.Error) {
 	if e := x.CheckJoined(); e != nil {
 		return nil, e
 	}
@@ -191,9 +191,9 @@ func (x *exchange) proposeReceive(p raft.Proposal) ([]engine.Delivery, *errs.Err
 }
 
 // peek responds with messages without leasing them.
-func (x *exchange) peek(d receiveOptions, q engine.Query) *errs.Error {
+func (x *exchange) peek(d receiveOptions, q proto.Query) *errs.Error {
 	x.Op = request.OpPeek
-	return x.deliverWithinBudget(d, func() ([]engine.Delivery, *errs.Error) {
+	return x.deliverWithinBudget(d, func() ([]proto.Delivery, *errs.Error) {
 		answer, e := x.QueryInSlot(q)
 		if e == nil && answer.Refusal != nil {
 			e = x.ResultError(answer.Refusal)

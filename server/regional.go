@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -39,7 +39,7 @@ type regional struct {
 
 	// topic holds the topic's settings if a neighbouring region is returning messages that it stored during this region's outage. Otherwise
 	// it is nil.
-	topic *engine.TopicSettings
+	topic *proto.TopicSettings
 	// allowed identifies the original publisher of the last relocated message that passed authorization, so that the check is not repeated
 	// for each message.
 	allowed string
@@ -61,7 +61,7 @@ func (r *regional) beginRelocation() *errs.Error {
 	case e == nil:
 		r.topic = &t.Settings
 	case e.Code == errs.TopicNotFound:
-		r.topic = new(engine.TopicSettings)
+		r.topic = new(proto.TopicSettings)
 	default:
 		return e
 	}
@@ -70,7 +70,7 @@ func (r *regional) beginRelocation() *errs.Error {
 
 // prepare returns the form in which a message is stored. For a message of a batch, index is its position, size its body's length and head
 // its raw headers. For a single-message publish, those three are zero.
-func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []byte) (engine.NewMessage, *errs.Error) {
+func (r *regional) prepare(m proto.NewMessage, index int, size int64, head []byte) (proto.NewMessage, *errs.Error) {
 	origin := r.id + "-" + strconv.Itoa(index)
 	if m.Key == "" {
 		m.Key = origin
@@ -81,7 +81,7 @@ func (r *regional) prepare(m engine.NewMessage, index int, size int64, head []by
 		}
 	}
 	if origin != "" && (r.home != nil || r.hasOrigins) {
-		m.Headers = append(slices.Clip(m.Headers), engine.Header{Name: limits.OriginHeader, Value: origin})
+		m.Headers = append(slices.Clip(m.Headers), proto.Header{Name: limits.OriginHeader, Value: origin})
 	}
 	switch {
 	case r.home != nil:

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/access"
@@ -47,11 +47,11 @@ type regionRouter interface {
 	Home(region string) (forward.Neighbour, *errs.Error)
 	Authenticate(region string, r *http.Request, state *tls.ConnectionState) (*auth.Principal, error)
 	CallerOf(p *auth.Principal) string
-	Wrap(e *forward.Envelope, m engine.NewMessage, bodyBytes int64) (engine.NewMessage, int64)
+	Wrap(e *forward.Envelope, m proto.NewMessage, bodyBytes int64) (proto.NewMessage, int64)
 
 	// These methods accept publishes that a neighbouring region sends here.
 	Caller(caller, topic string) (*auth.Principal, *errs.Error)
-	Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error)
+	Backdate(m proto.NewMessage, age time.Duration, topic *proto.TopicSettings) (proto.NewMessage, *errs.Error)
 }
 
 func (x *exchange) routeLocal(rest string, escaped bool) (handler, Access, *errs.Error) {

@@ -3,8 +3,8 @@ package server
 import (
 	"strconv"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -12,23 +12,23 @@ import (
 
 // readReject turns a release into a rejection if the request has wire.HeaderReject. Below feature level 9 it stays a
 // release, as on a server that does not know the header.
-func (x *exchange) readReject(s *engine.Settle) *errs.Error {
+func (x *exchange) readReject(s *proto.Settle) *errs.Error {
 	n, e := numberHeader(x.R.Header, wire.HeaderReject, 0, 1, 0)
 	if e != nil || n == 0 {
 		return e
 	}
-	if s.Op == engine.HandOff || s.Op == engine.Extend && s.Visibility > 0 {
+	if s.Op == proto.HandOff || s.Op == proto.Extend && s.Visibility > 0 {
 		return errs.New(errs.InvalidHeader, `%s needs "release": true, and no %s`, wire.HeaderReject, wire.HeaderHandoff)
 	}
 	if b, cluster := x.Backend.(request.Leveled); !cluster || b.FeatureLevel() >= feature.Level9 {
-		s.Op = engine.Reject
+		s.Op = proto.Reject
 	}
 	return nil
 }
 
 // reportRejected tells the client how many messages a rejection has made dead letters.
-func (x *exchange) reportRejected(s *engine.Settle, count int64) {
-	if s.Op == engine.Reject {
+func (x *exchange) reportRejected(s *proto.Settle, count int64) {
+	if s.Op == proto.Reject {
 		x.W.Header()[wire.HeaderRejected] = []string{strconv.FormatInt(count, 10)}
 	}
 }

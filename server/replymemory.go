@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
@@ -16,7 +16,7 @@ const smallReplyBytes = 128 << 10
 // deliverWithinBudget responds with the messages that fetch returns. Their size is known only then.
 // If they fit neither the port's memory nor the node's budget for large replies, it drops them, waits
 // for the budget, and fetches again. Their leases are returned meanwhile, without counting a delivery.
-func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]engine.Delivery, *errs.Error)) *errs.Error {
+func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]proto.Delivery, *errs.Error)) *errs.Error {
 	messages, e := fetch()
 	if e != nil {
 		return e
@@ -32,7 +32,7 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]engine.
 		return x.deliver(d.format, messages)
 	}
 	account := owner.LargeMemory().NewAccount("HTTP client " + x.R.RemoteAddr)
-	send := func(messages []engine.Delivery) *errs.Error {
+	send := func(messages []proto.Delivery) *errs.Error {
 		account.AddUnread(size)
 		defer account.AddUnread(-size)
 		return x.deliver(d.format, messages)
@@ -44,19 +44,19 @@ func (x *exchange) deliverWithinBudget(d receiveOptions, fetch func() ([]engine.
 	ctx, cancel := x.CommandContext()
 	defer cancel()
 	for i := range messages {
-		messages[i] = engine.Delivery{Receipt: messages[i].Receipt}
+		messages[i] = proto.Delivery{Receipt: messages[i].Receipt}
 	}
 	if x.Op == request.OpReceiveID {
 		// A returned message would be pushed again at once. A routed lease is kept for the second fetch.
-		x.takeBack(messages, engine.Route, 0)
+		x.takeBack(messages, proto.Route, 0)
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(d.visibility)*time.Second/2)
 		defer cancel()
 	} else {
-		x.takeBack(messages, engine.TakeBack, 0)
+		x.takeBack(messages, proto.TakeBack, 0)
 		messages = nil
 	}
 	if !account.Acquire(ctx, size) {
-		x.takeBack(messages, engine.TakeBack, 0)
+		x.takeBack(messages, proto.TakeBack, 0)
 		x.Load.RefusedBytes.Add(1)
 		return errs.New(errs.Overloaded, "too many bytes are in flight on this node")
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -21,7 +21,7 @@ import (
 
 // acknowledge handles DELETE /api/v3/topic/{topic}/consumer/{group}/lease/{receiptHandle}.
 func (x *exchange) acknowledge() *errs.Error {
-	settle := engine.Settle{Op: engine.Acknowledge}
+	settle := proto.Settle{Op: proto.Acknowledge}
 	e := x.readCoverage(&settle)
 	if e == nil {
 		_, e = x.settle(settle)
@@ -86,7 +86,7 @@ func (x *exchange) acknowledgeMany() *errs.Error {
 	if e != nil {
 		return e
 	}
-	return x.settleMany(in.ReceiptHandles, engine.Settle{Op: engine.Acknowledge})
+	return x.settleMany(in.ReceiptHandles, proto.Settle{Op: proto.Acknowledge})
 }
 
 func (x *exchange) readLeases() (in wire.Leases, e *errs.Error) {
@@ -140,7 +140,7 @@ func (x *exchange) extendMany() *errs.Error {
 }
 
 // settleMany changes several leases with one command, and responds with those that failed.
-func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
+func (x *exchange) settleMany(handles []string, s proto.Settle) *errs.Error {
 	if n := len(handles); n < 1 || n > limits.ReceiveBatchMax {
 		return errs.New(errs.InvalidBody, "receiptHandles must be 1 to %d receipt handles", limits.ReceiveBatchMax)
 	}
@@ -151,7 +151,7 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
 	}
 	codes := make([]errs.Code, len(handles))
 	asked := make([]int, 0, len(handles))
-	s.Receipts = make([]engine.Receipt, 0, len(handles))
+	s.Receipts = make([]proto.Receipt, 0, len(handles))
 	if slices.ContainsFunc(handles, func(handle string) bool { return strings.HasSuffix(handle, wire.HandedOver) }) {
 		s.Deployment = ""
 	}
@@ -196,14 +196,14 @@ func (x *exchange) settleMany(handles []string, s engine.Settle) *errs.Error {
 }
 
 // scopeSettle sets the command's topic, group and, if the request names one, deployment.
-func (x *exchange) scopeSettle(s *engine.Settle) (e *errs.Error) {
+func (x *exchange) scopeSettle(s *proto.Settle) (e *errs.Error) {
 	s.Topic, s.Group = x.Topic, x.Group
 	s.Deployment, e = deploymentHeader(x.R.Header)
 	return e
 }
 
 // settle acknowledges, extends or releases the lease named in the path, and returns the Count of the engine's result.
-func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
+func (x *exchange) settle(s proto.Settle) (int64, *errs.Error) {
 	if e := x.scopeSettle(&s); e != nil {
 		return 0, e
 	}
@@ -223,7 +223,7 @@ func (x *exchange) settle(s engine.Settle) (int64, *errs.Error) {
 		// A receipt handle from a peek has no lease.
 		return 0, errs.Of(errs.LeaseExpired)
 	}
-	receipts := [1]engine.Receipt{receipt}
+	receipts := [1]proto.Receipt{receipt}
 	s.Receipts = receipts[:]
 	if e := x.TakeSlot(); e != nil {
 		return 0, e
@@ -249,8 +249,8 @@ type visibilityChange struct {
 }
 
 // command checks the range of the change and returns its command, without receipts.
-func (in visibilityChange) command(x *exchange) (engine.Settle, *errs.Error) {
-	s := engine.Settle{Op: engine.Extend, Visibility: time.Duration(in.seconds) * time.Second, Reason: in.reason}
+func (in visibilityChange) command(x *exchange) (proto.Settle, *errs.Error) {
+	s := proto.Settle{Op: proto.Extend, Visibility: time.Duration(in.seconds) * time.Second, Reason: in.reason}
 	times := longTimes{x: x}
 	switch {
 	case in.seconds < 0, in.seconds > raisedMax:
@@ -260,10 +260,10 @@ func (in visibilityChange) command(x *exchange) (engine.Settle, *errs.Error) {
 		return s, cmp.Or(times.failure, badVisibility())
 	case in.seconds > visibilityMax:
 		// Unlike a shorter release, this one is refused if the message would expire before its redelivery.
-		s.Op = engine.Postpone
+		s.Op = proto.Postpone
 		return s, x.NeedLevel(feature.Level4, "a release for more than an hour")
 	case in.release:
-		s.Op = engine.Release
+		s.Op = proto.Release
 	}
 	return s, nil
 }
@@ -350,33 +350,33 @@ func jsonInteger(s string) (int64, bool) {
 
 // readCoverage parses the header that says how many coalesced messages an acknowledgement also covers. Those are newer messages with the
 // same concurrency key that were merged into the delivered one.
-func (x *exchange) readCoverage(s *engine.Settle) *errs.Error {
+func (x *exchange) readCoverage(s *proto.Settle) *errs.Error {
 	n, e := numberHeader(x.R.Header, wire.HeaderIfCoalesced, 0, concurrencyMax, 0)
 	if e != nil || n == 0 {
 		return e
 	}
-	s.Op, s.Coalesced = engine.AcknowledgeCoalesced, uint32(n)
+	s.Op, s.Coalesced = proto.AcknowledgeCoalesced, uint32(n)
 	return x.NeedKeys(wire.HeaderIfCoalesced)
 }
 
 // readHandoff turns a visibility change into a handoff, which releases the message without counting a failed delivery. It does so if the
 // request has the handoff header and the new timeout is 0. asked reports whether the response must say whether the handoff was accepted.
-func (x *exchange) readHandoff(s *engine.Settle) (asked bool, e *errs.Error) {
+func (x *exchange) readHandoff(s *proto.Settle) (asked bool, e *errs.Error) {
 	n, e := numberHeader(x.R.Header, wire.HeaderHandoff, 0, 1, 0)
 	if e != nil || n == 0 {
 		return false, e
 	}
 	if asked, e = x.s.optionalKeys(wire.HeaderHandoff); asked && s.Visibility == 0 {
-		s.Op, s.Reason = engine.HandOff, ""
+		s.Op, s.Reason = proto.HandOff, ""
 	}
 	return asked, e
 }
 
 // handoffOutcome returns the response header value that says whether a handoff (a release that counts no failed delivery) was accepted.
 // accepted is the number of handoffs that the engine accepted.
-func handoffOutcome(s *engine.Settle, accepted int64) string {
+func handoffOutcome(s *proto.Settle, accepted int64) string {
 	switch {
-	case s.Op != engine.HandOff:
+	case s.Op != proto.HandOff:
 		return "not_immediate"
 	case accepted == 0:
 		return "limit_reached"

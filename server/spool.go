@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -271,7 +271,7 @@ func (x *exchange) storeStep(b *batch, src source, at, end int, require raft.Req
 		}
 		b.messages[i].Body = bodies[from:len(bodies):len(bodies)]
 	}
-	publish := engine.Publish{Topic: x.Topic, Messages: b.messages[at:end]}
+	publish := proto.Publish{Topic: x.Topic, Messages: b.messages[at:end]}
 	reply, e := x.store(publish.AppendTo(make([]byte, 0, len(bodies)+(end-at)*64+len(x.Topic)+16)), require)
 	for i := at; i < end; i++ {
 		b.messages[i].Body = nil

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -85,7 +85,7 @@ func (p *htmlPage) nodes(st *raft.Status) {
 	p.add(`</div>`)
 }
 
-func (p *htmlPage) topics(topics []engine.TopicInfo, more bool) {
+func (p *htmlPage) topics(topics []proto.TopicInfo, more bool) {
 	p.add(`<table><tr><th>Topic</th><th>Published</th><th>Next offset</th><th>Groups</th></tr>`)
 	for _, t := range topics {
 		p.add(`<tr><td>%s</td><td>%s</td><td>%s</td><td>%s</td></tr>`, t.Name, t.Published, t.Next, t.Groups)
@@ -114,7 +114,7 @@ func (x *exchange) statusPage() *errs.Error {
 	page.state(&st, notReady)
 	page.nodes(&st)
 	page.add(`<h2>Topics</h2>`)
-	switch answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, Max: statusTopicsMax}); {
+	switch answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryTopics, Max: statusTopicsMax}); {
 	case len(answer.Topics) > 0:
 		page.topics(answer.Topics, answer.More)
 	case e != nil:

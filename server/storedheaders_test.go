@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/wire"
@@ -31,7 +31,7 @@ func TestDroppedHeaders(t *testing.T) {
 	check := func() {
 		t.Helper()
 		var got []string
-		for _, h := range backend.last().(*engine.Publish).Messages[0].Headers {
+		for _, h := range backend.last().(*proto.Publish).Messages[0].Headers {
 			got = append(got, h.Name)
 		}
 		if !slices.Equal(got, kept) {

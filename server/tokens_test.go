@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/servertest"
@@ -175,8 +175,8 @@ func TestLastToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	backend := &fakeBackend{query: func(context.Context, engine.Query) (engine.Answer, error) {
-		return engine.Answer{Documents: []engine.StoredDocument{{Key: "last", Value: value}}}, nil
+	backend := &fakeBackend{query: func(context.Context, proto.Query) (proto.Answer, error) {
+		return proto.Answer{Documents: []proto.StoredDocument{{Key: "last", Value: value}}}, nil
 	}}
 	_, base := start(t, Options{Backend: backend, Authorizer: authenticator(t, map[string]string{"all": "admin"}, auth.Limits{})})
 	expect(t, call(t, "DELETE", base+"/v1/tokens/last", nil, "Authorization", "Bearer all-secret"), 412, "precondition")

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -29,9 +29,9 @@ func (x *exchange) topicMetrics() *errs.Error {
 	prefix, wild := strings.CutSuffix(pattern, "*")
 	ctx, cancel := x.CommandContext()
 	defer cancel()
-	q := engine.Query{Kind: engine.QueryTopic, Topic: pattern, Max: 1}
+	q := proto.Query{Kind: proto.QueryTopic, Topic: pattern, Max: 1}
 	if wild {
-		q = engine.Query{Kind: engine.QueryTopics, After: nameBefore(prefix), Max: topicMetricsMax}
+		q = proto.Query{Kind: proto.QueryTopics, After: nameBefore(prefix), Max: topicMetricsMax}
 	}
 	answer, err := x.Backend.Query(ctx, q)
 	if err != nil {
@@ -48,7 +48,7 @@ func (x *exchange) topicMetrics() *errs.Error {
 			continue
 		}
 		c.topics = append(c.topics, t)
-		for q := (engine.Query{Kind: engine.QueryGroups, Topic: t.Name}); ; q.After = c.groups[len(c.groups)-1].Name {
+		for q := (proto.Query{Kind: proto.QueryGroups, Topic: t.Name}); ; q.After = c.groups[len(c.groups)-1].Name {
 			if q.Max = groupMetricsMax - len(c.groups); q.Max == 0 {
 				c.truncated = c.truncated || t.Groups > 0
 				break
@@ -83,8 +83,8 @@ func nameBefore(prefix string) string {
 }
 
 type topicCollector struct {
-	topics    []engine.TopicInfo
-	groups    []engine.GroupInfo
+	topics    []proto.TopicInfo
+	groups    []proto.GroupInfo
 	truncated bool // some matching topics or groups were left out
 }
 

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestTopicMetricsOfBinaryNames(t *testing.T) {
 	names := []string{"a\xff", "a\xfe", "a\xff\xff", "a\ufffd", "a\ufffdff"}
-	_, base := start(t, Options{Backend: &fakeBackend{query: func(_ context.Context, q engine.Query) (a engine.Answer, _ error) {
+	_, base := start(t, Options{Backend: &fakeBackend{query: func(_ context.Context, q proto.Query) (a proto.Answer, _ error) {
 		for _, name := range names {
-			a.Topics, a.Groups = append(a.Topics, engine.TopicInfo{Name: name}), append(a.Groups, engine.GroupInfo{Topic: q.Topic, Name: name})
+			a.Topics, a.Groups = append(a.Topics, proto.TopicInfo{Name: name}), append(a.Groups, proto.GroupInfo{Topic: q.Topic, Name: name})
 		}
 		return a, nil
 	}}})

@@ -21,6 +21,7 @@ import (
 	raftwal "github.com/hashicorp/raft-wal"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -157,7 +158,7 @@ func (n *node) lead() {
 		case leads := <-n.raft.LeaderCh():
 			n.leads.Store(leads)
 			if leads {
-				init := engine.Init{ClusterID: "baseline", Secret: make([]byte, 32), Level: engine.LevelMax()}
+				init := proto.Init{ClusterID: "baseline", Secret: make([]byte, 32), Level: proto.LevelMax()}
 				n.raft.Apply(n.entry([]*op{{command: init.AppendTo(nil)}}), 0)
 			}
 		case <-n.stop:
@@ -170,11 +171,11 @@ func (n *node) lead() {
 func (n *node) entry(ops []*op) []byte {
 	size := 0
 	for _, o := range ops {
-		size += len(o.command) + engine.EntryOverhead
+		size += len(o.command) + proto.EntryOverhead
 	}
 	now := time.Now().UnixMilli()
-	var b engine.EntryBuilder
-	b.Reset(max(1, n.engine.Level()), engine.Stamp{Cluster: now, Wall: now}, size)
+	var b proto.EntryBuilder
+	b.Reset(max(1, n.engine.Level()), proto.Stamp{Cluster: now, Wall: now}, size)
 	for _, o := range ops {
 		b.Add(0, 0, 0, o.command)
 	}
@@ -183,7 +184,7 @@ func (n *node) entry(ops []*op) []byte {
 
 // Propose implements bench.Node. The reply comes when all nodes have the entry on disk and this one has applied it.
 func (n *node) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	if info, err := engine.Inspect(p.Command); err != nil || info.Kind != engine.CmdPublish {
+	if info, err := proto.Inspect(p.Command); err != nil || info.Kind != proto.CmdPublish {
 		return raft.Reply{}, errs.Of(errs.Unsupported)
 	}
 	if !n.leads.Load() {
@@ -214,7 +215,7 @@ func (n *node) coalesce() {
 			return
 		}
 		size := 0
-		add := func(o *op) { ops, size = append(ops, o), size+len(o.command)+engine.EntryOverhead }
+		add := func(o *op) { ops, size = append(ops, o), size+len(o.command)+proto.EntryOverhead }
 		select {
 		case o := <-n.ops:
 			add(o)
@@ -248,11 +249,11 @@ func (n *node) complete() {
 }
 
 func (n *node) answer(f *flight) {
-	var results []engine.Result
+	var results []proto.Result
 	err := f.future.Error()
 	if err == nil {
 		switch response := f.future.Response().(type) {
-		case []engine.Result:
+		case []proto.Result:
 			results = response
 		case error:
 			err = response

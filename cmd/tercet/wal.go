@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tercet.dev/tercet/cmd/tercet/internal/cli"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/wal"
 	"tercet.dev/tercet/wal/disk"
 )
@@ -106,7 +106,7 @@ contents of messages are not printed.`,
 
 func (a *app) printRecord(r *wal.Record) error {
 	doc := dumped{Record: r, DataBytes: len(r.Data)}
-	if info, err := engine.InspectEntry(r.Data); err == nil && r.Kind == "entry" && info.Commands > 0 {
+	if info, err := proto.InspectEntry(r.Data); err == nil && r.Kind == "entry" && info.Commands > 0 {
 		doc.Entry = &dumpedEntry{
 			Level: info.Level, Commands: info.Commands, ClusterTime: info.Stamp.Cluster,
 			WallTime: time.UnixMilli(info.Stamp.Wall).UTC().Format(time.RFC3339Nano),

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -28,7 +28,7 @@ type ackKey struct{ topic, group, deployment string }
 // ackJob is a queued acknowledgement. done is closed once codes and err are set.
 type ackJob struct {
 	ctx      context.Context
-	receipts []engine.Receipt
+	receipts []proto.Receipt
 	codes    []errs.Code
 	err      error
 	done     chan struct{}
@@ -37,7 +37,7 @@ type ackJob struct {
 func (a *ackBatcher) init(g *Gateway) { a.g, a.queues = g, make(map[ackKey][]*ackJob) }
 
 // run queues an acknowledgement and waits for its result.
-func (a *ackBatcher) run(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
+func (a *ackBatcher) run(ctx context.Context, c *proto.Settle) (raft.Reply, error) {
 	j := &ackJob{ctx: ctx, receipts: c.Receipts, done: make(chan struct{})}
 	at := ackKey{c.Topic, c.Group, c.Deployment}
 	a.mu.Lock()
@@ -77,7 +77,7 @@ func latestDeadline(jobs []*ackJob) (context.Context, context.CancelFunc) {
 func (a *ackBatcher) next(at ackKey) {
 	a.mu.Lock()
 	line := a.queues[at]
-	n, c := 0, engine.Settle{Topic: at.topic, Group: at.group, Deployment: at.deployment, Op: engine.Acknowledge}
+	n, c := 0, proto.Settle{Topic: at.topic, Group: at.group, Deployment: at.deployment, Op: proto.Acknowledge}
 	for n < len(line) && (n == 0 || len(c.Receipts)+len(line[n].receipts) <= acksPerScript) {
 		c.Receipts = append(c.Receipts, line[n].receipts...)
 		n++

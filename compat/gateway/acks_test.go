@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -95,13 +95,13 @@ func TestAcksTime(t *testing.T) {
 	testenv.Integration(t)
 	a := open(t, Options{Target: Target{Addr: redistest.Start(t).Addr()}})
 	a.send("t", "x")
-	receipt, err := engine.NewSealer(a.g.Secret()).ParseReceipt(a.one("t", "g", "x").Receipt)
+	receipt, err := proto.NewSealer(a.g.Secret()).ParseReceipt(a.one("t", "g", "x").Receipt)
 	if err != nil {
 		t.Fatal(err)
 	}
 	line := ackKey{topic: "t", group: "g"}
 	a.g.acks.queues[line] = nil // a script seems to run
-	settle := &engine.Settle{Topic: "t", Group: "g", Op: engine.Acknowledge, Receipts: []engine.Receipt{receipt}}
+	settle := &proto.Settle{Topic: "t", Group: "g", Op: proto.Acknowledge, Receipts: []proto.Receipt{receipt}}
 	late, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
 	defer cancel()
 	if _, err := a.g.acks.run(late, settle); errs.From(err).Code != errs.OutcomeUnknown {

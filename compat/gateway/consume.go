@@ -10,7 +10,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway/internal/tuple"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -29,8 +29,8 @@ func leaseEpoch(count uint64, granted int64) uint64 {
 }
 
 // delivery parses one message that a Lua script returned as {id, delivery count, delivery time, lease deadline, fields}.
-func (g *Gateway) delivery(topic, group string, row tuple.Tuple, leased bool) (engine.Delivery, error) {
-	var d engine.Delivery
+func (g *Gateway) delivery(topic, group string, row tuple.Tuple, leased bool) (proto.Delivery, error) {
+	var d proto.Delivery
 	var text string
 	var count uint64
 	var granted int64
@@ -42,9 +42,9 @@ func (g *Gateway) delivery(topic, group string, row tuple.Tuple, leased bool) (e
 	if !ok || id.seq > math.MaxUint32 || count > math.MaxUint32 {
 		return d, errs.New(errs.Internal, "malformed message from upstream: ID %q, delivery count %d", text, count)
 	}
-	d.ID, d.Stream, d.Count = id.message(), engine.StreamID{Ms: id.ms, Seq: id.seq}, uint32(count)
+	d.ID, d.Stream, d.Count = id.message(), proto.StreamID{Ms: id.ms, Seq: id.seq}, uint32(count)
 	d.PublishedAt, d.ExpiresAt = int64(min(id.ms, foreverMs)), foreverMs
-	d.Receipt = engine.Receipt{Topic: groupHash(topic, group), Group: id.seq, Offset: id.ms}
+	d.Receipt = proto.Receipt{Topic: groupHash(topic, group), Group: id.seq, Offset: id.ms}
 	if leased {
 		d.Receipt.Epoch = leaseEpoch(count, granted)
 	}
@@ -52,7 +52,7 @@ func (g *Gateway) delivery(topic, group string, row tuple.Tuple, leased bool) (e
 	return d, nil
 }
 
-func (g *Gateway) appendDeliveries(list []engine.Delivery, topic, group string, rows []valkey.ValkeyMessage, leased bool) ([]engine.Delivery, error) {
+func (g *Gateway) appendDeliveries(list []proto.Delivery, topic, group string, rows []valkey.ValkeyMessage, leased bool) ([]proto.Delivery, error) {
 	for _, row := range rows {
 		d, err := g.delivery(topic, group, tuple.Of(row.ToArray()), leased)
 		if err != nil {
@@ -64,7 +64,7 @@ func (g *Gateway) appendDeliveries(list []engine.Delivery, topic, group string, 
 }
 
 // fill sets a delivery's body, headers and metadata from an entry's fields.
-func fill(d *engine.Delivery, pairs []string) {
+func fill(d *proto.Delivery, pairs []string) {
 	if len(pairs) < 4 || pairs[0] != fieldBody || pairs[2] != fieldType {
 		d.ContentType, d.Body = bodyOf(pairs)
 		return
@@ -73,7 +73,7 @@ func fill(d *engine.Delivery, pairs []string) {
 	for i := 4; i+1 < len(pairs); i += 2 {
 		name, value := pairs[i], pairs[i+1]
 		if !strings.HasPrefix(name, fieldReserved) {
-			d.Headers = append(d.Headers, engine.Header{Name: name, Value: value})
+			d.Headers = append(d.Headers, proto.Header{Name: name, Value: value})
 			continue
 		}
 		n, err := strconv.ParseInt(value, 10, 64)
@@ -86,13 +86,13 @@ func fill(d *engine.Delivery, pairs []string) {
 		case name == fieldPublished:
 			d.PublishedAt = n
 		case name == fieldID:
-			d.ID = engine.MessageID{Index: uint64(n), Kind: engine.KindDelayed}
+			d.ID = proto.MessageID{Index: uint64(n), Kind: proto.KindDelayed}
 		}
 	}
 }
 
 // receive leases messages. If there are none, it long-polls for up to wait, or until stop is closed.
-func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Duration, stop <-chan struct{}) (raft.Reply, error) {
+func (g *Gateway) receive(ctx context.Context, c *proto.Receive, wait time.Duration, stop <-chan struct{}) (raft.Reply, error) {
 	for due := time.Duration(0); due == 0; {
 		// An attempt that returns no messages and a zero wait (due) stopped at the Lua script's scan limit, so repeat it at once.
 		var reply raft.Reply
@@ -126,7 +126,7 @@ func (g *Gateway) receive(ctx context.Context, c *engine.Receive, wait time.Dura
 }
 
 // tryReceive makes one attempt to lease messages. If there are none, it also returns the time until one may become due, or -1.
-func (g *Gateway) tryReceive(ctx context.Context, c *engine.Receive) (raft.Reply, time.Duration, error) {
+func (g *Gateway) tryReceive(ctx context.Context, c *proto.Receive) (raft.Reply, time.Duration, error) {
 	start := "0"
 	if c.Latest {
 		start = "$"
@@ -167,7 +167,7 @@ func (g *Gateway) releaseIfCanceled(ctx context.Context, topic, group string, re
 	if len(reply.Deliveries) == 0 || ctx.Err() == nil {
 		return reply, nil
 	}
-	back := &engine.Settle{Topic: topic, Group: group, Op: engine.TakeBack}
+	back := &proto.Settle{Topic: topic, Group: group, Op: proto.TakeBack}
 	for i := range reply.Deliveries {
 		back.Receipts = append(back.Receipts, reply.Deliveries[i].Receipt)
 	}
@@ -179,7 +179,7 @@ func (g *Gateway) releaseIfCanceled(ctx context.Context, topic, group string, re
 	return raft.Reply{}, errs.New(errs.NoLeader, "the upstream did not respond in time: %v", ctx.Err())
 }
 
-func (g *Gateway) receiveID(ctx context.Context, c *engine.ReceiveID) (raft.Reply, error) {
+func (g *Gateway) receiveID(ctx context.Context, c *proto.ReceiveID) (raft.Reply, error) {
 	reply, err := g.byID(ctx, c, false, false)
 	if err != nil {
 		return reply, err
@@ -189,10 +189,10 @@ func (g *Gateway) receiveID(ctx context.Context, c *engine.ReceiveID) (raft.Repl
 
 // byID leases a message by ID, or with peek only reads it. stale lets a peek try a replica first. The replica's result is used only if it
 // finds the message.
-func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale bool) (raft.Reply, error) {
+func (g *Gateway) byID(ctx context.Context, c *proto.ReceiveID, peek, stale bool) (raft.Reply, error) {
 	var reply raft.Reply
 	id := c.ID
-	if id.Kind == engine.KindDuplicate {
+	if id.Kind == proto.KindDuplicate {
 		// A duplicate's ID is valid as long as the original message exists.
 		original := id.Original()
 		look := *c
@@ -208,7 +208,7 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 		return reply, nil
 	}
 	kind, text := "p", entryID(id)
-	if id.Kind == engine.KindDelayed {
+	if id.Kind == proto.KindDelayed {
 		kind, text = "d", strconv.FormatUint(id.Index, 10)
 	}
 	args := []string{g.o.Consumer, kind, text, itoa(c.Visibility.Milliseconds()), strconv.Itoa(c.MaxConcurrency), c.Deployment, "0"}
@@ -269,19 +269,19 @@ func (g *Gateway) byID(ctx context.Context, c *engine.ReceiveID, peek, stale boo
 }
 
 // settle acknowledges, releases or extends the leases named by c's receipts.
-func (g *Gateway) settle(ctx context.Context, c *engine.Settle) (raft.Reply, error) {
+func (g *Gateway) settle(ctx context.Context, c *proto.Settle) (raft.Reply, error) {
 	var reply raft.Reply
 	reply.Codes = make([]errs.Code, len(c.Receipts))
 	hash := groupHash(c.Topic, c.Group)
 	operation := "extend"
 	switch {
-	case c.Op == engine.Acknowledge:
+	case c.Op == proto.Acknowledge:
 		operation = "ack"
-	case c.Op == engine.TakeBack:
+	case c.Op == proto.TakeBack:
 		operation = "takeback"
-	case c.Op == engine.Reject:
+	case c.Op == proto.Reject:
 		operation = "reject"
-	case c.Op == engine.Release, c.Visibility == 0:
+	case c.Op == proto.Release, c.Visibility == 0:
 		operation = "release"
 	}
 	args := []string{operation, itoa(c.Visibility.Milliseconds()), c.Reason, c.Deployment, g.o.Consumer}
@@ -334,8 +334,8 @@ var settleCodes = map[string]errs.Code{
 const peekRounds = 100
 
 // peek returns the messages that a receive would, without leasing them.
-func (g *Gateway) peek(ctx context.Context, q engine.Query) ([]engine.Delivery, error) {
-	var ds []engine.Delivery
+func (g *Gateway) peek(ctx context.Context, q proto.Query) ([]proto.Delivery, error) {
+	var ds []proto.Delivery
 	run := func(client valkey.Client) error {
 		ds = ds[:0]
 		cursor := ""

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -253,7 +253,7 @@ func (g *Gateway) TransferLeadership(context.Context, string) error { return noC
 
 // Propose implements server.Backend.
 func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	cmd, err := engine.DecodeCommand(p.Command)
+	cmd, err := proto.DecodeCommand(p.Command)
 	if err != nil {
 		return raft.Reply{}, err
 	}
@@ -265,29 +265,29 @@ func (g *Gateway) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 	start := time.Now()
 	var reply raft.Reply
 	switch c := cmd.(type) {
-	case *engine.Publish:
+	case *proto.Publish:
 		reply, err = g.publish(ctx, c, p.Require)
 		g.metrics.observe("publish", start, err)
-	case *engine.Receive:
+	case *proto.Receive:
 		// Schedule the task that deletes this topic's expired messages at the longest retention. It also catches messages for which no
 		// gateway scheduled a deletion at publish time.
 		g.tasks.schedule(task{sweepAges[len(sweepAges)-1], c.Topic}, time.Hour)
 		reply, err = g.receive(ctx, c, p.Wait, p.Stop)
 		g.metrics.observe("receive", start, err)
-	case *engine.ReceiveID:
+	case *proto.ReceiveID:
 		reply, err = g.receiveID(ctx, c)
 		g.metrics.observe("receive_id", start, err)
-	case *engine.Settle:
-		if c.Op == engine.Acknowledge {
+	case *proto.Settle:
+		if c.Op == proto.Acknowledge {
 			reply, err = g.acks.run(ctx, c)
 		} else {
 			reply, err = g.settle(ctx, c)
 		}
 		g.metrics.observe("settle", start, err)
-	case *engine.Parked:
+	case *proto.Parked:
 		reply, err = g.changeParked(ctx, c)
 		g.metrics.observe("parked", start, err)
-	case *engine.UploadOpen:
+	case *proto.UploadOpen:
 		return raft.Reply{}, errs.New(errs.MessageTooLarge, "the gateway accepts messages up to %d bytes and batches up to 3 MiB; a Tercet cluster accepts larger ones", limits.MessageBytesMax)
 	default:
 		return raft.Reply{}, errs.New(errs.Unsupported, "the gateway does not support this; a Tercet cluster does")
@@ -307,15 +307,15 @@ func asError(err error) error {
 }
 
 // Query implements server.Backend.
-func (g *Gateway) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	var a engine.Answer
+func (g *Gateway) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
+	var a proto.Answer
 	var err error
 	switch q.Kind {
-	case engine.QueryPeek:
+	case proto.QueryPeek:
 		a.Messages, err = g.peek(ctx, q)
-	case engine.QueryMessage:
+	case proto.QueryMessage:
 		var reply raft.Reply
-		reply, err = g.byID(ctx, &engine.ReceiveID{Topic: q.Topic, Group: q.Group, ID: q.ID, Deployment: q.Deployment}, true, true)
+		reply, err = g.byID(ctx, &proto.ReceiveID{Topic: q.Topic, Group: q.Group, ID: q.ID, Deployment: q.Deployment}, true, true)
 		switch a.Messages = reply.Deliveries; reply.Code {
 		case errs.OK:
 		case errs.MessageNotFound:
@@ -323,13 +323,13 @@ func (g *Gateway) Query(ctx context.Context, q engine.Query) (engine.Answer, err
 		default:
 			a.Refusal = &reply.Result
 		}
-	case engine.QueryParked:
+	case proto.QueryParked:
 		a.Next, a.Parked, err = g.listParked(ctx, q)
 	default:
 		return a, errs.New(errs.Unsupported, "the gateway does not support this; look at the streams with a Valkey client")
 	}
 	if err != nil {
-		return engine.Answer{}, asError(err)
+		return proto.Answer{}, asError(err)
 	}
 	return a, nil
 }

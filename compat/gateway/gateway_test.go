@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -425,7 +425,7 @@ func TestLostSecret(t *testing.T) {
 		if how == "replaced" { // a gateway started meanwhile, and made one of its own
 			younger := strings.Repeat("\x7f", secretBytes)
 			r.Do("SET", secretKey, younger)
-			forged := engine.NewSealer([]byte(younger)).Receipt(engine.Receipt{Topic: groupHash("t", "g"), Group: 1, Offset: 1, Epoch: 1})
+			forged := proto.NewSealer([]byte(younger)).Receipt(proto.Receipt{Topic: groupHash("t", "g"), Group: 1, Offset: 1, Epoch: 1})
 			defer func() { a.ack(400, "t", "g", forged) }()
 		}
 		b := open(t, Options{Target: Target{Addr: r.Addr()}})
@@ -669,12 +669,12 @@ func TestAbandonedReceive(t *testing.T) {
 		return args
 	})
 	a := open(t, Options{Target: Target{Addr: f.Addr(), Mode: Single}})
-	id, err := engine.NewSealer(a.g.Secret()).ParseMessageID(a.send("t", "x"))
+	id, err := proto.NewSealer(a.g.Secret()).ParseMessageID(a.send("t", "x"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, receive := range []engine.Command{
-		&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}, &engine.ReceiveID{Topic: "t", Group: "g", ID: id, Visibility: time.Hour},
+	for i, receive := range []proto.Command{
+		&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}, &proto.ReceiveID{Topic: "t", Group: "g", ID: id, Visibility: time.Hour},
 	} {
 		held := make(chan bool)
 		hold.Store(&held)

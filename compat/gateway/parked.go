@@ -8,15 +8,15 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway/internal/tuple"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
 
 // changeParked redrives or drops dead letters.
-func (g *Gateway) changeParked(ctx context.Context, c *engine.Parked) (reply raft.Reply, err error) {
+func (g *Gateway) changeParked(ctx context.Context, c *proto.Parked) (reply raft.Reply, err error) {
 	operation := "drop"
-	if c.Op == engine.Redrive {
+	if c.Op == proto.Redrive {
 		operation = "redrive"
 	}
 	reply.Count, reply.Next, _, err = g.parked(ctx, c, operation, "")
@@ -33,12 +33,12 @@ const (
 )
 
 // listParked returns a page of dead letters. A selective filter can take several script calls.
-func (g *Gateway) listParked(ctx context.Context, q engine.Query) (next uint64, page []engine.ParkedMessage, err error) {
+func (g *Gateway) listParked(ctx context.Context, q proto.Query) (next uint64, page []proto.ParkedMessage, err error) {
 	next = q.From
 	size := 0
 	for range listScripts {
-		var rows []engine.ParkedMessage
-		_, next, rows, err = g.parked(ctx, &engine.Parked{Topic: q.Topic, Group: q.Group, Filter: q.Parked, Max: q.Max - len(page), From: next}, "list", q.Deployment)
+		var rows []proto.ParkedMessage
+		_, next, rows, err = g.parked(ctx, &proto.Parked{Topic: q.Topic, Group: q.Group, Filter: q.Parked, Max: q.Max - len(page), From: next}, "list", q.Deployment)
 		for i := range rows {
 			size += len(rows[i].Delivery.Body)
 		}
@@ -51,20 +51,20 @@ func (g *Gateway) listParked(ctx context.Context, q engine.Query) (next uint64, 
 
 // parkReasons maps the reasons of lua/parked.lua to the engine's, with the text for a dead letter that has no error of its own.
 var parkReasons = map[string]struct {
-	code engine.ParkReason
+	code proto.ParkReason
 	text string
 }{
-	"lease_expired": {engine.ParkLeaseExpired, "the lease ran out"},
-	"rejected":      {engine.ParkRejected, "rejected by the consumer"},
-	"released":      {engine.ParkReleased, "released without a reason"},
-	"expired":       {engine.ParkExpired, "the retention was too short for another delivery"},
+	"lease_expired": {proto.ParkLeaseExpired, "the lease ran out"},
+	"rejected":      {proto.ParkRejected, "rejected by the consumer"},
+	"released":      {proto.ParkReleased, "released without a reason"},
+	"expired":       {proto.ParkExpired, "the retention was too short for another delivery"},
 }
 
 // parked lists, redrives or drops a group's dead letters with one script call. c.From and next are the script's cursors.
-func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deployment string) (count int64, next uint64, rows []engine.ParkedMessage, err error) {
+func (g *Gateway) parked(ctx context.Context, c *proto.Parked, operation, deployment string) (count int64, next uint64, rows []proto.ParkedMessage, err error) {
 	args := []string{operation, strconv.Itoa(c.Max), strconv.FormatUint(c.From, 10), boolArg(c.DryRun), c.Filter.Error, itoa(c.Filter.Since), itoa(c.Filter.Until), deployment}
 	for _, id := range c.Filter.IDs {
-		if id.Kind == engine.KindDelayed {
+		if id.Kind == proto.KindDelayed {
 			args = append(args, "d"+strconv.FormatUint(id.Index, 10))
 		} else {
 			args = append(args, "p"+entryID(id))
@@ -77,13 +77,13 @@ func (g *Gateway) parked(ctx context.Context, c *engine.Parked, operation, deplo
 		if err := tuple.Of(result.ToArray()).Scan("the dead letter script", &count, &next, &list); err != nil {
 			return err
 		}
-		rows = make([]engine.ParkedMessage, 0, len(list))
+		rows = make([]proto.ParkedMessage, 0, len(list))
 		for _, row := range list {
 			parts, err := row.ToArray()
 			if err != nil || len(parts) != 7 {
 				return errs.New(errs.Internal, "malformed dead letter from upstream: %v", err)
 			}
-			p := engine.ParkedMessage{}
+			p := proto.ParkedMessage{}
 			if p.Delivery, err = g.delivery(c.Topic, c.Group, tuple.Of(parts[:5], nil), false); err != nil {
 				return err
 			}

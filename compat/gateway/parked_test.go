@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -15,12 +15,12 @@ func TestRedriveFindsEveryExpiredLastLease(t *testing.T) {
 	testenv.Integration(t)
 	r := redistest.Start(t)
 	a := open(t, Options{Target: Target{Addr: r.Addr()}, MaxDeliveries: 1, Park: true})
-	publish := &engine.Publish{Topic: "t"}
+	publish := &proto.Publish{Topic: "t"}
 	for range 100 {
-		publish.Messages = append(publish.Messages, engine.NewMessage{Retention: time.Hour, Body: []byte("x")})
+		publish.Messages = append(publish.Messages, proto.NewMessage{Retention: time.Hour, Body: []byte("x")})
 	}
 	for range 35 {
-		for _, c := range []engine.Command{publish, &engine.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute}} {
+		for _, c := range []proto.Command{publish, &proto.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute}} {
 			if _, err := a.g.Propose(t.Context(), raft.Proposal{Command: c.AppendTo(nil)}); err != nil {
 				t.Fatal(err)
 			}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -33,7 +33,7 @@ const (
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
 // publish stores messages atomically. A single message without key or delay is one XADD; anything else runs a script.
-func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.Require) (raft.Reply, error) {
+func (g *Gateway) publish(ctx context.Context, c *proto.Publish, require raft.Require) (raft.Reply, error) {
 	for i := range c.Messages {
 		if c.Messages[i].RetentionDefault { // a gateway has no topic settings
 			c.Messages[i].Retention = settings.OutliveDelay(limits.RetentionDefault, c.Messages[i].Delay)
@@ -54,7 +54,7 @@ func (g *Gateway) publish(ctx context.Context, c *engine.Publish, require raft.R
 		job.script(c, g.clock)
 	}
 	// If every message has an idempotency key, the publish is safe to retry.
-	repeatable := !slices.ContainsFunc(c.Messages, func(m engine.NewMessage) bool { return m.Key == "" })
+	repeatable := !slices.ContainsFunc(c.Messages, func(m proto.NewMessage) bool { return m.Key == "" })
 	reply, err := g.store(ctx, job, repeatable)
 	// Schedule maintenance even after an error: the messages may have been stored.
 	delay := time.Duration(0)
@@ -122,13 +122,13 @@ type publishJob struct {
 	args       []string
 	clock      *clock
 
-	ids      []engine.MessageID
+	ids      []proto.MessageID
 	copies   int  // how many replicas confirmed the write
 	unsynced bool // the primary did not confirm its fsync in time
 }
 
 // script builds the keys and arguments of one script call for all messages.
-func (j *publishJob) script(c *engine.Publish, clock *clock) {
+func (j *publishJob) script(c *proto.Publish, clock *clock) {
 	j.clock = clock
 	j.keys = append(keysOf(c.Topic, ""), keyIndex(c.Topic))
 	for i := range c.Messages {
@@ -157,7 +157,7 @@ func packed(list []string) string {
 }
 
 // entryOf converts a message to the field-value pairs of a stream entry.
-func entryOf(m *engine.NewMessage) []string {
+func entryOf(m *proto.NewMessage) []string {
 	pairs := make([]string, 0, 4+2*len(m.Headers)+4)
 	pairs = append(pairs, fieldBody, valkey.BinaryString(m.Body), fieldType, m.ContentType)
 	for _, h := range m.Headers {
@@ -195,14 +195,14 @@ func (j *publishJob) parseReply(a valkey.ValkeyResult) error {
 		if !ok {
 			return errs.New(errs.Internal, "malformed upstream response to XADD: %q", text)
 		}
-		j.ids = []engine.MessageID{id.message()}
+		j.ids = []proto.MessageID{id.message()}
 		return nil
 	}
 	rows, err := a.ToArray()
 	if err != nil {
 		return err
 	}
-	j.ids = make([]engine.MessageID, len(rows))
+	j.ids = make([]proto.MessageID, len(rows))
 	for i, row := range rows {
 		texts, err := row.AsStrSlice()
 		if err != nil || len(texts) < 2 {
@@ -216,7 +216,7 @@ func (j *publishJob) parseReply(a valkey.ValkeyResult) error {
 }
 
 // publishedID parses a message ID from a row of the publish script's reply: {kind, id[, original]}.
-func publishedID(row []string) (engine.MessageID, error) {
+func publishedID(row []string) (proto.MessageID, error) {
 	switch row[0] {
 	case "p":
 		if id, ok := parseID(row[1]); ok {
@@ -224,21 +224,21 @@ func publishedID(row []string) (engine.MessageID, error) {
 		}
 	case "d":
 		if n, err := strconv.ParseUint(row[1], 10, 64); err == nil {
-			return engine.MessageID{Index: n, Kind: engine.KindDelayed}, nil
+			return proto.MessageID{Index: n, Kind: proto.KindDelayed}, nil
 		}
 	case "x":
 		if len(row) == 3 && row[2] != "" {
 			original, err := publishedID([]string{row[2][:1], row[2][1:]})
 			n, err2 := strconv.ParseUint(row[1], 10, 64)
 			if err == nil && err2 == nil {
-				return engine.MessageID{
-					Index: n, Kind: engine.KindDuplicate,
+				return proto.MessageID{
+					Index: n, Kind: proto.KindDuplicate,
 					OriginalIndex: original.Index, OriginalPos: original.Pos, OriginalKind: original.Kind,
 				}, nil
 			}
 		}
 	}
-	return engine.MessageID{}, errs.New(errs.Internal, "malformed upstream response to the publish script: %q", row)
+	return proto.MessageID{}, errs.New(errs.Internal, "malformed upstream response to the publish script: %q", row)
 }
 
 type streamID struct{ ms, seq uint64 }
@@ -255,8 +255,8 @@ func parseID(s string) (streamID, bool) {
 
 // message converts an entry ID to a message ID, which holds only sequence numbers below 2^32. The scripts skip entries with higher ones,
 // which only Valkey clients can read.
-func (id streamID) message() engine.MessageID {
-	return engine.MessageID{Index: id.ms, Pos: uint32(id.seq), Kind: engine.KindPlain}
+func (id streamID) message() proto.MessageID {
+	return proto.MessageID{Index: id.ms, Pos: uint32(id.seq), Kind: proto.KindPlain}
 }
 
 func (id streamID) String() string {
@@ -264,7 +264,7 @@ func (id streamID) String() string {
 }
 
 // entryID is the text of a plain message's entry ID.
-func entryID(id engine.MessageID) string { return streamID{id.Index, uint64(id.Pos)}.String() }
+func entryID(id proto.MessageID) string { return streamID{id.Index, uint64(id.Pos)}.String() }
 
 // bodyOf turns fields that were not written by the gateway into a body: a JSON object where names are unique and everything is UTF-8, else
 // a list of pairs in base64.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -70,48 +70,48 @@ var rehearsalSteps = []struct {
 	run  func(*rehearsal)
 }{
 	{"publish", func(r *rehearsal) {
-		r.publish(engine.NewMessage{})
-		r.publish(engine.NewMessage{Key: scratchName})
-		r.check(r.publish(engine.NewMessage{Key: scratchName}).Kind == engine.KindDuplicate, "an idempotency key was stored twice")
+		r.publish(proto.NewMessage{})
+		r.publish(proto.NewMessage{Key: scratchName})
+		r.check(r.publish(proto.NewMessage{Key: scratchName}).Kind == proto.KindDuplicate, "an idempotency key was stored twice")
 	}},
 	{"delay", func(r *rehearsal) {
-		r.byID(r.publish(engine.NewMessage{Delay: time.Minute}), errs.NotYetVisible)
-		r.publish(engine.NewMessage{Delay: briefly})
+		r.byID(r.publish(proto.NewMessage{Delay: time.Minute}), errs.NotYetVisible)
+		r.publish(proto.NewMessage{Delay: briefly})
 		r.receive(time.Minute)
 		r.do(func() error { _, err := r.g.tasks.exchange(r.ctx); return err })
 		r.do(func() error { _, err := r.g.promoteDelayed(r.ctx, task{0, r.topic}); return err })
 	}},
 	{"receive", func(r *rehearsal) {
-		id := r.publish(engine.NewMessage{})
-		r.check(len(r.query(engine.QueryPeek).Messages) == 1, "a peek did not show the message")
+		id := r.publish(proto.NewMessage{})
+		r.check(len(r.query(proto.QueryPeek).Messages) == 1, "a peek did not show the message")
 		r.receive(time.Minute)
 		r.byID(id, errs.LeasedElsewhere)
-		r.byID(r.publish(engine.NewMessage{}), errs.OK)
+		r.byID(r.publish(proto.NewMessage{}), errs.OK)
 	}},
 	{"extend", func(r *rehearsal) {
-		r.publish(engine.NewMessage{})
-		r.settle(r.receive(time.Minute), engine.Extend, briefly)
+		r.publish(proto.NewMessage{})
+		r.settle(r.receive(time.Minute), proto.Extend, briefly)
 		r.check(r.receive(time.Minute).Count == 2, "the second delivery was not counted")
 	}},
 	{"acknowledge", func(r *rehearsal) {
-		id := r.publish(engine.NewMessage{})
-		r.settle(r.receive(time.Minute), engine.Acknowledge, 0)
+		id := r.publish(proto.NewMessage{})
+		r.settle(r.receive(time.Minute), proto.Acknowledge, 0)
 		r.byID(id, errs.AlreadyAcknowledged)
 	}},
 	{"expire", func(r *rehearsal) {
-		r.propose(&engine.Receive{Topic: r.topic, Group: scratchName, Max: 1, Visibility: time.Minute}, errs.OK, 0)
-		id := r.publish(engine.NewMessage{Key: scratchName, Retention: briefly})
+		r.propose(&proto.Receive{Topic: r.topic, Group: scratchName, Max: 1, Visibility: time.Minute}, errs.OK, 0)
+		id := r.publish(proto.NewMessage{Key: scratchName, Retention: briefly})
 		syncutil.Sleep(r.ctx, 2*briefly)
 		r.byID(id, errs.MessageNotFound)
 		r.do(func() error { _, err := r.g.expire(r.ctx, task{-sweepSlack, r.topic}); return err })
 		r.check(r.length() == 0, "the expired message was not deleted")
 	}},
 	{"park", func(r *rehearsal) {
-		r.publish(engine.NewMessage{})
+		r.publish(proto.NewMessage{})
 		r.receive(briefly)
-		r.settle(r.receive(time.Minute), engine.Release, 0)
-		r.check(len(r.query(engine.QueryParked).Parked) == 1, "the dead letter was not listed")
-		r.propose(&engine.Parked{Topic: r.topic, Group: scratchName, Op: engine.Redrive, Max: 1}, errs.OK, 0)
+		r.settle(r.receive(time.Minute), proto.Release, 0)
+		r.check(len(r.query(proto.QueryParked).Parked) == 1, "the dead letter was not listed")
+		r.propose(&proto.Parked{Topic: r.topic, Group: scratchName, Op: proto.Redrive, Max: 1}, errs.OK, 0)
 		r.receive(time.Minute)
 	}},
 }
@@ -136,7 +136,7 @@ func (r *rehearsal) check(ok bool, failure string) {
 	}
 }
 
-func (r *rehearsal) propose(c engine.Command, want errs.Code, wait time.Duration) (reply raft.Reply) {
+func (r *rehearsal) propose(c proto.Command, want errs.Code, wait time.Duration) (reply raft.Reply) {
 	if r.err == nil {
 		reply, r.err = r.g.Propose(r.ctx, raft.Proposal{Command: c.AppendTo(nil), Wait: wait})
 	}
@@ -145,33 +145,33 @@ func (r *rehearsal) propose(c engine.Command, want errs.Code, wait time.Duration
 	return reply
 }
 
-func (r *rehearsal) query(kind engine.QueryKind) (a engine.Answer) {
+func (r *rehearsal) query(kind proto.QueryKind) (a proto.Answer) {
 	if r.err == nil {
-		a, r.err = r.g.Query(r.ctx, engine.Query{Kind: kind, Topic: r.topic, Group: scratchName, Max: 10})
+		a, r.err = r.g.Query(r.ctx, proto.Query{Kind: kind, Topic: r.topic, Group: scratchName, Max: 10})
 	}
 	return a
 }
 
-func (r *rehearsal) publish(m engine.NewMessage) engine.MessageID {
+func (r *rehearsal) publish(m proto.NewMessage) proto.MessageID {
 	m.Body, m.ContentType, m.Retention = []byte(scratchName), "text/plain", cmp.Or(m.Retention, time.Hour)
-	return cmp.Or(r.propose(&engine.Publish{Topic: r.topic, Messages: []engine.NewMessage{m}}, errs.OK, 0).Published.IDs...)
+	return cmp.Or(r.propose(&proto.Publish{Topic: r.topic, Messages: []proto.NewMessage{m}}, errs.OK, 0).Published.IDs...)
 }
 
 // receive long-polls for one message.
-func (r *rehearsal) receive(lease time.Duration) (d engine.Delivery) {
-	if ds := r.propose(&engine.Receive{Topic: r.topic, Group: scratchName, Max: 1, Visibility: lease}, errs.OK, stepTimeout/2).Deliveries; len(ds) == 1 {
+func (r *rehearsal) receive(lease time.Duration) (d proto.Delivery) {
+	if ds := r.propose(&proto.Receive{Topic: r.topic, Group: scratchName, Max: 1, Visibility: lease}, errs.OK, stepTimeout/2).Deliveries; len(ds) == 1 {
 		d = ds[0]
 	}
 	r.check(string(d.Body) == scratchName, "the message was not delivered")
 	return d
 }
 
-func (r *rehearsal) byID(id engine.MessageID, want errs.Code) {
-	r.propose(&engine.ReceiveID{Topic: r.topic, Group: scratchName, ID: id, Visibility: time.Minute}, want, 0)
+func (r *rehearsal) byID(id proto.MessageID, want errs.Code) {
+	r.propose(&proto.ReceiveID{Topic: r.topic, Group: scratchName, ID: id, Visibility: time.Minute}, want, 0)
 }
 
-func (r *rehearsal) settle(d engine.Delivery, op engine.SettleOp, lease time.Duration) {
-	r.propose(&engine.Settle{Topic: r.topic, Group: scratchName, Op: op, Visibility: lease, Receipts: []engine.Receipt{d.Receipt}}, errs.OK, 0)
+func (r *rehearsal) settle(d proto.Delivery, op proto.SettleOp, lease time.Duration) {
+	r.propose(&proto.Settle{Topic: r.topic, Group: scratchName, Op: op, Visibility: lease, Receipts: []proto.Receipt{d.Receipt}}, errs.OK, 0)
 }
 
 func (r *rehearsal) length() (n int64) {

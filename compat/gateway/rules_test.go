@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -320,11 +320,11 @@ func clusterBackend(t *testing.T) backend {
 		settings, _ := json.Marshal(p)
 		q.admin("PATCH", "", string(settings), new(any))
 		q.pass = func(d time.Duration) {
-			q.propose(&engine.Advance{By: d})
-			q.propose(&engine.Advance{By: time.Millisecond}) // Delayed messages become visible with the next log entry.
+			q.propose(&proto.Advance{By: d})
+			q.propose(&proto.Advance{By: time.Millisecond}) // Delayed messages become visible with the next log entry.
 		}
 		q.trim = func(length uint64) {
-			q.propose(&engine.StreamTrim{Key: topic, Trim: engine.Trim{By: engine.TrimMaxLen, MaxLen: length}})
+			q.propose(&proto.StreamTrim{Key: topic, Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: length}})
 		}
 		q.lost = func() map[string]uint64 {
 			var g wire.Group
@@ -375,7 +375,7 @@ func (q *queue) admin(method, path, body string, into any) {
 	}
 }
 
-func (q *queue) propose(c engine.Command) raft.Reply {
+func (q *queue) propose(c proto.Command) raft.Reply {
 	reply, err := q.backend.Propose(q.t.Context(), raft.Proposal{Command: c.AppendTo(nil)})
 	if err != nil {
 		q.t.Fatal(err)
@@ -430,7 +430,7 @@ func (q *queue) act(verb, m string, options map[string]string, headers []string)
 			}
 		}
 	case "frames":
-		return []string{strconv.Itoa(len(q.propose(&engine.Receive{Topic: q.topic, Group: "g", Max: 100, Visibility: time.Minute}).Deliveries))}
+		return []string{strconv.Itoa(len(q.propose(&proto.Receive{Topic: q.topic, Group: "g", Max: 100, Visibility: time.Minute}).Deliveries))}
 	case "ack":
 		return q.failure(q.call("DELETE", lease, ""))
 	case "extend":
@@ -438,8 +438,8 @@ func (q *queue) act(verb, m string, options map[string]string, headers []string)
 	case "release":
 		return q.failure(q.call("PATCH", lease, fmt.Sprintf(`{"visibilityTimeoutSeconds":%s,"release":true,"reason":%q}`, options["for"], options["reason"])))
 	case "takeback": // as the server does when it cannot write the response, so no client has the receipt
-		if receipt, err := engine.NewSealer(q.backend.Secret()).ParseReceipt(q.receipts[m]); err == nil {
-			q.propose(&engine.Settle{Topic: q.topic, Group: "g", Op: engine.TakeBack, Receipts: []engine.Receipt{receipt}})
+		if receipt, err := proto.NewSealer(q.backend.Secret()).ParseReceipt(q.receipts[m]); err == nil {
+			q.propose(&proto.Settle{Topic: q.topic, Group: "g", Op: proto.TakeBack, Receipts: []proto.Receipt{receipt}})
 			delete(q.receipts, m)
 		}
 	case "redrive", "drop":

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
@@ -31,7 +31,7 @@ func TestParkedAmongMany(t *testing.T) {
 		t.Errorf("entries were read for those that are not meant:\n%s", stats)
 	}
 	id, _ := parseID("2000-1")
-	drop := &engine.Parked{Topic: "t", Group: "g", Op: engine.Drop, Max: 1, Filter: engine.ParkedFilter{IDs: []engine.MessageID{id.message()}}}
+	drop := &proto.Parked{Topic: "t", Group: "g", Op: proto.Drop, Max: 1, Filter: proto.ParkedFilter{IDs: []proto.MessageID{id.message()}}}
 	if reply, err := a.g.changeParked(t.Context(), drop); err != nil || reply.Count != 1 || reply.Next != 0 {
 		t.Errorf("one that is named: %+v, %v", reply, err)
 	}

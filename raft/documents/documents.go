@@ -4,28 +4,28 @@ package documents
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access"
 )
 
 // Query reads a cluster's state. raft.Node.StaleQuery is one.
-type Query = func(engine.Query) (engine.Answer, error)
+type Query = func(proto.Query) (proto.Answer, error)
 
 // Node reads through the leader.
 type Node interface {
-	Query(context.Context, engine.Query) (engine.Answer, error)
+	Query(context.Context, proto.Query) (proto.Answer, error)
 }
 
 // Linearizable returns the node's Query for one context.
 func Linearizable(ctx context.Context, n Node) Query {
-	return func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, q) }
+	return func(q proto.Query) (proto.Answer, error) { return n.Query(ctx, q) }
 }
 
 // Read returns the documents of a table in key order, or the one with the key if that is not empty.
-func Read(query Query, table, key string) (all []engine.StoredDocument, err error) {
-	for q := (engine.Query{Kind: engine.QueryDocuments, Table: table, Key: key, Max: 1000}); ; q.After = all[len(all)-1].Key {
+func Read(query Query, table, key string) (all []proto.StoredDocument, err error) {
+	for q := (proto.Query{Kind: proto.QueryDocuments, Table: table, Key: key, Max: 1000}); ; q.After = all[len(all)-1].Key {
 		a, err := query(q)
 		if all = append(all, a.Documents...); err != nil || !a.More || len(a.Documents) == 0 {
 			return all, err
@@ -40,7 +40,7 @@ type Proposer interface {
 
 // Write stores a document unconditionally.
 func Write(ctx context.Context, n Proposer, table, key string, value []byte) error {
-	reply, err := n.Propose(ctx, raft.Proposal{Command: (&engine.Document{Table: table, Key: key, Value: value}).AppendTo(nil)})
+	reply, err := n.Propose(ctx, raft.Proposal{Command: (&proto.Document{Table: table, Key: key, Value: value}).AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
 		return errs.Of(reply.Code)
 	}
@@ -60,7 +60,7 @@ func Credentials(query Query, table string) (access.Credentials, error) {
 // Replica is a node whose own state can be read without a quorum.
 type Replica interface {
 	Status() raft.Status
-	StaleQuery(engine.Query) (engine.Answer, error)
+	StaleQuery(proto.Query) (proto.Answer, error)
 }
 
 // LocalCredentials implements access.Source.Replica.

@@ -5,6 +5,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Engine lists the operations. engine/internal/handle implements them.
@@ -19,9 +20,9 @@ type Engine interface {
 	// ReadKeys answers the first n commands of a run at a cluster time, under one lock.
 	ReadKeys(run *keyread.Run, now int64) (n int)
 	// DeliveryLimit returns how often a message that an encoded receive on these groups takes may be delivered, or 0 for no limit.
-	DeliveryLimit(receive []byte, groups []engine.GroupRef) uint64
+	DeliveryLimit(receive []byte, groups []proto.GroupRef) uint64
 	// Loaded reports whether the deliveries and stream entries of a result all have their payloads. It takes no lock.
-	Loaded([]engine.Delivery, *engine.StreamResult) bool
+	Loaded([]proto.Delivery, *proto.StreamResult) bool
 	// Chain returns the last applied entry and the rolling hash of all entries up to it, or zeros if the engine has stopped.
 	Chain() (index, term, chain uint64)
 	// Progress returns a count that rises while the store writes files or builds an index. It takes no lock.
@@ -33,7 +34,7 @@ type Snapshots interface {
 	ExportRows() (*engine.Export, error)
 	SupplyPayloads(request []byte) ([]byte, error)
 	SupplyRows(request []byte) ([]byte, error)
-	CommitRows(in *engine.Install, m engine.Meta, sources integrity.Sources) (integrity.Transfer, error)
+	CommitRows(in *engine.Install, m proto.Meta, sources integrity.Sources) (integrity.Transfer, error)
 }
 
 // Of returns the handle of an engine. Engine.Integrity cannot declare this type, because every method of its result is public API.

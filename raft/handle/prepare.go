@@ -1,7 +1,7 @@
 package handle
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/trait"
 )
@@ -16,8 +16,8 @@ type Indexes interface {
 	// MustWait reports whether a command, which arrived at a cluster time, should follow further log entries.
 	MustWait(use trait.Use, at int64) bool
 	// Restoration returns nil if an XREADGROUP of a group may be proposed, and otherwise a command to apply first.
-	Restoration(engine.GroupRef) engine.Command
+	Restoration(proto.GroupRef) proto.Command
 	// Preparation returns nil if an encoded receive may be proposed, and otherwise a command to apply before asking again. now is
 	// the cluster time, or 0 for that of the last entry. reordered says that an unapplied command may change the delivery order.
-	Preparation(receive []byte, now int64, reordered bool) engine.Command
+	Preparation(receive []byte, now int64, reordered bool) proto.Command
 }

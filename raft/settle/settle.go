@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -16,11 +16,11 @@ const idsMax = 10_000
 
 // Delivery settles the result of one command.
 type Delivery struct {
-	Command engine.Command
+	Command proto.Command
 	// Load returns a copy of entries with their fields. It fails with errs.Unreadable if any of them is damaged.
-	Load func(key string, entries []engine.StreamEntry) ([]engine.StreamEntry, error)
+	Load func(key string, entries []proto.StreamEntry) ([]proto.StreamEntry, error)
 	// Propose waits for the result of a command.
-	Propose func(engine.Command) (engine.Result, error)
+	Propose func(proto.Command) (proto.Result, error)
 	// SearchTime bounds the search for damaged entries, in which each failure asks the other members.
 	SearchTime time.Duration
 	// Warn logs a message with pairs of keys and values.
@@ -34,29 +34,29 @@ type Delivery struct {
 }
 
 // IsHistory reports whether a page has the consumer's own pending entries.
-func (d *Delivery) IsHistory(page *engine.StreamRead) bool {
-	read, ok := d.Command.(*engine.StreamReadGroup)
-	return ok && !slices.ContainsFunc(read.Streams, func(p engine.StreamPosition) bool {
+func (d *Delivery) IsHistory(page *proto.StreamRead) bool {
+	read, ok := d.Command.(*proto.StreamReadGroup)
+	return ok && !slices.ContainsFunc(read.Streams, func(p proto.StreamPosition) bool {
 		return p.Key == page.Key && p.ID == page.From && ReadsNew(p)
 	})
 }
 
 // ReadsNew reports whether XREADGROUP reads new entries at a position.
-func ReadsNew(p engine.StreamPosition) bool { return p.New || p.ID == engine.StreamIDMax }
+func ReadsNew(p proto.StreamPosition) bool { return p.New || p.ID == proto.StreamIDMax }
 
 // LoadPage loads a page that is not a history. It omits the entries that are gone, and takes back those that are damaged. After an
 // error the page is unchanged.
-func (d *Delivery) LoadPage(page *engine.StreamRead) error {
+func (d *Delivery) LoadPage(page *proto.StreamRead) error {
 	loaded, damaged, err := d.bisect(page.Key, page.Entries)
 	if err != nil {
 		return err
 	}
-	d.TakeBack(engine.StreamRead{Key: page.Key, From: page.From, Entries: damaged})
-	page.Entries = slices.DeleteFunc(loaded, func(e engine.StreamEntry) bool { return e.Deleted })
+	d.TakeBack(proto.StreamRead{Key: page.Key, From: page.From, Entries: damaged})
+	page.Entries = slices.DeleteFunc(loaded, func(e proto.StreamEntry) bool { return e.Deleted })
 	return nil
 }
 
-func (d *Delivery) bisect(key string, entries []engine.StreamEntry) (loaded, damaged []engine.StreamEntry, _ error) {
+func (d *Delivery) bisect(key string, entries []proto.StreamEntry) (loaded, damaged []proto.StreamEntry, _ error) {
 	all, err := d.Load(key, entries)
 	if errs.CodeOf(err) != errs.Unreadable {
 		return all, nil, err
@@ -80,13 +80,13 @@ func (d *Delivery) bisect(key string, entries []engine.StreamEntry) (loaded, dam
 
 // TakeBack gives entries that will not be sent to the next reader, without counting a delivery. A history stays with its consumer.
 func (d *Delivery) TakeBack(pages ...engine.StreamRead) {
-	undo := engine.StreamNack{Mode: engine.NackSilent, RetryCount: -1}
+	undo := proto.StreamNack{Mode: proto.NackSilent, RetryCount: -1}
 	switch cmd := d.Command.(type) {
-	case *engine.StreamClaim:
+	case *proto.StreamClaim:
 		undo.Group, undo.RetryCount = cmd.Group, cmd.RetryCount
-	case *engine.StreamAutoClaim:
+	case *proto.StreamAutoClaim:
 		undo.Group = cmd.Group
-	case *engine.StreamReadGroup:
+	case *proto.StreamReadGroup:
 		undo.Group, undo.Force = cmd.Group, cmd.NoAck
 	}
 	for _, page := range pages {
@@ -99,7 +99,7 @@ func (d *Delivery) TakeBack(pages ...engine.StreamRead) {
 	}
 }
 
-func (d *Delivery) nack(undo *engine.StreamNack) {
+func (d *Delivery) nack(undo *proto.StreamNack) {
 	r, err := d.Propose(undo)
 	if err == nil && r.Code != errs.OK {
 		err = errs.Of(r.Code)
@@ -119,14 +119,14 @@ func (d *Delivery) nack(undo *engine.StreamNack) {
 // Acknowledge completes a read that the leader has logged without its NOACK, so that the stream kept the entries until they were loaded.
 // They are sent even if it fails.
 func (d *Delivery) Acknowledge(pages ...engine.StreamRead) {
-	group := d.Command.(*engine.StreamReadGroup).Group
+	group := d.Command.(*proto.StreamReadGroup).Group
 	for _, page := range pages {
 		if d.IsHistory(&page) {
 			continue
 		}
-		fresh := slices.DeleteFunc(slices.Clone(page.Entries), func(e engine.StreamEntry) bool { return e.Claimed })
+		fresh := slices.DeleteFunc(slices.Clone(page.Entries), func(e proto.StreamEntry) bool { return e.Claimed })
 		for entries := range slices.Chunk(fresh, idsMax) {
-			if _, err := d.Propose(&engine.StreamAck{Key: page.Key, Group: group, IDs: ids(entries)}); err != nil {
+			if _, err := d.Propose(&proto.StreamAck{Key: page.Key, Group: group, IDs: ids(entries)}); err != nil {
 				d.Warn("entries of a NOACK read may have stayed pending", "stream", page.Key, "group", group, "error", err)
 				return
 			}
@@ -136,7 +136,7 @@ func (d *Delivery) Acknowledge(pages ...engine.StreamRead) {
 
 // Abort takes back all of a read that has failed, and returns the error for its client: cause if the group has every entry again, and
 // otherwise an unknown outcome.
-func (d *Delivery) Abort(r *engine.StreamResult, cause error) error {
+func (d *Delivery) Abort(r *proto.StreamResult, cause error) error {
 	d.TakeBack(r.Reads...)
 	if r.Rest != nil {
 		d.TakeBack(r.Rest.Pages...)
@@ -148,8 +148,8 @@ func (d *Delivery) Abort(r *engine.StreamResult, cause error) error {
 	return cause
 }
 
-func ids(entries []engine.StreamEntry) []engine.StreamID {
-	list := make([]engine.StreamID, len(entries))
+func ids(entries []proto.StreamEntry) []proto.StreamID {
+	list := make([]proto.StreamID, len(entries))
 	for i := range entries {
 		list[i] = entries[i].ID
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access"
@@ -23,13 +23,13 @@ const Table = "tokens"
 
 // Backend is the node interface that Follow uses. *raft.Node implements it.
 type Backend interface {
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
 
 // Stored reads the replicated token table through query. A document that cannot be parsed is returned as a token with only a name, and
 // reported in unreadable.
-func Stored(query func(engine.Query) (engine.Answer, error)) (tokens []Token, unreadable, err error) {
+func Stored(query func(proto.Query) (proto.Answer, error)) (tokens []Token, unreadable, err error) {
 	stored, err := documents.Credentials(query, Table)
 	if err != nil {
 		return nil, nil, err

@@ -8,33 +8,33 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
 
 // catchingUp is a node whose own state is from before the first token. Each reading waits for the test.
 type catchingUp struct {
-	tokens  []engine.StoredDocument
+	tokens  []proto.StoredDocument
 	readers chan error
 	changed chan struct{}
 	done    <-chan struct{}
 }
 
-func (b *catchingUp) answer(documents []engine.StoredDocument) (engine.Answer, error) {
+func (b *catchingUp) answer(documents []proto.StoredDocument) (proto.Answer, error) {
 	select {
 	case err := <-b.readers:
-		return engine.Answer{Documents: documents}, err
+		return proto.Answer{Documents: documents}, err
 	case <-b.done:
-		return engine.Answer{}, errs.Of(errs.NoLeader)
+		return proto.Answer{}, errs.Of(errs.NoLeader)
 	}
 }
 
-func (b *catchingUp) Query(context.Context, engine.Query) (engine.Answer, error) {
+func (b *catchingUp) Query(context.Context, proto.Query) (proto.Answer, error) {
 	return b.answer(b.tokens)
 }
 
-func (b *catchingUp) StaleQuery(engine.Query) (engine.Answer, error) { return engine.Answer{}, nil }
+func (b *catchingUp) StaleQuery(proto.Query) (proto.Answer, error) { return proto.Answer{}, nil }
 
 func (b *catchingUp) Status() raft.Status { return raft.Status{AppliedIndex: 1} }
 
@@ -50,7 +50,7 @@ func TestFollowWhileCatchingUp(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &catchingUp{
-		tokens:  []engine.StoredDocument{{Key: "root", Value: value, Revision: 2}},
+		tokens:  []proto.StoredDocument{{Key: "root", Value: value, Revision: 2}},
 		readers: make(chan error), changed: make(chan struct{}), done: ctx.Done(),
 	}
 	a, err := New(Options{Stored: true})

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/nodecert"
@@ -30,7 +31,7 @@ func RestoreWithCredentials(ctx context.Context, s Store, m *Manifest, dir, node
 	}
 	_, err = restore(ctx, s, m, progress, raft.RestoreOptions{
 		Dir: dir, Name: node,
-		Commands: []engine.Command{authority, &engine.Document{Table: auth.Table, Key: c.Token.Name, Value: token}},
+		Commands: []proto.Command{authority, &proto.Document{Table: auth.Table, Key: c.Token.Name, Value: token}},
 		Prepare: func(*engine.Engine) error {
 			_, err := nodecert.Open(ctx, nodecert.Options{Dir: dir, Name: node, Token: c.FoundingToken})
 			return err

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/documents"
@@ -30,7 +30,7 @@ type record struct{ node *raft.Node }
 
 // last returns the record, or nil. A restored cluster ignores the record of the original.
 func (r record) last(query documents.Query) (*client.BackupRecord, error) {
-	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: recordTable, Key: recordKey, Max: 1})
+	answer, err := query(proto.Query{Kind: proto.QueryDocuments, Table: recordTable, Key: recordKey, Max: 1})
 	if err != nil || len(answer.Documents) == 0 {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func (r record) put(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	document := engine.Document{Table: recordTable, Key: recordKey, Value: value}
+	document := proto.Document{Table: recordTable, Key: recordKey, Value: value}
 	reply, err := r.node.Propose(c.Context(), raft.Proposal{Command: document.AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)

@@ -8,6 +8,7 @@ import (
 	"iter"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/nodecert"
 	"tercet.dev/tercet/server/rehearsal"
@@ -40,8 +41,8 @@ func RestoreRehearsal(ctx context.Context, s Store, m *Manifest, dir, node strin
 
 // restore completes the options with the backup.
 func restore(ctx context.Context, s Store, m *Manifest, progress Progress, o raft.RestoreOptions) (clusterID string, err error) {
-	if m.FeatureLevel > engine.LevelMax() {
-		return "", fmt.Errorf("the backup needs feature level %d, and this release supports %d: use tercet %s or later", m.FeatureLevel, engine.LevelMax(), m.Version)
+	if m.FeatureLevel > proto.LevelMax() {
+		return "", fmt.Errorf("the backup needs feature level %d, and this release supports %d: use tercet %s or later", m.FeatureLevel, proto.LevelMax(), m.Version)
 	}
 	if m.Encryption != nil && m.decrypter == nil {
 		return "", fmt.Errorf("%w: %s is encrypted, so it needs --identity", ErrIdentity, m.ID())

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/internal/cell"
@@ -59,7 +59,7 @@ func (n *Node) valkeyBackend() valkeyBackend {
 func (b valkeyBackend) RefuseValkey() error { return b.cells.RefuseValkey() }
 
 // Query is raft.Node.Query, except that an XREAD keeps its topics in this cell.
-func (b valkeyBackend) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (b valkeyBackend) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	b.cells.NoteStreamRead(ctx, &q)
 	return b.Node.Query(ctx, q)
 }

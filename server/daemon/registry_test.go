@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 )
@@ -23,7 +23,7 @@ func TestMetricsWhileTheEngineIsStuck(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	url, tick := "http://"+n.HTTPAddr+"/metrics", raft.Proposal{Command: (&engine.Tick{}).AppendTo(nil)}
+	url, tick := "http://"+n.HTTPAddr+"/metrics", raft.Proposal{Command: (&proto.Tick{}).AppendTo(nil)}
 	testenv.Eventually(t, "the node to load its tokens, which needs the engine", func() bool {
 		response, err := http.Get("http://" + n.HTTPAddr + "/v1/topics")
 		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK

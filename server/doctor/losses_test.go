@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -44,13 +44,13 @@ func groupsAfter(t *testing.T, commands ...engine.Command) *Facts {
 }
 
 func TestDeadLetterLimitIsReportedBeforeALoss(t *testing.T) {
-	s := engine.GroupSettings{Park: true}
+	s := proto.GroupSettings{Park: true}
 	settings.Groups.Find("parkedUndeliveredBytesMax").Set(&s, settings.Value{N: 100_000})
 	for _, elapsed := range []time.Duration{0, 2 * time.Hour} {
 		f := groupsAfter(t,
-			&engine.GroupOverride{Topic: "orders", Group: "g", Revision: 1, Settings: new(settings.WithSubscribers(s, []settings.Subscriber{{Group: s}}))},
-			&engine.Publish{Topic: "orders", Messages: []engine.NewMessage{{Retention: time.Hour, Body: make([]byte, 90_000)}}},
-			&engine.Advance{By: elapsed})
+			&proto.GroupOverride{Topic: "orders", Group: "g", Revision: 1, Settings: new(settings.WithSubscribers(s, []settings.Subscriber{{Group: s}}))},
+			&proto.Publish{Topic: "orders", Messages: []proto.NewMessage{{Retention: time.Hour, Body: make([]byte, 90_000)}}},
+			&proto.Advance{By: elapsed})
 		got := withTopics(f, run(f, check{name: "losses", run: checkLosses}))
 		if len(got) != 1 || !strings.Contains(got[0].Message, "needs 90%") || got[0].Group != "g" {
 			t.Errorf("after %v: %+v", elapsed, got)
@@ -64,10 +64,10 @@ func TestDeadLetterLimitIsReportedBeforeALoss(t *testing.T) {
 // The topic has no old message, and the group has no backlog.
 func TestLosses(t *testing.T) {
 	f := groupsAfter(t,
-		&engine.GroupSet{Topic: "orders", Group: "g", Create: true, Settings: &engine.GroupSettings{MaxDeliveries: 1}},
-		&engine.Publish{Topic: "orders", Messages: []engine.NewMessage{{Retention: time.Hour}}},
-		&engine.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second},
-		&engine.Advance{By: 2 * time.Second})
+		&proto.GroupSet{Topic: "orders", Group: "g", Create: true, Settings: &proto.GroupSettings{MaxDeliveries: 1}},
+		&proto.Publish{Topic: "orders", Messages: []proto.NewMessage{{Retention: time.Hour}}},
+		&proto.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second},
+		&proto.Advance{By: 2 * time.Second})
 	for _, want := range []string{`warn: group "g" of topic "orders" has lost messages (1 max_deliveries)`, "none seen in the last day"} {
 		got := ""
 		ok := checkLosses(f, func(status Status, message, _ string) { got += fmt.Sprintf("%s: %s", status, message) })

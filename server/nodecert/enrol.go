@@ -18,7 +18,7 @@ import (
 	"net"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft"
@@ -176,7 +176,7 @@ func (k *Keeper) useToken(ctx context.Context, b Backend, q *enrolRequest) (publ
 	if err != nil {
 		return nil, err
 	}
-	return public, propose(ctx, b, &engine.Document{Table: tokenTable, Key: q.Token, Value: value, IfRevision: d.Revision})
+	return public, propose(ctx, b, &proto.Document{Table: tokenTable, Key: q.Token, Value: value, IfRevision: d.Revision})
 }
 
 // join asks members for a certificate until one signs it or refuses.

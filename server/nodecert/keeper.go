@@ -17,7 +17,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft"
@@ -55,8 +55,8 @@ type Options struct {
 // Backend is what the keeper needs of a node. *raft.Node is one.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
-	StaleQuery(q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
+	StaleQuery(q proto.Query) (proto.Answer, error)
 	Status() raft.Status
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
@@ -303,7 +303,7 @@ func (k *Keeper) Follow(ctx context.Context, b Backend) {
 type ownState struct{ Backend }
 
 // Query implements Backend.
-func (s ownState) Query(_ context.Context, q engine.Query) (engine.Answer, error) {
+func (s ownState) Query(_ context.Context, q proto.Query) (proto.Answer, error) {
 	return s.StaleQuery(q)
 }
 
@@ -321,7 +321,7 @@ func (k *Keeper) handOver(ctx context.Context, b Backend) error {
 		if err != nil {
 			return err
 		}
-		err = propose(ctx, b, &engine.Document{Table: authorityTable, Key: authorityKey, Value: value, IfAbsent: true})
+		err = propose(ctx, b, &proto.Document{Table: authorityTable, Key: authorityKey, Value: value, IfAbsent: true})
 		if err != nil && errs.CodeOf(err) != errs.Conflict {
 			return err
 		}
@@ -375,8 +375,8 @@ func storedOf(ctx context.Context, b Backend) (*held, error) {
 }
 
 // document reads one document; nil if there is none.
-func document(ctx context.Context, b Backend, table, key string) (*engine.StoredDocument, error) {
-	answer, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: table, Key: key, Max: 1})
+func document(ctx context.Context, b Backend, table, key string) (*proto.StoredDocument, error) {
+	answer, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: table, Key: key, Max: 1})
 	if err != nil {
 		return nil, err
 	}
@@ -389,7 +389,7 @@ func document(ctx context.Context, b Backend, table, key string) (*engine.Stored
 }
 
 // propose writes or deletes a document. A result that refuses the command is an error with the result's code.
-func propose(ctx context.Context, b Backend, d *engine.Document) error {
+func propose(ctx context.Context, b Backend, d *proto.Document) error {
 	reply, err := b.Propose(ctx, raft.Proposal{Command: d.AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
 		return errs.Of(reply.Code)

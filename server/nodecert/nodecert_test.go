@@ -20,7 +20,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -202,7 +202,7 @@ func TestJoin(t *testing.T) {
 	wrongID.id[3] ^= 1
 	elsewhere.fingerprint = fingerprint(other.keeper.current.Load().authority)
 	revoked := m.create("n5", time.Hour)
-	if err := propose(context.Background(), m.tokens.b, &engine.Document{Table: tokenTable, Key: revoked.ID, Delete: true}); err != nil {
+	if err := propose(context.Background(), m.tokens.b, &proto.Document{Table: tokenTable, Key: revoked.ID, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	fresh := m.token("n5", time.Hour)
@@ -349,8 +349,8 @@ func TestHandOver(t *testing.T) {
 // leaderless is a cluster in which nobody leads.
 type leaderless struct{ Backend }
 
-func (leaderless) Query(context.Context, engine.Query) (engine.Answer, error) {
-	return engine.Answer{}, errs.Of(errs.NoLeader)
+func (leaderless) Query(context.Context, proto.Query) (proto.Answer, error) {
+	return proto.Answer{}, errs.Of(errs.NoLeader)
 }
 
 // TestRenew: a certificate is renewed when a third of its life is left, from the cluster's state alone, and connections

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/wal/disk"
 )
 
 // IssueFromState writes a node certificate into a restored data directory, signed by the CA in the restored state. No member
 // exists yet that could sign it. It does nothing if the state holds no CA.
 func IssueFromState(dir, name string, e *engine.Engine) error {
-	answer, err := e.Query(engine.Query{Kind: engine.QueryDocuments, Table: authorityTable, Key: authorityKey, Max: 1})
+	answer, err := e.Query(proto.Query{Kind: proto.QueryDocuments, Table: authorityTable, Key: authorityKey, Max: 1})
 	if err != nil || len(answer.Documents) == 0 {
 		return err
 	}
@@ -27,7 +28,7 @@ func IssueFromState(dir, name string, e *engine.Engine) error {
 }
 
 // ReplaceAuthority returns the command that makes a founding token's CA that of a restored cluster.
-func ReplaceAuthority(token string) (engine.Command, error) {
+func ReplaceAuthority(token string) (proto.Command, error) {
 	found, _, _ := parseToken(token)
 	if found == nil {
 		return nil, errors.New("want a founding token")
@@ -37,5 +38,5 @@ func ReplaceAuthority(token string) (engine.Command, error) {
 		return nil, err
 	}
 	value, err := a.encode()
-	return &engine.Document{Table: authorityTable, Key: authorityKey, Value: value}, err
+	return &proto.Document{Table: authorityTable, Key: authorityKey, Value: value}, err
 }

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -118,7 +118,7 @@ func (h *held) put(ctx context.Context, b Backend, revision uint64) error {
 	if err != nil {
 		return err
 	}
-	return propose(ctx, b, &engine.Document{Table: authorityTable, Key: authorityKey, Value: value, IfRevision: revision})
+	return propose(ctx, b, &proto.Document{Table: authorityTable, Key: authorityKey, Value: value, IfRevision: revision})
 }
 
 // conform has the node trust, and show a certificate of, what the cluster says.

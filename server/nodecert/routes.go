@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/access/need"
@@ -102,7 +102,7 @@ func (t tokens) create(c *server.Call) (int, any, error) {
 	}
 	for _, id := range ids {
 		if now.Sub(stored[id].Expires) > tokenShown {
-			if err := propose(ctx, t.b, &engine.Document{Table: tokenTable, Key: id, Delete: true}); err != nil && errs.CodeOf(err) != errs.NotFound {
+			if err := propose(ctx, t.b, &proto.Document{Table: tokenTable, Key: id, Delete: true}); err != nil && errs.CodeOf(err) != errs.NotFound {
 				return 0, nil, err
 			}
 		}
@@ -116,7 +116,7 @@ func (t tokens) create(c *server.Call) (int, any, error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := propose(ctx, t.b, &engine.Document{Table: tokenTable, Key: j.key(), Value: value, IfAbsent: true}); err != nil {
+	if err := propose(ctx, t.b, &proto.Document{Table: tokenTable, Key: j.key(), Value: value, IfAbsent: true}); err != nil {
 		return 0, nil, err
 	}
 	return http.StatusCreated, wire.CreatedJoinToken{JoinToken: shown(j.key(), &s), Token: j.text()}, nil
@@ -140,7 +140,7 @@ func (t tokens) list(c *server.Call) (int, any, error) {
 }
 
 func (t tokens) revoke(c *server.Call) (int, any, error) {
-	err := propose(c.Context(), t.b, &engine.Document{Table: tokenTable, Key: c.Param("id"), Delete: true})
+	err := propose(c.Context(), t.b, &proto.Document{Table: tokenTable, Key: c.Param("id"), Delete: true})
 	if errs.CodeOf(err) == errs.NotFound {
 		err = errs.New(errs.NotFound, "there is no join token of that id")
 	}

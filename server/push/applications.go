@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -68,7 +68,7 @@ func (d *Dispatcher) editRecord(ctx context.Context, name string, edit func(*cat
 		if err != nil || bytes.Equal(before, value) {
 			return err
 		}
-		write := &engine.Document{Table: Table, Key: recordPrefix + name, Value: value, IfRevision: r.Revision, IfAbsent: r.Revision == 0}
+		write := &proto.Document{Table: Table, Key: recordPrefix + name, Value: value, IfRevision: r.Revision, IfAbsent: r.Revision == 0}
 		if hadRetired && len(r.Deployments) == 0 {
 			write.Value, write.Delete = nil, true
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
@@ -37,7 +37,7 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	}
 	check := func(topic, want string) {
 		t.Helper()
-		a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryGroups, Topic: topic, Max: 10})
+		a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryGroups, Topic: topic, Max: 10})
 		got := ""
 		for _, g := range a.Groups {
 			got += fmt.Sprintf("%s: %d ready, %d lost", g.Name, g.Ready, g.Lost.Total())
@@ -63,7 +63,7 @@ func TestTopicWithoutAGroupCountsAnApplicationsLosses(t *testing.T) {
 	url := newEndpointServer(t).URL
 	record(wire.ApplicationDeployment{ID: "second", Routes: []wire.ApplicationRoute{{Topic: "mail", ConsumerGroup: "g", Endpoint: url}}})
 	r.create(wire.Subscription{Topic: "mail", ConsumerGroup: "g", URL: url, DeploymentID: "second", Source: "shop"})
-	if _, err := apply(t.Context(), r.node, &engine.GroupSet{Topic: "mail", Group: census.UnroutedGroup, Create: true}); !missing(err) {
+	if _, err := apply(t.Context(), r.node, &proto.GroupSet{Topic: "mail", Group: census.UnroutedGroup, Create: true}); !missing(err) {
 		t.Errorf("a late creation: %v", err)
 	}
 	check("mail", "g: 1 ready, 0 lost")
@@ -80,7 +80,7 @@ func TestTopicWithoutAGroupIsFoundOnTheRealClock(t *testing.T) {
 	r.publish("t", "m", wire.HeaderDeployment, "d")
 	// A minute is the shortest retention.
 	if err := testenv.Poll(time.Minute, func() error {
-		_, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryGroup, Topic: "t", Group: census.UnroutedGroup, Max: 1})
+		_, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryGroup, Topic: "t", Group: census.UnroutedGroup, Max: 1})
 		return err
 	}); err != nil {
 		t.Error(err)

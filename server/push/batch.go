@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft"
@@ -37,13 +37,13 @@ func (d *Dispatcher) checkBatchLevel(s *Subscription) error {
 }
 
 // startBatches divides the messages of a receive into requests and starts them.
-func (l *topicWorker) startBatches(ds []engine.Delivery, bare bool, granted time.Time) {
+func (l *topicWorker) startBatches(ds []proto.Delivery, bare bool, granted time.Time) {
 	sub := l.runner.sub
 	last := l.resolve().MaxDeliveries
-	var together []engine.Delivery
+	var together []proto.Delivery
 	for _, d := range ds {
 		if attempt := attempts(&d); attempt >= aloneFrom || attempt > 1 && attempt == last {
-			l.startBatch([]engine.Delivery{d}, bare, l.runner.ep.enter(false), granted)
+			l.startBatch([]proto.Delivery{d}, bare, l.runner.ep.enter(false), granted)
 		} else {
 			together = append(together, d)
 		}
@@ -54,7 +54,7 @@ func (l *topicWorker) startBatches(ds []engine.Delivery, bare bool, granted time
 }
 
 // startBatch starts one request that pushes several messages. The request continues even if the worker stops.
-func (l *topicWorker) startBatch(ds []engine.Delivery, bare bool, t *ticket, granted time.Time) {
+func (l *topicWorker) startBatch(ds []proto.Delivery, bare bool, t *ticket, granted time.Time) {
 	l.count(int64(len(ds)))
 	t.offer(l, &ds[len(ds)-1])
 	b := &batch{d: l.d, runner: l.runner, worker: l, ticket: t, messages: ds, bare: bare}
@@ -71,19 +71,19 @@ type batch struct {
 	runner   *runner
 	worker   *topicWorker
 	ticket   *ticket
-	messages []engine.Delivery
+	messages []proto.Delivery
 	bare     bool
 	// byID is set to send no payload.
 	byID bool
 }
 
 // single wraps one message of the batch in a push value, so that the code that queries a single push's lease can be reused.
-func (b *batch) single(d *engine.Delivery) *push {
+func (b *batch) single(d *proto.Delivery) *push {
 	return &push{d: b.d, runner: b.runner, topic: b.worker.topic, delivery: *d}
 }
 
-func receiptsOf(ds []engine.Delivery) []engine.Receipt {
-	receipts := make([]engine.Receipt, len(ds))
+func receiptsOf(ds []proto.Delivery) []proto.Receipt {
+	receipts := make([]proto.Receipt, len(ds))
 	for i := range ds {
 		receipts[i] = ds[i].Receipt
 	}
@@ -96,16 +96,16 @@ func (b *batch) run(granted time.Time) {
 	defer stop()
 	if b.ticket.wait(b.worker.ctx) != nil || b.worker.ctx.Err() != nil {
 		b.ticket.leave()
-		b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(b.messages))
+		b.settle(proto.Settle{Op: proto.TakeBack}, receiptsOf(b.messages))
 		return
 	}
 	if b.ticket.waited() {
-		b.keepHeld(engine.Settle{Op: engine.Extend, Visibility: time.Duration(b.runner.sub.Lease) * time.Second}, b.messages)
+		b.keepHeld(proto.Settle{Op: proto.Extend, Visibility: time.Duration(b.runner.sub.Lease) * time.Second}, b.messages)
 	}
 	budget := &push{d: b.d, runner: b.runner}
 	defer budget.releaseBudget()
 	if loaded := b.load(budget); !loaded || !valid() || !b.route() {
-		takeBack := engine.Settle{Op: engine.TakeBack}
+		takeBack := proto.Settle{Op: proto.TakeBack}
 		if !loaded && b.worker.ctx.Err() == nil {
 			takeBack = b.d.afterFailedLoad()
 		}
@@ -144,7 +144,7 @@ func (b *batch) deliver(stop func(), valid func() bool) {
 			stop()
 		}
 		for _, rest := range unsent {
-			b.settle(engine.Settle{Op: engine.TakeBack}, receiptsOf(rest.messages))
+			b.settle(proto.Settle{Op: proto.TakeBack}, receiptsOf(rest.messages))
 		}
 		// If a shutdown aborted the request, the handler may still be running, so let the leases expire.
 		if !a.noResponse || b.d.life.Err() == nil {
@@ -173,7 +173,7 @@ func (b *batch) shrink(a outcome) []*batch {
 
 // retryDelay returns the subscription's delay for a message. The batch shares the jitter, so that one
 // command can release its messages.
-func (b *batch) retryDelay(d *engine.Delivery) time.Duration {
+func (b *batch) retryDelay(d *proto.Delivery) time.Duration {
 	return b.runner.sub.retryDelay(attempts(d), b.messages[0].Receipt.Offset)
 }
 
@@ -197,7 +197,7 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 	var extending sync.WaitGroup
 	extending.Go(func() {
 		for waitUntil(ctx, nil, time.Now().Add(lease/3)) == nil {
-			if next := time.Now().Add(lease); b.settle(engine.Settle{Op: engine.Extend, Visibility: lease}, receipts) != nil {
+			if next := time.Now().Add(lease); b.settle(proto.Settle{Op: proto.Extend, Visibility: lease}, receipts) != nil {
 				mu.Lock()
 				if time.Now().Before(until) { // extending an expired lease has no effect
 					until = next
@@ -214,7 +214,7 @@ func (b *batch) keepLeases(granted time.Time) (stop func(), valid func() bool) {
 }
 
 // inline reports whether a loaded message's body is included in the request.
-func (b *batch) inline(d *engine.Delivery) bool {
+func (b *batch) inline(d *proto.Delivery) bool {
 	return !b.byID && d.Large == nil && int64(len(d.Body)) <= b.runner.sub.InlineMax
 }
 
@@ -226,7 +226,7 @@ func (b *batch) load(budget *push) bool {
 		return true // the bodies are already loaded: the receive was forwarded to a new leader, which returned them
 	}
 	loaded := func(err error) bool { return err == nil || errs.CodeOf(err) == errs.MessageNotFound }
-	read := func() ([]engine.Delivery, bool) {
+	read := func() ([]proto.Delivery, bool) {
 		if b.d.loads.Acquire(b.d.life, 1) != nil {
 			return nil, false
 		}
@@ -234,7 +234,7 @@ func (b *batch) load(budget *push) bool {
 		ds := slices.Clone(b.messages)
 		if !loaded(b.d.backend.Load(ds)) {
 			// Send the readable messages: taken back, they would return in the same batch.
-			var readable, unreadable []engine.Delivery
+			var readable, unreadable []proto.Delivery
 			for i := range ds {
 				if loaded(b.d.backend.Load(ds[i : i+1])) {
 					readable = append(readable, ds[i])
@@ -246,13 +246,13 @@ func (b *batch) load(budget *push) bool {
 				return nil, false
 			}
 			if len(unreadable) > 0 {
-				b.settle(engine.Settle{Op: engine.TakeBack, Visibility: integrity.RedeliveryDelay}, receiptsOf(unreadable))
+				b.settle(proto.Settle{Op: proto.TakeBack, Visibility: integrity.RedeliveryDelay}, receiptsOf(unreadable))
 			}
-			b.messages = slices.DeleteFunc(b.messages, func(d engine.Delivery) bool {
-				return slices.ContainsFunc(unreadable, func(u engine.Delivery) bool { return u.ID == d.ID })
+			b.messages = slices.DeleteFunc(b.messages, func(d proto.Delivery) bool {
+				return slices.ContainsFunc(unreadable, func(u proto.Delivery) bool { return u.ID == d.ID })
 			})
 		}
-		return slices.DeleteFunc(ds, func(d engine.Delivery) bool { return d.Gone }), true
+		return slices.DeleteFunc(ds, func(d proto.Delivery) bool { return d.Gone }), true
 	}
 	ds, ok := read()
 	var size int64
@@ -276,20 +276,20 @@ func (b *batch) load(budget *push) bool {
 // route marks the leases of the messages that are pushed without a body as open to takeover, so that the endpoint can fetch those messages
 // with a receive by ID. It reports whether the batch has any message left.
 func (b *batch) route() bool {
-	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return b.inline(&d) })
+	routed := slices.DeleteFunc(slices.Clone(b.messages), func(d proto.Delivery) bool { return b.inline(&d) })
 	b.runner.claiming.RLock()
 	defer b.runner.claiming.RUnlock()
-	b.keepHeld(engine.Settle{Op: engine.Route}, routed)
+	b.keepHeld(proto.Settle{Op: proto.Route}, routed)
 	return len(b.messages) > 0
 }
 
 // keepHeld applies s to some of the batch's leases, and removes the messages whose leases have ended.
-func (b *batch) keepHeld(s engine.Settle, ds []engine.Delivery) {
-	ended := map[engine.Receipt]bool{}
+func (b *batch) keepHeld(s proto.Settle, ds []proto.Delivery) {
+	ended := map[proto.Receipt]bool{}
 	for i, code := range b.settle(s, receiptsOf(ds)) {
 		ended[ds[i].Receipt] = code != errs.OK && code != errs.ExtendPastExpiry
 	}
-	b.messages = slices.DeleteFunc(slices.Clone(b.messages), func(d engine.Delivery) bool { return ended[d.Receipt] })
+	b.messages = slices.DeleteFunc(slices.Clone(b.messages), func(d proto.Delivery) bool { return ended[d.Receipt] })
 }
 
 // send makes the request. results is nil unless the response has per-message results.
@@ -324,7 +324,7 @@ func (b *batch) send() (a outcome, results map[string]result) {
 // failed.
 func (b *batch) finish(results map[string]result, a outcome) {
 	sealer := b.d.sealer.Load()
-	byResult := map[result][]engine.Receipt{}
+	byResult := map[result][]proto.Receipt{}
 	for i := range b.messages {
 		d := &b.messages[i]
 		r, ok := results[sealer.MessageID(d.ID)]
@@ -354,18 +354,18 @@ func (b *batch) finish(results map[string]result, a outcome) {
 
 // acknowledge acknowledges messages of the batch. If newer messages with the same concurrency key were merged into one during the push,
 // that one is released instead, without counting a failure, so that its next delivery covers them too.
-func (b *batch) acknowledge(receipts []engine.Receipt) {
-	var rerun []engine.Receipt
-	for i, code := range b.settle(engine.Settle{Op: engine.Acknowledge}, receipts) {
+func (b *batch) acknowledge(receipts []proto.Receipt) {
+	var rerun []proto.Receipt
+	for i, code := range b.settle(proto.Settle{Op: proto.Acknowledge}, receipts) {
 		if code == errs.CoalescedPending {
 			rerun = append(rerun, receipts[i])
 		}
 	}
-	b.settle(engine.Settle{Op: engine.HandOff}, rerun)
+	b.settle(proto.Settle{Op: proto.HandOff}, rerun)
 }
 
 // settle applies s to the leases and returns a code for each. If the command fails it returns nil, and the leases expire.
-func (b *batch) settle(s engine.Settle, receipts []engine.Receipt) []errs.Code {
+func (b *batch) settle(s proto.Settle, receipts []proto.Receipt) []errs.Code {
 	if len(receipts) == 0 {
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
@@ -55,12 +55,12 @@ type batchEvent struct {
 	payload []byte
 }
 
-func (b *batch) event(d *engine.Delivery) batchEvent {
+func (b *batch) event(d *proto.Delivery) batchEvent {
 	id, topic, group := b.d.sealer.Load().MessageID(d.ID), b.worker.topic, b.runner.sub.Group
 	e := batchEvent{
 		SpecVersion: "1.0", Type: eventV2Beta, Source: "/topic/" + topic + "/consumer/" + group, ID: id, Time: request.FormatTime(d.PublishedAt),
 		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: request.FormatTime(d.ExpiresAt),
-		Handoffs: d.Handoffs, Key: latin1.ToUTF8(engine.MessageKey(d.Headers)), ContentType: latin1.ToUTF8(cmp.Or(d.ContentType, wire.MediaOctets)),
+		Handoffs: d.Handoffs, Key: latin1.ToUTF8(proto.MessageKey(d.Headers)), ContentType: latin1.ToUTF8(cmp.Or(d.ContentType, wire.MediaOctets)),
 	}
 	if shown := debounce.Strip(d.Headers); len(shown) > 0 {
 		headers := make(map[string]string, len(shown))

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // snapshotOf returns a running subscription's state. An otherwise working subscription is reported as "blocked" while a limit stops
@@ -24,7 +24,7 @@ func (d *Dispatcher) blockedBy(f *runner) string {
 	}
 	first := ""
 	for _, l := range d.workersOf(f) {
-		if a, err := l.peek(engine.QueryGroupLimit); err == nil && a.Refusal != nil && (first == "" || l.topic < first) {
+		if a, err := l.peek(proto.QueryGroupLimit); err == nil && a.Refusal != nil && (first == "" || l.topic < first) {
 			first = l.topic
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -33,14 +33,14 @@ const (
 // candidate is a message that could be the next canary: an out-of-order push that tests whether a stuck endpoint works.
 type candidate struct {
 	worker      *topicWorker
-	id          engine.MessageID
+	id          proto.MessageID
 	offset      uint64
 	publishedAt int64
 	// waiter is set if the message is already leased and queued behind the endpoint's concurrency limit.
 	waiter *ticket
 }
 
-func candidateOf(l *topicWorker, d *engine.Delivery, waiter *ticket) *candidate {
+func candidateOf(l *topicWorker, d *proto.Delivery, waiter *ticket) *candidate {
 	return &candidate{worker: l, id: d.ID, offset: d.Receipt.Offset, publishedAt: d.PublishedAt, waiter: waiter}
 }
 
@@ -139,7 +139,7 @@ func (c *canaries) candidates() map[*topicWorker]*candidate {
 		if !l.configured.Load() || l.room() <= 0 {
 			continue
 		}
-		a, err := l.peek(engine.QueryNewestUndelivered)
+		a, err := l.peek(proto.QueryNewestUndelivered)
 		if err != nil || a.Story == nil {
 			continue
 		}
@@ -160,7 +160,7 @@ func (c *canaries) send(m *candidate) bool {
 	if t == nil || m.waiter != nil {
 		return t != nil
 	}
-	r := engine.ReceiveID{Topic: l.topic, Group: sub.Group, ID: m.id, Visibility: time.Duration(sub.Lease) * time.Second,
+	r := proto.ReceiveID{Topic: l.topic, Group: sub.Group, ID: m.id, Visibility: time.Duration(sub.Lease) * time.Second,
 		MaxConcurrency: l.settings.Load().asked.MaxConcurrency, Deployment: sub.Deployment, By: sub.ID}
 	ctx, cancel := context.WithTimeout(c.d.life, commandTimeout)
 	defer cancel()
@@ -192,8 +192,8 @@ func (d *Dispatcher) workersOf(f *runner) []*topicWorker {
 
 // peek queries the worker's group in the leader's local state. It skips the quorum check, because the result is only a hint and a
 // subscription may have thousands of workers.
-func (l *topicWorker) peek(kind engine.QueryKind) (engine.Answer, error) {
-	q := engine.Query{Kind: kind, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
+func (l *topicWorker) peek(kind proto.QueryKind) (proto.Answer, error) {
+	q := proto.Query{Kind: kind, Topic: l.topic, Group: l.runner.sub.Group, Deployment: l.runner.sub.Deployment}
 	if b, ok := l.d.backend.(request.StaleReader); ok {
 		return b.StaleQuery(q)
 	}
@@ -254,7 +254,7 @@ func (e *endpoint) stuck(after time.Duration) (stuck, healthy bool, next time.Ti
 
 // offer marks a queued request as eligible to bypass the concurrency limit as a test push (canary). It is for a message on its first
 // delivery.
-func (t *ticket) offer(l *topicWorker, d *engine.Delivery) {
+func (t *ticket) offer(l *topicWorker, d *proto.Delivery) {
 	if t.ready == nil || d.Count != 1 {
 		return
 	}

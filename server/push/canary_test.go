@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -83,12 +83,12 @@ func (q *memoryQueue) publish(n int, body string) {
 	q.changed = make(chan struct{})
 }
 
-func (q *memoryQueue) delivery(off uint64) engine.Delivery {
-	return engine.Delivery{ID: engine.MessageID{Index: off, Kind: engine.KindPlain}, Receipt: engine.Receipt{Offset: off, Epoch: 1}, Count: 1, Body: []byte(q.bodies[off])}
+func (q *memoryQueue) delivery(off uint64) proto.Delivery {
+	return proto.Delivery{ID: proto.MessageID{Index: off, Kind: proto.KindPlain}, Receipt: proto.Receipt{Offset: off, Epoch: 1}, Count: 1, Body: []byte(q.bodies[off])}
 }
 
 func (q *memoryQueue) Propose(ctx context.Context, p raft.Proposal) (r raft.Reply, err error) {
-	command, err := engine.DecodeCommand(p.Command)
+	command, err := proto.DecodeCommand(p.Command)
 	q.mu.Lock()
 	take := func(off uint64) {
 		if !q.taken[off] {
@@ -97,13 +97,13 @@ func (q *memoryQueue) Propose(ctx context.Context, p raft.Proposal) (r raft.Repl
 		}
 	}
 	switch c := command.(type) {
-	case *engine.Settle:
-		if c.Op == engine.Extend {
+	case *proto.Settle:
+		if c.Op == proto.Extend {
 			q.extendedAt[c.Receipts[0].Offset] = time.Now()
 		}
-	case *engine.ReceiveID:
+	case *proto.ReceiveID:
 		take(c.ID.Index)
-	case *engine.Receive:
+	case *proto.Receive:
 		for off := 0; off < len(q.bodies) && len(r.Deliveries) < c.Max; off++ {
 			take(uint64(off))
 		}
@@ -119,23 +119,23 @@ func (q *memoryQueue) Propose(ctx context.Context, p raft.Proposal) (r raft.Repl
 	return r, err
 }
 
-func (q *memoryQueue) Query(_ context.Context, query engine.Query) (a engine.Answer, err error) {
+func (q *memoryQueue) Query(_ context.Context, query proto.Query) (a proto.Answer, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch query.Kind {
-	case engine.QueryNewestUndelivered:
+	case proto.QueryNewestUndelivered:
 		for off := range uint64(len(q.bodies)) {
 			if !q.taken[off] {
-				a.Story = &engine.Story{Message: q.delivery(off)}
+				a.Story = &proto.Story{Message: q.delivery(off)}
 			}
 		}
-	case engine.QueryGroupLimit:
+	case proto.QueryGroupLimit:
 		if q.full {
-			a.Refusal = &engine.Result{Code: errs.UnsettledLimit}
+			a.Refusal = &proto.Result{Code: errs.UnsettledLimit}
 		}
-	case engine.QueryGrant: // no handler extends its lease
+	case proto.QueryGrant: // no handler extends its lease
 		length := q.extendedAt[query.From].Sub(q.leasedAt[query.From]) + leaseDefault*time.Second
-		a.Next, a.Story = 1, &engine.Story{Groups: []engine.GroupStory{{Count: 1, LeasedAt: -length.Milliseconds()}}}
+		a.Next, a.Story = 1, &proto.Story{Groups: []proto.GroupStory{{Count: 1, LeasedAt: -length.Milliseconds()}}}
 	}
 	return a, nil
 }
@@ -167,7 +167,7 @@ func simulate(t *testing.T) *simulation {
 	s.d = &Dispatcher{backend: s.memoryQueue, log: hclog.NewNullLogger(), pool: pool{free: poolMax}, runners: map[string]*runner{}, stuckAfter: canaryGap}
 	d := s.d
 	d.life, d.end = context.WithCancel(context.Background())
-	d.sealer.Store(engine.NewSealer(make([]byte, 32)))
+	d.sealer.Store(proto.NewSealer(make([]byte, 32)))
 	d.metrics, _ = newMetrics(nil, d)
 	d.guard = &Guard{Allow: loopback}
 	sub := &Subscription{ID: "s", Topic: "orders", URL: "http://127.0.0.1:3000", Type: wire.PushV2Beta, InlineMax: 10, Lease: 60, Timeout: 1800, RetryAfter: 60}

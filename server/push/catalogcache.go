@@ -5,7 +5,7 @@ import (
 	"context"
 	"sync"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // A catalogCache keeps the decoded documents of Table. Each change of a subscription reads the whole table several
@@ -16,7 +16,7 @@ type catalogCache struct {
 }
 
 type cachedDocument struct {
-	stored  engine.StoredDocument
+	stored  proto.StoredDocument
 	decoded catalog
 }
 

@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -24,11 +24,11 @@ type cellBackend interface {
 	// ProposeAll applies a management command in all cells of its topic.
 	ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	// QueryAll merges the answers of all cells. It names the topics of a cell that is down, and fails if it needs more of it.
-	QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error)
+	QueryAll(ctx context.Context, q proto.Query) (proto.Answer, error)
 	// AskOtherLeaders is AskLeader for each other cell. It returns the answers that arrived, and an error if one is missing.
 	AskOtherLeaders(ctx context.Context, subject string, question []byte) ([][]byte, error)
 	// CheckGroup returns an error if the settings cannot hold for a group across the topic's cells.
-	CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error
+	CheckGroup(ctx context.Context, topic, group string, s *proto.GroupSettings) error
 	// CreateGroups adds a group to the routes of the matching topics that drop acknowledged messages. With missed, some
 	// cell has not confirmed the subscription, and it does so for all matching topics.
 	CreateGroups(ctx context.Context, pattern, group string, missed bool) error
@@ -57,13 +57,13 @@ func (c singleCell) ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply
 	return c.backend.Propose(ctx, p)
 }
 
-func (c singleCell) QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (c singleCell) QueryAll(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	return c.backend.Query(ctx, q)
 }
 
 func (singleCell) AskOtherLeaders(context.Context, string, []byte) ([][]byte, error) { return nil, nil }
 
-func (singleCell) CheckGroup(context.Context, string, string, *engine.GroupSettings) error {
+func (singleCell) CheckGroup(context.Context, string, string, *proto.GroupSettings) error {
 	return nil
 }
 
@@ -76,7 +76,7 @@ func (b allCells) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, err
 	return cellsOf(b.Backend).ProposeAll(ctx, p)
 }
 
-func (b allCells) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (b allCells) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	return cellsOf(b.Backend).QueryAll(ctx, q)
 }
 
@@ -106,7 +106,7 @@ func (d *Dispatcher) checkGroups(ctx context.Context, s *Subscription) error {
 }
 
 // keySettings returns the settings that s asks for, and whether they include order or limits per key.
-func (s *Subscription) keySettings() (asked engine.GroupSettings, byKey bool) {
+func (s *Subscription) keySettings() (asked proto.GroupSettings, byKey bool) {
 	settings.Subscriptions().Copy(&asked, s)
 	return asked, asked.Ordered || asked.KeyConcurrency > 0 || asked.Extra.Get("keyRate").N > 0
 }

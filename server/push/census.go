@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
@@ -18,7 +18,7 @@ const censusSubject = "push census"
 // censusHere takes a census of this cell.
 func (d *Dispatcher) censusHere(ctx context.Context, r census.Request) (all *census.Page, _ error) {
 	for {
-		a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryDeployments, Census: &r})
+		a, err := d.backend.Query(ctx, proto.Query{Kind: proto.QueryDeployments, Census: &r})
 		if err != nil {
 			return nil, err
 		}

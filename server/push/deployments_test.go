@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -232,7 +232,7 @@ func testLeftoverExclusion(t *testing.T, r *rig) {
 	}
 	halfDelete := func(id string) {
 		t.Helper()
-		if _, err := apply(t.Context(), r.node, &engine.Document{Table: Table, Key: id, Delete: true}); err != nil {
+		if _, err := apply(t.Context(), r.node, &proto.Document{Table: Table, Key: id, Delete: true}); err != nil {
 			t.Fatal(err)
 		}
 	}

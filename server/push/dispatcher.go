@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 )
@@ -25,9 +25,9 @@ import (
 // Backend is the node interface that the dispatcher uses. *raft.Node implements it.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 	// Load reads the payloads of deliveries that were received without payloads (raft.Proposal.Bare).
-	Load(ds []engine.Delivery) error
+	Load(ds []proto.Delivery) error
 	// Leading reports whether this node is the leader and ready to serve, and its term.
 	Leading() (term uint64, ok bool)
 	// Watch signals changes after they were applied.
@@ -93,7 +93,7 @@ type Dispatcher struct {
 	// stuckAfter is how long a subscription may stay at its concurrency limit without starting a request before it gets a test push:
 	// canaryGap, except in tests.
 	stuckAfter time.Duration
-	sealer     atomic.Pointer[engine.Sealer]
+	sealer     atomic.Pointer[proto.Sealer]
 	retirer    retirer
 	unrouted   unroutedWatch
 	schedules  func(context.Context) ([]wire.PlanSchedule, error)
@@ -325,7 +325,7 @@ func (d *Dispatcher) setRunners(subs []*Subscription, plan *plan, term uint64) {
 		d.term = term
 		d.log.Info("pushing", "term", term, "subscriptions", len(subs))
 	}
-	d.sealer.Store(engine.NewSealer(secret)) // the secret changes when the cluster is added as a cell
+	d.sealer.Store(proto.NewSealer(secret)) // the secret changes when the cluster is added as a cell
 	for id, f := range d.runners {
 		i, there := slices.BinarySearchFunc(subs, id, func(s *Subscription, id string) int { return strings.Compare(s.ID, id) })
 		// Stop a subscription that was deleted or changed. Also restart one that lost all its topics: no worker would be left to send the

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"sync"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -76,7 +76,7 @@ func (v *survey) count(ctx context.Context, deployment string, groups []wire.Dra
 // countGroup counts delayed messages first, so that one that becomes visible meanwhile is counted
 // twice instead of missed.
 func countGroup(ctx context.Context, b Backend, deployment string, g *wire.DrainGroup) error {
-	q := engine.Query{Kind: engine.QueryDelayedOf, Topic: g.Topic, Group: g.ConsumerGroup, Deployment: deployment, Max: 1}
+	q := proto.Query{Kind: proto.QueryDelayedOf, Topic: g.Topic, Group: g.ConsumerGroup, Deployment: deployment, Max: 1}
 	for more := true; more; more = q.From != 0 {
 		a, err := b.Query(ctx, q)
 		if err != nil {
@@ -87,7 +87,7 @@ func countGroup(ctx context.Context, b Backend, deployment string, g *wire.Drain
 		}
 		q.From = a.Next
 	}
-	q.Kind = engine.QueryGroup
+	q.Kind = proto.QueryGroup
 	a, err := b.Query(ctx, q)
 	if len(a.Groups) > 0 {
 		g.Ready, g.Unsettled, g.Parked = a.Groups[0].Ready, uint64(a.Groups[0].Unsettled), uint64(a.Groups[0].Parked)
@@ -185,9 +185,9 @@ const abandonedSubject = "push abandoned"
 func (d *Dispatcher) answerAbandoned([]byte) (answer []byte, _ error) {
 	ctx, cancel := context.WithTimeout(d.life, askTimeout)
 	defer cancel()
-	q := engine.Query{Kind: engine.QueryAbandonedGroups}
+	q := proto.Query{Kind: proto.QueryAbandonedGroups}
 	if d.backend.Status().Level < feature.Level7 { // the leader may run release 0.5.0
-		q = engine.Query{Kind: engine.QueryOverriddenGroups, Deployment: "*"}
+		q = proto.Query{Kind: proto.QueryOverriddenGroups, Deployment: "*"}
 	}
 	groups, err := listGroups(ctx, d.backend, q)
 	for i := range groups {

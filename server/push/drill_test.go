@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/freeport"
 	"tercet.dev/tercet/internal/testing/testcert"
@@ -137,7 +137,7 @@ func (r *rig) hangs(w wire.Subscription, hung *testEndpointServer, topics []stri
 	r.d.stuckAfter = time.Hour // no canary, however slow the machine is
 	r.d.mu.Unlock()
 	for _, topic := range topics {
-		if _, err := apply(r.t.Context(), r.node, &engine.TopicSet{Topic: topic, Create: true}); err != nil {
+		if _, err := apply(r.t.Context(), r.node, &proto.TopicSet{Topic: topic, Create: true}); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -227,7 +227,7 @@ func TestEndpointHangsAndIsLeft(t *testing.T) {
 			taken := 0
 			until(t, "what waited to be there for others", func() error {
 				for _, topic := range orders() {
-					got, err := apply(t.Context(), r.node, &engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour})
+					got, err := apply(t.Context(), r.node, &proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour})
 					if err != nil {
 						return err
 					}
@@ -539,7 +539,7 @@ func TestHandlerOutlastsItsRequest(t *testing.T) {
 	d, code := r.receiveID("routed", "g", p.id())
 	p.reply(504)
 	r.settled()
-	if code != errs.OK || !r.d.settle("routed", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
+	if code != errs.OK || !r.d.settle("routed", &target{Group: "g"}, d.Receipt, proto.Settle{Op: proto.Acknowledge}) {
 		t.Errorf("the lease that the handler took over is gone, %v", code)
 	}
 	// Where nobody holds on to it, the message comes again after its time.
@@ -668,7 +668,7 @@ func TestDeletedSettings(t *testing.T) {
 	p = app.next()
 	r.ack(p)
 	p.reply(200)
-	by := engine.GroupSet{Topic: "alone", Group: "g", Settings: &engine.GroupSettings{MaxDeliveries: 4}, Only: engine.OnlyMaxDeliveries}
+	by := proto.GroupSet{Topic: "alone", Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 4}, Only: proto.OnlyMaxDeliveries}
 	if _, err := apply(t.Context(), r.node, &by); err != nil {
 		t.Fatal(err)
 	}
@@ -708,12 +708,12 @@ type losing struct {
 }
 
 func (l losing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	if p.Command[0] != byte(engine.CmdDocument) {
+	if p.Command[0] != byte(proto.CmdDocument) {
 		return l.Backend.Propose(ctx, p)
 	}
 	if l.stores {
 		// The leader may take the settings for those of no subscription, and remove them.
-		now, err := apply(ctx, l.Backend, &engine.Tick{})
+		now, err := apply(ctx, l.Backend, &proto.Tick{})
 		if err == nil {
 			err = syncOverrides(ctx, l.Backend, &plan{revision: now.Index})
 		}
@@ -732,7 +732,7 @@ func (l losing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error
 func TestNotStored(t *testing.T) {
 	r := newRig(t)
 	w := wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: deadURL(t), Paused: true, MaxDeliveries: n64(3), MaxConcurrency: n64(2), InitialDelaySeconds: n64(60)}
-	check := func(stores bool, want engine.GroupSettings) wire.Subscription {
+	check := func(stores bool, want proto.GroupSettings) wire.Subscription {
 		t.Helper()
 		d := &Dispatcher{backend: losing{r.node, stores}, guard: &Guard{Allow: loopback}}
 		out, _, _, err := d.Create(t.Context(), &w, false)
@@ -745,13 +745,13 @@ func TestNotStored(t *testing.T) {
 		}
 		return out
 	}
-	check(false, engine.GroupSettings{})
+	check(false, proto.GroupSettings{})
 	old := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: w.URL, Paused: true, MaxDeliveries: n64(5), InitialDelaySeconds: n64(90)})
-	check(false, engine.GroupSettings{MaxDeliveries: 5, InitialDelay: 90 * time.Second})
+	check(false, proto.GroupSettings{MaxDeliveries: 5, InitialDelay: 90 * time.Second})
 	if err := r.DeleteSubscription(t.Context(), old.ID); err != nil {
 		t.Fatal(err)
 	}
-	if made := check(true, engine.GroupSettings{MaxDeliveries: 3, MaxConcurrency: 2, InitialDelay: time.Minute}); made.Secret == "" || made.Revision == 0 {
+	if made := check(true, proto.GroupSettings{MaxDeliveries: 3, MaxConcurrency: 2, InitialDelay: time.Minute}); made.Secret == "" || made.Revision == 0 {
 		t.Errorf("%+v", made)
 	}
 }
@@ -770,12 +770,12 @@ func TestMadeAnew(t *testing.T) {
 	}
 	r.publish("orders", "m")
 	parks("at first")
-	if _, err := apply(t.Context(), r.node, &engine.TopicDelete{Topic: "orders"}); err != nil {
+	if _, err := apply(t.Context(), r.node, &proto.TopicDelete{Topic: "orders"}); err != nil {
 		t.Fatal(err)
 	}
 	r.publish("orders", "m")
 	parks("with a new topic")
-	if _, err := apply(t.Context(), r.node, &engine.GroupDelete{Topic: "orders", Group: "g"}); err != nil {
+	if _, err := apply(t.Context(), r.node, &proto.GroupDelete{Topic: "orders", Group: "g"}); err != nil {
 		t.Fatal(err)
 	}
 	parks("with a new group")
@@ -789,12 +789,12 @@ func TestDeleted(t *testing.T) {
 	r.publish("orders", "m")
 	r.advance(2 * time.Hour)
 	app.next().reply(200)
-	if _, err := apply(t.Context(), r.node, &engine.TopicDelete{Topic: "orders"}); err != nil {
+	if _, err := apply(t.Context(), r.node, &proto.TopicDelete{Topic: "orders"}); err != nil {
 		t.Fatal(err)
 	}
 	r.publish("orders", "m")
 	until(t, "the new group", func() error {
-		a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryGroup, Topic: "orders", Group: "g", Max: 1})
+		a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryGroup, Topic: "orders", Group: "g", Max: 1})
 		if err == nil && (len(a.Groups) == 0 || a.Groups[0].Settings.InitialDelay == 0) {
 			err = errors.New("it is not set")
 		}

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"slices"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
@@ -94,10 +94,10 @@ func decodePlan(call *server.Call) (*wire.PlanRequest, error) {
 }
 
 // planRedrive implements server.Extension.PlanRedrive.
-func (d *Dispatcher) planRedrive(ctx context.Context, step *engine.Parked, first bool) (findings []wire.Finding) {
+func (d *Dispatcher) planRedrive(ctx context.Context, step *proto.Parked, first bool) (findings []wire.Finding) {
 	read := d.newPlanReader(ctx)
 	routing := read.catalog().routing(nil)
-	q := engine.Query{Kind: engine.QueryParked, Topic: step.Topic, Group: step.Group, Parked: step.Filter, From: step.From, Max: step.Max}
+	q := proto.Query{Kind: proto.QueryParked, Topic: step.Topic, Group: step.Group, Parked: step.Filter, From: step.From, Max: step.Max}
 	if !routing.Outdated(step.Topic, step.Group) {
 		// Only a dead letter without a subscription matters, and the engine finds that without loading the others.
 		q.Deployment = settings.Unpinned

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -15,9 +15,9 @@ import (
 // threePages answers every comparison of two groups in three pages, each with one message in common.
 type threePages struct{ *raft.Node }
 
-func (b threePages) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == engine.QueryOverlap {
-		return engine.Answer{Census: &census.Page{Overlap: 1}, Next: (q.From + 1) % 3}, nil
+func (b threePages) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
+	if q.Kind == proto.QueryOverlap {
+		return proto.Answer{Census: &census.Page{Overlap: 1}, Next: (q.From + 1) % 3}, nil
 	}
 	return b.Node.Query(ctx, q)
 }
@@ -32,7 +32,7 @@ func TestRedriveComparesOnePageUnlessItIsADryRun(t *testing.T) {
 	}
 	r.create(wire.Subscription{Source: "shop", Topic: "t", ConsumerGroup: "g", URL: app.URL})
 	for dryRun, want := range map[bool]string{true: "run 3 dead letters again", false: "run at least 1 dead letter again"} {
-		findings := r.d.planRedrive(t.Context(), &engine.Parked{Topic: "t", Group: "g", Max: 10, DryRun: dryRun}, true)
+		findings := r.d.planRedrive(t.Context(), &proto.Parked{Topic: "t", Group: "g", Max: 10, DryRun: dryRun}, true)
 		if len(findings) == 0 || !strings.Contains(findings[0].Message, want) {
 			t.Errorf("dry run %t: %+v, want %q", dryRun, findings, want)
 		}

@@ -6,8 +6,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -36,7 +36,7 @@ func (c groupChange) apply(ctx context.Context, b Backend) error {
 	if !hasOverrides(b) {
 		return c.merge(ctx, b)
 	}
-	override := &engine.GroupOverride{Topic: c.topic, Group: c.group, Revision: c.revision, Settings: c.wanted(b), Merged: c.before.override()}
+	override := &proto.GroupOverride{Topic: c.topic, Group: c.group, Revision: c.revision, Settings: c.wanted(b), Merged: c.before.override()}
 	if override.Settings != nil && c.restartDelay && !c.after.shared() {
 		override.Settings.StartDelay = override.Settings.InitialDelay
 	}
@@ -47,7 +47,7 @@ func (c groupChange) apply(ctx context.Context, b Backend) error {
 }
 
 // wanted returns the group's new override, in the form of the cluster's feature level.
-func (c groupChange) wanted(b Backend) *engine.GroupSettings {
+func (c groupChange) wanted(b Backend) *proto.GroupSettings {
 	s := c.after.override()
 	if level := b.Status().Level; s != nil && level >= feature.Level5 {
 		s.Extra = c.after.listed
@@ -68,7 +68,7 @@ func missing(err error) bool {
 }
 
 // override converts the settings that a group's subscriptions request to the engine's type. It returns nil if g is nil.
-func (g *groupSettings) override() *engine.GroupSettings {
+func (g *groupSettings) override() *proto.GroupSettings {
 	if g == nil {
 		return nil
 	}
@@ -93,8 +93,8 @@ func (c groupChange) ensure(ctx context.Context, b Backend) error {
 }
 
 // groupOf returns a group, nil if there is none.
-func groupOf(ctx context.Context, b Backend, key groupKey) (*engine.GroupInfo, error) {
-	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: key.topic, Group: key.group, Max: 1})
+func groupOf(ctx context.Context, b Backend, key groupKey) (*proto.GroupInfo, error) {
+	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryGroup, Topic: key.topic, Group: key.group, Max: 1})
 	if len(a.Groups) > 0 {
 		return &a.Groups[0], nil
 	}
@@ -107,14 +107,14 @@ func groupOf(ctx context.Context, b Backend, key groupKey) (*engine.GroupInfo, e
 // syncOverrides updates the groups' rosters, and removes the settings of subscriptions that are gone, which
 // an interrupted change can leave behind. The plan must cover all subscriptions.
 func syncOverrides(ctx context.Context, b Backend, p *plan) error {
-	groups, err := listGroups(ctx, b, engine.Query{Kind: engine.QueryOverriddenGroups})
+	groups, err := listGroups(ctx, b, proto.Query{Kind: proto.QueryOverriddenGroups})
 	if err != nil {
 		return err
 	}
 	var changes []groupChange
 	rosters := b.Status().Level >= feature.Level7
 	for i := range groups {
-		key, have := groupKey{groups[i].Topic, groups[i].Name}, &cmp.Or(groups[i].Layers, new(engine.SettingsLayers)).Override
+		key, have := groupKey{groups[i].Topic, groups[i].Name}, &cmp.Or(groups[i].Layers, new(proto.SettingsLayers)).Override
 		want := p.of(key)
 		if want == nil || (p.settings[key] == nil) != settings.OnlyRoster(have) || rosters && !want.roster.Equal(settings.RosterOf(have)) {
 			changes = append(changes, groupChange{groupKey: key, after: want, revision: p.revision})
@@ -124,7 +124,7 @@ func syncOverrides(ctx context.Context, b Backend, p *plan) error {
 }
 
 // listGroups returns all pages of a query for this cell's groups that have or had an override.
-func listGroups(ctx context.Context, b Backend, q engine.Query) (groups []engine.GroupInfo, _ error) {
+func listGroups(ctx context.Context, b Backend, q proto.Query) (groups []proto.GroupInfo, _ error) {
 	q.Max = pageMax
 	for more := hasOverrides(b); more; {
 		a, err := b.Query(ctx, q)

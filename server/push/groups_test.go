@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/wire"
 )
 
-func limitsOf(s engine.GroupSettings) string {
+func limitsOf(s proto.GroupSettings) string {
 	return fmt.Sprintf("%d deliveries, park %t, %d in flight", s.MaxDeliveries, s.Park, s.MaxConcurrency)
 }
 
@@ -40,7 +40,7 @@ func TestDeletingASubscriptionKeepsTheGroupsOwnSettings(t *testing.T) {
 func TestLeaderRemovesTheOverrideOfAnInterruptedDelete(t *testing.T) {
 	r := newRig(t)
 	s := r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: newEndpointServer(t).URL, MaxDeliveries: new(int64(3))})
-	if _, err := apply(t.Context(), r.node, &engine.Document{Table: Table, Key: s.ID, Delete: true}); err != nil {
+	if _, err := apply(t.Context(), r.node, &proto.Document{Table: Table, Key: s.ID, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the override is removed", func() error {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/internal/application"
@@ -133,7 +133,7 @@ const redriveReserve = 2 * time.Second
 
 // redrive redrives one deployment's dead letters in a group.
 func (d *Dispatcher) redrive(ctx context.Context, g wire.DrainGroup, deployment string, out *wire.HandOverResult) error {
-	b, q := allCells{d.backend}, engine.Query{Kind: engine.QueryParked, Topic: g.Topic, Group: g.ConsumerGroup, Max: pageMax}
+	b, q := allCells{d.backend}, proto.Query{Kind: proto.QueryParked, Topic: g.Topic, Group: g.ConsumerGroup, Max: pageMax}
 	for more := g.Parked > 0; more; more = q.From != 0 {
 		if until, limited := ctx.Deadline(); limited && time.Until(until) < redriveReserve && out.Redriven > 0 {
 			out.More = true
@@ -143,7 +143,7 @@ func (d *Dispatcher) redrive(ctx context.Context, g wire.DrainGroup, deployment 
 		if err != nil {
 			return err
 		}
-		command := engine.Parked{Topic: g.Topic, Group: g.ConsumerGroup, Op: engine.Redrive, Max: pageMax}
+		command := proto.Parked{Topic: g.Topic, Group: g.ConsumerGroup, Op: proto.Redrive, Max: pageMax}
 		for i := range a.Parked {
 			if message := &a.Parked[i].Delivery; message.Deployment == deployment {
 				command.Filter.IDs = append(command.Filter.IDs, message.ID)

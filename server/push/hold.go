@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -63,7 +63,7 @@ func (h *holdCheck) check(ctx context.Context, topic, group, deployment string) 
 		}
 		// A publisher may lease its message in an existing group that has no push subscription, because such a group's consumers poll.
 		if !subscribed {
-			_, err := cellsOf(h.backend).QueryAll(ctx, engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group})
+			_, err := cellsOf(h.backend).QueryAll(ctx, proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group})
 			if !missing(err) {
 				return err
 			}

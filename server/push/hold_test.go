@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -39,7 +39,7 @@ func TestHoldNamesAKnownGroup(t *testing.T) {
 	hold("t", "g", "dpl_1", 201)
 	hold("t", "polled", "", 201)
 	hold("jobs-new", "typo", "", 400)
-	if _, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryTopic, Topic: "jobs-new"}); err == nil {
+	if _, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryTopic, Topic: "jobs-new"}); err == nil {
 		t.Error("a refused hold created its topic")
 	}
 	hold("jobs-new", "g", "", 201)

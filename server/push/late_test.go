@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
@@ -38,7 +38,7 @@ func TestMessageExpiresWhileItsHandlerRuns(t *testing.T) {
 
 			expired().reply(http.StatusInternalServerError)
 			testenv.Eventually(t, "the failure's error", func() bool {
-				q := engine.Query{Kind: engine.QueryParked, Topic: "t", Group: "g", Max: 9, Parked: engine.ParkedFilter{Error: "500"}}
+				q := proto.Query{Kind: proto.QueryParked, Topic: "t", Group: "g", Max: 9, Parked: proto.ParkedFilter{Error: "500"}}
 				a, _ := r.node.Query(t.Context(), q)
 				return len(a.Parked) == 1
 			})

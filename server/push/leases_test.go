@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
@@ -37,7 +37,7 @@ func TestQueuedPushWithoutALeaseIsNotSent(t *testing.T) {
 			occupy(startLimit)
 			skipped := r.publish("t", "skipped")
 			testenv.Eventually(t, "the push to queue", func() bool { return occupy(0) == 1 })
-			if _, err := apply(t.Context(), r.node, &engine.GroupSet{Topic: "t", Group: "g", Seek: true, Start: engine.Start{Kind: engine.StartEnd}}); err != nil {
+			if _, err := apply(t.Context(), r.node, &proto.GroupSet{Topic: "t", Group: "g", Seek: true, Start: proto.Start{Kind: proto.StartEnd}}); err != nil {
 				t.Fatal(err)
 			}
 			occupy(-startLimit)
@@ -93,7 +93,7 @@ func TestHandlerErrorReachesTheDeadLetter(t *testing.T) {
 		r.publish("t", "x")
 		app.next().reply(c.status, errorHeader, c.header, "", c.body)
 		testenv.Eventually(t, "the dead letter", func() bool { return r.group("t", "g").Parked > i })
-		a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryParked, Topic: "t", Group: "g", Max: 10})
+		a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryParked, Topic: "t", Group: "g", Max: 10})
 		if err != nil || a.Parked[i].Error != c.want {
 			t.Errorf("%+v, %v; want %q", a.Parked, err, c.want)
 		}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 )
 
@@ -21,14 +21,14 @@ func (c groupChange) merge(ctx context.Context, b Backend) error {
 }
 
 // mergeInto writes the subscriptions' settings into the group's own, below feature level 4. g is nil if the group does not exist.
-func (c groupChange) mergeInto(ctx context.Context, b Backend, g *engine.GroupInfo) error {
-	var have engine.GroupSettings
+func (c groupChange) mergeInto(ctx context.Context, b Backend, g *proto.GroupInfo) error {
+	var have proto.GroupSettings
 	if g != nil {
 		have = g.Settings
 	} else if c.after == nil {
 		return nil
 	}
-	want, none := have, new(engine.GroupSettings)
+	want, none := have, new(proto.GroupSettings)
 	before, after := cmp.Or(c.before.override(), none), cmp.Or(c.after.override(), none)
 	for _, s := range settings.Subscriptions() {
 		if v := s.Get(after); !v.IsZero() || s.Get(&want).Equal(s.Get(before)) {
@@ -53,7 +53,7 @@ func (c groupChange) mergeInto(ctx context.Context, b Backend, g *engine.GroupIn
 	case only == 0:
 		return nil
 	}
-	_, err := apply(ctx, b, &engine.GroupSet{Topic: c.topic, Group: c.group, Create: c.after != nil, Settings: &want, Only: only})
+	_, err := apply(ctx, b, &proto.GroupSet{Topic: c.topic, Group: c.group, Create: c.after != nil, Settings: &want, Only: only})
 	return err
 }
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/server/internal/application"
 )
@@ -26,7 +26,7 @@ type plan struct {
 // groupSettings are the combined settings of all subscriptions to one topic and group.
 type groupSettings struct {
 	// asked holds the subscriptions' requested settings, combined by the rules of the settings table.
-	asked engine.GroupSettings
+	asked proto.GroupSettings
 	// listed is asked.Extra with each subscription's own request, which the engine resolves from feature
 	// level 5.
 	listed settings.Extra

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -75,8 +75,8 @@ func (r *planReader) schedules() []wire.PlanSchedule {
 	return attempt(r, func(ctx context.Context, _ Backend) ([]wire.PlanSchedule, error) { return r.d.schedules(ctx) })
 }
 
-func (r *planReader) query(q engine.Query) engine.Answer {
-	return attempt(r, func(ctx context.Context, b Backend) (engine.Answer, error) { return b.Query(ctx, q) })
+func (r *planReader) query(q proto.Query) proto.Answer {
+	return attempt(r, func(ctx context.Context, b Backend) (proto.Answer, error) { return b.Query(ctx, q) })
 }
 
 func (r *planReader) Topics(pattern string) []string {
@@ -86,8 +86,8 @@ func (r *planReader) Topics(pattern string) []string {
 	return attempt(r, func(ctx context.Context, b Backend) ([]string, error) { return matches(ctx, b, pattern) })
 }
 
-func (r *planReader) Group(topic, group, deployment string) *engine.GroupInfo {
-	a := r.query(engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group, Deployment: cmp.Or(deployment, settings.Unpinned)})
+func (r *planReader) Group(topic, group, deployment string) *proto.GroupInfo {
+	a := r.query(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group, Deployment: cmp.Or(deployment, settings.Unpinned)})
 	if len(a.Groups) == 0 {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (r *planReader) Left(topic, group, deployment string) wire.DrainGroup {
 }
 
 func (r *planReader) Overlap(topic, group, deployment string, o census.Overlap, from uint64) (count, next uint64) {
-	a := r.query(engine.Query{Kind: engine.QueryOverlap, Topic: topic, Group: group, Deployment: deployment, From: from,
+	a := r.query(proto.Query{Kind: proto.QueryOverlap, Topic: topic, Group: group, Deployment: deployment, From: from,
 		Census: &census.Request{Overlap: &o}})
 	if a.Census == nil {
 		return 0, 0

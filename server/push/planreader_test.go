@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -15,9 +15,9 @@ import (
 // unreadableGroup fails the queries for the group "unreadable".
 type unreadableGroup struct{ *raft.Node }
 
-func (b unreadableGroup) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (b unreadableGroup) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if q.Group == "unreadable" {
-		return engine.Answer{}, errs.Of(errs.NoLeader)
+		return proto.Answer{}, errs.Of(errs.NoLeader)
 	}
 	return b.Node.Query(ctx, q)
 }

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/wire"
@@ -76,7 +76,7 @@ func (d *Dispatcher) serveForgetPreview(call *server.Call) (int, any, error) {
 		return 0, nil, err
 	}
 	for _, name := range names {
-		_, err := apply(call.Context(), d.backend, &engine.Document{Table: Table, Key: recordPrefix + name, Delete: true})
+		_, err := apply(call.Context(), d.backend, &proto.Document{Table: Table, Key: recordPrefix + name, Delete: true})
 		if err != nil && errs.CodeOf(err) != errs.NotFound {
 			return 0, nil, err
 		}

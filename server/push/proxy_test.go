@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
@@ -101,11 +101,11 @@ func TestCrashOrHangBehindAProxy(t *testing.T) {
 // leaseBackend answers every query with one lease and timeline.
 type leaseBackend struct {
 	Backend
-	lease, timeline engine.Answer
+	lease, timeline proto.Answer
 }
 
-func (b leaseBackend) Query(_ context.Context, q engine.Query) (engine.Answer, error) {
-	if q.Kind == engine.QueryStory {
+func (b leaseBackend) Query(_ context.Context, q proto.Query) (proto.Answer, error) {
+	if q.Kind == proto.QueryStory {
 		return b.timeline, nil
 	}
 	return b.lease, nil
@@ -113,18 +113,18 @@ func (b leaseBackend) Query(_ context.Context, q engine.Query) (engine.Answer, e
 
 // The push has leased its message for a minute, with epoch 1.
 func TestLeaseHolder(t *testing.T) {
-	answer := func(epoch uint64, g engine.GroupStory) engine.Answer {
-		return engine.Answer{Next: epoch, Story: &engine.Story{Groups: []engine.GroupStory{g}}}
+	answer := func(epoch uint64, g proto.GroupStory) proto.Answer {
+		return proto.Answer{Next: epoch, Story: &proto.Story{Groups: []proto.GroupStory{g}}}
 	}
-	leased := func(epoch uint64, seconds int64) engine.Answer {
-		return answer(epoch, engine.GroupStory{LeasedUntil: 1000 * seconds})
+	leased := func(epoch uint64, seconds int64) proto.Answer {
+		return answer(epoch, proto.GroupStory{LeasedUntil: 1000 * seconds})
 	}
-	acked := func(group string) engine.Answer {
-		return answer(0, engine.GroupStory{Group: group, State: engine.StateAcknowledged})
+	acked := func(group string) proto.Answer {
+		return answer(0, proto.GroupStory{Group: group, State: proto.StateAcknowledged})
 	}
-	parked := answer(1, engine.GroupStory{Group: "g", State: engine.StateParked})
+	parked := answer(1, proto.GroupStory{Group: "g", State: proto.StateParked})
 	for name, c := range map[string]struct {
-		lease, timeline                    engine.Answer
+		lease, timeline                    proto.Answer
 		routing, extended, stalled, closed bool
 		want                               leaseHolder
 	}{
@@ -135,7 +135,7 @@ func TestLeaseHolder(t *testing.T) {
 		"not yet received by ID":     {lease: leased(1, 90), routing: true, want: heldByPush},
 		"received by ID":             {lease: leased(2, 60), routing: true, want: heldByHandler},
 		"released":                   {lease: leased(0, 90), want: holderUnknown},
-		"redelivered":                {lease: answer(2, engine.GroupStory{Count: 1}), want: holderUnknown},
+		"redelivered":                {lease: answer(2, proto.GroupStory{Count: 1}), want: holderUnknown},
 		"last lease has expired":     {lease: parked, want: holderUnknown},
 		"acknowledged":               {timeline: acked("g"), want: heldByHandler},
 		"acknowledged after a stall": {timeline: acked("g"), stalled: true, want: holderUnknown},

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -27,7 +27,7 @@ type push struct {
 	worker *topicWorker
 	// left ensures that the push is subtracted from its worker's count of running pushes only once.
 	left     sync.Once
-	delivery engine.Delivery
+	delivery proto.Delivery
 	bare     bool
 	ticket   *ticket
 	begun    time.Time
@@ -126,7 +126,7 @@ func (p *push) releaseIfPostponed(handlerError string) {
 // currentLease returns the receipt and the remaining time of this delivery's lease, even if the handler has taken it over with a receive by
 // ID. A takeover keeps the delivery count, and any other lease raises it. ok is false if the message was settled or redelivered, its lease
 // has expired, or the query failed.
-func (p *push) currentLease() (r engine.Receipt, left time.Duration, ok bool) {
+func (p *push) currentLease() (r proto.Receipt, left time.Duration, ok bool) {
 	r = p.delivery.Receipt
 	a, err := p.queryLease()
 	if err != nil || a.Next == 0 || a.Story.Groups[0].Count != p.delivery.Count {
@@ -167,7 +167,7 @@ func (p *push) leaseHolder() leaseHolder {
 	switch {
 	case a.Next == 0 || l.Count != p.delivery.Count:
 		return holderUnknown
-	case l.State == engine.StateParked: // the last lease has expired, and a late result still counts
+	case l.State == proto.StateParked: // the last lease has expired, and a late result still counts
 		return holderUnknown
 	case a.Next != p.delivery.Receipt.Epoch:
 		return heldByHandler
@@ -185,9 +185,9 @@ func (p *push) leaseHolder() leaseHolder {
 func (p *push) acknowledged() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	a, err := p.d.backend.Query(ctx, engine.Query{Kind: engine.QueryStory, Topic: p.topic, ID: p.delivery.ID.Original(), Max: 1})
-	return err == nil && a.Story != nil && slices.ContainsFunc(a.Story.Groups, func(g engine.GroupStory) bool {
-		return g.Group == p.runner.sub.Group && g.State == engine.StateAcknowledged
+	a, err := p.d.backend.Query(ctx, proto.Query{Kind: proto.QueryStory, Topic: p.topic, ID: p.delivery.ID.Original(), Max: 1})
+	return err == nil && a.Story != nil && slices.ContainsFunc(a.Story.Groups, func(g proto.GroupStory) bool {
+		return g.Group == p.runner.sub.Group && g.State == proto.StateAcknowledged
 	})
 }
 
@@ -197,18 +197,18 @@ func (p *push) handlerRunning() bool { return p.leaseHolder() != heldByPush }
 // leaseEnded reports whether the push is known to have lost its lease.
 func (p *push) leaseEnded() bool {
 	a, err := p.peekLease()
-	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Story.Groups[0].State == engine.StateParked)
+	return missing(err) || err == nil && (a.Next != p.delivery.Receipt.Epoch || a.Story.Groups[0].State == proto.StateParked)
 }
 
 // queryLease queries the message's current lease.
-func (p *push) queryLease() (engine.Answer, error) {
+func (p *push) queryLease() (proto.Answer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	return p.d.backend.Query(ctx, p.leaseQuery())
 }
 
 // peekLease is queryLease without the quorum check while this node leads. Its state then has every change that it has confirmed.
-func (p *push) peekLease() (engine.Answer, error) {
+func (p *push) peekLease() (proto.Answer, error) {
 	if b, ok := p.d.backend.(request.StaleReader); ok {
 		if _, leading := p.d.backend.Leading(); leading {
 			return b.StaleQuery(p.leaseQuery())
@@ -217,8 +217,8 @@ func (p *push) peekLease() (engine.Answer, error) {
 	return p.queryLease()
 }
 
-func (p *push) leaseQuery() engine.Query {
-	return engine.Query{Kind: engine.QueryGrant, Topic: p.topic, Group: p.runner.sub.Group, From: p.delivery.Receipt.Offset}
+func (p *push) leaseQuery() proto.Query {
+	return proto.Query{Kind: proto.QueryGrant, Topic: p.topic, Group: p.runner.sub.Group, From: p.delivery.Receipt.Offset}
 }
 
 // waitForSlot waits for a concurrency slot, extending the lease meanwhile, and reports whether to send the request. If the subscription changes,
@@ -261,7 +261,7 @@ func (p *push) waitForSlot() bool {
 // expires.
 func (p *push) giveBack() bool {
 	sub, receipt := p.runner.sub, p.delivery.Receipt
-	if code, err := p.d.change(p.topic, sub, receipt, engine.Settle{Op: engine.TakeBack}); err != nil || code != errs.BadRequest {
+	if code, err := p.d.change(p.topic, sub, receipt, proto.Settle{Op: proto.TakeBack}); err != nil || code != errs.BadRequest {
 		return true
 	}
 	// Below feature level 2 the engine cannot take a lease back, and a release counts as a delivery. So a message on its last allowed
@@ -284,7 +284,7 @@ func (p *push) load() bool {
 		if err := d.loads.Acquire(d.life, 1); err != nil {
 			return false
 		}
-		one := []engine.Delivery{p.delivery}
+		one := []proto.Delivery{p.delivery}
 		err := d.backend.Load(one)
 		d.loads.Release(1)
 		if p.delivery = one[0]; err != nil || p.delivery.Gone {
@@ -310,14 +310,14 @@ func (p *push) route() bool {
 	p.delivery.Body = nil
 	p.runner.claiming.RLock()
 	defer p.runner.claiming.RUnlock()
-	return p.settle(engine.Settle{Op: engine.Route})
+	return p.settle(proto.Settle{Op: proto.Route})
 }
 
 // afterFailedLoad returns the command that gives back messages whose payloads could not be read,
 // without counting a delivery. It pauses first, because the delay is ignored below feature level 5.
-func (d *Dispatcher) afterFailedLoad() engine.Settle {
+func (d *Dispatcher) afterFailedLoad() proto.Settle {
 	_ = waitUntil(d.life, nil, time.Now().Add(time.Second))
-	return engine.Settle{Op: engine.TakeBack, Visibility: integrity.RedeliveryDelay}
+	return proto.Settle{Op: proto.TakeBack, Visibility: integrity.RedeliveryDelay}
 }
 
 // reserveBudget reserves size bytes in the memory budget for bodies, and reports whether they fit. Each subscription has a limited share, so that a
@@ -432,7 +432,7 @@ func (p *push) keepLease(ctx context.Context) (stop func()) {
 func (p *push) extend() bool {
 	p.extended = true
 	until := time.Now().Add(p.lease())
-	code, err := p.d.change(p.topic, p.runner.sub, p.delivery.Receipt, engine.Settle{Op: engine.Extend, Visibility: p.lease()})
+	code, err := p.d.change(p.topic, p.runner.sub, p.delivery.Receipt, proto.Settle{Op: proto.Extend, Visibility: p.lease()})
 	if err == nil && code == errs.OK {
 		p.until = until
 	}
@@ -441,19 +441,19 @@ func (p *push) extend() bool {
 }
 
 // settle applies s to the push's lease, and reports whether the push still held it.
-func (p *push) settle(s engine.Settle) bool {
+func (p *push) settle(s proto.Settle) bool {
 	return p.d.settle(p.topic, p.runner.sub, p.delivery.Receipt, s)
 }
 
-func (d *Dispatcher) settle(topic string, sub *target, receipt engine.Receipt, s engine.Settle) bool {
+func (d *Dispatcher) settle(topic string, sub *target, receipt proto.Receipt, s proto.Settle) bool {
 	code, err := d.change(topic, sub, receipt, s)
 	return err == nil && code == errs.OK
 }
 
 // change proposes the acknowledgement, extension or release s for one lease. An error means that the outcome is unknown.
-func (d *Dispatcher) change(topic string, sub *target, receipt engine.Receipt, s engine.Settle) (errs.Code, error) {
+func (d *Dispatcher) change(topic string, sub *target, receipt proto.Receipt, s proto.Settle) (errs.Code, error) {
 	pause.Point("push: settle")
-	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []engine.Receipt{receipt}
+	s.Topic, s.Group, s.Deployment, s.Receipts = topic, sub.Group, sub.Deployment, []proto.Receipt{receipt}
 	// Do not use the dispatcher's context: results must still be recorded while the node shuts down.
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
@@ -469,16 +469,16 @@ func (d *Dispatcher) change(topic string, sub *target, receipt engine.Receipt, s
 }
 
 // release makes a message deliverable again after a delay. It reports false, and does nothing, if the receipt is stale.
-func (p *push) release(receipt engine.Receipt, delay time.Duration, reason string) bool {
+func (p *push) release(receipt proto.Receipt, delay time.Duration, reason string) bool {
 	return p.d.settle(p.topic, p.runner.sub, receipt, p.d.failure(delay, reason, p.final))
 }
 
 // failure returns the command that ends a failed delivery.
-func (d *Dispatcher) failure(delay time.Duration, reason string, final bool) engine.Settle {
-	s := engine.Settle{Op: engine.Release, Visibility: delay, Reason: reason[:min(len(reason), limits.ReasonBytesMax)]}
+func (d *Dispatcher) failure(delay time.Duration, reason string, final bool) proto.Settle {
+	s := proto.Settle{Op: proto.Release, Visibility: delay, Reason: reason[:min(len(reason), limits.ReasonBytesMax)]}
 	if final && d.backend.Status().Level >= feature.Level9 {
 		// In a group without park, a longer delay could be refused.
-		s.Op, s.Visibility = engine.Reject, min(delay, limits.VisibilityMax)
+		s.Op, s.Visibility = proto.Reject, min(delay, limits.VisibilityMax)
 	}
 	return s
 }

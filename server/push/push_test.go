@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
@@ -78,7 +78,7 @@ func TestHeadersOfTheMessage(t *testing.T) {
 	r.ack(p)
 	p.reply(200)
 	// An entry that never expires names no time at which it does: to its handler it would have been over for long.
-	if _, err := apply(t.Context(), r.node, &engine.StreamAdd{Key: "orders", Fields: [][]byte{[]byte("name"), []byte("value")}}); err != nil {
+	if _, err := apply(t.Context(), r.node, &proto.StreamAdd{Key: "orders", Fields: [][]byte{[]byte("name"), []byte("value")}}); err != nil {
 		t.Fatal(err)
 	}
 	p = app.next()
@@ -263,7 +263,7 @@ func TestRoutingOnly(t *testing.T) {
 				t.Errorf("a second receive by id: %v", code)
 			}
 			app.none()
-			if ok := r.d.settle("orders", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}); !ok {
+			if ok := r.d.settle("orders", &target{Group: "g"}, d.Receipt, proto.Settle{Op: proto.Acknowledge}); !ok {
 				t.Error("the acknowledgement was refused")
 			}
 			p.reply(200)
@@ -293,20 +293,20 @@ func TestRoutingOnlyKeepsItsLease(t *testing.T) {
 	r.publish("orders", "m")
 	p := app.next()
 	push := &push{d: r.d, runner: r.d.runners[SubscriptionID("orders", "g", "")], topic: "orders"}
-	sealer := engine.NewSealer(r.node.Secret())
+	sealer := proto.NewSealer(r.node.Secret())
 	id, err := sealer.ParseMessageID(p.id())
 	if err != nil {
 		t.Fatal(err)
 	}
 	// What the timer does every third of a lease: with the virtual clock that is here and now.
-	a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryGroup, Topic: "orders", Group: "g", Max: 1})
+	a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryGroup, Topic: "orders", Group: "g", Max: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	push.delivery = engine.Delivery{ID: id, Receipt: engine.Receipt{Topic: topicIncarnation(t, r, "orders"), Group: a.Groups[0].Incarnation, Epoch: 1}}
+	push.delivery = proto.Delivery{ID: id, Receipt: proto.Receipt{Topic: topicIncarnation(t, r, "orders"), Group: a.Groups[0].Incarnation, Epoch: 1}}
 	for range 5 {
 		r.advance(50 * time.Second)
-		if !push.settle(engine.Settle{Op: engine.Extend, Visibility: push.lease()}) {
+		if !push.settle(proto.Settle{Op: proto.Extend, Visibility: push.lease()}) {
 			t.Fatal("the lease is gone")
 		}
 	}
@@ -314,7 +314,7 @@ func TestRoutingOnlyKeepsItsLease(t *testing.T) {
 	if d, code := r.receiveID("orders", "g", p.id()); code != errs.OK || d.Count != 1 {
 		t.Errorf("receive by id after four minutes: %v, count %d", code, d.Count)
 	}
-	if push.settle(engine.Settle{Op: engine.Extend, Visibility: push.lease()}) {
+	if push.settle(proto.Settle{Op: proto.Extend, Visibility: push.lease()}) {
 		t.Error("the lease is still the push's after it was taken over")
 	}
 	p.reply(200)
@@ -322,7 +322,7 @@ func TestRoutingOnlyKeepsItsLease(t *testing.T) {
 
 func topicIncarnation(t *testing.T, r *rig, topic string) uint64 {
 	t.Helper()
-	a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryTopic, Topic: topic, Max: 1})
+	a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryTopic, Topic: topic, Max: 1})
 	if err != nil || len(a.Topics) != 1 {
 		t.Fatal(a, err)
 	}
@@ -394,7 +394,7 @@ func TestDeletedTopics(t *testing.T) {
 		return nil
 	})
 	for _, topic := range topics {
-		if _, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryTopic, Topic: topic, Max: 1}); errs.CodeOf(err) != errs.TopicNotFound {
+		if _, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryTopic, Topic: topic, Max: 1}); errs.CodeOf(err) != errs.TopicNotFound {
 			t.Errorf("%s is there again: %v", topic, err)
 		}
 	}
@@ -443,7 +443,7 @@ func testPutOff(t *testing.T, inline int64) {
 	}
 	r.publish("orders", "later")
 	p := next()
-	later, err := engine.NewSealer(r.node.Secret()).ParseMessageID(p.id())
+	later, err := proto.NewSealer(r.node.Secret()).ParseMessageID(p.id())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -459,11 +459,11 @@ func testPutOff(t *testing.T, inline int64) {
 	r.ack(p)
 	p.reply(200, "", `{"status":"success"}`)
 	r.settled()
-	a, err := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryStory, Topic: "orders", ID: later, Max: 1})
+	a, err := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryStory, Topic: "orders", ID: later, Max: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g := a.Story.Groups[0]; g.State != engine.StateWaiting || g.NextAt-g.LeasedAt < time.Hour.Milliseconds() {
+	if g := a.Story.Groups[0]; g.State != proto.StateWaiting || g.NextAt-g.LeasedAt < time.Hour.Milliseconds() {
 		t.Errorf("put off by an hour, it is %v and comes after %d ms", g.State, g.NextAt-g.LeasedAt)
 	}
 	r.advance(time.Hour + 2*time.Second)
@@ -643,7 +643,7 @@ func TestRoutingOnlyFailed(t *testing.T) {
 	// What the handler settled before it failed stays settled.
 	p := app.next()
 	d, code := r.receiveID("orders", "g", id)
-	if code != errs.OK || !r.d.settle("orders", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
+	if code != errs.OK || !r.d.settle("orders", &target{Group: "g"}, d.Receipt, proto.Settle{Op: proto.Acknowledge}) {
 		t.Fatalf("receive by id: %v", code)
 	}
 	p.reply(500)
@@ -657,7 +657,7 @@ func TestRoutingOnlyAnswered(t *testing.T) {
 	r, app := newRig(t), newEndpointServer(t)
 	r.create(wire.Subscription{Topic: "orders", ConsumerGroup: "g", URL: app.URL, RetryAfterSeconds: n64(1), MaxDeliveries: n64(2), InlineBytesMax: n64(0)})
 	id := r.publish("orders", "m")
-	settle := func(d engine.Delivery, s engine.Settle) {
+	settle := func(d proto.Delivery, s proto.Settle) {
 		t.Helper()
 		if !r.d.settle("orders", &target{Group: "g"}, d.Receipt, s) {
 			t.Error("the lease is gone")
@@ -668,7 +668,7 @@ func TestRoutingOnlyAnswered(t *testing.T) {
 	if code != errs.OK {
 		t.Fatalf("receive by id: %v", code)
 	}
-	settle(d, engine.Settle{Op: engine.Extend, Visibility: 10 * time.Minute})
+	settle(d, proto.Settle{Op: proto.Extend, Visibility: 10 * time.Minute})
 	p.reply(200)
 	r.settled()
 	r.advance(590 * time.Second)
@@ -681,7 +681,7 @@ func TestRoutingOnlyAnswered(t *testing.T) {
 	}
 	p.reply(200)
 	r.settled()
-	settle(d, engine.Settle{Op: engine.Acknowledge})
+	settle(d, proto.Settle{Op: proto.Acknowledge})
 	r.acknowledged("orders", "g", 1)
 }
 
@@ -715,7 +715,7 @@ func TestRedriven(t *testing.T) {
 			}
 			r.ack(p)
 		} else if d, code := r.receiveID("orders", "g", p.id()); code != errs.OK || d.Count != 2 || string(d.Body) != body ||
-			!r.d.settle("orders", &target{Group: "g"}, d.Receipt, engine.Settle{Op: engine.Acknowledge}) {
+			!r.d.settle("orders", &target{Group: "g"}, d.Receipt, proto.Settle{Op: proto.Acknowledge}) {
 			t.Errorf("receive by id: %v, count %d, %q", code, d.Count, d.Body)
 		}
 		p.reply(200)

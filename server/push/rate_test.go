@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
@@ -33,7 +33,7 @@ func TestRateLimitedSubscription(t *testing.T) {
 		if p.id() != id || code != errs.OK {
 			t.Fatalf("pushed %s, want %s; receiving it gave %v", p.id(), id, code)
 		}
-		p.Header.Set("ce-vqsreceipthandle", engine.NewSealer(r.node.Secret()).Receipt(d.Receipt))
+		p.Header.Set("ce-vqsreceipthandle", proto.NewSealer(r.node.Secret()).Receipt(d.Receipt))
 		r.ack(p)
 		p.reply(200)
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/server/wire"
 )
@@ -35,8 +35,8 @@ func TestEndpointRejects(t *testing.T) {
 		r.create(s)
 		r.publish(topic, "x")
 		testenv.Eventually(t, "the dead letter of "+topic, func() bool { return r.group(topic, "g").Parked == 1 })
-		a, _ := r.node.Query(t.Context(), engine.Query{Kind: engine.QueryParked, Topic: topic, Group: "g"})
-		if p := a.Parked[0]; p.Reason != engine.ParkRejected || p.Delivery.Count != 1 || !strings.Contains(p.Error, "no such order") {
+		a, _ := r.node.Query(t.Context(), proto.Query{Kind: proto.QueryParked, Topic: topic, Group: "g"})
+		if p := a.Parked[0]; p.Reason != proto.ParkRejected || p.Delivery.Count != 1 || !strings.Contains(p.Error, "no such order") {
 			t.Errorf("%s: %+v", topic, p)
 		}
 	}

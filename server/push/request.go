@@ -17,7 +17,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
@@ -45,10 +45,10 @@ var unprefixedHeaders = map[string]string{
 	wire.HeaderScheduleMissedSince: wire.HeaderScheduleMissedSince,
 	wire.HeaderScheduleManual:      wire.HeaderScheduleManual,
 
-	engine.HeaderKey: engine.HeaderKey,
-	"traceparent":    "x-vercel-queue-traceparent",
-	"tracestate":     "x-vercel-queue-tracestate",
-	"baggage":        "x-vercel-queue-baggage",
+	proto.HeaderKey: proto.HeaderKey,
+	"traceparent":   "x-vercel-queue-traceparent",
+	"tracestate":    "x-vercel-queue-tracestate",
+	"baggage":       "x-vercel-queue-baggage",
 }
 
 // event holds the data from which a push request is built.
@@ -60,7 +60,7 @@ type event struct {
 	agent  string
 	// id and receipt are in their external text form. With an empty receipt, only the message's ID is pushed.
 	id, receipt string
-	delivery    *engine.Delivery
+	delivery    *proto.Delivery
 	// until is when the lease ends. Both times are from this node's wall clock.
 	until, now time.Time
 }

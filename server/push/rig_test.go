@@ -16,8 +16,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -173,9 +173,9 @@ func (r *rig) advanceAndWait(d, wait time.Duration) {
 }
 
 // group asks the engine about a group.
-func (r *rig) group(topic, group string) engine.GroupInfo {
+func (r *rig) group(topic, group string) proto.GroupInfo {
 	r.t.Helper()
-	a, err := r.node.Query(r.t.Context(), engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: group, Max: 1})
+	a, err := r.node.Query(r.t.Context(), proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: group, Max: 1})
 	if err != nil || len(a.Groups) != 1 {
 		r.t.Fatalf("group %s of %s: %+v, %v", group, topic, a, err)
 	}
@@ -185,7 +185,7 @@ func (r *rig) group(topic, group string) engine.GroupInfo {
 // hidden fails the test if the group would be given a message now.
 func (r *rig) hidden(topic, group string) {
 	r.t.Helper()
-	a, err := r.node.Query(r.t.Context(), engine.Query{Kind: engine.QueryPeek, Topic: topic, Group: group, Max: 1})
+	a, err := r.node.Query(r.t.Context(), proto.Query{Kind: proto.QueryPeek, Topic: topic, Group: group, Max: 1})
 	if err != nil || len(a.Messages) != 0 {
 		r.t.Errorf("%d messages of %s are deliverable, %v", len(a.Messages), topic, err)
 	}
@@ -311,18 +311,18 @@ func (r *rig) lease(p *pushed, method, body string) int {
 }
 
 // receiveID asks for a message by its ID as the SDK does after a push that does not carry it.
-func (r *rig) receiveID(topic, group, id string) (engine.Delivery, errs.Code) {
+func (r *rig) receiveID(topic, group, id string) (proto.Delivery, errs.Code) {
 	r.t.Helper()
-	parsed, err := engine.NewSealer(r.node.Secret()).ParseMessageID(id)
+	parsed, err := proto.NewSealer(r.node.Secret()).ParseMessageID(id)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	reply, err := r.node.Propose(r.t.Context(), raft.Proposal{Command: (&engine.ReceiveID{Topic: topic, Group: group, ID: parsed, Visibility: time.Minute}).AppendTo(nil)})
+	reply, err := r.node.Propose(r.t.Context(), raft.Proposal{Command: (&proto.ReceiveID{Topic: topic, Group: group, ID: parsed, Visibility: time.Minute}).AppendTo(nil)})
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	if reply.Code != errs.OK {
-		return engine.Delivery{}, reply.Code
+		return proto.Delivery{}, reply.Code
 	}
 	return reply.Deliveries[0], errs.OK
 }

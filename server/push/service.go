@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
@@ -111,7 +111,7 @@ func createGroupsAtEnd(ctx context.Context, b Backend, s *Subscription) error {
 		return err
 	}
 	return concurrently(ctx, names, func(ctx context.Context, topic string) error {
-		_, err := apply(ctx, b, &engine.GroupSet{Topic: topic, Group: s.Group, Create: true, Start: engine.Start{Kind: engine.StartEnd}})
+		_, err := apply(ctx, b, &proto.GroupSet{Topic: topic, Group: s.Group, Create: true, Start: proto.Start{Kind: proto.StartEnd}})
 		return err
 	})
 }
@@ -193,7 +193,7 @@ func (d *Dispatcher) configure(ctx context.Context, sub *Subscription, at stage)
 
 // configureHere is configure for the topics of this cell.
 func (d *Dispatcher) configureHere(ctx context.Context, sub *Subscription, at stage) error {
-	now, err := apply(ctx, d.backend, &engine.Tick{}) // propose an empty command to learn a current log index; this node's applied index may lag
+	now, err := apply(ctx, d.backend, &proto.Tick{}) // propose an empty command to learn a current log index; this node's applied index may lag
 	if err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func planFor(subs []*Subscription, names []string) *plan {
 // List returns up to limit subscriptions with IDs above after, in order. Their states are set only on the leader.
 func (d *Dispatcher) List(ctx context.Context, after string, limit int) (wire.Subscriptions, error) {
 	out := wire.Subscriptions{Subscriptions: []wire.Subscription{}}
-	a, err := d.backend.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, After: after, Max: limit})
+	a, err := d.backend.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: Table, After: after, Max: limit})
 	if err != nil {
 		return out, err
 	}
@@ -343,7 +343,7 @@ func (d *Dispatcher) delete(ctx context.Context, gone *Subscription, revision ui
 	if err := d.keepSecret(ctx, gone); err != nil {
 		return err
 	}
-	if _, err := apply(ctx, d.backend, &engine.Document{Table: Table, Key: gone.ID, Delete: true, IfRevision: revision}); err != nil {
+	if _, err := apply(ctx, d.backend, &proto.Document{Table: Table, Key: gone.ID, Delete: true, IfRevision: revision}); err != nil {
 		return err
 	}
 	if err := d.configure(ctx, gone, removed); err != nil {

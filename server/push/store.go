@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -23,9 +23,9 @@ const pageMax = 500
 func load(ctx context.Context, b Backend) (*catalog, error) { return new(catalogCache).load(ctx, b) }
 
 // readTable returns the documents of Table, sorted by key.
-func readTable(ctx context.Context, b Backend) (docs []engine.StoredDocument, _ error) {
+func readTable(ctx context.Context, b Backend) (docs []proto.StoredDocument, _ error) {
 	for after := ""; ; after = docs[len(docs)-1].Key {
-		a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, After: after, Max: pageMax})
+		a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: Table, After: after, Max: pageMax})
 		if err != nil {
 			return nil, err
 		}
@@ -36,7 +36,7 @@ func readTable(ctx context.Context, b Backend) (docs []engine.StoredDocument, _ 
 }
 
 // add decodes a document of Table. It skips one that it cannot decode, which a newer release may have written.
-func (c *catalog) add(doc *engine.StoredDocument) {
+func (c *catalog) add(doc *proto.StoredDocument) {
 	if name, isRecord := strings.CutPrefix(doc.Key, recordPrefix); isRecord {
 		if r, err := application.Decode(name, doc.Revision, doc.Value); err == nil {
 			c.records = append(c.records, r)
@@ -46,7 +46,7 @@ func (c *catalog) add(doc *engine.StoredDocument) {
 	}
 }
 
-func decode(doc *engine.StoredDocument) (*Subscription, error) {
+func decode(doc *proto.StoredDocument) (*Subscription, error) {
 	s := new(Subscription)
 	if err := json.Unmarshal(doc.Value, settings.Subscription(s)); err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func decode(doc *engine.StoredDocument) (*Subscription, error) {
 
 // find returns the subscription of this ID, nil for none.
 func find(ctx context.Context, b Backend, id string) (*Subscription, error) {
-	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: Table, Key: id, Max: 1})
+	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: Table, Key: id, Max: 1})
 	if err != nil || len(a.Documents) == 0 || strings.HasPrefix(id, recordPrefix) {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func put(ctx context.Context, b Backend, s *Subscription, revision uint64) error
 	if err != nil {
 		return errs.Of(errs.Internal).With(err)
 	}
-	r, err := apply(ctx, b, &engine.Document{Table: Table, Key: s.ID, Value: value, IfRevision: revision, IfAbsent: revision == 0})
+	r, err := apply(ctx, b, &proto.Document{Table: Table, Key: s.ID, Value: value, IfRevision: revision, IfAbsent: revision == 0})
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func put(ctx context.Context, b Backend, s *Subscription, revision uint64) error
 }
 
 // apply proposes a command, and turns a result code other than OK into an error.
-func apply(ctx context.Context, b Backend, c engine.Command) (raft.Reply, error) {
+func apply(ctx context.Context, b Backend, c proto.Command) (raft.Reply, error) {
 	r, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
 	if err == nil && r.Code != errs.OK {
 		e := errs.Of(r.Code)
@@ -111,7 +111,7 @@ func topics(ctx context.Context, b Backend, prefix string) ([]string, error) {
 		after = prefix[:len(prefix)-1] + string([]byte{prefix[len(prefix)-1] - 1, 0xff})
 	}
 	for {
-		a, err := b.Query(ctx, engine.Query{Kind: engine.QueryTopics, After: after, Max: pageMax})
+		a, err := b.Query(ctx, proto.Query{Kind: proto.QueryTopics, After: after, Max: pageMax})
 		if err != nil {
 			return nil, err
 		}

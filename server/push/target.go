@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 )
 
@@ -32,7 +32,7 @@ func (s *Subscription) target() *target {
 }
 
 // effectiveIn returns the subscription's settings in a group, which is nil if it is not known.
-func (s *target) effectiveIn(g *engine.GroupInfo) settings.Effective {
+func (s *target) effectiveIn(g *proto.GroupInfo) settings.Effective {
 	if g == nil {
 		return s.asked.Resolve(new(settings.Group), nil)
 	}
@@ -43,7 +43,7 @@ func (s *target) effectiveIn(g *engine.GroupInfo) settings.Effective {
 func (s *target) perRequest() int { return int(max(s.BatchSize, 1)) }
 
 // attempts counts a message's deliveries without its handoffs.
-func attempts(d *engine.Delivery) uint32 { return d.Count - min(d.Count, uint32(d.Handoffs)) }
+func attempts(d *proto.Delivery) uint32 { return d.Count - min(d.Count, uint32(d.Handoffs)) }
 
 // retryDelay returns the delay after a message's nth attempt has failed. A growing delay is shortened
 // by up to a quarter, depending only on n and seed, so that the retries after an outage spread out.

@@ -26,8 +26,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/faultproxy"
@@ -383,13 +383,13 @@ func (c *counted) Read(p []byte) (int, error) {
 type answering struct {
 	Backend
 	reply  raft.Reply
-	answer engine.Answer
+	answer proto.Answer
 	err    error
 }
 
 func (a answering) Propose(context.Context, raft.Proposal) (raft.Reply, error) { return a.reply, a.err }
 
-func (a answering) Query(context.Context, engine.Query) (engine.Answer, error) {
+func (a answering) Query(context.Context, proto.Query) (proto.Answer, error) {
 	return a.answer, a.err
 }
 
@@ -397,7 +397,7 @@ func (a answering) Query(context.Context, engine.Query) (engine.Answer, error) {
 // wait for it.
 func TestBoundIsNoError(t *testing.T) {
 	for code, failed := range map[errs.Code]bool{errs.ConcurrencyLimit: false, errs.UnsettledLimit: false, errs.TooManyGroups: true} {
-		d := &Dispatcher{backend: answering{reply: raft.Reply{Result: engine.Result{Code: code}}}, life: t.Context()}
+		d := &Dispatcher{backend: answering{reply: raft.Reply{Result: proto.Result{Code: code}}}, life: t.Context()}
 		l := &topicWorker{d: d, runner: &runner{sub: &target{Topic: "orders"}}, ctx: t.Context()}
 		l.settings.Store(new(groupSettings))
 		if _, err := l.receive(permit{interrupted: t.Context()}, 1); (err != nil) != failed {
@@ -414,7 +414,7 @@ func TestNothingIsPushedBeyondItsLease(t *testing.T) {
 		f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool), ctx: t.Context()}
 		for _, wait := range []time.Duration{25 * time.Second, 35 * time.Second} {
 			f.ep.enter(false)
-			p := &push{d: d, runner: f, worker: &topicWorker{ctx: t.Context()}, ticket: f.ep.enter(false), until: time.Now().Add(30 * time.Second), delivery: engine.Delivery{Body: []byte("m")}}
+			p := &push{d: d, runner: f, worker: &topicWorker{ctx: t.Context()}, ticket: f.ep.enter(false), until: time.Now().Add(30 * time.Second), delivery: proto.Delivery{Body: []byte("m")}}
 			time.AfterFunc(wait, func() { f.ep.release(served, "", 0) })
 			if got := p.waitForSlot() && p.load(); got != (wait < 30*time.Second) {
 				t.Errorf("pushed after %v: %t", wait, got)
@@ -430,13 +430,13 @@ type granted struct {
 	left func() time.Duration
 }
 
-func (g granted) Query(context.Context, engine.Query) (a engine.Answer, err error) {
+func (g granted) Query(context.Context, proto.Query) (a proto.Answer, err error) {
 	left := g.left()
 	if left == unreachable {
 		return a, errs.Of(errs.NoLeader)
 	}
 	if left != 0 {
-		a.Story = &engine.Story{Groups: []engine.GroupStory{{LeasedUntil: left.Milliseconds()}}}
+		a.Story = &proto.Story{Groups: []proto.GroupStory{{LeasedUntil: left.Milliseconds()}}}
 	}
 	if left > 0 {
 		a.Next = 1
@@ -482,7 +482,7 @@ func TestStalledRequest(t *testing.T) {
 				sub := &Subscription{ID: "s", Topic: "orders", Type: test.kind, InlineMax: 10, Lease: int64(lease / time.Second), Timeout: int64(timeout / time.Second), MaxConcurrency: 1}
 				left := func() time.Duration { return test.left(time.Since(begun)) }
 				d := &Dispatcher{backend: granted{left: left}, log: hclog.NewNullLogger(), life: t.Context(), runners: make(map[string]*runner)}
-				d.sealer.Store(engine.NewSealer(make([]byte, 32)))
+				d.sealer.Store(proto.NewSealer(make([]byte, 32)))
 				registry := prometheus.NewRegistry()
 				var err error
 				if d.metrics, err = newMetrics(registry, d); err != nil {
@@ -491,7 +491,7 @@ func TestStalledRequest(t *testing.T) {
 				f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool), http: &requester{client: &http.Client{Transport: silence{}}, url: new(url.URL)}}
 				d.runners[sub.ID] = f
 				p := &push{d: d, runner: f, topic: "orders", worker: &topicWorker{ctx: t.Context()}, ticket: f.ep.enter(false), begun: begun, until: begun.Add(lease),
-					delivery: engine.Delivery{Body: []byte("m"), Receipt: engine.Receipt{Epoch: 1}}}
+					delivery: proto.Delivery{Body: []byte("m"), Receipt: proto.Receipt{Epoch: 1}}}
 				if name == "expired" {
 					p.delivery.ExpiresAt = begun.Add(lease - 2*stallCheckLead).UnixMilli()
 				}
@@ -549,7 +549,7 @@ func gauge(t *testing.T, from prometheus.Gatherer, name string) float64 {
 type levelOne struct{ answering }
 
 func (a levelOne) Propose(_ context.Context, p raft.Proposal) (r raft.Reply, err error) {
-	if c, _ := engine.DecodeCommand(p.Command); c.(*engine.Settle).Op == engine.TakeBack {
+	if c, _ := proto.DecodeCommand(p.Command); c.(*proto.Settle).Op == proto.TakeBack {
 		r.Code = errs.BadRequest
 	}
 	return r, nil
@@ -560,15 +560,15 @@ func (a levelOne) Propose(_ context.Context, p raft.Proposal) (r raft.Reply, err
 func TestLastDeliveryIsNotGivenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sub := &Subscription{Topic: "orders", Lease: 30, MaxConcurrency: 1}
-		group := engine.GroupInfo{Settings: engine.GroupSettings{MaxDeliveries: 2}}
-		d := &Dispatcher{backend: levelOne{answering{answer: engine.Answer{Groups: []engine.GroupInfo{group}}}},
+		group := proto.GroupInfo{Settings: proto.GroupSettings{MaxDeliveries: 2}}
+		d := &Dispatcher{backend: levelOne{answering{answer: proto.Answer{Groups: []proto.GroupInfo{group}}}},
 			log: hclog.NewNullLogger(), life: t.Context()}
 		gone, leave := context.WithCancel(t.Context())
 		leave()
 		for count := range uint32(3) {
 			f := &runner{sub: sub.target(), ep: newEndpoint(sub.target(), &d.pool)}
 			f.ep.enter(false)
-			p := &push{d: d, runner: f, worker: &topicWorker{ctx: gone}, ticket: f.ep.enter(false), delivery: engine.Delivery{Count: count}}
+			p := &push{d: d, runner: f, worker: &topicWorker{ctx: gone}, ticket: f.ep.enter(false), delivery: proto.Delivery{Count: count}}
 			time.AfterFunc(10*time.Millisecond, func() { f.ep.release(served, "", 0) })
 			if got := p.waitForSlot(); got != (count == 2) {
 				t.Errorf("delivery %d was attempted: %t", count, got)
@@ -615,7 +615,7 @@ func TestDeadConnections(t *testing.T) {
 	r := newRequester(&Subscription{URL: app.URL}, &Guard{Allow: loopback}, idle)
 	defer r.retire()
 	send := func(path string) error {
-		e := event{sub: &target{}, url: &url.URL{Scheme: "http", Host: app.Listener.Addr().String(), Path: path}, delivery: &engine.Delivery{Body: []byte("m")}, receipt: "r"}
+		e := event{sub: &target{}, url: &url.URL{Scheme: "http", Host: app.Listener.Addr().String(), Path: path}, delivery: &proto.Delivery{Body: []byte("m")}, receipt: "r"}
 		req, err := e.request(t.Context())
 		if err != nil {
 			return err
@@ -665,10 +665,10 @@ type backlog struct {
 }
 
 func (b backlog) Propose(_ context.Context, p raft.Proposal) (r raft.Reply, err error) {
-	if c, _ := engine.DecodeCommand(p.Command); c != nil {
-		if c, ok := c.(*engine.Receive); ok {
+	if c, _ := proto.DecodeCommand(p.Command); c != nil {
+		if c, ok := c.(*proto.Receive); ok {
 			b.during.Do(b.do)
-			r.Deliveries = slices.Repeat([]engine.Delivery{{Receipt: engine.Receipt{Epoch: 1}}}, c.Max) // the lease that Query reports
+			r.Deliveries = slices.Repeat([]proto.Delivery{{Receipt: proto.Receipt{Epoch: 1}}}, c.Max) // the lease that Query reports
 		}
 	}
 	return r, nil
@@ -681,7 +681,7 @@ func TestBoundOfOneDeployment(t *testing.T) {
 		sub := &Subscription{ID: "s", Topic: "order-*", Deployment: "blue", Lease: 60, Timeout: 3600, RetryAfter: 1, MaxConcurrency: 1}
 		life, end := context.WithCancel(t.Context())
 		d := &Dispatcher{log: hclog.NewNullLogger(), life: life}
-		d.sealer.Store(engine.NewSealer(make([]byte, 32)))
+		d.sealer.Store(proto.NewSealer(make([]byte, 32)))
 		var err error
 		if d.metrics, err = newMetrics(nil, d); err != nil {
 			t.Fatal(err)

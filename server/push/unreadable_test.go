@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
 	"tercet.dev/tercet/server/wire"
@@ -19,7 +19,7 @@ type missingPack struct {
 	back *atomic.Bool
 }
 
-func (n missingPack) Load(ds []engine.Delivery) error {
+func (n missingPack) Load(ds []proto.Delivery) error {
 	for i := range ds {
 		if ds[i].Receipt.Offset == 0 && !n.back.Load() {
 			return integrity.ErrUnavailable

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/server/internal/application"
 )
@@ -75,7 +75,7 @@ func (w *unroutedWatch) search(ctx context.Context, m member) error {
 	}
 	found := slices.DeleteFunc(page.Usages[0].Groups, func(g census.Group) bool { return !unrouted(m.Deployment, g) })
 	return concurrently(ctx, found, func(ctx context.Context, g census.Group) error {
-		if _, err := apply(ctx, w.d.backend, &engine.GroupSet{Topic: g.Topic, Group: census.UnroutedGroup, Create: true}); !missing(err) {
+		if _, err := apply(ctx, w.d.backend, &proto.GroupSet{Topic: g.Topic, Group: census.UnroutedGroup, Create: true}); !missing(err) {
 			return err
 		}
 		return nil

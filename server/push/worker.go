@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -208,14 +208,14 @@ func (l *topicWorker) room() int {
 // A resolution is a subscription's effective settings, and the group that they were derived from.
 type resolution struct {
 	settings.Effective
-	group *engine.GroupInfo
+	group *proto.GroupInfo
 }
 
 // resolve returns the settings in force for the worker's messages, and applies them to the endpoint.
 // It reads the group each time, because its own settings can change without the subscription.
 func (l *topicWorker) resolve() *settings.Effective {
-	var g *engine.GroupInfo
-	if a, _ := l.peek(engine.QueryGroupLimit); len(a.Groups) > 0 {
+	var g *proto.GroupInfo
+	if a, _ := l.peek(proto.QueryGroupLimit); len(a.Groups) > 0 {
 		g = &a.Groups[0]
 	}
 	r := l.resolved.Load()
@@ -241,7 +241,7 @@ func (l *topicWorker) exists() bool {
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, commandTimeout)
 	defer cancel()
-	a, err := l.d.backend.Query(ctx, engine.Query{Kind: engine.QueryTopic, Topic: l.topic, Max: 1})
+	a, err := l.d.backend.Query(ctx, proto.Query{Kind: proto.QueryTopic, Topic: l.topic, Max: 1})
 	return errs.CodeOf(err) != errs.TopicNotFound && (err != nil || len(a.Topics) > 0)
 }
 
@@ -274,7 +274,7 @@ func (l *topicWorker) ensure() error {
 // receive leases up to most messages. It long-polls unless it is looking for a message to probe with.
 func (l *topicWorker) receive(t permit, most int) (raft.Reply, error) {
 	s := l.runner.sub
-	r := engine.Receive{Topic: l.topic, Group: s.Group, Max: most, Visibility: time.Duration(s.Lease) * time.Second, Deployment: s.Deployment,
+	r := proto.Receive{Topic: l.topic, Group: s.Group, Max: most, Visibility: time.Duration(s.Lease) * time.Second, Deployment: s.Deployment,
 		MaxConcurrency: l.settings.Load().asked.MaxConcurrency, Existing: true, By: s.ID}
 	p := raft.Proposal{Bare: true}
 	timeout := commandTimeout
@@ -308,9 +308,9 @@ func (l *topicWorker) receive(t permit, most int) (raft.Reply, error) {
 
 // start starts the push of one message, which continues even if the worker stops. The caller reserves its concurrency slot, because the
 // size of its next receive depends on the free slots.
-func (l *topicWorker) start(delivery engine.Delivery, bare bool, t *ticket, granted time.Time) {
+func (l *topicWorker) start(delivery proto.Delivery, bare bool, t *ticket, granted time.Time) {
 	if l.runner.sub.BatchSize > 0 {
-		l.startBatch([]engine.Delivery{delivery}, bare, t, granted)
+		l.startBatch([]proto.Delivery{delivery}, bare, t, granted)
 		return
 	}
 	l.count(1)

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/documents"
@@ -30,19 +30,19 @@ type attempts struct {
 	Floor uint64            `json:"floor"`
 	Next  map[string]uint64 `json:"next,omitempty"`
 
-	stored engine.StoredDocument
+	stored proto.StoredDocument
 }
 
 // loadAttempts reads the record. Without a valid one, all messages of the outbox count as sent.
 func (n *Neighbour) loadAttempts(ctx context.Context) (*attempts, error) {
 	query := documents.Linearizable(ctx, n.router.node)
-	var outbox engine.TopicInfo
-	if answer, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()}); err == nil {
+	var outbox proto.TopicInfo
+	if answer, err := query(proto.Query{Kind: proto.QueryTopic, Topic: n.Outbox()}); err == nil {
 		outbox = answer.Topics[0]
 	} else if errs.CodeOf(err) != errs.TopicNotFound {
 		return nil, err
 	}
-	answer, err := query(engine.Query{Kind: engine.QueryDocuments, Table: attemptsTable, Key: n.Region})
+	answer, err := query(proto.Query{Kind: proto.QueryDocuments, Table: attemptsTable, Key: n.Region})
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (n *Neighbour) loadAttempts(ctx context.Context) (*attempts, error) {
 
 // saveAttempts stores the record as if the pending messages had been sent. It fails if another leader has
 // changed it.
-func (n *Neighbour) saveAttempts(ctx context.Context, a *attempts, pending map[string][]*engine.Delivery) error {
+func (n *Neighbour) saveAttempts(ctx context.Context, a *attempts, pending map[string][]*proto.Delivery) error {
 	ahead := *a
 	ahead.Next = maps.Clone(a.Next)
 	for topic, messages := range pending {
@@ -79,22 +79,22 @@ func (n *Neighbour) saveAttempts(ctx context.Context, a *attempts, pending map[s
 	if len(pending) == 0 && bytes.Equal(value, a.stored.Value) {
 		return nil
 	}
-	reply, err := n.router.propose(ctx, &engine.Document{
+	reply, err := n.router.propose(ctx, &proto.Document{
 		Table: attemptsTable, Key: n.Region, Value: value, IfRevision: a.stored.Revision, IfAbsent: a.stored.Revision == 0,
 	})
-	a.stored = engine.StoredDocument{Value: value, Revision: reply.Revision}
+	a.stored = proto.StoredDocument{Value: value, Revision: reply.Revision}
 	return err
 }
 
 // sent notes that the home may have stored messages of a topic.
-func (a *attempts) sent(topic string, messages []*engine.Delivery) {
+func (a *attempts) sent(topic string, messages []*proto.Delivery) {
 	for _, d := range messages {
 		a.Next[topic] = max(a.Next[topic], d.Receipt.Offset+1)
 	}
 }
 
 // unsent returns how many of a topic's first messages the home cannot have stored.
-func (a *attempts) unsent(topic string, messages []*engine.Delivery) int {
+func (a *attempts) unsent(topic string, messages []*proto.Delivery) int {
 	for i, d := range messages {
 		if d.Receipt.Offset < max(a.Floor, a.Next[topic]) || headerOf(d, forwardingHeader) != "" {
 			return i

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/certs"
@@ -195,7 +195,7 @@ func TestLeasesOfAFormerLeaderDoNotReorder(t *testing.T) {
 	home.stop()
 	away.awaitState(wire.NeighbourDown)
 	away.batch("t", "", "a", "", "b").want(200, "deferred")
-	receive := engine.Receive{Topic: limits.OutboxPrefix + "iad1", Group: region.Group, Max: 1, Visibility: time.Hour, Existing: true}
+	receive := proto.Receive{Topic: limits.OutboxPrefix + "iad1", Group: region.Group, Max: 1, Visibility: time.Hour, Existing: true}
 	harness.Until(t, time.Minute, "the pass to begin", func() error {
 		if reply, err := away.node.Raft.Propose(t.Context(), raft.Proposal{Command: receive.AppendTo(nil)}); len(reply.Deliveries) == 0 {
 			return fmt.Errorf("%v, %w", reply.Code, err)

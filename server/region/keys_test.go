@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
@@ -53,10 +53,10 @@ func TestKeysAndHolds(t *testing.T) {
 		}
 		return keys
 	}
-	if plain, ordered := keys("keyed", "plain", engine.HeaderKey), keys("keyed", "ordered", engine.HeaderKey); plain != "abcdabcd" || ordered != "abcd" {
+	if plain, ordered := keys("keyed", "plain", proto.HeaderKey), keys("keyed", "ordered", proto.HeaderKey); plain != "abcdabcd" || ordered != "abcd" {
 		t.Errorf("a plain group received the keys %q, and an ordered one %q", plain, ordered)
 	}
-	if got := keys("coalescing", "g", engine.HeaderConcurrencyKey); got != "k" {
+	if got := keys("coalescing", "g", proto.HeaderConcurrencyKey); got != "k" {
 		t.Errorf("received the concurrency keys %q, want one message that covers the others", got)
 	}
 	home.wantBodies("held", "held held")

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/server/wire/cellhttp"
@@ -191,7 +191,7 @@ func TestRelocationIsTheFirstOnlyWithProof(t *testing.T) {
 			away.awaitState(wire.NeighbourDown)
 			away.send("", "t", "x", c.headers...).want(202, deferred)
 			node := away.node.Raft
-			record := engine.Document{Table: "relocation", Key: "iad1", Value: []byte(strings.Replace(c.record, "ID", node.Status().ClusterID, 1))}
+			record := proto.Document{Table: "relocation", Key: "iad1", Value: []byte(strings.Replace(c.record, "ID", node.Status().ClusterID, 1))}
 			if _, err := node.Propose(t.Context(), raft.Proposal{Command: record.AppendTo(nil)}); err != nil {
 				t.Fatal(err)
 			}

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // dueOrder keeps the delayed, keyed messages of a topic in order. The home rounds each remaining delay up to whole seconds and
@@ -26,9 +26,9 @@ type predecessor struct{ publishedAt, dueBy int64 }
 
 func newDueOrder() *dueOrder { return &dueOrder{last: map[series]predecessor{}} }
 
-func seriesOf(d *engine.Delivery) (s series, ok bool) {
+func seriesOf(d *proto.Delivery) (s series, ok bool) {
 	s = series{headerOf(d, topicHeader), durationOf(d, delayHeader, time.Second)}
-	return s, s.delay > 0 && (headerOf(d, envelopePrefix+engine.HeaderKey) != "" || headerOf(d, envelopePrefix+engine.HeaderConcurrencyKey) != "")
+	return s, s.delay > 0 && (headerOf(d, envelopePrefix+proto.HeaderKey) != "" || headerOf(d, envelopePrefix+proto.HeaderConcurrencyKey) != "")
 }
 
 // remaining is the delay that Backdate leaves a message of the series.
@@ -38,7 +38,7 @@ func (s series) remaining(age time.Duration) time.Duration {
 
 // ages returns the ages to state for the messages of a request that is sent now. An age is understated if the message could
 // otherwise be due before its predecessor.
-func (o *dueOrder) ages(messages []*engine.Delivery, now int64) []time.Duration {
+func (o *dueOrder) ages(messages []*proto.Delivery, now int64) []time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	ages, inRequest := make([]time.Duration, len(messages)), map[series]predecessor{}
@@ -64,7 +64,7 @@ func (o *dueOrder) ages(messages []*engine.Delivery, now int64) []time.Duration 
 }
 
 // stored notes that the home has stored a message with the age that ages returned, and responded at the given time.
-func (o *dueOrder) stored(d *engine.Delivery, age time.Duration, responded int64) {
+func (o *dueOrder) stored(d *proto.Delivery, age time.Duration, responded int64) {
 	s, ok := seriesOf(d)
 	if !ok || s.remaining(age) == 0 {
 		return

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -34,11 +34,11 @@ const (
 )
 
 // Wrap returns the outbox form of a message that has an idempotency key, and the bytes that it counts against the quota.
-func (*Router) Wrap(e *forward.Envelope, m engine.NewMessage, bodyBytes int64) (engine.NewMessage, int64) {
-	headers := make([]engine.Header, 0, len(m.Headers)+8)
+func (*Router) Wrap(e *forward.Envelope, m proto.NewMessage, bodyBytes int64) (proto.NewMessage, int64) {
+	headers := make([]proto.Header, 0, len(m.Headers)+8)
 	add := func(name, value string) {
 		if value != "" {
-			headers = append(headers, engine.Header{Name: name, Value: value})
+			headers = append(headers, proto.Header{Name: name, Value: value})
 		}
 	}
 	duration := func(name string, d, unit time.Duration) {
@@ -63,10 +63,10 @@ func (*Router) Wrap(e *forward.Envelope, m engine.NewMessage, bodyBytes int64) (
 		headers = append(headers, h)
 	}
 	// Only the home knows the topic's default retention.
-	return engine.NewMessage{ContentType: m.ContentType, Headers: headers, Body: m.Body, Retention: cmp.Or(m.Retention, limits.RetentionMax)}, quotaBytes(headers, bodyBytes)
+	return proto.NewMessage{ContentType: m.ContentType, Headers: headers, Body: m.Body, Retention: cmp.Or(m.Retention, limits.RetentionMax)}, quotaBytes(headers, bodyBytes)
 }
 
-func headerOf(d *engine.Delivery, name string) string {
+func headerOf(d *proto.Delivery, name string) string {
 	for _, h := range d.Headers {
 		if h.Name == name {
 			return h.Value
@@ -76,7 +76,7 @@ func headerOf(d *engine.Delivery, name string) string {
 }
 
 // durationOf reads a header that Wrap wrote. It is 0 if absent.
-func durationOf(d *engine.Delivery, name string, unit time.Duration) time.Duration {
+func durationOf(d *proto.Delivery, name string, unit time.Duration) time.Duration {
 	text := headerOf(d, name)
 	if text == "" {
 		return 0
@@ -86,12 +86,12 @@ func durationOf(d *engine.Delivery, name string, unit time.Duration) time.Durati
 }
 
 // ageOf returns the time since a message was published, by this cluster's clock alone. now is in Unix ms.
-func ageOf(d *engine.Delivery, now int64) time.Duration {
+func ageOf(d *proto.Delivery, now int64) time.Duration {
 	return time.Duration(max(now-d.PublishedAt, 0))*time.Millisecond + durationOf(d, forwardingHeader, time.Millisecond)
 }
 
 // unwrap calls set with the headers that publish an outbox message at home.
-func unwrap(d *engine.Delivery, age time.Duration, set func(name, value string)) {
+func unwrap(d *proto.Delivery, age time.Duration, set func(name, value string)) {
 	for _, h := range d.Headers {
 		switch h.Name {
 		case topicHeader, durabilityHeader, forwardingHeader:
@@ -105,7 +105,7 @@ func unwrap(d *engine.Delivery, age time.Duration, set func(name, value string))
 
 // Backdate shortens the delay and the retention of a relocated message by its age, so that it is due and expires when it would
 // have. Both are rounded up to whole seconds. The error is message_not_found if it has expired.
-func (*Router) Backdate(m engine.NewMessage, age time.Duration, topic *engine.TopicSettings) (engine.NewMessage, *errs.Error) {
+func (*Router) Backdate(m proto.NewMessage, age time.Duration, topic *proto.TopicSettings) (proto.NewMessage, *errs.Error) {
 	retention := settings.Retention(topic, m.Retention, m.Delay)
 	age = age.Truncate(time.Second)
 	switch {
@@ -119,14 +119,14 @@ func (*Router) Backdate(m engine.NewMessage, age time.Duration, topic *engine.To
 }
 
 // quotaBytes is what an outbox message counts against the quota.
-func quotaBytes(headers []engine.Header, body int64) int64 {
+func quotaBytes(headers []proto.Header, body int64) int64 {
 	for _, h := range headers {
 		body += int64(len(h.Name) + len(h.Value))
 	}
 	return body
 }
 
-func sizeOf(d *engine.Delivery) int64 {
+func sizeOf(d *proto.Delivery) int64 {
 	if d.Large != nil {
 		return quotaBytes(d.Headers, d.Large.Bytes)
 	}
@@ -142,13 +142,13 @@ type backlog struct {
 }
 
 func (n *Neighbour) backlog(query documents.Query) (backlog, error) {
-	answer, err := query(engine.Query{Kind: engine.QueryGroup, Topic: n.Outbox(), Group: Group})
+	answer, err := query(proto.Query{Kind: proto.QueryGroup, Topic: n.Outbox(), Group: Group})
 	if err == nil {
 		g := &answer.Groups[0]
 		return backlog{true, int64(g.Ready) + int64(g.Unsettled), int64(g.Inflight), int64(g.Parked), g.OldestAt}, nil
 	}
 	// The leader creates the group shortly after the first message has created the topic.
-	answer, err = query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()})
+	answer, err = query(proto.Query{Kind: proto.QueryTopic, Topic: n.Outbox()})
 	if errs.CodeOf(err) == errs.TopicNotFound {
 		return backlog{}, nil
 	} else if err != nil {

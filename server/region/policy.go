@@ -17,8 +17,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -187,7 +187,7 @@ func (n *Neighbour) loadedPolicy() (*Policy, *errs.Error) {
 
 // currentPolicy is loadedPolicy once this node has caught up with its cluster, which it has not just after a restart.
 func (n *Neighbour) currentPolicy(ctx context.Context) (*Policy, *errs.Error) {
-	answer, err := n.router.node.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: n.policyTable(), Key: clusterKey})
+	answer, err := n.router.node.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: n.policyTable(), Key: clusterKey})
 	if err != nil {
 		return nil, errs.From(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/documents"
@@ -187,11 +187,11 @@ func (n *Neighbour) recount(ctx context.Context, u *usage) error {
 	before, _ := u.read()
 	var found forward.Amount
 	query := documents.Linearizable(ctx, n.router.node)
-	topic, err := query(engine.Query{Kind: engine.QueryTopic, Topic: n.Outbox()})
+	topic, err := query(proto.Query{Kind: proto.QueryTopic, Topic: n.Outbox()})
 	for from, more := uint64(0), err == nil; more; {
 		end := topic.Topics[0].Next
-		var page engine.Answer
-		page, err = query(engine.Query{Kind: engine.QueryBrowse, Topic: n.Outbox(), From: from, Max: int(min(1000, end-from))})
+		var page proto.Answer
+		page, err = query(proto.Query{Kind: proto.QueryBrowse, Topic: n.Outbox(), From: from, Max: int(min(1000, end-from))})
 		for i := range page.Messages {
 			found = forward.Amount{Messages: found.Messages + 1, Bytes: found.Bytes + sizeOf(&page.Messages[i])}
 		}

@@ -10,7 +10,7 @@ import (
 	"net/url"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/documents"
@@ -113,7 +113,7 @@ func (n *Neighbour) store(ctx context.Context, stored, fetched Entries, revision
 		}
 	}
 	for _, key := range append(keys, clusterKey) {
-		d := &engine.Document{Table: n.policyTable(), Key: key, Value: fetched[key], Delete: fetched[key] == nil}
+		d := &proto.Document{Table: n.policyTable(), Key: key, Value: fetched[key], Delete: fetched[key] == nil}
 		if key == clusterKey {
 			d.IfRevision, d.IfAbsent = revision, revision == 0
 		}

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -96,8 +96,8 @@ type pass struct {
 	// blocked are the topics that the home cannot take now. Their messages stay leased until the next pass.
 	blocked map[string]error
 	// done are the messages to delete, and rejected those to park, by reason.
-	done     []*engine.Delivery
-	rejected map[string][]engine.Receipt
+	done     []*proto.Delivery
+	rejected map[string][]proto.Receipt
 }
 
 // run returns an error when another pass is needed.
@@ -145,24 +145,24 @@ func (p *pass) run(ctx context.Context) error {
 
 // rewind configures the outbox and makes all its messages, except the dead letters, deliverable in their original order.
 func (p *pass) rewind(ctx context.Context) error {
-	_, err := p.router.propose(ctx, &engine.TopicSet{
-		Topic: p.Outbox(), Settings: &engine.TopicSettings{DropAcknowledged: true}, Only: engine.OnlyDropAcknowledged,
+	_, err := p.router.propose(ctx, &proto.TopicSet{
+		Topic: p.Outbox(), Settings: &proto.TopicSettings{DropAcknowledged: true}, Only: proto.OnlyDropAcknowledged,
 	})
 	if err != nil {
 		return err
 	}
-	_, err = p.router.propose(ctx, &engine.GroupSet{
+	_, err = p.router.propose(ctx, &proto.GroupSet{
 		Topic: p.Outbox(), Group: Group, Create: true, Seek: true,
-		Settings: &engine.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: limits.RetentionMax},
-		Only:     engine.OnlyMaxDeliveries | engine.OnlyPark | engine.OnlyParkedRetention,
+		Settings: &proto.GroupSettings{MaxDeliveries: 1, Park: true, ParkedRetention: limits.RetentionMax},
+		Only:     proto.OnlyMaxDeliveries | proto.OnlyPark | proto.OnlyParkedRetention,
 	})
 	return err
 }
 
 // receive leases the next messages. It fails if others are leased outside this pass, such as by a former leader's last receive:
 // they may precede these.
-func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delivery, error) {
-	command := engine.Receive{Topic: p.Outbox(), Group: Group, Max: forward.BatchMax, Visibility: lease, Existing: true}
+func (p *pass) receive(ctx context.Context, wait time.Duration) ([]proto.Delivery, error) {
+	command := proto.Receive{Topic: p.Outbox(), Group: Group, Max: forward.BatchMax, Visibility: lease, Existing: true}
 	reply, err := p.router.node.Propose(ctx, raft.Proposal{Command: command.AppendTo(nil), Wait: wait, Timeout: wait + commandTimeout})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)
@@ -184,12 +184,12 @@ func (p *pass) receive(ctx context.Context, wait time.Duration) ([]engine.Delive
 func (p *pass) now() int64 { return p.receivedStamp + time.Since(p.receivedAt).Milliseconds() }
 
 // move sends messages home, then deletes or parks them.
-func (p *pass) move(ctx context.Context, messages []engine.Delivery) (err error) {
+func (p *pass) move(ctx context.Context, messages []proto.Delivery) (err error) {
 	if !p.Up() {
 		return errDown
 	}
-	p.done, p.rejected = nil, map[string][]engine.Receipt{}
-	byTopic := map[string][]*engine.Delivery{}
+	p.done, p.rejected = nil, map[string][]proto.Receipt{}
+	byTopic := map[string][]*proto.Delivery{}
 	for i := range messages {
 		d := &messages[i]
 		if topic := headerOf(d, topicHeader); topic == "" {
@@ -225,7 +225,7 @@ func (p *pass) settle(ctx context.Context) error {
 	for reason, receipts := range p.rejected {
 		p.log.Warn("the home region refused deferred messages; they are dead letters", "topic", p.Outbox(), "messages", len(receipts), "error", reason)
 		reason = reason[:min(len(reason), limits.ReasonBytesMax)]
-		if _, err := p.router.propose(ctx, &engine.Settle{Topic: p.Outbox(), Group: Group, Op: engine.Release, Reason: reason, Receipts: receipts}); err != nil {
+		if _, err := p.router.propose(ctx, &proto.Settle{Topic: p.Outbox(), Group: Group, Op: proto.Release, Reason: reason, Receipts: receipts}); err != nil {
 			return fmt.Errorf("park refused messages: %w", err)
 		}
 		p.leases -= int64(len(receipts))
@@ -233,7 +233,7 @@ func (p *pass) settle(ctx context.Context) error {
 	if len(p.done) == 0 {
 		return nil
 	}
-	ack := &engine.Settle{Topic: p.Outbox(), Group: Group, Op: engine.Acknowledge, Receipts: make([]engine.Receipt, len(p.done))}
+	ack := &proto.Settle{Topic: p.Outbox(), Group: Group, Op: proto.Acknowledge, Receipts: make([]proto.Receipt, len(p.done))}
 	for i, d := range p.done {
 		ack.Receipts[i] = d.Receipt
 	}
@@ -256,7 +256,7 @@ func (p *pass) settle(ctx context.Context) error {
 }
 
 // record notes the home's result for a message: nil if it was stored. It returns the failure if it is temporary.
-func (p *pass) record(d *engine.Delivery, failure *responseError) error {
+func (p *pass) record(d *proto.Delivery, failure *responseError) error {
 	p.results.Lock()
 	defer p.results.Unlock()
 	if failure == nil {
@@ -285,7 +285,7 @@ func (p *pass) record(d *engine.Delivery, failure *responseError) error {
 }
 
 // sendTopic sends the messages of one topic in order, and stops at the first that has to wait.
-func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.Delivery) error {
+func (p *pass) sendTopic(ctx context.Context, topic string, messages []*proto.Delivery) error {
 	for most := len(messages); len(messages) > 0; {
 		batch := messages[:min(most, len(messages))]
 		p.results.Lock()
@@ -339,7 +339,7 @@ func (p *pass) sendTopic(ctx context.Context, topic string, messages []*engine.D
 }
 
 // request builds the request for the first of the messages: a batch, or one large message. It returns the age that it states for each.
-func (p *pass) request(ctx context.Context, topic string, messages []*engine.Delivery) (*forward.Request, []time.Duration) {
+func (p *pass) request(ctx context.Context, topic string, messages []*proto.Delivery) (*forward.Request, []time.Duration) {
 	n, size := 0, int64(0)
 	for limit := p.batchBytes.Load(); n < len(messages) && messages[n].Large == nil; n++ {
 		next := size + sizeOf(messages[n]) + int64(len(messages[n].ContentType)) + 64 // at least its frame
@@ -368,7 +368,7 @@ func (p *pass) request(ctx context.Context, topic string, messages []*engine.Del
 			r.Buffered = wire.AppendFrame(r.Buffered, head, d.Body)
 		}
 	}
-	if slices.ContainsFunc(messages[:n], func(d *engine.Delivery) bool { return headerOf(d, durabilityHeader) != "" }) {
+	if slices.ContainsFunc(messages[:n], func(d *proto.Delivery) bool { return headerOf(d, durabilityHeader) != "" }) {
 		r.Header.Set(wire.HeaderDurability, "all")
 	}
 	return r, ages
@@ -398,7 +398,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type partReader struct {
 	ctx     context.Context
 	node    *raft.Node
-	message *engine.Delivery
+	message *proto.Delivery
 	next    uint32
 	part    []byte
 	crc     uint32

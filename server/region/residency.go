@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/documents"
 	"tercet.dev/tercet/server"
@@ -51,7 +51,7 @@ func (r *Router) setResidency(c *server.Call) (int, any, error) {
 	if !ok || in.Residency == "" {
 		return 0, nil, errs.New(errs.InvalidBody, "residency must be %s or %s", wire.ResidencyStrict, wire.ResidencyFailover)
 	}
-	ctx, change := c.Context(), &engine.Document{Table: ResidencyTable, Key: c.Param("topic"), Delete: !strict}
+	ctx, change := c.Context(), &proto.Document{Table: ResidencyTable, Key: c.Param("topic"), Delete: !strict}
 	if !topicName.MatchString(change.Key) {
 		return 0, nil, errs.New(errs.InvalidName, "the topic's name is not valid")
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -177,7 +177,7 @@ func (r *Router) runRole(ctx context.Context) {
 }
 
 // propose applies a command. A result that refuses it is an error.
-func (r *Router) propose(ctx context.Context, c engine.Command) (raft.Reply, error) {
+func (r *Router) propose(ctx context.Context, c proto.Command) (raft.Reply, error) {
 	reply, err := r.node.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil), Timeout: commandTimeout})
 	if err == nil && reply.Code != errs.OK {
 		err = errs.Of(reply.Code)

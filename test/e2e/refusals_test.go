@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -27,15 +27,15 @@ type refusing struct{ *raft.Node }
 const ownDeadline = "deadline"
 
 func (r refusing) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	command, err := engine.DecodeCommand(p.Command)
+	command, err := proto.DecodeCommand(p.Command)
 	if err != nil {
 		return raft.Reply{}, errs.Of(errs.BadRequest).With(err)
 	}
 	topic := ""
 	switch c := command.(type) {
-	case *engine.Publish:
+	case *proto.Publish:
 		topic = c.Topic
-	case *engine.Receive:
+	case *proto.Receive:
 		topic = c.Topic
 	}
 	name, refused := strings.CutPrefix(topic, "refused-")

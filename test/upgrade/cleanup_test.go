@@ -10,6 +10,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/test/harness"
@@ -85,7 +86,7 @@ func TestReleasedCleanupContinues(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := e.Query(engine.Query{Kind: engine.QueryGroup, Topic: "retried", Group: "g"})
+		a, err := e.Query(proto.Query{Kind: proto.QueryGroup, Topic: "retried", Group: "g"})
 		if e.Close(); err != nil || a.Groups[0].Unsettled == 0 || a.Groups[0].Unsettled >= storedRetries {
 			t.Fatalf("the backup is not from the middle of the cleanup: %+v, %v", a.Groups, err)
 		}

@@ -12,7 +12,7 @@ import (
 
 	"tercet.dev/tercet/compat/gateway"
 	"tercet.dev/tercet/compat/gateway/internal/tuple"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // copyGroups copies the source's consumer groups: their positions and their pending entries, with owners, idle times and delivery counts.
@@ -253,7 +253,7 @@ type pages struct {
 func newPages(ctx context.Context, b *Bridge, side *gateway.Upstream, tercet bool, key, group string) (*pages, error) {
 	p := &pages{b: b, side: side, key: key, group: group, queue: b.o.Consumer, more: true}
 	if tercet {
-		p.queue = engine.HTTPConsumer // a Tercet cluster uses this reserved consumer name for HTTP leases
+		p.queue = proto.HTTPConsumer // a Tercet cluster uses this reserved consumer name for HTTP leases
 	}
 	return p, p.fetch(ctx, "-")
 }
@@ -270,7 +270,7 @@ func (p *pages) fetch(ctx context.Context, from string) error {
 			return err
 		}
 		e.count = min(e.count, math.MaxUint32) // XNACK FATAL sets a count too large for a Lua number
-		if e.consumer == p.queue || e.consumer == engine.HTTPConsumer {
+		if e.consumer == p.queue || e.consumer == proto.HTTPConsumer {
 			e.consumer = ""
 		}
 		p.list = append(p.list, e)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/redistest"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/test/harness"
@@ -272,8 +272,8 @@ func TestHighestCount(t *testing.T) {
 	from, to := redistest.Start(t), redistest.Start(t)
 	from.Do("XADD", "orders", "1-1", "n", "1")
 	from.Do("XGROUP", "CREATE", "orders", "billing", "0")
-	from.Do("XREADGROUP", "GROUP", "billing", engine.HTTPConsumer, "STREAMS", "orders", ">")
-	from.Do("XCLAIM", "orders", "billing", engine.HTTPConsumer, "0", "1-1", "RETRYCOUNT", "9223372036854775807", "JUSTID")
+	from.Do("XREADGROUP", "GROUP", "billing", proto.HTTPConsumer, "STREAMS", "orders", ">")
+	from.Do("XCLAIM", "orders", "billing", proto.HTTPConsumer, "0", "1-1", "RETRYCOUNT", "9223372036854775807", "JUSTID")
 	b, err := Open(t.Context(), Options{From: target(from), To: target(to), Stream: "orders", Groups: true})
 	if err != nil {
 		t.Fatal(err)
@@ -289,7 +289,7 @@ func TestHighestCount(t *testing.T) {
 
 // TestLargeMessage: of a message that is too large for the Valkey port there is no copy without its body, unless that is wanted.
 func TestLargeMessage(t *testing.T) {
-	es := []entry{{"1-1", []string{"body", "", "content-type", "x/y"}}, {"2-1", []string{engine.FieldBodyBytes, "50000000", "body", "", "content-type", "x/y"}}}
+	es := []entry{{"1-1", []string{"body", "", "content-type", "x/y"}}, {"2-1", []string{proto.FieldBodyBytes, "50000000", "body", "", "content-type", "x/y"}}}
 	b := &Bridge{fromTercet: true}
 	if err := b.checkCopyable(es); err == nil || !strings.Contains(err.Error(), "entry 2-1 is a message of 50000000 bytes") {
 		t.Errorf("refused with %v", err)

@@ -12,7 +12,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"tercet.dev/tercet/compat/gateway"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // record is the bridge's checkpoint, stored at the destination by every transaction that appends entries. It is a JSON string, because
@@ -285,7 +285,7 @@ func (b *Bridge) checkCopyable(es []entry) error {
 		case b.toTercet && d != "":
 			return fmt.Errorf("entry %s is a message for deployment %s, and its copy would be delivered only to consumers that name no deployment: "+
 				"consume it first, or pass --partial to copy such messages anyway", es[i].id, d)
-		case b.fromTercet && es[i].pairs[0] == engine.FieldBodyBytes:
+		case b.fromTercet && es[i].pairs[0] == proto.FieldBodyBytes:
 			return fmt.Errorf("entry %s is a message of %s bytes, whose body is available only over HTTP: "+
 				"consume it first, or pass --partial to copy such messages without their bodies", es[i].id, es[i].pairs[1])
 		}

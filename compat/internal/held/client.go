@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -133,7 +133,7 @@ func (c *Client) Begin(keys []byte, args [][]byte) (*Pop, [][]byte, error) {
 var holdPop = []byte(kv.HoldPop)
 
 // Result takes the outcome that the client is about to be told. p may be nil.
-func (p *Pop) Result(code errs.Code, r *engine.StreamResult, err error) {
+func (p *Pop) Result(code errs.Code, r *proto.StreamResult, err error) {
 	pause.Point("held pop: result")
 	if p == nil {
 		return

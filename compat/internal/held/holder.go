@@ -18,8 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -40,8 +40,8 @@ const (
 // Backend is the node.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
-	StaleQuery(q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
+	StaleQuery(q proto.Query) (proto.Answer, error)
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 }
 
@@ -279,7 +279,7 @@ func (h *Holder) commit(args ...[]byte) kv.Value {
 
 // propose makes one attempt. A timeout of 0 is none.
 func (h *Holder) propose(timeout time.Duration, args ...[]byte) (kv.Value, error) {
-	cmd := (&engine.Call{Args: args}).AppendTo(nil)
+	cmd := (&proto.Call{Args: args}).AppendTo(nil)
 	reply, err := h.backend.Propose(h.ctx, raft.Proposal{Command: cmd, Require: raft.Majority, Timeout: timeout})
 	if err != nil {
 		return kv.Null, err

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
 )
@@ -87,7 +87,7 @@ func (h *Holder) ticketsOf(name []byte, slots int64) []kv.Ticket {
 
 // read returns the items of a command's reply from this node's replica. After an error there are none, and the next check reads again.
 func (h *Holder) read(words ...string) []kv.Value {
-	a, err := h.backend.StaleQuery(engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: words}})
+	a, err := h.backend.StaleQuery(proto.Query{Kind: proto.QueryCall, Stream: &proto.StreamQuery{Keys: words}})
 	if err != nil {
 		return nil
 	}

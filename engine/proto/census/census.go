@@ -1,4 +1,4 @@
-// Package census declares the request and the answer of engine.QueryDeployments, with which push finds the messages
+// Package census declares the request and the answer of proto.QueryDeployments, with which push finds the messages
 // that deployments have left.
 package census
 
@@ -14,7 +14,7 @@ type Request struct {
 	After  string
 	// Groupless restricts the search to the topics that have no group, not even UnroutedGroup.
 	Groupless bool
-	// Overlap is the only field of an engine.QueryOverlap.
+	// Overlap is the only field of an proto.QueryOverlap.
 	Overlap *Overlap `json:",omitempty"`
 }
 

@@ -11,7 +11,7 @@ const (
 	HeaderMaxWait = "tercet-debounce-max-wait-seconds"
 )
 
-// header is the underlying type of engine.Header.
+// header is the underlying type of proto.Header.
 type header = struct{ Name, Value string }
 
 // IsHeader reports whether name is that of a debounce header.

@@ -8,7 +8,7 @@ import "sync"
 // Command is the client session and sequence number of a command. The zero Command is unknown.
 type Command struct{ Session, Number uint64 }
 
-// Changes has the command behind each element of the lists with these names in engine.Effects.
+// Changes has the command behind each element of the lists with these names in proto.Effects.
 type Changes struct{ Keys, Appended []Command }
 
 // remembered is the number of commands that a Client remembers at least.

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// CommandKind is the engine.Kind of a Command.
+	// CommandKind is the proto.Kind of a Command.
 	CommandKind = 59
 
 	commandVersion = 1

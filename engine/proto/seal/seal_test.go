@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -13,7 +13,7 @@ import (
 	"tercet.dev/tercet/server/servertest"
 )
 
-func wrap(op seal.Op, inner engine.Command) []byte {
+func wrap(op seal.Op, inner proto.Command) []byte {
 	return (&seal.Command{Op: op, Topic: "t", Epoch: 2, Number: 1, Inner: inner.AppendTo(nil)}).Encode()
 }
 
@@ -31,7 +31,7 @@ func TestThroughEveryNode(t *testing.T) {
 		}
 		state := func() seal.State {
 			t.Helper()
-			a, err := node.Query(t.Context(), engine.Query{Kind: engine.QuerySeal, Topic: "t", Seal: &seal.Request{Keys: []seal.Key{{Key: "a"}, {Deployment: "d", Key: "a"}}}})
+			a, err := node.Query(t.Context(), proto.Query{Kind: proto.QuerySeal, Topic: "t", Seal: &seal.Request{Keys: []seal.Key{{Key: "a"}, {Deployment: "d", Key: "a"}}}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -40,7 +40,7 @@ func TestThroughEveryNode(t *testing.T) {
 		poll := func() <-chan raft.Reply {
 			done := make(chan raft.Reply, 1)
 			go func() {
-				receive := &engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}
+				receive := &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}
 				r, err := node.Propose(t.Context(), raft.Proposal{Command: receive.AppendTo(nil), Wait: time.Minute})
 				if err != nil {
 					r.Code = errs.CodeOf(err)
@@ -50,17 +50,17 @@ func TestThroughEveryNode(t *testing.T) {
 			until(t, "a parked long poll", func() bool { return slices.ContainsFunc(nodes, func(n *raft.Node) bool { return parked(t, n) > 0 }) })
 			return done
 		}
-		publish := func(key string) *engine.Publish {
-			return &engine.Publish{Topic: "t", Messages: []engine.NewMessage{{Key: key, Retention: time.Hour, Body: []byte("body")}}}
+		publish := func(key string) *proto.Publish {
+			return &proto.Publish{Topic: "t", Messages: []proto.NewMessage{{Key: key, Retention: time.Hour, Body: []byte("body")}}}
 		}
 
-		propose(wrap(seal.Manage, &engine.GroupSet{Topic: "t", Group: "g", Create: true}))
+		propose(wrap(seal.Manage, &proto.GroupSet{Topic: "t", Group: "g", Create: true}))
 		waiting := poll()
 		published := propose(wrap(seal.Publish, publish("a")))
 		if r := <-waiting; len(r.Deliveries) != 1 || r.Revision != 2 || r.Index != published.Index || published.Zones != 3 {
 			t.Fatalf("published %+v, received %+v", published, r)
 		}
-		held := propose(wrap(seal.Publish, &engine.Hold{Topic: "t", Group: "g", Visibility: time.Hour, Publish: publish("")}))
+		held := propose(wrap(seal.Publish, &proto.Hold{Topic: "t", Group: "g", Visibility: time.Hour, Publish: publish("")}))
 		if len(held.Deliveries) != 1 || string(held.Deliveries[0].Body) != "body" {
 			t.Fatalf("held %+v", held)
 		}
@@ -70,15 +70,15 @@ func TestThroughEveryNode(t *testing.T) {
 		}
 		until(t, "the clock of an idle cell to advance", func() bool { return state().Now > before.Now })
 
-		for _, deletion := range []engine.Command{&engine.GroupDelete{Topic: "t", Group: "g"}, &engine.TopicDelete{Topic: "t"}} {
-			propose(wrap(seal.Manage, &engine.GroupSet{Topic: "t", Group: "g", Create: true}))
+		for _, deletion := range []proto.Command{&proto.GroupDelete{Topic: "t", Group: "g"}, &proto.TopicDelete{Topic: "t"}} {
+			propose(wrap(seal.Manage, &proto.GroupSet{Topic: "t", Group: "g", Create: true}))
 			waiting = poll()
 			propose(wrap(seal.Manage, deletion))
 			if r := <-waiting; r.Code != errs.Moved {
 				t.Fatalf("a long poll after %T: %+v", deletion, r)
 			}
-			propose(wrap(seal.Manage, &engine.TopicSet{Topic: "t", Create: true}))
-			propose(wrap(seal.Manage, &engine.Purge{Topic: "t"}))
+			propose(wrap(seal.Manage, &proto.TopicSet{Topic: "t", Create: true}))
+			propose(wrap(seal.Manage, &proto.Purge{Topic: "t"}))
 		}
 	}
 }

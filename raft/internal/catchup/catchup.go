@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/progress"
+	"tercet.dev/tercet/engine/proto"
 )
 
 const (
@@ -36,7 +36,7 @@ type Install struct {
 
 // Member is another member's last status message.
 type Member struct {
-	ID engine.NodeID
+	ID proto.NodeID
 	// At is when it arrived, or zero if none has since this node started.
 	At      time.Time
 	Applied uint64
@@ -47,7 +47,7 @@ type Member struct {
 // Tracker follows the other members. The zero value is ready for concurrent use.
 type Tracker struct {
 	mu      sync.Mutex
-	members map[engine.NodeID]*record
+	members map[proto.NodeID]*record
 }
 
 type record struct {
@@ -63,9 +63,9 @@ func (t *Tracker) Observe(now time.Time, first uint64, members []Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.members == nil {
-		t.members = make(map[engine.NodeID]*record)
+		t.members = make(map[proto.NodeID]*record)
 	}
-	maps.DeleteFunc(t.members, func(id engine.NodeID, _ *record) bool {
+	maps.DeleteFunc(t.members, func(id proto.NodeID, _ *record) bool {
 		return !slices.ContainsFunc(members, func(m Member) bool { return m.ID == id })
 	})
 	for _, m := range members {
@@ -90,7 +90,7 @@ func (t *Tracker) Observe(now time.Time, first uint64, members []Member) {
 }
 
 // ReplayFrom returns the entry after which a member began to catch up from the log.
-func (t *Tracker) ReplayFrom(id engine.NodeID) uint64 {
+func (t *Tracker) ReplayFrom(id proto.NodeID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.members[id]; r != nil {

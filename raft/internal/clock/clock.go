@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/date"
 )
 
@@ -24,7 +24,7 @@ type Clock struct {
 	// mono and wall are the machine's clocks unless a test replaces them.
 	mono func() time.Time
 	wall func() time.Time
-	// virtual is set if wall time keeps its lead over real time after an engine.Advance command.
+	// virtual is set if wall time keeps its lead over real time after an proto.Advance command.
 	virtual bool
 
 	mu sync.Mutex
@@ -44,7 +44,7 @@ type Clock struct {
 }
 
 // New returns a clock that continues from the recovered timestamp and its term.
-func New(mono, wall func() time.Time, virtual bool, term uint64, recovered engine.Stamp) *Clock {
+func New(mono, wall func() time.Time, virtual bool, term uint64, recovered proto.Stamp) *Clock {
 	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, adopted: term, base: recovered.Cluster, at: mono(),
 		applied: date.State{Cluster: recovered.Cluster, Wall: recovered.Wall}}
 }
@@ -57,7 +57,7 @@ func (c *Clock) SeeTerm(term uint64) {
 }
 
 // Follow updates cluster time from the timestamp of an entry of the given term.
-func (c *Clock) Follow(term uint64, s engine.Stamp) {
+func (c *Clock) Follow(term uint64, s proto.Stamp) {
 	now := c.mono()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -115,7 +115,7 @@ func (c *Clock) setLocked(cluster int64, now time.Time) {
 func (c *Clock) clusterLocked(now time.Time) int64 { return c.base + now.Sub(c.at).Milliseconds() }
 
 // stampLocked converts readings of the machine's clocks to an entry's timestamps.
-func (c *Clock) stampLocked(mono time.Time, wall int64) engine.Stamp {
+func (c *Clock) stampLocked(mono time.Time, wall int64) proto.Stamp {
 	cluster := c.clusterLocked(mono)
 	if agreed := cluster + c.applied.Offset; c.applied.Agreed && max(wall-agreed, agreed-wall) > date.SkewMax {
 		wall = agreed
@@ -123,12 +123,12 @@ func (c *Clock) stampLocked(mono time.Time, wall int64) engine.Stamp {
 	if c.virtual {
 		wall = max(wall, cluster+c.applied.Wall-c.applied.Cluster)
 	}
-	return engine.Stamp{Cluster: cluster, Wall: wall}
+	return proto.Stamp{Cluster: cluster, Wall: wall}
 }
 
 // Stamp returns the timestamps for a log entry that is proposed now. The engine keeps wall time from decreasing. If the entry did so
 // itself, one in flight would undo a reset of the date.
-func (c *Clock) Stamp() engine.Stamp {
+func (c *Clock) Stamp() proto.Stamp {
 	mono, wall := c.mono(), c.Date()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -138,7 +138,7 @@ func (c *Clock) Stamp() engine.Stamp {
 }
 
 // Now returns the times at which a log entry proposed now would be applied.
-func (c *Clock) Now() engine.Stamp {
+func (c *Clock) Now() proto.Stamp {
 	mono, wall := c.mono(), c.Date()
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/date"
 )
 
@@ -29,9 +29,9 @@ func (c *testClock) pass(d time.Duration) {
 
 func TestClusterClockRunsAtTheMonotonicRate(t *testing.T) {
 	tc := newTestClock()
-	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 5_000})
+	c := New(tc.monoNow, tc.wallNow, false, 1, proto.Stamp{Cluster: 5_000})
 	// A leader that stamps every 10 ms and sees each entry applied 7 ms later, with four in flight.
-	var stamps []engine.Stamp
+	var stamps []proto.Stamp
 	for range 1_000 {
 		stamps = append(stamps, c.Now())
 		tc.pass(7 * time.Millisecond)
@@ -46,7 +46,7 @@ func TestClusterClockRunsAtTheMonotonicRate(t *testing.T) {
 func TestClusterClockIgnoresSteps(t *testing.T) {
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		tc := newTestClock()
-		c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1, Wall: tc.wall.UnixMilli()})
+		c := New(tc.monoNow, tc.wallNow, false, 1, proto.Stamp{Cluster: 1, Wall: tc.wall.UnixMilli()})
 		before := c.Now()
 		tc.wall = tc.wall.Add(step)
 		tc.pass(time.Second)
@@ -66,7 +66,7 @@ func TestClusterClockIgnoresSteps(t *testing.T) {
 // A cluster that was down for an hour: cluster time goes on where it stood, wall time shows the hour.
 func TestClusterClockStandsStillWhileNothingRuns(t *testing.T) {
 	tc := newTestClock()
-	recovered := engine.Stamp{Cluster: 77_000, Wall: tc.wall.UnixMilli()}
+	recovered := proto.Stamp{Cluster: 77_000, Wall: tc.wall.UnixMilli()}
 	tc.pass(time.Hour)
 	c := New(tc.monoNow, tc.wallNow, false, 1, recovered)
 	s := c.Now()
@@ -81,7 +81,7 @@ func TestClusterClockStandsStillWhileNothingRuns(t *testing.T) {
 // A follower that becomes leader goes on from the last stamp it saw, and never below.
 func TestClusterClockFollower(t *testing.T) {
 	tc := newTestClock()
-	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{})
+	c := New(tc.monoNow, tc.wallNow, false, 1, proto.Stamp{})
 	tc.pass(time.Minute)
 	c.Applied(1, date.State{Cluster: 500_000, Wall: tc.wall.UnixMilli() + 9_000})
 	tc.pass(2 * time.Second)
@@ -92,7 +92,7 @@ func TestClusterClockFollower(t *testing.T) {
 	if s.Wall != tc.wall.UnixMilli()+7_000 {
 		t.Errorf("wall stamp %d is below one already used", s.Wall)
 	}
-	c.Follow(1, engine.Stamp{Cluster: 400_000, Wall: 1})
+	c.Follow(1, proto.Stamp{Cluster: 400_000, Wall: 1})
 	if again := c.Now(); again != s {
 		t.Errorf("an old stamp moved the clock from %v to %v", s, again)
 	}
@@ -101,7 +101,7 @@ func TestClusterClockFollower(t *testing.T) {
 // The virtual clock advances both clocks, and both go on from there.
 func TestClusterClockVirtual(t *testing.T) {
 	tc := newTestClock()
-	c := New(tc.monoNow, tc.wallNow, true, 1, engine.Stamp{})
+	c := New(tc.monoNow, tc.wallNow, true, 1, proto.Stamp{})
 	s := c.Now()
 	hour := time.Hour.Milliseconds()
 	c.Applied(1, date.State{Cluster: s.Cluster + hour, Wall: s.Wall + hour})
@@ -116,8 +116,8 @@ func TestClusterClockVirtual(t *testing.T) {
 func TestClusterClockNeverFalls(t *testing.T) {
 	for _, virtual := range []bool{false, true} {
 		tc := newTestClock()
-		c := New(tc.monoNow, tc.wallNow, virtual, 1, engine.Stamp{})
-		var last engine.Stamp
+		c := New(tc.monoNow, tc.wallNow, virtual, 1, proto.Stamp{})
+		var last proto.Stamp
 		steps := []time.Duration{0, time.Millisecond, -time.Hour, time.Hour, -2 * time.Hour, 3 * time.Second}
 		for i := range 600 {
 			tc.wall = tc.wall.Add(steps[i%len(steps)])
@@ -134,15 +134,15 @@ func TestClusterClockNeverFalls(t *testing.T) {
 
 func TestClusterClockOfALongerLivedFollowerIsNotAhead(t *testing.T) {
 	tc := newTestClock()
-	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1_000})
+	c := New(tc.monoNow, tc.wallNow, false, 1, proto.Stamp{Cluster: 1_000})
 	tc.pass(5 * time.Second) // this node runs alone before its leader does
-	c.Follow(7, engine.Stamp{Cluster: 1_200})
+	c.Follow(7, proto.Stamp{Cluster: 1_200})
 	tc.pass(2 * time.Second)
 	if got := c.Now().Cluster; got != 3_200 {
 		t.Fatalf("cluster time two seconds after the leader's stamp of 1200: %d, want 3200", got)
 	}
 	// Within a term the higher of the two counts, so that no entry's travelling time is lost.
-	c.Follow(7, engine.Stamp{Cluster: 3_100})
+	c.Follow(7, proto.Stamp{Cluster: 3_100})
 	if got := c.Now().Cluster; got != 3_200 {
 		t.Fatalf("cluster time after a stamp that travelled 100 ms: %d, want 3200", got)
 	}
@@ -151,7 +151,7 @@ func TestClusterClockOfALongerLivedFollowerIsNotAhead(t *testing.T) {
 // A leader's own first entry sets nothing back, however long it takes to the log: its clock is cluster time.
 func TestClusterClockOfALeaderIsItsOwn(t *testing.T) {
 	tc := newTestClock()
-	c := New(tc.monoNow, tc.wallNow, false, 3, engine.Stamp{Cluster: 10_000})
+	c := New(tc.monoNow, tc.wallNow, false, 3, proto.Stamp{Cluster: 10_000})
 	tc.pass(time.Second)
 	own := c.Stamp()
 	tc.pass(2 * time.Second) // a slow disk
@@ -160,9 +160,9 @@ func TestClusterClockOfALeaderIsItsOwn(t *testing.T) {
 		t.Fatalf("cluster time two seconds after the stamp of 11000: %d, want 13000", got)
 	}
 	// Another leader's does, once, and not that of an entry of an earlier term that is applied later.
-	c.Follow(5, engine.Stamp{Cluster: 12_990})
+	c.Follow(5, proto.Stamp{Cluster: 12_990})
 	tc.pass(time.Second)
-	c.Follow(4, engine.Stamp{Cluster: 11_500})
+	c.Follow(4, proto.Stamp{Cluster: 11_500})
 	if got := c.Now().Cluster; got != 13_990 {
 		t.Fatalf("cluster time a second after another leader's stamp of 12990: %d, want 13990", got)
 	}
@@ -172,8 +172,8 @@ func TestClusterClockOfALeaderIsItsOwn(t *testing.T) {
 func TestClusterClockHearsTheLeader(t *testing.T) {
 	for _, virtual := range []bool{false, true} {
 		tc := newTestClock()
-		c := New(tc.monoNow, tc.wallNow, virtual, 3, engine.Stamp{Cluster: 10_000})
-		c.Follow(3, engine.Stamp{Cluster: 11_000}) // stamped half a minute ago
+		c := New(tc.monoNow, tc.wallNow, virtual, 3, proto.Stamp{Cluster: 10_000})
+		c.Follow(3, proto.Stamp{Cluster: 11_000}) // stamped half a minute ago
 		before := c.Now()
 		c.Hear(3, 41_000)
 		c.Hear(2, 90_000) // a leader that is none any more
@@ -193,10 +193,10 @@ func TestClusterClockHearsTheLeader(t *testing.T) {
 // Otherwise its next term would add the outage to cluster time, after keys have counted it already.
 func TestFormerLeaderAdoptsTheTimeOfARestartedOne(t *testing.T) {
 	tc := newTestClock()
-	c := New(tc.monoNow, tc.wallNow, false, 1, engine.Stamp{Cluster: 1_000})
+	c := New(tc.monoNow, tc.wallNow, false, 1, proto.Stamp{Cluster: 1_000})
 	tc.pass(time.Hour)
 	c.Stamp() // for an entry that is lost
-	c.Follow(2, engine.Stamp{Cluster: 2_000})
+	c.Follow(2, proto.Stamp{Cluster: 2_000})
 	c.Hear(2, 2_100)
 	if got := c.Cluster(); got != 2_100 {
 		t.Fatalf("cluster time %d, want 2100", got)

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"syscall"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/input/shell"
 	"tercet.dev/tercet/raft/memberfile"
 	"tercet.dev/tercet/raft/repairlog"
@@ -71,8 +71,8 @@ type Identity struct {
 	Previous string `json:"previous,omitempty"`
 	// Replaces is the node's former ID, if repairing a damaged log made it rejoin under a new ID. Via lists the members' addresses at that
 	// time.
-	Replaces engine.NodeID `json:"replaces,omitempty"`
-	Via      []string      `json:"via,omitempty"`
+	Replaces proto.NodeID `json:"replaces,omitempty"`
+	Via      []string     `json:"via,omitempty"`
 }
 
 // Successor returns the identity with a new random incarnation, under which the node will ask the members at the given addresses for
@@ -84,10 +84,10 @@ func (i Identity) Successor(via []string) Identity {
 }
 
 // ID is the node's identity in the cluster.
-func (i Identity) ID() engine.NodeID { return engine.NodeID(i.Name + "." + i.Incarnation) }
+func (i Identity) ID() proto.NodeID { return proto.NodeID(i.Name + "." + i.Incarnation) }
 
 // SplitID splits a node ID into the node's name and its data directory's random incarnation.
-func SplitID(id engine.NodeID) (name, incarnation string) {
+func SplitID(id proto.NodeID) (name, incarnation string) {
 	i := strings.LastIndexByte(string(id), '.')
 	if i < 0 {
 		return string(id), ""
@@ -96,7 +96,7 @@ func SplitID(id engine.NodeID) (name, incarnation string) {
 }
 
 // NameOf returns the node name in a node ID, without the incarnation.
-func NameOf(id engine.NodeID) string {
+func NameOf(id proto.NodeID) string {
 	name, _ := SplitID(id)
 	return name
 }

@@ -3,11 +3,11 @@ package directory
 import (
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // SetReachedAt records the address at which a node has accepted a connection.
-func (d *Directory) SetReachedAt(id engine.NodeID, addr string) {
+func (d *Directory) SetReachedAt(id proto.NodeID, addr string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.reached[id] != addr {
@@ -16,7 +16,7 @@ func (d *Directory) SetReachedAt(id engine.NodeID, addr string) {
 }
 
 // ReachedAt returns the address at which a node last accepted a connection, or "".
-func (d *Directory) ReachedAt(id engine.NodeID) string {
+func (d *Directory) ReachedAt(id proto.NodeID) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.reached[id]
@@ -24,7 +24,7 @@ func (d *Directory) ReachedAt(id engine.NodeID) string {
 
 // ReportedElsewhere returns an address other than current that a recent status message gives for a
 // node, or "". It is a random one if they differ.
-func (d *Directory) ReportedElsewhere(id engine.NodeID, current string, now time.Time) string {
+func (d *Directory) ReportedElsewhere(id proto.NodeID, current string, now time.Time) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, c := range d.statuses {

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/progress"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/sys/headroom"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -25,12 +25,12 @@ import (
 // Status is the status message that a node sends the others twice a second. Raft does not depend on it. The leader uses the free space
 // to reject publishes before a disk fills, and the zones to keep one voter in each.
 type Status struct {
-	ID      engine.NodeID `json:"id"`
-	Zone    string        `json:"zone"`
-	Peer    string        `json:"peer,omitempty"`
-	HTTP    string        `json:"http,omitempty"`
-	Valkey  string        `json:"valkey,omitempty"`
-	Version string        `json:"version,omitempty"`
+	ID      proto.NodeID `json:"id"`
+	Zone    string       `json:"zone"`
+	Peer    string       `json:"peer,omitempty"`
+	HTTP    string       `json:"http,omitempty"`
+	Valkey  string       `json:"valkey,omitempty"`
+	Version string       `json:"version,omitempty"`
 	// Sentinel is the address of the separate Sentinel port.
 	Sentinel string `json:"sentinel,omitempty"`
 	// Free and Reserve are the free space and the reserve of the data directory's file system, in bytes.
@@ -44,7 +44,7 @@ type Status struct {
 	// Install is the snapshot that the node is installing.
 	Install catchup.Install `json:"install,omitzero"`
 	// CatchUps has the progress of the members that are not in sync. Only the leader sets it.
-	CatchUps map[engine.NodeID]progress.CatchUp `json:"catchUps,omitempty"`
+	CatchUps map[proto.NodeID]progress.CatchUp `json:"catchUps,omitempty"`
 	// Pinning names a transfer for which the node keeps files.
 	Pinning string `json:"pinning,omitempty"`
 	// SnapshotDelta asks for snapshots that send only the rows in which the node differs.
@@ -67,7 +67,7 @@ type Status struct {
 	// sent with every status, so that a new leader knows them.
 	Expected map[string]int64 `json:"expected,omitempty"`
 	// Connected has the addresses of the members that the node is connected to.
-	Connected map[engine.NodeID]string `json:"connected,omitempty"`
+	Connected map[proto.NodeID]string `json:"connected,omitempty"`
 	// Points are the hashes by which the receiver compares the two replicas.
 	Points []divergence.Point `json:"points,omitempty"`
 	// Diverged is the reason for which the node has stopped as diverged. PutDiverged sets it.
@@ -91,14 +91,14 @@ type Directory struct {
 	path string
 
 	mu       sync.Mutex
-	statuses map[engine.NodeID]statusAt
+	statuses map[proto.NodeID]statusAt
 	// expected maps the names that an operator has invited to the invitations' expiry times.
 	expected map[string]time.Time
 	// reached has the address at which each node last accepted a connection.
-	reached map[engine.NodeID]string
+	reached map[proto.NodeID]string
 	dirty   bool
 
-	refusing sync.Map // set of engine.NodeID whose ports refused the last redial
+	refusing sync.Map // set of proto.NodeID whose ports refused the last redial
 	// FullDisk is set while a node of the in-sync set has less free space than its disk reserve.
 	FullDisk atomic.Pointer[FullDisk]
 }
@@ -110,15 +110,15 @@ type statusAt struct {
 
 // directoryFile is the content of members.json. Package memberfile reads it too.
 type directoryFile struct {
-	Statuses []Status                 `json:"cards"`
-	Reached  map[engine.NodeID]string `json:"reached,omitempty"`
-	Expected map[string]int64         `json:"expected,omitempty"`
+	Statuses []Status                `json:"cards"`
+	Reached  map[proto.NodeID]string `json:"reached,omitempty"`
+	Expected map[string]int64        `json:"expected,omitempty"`
 }
 
 // Open loads the other nodes' details from members.json. If the file is missing or damaged, no nodes are known.
 func Open(d *datadir.Dir) *Directory {
-	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName), reached: make(map[engine.NodeID]string),
-		statuses: make(map[engine.NodeID]statusAt), expected: make(map[string]time.Time)}
+	dir := &Directory{fs: d.FS, path: d.Join(datadir.MembersName), reached: make(map[proto.NodeID]string),
+		statuses: make(map[proto.NodeID]statusAt), expected: make(map[string]time.Time)}
 	var f directoryFile
 	if raw, err := smallfile.Read(d.FS, dir.path); err == nil && json.Unmarshal(raw, &f) == nil {
 		maps.Copy(dir.reached, f.Reached)
@@ -154,7 +154,7 @@ func (d *Directory) Put(c Status, now time.Time) {
 }
 
 // PutDiverged records that a node has stopped as diverged, until it sends status messages again.
-func (d *Directory) PutDiverged(id engine.NodeID, reason string, now time.Time) {
+func (d *Directory) PutDiverged(id proto.NodeID, reason string, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.statuses[id]
@@ -163,7 +163,7 @@ func (d *Directory) PutDiverged(id engine.NodeID, reason string, now time.Time) 
 }
 
 // PutRebuild records the state of a node's rebuild, until it sends status messages again.
-func (d *Directory) PutRebuild(id engine.NodeID, r repairlog.Rebuild) {
+func (d *Directory) PutRebuild(id proto.NodeID, r repairlog.Rebuild) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.statuses[id]
@@ -172,7 +172,7 @@ func (d *Directory) PutRebuild(id engine.NodeID, r repairlog.Rebuild) {
 }
 
 // PutLevel records the highest feature level that a node reported in a bootstrap or join request.
-func (d *Directory) PutLevel(id engine.NodeID, level *uint32) {
+func (d *Directory) PutLevel(id proto.NodeID, level *uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.statuses[id]
@@ -181,7 +181,7 @@ func (d *Directory) PutLevel(id engine.NodeID, level *uint32) {
 }
 
 // Get returns a node's latest status and its arrival time, which is zero if it was loaded from members.json.
-func (d *Directory) Get(id engine.NodeID) (Status, time.Time) {
+func (d *Directory) Get(id proto.NodeID) (Status, time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.statuses[id]
@@ -202,7 +202,7 @@ func (d *Directory) Addresses(except string) []string {
 }
 
 // Leader returns the node with the highest term among those that recently reported being the leader.
-func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
+func (d *Directory) Leader(now time.Time) (id proto.NodeID, term uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, c := range d.statuses {
@@ -214,13 +214,13 @@ func (d *Directory) Leader(now time.Time) (id engine.NodeID, term uint64) {
 }
 
 // Stalled reports whether a node recently reported that its disk is stalled.
-func (d *Directory) Stalled(id engine.NodeID, now time.Time) bool {
+func (d *Directory) Stalled(id proto.NodeID, now time.Time) bool {
 	c, at := d.Get(id)
 	return c.Stalled && now.Sub(at) < statusAgeMax
 }
 
 // Disk returns what a node recently reported of its syncs.
-func (d *Directory) Disk(id engine.NodeID, now time.Time) insync.Disk {
+func (d *Directory) Disk(id proto.NodeID, now time.Time) insync.Disk {
 	c, at := d.Get(id)
 	if now.Sub(at) >= statusAgeMax {
 		return insync.Disk{}
@@ -229,7 +229,7 @@ func (d *Directory) Disk(id engine.NodeID, now time.Time) insync.Disk {
 }
 
 // Zone returns a node's zone, or its name if the zone is unknown.
-func (d *Directory) Zone(id engine.NodeID) string {
+func (d *Directory) Zone(id proto.NodeID) string {
 	c, _ := d.Get(id)
 	return cmp.Or(c.Zone, datadir.NameOf(id))
 }
@@ -273,7 +273,7 @@ func (d *Directory) Invitations(now time.Time) map[string]int64 {
 }
 
 // Save writes members.json if its content has changed. keep selects the nodes to retain, and is called with d's mutex held.
-func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
+func (d *Directory) Save(keep func(id proto.NodeID, heard bool) bool) error {
 	d.mu.Lock()
 	if !d.dirty {
 		d.mu.Unlock()
@@ -303,7 +303,7 @@ func (d *Directory) Save(keep func(id engine.NodeID, heard bool) bool) error {
 }
 
 // SetRefusing records whether a node's port refused the last redial.
-func (d *Directory) SetRefusing(id engine.NodeID, refusing bool) {
+func (d *Directory) SetRefusing(id proto.NodeID, refusing bool) {
 	if refusing {
 		d.refusing.Store(id, struct{}{})
 	} else {
@@ -312,13 +312,13 @@ func (d *Directory) SetRefusing(id engine.NodeID, refusing bool) {
 }
 
 // Refusing reports whether a node's port refused the last redial.
-func (d *Directory) Refusing(id engine.NodeID) bool {
+func (d *Directory) Refusing(id proto.NodeID) bool {
 	_, ok := d.refusing.Load(id)
 	return ok
 }
 
 // Stays reports whether a node can be counted on: it is neither known to be down nor about to stop.
-func (d *Directory) Stays(id engine.NodeID) bool {
+func (d *Directory) Stays(id proto.NodeID) bool {
 	c, at := d.Get(id)
 	return !d.Refusing(id) && (!c.Draining || time.Since(at) >= statusAgeMax)
 }

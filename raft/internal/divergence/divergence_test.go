@@ -4,10 +4,10 @@ import (
 	"slices"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
-var voters = []engine.NodeID{"self", "a", "b"}
+var voters = []proto.NodeID{"self", "a", "b"}
 
 func TestForkNeedsPointsThatNoLogCanHold(t *testing.T) {
 	own := []Point{{Index: 10, Term: 3, Chain: 7}}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // forksMax limits the conflicting points that are kept per member.
@@ -15,7 +15,7 @@ const forksMax = 256
 // ready, and safe for concurrent use.
 type Evidence struct {
 	mu      sync.Mutex
-	members map[engine.NodeID]findings
+	members map[proto.NodeID]findings
 }
 
 // findings is the result of the comparisons with one member.
@@ -44,7 +44,7 @@ func (p Point) difference() error {
 
 // Compare records how a member's points relate to this replica's. A difference stays until equal
 // hashes at the same or a later index refute it.
-func (e *Evidence) Compare(member engine.NodeID, own, theirs []Point) {
+func (e *Evidence) Compare(member proto.NodeID, own, theirs []Point) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	f, equalAt := e.members[member], uint64(0)
@@ -68,13 +68,13 @@ func (e *Evidence) Compare(member engine.NodeID, own, theirs []Point) {
 	}
 	f.forks = slices.DeleteFunc(f.forks, func(q Point) bool { return q.Index <= equalAt })
 	if e.members == nil {
-		e.members = make(map[engine.NodeID]findings)
+		e.members = make(map[proto.NodeID]findings)
 	}
 	e.members[member] = f
 }
 
 // Difference returns how a member is known to differ from this replica, or nil.
-func (e *Evidence) Difference(member engine.NodeID) error {
+func (e *Evidence) Difference(member proto.NodeID) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if conflicts := e.members[member].conflicts(); len(conflicts) > 0 {
@@ -84,7 +84,7 @@ func (e *Evidence) Difference(member engine.NodeID) error {
 }
 
 // StateComparedAt returns the latest index at which a member's state hash was compared, or 0.
-func (e *Evidence) StateComparedAt(member engine.NodeID) uint64 {
+func (e *Evidence) StateComparedAt(member proto.NodeID) uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.members[member].state.Index
@@ -92,7 +92,7 @@ func (e *Evidence) StateComparedAt(member engine.NodeID) uint64 {
 
 // Verdict returns an error if a majority of the voters agree on a point that contradicts this
 // replica.
-func (e *Evidence) Verdict(voters []engine.NodeID) error {
+func (e *Evidence) Verdict(voters []proto.NodeID) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	votes := make(map[Point]int)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // The in-sync set is replicated state, and changes only by an applied Shrink, Expand or configuration. Policy decides when the leader
@@ -45,7 +45,7 @@ const (
 
 // Voter is a voter's current replication state, as the leader's transport sees it.
 type Voter struct {
-	ID engine.NodeID
+	ID proto.NodeID
 	// Match is the last index the voter is known to have on disk in this term.
 	Match uint64
 	// BehindBytes estimates how many bytes of the leader's log the voter does not have on disk yet.
@@ -65,7 +65,7 @@ type Voter struct {
 
 // Change is a proposed change of the in-sync set: it removes Node if Out is set, and otherwise adds it.
 type Change struct {
-	Node  engine.NodeID
+	Node  proto.NodeID
 	Out   bool
 	Epoch uint64
 }
@@ -80,15 +80,15 @@ type Policy struct {
 	// Disk is the leader's own disk.
 	Disk Disk
 
-	set   engine.InSync
-	drops map[engine.NodeID]*dropRecord
+	set   proto.InSync
+	drops map[proto.NodeID]*dropRecord
 	slow  slowRule
 
 	leading bool
 	// Leaving is set when the leader has left the in-sync set in order to stop. It then rejoins only if no live node would remain in the
 	// set.
 	Leaving bool
-	voters  map[engine.NodeID]*voterRecord
+	voters  map[proto.NodeID]*voterRecord
 	// Lacking is set if the last call of Step found a voter that is unavailable and outside the in-sync set, so that no entry will reach
 	// every voter's disk soon.
 	Lacking bool
@@ -142,11 +142,11 @@ func New(timeout time.Duration) *Policy {
 	if timeout <= 0 {
 		timeout = TimeoutDefault
 	}
-	return &Policy{Timeout: timeout, drops: make(map[engine.NodeID]*dropRecord)}
+	return &Policy{Timeout: timeout, drops: make(map[proto.NodeID]*dropRecord)}
 }
 
 // Observe records the applied in-sync set, and counts the nodes that left it.
-func (p *Policy) Observe(now time.Time, set engine.InSync) {
+func (p *Policy) Observe(now time.Time, set proto.InSync) {
 	for _, id := range p.set.Nodes {
 		if slices.Contains(set.Nodes, id) {
 			continue
@@ -166,11 +166,11 @@ func (p *Policy) Observe(now time.Time, set engine.InSync) {
 			f.returned = now
 		}
 	}
-	p.set = engine.InSync{Epoch: set.Epoch, Nodes: slices.Clone(set.Nodes)}
+	p.set = proto.InSync{Epoch: set.Epoch, Nodes: slices.Clone(set.Nodes)}
 }
 
 // Silence returns how long this leader has run since it last heard from a voter.
-func (p *Policy) Silence(id engine.NodeID) time.Duration {
+func (p *Policy) Silence(id proto.NodeID) time.Duration {
 	if r := p.voters[id]; r != nil {
 		return r.silence
 	}
@@ -182,11 +182,11 @@ func (p *Policy) ForgetDrops() { clear(p.drops) }
 
 // Lead starts a term of leadership. since gives, for some voters, the time from which their timeout for dropping out of the in-sync set
 // runs, such as the last contact with the former leader. For the other voters the timeout runs from now.
-func (p *Policy) Lead(now time.Time, voters []engine.NodeID, since map[engine.NodeID]time.Time) {
+func (p *Policy) Lead(now time.Time, voters []proto.NodeID, since map[proto.NodeID]time.Time) {
 	p.leading = true
 	p.proposedEpoch, p.steppedAt = 0, now
 	p.slow.lead(now)
-	p.voters = make(map[engine.NodeID]*voterRecord, len(voters))
+	p.voters = make(map[proto.NodeID]*voterRecord, len(voters))
 	for _, id := range voters {
 		at, ok := since[id]
 		if !ok || at.After(now) {
@@ -204,7 +204,7 @@ func (p *Policy) Follow() {
 
 // Step returns the change of the in-sync set to propose, if any. self is the leader, head the last index of its log, and voters the other
 // voters. Only one change is in progress at a time, because each applies only to the epoch it was decided on. Removals take priority.
-func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []Voter) (Change, bool) {
+func (p *Policy) Step(now time.Time, self proto.NodeID, head uint64, voters []Voter) (Change, bool) {
 	if !p.leading {
 		return Change{}, false
 	}
@@ -216,7 +216,7 @@ func (p *Policy) Step(now time.Time, self engine.NodeID, head uint64, voters []V
 	all := append(slices.Clip(voters), Voter{ID: self, Disk: p.Disk})
 	p.judgeDisks(now, self, all)
 	p.Lacking, p.Excess, p.Probe = false, 0, p.slow.probe(now, head)
-	var leaves, returns engine.NodeID
+	var leaves, returns proto.NodeID
 	for _, v := range voters {
 		r, in, slow := p.voters[v.ID], p.inSet(v.ID), v.ID == p.slow.zone.Node
 		if slow {
@@ -294,10 +294,10 @@ func (p *Policy) track(now time.Time, ran time.Duration, head uint64, v Voter) {
 	r.away = v.Refused || v.Stalled || r.overdue(now, timeout)
 }
 
-func (p *Policy) inSet(id engine.NodeID) bool { return slices.Contains(p.set.Nodes, id) }
+func (p *Policy) inSet(id proto.NodeID) bool { return slices.Contains(p.set.Nodes, id) }
 
 // canSpare reports whether all voters but id are in the in-sync set, and stay there.
-func (p *Policy) canSpare(id engine.NodeID, all []Voter) bool {
+func (p *Policy) canSpare(id proto.NodeID, all []Voter) bool {
 	return !slices.ContainsFunc(all, func(v Voter) bool {
 		r := p.voters[v.ID]
 		return v.ID != id && (!p.inSet(v.ID) || r != nil && r.away)
@@ -305,7 +305,7 @@ func (p *Policy) canSpare(id engine.NodeID, all []Voter) bool {
 }
 
 // returnAfter is how long a node has to be close to the head of the log before it may rejoin the in-sync set.
-func (p *Policy) returnAfter(id engine.NodeID) time.Duration {
+func (p *Policy) returnAfter(id proto.NodeID) time.Duration {
 	f := p.drops[id]
 	if f == nil || f.count <= 1 {
 		return returnAfterMin

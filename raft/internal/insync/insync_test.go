@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 )
 
@@ -16,23 +16,23 @@ type zoneWorld struct {
 	p      *Policy
 	now    time.Time
 	head   uint64
-	views  map[engine.NodeID]*Voter
-	set    engine.InSync
+	views  map[proto.NodeID]*Voter
+	set    proto.InSync
 	shrunk []time.Time
 	// silent is the voter from which nothing arrives, if any.
-	silent engine.NodeID
+	silent proto.NodeID
 }
 
 func newZoneWorld(t *testing.T) *zoneWorld {
 	w := &zoneWorld{t: t, p: New(2 * time.Second), now: time.Unix(0, 0), head: 100,
-		views: map[engine.NodeID]*Voter{
+		views: map[proto.NodeID]*Voter{
 			"b": {ID: "b", Match: 100, Connected: true},
 			"c": {ID: "c", Match: 100, Connected: true},
 		},
-		set: engine.InSync{Epoch: 1, Nodes: []engine.NodeID{"a", "b", "c"}},
+		set: proto.InSync{Epoch: 1, Nodes: []proto.NodeID{"a", "b", "c"}},
 	}
 	w.p.Observe(w.now, w.set)
-	w.p.Lead(w.now, []engine.NodeID{"a", "b", "c"}, nil)
+	w.p.Lead(w.now, []proto.NodeID{"a", "b", "c"}, nil)
 	return w
 }
 
@@ -64,7 +64,7 @@ func (w *zoneWorld) apply(c Change) {
 		if len(w.set.Nodes) == 1 {
 			return // the engine refuses to empty the set
 		}
-		w.set.Nodes = slices.DeleteFunc(slices.Clone(w.set.Nodes), func(id engine.NodeID) bool { return id == c.Node })
+		w.set.Nodes = slices.DeleteFunc(slices.Clone(w.set.Nodes), func(id proto.NodeID) bool { return id == c.Node })
 		w.shrunk = append(w.shrunk, w.now)
 	} else {
 		w.set.Nodes = append(slices.Clone(w.set.Nodes), c.Node)
@@ -207,7 +207,7 @@ func TestZonePolicyNewLeaderKeepsCounting(t *testing.T) {
 	w.p.Follow()
 	w.now = w.now.Add(time.Minute)
 	lastFrame := w.now.Add(-1200 * time.Millisecond)
-	w.p.Lead(w.now, []engine.NodeID{"a", "b", "c"}, map[engine.NodeID]time.Time{"c": lastFrame})
+	w.p.Lead(w.now, []proto.NodeID{"a", "b", "c"}, map[proto.NodeID]time.Time{"c": lastFrame})
 	w.head++
 	w.views["b"].Match, w.views["c"].Match = w.head, 0
 	start := w.now
@@ -295,7 +295,7 @@ func TestZonePolicyTrustsAgainAfterQuiet(t *testing.T) {
 // is made again.
 func TestZonePolicyOrder(t *testing.T) {
 	w := newZoneWorld(t)
-	w.set = engine.InSync{Epoch: 3, Nodes: []engine.NodeID{"b"}}
+	w.set = proto.InSync{Epoch: 3, Nodes: []proto.NodeID{"b"}}
 	w.p.Observe(w.now, w.set)
 	w.views["b"].Refused, w.views["b"].Connected = true, false
 	made := w.tick(3 * time.Second)

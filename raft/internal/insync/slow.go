@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/recent"
 )
 
@@ -67,7 +67,7 @@ func DiskOf(report *Syncs) Disk {
 // SlowZone describes the voter with a slow disk, and is zero if there is none. It is part of the leader's status
 // message, from which the next leader inherits it.
 type SlowZone struct {
-	Node engine.NodeID `json:"node"`
+	Node proto.NodeID `json:"node"`
 	// Median is the voter's sync time, and Others the highest of the other voters'.
 	Median time.Duration `json:"median"`
 	Others time.Duration `json:"others"`
@@ -80,7 +80,7 @@ type SlowZone struct {
 }
 
 // Awaits reports whether a publish that requires all zones can wait for the voter id, although it is not in sync.
-func (z SlowZone) Awaits(id engine.NodeID) bool { return z.Node == id && z.Close && !z.Away }
+func (z SlowZone) Awaits(id proto.NodeID) bool { return z.Node == id && z.Close && !z.Away }
 
 // slowRule is a Policy's state for slow disks.
 type slowRule struct {
@@ -92,7 +92,7 @@ type slowRule struct {
 	backlog backlog
 
 	// suspect has been the slowest by far since suspectAt, when its Syncs.Count was suspectCount.
-	suspect      engine.NodeID
+	suspect      proto.NodeID
 	suspectAt    time.Time
 	suspectCount uint64
 
@@ -114,7 +114,7 @@ func (p *Policy) Inherit(term uint64, z SlowZone) {
 
 // HandOver reports whether the leader self should transfer its leadership now, because its disk is slow. Call it only
 // while another voter can lead, since it counts an attempt.
-func (p *Policy) HandOver(now time.Time, self engine.NodeID) bool {
+func (p *Policy) HandOver(now time.Time, self proto.NodeID) bool {
 	s := &p.slow
 	due := s.handedOverAt.IsZero() || now.Sub(s.handedOverAt) >= handOverEvery
 	if !p.leading || !s.fails(self) || now.Sub(s.foundAt) < handOverAfter || !due {
@@ -130,10 +130,10 @@ func (s *slowRule) lead(now time.Time) {
 }
 
 // fails reports whether id is the slow zone, and its latest report is slow too.
-func (s *slowRule) fails(id engine.NodeID) bool { return s.zone.Node == id && s.suspect == id }
+func (s *slowRule) fails(id proto.NodeID) bool { return s.zone.Node == id && s.suspect == id }
 
 // barred reports whether id must not rejoin the in-sync set while the cluster can do without it.
-func (s *slowRule) barred(now time.Time, id engine.NodeID) bool {
+func (s *slowRule) barred(now time.Time, id proto.NodeID) bool {
 	return s.suspect == id || s.zone.Node == id && now.Sub(s.provenAt) < PassFor
 }
 
@@ -150,7 +150,7 @@ func (s *slowRule) probe(now time.Time, head uint64) bool {
 }
 
 // judgeDisks updates the suspect and the slow zone from the reports of all voters, the leader included.
-func (p *Policy) judgeDisks(now time.Time, self engine.NodeID, all []Voter) {
+func (p *Policy) judgeDisks(now time.Time, self proto.NodeID, all []Voter) {
 	s := &p.slow
 	if p.SlowMargin <= 0 || len(all) < 3 || slices.ContainsFunc(all, func(v Voter) bool { return v.Disk.Off }) {
 		s.zone, s.suspect = SlowZone{}, ""
@@ -202,7 +202,7 @@ func FarSlower(sync, other, margin time.Duration) bool {
 }
 
 // slowestBut returns the highest sync time among the voters other than id, and whether all of them have reported one.
-func slowestBut(all []Voter, id engine.NodeID) (slowest time.Duration, complete bool) {
+func slowestBut(all []Voter, id proto.NodeID) (slowest time.Duration, complete bool) {
 	complete = true
 	for _, v := range all {
 		if v.ID != id {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/recent"
 )
@@ -35,9 +35,9 @@ type diskWorld struct {
 	t      *testing.T
 	p      *Policy
 	now    time.Time
-	leader engine.NodeID
-	nodes  map[engine.NodeID]*node
-	set    engine.InSync
+	leader proto.NodeID
+	nodes  map[proto.NodeID]*node
+	set    proto.InSync
 	// perStep is what the publishers append in a step, if all their earlier publishes are acknowledged.
 	perStep, head uint64
 
@@ -48,11 +48,11 @@ type diskWorld struct {
 	keeps bool
 }
 
-var names = []engine.NodeID{"a", "b", "c"}
+var names = []proto.NodeID{"a", "b", "c"}
 
 func newDiskWorld(t *testing.T) *diskWorld {
-	w := &diskWorld{t: t, now: time.Unix(1000, 0), nodes: map[engine.NodeID]*node{}, perStep: 100 << 10, head: 1,
-		set: engine.InSync{Epoch: 1, Nodes: slices.Clone(names)}}
+	w := &diskWorld{t: t, now: time.Unix(1000, 0), nodes: map[proto.NodeID]*node{}, perStep: 100 << 10, head: 1,
+		set: proto.InSync{Epoch: 1, Nodes: slices.Clone(names)}}
 	for _, id := range names {
 		w.nodes[id] = &node{sync: ms, bandwidth: 1000 * mib}
 	}
@@ -62,7 +62,7 @@ func newDiskWorld(t *testing.T) *diskWorld {
 }
 
 // elect starts a leader that knows only what its predecessor reported.
-func (w *diskWorld) elect(id engine.NodeID) {
+func (w *diskWorld) elect(id proto.NodeID) {
 	p := New(TimeoutDefault)
 	p.SlowMargin = SlowMarginDefault
 	p.Observe(w.now, w.set)
@@ -111,7 +111,7 @@ func (w *diskWorld) step() {
 	slices.Sort(matches)
 	w.p.Disk = w.nodes[w.leader].report
 	if c, ok := w.p.Step(w.now, w.leader, w.head, voters); ok {
-		w.set.Nodes = slices.DeleteFunc(slices.Clone(w.set.Nodes), func(id engine.NodeID) bool { return id == c.Node })
+		w.set.Nodes = slices.DeleteFunc(slices.Clone(w.set.Nodes), func(id proto.NodeID) bool { return id == c.Node })
 		if !c.Out {
 			w.set.Nodes = append(w.set.Nodes, c.Node)
 		} else if !w.nodes[c.Node].down && w.nodes[c.Node].sync < time.Second && len(w.set.Nodes) < 2 {
@@ -129,7 +129,7 @@ func (w *diskWorld) step() {
 	if w.p.Probe {
 		w.head++
 	}
-	i := slices.IndexFunc(w.set.Nodes, func(id engine.NodeID) bool { return id != w.leader && !w.nodes[id].down })
+	i := slices.IndexFunc(w.set.Nodes, func(id proto.NodeID) bool { return id != w.leader && !w.nodes[id].down })
 	if i >= 0 && w.p.HandOver(w.now, w.leader) {
 		w.handOvers++
 		if !w.keeps {
@@ -172,13 +172,13 @@ func (w *diskWorld) unchanged(d time.Duration) {
 }
 
 func TestSlowZoneLeavesAndReturns(t *testing.T) {
-	for _, slow := range []engine.NodeID{"a", "c"} {
+	for _, slow := range []proto.NodeID{"a", "c"} {
 		for _, sync := range []time.Duration{60 * ms, 300 * ms, 900 * ms, 1500 * ms} {
 			t.Run(string(slow)+" "+sync.String(), func(t *testing.T) {
 				w := newDiskWorld(t)
 				healthy := w.run(time.Second)
 				w.nodes[slow].sync = sync
-				w.until(max(4500*ms, 5*sync), 9*time.Second, slices.DeleteFunc(slices.Clone(names), func(id engine.NodeID) bool { return id == slow })...)
+				w.until(max(4500*ms, 5*sync), 9*time.Second, slices.DeleteFunc(slices.Clone(names), func(id proto.NodeID) bool { return id == slow })...)
 				if z := w.p.SlowZone(); !z.Awaits(slow) || z.Median < sync || z.Others > 2*ms || z.Passing || w.leader == slow {
 					t.Fatalf("%s leads: %+v", w.leader, z)
 				}
@@ -310,7 +310,7 @@ func TestSlowZoneStaysClose(t *testing.T) {
 	c := w.nodes["c"]
 	w.perStep, c.bandwidth = 2*mib, 8*mib
 	w.until(0, 10*time.Second, "a", "b")
-	for _, leader := range []engine.NodeID{"b", "a"} {
+	for _, leader := range []proto.NodeID{"b", "a"} {
 		w.longestPause = 0
 		for range 60 {
 			if w.run(time.Second); w.head-c.match > uint64(backlogMin+12*c.bandwidth) {
@@ -404,7 +404,7 @@ func TestSlowZonesAtRandom(t *testing.T) {
 			id := names[rnd.IntN(3)]
 			switch n := w.nodes[id]; rnd.IntN(5) {
 			case 0:
-				othersUp := !slices.ContainsFunc(names, func(id engine.NodeID) bool { return w.nodes[id].down })
+				othersUp := !slices.ContainsFunc(names, func(id proto.NodeID) bool { return w.nodes[id].down })
 				n.down = othersUp && id != w.leader
 			case 1:
 				if !n.down && n.match+mib > w.head {

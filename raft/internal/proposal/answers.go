@@ -3,7 +3,7 @@ package proposal
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -15,22 +15,22 @@ import (
 
 // keptAnswer has whichever came first: this node's answer, or the reply that the leader's is lost.
 type keptAnswer struct {
-	result *engine.Result
+	result *proto.Result
 	lost   *Reply
 }
 
 // KeepAnswer returns the function that takes this node's answer to a command, or nil unless the command
 // is an outstanding one of this node.
-func (s *Sessions) KeepAnswer(cmd origin.Command) func(engine.Result) { return s.keys.keepAnswer(cmd) }
+func (s *Sessions) KeepAnswer(cmd origin.Command) func(proto.Result) { return s.keys.keepAnswer(cmd) }
 
-func (s *Session) keepAnswer(cmd origin.Command) func(engine.Result) {
+func (s *Session) keepAnswer(cmd origin.Command) func(proto.Result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.findLocked(cmd.Number)
 	if c == nil || c.sent == 0 || uint64(c.session) != cmd.Session {
 		return nil
 	}
-	return func(result engine.Result) {
+	return func(result proto.Result) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if c.kept.result = &result; c.kept.lost != nil { // the caller holds the engine's lock
@@ -49,8 +49,8 @@ func (c *Call) restoreLocked(reply *Reply) bool {
 	if c.deadline.IsZero() || !c.first.Is(trait.Multi) {
 		return true
 	}
-	cmd, _ := engine.DecodeCommand(c.first.Bytes) // NewCall has validated it
-	if exec, ok := cmd.(*engine.Exec); !ok || slices.ContainsFunc(exec.Ops, func(op engine.ExecOp) bool { return op.Query == nil }) {
+	cmd, _ := proto.DecodeCommand(c.first.Bytes) // NewCall has validated it
+	if exec, ok := cmd.(*proto.Exec); !ok || slices.ContainsFunc(exec.Ops, func(op proto.ExecOp) bool { return op.Query == nil }) {
 		return true
 	}
 	c.kept.lost = reply

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"unsafe"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
@@ -27,7 +27,7 @@ func (c *batcher) takePolls(ops, woken []*command.Op) (_ []*command.Op, err erro
 	}
 	var last *command.Op
 	for _, o := range ops {
-		if o.Kind != engine.CmdSettle || last != nil && bytes.Equal(o.Group, last.Group) && bytes.Equal(o.Topic, last.Topic) {
+		if o.Kind != proto.CmdSettle || last != nil && bytes.Equal(o.Group, last.Group) && bytes.Equal(o.Topic, last.Topic) {
 			continue
 		}
 		last = o

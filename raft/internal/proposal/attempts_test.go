@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // sendTwice submits a command to one leader, which proposes it, and then resends it to the next.
-func sendTwice(t *testing.T, kind engine.Kind, leaders [2]engine.NodeID) (*Call, []*command.Op) {
+func sendTwice(t *testing.T, kind proto.Kind, leaders [2]proto.NodeID) (*Call, []*command.Op) {
 	out := &quietSender{}
 	s := newSession("self", out, time.Now, 1<<20)
 	s.opened(1)
@@ -26,21 +26,21 @@ func sendTwice(t *testing.T, kind engine.Kind, leaders [2]engine.NodeID) (*Call,
 }
 
 // forEachFailover runs a test for each change of leader, and both paths by which a reply reaches a session.
-func forEachFailover(t *testing.T, test func(t *testing.T, leaders [2]engine.NodeID, reply func(*command.Op))) {
+func forEachFailover(t *testing.T, test func(t *testing.T, leaders [2]proto.NodeID, reply func(*command.Op))) {
 	for path, reply := range map[string]func(*command.Op){
 		"alone":   func(o *command.Op) { o.End(command.Outcome{Kind: command.Replied}) },
 		"batched": func(o *command.Op) { repliedTo([]*command.Op{o}) },
 	} {
-		for _, leaders := range [][2]engine.NodeID{{"self", "b"}, {"b", "self"}, {"self", "self"}, {"b", "c"}} {
+		for _, leaders := range [][2]proto.NodeID{{"self", "b"}, {"b", "self"}, {"self", "self"}, {"b", "c"}} {
 			t.Run(fmt.Sprint(path, leaders), func(t *testing.T) { test(t, leaders, reply) })
 		}
 	}
 }
 
 func TestReplyIsBareIfItsOwnAttemptWasLocal(t *testing.T) {
-	forEachFailover(t, func(t *testing.T, leaders [2]engine.NodeID, reply func(*command.Op)) {
+	forEachFailover(t, func(t *testing.T, leaders [2]proto.NodeID, reply func(*command.Op)) {
 		for i, leader := range leaders {
-			c, attempts := sendTwice(t, engine.CmdReceive, leaders)
+			c, attempts := sendTwice(t, proto.CmdReceive, leaders)
 			attempts[i].Reply.Index = 7
 			reply(attempts[i])
 			if got, err := c.Outcome(); got == nil || got.Bare != (leader == "self") {
@@ -52,8 +52,8 @@ func TestReplyIsBareIfItsOwnAttemptWasLocal(t *testing.T) {
 
 // The latest attempt may still lease, pop or write, and its caller must learn of that.
 func TestEarlierReplyWithoutALogEntryIsIgnored(t *testing.T) {
-	kinds := []engine.Kind{engine.CmdReceive, engine.CmdStreamReadGroup, engine.CmdBlockingCall, engine.CmdScript}
-	forEachFailover(t, func(t *testing.T, leaders [2]engine.NodeID, reply func(*command.Op)) {
+	kinds := []proto.Kind{proto.CmdReceive, proto.CmdStreamReadGroup, proto.CmdBlockingCall, proto.CmdScript}
+	forEachFailover(t, func(t *testing.T, leaders [2]proto.NodeID, reply func(*command.Op)) {
 		for _, kind := range kinds {
 			c, attempts := sendTwice(t, kind, leaders)
 			attempts[1].Reply.Index = 7

@@ -7,8 +7,8 @@ import (
 	"time"
 	"unsafe"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -60,7 +60,7 @@ const pressurePoll = 2 * time.Millisecond
 // batcherEnv holds the batcher's dependencies as functions, so that it can be tested without a node.
 type batcherEnv struct {
 	// stamp returns the timestamps for an entry, and level the replicated feature level.
-	stamp func() engine.Stamp
+	stamp func() proto.Stamp
 	level func() uint32
 	// propose hands an entry to raft.
 	propose func(entry []byte)
@@ -69,7 +69,7 @@ type batcherEnv struct {
 	// syncTime, if set, returns the log's sync time.
 	syncTime func() time.Duration
 	// refuse returns the error with which a command must be rejected now, or nil if it may be proposed.
-	refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
+	refuse func(kind proto.Kind, w Workload, stores bool, require Require) *errs.Error
 	// eng is the engine, which is asked whether a waiting long poll can be served.
 	eng longpoll.Engine
 	// guard, if set, replaces the reads that would delete unread entries: see Leader.settleGroupRead.
@@ -111,7 +111,7 @@ type batcher struct {
 	partFrom  time.Time
 	partDelay time.Duration
 	// orders tracks, per client session, the pipelined (ordered) commands accepted since the batcher last opened.
-	orders map[engine.IntakeID]*sessionOrder
+	orders map[proto.IntakeID]*sessionOrder
 	// pressed caches whether the log had too much unsynced data at the last check.
 	pressed bool
 	idle    bool
@@ -430,7 +430,7 @@ func (c *batcher) yieldToCallers() {
 // next builds the next log entry. If there is nothing to propose, it returns nil and how long the batcher should sleep; 0 means until it is
 // woken.
 func (c *batcher) next() (*Batch, time.Duration) {
-	var stamp engine.Stamp
+	var stamp proto.Stamp
 	var woken []*command.Op
 	var wait time.Duration
 	c.mu.Lock()
@@ -611,7 +611,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 		// From here on the command counts as proposed, unless its sender has already withdrawn it.
 		if o.Phase.Load() == command.Proposed || o.Phase.CompareAndSwap(command.Queued, command.Proposed) {
 			kept = append(kept, o)
-			size += len(o.Bytes) + engine.EntryOverhead
+			size += len(o.Bytes) + proto.EntryOverhead
 			part = part || o.Is(trait.UploadPart)
 			return true
 		}
@@ -663,7 +663,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 	// Every command carries its session's lowest outstanding sequence number. The log entry records one such value per session: the
 	// highest, which is the most recent.
 	type bound struct {
-		session engine.IntakeID
+		session proto.IntakeID
 		lowest  uint64
 	}
 	var boundsArray [4]bound
@@ -681,7 +681,7 @@ func (c *batcher) build(ops, woken []*command.Op) *Batch {
 		at := lowest(o)
 		*at = max(*at, o.Lowest)
 	}
-	var eb engine.EntryBuilder
+	var eb proto.EntryBuilder
 	eb.Reset(c.env.level(), c.env.stamp(), size)
 	for _, o := range kept {
 		eb.Add(o.Session, o.Number, *lowest(o), c.guarded(o))

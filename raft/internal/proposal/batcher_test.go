@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -24,7 +24,7 @@ type fakeLeader struct {
 
 func (f *fakeLeader) env(t *testing.T) batcherEnv {
 	return batcherEnv{
-		stamp: func() engine.Stamp { return engine.Stamp{Cluster: 1, Wall: 1} },
+		stamp: func() proto.Stamp { return proto.Stamp{Cluster: 1, Wall: 1} },
 		level: func() uint32 { return 1 },
 		propose: func(entry []byte) {
 			f.mu.Lock()
@@ -32,7 +32,7 @@ func (f *fakeLeader) env(t *testing.T) batcherEnv {
 			f.entries = append(f.entries, entry)
 		},
 		pressed: func() bool { f.mu.Lock(); defer f.mu.Unlock(); f.asked++; return f.press },
-		refuse: func(engine.Kind, Workload, bool, Require) *errs.Error {
+		refuse: func(proto.Kind, Workload, bool, Require) *errs.Error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return f.refusal
@@ -124,7 +124,7 @@ func TestBatcherBatches(t *testing.T) {
 		}
 		poll(t, "the next entry", func() bool { return len(f.proposed()) == n+1 })
 		entry := f.proposed()[n]
-		info, err := engine.InspectEntry(entry)
+		info, err := proto.InspectEntry(entry)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -247,7 +247,7 @@ func TestBatcherLinger(t *testing.T) {
 // A few consumers that work through a backlog come to share each entry, which as few publishers do not.
 func TestBatcherLingersForConsumers(t *testing.T) {
 	c := newFedBatcher(t)
-	consume := func(cmd engine.Command, n int) {
+	consume := func(cmd proto.Command, n int) {
 		for range n {
 			c.number++
 			o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &c.out}
@@ -261,8 +261,8 @@ func TestBatcherLingersForConsumers(t *testing.T) {
 		c.take(entry)
 		c.lingerUntil = time.Now().Add(time.Hour)
 	}
-	read := &engine.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute}
-	ack := &engine.StreamAck{Key: "t", Group: "g", IDs: make([]engine.StreamID, 1)}
+	read := &proto.Receive{Topic: "t", Group: "g", Max: 100, Visibility: time.Minute}
+	ack := &proto.StreamAck{Key: "t", Group: "g", IDs: make([]proto.StreamID, 1)}
 
 	consume(read, 1)
 	applied(c.expect("one consumer", 1))
@@ -297,7 +297,7 @@ func TestBatcherDoesNotLingerForWokenPolls(t *testing.T) {
 	c.env.eng = undeliverable{}
 	for i := range lingerConsumersMin {
 		c.number++
-		cmd := engine.Receive{Topic: "t", Group: fmt.Sprint("g", i), Max: 1, Visibility: time.Minute}
+		cmd := proto.Receive{Topic: "t", Group: fmt.Sprint("g", i), Max: 1, Visibility: time.Minute}
 		o := &command.Op{Session: 1, Number: c.number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &c.out}
 		o.WaitUntil = time.Now().Add(time.Hour)
 		if err := o.Inspect(); err != nil {
@@ -322,7 +322,7 @@ func TestBatcherParts(t *testing.T) {
 	c := startBatcher(t, f, 64<<20)
 	var out outcomes
 	part := func(number uint64) {
-		cmd := engine.UploadPart{Upload: 1, Number: uint32(number), Data: make([]byte, limits.PartBytes)}
+		cmd := proto.UploadPart{Upload: 1, Number: uint32(number), Data: make([]byte, limits.PartBytes)}
 		o := &command.Op{Session: 1, Number: number, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &out}
 		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
@@ -333,7 +333,7 @@ func TestBatcherParts(t *testing.T) {
 	next := func(i int) (parts, others int) {
 		t.Helper()
 		poll(t, "the entry", func() bool { return len(f.proposed()) > i })
-		info, err := engine.InspectEntry(f.proposed()[i])
+		info, err := proto.InspectEntry(f.proposed()[i])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -384,7 +384,7 @@ func TestBatcherPartsRest(t *testing.T) {
 	}
 	rest(time.Now().Add(time.Hour))
 	c.setMode(Open)
-	cmd := engine.UploadPart{Upload: 1, Data: make([]byte, limits.PartBytes)}
+	cmd := proto.UploadPart{Upload: 1, Data: make([]byte, limits.PartBytes)}
 	part := &command.Op{Session: 1, Number: 1, Lowest: 1, Request: command.Request{Bytes: cmd.AppendTo(nil)}, From: &out}
 	if err := part.Inspect(); err != nil {
 		t.Fatal(err)

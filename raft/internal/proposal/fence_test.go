@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -34,7 +34,7 @@ func TestFenceHoldsOnlyWhatCanConflict(t *testing.T) {
 			t.Fatalf("the entry has ops %v, want %v", got, want)
 		}
 	}
-	write := func(o *command.Op) { o.Kind, o.WritesKeys = engine.CmdCall, true }
+	write := func(o *command.Op) { o.Kind, o.WritesKeys = proto.CmdCall, true }
 
 	bring(1, write)
 	entry(1)
@@ -80,17 +80,17 @@ func (deliverable) NextDue(string, string) (int64, bool) { return 0, false }
 
 func (deliverable) HasTopic(string) bool { return true }
 
-func (deliverable) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return false, nil }
+func (deliverable) Park(*proto.Receive, proto.Stamp, func()) (bool, error) { return false, nil }
 
 // undeliverable is an engine without messages.
 type undeliverable struct{ deliverable }
 
-func (undeliverable) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return true, nil }
+func (undeliverable) Park(*proto.Receive, proto.Stamp, func()) (bool, error) { return true, nil }
 
 func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
 	c := newFedBatcher(t)
 	c.env.eng = deliverable{}
-	bring := func(cmd engine.Command) *command.Op {
+	bring := func(cmd proto.Command) *command.Op {
 		c.number++
 		o := publishOp(c.number, 10, &c.out)
 		o.Bytes = cmd.AppendTo(nil)
@@ -100,7 +100,7 @@ func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
 		return o
 	}
 	receive := func(topic string) *command.Op {
-		return bring(&engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Second})
+		return bring(&proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Second})
 	}
 	c.fence.Raise(nil, map[string]bool{"in": true, "out": false})
 	for _, topic := range []string{"in", "out"} {
@@ -110,9 +110,9 @@ func TestFenceHoldsTheConsumersOfUsedGroups(t *testing.T) {
 		defer c.polls.Done(waiting)
 		c.polls.Wake(waiting.Groups[0])
 		c.enqueue(receive(topic))
-		c.enqueue(bring(&engine.Settle{Topic: topic, Group: "g", Op: engine.Acknowledge, Receipts: make([]engine.Receipt, 1)}))
+		c.enqueue(bring(&proto.Settle{Topic: topic, Group: "g", Op: proto.Acknowledge, Receipts: make([]proto.Receipt, 1)}))
 	}
-	c.enqueue(bring(&engine.StreamAck{Key: "in", Group: "g"}))
+	c.enqueue(bring(&proto.StreamAck{Key: "in", Group: "g"}))
 	c.take(c.expect("the consumers of the other topic", 3))
 	c.fence.Lower()
 	c.expect("the held consumers", 4)
@@ -124,9 +124,9 @@ func TestHaltedOpsKeepTheirOrder(t *testing.T) {
 	stopped := make(chan struct{})
 	close(stopped)
 	var ops []*command.Op
-	bring := func(kind engine.Kind) {
+	bring := func(kind proto.Kind) {
 		o := publishOp(uint64(len(ops)+1), 10, &c.out)
-		o.Kind, o.WritesKeys, o.Ordered, o.After, o.Floor = kind, kind == engine.CmdCall, true, o.Number-1, 1
+		o.Kind, o.WritesKeys, o.Ordered, o.After, o.Floor = kind, kind == proto.CmdCall, true, o.Number-1, 1
 		ops = append(ops, o)
 		c.enqueue(o)
 	}
@@ -145,14 +145,14 @@ func TestHaltedOpsKeepTheirOrder(t *testing.T) {
 		}
 		c.fence.EntryDone()
 	}
-	bring(engine.CmdCall)
-	bring(engine.CmdStreamAdd)
+	bring(proto.CmdCall)
+	bring(proto.CmdStreamAdd)
 	first := entry()
 	c.fence.Raise(stopped, nil)
-	bring(engine.CmdStreamAdd)
+	bring(proto.CmdStreamAdd)
 	second := entry()
 	settle(first)
-	bring(engine.CmdStreamAdd)
+	bring(proto.CmdStreamAdd)
 	if passed := entry(); passed != nil {
 		t.Fatalf("op %d of a halted session was proposed", passed[0].Number)
 	}
@@ -192,12 +192,12 @@ func TestFenceRisesWhenTheReleasedOpsAreHeldAgain(t *testing.T) {
 // keptOps is a sender that delivers nothing.
 type keptOps struct{ ops []*command.Op }
 
-func (k *keptOps) send(_ engine.NodeID, ops []*command.Op) bool {
+func (k *keptOps) send(_ proto.NodeID, ops []*command.Op) bool {
 	k.ops = append(k.ops, ops...)
 	return true
 }
 
-func (k *keptOps) withdraw(engine.NodeID, *command.Op) {}
+func (k *keptOps) withdraw(proto.NodeID, *command.Op) {}
 
 // The new leader may run the script with another result, and write.
 func TestLateReplyOfAScriptThatWroteNothingIsIgnored(t *testing.T) {
@@ -206,7 +206,7 @@ func TestLateReplyOfAScriptThatWroteNothingIsIgnored(t *testing.T) {
 	s.opened(1)
 	s.SetRoute(Route{Node: "old", Term: 1})
 	var reply *Reply
-	s.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdScript}}, notify: func(c *Call) { reply = c.reply }})
+	s.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdScript}}, notify: func(c *Call) { reply = c.reply }})
 	s.SetRoute(Route{Node: "new", Term: 2})
 	s.flush()
 	if len(sent.ops) != 2 || !sent.ops[1].Repeat {

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -97,7 +97,7 @@ func decodeForwarded(b []byte, now time.Time) (*command.Op, error) {
 	if len(r.Rest) < 8 {
 		return nil, codec.ErrMalformed
 	}
-	o := &command.Op{Session: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	o := &command.Op{Session: proto.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
 	r.Rest = r.Rest[8:]
 	o.Number, o.Lowest = r.Uvarint(), r.Uvarint()
 	waited, wait := r.Uvarint(), r.Uvarint()
@@ -130,7 +130,7 @@ func appendOutcome(b []byte, o *command.Op, out command.Outcome) []byte {
 		b = binary.AppendUvarint(b, o.Reply.Index)
 		b = binary.AppendUvarint(b, o.Reply.Term)
 		b = binary.AppendUvarint(b, uint64(out.Zones))
-		b = engine.AppendResult(b, &o.Reply.Result)
+		b = proto.AppendResult(b, &o.Reply.Result)
 	case command.Refused:
 		b = binary.AppendUvarint(b, uint64(out.Err.Code))
 		b = codec.AppendBytes(b, out.Err.Message)
@@ -174,7 +174,7 @@ func decodeOutcome(b []byte, o *command.Op) (command.Outcome, error) {
 			return command.Outcome{}, codec.ErrMalformed
 		}
 		var err error
-		if o.Reply.Result, err = engine.DecodeResult(r.Rest); err != nil {
+		if o.Reply.Result, err = proto.DecodeResult(r.Rest); err != nil {
 			return command.Outcome{}, err
 		}
 		MarkLoaded(&o.Reply.Result)
@@ -194,7 +194,7 @@ func decodeOutcome(b []byte, o *command.Op) (command.Outcome, error) {
 		if code > 1<<16-1 {
 			return command.Outcome{}, codec.ErrMalformed
 		}
-		o.Reply.Result = engine.Result{Code: errs.Code(code)}
+		o.Reply.Result = proto.Result{Code: errs.Code(code)}
 	case command.Deferred:
 	default:
 		return command.Outcome{}, codec.ErrMalformed
@@ -207,14 +207,14 @@ func decodeOutcome(b []byte, o *command.Op) (command.Outcome, error) {
 
 // outbox implements the interface sender: it delivers this process's commands to the leader, locally or over a forward connection.
 type outbox struct {
-	self engine.NodeID
+	self proto.NodeID
 	mesh *peer.Mesh
 	now  func() time.Time
 	// local accepts a command when this node is the leader, and dropLocal withdraws one.
 	local, dropLocal func(o *command.Op)
 }
 
-func (b *outbox) send(to engine.NodeID, ops []*command.Op) bool {
+func (b *outbox) send(to proto.NodeID, ops []*command.Op) bool {
 	if to == b.self {
 		for _, o := range ops {
 			b.local(o)
@@ -261,7 +261,7 @@ func ReachedPeer(err error) bool {
 	return false
 }
 
-func (b *outbox) withdraw(to engine.NodeID, o *command.Op) {
+func (b *outbox) withdraw(to proto.NodeID, o *command.Op) {
 	pause.Point("forward: withdraw")
 	if to == b.self {
 		b.dropLocal(o)
@@ -287,7 +287,7 @@ type inbox struct {
 }
 
 type forwardKey struct {
-	session engine.IntakeID
+	session proto.IntakeID
 	number  uint64
 }
 
@@ -359,7 +359,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 		l.accept(o)
 		return true
 	}
-	node := engine.NodeID(r.Session.Remote().ID)
+	node := proto.NodeID(r.Session.Remote().ID)
 	if !o.WaitUntil.IsZero() {
 		l.liveness.Heard(node)
 		r.Rest() // long polls must not use up the forwarding limit and crowd out publishes
@@ -389,14 +389,14 @@ func (l *Leader) Take(r *peer.Request) bool {
 }
 
 // pinger implements longpoll.Liveness.Ping. It withdraws a command that does not exist, which every release answers.
-func pinger(mesh *peer.Mesh) func(context.Context, engine.NodeID) error {
-	return func(ctx context.Context, node engine.NodeID) error {
+func pinger(mesh *peer.Mesh) func(context.Context, proto.NodeID) error {
+	return func(ctx context.Context, node proto.NodeID) error {
 		_, err := mesh.Call(ctx, peer.ID(node), KindWithdraw, withdrawBody(0, 0))
 		return err
 	}
 }
 
-func withdrawBody(session engine.IntakeID, number uint64) []byte {
+func withdrawBody(session proto.IntakeID, number uint64) []byte {
 	return binary.AppendUvarint(binary.LittleEndian.AppendUint64(nil, uint64(session)), number)
 }
 
@@ -423,7 +423,7 @@ func (l *Leader) ServeWithdraw(body []byte) ([]byte, error) {
 	if len(r.Rest) < 8 {
 		return nil, codec.ErrMalformed
 	}
-	key := forwardKey{session: engine.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
+	key := forwardKey{session: proto.IntakeID(binary.LittleEndian.Uint64(r.Rest))}
 	r.Rest = r.Rest[8:]
 	key.number = r.Uvarint()
 	if r.Failed {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -19,7 +19,7 @@ func TestForwardedCommandRoundTrip(t *testing.T) {
 		{Session: 7, Number: 9, Lowest: 3, Request: command.Request{Bytes: publishCommand("t", "x", "y"), Require: AllZones}},
 		{Session: 1 << 60, Number: 1 << 50, Lowest: 1, Request: command.Request{Bytes: receiveCommand("t", "g", 10), Since: now.Add(-3 * time.Second)}, Repeat: true, WaitUntil: now.Add(time.Second)},
 		{Session: 7, Number: 10, Lowest: 3, Request: command.Request{Bytes: publishCommand("t", "x"), Require: InSyncZones}},
-		{Request: command.Request{Bytes: (&engine.OpenIntake{Node: "n1.x", Nonce: 5}).AppendTo(nil), Require: Majority}},
+		{Request: command.Request{Bytes: (&proto.OpenIntake{Node: "n1.x", Nonce: 5}).AppendTo(nil), Require: Majority}},
 	} {
 		if err := o.Inspect(); err != nil {
 			t.Fatal(err)
@@ -51,12 +51,12 @@ func TestOutcomeRoundTrip(t *testing.T) {
 		o   *command.Op
 		out command.Outcome
 	}{
-		{&command.Op{Reply: Reply{Index: 5, Term: 2, Result: engine.Result{Published: engine.Published{Index: 5, Count: 2}}}}, command.Outcome{Kind: command.Replied, Zones: 3}},
-		{&command.Op{Reply: Reply{Result: engine.Result{Codes: []errs.Code{errs.OK, errs.NotHolder}, Repeat: true}}}, command.Outcome{Kind: command.Replied}},
+		{&command.Op{Reply: Reply{Index: 5, Term: 2, Result: proto.Result{Published: proto.Published{Index: 5, Count: 2}}}}, command.Outcome{Kind: command.Replied, Zones: 3}},
+		{&command.Op{Reply: Reply{Result: proto.Result{Codes: []errs.Code{errs.OK, errs.NotHolder}, Repeat: true}}}, command.Outcome{Kind: command.Replied}},
 		{&command.Op{}, command.Outcome{Kind: command.Refused, Err: &errs.Error{Code: errs.DiskFull, Message: "n2", RetryAfter: 5 * time.Second}}},
 		{&command.Op{}, command.Outcome{Kind: command.Again, Proposed: true}},
 		{&command.Op{}, command.Outcome{Kind: command.Again}},
-		{&command.Op{Reply: Reply{Result: engine.Result{Code: errs.ConcurrencyLimit}}}, command.Outcome{Kind: command.StillWaiting}},
+		{&command.Op{Reply: Reply{Result: proto.Result{Code: errs.ConcurrencyLimit}}}, command.Outcome{Kind: command.StillWaiting}},
 	} {
 		b := appendOutcome(nil, c.o, c.out)
 		var o command.Op
@@ -76,11 +76,11 @@ func TestOutcomeRoundTrip(t *testing.T) {
 func TestOutcomeTooLarge(t *testing.T) {
 	given := make([]byte, peer.BodyMax)
 	var o command.Op
-	out, err := decodeOutcome(outcomeFrame(&command.Op{Reply: Reply{Result: engine.Result{Stream: &engine.StreamResult{Value: given}}}}, command.Outcome{Kind: command.Replied}), &o)
+	out, err := decodeOutcome(outcomeFrame(&command.Op{Reply: Reply{Result: proto.Result{Stream: &proto.StreamResult{Value: given}}}}, command.Outcome{Kind: command.Replied}), &o)
 	if err != nil || out.Kind != command.Refused || out.Err.Code != errs.OutcomeUnknown {
 		t.Errorf("%+v, %v", out, err)
 	}
-	small := &command.Op{Reply: Reply{Result: engine.Result{Stream: &engine.StreamResult{Value: given[:10]}}}}
+	small := &command.Op{Reply: Reply{Result: proto.Result{Stream: &proto.StreamResult{Value: given[:10]}}}}
 	if out, err = decodeOutcome(outcomeFrame(small, command.Outcome{Kind: command.Replied}), &o); err != nil || out.Kind != command.Replied {
 		t.Errorf("a small one: %+v, %v", out, err)
 	}

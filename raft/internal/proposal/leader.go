@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -29,7 +30,7 @@ type Env struct {
 	// SyncTime, if set, returns the log's sync time, with which entries grow up to half of limits.EntryBytesMax.
 	SyncTime func() time.Duration
 	// Refuse returns why a command must not be proposed now, or nil.
-	Refuse func(kind engine.Kind, w Workload, stores bool, require Require) *errs.Error
+	Refuse func(kind proto.Kind, w Workload, stores bool, require Require) *errs.Error
 	// RefuseWait, if set, returns why a command must not wait for that many keys or groups now, or nil.
 	RefuseWait func(names int) *errs.Error
 	// Watermark returns two indexes: the last that is on disk on every in-sync node, and the last that is on disk on every voter.
@@ -93,9 +94,9 @@ func NewLeader(env Env) *Leader {
 	l.batcher.polls.Liveness, l.batcher.pops.Liveness = &l.liveness, &l.liveness
 	l.batcher.polls.Expired = l.foundNothing
 	l.batcher.pops.Empty = l.foundNothing
-	l.batcher.pops.Length = func(key engine.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
+	l.batcher.pops.Length = func(key proto.PopKey) (int, error) { return env.Engine.Poppable(key, env.Clock.Now().Cluster) }
 	l.batcher.polls.Sealed = func(topic string) bool {
-		a, _ := env.Engine.Query(engine.Query{Kind: engine.QuerySeal, Topic: topic}) // it fails below feature level 4, which has no seals
+		a, _ := env.Engine.Query(proto.Query{Kind: proto.QuerySeal, Topic: topic}) // it fails below feature level 4, which has no seals
 		return a.Seal != nil && a.Seal.Epoch > 0
 	}
 	l.batcher.polls.Deleted = func(ops []*command.Op) {
@@ -137,7 +138,7 @@ func (l *Leader) IsOpen() bool { return l.batcher.isOpen() }
 
 // Urge queues one of the leader's own commands ahead of all others. done, if set, is told whether the command is known to have been
 // applied, and must not block.
-func (l *Leader) Urge(cmd engine.Command, done func(applied bool)) {
+func (l *Leader) Urge(cmd proto.Command, done func(applied bool)) {
 	l.batcher.enqueue(&command.Op{Request: command.OwnRequest(cmd), Urgent: true, From: command.OriginFunc(func(_ *command.Op, out command.Outcome) {
 		if done != nil {
 			done(out.Kind == command.Replied)
@@ -152,7 +153,7 @@ func (l *Leader) AwaitStamped(ctx context.Context) bool {
 		return true
 	}
 	applied := make(chan bool, 1)
-	l.Urge(&engine.Tick{}, func(ok bool) { applied <- ok })
+	l.Urge(&proto.Tick{}, func(ok bool) { applied <- ok })
 	select {
 	case ok := <-applied:
 		return ok
@@ -165,7 +166,7 @@ func (l *Leader) AwaitStamped(ctx context.Context) bool {
 func (l *Leader) Claim(entry []byte) *Batch { return l.batcher.take(entry) }
 
 // Waits reports whether a group has waiting long polls.
-func (l *Leader) Waits(ref engine.GroupRef) bool { return l.batcher.polls.Waits(ref) }
+func (l *Leader) Waits(ref proto.GroupRef) bool { return l.batcher.polls.Waits(ref) }
 
 // Advance acknowledges the publishes that are now on disk in the zones they require. Call it when replication advances or the in-sync set
 // changes.
@@ -312,7 +313,7 @@ func (l *Leader) foundNothing(o *command.Op) {
 
 // Settle passes the results of an applied entry to their commands. It runs on the apply goroutine before the next apply, so a long poll or
 // blocking pop that it queues cannot miss a wake-up (R8).
-func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) error {
+func (l *Leader) Settle(b *Batch, index, term uint64, results []proto.Result) error {
 	if len(results) != len(b.ops) {
 		return fmt.Errorf("%d results for %d commands", len(results), len(b.ops))
 	}
@@ -354,7 +355,7 @@ func (l *Leader) Settle(b *Batch, index, term uint64, results []engine.Result) e
 }
 
 // Wake tells the long polls and blocking pops what an apply made deliverable, now or at a later time.
-func (l *Leader) Wake(fx *engine.Effects) {
+func (l *Leader) Wake(fx *proto.Effects) {
 	l.batcher.pops.Wake(fx.Keys)
 	if fx.Flushed != 0 {
 		l.batcher.pops.WakeAll()

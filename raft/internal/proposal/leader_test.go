@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -42,7 +43,7 @@ type group struct {
 	mark atomic.Uint64
 }
 
-const leaderID, followerID engine.NodeID = "n1.a", "n2.b"
+const leaderID, followerID proto.NodeID = "n1.a", "n2.b"
 
 func newGroup(t *testing.T, adjust ...func(*Env)) *group {
 	t.Helper()
@@ -53,9 +54,9 @@ func newGroup(t *testing.T, adjust ...func(*Env)) *group {
 	g := &group{t: t}
 	g.mark.Store(math.MaxUint64)
 	var wg sync.WaitGroup
-	var fx engine.Effects
+	var fx proto.Effects
 	var index uint64
-	g.leader = NewLeader(Env{Engine: eng, Clock: clock.New(time.Now, time.Now, false, 1, engine.Stamp{}), BytesMax: 16 << 20,
+	g.leader = NewLeader(Env{Engine: eng, Clock: clock.New(time.Now, time.Now, false, 1, proto.Stamp{}), BytesMax: 16 << 20,
 		Propose: func(entry []byte) {
 			b := g.leader.Claim(entry)
 			index++
@@ -70,7 +71,7 @@ func newGroup(t *testing.T, adjust ...func(*Env)) *group {
 			g.leader.Wake(&fx)
 		},
 		Pressed:   func() bool { return false },
-		Refuse:    func(engine.Kind, Workload, bool, Require) *errs.Error { return nil },
+		Refuse:    func(proto.Kind, Workload, bool, Require) *errs.Error { return nil },
 		Watermark: func() (uint64, uint64) { return g.mark.Load(), g.mark.Load() },
 		Holding:   func(uint64) int { return 3 },
 		Intended:  func() int { return 3 },
@@ -81,8 +82,8 @@ func newGroup(t *testing.T, adjust ...func(*Env)) *group {
 		f(&g.leader.env)
 	}
 	stop := make(chan struct{})
-	addrs, meshes := map[peer.ID]string{}, map[engine.NodeID]*peer.Mesh{}
-	for _, id := range []engine.NodeID{leaderID, followerID} {
+	addrs, meshes := map[peer.ID]string{}, map[proto.NodeID]*peer.Mesh{}
+	for _, id := range []proto.NodeID{leaderID, followerID} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -106,7 +107,7 @@ func newGroup(t *testing.T, adjust ...func(*Env)) *group {
 	wg.Go(func() { g.leader.Run(stop) })
 	g.leader.SetMode(Gathering)
 	applied := make(chan bool, 1)
-	g.leader.Urge(&engine.Init{ClusterID: "c", Secret: make([]byte, 32), Level: engine.LevelMax()}, func(ok bool) { applied <- ok })
+	g.leader.Urge(&proto.Init{ClusterID: "c", Secret: make([]byte, 32), Level: proto.LevelMax()}, func(ok bool) { applied <- ok })
 	if !<-applied {
 		t.Fatal("the first entry was not applied")
 	}
@@ -115,8 +116,8 @@ func newGroup(t *testing.T, adjust ...func(*Env)) *group {
 		m.SetPeers(addrs)
 		m.Start()
 	}
-	open := func(id engine.NodeID) *Session {
-		s := NewSession(SessionOptions{Self: id, Leader: g.leader, Mesh: meshes[id], BytesMax: 16 << 20, Release: func([]byte, []engine.Delivery) {}})
+	open := func(id proto.NodeID) *Session {
+		s := NewSession(SessionOptions{Self: id, Leader: g.leader, Mesh: meshes[id], BytesMax: 16 << 20, Release: func([]byte, []proto.Delivery) {}})
 		wg.Go(func() { s.Run(stop) })
 		to := Route{Node: leaderID, Term: 1}
 		s.SetRoute(to)

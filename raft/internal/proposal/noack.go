@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -20,18 +20,18 @@ import (
 const settleTimeout = 5 * time.Second
 
 // readGroupPrefix is the kind and version with which each XREADGROUP begins.
-var readGroupPrefix = (&engine.StreamReadGroup{}).AppendTo(nil)[:2]
+var readGroupPrefix = (&proto.StreamReadGroup{}).AppendTo(nil)[:2]
 
 // withAck is integrity.ReadGuard.WithAck, also for the reads in a MULTI.
 func withAck(guard integrity.ReadGuard, q *command.Request) []byte {
 	if !q.Is(trait.Multi) || !bytes.Contains(q.Bytes, readGroupPrefix) {
 		return guard.WithAck(q.Bytes)
 	}
-	c, _ := engine.DecodeCommand(q.Bytes)
-	multi, ok := c.(*engine.Exec)
+	c, _ := proto.DecodeCommand(q.Bytes)
+	multi, ok := c.(*proto.Exec)
 	changed := false
 	for i := 0; ok && i < len(multi.Ops); i++ {
-		if read, ok := multi.Ops[i].Command.(*engine.StreamReadGroup); ok && guard.WithAck(read.AppendTo(nil)) != nil {
+		if read, ok := multi.Ops[i].Command.(*proto.StreamReadGroup); ok && guard.WithAck(read.AppendTo(nil)) != nil {
 			read.NoAck, changed = false, true
 		}
 	}
@@ -47,53 +47,53 @@ func withAck(guard integrity.ReadGuard, q *command.Request) []byte {
 // The group has passed the entries, so those that cannot be sent are made pending again. In a stream
 // that drops acknowledged entries those of NOACK would be gone by now. Such a read is therefore logged without
 // NOACK, and acknowledged once it is loaded.
-func (l *Leader) settleGroupRead(q *command.Request, r *engine.StreamResult, loadErr error) error {
+func (l *Leader) settleGroupRead(q *command.Request, r *proto.StreamResult, loadErr error) error {
 	pending := withAck(l.batcher.env.guard, q) != nil
 	if loadErr == nil && !pending && len(r.InParts()) == 0 {
 		return nil
 	}
-	c, _ := engine.DecodeCommand(q.Bytes)
+	c, _ := proto.DecodeCommand(q.Bytes)
 	if loadErr == nil && !hasNoAck(c) && !l.damaged() {
 		return nil
 	}
 	switch c := c.(type) {
-	case *engine.StreamReadGroup:
+	case *proto.StreamReadGroup:
 		return l.searchStreams(c, r, pending)
-	case *engine.StreamAutoClaim:
+	case *proto.StreamAutoClaim:
 		return l.searchPending(c, r)
-	case *engine.StreamClaim:
+	case *proto.StreamClaim:
 		return l.settleClaim(c, r, time.Now())
-	case *engine.Exec:
+	case *proto.Exec:
 		return l.settleExec(c, r, pending)
 	}
 	return loadErr
 }
 
-func hasNoAck(c engine.Command) bool {
-	if multi, ok := c.(*engine.Exec); ok {
-		return slices.ContainsFunc(multi.Ops, func(op engine.ExecOp) bool { return hasNoAck(op.Command) })
+func hasNoAck(c proto.Command) bool {
+	if multi, ok := c.(*proto.Exec); ok {
+		return slices.ContainsFunc(multi.Ops, func(op proto.ExecOp) bool { return hasNoAck(op.Command) })
 	}
-	read, ok := c.(*engine.StreamReadGroup)
+	read, ok := c.(*proto.StreamReadGroup)
 	return ok && read.NoAck
 }
 
 // settleExec settles each operation of a transaction, so that an unreadable entry fails no other
 // operation. It repeats none, because that would not be atomic.
-func (l *Leader) settleExec(c *engine.Exec, r *engine.StreamResult, pending bool) (unknown error) {
+func (l *Leader) settleExec(c *proto.Exec, r *proto.StreamResult, pending bool) (unknown error) {
 	start := time.Now()
 	for i := range r.Exec {
 		var err error
 		x := &r.Exec[i]
-		switch read, isRead := c.Ops[i].Command.(*engine.StreamReadGroup); {
+		switch read, isRead := c.Ops[i].Command.(*proto.StreamReadGroup); {
 		case x.Result.Stream == nil:
-			err = l.loadWhole(&engine.StreamResult{Exec: r.Exec[i : i+1]})
+			err = l.loadWhole(&proto.StreamResult{Exec: r.Exec[i : i+1]})
 		case isRead:
 			err = l.sendReadable(read, x.Result.Stream, pending && read.NoAck, start)
 		default:
 			err = l.settleClaim(c.Ops[i].Command, x.Result.Stream, start)
 		}
 		if errs.CodeOf(err) == errs.Unreadable {
-			x.Result, x.Answer = engine.Result{Code: errs.Unreadable}, nil
+			x.Result, x.Answer = proto.Result{Code: errs.Unreadable}, nil
 		} else if err != nil {
 			unknown = err
 		}
@@ -103,12 +103,12 @@ func (l *Leader) settleExec(c *engine.Exec, r *engine.StreamResult, pending bool
 
 // settleClaim leaves the readable entries in the result of a claim, and ignores other commands. A claim
 // of only unreadable entries succeeds too: an error would lose its cursor or its remaining IDs.
-func (l *Leader) settleClaim(c engine.Command, r *engine.StreamResult, start time.Time) error {
-	page := engine.StreamRead{Entries: r.Entries}
+func (l *Leader) settleClaim(c proto.Command, r *proto.StreamResult, start time.Time) error {
+	page := proto.StreamRead{Entries: r.Entries}
 	switch c := c.(type) {
-	case *engine.StreamClaim:
+	case *proto.StreamClaim:
 		page.Key = c.Key
-	case *engine.StreamAutoClaim:
+	case *proto.StreamAutoClaim:
 		page.Key = c.Key
 	default:
 		return nil
@@ -121,10 +121,10 @@ func (l *Leader) settleClaim(c engine.Command, r *engine.StreamResult, start tim
 
 // searchPending is settleClaim, but follows the cursor while it finds only unreadable entries. Those
 // stay claimable, so a client that always starts at 0-0 would never pass them.
-func (l *Leader) searchPending(c *engine.StreamAutoClaim, r *engine.StreamResult) error {
+func (l *Leader) searchPending(c *proto.StreamAutoClaim, r *proto.StreamResult) error {
 	for start := time.Now(); len(r.Entries) > 0; {
 		err := l.settleClaim(c, r, start)
-		if err != nil || len(r.Entries)+len(r.Deleted) > 0 || r.Next == (engine.StreamID{}) || time.Since(start) > searchTimeout {
+		if err != nil || len(r.Entries)+len(r.Deleted) > 0 || r.Next == (proto.StreamID{}) || time.Since(start) > searchTimeout {
 			return err
 		}
 		c.Start = r.Next
@@ -141,16 +141,16 @@ func (l *Leader) searchPending(c *engine.StreamAutoClaim, r *engine.StreamResult
 
 // searchStreams is sendReadable, but repeats a read of new entries while it finds only unreadable ones.
 // XREADGROUP cannot hold those back, so the search of a receive passes them.
-func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool) error {
+func (l *Leader) searchStreams(c *proto.StreamReadGroup, r *proto.StreamResult, pending bool) error {
 	start := time.Now()
 	failure := l.sendReadable(c, r, pending, start)
-	if failure == nil || !l.canSearch() || slices.ContainsFunc(c.Streams, func(p engine.StreamPosition) bool { return !settle.ReadsNew(p) }) {
+	if failure == nil || !l.canSearch() || slices.ContainsFunc(c.Streams, func(p proto.StreamPosition) bool { return !settle.ReadsNew(p) }) {
 		return failure
 	}
 	searches := make([]search, len(c.Streams))
 	for i, p := range c.Streams {
 		searches[i] = search{l: l, start: start, delay: integrity.RedeliveryDelay, undone: true,
-			receive: engine.Receive{Topic: p.Key, Group: c.Group, Visibility: time.Minute, Existing: true}}
+			receive: proto.Receive{Topic: p.Key, Group: c.Group, Visibility: time.Minute, Existing: true}}
 	}
 	for c.Park, c.RestMiB = false, 0; errs.CodeOf(failure) == errs.Unreadable && time.Since(start) < searchTimeout; {
 		for i := range searches {
@@ -173,9 +173,9 @@ func (l *Leader) searchStreams(c *engine.StreamReadGroup, r *engine.StreamResult
 
 // sendReadable leaves the readable entries in a result, and fails if there are only others. pending
 // says that the read was logged without NOACK.
-func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult, pending bool, start time.Time) error {
+func (l *Leader) sendReadable(c *proto.StreamReadGroup, r *proto.StreamResult, pending bool, start time.Time) error {
 	d := l.delivery(c, start)
-	var history engine.StreamResult
+	var history proto.StreamResult
 	for _, page := range r.Reads {
 		if d.IsHistory(&page) {
 			history.Reads = append(history.Reads, page)
@@ -192,7 +192,7 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 			return d.Abort(r, err)
 		}
 	}
-	r.Reads = slices.DeleteFunc(r.Reads, func(page engine.StreamRead) bool { return len(page.Entries) == 0 && !d.IsHistory(&page) })
+	r.Reads = slices.DeleteFunc(r.Reads, func(page proto.StreamRead) bool { return len(page.Entries) == 0 && !d.IsHistory(&page) })
 	if len(r.Reads) == 0 && d.Unreadable != nil {
 		return d.Abort(r, d.Unreadable)
 	}
@@ -202,21 +202,21 @@ func (l *Leader) sendReadable(c *engine.StreamReadGroup, r *engine.StreamResult,
 		d.Acknowledge(r.Reads...)
 	case r.Rest == nil && len(r.Reads) > 0:
 		// A rest without NoAck has the client's node acknowledge all entries, which it can take back until then.
-		r.Rest = new(engine.StreamRest)
+		r.Rest = new(proto.StreamRest)
 	}
 	return nil
 }
 
 // delivery returns what settles the result of a command. Its search ends at searchTimeout from start.
-func (l *Leader) delivery(c engine.Command, start time.Time) *settle.Delivery {
+func (l *Leader) delivery(c proto.Command, start time.Time) *settle.Delivery {
 	return &settle.Delivery{
 		Command: c, SearchTime: searchTimeout - time.Since(start), Warn: l.env.Warn,
-		Load: func(_ string, entries []engine.StreamEntry) ([]engine.StreamEntry, error) {
-			r := engine.StreamResult{Entries: slices.Clone(entries)}
+		Load: func(_ string, entries []proto.StreamEntry) ([]proto.StreamEntry, error) {
+			r := proto.StreamResult{Entries: slices.Clone(entries)}
 			err := l.loadWhole(&r)
 			return r.Entries, err
 		},
-		Propose: func(cmd engine.Command) (engine.Result, error) {
+		Propose: func(cmd proto.Command) (proto.Result, error) {
 			r, applied := l.await(cmd)
 			if !applied {
 				return r, errs.Of(errs.OutcomeUnknown)
@@ -227,8 +227,8 @@ func (l *Leader) delivery(c engine.Command, start time.Time) *settle.Delivery {
 }
 
 // loadWhole loads a result's entries, and checks the parts of large ones, which the caller loads.
-func (l *Leader) loadWhole(r *engine.StreamResult) error {
-	err := l.env.Engine.LoadResult(&engine.Result{Stream: r})
+func (l *Leader) loadWhole(r *proto.StreamResult) error {
+	err := l.env.Engine.LoadResult(&proto.Result{Stream: r})
 	for _, entry := range r.InParts() {
 		for large, i := *entry.Parts().Large, uint32(0); i < large.Parts && err == nil; i++ {
 			_, err = l.env.Engine.LoadPart(large, i)
@@ -241,7 +241,7 @@ func (l *Leader) loadWhole(r *engine.StreamResult) error {
 }
 
 // await proposes one of the leader's own commands, and waits so that the client sees its effect.
-func (l *Leader) await(cmd engine.Command) (r engine.Result, applied bool) {
+func (l *Leader) await(cmd proto.Command) (r proto.Result, applied bool) {
 	pause.Point("payloads: settle")
 	done := make(chan bool, 1)
 	o := &command.Op{Request: command.OwnRequest(cmd), Urgent: true,

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -24,7 +24,7 @@ type unruly struct {
 	rnd *rand.Rand
 
 	mu     sync.Mutex
-	leader engine.NodeID
+	leader proto.NodeID
 	// order judges for the leader of the moment.
 	order *batcher
 	// inOrder off is the negative control.
@@ -36,7 +36,7 @@ type unruly struct {
 	places  []uint64          // numbers by place
 }
 
-func (u *unruly) send(to engine.NodeID, ops []*command.Op) bool {
+func (u *unruly) send(to proto.NodeID, ops []*command.Op) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.rnd.IntN(20) == 0 {
@@ -50,7 +50,7 @@ func (u *unruly) send(to engine.NodeID, ops []*command.Op) bool {
 	return true
 }
 
-func (u *unruly) withdraw(engine.NodeID, *command.Op) {}
+func (u *unruly) withdraw(proto.NodeID, *command.Op) {}
 
 // judge decides whether an op goes on at one place of its lane. It returns the end of one that does not.
 func (u *unruly) judge(o *command.Op, place func(*sessionOrder) *order) (end func()) {
@@ -112,7 +112,7 @@ func (u *unruly) apply(o *command.Op) (end func()) {
 		u.applied[o.Number] = place
 		u.places = append(u.places, o.Number)
 	}
-	o.Reply.Result = engine.Result{Repeat: again, Original: engine.MessageID{Index: place}}
+	o.Reply.Result = proto.Result{Repeat: again, Original: proto.MessageID{Index: place}}
 	if u.rnd.IntN(6) == 0 {
 		return func() { o.EndAgain(true) } // the reply got lost
 	}
@@ -146,7 +146,7 @@ func (u *unruly) step() {
 	change := u.rnd.IntN(60) == 0
 	if change {
 		// The order begins anew with each leader. What still flies to the old one is lost to it.
-		u.leader = []engine.NodeID{"b", "c", "d"}[u.rnd.IntN(3)]
+		u.leader = []proto.NodeID{"b", "c", "d"}[u.rnd.IntN(3)]
 		u.order = &batcher{}
 		for _, ops := range append(u.conns, u.queue) {
 			for _, o := range ops {
@@ -175,7 +175,7 @@ func pipeline(t *testing.T, seed uint64, inOrder bool) (violations int) {
 	const commands = 400
 	var told, refused atomic.Int64
 	for i := range commands {
-		c := &Call{first: command.Op{Request: command.Request{Bytes: fmt.Append(nil, i), Kind: engine.CmdTick}}, ordered: true}
+		c := &Call{first: command.Op{Request: command.Request{Bytes: fmt.Append(nil, i), Kind: proto.CmdTick}}, ordered: true}
 		var times atomic.Int32
 		c.notify = func(c *Call) {
 			if times.Add(1) > 1 {
@@ -241,7 +241,7 @@ func TestSubmitDeadline(t *testing.T) {
 	in.opened(1)
 	codes := make(chan errs.Code, 2)
 	submit := func() {
-		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdTick}}, ordered: true, deadline: time.Unix(0, now.Load()).Add(time.Second),
+		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdTick}}, ordered: true, deadline: time.Unix(0, now.Load()).Add(time.Second),
 			notify: func(c *Call) { codes <- errs.CodeOf(c.err) }})
 	}
 	submit() // nobody leads: held
@@ -279,8 +279,8 @@ type refusing struct{ *fedBatcher }
 
 func newRefusing(t *testing.T) refusing {
 	c := refusing{newFedBatcher(t)}
-	c.env.refuse = func(kind engine.Kind, _ Workload, _ bool, _ Require) *errs.Error {
-		if kind == engine.CmdPublish {
+	c.env.refuse = func(kind proto.Kind, _ Workload, _ bool, _ Require) *errs.Error {
+		if kind == proto.CmdPublish {
 			return errs.Of(errs.DiskFull)
 		}
 		return nil
@@ -297,7 +297,7 @@ func (c refusing) publish(number, after, floor uint64) {
 // ack brings a command that is not refused.
 func (c refusing) ack(number, after, floor uint64, size int) {
 	c.enqueue(&command.Op{Session: 1, Number: number, Lowest: 1, Ordered: true, After: after, Floor: floor,
-		Request: command.Request{Bytes: make([]byte, size), Kind: engine.CmdStreamAck}, From: &c.out})
+		Request: command.Request{Bytes: make([]byte, size), Kind: proto.CmdStreamAck}, From: &c.out})
 }
 
 // proposes makes the next entry and compares the numbers of its ops.

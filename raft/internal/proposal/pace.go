@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -57,7 +57,7 @@ type entrySize struct{ publishBytes, otherBytes, messages int }
 
 // add counts a command, and reports whether the entry can take it.
 func (s *entrySize) add(o *command.Op, p pace) bool {
-	empty, n := s.publishBytes+s.otherBytes == 0, len(o.Bytes)+engine.EntryOverhead
+	empty, n := s.publishBytes+s.otherBytes == 0, len(o.Bytes)+proto.EntryOverhead
 	if o.Is(trait.Appends) {
 		s.publishBytes, s.messages = s.publishBytes+n, s.messages+o.Messages
 	} else {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/raft/handle"
@@ -37,7 +37,7 @@ type preparer struct {
 	large large.Topics
 	busy  []string // topics
 	held  []*command.Op
-	steps map[string]engine.Command
+	steps map[string]proto.Command
 	// last is the encoding of the previous step. Groups take turns in that order, however many receives each has.
 	last string
 }
@@ -56,8 +56,8 @@ func stopsEarly(o *command.Op) bool { return o.Is(trait.Leases) || !o.WaitUntil.
 
 // useOf decodes a command, so it is only for the times when some group is busy.
 func useOf(o *command.Op) trait.Use {
-	c, _ := engine.DecodeCommand(o.Bytes) // Request.Inspect has validated it
-	use, _ := engine.UseOf(c)
+	c, _ := proto.DecodeCommand(o.Bytes) // Request.Inspect has validated it
+	use, _ := proto.UseOf(c)
 	return use
 }
 
@@ -76,23 +76,23 @@ func (p *preparer) noteChange(o *command.Op) {
 	}
 	p.reorders++
 	p.changed[string(o.Topic)] = p.reorders
-	p.want(&engine.Tick{}) // its result tells that the command is applied
+	p.want(&proto.Tick{}) // its result tells that the command is applied
 }
 
 // stepBefore returns the step for which a command must wait, or nil.
-func (p *preparer) stepBefore(o *command.Op) engine.Command {
+func (p *preparer) stepBefore(o *command.Op) proto.Command {
 	var use trait.Use
 	if len(p.changed)+len(p.busy) > 0 && (!o.Is(trait.Appends) || slices.Contains(p.busy, string(o.Topic))) {
 		use = useOf(o)
 	}
 	changed := func(topic string) bool { return p.changed[topic] != 0 }
 	if use.Traits.Has(trait.WaitsForCleanup) && !stopsEarly(o) && use.AnyTopic(changed) {
-		return &engine.Tick{}
+		return &proto.Tick{}
 	}
 	if step := p.restorationBefore(o); step != nil {
 		return step
 	}
-	indexed := (o.Is(trait.Leases) || o.Kind == engine.CmdHold) && p.large.Has(o.Topic, large.Keyed)
+	indexed := (o.Is(trait.Leases) || o.Kind == proto.CmdHold) && p.large.Has(o.Topic, large.Keyed)
 	if !indexed && len(p.busy) == 0 {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 	}
 	switch {
 	case slices.ContainsFunc(p.busy, use.Names) && p.indexes.MustWait(use, arrived):
-		return &engine.Tick{}
+		return &proto.Tick{}
 	case !indexed, late:
 		return nil
 	case first:
@@ -118,8 +118,8 @@ func (p *preparer) stepBefore(o *command.Op) engine.Command {
 }
 
 // restorationBefore returns the step that begins to restore the set-aside messages for an XREADGROUP, or nil.
-func (p *preparer) restorationBefore(o *command.Op) engine.Command {
-	if o.Kind != engine.CmdStreamReadGroup {
+func (p *preparer) restorationBefore(o *command.Op) proto.Command {
+	if o.Kind != proto.CmdStreamReadGroup {
 		return nil
 	}
 	for _, ref := range o.Groups {
@@ -144,7 +144,7 @@ func (p *preparer) hold(o *command.Op) bool {
 	if !o.Is(trait.Waits) {
 		return false
 	}
-	var step engine.Command
+	var step proto.Command
 	if !o.Ordered && !o.Urgent && !o.Dropped.Load() {
 		step = p.stepBefore(o)
 	}
@@ -158,9 +158,9 @@ func (p *preparer) hold(o *command.Op) bool {
 	return true
 }
 
-func (p *preparer) want(step engine.Command) {
+func (p *preparer) want(step proto.Command) {
 	if p.steps == nil {
-		p.steps = map[string]engine.Command{}
+		p.steps = map[string]proto.Command{}
 	}
 	p.steps[string(step.AppendTo(nil))] = step
 }

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
-func do(t *testing.T, s *Session, c engine.Command, wait time.Duration) Reply {
+func do(t *testing.T, s *Session, c proto.Command, wait time.Duration) Reply {
 	t.Helper()
 	call, _ := NewCall(Proposal{Command: c.AppendTo(nil), Wait: wait}, InSyncZones)
 	r, err := s.Do(t.Context(), call)
@@ -28,18 +28,18 @@ func do(t *testing.T, s *Session, c engine.Command, wait time.Duration) Reply {
 //tier:unraced
 func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 	g := newGroup(t)
-	submit := func(s *Session, c engine.Command) <-chan Reply {
+	submit := func(s *Session, c proto.Command) <-chan Reply {
 		return g.submit(s, Proposal{Command: c.AppendTo(nil)})
 	}
-	configure := func(excluded ...string) engine.Command {
-		return &engine.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &engine.GroupSettings{Ordered: true, ExcludeDeployments: excluded}}
+	configure := func(excluded ...string) proto.Command {
+		return &proto.GroupSet{Topic: "t", Group: "g", Create: true, Settings: &proto.GroupSettings{Ordered: true, ExcludeDeployments: excluded}}
 	}
-	message := func(key, deployment string) engine.NewMessage {
-		return engine.NewMessage{Retention: time.Hour, Deployment: deployment, Headers: []engine.Header{{Name: engine.HeaderKey, Value: key}}}
+	message := func(key, deployment string) proto.NewMessage {
+		return proto.NewMessage{Retention: time.Hour, Deployment: deployment, Headers: []proto.Header{{Name: proto.HeaderKey, Value: key}}}
 	}
 	<-submit(g.local, configure())
 	for key := 0; key < 10_000; {
-		p := &engine.Publish{Topic: "t"}
+		p := &proto.Publish{Topic: "t"}
 		for ; len(p.Messages) < 100; key++ {
 			p.Messages = append(p.Messages, message(strconv.Itoa(key), "old"), message(strconv.Itoa(key), "new"))
 		}
@@ -47,9 +47,9 @@ func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 	}
 	for i, wait := range []time.Duration{0, time.Minute} {
 		s, name := []*Session{g.local, g.remote}[i], "round"+strconv.Itoa(i)
-		<-submit(s, &engine.Publish{Topic: "t", Messages: []engine.NewMessage{message(name, "new")}})
+		<-submit(s, &proto.Publish{Topic: "t", Messages: []proto.NewMessage{message(name, "new")}})
 		changed := submit(s, configure(name))
-		receive := &engine.Receive{Topic: "t", Group: "g", Deployment: "new", Max: 10, Visibility: time.Minute, Park: wait > 0}
+		receive := &proto.Receive{Topic: "t", Group: "g", Deployment: "new", Max: 10, Visibility: time.Minute, Park: wait > 0}
 		r := do(t, s, receive, wait)
 		c := <-changed
 		if len(r.Deliveries) != 1 || r.Index < c.Index+3 {
@@ -64,8 +64,8 @@ type slowIndex struct{ handle.Indexes }
 var keyedTopics = large.Topics{"": large.Keyed, "t": large.Keyed}
 
 func (slowIndex) LargeTopics() large.Topics { return keyedTopics }
-func (slowIndex) Preparation(receive []byte, _ int64, _ bool) engine.Command {
-	return &engine.GroupSet{Topic: "t", Group: "g" + string(receive)}
+func (slowIndex) Preparation(receive []byte, _ int64, _ bool) proto.Command {
+	return &proto.GroupSet{Topic: "t", Group: "g" + string(receive)}
 }
 
 func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
@@ -73,7 +73,7 @@ func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
 	steps := map[string]bool{}
 	for range 3 {
 		for _, group := range "aaaabaac" {
-			p.hold(&command.Op{Request: command.Request{Kind: engine.CmdReceive, Bytes: []byte{byte(group)}}})
+			p.hold(&command.Op{Request: command.Request{Kind: proto.CmdReceive, Bytes: []byte{byte(group)}}})
 		}
 		steps[string(p.endEntry().Bytes)] = true
 	}
@@ -84,12 +84,12 @@ func TestGroupsTakeTurnsAtPreparation(t *testing.T) {
 
 func TestWaitForAnIndexEnds(t *testing.T) {
 	for want, o := range map[string]*command.Op{"deferred": {Session: 1}, "waiting": {WaitUntil: time.Unix(1, 0)}, "proposed": {Repeat: true}} {
-		var now engine.Stamp
+		var now proto.Stamp
 		got := ""
 		p := &preparer{indexes: slowIndex{}, large: keyedTopics, now: func() int64 { return now.Cluster }, enqueue: func(*command.Op) {}}
 		p.wait = func(*command.Op) { got = "waiting" }
-		o.Receive = &engine.Receive{}
-		o.Kind, o.From = engine.CmdReceive, command.OriginFunc(func(*command.Op, command.Outcome) { got = "deferred" })
+		o.Receive = &proto.Receive{}
+		o.Kind, o.From = proto.CmdReceive, command.OriginFunc(func(*command.Op, command.Outcome) { got = "deferred" })
 		for ; got == "" && now.Cluster < 2*preparationMax; now.Cluster += 100 {
 			if held := p.hold(o); held {
 				p.endEntry().End(command.Outcome{})
@@ -109,26 +109,26 @@ type lateIndex struct {
 	now atomic.Int64
 }
 
-func (x *lateIndex) Preparation([]byte, int64, bool) engine.Command {
+func (x *lateIndex) Preparation([]byte, int64, bool) proto.Command {
 	if x.now.Add(1000)%10_000 == 0 {
 		return nil
 	}
-	return &engine.Tick{}
+	return &proto.Tick{}
 }
 
 func TestReceiveOutlastsItsSequenceNumbers(t *testing.T) {
 	g := newGroup(t)
 	x := &lateIndex{slowIndex: slowIndex{handle.Of(g.leader.env.Engine)}}
 	replaced := make(chan struct{})
-	g.leader.Urge(&engine.Tick{}, func(bool) { // on the batcher's goroutine
+	g.leader.Urge(&proto.Tick{}, func(bool) { // on the batcher's goroutine
 		g.leader.batcher.preparer.indexes, g.leader.batcher.preparer.now = x, x.now.Load
 		close(replaced)
 	})
 	<-replaced
 	for _, s := range []*Session{g.local, g.remote} {
-		do(t, s, &engine.Publish{Topic: "t", Messages: make([]engine.NewMessage, 1)}, 0)
+		do(t, s, &proto.Publish{Topic: "t", Messages: make([]proto.NewMessage, 1)}, 0)
 		first := s.LowestNumber()
-		r := do(t, s, &engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}, 0)
+		r := do(t, s, &proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Hour}, 0)
 		if numbers := s.LowestNumber() - first; len(r.Deliveries) != 1 || numbers < 3 {
 			t.Errorf("%d deliveries under %d sequence numbers", len(r.Deliveries), numbers)
 		}
@@ -138,9 +138,9 @@ func TestReceiveOutlastsItsSequenceNumbers(t *testing.T) {
 // failMany leaves n thousand retries that are due.
 func failMany(t *testing.T, s *Session, topic string, n int) {
 	for range n {
-		do(t, s, &engine.Publish{Topic: topic, Messages: make([]engine.NewMessage, 1000)}, 0)
-		release := &engine.Settle{Topic: topic, Group: "g", Op: engine.Release}
-		for _, d := range do(t, s, &engine.Receive{Topic: topic, Group: "g", Max: 1000, Visibility: time.Hour}, 0).Deliveries {
+		do(t, s, &proto.Publish{Topic: topic, Messages: make([]proto.NewMessage, 1000)}, 0)
+		release := &proto.Settle{Topic: topic, Group: "g", Op: proto.Release}
+		for _, d := range do(t, s, &proto.Receive{Topic: topic, Group: "g", Max: 1000, Visibility: time.Hour}, 0).Deliveries {
 			release.Receipts = append(release.Receipts, d.Receipt)
 		}
 		do(t, s, release, 0)
@@ -151,8 +151,8 @@ func TestReceiveDeliversBehindTrimmedRetries(t *testing.T) {
 	g := newGroup(t)
 	for topic, s := range map[string]*Session{"local": g.local, "remote": g.remote} {
 		failMany(t, g.local, topic, 9)
-		do(t, s, &engine.StreamTrim{Key: topic, Trim: engine.Trim{By: engine.TrimMaxLen, MaxLen: 1}}, 0)
-		if r := do(t, s, &engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}, 0); len(r.Deliveries) != 1 {
+		do(t, s, &proto.StreamTrim{Key: topic, Trim: proto.Trim{By: proto.TrimMaxLen, MaxLen: 1}}, 0)
+		if r := do(t, s, &proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}, 0); len(r.Deliveries) != 1 {
 			t.Errorf("%s: %+v", topic, r)
 		}
 	}
@@ -163,9 +163,9 @@ func TestCommandsWaitForACleanup(t *testing.T) {
 	g := newGroup(t)
 	for topic, wait := range map[string]time.Duration{"at-once": 0, "long-poll": time.Minute, "short-poll": time.Microsecond} {
 		failMany(t, g.local, topic, 80)
-		lowered := do(t, g.local, &engine.GroupSet{Topic: topic, Group: "g", Settings: &engine.GroupSettings{MaxDeliveries: 5}}, 0)
-		seek := do(t, g.remote, &engine.GroupSet{Topic: topic, Group: "g", Seek: true}, 0)
-		r := do(t, g.local, &engine.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}, wait)
+		lowered := do(t, g.local, &proto.GroupSet{Topic: topic, Group: "g", Settings: &proto.GroupSettings{MaxDeliveries: 5}}, 0)
+		seek := do(t, g.remote, &proto.GroupSet{Topic: topic, Group: "g", Seek: true}, 0)
+		r := do(t, g.local, &proto.Receive{Topic: topic, Group: "g", Max: 1, Visibility: time.Hour}, wait)
 		if seek.Index < lowered.Index+4 || len(r.Deliveries) != 1 || r.Deliveries[0].Count != 1 || r.Deliveries[0].Receipt.Offset != 0 {
 			t.Errorf("%s: changes in entries %d and %d, then %+v", topic, lowered.Index, seek.Index, r.Deliveries)
 		}
@@ -184,11 +184,11 @@ func (g *largeGroup) BusyTopics(int64) []string    { return g.busy }
 func (*largeGroup) MustWait(trait.Use, int64) bool { return true }
 
 func TestCommandWaitsFromTheProposalOfASeekToTheEndOfItsCleanup(t *testing.T) {
-	commands := func(topic string) []engine.Command {
-		return []engine.Command{
-			&engine.GroupSet{Topic: topic}, &engine.GroupOverride{Topic: topic}, &engine.Parked{Topic: topic, Op: engine.Drop},
-			&engine.Hold{Topic: topic, Visibility: time.Second, Publish: &engine.Publish{Topic: topic, Messages: make([]engine.NewMessage, 1)}},
-			&engine.StreamReadGroup{Streams: []engine.StreamPosition{{Key: topic}}}, &engine.StreamClaim{Key: topic},
+	commands := func(topic string) []proto.Command {
+		return []proto.Command{
+			&proto.GroupSet{Topic: topic}, &proto.GroupOverride{Topic: topic}, &proto.Parked{Topic: topic, Op: proto.Drop},
+			&proto.Hold{Topic: topic, Visibility: time.Second, Publish: &proto.Publish{Topic: topic, Messages: make([]proto.NewMessage, 1)}},
+			&proto.StreamReadGroup{Streams: []proto.StreamPosition{{Key: topic}}}, &proto.StreamClaim{Key: topic},
 		}
 	}
 	op := func(i int, topic string) *command.Op {

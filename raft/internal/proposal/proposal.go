@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
@@ -34,7 +35,7 @@ type Proposal struct {
 	// Command is an encoded engine command. The caller must not change it afterwards.
 	Command []byte
 	Require Require
-	// Wait makes an engine.Receive or engine.BlockingCall that finds nothing wait this long for something to be delivered.
+	// Wait makes an proto.Receive or proto.BlockingCall that finds nothing wait this long for something to be delivered.
 	Wait time.Duration
 	// Stop, when closed, ends a long poll cleanly: Propose returns the delivered messages, or none, as soon as that is certain.
 	// Cancelling the context instead may leave the outcome unknown.
@@ -75,7 +76,7 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 	}
 	wait := p.Wait > 0 && o.Receive != nil || o.PopKeys != nil
 	if o.Receive != nil && o.Receive.Park != wait {
-		cmd, err := engine.WithPark(p.Command, wait)
+		cmd, err := proto.WithPark(p.Command, wait)
 		if err != nil {
 			return nil, errs.From(err)
 		}
@@ -90,22 +91,22 @@ func NewCall(p Proposal, publishes Require) (*Call, error) {
 }
 
 // Kind returns the kind of the command.
-func (c *Call) Kind() engine.Kind { return c.first.Kind }
+func (c *Call) Kind() proto.Kind { return c.first.Kind }
 
 // Outcome returns the reply or the error of a call that has ended. The reply can be that of any attempt, so only
 // Reply.Bare tells whether it still needs Leader.Load.
 func (c *Call) Outcome() (*Reply, *errs.Error) { return c.reply, c.err }
 
 // Load loads the payloads of the messages in a command's result.
-func Load(eng *engine.Engine, kind engine.Kind, r *engine.Result) error {
+func Load(eng *engine.Engine, kind proto.Kind, r *proto.Result) error {
 	err := eng.LoadResult(r)
 	switch {
 	case err == nil:
 		return nil
 	case errs.CodeOf(err) == errs.MessageNotFound:
 		// Drop the messages that have since expired or been removed, and deliver the others.
-		r.Deliveries = slices.DeleteFunc(r.Deliveries, func(d engine.Delivery) bool { return d.Gone })
-		if kind == engine.CmdReceiveID {
+		r.Deliveries = slices.DeleteFunc(r.Deliveries, func(d proto.Delivery) bool { return d.Gone })
+		if kind == proto.CmdReceiveID {
 			r.Code = errs.MessageNotFound
 		}
 		return nil

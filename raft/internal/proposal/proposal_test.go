@@ -3,19 +3,19 @@ package proposal
 import (
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestOnlyConsumersWaitForJustAMajority(t *testing.T) {
-	destroy, ack := &engine.StreamGroup{Op: engine.GroupDestroy, Key: "k", Group: "g"}, &engine.StreamAck{Key: "k", Group: "g"}
-	for want, commands := range map[Require][]engine.Command{
+	destroy, ack := &proto.StreamGroup{Op: proto.GroupDestroy, Key: "k", Group: "g"}, &proto.StreamAck{Key: "k", Group: "g"}
+	for want, commands := range map[Require][]proto.Command{
 		InSyncZones: {
-			&engine.Document{Table: "acl", Key: "alice"}, &engine.TopicSet{Topic: "k"}, &engine.GroupSet{Topic: "k", Group: "g"},
-			&engine.TopicDelete{Topic: "k"}, &engine.GroupDelete{Topic: "k", Group: "g"}, &engine.Purge{Topic: "k"},
-			destroy, &engine.StreamGroup{Op: engine.GroupSetID, Key: "k", Group: "g"},
-			&engine.Exec{Ops: []engine.ExecOp{{Command: ack}, {Command: destroy}}},
+			&proto.Document{Table: "acl", Key: "alice"}, &proto.TopicSet{Topic: "k"}, &proto.GroupSet{Topic: "k", Group: "g"},
+			&proto.TopicDelete{Topic: "k"}, &proto.GroupDelete{Topic: "k", Group: "g"}, &proto.Purge{Topic: "k"},
+			destroy, &proto.StreamGroup{Op: proto.GroupSetID, Key: "k", Group: "g"},
+			&proto.Exec{Ops: []proto.ExecOp{{Command: ack}, {Command: destroy}}},
 		},
-		Majority: {ack, &engine.Exec{Ops: []engine.ExecOp{{Command: ack}}}},
+		Majority: {ack, &proto.Exec{Ops: []proto.ExecOp{{Command: ack}}}},
 	} {
 		for _, cmd := range commands {
 			for _, publishes := range []Require{InSyncZones, AllZones} {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
@@ -53,26 +53,26 @@ const AbandonedMax = 30 * time.Second
 // Route identifies the current leader, to which commands are sent.
 type Route struct {
 	// Node is the leader, or empty if none is known.
-	Node engine.NodeID
+	Node proto.NodeID
 	Term uint64
 }
 
 // sender delivers commands to the leader. Its methods are called without locks held and do not block.
 type sender interface {
 	// send sends commands. It returns false if none was sent.
-	send(to engine.NodeID, ops []*command.Op) bool
+	send(to proto.NodeID, ops []*command.Op) bool
 	// withdraw tells the leader that nobody waits for the command any more.
-	withdraw(to engine.NodeID, o *command.Op)
+	withdraw(to proto.NodeID, o *command.Op)
 }
 
 // Session is a client session. It numbers this process's commands and resends each until its outcome is known.
 type Session struct {
 	// self is this node's ID, and name the session's name in the replicated state.
-	self, name engine.NodeID
+	self, name proto.NodeID
 	sender     sender
 	now        func() time.Time
 	// release releases the messages that an abandoned receive leased.
-	release  func(receive []byte, deliveries []engine.Delivery)
+	release  func(receive []byte, deliveries []proto.Delivery)
 	bytesMax int64
 	// busyMarks, if set, returns how often the leader has announced in the log that it is busy with scripts or large transactions. marks is
 	// the count at the last check, and is used only by Run.
@@ -89,7 +89,7 @@ type Session struct {
 	}
 
 	mu      sync.Mutex
-	id      engine.IntakeID // the replicated session ID; 0 until the session is open
+	id      proto.IntakeID // the replicated session ID; 0 until the session is open
 	route   Route
 	closing *errs.Error // once set, new calls fail with this error
 	// calls is a ring buffer of the outstanding commands, with sequence numbers lowest to next-1.
@@ -133,8 +133,8 @@ type Call struct {
 	origin *origin.Client
 
 	// sentTo is the node that has the call's current attempt, or empty if none does. The session's lock guards it and the following fields.
-	sentTo   engine.NodeID
-	session  engine.IntakeID
+	sentTo   proto.NodeID
+	session  proto.IntakeID
 	sent     int  // number of times the call was sent
 	proposed bool // may have been proposed
 	isHeld   bool
@@ -167,9 +167,9 @@ type Call struct {
 	err    *errs.Error
 }
 
-func newSession(self engine.NodeID, s sender, now func() time.Time, bytesMax int64) *Session {
+func newSession(self proto.NodeID, s sender, now func() time.Time, bytesMax int64) *Session {
 	return &Session{self: self, name: self, sender: s, now: now, bytesMax: bytesMax, slice: longpoll.SliceMax, calls: make([]*Call, 256), lowest: 1, next: 1,
-		kick: make(chan struct{}, 1), release: func([]byte, []engine.Delivery) {}}
+		kick: make(chan struct{}, 1), release: func([]byte, []proto.Delivery) {}}
 }
 
 // unlock releases the session's lock, and then notifies the callers of the calls that finished under it.
@@ -303,7 +303,7 @@ func (s *Session) pumpLocked() {
 }
 
 // sendAll sends commands to the leader. If that fails, they wait for a retry.
-func (s *Session) sendAll(to engine.NodeID, ops []*command.Op) {
+func (s *Session) sendAll(to proto.NodeID, ops []*command.Op) {
 	pause.Point("session: send")
 	if s.sender.send(to, ops) {
 		return
@@ -444,7 +444,7 @@ func (s *Session) findLocked(number uint64) *Call {
 
 // sessionChanged reports whether call c may have been applied under an earlier session ID, so that the engine could not deduplicate a
 // retry.
-func (c *Call) sessionChanged(id engine.IntakeID) bool { return c.proposed && c.session != id }
+func (c *Call) sessionChanged(id proto.IntakeID) bool { return c.proposed && c.session != id }
 
 // sendLocked builds c's next attempt, addressed to the current leader.
 func (s *Session) sendLocked(c *Call) *command.Op {
@@ -480,7 +480,7 @@ func (s *Session) sendLocked(c *Call) *command.Op {
 }
 
 // sendOne sends one command to the leader. If that fails, it waits for a retry.
-func (s *Session) sendOne(to engine.NodeID, o *command.Op) {
+func (s *Session) sendOne(to proto.NodeID, o *command.Op) {
 	s.sendAll(to, o.Alone())
 }
 
@@ -538,7 +538,7 @@ func (s *Session) endLocked(c *Call, reply *Reply, err *errs.Error) {
 
 // valueBytes is the size of the Valkey replies in a result. The engine keeps them until the session's lowest outstanding sequence number
 // has passed the command.
-func valueBytes(r *engine.Result) int {
+func valueBytes(r *proto.Result) int {
 	if r.Stream == nil {
 		return 0
 	}
@@ -705,7 +705,7 @@ func (s *Session) closedLocked(c *Call) {
 func (s *Session) endWait(c *Call) {
 	pause.Point("session: end wait")
 	s.mu.Lock()
-	var to engine.NodeID
+	var to proto.NodeID
 	var o *command.Op
 	if s.findLocked(c.number) == c && c.abandoned.IsZero() && !c.waitUntil.IsZero() {
 		to, o = s.endWaitLocked(c)
@@ -717,7 +717,7 @@ func (s *Session) endWait(c *Call) {
 }
 
 // endWaitLocked ends a long poll early. It returns the attempt that the caller must cancel, and the node that has it.
-func (s *Session) endWaitLocked(c *Call) (to engine.NodeID, o *command.Op) {
+func (s *Session) endWaitLocked(c *Call) (to proto.NodeID, o *command.Op) {
 	c.stopped = true
 	switch {
 	case c.isHeld && !c.proposed:
@@ -748,7 +748,7 @@ func (s *Session) abandon(c *Call) {
 }
 
 // giveUpLocked ends a call before its outcome is known, and returns the attempt that the caller must cancel and the node that has it.
-func (s *Session) giveUpLocked(c *Call) (to engine.NodeID, o *command.Op) {
+func (s *Session) giveUpLocked(c *Call) (to proto.NodeID, o *command.Op) {
 	var err *errs.Error
 	possible := !c.takeBackLocked()
 	switch {
@@ -799,7 +799,7 @@ func (s *Session) SetRoute(r Route) {
 	syncutil.Signal(s.kick)
 }
 
-func (s *Session) opened(id engine.IntakeID) {
+func (s *Session) opened(id proto.IntakeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.id = id
@@ -809,7 +809,7 @@ func (s *Session) opened(id engine.IntakeID) {
 
 // A withdrawal is a command to take back from the node it was sent to, once the session's mutex is released.
 type withdrawal struct {
-	to engine.NodeID
+	to proto.NodeID
 	o  *command.Op
 }
 

@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -14,12 +14,12 @@ import (
 
 // SessionOptions configure a Session.
 type SessionOptions struct {
-	Self engine.NodeID
+	Self proto.NodeID
 	// Leader accepts the commands while this node leads. Otherwise they are forwarded over Mesh.
 	Leader *Leader
 	Mesh   *peer.Mesh
 	// Release releases the messages leased by a receive whose caller has gone.
-	Release func(receive []byte, deliveries []engine.Delivery)
+	Release func(receive []byte, deliveries []proto.Delivery)
 	// BytesMax limits the total size of the outstanding commands.
 	BytesMax int64
 	// ParkSlice, if not zero, overrides how long a long poll waits before it is resent under a new sequence number.
@@ -50,11 +50,11 @@ func (s *Session) KeepAlive(every time.Duration) {
 
 // Tick sends an empty command, which advances the state's time on every node. It does not wait for the result.
 func (s *Session) Tick() {
-	s.submit(&Call{first: command.Op{Request: command.OwnRequest(&engine.Tick{})}, notify: func(*Call) {}})
+	s.submit(&Call{first: command.Op{Request: command.OwnRequest(&proto.Tick{})}, notify: func(*Call) {}})
 }
 
 // ID returns the session's ID in the replicated state, or 0 while it is not open.
-func (s *Session) ID() engine.IntakeID {
+func (s *Session) ID() proto.IntakeID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.id
@@ -78,7 +78,7 @@ func (s *Session) Open(r Route) {
 		s.opening.number = binary.LittleEndian.Uint64(b[:]) | 1
 	}
 	s.opening.route, s.opening.next = r, now.Add(250*time.Millisecond)
-	cmd := &engine.OpenIntake{Node: s.name, Nonce: s.opening.number}
+	cmd := &proto.OpenIntake{Node: s.name, Nonce: s.opening.number}
 	o := &command.Op{Request: command.OwnRequest(cmd), Repeat: true}
 	o.From = command.OriginFunc(func(o *command.Op, out command.Outcome) {
 		if out.Kind == command.Replied && o.Reply.Code == errs.OK && o.Reply.Intake != 0 {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -25,15 +25,15 @@ type fakeCluster struct {
 
 	mu      sync.Mutex
 	rnd     *rand.Rand
-	leader  engine.NodeID
-	applied map[uint64]engine.MessageID // number → what it made
+	leader  proto.NodeID
+	applied map[uint64]proto.MessageID // number → what it made
 	lowest  uint64
 	next    uint64
 	late    []func()
 	dropped int
 }
 
-func (f *fakeCluster) send(to engine.NodeID, ops []*command.Op) bool {
+func (f *fakeCluster) send(to proto.NodeID, ops []*command.Op) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.rnd.IntN(10) == 0 {
@@ -45,10 +45,10 @@ func (f *fakeCluster) send(to engine.NodeID, ops []*command.Op) bool {
 	return true
 }
 
-func (f *fakeCluster) withdraw(engine.NodeID, *command.Op) {}
+func (f *fakeCluster) withdraw(proto.NodeID, *command.Op) {}
 
 // handle is what happens to an op at a node, some time after it was sent.
-func (f *fakeCluster) handle(to engine.NodeID, o *command.Op) {
+func (f *fakeCluster) handle(to proto.NodeID, o *command.Op) {
 	if o.Phase.Load() == command.Withdrawn {
 		return
 	}
@@ -74,10 +74,10 @@ func (f *fakeCluster) handle(to engine.NodeID, o *command.Op) {
 		id, again := f.applied[o.Number]
 		if !again {
 			f.next++
-			id = engine.MessageID{Index: f.next}
+			id = proto.MessageID{Index: f.next}
 			f.applied[o.Number] = id
 		}
-		o.Reply.Result = engine.Result{Repeat: again, Original: id}
+		o.Reply.Result = proto.Result{Repeat: again, Original: id}
 	}
 	lost := f.rnd.IntN(5) == 0
 	f.dropped++
@@ -102,7 +102,7 @@ func (f *fakeCluster) step() {
 	change := f.rnd.IntN(30) == 0
 	var r Route
 	if change {
-		f.leader = []engine.NodeID{"self", "b", "c"}[f.rnd.IntN(3)]
+		f.leader = []proto.NodeID{"self", "b", "c"}[f.rnd.IntN(3)]
 		r = Route{Node: f.leader, Term: uint64(f.rnd.IntN(1000))}
 	}
 	f.mu.Unlock()
@@ -119,7 +119,7 @@ func (f *fakeCluster) step() {
 // the lowest number never passes one whose outcome is awaited.
 func TestSessionDoesEachCommandOnce(t *testing.T) {
 	seed := testenv.Seed(t)
-	f := &fakeCluster{t: t, rnd: rand.New(rand.NewPCG(seed, 3)), applied: make(map[uint64]engine.MessageID)}
+	f := &fakeCluster{t: t, rnd: rand.New(rand.NewPCG(seed, 3)), applied: make(map[uint64]proto.MessageID)}
 	var clock sync.Mutex
 	now := time.Unix(0, 0)
 	f.in = newSession("self", f, func() time.Time {
@@ -132,11 +132,11 @@ func TestSessionDoesEachCommandOnce(t *testing.T) {
 	const callers, each = 20, 100
 	var wg sync.WaitGroup
 	var mu sync.Mutex
-	effects := make(map[engine.MessageID]string)
+	effects := make(map[proto.MessageID]string)
 	for k := range callers {
 		wg.Go(func() {
 			for i := range each {
-				c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdPublish}}}
+				c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdPublish}}}
 				r, err := f.in.Do(context.Background(), c)
 				if err != nil {
 					t.Errorf("caller %d, command %d: %v", k, i, err)
@@ -177,14 +177,14 @@ type quietSender struct {
 	withdrawn []*command.Op
 }
 
-func (s *quietSender) send(_ engine.NodeID, ops []*command.Op) bool {
+func (s *quietSender) send(_ proto.NodeID, ops []*command.Op) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ops = append(s.ops, ops...)
 	return true
 }
 
-func (s *quietSender) withdraw(_ engine.NodeID, o *command.Op) {
+func (s *quietSender) withdraw(_ proto.NodeID, o *command.Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.withdrawn = append(s.withdrawn, o)
@@ -213,7 +213,7 @@ func TestSessionOutcomeAtTheDeadline(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSession("self", &quietSender{}, time.Now, 1<<20)
 			c.prep(s)
-			_, err := s.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdPublish}}})
+			_, err := s.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdPublish}}})
 			if err == nil || err.Code != c.want {
 				t.Fatalf("got %v, want %v", err, c.want)
 			}
@@ -235,7 +235,7 @@ func TestSessionDeadline(t *testing.T) {
 	stop := make(chan struct{})
 	defer close(stop)
 	go s.Run(stop)
-	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdPublish}}, deadline: time.Now().Add(10 * time.Millisecond)}
+	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdPublish}}, deadline: time.Now().Add(10 * time.Millisecond)}
 	if _, err := s.Do(context.Background(), c); err == nil || err.Code != errs.OutcomeUnknown || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
@@ -245,13 +245,13 @@ func TestSessionDeadline(t *testing.T) {
 func TestSessionReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 	s := &quietSender{}
 	in := newSession("self", s, time.Now, 1<<20)
-	var released []engine.Delivery
-	in.release = func(_ []byte, ds []engine.Delivery) { released = append(released, ds...) }
+	var released []proto.Delivery
+	in.release = func(_ []byte, ds []proto.Delivery) { released = append(released, ds...) }
 	in.opened(1)
 	in.SetRoute(Route{Node: "b"})
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
-	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: time.Now()}}, waitUntil: time.Now().Add(time.Hour)}
+	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive, Since: time.Now()}}, waitUntil: time.Now().Add(time.Hour)}
 	if _, err := in.Do(over, c); err == nil || err.Code != errs.OutcomeUnknown {
 		t.Fatalf("got %v", err)
 	}
@@ -259,7 +259,7 @@ func TestSessionReleasesWhatAnAbandonedReceiveWasGiven(t *testing.T) {
 	if len(s.withdrawn) != 1 || s.withdrawn[0] != o || in.Outstanding() != 1 {
 		t.Fatalf("withdrawn %v, outstanding %d", s.withdrawn, in.Outstanding())
 	}
-	o.Reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
+	o.Reply.Result.Deliveries = []proto.Delivery{{Count: 1}}
 	o.End(command.Outcome{Kind: command.Replied})
 	if len(released) != 1 || in.Outstanding() != 0 {
 		t.Fatalf("released %v, outstanding %d", released, in.Outstanding())
@@ -277,14 +277,14 @@ func TestSessionStopsWaiting(t *testing.T) {
 		{"held", func(*Session) {}, nil, 0},
 		{"nothing given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *command.Op) { o.End(command.Outcome{Kind: command.StillWaiting}) }, 0},
 		{"given", func(s *Session) { s.SetRoute(Route{Node: "b"}) }, func(o *command.Op) {
-			o.Reply.Result.Deliveries = []engine.Delivery{{Count: 1}}
+			o.Reply.Result.Deliveries = []proto.Delivery{{Count: 1}}
 			o.End(command.Outcome{Kind: command.Replied})
 		}, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := &quietSender{}
 			in := newSession("self", s, time.Now, 1<<20)
-			in.release = func([]byte, []engine.Delivery) { t.Error("released what the caller was given") }
+			in.release = func([]byte, []proto.Delivery) { t.Error("released what the caller was given") }
 			in.opened(1)
 			c.prep(in)
 			stop := make(chan struct{})
@@ -294,7 +294,7 @@ func TestSessionStopsWaiting(t *testing.T) {
 			}
 			got := make(chan answer, 1)
 			go func() {
-				r, err := in.Do(context.Background(), &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: time.Now()}}, stop: stop,
+				r, err := in.Do(context.Background(), &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive, Since: time.Now()}}, stop: stop,
 					waitUntil: time.Now().Add(time.Hour)})
 				got <- answer{r, err}
 			}()
@@ -324,7 +324,7 @@ func TestSessionTakesNoOldWordForNothing(t *testing.T) {
 	in := newSession("self", s, func() time.Time { return now }, 1<<20)
 	in.opened(1)
 	in.SetRoute(Route{Node: "b"})
-	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: now}}, waitUntil: now}
+	c := &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive, Since: now}}, waitUntil: now}
 	var got []*Reply
 	c.notify = func(c *Call) { got = append(got, c.reply) }
 	in.submit(c)
@@ -343,7 +343,7 @@ func TestSessionTakesNoOldWordForNothing(t *testing.T) {
 
 // waitingCall is a receive that waits for a minute.
 func waitingCall(now time.Time, notify func(*Call)) *Call {
-	return &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive, Since: now}}, waitUntil: now.Add(time.Minute), notify: notify}
+	return &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive, Since: now}}, waitUntil: now.Add(time.Minute), notify: notify}
 }
 
 // A receive that waits gets a new number with each slice, so that the lowest one rises, and keeps its place. It is brought to
@@ -385,11 +385,11 @@ func TestSessionRenewsWhatHoldsTooMuchBack(t *testing.T) {
 		return len(s.withdrawn)
 	}
 	in.submit(waitingCall(time.Now(), func(*Call) { t.Error("the receive has ended") }))
-	in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive}}, notify: func(*Call) {}})
+	in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive}}, notify: func(*Call) {}})
 	if n := renewed(); n != 0 {
 		t.Fatal("renewed for nothing")
 	}
-	s.sent()[1].Reply.Deliveries = make([]engine.Delivery, heldBackMax)
+	s.sent()[1].Reply.Deliveries = make([]proto.Delivery, heldBackMax)
 	s.sent()[1].End(command.Outcome{Kind: command.Replied})
 	if n := renewed(); n != 1 || s.withdrawn[0] != s.sent()[0] {
 		t.Fatalf("%d receives are renewed", n)
@@ -403,7 +403,7 @@ func TestSessionRenewsWhatHoldsTooMuchBack(t *testing.T) {
 	}
 	// Before the numbers run out it is renewed whoever's turn it is.
 	for range limits.IntakeOpenMax / 2 {
-		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdReceive}}, notify: func(*Call) {}})
+		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdReceive}}, notify: func(*Call) {}})
 		s.ops[len(s.ops)-1].End(command.Outcome{Kind: command.Replied})
 	}
 	if in.renew(4); len(s.withdrawn) != 2 {
@@ -423,7 +423,7 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	submitted, done := 0, 0
 	submit := func() {
 		submitted++
-		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdSettle}}, ordered: submitted%2 == 0, notify: func(c *Call) {
+		in.submit(&Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdSettle}}, ordered: submitted%2 == 0, notify: func(c *Call) {
 			if c.err != nil {
 				t.Fatalf("command %d of %d: %v", c.number, submitted, c.err)
 			}
@@ -459,7 +459,7 @@ func TestSessionKeepsNearTheLowestNumber(t *testing.T) {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
 	for code := errs.OK; code != errs.Overloaded; {
-		_, err := in.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: engine.CmdSettle}}})
+		_, err := in.Do(over, &Call{first: command.Op{Request: command.Request{Bytes: []byte("x"), Kind: proto.CmdSettle}}})
 		if code = err.Code; in.next-in.lowest > 2*limits.IntakeOpenMax {
 			t.Fatal("numbers without end")
 		}

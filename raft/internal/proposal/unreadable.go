@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -24,12 +24,12 @@ const (
 )
 
 // Load loads the payloads in the result of a call that this node has applied as the leader.
-func (l *Leader) Load(c *Call, r *engine.Result) error { return l.load(&c.first.Request, r) }
+func (l *Leader) Load(c *Call, r *proto.Result) error { return l.load(&c.first.Request, r) }
 
 // load loads the payloads in a command's result. A receive returns the messages that can be read,
 // and fails if there are none. The others are taken back, because a delivery that counts would
 // bring them closer to being dropped or dead-lettered unseen.
-func (l *Leader) load(q *command.Request, r *engine.Result) error {
+func (l *Leader) load(q *command.Request, r *proto.Result) error {
 	pause.Point("payloads: load")
 	err := Load(l.env.Engine, q.Kind, r)
 	if r.Stream != nil {
@@ -42,15 +42,15 @@ func (l *Leader) load(q *command.Request, r *engine.Result) error {
 		return nil
 	}
 	s := search{l: l, start: time.Now(), undone: true}
-	switch c, _ := engine.DecodeCommand(q.Bytes); c := c.(type) {
-	case *engine.Receive:
+	switch c, _ := proto.DecodeCommand(q.Bytes); c := c.(type) {
+	case *proto.Receive:
 		s.receive, s.delay = *c, integrity.RedeliveryDelay
 		r.Deliveries = s.keepReadable(r.Deliveries)
 		if len(r.Deliveries) == 0 && errors.Is(err, integrity.ErrUnavailable) && l.canSearch() {
 			r.Deliveries = s.run()
 		}
-	case *engine.ReceiveID: // without a delay: its caller chooses when to retry
-		s.receive = engine.Receive{Topic: c.Topic, Group: c.Group, Max: 1}
+	case *proto.ReceiveID: // without a delay: its caller chooses when to retry
+		s.receive = proto.Receive{Topic: c.Topic, Group: c.Group, Max: 1}
 		r.Deliveries = s.keepReadable(r.Deliveries)
 	default:
 		return err
@@ -66,7 +66,7 @@ func (l *Leader) load(q *command.Request, r *engine.Result) error {
 
 // checkParts returns an error if a part of a large message is unavailable. The caller loads the parts
 // later, so they are read here only while a pack is known to be damaged.
-func (l *Leader) checkParts(d *engine.Delivery) error {
+func (l *Leader) checkParts(d *proto.Delivery) error {
 	if d.Large == nil || !l.damaged() {
 		return nil
 	}
@@ -88,7 +88,7 @@ type search struct {
 	l     *Leader
 	start time.Time
 	// receive has a Max of 0 if the search only passes unreadable messages.
-	receive engine.Receive
+	receive proto.Receive
 	// delay is how long an unreadable message is held back.
 	delay time.Duration
 	// failed is the offset of the last unreadable message. Those in [from, to) are known to be unreadable.
@@ -98,7 +98,7 @@ type search struct {
 }
 
 // run repeats the receive until it gets a readable message or none at all.
-func (s *search) run() (found []engine.Delivery) {
+func (s *search) run() (found []proto.Delivery) {
 	for more := true; more && len(found) == 0 && s.undone && time.Since(s.start) < searchTimeout; {
 		found, more = s.step()
 	}
@@ -106,12 +106,12 @@ func (s *search) run() (found []engine.Delivery) {
 }
 
 // step receives the next run of unreadable messages, and reports whether the group had any message.
-func (s *search) step() (found []engine.Delivery, more bool) {
+func (s *search) step() (found []proto.Delivery, more bool) {
 	r := s.lease()
 	return s.keepReadable(r.Deliveries), len(r.Deliveries) > 0
 }
 
-func (s *search) lease() (r engine.Result) {
+func (s *search) lease() (r proto.Result) {
 	s.l.searching.Lock()
 	defer s.l.searching.Unlock()
 	next, guard := s.receive, s.l.batcher.env.guard
@@ -127,8 +127,8 @@ func (s *search) lease() (r engine.Result) {
 }
 
 // keepReadable returns as many readable messages as the receive asks for, and takes back the others.
-func (s *search) keepReadable(ds []engine.Delivery) (readable []engine.Delivery) {
-	var unreadable, surplus []engine.Receipt
+func (s *search) keepReadable(ds []proto.Delivery) (readable []proto.Delivery) {
+	var unreadable, surplus []proto.Receipt
 	var entry uint64 // the log entry of the last unreadable block, which is not tried again
 	for i := range ds {
 		d := &ds[i]
@@ -150,10 +150,10 @@ func (s *search) keepReadable(ds []engine.Delivery) (readable []engine.Delivery)
 	return readable
 }
 
-func (s *search) takeBack(receipts []engine.Receipt, delay time.Duration) {
-	receipts = slices.DeleteFunc(receipts, func(r engine.Receipt) bool { return r.Epoch == 0 }) // a peek leases nothing
+func (s *search) takeBack(receipts []proto.Receipt, delay time.Duration) {
+	receipts = slices.DeleteFunc(receipts, func(r proto.Receipt) bool { return r.Epoch == 0 }) // a peek leases nothing
 	if len(receipts) > 0 {
-		r, applied := s.l.await(&engine.Settle{Topic: s.receive.Topic, Group: s.receive.Group, Op: engine.TakeBack, Visibility: delay, Receipts: receipts})
+		r, applied := s.l.await(&proto.Settle{Topic: s.receive.Topic, Group: s.receive.Group, Op: proto.TakeBack, Visibility: delay, Receipts: receipts})
 		s.undone = s.undone && applied && cmp.Or(r.Code, cmp.Or(r.Codes...)) == errs.OK
 	}
 }

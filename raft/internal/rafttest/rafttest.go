@@ -4,7 +4,7 @@ package rafttest
 import (
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Timeout limits every wait in a test. It only stops broken code from hanging, and asserts nothing about speed.
@@ -12,22 +12,22 @@ const Timeout = 2 * time.Minute
 
 // Publish makes a publish of one message for each body.
 func Publish(topic string, bodies ...string) []byte {
-	p := &engine.Publish{Topic: topic}
+	p := &proto.Publish{Topic: topic}
 	for _, b := range bodies {
-		p.Messages = append(p.Messages, engine.NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: []byte(b)})
+		p.Messages = append(p.Messages, proto.NewMessage{ContentType: "text/plain", Retention: time.Hour, Body: []byte(b)})
 	}
 	return p.AppendTo(nil)
 }
 
 // Receive makes a receive with a lease of a minute.
 func Receive(topic, group string, limit int) []byte {
-	r := &engine.Receive{Topic: topic, Group: group, Max: limit, Visibility: time.Minute}
+	r := &proto.Receive{Topic: topic, Group: group, Max: limit, Visibility: time.Minute}
 	return r.AppendTo(nil)
 }
 
 // Ack makes the acknowledgement of deliveries.
 func Ack(topic, group string, ds ...engine.Delivery) []byte {
-	s := &engine.Settle{Topic: topic, Group: group, Op: engine.Acknowledge}
+	s := &proto.Settle{Topic: topic, Group: group, Op: proto.Acknowledge}
 	for _, d := range ds {
 		s.Receipts = append(s.Receipts, d.Receipt)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -36,13 +37,13 @@ const (
 
 // Peer is what a running member of the node's cluster reports.
 type Peer struct {
-	ID   engine.NodeID
+	ID   proto.NodeID
 	Addr string
 	// Members is its latest configuration, and Leader the leader that it knows, if any.
-	Members map[engine.NodeID]string
-	Leader  engine.NodeID
+	Members map[proto.NodeID]string
+	Leader  proto.NodeID
 	// Voters are the voters among Members, or all of them if its release does not say.
-	Voters []engine.NodeID
+	Voters []proto.NodeID
 	// History describes its committed entries.
 	History []divergence.Point
 	// Lists is set if its applied, and so committed, configuration has this node.
@@ -364,7 +365,7 @@ func (r *repair) leave(ctx context.Context, peers []Peer) error {
 	if leader.Lists {
 		return waitError{errors.New("the removal of this node's incarnation is not committed")}
 	}
-	replaced := slices.ContainsFunc(slices.Collect(maps.Keys(leader.Members)), func(id engine.NodeID) bool { return datadir.NameOf(id) == r.Dir.Identity.Name })
+	replaced := slices.ContainsFunc(slices.Collect(maps.Keys(leader.Members)), func(id proto.NodeID) bool { return datadir.NameOf(id) == r.Dir.Identity.Name })
 	if !r.plan.Requested || replaced {
 		return errors.New("this node was removed from the cluster")
 	}
@@ -375,7 +376,7 @@ func (r *repair) leave(ctx context.Context, peers []Peer) error {
 
 // quorumWithout returns the leader, provided that a majority of its voters other than self follow it and agree with it on whether self
 // is a member.
-func quorumWithout(self engine.NodeID, peers []Peer) (Peer, error) {
+func quorumWithout(self proto.NodeID, peers []Peer) (Peer, error) {
 	for _, leader := range peers {
 		if leader.ID != leader.Leader {
 			continue

@@ -14,6 +14,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/directory"
@@ -51,7 +52,7 @@ type Origin struct {
 	Donors               []string
 	Placeholders, Intact bool
 	// Redundant, if set, is integrity.Sources.Redundant for a snapshot.
-	Redundant func(m engine.Meta, keepAlive func() error) error
+	Redundant func(m proto.Meta, keepAlive func() error) error
 }
 
 // unexported is what Raft passes from snapshots.Open to raftTransport.InstallSnapshot.
@@ -63,7 +64,7 @@ type unexported struct {
 // InstallSnapshot implements hraft.Transport. It exports each snapshot in the format of its receiver.
 func (t raftTransport) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddress, args *hraft.InstallSnapshotRequest,
 	resp *hraft.InstallSnapshotResponse, data io.Reader) error {
-	status, err := t.r.awaitRoom(engine.NodeID(id))
+	status, err := t.r.awaitRoom(proto.NodeID(id))
 	if err != nil {
 		return err
 	}
@@ -74,7 +75,7 @@ func (t raftTransport) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddre
 	} else if status.SnapshotDelta {
 		version = snapshotDelta
 	}
-	meta, stream, err := t.r.snaps.open(version, datadir.NameOf(engine.NodeID(id)))
+	meta, stream, err := t.r.snaps.open(version, datadir.NameOf(proto.NodeID(id)))
 	if err != nil {
 		return err
 	}
@@ -91,7 +92,7 @@ func (t raftTransport) InstallSnapshot(id hraft.ServerID, addr hraft.ServerAddre
 
 // awaitRoom returns a follower's status once that shows no lack of room, or after shortageRetry. It
 // waits for a connection first, so that nothing is exported for a node that is down.
-func (r *Replica) awaitRoom(id engine.NodeID) (directory.Status, error) {
+func (r *Replica) awaitRoom(id proto.NodeID) (directory.Status, error) {
 	for start := time.Now(); ; {
 		status, _ := r.cfg.Directory.Get(id)
 		waited := time.Since(start)
@@ -155,7 +156,7 @@ func (r *Replica) leaderOrigin() Origin {
 			}
 			cancel()
 		}()
-		return r.cfg.Ask(ctx, engine.NodeID(id), SupplySubject, request)
+		return r.cfg.Ask(ctx, proto.NodeID(id), SupplySubject, request)
 	}
 	o := Origin{Supply: supply, Donors: r.cfg.Donors(), Intact: r.cfg.Intact()}
 	if r.cfg.Store.Peers != nil { // only a node that repairs can start without some of its payloads

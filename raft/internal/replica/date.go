@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/date"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/handle"
@@ -45,7 +45,7 @@ func (r *Replica) ServeDate([]byte) ([]byte, error) {
 }
 
 // SetDateKind returns the kind of the command that records the date, which package engine does not export.
-func (r *Replica) SetDateKind() engine.Kind { return r.date.store.SetDateKind() }
+func (r *Replica) SetDateKind() proto.Kind { return r.date.store.SetDateKind() }
 
 // ResetDate lowers the replicated wall time to the agreed date. This replica must be serving as leader.
 func (r *Replica) ResetDate(ctx context.Context) error {
@@ -67,7 +67,7 @@ func (r *Replica) ResetDate(ctx context.Context) error {
 }
 
 // bootstrap proposes a cluster's first command, whose timestamp becomes the agreed date. It does not block.
-func (d *dateKeeper) bootstrap(first *engine.Init) {
+func (d *dateKeeper) bootstrap(first *proto.Init) {
 	if first.Level < feature.Level6 { // older releases do not report their clocks
 		d.r.Service.Urge(first, nil)
 		return
@@ -145,7 +145,7 @@ func (d *dateKeeper) correct(ctx context.Context, agreed clock.Bounds, cause dat
 	if err := d.r.Urgently(ctx, d.store.SetDate(offset, cause)); err != nil {
 		return err
 	}
-	return d.r.Urgently(ctx, &engine.Tick{}) // reads take the date from the last entry's timestamp
+	return d.r.Urgently(ctx, &proto.Tick{}) // reads take the date from the last entry's timestamp
 }
 
 // nearest returns the offset within the bounds that is nearest to the replicated one, and whether they differ.
@@ -192,7 +192,7 @@ func (d *dateKeeper) survey(ctx context.Context) (clock.Bounds, bool) {
 }
 
 // read asks a voter for its clock until it responds or ctx ends.
-func (d *dateKeeper) read(ctx context.Context, id engine.NodeID) (clock.Bounds, bool) {
+func (d *dateKeeper) read(ctx context.Context, id proto.NodeID) (clock.Bounds, bool) {
 	if id == d.r.cfg.ID {
 		return d.own(), true
 	}

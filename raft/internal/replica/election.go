@@ -10,7 +10,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/peer"
 )
 
@@ -35,8 +35,8 @@ type earlyElection struct {
 
 // voterState is a voter's response to the poll.
 type voterState struct {
-	ID   engine.NodeID `json:"id"`
-	Term uint64        `json:"term"`
+	ID   proto.NodeID `json:"id"`
+	Term uint64       `json:"term"`
 	// Leaderless is set if the voter is an idle follower whose leader is down, or that has not had one
 	// since it started. The last entry is set only then.
 	Leaderless bool   `json:"leaderless"`
@@ -74,7 +74,7 @@ func (r *Replica) voterState() voterState {
 }
 
 // isDown reports whether a node has closed all its connections, and its port refuses new ones.
-func (r *Replica) isDown(id engine.NodeID) bool {
+func (r *Replica) isDown(id proto.NodeID) bool {
 	return r.cfg.Directory.Refusing(id) && !r.cfg.Mesh.HasConnection(peer.ID(id))
 }
 
@@ -108,7 +108,7 @@ func (r *Replica) stepEarlyElection() {
 
 // poll returns the states of the other voters that respond. It skips those whose status message has
 // not arrived yet, because a leader needs those messages, for one to know of a full disk.
-func (r *Replica) poll(voters []engine.NodeID) (states []voterState) {
+func (r *Replica) poll(voters []proto.NodeID) (states []voterState) {
 	ctx, cancel := context.WithTimeout(context.Background(), pollTimeout)
 	defer cancel()
 	var mu sync.Mutex

@@ -10,7 +10,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/peer"
@@ -43,11 +43,11 @@ type followerReads struct {
 
 // servedByFollowers reports whether a query needs only the replicated state and the leader's time.
 // XINFO does not qualify, because only the leader knows of a consumer's empty polls.
-func servedByFollowers(q *engine.Query) bool {
+func servedByFollowers(q *proto.Query) bool {
 	switch q.Kind {
-	case engine.QueryCall, engine.QueryString, engine.QueryKeys, engine.QueryScan, engine.QueryDBSize,
-		engine.QueryRandomKey, engine.QueryStreamRange, engine.QueryStreamRead, engine.QueryStreamLen,
-		engine.QueryPending, engine.QueryPendingRange, engine.QueryStreamRest:
+	case proto.QueryCall, proto.QueryString, proto.QueryKeys, proto.QueryScan, proto.QueryDBSize,
+		proto.QueryRandomKey, proto.QueryStreamRange, proto.QueryStreamRead, proto.QueryStreamLen,
+		proto.QueryPending, proto.QueryPendingRange, proto.QueryStreamRest:
 		return q.Wait == 0
 	default:
 		return false
@@ -56,7 +56,7 @@ func servedByFollowers(q *engine.Query) bool {
 
 // ReadAsFollower performs a linearizable read of this node's state. Unless served is set, the caller
 // must forward the read to the leader.
-func (r *Replica) ReadAsFollower(ctx context.Context, q *engine.Query) (a engine.Answer, served bool, err error) {
+func (r *Replica) ReadAsFollower(ctx context.Context, q *proto.Query) (a proto.Answer, served bool, err error) {
 	f := &r.following
 	if !servedByFollowers(q) || !f.awaitReadIndex(ctx) {
 		return a, false, nil
@@ -102,14 +102,14 @@ func (f *followerReads) askCommit(ctx context.Context, after uint64) (index uint
 	r := f.r
 	term := r.Raft.CurrentTerm()
 	addr, leader := r.Raft.LeaderWithID()
-	if leader == "" || engine.NodeID(leader) == r.cfg.ID || f.unsupported.Load() == term {
+	if leader == "" || proto.NodeID(leader) == r.cfg.ID || f.unsupported.Load() == term {
 		return 0, 0, hraft.ErrNotLeader
 	}
 	request := binary.AppendUvarint(nil, term)
 	if after != 0 {
 		request = binary.AppendUvarint(request, after)
 	}
-	response, err := r.cfg.AskReadIndex(ctx, engine.NodeID(leader), request)
+	response, err := r.cfg.AskReadIndex(ctx, proto.NodeID(leader), request)
 	if remote, ok := errors.AsType[*peer.RemoteError](err); ok && remote.Code == peer.CodeFailed {
 		f.unsupported.Store(term)
 	}
@@ -131,7 +131,7 @@ func (f *followerReads) askCommit(ctx context.Context, after uint64) (index uint
 }
 
 // ServeReadIndex returns the response to a follower's request for a read index.
-func (r *Replica) ServeReadIndex(ctx context.Context, from engine.NodeID, request []byte) []byte {
+func (r *Replica) ServeReadIndex(ctx context.Context, from proto.NodeID, request []byte) []byte {
 	term, n := binary.Uvarint(request)
 	if term == 0 || term != r.openTerm.Load() {
 		return nil

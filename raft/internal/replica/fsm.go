@@ -8,7 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/divergence"
 )
@@ -17,8 +17,8 @@ import (
 type machine struct {
 	r *Replica
 
-	fx      engine.Effects
-	results []engine.Result
+	fx      proto.Effects
+	results []proto.Result
 	// responses is a reusable slice of nils, because hraft needs one response per entry. The commands' results reach their callers through
 	// Service.Settle instead.
 	responses []any
@@ -122,10 +122,10 @@ func (m *machine) apply(l *hraft.Log) error {
 }
 
 // Members converts a Raft configuration to the engine's member list.
-func Members(c hraft.Configuration) []engine.Member {
-	out := make([]engine.Member, 0, len(c.Servers))
+func Members(c hraft.Configuration) []proto.Member {
+	out := make([]proto.Member, 0, len(c.Servers))
 	for _, s := range c.Servers {
-		out = append(out, engine.Member{ID: engine.NodeID(s.ID), Voter: s.Suffrage == hraft.Voter})
+		out = append(out, proto.Member{ID: proto.NodeID(s.ID), Voter: s.Suffrage == hraft.Voter})
 	}
 	return out
 }
@@ -159,7 +159,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	m.r.Log.SetBase(durable.ConfigurationIndex, hraft.DecodeConfiguration(durable.Configuration))
 	_, term := m.r.Engine.Applied()
 	m.r.Clock.Applied(term, m.r.date.store.Date())
-	m.r.noteEffects(&engine.Effects{InSync: true, Configuration: true})
+	m.r.noteEffects(&proto.Effects{InSync: true, Configuration: true})
 	m.r.loadZones()
 	m.r.Watches.signalAll()
 	m.r.Missed("a snapshot has replaced log entries")
@@ -168,7 +168,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 }
 
 // noteEffects updates the in-sync set and notifies watchers after an apply. On the leader it also deletes topics left by aborted uploads.
-func (r *Replica) noteEffects(fx *engine.Effects) {
+func (r *Replica) noteEffects(fx *proto.Effects) {
 	if fx.InSync {
 		set := r.Engine.InSync()
 		r.inSync.Store(&set)
@@ -200,8 +200,8 @@ func (r *Replica) noteEffects(fx *engine.Effects) {
 		r.Watches.signal(WatchDocuments, table)
 	}
 	for _, w := range fx.Unused { // the command names the topic's version, so it has no effect if the topic has changed since
-		remove := engine.ExecOp{Command: &engine.KeyDelete{Keys: []string{w.Key}}}
-		r.Service.Urge(&engine.Exec{Ops: []engine.ExecOp{remove}, Watches: []engine.Watch{w}}, nil)
+		remove := proto.ExecOp{Command: &proto.KeyDelete{Keys: []string{w.Key}}}
+		r.Service.Urge(&proto.Exec{Ops: []proto.ExecOp{remove}, Watches: []proto.Watch{w}}, nil)
 	}
 }
 

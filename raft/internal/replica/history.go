@@ -6,6 +6,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/divergence"
@@ -22,8 +23,8 @@ const hashTable = "scrub"
 
 // HashState returns the command after whose entry every replica adds its state hash to its
 // history. It is valid at every feature level, and older releases only store it.
-func HashState() engine.Command {
-	return &engine.Document{Table: hashTable, Key: "hash", Value: []byte("{}")}
+func HashState() proto.Command {
+	return &proto.Document{Table: hashTable, Key: "hash", Value: []byte("{}")}
 }
 
 // Head returns an engine's last applied entry.

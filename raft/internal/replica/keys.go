@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv/keyread"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/origin"
 	"tercet.dev/tercet/raft/handle"
@@ -81,7 +81,7 @@ func (r *Replica) AwaitReported(index uint64) bool {
 	return true
 }
 
-// KeepAnswers sets engine.Effects.KeepAnswer. It must be called before Start.
-func (r *Replica) KeepAnswers(keep func(origin.Command) func(engine.Result)) {
+// KeepAnswers sets proto.Effects.KeepAnswer. It must be called before Start.
+func (r *Replica) KeepAnswers(keep func(origin.Command) func(proto.Result)) {
 	r.machine.fx.KeepAnswer = keep
 }

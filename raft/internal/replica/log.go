@@ -8,7 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/logstore"
 	"tercet.dev/tercet/wal"
 )
@@ -56,7 +56,7 @@ func (l *Log) StoreLogs(entries []*hraft.Log) error {
 		if e.Type != hraft.LogCommand {
 			continue
 		}
-		if s, err := engine.EntryStamp(e.Data); err == nil { // a malformed entry is reported when it is applied
+		if s, err := proto.EntryStamp(e.Data); err == nil { // a malformed entry is reported when it is applied
 			l.r.Clock.Follow(e.Term, s)
 		}
 	}

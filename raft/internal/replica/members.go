@@ -9,7 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
@@ -18,13 +18,13 @@ import (
 )
 
 // CaughtUp reports whether a member is close enough to the head of this leader's log to become a voter.
-func (r *Replica) CaughtUp(id engine.NodeID) bool {
+func (r *Replica) CaughtUp(id proto.NodeID) bool {
 	match := r.Match(id)
 	return match != 0 && r.meter.between(match, r.Log.Last(), r.cfg.WAL.Written()) <= insync.ReturnBytesMax
 }
 
 // Remove removes a member from the Raft group. This replica must be the leader.
-func (r *Replica) Remove(ctx context.Context, id engine.NodeID) error {
+func (r *Replica) Remove(ctx context.Context, id proto.NodeID) error {
 	if err := r.checkRemovable(id); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (r *Replica) Remove(ctx context.Context, id engine.NodeID) error {
 
 // checkRemovable returns an error unless a majority of the voters that would remain without id is reachable. Otherwise they could not commit
 // the removal, or anything after it.
-func (r *Replica) checkRemovable(id engine.NodeID) error {
+func (r *Replica) checkRemovable(id proto.NodeID) error {
 	voters := r.Voters()
 	if !slices.Contains(voters, id) {
 		return nil

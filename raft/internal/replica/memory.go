@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
@@ -35,7 +35,7 @@ func (r *Replica) refuseOnLowMemory(w proposal.Workload, stores bool) *errs.Erro
 // stay in memory, also after a restart.
 func (r *Replica) refuseLargeIndex(w proposal.Workload) *errs.Error {
 	o, ok := w.(*command.Op)
-	if !ok || o.Kind != engine.CmdGroupSet && o.Kind != engine.CmdGroupOverride {
+	if !ok || o.Kind != proto.CmdGroupSet && o.Kind != proto.CmdGroupOverride {
 		return nil
 	}
 	need := handle.Of(r.Engine).IndexGrowth(o.Bytes)

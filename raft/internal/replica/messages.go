@@ -5,7 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/raft/internal/transport"
 )
@@ -91,7 +91,7 @@ func (r *Replica) Missed(cause string) {
 	}
 }
 
-func (r *Replica) reportMessages(index uint64, fx *engine.Effects) {
+func (r *Replica) reportMessages(index uint64, fx *proto.Effects) {
 	f := r.onMessages.Load()
 	if len(fx.Messages) == 0 || f == nil {
 		return

@@ -3,7 +3,7 @@ package replica
 import (
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 )
 
@@ -20,7 +20,7 @@ func TestSkippedMessagesAreReportedOnce(t *testing.T) {
 			t.Fatalf("%d reports after %s, want %d", missed, after, want)
 		}
 	}
-	message := &engine.Effects{Messages: make([]notify.Message, 1)}
+	message := &proto.Effects{Messages: make([]notify.Message, 1)}
 	r.horizon.LeaderCommitted(3)
 	r.reportMessages(3, message)
 	expect("a message", 0)
@@ -32,7 +32,7 @@ func TestSkippedMessagesAreReportedOnce(t *testing.T) {
 	if r.horizon.LeaderCommitted(9); horizon.Load() != 9 {
 		t.Errorf("the subscription begins after entry %d, want 9", horizon.Load())
 	}
-	r.reportMessages(7, new(engine.Effects))
+	r.reportMessages(7, new(proto.Effects))
 	expect("an entry without messages", 1)
 	r.reportMessages(8, message)
 	r.reportMessages(9, message)

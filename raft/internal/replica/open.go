@@ -13,6 +13,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/clock"
@@ -203,7 +204,7 @@ func (r *Replica) recoveredClock() *clock.Clock {
 		}
 		c.SeeTerm(l.Term)
 		if l.Type == hraft.LogCommand {
-			if s, err := engine.EntryStamp(l.Data); err == nil {
+			if s, err := proto.EntryStamp(l.Data); err == nil {
 				c.Follow(l.Term, s)
 			}
 			break
@@ -213,7 +214,7 @@ func (r *Replica) recoveredClock() *clock.Clock {
 }
 
 // damagedStore returns a StartError if err is a corruption of the store, and otherwise nil.
-func damagedStore(id engine.NodeID, err error) error {
+func damagedStore(id proto.NodeID, err error) error {
 	if _, corrupt := errors.AsType[*engine.CorruptError](err); !corrupt {
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/peer"
 )
@@ -21,7 +21,7 @@ func (r *Replica) stepPolicy(draining bool) {
 	now := time.Now()
 	var views []insync.Voter
 	for _, s := range r.Configuration().Servers {
-		if id := engine.NodeID(s.ID); id != r.cfg.ID && s.Suffrage == hraft.Voter {
+		if id := proto.NodeID(s.ID); id != r.cfg.ID && s.Suffrage == hraft.Voter {
 			views = append(views, r.view(id, head, now))
 		}
 	}
@@ -50,7 +50,7 @@ func (r *Replica) stepPolicy(draining bool) {
 		r.Service.GiveUpAll()
 	}
 	if probe {
-		r.Service.Urge(&engine.Tick{}, nil)
+		r.Service.Urge(&proto.Tick{}, nil)
 	}
 	if changes {
 		r.changeSet(change, change.Node == slow.Node)
@@ -66,7 +66,7 @@ func (r *Replica) changeSet(change insync.Change, slow bool) {
 	fields := []any{"node", change.Node, "zone", r.cfg.Directory.Zone(change.Node)}
 	if !change.Out {
 		r.log.Info("adding a zone to the in-sync set", fields...)
-		r.Service.Urge(&engine.Expand{Node: change.Node, Epoch: change.Epoch}, nil)
+		r.Service.Urge(&proto.Expand{Node: change.Node, Epoch: change.Epoch}, nil)
 		return
 	}
 	if slow {
@@ -74,7 +74,7 @@ func (r *Replica) changeSet(change insync.Change, slow bool) {
 	} else {
 		r.log.Warn("removing an unreachable or lagging zone from the in-sync set", fields...)
 	}
-	r.Service.Urge(&engine.Shrink{Node: change.Node, Epoch: change.Epoch}, nil)
+	r.Service.Urge(&proto.Shrink{Node: change.Node, Epoch: change.Epoch}, nil)
 }
 
 // awaitSlowZone makes the publishes in the last bytes of the log wait, and releases all others.
@@ -90,7 +90,7 @@ func (r *Replica) awaitSlowZone(bytes int64) {
 
 // view returns another voter's state for the policy that changes the in-sync set. A stopping voter counts as not connected, so that it does
 // not rejoin the in-sync set and make publishes wait for it after it has stopped.
-func (r *Replica) view(id engine.NodeID, head uint64, now time.Time) insync.Voter {
+func (r *Replica) view(id proto.NodeID, head uint64, now time.Time) insync.Voter {
 	match, end, directory := r.Match(id), r.cfg.WAL.Written(), r.cfg.Directory
 	behind := r.meter.between(match, head, end)
 	return insync.Voter{ID: id, Match: match, BehindBytes: behind, Position: int64(end) - behind, Heard: r.LastHeard(id),
@@ -113,7 +113,7 @@ func (r *Replica) InheritSlowZone(term uint64, z insync.SlowZone) {
 }
 
 // Storing returns the nodes whose disks must have room for a publish: the in-sync set, and a slow zone that stays close.
-func (r *Replica) Storing() []engine.NodeID {
+func (r *Replica) Storing() []proto.NodeID {
 	nodes := r.InSync().Nodes
 	if slow := r.SlowZone(); slow.Close && !slices.Contains(nodes, slow.Node) {
 		return append(slices.Clip(nodes), slow.Node)
@@ -122,6 +122,6 @@ func (r *Replica) Storing() []engine.NodeID {
 }
 
 // WriteTime returns how long a follower has recently taken to confirm this leader's entries, or 0 if unknown.
-func (r *Replica) WriteTime(id engine.NodeID) time.Duration {
+func (r *Replica) WriteTime(id proto.NodeID) time.Duration {
 	return r.trans.Load().Watermark().WriteTime(hraft.ServerID(id))
 }

@@ -8,8 +8,8 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -26,10 +26,10 @@ func (r *Replica) checkQuorum(ctx context.Context, since time.Time) error {
 }
 
 // StaleQuery reads this node's applied state, which may lag behind acknowledged writes.
-func (r *Replica) StaleQuery(q engine.Query) (engine.Answer, error) {
+func (r *Replica) StaleQuery(q proto.Query) (proto.Answer, error) {
 	now := r.Clock.Cluster()
 	switch q.Kind {
-	case engine.QueryCall, engine.QueryString, engine.QueryKeys, engine.QueryScan, engine.QueryRandomKey:
+	case proto.QueryCall, proto.QueryString, proto.QueryKeys, proto.QueryScan, proto.QueryRandomKey:
 		now += r.date.uncounted()
 	default:
 	}
@@ -37,7 +37,7 @@ func (r *Replica) StaleQuery(q engine.Query) (engine.Answer, error) {
 }
 
 // queryAt reads the applied state at a cluster time, unless the query has its own.
-func (r *Replica) queryAt(ctx context.Context, q *engine.Query, now int64) (engine.Answer, error) {
+func (r *Replica) queryAt(ctx context.Context, q *proto.Query, now int64) (proto.Answer, error) {
 	pause.Point("read: query")
 	query := *q
 	if query.Now == 0 {
@@ -45,7 +45,7 @@ func (r *Replica) queryAt(ctx context.Context, q *engine.Query, now int64) (engi
 	}
 	a, err := r.Engine.QueryContext(ctx, query)
 	if err != nil {
-		return engine.Answer{}, integrity.ReadError(err)
+		return proto.Answer{}, integrity.ReadError(err)
 	}
 	return a, nil
 }
@@ -109,11 +109,11 @@ func (r *Replica) awaitReadIndex(ctx context.Context) error {
 }
 
 // ReadLocal performs a linearizable read. This node must be the leader.
-func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer, error) {
+func (r *Replica) ReadLocal(ctx context.Context, q *proto.Query) (proto.Answer, error) {
 	if err := r.awaitReadIndex(ctx); err != nil {
-		return engine.Answer{}, err
+		return proto.Answer{}, err
 	}
-	if q.Wait > 0 && q.Kind == engine.QueryStreamRead && q.Stream != nil {
+	if q.Wait > 0 && q.Kind == proto.QueryStreamRead && q.Stream != nil {
 		return r.readWaiting(ctx, q)
 	}
 	now := cmp.Or(q.Now, r.Clock.Cluster())
@@ -123,7 +123,7 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 	}
 	// An entry that was stamped before the expiry may still extend the key's life.
 	if now > r.Engine.Stamp().Cluster && !r.Service.AwaitStamped(ctx) {
-		return engine.Answer{}, errs.Of(errs.NotLeader)
+		return proto.Answer{}, errs.Of(errs.NotLeader)
 	}
 	return r.queryAt(ctx, q, now)
 }
@@ -131,9 +131,9 @@ func (r *Replica) ReadLocal(ctx context.Context, q *engine.Query) (engine.Answer
 // readWaiting runs a blocking stream read on the leader, so that a remote client gets new entries when the leader applies them, before
 // its own node learns of the commit. Those entries are committed, so no further quorum check is needed. If this node loses leadership
 // meanwhile, the caller retries on the next leader.
-func (r *Replica) readWaiting(ctx context.Context, q *engine.Query) (engine.Answer, error) {
+func (r *Replica) readWaiting(ctx context.Context, q *proto.Query) (proto.Answer, error) {
 	if err := budget.FitNames(len(q.Stream.Streams)); err != nil {
-		return engine.Answer{}, err
+		return proto.Answer{}, err
 	}
 	woken := make(chan struct{}, 1)
 	ended, end := r.Watches.addChannel(watchKey{WatchLeader, ""}, make(chan struct{}, 1))
@@ -148,24 +148,24 @@ func (r *Replica) readWaiting(ctx context.Context, q *engine.Query) (engine.Answ
 	defer over.Stop()
 	for {
 		if r.openTerm.Load() == 0 {
-			return engine.Answer{}, errs.Of(errs.NotLeader)
+			return proto.Answer{}, errs.Of(errs.NotLeader)
 		}
 		a, err := r.queryAt(ctx, q, r.Clock.Cluster())
 		switch {
 		case err == nil && a.Stream.HasEntries():
 			return a, nil
 		case err != nil && errs.CodeOf(err) != errs.WrongType:
-			return engine.Answer{}, err
+			return proto.Answer{}, err
 		}
 		select {
 		case <-woken:
 		case <-ended:
 		case <-over.C:
-			return engine.Answer{Stream: &engine.StreamAnswer{}}, nil
+			return proto.Answer{Stream: &proto.StreamAnswer{}}, nil
 		case <-ctx.Done():
-			return engine.Answer{}, errs.Of(errs.NotLeader).With(ctx.Err())
+			return proto.Answer{}, errs.Of(errs.NotLeader).With(ctx.Err())
 		case <-r.tasks.Done():
-			return engine.Answer{}, errs.Of(errs.NotLeader)
+			return proto.Answer{}, errs.Of(errs.NotLeader)
 		}
 	}
 }

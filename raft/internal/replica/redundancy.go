@@ -12,7 +12,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
@@ -69,9 +69,9 @@ func (r *Replica) ServeVerify(request []byte) ([]byte, error) {
 }
 
 // awaitRedundancy implements integrity.Sources.Redundant for the snapshot m.
-func (r *Replica) awaitRedundancy(m engine.Meta, keepAlive func() error) error {
+func (r *Replica) awaitRedundancy(m proto.Meta, keepAlive func() error) error {
 	others := slices.DeleteFunc(hraft.DecodeConfiguration(m.Configuration).Servers, func(s hraft.Server) bool {
-		return engine.NodeID(s.ID) == r.cfg.ID
+		return proto.NodeID(s.ID) == r.cfg.ID
 	})
 	for _, s := range others {
 		r.reach(s.ID, s.Address)
@@ -83,9 +83,9 @@ func (r *Replica) awaitRedundancy(m engine.Meta, keepAlive func() error) error {
 		others = slices.DeleteFunc(others, func(s hraft.Server) bool {
 			ctx, cancel := context.WithTimeout(context.Background(), verifyTimeout)
 			defer cancel()
-			response, err := r.cfg.Ask(ctx, engine.NodeID(s.ID), VerifySubject, request)
+			response, err := r.cfg.Ask(ctx, proto.NodeID(s.ID), VerifySubject, request)
 			if err != nil {
-				refusals = errors.Join(refusals, fmt.Errorf("%s: %w", datadir.NameOf(engine.NodeID(s.ID)), err))
+				refusals = errors.Join(refusals, fmt.Errorf("%s: %w", datadir.NameOf(proto.NodeID(s.ID)), err))
 			} else if slices.Equal(response, []byte{1}) {
 				verified++
 			}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/clock"
@@ -31,7 +32,7 @@ import (
 // Config is what a replica is opened with. All fields but Test are required.
 type Config struct {
 	// ID and Addr are the node's identity and peer address.
-	ID   engine.NodeID
+	ID   proto.NodeID
 	Addr string
 	// Store configures the engine; its Shard is the number of the group.
 	Store engine.Options
@@ -53,7 +54,7 @@ type Config struct {
 	LogEntriesMax uint64
 	// SyncTime is proposal.Env.SyncTime.
 	SyncTime func() time.Duration
-	// Monotonic and Wall read the machine's clocks. With VirtualClock, an engine.Advance command moves the cluster's wall time ahead of
+	// Monotonic and Wall read the machine's clocks. With VirtualClock, an proto.Advance command moves the cluster's wall time ahead of
 	// the machine's for good.
 	Monotonic, Wall func() time.Time
 	VirtualClock    bool
@@ -75,9 +76,9 @@ type Config struct {
 	// those too.
 	VerifyStore func(payloads bool) error
 	// Ask sends a request to another node.
-	Ask func(ctx context.Context, to engine.NodeID, subject string, question []byte) ([]byte, error)
+	Ask func(ctx context.Context, to proto.NodeID, subject string, question []byte) ([]byte, error)
 	// AskReadIndex passes a request to the leader's ServeReadIndex.
-	AskReadIndex func(ctx context.Context, leader engine.NodeID, request []byte) ([]byte, error)
+	AskReadIndex func(ctx context.Context, leader proto.NodeID, request []byte) ([]byte, error)
 	// Donors returns the stores that repairs have set aside, whose payloads a snapshot can reuse.
 	Donors func() []string
 	// Intact reports whether this node has no sign of damage, repair or divergence.
@@ -146,7 +147,7 @@ type Replica struct {
 	// config is the latest Raft configuration, committed or not. inSync (the in-sync set) and zones (the recorded number of required zones)
 	// are copies from the applied state.
 	config atomic.Pointer[hraft.Configuration]
-	inSync atomic.Pointer[engine.InSync]
+	inSync atomic.Pointer[proto.InSync]
 	zones  atomic.Pointer[zonesDocument]
 
 	// appliedIndex is a lower bound of the engine's applied index, which needs no lock.
@@ -177,10 +178,10 @@ type Replica struct {
 	// awaitSlowFrom, if not zero, is the first index whose publishes wait for the slow zone, which is too far behind.
 	awaitSlowFrom atomic.Uint64
 	// lastLeader is the most recent known leader, and former the one before it. policyMu guards both.
-	lastLeader, former engine.NodeID
+	lastLeader, former proto.NodeID
 
 	// shownLeader is the leader that the last check saw. Only Tick uses it and the following fields.
-	shownLeader     engine.NodeID
+	shownLeader     proto.NodeID
 	abdicatedAt     time.Time // when this leader last asked a follower to start an election, because it could not replicate
 	electedIn       uint64    // the term at the last adjustment of the election timeout
 	leaderlessTerms int       // number of consecutive terms without a leader
@@ -255,15 +256,15 @@ func (r *Replica) OpenTerm() uint64 { return r.openTerm.Load() }
 func (r *Replica) Stalled() bool { return r.stalled.Load() || r.Stuck() != "" }
 
 // InSync returns the applied in-sync set. The caller must not change it.
-func (r *Replica) InSync() *engine.InSync { return r.inSync.Load() }
+func (r *Replica) InSync() *proto.InSync { return r.inSync.Load() }
 
 // Appended returns the number of applied entries that added messages.
 func (r *Replica) Appended() uint64 { return r.appended.Load() }
 
 // RaftLeader returns the leader that raft knows, "" for none.
-func (r *Replica) RaftLeader() engine.NodeID {
+func (r *Replica) RaftLeader() proto.NodeID {
 	_, id := r.Raft.LeaderWithID()
-	return engine.NodeID(id)
+	return proto.NodeID(id)
 }
 
 // configured is called with the latest configuration whenever it changes, committed or not.
@@ -277,7 +278,7 @@ func (r *Replica) configured(_ uint64, c hraft.Configuration) {
 }
 
 // requireSet tells the transport which nodes form the in-sync set, whose disks a publish waits for by default.
-func (r *Replica) requireSet(set engine.InSync) {
+func (r *Replica) requireSet(set proto.InSync) {
 	t := r.trans.Load()
 	if t == nil {
 		return
@@ -293,29 +294,29 @@ func (r *Replica) requireSet(set engine.InSync) {
 func (r *Replica) Configuration() hraft.Configuration { return *r.config.Load() }
 
 // Match returns the index up to which a node's disk holds the log, as far as this leader knows.
-func (r *Replica) Match(id engine.NodeID) uint64 {
+func (r *Replica) Match(id proto.NodeID) uint64 {
 	return r.trans.Load().Watermark().Match(hraft.ServerID(id))
 }
 
 // LastHeard returns when data last arrived from a node.
-func (r *Replica) LastHeard(id engine.NodeID) time.Time { return r.cfg.Mesh.LastHeard(peer.ID(id)) }
+func (r *Replica) LastHeard(id proto.NodeID) time.Time { return r.cfg.Mesh.LastHeard(peer.ID(id)) }
 
 // IsVoter reports whether a node votes in the latest configuration.
-func (r *Replica) IsVoter(id engine.NodeID) bool { return slices.Contains(r.Voters(), id) }
+func (r *Replica) IsVoter(id proto.NodeID) bool { return slices.Contains(r.Voters(), id) }
 
 // Voters returns the voters of the latest configuration.
-func (r *Replica) Voters() []engine.NodeID {
-	var out []engine.NodeID
+func (r *Replica) Voters() []proto.NodeID {
+	var out []proto.NodeID
 	for _, s := range r.Configuration().Servers {
 		if s.Suffrage == hraft.Voter {
-			out = append(out, engine.NodeID(s.ID))
+			out = append(out, proto.NodeID(s.ID))
 		}
 	}
 	return out
 }
 
 // LeaderNow returns the current leader according to Raft or, if Raft cannot tell, according to the nodes' status messages.
-func (r *Replica) LeaderNow() engine.NodeID {
+func (r *Replica) LeaderNow() proto.NodeID {
 	node := r.RaftLeader()
 	if node == "" || node == r.cfg.ID && r.Stalled() {
 		if other, _ := r.cfg.Directory.Leader(time.Now()); other != r.cfg.ID {

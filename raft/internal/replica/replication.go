@@ -5,7 +5,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Heartbeats and entries travel on different connections. A leader whose entries are lost while its heartbeats arrive, as
@@ -27,7 +27,7 @@ func (r *Replica) watchReplication() {
 		return
 	}
 	marks, voters := r.trans.Load().Watermark(), r.Voters()
-	var successor engine.NodeID
+	var successor proto.NodeID
 	blocked := 0
 	for _, id := range voters {
 		p := marks.Progress(hraft.ServerID(id))
@@ -51,7 +51,7 @@ func (r *Replica) watchReplication() {
 }
 
 // askToCampaign sends a voter TimeoutNow, which starts an election that the others take part in even though they have a leader.
-func (r *Replica) askToCampaign(id engine.NodeID) error {
+func (r *Replica) askToCampaign(id proto.NodeID) error {
 	ask := &hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}}
 	return r.trans.Load().TimeoutNow(hraft.ServerID(id), "", ask, new(hraft.TimeoutNowResponse))
 }

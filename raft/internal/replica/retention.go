@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/progress"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/insync"
@@ -87,7 +87,7 @@ func (r *Replica) DiscardLogBefore(index uint64) error {
 func (r *Replica) observeMembers() (members []catchup.Member) {
 	set := r.InSync()
 	for _, s := range r.Configuration().Servers {
-		if id := engine.NodeID(s.ID); id != r.cfg.ID {
+		if id := proto.NodeID(s.ID); id != r.cfg.ID {
 			c, at := r.cfg.Directory.Get(id)
 			members = append(members, catchup.Member{ID: id, At: at, Applied: c.Applied, Install: c.Install,
 				InSync: set != nil && slices.Contains(set.Nodes, id)})
@@ -107,12 +107,12 @@ func (r *Replica) Installing() catchup.Install {
 
 // CatchUps returns the progress of each member that is not in the in-sync set, if this replica leads. It is zero for
 // one that is close to the head of the log, or has not reported.
-func (r *Replica) CatchUps() map[engine.NodeID]progress.CatchUp {
+func (r *Replica) CatchUps() map[proto.NodeID]progress.CatchUp {
 	members := r.observeMembers()
 	if r.openTerm.Load() == 0 {
 		return nil
 	}
-	all := make(map[engine.NodeID]progress.CatchUp)
+	all := make(map[proto.NodeID]progress.CatchUp)
 	last, end := r.Log.Last(), r.cfg.WAL.Written()
 	for _, m := range members {
 		stored := max(m.Applied, r.Match(m.ID))

@@ -9,7 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -48,7 +48,7 @@ func (r *Replica) incomplete() string {
 			continue
 		}
 		voters++
-		if id := engine.NodeID(s.ID); !slices.Contains(set.Nodes, id) && !r.SlowZone().Awaits(id) {
+		if id := proto.NodeID(s.ID); !slices.Contains(set.Nodes, id) && !r.SlowZone().Awaits(id) {
 			return "zone " + r.cfg.Directory.Zone(id) + " is not in sync"
 		}
 	}
@@ -60,7 +60,7 @@ func (r *Replica) incomplete() string {
 
 // refuse says why a command must not be proposed now: the feature level is too low, a required zone is missing, or memory or a disk is full
 // (decisions 10 and 26 in docs/development/decisions.md).
-func (r *Replica) refuse(kind engine.Kind, w proposal.Workload, stores bool, require proposal.Require) *errs.Error {
+func (r *Replica) refuse(kind proto.Kind, w proposal.Workload, stores bool, require proposal.Require) *errs.Error {
 	if err := r.belowLevel(kind); err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (r *Replica) lead() {
 	// Tell the transport of the new term now. It would otherwise notice on its first send, but a single-node cluster sends nothing.
 	r.trans.Load().Watermark().Lead(term)
 	now := time.Now()
-	since := make(map[engine.NodeID]time.Time)
+	since := make(map[proto.NodeID]time.Time)
 	voters := r.Voters()
 	if former := r.formerLeader(); former != "" {
 		if at := r.LastHeard(former); !at.IsZero() {
@@ -131,12 +131,12 @@ func (r *Replica) lead() {
 	r.log.Info("leading", "term", term)
 
 	if r.Engine.ClusterID() != "" {
-		r.Service.Urge(&engine.Tick{}, nil)
+		r.Service.Urge(&proto.Tick{}, nil)
 		return
 	}
 	var b [48]byte
 	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
-	r.date.bootstrap(&engine.Init{ClusterID: hex.EncodeToString(b[:16]), Secret: b[16:], Level: r.cfg.FirstLevel()})
+	r.date.bootstrap(&proto.Init{ClusterID: hex.EncodeToString(b[:16]), Secret: b[16:], Level: r.cfg.FirstLevel()})
 }
 
 // opened starts serving as leader, once an entry of the term has been applied.
@@ -173,7 +173,7 @@ func (r *Replica) serve(term uint64, m proposal.Mode) bool {
 }
 
 // Urgently proposes one of the leader's own commands ahead of the queue, and waits until it is applied.
-func (r *Replica) Urgently(ctx context.Context, cmd engine.Command) error {
+func (r *Replica) Urgently(ctx context.Context, cmd proto.Command) error {
 	done := make(chan bool, 1)
 	r.Service.Urge(cmd, func(applied bool) { done <- applied })
 	select {
@@ -218,7 +218,7 @@ func (r *Replica) pressed() bool {
 }
 
 // belowLevel returns an error if a command needs a higher feature level than the cluster's.
-func (r *Replica) belowLevel(kind engine.Kind) *errs.Error {
+func (r *Replica) belowLevel(kind proto.Kind) *errs.Error {
 	if need, have := kind.Level(), r.Engine.Level(); need > have {
 		return errs.New(errs.Unsupported, "the cluster is at feature level %d, and this needs %d: upgrade all nodes, then tercet cluster finalize", have, need)
 	}

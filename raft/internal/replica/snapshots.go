@@ -22,6 +22,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/progress"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/sys/pause"
 	"tercet.dev/tercet/raft/handle"
@@ -125,7 +126,7 @@ func newSnapshots(e *engine.Engine, room func() int64, log hclog.Logger) *snapsh
 		origin: func() Origin { return Origin{} }, sender: func() string { return "the leader" }}
 }
 
-func hraftMeta(m engine.Meta, id string, size int64) *hraft.SnapshotMeta {
+func hraftMeta(m proto.Meta, id string, size int64) *hraft.SnapshotMeta {
 	return &hraft.SnapshotMeta{
 		Version: hraft.SnapshotVersionMax, ID: id, Index: m.Index, Term: m.Term, Size: size,
 		Configuration: hraft.DecodeConfiguration(m.Configuration), ConfigurationIndex: m.ConfigurationIndex,
@@ -365,7 +366,7 @@ func (s *snapshots) Create(_ hraft.SnapshotVersion, index, term uint64, c hraft.
 	if err != nil {
 		return nil, err
 	}
-	k := &sink{s: s, in: in, want: engine.Meta{Index: index, Term: term, Configuration: hraft.EncodeConfiguration(c), ConfigurationIndex: cIndex},
+	k := &sink{s: s, in: in, want: proto.Meta{Index: index, Term: term, Configuration: hraft.EncodeConfiguration(c), ConfigurationIndex: cIndex},
 		id: fmt.Sprintf("%d-%d", term, index), origin: s.origin()}
 	k.report(progress.CatchUp{Step: progress.Copy})
 	r, w := io.Pipe()
@@ -386,8 +387,8 @@ type sink struct {
 	s    *snapshots
 	in   *engine.Install
 	id   string
-	want engine.Meta
-	got  engine.Meta
+	want proto.Meta
+	got  proto.Meta
 	w    *io.PipeWriter
 	done chan error
 	over bool
@@ -519,12 +520,12 @@ func (k *sink) receiveFile(r io.Reader, f engine.ExportFile) error {
 	return nil
 }
 
-func decodeSnapshotHeader(b []byte) (engine.Meta, []engine.ExportFile, error) {
+func decodeSnapshotHeader(b []byte) (proto.Meta, []engine.ExportFile, error) {
 	r := codec.Reader{Rest: b}
 	if v := r.Byte(); v < snapshotWhole || v > snapshotDelta {
-		return engine.Meta{}, nil, fmt.Errorf("snapshot version %d is unknown", v)
+		return proto.Meta{}, nil, fmt.Errorf("snapshot version %d is unknown", v)
 	}
-	m := engine.Meta{Index: r.Uvarint(), Term: r.Uvarint(), ConfigurationIndex: r.Uvarint()}
+	m := proto.Meta{Index: r.Uvarint(), Term: r.Uvarint(), ConfigurationIndex: r.Uvarint()}
 	m.Configuration = append([]byte(nil), r.Bytes()...)
 	n := r.Uvarint()
 	if n > uint64(len(r.Rest)) {
@@ -540,7 +541,7 @@ func decodeSnapshotHeader(b []byte) (engine.Meta, []engine.ExportFile, error) {
 		files = append(files, f)
 	}
 	if r.Failed || len(r.Rest) > 0 {
-		return engine.Meta{}, nil, errors.New("the snapshot's header cannot be read")
+		return proto.Meta{}, nil, errors.New("the snapshot's header cannot be read")
 	}
 	return m, files, nil
 }

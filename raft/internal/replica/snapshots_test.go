@@ -13,6 +13,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/pin"
 	"tercet.dev/tercet/raft/internal/rafttest"
@@ -35,13 +36,13 @@ func snapshotPair(t *testing.T) (from, to *engine.Engine, source, target *snapsh
 	}
 	from, to = open(), open()
 	config := hraft.EncodeConfiguration(hraft.Configuration{Servers: []hraft.Server{{ID: "n1.x", Address: "a:1"}}})
-	var fx engine.Effects
-	if err := from.ApplyConfiguration(1, 1, config, []engine.Member{{ID: "n1.x", Voter: true}}, &fx); err != nil {
+	var fx proto.Effects
+	if err := from.ApplyConfiguration(1, 1, config, []proto.Member{{ID: "n1.x", Voter: true}}, &fx); err != nil {
 		t.Fatal(err)
 	}
-	var eb engine.EntryBuilder
+	var eb proto.EntryBuilder
 	cmd := rafttest.Publish("t", strings.Repeat("a", 100_000), "b")
-	eb.Reset(1, engine.Stamp{Cluster: 1, Wall: 1}, len(cmd)+engine.EntryOverhead)
+	eb.Reset(1, proto.Stamp{Cluster: 1, Wall: 1}, len(cmd)+proto.EntryOverhead)
 	eb.Add(0, 0, 0, cmd)
 	if _, err := from.Apply(2, 1, eb.Bytes(), nil, &fx); err != nil {
 		t.Fatal(err)

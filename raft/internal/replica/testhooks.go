@@ -6,7 +6,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/insync"
 	"tercet.dev/tercet/raft/internal/pin"
@@ -36,9 +36,9 @@ type Probe struct {
 	OpensLater                   func() bool
 	Opened                       func(term uint64)
 	Serve                        func(term uint64, m proposal.Mode) bool
-	Unfit                        func(engine.NodeID) string
-	AskToCampaign                func(engine.NodeID) error
-	TransferTo                   func(context.Context, engine.NodeID) error
+	Unfit                        func(proto.NodeID) string
+	AskToCampaign                func(proto.NodeID) error
+	TransferTo                   func(context.Context, proto.NodeID) error
 	CheckSnapshot                func(divergence.Point) error
 	KeptBelow                    func() uint64
 	TruncateLog                  func(index uint64) error
@@ -78,7 +78,7 @@ func (p Probe) Policy(f func(*insync.Policy)) {
 }
 
 // View returns a voter's replication state, as passed to the policy for the in-sync set.
-func (p Probe) View(id engine.NodeID) insync.Voter { return p.r.view(id, p.r.Log.Last(), time.Now()) }
+func (p Probe) View(id proto.NodeID) insync.Voter { return p.r.view(id, p.r.Log.Last(), time.Now()) }
 
 // PretendSnapshot registers a snapshot at index as being sent.
 func (p Probe) PretendSnapshot(index uint64) {

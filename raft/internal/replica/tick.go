@@ -5,7 +5,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/internal/insync"
 )
@@ -49,7 +49,7 @@ func (r *Replica) watchLeader() {
 }
 
 // formerLeader returns the leader before this node.
-func (r *Replica) formerLeader() engine.NodeID {
+func (r *Replica) formerLeader() proto.NodeID {
 	r.policyMu.Lock()
 	defer r.policyMu.Unlock()
 	if r.lastLeader != r.cfg.ID {
@@ -118,7 +118,7 @@ func (r *Replica) stepRing() {
 	through = min(through, r.Raft.AppliedIndex()) // after a start, raft reads again what the engine has replayed
 	if r.Raft.State() == hraft.Leader {
 		for _, s := range r.Configuration().Servers {
-			if id := engine.NodeID(s.ID); id != r.cfg.ID {
+			if id := proto.NodeID(s.ID); id != r.cfg.ID {
 				through = min(through, r.Match(id))
 			}
 		}
@@ -135,7 +135,7 @@ func (r *Replica) stepDue() {
 	if at, ok := r.Engine.NextTick(); !ok || at > r.Clock.Now().Cluster {
 		return
 	}
-	r.Service.Urge(&engine.Tick{}, nil)
+	r.Service.Urge(&proto.Tick{}, nil)
 }
 
 // nudge proposes an empty command (Tick) to keep entries flowing to a lagging voter. Raft sends at most maxAppendEntries entries per new
@@ -145,7 +145,7 @@ func (r *Replica) nudge(head uint64, voters []insync.Voter) {
 	for _, v := range voters {
 		moving := time.Since(r.trans.Load().Watermark().Progress(hraft.ServerID(v.ID)).MatchAt) < time.Second
 		if moving && !v.Refused && v.Match+maxAppendEntries < head {
-			r.Service.Urge(&engine.Tick{}, nil)
+			r.Service.Urge(&proto.Tick{}, nil)
 			return
 		}
 	}

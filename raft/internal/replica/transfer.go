@@ -9,7 +9,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/sys/pause"
@@ -47,7 +47,7 @@ func (r *Replica) Transfer(ctx context.Context, name string) error {
 }
 
 // transferTo waits for a successor to catch up and makes it start an election. The caller must have paused the proposal of commands.
-func (r *Replica) transferTo(ctx context.Context, to engine.NodeID) error {
+func (r *Replica) transferTo(ctx context.Context, to proto.NodeID) error {
 	wait := func(what string, ok func() bool) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, transferMax, errors.New(what))
 		defer cancel()
@@ -80,9 +80,9 @@ func (r *Replica) transferTo(ctx context.Context, to engine.NodeID) error {
 
 // successor picks the next leader: the named voter, or else the eligible one with the longest durable log. The slow zone
 // comes last.
-func (r *Replica) successor(name string) (engine.NodeID, error) {
+func (r *Replica) successor(name string) (proto.NodeID, error) {
 	slow := r.SlowZone().Node
-	var best engine.NodeID
+	var best proto.NodeID
 	var able, unable []string
 	why := ""
 	for _, id := range r.Voters() {
@@ -128,7 +128,7 @@ func (r *Replica) successor(name string) (engine.NodeID, error) {
 }
 
 // unfit says why another voter cannot lead now, "" if it can.
-func (r *Replica) unfit(id engine.NodeID) string {
+func (r *Replica) unfit(id proto.NodeID) string {
 	set := r.inSync.Load()
 	switch {
 	case r.cfg.Directory.Refusing(id) || !r.cfg.Mesh.Connected(peer.ID(id)) || time.Since(r.LastHeard(id)) > heartbeatTimeout:
@@ -149,7 +149,7 @@ func (r *Replica) StepDown(ctx context.Context, in bool) error {
 		return err
 	}
 	if in {
-		if err := r.Urgently(ctx, &engine.Shrink{Node: r.cfg.ID, Epoch: r.inSync.Load().Epoch}); err != nil {
+		if err := r.Urgently(ctx, &proto.Shrink{Node: r.cfg.ID, Epoch: r.inSync.Load().Epoch}); err != nil {
 			return err
 		}
 	}

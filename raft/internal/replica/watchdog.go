@@ -8,7 +8,7 @@ import (
 
 	hraft "github.com/hashicorp/raft"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/tasks"
@@ -100,7 +100,7 @@ func (r *Replica) watchLoops() {
 	var progress uint64
 	for r.tasks.Sleep(context.Background(), watchEvery) == nil {
 		_, waited := r.synced.Unsynced()
-		overtaken := slices.ContainsFunc(r.Voters(), func(id engine.NodeID) bool {
+		overtaken := slices.ContainsFunc(r.Voters(), func(id proto.NodeID) bool {
 			status, _ := r.cfg.Directory.Get(id)
 			return id != r.cfg.ID && status.Applied >= r.watchdog.applying.Load()
 		})

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
@@ -30,16 +30,16 @@ type zonesDocument struct {
 }
 
 // PutZones returns the command that sets the fewest zones that durability "all" requires.
-func PutZones(zones int) *engine.Document {
-	return &engine.Document{Table: clusterTable, Key: zonesKey, Value: strconv.AppendInt(nil, int64(zones), 10)}
+func PutZones(zones int) *proto.Document {
+	return &proto.Document{Table: clusterTable, Key: zonesKey, Value: strconv.AppendInt(nil, int64(zones), 10)}
 }
 
 // KeepZones returns the command that records how many zones durability "all" requires, unless a number is recorded already.
-func KeepZones(zones int) *engine.Document { return zonesDocument{}.raise(zones) }
+func KeepZones(zones int) *proto.Document { return zonesDocument{}.raise(zones) }
 
 // raise returns the command that replaces d, the recorded number of zones that durability "all" requires. The command fails if the record
 // has changed meanwhile.
-func (d zonesDocument) raise(zones int) *engine.Document {
+func (d zonesDocument) raise(zones int) *proto.Document {
 	put := PutZones(zones)
 	put.IfRevision, put.IfAbsent = d.revision, d.revision == 0
 	return put
@@ -48,7 +48,7 @@ func (d zonesDocument) raise(zones int) *engine.Document {
 // loadZones reads the number of zones that durability "all" requires from the applied state.
 func (r *Replica) loadZones() {
 	var d zonesDocument
-	a, err := r.Engine.Query(engine.Query{Kind: engine.QueryDocuments, Table: clusterTable, Key: zonesKey})
+	a, err := r.Engine.Query(proto.Query{Kind: proto.QueryDocuments, Table: clusterTable, Key: zonesKey})
 	if err == nil && len(a.Documents) > 0 {
 		d.revision = a.Documents[0].Revision
 		d.zones, err = strconv.Atoi(string(a.Documents[0].Value))
@@ -92,9 +92,9 @@ func (r *Replica) Joining() (names []string) {
 	invited := r.cfg.Directory.Invitations(time.Now())
 	voters := r.Voters()
 	for _, s := range r.Configuration().Servers {
-		id := engine.NodeID(s.ID)
+		id := proto.NodeID(s.ID)
 		delete(invited, datadir.NameOf(id))
-		sameZone := func(voter engine.NodeID) bool { return r.cfg.Directory.Zone(voter) == r.cfg.Directory.Zone(id) }
+		sameZone := func(voter proto.NodeID) bool { return r.cfg.Directory.Zone(voter) == r.cfg.Directory.Zone(id) }
 		if !slices.ContainsFunc(voters, sameZone) {
 			names = append(names, datadir.NameOf(id))
 		}

@@ -3,7 +3,7 @@ package admin
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
@@ -20,17 +20,17 @@ type Members interface {
 
 // memberReader is a Backend that can run a query on a given member's own replica.
 type memberReader interface {
-	QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error)
+	QueryMember(ctx context.Context, name string, q proto.Query) (proto.Answer, error)
 }
 
 // cellReader is a Backend whose messages may be stored by other nodes than its own members.
 type cellReader interface {
-	MembersOf(id engine.MessageID) []raft.NodeStatus
+	MembersOf(id proto.MessageID) []raft.NodeStatus
 }
 
 // partLoader is a Backend that can read the parts of large messages.
 type partLoader interface {
-	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
+	LoadPart(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error)
 }
 
 // finalizer is a Backend whose cluster has a feature level.
@@ -44,7 +44,7 @@ type zoneSetter interface {
 }
 
 type topicSizer interface {
-	StoredBytes(topics []engine.TopicInfo) ([]uint64, error)
+	StoredBytes(topics []proto.TopicInfo) ([]uint64, error)
 }
 
 var (
@@ -56,7 +56,7 @@ var (
 )
 
 // apply applies a command and returns only its error, including a rejection by the engine.
-func apply(ctx context.Context, x *request.Context, c engine.Command) *errs.Error {
+func apply(ctx context.Context, x *request.Context, c proto.Command) *errs.Error {
 	_, e := x.ProposeContext(ctx, raft.Proposal{Command: c.AppendTo(nil)})
 	return e
 }

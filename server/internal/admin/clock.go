@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/request"
@@ -57,7 +57,7 @@ func (c clock) advanceClock(x *request.Context) (any, *errs.Error) {
 	}
 	_ = http.NewResponseController(x.W).SetWriteDeadline(time.Time{})
 	w := clockWalk{x: x, extensions: c.busy, timers: c.due, left: time.Duration(a.Seconds) * time.Second, wait: time.Duration(wait) * time.Second, deadline: time.Now().Add(advanceTimeout),
-		groups: make(map[engine.GroupRef]*progress)}
+		groups: make(map[proto.GroupRef]*progress)}
 	w.stepMin = w.left / advanceStepsMax
 	if e := w.run(); e != nil {
 		return nil, e
@@ -80,7 +80,7 @@ type clockWalk struct {
 	deadline time.Time
 	// startTime is the cluster time at which this advance of the virtual clock began.
 	startTime string
-	groups    map[engine.GroupRef]*progress
+	groups    map[proto.GroupRef]*progress
 	pushes    progress
 }
 
@@ -110,7 +110,7 @@ func (w *clockWalk) run() *errs.Error {
 			return e
 		// A delayed message is due now. It becomes visible only when a log entry is applied, so propose an empty one.
 		case due.Next == 1:
-			if e := w.propose(&engine.Tick{}); e != nil {
+			if e := w.propose(&proto.Tick{}); e != nil {
 				return e
 			}
 			continue
@@ -132,7 +132,7 @@ func (w *clockWalk) run() *errs.Error {
 		if due.More { // many messages are about to become dead letters
 			step = min(step, time.Duration(due.Next-1)*time.Millisecond)
 		}
-		if e := w.propose(&engine.Advance{By: step}); e != nil {
+		if e := w.propose(&proto.Advance{By: step}); e != nil {
 			return e
 		}
 		w.left -= step
@@ -143,15 +143,15 @@ func (w *clockWalk) run() *errs.Error {
 	}
 }
 
-func (w *clockWalk) propose(c engine.Command) *errs.Error {
+func (w *clockWalk) propose(c proto.Command) *errs.Error {
 	_, e := w.x.Propose(raft.Proposal{Command: c.AppendTo(nil)})
 	return e
 }
 
-func (w *clockWalk) queryDue() (engine.Answer, *errs.Error) {
+func (w *clockWalk) queryDue() (proto.Answer, *errs.Error) {
 	ctx, cancel := w.x.CommandContext()
 	defer cancel()
-	due, e := w.x.Query(ctx, engine.Query{Kind: engine.QueryDue, After: w.startTime, Wait: w.stepMin})
+	due, e := w.x.Query(ctx, proto.Query{Kind: proto.QueryDue, After: w.startTime, Wait: w.stepMin})
 	if w.startTime == "" {
 		w.startTime = due.Last
 	}
@@ -159,14 +159,14 @@ func (w *clockWalk) queryDue() (engine.Answer, *errs.Error) {
 }
 
 // busy reports whether the virtual clock must wait for consumers before it advances further.
-func (w *clockWalk) busy(due *engine.Answer, pushing bool) (busy bool) {
+func (w *clockWalk) busy(due *proto.Answer, pushing bool) (busy bool) {
 	now := time.Now()
 	if w.wait == 0 || now.After(w.deadline) {
 		return false
 	}
 	for i := range due.Groups {
 		g := &due.Groups[i]
-		ref := engine.GroupRef{Topic: g.Topic, Group: g.Name}
+		ref := proto.GroupRef{Topic: g.Topic, Group: g.Name}
 		a := w.groups[ref]
 		if a == nil {
 			a = new(progress)

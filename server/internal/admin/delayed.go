@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/auth"
@@ -18,7 +18,7 @@ const delayedScopes = auth.Admin | auth.Publish | auth.Receive
 
 // cancelDelayed handles DELETE /v1/topics/{topic}/messages/{messageId}.
 func cancelDelayed(x *request.Context) (any, *errs.Error) {
-	return changeDelayed(x, engine.Delayed{Cancel: true})
+	return changeDelayed(x, proto.Delayed{Cancel: true})
 }
 
 // moveDelayed handles PATCH /v1/topics/{topic}/messages/{messageId} {"delaySeconds"}.
@@ -31,10 +31,10 @@ func moveDelayed(x *request.Context) (any, *errs.Error) {
 	if in.DelaySeconds == nil || *in.DelaySeconds < 0 || *in.DelaySeconds > longest {
 		return nil, errs.New(errs.InvalidBody, "delaySeconds must be from 0 to %d", longest)
 	}
-	return changeDelayed(x, engine.Delayed{Delay: time.Duration(*in.DelaySeconds) * time.Second})
+	return changeDelayed(x, proto.Delayed{Delay: time.Duration(*in.DelaySeconds) * time.Second})
 }
 
-func changeDelayed(x *request.Context, change engine.Delayed) (any, *errs.Error) {
+func changeDelayed(x *request.Context, change proto.Delayed) (any, *errs.Error) {
 	has := func(scope auth.Access) bool { return x.Principal.Allows(scope, x.Topic) }
 	if allowed := has(auth.Admin) || has(auth.Publish) && has(auth.Receive); !allowed {
 		return nil, errs.New(errs.Forbidden, "the token needs the scope admin, or both publish and receive, for topic %s", x.Topic)

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -18,12 +18,12 @@ func listKeys(x *request.Context) (any, *errs.Error) {
 	if e := x.NeedKeys("the list of a group's keys"); e != nil {
 		return nil, e
 	}
-	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryGroupKeys, Topic: x.Topic, Group: x.Group, Max: keysListed})
+	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryGroupKeys, Topic: x.Topic, Group: x.Group, Max: keysListed})
 	sealer, noSealer := x.Sealer()
 	if e = cmp.Or(e, noSealer); e != nil {
 		return nil, e
 	}
-	list := func(least engine.KeyState) []wire.GroupKey {
+	list := func(least proto.KeyState) []wire.GroupKey {
 		out := []wire.GroupKey{}
 		for _, k := range answer.Keys {
 			if k.State >= least && len(out) < keysListed {
@@ -34,11 +34,11 @@ func listKeys(x *request.Context) (any, *errs.Error) {
 		return out
 	}
 	out := wire.GroupKeys{Total: answer.Next, Partial: answer.More}
-	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int {
+	slices.SortStableFunc(answer.Keys, func(a, b proto.GroupKey) int {
 		return cmp.Compare(b.Ready+b.Inflight+b.Waiting, a.Ready+a.Inflight+a.Waiting)
 	})
-	out.Busiest = list(engine.KeyActive)
-	slices.SortStableFunc(answer.Keys, func(a, b engine.GroupKey) int { return cmp.Compare(b.State, a.State) })
-	out.Blocked = list(engine.KeyLimited)
+	out.Busiest = list(proto.KeyActive)
+	slices.SortStableFunc(answer.Keys, func(a, b proto.GroupKey) int { return cmp.Compare(b.State, a.State) })
+	out.Blocked = list(proto.KeyLimited)
 	return out, nil
 }

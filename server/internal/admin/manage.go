@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -15,25 +15,25 @@ import (
 const startChoices = `at must be "beginning", "end", "time", "message" or "id"`
 
 // parseStart parses a start position in the request's topic.
-func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s engine.Start, e *errs.Error) {
+func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s proto.Start, e *errs.Error) {
 	if w.Time != "" && w.At != "time" || w.ID != "" && w.At != "id" && w.At != "message" {
 		return s, errs.New(errs.InvalidBody, `time needs "at": "time", and id needs "at": "message" or "id"`)
 	}
 	switch w.At {
 	case "", "beginning":
-		s.Kind = engine.StartBeginning
+		s.Kind = proto.StartBeginning
 	case "end":
-		s.Kind = engine.StartEnd
+		s.Kind = proto.StartEnd
 	case "time":
-		s.Kind = engine.StartTime
+		s.Kind = proto.StartTime
 		if s.Time, e = parseTime("time", w.Time); e == nil && s.Time == 0 {
 			e = errs.New(errs.InvalidBody, "time is missing")
 		}
 	case "message":
-		s.Kind = engine.StartID
+		s.Kind = proto.StartID
 		s.ID, e = beforeMessage(ctx, x, w.ID)
 	case "id":
-		s.Kind = engine.StartID
+		s.Kind = proto.StartID
 		ms, seq, _ := strings.Cut(w.ID, "-")
 		var err1, err2 error
 		s.ID.Ms, err1 = strconv.ParseUint(ms, 10, 64)
@@ -50,26 +50,26 @@ func parseStart(ctx context.Context, x *request.Context, w wire.Start) (s engine
 }
 
 // beforeMessage returns the stream ID just before a message, so that a group that starts there receives the message first.
-func beforeMessage(ctx context.Context, x *request.Context, text string) (at engine.StreamID, e *errs.Error) {
+func beforeMessage(ctx context.Context, x *request.Context, text string) (at proto.StreamID, e *errs.Error) {
 	id, _, e := x.ParseMessageID(text)
 	if e != nil {
 		return at, e
 	}
-	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1})
+	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1})
 	switch {
 	case e != nil:
 		return at, e
-	case answer.Story == nil, answer.Story.State == engine.StateReplaced:
+	case answer.Story == nil, answer.Story.State == proto.StateReplaced:
 		return at, errs.Of(errs.MessageNotFound)
-	case answer.Story.State == engine.StateDelayed:
+	case answer.Story.State == proto.StateDelayed:
 		return at, errs.New(errs.Conflict, "the message is still delayed, so it has no position in the topic")
 	}
 	at, _ = answer.Story.Message.Stream.Prev() // cannot fail: no message has the lowest ID, 0-0
 	return at, nil
 }
 
-func queryGroup(ctx context.Context, x *request.Context) (*engine.GroupInfo, *errs.Error) {
-	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1})
+func queryGroup(ctx context.Context, x *request.Context) (*proto.GroupInfo, *errs.Error) {
+	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1})
 	if e == nil && len(answer.Groups) == 0 {
 		e = errs.Of(errs.GroupNotFound)
 	}
@@ -115,7 +115,7 @@ func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error)
 		return nil, e
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		var old engine.TopicSettings
+		var old proto.TopicSettings
 		t, e := x.QueryTopic(ctx)
 		switch {
 		case e == nil:
@@ -123,7 +123,7 @@ func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error)
 		case !create || e.Code != errs.TopicNotFound:
 			return nil, e
 		}
-		command := &engine.TopicSet{Topic: x.Topic, Create: create}
+		command := &proto.TopicSet{Topic: x.Topic, Create: create}
 		if e := patchTopic(x, command, old, change); e != nil {
 			return nil, e
 		}
@@ -132,7 +132,7 @@ func setTopic(x *request.Context, create bool, change []byte) (any, *errs.Error)
 }
 
 // applyAndRead applies a command and returns the changed document. If only the read fails, the error must not say that nothing happened.
-func applyAndRead(ctx context.Context, x *request.Context, c engine.Command, read func(context.Context, *request.Context) (any, *errs.Error)) (any, *errs.Error) {
+func applyAndRead(ctx context.Context, x *request.Context, c proto.Command, read func(context.Context, *request.Context) (any, *errs.Error)) (any, *errs.Error) {
 	if e := apply(ctx, x, c); e != nil {
 		return nil, e
 	}
@@ -149,14 +149,14 @@ func purgeTopic(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		return applyAndRead(ctx, x, &engine.Purge{Topic: x.Topic}, topicDocument)
+		return applyAndRead(ctx, x, &proto.Purge{Topic: x.Topic}, topicDocument)
 	})
 }
 
 // deleteTopic handles DELETE /v1/topics/{topic}.
 func deleteTopic(x *request.Context) (any, *errs.Error) {
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		return nil, apply(ctx, x, &engine.TopicDelete{Topic: x.Topic})
+		return nil, apply(ctx, x, &proto.TopicDelete{Topic: x.Topic})
 	})
 }
 
@@ -175,7 +175,7 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 		return nil, e
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		var old engine.GroupSettings
+		var old proto.GroupSettings
 		g, e := queryGroup(ctx, x)
 		switch {
 		case e == nil:
@@ -187,7 +187,7 @@ func createGroup(x *request.Context) (any, *errs.Error) {
 		if e != nil && (g == nil || e.Code != errs.MessageNotFound) { // repeating the PUT must succeed after the start message is gone
 			return nil, e
 		}
-		command := &engine.GroupSet{Topic: x.Topic, Group: x.Group, Create: e == nil, Start: start}
+		command := &proto.GroupSet{Topic: x.Topic, Group: x.Group, Create: e == nil, Start: start}
 		if len(in.Settings) > 0 {
 			if e := patchGroup(x, command, old, in.Settings); e != nil {
 				return nil, e
@@ -219,7 +219,7 @@ func setGroup(x *request.Context, change []byte) (any, *errs.Error) {
 		if e != nil {
 			return nil, e
 		}
-		command := &engine.GroupSet{Topic: x.Topic, Group: x.Group}
+		command := &proto.GroupSet{Topic: x.Topic, Group: x.Group}
 		if e := patchGroup(x, command, g.OwnSettings(), change); e != nil {
 			return nil, e
 		}
@@ -241,13 +241,13 @@ func seekGroup(x *request.Context) (any, *errs.Error) {
 		if e != nil {
 			return nil, e
 		}
-		return applyAndRead(ctx, x, &engine.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}, groupDocument)
+		return applyAndRead(ctx, x, &proto.GroupSet{Topic: x.Topic, Group: x.Group, Seek: true, Start: start}, groupDocument)
 	})
 }
 
 // deleteGroup handles DELETE /v1/topics/{topic}/groups/{group}.
 func deleteGroup(x *request.Context) (any, *errs.Error) {
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		return nil, apply(ctx, x, &engine.GroupDelete{Topic: x.Topic, Group: x.Group})
+		return nil, apply(ctx, x, &proto.GroupDelete{Topic: x.Topic, Group: x.Group})
 	})
 }

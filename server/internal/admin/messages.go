@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/request"
@@ -30,14 +30,14 @@ func parseOffset(q url.Values, name string) (uint64, *errs.Error) {
 }
 
 // browseFilter parses the filter parameters of listMessages.
-func browseFilter(q url.Values) (f engine.MessageFilter, e *errs.Error) {
+func browseFilter(q url.Values) (f proto.MessageFilter, e *errs.Error) {
 	if text := q.Get("state"); text != "" {
-		state, ok := engine.ParseMessageState(text)
-		if !ok || state == engine.StateReplaced {
+		state, ok := proto.ParseMessageState(text)
+		if !ok || state == proto.StateReplaced {
 			return f, errs.New(errs.BadRequest, "state must be delayed, ready, leased, waiting, parked or acknowledged")
 		}
 		f.State = state
-		if state > engine.StateDelayed && q.Get("group") == "" {
+		if state > proto.StateDelayed && q.Get("group") == "" {
 			return f, errs.New(errs.BadRequest, "a state other than delayed needs a group")
 		}
 	}
@@ -71,7 +71,7 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	}
 	s := scan{
 		x: x, text: []byte(q.Get("text")), limit: limit, bodies: q.Get("body") != "false", page: wire.Messages{Messages: []wire.BrowsedMessage{}},
-		query: engine.Query{Kind: engine.QueryBrowse, Topic: x.Topic, Group: q.Get("group"), From: from, Filter: filter},
+		query: proto.Query{Kind: proto.QueryBrowse, Topic: x.Topic, Group: q.Get("group"), From: from, Filter: filter},
 	}
 	if len(s.text) > SearchTextMax {
 		return nil, errs.New(errs.BadRequest, "text must have at most %d bytes", SearchTextMax)
@@ -79,8 +79,8 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 	if len(s.text) > 0 {
 		s.page.Searched = &s.searched
 	}
-	if filter.State == engine.StateDelayed {
-		s.query.Kind = engine.QueryDelayed
+	if filter.State == proto.StateDelayed {
+		s.query.Kind = proto.QueryDelayed
 	}
 	if e = s.setCursor(q.Get("after")); e != nil {
 		return nil, e
@@ -94,7 +94,7 @@ func listMessages(x *request.Context) (any, *errs.Error) {
 }
 
 // messageOf converts a message to its JSON form in the /v1 API.
-func messageOf(sealer *engine.Sealer, d *engine.Delivery, body bool) wire.BrowsedMessage {
+func messageOf(sealer *proto.Sealer, d *proto.Delivery, body bool) wire.BrowsedMessage {
 	m := wire.BrowsedMessage{
 		MessageID: sealer.MessageID(d.ID), Offset: d.Receipt.Offset, Timestamp: request.FormatTime(d.PublishedAt), ExpiresAt: request.FormatTime(d.ExpiresAt),
 		ContentType: request.ContentType(d), DeploymentID: d.Deployment, Bytes: int64(len(d.Body)), Headers: request.HeaderMap(d.Headers),
@@ -119,12 +119,12 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 		return nil, errs.New(errs.BadRequest, "verify must be true or false")
 	}
 	return inSlot(x, func(ctx context.Context) (any, *errs.Error) {
-		query := engine.Query{Kind: engine.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1}
+		query := proto.Query{Kind: proto.QueryStory, Topic: x.Topic, ID: id.Original(), Max: 1}
 		answer, e := x.Query(ctx, query)
 		if e == nil && answer.Story == nil {
 			e = errs.Of(errs.MessageNotFound)
 		}
-		if e != nil && e.Code == errs.MessageNotFound && id.Kind == engine.KindDuplicate && verify != "true" {
+		if e != nil && e.Code == errs.MessageNotFound && id.Kind == proto.KindDuplicate && verify != "true" {
 			// An idempotency key outlasts a message that was cancelled or removed.
 			return wire.Story{MessageID: sealer.MessageID(id), Topic: x.Topic, State: "gone", DuplicateOf: sealer.MessageID(id.Original()), Groups: []wire.GroupStory{}}, nil
 		}
@@ -132,7 +132,7 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 			return nil, e
 		}
 		out := timelineOf(x.Topic, sealer, answer.Story)
-		if id.Kind == engine.KindDuplicate {
+		if id.Kind == proto.KindDuplicate {
 			out.MessageID, out.DuplicateOf = sealer.MessageID(id), out.MessageID
 		}
 		if verify == "true" {
@@ -154,9 +154,9 @@ func showTimeline(x *request.Context) (any, *errs.Error) {
 	})
 }
 
-func timelineOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story {
+func timelineOf(topic string, sealer *proto.Sealer, s *proto.Story) wire.Story {
 	d := &s.Message
-	if s.State == engine.StateReplaced {
+	if s.State == proto.StateReplaced {
 		return wire.Story{MessageID: sealer.MessageID(d.ID), Topic: topic, State: s.State.String(), Groups: []wire.GroupStory{},
 			ReplacedBy: sealer.MessageID(s.ReplacedBy), ReplacedAt: request.FormatTime(s.ReplacedAt)}
 	}
@@ -165,12 +165,12 @@ func timelineOf(topic string, sealer *engine.Sealer, s *engine.Story) wire.Story
 		ExpiresAt: request.FormatTime(d.ExpiresAt), ContentType: request.ContentType(d), DeploymentID: d.Deployment, Headers: request.HeaderMap(d.Headers), Bytes: s.Bytes, CRC32C: crcText(s.CRC),
 		Groups: make([]wire.GroupStory, 0, len(s.Groups)),
 	}
-	if s.State == engine.StateDelayed {
+	if s.State == proto.StateDelayed {
 		out.State = "delayed"
 	}
 	for _, g := range s.Groups {
 		reason := g.Reason.String()
-		if g.State == engine.StateLost {
+		if g.State == proto.StateLost {
 			reason = g.Loss.String()
 		}
 		out.Groups = append(out.Groups, wire.GroupStory{
@@ -190,13 +190,13 @@ const (
 )
 
 // verifyCopies has every member read the message from its own disk, and compares the size and checksum with those of the publish.
-func verifyCopies(ctx context.Context, x *request.Context, members memberReader, query engine.Query, sent *engine.Story) []wire.ZoneCopy {
+func verifyCopies(ctx context.Context, x *request.Context, members memberReader, query proto.Query, sent *proto.Story) []wire.ZoneCopy {
 	nodes := x.Backend.Status().Nodes
 	if cells, ok := x.Backend.(cellReader); ok {
 		nodes = cells.MembersOf(query.ID)
 	}
 	copies := make([]wire.ZoneCopy, len(nodes))
-	query.Kind = engine.QueryVerify
+	query.Kind = proto.QueryVerify
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout+time.Duration(sent.Bytes)*time.Second/verifyRate)
 	defer cancel()
 	var wg sync.WaitGroup

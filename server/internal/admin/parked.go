@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -16,7 +16,7 @@ import (
 	"tercet.dev/tercet/server/wire"
 )
 
-func parkedQuery(q url.Values) (f engine.ParkedFilter, e *errs.Error) {
+func parkedQuery(q url.Values) (f proto.ParkedFilter, e *errs.Error) {
 	f.Error = q.Get("error")
 	if f.Since, e = parseTime("since", q.Get("since")); e == nil {
 		f.Until, e = parseTime("until", q.Get("until"))
@@ -38,7 +38,7 @@ func listParked(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryParked, Topic: x.Topic, Group: x.Group, From: from, Max: limit, Parked: filter})
+	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryParked, Topic: x.Topic, Group: x.Group, From: from, Max: limit, Parked: filter})
 	if e != nil {
 		return nil, e
 	}
@@ -59,20 +59,20 @@ func listParked(x *request.Context) (any, *errs.Error) {
 }
 
 // A RedrivePlanner returns the consequences of one step of a redrive.
-type RedrivePlanner func(ctx context.Context, step *engine.Parked, first bool) []wire.Finding
+type RedrivePlanner func(ctx context.Context, step *proto.Parked, first bool) []wire.Finding
 
 // redriveParked handles POST …/parked/redrive, and dropParked handles POST …/parked/drop.
 func (plan RedrivePlanner) redriveParked(x *request.Context) (any, *errs.Error) {
-	return changeParked(x, engine.Redrive, plan)
+	return changeParked(x, proto.Redrive, plan)
 }
 
-func dropParked(x *request.Context) (any, *errs.Error) { return changeParked(x, engine.Drop, nil) }
+func dropParked(x *request.Context) (any, *errs.Error) { return changeParked(x, proto.Drop, nil) }
 
 // parkedIDsMax limits the message IDs in one redrive or drop.
 const parkedIDsMax = 1000
 
 // parkedChange parses the body of a redrive or drop, and builds its command.
-func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange, c engine.Parked, e *errs.Error) {
+func parkedChange(x *request.Context, op proto.ParkedOp) (in wire.ParkedChange, c proto.Parked, e *errs.Error) {
 	body, e := readObject(x)
 	if e != nil {
 		return in, c, e
@@ -80,7 +80,7 @@ func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange,
 	if e = request.Decode(body, &in); e != nil {
 		return in, c, e
 	}
-	c = engine.Parked{Topic: x.Topic, Group: x.Group, Op: op, DryRun: in.DryRun}
+	c = proto.Parked{Topic: x.Topic, Group: x.Group, Op: op, DryRun: in.DryRun}
 	c.Filter.Error = in.Error
 	if c.Filter.Since, e = parseTime("since", in.Since); e != nil {
 		return in, c, e
@@ -116,7 +116,7 @@ func parkedChange(x *request.Context, op engine.ParkedOp) (in wire.ParkedChange,
 
 // changeParked redrives or drops parked messages in steps of at most limits.ParkedPerCommandMax. With ratePerSecond it sleeps between
 // steps. If the client disconnects it stops, and the completed steps stay applied.
-func changeParked(x *request.Context, op engine.ParkedOp, plan RedrivePlanner) (any, *errs.Error) {
+func changeParked(x *request.Context, op proto.ParkedOp, plan RedrivePlanner) (any, *errs.Error) {
 	in, command, e := parkedChange(x, op)
 	if e != nil {
 		return nil, e
@@ -174,12 +174,12 @@ func withFindings(warning string, findings []wire.Finding) string {
 
 // partialError returns the error for an interrupted redrive or drop. If some messages were changed, it reports their count and an
 // unknown outcome, so that the client does not blindly repeat the request.
-func partialError(e *errs.Error, op engine.ParkedOp, sofar *wire.ParkedChanged) *errs.Error {
+func partialError(e *errs.Error, op proto.ParkedOp, sofar *wire.ParkedChanged) *errs.Error {
 	if sofar.Count == 0 || sofar.DryRun {
 		return e
 	}
 	what := "redrive"
-	if op == engine.Drop {
+	if op == proto.Drop {
 		what = "drop"
 	}
 	early := errs.New(errs.OutcomeUnknown, "the %s ended early, after %d messages: %s", what, sofar.Count, e.Text()).With(e)

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/request"
@@ -36,7 +36,7 @@ type sample struct {
 // sampleOf counts the messages that arrived for the group, were acknowledged, and were reached (delivered at least once). For a group
 // limited to one deployment the engine counts no arrivals, so they are computed as the messages delivered at least once plus the ready
 // ones.
-func sampleOf(t *engine.TopicInfo, g *engine.GroupInfo, at time.Time) sample {
+func sampleOf(t *proto.TopicInfo, g *proto.GroupInfo, at time.Time) sample {
 	s := sample{at: at, incarnation: g.Incarnation, arrived: t.Next, acknowledged: g.Acknowledged, reached: g.Delivered - g.Redelivered}
 	if g.Settings.Deployment != "" {
 		s.arrived = g.Ready + s.reached
@@ -47,16 +47,16 @@ func sampleOf(t *engine.TopicInfo, g *engine.GroupInfo, at time.Time) sample {
 // rates keeps two counter samples per group: the baseline that rates are computed from, and a later one that will replace it.
 type rates struct {
 	mu      sync.Mutex
-	byGroup map[engine.GroupRef][2]sample
+	byGroup map[proto.GroupRef][2]sample
 }
 
 // compare records a new sample of a group's counters, and returns the earlier sample to compute rates from. ok is false if there is none or
 // it is too recent.
-func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) {
+func (r *rates) compare(key proto.GroupRef, now sample) (base sample, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.byGroup == nil {
-		r.byGroup = make(map[engine.GroupRef][2]sample)
+		r.byGroup = make(map[proto.GroupRef][2]sample)
 	}
 	kept, known := r.byGroup[key]
 	if !known || kept[0].incarnation != now.incarnation || now.at.Sub(kept[1].at) > sampleTTL || now.acknowledged < kept[0].acknowledged {
@@ -72,8 +72,8 @@ func (r *rates) compare(key engine.GroupRef, now sample) (base sample, ok bool) 
 	return kept[0], now.at.Sub(kept[0].at) >= rateWindowMin
 }
 
-func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.GroupInfo, *wire.GroupRates, *errs.Error) {
-	key := engine.GroupRef{Topic: x.Topic, Group: x.Group}
+func (r *rates) groupRates(ctx context.Context, x *request.Context) (*proto.GroupInfo, *wire.GroupRates, *errs.Error) {
+	key := proto.GroupRef{Topic: x.Topic, Group: x.Group}
 	for {
 		t, e := x.QueryTopic(ctx)
 		if e != nil {
@@ -107,8 +107,8 @@ func (r *rates) groupRates(ctx context.Context, x *request.Context) (*engine.Gro
 			}
 			out.SecondsToDrain = &seconds
 		}
-		drain := cmp.Or(uint64(out.ReachedPerSecond*1000), engine.DrainNone)
-		answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1, DrainRate: drain})
+		drain := cmp.Or(uint64(out.ReachedPerSecond*1000), proto.DrainNone)
+		answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryGroup, Topic: x.Topic, Group: x.Group, Max: 1, DrainRate: drain})
 		if e != nil {
 			return nil, nil, e
 		}

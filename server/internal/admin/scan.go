@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -26,8 +26,8 @@ const (
 // A scan collects one page of a message listing. The engine filters by state, time and header, and the scan by text.
 type scan struct {
 	x      *request.Context
-	sealer *engine.Sealer
-	query  engine.Query
+	sealer *proto.Sealer
+	query  proto.Query
 	text   []byte
 	limit  int
 	bodies bool
@@ -49,7 +49,7 @@ func (s *scan) setCursor(after string) *errs.Error {
 		}
 		s.resumeID, s.resumePart, after = fields[0], uint32(part), fields[2]
 	}
-	if s.query.Kind == engine.QueryDelayed {
+	if s.query.Kind == proto.QueryDelayed {
 		s.query.After = after
 	}
 	return nil
@@ -76,7 +76,7 @@ func (s *scan) run(ctx context.Context) *errs.Error {
 			return e
 		}
 		s.page.Next, s.page.After = answer.Next, ""
-		if answer.More && s.query.Kind == engine.QueryDelayed {
+		if answer.More && s.query.Kind == proto.QueryDelayed {
 			s.page.After = answer.Last
 		}
 		if !answer.More || s.full() {
@@ -90,11 +90,11 @@ func (s *scan) run(ctx context.Context) *errs.Error {
 func (s *scan) full() bool { return len(s.page.Messages) == s.limit || s.bytes >= SearchBytesMax }
 
 // collect adds the matching messages of one answer to the page. If it stops before the answer's end, it sets the page's cursor.
-func (s *scan) collect(ctx context.Context, messages []engine.Delivery) (stopped bool, e *errs.Error) {
+func (s *scan) collect(ctx context.Context, messages []proto.Delivery) (stopped bool, e *errs.Error) {
 	var part uint32
 	if s.resumeID != "" {
 		// If that message is gone, start with the first: a delayed message may then be listed twice, but none is missed.
-		if i := slices.IndexFunc(messages, func(d engine.Delivery) bool { return s.sealer.MessageID(d.ID) == s.resumeID }); i >= 0 {
+		if i := slices.IndexFunc(messages, func(d proto.Delivery) bool { return s.sealer.MessageID(d.ID) == s.resumeID }); i >= 0 {
 			messages, part = messages[i:], s.resumePart
 		}
 		s.resumeID = ""
@@ -124,7 +124,7 @@ func (s *scan) collect(ctx context.Context, messages []engine.Delivery) (stopped
 }
 
 // searchParts searches a large message from the given part on, and adds it to the page if it matches.
-func (s *scan) searchParts(ctx context.Context, d *engine.Delivery, first uint32) (stopped bool, e *errs.Error) {
+func (s *scan) searchParts(ctx context.Context, d *proto.Delivery, first uint32) (stopped bool, e *errs.Error) {
 	parts, ok := s.x.Backend.(partLoader)
 	if !ok {
 		return false, errs.New(errs.Unsupported, "this backend cannot read large messages")
@@ -151,14 +151,14 @@ func (s *scan) searchParts(ctx context.Context, d *engine.Delivery, first uint32
 	return false, nil
 }
 
-func (s *scan) add(d *engine.Delivery) {
+func (s *scan) add(d *proto.Delivery) {
 	s.x.ChargeBytes(int64(len(d.Body)))
 	s.page.Messages = append(s.page.Messages, messageOf(s.sealer, d, s.bodies))
 }
 
 // stopAt makes the next page begin with the given part of d.
-func (s *scan) stopAt(d *engine.Delivery, part uint32) {
-	delayed := s.query.Kind == engine.QueryDelayed
+func (s *scan) stopAt(d *proto.Delivery, part uint32) {
+	delayed := s.query.Kind == proto.QueryDelayed
 	if !delayed {
 		s.page.Next = d.Receipt.Offset
 	}

@@ -1,19 +1,19 @@
 package admin
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
 )
 
-func topicSettingsOf(s *engine.TopicSettings) (w wire.TopicSettings) {
+func topicSettingsOf(s *proto.TopicSettings) (w wire.TopicSettings) {
 	settings.Topics.Copy(&w, s)
 	return w
 }
 
-func groupSettingsOf(s *engine.GroupSettings) (w wire.GroupSettings) {
+func groupSettingsOf(s *proto.GroupSettings) (w wire.GroupSettings) {
 	if settings.Groups.Copy(&w, s); w.ExcludeDeployments == nil {
 		w.ExcludeDeployments = []string{} // never null in JSON
 	}
@@ -44,7 +44,7 @@ func patchSettings[W any](x *request.Context, table settings.Table, current any,
 }
 
 // patchTopic fills c with the settings in the JSON body that differ from t.
-func patchTopic(x *request.Context, c *engine.TopicSet, t engine.TopicSettings, body []byte) *errs.Error {
+func patchTopic(x *request.Context, c *proto.TopicSet, t proto.TopicSettings, body []byte) *errs.Error {
 	type fields wire.TopicSettings
 	old := t
 	changed, e := patchSettings[fields](x, settings.Topics, &t, body)
@@ -60,7 +60,7 @@ func patchTopic(x *request.Context, c *engine.TopicSet, t engine.TopicSettings, 
 }
 
 // patchGroup fills c with the settings in the JSON body that differ from g.
-func patchGroup(x *request.Context, c *engine.GroupSet, g engine.GroupSettings, body []byte) *errs.Error {
+func patchGroup(x *request.Context, c *proto.GroupSet, g proto.GroupSettings, body []byte) *errs.Error {
 	type fields wire.GroupSettings
 	old := g
 	changed, e := patchSettings[fields](x, settings.Groups, &g, body)

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/auth"
@@ -17,7 +17,7 @@ import (
 )
 
 func storedTokens(ctx context.Context, x *request.Context) ([]auth.Token, *errs.Error) {
-	tokens, _, err := auth.Stored(func(q engine.Query) (engine.Answer, error) { return x.Backend.Query(ctx, q) })
+	tokens, _, err := auth.Stored(func(q proto.Query) (proto.Answer, error) { return x.Backend.Query(ctx, q) })
 	if err != nil {
 		return nil, errs.From(err)
 	}
@@ -99,7 +99,7 @@ func (api tokenIssuer) createToken(x *request.Context) (any, *errs.Error) {
 	if err != nil {
 		return nil, errs.Of(errs.Internal).With(err)
 	}
-	document := engine.Document{Table: auth.Table, Key: t.Name, Value: value, IfAbsent: true}
+	document := proto.Document{Table: auth.Table, Key: t.Name, Value: value, IfAbsent: true}
 	if e := apply(ctx, x, &document); e != nil {
 		if e.Code == errs.Conflict {
 			e = errs.New(errs.Conflict, "token %s already exists", t.Name)
@@ -164,7 +164,7 @@ func revokeToken(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	if e = apply(ctx, x, &engine.Document{Table: auth.Table, Key: name, Delete: true}); e == nil {
+	if e = apply(ctx, x, &proto.Document{Table: auth.Table, Key: name, Delete: true}); e == nil {
 		enforceTokens(ctx, x, true)
 	}
 	return nil, e

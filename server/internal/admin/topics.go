@@ -3,7 +3,7 @@ package admin
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/auth"
 	"tercet.dev/tercet/server/internal/request"
@@ -16,10 +16,10 @@ func listTopics(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	var topics []engine.TopicInfo
+	var topics []proto.TopicInfo
 	// After the first query, fetch the largest pages, because the token may be allowed to see only a few of many topics.
 	for after, most := q.Get("after"), limit; ; most = PageMax {
-		answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryTopics, After: after, Max: most})
+		answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryTopics, After: after, Max: most})
 		if e != nil {
 			return nil, e
 		}
@@ -53,7 +53,7 @@ func listGroups(x *request.Context) (any, *errs.Error) {
 	if e != nil {
 		return nil, e
 	}
-	answer, e := x.QueryInSlot(engine.Query{Kind: engine.QueryGroups, Topic: x.Topic, After: q.Get("after"), Max: limit})
+	answer, e := x.QueryInSlot(proto.Query{Kind: proto.QueryGroups, Topic: x.Topic, After: q.Get("after"), Max: limit})
 	if e != nil {
 		return nil, e
 	}
@@ -98,14 +98,14 @@ func describeTopics(b request.Backend, topics ...engine.TopicInfo) []wire.Topic 
 	return out
 }
 
-func topicOf(t *engine.TopicInfo) wire.Topic {
+func topicOf(t *proto.TopicInfo) wire.Topic {
 	return wire.Topic{
 		Name: t.Name, FirstOffset: t.First, NextOffset: t.Next, Stored: t.Next - t.First - t.Dead, Published: t.Published, PublishedBytes: t.Bytes,
 		Groups: t.Groups, Delayed: t.Delayed, OldestAt: request.FormatTime(t.OldestAt), Settings: topicSettingsOf(&t.Settings),
 	}
 }
 
-func groupOf(g *engine.GroupInfo) wire.Group {
+func groupOf(g *proto.GroupInfo) wire.Group {
 	out := wire.Group{
 		Topic: g.Topic, Name: g.Name, NextOffset: g.Offset, Depth: g.Ready + uint64(g.Unsettled), Ready: g.Ready, Inflight: g.Inflight,
 		Returned: g.Unsettled - g.Inflight, Parked: g.Parked, Delivered: g.Delivered, Redelivered: g.Redelivered, Acknowledged: g.Acknowledged,

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/raft/access/need"
@@ -62,10 +62,10 @@ type tokenSource struct {
 }
 
 // Query implements auth.Backend.
-func (s tokenSource) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (s tokenSource) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if !s.net.View().Loaded {
 		if err := s.net.Load(ctx); err != nil {
-			return engine.Answer{}, err
+			return proto.Answer{}, err
 		}
 	}
 	return s.Node.Query(ctx, q)

@@ -5,30 +5,30 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
 
 // allGroups lists the groups of all topics in the cells that are up.
-func (x reader) allGroups(q engine.Query) (engine.Answer, error) {
+func (x reader) allGroups(q proto.Query) (proto.Answer, error) {
 	cells := route.Union(x.reachable(x.view.IDs()), []route.Cell{x.view.Self})
 	for {
-		answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return x.in(cell, q) })
+		answers, failures := network.Each(cells, func(cell route.Cell) (proto.Answer, error) { return x.in(cell, q) })
 		if err := cmp.Or(failures...); err != nil {
-			return engine.Answer{}, err
+			return proto.Answer{}, err
 		}
 		groups, last := x.mergePages(cells, answers)
 		if most := max(q.Max, 1); len(groups) > 0 || last == nil {
-			return engine.Answer{Groups: groups[:min(len(groups), most)], More: last != nil || len(groups) > most}, nil
+			return proto.Answer{Groups: groups[:min(len(groups), most)], More: last != nil || len(groups) > most}, nil
 		}
 		q.Topic, q.After = last.Topic, last.Name // the page had only topics that have left their cell
 	}
 }
 
 // mergePages merges one page of groups from each cell. If any is truncated, the result ends at last, the lowest end of such a page.
-func (x reader) mergePages(cells []route.Cell, pages []engine.Answer) (groups []engine.GroupInfo, last *engine.GroupInfo) {
-	included := func(g *engine.GroupInfo) bool {
+func (x reader) mergePages(cells []route.Cell, pages []proto.Answer) (groups []proto.GroupInfo, last *proto.GroupInfo) {
+	included := func(g *proto.GroupInfo) bool {
 		return last == nil || cmp.Or(cmp.Compare(g.Topic, last.Topic), cmp.Compare(g.Name, last.Name)) <= 0
 	}
 	for _, p := range pages {
@@ -36,7 +36,7 @@ func (x reader) mergePages(cells []route.Cell, pages []engine.Answer) (groups []
 			last = &p.Groups[len(p.Groups)-1]
 		}
 	}
-	byTopic := map[string][]engine.GroupInfo{}
+	byTopic := map[string][]proto.GroupInfo{}
 	for i, p := range pages {
 		for j := range p.Groups {
 			if g := &p.Groups[j]; included(g) && x.view.Route(g.Topic).Holds(cells[i]) {

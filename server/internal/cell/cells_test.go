@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/celltest"
 	"tercet.dev/tercet/server/daemon"
@@ -290,7 +290,7 @@ func TestEndsAreStoredWithoutARequest(t *testing.T) {
 	move(t, cells[0], "t", 1)
 	awaitEnds := func(want int) {
 		celltest.Await(t, func() error {
-			if a := get(cells[0].Raft().Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: "cell-ends", Max: 9})).must(t); len(a.Documents) != want {
+			if a := get(cells[0].Raft().Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: "cell-ends", Max: 9})).must(t); len(a.Documents) != want {
 				return fmt.Errorf("%d topics have stored ends, want %d", len(a.Documents), want)
 			}
 			return nil

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/memo"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
@@ -23,7 +23,7 @@ const (
 
 // consumer is what a node remembers of the receives of one group and deployment.
 type consumer struct {
-	engine.GroupRef
+	proto.GroupRef
 	// gate is held by the one receive that waits for the group's limit.
 	gate chan struct{}
 	// confirmed is 1 + the version of the group for which confirmGroup has last succeeded.
@@ -52,11 +52,11 @@ type source struct {
 
 // consumers may forget a group, which costs only a few receives at the wrong cell.
 type consumers struct {
-	byRef memo.Map[engine.GroupRef, consumer]
+	byRef memo.Map[proto.GroupRef, consumer]
 }
 
 func (cs *consumers) get(topic, group, deployment string) *consumer {
-	ref := engine.GroupRef{Topic: topic, Group: group, Deployment: deployment}
+	ref := proto.GroupRef{Topic: topic, Group: group, Deployment: deployment}
 	return cs.byRef.Get(ref, func() *consumer {
 		return &consumer{GroupRef: ref, gate: make(chan struct{}, 1), cells: map[route.Cell]*source{}}
 	})
@@ -100,7 +100,7 @@ func (c *consumer) order(cells []route.Cell, self route.Cell, now time.Time) {
 }
 
 // tried records what a receive got from a cell.
-func (c *consumer) tried(cell route.Cell, deliveries []engine.Delivery, asked int, now time.Time) {
+func (c *consumer) tried(cell route.Cell, deliveries []proto.Delivery, asked int, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.source(cell)

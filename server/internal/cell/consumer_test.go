@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
 
@@ -26,10 +26,10 @@ func TestReceivesLeaveASharedCellToItsOwnConsumers(t *testing.T) {
 			now = now.Add(step)
 			cells := []route.Cell{self, other}
 			if c.order(cells, self, now); cells[0] == self {
-				c.tried(self, make([]engine.Delivery, 1), asked, now)
+				c.tried(self, make([]proto.Delivery, 1), asked, now)
 				continue
 			}
-			deliveries := make([]engine.Delivery, test.count)
+			deliveries := make([]proto.Delivery, test.count)
 			offset += uint64(test.skipped)
 			for i := range deliveries {
 				deliveries[i].Receipt.Offset, offset = offset, offset+1

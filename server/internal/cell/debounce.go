@@ -3,7 +3,7 @@ package cell
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/debounce"
 )
 
@@ -13,7 +13,7 @@ func (r *Router) DebounceWarning(topic string) string {
 	switch rt := view.Route(topic); {
 	case len(rt.Holders()) > 1:
 		return "may not be debounced: the topic is in several cells, and a message replaces only one in its own cell"
-	case !rt.Holds(view.Self) && view.Level() < engine.DebounceLevel:
+	case !rt.Holds(view.Self) && view.Level() < proto.DebounceLevel:
 		return "may not be debounced: not every cell is known to be at feature level 8; run tercet cluster finalize"
 	}
 	return ""
@@ -22,11 +22,11 @@ func (r *Router) DebounceWarning(topic string) string {
 // debounceSeries names the messages that replace each other.
 type debounceSeries struct{ deployment, key string }
 
-func isDebounceKey(h engine.Header) bool { return h.Name == engine.HeaderDebounceKey }
+func isDebounceKey(h proto.Header) bool { return h.Name == proto.HeaderDebounceKey }
 
 // disarmOvertaken removes the debounce key from each message of a batch that is yet to be sent, if a later one of its series may be stored
 // already. After a change of the route, it could otherwise replace that one.
-func disarmOvertaken(messages []engine.NewMessage, sent []bool) {
+func disarmOvertaken(messages []proto.NewMessage, sent []bool) {
 	overtaken := map[debounceSeries]bool{}
 	for i, m := range slices.Backward(messages) {
 		at := slices.IndexFunc(m.Headers, isDebounceKey)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -17,14 +17,14 @@ import (
 
 type partRequest struct {
 	Index  uint64
-	Large  engine.Large
+	Large  proto.Large
 	Number uint32
 }
 
 var askPart = network.Subject[partRequest, []byte]{Name: "part", Repeatable: true}
 
 // LoadPart returns one part of a large message, from the cell that has it.
-func (r *Router) LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error) {
+func (r *Router) LoadPart(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error) {
 	if d.ID.Shard == r.net.View().Self || d.Large == nil {
 		return r.node.LoadPart(ctx, d, number)
 	}
@@ -32,11 +32,11 @@ func (r *Router) LoadPart(ctx context.Context, d *engine.Delivery, number uint32
 }
 
 func (r *Router) servePart(ctx context.Context, q partRequest) ([]byte, error) {
-	return r.node.LoadPart(ctx, &engine.Delivery{ID: engine.MessageID{Index: q.Index}, Large: &q.Large}, q.Number)
+	return r.node.LoadPart(ctx, &proto.Delivery{ID: proto.MessageID{Index: q.Index}, Large: &q.Large}, q.Number)
 }
 
 // MembersOf returns the nodes that have a copy of a message.
-func (r *Router) MembersOf(id engine.MessageID) (nodes []raft.NodeStatus) {
+func (r *Router) MembersOf(id proto.MessageID) (nodes []raft.NodeStatus) {
 	m := r.net.View().Member(id.Shard)
 	if m == nil {
 		return r.Status().Nodes
@@ -52,22 +52,22 @@ type memberRequest struct {
 	Query []byte
 }
 
-var askMember = network.Subject[memberRequest, engine.Answer]{Name: "member", Repeatable: true}
+var askMember = network.Subject[memberRequest, proto.Answer]{Name: "member", Repeatable: true}
 
 // QueryMember reads the state of the named member of the cell that the query's message ID names.
-func (r *Router) QueryMember(ctx context.Context, name string, q engine.Query) (engine.Answer, error) {
+func (r *Router) QueryMember(ctx context.Context, name string, q proto.Query) (proto.Answer, error) {
 	if r.net.View().Cells == nil {
 		return r.node.QueryMember(ctx, name, q)
 	}
 	cell := q.ID.Shard
 	q.ID = network.LocalID(q.ID)
-	return askMember.Ask(ctx, r.net, cell, memberRequest{name, engine.AppendQuery(nil, &q)})
+	return askMember.Ask(ctx, r.net, cell, memberRequest{name, proto.AppendQuery(nil, &q)})
 }
 
-func (r *Router) serveMember(ctx context.Context, request memberRequest) (engine.Answer, error) {
-	q, err := engine.DecodeQuery(request.Query)
+func (r *Router) serveMember(ctx context.Context, request memberRequest) (proto.Answer, error) {
+	q, err := proto.DecodeQuery(request.Query)
 	if err != nil {
-		return engine.Answer{}, err
+		return proto.Answer{}, err
 	}
 	return r.node.QueryMember(ctx, request.Name, q)
 }
@@ -76,7 +76,7 @@ func (r *Router) serveMember(ctx context.Context, request memberRequest) (engine
 var askSizes = network.Subject[[][]byte, []uint64]{Name: "sizes", Repeatable: true, Timeout: staleTimeout}
 
 // StoredBytes returns the approximate size of each topic in the cells that are up.
-func (r *Router) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
+func (r *Router) StoredBytes(topics []proto.TopicInfo) ([]uint64, error) {
 	v := r.net.View()
 	if v.Cells == nil {
 		return r.node.StoredBytes(topics)
@@ -102,9 +102,9 @@ func (r *Router) StoredBytes(topics []engine.TopicInfo) ([]uint64, error) {
 }
 
 func (r *Router) serveSizes(_ context.Context, names [][]byte) ([]uint64, error) {
-	topics := make([]engine.TopicInfo, len(names))
+	topics := make([]proto.TopicInfo, len(names))
 	for i, name := range names {
-		if a, err := r.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: string(name)}); err == nil {
+		if a, err := r.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: string(name)}); err == nil {
 			topics[i] = a.Topics[0]
 		}
 	}
@@ -113,27 +113,27 @@ func (r *Router) serveSizes(_ context.Context, names [][]byte) ([]uint64, error)
 
 // askStats returns the counters of the named topic, or with no name of all that a cell holds.
 // Its Last is a second answer with their groups, since an encoded answer has either topics or the later fields of groups.
-var askStats = network.Subject[[]byte, engine.Answer]{Name: "stats", Repeatable: true, Timeout: staleTimeout}
+var askStats = network.Subject[[]byte, proto.Answer]{Name: "stats", Repeatable: true, Timeout: staleTimeout}
 
-func (r *Router) serveStats(_ context.Context, name []byte) (_ engine.Answer, err error) {
-	var stats []engine.TopicStats
+func (r *Router) serveStats(_ context.Context, name []byte) (_ proto.Answer, err error) {
+	var stats []proto.TopicStats
 	if len(name) == 0 {
 		stats, _, err = r.node.Stats()
 	} else if s, _, err := r.node.StatsOf(string(name)); err == nil {
 		stats = append(stats, s)
 	}
-	var topics, groups engine.Answer
+	var topics, groups proto.Answer
 	for _, s := range stats {
-		t := engine.TopicInfo{Name: s.Name, Incarnation: s.Incarnation, Published: s.Published, Delayed: s.Delayed, Groups: len(s.Groups)}
+		t := proto.TopicInfo{Name: s.Name, Incarnation: s.Incarnation, Published: s.Published, Delayed: s.Delayed, Groups: len(s.Groups)}
 		t.Settings.Paused = s.Paused
 		topics.Topics, groups.Groups = append(topics.Topics, t), append(groups.Groups, s.Groups...)
 	}
-	topics.Last = string(engine.AppendAnswer(nil, &groups))
+	topics.Last = string(proto.AppendAnswer(nil, &groups))
 	return topics, err
 }
 
 // Stats returns the counters of all topics, summed over the cells that are up.
-func (r *Router) Stats() ([]engine.TopicStats, int64, error) {
+func (r *Router) Stats() ([]proto.TopicStats, int64, error) {
 	if v := r.net.View(); v.Cells != nil {
 		return r.stats(v, v.IDs(), "")
 	}
@@ -141,29 +141,29 @@ func (r *Router) Stats() ([]engine.TopicStats, int64, error) {
 }
 
 // StatsOf is Stats for one topic.
-func (r *Router) StatsOf(topic string) (engine.TopicStats, int64, error) {
+func (r *Router) StatsOf(topic string) (proto.TopicStats, int64, error) {
 	v := r.net.View()
 	if v.Cells == nil {
 		return r.node.StatsOf(topic)
 	}
 	stats, wall, err := r.stats(v, v.Route(topic).Holders(), topic)
 	if len(stats) == 0 {
-		return engine.TopicStats{}, wall, cmp.Or[error](err, errs.Of(errs.TopicNotFound))
+		return proto.TopicStats{}, wall, cmp.Or[error](err, errs.Of(errs.TopicNotFound))
 	}
 	return stats[0], wall, nil
 }
 
-func (r *Router) stats(v *network.View, cells []route.Cell, topic string) (all []engine.TopicStats, wall int64, err error) {
+func (r *Router) stats(v *network.View, cells []route.Cell, topic string) (all []proto.TopicStats, wall int64, err error) {
 	up := reader{net: r.net, view: v, mode: staleRead}.reachable(cells)
 	if len(up) == 0 {
 		return nil, 0, network.Unavailable(cells[0])
 	}
-	answers, failures := network.Each(up, func(cell route.Cell) (engine.Answer, error) {
+	answers, failures := network.Each(up, func(cell route.Cell) (proto.Answer, error) {
 		return askStats.Ask(context.Background(), r.net, cell, []byte(topic))
 	})
 	index := map[string]int{}
 	for n, a := range answers {
-		rest, _ := engine.DecodeAnswer([]byte(a.Last)) // a cell that has failed has no topics
+		rest, _ := proto.DecodeAnswer([]byte(a.Last)) // a cell that has failed has no topics
 		for _, t := range a.Topics {
 			groups := rest.Groups[:min(t.Groups, len(rest.Groups))]
 			rest.Groups = rest.Groups[len(groups):]
@@ -171,7 +171,7 @@ func (r *Router) stats(v *network.View, cells []route.Cell, topic string) (all [
 				continue
 			}
 			if _, known := index[t.Name]; !known {
-				index[t.Name], all = len(all), append(all, engine.TopicStats{Name: t.Name, Paused: t.Settings.Paused})
+				index[t.Name], all = len(all), append(all, proto.TopicStats{Name: t.Name, Paused: t.Settings.Paused})
 			}
 			s := &all[index[t.Name]]
 			s.Incarnation, s.Published, s.Delayed = s.Incarnation+incarnation(up[n], t.Incarnation), s.Published+t.Published, s.Delayed+t.Delayed

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -51,10 +51,10 @@ func (k keys) candidates(p route.Placement) []route.Cell {
 	return p.Open
 }
 
-func keysOf(m *engine.NewMessage) keys {
+func keysOf(m *proto.NewMessage) keys {
 	k := keys{idempotency: seal.Key{Deployment: m.Deployment, Key: m.Key}}
 	for _, h := range m.Headers {
-		if h.Name == engine.HeaderKey || h.Name == engine.HeaderConcurrencyKey {
+		if h.Name == proto.HeaderKey || h.Name == proto.HeaderConcurrencyKey {
 			k.message = h.Value
 		}
 		k.origin = k.origin || h.Name == limits.OriginHeader && h.Value == m.Key

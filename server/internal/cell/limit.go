@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -83,7 +83,7 @@ func (r *Router) limitOf(ctx context.Context, c *consumer, rt *route.Route, aske
 				cell = holder
 			}
 		}
-		a, err := r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: c.Topic, Group: c.Group})
+		a, err := r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: c.Topic, Group: c.Group})
 		if control.Missing(err) {
 			err = errs.Of(errs.GroupNotFound)
 		}
@@ -116,7 +116,7 @@ func (r *Router) limitsDeliveries(ctx context.Context, c *consumer) bool {
 type room struct {
 	n int
 	// If n is not positive, refusal is the result of a receive, and after is when the rate has a token, or 0.
-	refusal engine.Result
+	refusal proto.Result
 	after   time.Duration
 }
 
@@ -133,7 +133,7 @@ func (r *Router) room(ctx context.Context, c *consumer, rt *route.Route, l limit
 			inflight += n
 		}
 		if out.n = l.concurrency - inflight; out.n <= 0 {
-			out.refusal = engine.Result{Code: errs.ConcurrencyLimit, Inflight: inflight, Count: int64(l.concurrency)}
+			out.refusal = proto.Result{Code: errs.ConcurrencyLimit, Inflight: inflight, Count: int64(l.concurrency)}
 			return out, nil
 		}
 	}
@@ -153,7 +153,7 @@ func (r *Router) leases(ctx context.Context, c *consumer, rt *route.Route, cell 
 	if !r.net.Up(cell) && marks.Idle(ctx, cell) {
 		return 0, nil
 	}
-	switch a, err := r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: c.Topic, Group: c.Group}); {
+	switch a, err := r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: c.Topic, Group: c.Group}); {
 	case err == nil:
 		return a.Groups[0].Inflight, nil
 	case control.Missing(err) || marks.Idle(ctx, cell):

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -49,22 +49,22 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	if v.Cells == nil {
 		return l.Node.Propose(ctx, p)
 	}
-	switch engine.Kind(p.Command[0]) {
-	case engine.CmdReceive:
+	switch proto.Kind(p.Command[0]) {
+	case proto.CmdReceive:
 		if err := l.r.net.Allows(ctx, network.Push); err != nil {
 			return raft.Reply{}, err
 		}
 		return l.r.receive(ctx, p, true)
-	case engine.CmdReceiveID, engine.CmdSettle, engine.CmdDocument:
+	case proto.CmdReceiveID, proto.CmdSettle, proto.CmdDocument:
 		return l.r.Propose(ctx, p)
-	case engine.CmdAnnounced:
-		c := decode[*engine.Announced](p.Command)
+	case proto.CmdAnnounced:
+		c := decode[*proto.Announced](p.Command)
 		for i := range c.Receipts {
 			c.Receipts[i] = network.LocalReceipt(c.Receipts[i])
 		}
 		p = with(p, c)
-	case engine.CmdGroupOverride:
-		if err := l.createFromRoute(ctx, v, decode[*engine.GroupOverride](p.Command)); err != nil {
+	case proto.CmdGroupOverride:
+		if err := l.createFromRoute(ctx, v, decode[*proto.GroupOverride](p.Command)); err != nil {
 			return raft.Reply{}, err
 		}
 		defer l.r.overrides.noteChange()
@@ -74,12 +74,12 @@ func (l Local) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 
 // createFromRoute converges on the latest route before an override creates a group, because the route may
 // have the group's start and losses. A cell that returns can copy a subscription before the routes.
-func (l Local) createFromRoute(ctx context.Context, v *network.View, o *engine.GroupOverride) error {
+func (l Local) createFromRoute(ctx context.Context, v *network.View, o *proto.GroupOverride) error {
 	rt := v.Route(o.Topic)
 	if v.Self == route.Root || o.Settings == nil || !rt.Desired.Active() {
 		return nil
 	}
-	if _, err := l.Node.StaleQuery(engine.Query{Kind: engine.QueryGroup, Topic: o.Topic, Group: o.Group}); err == nil {
+	if _, err := l.Node.StaleQuery(proto.Query{Kind: proto.QueryGroup, Topic: o.Topic, Group: o.Group}); err == nil {
 		return nil
 	}
 	sources := []route.Cell{route.Root}
@@ -93,24 +93,24 @@ func (l Local) createFromRoute(ctx context.Context, v *network.View, o *engine.G
 }
 
 // Query reads this cell's state.
-func (l Local) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (l Local) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	return l.query(ctx, q, false)
 }
 
 // StaleQuery reads this node's applied state.
-func (l Local) StaleQuery(q engine.Query) (engine.Answer, error) {
+func (l Local) StaleQuery(q proto.Query) (proto.Answer, error) {
 	return l.query(context.Background(), q, true)
 }
 
-func (l Local) query(ctx context.Context, q engine.Query, stale bool) (engine.Answer, error) {
-	if q.ID = network.LocalID(q.ID); q.Kind == engine.QueryGrant {
+func (l Local) query(ctx context.Context, q proto.Query, stale bool) (proto.Answer, error) {
+	if q.ID = network.LocalID(q.ID); q.Kind == proto.QueryGrant {
 		_, q.From = route.Split(q.From)
 	}
 	return l.r.net.QueryAs(ctx, l.r.net.View().Self, q, stale)
 }
 
 // QueryAll is Router.Query for decisions, so its lists leave out no cell.
-func (l Local) QueryAll(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (l Local) QueryAll(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	return l.r.query(ctx, q, completeRead)
 }
 
@@ -143,7 +143,7 @@ func (l Local) OtherNodes() (nodes []raft.NodeStatus) {
 }
 
 // Load reads the payloads of deliveries of this cell.
-func (l Local) Load(ds []engine.Delivery) error {
+func (l Local) Load(ds []proto.Delivery) error {
 	for i := range ds {
 		ds[i].ID, ds[i].Receipt = network.LocalID(ds[i].ID), network.LocalReceipt(ds[i].Receipt)
 	}
@@ -155,8 +155,8 @@ func (l Local) Load(ds []engine.Delivery) error {
 }
 
 // CheckGroup returns an error if a subscription would make a group deliver by key, from messages whose keys are split between cells.
-func (l Local) CheckGroup(ctx context.Context, topic, group string, s *engine.GroupSettings) error {
-	return l.r.control.CheckGroup(ctx, l.r.net.View().Route(topic), &engine.GroupSet{Topic: topic, Group: group}, s)
+func (l Local) CheckGroup(ctx context.Context, topic, group string, s *proto.GroupSettings) error {
+	return l.r.control.CheckGroup(ctx, l.r.net.View().Route(topic), &proto.GroupSet{Topic: topic, Group: group}, s)
 }
 
 // CreateGroups adds a subscription's group to the routes of the matching topics. A cell that lacks the

@@ -8,13 +8,13 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/desired"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
 
-func byTopicName(t engine.TopicInfo, name string) int { return strings.Compare(t.Name, name) }
+func byTopicName(t proto.TopicInfo, name string) int { return strings.Compare(t.Name, name) }
 
 // incarnation returns a cell's term of a merged incarnation. The sum changes when the set of parts does, which tells those who compute
 // rates that the counters have started again.
@@ -26,11 +26,11 @@ func incarnation(cell route.Cell, own uint64) uint64 {
 func earliest(a, b int64) int64 { return cmp.Or(min(a, b), max(a, b)) }
 
 // mergeTopics adds one cell's parts of topics to a sorted list. The merged offsets count messages, and are no positions.
-func mergeTopics(all, parts []engine.TopicInfo, cell route.Cell) []engine.TopicInfo {
+func mergeTopics(all, parts []proto.TopicInfo, cell route.Cell) []proto.TopicInfo {
 	for _, p := range parts {
 		i, found := slices.BinarySearchFunc(all, p.Name, byTopicName)
 		if !found {
-			all = slices.Insert(all, i, engine.TopicInfo{Name: p.Name, Settings: p.Settings})
+			all = slices.Insert(all, i, proto.TopicInfo{Name: p.Name, Settings: p.Settings})
 		}
 		t := &all[i]
 		t.Incarnation += incarnation(cell, p.Incarnation)
@@ -42,9 +42,9 @@ func mergeTopics(all, parts []engine.TopicInfo, cell route.Cell) []engine.TopicI
 }
 
 // mergeGroups adds one cell's parts of a topic's groups to a sorted list.
-func mergeGroups(all, parts []engine.GroupInfo, cell route.Cell) []engine.GroupInfo {
+func mergeGroups(all, parts []proto.GroupInfo, cell route.Cell) []proto.GroupInfo {
 	for _, p := range parts {
-		i, found := slices.BinarySearchFunc(all, p.Name, func(g engine.GroupInfo, name string) int { return strings.Compare(g.Name, name) })
+		i, found := slices.BinarySearchFunc(all, p.Name, func(g proto.GroupInfo, name string) int { return strings.Compare(g.Name, name) })
 		if p.Incarnation = incarnation(cell, p.Incarnation); !found {
 			all = slices.Insert(all, i, p)
 			continue
@@ -63,7 +63,7 @@ func mergeGroups(all, parts []engine.GroupInfo, cell route.Cell) []engine.GroupI
 }
 
 // addRetired adds the counters of the cells that have left their routes to merged topics.
-func addRetired(v *network.View, topics []engine.TopicInfo) {
+func addRetired(v *network.View, topics []proto.TopicInfo) {
 	for i := range topics {
 		if t, d := &topics[i], v.Route(topics[i].Name).Desired; d.Active() {
 			t.Published, t.Bytes = t.Published+d.Published, t.Bytes+d.Bytes

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -23,7 +23,7 @@ func (x *publish) markStored() error {
 		return nil
 	}
 	if x.command == nil {
-		x.command = decode[engine.Command](x.p.Command)
+		x.command = decode[proto.Command](x.p.Command)
 	}
 	origins, headers := originsOf(x.command)
 	if !slices.ContainsFunc(origins, func(o seal.Origin) bool {
@@ -47,7 +47,7 @@ func (x *publish) markStored() error {
 			}
 		}
 	}
-	if slices.ContainsFunc(headers, func(h *engine.Header) bool { return h.Value == seal.OriginStored }) {
+	if slices.ContainsFunc(headers, func(h *proto.Header) bool { return h.Value == seal.OriginStored }) {
 		x.p = with(x.p, x.command)
 	}
 	x.marked = x.route
@@ -88,9 +88,9 @@ func (x *publish) mayHavePurged(cell route.Cell) bool {
 }
 
 // originsOf returns the origins of a command's messages, and the header of each.
-func originsOf(command engine.Command) (origins []seal.Origin, headers []*engine.Header) {
+func originsOf(command proto.Command) (origins []seal.Origin, headers []*proto.Header) {
 	for _, m := range messagesOf(command) {
-		if i := slices.IndexFunc(m.Headers, func(h engine.Header) bool { return h.Name == limits.OriginHeader }); i >= 0 {
+		if i := slices.IndexFunc(m.Headers, func(h proto.Header) bool { return h.Name == limits.OriginHeader }); i >= 0 {
 			origins = append(origins, seal.Origin{Deployment: m.Deployment, Key: m.Key, ID: m.Headers[i].Value})
 			headers = append(headers, &m.Headers[i])
 		}

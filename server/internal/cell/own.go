@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -17,7 +17,7 @@ type ownCell interface {
 	ClusterID() string
 	FeatureLevel() uint32
 	WallTime() time.Time
-	Totals() engine.Totals
+	Totals() proto.Totals
 	StateHash() (index, hash uint64)
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))

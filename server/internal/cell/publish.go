@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/shell"
@@ -41,7 +41,7 @@ type publish struct {
 	// marked is the route for which markStored has run.
 	marked *route.Route
 	// command is decoded when it is needed, and keys is set only if the route makes the keys matter.
-	command engine.Command
+	command proto.Command
 	keys    []keys
 	// first is set if the client says that this is its first attempt, and some key is generated.
 	first bool
@@ -56,11 +56,11 @@ type publish struct {
 
 func (r *Router) publish(ctx context.Context, p raft.Proposal, topic string) (raft.Reply, error) {
 	x := publish{r: r, ctx: ctx, p: p, topic: topic, route: r.net.View().Route(topic)}
-	if engine.Kind(p.Command[0]) != engine.CmdHold {
+	if proto.Kind(p.Command[0]) != proto.CmdHold {
 		return x.run()
 	}
-	hold := decode[*engine.Hold](p.Command)
-	if commit, ok := hold.Publish.(*engine.UploadCommit); ok {
+	hold := decode[*proto.Hold](p.Command)
+	if commit, ok := hold.Publish.(*proto.UploadCommit); ok {
 		x.commits(commit)
 		x.p = with(p, hold)
 	}
@@ -80,13 +80,13 @@ func (r *Router) publish(ctx context.Context, p raft.Proposal, topic string) (ra
 // upload sends a step of an upload to the cell that opened it.
 func (r *Router) upload(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
 	var cell route.Cell
-	command := decode[engine.Command](p.Command)
+	command := decode[proto.Command](p.Command)
 	switch c := command.(type) {
-	case *engine.UploadPart:
+	case *proto.UploadPart:
 		cell, c.Upload = route.Split(c.Upload)
-	case *engine.UploadAbort:
+	case *proto.UploadAbort:
 		cell, c.Upload = route.Split(c.Upload)
-	case *engine.UploadCommit:
+	case *proto.UploadCommit:
 		topic, _ := seal.UploadOf(ctx)
 		x := publish{r: r, ctx: ctx, topic: topic, route: r.net.View().Route(topic)}
 		x.commits(c)
@@ -100,7 +100,7 @@ func (r *Router) upload(ctx context.Context, p raft.Proposal) (raft.Reply, error
 }
 
 // commits binds the publish to the cell of an upload, and gives the command that cell's own ID for it.
-func (x *publish) commits(c *engine.UploadCommit) {
+func (x *publish) commits(c *proto.UploadCommit) {
 	x.upload = new(route.Cell)
 	*x.upload, c.Upload = route.Split(c.Upload)
 }
@@ -115,27 +115,27 @@ func (r *Router) tick(ctx context.Context, p raft.Proposal, topic string) (raft.
 }
 
 // messagesOf returns the messages that a command stores. They share their headers with it.
-func messagesOf(command engine.Command) []engine.NewMessage {
+func messagesOf(command proto.Command) []proto.NewMessage {
 	switch c := command.(type) {
-	case *engine.Hold:
+	case *proto.Hold:
 		return messagesOf(c.Publish)
-	case *engine.Publish:
+	case *proto.Publish:
 		return c.Messages
-	case *engine.UploadCommit:
-		return []engine.NewMessage{c.Message}
+	case *proto.UploadCommit:
+		return []proto.NewMessage{c.Message}
 	}
 	return nil
 }
 
 // readKeys decodes the command.
 func (x *publish) readKeys() {
-	x.command = decode[engine.Command](x.p.Command)
+	x.command = decode[proto.Command](x.p.Command)
 	messages := messagesOf(x.command)
 	x.keys = make([]keys, len(messages))
 	for i := range messages {
 		x.keys[i] = keysOf(&messages[i])
 	}
-	if c, ok := x.command.(*engine.UploadOpen); ok {
+	if c, ok := x.command.(*proto.UploadOpen); ok {
 		_, key := seal.UploadOf(x.ctx)
 		x.keys = []keys{{message: key, idempotency: seal.Key{Deployment: c.Deployment, Key: c.Key}}}
 	}
@@ -335,7 +335,7 @@ func (x *publish) anyOpen(rt *route.Route) route.Cell {
 }
 
 // QueryOpen reads one of the cells that take the topic's new messages.
-func (r *Router) QueryOpen(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (r *Router) QueryOpen(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	rt := r.net.View().Route(q.Topic)
 	if !rt.Managed {
 		return r.Query(ctx, q)
@@ -346,9 +346,9 @@ func (r *Router) QueryOpen(ctx context.Context, q engine.Query) (engine.Answer, 
 // split stores a batch whose messages belong to several cells. The reply has an ID and a code for each message. If none was stored and all
 // failed alike, that is the result of the whole.
 func (x *publish) split() (raft.Reply, error) {
-	messages := x.command.(*engine.Publish).Messages
-	out := raft.Reply{Result: engine.Result{Codes: make([]errs.Code, len(messages))}}
-	out.Published.IDs = make([]engine.MessageID, len(messages))
+	messages := x.command.(*proto.Publish).Messages
+	out := raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(messages))}}
+	out.Published.IDs = make([]proto.MessageID, len(messages))
 	var firstErr error
 	fail := func(indexes []int, code errs.Code, err error) {
 		firstErr = cmp.Or(firstErr, err)
@@ -372,7 +372,7 @@ func (x *publish) split() (raft.Reply, error) {
 		}
 		parts := partition(indexes, targets)
 		replies, failures := network.Each(parts, func(p part) (raft.Reply, error) {
-			c := engine.Publish{Topic: x.topic}
+			c := proto.Publish{Topic: x.topic}
 			for _, i := range p.indexes {
 				c.Messages = append(c.Messages, messages[i])
 			}
@@ -417,7 +417,7 @@ func (x *publish) split() (raft.Reply, error) {
 		pending = append(again, pending...)
 	}
 	if code := out.Codes[0]; code != errs.OK && !slices.ContainsFunc(out.Codes, func(c errs.Code) bool { return c != code }) {
-		return raft.Reply{Result: engine.Result{Code: code}}, firstErr
+		return raft.Reply{Result: proto.Result{Code: code}}, firstErr
 	}
 	return out, nil
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/cell/control"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -21,15 +21,15 @@ import (
 const staleTimeout = 2 * time.Second
 
 // Query reads the cells that a query concerns, and merges their answers. They are not one snapshot.
-func (r *Router) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (r *Router) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	return r.query(ctx, q, partialRead)
 }
 
-func (r *Router) query(ctx context.Context, q engine.Query, mode readMode) (engine.Answer, error) {
+func (r *Router) query(ctx context.Context, q proto.Query, mode readMode) (proto.Answer, error) {
 	v, err := r.view(ctx, 0)
 	switch {
 	case err != nil:
-		return engine.Answer{}, err
+		return proto.Answer{}, err
 	case v.Cells == nil:
 		return r.node.Query(ctx, q)
 	}
@@ -42,7 +42,7 @@ func (r *Router) query(ctx context.Context, q engine.Query, mode readMode) (engi
 }
 
 // StaleQuery is Query without a quorum. It leaves out the cells that are down.
-func (r *Router) StaleQuery(q engine.Query) (engine.Answer, error) {
+func (r *Router) StaleQuery(q proto.Query) (proto.Answer, error) {
 	v := r.net.View()
 	if v.Cells == nil {
 		return r.node.StaleQuery(q)
@@ -69,37 +69,37 @@ const (
 	completeRead                 // a list of topics takes their names from the routes, and other reads fail
 )
 
-func (x reader) read(q engine.Query) (engine.Answer, error) {
+func (x reader) read(q proto.Query) (proto.Answer, error) {
 	rt := x.view.Route(q.Topic)
 	switch q.Kind {
-	case engine.QueryDocuments:
+	case proto.QueryDocuments:
 		return x.in(documentCell(x.view, q.Table), q)
-	case engine.QueryDue, engine.QueryOverriddenGroups:
+	case proto.QueryDue, proto.QueryOverriddenGroups:
 		return x.in(x.view.Self, q)
-	case engine.QueryMessage, engine.QueryStory, engine.QueryVerify:
+	case proto.QueryMessage, proto.QueryStory, proto.QueryVerify:
 		cell := q.ID.Shard
 		if slices.Contains(x.view.Removed, cell) {
-			return engine.Answer{}, errs.Of(errs.MessageNotFound)
+			return proto.Answer{}, errs.Of(errs.MessageNotFound)
 		}
 		q.ID = network.LocalID(q.ID)
 		return x.in(cell, q)
-	case engine.QueryGrant:
+	case proto.QueryGrant:
 		var cell route.Cell
 		cell, q.From = route.Split(q.From)
 		return x.in(cell, q)
-	case engine.QueryBrowse, engine.QueryParked, engine.QueryDelayedOf, engine.QueryOverlap:
+	case proto.QueryBrowse, proto.QueryParked, proto.QueryDelayedOf, proto.QueryOverlap:
 		return x.page(rt, q)
-	case engine.QueryDelayed:
+	case proto.QueryDelayed:
 		return x.delayed(rt, q)
-	case engine.QueryTopics:
+	case proto.QueryTopics:
 		return x.topics(q)
-	case engine.QueryAllGroups:
+	case proto.QueryAllGroups:
 		return x.allGroups(q)
-	case engine.QueryTopic, engine.QueryGroup, engine.QueryGroups, engine.QueryGroupKeys, engine.QueryPeek, engine.QueryGroupLimit:
+	case proto.QueryTopic, proto.QueryGroup, proto.QueryGroups, proto.QueryGroupKeys, proto.QueryPeek, proto.QueryGroupLimit:
 		if !rt.Managed {
 			return x.in(rt.Home, q)
 		}
-		if response := network.RequestOf(x.ctx).Change; response != nil && rt.Desired.Active() && (q.Kind == engine.QueryTopic || q.Kind == engine.QueryGroup) {
+		if response := network.RequestOf(x.ctx).Change; response != nil && rt.Desired.Active() && (q.Kind == proto.QueryTopic || q.Kind == proto.QueryGroup) {
 			return x.forChange(rt, q, response)
 		}
 		return x.merged(rt, q)
@@ -108,9 +108,9 @@ func (x reader) read(q engine.Query) (engine.Answer, error) {
 	}
 }
 
-func (x reader) in(cell route.Cell, q engine.Query) (engine.Answer, error) {
+func (x reader) in(cell route.Cell, q proto.Query) (proto.Answer, error) {
 	if err := x.net.Allows(x.ctx, needToUse(x.view, cell)); err != nil {
-		return engine.Answer{}, err
+		return proto.Answer{}, err
 	}
 	return x.net.QueryAs(x.ctx, cell, q, x.mode == staleRead)
 }
@@ -126,9 +126,9 @@ func (x reader) reachable(cells []route.Cell) []route.Cell {
 }
 
 // merged runs a query in all cells of a topic.
-func (x reader) merged(rt *route.Route, q engine.Query) (engine.Answer, error) {
+func (x reader) merged(rt *route.Route, q proto.Query) (proto.Answer, error) {
 	cells := rt.Holders()
-	if up := x.reachable(cells); len(up) > 0 && (x.mode == staleRead || q.Kind == engine.QueryGroups || q.Kind == engine.QueryPeek) && x.mode != completeRead {
+	if up := x.reachable(cells); len(up) > 0 && (x.mode == staleRead || q.Kind == proto.QueryGroups || q.Kind == proto.QueryPeek) && x.mode != completeRead {
 		cells = up
 	}
 	return x.mergedFrom(cells, rt, q)
@@ -136,7 +136,7 @@ func (x reader) merged(rt *route.Route, q engine.Query) (engine.Answer, error) {
 
 // forChange reads a topic or group for a request that changes it, which goes ahead without the cells that
 // are down or lack the change. Without any, the answer has only the desired settings.
-func (x reader) forChange(rt *route.Route, q engine.Query, response *network.Response) (a engine.Answer, err error) {
+func (x reader) forChange(rt *route.Route, q proto.Query, response *network.Response) (a proto.Answer, err error) {
 	var cancel context.CancelFunc
 	x.ctx, cancel = context.WithTimeout(x.ctx, staleTimeout)
 	defer cancel()
@@ -151,20 +151,20 @@ func (x reader) forChange(rt *route.Route, q engine.Query, response *network.Res
 	switch d, g := rt.Desired, rt.Desired.Group(q.Group); {
 	case !d.Exists():
 		return a, network.Unavailable(rt.Home)
-	case q.Kind == engine.QueryTopic:
-		return engine.Answer{Topics: []engine.TopicInfo{{Name: q.Topic, Groups: len(d.Groups), Settings: d.TopicSettings()}}}, nil
+	case q.Kind == proto.QueryTopic:
+		return proto.Answer{Topics: []proto.TopicInfo{{Name: q.Topic, Groups: len(d.Groups), Settings: d.TopicSettings()}}}, nil
 	case g == nil:
 		return a, errs.Of(errs.GroupNotFound)
 	default:
-		return engine.Answer{Groups: []engine.GroupInfo{{Topic: q.Topic, Name: q.Group, Settings: g.GroupSettings()}}}, nil
+		return proto.Answer{Groups: []proto.GroupInfo{{Topic: q.Topic, Name: q.Group, Settings: g.GroupSettings()}}}, nil
 	}
 }
 
-func (x reader) mergedFrom(cells []route.Cell, rt *route.Route, q engine.Query) (out engine.Answer, err error) {
-	if q.DrainRate != 0 && q.DrainRate != engine.DrainNone {
+func (x reader) mergedFrom(cells []route.Cell, rt *route.Route, q proto.Query) (out proto.Answer, err error) {
+	if q.DrainRate != 0 && q.DrainRate != proto.DrainNone {
 		q.DrainRate = max(q.DrainRate/uint64(len(rt.Open)), 1)
 	}
-	answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return x.in(cell, q) })
+	answers, failures := network.Each(cells, func(cell route.Cell) (proto.Answer, error) { return x.in(cell, q) })
 	var last string // of the shortest truncated list
 	found := false
 	for i, a := range answers {
@@ -174,12 +174,12 @@ func (x reader) mergedFrom(cells []route.Cell, rt *route.Route, q engine.Query) 
 			}
 			continue
 		} else if failures[i] != nil {
-			return engine.Answer{}, failures[i]
+			return proto.Answer{}, failures[i]
 		}
 		found = true
 		out.Topics, out.Groups = mergeTopics(out.Topics, a.Topics, cells[i]), mergeGroups(out.Groups, a.Groups, cells[i])
 		out.Messages, out.Keys, out.Refusal = append(out.Messages, a.Messages...), append(out.Keys, a.Keys...), cmp.Or(out.Refusal, a.Refusal)
-		out.More = out.More || a.More && q.Kind == engine.QueryGroupKeys
+		out.More = out.More || a.More && q.Kind == proto.QueryGroupKeys
 		if out.Next += a.Next; a.More && len(a.Groups) > 0 && (!out.More || a.Groups[len(a.Groups)-1].Name < last) {
 			out.More, last = true, a.Groups[len(a.Groups)-1].Name
 		}
@@ -190,9 +190,9 @@ func (x reader) mergedFrom(cells []route.Cell, rt *route.Route, q engine.Query) 
 	if addRetired(x.view, out.Topics); rt.Desired.Active() {
 		rt.Desired.AddRetired(out.Groups)
 	}
-	slices.SortStableFunc(out.Messages, func(a, b engine.Delivery) int { return cmp.Compare(a.PublishedAt, b.PublishedAt) })
+	slices.SortStableFunc(out.Messages, func(a, b proto.Delivery) int { return cmp.Compare(a.PublishedAt, b.PublishedAt) })
 	out.Messages = out.Messages[:min(len(out.Messages), max(q.Max, 1))]
-	out.Groups, out.More = cut(out.Groups, func(g engine.GroupInfo) string { return g.Name }, out.More, last, q.Max)
+	out.Groups, out.More = cut(out.Groups, func(g proto.GroupInfo) string { return g.Name }, out.More, last, q.Max)
 	return out, nil
 }
 
@@ -204,13 +204,13 @@ func cut[T any](items []T, name func(T) string, truncated bool, last string, mos
 }
 
 // topics lists the topics of all cells.
-func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
+func (x reader) topics(q proto.Query) (out proto.Answer, err error) {
 	cells := route.Union(x.reachable(x.view.IDs()), []route.Cell{x.view.Self})
 	if x.mode == completeRead {
 		cells = route.Union(cells, []route.Cell{route.Root}) // its topics have no routes
 	}
 	for {
-		answers, failures := network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return x.in(cell, q) })
+		answers, failures := network.Each(cells, func(cell route.Cell) (proto.Answer, error) { return x.in(cell, q) })
 		if err := cmp.Or(failures...); err != nil {
 			return out, err
 		}
@@ -222,7 +222,7 @@ func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 			}
 			for _, t := range a.Topics {
 				if rt := x.view.Route(t.Name); rt.Managed && rt.Holds(cells[i]) {
-					out.Topics = mergeTopics(out.Topics, []engine.TopicInfo{t}, cells[i])
+					out.Topics = mergeTopics(out.Topics, []proto.TopicInfo{t}, cells[i])
 				} else if rt.Holds(cells[i]) {
 					at, _ := slices.BinarySearchFunc(out.Topics, t.Name, byTopicName)
 					out.Topics = slices.Insert(out.Topics, at, t)
@@ -232,11 +232,11 @@ func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 		if x.mode == completeRead {
 			for name, rt := range x.view.Routes {
 				if name > q.After && len(route.Without(rt.Holders(), cells...)) > 0 {
-					out.Topics = mergeTopics(out.Topics, []engine.TopicInfo{{Name: name}}, rt.Home)
+					out.Topics = mergeTopics(out.Topics, []proto.TopicInfo{{Name: name}}, rt.Home)
 				}
 			}
 		}
-		out.Topics, out.More = cut(out.Topics, func(t engine.TopicInfo) string { return t.Name }, truncated, last, q.Max)
+		out.Topics, out.More = cut(out.Topics, func(t proto.TopicInfo) string { return t.Name }, truncated, last, q.Max)
 		if q.After = last; len(out.Topics) > 0 || !out.More {
 			addRetired(x.view, out.Topics)
 			return out, nil
@@ -246,7 +246,7 @@ func (x reader) topics(q engine.Query) (out engine.Answer, err error) {
 
 // walk reads a paged list from the first cell, from first on, that has more of it. Only in that cell does
 // the query's cursor apply. rest begins with the cell that answered.
-func (x reader) walk(rt *route.Route, first route.Cell, q engine.Query) (a engine.Answer, rest []route.Cell, err error) {
+func (x reader) walk(rt *route.Route, first route.Cell, q proto.Query) (a proto.Answer, rest []route.Cell, err error) {
 	cells, found := cellsFrom(rt, first), first != route.Root
 	if x.mode == staleRead && len(x.reachable(rt.Holders())) > 0 {
 		cells = x.reachable(cells)
@@ -271,7 +271,7 @@ func (x reader) walk(rt *route.Route, first route.Cell, q engine.Query) (a engin
 }
 
 // page lists by offset.
-func (x reader) page(rt *route.Route, q engine.Query) (engine.Answer, error) {
+func (x reader) page(rt *route.Route, q proto.Query) (proto.Answer, error) {
 	var first route.Cell
 	first, q.From = route.Split(q.From)
 	a, rest, err := x.walk(rt, first, q)
@@ -282,7 +282,7 @@ func (x reader) page(rt *route.Route, q engine.Query) (engine.Answer, error) {
 }
 
 // delayed lists delayed messages. A cursor is CELL/CURSOR, except in the root.
-func (x reader) delayed(rt *route.Route, q engine.Query) (engine.Answer, error) {
+func (x reader) delayed(rt *route.Route, q proto.Query) (proto.Answer, error) {
 	first := route.Root
 	if text, after, ok := strings.Cut(q.After, "/"); ok {
 		if n, err := strconv.ParseUint(text, 10, 16); err == nil {

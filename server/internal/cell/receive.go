@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -39,7 +39,7 @@ type receive struct {
 	r       *Router
 	ctx     context.Context
 	p       raft.Proposal
-	command engine.Receive
+	command proto.Receive
 	c       *consumer
 	route   *route.Route
 	// own restricts it to this node's cell.
@@ -51,7 +51,7 @@ type receive struct {
 }
 
 func (r *Router) receive(ctx context.Context, p raft.Proposal, own bool) (raft.Reply, error) {
-	x := receive{r: r, ctx: ctx, p: p, command: *decode[*engine.Receive](p.Command), own: own, until: time.Now().Add(p.Wait)}
+	x := receive{r: r, ctx: ctx, p: p, command: *decode[*proto.Receive](p.Command), own: own, until: time.Now().Add(p.Wait)}
 	x.c = r.consumers.get(x.command.Topic, x.command.Group, x.command.Deployment)
 	for deadline := (time.Time{}); ; {
 		x.route = r.net.View().Route(x.c.Topic)
@@ -102,7 +102,7 @@ func (x *receive) confirmGroup() error {
 }
 
 // admitGroup acts on a cell's refusal to create a group: either the route is stale, or the group must be created in all cells.
-func (r *Router) admitGroup(ctx context.Context, g engine.GroupRef, latest bool, stale *route.Route, from route.Cell, deadline *time.Time) error {
+func (r *Router) admitGroup(ctx context.Context, g proto.GroupRef, latest bool, stale *route.Route, from route.Cell, deadline *time.Time) error {
 	if deadline.IsZero() {
 		*deadline = time.Now().Add(rerouteMax)
 	} else if _, err := r.reroute(ctx, g.Topic, stale, from, deadline); err != nil {
@@ -365,11 +365,11 @@ func (r *Router) abandon(c *consumer, reply *raft.Reply) error {
 }
 
 // takeBack undoes deliveries of one cell that no consumer has seen. If it reports false, the leases expire and count.
-func (r *Router) takeBack(g engine.GroupRef, deliveries []engine.Delivery) bool {
+func (r *Router) takeBack(g proto.GroupRef, deliveries []proto.Delivery) bool {
 	if len(deliveries) == 0 {
 		return true
 	}
-	s := engine.Settle{Topic: g.Topic, Group: g.Group, Op: engine.TakeBack}
+	s := proto.Settle{Topic: g.Topic, Group: g.Group, Op: proto.TakeBack}
 	for i := range deliveries {
 		s.Receipts = append(s.Receipts, network.LocalReceipt(deliveries[i].Receipt))
 	}
@@ -384,7 +384,7 @@ func (r *Router) takeBack(g engine.GroupRef, deliveries []engine.Delivery) bool 
 
 // receiveID leases a message in the cell that its ID names.
 func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	command := decode[*engine.ReceiveID](p.Command)
+	command := decode[*proto.ReceiveID](p.Command)
 	cell, c := command.ID.Shard, r.consumers.get(command.Topic, command.Group, command.Deployment)
 	if slices.Contains(r.net.View().Removed, cell) {
 		return refused(errs.MessageNotFound)
@@ -420,11 +420,11 @@ func (r *Router) receiveID(ctx context.Context, p raft.Proposal) (raft.Reply, er
 }
 
 // pushed reports whether a receive by ID would take over the lease of a push, which the group's limits have counted already.
-func (r *Router) pushed(ctx context.Context, cell route.Cell, c *engine.ReceiveID) bool {
-	a, err := r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryMessage, Topic: c.Topic, Group: c.Group, ID: c.ID, Max: 1})
+func (r *Router) pushed(ctx context.Context, cell route.Cell, c *proto.ReceiveID) bool {
+	a, err := r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryMessage, Topic: c.Topic, Group: c.Group, ID: c.ID, Max: 1})
 	if err != nil || len(a.Messages) == 0 {
 		return false
 	}
-	a, err = r.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGrant, Topic: c.Topic, Group: c.Group, From: network.LocalReceipt(a.Messages[0].Receipt).Offset})
+	a, err = r.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGrant, Topic: c.Topic, Group: c.Group, From: network.LocalReceipt(a.Messages[0].Receipt).Offset})
 	return err == nil && a.Next != 0
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -110,8 +110,8 @@ func (r *Router) RefuseValkey() error {
 }
 
 // NoteStreamRead keeps the topics of an XREAD in the first cell.
-func (r *Router) NoteStreamRead(ctx context.Context, q *engine.Query) {
-	if q.Kind == engine.QueryStreamRead && q.Stream != nil && r.net.View().Cells != nil {
+func (r *Router) NoteStreamRead(ctx context.Context, q *proto.Query) {
+	if q.Kind == proto.QueryStreamRead && q.Stream != nil && r.net.View().Cells != nil {
 		for _, stream := range q.Stream.Streams {
 			r.control.NoteReader(ctx, stream.Key)
 		}
@@ -166,62 +166,62 @@ func (r *Router) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 			return reply, err
 		}
 	}
-	info, err := engine.Inspect(p.Command)
+	info, err := proto.Inspect(p.Command)
 	if err != nil {
 		return raft.Reply{}, errs.Of(errs.BadRequest).With(err)
 	}
-	if info.Kind == engine.CmdDocument {
+	if info.Kind == proto.CmdDocument {
 		return r.writeDocument(ctx, p)
 	}
 	if err := r.net.Allows(ctx, network.Serve); err != nil {
 		return raft.Reply{}, err
 	}
 	switch topic := string(info.Topic); info.Kind {
-	case engine.CmdPublish, engine.CmdUploadOpen, engine.CmdHold:
+	case proto.CmdPublish, proto.CmdUploadOpen, proto.CmdHold:
 		return r.publish(ctx, p, topic)
-	case engine.CmdUploadPart, engine.CmdUploadAbort, engine.CmdUploadCommit:
+	case proto.CmdUploadPart, proto.CmdUploadAbort, proto.CmdUploadCommit:
 		return r.upload(ctx, p)
-	case engine.CmdConditionalPublish:
+	case proto.CmdConditionalPublish:
 		return r.tick(ctx, p, topic)
-	case engine.CmdReceive:
+	case proto.CmdReceive:
 		return r.receive(ctx, p, false)
-	case engine.CmdReceiveID:
+	case proto.CmdReceiveID:
 		return r.receiveID(ctx, p)
-	case engine.CmdSettle:
+	case proto.CmdSettle:
 		return r.settle(ctx, p)
-	case engine.CmdDelayed:
+	case proto.CmdDelayed:
 		return r.changeDelayed(ctx, p)
-	case engine.CmdParked:
+	case proto.CmdParked:
 		return r.changeParked(ctx, p)
-	case engine.CmdTopicSet, engine.CmdTopicDelete, engine.CmdPurge, engine.CmdGroupSet, engine.CmdGroupDelete:
+	case proto.CmdTopicSet, proto.CmdTopicDelete, proto.CmdPurge, proto.CmdGroupSet, proto.CmdGroupDelete:
 		return r.manage(ctx, p, topic)
-	case engine.CmdAdvance:
+	case proto.CmdAdvance:
 		replies, failures := network.Each(r.net.View().IDs(), func(cell route.Cell) (raft.Reply, error) { return r.net.Propose(ctx, cell, p) })
 		if err := cmp.Or(failures...); err != nil && errs.CodeOf(err) != errs.Unsupported {
 			return raft.Reply{}, errs.New(errs.OutcomeUnknown, "not every cell's clock has advanced: %s", errs.From(err).Text())
 		}
 		return replies[0], cmp.Or(failures...)
-	case engine.CmdTick:
+	case proto.CmdTick:
 		return r.node.Propose(ctx, p)
 	default:
 		return r.net.Propose(ctx, route.Root, p)
 	}
 }
 
-// decode decodes a command that engine.Inspect has accepted.
-func decode[C engine.Command](command []byte) C {
-	c, _ := engine.DecodeCommand(command)
+// decode decodes a command that proto.Inspect has accepted.
+func decode[C proto.Command](command []byte) C {
+	c, _ := proto.DecodeCommand(command)
 	return c.(C)
 }
 
 // with returns a proposal for another command.
-func with(p raft.Proposal, c engine.Command) raft.Proposal {
+func with(p raft.Proposal, c proto.Command) raft.Proposal {
 	p.Command = c.AppendTo(nil)
 	return p
 }
 
 func refused(code errs.Code) (raft.Reply, error) {
-	return raft.Reply{Result: engine.Result{Code: code}}, nil
+	return raft.Reply{Result: proto.Result{Code: code}}, nil
 }
 
 // documentCell returns the cell that a table is read from and written to.
@@ -240,7 +240,7 @@ func needToUse(v *network.View, cell route.Cell) network.Need {
 }
 
 func (r *Router) writeDocument(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	d, v := decode[*engine.Document](p.Command), r.net.View()
+	d, v := decode[*proto.Document](p.Command), r.net.View()
 	if err := r.net.Allows(ctx, needToUse(v, documentCell(v, d.Table))); err != nil {
 		return raft.Reply{}, err
 	}
@@ -263,5 +263,5 @@ func (r *Router) manage(ctx context.Context, p raft.Proposal, topic string) (raf
 	}
 	code, pending, err := r.control.Manage(ctx, topic, p.Command)
 	notePending(ctx, pending)
-	return raft.Reply{Result: engine.Result{Code: code}}, err
+	return raft.Reply{Result: proto.Result{Code: code}}, err
 }

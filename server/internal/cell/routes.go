@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/access/need"
@@ -215,7 +215,7 @@ func (a api) showRoute(c *server.Call) (int, any, error) {
 		if !a.net.Up(cell) {
 			return share, nil
 		}
-		answer, err := a.net.Query(c.Context(), cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})
+		answer, err := a.net.Query(c.Context(), cell, proto.Query{Kind: proto.QueryTopic, Topic: topic})
 		if share.Up = err == nil || control.Missing(err); err == nil {
 			t := &answer.Topics[0]
 			share.Stored, share.Delayed = t.Next-t.First-t.Dead, t.Delayed

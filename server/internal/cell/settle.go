@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -18,7 +18,7 @@ import (
 
 // settle changes leases in the cells that their receipts name. If there are several, a cell's failure becomes the code of its receipts.
 func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	command := decode[*engine.Settle](p.Command)
+	command := decode[*proto.Settle](p.Command)
 	indexes, targets := make([]int, len(command.Receipts)), make([]target, len(command.Receipts))
 	for i, receipt := range command.Receipts {
 		indexes[i], targets[i].cell = i, receipt.Shard
@@ -26,21 +26,21 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 	parts := partition(indexes, targets)
 	replies, failures := network.Each(parts, func(part part) (raft.Reply, error) {
 		if slices.Contains(r.net.View().Removed, part.cell) {
-			return raft.Reply{Result: engine.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
+			return raft.Reply{Result: proto.Result{Codes: slices.Repeat([]errs.Code{errs.MessageNotFound}, len(part.indexes))}}, nil
 		}
 		local := *command
-		if v := r.net.View(); local.Op == engine.Reject && part.cell != v.Self && v.Level() < feature.Level9 {
-			if local.Op = engine.Release; local.Visibility > limits.VisibilityMax {
-				local.Op = engine.Postpone
+		if v := r.net.View(); local.Op == proto.Reject && part.cell != v.Self && v.Level() < feature.Level9 {
+			if local.Op = proto.Release; local.Visibility > limits.VisibilityMax {
+				local.Op = proto.Postpone
 			}
 		}
-		local.Receipts = make([]engine.Receipt, len(part.indexes))
+		local.Receipts = make([]proto.Receipt, len(part.indexes))
 		for n, i := range part.indexes {
 			local.Receipts[n] = network.LocalReceipt(command.Receipts[i])
 		}
 		began := time.Now()
 		reply, err := r.net.Propose(ctx, part.cell, with(p, &local))
-		if r.settleTime.Store(int64(time.Since(began))); err == nil && command.Op == engine.Acknowledge {
+		if r.settleTime.Store(int64(time.Since(began))); err == nil && command.Op == proto.Acknowledge {
 			r.markIdle(ctx, command.Topic, command.Group, part.cell)
 		}
 		return reply, err
@@ -48,7 +48,7 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 	if len(parts) == 1 {
 		return replies[0], failures[0]
 	}
-	out := raft.Reply{Result: engine.Result{Codes: make([]errs.Code, len(indexes))}}
+	out := raft.Reply{Result: proto.Result{Codes: make([]errs.Code, len(indexes))}}
 	for n, part := range parts {
 		out.Count += replies[n].Count
 		for k, i := range part.indexes {
@@ -62,7 +62,7 @@ func (r *Router) settle(ctx context.Context, p raft.Proposal) (raft.Reply, error
 
 // changeDelayed cancels or reschedules a message in the cell that its ID names.
 func (r *Router) changeDelayed(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	command := decode[*engine.Delayed](p.Command)
+	command := decode[*proto.Delayed](p.Command)
 	cell := command.ID.Shard
 	if slices.Contains(r.net.View().Removed, cell) {
 		return refused(errs.MessageNotFound)
@@ -73,10 +73,10 @@ func (r *Router) changeDelayed(ctx context.Context, p raft.Proposal) (raft.Reply
 
 // changeParked redrives or drops dead letters. With a cursor, each call handles one cell, and Next leads on to the following one.
 func (r *Router) changeParked(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	command := decode[*engine.Parked](p.Command)
+	command := decode[*proto.Parked](p.Command)
 	first, from := route.Split(command.From)
 	cells := cellsFrom(r.net.View().Route(command.Topic), first)
-	out := raft.Reply{Result: engine.Result{Code: errs.GroupNotFound}}
+	out := raft.Reply{Result: proto.Result{Code: errs.GroupNotFound}}
 	if first != route.Root {
 		out.Code = errs.OK
 	}

@@ -15,8 +15,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -186,10 +186,10 @@ func TestAPI(t *testing.T) {
 		if got := call[overview](s, "root", "GET", "/v1/console/overview", ""); got.Valkey != nil {
 			t.Errorf("with topics only, the overview has %+v", got.Valkey)
 		}
-		for _, cmd := range []engine.Command{
-			&engine.Call{DB: 3, Args: bytes.Fields([]byte("rpush jobs a"))},
-			&engine.KeyExpire{Key: kv.Qualify(3, "jobs"), By: engine.Deadline{Set: true, Ms: 3_600_000}},
-			&engine.KeyCopy{From: "secrets", To: kv.Qualify(3, "orders")},
+		for _, cmd := range []proto.Command{
+			&proto.Call{DB: 3, Args: bytes.Fields([]byte("rpush jobs a"))},
+			&proto.KeyExpire{Key: kv.Qualify(3, "jobs"), By: proto.Deadline{Set: true, Ms: 3_600_000}},
+			&proto.KeyCopy{From: "secrets", To: kv.Qualify(3, "orders")},
 		} {
 			if r, err := nodes[0].Propose(t.Context(), raft.Proposal{Command: cmd.AppendTo(nil)}); err != nil || r.Code != errs.OK {
 				t.Fatal(r.Code, err)

@@ -1,7 +1,7 @@
 package console
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server"
 )
@@ -21,11 +21,11 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 	if secret == nil {
 		return nil, errs.Of(errs.NoLeader)
 	}
-	id, err := engine.NewSealer(secret).ParseMessageID(call.Param("messageId"))
+	id, err := proto.NewSealer(secret).ParseMessageID(call.Param("messageId"))
 	if err != nil {
 		return nil, err
 	}
-	q := engine.Query{Kind: engine.QueryStory, Topic: call.Param("topic"), ID: id.Original()}
+	q := proto.Query{Kind: proto.QueryStory, Topic: call.Param("topic"), ID: id.Original()}
 	a, err := c.topics.StaleQuery(q)
 	if err != nil && c.node.Ready() == nil { // this node may not have applied a new message yet
 		a, err = c.topics.Query(call.Context(), q)
@@ -33,7 +33,7 @@ func (c *Console) serveBody(call *server.Call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.Story == nil || a.Story.State == engine.StateReplaced {
+	if a.Story == nil || a.Story.State == proto.StateReplaced {
 		return nil, errs.Of(errs.MessageNotFound)
 	}
 	body := a.Story.Message.Body

@@ -8,19 +8,19 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 )
 
 // topicReader reads topics and messages. *raft.Node implements it for one cluster.
 type topicReader interface {
-	Stats() (topics []engine.TopicStats, wall int64, err error)
-	StatsOf(topic string) (s engine.TopicStats, wall int64, err error)
-	Query(context.Context, engine.Query) (engine.Answer, error)
-	StaleQuery(engine.Query) (engine.Answer, error)
-	LoadPart(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
-	StoredBytes([]engine.TopicInfo) ([]uint64, error)
+	Stats() (topics []proto.TopicStats, wall int64, err error)
+	StatsOf(topic string) (s proto.TopicStats, wall int64, err error)
+	Query(context.Context, proto.Query) (proto.Answer, error)
+	StaleQuery(proto.Query) (proto.Answer, error)
+	LoadPart(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error)
+	StoredBytes([]proto.TopicInfo) ([]uint64, error)
 	Secret() []byte
 }
 
@@ -92,18 +92,18 @@ type part struct {
 // partReport is a cell's response to subjectPart. Its offsets are the cell's own, and the keys of Consumers are escaped group names.
 type partReport struct {
 	part
-	Consumers map[string][]engine.ConsumerStats `json:"consumers"`
+	Consumers map[string][]proto.ConsumerStats `json:"consumers"`
 }
 
 func (c *Console) answerPart(question []byte) ([]byte, error) {
 	topic, group, _ := strings.Cut(string(question), "/")
 	topic, group = unescape(topic), unescape(group)
-	a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic, Max: 1})
+	a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: topic, Max: 1})
 	if err != nil || len(a.Topics) == 0 {
 		return nil, cmp.Or(err, error(errs.Of(errs.TopicNotFound)))
 	}
 	t := &a.Topics[0]
-	r := partReport{part{FirstOffset: t.First, NextOffset: t.Next, NewestAt: t.Last.Ms}, map[string][]engine.ConsumerStats{}}
+	r := partReport{part{FirstOffset: t.First, NextOffset: t.Next, NewestAt: t.Last.Ms}, map[string][]proto.ConsumerStats{}}
 	if group != "" {
 		r.OldestOffset, _ = c.node.OldestOffset(topic, group) // 0 if the group has not reached this cell yet
 	}
@@ -119,7 +119,7 @@ func (c *Console) answerPart(question []byte) ([]byte, error) {
 type holdings struct {
 	// parts is nil in a single cluster.
 	parts     []part
-	consumers map[string][]engine.ConsumerStats
+	consumers map[string][]proto.ConsumerStats
 	// oldestOffset is set if a group was requested.
 	oldestOffset uint64
 }
@@ -140,7 +140,7 @@ func (c *Console) holdingsOf(ctx context.Context, topic, group string) (h holdin
 }
 
 func mergeParts(responses map[int][]byte) (holdings, error) {
-	h := holdings{consumers: map[string][]engine.ConsumerStats{}}
+	h := holdings{consumers: map[string][]proto.ConsumerStats{}}
 	for _, cell := range slices.Sorted(maps.Keys(responses)) {
 		var r partReport
 		if err := json.Unmarshal(responses[cell], &r); err != nil {
@@ -162,8 +162,8 @@ func mergeParts(responses map[int][]byte) (holdings, error) {
 }
 
 // mergeConsumers sums the entries of a consumer that receives from several cells.
-func mergeConsumers(all []engine.ConsumerStats) (merged []engine.ConsumerStats) {
-	slices.SortStableFunc(all, func(a, b engine.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
+func mergeConsumers(all []proto.ConsumerStats) (merged []proto.ConsumerStats) {
+	slices.SortStableFunc(all, func(a, b proto.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
 	for _, s := range all {
 		if n := len(merged) - 1; n >= 0 && merged[n].Name == s.Name && merged[n].HTTP == s.HTTP {
 			merged[n].Inflight += s.Inflight

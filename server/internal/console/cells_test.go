@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func TestMergeParts(t *testing.T) {
@@ -15,7 +15,7 @@ func TestMergeParts(t *testing.T) {
 	})
 	want := holdings{
 		parts:        []part{{1, 1<<44 + 5, 1<<44 + 8, 1<<44 + 7, 0}, {3, 3<<44 + 1, 3<<44 + 4, 3<<44 + 2, 0}},
-		consumers:    map[string][]engine.ConsumerStats{"a/\xff": {{Name: "x", HTTP: true, Inflight: 3, LastAt: 9}, {Name: "y", HTTP: true}}},
+		consumers:    map[string][]proto.ConsumerStats{"a/\xff": {{Name: "x", HTTP: true, Inflight: 3, LastAt: 9}, {Name: "y", HTTP: true}}},
 		oldestOffset: 1<<44 + 7,
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {

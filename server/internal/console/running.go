@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 const (
@@ -29,8 +29,8 @@ type runningMessage struct {
 }
 
 // oldestRunning returns the message that a group's consumers have held the longest, or nil if it finds none.
-func (c *Console) oldestRunning(stats *engine.TopicStats, group string, held holdings, wall int64) *runningMessage {
-	i := slices.IndexFunc(stats.Groups, func(g engine.GroupInfo) bool { return g.Name == group })
+func (c *Console) oldestRunning(stats *proto.TopicStats, group string, held holdings, wall int64) *runningMessage {
+	i := slices.IndexFunc(stats.Groups, func(g proto.GroupInfo) bool { return g.Name == group })
 	if i < 0 || stats.Groups[i].Inflight == 0 {
 		return nil
 	}
@@ -54,9 +54,9 @@ func (c *Console) oldestRunning(stats *engine.TopicStats, group string, held hol
 
 // appendRunning appends the first running messages from an offset on, within its cell. A failed read ends the search,
 // because the rest of the page is still useful.
-func (c *Console) appendRunning(found []runningMessage, topic string, g *engine.GroupInfo, from uint64) []runningMessage {
-	q := engine.Query{Kind: engine.QueryBrowse, Topic: topic, Group: g.Name, From: from, Max: 1,
-		Filter: engine.MessageFilter{State: engine.StateLeased}}
+func (c *Console) appendRunning(found []runningMessage, topic string, g *proto.GroupInfo, from uint64) []runningMessage {
+	q := proto.Query{Kind: proto.QueryBrowse, Topic: topic, Group: g.Name, From: from, Max: 1,
+		Filter: proto.MessageFilter{State: proto.StateLeased}}
 	for i := 0; i < runningQueriesMax && len(found) < g.Inflight; i++ {
 		page, err := c.topics.StaleQuery(q)
 		if err != nil {
@@ -75,18 +75,18 @@ func (c *Console) appendRunning(found []runningMessage, topic string, g *engine.
 }
 
 // leaseOf describes a message's lease, unless that has ended.
-func (c *Console) leaseOf(topic, group string, id engine.MessageID) (m runningMessage, ok bool) {
-	a, err := c.topics.StaleQuery(engine.Query{Kind: engine.QueryStory, Topic: topic, ID: id.Original()})
+func (c *Console) leaseOf(topic, group string, id proto.MessageID) (m runningMessage, ok bool) {
+	a, err := c.topics.StaleQuery(proto.Query{Kind: proto.QueryStory, Topic: topic, ID: id.Original()})
 	secret := c.topics.Secret()
 	if err != nil || a.Story == nil || secret == nil {
 		return m, false
 	}
 	for _, g := range a.Story.Groups {
-		if g.Group != group || g.State != engine.StateLeased {
+		if g.Group != group || g.State != proto.StateLeased {
 			continue
 		}
-		m = runningMessage{MessageID: engine.NewSealer(secret).MessageID(id), Consumer: g.By, Deliveries: g.Count,
-			Valkey: g.Consumer != engine.HTTPConsumer, leasedAt: g.LeasedAt}
+		m = runningMessage{MessageID: proto.NewSealer(secret).MessageID(id), Consumer: g.By, Deliveries: g.Count,
+			Valkey: g.Consumer != proto.HTTPConsumer, leasedAt: g.LeasedAt}
 		if m.Valkey {
 			m.Consumer = g.Consumer
 		}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -15,13 +15,13 @@ type simulation struct {
 	tracker tracker
 	history history
 	now     time.Time
-	topics  []engine.TopicStats
+	topics  []proto.TopicStats
 }
 
 func newSimulation(topics int) *simulation {
 	s := &simulation{now: time.Unix(1_800_000_000, 0)}
 	for i := range uint64(topics) {
-		s.topics = append(s.topics, engine.TopicStats{Name: fmt.Sprint("t", i), Incarnation: i + 1, Groups: []engine.GroupInfo{{Name: "g", Incarnation: i + 1}}})
+		s.topics = append(s.topics, proto.TopicStats{Name: fmt.Sprint("t", i), Incarnation: i + 1, Groups: []proto.GroupInfo{{Name: "g", Incarnation: i + 1}}})
 	}
 	return s
 }

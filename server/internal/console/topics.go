@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/routefile"
 	"tercet.dev/tercet/server"
@@ -175,12 +175,12 @@ func (c *Console) serveTopics(call *server.Call) (any, error) {
 
 // addSizes replaces each entry's topic with a copy that has StoredBytes set. The sampler omits sizes, because they need store reads.
 func (c *Console) addSizes(entries []entry) error {
-	topics, byName := make([]engine.TopicInfo, len(entries)), c.hasCells()
+	topics, byName := make([]proto.TopicInfo, len(entries)), c.hasCells()
 	for i, e := range entries {
 		// With cells, the name is enough. A topic that was deleted since the snapshot has no size.
 		if byName {
 			topics[i].Name = e.topic.name
-		} else if a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
+		} else if a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: e.topic.name, Max: 1}); err == nil && len(a.Topics) > 0 {
 			topics[i] = a.Topics[0]
 		}
 	}
@@ -353,7 +353,7 @@ func (c *Console) serveTopic(call *server.Call) (any, error) {
 	return out, nil
 }
 
-func activeConsumers(all []engine.ConsumerStats, wall int64) []consumer {
+func activeConsumers(all []proto.ConsumerStats, wall int64) []consumer {
 	var out []consumer
 	for _, s := range all {
 		c := consumer{Name: s.Name, Protocol: "Valkey", Inflight: s.Inflight, IdleSeconds: ageSeconds(s.LastAt, wall)}
@@ -390,11 +390,11 @@ func (c *Console) expiringOf(topic string, g *groupFigures, deadline time.Time) 
 		return nil, nil
 	}
 	share, err := c.expiring.get(key, func() (float64, error) {
-		rate := uint64(engine.DrainNone)
+		rate := uint64(proto.DrainNone)
 		if key.consuming {
 			rate = max(uint64(g.AckRate*1000), 1)
 		}
-		a, err := c.topics.StaleQuery(engine.Query{Kind: engine.QueryGroup, Topic: topic, Group: g.name, DrainRate: rate})
+		a, err := c.topics.StaleQuery(proto.Query{Kind: proto.QueryGroup, Topic: topic, Group: g.name, DrainRate: rate})
 		if err != nil || len(a.Groups) == 0 || a.Groups[0].Ready == 0 {
 			return 0, err
 		}

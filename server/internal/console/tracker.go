@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 const (
@@ -161,7 +161,7 @@ type trendKey struct{ topic, group uint64 }
 
 // tracker turns the engine's counters into rates and states.
 type tracker struct {
-	scan func() ([]engine.TopicStats, int64, error)
+	scan func() ([]proto.TopicStats, int64, error)
 	// hasCells may be nil for a single cluster.
 	hasCells func() bool
 
@@ -200,7 +200,7 @@ func (t *tracker) rescan(remember bool) (*snapshot, error) {
 	return t.last, nil
 }
 
-func (t *tracker) snapshotOf(stats []engine.TopicStats, at time.Time, wall int64, remember bool) *snapshot {
+func (t *tracker) snapshotOf(stats []proto.TopicStats, at time.Time, wall int64, remember bool) *snapshot {
 	s := &snapshot{at: at, wall: wall, topics: make([]topicFigures, len(stats)), merged: t.hasCells != nil && t.hasCells()}
 	for i := range stats {
 		if remember {
@@ -218,17 +218,17 @@ func (t *tracker) snapshotOf(stats []engine.TopicStats, at time.Time, wall int64
 	return s
 }
 
-func (t *tracker) topic(stats *engine.TopicStats, wall int64) topicFigures {
+func (t *tracker) topic(stats *proto.TopicStats, wall int64) topicFigures {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.figuresOf(stats, time.Now(), wall)
 }
 
-func groupMark(g *engine.GroupInfo, at time.Time) mark {
+func groupMark(g *proto.GroupInfo, at time.Time) mark {
 	return mark{at, g.Acknowledged, g.Ready + uint64(g.Unsettled)}
 }
 
-func (t *tracker) remember(s *engine.TopicStats, at time.Time) {
+func (t *tracker) remember(s *proto.TopicStats, at time.Time) {
 	t.advance(trendKey{topic: s.Incarnation}, mark{at: at, count: s.Published})
 	for i := range s.Groups {
 		g := &s.Groups[i]
@@ -255,7 +255,7 @@ func (t *tracker) advance(key trendKey, now mark) *trend {
 	return tr
 }
 
-func (t *tracker) figuresOf(s *engine.TopicStats, at time.Time, wall int64) topicFigures {
+func (t *tracker) figuresOf(s *proto.TopicStats, at time.Time, wall int64) topicFigures {
 	topic := topicFigures{name: s.Name, incarnation: s.Incarnation, paused: s.Paused, published: s.Published, groups: make([]groupFigures, len(s.Groups))}
 	topic.Delayed, topic.State = s.Delayed, stateNoGroups
 	topic.PublishRate, _ = t.trends[trendKey{topic: s.Incarnation}].rates(mark{at: at, count: s.Published})

@@ -7,8 +7,8 @@ import (
 	"net/url"
 	"strconv"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -113,7 +113,7 @@ type keysResponse struct {
 
 func (c *Console) serveKeys(call *server.Call) (any, error) {
 	q := call.Query()
-	scan := engine.StreamQuery{Match: q.Get("match")}
+	scan := proto.StreamQuery{Match: q.Get("match")}
 	if text := q.Get("cursor"); text != "" {
 		var err error
 		if scan.Cursor, err = strconv.ParseUint(text, 10, 64); err != nil {
@@ -129,7 +129,7 @@ func (c *Console) serveKeys(call *server.Call) (any, error) {
 		if scan.Count = uint64(keysPerPage - len(out.Keys)); examined >= keysPerStep {
 			scan.Count = keysPerStep // few keys match the filter, so scan more per step, even if the page then exceeds its size
 		}
-		a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryScan, DB: uint8(db), Stream: &scan})
+		a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryScan, DB: uint8(db), Stream: &scan})
 		if err != nil {
 			return nil, err
 		}

@@ -6,8 +6,8 @@ import (
 	"math"
 	"strconv"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -54,7 +54,7 @@ type keyReader struct {
 
 // call runs a read-only Valkey command on the key.
 func (r keyReader) call(command string, args ...string) (kv.Value, error) {
-	a, err := r.node.StaleQuery(engine.Query{Kind: engine.QueryCall, DB: r.db, Stream: &engine.StreamQuery{Keys: append([]string{command, r.name}, args...)}})
+	a, err := r.node.StaleQuery(proto.Query{Kind: proto.QueryCall, DB: r.db, Stream: &proto.StreamQuery{Keys: append([]string{command, r.name}, args...)}})
 	if err != nil {
 		return kv.Null, err
 	}
@@ -65,23 +65,23 @@ func (r keyReader) call(command string, args ...string) (kv.Value, error) {
 	return reply, err
 }
 
-func (r keyReader) query(kind engine.QueryKind, q engine.StreamQuery) (*engine.StreamAnswer, error) {
-	a, err := r.node.StaleQuery(engine.Query{Kind: kind, Topic: kv.Qualify(int(r.db), r.name), Stream: &q})
+func (r keyReader) query(kind proto.QueryKind, q proto.StreamQuery) (*proto.StreamAnswer, error) {
+	a, err := r.node.StaleQuery(proto.Query{Kind: kind, Topic: kv.Qualify(int(r.db), r.name), Stream: &q})
 	return a.Stream, err
 }
 
-var lengthCommands = map[engine.KeyType]string{
-	engine.KeyString: "strlen", engine.KeyList: "llen", engine.KeySet: "scard", engine.KeySortedSet: "zcard", engine.KeyHash: "hlen",
+var lengthCommands = map[proto.KeyType]string{
+	proto.KeyString: "strlen", proto.KeyList: "llen", proto.KeySet: "scard", proto.KeySortedSet: "zcard", proto.KeyHash: "hlen",
 }
 
 // describe returns the key's row in a listing. The length is unknown if the key has just changed its type, or below feature level 3.
-func (r keyReader) describe(info engine.KeyInfo, call *server.Call) key {
+func (r keyReader) describe(info proto.KeyInfo, call *server.Call) key {
 	k := key{Name: r.name, Path: escape(r.name), Type: info.Type.String(), Readable: call.Principal().Allows(server.Receive, r.name)}
 	if info.TTL >= 0 {
 		k.TTLSeconds = new(float64(info.TTL) / 1000)
 	}
-	if info.Type == engine.KeyStream {
-		if a, err := r.query(engine.QueryStreamLen, engine.StreamQuery{}); err == nil {
+	if info.Type == proto.KeyStream {
+		if a, err := r.query(proto.QueryStreamLen, proto.StreamQuery{}); err == nil {
 			k.Length = new(int64(a.Count))
 		}
 	} else if reply, err := r.call(lengthCommands[info.Type]); err == nil {
@@ -101,15 +101,15 @@ func (c *Console) serveValue(call *server.Call) (any, error) {
 	if !call.Principal().Allows(server.Receive, r.name) {
 		return nil, errs.New(errs.Forbidden, "reading a value needs the scope receive for the key's name")
 	}
-	a, err := r.query(engine.QueryKeys, engine.StreamQuery{Keys: []string{kv.Qualify(int(r.db), r.name)}})
+	a, err := r.query(proto.QueryKeys, proto.StreamQuery{Keys: []string{kv.Qualify(int(r.db), r.name)}})
 	if err != nil {
 		return nil, err
 	}
 	info := a.Keys[0]
 	out := valueResponse{key: r.describe(info, call), Rows: []valueRow{}}
 	switch info.Type {
-	case engine.KeyNone:
-	case engine.KeyString:
+	case proto.KeyNone:
+	case proto.KeyString:
 		start, err := r.call("getrange", "0", strconv.Itoa(bodyBytesMax-1))
 		if err != nil {
 			return nil, err
@@ -123,7 +123,7 @@ func (c *Console) serveValue(call *server.Call) (any, error) {
 
 // page reads one page of the key's value from cursor. It reads one element first and doubles the count for each further read, so that it
 // can stop early if the elements are large.
-func (r keyReader) page(kind engine.KeyType, cursor string) (rows []valueRow, next string, err error) {
+func (r keyReader) page(kind proto.KeyType, cursor string) (rows []valueRow, next string, err error) {
 	rows, next = []valueRow{}, cursor
 	for count, bytes := 1, int64(0); len(rows) < rowsPerPage && bytes < pageReadBytes; count = min(2*count, rowsPerPage-len(rows)) {
 		var more []valueRow
@@ -147,13 +147,13 @@ func badCursor() error {
 }
 
 // step reads about count elements of the key's value, starting at cursor.
-func (r keyReader) step(kind engine.KeyType, cursor string, count int) (rows []valueRow, next string, err error) {
-	if kind == engine.KeyStream {
+func (r keyReader) step(kind proto.KeyType, cursor string, count int) (rows []valueRow, next string, err error) {
+	if kind == proto.KeyStream {
 		return r.entries(cursor, count)
 	}
-	if kind == engine.KeyHash || kind == engine.KeySet {
+	if kind == proto.KeyHash || kind == proto.KeySet {
 		command, width := "hscan", 2
-		if kind == engine.KeySet {
+		if kind == proto.KeySet {
 			command, width = "sscan", 1
 		}
 		reply, err := r.call(command, cmp.Or(cursor, "0"), "count", strconv.Itoa(count))
@@ -170,7 +170,7 @@ func (r keyReader) step(kind engine.KeyType, cursor string, count int) (rows []v
 		return nil, "", badCursor()
 	}
 	var reply kv.Value
-	if last := strconv.Itoa(first + count - 1); kind == engine.KeySortedSet {
+	if last := strconv.Itoa(first + count - 1); kind == proto.KeySortedSet {
 		reply, err = r.call("zrange", strconv.Itoa(first), last, "withscores")
 		rows = rowsOf(reply.Items, 2)
 	} else {
@@ -194,15 +194,15 @@ func rowsOf(items []kv.Value, width int) []valueRow {
 }
 
 func (r keyReader) entries(cursor string, count int) (rows []valueRow, next string, err error) {
-	q := engine.StreamQuery{End: engine.StreamIDMax, Count: uint64(count)}
+	q := proto.StreamQuery{End: proto.StreamIDMax, Count: uint64(count)}
 	if _, err := fmt.Sscanf(cmp.Or(cursor, "0-0"), "%d-%d", &q.Start.Ms, &q.Start.Seq); err != nil {
 		return nil, "", badCursor()
 	}
-	a, err := r.query(engine.QueryStreamRange, q)
+	a, err := r.query(proto.QueryStreamRange, q)
 	if err != nil || len(a.Reads) == 0 {
 		return nil, "", err
 	}
-	text := func(id engine.StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }
+	text := func(id proto.StreamID) string { return fmt.Sprintf("%d-%d", id.Ms, id.Seq) }
 	read := a.Reads[0]
 	for _, entry := range read.Entries {
 		shown := entry.Fields[:min(len(entry.Fields), 2*entryFieldsMax)]

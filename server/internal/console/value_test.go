@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/servertest"
@@ -20,7 +20,7 @@ func TestKeyValues(t *testing.T) {
 	s := newSite(t, node)
 	run := func(command string) {
 		t.Helper()
-		call := &engine.Call{DB: 2, Args: bytes.Split([]byte(command), []byte(" "))}
+		call := &proto.Call{DB: 2, Args: bytes.Split([]byte(command), []byte(" "))}
 		if r, err := node.Propose(t.Context(), raft.Proposal{Command: call.AppendTo(nil)}); err != nil || r.Code != errs.OK {
 			t.Fatal(r.Code, err)
 		}

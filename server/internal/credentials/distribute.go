@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -98,7 +98,7 @@ func (s *Store) has(ctx context.Context, member, table string) bool {
 	if err != nil {
 		return false
 	}
-	got, err := documents.Read(func(q engine.Query) (engine.Answer, error) { return s.node.QueryMember(ctx, member, q) }, table, "")
+	got, err := documents.Read(func(q proto.Query) (proto.Answer, error) { return s.node.QueryMember(ctx, member, q) }, table, "")
 	return err == nil && reflect.DeepEqual(got, want)
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/wire"
 )
 
@@ -20,11 +20,11 @@ const (
 	headerOverhead = 32
 )
 
-func headerSize(h engine.Header) int { return len(h.Name) + len(h.Value) + headerOverhead }
+func headerSize(h proto.Header) int { return len(h.Name) + len(h.Value) + headerOverhead }
 
 // noticeHeaders returns the header that marks a notice, and then the dead letter's application headers in their order.
 // If they do not all fit, it drops the largest first, so that one large header does not displace a tenant or a trace.
-func noticeHeaders(messageID string, original []engine.Header) []engine.Header {
+func noticeHeaders(messageID string, original []proto.Header) []proto.Header {
 	var copied []int
 	for i, h := range original {
 		name := strings.ToLower(h.Name) // a Valkey client chooses the case
@@ -36,7 +36,7 @@ func noticeHeaders(messageID string, original []engine.Header) []engine.Header {
 		return cmp.Compare(headerSize(original[a]), headerSize(original[b]))
 	})
 
-	headers := []engine.Header{{Name: wire.HeaderDeadLetter, Value: messageID}}
+	headers := []proto.Header{{Name: wire.HeaderDeadLetter, Value: messageID}}
 	size := headerSize(headers[0])
 	for n, i := range copied {
 		size += headerSize(original[i])

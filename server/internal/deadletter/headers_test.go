@@ -9,15 +9,15 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/wire"
 )
 
 // headers parses name=value pairs that are separated by spaces.
-func headers(text string) (all []engine.Header) {
+func headers(text string) (all []proto.Header) {
 	for pair := range strings.FieldsSeq(text) {
 		name, value, _ := strings.Cut(pair, "=")
-		all = append(all, engine.Header{Name: name, Value: value})
+		all = append(all, proto.Header{Name: name, Value: value})
 	}
 	return all
 }
@@ -34,10 +34,10 @@ func TestNoticeHasTheApplicationsHeaders(t *testing.T) {
 		"too large":      {large("a", 9000) + own, own},
 		"too many":       {large("a", 5000) + large("b", 4000) + own, large("b", 4000) + own},
 	} {
-		dead := r.reject(1, engine.NewMessage{Headers: headers(c.sent)})[0]
+		dead := r.reject(1, proto.NewMessage{Headers: headers(c.sent)})[0]
 		r.relay.Due(t.Context())
-		want := headers(wire.HeaderDeadLetter + "=" + engine.NewSealer(r.Secret()).MessageID(dead.ID) + " " + c.want)
-		if got := r.settle("failed", engine.Acknowledge)[0].Headers; !slices.Equal(got, want) {
+		want := headers(wire.HeaderDeadLetter + "=" + proto.NewSealer(r.Secret()).MessageID(dead.ID) + " " + c.want)
+		if got := r.settle("failed", proto.Acknowledge)[0].Headers; !slices.Equal(got, want) {
 			t.Errorf("%s: got %.40v, want %.40v", name, got, want)
 		}
 	}
@@ -67,7 +67,7 @@ func TestPushedNoticeKeepsItsHeaders(t *testing.T) {
 	for i := range 120 {
 		sent += fmt.Sprintf(" x-%d=%0100d", i, i)
 	}
-	r.reject(1, engine.NewMessage{Headers: headers(sent)})
+	r.reject(1, proto.NewMessage{Headers: headers(sent)})
 	subscription := wire.Subscription{Topic: "failed", ConsumerGroup: "refund", URL: app.URL}
 	if _, _, _, err := r.pusher.Create(t.Context(), &subscription, false); err != nil {
 		t.Fatal(err)

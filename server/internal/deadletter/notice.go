@@ -11,26 +11,26 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
 
 // A notice announces one parking of a message.
 type notice struct {
-	parking engine.Receipt
+	parking proto.Receipt
 	content wire.DeadLetterNotice
-	message engine.NewMessage
+	message proto.NewMessage
 }
 
-func isNotice(d *engine.Delivery) bool {
-	return slices.ContainsFunc(d.Headers, func(h engine.Header) bool { return h.Name == wire.HeaderDeadLetter })
+func isNotice(d *proto.Delivery) bool {
+	return slices.ContainsFunc(d.Headers, func(h proto.Header) bool { return h.Name == wire.HeaderDeadLetter })
 }
 
-func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMessage, to routes) notice {
+func newNotice(sealer *proto.Sealer, g *proto.GroupInfo, dead *proto.ParkedMessage, to routes) notice {
 	d := &dead.Delivery
 	content := wire.DeadLetterNotice{
-		Topic: g.Topic, Group: g.Name, MessageID: sealer.MessageID(d.ID), Key: engine.MessageKey(d.Headers),
+		Topic: g.Topic, Group: g.Name, MessageID: sealer.MessageID(d.ID), Key: proto.MessageKey(d.Headers),
 		Reason: dead.Reason.String(), Error: dead.Error, Deliveries: d.Count, ParkedAt: time.UnixMilli(dead.ParkedAt).UTC(),
 		ContentType: cmp.Or(d.ContentType, wire.MediaOctets), Bytes: int64(len(d.Body)),
 	}
@@ -46,7 +46,7 @@ func newNotice(sealer *engine.Sealer, g *engine.GroupInfo, dead *engine.ParkedMe
 	default:
 		content.PayloadBase64 = d.Body
 	}
-	return notice{parking: d.Receipt, content: content, message: engine.NewMessage{
+	return notice{parking: d.Receipt, content: content, message: proto.NewMessage{
 		ContentType: wire.MediaJSON, Body: encode(content), RetentionDefault: true,
 		Headers:    noticeHeaders(content.MessageID, d.Headers),
 		Key:        fmt.Sprintf("dead-letter:%s:%d:%d:%s", content.MessageID, d.Receipt.Group, d.Receipt.Epoch, dead.Reason),

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -16,16 +16,16 @@ const batchBytesMax = 256 << 10
 
 // serve announces a group's dead letters. It passes over one that cannot be read, and returns that error at the end.
 // Its pages start small and grow, because even a refused publish is written to the log.
-func (r *Relay) serve(ctx context.Context, g *engine.GroupInfo) error {
+func (r *Relay) serve(ctx context.Context, g *proto.GroupInfo) error {
 	if g.Parked == 0 { // in an idle group, only a command makes a dead letter of an expired lease
 		if err := r.mark(ctx, g, nil); err != nil {
 			return err
 		}
 	}
-	sealer := engine.NewSealer(r.backend.Secret())
+	sealer := proto.NewSealer(r.backend.Secret())
 	var skipped error
 	var to routes
-	q := engine.Query{Kind: engine.QueryUnannounced, Topic: g.Topic, Group: g.Name, Max: 1}
+	q := proto.Query{Kind: proto.QueryUnannounced, Topic: g.Topic, Group: g.Name, Max: 1}
 	for done, more := 0, true; more && done < turnMax; q.Max = min(8*q.Max, pageMax) {
 		a, err := r.backend.StaleQuery(q)
 		if err != nil || len(a.Parked) == 0 {
@@ -58,8 +58,8 @@ func (r *Relay) serve(ctx context.Context, g *engine.GroupInfo) error {
 	return skipped
 }
 
-func (r *Relay) mark(ctx context.Context, g *engine.GroupInfo, done []engine.Receipt) error {
-	return failure(r.backend.Propose(ctx, proposal(&engine.Announced{Topic: g.Topic, Group: g.Name, Receipts: done})))
+func (r *Relay) mark(ctx context.Context, g *proto.GroupInfo, done []proto.Receipt) error {
+	return failure(r.backend.Propose(ctx, proposal(&proto.Announced{Topic: g.Topic, Group: g.Name, Receipts: done})))
 }
 
 // A page is the work on the result of one query.
@@ -67,14 +67,14 @@ type page struct {
 	relay  *Relay
 	target string
 	// done lists the dead letters that have their notice, or need none.
-	done []engine.Receipt
+	done []proto.Receipt
 	// skipped is the error of a dead letter that cannot be read.
 	skipped error
 }
 
 // load reads the dead letters' messages, and returns those that are readable or gone.
-func (p *page) load(dead []engine.ParkedMessage) []engine.ParkedMessage {
-	var messages []engine.Delivery
+func (p *page) load(dead []proto.ParkedMessage) []proto.ParkedMessage {
+	var messages []proto.Delivery
 	for i := range dead {
 		if !dead[i].Delivery.Gone {
 			messages = append(messages, dead[i].Delivery)
@@ -117,7 +117,7 @@ func (p *page) publish(ctx context.Context, notices []notice) error {
 
 // send publishes one batch, and returns the notices that it has not stored.
 func (p *page) send(ctx context.Context, notices []notice) (failed []notice, _ error) {
-	batch, size := engine.Publish{Topic: p.target}, 0
+	batch, size := proto.Publish{Topic: p.target}, 0
 	for i := range notices {
 		batch.Messages, size = append(batch.Messages, notices[i].message), size+notices[i].size()
 	}
@@ -139,7 +139,7 @@ func (p *page) send(ctx context.Context, notices []notice) (failed []notice, _ e
 	return failed, err
 }
 
-func proposal(c engine.Command) raft.Proposal {
+func proposal(c proto.Command) raft.Proposal {
 	return raft.Proposal{Command: c.AppendTo(nil), Timeout: commandTimeout}
 }
 

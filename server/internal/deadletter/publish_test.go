@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -23,7 +23,7 @@ func (r *rig) turn(hook func(page int) error) (pages []int, err error) {
 	if len(groups) != 1 {
 		r.t.Fatalf("%d groups have work, want 1", len(groups))
 	}
-	r.beforeQuery = func(q *engine.Query) error {
+	r.beforeQuery = func(q *proto.Query) error {
 		pages = append(pages, q.Max)
 		if len(pages) > 100 {
 			r.t.Fatalf("the turn does not end: %v", pages)
@@ -39,13 +39,13 @@ func (r *rig) turn(hook func(page int) error) (pages []int, err error) {
 }
 
 // rejectEach makes a dead letter of each letter of a text, and returns their IDs.
-func (r *rig) rejectEach(letters string) (ids []engine.MessageID) {
-	publish := engine.Publish{Topic: "orders"}
+func (r *rig) rejectEach(letters string) (ids []proto.MessageID) {
+	publish := proto.Publish{Topic: "orders"}
 	for _, c := range []byte(letters) {
-		publish.Messages = append(publish.Messages, engine.NewMessage{Body: []byte{c}, RetentionDefault: true})
+		publish.Messages = append(publish.Messages, proto.NewMessage{Body: []byte{c}, RetentionDefault: true})
 	}
 	r.do(&publish)
-	for _, d := range r.settle("orders", engine.Reject) {
+	for _, d := range r.settle("orders", proto.Reject) {
 		ids = append(ids, d.ID)
 	}
 	return ids
@@ -68,7 +68,7 @@ func (r *rig) expectLetters(want string) {
 
 func TestPagesGrowUntilTheTurnEnds(t *testing.T) {
 	r := newRig(t)
-	r.reject(turnMax+75, engine.NewMessage{})
+	r.reject(turnMax+75, proto.NewMessage{})
 	pages, err := r.turn(nil)
 	if want := append([]int{1, 8, 64}, slices.Repeat([]int{pageMax}, turnMax/pageMax)...); !slices.Equal(pages, want) || err != nil {
 		t.Errorf("the first turn has the pages %v, %v; want %v", pages, err, want)
@@ -85,10 +85,10 @@ func TestGroupsArePaged(t *testing.T) {
 	want := []string{"a", "b", "c", "d", "e"}
 	for _, topic := range want {
 		r.configure(topic, "failed")
-		r.do(&engine.Publish{Topic: topic, Messages: []engine.NewMessage{{RetentionDefault: true}}})
-		r.settle(topic, engine.Reject)
+		r.do(&proto.Publish{Topic: topic, Messages: []proto.NewMessage{{RetentionDefault: true}}})
+		r.settle(topic, proto.Reject)
 	}
-	r.beforeQuery = func(q *engine.Query) error { q.Max = 2; return nil }
+	r.beforeQuery = func(q *proto.Query) error { q.Max = 2; return nil }
 	var got []string
 	for g := range r.relay.groups {
 		got = append(got, g.Topic)
@@ -112,7 +112,7 @@ func TestUnreadableMessageIsPassedOverAndReported(t *testing.T) {
 		r.expectLetters(letters[:i] + letters[i+1:])
 		r.expectWaiting(1)
 
-		r.unreadable = engine.MessageID{}
+		r.unreadable = proto.MessageID{}
 		if _, err := r.turn(nil); err != nil {
 			t.Errorf("message %d, once it is readable: %v", i, err)
 		}
@@ -126,7 +126,7 @@ func TestUnreadableMessageIsReportedAfterAnEmptyPage(t *testing.T) {
 	r.unreadable = ids[0]
 	_, err := r.turn(func(page int) error {
 		if page == 2 {
-			r.do(&engine.Parked{Topic: "orders", Group: "g", Op: engine.Drop, Max: 1, Filter: engine.ParkedFilter{IDs: ids[1:]}})
+			r.do(&proto.Parked{Topic: "orders", Group: "g", Op: proto.Drop, Max: 1, Filter: proto.ParkedFilter{IDs: ids[1:]}})
 			r.markErr = errInjected // an empty page needs no log entry
 		}
 		return nil
@@ -177,7 +177,7 @@ func TestNewTargetHasItsOwnRoutes(t *testing.T) {
 		}
 		return nil
 	})
-	if ds := r.settle("other", engine.Acknowledge); err != nil || len(ds) != 1 || ds[0].Deployment != "v2" {
+	if ds := r.settle("other", proto.Acknowledge); err != nil || len(ds) != 1 || ds[0].Deployment != "v2" {
 		t.Errorf("%+v, %v", ds, err)
 	}
 }
@@ -197,7 +197,7 @@ func TestPublishesAfterARefusedBatch(t *testing.T) {
 	}
 	r.expect(9)
 
-	r.do(&engine.TopicSet{Topic: "full", Create: true, Settings: &engine.TopicSettings{DepthMax: 1}})
+	r.do(&proto.TopicSet{Topic: "full", Create: true, Settings: &proto.TopicSettings{DepthMax: 1}})
 	r.configure("orders", "full")
 	r.rejectEach("abcdefghi")
 	r.batches = nil
@@ -231,13 +231,13 @@ func TestFailureEndsTheTurn(t *testing.T) {
 func TestFailedMarkOfAnIdleGroupIsReported(t *testing.T) {
 	r := newRig(t)
 	r.markErr = errInjected
-	if err := r.relay.serve(t.Context(), &engine.GroupInfo{Topic: "orders", Name: "g"}); !errors.Is(err, errInjected) {
+	if err := r.relay.serve(t.Context(), &proto.GroupInfo{Topic: "orders", Name: "g"}); !errors.Is(err, errInjected) {
 		t.Errorf("the turn ends with %v", err)
 	}
 }
 
 func TestBatchesAreBounded(t *testing.T) {
-	for name, m := range map[string]engine.NewMessage{
+	for name, m := range map[string]proto.NewMessage{
 		"bodies":  {ContentType: "text/plain", Body: []byte(strings.Repeat("x", 7000))},
 		"headers": {Headers: headers(fmt.Sprintf("a=%07000d", 0))},
 	} {
@@ -255,15 +255,15 @@ func TestBatchesAreBounded(t *testing.T) {
 
 func TestNoticeAboveTheBoundKeepsItsPayload(t *testing.T) {
 	r := newRig(t)
-	r.reject(1, engine.NewMessage{ContentType: "text/plain", Body: make([]byte, limits.NoticePayloadBytesMax)})
+	r.reject(1, proto.NewMessage{ContentType: "text/plain", Body: make([]byte, limits.NoticePayloadBytesMax)})
 	if n := r.expect(1)[0]; len(n.Payload) <= batchBytesMax { // JSON takes six bytes for each
 		t.Errorf("a payload of %d bytes", len(n.Payload))
 	}
 }
 
 func TestNoticeOfAMessageInParts(t *testing.T) {
-	dead := engine.ParkedMessage{Delivery: engine.Delivery{ContentType: "text/plain", Large: &engine.Large{Bytes: 5 << 20}}}
-	n := newNotice(engine.NewSealer(make([]byte, 32)), &engine.GroupInfo{}, &dead, routes{}).content
+	dead := proto.ParkedMessage{Delivery: proto.Delivery{ContentType: "text/plain", Large: &proto.Large{Bytes: 5 << 20}}}
+	n := newNotice(proto.NewSealer(make([]byte, 32)), &proto.GroupInfo{}, &dead, routes{}).content
 	if n.Bytes != 5<<20 || n.Payload != nil || n.PayloadBase64 != nil {
 		t.Errorf("%+v", n)
 	}
@@ -271,11 +271,11 @@ func TestNoticeOfAMessageInParts(t *testing.T) {
 
 func TestNoticeThatCannotFitWaits(t *testing.T) {
 	r := newRig(t)
-	r.do(&engine.TopicSet{Topic: "failed", Create: true, Settings: &engine.TopicSettings{MessageBytesMax: 10}})
+	r.do(&proto.TopicSet{Topic: "failed", Create: true, Settings: &proto.TopicSettings{MessageBytesMax: 10}})
 	r.rejectEach("a")
 	if _, err := r.turn(nil); errs.CodeOf(err) != errs.MessageTooLarge {
 		t.Errorf("the turn ends with %v", err)
 	}
-	r.do(&engine.TopicSet{Topic: "failed", Settings: &engine.TopicSettings{}})
+	r.do(&proto.TopicSet{Topic: "failed", Settings: &proto.TopicSettings{}})
 	r.expect(1)
 }

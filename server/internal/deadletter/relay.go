@@ -1,7 +1,7 @@
 // Package deadletter publishes a notice of each new dead letter to its group's deadLetterTopic.
 //
 // The engine flags a new dead letter as unannounced. The leader reads the flagged ones from its own state, publishes
-// their notices with idempotency keys, and then clears the flags with engine.Announced. Key and command both name one
+// their notices with idempotency keys, and then clears the flags with proto.Announced. Key and command both name one
 // parking of one message, so any step can be repeated, on any node, and the relay stores nothing itself.
 package deadletter
 
@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -24,8 +24,8 @@ import (
 // Backend is a node. ProposeAll reaches the topics of all cells, and the other methods its own cell.
 type Backend interface {
 	Leading() (term uint64, ok bool)
-	StaleQuery(q engine.Query) (engine.Answer, error)
-	Load(ds []engine.Delivery) error
+	StaleQuery(q proto.Query) (proto.Answer, error)
+	Load(ds []proto.Delivery) error
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Secret() []byte
@@ -107,8 +107,8 @@ func (r *Relay) Due(ctx context.Context) (time.Duration, bool) {
 }
 
 // groups yields the groups that may have unannounced dead letters.
-func (r *Relay) groups(yield func(*engine.GroupInfo) bool) {
-	for q, more := (engine.Query{Kind: engine.QueryAnnouncing, Max: pageMax}), true; more; {
+func (r *Relay) groups(yield func(*proto.GroupInfo) bool) {
+	for q, more := (proto.Query{Kind: proto.QueryAnnouncing, Max: pageMax}), true; more; {
 		a, _ := r.backend.StaleQuery(q) // it fails only while the node starts or stops
 		for i := range a.Groups {
 			if !yield(&a.Groups[i]) {
@@ -120,7 +120,7 @@ func (r *Relay) groups(yield func(*engine.GroupInfo) bool) {
 }
 
 // begin starts a group's turn, unless one is running or the last has just failed.
-func (r *Relay) begin(g *engine.GroupInfo) bool {
+func (r *Relay) begin(g *proto.GroupInfo) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.turns[g.Incarnation]
@@ -132,7 +132,7 @@ func (r *Relay) begin(g *engine.GroupInfo) bool {
 	return true
 }
 
-func (r *Relay) end(ctx context.Context, g *engine.GroupInfo, err error) {
+func (r *Relay) end(ctx context.Context, g *proto.GroupInfo, err error) {
 	_, leads := r.backend.Leading()
 	r.mu.Lock()
 	defer r.mu.Unlock()

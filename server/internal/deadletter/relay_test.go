@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -33,11 +33,11 @@ type rig struct {
 	// afterPublish can replace the result of the relay's publish.
 	afterPublish func(*raft.Reply) error
 	// beforeQuery can change or fail a query.
-	beforeQuery func(*engine.Query) error
+	beforeQuery func(*proto.Query) error
 	// markErr fails the relay's marks, and routesErr its look-ups of subscriptions.
 	markErr, routesErr error
 	// expired is gone at the query, and vanished at the load.
-	unreadable, expired, vanished engine.MessageID
+	unreadable, expired, vanished proto.MessageID
 	reason                        string
 	// batches has the size of each publish.
 	batches []int
@@ -66,22 +66,22 @@ func (r *rig) ProposeAll(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 
 // Propose has no time limit, so that a busy machine fails no test.
 func (r *rig) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	if r.markErr != nil && engine.Kind(p.Command[0]) == new(engine.Announced).Kind() {
+	if r.markErr != nil && proto.Kind(p.Command[0]) == new(proto.Announced).Kind() {
 		return raft.Reply{}, r.markErr
 	}
 	return r.Node.Propose(ctx, raft.Proposal{Command: p.Command})
 }
 
-func (r *rig) StaleQuery(q engine.Query) (engine.Answer, error) {
+func (r *rig) StaleQuery(q proto.Query) (proto.Answer, error) {
 	if r.beforeQuery != nil {
 		if err := r.beforeQuery(&q); err != nil {
-			return engine.Answer{}, err
+			return proto.Answer{}, err
 		}
 	}
 	a, err := r.Node.StaleQuery(q)
 	for i, dead := range a.Parked {
 		if dead.Delivery.ID == r.expired {
-			a.Parked[i].Delivery = engine.Delivery{Gone: true, Receipt: dead.Delivery.Receipt}
+			a.Parked[i].Delivery = proto.Delivery{Gone: true, Receipt: dead.Delivery.Receipt}
 		}
 	}
 	return a, err
@@ -94,8 +94,8 @@ func (r *rig) OfTopic(ctx context.Context, topic string) ([]wire.Subscription, e
 	return r.pusher.OfTopic(ctx, topic)
 }
 
-func (r *rig) Load(ds []engine.Delivery) error {
-	if slices.ContainsFunc(ds, func(d engine.Delivery) bool { return d.ID == r.unreadable || d.Gone }) {
+func (r *rig) Load(ds []proto.Delivery) error {
+	if slices.ContainsFunc(ds, func(d proto.Delivery) bool { return d.ID == r.unreadable || d.Gone }) {
 		return errs.Of(errs.Internal)
 	}
 	err := r.Node.Load(ds)
@@ -107,7 +107,7 @@ func (r *rig) Load(ds []engine.Delivery) error {
 	return err
 }
 
-func (r *rig) do(c engine.Command) raft.Reply {
+func (r *rig) do(c proto.Command) raft.Reply {
 	r.t.Helper()
 	reply, err := r.Propose(r.t.Context(), proposal(c))
 	if err = failure(reply, err); err != nil {
@@ -117,19 +117,19 @@ func (r *rig) do(c engine.Command) raft.Reply {
 }
 
 func (r *rig) configure(topic, target string) {
-	s := engine.GroupSettings{Park: true, MaxDeliveries: 1}
+	s := proto.GroupSettings{Park: true, MaxDeliveries: 1}
 	settings.Groups.Find(settings.DeadLetterTopicName).Set(&s, settings.Value{Names: strings.Fields(target)})
-	r.do(&engine.GroupSet{Topic: topic, Group: "g", Create: true, Settings: &s})
+	r.do(&proto.GroupSet{Topic: topic, Group: "g", Create: true, Settings: &s})
 }
 
 // settle receives all of a topic's messages, and ends their leases.
-func (r *rig) settle(topic string, op engine.SettleOp) (all []engine.Delivery) {
+func (r *rig) settle(topic string, op proto.SettleOp) (all []proto.Delivery) {
 	for {
-		ds := r.do(&engine.Receive{Topic: topic, Group: "g", Max: 100, Visibility: time.Hour}).Deliveries
+		ds := r.do(&proto.Receive{Topic: topic, Group: "g", Max: 100, Visibility: time.Hour}).Deliveries
 		if len(ds) == 0 {
 			return all
 		}
-		s := engine.Settle{Topic: topic, Group: "g", Op: op, Reason: r.reason}
+		s := proto.Settle{Topic: topic, Group: "g", Op: op, Reason: r.reason}
 		for _, d := range ds {
 			s.Receipts = append(s.Receipts, d.Receipt)
 		}
@@ -138,10 +138,10 @@ func (r *rig) settle(topic string, op engine.SettleOp) (all []engine.Delivery) {
 	}
 }
 
-func (r *rig) reject(n int, m engine.NewMessage) []engine.Delivery {
+func (r *rig) reject(n int, m proto.NewMessage) []proto.Delivery {
 	m.RetentionDefault = true
-	r.do(&engine.Publish{Topic: "orders", Messages: slices.Repeat([]engine.NewMessage{m}, n)})
-	return r.settle("orders", engine.Reject)
+	r.do(&proto.Publish{Topic: "orders", Messages: slices.Repeat([]proto.NewMessage{m}, n)})
+	return r.settle("orders", proto.Reject)
 }
 
 // expect runs the relay once, and consumes the n new notices.
@@ -157,7 +157,7 @@ func (r *rig) expect(n int) []wire.DeadLetterNotice {
 
 func (r *rig) consume() []wire.DeadLetterNotice {
 	r.t.Helper()
-	ds := r.settle("failed", engine.Acknowledge)
+	ds := r.settle("failed", proto.Acknowledge)
 	notices := make([]wire.DeadLetterNotice, len(ds))
 	for i, d := range ds {
 		if err := json.Unmarshal(d.Body, &notices[i]); err != nil {
@@ -190,8 +190,8 @@ func TestNoticeContent(t *testing.T) {
 		{"application/json", largest, largest, ""},
 		{"application/json", largest + "7", "", ""},
 	} {
-		m := engine.NewMessage{ContentType: c.contentType, Body: []byte(c.body), Headers: []engine.Header{{Name: engine.HeaderKey, Value: "k"}}}
-		id := engine.NewSealer(r.Secret()).MessageID(r.reject(1, m)[0].ID)
+		m := proto.NewMessage{ContentType: c.contentType, Body: []byte(c.body), Headers: []proto.Header{{Name: proto.HeaderKey, Value: "k"}}}
+		id := proto.NewSealer(r.Secret()).MessageID(r.reject(1, m)[0].ID)
 		got := r.expect(1)[0]
 		want := wire.DeadLetterNotice{Topic: "orders", Group: "g", MessageID: id, Key: "k", Reason: "rejected", Error: `no "<stock>"`,
 			Deliveries: 1, ParkedAt: got.ParkedAt, ContentType: c.contentType, Bytes: int64(len(c.body)),
@@ -204,15 +204,15 @@ func TestNoticeContent(t *testing.T) {
 
 func TestOneNoticeForEachParking(t *testing.T) {
 	r := newRig(t)
-	r.reject(2*pageMax+1, engine.NewMessage{})
+	r.reject(2*pageMax+1, proto.NewMessage{})
 	r.afterPublish = func(*raft.Reply) error { return errs.Of(errs.OutcomeUnknown) }
 	r.expect(1)
 	r.expect(2 * pageMax)
 	r.expectWaiting(0)
 
 	failAgain := func(*raft.Reply) error {
-		r.do(&engine.Parked{Topic: "orders", Group: "g", Op: engine.Redrive, Max: 1})
-		r.settle("orders", engine.Release)
+		r.do(&proto.Parked{Topic: "orders", Group: "g", Op: proto.Redrive, Max: 1})
+		r.settle("orders", proto.Release)
 		return nil
 	}
 	_ = failAgain(nil)
@@ -227,13 +227,13 @@ func TestOneNoticeForEachParking(t *testing.T) {
 
 func TestCrashedWorkerInAnIdleCluster(t *testing.T) {
 	r := newRig(t)
-	r.do(&engine.Publish{Topic: "orders", Messages: []engine.NewMessage{{RetentionDefault: true, Deployment: "v1"}}})
-	r.do(&engine.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second})
+	r.do(&proto.Publish{Topic: "orders", Messages: []proto.NewMessage{{RetentionDefault: true, Deployment: "v1"}}})
+	r.do(&proto.Receive{Topic: "orders", Group: "g", Max: 1, Visibility: time.Second})
 	ctx, cancel := context.WithCancel(t.Context())
 	stopped := make(chan struct{})
 	go func() { r.relay.Run(ctx); close(stopped) }()
 	defer func() { cancel(); <-stopped }()
-	poll := engine.Receive{Topic: "failed", Group: "g", Deployment: "v1", Max: 1, Visibility: time.Minute}
+	poll := proto.Receive{Topic: "failed", Group: "g", Deployment: "v1", Max: 1, Visibility: time.Minute}
 	reply, err := r.Node.Propose(ctx, raft.Proposal{Command: poll.AppendTo(nil), Wait: time.Minute})
 	if len(reply.Deliveries) != 1 || !strings.Contains(string(reply.Deliveries[0].Body), `"reason":"lease_expired"`) {
 		t.Fatalf("%+v, %v", reply, err)
@@ -242,8 +242,8 @@ func TestCrashedWorkerInAnIdleCluster(t *testing.T) {
 
 func TestFullTarget(t *testing.T) {
 	r := newRig(t)
-	r.do(&engine.TopicSet{Topic: "failed", Create: true, Settings: &engine.TopicSettings{DepthMax: 7, DropAcknowledged: true}})
-	r.reject(20, engine.NewMessage{})
+	r.do(&proto.TopicSet{Topic: "failed", Create: true, Settings: &proto.TopicSettings{DepthMax: 7, DropAcknowledged: true}})
+	r.reject(20, proto.NewMessage{})
 	r.relay.Due(t.Context())
 	r.batches = nil
 	if r.relay.Due(t.Context()); len(r.batches) != 1 {
@@ -252,21 +252,21 @@ func TestFullTarget(t *testing.T) {
 	r.expect(7)
 	r.expectWaiting(13)
 	r.expect(7)
-	r.do(&engine.Advance{By: 72 * time.Hour}) // beyond the messages' retention
+	r.do(&proto.Advance{By: 72 * time.Hour}) // beyond the messages' retention
 	r.expect(6)
 	r.expectWaiting(0)
 }
 
 func TestOneDeadLetterBlocksNoOther(t *testing.T) {
 	r := newRig(t)
-	r.do(&engine.TopicSet{Topic: "failed", Create: true, Settings: &engine.TopicSettings{MessageBytesMax: 400}})
+	r.do(&proto.TopicSet{Topic: "failed", Create: true, Settings: &proto.TopicSettings{MessageBytesMax: 400}})
 	r.reason = strings.Repeat("é", 500)
-	r.unreadable = r.reject(3, engine.NewMessage{Body: make([]byte, 400)})[0].ID
+	r.unreadable = r.reject(3, proto.NewMessage{Body: make([]byte, 400)})[0].ID
 	if n := r.expect(2)[0]; n.PayloadBase64 != nil || n.Bytes != 400 || !strings.HasSuffix(n.Error, "éé") {
 		t.Errorf("%+v", n)
 	}
-	r.unreadable = engine.MessageID{}
-	r.do(&engine.TopicSet{Topic: "failed", Settings: &engine.TopicSettings{}})
+	r.unreadable = proto.MessageID{}
+	r.do(&proto.TopicSet{Topic: "failed", Settings: &proto.TopicSettings{}})
 	r.afterPublish = func(reply *raft.Reply) error {
 		reply.Codes = []errs.Code{errs.CellUnavailable}
 		return nil
@@ -278,13 +278,13 @@ func TestOneDeadLetterBlocksNoOther(t *testing.T) {
 func TestFailedNoticeCausesNone(t *testing.T) {
 	r := newRig(t)
 	r.configure("failed", "orders")
-	r.reject(1, engine.NewMessage{})
+	r.reject(1, proto.NewMessage{})
 	r.relay.Due(t.Context())
-	r.settle("failed", engine.Reject)
+	r.settle("failed", proto.Reject)
 	r.expectWaiting(1)
 	r.expect(0)
 	r.expectWaiting(0)
-	if ds := r.settle("orders", engine.Acknowledge); len(ds) > 0 {
+	if ds := r.settle("orders", proto.Acknowledge); len(ds) > 0 {
 		t.Errorf("a notice of a notice: %s", ds[0].Body)
 	}
 }

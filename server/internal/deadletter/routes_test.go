@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -54,7 +54,7 @@ func TestDeploymentOfANotice(t *testing.T) {
 func TestNoticesFollowARollout(t *testing.T) {
 	r := newRig(t)
 	subscribe := func(topic, deployment string) {
-		r.do(&engine.Advance{By: time.Second})
+		r.do(&proto.Advance{By: time.Second})
 		s := wire.Subscription{Topic: topic, ConsumerGroup: "refund", DeploymentID: deployment, URL: "http://127.0.0.1:3000/"}
 		if _, _, _, err := r.pusher.Create(t.Context(), &s, false); err != nil {
 			t.Fatal(err)
@@ -62,16 +62,16 @@ func TestNoticesFollowARollout(t *testing.T) {
 	}
 	subscribe("fail*", "v2")
 	subscribe("orders", "v1")
-	r.reject(2, engine.NewMessage{Deployment: "v1"})
+	r.reject(2, proto.NewMessage{Deployment: "v1"})
 	r.afterPublish = func(*raft.Reply) error { return errs.Of(errs.OutcomeUnknown) }
 	r.relay.Due(t.Context())
 	subscribe("failed", "v3")
 	r.relay.Due(t.Context())
-	r.do(&engine.Advance{By: time.Second})
-	r.reject(1, engine.NewMessage{})
+	r.do(&proto.Advance{By: time.Second})
+	r.reject(1, proto.NewMessage{})
 	r.relay.Due(t.Context())
 	var got []string
-	for _, d := range r.settle("failed", engine.Acknowledge) {
+	for _, d := range r.settle("failed", proto.Acknowledge) {
 		got = append(got, d.Deployment)
 	}
 	if strings.Join(got, " ") != "v2 v2 v3" {

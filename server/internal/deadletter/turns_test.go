@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // A failingNode has one group with three dead letters, whose query fails after some time.
@@ -28,13 +28,13 @@ func (n *failingNode) Leading() (uint64, bool) {
 }
 func (n *failingNode) Secret() []byte { return make([]byte, 32) }
 
-func (n *failingNode) StaleQuery(q engine.Query) (engine.Answer, error) {
-	if q.Kind == engine.QueryAnnouncing {
-		return engine.Answer{Groups: []engine.GroupInfo{{Topic: "orders", Name: "g", Parked: 3}}}, nil
+func (n *failingNode) StaleQuery(q proto.Query) (proto.Answer, error) {
+	if q.Kind == proto.QueryAnnouncing {
+		return proto.Answer{Groups: []proto.GroupInfo{{Topic: "orders", Name: "g", Parked: 3}}}, nil
 	}
 	n.turns <- struct{}{}
 	time.Sleep(n.slowness)
-	return engine.Answer{}, errInjected
+	return proto.Answer{}, errInjected
 }
 
 // TestTurnsOfAFailingGroup runs the relay for 100 s of a fake clock.

@@ -3,14 +3,14 @@ package jobqueues
 import (
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Asynq's root is what precedes "asynq:". The keys of a queue begin with asynq:{NAME}, and hold the IDs of tasks.
 var asynq = framework{name: "asynq", defaults: []string{""}, read: readAsynq,
-	rootOfKey: func(key string, kind engine.KeyType) (string, bool) {
+	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		root, ok := namespaceOf(key, "asynq:queues")
-		return root, ok && kind == engine.KeySet
+		return root, ok && kind == proto.KeySet
 	},
 	rootOfQueue: func(name string) (string, bool) { return namespaceBefore(name, "asynq:{") },
 }

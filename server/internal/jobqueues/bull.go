@@ -7,17 +7,17 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // The root of a queue of BullMQ or Bull is PREFIX:NAME. Its lists and sorted sets hold the IDs of jobs, and ROOT:ID is a job's hash.
 var (
-	bullMQ = framework{name: "bullmq", rootOfKey: bullRoot(":meta", engine.KeyHash), rootOfQueue: hasColon, read: readBullMQ}
-	bull   = framework{name: "bull", rootOfKey: bullRoot(":id", engine.KeyString), rootOfQueue: hasColon, read: readBull}
+	bullMQ = framework{name: "bullmq", rootOfKey: bullRoot(":meta", proto.KeyHash), rootOfQueue: hasColon, read: readBullMQ}
+	bull   = framework{name: "bull", rootOfKey: bullRoot(":id", proto.KeyString), rootOfQueue: hasColon, read: readBull}
 )
 
-func bullRoot(suffix string, kind engine.KeyType) func(string, engine.KeyType) (string, bool) {
-	return func(key string, found engine.KeyType) (string, bool) {
+func bullRoot(suffix string, kind proto.KeyType) func(string, proto.KeyType) (string, bool) {
+	return func(key string, found proto.KeyType) (string, bool) {
 		root, ok := strings.CutSuffix(key, suffix)
 		return root, ok && found == kind && strings.Contains(root, ":")
 	}

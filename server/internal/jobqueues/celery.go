@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 const (
@@ -18,8 +18,8 @@ const (
 
 // Celery's root is the set of an exchange's bindings, after the global key prefix. A queue is one list for each priority.
 var celery = framework{name: "celery", defaults: []string{celeryBindings + "celery"}, read: readCelery,
-	rootOfKey: func(key string, kind engine.KeyType) (string, bool) {
-		return key, kind == engine.KeySet && strings.Contains(key, celeryBindings)
+	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
+		return key, kind == proto.KeySet && strings.Contains(key, celeryBindings)
 	},
 	rootOfQueue: func(name string) (string, bool) { return celeryBindings + name, true },
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // A framework describes how one job framework stores its queues. A root is a string from which the names of the keys of one or more
@@ -16,7 +16,7 @@ import (
 type framework struct {
 	name string
 	// rootOfKey returns the root that a key suggests. It sees every key, so it must be quick.
-	rootOfKey func(key string, kind engine.KeyType) (root string, ok bool)
+	rootOfKey func(key string, kind proto.KeyType) (root string, ok bool)
 	// rootOfQueue returns the root that a queue with this name would have.
 	rootOfQueue func(name string) (root string, ok bool)
 	// defaults are the roots of the default configuration, which need no search.

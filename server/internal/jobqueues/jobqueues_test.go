@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
@@ -42,7 +42,7 @@ func rigOn(tb testing.TB, node *raft.Node) *rig {
 
 func (r *rig) do(words ...string) {
 	r.tb.Helper()
-	call := engine.Call{DB: r.db}
+	call := proto.Call{DB: r.db}
 	for _, word := range words {
 		call.Args = append(call.Args, []byte(word))
 	}

@@ -4,8 +4,8 @@ import (
 	"strconv"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -35,8 +35,8 @@ func (k *keys) call(command, key string, args ...string) (kv.Value, bool) {
 		return kv.Null, false
 	}
 	// With this Max, the engine refuses a read that would need a snapshot.
-	a, err := k.Node.StaleQuery(engine.Query{Kind: engine.QueryCall, DB: k.db, Max: limits.StepWorkMax,
-		Stream: &engine.StreamQuery{Keys: append([]string{command, key}, args...)}})
+	a, err := k.Node.StaleQuery(proto.Query{Kind: proto.QueryCall, DB: k.db, Max: limits.StepWorkMax,
+		Stream: &proto.StreamQuery{Keys: append([]string{command, key}, args...)}})
 	if err != nil {
 		return kv.Null, false
 	}

@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/input/glob"
 )
 
 // Resque's root is its namespace. Each queue is a list of jobs in JSON. The queues share the list of failed jobs.
 var resque = framework{name: "resque", defaults: []string{"resque:"}, read: readResque,
-	rootOfKey: func(key string, kind engine.KeyType) (string, bool) {
+	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		root, ok := namespaceOf(key, "queues")
-		return root, ok && kind == engine.KeySet
+		return root, ok && kind == proto.KeySet
 	},
 	rootOfQueue: func(name string) (string, bool) { return namespaceBefore(name, "queue:") },
 }

@@ -5,14 +5,14 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // RQ's root is its RQ_KEY_PREFIX. A queue is a list of job IDs, with a sorted set, or registry, for each other state.
 var rq = framework{name: "rq", defaults: []string{"rq"}, read: readRQ,
-	rootOfKey: func(key string, kind engine.KeyType) (string, bool) {
+	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
 		root, ok := strings.CutSuffix(key, ":queues")
-		return root, ok && kind == engine.KeySet
+		return root, ok && kind == proto.KeySet
 	},
 	rootOfQueue: func(name string) (string, bool) {
 		if namespace, _, ok := strings.Cut(name, "rq:queue:"); ok {

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/internal/sys/hostclock"
 )
@@ -111,7 +111,7 @@ func (s *search) run(endSprint func()) {
 func (s *search) scan(proceed func() bool) bool {
 	for db := range uint8(kv.Databases) {
 		for cursor := uint64(0); ; {
-			a, err := s.Node.StaleQuery(engine.Query{Kind: engine.QueryScan, DB: db, Stream: &engine.StreamQuery{Cursor: cursor, Count: keysPerStep}})
+			a, err := s.Node.StaleQuery(proto.Query{Kind: proto.QueryScan, DB: db, Stream: &proto.StreamQuery{Cursor: cursor, Count: keysPerStep}})
 			if err != nil {
 				return db > 0 && s.Node.Status().Level < feature.Level3 // these levels have only database 0
 			}
@@ -136,7 +136,7 @@ func (s *search) scan(proceed func() bool) bool {
 // guess tries the roots that a function returns for each framework, in all databases. It reports whether it has found a new site.
 func (s *search) guess(roots func(*framework) []string) (found bool) {
 	for db := range uint8(kv.Databases) {
-		if a, err := s.Node.StaleQuery(engine.Query{Kind: engine.QueryDBSize, DB: db}); err != nil || a.Stream.Count == 0 {
+		if a, err := s.Node.StaleQuery(proto.Query{Kind: proto.QueryDBSize, DB: db}); err != nil || a.Stream.Count == 0 {
 			continue
 		}
 		for _, f := range frameworks {

@@ -7,17 +7,17 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Sidekiq's root is its namespace. Each queue is a list of jobs in JSON. The queues share the sets of scheduled, retried and dead jobs.
 var sidekiq = framework{name: "sidekiq", defaults: []string{""}, read: readSidekiq,
-	rootOfKey: func(key string, kind engine.KeyType) (string, bool) {
-		if kind == engine.KeySortedSet { // a job that is only scheduled does not register its queue
+	rootOfKey: func(key string, kind proto.KeyType) (string, bool) {
+		if kind == proto.KeySortedSet { // a job that is only scheduled does not register its queue
 			return namespaceOf(key, "schedule")
 		}
 		root, ok := namespaceOf(key, "queues")
-		return root, ok && kind == engine.KeySet
+		return root, ok && kind == proto.KeySet
 	},
 	rootOfQueue: func(name string) (string, bool) { return namespaceBefore(name, "queue:") },
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/server/internal/application"
 	"tercet.dev/tercet/server/wire"
@@ -18,9 +18,9 @@ type Reader interface {
 	Topics(pattern string) []string
 	// Group returns a group with the counts of a deployment, or nil. Left returns its unfinished messages.
 	// For both, "" means those that no pinned subscription takes.
-	Group(topic, group, deployment string) *engine.GroupInfo
+	Group(topic, group, deployment string) *proto.GroupInfo
 	Left(topic, group, deployment string) wire.DrainGroup
-	// Overlap returns one page of an engine.QueryOverlap, and the start of the next or 0.
+	// Overlap returns one page of an proto.QueryOverlap, and the start of the next or 0.
 	Overlap(topic, group, deployment string, o census.Overlap, from uint64) (count, next uint64)
 	// Unfinished returns the groups in which each deployment may have work.
 	Unfinished(deployments []string) map[string][]census.Group

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // A Table is a Bloom filter of times. Its size is fixed, so with tens of thousands of subjects it may report a read that did not
@@ -67,11 +67,11 @@ func (t *Table) NoteReceive(topic, group, deployment string) {
 }
 
 // NoteQuery records a Valkey client's query if it reads a stream's entries.
-func (t *Table) NoteQuery(q *engine.Query) {
+func (t *Table) NoteQuery(q *proto.Query) {
 	switch {
-	case q.Kind == engine.QueryStreamRange:
+	case q.Kind == proto.QueryStreamRange:
 		t.note(subject{topic: q.Topic})
-	case q.Kind == engine.QueryStreamRead && q.Stream != nil:
+	case q.Kind == proto.QueryStreamRead && q.Stream != nil:
 		for _, s := range q.Stream.Streams {
 			t.note(subject{topic: s.Key})
 		}

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/access/need"
 	"tercet.dev/tercet/server"
 	"tercet.dev/tercet/server/auth"
@@ -18,9 +18,9 @@ var openAPI []byte
 // Extension returns GET /v1/topics/{topic}/readers. It shows no payload, so the monitor scope suffices.
 func Extension(t *Table, backend server.Backend) server.Extension {
 	show := func(c *server.Call) (int, any, error) {
-		q := engine.Query{Kind: engine.QueryPeek, Topic: c.Param("topic"), Group: c.Query().Get("group"), Max: 1}
+		q := proto.Query{Kind: proto.QueryPeek, Topic: c.Param("topic"), Group: c.Query().Get("group"), Max: 1}
 		if q.Group == "" {
-			q.Kind = engine.QueryBrowse
+			q.Kind = proto.QueryBrowse
 		}
 		answer, err := backend.Query(c.Context(), q)
 		if err != nil || len(answer.Messages) == 0 {

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -13,7 +13,7 @@ import (
 // Backend is the part of server.Backend that both the queue protocol and the administration API use.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 	Secret() []byte
 	Status() raft.Status
 }
@@ -26,7 +26,7 @@ type leaderAsker interface {
 
 // StaleReader is a Backend that can read its own state without asking the leader.
 type StaleReader interface {
-	StaleQuery(q engine.Query) (engine.Answer, error)
+	StaleQuery(q proto.Query) (proto.Answer, error)
 }
 
 // Leveled is a Backend that has a feature level: a cluster has one, the gateway does not.
@@ -39,7 +39,7 @@ var (
 )
 
 // NeedKeys returns an error unless the backend's feature level supports message keys. what names the feature in the error.
-func (env *Env) NeedKeys(what string) *errs.Error { return env.NeedLevel(engine.KeyLevel, what) }
+func (env *Env) NeedKeys(what string) *errs.Error { return env.NeedLevel(proto.KeyLevel, what) }
 
 // NeedLevel returns an error unless the backend has reached a feature level. what names the feature that needs it.
 func (env *Env) NeedLevel(need uint32, what string) *errs.Error {
@@ -75,7 +75,7 @@ func (x *Context) ProposeContext(ctx context.Context, p raft.Proposal) (raft.Rep
 }
 
 // ResultError converts the engine's rejection of a command into an error, with the details that its code has.
-func (x *Context) ResultError(r *engine.Result) *errs.Error {
+func (x *Context) ResultError(r *proto.Result) *errs.Error {
 	e := errs.Of(r.Code)
 	e.RetryAfter = r.RetryAfter
 	switch r.Code {
@@ -98,15 +98,15 @@ func (x *Context) ResultError(r *engine.Result) *errs.Error {
 
 // openCellReader is a backend that can read a topic without its draining cells.
 type openCellReader interface {
-	QueryOpen(ctx context.Context, q engine.Query) (engine.Answer, error)
+	QueryOpen(ctx context.Context, q proto.Query) (proto.Answer, error)
 }
 
 // Query reads the engine's state. A GET with ?stale=true reads this node's copy, which needs no quorum and may lack recent changes.
-func (x *Context) Query(ctx context.Context, q engine.Query) (answer engine.Answer, e *errs.Error) {
+func (x *Context) Query(ctx context.Context, q proto.Query) (answer proto.Answer, e *errs.Error) {
 	var err error
 	if b, ok := x.Backend.(StaleReader); ok && x.Needs.Alone() && x.R.URL.Query().Get("stale") == "true" {
 		answer, err = b.StaleQuery(q)
-	} else if b, ok := x.cells.(openCellReader); ok && x.Op.Publishes() && q.Kind == engine.QueryTopic { // it needs the settings, not the counts
+	} else if b, ok := x.cells.(openCellReader); ok && x.Op.Publishes() && q.Kind == proto.QueryTopic { // it needs the settings, not the counts
 		answer, err = b.QueryOpen(ctx, q)
 	} else {
 		answer, err = x.Backend.Query(ctx, q)
@@ -118,9 +118,9 @@ func (x *Context) Query(ctx context.Context, q engine.Query) (answer engine.Answ
 }
 
 // QueryInSlot runs Query under the request timeout, counted against the limit on concurrent commands.
-func (x *Context) QueryInSlot(q engine.Query) (engine.Answer, *errs.Error) {
+func (x *Context) QueryInSlot(q proto.Query) (proto.Answer, *errs.Error) {
 	if e := x.TakeSlot(); e != nil {
-		return engine.Answer{}, e
+		return proto.Answer{}, e
 	}
 	ctx, cancel := x.CommandContext()
 	defer cancel()
@@ -128,8 +128,8 @@ func (x *Context) QueryInSlot(q engine.Query) (engine.Answer, *errs.Error) {
 }
 
 // QueryTopic reads the topic that the path names.
-func (x *Context) QueryTopic(ctx context.Context) (*engine.TopicInfo, *errs.Error) {
-	answer, e := x.Query(ctx, engine.Query{Kind: engine.QueryTopic, Topic: x.Topic, Max: 1})
+func (x *Context) QueryTopic(ctx context.Context) (*proto.TopicInfo, *errs.Error) {
+	answer, e := x.Query(ctx, proto.Query{Kind: proto.QueryTopic, Topic: x.Topic, Max: 1})
 	if e == nil && len(answer.Topics) == 0 {
 		e = errs.Of(errs.TopicNotFound)
 	}
@@ -140,7 +140,7 @@ func (x *Context) QueryTopic(ctx context.Context) (*engine.TopicInfo, *errs.Erro
 }
 
 // Sealer returns the encoder of message IDs and receipt handles. It fails until the node has learned the cluster's secret.
-func (x *Context) Sealer() (*engine.Sealer, *errs.Error) {
+func (x *Context) Sealer() (*proto.Sealer, *errs.Error) {
 	secret := x.Backend.Secret()
 	if k := x.sealer.Load(); k != nil && bytes.Equal(k.secret, secret) {
 		return k.sealer, nil
@@ -148,13 +148,13 @@ func (x *Context) Sealer() (*engine.Sealer, *errs.Error) {
 	if len(secret) == 0 {
 		return nil, errs.New(errs.NoLeader, "this node has not joined its cluster yet")
 	}
-	k := &cachedSealer{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
+	k := &cachedSealer{secret: bytes.Clone(secret), sealer: proto.NewSealer(secret)}
 	x.sealer.Store(k)
 	return k.sealer, nil
 }
 
 // ParseMessageID decodes a message ID from a client. It also returns the Sealer, for encoding the response.
-func (x *Context) ParseMessageID(text string) (id engine.MessageID, sealer *engine.Sealer, e *errs.Error) {
+func (x *Context) ParseMessageID(text string) (id proto.MessageID, sealer *proto.Sealer, e *errs.Error) {
 	if sealer, e = x.Sealer(); e != nil {
 		return id, nil, e
 	}
@@ -177,5 +177,5 @@ func (x *Context) CheckJoined() *errs.Error {
 
 type cachedSealer struct {
 	secret []byte
-	sealer *engine.Sealer
+	sealer *proto.Sealer
 }

@@ -1,13 +1,13 @@
 package request
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/wire"
 )
 
 // ContentType returns a message's content type, or application/octet-stream if that is missing or unsafe in a header.
-func ContentType(d *engine.Delivery) string {
+func ContentType(d *proto.Delivery) string {
 	if d.ContentType == "" || len(d.ContentType) > limits.ContentTypeBytesMax || !ValidValue(d.ContentType) {
 		return wire.MediaOctets
 	}
@@ -15,7 +15,7 @@ func ContentType(d *engine.Delivery) string {
 }
 
 // HeaderMap converts a message's headers to a map. It joins the values of a repeated header with commas, which is equivalent in HTTP.
-func HeaderMap(list []engine.Header) map[string]string {
+func HeaderMap(list []proto.Header) map[string]string {
 	if len(list) == 0 {
 		return nil
 	}

@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -94,7 +94,7 @@ func (d *definition) checkRetention(ctx context.Context, b Backend) error {
 	if d.RetentionSeconds <= usualMax {
 		return nil
 	}
-	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryTopic, Topic: d.Topic})
+	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryTopic, Topic: d.Topic})
 	if err != nil && errs.CodeOf(err) != errs.TopicNotFound {
 		return err
 	}
@@ -145,17 +145,17 @@ func changes(a, b *record) (fields []string) {
 }
 
 // publish returns the publish of the schedule's message for a due time, with extra headers.
-func (r *record) publish(due time.Time, extra ...engine.Header) engine.Publish {
-	var headers []engine.Header
+func (r *record) publish(due time.Time, extra ...engine.Header) proto.Publish {
+	var headers []proto.Header
 	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
-		headers = append(headers, engine.Header{Name: name, Value: r.Headers[name]})
+		headers = append(headers, proto.Header{Name: name, Value: r.Headers[name]})
 	}
-	headers = append(headers, engine.Header{Name: wire.HeaderSchedule, Value: r.name}, engine.Header{Name: wire.HeaderScheduleDue, Value: formatUTC(due)})
+	headers = append(headers, proto.Header{Name: wire.HeaderSchedule, Value: r.name}, proto.Header{Name: wire.HeaderScheduleDue, Value: formatUTC(due)})
 	headers = append(headers, extra...)
 	if r.MessageKey != "" {
-		headers = append(headers, engine.Header{Name: engine.HeaderKey, Value: r.MessageKey})
+		headers = append(headers, proto.Header{Name: proto.HeaderKey, Value: r.MessageKey})
 	}
-	return engine.Publish{Topic: r.Topic, Messages: []engine.NewMessage{{
+	return proto.Publish{Topic: r.Topic, Messages: []proto.NewMessage{{
 		ContentType: r.ContentType, Headers: headers, Body: r.Body, Deployment: r.DeploymentID,
 		Retention: time.Duration(r.RetentionSeconds) * time.Second, RetentionDefault: r.RetentionSeconds == 0,
 	}}}

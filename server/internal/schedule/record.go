@@ -7,7 +7,7 @@ import (
 	"iter"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -58,7 +58,7 @@ type definition struct {
 	Source           string            `json:"source,omitempty"`
 }
 
-func decode(doc *engine.StoredDocument) (*record, error) {
+func decode(doc *proto.StoredDocument) (*record, error) {
 	r := &record{name: doc.Key, revision: doc.Revision}
 	if err := json.Unmarshal(doc.Value, r); err != nil {
 		return nil, errs.New(errs.Internal, "the schedule %q cannot be decoded", doc.Key).With(err)
@@ -116,7 +116,7 @@ func (r *record) setPaused(paused bool, now time.Time) {
 
 // find reads a schedule linearizably. It returns nil if there is none.
 func find(ctx context.Context, b Backend, name string) (*record, error) {
-	a, err := b.Query(ctx, engine.Query{Kind: engine.QueryDocuments, Table: table, Key: name, Max: 1})
+	a, err := b.Query(ctx, proto.Query{Kind: proto.QueryDocuments, Table: table, Key: name, Max: 1})
 	if err != nil || len(a.Documents) == 0 {
 		return nil, err
 	}
@@ -124,11 +124,11 @@ func find(ctx context.Context, b Backend, name string) (*record, error) {
 }
 
 // documents yields the stored schedules whose names sort after a name, in order. It ends after an error.
-func documents(ctx context.Context, b Backend, after string) iter.Seq2[*engine.StoredDocument, error] {
-	return func(yield func(*engine.StoredDocument, error) bool) {
+func documents(ctx context.Context, b Backend, after string) iter.Seq2[*proto.StoredDocument, error] {
+	return func(yield func(*proto.StoredDocument, error) bool) {
 		for more := true; more; {
 			pageCtx, cancel := context.WithTimeout(ctx, commandTimeout)
-			page, err := b.Query(pageCtx, engine.Query{Kind: engine.QueryDocuments, Table: table, After: after, Max: pageMax})
+			page, err := b.Query(pageCtx, proto.Query{Kind: proto.QueryDocuments, Table: table, After: after, Max: pageMax})
 			cancel()
 			if err != nil {
 				yield(nil, err)
@@ -175,7 +175,7 @@ func (s *Scheduler) Targets(ctx context.Context) (all []wire.PlanSchedule, _ err
 }
 
 // propose applies a command, and returns a result code other than OK as an error.
-func propose(ctx context.Context, b Backend, c engine.Command) (raft.Reply, error) {
+func propose(ctx context.Context, b Backend, c proto.Command) (raft.Reply, error) {
 	reply, err := b.Propose(ctx, raft.Proposal{Command: c.AppendTo(nil)})
 	if err == nil && reply.Code != errs.OK {
 		e := errs.Of(reply.Code)

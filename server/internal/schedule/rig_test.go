@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/goleak"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft"
@@ -44,7 +44,7 @@ type hooked struct {
 }
 
 func (h *hooked) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error) {
-	if engine.Kind(p.Command[0]) == engine.CmdConditionalPublish {
+	if proto.Kind(p.Command[0]) == proto.CmdConditionalPublish {
 		if hook := h.onTick.Swap(nil); hook != nil {
 			return (*hook)(func() (raft.Reply, error) { return h.Node.Propose(ctx, p) })
 		}
@@ -52,7 +52,7 @@ func (h *hooked) Propose(ctx context.Context, p raft.Proposal) (raft.Reply, erro
 	return h.Node.Propose(ctx, p)
 }
 
-func (h *hooked) Query(ctx context.Context, q engine.Query) (engine.Answer, error) {
+func (h *hooked) Query(ctx context.Context, q proto.Query) (proto.Answer, error) {
 	if q.Table == table && q.Key == "" {
 		h.pageReads.Add(1)
 	}
@@ -144,7 +144,7 @@ func (r *rig) jump(to string) {
 	r.t.Helper()
 	now, err := r.s.askStatus(r.t.Context())
 	r.check(err)
-	_, err = propose(r.t.Context(), r.node, &engine.Advance{By: at(to).Sub(now.Now) + time.Millisecond})
+	_, err = propose(r.t.Context(), r.node, &proto.Advance{By: at(to).Sub(now.Now) + time.Millisecond})
 	r.check(err)
 }
 
@@ -175,9 +175,9 @@ func (r *rig) tick(name string) errs.Code {
 }
 
 // messages returns a topic's live messages.
-func (r *rig) messages(topic string) (all []engine.Delivery) {
+func (r *rig) messages(topic string) (all []proto.Delivery) {
 	r.t.Helper()
-	for q := (engine.Query{Kind: engine.QueryBrowse, Topic: topic, Max: 1000}); ; {
+	for q := (proto.Query{Kind: proto.QueryBrowse, Topic: topic, Max: 1000}); ; {
 		a, err := r.node.Query(r.t.Context(), q)
 		if errs.CodeOf(err) == errs.TopicNotFound {
 			return nil
@@ -189,8 +189,8 @@ func (r *rig) messages(topic string) (all []engine.Delivery) {
 	}
 }
 
-func header(m *engine.Delivery, name string) string {
-	if i := slices.IndexFunc(m.Headers, func(h engine.Header) bool { return h.Name == name }); i >= 0 {
+func header(m *proto.Delivery, name string) string {
+	if i := slices.IndexFunc(m.Headers, func(h proto.Header) bool { return h.Name == name }); i >= 0 {
 		return m.Headers[i].Value
 	}
 	return ""

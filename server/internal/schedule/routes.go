@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strconv"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft/access/need"
@@ -109,7 +109,7 @@ func (s *Scheduler) store(c *server.Call, r *record) error {
 	if err != nil {
 		return err
 	}
-	reply, err := propose(c.Context(), s.backend, &engine.Document{Table: table, Key: r.name, Value: value, IfRevision: r.revision, IfAbsent: r.revision == 0})
+	reply, err := propose(c.Context(), s.backend, &proto.Document{Table: table, Key: r.name, Value: value, IfRevision: r.revision, IfAbsent: r.revision == 0})
 	if reply.Code == errs.Overloaded && r.revision == 0 && s.full(c) {
 		return errs.New(errs.Precondition, "the cluster has reached its limit of %d schedules", limits.DocumentsPerTableMax)
 	}
@@ -242,7 +242,7 @@ func (s *Scheduler) serveDelete(c *server.Call) (int, any, error) {
 			return 0, nil, err
 		}
 		// The condition keeps the scope check valid: the schedule may have moved to another topic since.
-		_, err = propose(c.Context(), s.backend, &engine.Document{Table: table, Key: r.name, IfRevision: r.revision, Delete: true})
+		_, err = propose(c.Context(), s.backend, &proto.Document{Table: table, Key: r.name, IfRevision: r.revision, Delete: true})
 		if errs.CodeOf(err) == errs.NotFound {
 			err = nil // a concurrent request deleted it
 		}
@@ -267,12 +267,12 @@ func (s *Scheduler) serveRun(c *server.Call) (int, any, error) {
 	if err := c.CountPublish(len(r.Body)); err != nil {
 		return 0, nil, err
 	}
-	publish := r.publish(leader.Now, engine.Header{Name: wire.HeaderScheduleManual, Value: "true"})
+	publish := r.publish(leader.Now, proto.Header{Name: wire.HeaderScheduleManual, Value: "true"})
 	reply, err := propose(c.Context(), s.backend, &publish)
 	if err != nil {
 		return 0, nil, err
 	}
-	return http.StatusCreated, wire.ScheduleRun{Topic: r.Topic, MessageID: engine.NewSealer(secret).MessageID(reply.Published.ID(0))}, nil
+	return http.StatusCreated, wire.ScheduleRun{Topic: r.Topic, MessageID: proto.NewSealer(secret).MessageID(reply.Published.ID(0))}, nil
 }
 
 func (s *Scheduler) serveGet(c *server.Call) (int, any, error) {

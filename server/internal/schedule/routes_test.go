@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.yaml.in/yaml/v3"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server"
@@ -63,7 +63,7 @@ func TestChanges(t *testing.T) {
 	r.expect("s", "01 04")
 
 	const month = 30 * 24 * time.Hour
-	_, err = propose(ctx, r.node, &engine.TopicSet{Topic: "manual", Create: true, Settings: &engine.TopicSettings{RetentionMax: month}})
+	_, err = propose(ctx, r.node, &proto.TopicSet{Topic: "manual", Create: true, Settings: &proto.TopicSettings{RetentionMax: month}})
 	r.check(err)
 	r.put("manual", wire.ScheduleSpec{Paused: new(true), DeploymentID: "dpl_1", RetentionSeconds: int64(month.Seconds())})
 	run, err := r.RunSchedule(ctx, "manual")

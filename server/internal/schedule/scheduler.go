@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/wire"
@@ -24,7 +24,7 @@ import (
 // Backend is the part of *raft.Node that the package uses.
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 	Leading() (term uint64, ok bool)
 	Watch(kind raft.WatchKind, name string) (<-chan struct{}, func())
 	OnAsk(subject string, answer func(question []byte) ([]byte, error))
@@ -185,7 +185,7 @@ func (s *Scheduler) reload(ctx context.Context) error {
 }
 
 // newTimer returns the timer of a stored schedule. That of an unreadable schedule is due at once, so that tick reports the error.
-func newTimer(doc *engine.StoredDocument, now time.Time) timer {
+func newTimer(doc *proto.StoredDocument, now time.Time) timer {
 	t := timer{revision: doc.Revision, at: now}
 	if r, err := decode(doc); err == nil {
 		t.topic, t.failure = r.Topic, r.Failure
@@ -282,7 +282,7 @@ func (s *Scheduler) storeFailure(ctx context.Context, name string, t timer) uint
 	if err != nil {
 		return t.revision
 	}
-	reply, err := propose(ctx, s.backend, &engine.Document{Table: table, Key: name, Value: value, IfRevision: r.revision})
+	reply, err := propose(ctx, s.backend, &proto.Document{Table: table, Key: name, Value: value, IfRevision: r.revision})
 	if err != nil {
 		return t.revision
 	}
@@ -307,16 +307,16 @@ func (s *Scheduler) tick(ctx context.Context, name string) (timer, error) {
 	if due.IsZero() || due.After(now) {
 		return timer{revision: r.revision, at: due, topic: r.Topic, failure: r.Failure}, nil
 	}
-	var missed []engine.Header
+	var missed []proto.Header
 	if first := c.next(r.Cursor); first.Before(due) {
-		missed = []engine.Header{{Name: wire.HeaderScheduleMissedSince, Value: formatUTC(first)}}
+		missed = []proto.Header{{Name: wire.HeaderScheduleMissedSince, Value: formatUTC(first)}}
 	}
 	r.Cursor, r.LastDue, r.Failure = due, due, ""
 	value, err := r.encode()
 	if err != nil {
 		return timer{}, err
 	}
-	reply, err := propose(ctx, s.backend, &engine.ConditionalPublish{Table: table, Key: name, IfRevision: r.revision, Value: value, Publish: r.publish(due, missed...)})
+	reply, err := propose(ctx, s.backend, &proto.ConditionalPublish{Table: table, Key: name, IfRevision: r.revision, Value: value, Publish: r.publish(due, missed...)})
 	if err != nil {
 		return timer{revision: r.revision}, err
 	}

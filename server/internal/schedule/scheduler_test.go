@@ -18,7 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/testing/testenv"
@@ -226,7 +226,7 @@ func TestFullTopic(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.run()
-	_, err := propose(t.Context(), r.node, &engine.TopicSet{Topic: "full", Create: true, Settings: &engine.TopicSettings{DepthMax: 1}})
+	_, err := propose(t.Context(), r.node, &proto.TopicSet{Topic: "full", Create: true, Settings: &proto.TopicSettings{DepthMax: 1}})
 	r.check(err)
 	r.put("full", wire.ScheduleSpec{})
 	r.put("other", wire.ScheduleSpec{})
@@ -445,7 +445,7 @@ func TestSkippedFailureShowsUntilATickSucceeds(t *testing.T) {
 			t.Fatalf("%s: %s, metric %d, by topic %v", when, s.State, metric, byTopic)
 		}
 	}
-	_, err := propose(t.Context(), r.node, &engine.TopicSet{Topic: "full", Create: true, Settings: &engine.TopicSettings{DepthMax: 1}})
+	_, err := propose(t.Context(), r.node, &proto.TopicSet{Topic: "full", Create: true, Settings: &proto.TopicSettings{DepthMax: 1}})
 	r.check(err)
 	r.put("full", wire.ScheduleSpec{Missed: wire.MissedSkip})
 	r.advance(2 * time.Hour)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // lastID is the highest stream ID. No range can begin after it.
@@ -147,7 +147,7 @@ func (r *reader) checkComplete(entry []string) error {
 }
 
 // unowned reports whether a consumer stands for Tercet's HTTP leases or for released entries.
-func unowned(consumer string) bool { return consumer == engine.HTTPConsumer || consumer == "" }
+func unowned(consumer string) bool { return consumer == proto.HTTPConsumer || consumer == "" }
 
 func (r *reader) readGroup(ctx context.Context, group info) error {
 	name := group.text("name")
@@ -216,7 +216,7 @@ func (r *reader) claim(group string, row valkey.ValkeyMessage) (id string, claim
 		if r.forTercet {
 			return id, element{command: command{"XNACK", []string{group, "SILENT", "IDS", "1", id, "RETRYCOUNT", count, "FORCE"}}}, err
 		}
-		consumer = engine.HTTPConsumer
+		consumer = proto.HTTPConsumer
 	}
 	claim.command = command{"XCLAIM", []string{group, consumer, "0", id, "RETRYCOUNT", count, "FORCE", "JUSTID"}}
 	if idle, _ := parts[2].AsInt64(); idle >= 0 {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -20,7 +20,7 @@ import (
 
 // Backend is the node that a Cache asks.
 type Backend interface {
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 	Secret() []byte
 	Status() raft.Status
 }
@@ -77,7 +77,7 @@ func (c *Cache) HasLevel(level uint32) (bool, error) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), c.timeout)
 		defer cancel()
-		_, err := c.backend.Query(ctx, engine.Query{Kind: engine.QueryCall, Stream: &engine.StreamQuery{Keys: []string{probe}}})
+		_, err := c.backend.Query(ctx, proto.Query{Kind: proto.QueryCall, Stream: &proto.StreamQuery{Keys: []string{probe}}})
 		switch errs.CodeOf(err) {
 		case errs.OK, errs.BadRequest:
 		case errs.Unsupported, errs.TopicNotFound:
@@ -105,11 +105,11 @@ func (c *Cache) RefuseMessage(channel, message []byte) string {
 // sealed caches the encoder of message IDs, with the cluster secret that it was made from.
 type sealed struct {
 	secret []byte
-	sealer *engine.Sealer
+	sealer *proto.Sealer
 }
 
 // Sealer returns the encoder for message IDs, the same as HTTP uses, or an error text.
-func (c *Cache) Sealer() (*engine.Sealer, string) {
+func (c *Cache) Sealer() (*proto.Sealer, string) {
 	secret := c.backend.Secret()
 	if k := c.sealed.Load(); k != nil && bytes.Equal(k.secret, secret) {
 		return k.sealer, ""
@@ -117,7 +117,7 @@ func (c *Cache) Sealer() (*engine.Sealer, string) {
 	if len(secret) == 0 {
 		return nil, "CLUSTERDOWN The cluster is down: this node has not joined its cluster yet, nothing was done"
 	}
-	k := &sealed{secret: bytes.Clone(secret), sealer: engine.NewSealer(secret)}
+	k := &sealed{secret: bytes.Clone(secret), sealer: proto.NewSealer(secret)}
 	c.sealed.Store(k)
 	return k.sealer, ""
 }

@@ -10,8 +10,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func buildDel(a [][]byte) (operation.Op, error) {
@@ -19,14 +19,14 @@ func buildDel(a [][]byte) (operation.Op, error) {
 	for _, k := range a[1:] {
 		size += len(k) + 4
 	}
-	return operation.Op{Command: &engine.KeyDelete{Keys: argv.Strings(a[1:])}, Format: render.Count, Size: size}, nil
+	return operation.Op{Command: &proto.KeyDelete{Keys: argv.Strings(a[1:])}, Format: render.Count, Size: size}, nil
 }
 
 func buildExists(a [][]byte) (operation.Op, error) {
-	return operation.KeysQuery(argv.Strings(a[1:]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return operation.KeysQuery(argv.Strings(a[1:]), func(w *resp.Buffer, keys []proto.KeyInfo) {
 		n := int64(0)
 		for i := range keys {
-			if keys[i].Type != engine.KeyNone {
+			if keys[i].Type != proto.KeyNone {
 				n++
 			}
 		}
@@ -35,7 +35,7 @@ func buildExists(a [][]byte) (operation.Op, error) {
 }
 
 func buildType(a [][]byte) (operation.Op, error) {
-	return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []proto.KeyInfo) {
 		w.Simple(keys[0].Type.String())
 	}), nil
 }
@@ -43,14 +43,14 @@ func buildType(a [][]byte) (operation.Op, error) {
 // buildTTL returns the builder for TTL, PTTL, EXPIRETIME or PEXPIRETIME.
 func buildTTL(absolute, seconds bool) Builder {
 	return func(a [][]byte) (operation.Op, error) {
-		return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+		return operation.KeysQuery(argv.Strings(a[1:2]), func(w *resp.Buffer, keys []proto.KeyInfo) {
 			k := &keys[0]
 			n := k.TTL
 			if absolute {
 				n = k.ExpiresAt
 			}
 			switch {
-			case k.Type == engine.KeyNone:
+			case k.Type == proto.KeyNone:
 				w.Int(-2)
 			case k.TTL < 0:
 				w.Int(-1)
@@ -66,17 +66,17 @@ func buildTTL(absolute, seconds bool) Builder {
 func errExpire(name string) string { return "ERR invalid expire time in '" + name + "' command" }
 
 // deadline converts a client's expiry argument to an engine deadline. It reports false on overflow.
-func deadline(n int64, absolute, seconds bool) (engine.Deadline, bool) {
+func deadline(n int64, absolute, seconds bool) (proto.Deadline, bool) {
 	if seconds {
 		if n > math.MaxInt64/1000 || n < math.MinInt64/1000 {
-			return engine.Deadline{}, false
+			return proto.Deadline{}, false
 		}
 		n *= 1000
 	}
 	if !absolute && n > math.MaxInt64-time.Now().UnixMilli() {
-		return engine.Deadline{}, false
+		return proto.Deadline{}, false
 	}
-	return engine.Deadline{Set: true, Absolute: absolute, Ms: n}, true
+	return proto.Deadline{Set: true, Absolute: absolute, Ms: n}, true
 }
 
 func buildExpire(name string, absolute, seconds bool) Builder {
@@ -106,29 +106,29 @@ func buildExpire(name string, absolute, seconds bool) Builder {
 		if !ok {
 			return fail(argv.ErrNotInteger)
 		}
-		cmd := &engine.KeyExpire{Key: string(a[1])}
+		cmd := &proto.KeyExpire{Key: string(a[1])}
 		if cmd.By, ok = deadline(n, absolute, seconds); !ok {
 			return fail(errExpire(name))
 		}
 		switch {
 		case nx:
-			cmd.When = engine.IfAbsent
+			cmd.When = proto.IfAbsent
 		// GT already fails for a key without an expiry, so GT with XX is the same as GT.
 		case gt:
-			cmd.When = engine.IfGreater
+			cmd.When = proto.IfGreater
 		case xx && lt:
-			cmd.When = engine.IfSooner
+			cmd.When = proto.IfSooner
 		case xx:
-			cmd.When = engine.IfPresent
+			cmd.When = proto.IfPresent
 		case lt:
-			cmd.When = engine.IfLess
+			cmd.When = proto.IfLess
 		}
 		return operation.Op{Command: cmd, Format: render.CountOrZero, Size: len(a[1])}, nil
 	}
 }
 
 func buildPersist(a [][]byte) (operation.Op, error) {
-	return operation.Op{Command: &engine.KeyExpire{Key: string(a[1])}, Format: render.CountOrZero, Size: len(a[1])}, nil
+	return operation.Op{Command: &proto.KeyExpire{Key: string(a[1])}, Format: render.CountOrZero, Size: len(a[1])}, nil
 }
 
 func buildRename(keep bool) Builder {
@@ -137,12 +137,12 @@ func buildRename(keep bool) Builder {
 		format = render.Count
 	}
 	return func(a [][]byte) (operation.Op, error) {
-		return operation.Op{Command: &engine.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, Format: format, Size: len(a[1]) + len(a[2])}, nil
+		return operation.Op{Command: &proto.KeyRename{From: string(a[1]), To: string(a[2]), KeepTarget: keep}, Format: format, Size: len(a[1]) + len(a[2])}, nil
 	}
 }
 
 func buildCopy(a [][]byte) (operation.Op, error) {
-	cmd := &engine.KeyCopy{From: string(a[1]), To: string(a[2])}
+	cmd := &proto.KeyCopy{From: string(a[1]), To: string(a[2])}
 	for i := 3; i < len(a); i++ {
 		switch {
 		case command.Is(a[i], "replace"):
@@ -168,11 +168,11 @@ func buildCopy(a [][]byte) (operation.Op, error) {
 
 func buildObject(what string) Builder {
 	return func(a [][]byte) (operation.Op, error) {
-		return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
+		return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []proto.KeyInfo) {
 			switch {
-			case keys[0].Type == engine.KeyNone:
+			case keys[0].Type == proto.KeyNone:
 				w.Null()
-			case what == "encoding" && keys[0].Type == engine.KeyStream:
+			case what == "encoding" && keys[0].Type == proto.KeyStream:
 				w.String("stream")
 			case what == "encoding":
 				w.String("raw")
@@ -191,8 +191,8 @@ func buildMemoryUsage(a [][]byte) (operation.Op, error) {
 	if len(a) != 3 && (len(a) != 5 || !command.Is(a[3], "samples")) {
 		return fail(argv.ErrSyntax)
 	}
-	return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []engine.KeyInfo) {
-		if keys[0].Type == engine.KeyNone {
+	return operation.KeysQuery(argv.Strings(a[2:3]), func(w *resp.Buffer, keys []proto.KeyInfo) {
+		if keys[0].Type == proto.KeyNone {
 			w.Null()
 			return
 		}
@@ -205,5 +205,5 @@ func buildFlush(a [][]byte) (operation.Op, error) {
 	if len(a) > 2 || len(a) == 2 && !command.Is(a[1], "async") && !command.Is(a[1], "sync") {
 		return fail(argv.ErrSyntax)
 	}
-	return operation.Op{Command: &engine.Flush{}, Format: render.OK}, nil
+	return operation.Op{Command: &proto.Flush{}, Format: render.OK}, nil
 }

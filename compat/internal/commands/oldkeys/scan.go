@@ -11,7 +11,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // scanCountMax limits the keys that one query examines.
@@ -25,7 +25,7 @@ func buildScan(user *acl.User, a [][]byte) (operation.Op, error) {
 	if err != nil {
 		return fail("ERR invalid cursor")
 	}
-	sq := &engine.StreamQuery{Cursor: cursor, Count: 10}
+	sq := &proto.StreamQuery{Cursor: cursor, Count: 10}
 	none, pattern := false, "*"
 	for i := 2; i < len(a); i += 2 {
 		if i+1 == len(a) {
@@ -57,8 +57,8 @@ func buildScan(user *acl.User, a [][]byte) (operation.Op, error) {
 		// No key matches an unknown type, but the cursor must still advance.
 		sq.Type = ""
 	}
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryScan, Stream: sq}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryScan, Stream: sq}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			if !render.Failed(w, r) {
 				w.Array(2)
 				w.Uint(a.Stream.Next)
@@ -72,7 +72,7 @@ func buildScan(user *acl.User, a [][]byte) (operation.Op, error) {
 }
 
 // visibleKeys returns the names of the keys that match a glob pattern and that the user may read.
-func visibleKeys(keys []engine.KeyInfo, user *acl.User, pattern string) (names []string) {
+func visibleKeys(keys []proto.KeyInfo, user *acl.User, pattern string) (names []string) {
 	for i := range keys {
 		if name := keys[i].Name; (pattern == "*" || acl.Match(pattern, name)) && user.MayRead(name) {
 			names = append(names, name)
@@ -85,10 +85,10 @@ func visibleKeys(keys []engine.KeyInfo, user *acl.User, pattern string) (names [
 const scanBytesMax = 32 << 20
 
 // ScanAll lists the keys of database 0 that keep selects, page by page. Next is nonzero if they are too many.
-func ScanAll(keep func(key string) bool, ask func(engine.Query) (engine.Answer, error)) (engine.Answer, error) {
-	all := &engine.StreamAnswer{}
+func ScanAll(keep func(key string) bool, ask func(proto.Query) (proto.Answer, error)) (proto.Answer, error) {
+	all := &proto.StreamAnswer{}
 	for size := 0; size <= scanBytesMax; {
-		page, err := ask(engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax, Cursor: all.Next}})
+		page, err := ask(proto.Query{Kind: proto.QueryScan, Stream: &proto.StreamQuery{Count: scanCountMax, Cursor: all.Next}})
 		if err != nil {
 			return page, err
 		}
@@ -101,15 +101,15 @@ func ScanAll(keep func(key string) bool, ask func(engine.Query) (engine.Answer, 
 			break
 		}
 	}
-	return engine.Answer{Stream: all}, nil
+	return proto.Answer{Stream: all}, nil
 }
 
 // buildKeys builds KEYS. In a transaction it is a single SCAN query, and fails if that does not cover all keys.
 func buildKeys(user *acl.User, a [][]byte) (operation.Op, error) {
 	pattern := string(a[1])
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryScan, Stream: &engine.StreamQuery{Count: scanCountMax}}, Block: operation.NoBlock,
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryScan, Stream: &proto.StreamQuery{Count: scanCountMax}}, Block: operation.NoBlock,
 		Keeps: func(key string) bool { return acl.Match(pattern, key) && user.MayRead(key) },
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			switch {
 			case render.Failed(w, r):
 			case a.Stream.Next != 0:
@@ -121,7 +121,7 @@ func buildKeys(user *acl.User, a [][]byte) (operation.Op, error) {
 }
 
 func buildDBSize(_ [][]byte) (operation.Op, error) {
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryDBSize}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryDBSize}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		if !render.Failed(w, r) {
 			w.Int(int64(a.Stream.Count))
 		}
@@ -130,8 +130,8 @@ func buildDBSize(_ [][]byte) (operation.Op, error) {
 
 // buildRandomKey builds a RANDOMKEY that picks one key and replies null if the user may not read it.
 func buildRandomKey(user *acl.User, _ [][]byte) (operation.Op, error) {
-	q := &engine.Query{Kind: engine.QueryRandomKey, Stream: &engine.StreamQuery{Cursor: rand.Uint64()}}
-	return operation.Op{Query: q, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	q := &proto.Query{Kind: proto.QueryRandomKey, Stream: &proto.StreamQuery{Cursor: rand.Uint64()}}
+	return operation.Op{Query: q, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		switch {
 		case render.Failed(w, r):
 		case len(a.Stream.Keys) == 0 || !user.MayRead(a.Stream.Keys[0].Name):

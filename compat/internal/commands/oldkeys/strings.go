@@ -7,8 +7,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -17,17 +17,17 @@ func buildSet(a [][]byte) (operation.Op, error) {
 	if len(a[2]) > limits.ValueBytesMax {
 		return fail(clusterstate.LevelError("set", kv.FirstLevel))
 	}
-	cmd := &engine.StringSet{Key: string(a[1]), Value: a[2]}
+	cmd := &proto.StringSet{Key: string(a[1]), Value: a[2]}
 	var expire []byte
 	var absolute, seconds bool
 	for i := 3; i < len(a); i++ {
 		more := i+1 < len(a)
 		opt := command.Lower(a[i])
 		switch {
-		case opt == "nx" && cmd.When != engine.IfPresent:
-			cmd.When = engine.IfAbsent
-		case opt == "xx" && cmd.When != engine.IfAbsent:
-			cmd.When = engine.IfPresent
+		case opt == "nx" && cmd.When != proto.IfPresent:
+			cmd.When = proto.IfAbsent
+		case opt == "xx" && cmd.When != proto.IfAbsent:
+			cmd.When = proto.IfPresent
 		case opt == "ifeq":
 			return fail(clusterstate.LevelError("set ifeq", kv.FirstLevel))
 		case opt == "get":
@@ -57,7 +57,7 @@ func buildSet(a [][]byte) (operation.Op, error) {
 	return operation.Op{Command: cmd, Size: len(a[1]) + len(a[2]), Format: format}, nil
 }
 
-func formatSet(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+func formatSet(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 	switch {
 	case render.Failed(w, r):
 	case r.Count == 0:
@@ -67,13 +67,13 @@ func formatSet(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
 	}
 }
 
-func formatOldValue(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+func formatOldValue(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 	if !render.Failed(w, r) {
 		writeValue(w, r.Stream)
 	}
 }
 
-func writeValue(w *resp.Buffer, s *engine.StreamResult) {
+func writeValue(w *resp.Buffer, s *proto.StreamResult) {
 	if s == nil || s.Value == nil {
 		w.Null()
 		return
@@ -82,7 +82,7 @@ func writeValue(w *resp.Buffer, s *engine.StreamResult) {
 }
 
 func buildGet(a [][]byte) (operation.Op, error) {
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryString, Topic: string(a[1])}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryString, Topic: string(a[1])}, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound:
 			w.Null()
@@ -96,5 +96,5 @@ func buildGet(a [][]byte) (operation.Op, error) {
 }
 
 func buildGetDel(a [][]byte) (operation.Op, error) {
-	return operation.Op{Command: &engine.StringGetDel{Key: string(a[1])}, Size: len(a[1]), Format: formatOldValue}, nil
+	return operation.Op{Command: &proto.StringGetDel{Key: string(a[1])}, Size: len(a[1]), Format: formatOldValue}, nil
 }

@@ -6,22 +6,22 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/notify"
 )
 
 // Op is what a command asks of the engine: a command or a query.
 type Op struct {
-	Command engine.Command
-	Query   *engine.Query
+	Command proto.Command
+	Query   *proto.Query
 	Format  render.Func
 	// Call is the command's table entry if package engine/kv implements it.
 	Call *kv.Command
 	// Block is how long a read that finds no entries waits for some: negative for not at all, 0 for no limit.
 	Block time.Duration
 	// Group is set for a blocking XREADGROUP that asks only for new entries (ID ">").
-	Group *engine.StreamReadGroup
+	Group *proto.StreamReadGroup
 	// Runs is set for a command that may form a run with adjacent ones: an XADD, XACK or SET that is
 	// merged with them, or a read of keys.
 	Runs bool
@@ -46,10 +46,10 @@ func (op *Op) Encode() []byte {
 }
 
 // KeysQuery returns an operation that looks keys up.
-func KeysQuery(keys []string, format func(w *resp.Buffer, keys []engine.KeyInfo)) Op {
+func KeysQuery(keys []string, format func(w *resp.Buffer, keys []proto.KeyInfo)) Op {
 	return Op{
-		Query: &engine.Query{Kind: engine.QueryKeys, Stream: &engine.StreamQuery{Keys: keys}}, Block: NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		Query: &proto.Query{Kind: proto.QueryKeys, Stream: &proto.StreamQuery{Keys: keys}}, Block: NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			if !render.Failed(w, r) {
 				format(w, a.Stream.Keys)
 			}
@@ -78,5 +78,5 @@ const AuditArguments = 32
 // Notify is the engine command of a PUBLISH in a script or transaction.
 type Notify struct{ notify.Message }
 
-// Kind implements engine.Command.
-func (*Notify) Kind() engine.Kind { return notify.Kind }
+// Kind implements proto.Command.
+func (*Notify) Kind() proto.Kind { return notify.Kind }

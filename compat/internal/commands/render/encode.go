@@ -5,11 +5,11 @@ import (
 	"strings"
 
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Pairs describes a RESP map as alternating names and values, so that its length need not be counted by hand. A value is a string,
-// an int, an int64, a uint64, a float64, an engine.StreamID, a []string (an array), a Pairs, or a func() that writes the value itself.
+// an int, an int64, a uint64, a float64, an proto.StreamID, a []string (an array), a Pairs, or a func() that writes the value itself.
 type Pairs []any
 
 // Map writes a RESP map from alternating names and values, which have the types that Pairs lists.
@@ -27,7 +27,7 @@ func Map(w *resp.Buffer, pairs ...any) {
 			w.Int(int64(v))
 		case float64:
 			w.Double(v)
-		case engine.StreamID:
+		case proto.StreamID:
 			ID(w, v)
 		case []string:
 			Strings(w, v)
@@ -58,14 +58,14 @@ func StringSet(w *resp.Buffer, list []string) {
 }
 
 // AppendID appends a stream ID as text.
-func AppendID(b []byte, id engine.StreamID) []byte {
+func AppendID(b []byte, id proto.StreamID) []byte {
 	b = strconv.AppendUint(b, id.Ms, 10)
 	b = append(b, '-')
 	return strconv.AppendUint(b, id.Seq, 10)
 }
 
 // ID writes a stream ID.
-func ID(w *resp.Buffer, id engine.StreamID) {
+func ID(w *resp.Buffer, id proto.StreamID) {
 	var d [41]byte
 	w.Bulk(AppendID(d[:0], id))
 }

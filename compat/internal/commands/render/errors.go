@@ -8,7 +8,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -26,7 +26,7 @@ const ErrUnknownOutcome = "ERR outcome unknown, the command may have been applie
 const ErrUnknownAdd = "ERR outcome unknown, retry with IDMP"
 
 // IsUnknown reports whether a command with this result or error may or may not have been applied.
-func IsUnknown(r *engine.Result, err error) bool {
+func IsUnknown(r *proto.Result, err error) bool {
 	if err != nil {
 		return ErrorText(err) == ErrUnknownOutcome
 	}

@@ -6,22 +6,22 @@ import (
 	"net"
 
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // Func formats the reply to a command from its result. ans is set for reads.
-type Func func(w *resp.Buffer, r *engine.Result, ans *engine.Answer)
+type Func func(w *resp.Buffer, r *proto.Result, ans *proto.Answer)
 
 // Outcome writes the reply for a command's result or error.
-func Outcome(w *resp.Buffer, format Func, r *engine.Result, err error) {
+func Outcome(w *resp.Buffer, format Func, r *proto.Result, err error) {
 	if err != nil {
 		e := errs.From(err)
 		if !IsCommandResult(e.Code) || errors.Is(err, net.ErrClosed) {
 			w.Error(ErrorText(err))
 			return
 		}
-		format(w, &engine.Result{Code: e.Code}, nil)
+		format(w, &proto.Result{Code: e.Code}, nil)
 		return
 	}
 	if !IsCommandResult(r.Code) && r.Code != errs.ReplyTooLarge { // the command's own formatter handles ReplyTooLarge
@@ -32,7 +32,7 @@ func Outcome(w *resp.Buffer, format Func, r *engine.Result, err error) {
 }
 
 // Failed writes the error reply if a command or query failed, and reports whether it did.
-func Failed(w *resp.Buffer, r *engine.Result) bool {
+func Failed(w *resp.Buffer, r *proto.Result) bool {
 	if r.Code != errs.OK {
 		w.Error(CodeText(r.Code))
 	}
@@ -40,21 +40,21 @@ func Failed(w *resp.Buffer, r *engine.Result) bool {
 }
 
 // Count writes r.Count as an integer reply, or the error if the command failed.
-func Count(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+func Count(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 	if !Failed(w, r) {
 		w.Int(r.Count)
 	}
 }
 
 // OK writes +OK, or the error if the command failed.
-func OK(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+func OK(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 	if !Failed(w, r) {
 		w.OK()
 	}
 }
 
 // CountOrZero is like Count, but writes 0 for a missing key or group.
-func CountOrZero(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func CountOrZero(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 	if r.Code == errs.TopicNotFound || r.Code == errs.GroupNotFound {
 		w.Int(0)
 		return

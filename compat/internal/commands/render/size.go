@@ -3,7 +3,7 @@ package render
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -11,7 +11,7 @@ import (
 const entryOverhead, fieldOverhead = 128, 16
 
 // EntryBytes estimates the memory that entries use, which is more than their size in a reply.
-func EntryBytes(list []engine.StreamEntry) (n int) {
+func EntryBytes(list []proto.StreamEntry) (n int) {
 	for i := range list {
 		n += entryOverhead
 		for _, f := range list[i].Fields {
@@ -22,7 +22,7 @@ func EntryBytes(list []engine.StreamEntry) (n int) {
 }
 
 // ContentBytes estimates the memory that the entries and values of a result use.
-func ContentBytes(s *engine.StreamResult) (n int) {
+func ContentBytes(s *proto.StreamResult) (n int) {
 	if s == nil {
 		return 0
 	}
@@ -44,15 +44,15 @@ func ContentBytes(s *engine.StreamResult) (n int) {
 
 // Unloaded returns the large entries whose bodies must be loaded from their stored parts. It omits a message published over HTTP that
 // exceeds XADD's size limit, because the reply shows only that message's size.
-func Unloaded(entries []*engine.StreamEntry) []*engine.StreamEntry {
-	return slices.DeleteFunc(entries, func(s *engine.StreamEntry) bool {
+func Unloaded(entries []*proto.StreamEntry) []*proto.StreamEntry {
+	return slices.DeleteFunc(entries, func(s *proto.StreamEntry) bool {
 		l := s.Parts().Large
 		return !l.Fields && l.Bytes > limits.StreamEntryBytesMax
 	})
 }
 
 // PartBytes returns the size of the bodies of large entries.
-func PartBytes(entries []*engine.StreamEntry) (n int64) {
+func PartBytes(entries []*proto.StreamEntry) (n int64) {
 	for _, s := range entries {
 		n += s.Parts().Large.Bytes
 	}

@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -20,13 +20,13 @@ import (
 
 // trimArgs are the options that XADD and XTRIM share.
 type trimArgs struct {
-	trim       engine.Trim
+	trim       proto.Trim
 	noCreate   bool
 	token      string
 	auto       bool // IDMPAUTO: a hash of the fields is added to the idempotency token
 	idAt       int
-	by         engine.AddID
-	id         engine.StreamID
+	by         proto.AddID
+	id         proto.StreamID
 	limitGiven bool
 	// delay and retention are in seconds.
 	delay, retention int64
@@ -54,7 +54,7 @@ loop:
 		case xadd && string(opt) == "*":
 			break loop
 		case more > 0 && (command.Is(opt, "maxlen") || command.Is(opt, "minid")):
-			if t.trim.By != engine.TrimNone {
+			if t.trim.By != proto.TrimNone {
 				return t, errTwoTrims
 			}
 			if more >= 2 && (string(a[i+1]) == "~" || string(a[i+1]) == "=") {
@@ -63,10 +63,10 @@ loop:
 			}
 			i++
 			if command.Is(opt, "maxlen") {
-				t.trim.By = engine.TrimMaxLen
+				t.trim.By = proto.TrimMaxLen
 				t.trim.MaxLen, text = parseTrimCount(a[i], "MAXLEN")
 			} else if id, ok := parseID(a[i], 0, false); ok {
-				t.trim.By, t.trim.MinID = engine.TrimMinID, id
+				t.trim.By, t.trim.MinID = proto.TrimMinID, id
 			} else {
 				text = errInvalidID
 			}
@@ -110,11 +110,11 @@ loop:
 	}
 	t.idAt = i
 	switch {
-	case t.token != "" && t.by != engine.AddAuto:
+	case t.token != "" && t.by != proto.AddAuto:
 		return t, "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"
-	case t.trim.Limit > 0 && t.trim.By == engine.TrimNone:
+	case t.trim.Limit > 0 && t.trim.By == proto.TrimNone:
 		return t, errLimitNoTrim
-	case !xadd && t.trim.By == engine.TrimNone:
+	case !xadd && t.trim.By == proto.TrimNone:
 		return t, errTrimNothing
 	case t.limitGiven && !t.trim.Approx:
 		return t, errLimitNoTil
@@ -156,10 +156,10 @@ func (t *trimArgs) parseToken(a [][]byte) string {
 
 // parseAddID reads the ID of XADD when it is not *.
 func (t *trimArgs) parseAddID(b []byte) bool {
-	t.by = engine.AddExplicit
+	t.by = proto.AddExplicit
 	if ms, ok := strings.CutSuffix(string(b), "-*"); ok && !strings.Contains(ms, "-") {
 		id, ok := parseID([]byte(ms), 0, false)
-		t.by, t.id = engine.AddAutoSeq, id
+		t.by, t.id = proto.AddAutoSeq, id
 		return ok
 	}
 	id, ok := parseID(b, 0, false)
@@ -181,17 +181,17 @@ func buildXAdd(parser *Parser, a [][]byte) (operation.Op, error) {
 	if n := len(a) - fields; n < 2 || n%2 == 1 {
 		return fail("ERR wrong number of arguments for 'xadd' command")
 	}
-	if t.by == engine.AddExplicit && t.id == (engine.StreamID{}) {
+	if t.by == proto.AddExplicit && t.id == (proto.StreamID{}) {
 		return fail("ERR The ID specified in XADD must be greater than 0-0")
 	}
 	if t.auto {
 		t.token = fieldsToken(t.token, a[fields:])
 	}
-	parser.add = engine.StreamAdd{Key: argv.View(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
-	op := operation.Op{Command: &parser.add, Format: FormatAdd, Runs: t.by == engine.AddAuto, Paged: Scans(t.trim)}
+	parser.add = proto.StreamAdd{Key: argv.View(a[1]), By: t.by, ID: t.id, NoCreate: t.noCreate, Trim: t.trim, Token: t.token, Fields: a[fields:]}
+	op := operation.Op{Command: &parser.add, Format: FormatAdd, Runs: t.by == proto.AddAuto, Paged: Scans(t.trim)}
 	if t.token != "" || t.delay > 0 || t.retention > 0 {
 		switch {
-		case t.delay > 0 && t.by != engine.AddAuto:
+		case t.delay > 0 && t.by != proto.AddAuto:
 			return fail("ERR DELAY needs the ID *")
 		case t.retention > 0 && t.delay > t.retention:
 			return fail("ERR DELAY is longer than RETENTION")
@@ -227,7 +227,7 @@ func fieldsToken(producer string, fields [][]byte) string {
 }
 
 // FormatAdd writes the reply to XADD.
-func FormatAdd(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+func FormatAdd(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 	switch r.Code {
 	case errs.OK:
 		render.ID(w, r.Published.Stream)
@@ -245,7 +245,7 @@ func buildXDel(_ *Parser, a [][]byte) (operation.Op, error) {
 	if !ok {
 		return unlessMissing(string(a[1]), "", errInvalidID, missingIsZero), nil
 	}
-	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids}, Format: render.CountOrZero, Size: len(a[1]) + 20*len(ids)}, nil
+	return operation.Op{Command: &proto.StreamDelete{Key: string(a[1]), IDs: ids}, Format: render.CountOrZero, Size: len(a[1]) + 20*len(ids)}, nil
 }
 
 func buildXTrim(_ *Parser, a [][]byte) (operation.Op, error) {
@@ -253,12 +253,12 @@ func buildXTrim(_ *Parser, a [][]byte) (operation.Op, error) {
 	if text != "" {
 		return fail(text)
 	}
-	cmd := &engine.StreamTrim{Key: string(a[1]), Trim: t.trim}
+	cmd := &proto.StreamTrim{Key: string(a[1]), Trim: t.trim}
 	return operation.Op{Command: cmd, Format: formatTrim, Size: len(a[1]), Paged: Scans(t.trim)}, nil
 }
 
 // Scans reports whether a trim may examine limits.TrimAckedMax entries.
-func Scans(t engine.Trim) bool { return t.By != engine.TrimNone && t.Refs == engine.Acked && !t.Approx }
+func Scans(t proto.Trim) bool { return t.By != proto.TrimNone && t.Refs == proto.Acked && !t.Approx }
 
 // InspectAddOrTrim reports whether an XADD or XTRIM has DELAY, and whether its trim may scan the stream.
 func InspectAddOrTrim(name string, args [][]byte) (delayed, scanning bool) {
@@ -269,12 +269,12 @@ func InspectAddOrTrim(name string, args [][]byte) (delayed, scanning bool) {
 // AddTrims reports whether an XADD has MAXLEN or MINID.
 func AddTrims(args [][]byte) bool {
 	t, _ := parseTrim(args, true)
-	return t.trim.By != engine.TrimNone
+	return t.trim.By != proto.TrimNone
 }
 
 var errTrimTooLong = "ERR a trim with ACKED examines at most " + strconv.Itoa(limits.TrimAckedMax) + " entries: trim in steps"
 
-func formatTrim(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatTrim(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 	if r.Code == errs.Conflict {
 		w.Error(errTrimTooLong)
 		return
@@ -283,7 +283,7 @@ func formatTrim(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 }
 
 func buildXSetID(_ *Parser, a [][]byte) (operation.Op, error) {
-	cmd := &engine.StreamSetID{Key: string(a[1]), EntriesAdded: -1}
+	cmd := &proto.StreamSetID{Key: string(a[1]), EntriesAdded: -1}
 	var ok bool
 	if cmd.ID, ok = parseID(a[2], 0, false); !ok {
 		return fail(errInvalidID)
@@ -309,7 +309,7 @@ func buildXSetID(_ *Parser, a [][]byte) (operation.Op, error) {
 			return fail(argv.ErrSyntax)
 		}
 	}
-	return operation.Op{Command: cmd, Size: len(a[1]), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Size: len(a[1]), Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		switch r.Code {
 		case errs.OK:
 			w.OK()
@@ -326,8 +326,8 @@ func buildXSetID(_ *Parser, a [][]byte) (operation.Op, error) {
 }
 
 // FormatAdds writes the replies of n XADDs that were merged into one command.
-func FormatAdds(w *resp.Buffer, n int, r *engine.Result, err error) {
-	one := engine.Result{Code: r.Code, Published: r.Published}
+func FormatAdds(w *resp.Buffer, n int, r *proto.Result, err error) {
+	one := proto.Result{Code: r.Code, Published: r.Published}
 	for i := range n {
 		if len(r.Codes) == n {
 			one.Code = r.Codes[i]

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -16,24 +16,24 @@ import (
 const errDeliveryTooLarge = "ERR the reply would be too large: the entries stay pending, ask for fewer at a time"
 
 // DeliveryCut reports whether the engine has delivered less than an XREADGROUP or XCLAIM asked for.
-func DeliveryCut(cmd engine.Command, r *engine.Result) bool {
+func DeliveryCut(cmd proto.Command, r *proto.Result) bool {
 	if r.Count == 0 || r.Code != errs.OK || r.Stream == nil {
 		return false
 	}
-	read, ok := cmd.(*engine.StreamReadGroup)
-	return ok && read.Size == 0 || cmd.Kind() == engine.CmdStreamClaim
+	read, ok := cmd.(*proto.StreamReadGroup)
+	return ok && read.Size == 0 || cmd.Kind() == proto.CmdStreamClaim
 }
 
 // FinishDelivery adds the rest to a result for which DeliveryCut holds. If apply returns a code other
 // than OK, the result stays cut. began is when the caller took the result.
-func FinishDelivery(cmd engine.Command, r *engine.Result, began time.Time, apply func(engine.Command) engine.Result) {
-	if read, ok := cmd.(*engine.StreamReadGroup); ok {
+func FinishDelivery(cmd proto.Command, r *proto.Result, began time.Time, apply func(proto.Command) proto.Result) {
+	if read, ok := cmd.(*proto.StreamReadGroup); ok {
 		finishReadGroup(read, r, began, apply)
 		return
 	}
-	rest := *cmd.(*engine.StreamClaim)
+	rest := *cmd.(*proto.StreamClaim)
 	rest.RestMiB = 0
-	for r.Stream = (&engine.StreamResult{Entries: slices.Clip(r.Stream.Entries)}); r.Count > 0; {
+	for r.Stream = (&proto.StreamResult{Entries: slices.Clip(r.Stream.Entries)}); r.Count > 0; {
 		rest.IDs = rest.IDs[len(rest.IDs)-int(r.Count):]
 		page := apply(&rest)
 		if page.Code != errs.OK {
@@ -48,12 +48,12 @@ func FinishDelivery(cmd engine.Command, r *engine.Result, began time.Time, apply
 // claimMargin exceeds the time that the first part of a delivery has taken.
 const claimMargin = 5 * time.Second
 
-func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, began time.Time, apply func(engine.Command) engine.Result) {
+func finishReadGroup(cmd *proto.StreamReadGroup, r *proto.Result, began time.Time, apply func(proto.Command) proto.Result) {
 	first := r.Stream.Reads
 	total := cmp.Or(cmd.Total, math.MaxUint64) - uint64(r.Given())
-	r.Stream, r.Count = &engine.StreamResult{}, 0
+	r.Stream, r.Count = &proto.StreamResult{}, 0
 	for _, p := range cmd.Streams {
-		read := engine.StreamRead{Key: p.Key, From: p.ID, Cut: true} // the engine omits a stream of which nothing fit
+		read := proto.StreamRead{Key: p.Key, From: p.ID, Cut: true} // the engine omits a stream of which nothing fit
 		if len(first) > 0 && first[0].Key == p.Key {
 			read, first = first[0], first[1:]
 			read.Entries = slices.Clip(read.Entries)
@@ -68,7 +68,7 @@ func finishReadGroup(cmd *engine.StreamReadGroup, r *engine.Result, began time.T
 			} else if n > 0 && cmd.Claim { // do not claim what this reply already has
 				rest.ClaimIdle = max(cmd.ClaimIdle, (time.Since(began) + claimMargin).Milliseconds())
 			}
-			rest.Streams, rest.RestMiB = []engine.StreamPosition{p}, 0
+			rest.Streams, rest.RestMiB = []proto.StreamPosition{p}, 0
 			page := apply(&rest)
 			if read.Cut = page.Count > 0; page.Code != errs.OK {
 				r.Count = 1

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -16,17 +16,17 @@ func TestHistoryReadThatCannotBeFinishedIsAnError(t *testing.T) {
 		t.Fatal(err)
 	}
 	// page returns the one entry after ms, and says that more follow.
-	page := func(ms uint64) engine.Result {
-		read := engine.StreamRead{Key: "s", Cut: true, Entries: []engine.StreamEntry{{ID: engine.StreamID{Ms: ms + 1}}}}
-		return engine.Result{Count: 1, Stream: &engine.StreamResult{Reads: []engine.StreamRead{read}}}
+	page := func(ms uint64) proto.Result {
+		read := proto.StreamRead{Key: "s", Cut: true, Entries: []proto.StreamEntry{{ID: proto.StreamID{Ms: ms + 1}}}}
+		return proto.Result{Count: 1, Stream: &proto.StreamResult{Reads: []proto.StreamRead{read}}}
 	}
 	for failAfter, want := range map[uint64]string{2: errDeliveryTooLarge + "\r\n", 9: "3-0\r\n*0\r\n"} {
 		r := page(0)
-		FinishDelivery(op.Command, &r, time.Now(), func(rest engine.Command) engine.Result {
-			if ms := rest.(*engine.StreamReadGroup).Streams[0].ID.Ms; ms < failAfter {
+		FinishDelivery(op.Command, &r, time.Now(), func(rest proto.Command) proto.Result {
+			if ms := rest.(*proto.StreamReadGroup).Streams[0].ID.Ms; ms < failAfter {
 				return page(ms)
 			}
-			return engine.Result{Code: errs.Overloaded}
+			return proto.Result{Code: errs.Overloaded}
 		})
 		var w resp.Buffer
 		if op.Format(&w, &r, nil); !bytes.HasSuffix(w.B, []byte(want)) {

@@ -6,18 +6,18 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // buildXGroupPosition returns the builder for XGROUP CREATE or XGROUP SETID.
-func buildXGroupPosition(op engine.GroupOp) func(*Parser, [][]byte) (operation.Op, error) {
+func buildXGroupPosition(op proto.GroupOp) func(*Parser, [][]byte) (operation.Op, error) {
 	return func(_ *Parser, a [][]byte) (operation.Op, error) {
 		key, group := string(a[2]), string(a[3])
-		cmd := &engine.StreamGroup{Op: op, Key: key, Group: group, EntriesRead: -1}
+		cmd := &proto.StreamGroup{Op: op, Key: key, Group: group, EntriesRead: -1}
 		for i := 5; i < len(a); i++ {
 			switch {
-			case op == engine.GroupCreate && command.Is(a[i], "mkstream"):
+			case op == proto.GroupCreate && command.Is(a[i], "mkstream"):
 				cmd.Create = true
 			case i+1 < len(a) && command.Is(a[i], "entriesread"):
 				i++
@@ -43,18 +43,18 @@ func buildXGroupPosition(op engine.GroupOp) func(*Parser, [][]byte) (operation.O
 		bad := ""
 		var ok bool
 		switch {
-		case op == engine.GroupCreate && len(a) > 8, op == engine.GroupSetID && len(a) != 5 && len(a) != 7:
+		case op == proto.GroupCreate && len(a) > 8, op == proto.GroupSetID && len(a) != 5 && len(a) != 7:
 			bad = render.SubcommandSyntax(a)
 		case len(a[4]) == 1 && a[4][0] == '$':
 			cmd.Last = true
 		default:
-			if cmd.ID, ok = parseID(a[4], 0, op == engine.GroupSetID); !ok {
+			if cmd.ID, ok = parseID(a[4], 0, op == proto.GroupSetID); !ok {
 				bad = errInvalidID
 			}
 		}
 		if bad != "" {
 			of := group
-			if op == engine.GroupCreate {
+			if op == proto.GroupCreate {
 				of = ""
 				if cmd.Create {
 					missing = func(w *resp.Buffer, _ bool) { w.Error(bad) }
@@ -68,7 +68,7 @@ func buildXGroupPosition(op engine.GroupOp) func(*Parser, [][]byte) (operation.O
 
 // formatGroup wraps format with XGROUP's errors for a missing key or group.
 func formatGroup(key, group string, format render.Func) render.Func {
-	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		switch r.Code {
 		case errs.TopicNotFound:
 			w.Error(errGroupNeedsKey)
@@ -80,17 +80,17 @@ func formatGroup(key, group string, format render.Func) render.Func {
 	}
 }
 
-func buildXGroup(op engine.GroupOp) func(*Parser, [][]byte) (operation.Op, error) {
+func buildXGroup(op proto.GroupOp) func(*Parser, [][]byte) (operation.Op, error) {
 	return func(_ *Parser, a [][]byte) (operation.Op, error) {
-		cmd := &engine.StreamGroup{Op: op, Key: string(a[2]), Group: string(a[3]), EntriesRead: -1}
+		cmd := &proto.StreamGroup{Op: op, Key: string(a[2]), Group: string(a[3]), EntriesRead: -1}
 		size := len(cmd.Key) + len(cmd.Group) + 40
 		if len(a) > 4 {
 			cmd.Consumer = string(a[4])
 			size += len(cmd.Consumer)
 		}
 		format := formatGroup(cmd.Key, cmd.Group, render.Count)
-		if op == engine.GroupDestroy {
-			format = func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		if op == proto.GroupDestroy {
+			format = func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 				if r.Code == errs.GroupNotFound {
 					w.Int(0)
 					return

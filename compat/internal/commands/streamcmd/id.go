@@ -7,7 +7,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Valkey's error texts about streams.
@@ -51,23 +51,23 @@ func parseUint(s string) (uint64, bool) {
 const idBytesMax = 127
 
 // parseID parses a stream ID. missing is the default sequence number. "-" and "+" are accepted only if extremes is set.
-func parseID(b []byte, missing uint64, extremes bool) (engine.StreamID, bool) {
+func parseID(b []byte, missing uint64, extremes bool) (proto.StreamID, bool) {
 	if id, ok := parseSimpleID(b); ok {
 		return id, true
 	}
 	if len(b) > idBytesMax {
-		return engine.StreamID{}, false
+		return proto.StreamID{}, false
 	}
 	s := argv.Clip(b, idBytesMax)
 	switch s {
 	case "-":
-		return engine.StreamIDMin, extremes
+		return proto.StreamIDMin, extremes
 	case "+":
-		return engine.StreamIDMax, extremes
+		return proto.StreamIDMax, extremes
 	}
 	var ok bool
 	ms, seq, hasSeq := strings.Cut(s, "-")
-	id := engine.StreamID{Seq: missing}
+	id := proto.StreamID{Seq: missing}
 	if id.Ms, ok = parseUint(ms); !ok {
 		return id, false
 	}
@@ -78,7 +78,7 @@ func parseID(b []byte, missing uint64, extremes bool) (engine.StreamID, bool) {
 }
 
 // parseSimpleID reads the usual form, digits-digits, without copying.
-func parseSimpleID(b []byte) (id engine.StreamID, ok bool) {
+func parseSimpleID(b []byte) (id proto.StreamID, ok bool) {
 	i := 0
 	digits := func() (n uint64, ok bool) {
 		from := i
@@ -97,8 +97,8 @@ func parseSimpleID(b []byte) (id engine.StreamID, ok bool) {
 }
 
 // parseIDs parses IDs without writing an error, because the error for an invalid ID depends on the key.
-func parseIDs(list [][]byte) ([]engine.StreamID, bool) {
-	out := make([]engine.StreamID, len(list))
+func parseIDs(list [][]byte) ([]proto.StreamID, bool) {
+	out := make([]proto.StreamID, len(list))
 	for i, b := range list {
 		id, ok := parseID(b, 0, false)
 		if !ok {
@@ -110,7 +110,7 @@ func parseIDs(list [][]byte) ([]engine.StreamID, bool) {
 }
 
 // parseRangeStart parses a range bound: an ID, "-", "+", or "(" and an exclusive ID. It returns the error text, if any.
-func parseRangeStart(b []byte) (engine.StreamID, string) {
+func parseRangeStart(b []byte) (proto.StreamID, string) {
 	id, open, ok := parseBound(b, 0)
 	if !ok {
 		return id, errInvalidID
@@ -123,7 +123,7 @@ func parseRangeStart(b []byte) (engine.StreamID, string) {
 	return id, ""
 }
 
-func parseRangeEnd(b []byte) (engine.StreamID, string) {
+func parseRangeEnd(b []byte) (proto.StreamID, string) {
 	id, open, ok := parseBound(b, math.MaxUint64)
 	if !ok {
 		return id, errInvalidID
@@ -137,14 +137,14 @@ func parseRangeEnd(b []byte) (engine.StreamID, string) {
 }
 
 // parseRange parses both bounds of a range of stream IDs. It returns the error text, if any.
-func parseRange(from, to []byte) (start, end engine.StreamID, text string) {
+func parseRange(from, to []byte) (start, end proto.StreamID, text string) {
 	if start, text = parseRangeStart(from); text == "" {
 		end, text = parseRangeEnd(to)
 	}
 	return start, end, text
 }
 
-func parseBound(b []byte, missing uint64) (id engine.StreamID, open, ok bool) {
+func parseBound(b []byte, missing uint64) (id proto.StreamID, open, ok bool) {
 	if len(b) > 1 && b[0] == '(' {
 		id, ok = parseID(b[1:], missing, false)
 		return id, true, ok

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"tercet.dev/tercet/compat/internal/commands/render"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // FuzzStreamID: an ID is read as the number that it is, by the short way and by the one that does as C does; what is written of it
@@ -38,14 +38,14 @@ func FuzzStreamID(f *testing.F) {
 			if before, ok := from.Prev(); !ok || before != id {
 				t.Fatalf("%s begins at %v", open, from)
 			}
-		} else if id != engine.StreamIDMax {
+		} else if id != proto.StreamIDMax {
 			t.Fatalf("%s: %s", open, refusal)
 		}
 		if to, refusal := parseRangeEnd(open); refusal == "" {
 			if behind, ok := to.Next(); !ok || behind != id {
 				t.Fatalf("%s ends at %v", open, to)
 			}
-		} else if id != engine.StreamIDMin {
+		} else if id != proto.StreamIDMin {
 			t.Fatalf("%s: %s", open, refusal)
 		}
 	})

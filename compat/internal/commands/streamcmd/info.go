@@ -6,13 +6,13 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
 func buildXInfoStream(_ *Parser, a [][]byte) (operation.Op, error) {
 	key := string(a[2])
-	sq := &engine.StreamQuery{}
+	sq := &proto.StreamQuery{}
 	if len(a) > 3 {
 		noKey := func(w *resp.Buffer, _ bool) { w.Error(render.ErrNoKey) }
 		if len(a) != 4 && len(a) != 6 || !command.Is(a[3], "full") || len(a) == 6 && !command.Is(a[4], "count") {
@@ -29,15 +29,15 @@ func buildXInfoStream(_ *Parser, a [][]byte) (operation.Op, error) {
 			}
 		}
 	}
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamInfo, Topic: key, Stream: sq}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamInfo, Topic: key, Stream: sq}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			if !render.Failed(w, r) {
 				writeStreamInfo(w, a.Stream.Info, sq.Full)
 			}
 		}}, nil
 }
 
-func writeStreamInfo(w *resp.Buffer, s *engine.StreamInfo, full bool) {
+func writeStreamInfo(w *resp.Buffer, s *proto.StreamInfo, full bool) {
 	info := render.Pairs{
 		"length", s.Length,
 		"radix-tree-keys", int64(s.RadixKeys),
@@ -60,7 +60,7 @@ func writeStreamInfo(w *resp.Buffer, s *engine.StreamInfo, full bool) {
 	render.Map(w, info...)
 }
 
-func writeEntryOrNull(w *resp.Buffer, e *engine.StreamEntry) {
+func writeEntryOrNull(w *resp.Buffer, e *proto.StreamEntry) {
 	if e == nil {
 		w.Null()
 	} else {
@@ -69,7 +69,7 @@ func writeEntryOrNull(w *resp.Buffer, e *engine.StreamEntry) {
 }
 
 // writeFullGroups writes the consumer groups of XINFO STREAM FULL.
-func writeFullGroups(w *resp.Buffer, groups []engine.StreamGroupInfo) {
+func writeFullGroups(w *resp.Buffer, groups []proto.StreamGroupInfo) {
 	w.Array(len(groups))
 	for _, g := range groups {
 		render.Map(w,
@@ -84,7 +84,7 @@ func writeFullGroups(w *resp.Buffer, groups []engine.StreamGroupInfo) {
 }
 
 // writeFullConsumers writes a group's consumers for XINFO STREAM FULL.
-func writeFullConsumers(w *resp.Buffer, consumers []engine.ConsumerInfo) {
+func writeFullConsumers(w *resp.Buffer, consumers []proto.ConsumerInfo) {
 	w.Array(len(consumers))
 	for _, k := range consumers {
 		render.Map(w,
@@ -97,7 +97,7 @@ func writeFullConsumers(w *resp.Buffer, consumers []engine.ConsumerInfo) {
 }
 
 // writeFullPending writes a group's or a consumer's pending entries for XINFO STREAM FULL.
-func writeFullPending(w *resp.Buffer, entries []engine.PendingEntry, withConsumer bool) {
+func writeFullPending(w *resp.Buffer, entries []proto.PendingEntry, withConsumer bool) {
 	w.Array(len(entries))
 	for _, e := range entries {
 		if withConsumer {
@@ -123,8 +123,8 @@ func writeUnknown(w *resp.Buffer, n int64) {
 }
 
 func buildXInfoGroups(_ *Parser, a [][]byte) (operation.Op, error) {
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: string(a[2]), Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamGroups, Topic: string(a[2]), Stream: &proto.StreamQuery{}}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			if render.Failed(w, r) {
 				return
 			}
@@ -143,8 +143,8 @@ func buildXInfoGroups(_ *Parser, a [][]byte) (operation.Op, error) {
 
 func buildXInfoConsumers(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamConsumers, Topic: key, Group: group, Stream: &engine.StreamQuery{}}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamConsumers, Topic: key, Group: group, Stream: &proto.StreamQuery{}}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			if r.Code == errs.GroupNotFound {
 				w.Error(errNoGroupOfKey(key, group))
 			} else if !render.Failed(w, r) {

@@ -6,7 +6,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -23,9 +23,9 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 		})
 	}
 	return operation.Op{
-		Query: &engine.Query{Kind: engine.QueryStreamGroups, Topic: key, Stream: &engine.StreamQuery{}},
+		Query: &proto.Query{Kind: proto.QueryStreamGroups, Topic: key, Stream: &proto.StreamQuery{}},
 		Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			switch {
 			case r.Code == errs.TopicNotFound:
 				missing(w, false)
@@ -41,28 +41,28 @@ func unlessMissing(key, group, text string, missing func(w *resp.Buffer, hasKey 
 
 // streamExists returns an operation that looks up a key and calls reply with the result. A key of another type gets WRONGTYPE instead.
 func streamExists(key string, reply func(w *resp.Buffer, exists bool)) operation.Op {
-	return operation.KeysQuery([]string{key}, func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return operation.KeysQuery([]string{key}, func(w *resp.Buffer, keys []proto.KeyInfo) {
 		if slices.ContainsFunc(keys, isOtherType) {
 			w.Error(render.ErrWrongType)
 		} else {
-			reply(w, len(keys) > 0 && keys[0].Type == engine.KeyStream)
+			reply(w, len(keys) > 0 && keys[0].Type == proto.KeyStream)
 		}
 	})
 }
 
 // isOtherType reports whether a key exists and is not a stream.
-func isOtherType(k engine.KeyInfo) bool {
-	return k.Type != engine.KeyNone && k.Type != engine.KeyStream
+func isOtherType(k proto.KeyInfo) bool {
+	return k.Type != proto.KeyNone && k.Type != proto.KeyStream
 }
 
-func hasGroup(a *engine.Answer, name string) bool {
-	return slices.ContainsFunc(a.Stream.Info.Groups, func(g engine.StreamGroupInfo) bool { return g.Name == name })
+func hasGroup(a *proto.Answer, name string) bool {
+	return slices.ContainsFunc(a.Stream.Info.Groups, func(g proto.StreamGroupInfo) bool { return g.Name == name })
 }
 
 func missingIsZero(w *resp.Buffer, _ bool) { w.Int(0) }
 
 // noGroup writes the error, if r has one, and reports whether it did. A missing key or group gives NOGROUP.
-func noGroup(w *resp.Buffer, r *engine.Result, key, group string) bool {
+func noGroup(w *resp.Buffer, r *proto.Result, key, group string) bool {
 	if r.Code == errs.TopicNotFound || r.Code == errs.GroupNotFound {
 		w.Error(errNoGroup(key, group))
 		return true

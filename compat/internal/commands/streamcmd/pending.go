@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 func buildXAck(_ *Parser, a [][]byte) (operation.Op, error) {
@@ -18,7 +18,7 @@ func buildXAck(_ *Parser, a [][]byte) (operation.Op, error) {
 	if !ok {
 		return unlessMissing(string(a[1]), string(a[2]), errInvalidID, missingIsZero), nil
 	}
-	return operation.Op{Command: &engine.StreamAck{Key: argv.View(a[1]), Group: argv.View(a[2]), IDs: ids}, Format: render.CountOrZero,
+	return operation.Op{Command: &proto.StreamAck{Key: argv.View(a[1]), Group: argv.View(a[2]), IDs: ids}, Format: render.CountOrZero,
 		Size: len(a[1]) + len(a[2]) + 20*len(ids), Runs: len(ids) == 1}, nil
 }
 
@@ -28,7 +28,7 @@ func buildXClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 	bad := func(text string) (operation.Op, error) {
 		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), nil
 	}
-	cmd := &engine.StreamClaim{Key: key, Group: group, Consumer: string(a[3]), Idle: -1, Time: -1, RetryCount: -1}
+	cmd := &proto.StreamClaim{Key: key, Group: group, Consumer: string(a[3]), Idle: -1, Time: -1, RetryCount: -1}
 	n, ok := resp.ParseInt(a[4])
 	if !ok {
 		return bad("ERR Invalid min-idle-time argument for XCLAIM")
@@ -85,7 +85,7 @@ func buildXClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 	}
 	size := len(a[1]) + len(a[2]) + len(a[3]) + 20*len(cmd.IDs) + 64
 	paged := len(cmd.IDs) > 1 && !cmd.JustID
-	return operation.Op{Command: cmd, Size: size, Paged: paged, Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Size: size, Paged: paged, Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		if DeliveryCut(cmd, r) {
 			w.Error(errDeliveryTooLarge)
 		} else if !noGroup(w, r, key, group) {
@@ -95,7 +95,7 @@ func buildXClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 }
 
 // writeClaimed writes claimed entries, or their IDs.
-func writeClaimed(w *resp.Buffer, r *engine.Result, justID bool) {
+func writeClaimed(w *resp.Buffer, r *proto.Result, justID bool) {
 	if r.Stream == nil {
 		w.Array(0)
 		return
@@ -113,7 +113,7 @@ func writeClaimed(w *resp.Buffer, r *engine.Result, justID bool) {
 
 func buildXAutoClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[1]), string(a[2])
-	cmd := &engine.StreamAutoClaim{Key: key, Group: group, Consumer: string(a[3]), Count: 100}
+	cmd := &proto.StreamAutoClaim{Key: key, Group: group, Consumer: string(a[3]), Count: 100}
 	n, ok := resp.ParseInt(a[4])
 	if !ok {
 		return fail("ERR Invalid min-idle-time argument for XAUTOCLAIM")
@@ -138,11 +138,11 @@ func buildXAutoClaim(_ *Parser, a [][]byte) (operation.Op, error) {
 			return fail(argv.ErrSyntax)
 		}
 	}
-	return operation.Op{Command: cmd, Polls: true, Size: len(a[1]) + len(a[2]) + len(a[3]) + 64, Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Polls: true, Size: len(a[1]) + len(a[2]) + len(a[3]) + 64, Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		if noGroup(w, r, key, group) {
 			return
 		}
-		s := cmp.Or(r.Stream, &engine.StreamResult{})
+		s := cmp.Or(r.Stream, &proto.StreamResult{})
 		w.Array(3)
 		render.ID(w, s.Next)
 		writeClaimed(w, r, cmd.JustID)
@@ -159,14 +159,14 @@ func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 		return fail(argv.ErrSyntax)
 	}
 	if len(a) == 3 {
-		return operation.Op{Query: &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}, Block: operation.NoBlock,
-			Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		return operation.Op{Query: &proto.Query{Kind: proto.QueryPending, Topic: key, Group: group}, Block: operation.NoBlock,
+			Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 				if !noGroup(w, r, key, group) {
 					writePendingSummary(w, a.Stream.Pending)
 				}
 			}}, nil
 	}
-	sq := &engine.StreamQuery{}
+	sq := &proto.StreamQuery{}
 	at := 3
 	var ok bool
 	if command.Is(a[3], "idle") {
@@ -192,12 +192,12 @@ func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 	hasConsumer := at+3 < len(a)
 	sq.Count = uint64(max(count, 0))
 	none := count <= 0 || hasConsumer && sq.Consumer == ""
-	q := &engine.Query{Kind: engine.QueryPendingRange, Topic: key, Group: group, Stream: sq}
+	q := &proto.Query{Kind: proto.QueryPendingRange, Topic: key, Group: group, Stream: sq}
 	if none {
 		// The result is empty, but a missing group is still an error.
-		q = &engine.Query{Kind: engine.QueryPending, Topic: key, Group: group}
+		q = &proto.Query{Kind: proto.QueryPending, Topic: key, Group: group}
 	}
-	return operation.Op{Query: q, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: q, Block: operation.NoBlock, Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		switch {
 		case noGroup(w, r, key, group):
 		case none:
@@ -219,7 +219,7 @@ func buildXPending(_ *Parser, a [][]byte) (operation.Op, error) {
 	}}, nil
 }
 
-func writePendingSummary(w *resp.Buffer, p *engine.PendingInfo) {
+func writePendingSummary(w *resp.Buffer, p *proto.PendingInfo) {
 	w.Array(4)
 	w.Int(int64(p.Total))
 	if p.Total == 0 {
@@ -240,12 +240,12 @@ func writePendingSummary(w *resp.Buffer, p *engine.PendingInfo) {
 
 func buildXNack(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[1]), string(a[2])
-	cmd := &engine.StreamNack{Key: key, Group: group, RetryCount: -1}
+	cmd := &proto.StreamNack{Key: key, Group: group, RetryCount: -1}
 	if text := parseNack(cmd, a); text != "" {
 		// Valkey reports a missing group before an invalid argument.
 		return unlessMissing(key, group, text, func(w *resp.Buffer, _ bool) { w.Error(errNoGroup(key, group)) }), nil
 	}
-	return operation.Op{Command: cmd, Size: len(key) + len(group) + 20*len(cmd.IDs), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: cmd, Size: len(key) + len(group) + 20*len(cmd.IDs), Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		if !noGroup(w, r, key, group) {
 			w.Int(r.Count)
 		}
@@ -253,14 +253,14 @@ func buildXNack(_ *Parser, a [][]byte) (operation.Op, error) {
 }
 
 // parseNack parses the arguments of XNACK after the group, and returns the error text, if any.
-func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
+func parseNack(cmd *proto.StreamNack, a [][]byte) (text string) {
 	switch command.Lower(a[3]) {
 	case "silent":
-		cmd.Mode = engine.NackSilent
+		cmd.Mode = proto.NackSilent
 	case "fail":
-		cmd.Mode = engine.NackFail
+		cmd.Mode = proto.NackFail
 	case "fatal":
-		cmd.Mode = engine.NackFatal
+		cmd.Mode = proto.NackFatal
 	default:
 		return "ERR mode must be SILENT, FAIL, or FATAL"
 	}
@@ -298,12 +298,12 @@ func parseNack(cmd *engine.StreamNack, a [][]byte) (text string) {
 }
 
 // FormatAcks writes the replies of n XACKs that were merged into one command.
-func FormatAcks(w *resp.Buffer, n int, r *engine.Result, err error) {
-	one := engine.Result{Code: r.Code, Count: r.Count}
+func FormatAcks(w *resp.Buffer, n int, r *proto.Result, err error) {
+	one := proto.Result{Code: r.Code, Count: r.Count}
 	for i := range n {
 		if r.Stream != nil && len(r.Stream.Statuses) == n {
 			one.Count = 0
-			if r.Stream.Statuses[i] == engine.StatusDeleted {
+			if r.Stream.Statuses[i] == proto.StatusDeleted {
 				one.Count = 1
 			}
 		}

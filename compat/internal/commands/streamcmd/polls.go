@@ -8,7 +8,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/argv"
 	"tercet.dev/tercet/compat/internal/commands/command"
 	"tercet.dev/tercet/compat/internal/conn/pipeline"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -28,7 +28,7 @@ type Polls struct {
 
 // poll is a command with trait.Delivers. Only an XREADGROUP is paged.
 type poll struct {
-	cmd   engine.Command
+	cmd   proto.Command
 	use   trait.Use
 	paged bool
 	// passed is set if a later command on its streams has not waited for it.
@@ -40,17 +40,17 @@ func (p poll) uses(key []byte) bool {
 }
 
 // Begin adds a delivery that is about to be submitted. paged says that it may need further steps.
-func (p *Polls) Begin(cmd engine.Command, paged bool) {
+func (p *Polls) Begin(cmd proto.Command, paged bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	use, _ := engine.UseOf(cmd)
+	use, _ := proto.UseOf(cmd)
 	p.inFlight = append(p.inFlight, poll{cmd: cmd, use: use, paged: paged})
 	p.count.Add(1)
 }
 
 // Cut notes that a delivery needs further steps, so that all later commands on its streams wait. It
 // reports whether one has passed it already.
-func (p *Polls) Cut(cmd engine.Command) (passed bool) {
+func (p *Polls) Cut(cmd proto.Command) (passed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.cut = true
@@ -58,7 +58,7 @@ func (p *Polls) Cut(cmd engine.Command) (passed bool) {
 }
 
 // End removes a delivery that is complete.
-func (p *Polls) End(cmd engine.Command) {
+func (p *Polls) End(cmd proto.Command) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := slices.IndexFunc(p.inFlight, func(x poll) bool { return x.cmd == cmd })
@@ -86,7 +86,7 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte, e pipeline.Effects) boo
 		case !slices.ContainsFunc(keys, x.uses):
 			return false
 		case x.paged:
-			return !p.fit || p.cut || !mayPass(x.cmd.(*engine.StreamReadGroup), spec, args)
+			return !p.fit || p.cut || !mayPass(x.cmd.(*proto.StreamReadGroup), spec, args)
 		}
 		return e.Has(pipeline.RemovesEntries)
 	})
@@ -99,7 +99,7 @@ func (p *Polls) Delay(spec *command.Spec, args [][]byte, e pipeline.Effects) boo
 
 // mayPass reports whether a command is what other consumers and producers send at any time, and
 // removes no entry that the read has yet to deliver.
-func mayPass(read *engine.StreamReadGroup, spec *command.Spec, args [][]byte) bool {
+func mayPass(read *proto.StreamReadGroup, spec *command.Spec, args [][]byte) bool {
 	within := func(n, limit uint64) bool { return n > 0 && n <= limit }
 	if !within(read.Count, limits.DeliveryEntriesMax/uint64(len(read.Streams))) && !within(read.Total, limits.DeliveryEntriesMax) {
 		return false

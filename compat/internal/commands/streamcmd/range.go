@@ -9,15 +9,15 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
 
 func buildXLen(_ *Parser, a [][]byte) (operation.Op, error) {
 	return operation.Op{
-		Query: &engine.Query{Kind: engine.QueryStreamLen, Topic: string(a[1])}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+		Query: &proto.Query{Kind: proto.QueryStreamLen, Topic: string(a[1])}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			switch r.Code {
 			case errs.OK:
 				w.Int(int64(a.Stream.Count))
@@ -52,7 +52,7 @@ func buildRange(reverse bool) func(*Parser, [][]byte) (operation.Op, error) {
 			}
 			count = max(n, 0)
 		}
-		q := &engine.Query{Kind: engine.QueryStreamRange, Topic: string(a[1]), Stream: &engine.StreamQuery{Start: start, End: end, Reverse: reverse}}
+		q := &proto.Query{Kind: proto.QueryStreamRange, Topic: string(a[1]), Stream: &proto.StreamQuery{Start: start, End: end, Reverse: reverse}}
 		if count == 0 {
 			// COUNT 0 returns no entries, but the reply still depends on the key's existence and type.
 			return streamExists(q.Topic, func(w *resp.Buffer, exists bool) {
@@ -73,7 +73,7 @@ const ErrRangeTooLarge = "ERR the reply would be too large, use COUNT or a narro
 
 // formatRange writes the reply to XRANGE. A truncated result is an error, because the client would take it
 // for the whole range.
-func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatRange(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 	switch {
 	case r.Code == errs.TopicNotFound, r.Code == errs.OK && len(a.Stream.Reads) == 0:
 		w.Array(0)
@@ -87,7 +87,7 @@ func formatRange(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 
 // lostParts writes an error if a large entry was deleted before its parts were loaded. That is left only to the reads of a transaction,
 // which cannot be repeated.
-func lostParts(w *resp.Buffer, a *engine.Answer) bool {
+func lostParts(w *resp.Buffer, a *proto.Answer) bool {
 	for _, read := range a.Stream.Reads {
 		for i := range read.Entries {
 			if read.Entries[i].Deleted {
@@ -100,7 +100,7 @@ func lostParts(w *resp.Buffer, a *engine.Answer) bool {
 }
 
 // writeEntries writes an array of entries. The buffer grows once: growing it by appends would copy a large reply five times.
-func writeEntries(w *resp.Buffer, entries []engine.StreamEntry, claim bool) {
+func writeEntries(w *resp.Buffer, entries []proto.StreamEntry, claim bool) {
 	w.B = render.Grow(w.B, render.EntryBytes(entries))
 	w.Array(len(entries))
 	for i := range entries {
@@ -109,7 +109,7 @@ func writeEntries(w *resp.Buffer, entries []engine.StreamEntry, claim bool) {
 }
 
 // writeEntry writes an entry's ID and fields and, with claim, its idle time and delivery count.
-func writeEntry(w *resp.Buffer, e *engine.StreamEntry, claim bool) {
+func writeEntry(w *resp.Buffer, e *proto.StreamEntry, claim bool) {
 	if claim {
 		w.Array(4)
 	} else {
@@ -140,14 +140,14 @@ func writeDeliveries(w *resp.Buffer, n uint64) {
 }
 
 // IsTruncated reports whether the engine has cut a read short of what the client asked for.
-func IsTruncated(q *engine.Query, a *engine.Answer) bool {
+func IsTruncated(q *proto.Query, a *proto.Answer) bool {
 	switch q.Kind {
-	case engine.QueryPendingRange:
+	case proto.QueryPendingRange:
 		n := uint64(len(a.Stream.Pending.Entries))
 		return n >= limits.PendingPerReadMax && n < q.Stream.Count && a.Stream.Count == 0
-	case engine.QueryStreamRange, engine.QueryStreamRead:
+	case proto.QueryStreamRange, proto.QueryStreamRead:
 		return q.Stream.Size == 0 && q.Stream.Total == 0 &&
-			slices.ContainsFunc(a.Stream.Reads, func(r engine.StreamRead) bool { return r.Cut })
+			slices.ContainsFunc(a.Stream.Reads, func(r proto.StreamRead) bool { return r.Cut })
 	}
 	return false
 }

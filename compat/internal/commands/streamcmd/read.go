@@ -12,7 +12,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -120,7 +120,7 @@ func buildXRead(_ *Parser, a [][]byte) (operation.Op, error) {
 	if text != "" {
 		return fail(text)
 	}
-	positions := make([]engine.StreamPosition, len(r.keys))
+	positions := make([]proto.StreamPosition, len(r.keys))
 	for i, key := range r.keys {
 		p := &positions[i]
 		p.Key = string(key)
@@ -138,14 +138,14 @@ func buildXRead(_ *Parser, a [][]byte) (operation.Op, error) {
 			}
 		}
 	}
-	q := &engine.Query{Kind: engine.QueryStreamRead, Stream: &engine.StreamQuery{Streams: positions, Count: uint64(r.count), Total: r.total, Size: r.size}}
+	q := &proto.Query{Kind: proto.QueryStreamRead, Stream: &proto.StreamQuery{Streams: positions, Count: uint64(r.count), Total: r.total, Size: r.size}}
 	return operation.Op{Query: q, Block: r.block, Format: formatRead}, nil
 }
 
 // readIDError returns the operation for an XREAD whose last key has an invalid ID. It replies WRONGTYPE if any of the keys is not a stream,
 // as Valkey does, and otherwise with the error text.
 func readIDError(keys [][]byte, text string) operation.Op {
-	return operation.KeysQuery(argv.Strings(keys), func(w *resp.Buffer, keys []engine.KeyInfo) {
+	return operation.KeysQuery(argv.Strings(keys), func(w *resp.Buffer, keys []proto.KeyInfo) {
 		if slices.ContainsFunc(keys, isOtherType) {
 			w.Error(render.ErrWrongType)
 		} else {
@@ -155,11 +155,11 @@ func readIDError(keys [][]byte, text string) operation.Op {
 }
 
 // HasEntries reports whether any of the reads has found an entry.
-func HasEntries(reads []engine.StreamRead) bool {
-	return slices.ContainsFunc(reads, func(r engine.StreamRead) bool { return len(r.Entries) > 0 })
+func HasEntries(reads []proto.StreamRead) bool {
+	return slices.ContainsFunc(reads, func(r proto.StreamRead) bool { return len(r.Entries) > 0 })
 }
 
-func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatRead(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 	if !render.Failed(w, r) && !lostParts(w, a) {
 		writeReads(w, a.Stream.Reads, false, nil)
 	}
@@ -167,7 +167,7 @@ func formatRead(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
 
 // writeReads writes the reply to XREAD or XREADGROUP. Streams without entries are omitted unless empty is set. For XREADGROUP CLAIM, claims
 // lists the requested streams; entries of those read with the ID ">" also get their idle time and delivery count.
-func writeReads(w *resp.Buffer, reads []engine.StreamRead, empty bool, claims []engine.StreamPosition) {
+func writeReads(w *resp.Buffer, reads []proto.StreamRead, empty bool, claims []proto.StreamPosition) {
 	n := 0
 	for i := range reads {
 		if empty || len(reads[i].Entries) > 0 {
@@ -206,8 +206,8 @@ func buildXReadGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 	if text != "" {
 		return fail(text)
 	}
-	cmd := &engine.StreamReadGroup{Group: string(r.group), Consumer: string(r.consumer), Count: uint64(r.count), Total: r.total, Size: r.size, NoAck: r.noAck,
-		Claim: r.hasClaim, ClaimIdle: r.claim, Streams: make([]engine.StreamPosition, len(r.keys))}
+	cmd := &proto.StreamReadGroup{Group: string(r.group), Consumer: string(r.consumer), Count: uint64(r.count), Total: r.total, Size: r.size, NoAck: r.noAck,
+		Claim: r.hasClaim, ClaimIdle: r.claim, Streams: make([]proto.StreamPosition, len(r.keys))}
 	onlyNew, someNew := true, false
 	for i, key := range r.keys {
 		p := &cmd.Streams[i]
@@ -225,7 +225,7 @@ func buildXReadGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 				text = errInvalidID
 			}
 			// In XREADGROUP, the greatest stream ID means the same as ">".
-			p.New = p.ID == engine.StreamIDMax
+			p.New = p.ID == proto.StreamIDMax
 		}
 		if text != "" {
 			return parser.readGroupIDError(r.keys[:i+1], cmd.Group, text), nil
@@ -237,8 +237,8 @@ func buildXReadGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 	for i := range cmd.Streams {
 		size += len(cmd.Streams[i].Key) + 24
 	}
-	if len(cmd.Streams) > engine.ParkStreamsMax && onlyNew && r.block >= 0 {
-		return fail("ERR a blocking read may name at most " + strconv.Itoa(engine.ParkStreamsMax) + " streams")
+	if len(cmd.Streams) > proto.ParkStreamsMax && onlyNew && r.block >= 0 {
+		return fail("ERR a blocking read may name at most " + strconv.Itoa(proto.ParkStreamsMax) + " streams")
 	}
 	op := operation.Op{Command: cmd, Size: size, Format: formatReadGroup(cmd), Block: operation.NoBlock}
 	if onlyNew && r.block >= 0 {
@@ -254,7 +254,7 @@ func buildXReadGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 // group is missing, as Valkey does, and otherwise with the error text.
 func (parser *Parser) readGroupIDError(keys [][]byte, group, text string) operation.Op {
 	for _, k := range keys[:len(keys)-1] {
-		a, err := parser.Query(&engine.Query{Kind: engine.QueryStreamGroups, Topic: string(k), Stream: &engine.StreamQuery{}})
+		a, err := parser.Query(&proto.Query{Kind: proto.QueryStreamGroups, Topic: string(k), Stream: &proto.StreamQuery{}})
 		if err != nil || !hasGroup(&a, group) {
 			keys = [][]byte{k}
 			break
@@ -266,19 +266,19 @@ func (parser *Parser) readGroupIDError(keys [][]byte, group, text string) operat
 	})
 }
 
-func formatReadGroup(cmd *engine.StreamReadGroup) render.Func {
-	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+func formatReadGroup(cmd *proto.StreamReadGroup) render.Func {
+	return func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		switch r.Code {
 		case errs.OK:
 			if r.Stream == nil {
 				w.NullArray()
 				return
 			}
-			if DeliveryCut(cmd, r) && !slices.ContainsFunc(cmd.Streams, func(p engine.StreamPosition) bool { return p.New }) {
+			if DeliveryCut(cmd, r) && !slices.ContainsFunc(cmd.Streams, func(p proto.StreamPosition) bool { return p.New }) {
 				w.Error(errDeliveryTooLarge)
 				return
 			}
-			var claims []engine.StreamPosition
+			var claims []proto.StreamPosition
 			if cmd.Claim {
 				claims = cmd.Streams
 			}
@@ -292,6 +292,6 @@ func formatReadGroup(cmd *engine.StreamReadGroup) render.Func {
 }
 
 // missingKey returns the key to name in XREADGROUP's NOGROUP error. r.Count is the index of the stream or group that was not found.
-func missingKey(r *engine.Result, cmd *engine.StreamReadGroup) string {
+func missingKey(r *proto.Result, cmd *proto.StreamReadGroup) string {
 	return cmd.Streams[min(max(int(r.Count), 0), len(cmd.Streams)-1)].Key
 }

@@ -6,19 +6,19 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
 // isRefPolicy reads KEEPREF, DELREF or ACKED into refs. It reports false for any other word.
-func isRefPolicy(b []byte, refs *engine.RefPolicy) bool {
+func isRefPolicy(b []byte, refs *proto.RefPolicy) bool {
 	switch {
 	case command.Is(b, "keepref"):
-		*refs = engine.KeepRef
+		*refs = proto.KeepRef
 	case command.Is(b, "delref"):
-		*refs = engine.DelRef
+		*refs = proto.DelRef
 	case command.Is(b, "acked"):
-		*refs = engine.Acked
+		*refs = proto.Acked
 	default:
 		return false
 	}
@@ -38,7 +38,7 @@ func countedIDs(a [][]byte, notPositive, tooFew string) ([][]byte, string) {
 }
 
 // parseRemoval parses the options of XDELEX and XACKDEL, in any order. text is the error, if any.
-func parseRemoval(a [][]byte) (refs engine.RefPolicy, ids [][]byte, text string) {
+func parseRemoval(a [][]byte) (refs proto.RefPolicy, ids [][]byte, text string) {
 	refsGiven := false
 	for i := 0; i < len(a); i++ {
 		switch {
@@ -71,13 +71,13 @@ func badRemoval(key, group, text string, ids int) operation.Op {
 func writeNotFound(w *resp.Buffer, ids int) {
 	w.Array(ids)
 	for range ids {
-		w.Int(int64(engine.StatusNotFound))
+		w.Int(int64(proto.StatusNotFound))
 	}
 }
 
 // formatStatuses writes the reply to XDELEX or XACKDEL. If the key or group is missing, every ID is reported as not found.
 func formatStatuses(n int) render.Func {
-	return func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 		switch {
 		case r.Code == errs.TopicNotFound, r.Code == errs.GroupNotFound, r.Code == errs.OK && r.Stream == nil:
 			writeNotFound(w, n)
@@ -99,7 +99,7 @@ func buildXDelEx(_ *Parser, a [][]byte) (operation.Op, error) {
 	if !ok {
 		return badRemoval(string(a[1]), "", errInvalidID, len(words)), nil
 	}
-	return operation.Op{Command: &engine.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, Format: formatStatuses(len(ids)), Size: len(a[1]) + 20*len(ids)}, nil
+	return operation.Op{Command: &proto.StreamDelete{Key: string(a[1]), IDs: ids, Each: true, Refs: refs}, Format: formatStatuses(len(ids)), Size: len(a[1]) + 20*len(ids)}, nil
 }
 
 func buildXAckDel(_ *Parser, a [][]byte) (operation.Op, error) {
@@ -111,6 +111,6 @@ func buildXAckDel(_ *Parser, a [][]byte) (operation.Op, error) {
 	if !ok {
 		return badRemoval(string(a[1]), string(a[2]), errInvalidID, len(words)), nil
 	}
-	return operation.Op{Command: &engine.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, Format: formatStatuses(len(ids)),
+	return operation.Op{Command: &proto.StreamAck{Key: string(a[1]), Group: string(a[2]), IDs: ids, Delete: true, Refs: refs}, Format: formatStatuses(len(ids)),
 		Size: len(a[1]) + len(a[2]) + 20*len(ids)}, nil
 }

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -117,14 +117,14 @@ func settingsHelp(table settings.Table) (lines []string) {
 
 func buildSetGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
-	set := &engine.GroupSet{Topic: key, Group: group, Settings: new(engine.GroupSettings)}
+	set := &proto.GroupSet{Topic: key, Group: group, Settings: new(proto.GroupSettings)}
 	named, failure := parser.parseSettings(a[4:], settings.Groups, set.Settings)
 	if failure != "" {
 		return fail(failure)
 	}
 	set.Only, set.Also = named.Selection()
 	return operation.Op{Command: set, Size: len(key) + len(group) + 64,
-		Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 			if r.Code == errs.Conflict {
 				w.Error("ERR the group's deadLetterTopic needs PARK YES")
 			} else if !noGroup(w, r, key, group) {
@@ -135,8 +135,8 @@ func buildSetGroup(parser *Parser, a [][]byte) (operation.Op, error) {
 
 func buildGetGroup(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryGroup, Topic: key, Group: group}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryGroup, Topic: key, Group: group}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			switch {
 			case noGroup(w, r, key, group):
 			case len(a.Groups) != 1:
@@ -148,7 +148,7 @@ func buildGetGroup(_ *Parser, a [][]byte) (operation.Op, error) {
 }
 
 func buildSetStream(parser *Parser, a [][]byte) (operation.Op, error) {
-	set := &engine.TopicSet{Topic: string(a[2]), Settings: new(engine.TopicSettings)}
+	set := &proto.TopicSet{Topic: string(a[2]), Settings: new(proto.TopicSettings)}
 	named, failure := parser.parseSettings(a[3:], settings.Topics, set.Settings)
 	if failure != "" {
 		return fail(failure)
@@ -158,8 +158,8 @@ func buildSetStream(parser *Parser, a [][]byte) (operation.Op, error) {
 }
 
 func buildGetStream(_ *Parser, a [][]byte) (operation.Op, error) {
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryTopic, Topic: string(a[2])}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryTopic, Topic: string(a[2])}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			switch {
 			case render.Failed(w, r):
 			case len(a.Topics) != 1:

@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/operation"
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -23,7 +23,7 @@ func secondsOf(d time.Duration) int64 { return int64(d / time.Second) }
 
 func buildParked(_ *Parser, a [][]byte) (operation.Op, error) {
 	key, group := string(a[2]), string(a[3])
-	sq := &engine.StreamQuery{Count: 10}
+	sq := &proto.StreamQuery{Count: 10}
 	for i := 4; i < len(a); i += 2 {
 		if i+1 == len(a) {
 			return fail(argv.ErrSyntax)
@@ -41,8 +41,8 @@ func buildParked(_ *Parser, a [][]byte) (operation.Op, error) {
 			return fail(argv.ErrSyntax)
 		}
 	}
-	return operation.Op{Query: &engine.Query{Kind: engine.QueryStreamParked, Topic: key, Group: group, Stream: sq}, Block: operation.NoBlock,
-		Format: func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+	return operation.Op{Query: &proto.Query{Kind: proto.QueryStreamParked, Topic: key, Group: group, Stream: sq}, Block: operation.NoBlock,
+		Format: func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 			if noGroup(w, r, key, group) {
 				return
 			}
@@ -69,10 +69,10 @@ func buildParked(_ *Parser, a [][]byte) (operation.Op, error) {
 		}}, nil
 }
 
-func buildParkedOp(op engine.ParkedOp) func(*Parser, [][]byte) (operation.Op, error) {
+func buildParkedOp(op proto.ParkedOp) func(*Parser, [][]byte) (operation.Op, error) {
 	return func(_ *Parser, a [][]byte) (operation.Op, error) {
 		key, group := string(a[2]), string(a[3])
-		cmd := &engine.Parked{Topic: key, Group: group, Op: op, Max: limits.ParkedPerCommandMax}
+		cmd := &proto.Parked{Topic: key, Group: group, Op: op, Max: limits.ParkedPerCommandMax}
 		if len(a) != 5 || !bytes.Equal(a[4], []byte("*")) {
 			ids, ok := parseIDs(a[4:])
 			if !ok {
@@ -83,7 +83,7 @@ func buildParkedOp(op engine.ParkedOp) func(*Parser, [][]byte) (operation.Op, er
 			}
 			cmd.Filter.Streams = ids
 		}
-		return operation.Op{Command: cmd, Size: len(key) + len(group) + 20*len(a), Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+		return operation.Op{Command: cmd, Size: len(key) + len(group) + 20*len(a), Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 			if !noGroup(w, r, key, group) {
 				w.Int(r.Count)
 			}
@@ -100,11 +100,11 @@ func buildCancel(parser *Parser, a [][]byte) (operation.Op, error) {
 	if err != nil {
 		return fail("ERR invalid message ID: use the one that XADD with DELAY returned")
 	}
-	if id.Kind == engine.KindDuplicate {
+	if id.Kind == proto.KindDuplicate {
 		id = id.Original()
 	}
-	return operation.Op{Command: &engine.Delayed{Topic: string(a[2]), ID: id, Cancel: true}, Size: len(a[2]) + 32,
-		Format: func(w *resp.Buffer, r *engine.Result, _ *engine.Answer) {
+	return operation.Op{Command: &proto.Delayed{Topic: string(a[2]), ID: id, Cancel: true}, Size: len(a[2]) + 32,
+		Format: func(w *resp.Buffer, r *proto.Result, _ *proto.Answer) {
 			switch r.Code {
 			case errs.OK:
 				w.Int(1)
@@ -118,15 +118,15 @@ func buildCancel(parser *Parser, a [][]byte) (operation.Op, error) {
 
 // formatExtendedAdd writes the reply to an XADD with extension options. It replies with the message ID if the entry has no stream ID,
 // because it is delayed or its original is gone.
-func formatExtendedAdd(s *engine.Sealer) render.Func {
-	return func(w *resp.Buffer, r *engine.Result, a *engine.Answer) {
+func formatExtendedAdd(s *proto.Sealer) render.Func {
+	return func(w *resp.Buffer, r *proto.Result, a *proto.Answer) {
 		p := &r.Published
-		if r.Code != errs.OK || p.Stream != (engine.StreamID{}) || p.Count != 1 {
+		if r.Code != errs.OK || p.Stream != (proto.StreamID{}) || p.Count != 1 {
 			FormatAdd(w, r, a)
 			return
 		}
 		id := p.ID(0)
-		if id.Kind == engine.KindDuplicate {
+		if id.Kind == proto.KindDuplicate {
 			id = id.Original()
 		}
 		w.String(s.MessageID(id))

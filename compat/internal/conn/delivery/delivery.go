@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/internal/conn/replies"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -27,7 +27,7 @@ import (
 type Backend interface {
 	Propose(ctx context.Context, p raft.Proposal) (raft.Reply, error)
 	Submit(p raft.Proposal, done func(raft.Reply, error))
-	Query(ctx context.Context, q engine.Query) (engine.Answer, error)
+	Query(ctx context.Context, q proto.Query) (proto.Answer, error)
 }
 
 // Client has the deliveries of one connection.
@@ -42,12 +42,12 @@ type Client struct {
 }
 
 // AllowRest lets a command deliver in one step as much as this node can reply with. It needs feature level 7.
-func AllowRest(cmd engine.Command) {
+func AllowRest(cmd proto.Command) {
 	bytes := min(limits.TransactionBytesMax-memory.LargeBytes, budget.DeliveryBytesMax())
 	switch mib := uint32(max(bytes>>20, 1)); cmd := cmd.(type) {
-	case *engine.StreamReadGroup:
+	case *proto.StreamReadGroup:
 		cmd.RestMiB = mib
-	case *engine.StreamClaim:
+	case *proto.StreamClaim:
 		cmd.RestMiB = mib
 	}
 }
@@ -74,13 +74,13 @@ func (c *Client) Submit(op *operation.Op, room int) {
 	})
 }
 
-func complete(cmd engine.Command, r *engine.Result) bool {
+func complete(cmd proto.Command, r *proto.Result) bool {
 	return r.Stream == nil || r.Stream.Rest == nil && isLoaded(cmd, r)
 }
 
 // isLoaded reports whether a result has its whole reply. Its entries may still have to be acknowledged.
-func isLoaded(cmd engine.Command, r *engine.Result) bool {
-	_, isRead := cmd.(*engine.StreamReadGroup)
+func isLoaded(cmd proto.Command, r *proto.Result) bool {
+	_, isRead := cmd.(*proto.StreamReadGroup)
 	hasPages := r.Stream.Rest != nil && len(r.Stream.Rest.Pages) > 0
 	return !hasPages && !streamcmd.DeliveryCut(cmd, r) && (!isRead || len(r.Stream.InParts()) == 0)
 }
@@ -88,12 +88,12 @@ func isLoaded(cmd engine.Command, r *engine.Result) bool {
 // Finish completes a result, up to the limit of a reply. held is the memory that the reply has reserved. The client's earlier commands
 // must have completed, or its connection be closed. If a read fails, its new entries go back to their groups, except one that
 // does not fit in memory. Those of a claim stay pending.
-func (c *Client) Finish(cmd engine.Command, r *engine.Result, held *int64) error {
+func (c *Client) Finish(cmd proto.Command, r *proto.Result, held *int64) error {
 	if complete(cmd, r) {
 		return nil
 	}
 	b := c.newBuilder(cmd, held)
-	read, isRead := cmd.(*engine.StreamReadGroup)
+	read, isRead := cmd.(*proto.StreamReadGroup)
 	b.pending = isRead && read.NoAck && r.Stream.Rest != nil && !r.Stream.Rest.NoAck
 	var err error
 	if !isLoaded(cmd, r) {
@@ -111,13 +111,13 @@ func (c *Client) Finish(cmd engine.Command, r *engine.Result, held *int64) error
 }
 
 // TakeBack returns the new entries of a result that will not be sent to their groups.
-func (c *Client) TakeBack(read *engine.StreamReadGroup, r *engine.Result) {
+func (c *Client) TakeBack(read *proto.StreamReadGroup, r *proto.Result) {
 	if r.Stream != nil {
 		_ = c.newBuilder(read, nil).delivery.Abort(r.Stream, net.ErrClosed) // it logs a failure
 	}
 }
 
-func (c *Client) newBuilder(cmd engine.Command, held *int64) *builder {
+func (c *Client) newBuilder(cmd proto.Command, held *int64) *builder {
 	b := &builder{Client: c, held: held}
 	b.delivery = settle.Delivery{Command: cmd, Load: b.loadEntries, Propose: b.settle, SearchTime: c.Timeout, Warn: c.Log.Warn}
 	return b
@@ -135,11 +135,11 @@ type builder struct {
 }
 
 // build loads a result, and delivers what remains in further steps. After an error, r has every entry that is still to be taken back.
-func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
+func (b *builder) build(cmd proto.Command, r *proto.Result) (unknown error) {
 	pause.Point("payloads: build reply")
 	began := time.Now()
 	b.Replies.AwaitLarge()
-	read, isRead := cmd.(*engine.StreamReadGroup)
+	read, isRead := cmd.(*proto.StreamReadGroup)
 	whole, err := b.load(cmd, r)
 	if err := cmp.Or(err, b.delivery.Unsettled, b.connected()); err != nil {
 		return err
@@ -151,12 +151,12 @@ func (b *builder) build(cmd engine.Command, r *engine.Result) (unknown error) {
 	if isRead && b.Polls.Cut(cmd) && read.RestMiB > 0 {
 		return nil
 	}
-	streamcmd.FinishDelivery(cmd, r, began, func(rest engine.Command) engine.Result {
+	streamcmd.FinishDelivery(cmd, r, began, func(rest proto.Command) proto.Result {
 		if b.size >= limits.TransactionBytesMax || b.reserve() != nil {
-			return engine.Result{Code: errs.ReplyTooLarge}
+			return proto.Result{Code: errs.ReplyTooLarge}
 		}
 		if b.pending {
-			rest.(*engine.StreamReadGroup).NoAck = false
+			rest.(*proto.StreamReadGroup).NoAck = false
 		}
 		page, err := b.write(rest)
 		if err != nil {
@@ -182,7 +182,7 @@ func (b *builder) connected() error {
 	return nil
 }
 
-func (b *builder) count(r *engine.StreamResult) {
+func (b *builder) count(r *proto.StreamResult) {
 	if r != nil {
 		b.size += int64(render.ContentBytes(r)) + render.PartBytes(render.Unloaded(r.InParts()))
 	}
@@ -203,7 +203,7 @@ func (b *builder) reserve() error {
 const settleRetry = 20 * time.Millisecond
 
 // settle is write for an XACK or XNACK. It waits out an overload, because no client would repeat the command.
-func (b *builder) settle(cmd engine.Command) (engine.Result, error) {
+func (b *builder) settle(cmd proto.Command) (proto.Result, error) {
 	for end := time.Now().Add(b.Timeout); ; time.Sleep(settleRetry) {
 		r, err := b.write(cmd)
 		if errs.CodeOf(err) != errs.Overloaded || time.Now().After(end) {
@@ -212,7 +212,7 @@ func (b *builder) settle(cmd engine.Command) (engine.Result, error) {
 	}
 }
 
-func (b *builder) write(cmd engine.Command) (engine.Result, error) {
+func (b *builder) write(cmd proto.Command) (proto.Result, error) {
 	reply, err := b.Backend.Propose(context.Background(), raft.Proposal{Command: cmd.AppendTo(nil), Timeout: b.Timeout})
 	b.Replies.NoteWrite(&reply, err)
 	return reply.Result, err

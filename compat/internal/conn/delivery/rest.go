@@ -6,13 +6,13 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/replies"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // load moves a result's rest, with its fields, to its Reads or Entries. It reports whether it has loaded all pages. If not, the result
 // is cut before the page that failed. It fails if it cannot load the first page.
-func (b *builder) load(cmd engine.Command, r *engine.Result) (whole bool, _ error) {
-	read, isRead := cmd.(*engine.StreamReadGroup)
+func (b *builder) load(cmd proto.Command, r *proto.Result) (whole bool, _ error) {
+	read, isRead := cmd.(*proto.StreamReadGroup)
 	if isRead {
 		if whole, err := b.assembleRead(read, r); !whole {
 			return false, err
@@ -24,7 +24,7 @@ func (b *builder) load(cmd engine.Command, r *engine.Result) (whole bool, _ erro
 	if rest == nil {
 		return true, nil
 	}
-	loaded := &engine.StreamResult{Reads: slices.Clone(r.Stream.Reads), Entries: slices.Clip(r.Stream.Entries)}
+	loaded := &proto.StreamResult{Reads: slices.Clone(r.Stream.Reads), Entries: slices.Clip(r.Stream.Entries)}
 	r.Stream = loaded
 	for i, page := range rest.Pages {
 		err := b.loadPage(&page)
@@ -48,7 +48,7 @@ func (b *builder) load(cmd engine.Command, r *engine.Result) (whole bool, _ erro
 }
 
 // loadPage loads the fields of a page. It omits nothing from a history: a gap would tell the consumer that an entry is not pending.
-func (b *builder) loadPage(page *engine.StreamRead) (err error) {
+func (b *builder) loadPage(page *proto.StreamRead) (err error) {
 	if !b.delivery.IsHistory(page) {
 		return b.delivery.LoadPage(page)
 	}
@@ -57,21 +57,21 @@ func (b *builder) loadPage(page *engine.StreamRead) (err error) {
 }
 
 // loadEntries returns a copy of entries with their fields, including those that are stored in parts.
-func (b *builder) loadEntries(key string, entries []engine.StreamEntry) ([]engine.StreamEntry, error) {
+func (b *builder) loadEntries(key string, entries []proto.StreamEntry) ([]proto.StreamEntry, error) {
 	if err := b.reserve(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), b.Timeout)
 	defer cancel()
-	a, err := b.Backend.Query(ctx, engine.Query{Kind: engine.QueryStreamRest, Topic: key, Stream: &engine.StreamQuery{Entries: entries}})
+	a, err := b.Backend.Query(ctx, proto.Query{Kind: proto.QueryStreamRest, Topic: key, Stream: &proto.StreamQuery{Entries: entries}})
 	if err != nil {
 		return nil, err
 	}
-	return a.Stream.Reads[0].Entries, b.assemble(&engine.StreamResult{Reads: a.Stream.Reads})
+	return a.Stream.Reads[0].Entries, b.assemble(&proto.StreamResult{Reads: a.Stream.Reads})
 }
 
 // assemble loads the entries that are stored in parts, and adds r to the reply's size.
-func (b *builder) assemble(r *engine.StreamResult) error {
+func (b *builder) assemble(r *proto.StreamResult) error {
 	if large := render.Unloaded(r.InParts()); len(large) > 0 {
 		var held int64
 		if err := b.Replies.Assemble(&held, large); err != nil {
@@ -84,7 +84,7 @@ func (b *builder) assemble(r *engine.StreamResult) error {
 	return nil
 }
 
-func appendPage(reads []engine.StreamRead, page engine.StreamRead) []engine.StreamRead {
+func appendPage(reads []proto.StreamRead, page proto.StreamRead) []proto.StreamRead {
 	if n := len(reads) - 1; n >= 0 && reads[n].Cut && reads[n].Key == page.Key && reads[n].From == page.From {
 		page.Entries, reads = append(reads[n].Entries, page.Entries...), reads[:n]
 	}

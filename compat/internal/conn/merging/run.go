@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/internal/conn/setrun"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -27,10 +27,10 @@ type Run struct {
 	// When merging XADDs: cmd is the engine command encoded so far, and noCreate and trim are the options that all the XADDs share.
 	cmd      []byte
 	noCreate bool
-	trim     engine.Trim
+	trim     proto.Trim
 	// When merging XACKs: group is their consumer group, and ids the entry IDs collected so far. ids is empty when merging XADDs.
 	group []byte
-	ids   []engine.StreamID
+	ids   []proto.StreamID
 	// sets is non-nil when merging SETs.
 	sets *setrun.Run
 }
@@ -41,7 +41,7 @@ func (r *Run) HasSets() bool { return r.sets != nil }
 // Extend adds a write to the open run, and reports whether it could. buffered is the size of the input behind it.
 func (r *Run) Extend(op *operation.Op, args [][]byte, db uint8, buffered int) bool {
 	switch cmd := op.Command.(type) {
-	case *engine.StreamAdd:
+	case *proto.StreamAdd:
 		if r.cmd == nil || cmd.Key != string(r.key) || cmd.NoCreate != r.noCreate || cmd.Trim != r.trim || !r.Replies.ExtendRun(r.slot, op.Size) {
 			return false
 		}
@@ -49,8 +49,8 @@ func (r *Run) Extend(op *operation.Op, args [][]byte, db uint8, buffered int) bo
 			// Grow the merged command for the XADDs that may follow in the read buffer too, by at most three times its current size.
 			r.cmd = slices.Grow(r.cmd, op.Size+min(3*len(r.cmd), buffered))
 		}
-		r.cmd = engine.AppendEntry(r.cmd, 0, cmd.Fields)
-	case *engine.StreamAck:
+		r.cmd = proto.AppendEntry(r.cmd, 0, cmd.Fields)
+	case *proto.StreamAck:
 		if len(r.ids) == 0 || cmd.Key != string(r.key) || cmd.Group != string(r.group) || !r.Replies.ExtendRun(r.slot, op.Size) {
 			return false
 		}
@@ -67,10 +67,10 @@ func (r *Run) Extend(op *operation.Op, args [][]byte, db uint8, buffered int) bo
 // Begin opens a run with a write.
 func (r *Run) Begin(op *operation.Op, args [][]byte, db uint8) {
 	switch cmd := op.Command.(type) {
-	case *engine.StreamAdd:
+	case *proto.StreamAdd:
 		r.slot = r.Replies.EnqueueRun(streamcmd.FormatAdd, streamcmd.FormatAdds, op.Size)
 		r.cmd, r.key, r.noCreate, r.trim = op.Encode(), append(r.key[:0], cmd.Key...), cmd.NoCreate, cmd.Trim
-	case *engine.StreamAck:
+	case *proto.StreamAck:
 		r.slot = r.Replies.EnqueueRun(render.CountOrZero, streamcmd.FormatAcks, op.Size)
 		r.key, r.group, r.ids = append(r.key[:0], cmd.Key...), append(r.group[:0], cmd.Group...), cmd.IDs
 	default:
@@ -86,7 +86,7 @@ func (r *Run) End() ([]byte, func(raft.Reply, error)) {
 	}
 	s, cmd := r.slot, r.cmd
 	if len(r.ids) > 0 {
-		ack := engine.StreamAck{Key: argv.View(r.key), Group: argv.View(r.group), IDs: r.ids, Each: len(r.ids) > 1}
+		ack := proto.StreamAck{Key: argv.View(r.key), Group: argv.View(r.group), IDs: r.ids, Each: len(r.ids) > 1}
 		cmd = ack.AppendTo(make([]byte, 0, s.Size()))
 	} else if r.sets != nil {
 		cmd = r.sets.End()

@@ -1,7 +1,7 @@
 package replies
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -26,7 +26,7 @@ type Observer interface {
 // A Receipt follows one reply into the output.
 type Receipt interface {
 	// Result gets the outcome with which a Slot is completed.
-	Result(code errs.Code, r *engine.StreamResult, err error)
+	Result(code errs.Code, r *proto.StreamResult, err error)
 	// Queued gets the position at which the reply ends. It runs under the queue's lock.
 	Queued(end int64)
 }

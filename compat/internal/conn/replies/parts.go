@@ -7,7 +7,7 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/memory"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -16,7 +16,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // LoadParts loads the bodies of a reply's large entries from their stored parts, after the client has read its earlier replies. The
 // caller must have called Settle.
-func (q *Queue) LoadParts(entries []*engine.StreamEntry) error {
+func (q *Queue) LoadParts(entries []*proto.StreamEntry) error {
 	if entries = render.Unloaded(entries); len(entries) == 0 {
 		return nil
 	}
@@ -27,7 +27,7 @@ func (q *Queue) LoadParts(entries []*engine.StreamEntry) error {
 }
 
 // Assemble loads the bodies of large entries, and adds their memory to held.
-func (q *Queue) Assemble(held *int64, entries []*engine.StreamEntry) error {
+func (q *Queue) Assemble(held *int64, entries []*proto.StreamEntry) error {
 	err := q.memory.Reserve(held, render.PartBytes(entries))
 	for i := 0; i < len(entries) && err == nil; i++ {
 		err = q.assembleOne(entries[i])
@@ -35,7 +35,7 @@ func (q *Queue) Assemble(held *int64, entries []*engine.StreamEntry) error {
 	return err
 }
 
-func (q *Queue) assembleOne(s *engine.StreamEntry) error {
+func (q *Queue) assembleOne(s *proto.StreamEntry) error {
 	d := s.Parts()
 	body := make([]byte, 0, d.Large.Bytes)
 	for n := range d.Large.Parts {
@@ -64,7 +64,7 @@ func (q *Queue) assembleOne(s *engine.StreamEntry) error {
 var ErrLoadTimeout = errs.New(errs.RequestTimeout, "timed out loading large entries; they are pending and can be claimed")
 
 // completeLater waits until this reply is first in the client's queue, then loads its large entries and completes it.
-func (s *Slot) completeLater(r raft.Reply, entries []*engine.StreamEntry) {
+func (s *Slot) completeLater(r raft.Reply, entries []*proto.StreamEntry) {
 	var err error
 	if !s.AwaitTurn(context.Background(), memory.FreeBytes) || s.q.Assemble(&s.held, entries) != nil {
 		err = ErrLoadTimeout

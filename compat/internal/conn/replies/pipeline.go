@@ -3,7 +3,7 @@ package replies
 import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 )
@@ -19,7 +19,7 @@ func (q *Queue) Enqueue(format render.Func, size int) *Slot {
 
 // EnqueueRun is Enqueue for a command into which later ones may be merged. formatRun writes the
 // replies of n such commands.
-func (q *Queue) EnqueueRun(format render.Func, formatRun func(w *resp.Buffer, n int, r *engine.Result, err error), size int) *Slot {
+func (q *Queue) EnqueueRun(format render.Func, formatRun func(w *resp.Buffer, n int, r *proto.Result, err error), size int) *Slot {
 	s := q.newSlot()
 	s.format, s.formatRun, s.silent, s.run = format, formatRun, q.silence(), 1
 	q.enqueue(s, size)

@@ -14,7 +14,7 @@ import (
 	"tercet.dev/tercet/compat/internal/observe/cmdstats"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -25,7 +25,7 @@ type Config struct {
 	WriteTimeout, RequestTimeout                 time.Duration
 	// Relay accounts for the large messages that subscribers share.
 	Relay    *pubsub.Relay
-	LoadPart func(ctx context.Context, d *engine.Delivery, number uint32) ([]byte, error)
+	LoadPart func(ctx context.Context, d *proto.Delivery, number uint32) ([]byte, error)
 	// OnError, OnWrite and OnClose count error replies, socket writes and forced disconnects.
 	OnError func(text string)
 	OnWrite func(bytes int)

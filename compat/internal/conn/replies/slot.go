@@ -7,7 +7,7 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/conn/memory"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft"
 )
 
@@ -22,7 +22,7 @@ type Slot struct {
 	// is 0 for an ordinary command.
 	run int
 	// formatRun writes the replies of n merged commands.
-	formatRun func(w *resp.Buffer, n int, r *engine.Result, err error)
+	formatRun func(w *resp.Buffer, n int, r *proto.Result, err error)
 	v3        bool
 	silent    bool
 	ready     bool
@@ -120,7 +120,7 @@ func (s *Slot) done(r raft.Reply, err error) {
 	if s.held > 0 || render.ContentBytes(r.Stream) > 2*memory.LargeBytes {
 		w := s.Buffer()
 		render.Outcome(&w, s.format, new(r.Result), err) // a copy, so that r stays on the stack
-		s.raw, r.Result = w.B, engine.Result{}
+		s.raw, r.Result = w.B, proto.Result{}
 	}
 	q.mu.Lock()
 	s.reply, s.err, s.ready = r, err, true

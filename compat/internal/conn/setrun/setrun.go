@@ -6,8 +6,8 @@ import (
 
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -30,7 +30,7 @@ func Accepts(set [][]byte) bool {
 
 // Run holds copies of the keys and values of SETs in one database.
 type Run struct {
-	call  engine.Call
+	call  proto.Call
 	arena []byte
 }
 
@@ -39,7 +39,7 @@ var runs = sync.Pool{New: func() any { return new(Run) }}
 // New returns an empty run.
 func New(db uint8) *Run {
 	r := runs.Get().(*Run)
-	r.call, r.arena = engine.Call{DB: db, Args: append(r.call.Args[:0], name)}, r.arena[:0]
+	r.call, r.arena = proto.Call{DB: db, Args: append(r.call.Args[:0], name)}, r.arena[:0]
 	return r
 }
 
@@ -61,7 +61,7 @@ func (r *Run) End() []byte {
 }
 
 // Format writes the replies to a run of n SETs.
-func Format(w *resp.Buffer, n int, r *engine.Result, err error) {
+func Format(w *resp.Buffer, n int, r *proto.Result, err error) {
 	var sealed [setsMax]bool
 	if err == nil && r.Code == errs.OK && !readSealed(r.Stream, sealed[:n]) {
 		err = errs.Of(errs.OutcomeUnknown)
@@ -76,10 +76,10 @@ func Format(w *resp.Buffer, n int, r *engine.Result, err error) {
 }
 
 // FormatOne is Format for a run of one SET.
-func FormatOne(w *resp.Buffer, r *engine.Result, _ *engine.Answer) { Format(w, 1, r, nil) }
+func FormatOne(w *resp.Buffer, r *proto.Result, _ *proto.Answer) { Format(w, 1, r, nil) }
 
 // readSealed marks the SETs that kv.SetEach has skipped, and reports whether its reply is valid.
-func readSealed(result *engine.StreamResult, sealed []bool) bool {
+func readSealed(result *proto.StreamResult, sealed []bool) bool {
 	if result == nil {
 		return false
 	}

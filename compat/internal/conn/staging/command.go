@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/commands/operation"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -25,9 +25,9 @@ func (s *Stager) Command(cmd []byte) ([]byte, *Uploads, error) {
 	if err := s.checkBulk(cmd); err != nil {
 		return nil, nil, err
 	}
-	var uploaded engine.Uploaded
+	var uploaded proto.Uploaded
 	st, err := s.stageWith(1, func(p *partWriter, _ int) error {
-		uploaded = engine.Uploaded{Upload: p.large.Upload, Bytes: int64(len(cmd))}
+		uploaded = proto.Uploaded{Upload: p.large.Upload, Bytes: int64(len(cmd))}
 		_, err := p.Write(cmd)
 		return err
 	})
@@ -42,7 +42,7 @@ func (s *Stager) Propose(ctx context.Context, cmd []byte) (reply raft.Reply, err
 		if err := s.stageOne(st, func(p *partWriter) error { _, err := p.Write(cmd); return err }); err != nil {
 			return reply, err
 		}
-		cmd = (&engine.Uploaded{Upload: st.uploads[0], Bytes: int64(len(cmd))}).AppendTo(nil)
+		cmd = (&proto.Uploaded{Upload: st.uploads[0], Bytes: int64(len(cmd))}).AppendTo(nil)
 	}
 	return s.backend.Propose(ctx, raft.Proposal{Command: cmd})
 }
@@ -54,7 +54,7 @@ func (s *Stager) checkBulk(cmd []byte) error {
 	case err != nil:
 		return err
 	case ok:
-	case engine.Kind(cmd[0]) == engine.CmdCall || engine.Kind(cmd[0]) == engine.CmdExec:
+	case proto.Kind(cmd[0]) == proto.CmdCall || proto.Kind(cmd[0]) == proto.CmdExec:
 		limit = limits.BulkWriteBytesMax
 	default:
 		limit = limits.EntryBytesMax
@@ -66,15 +66,15 @@ func (s *Stager) checkBulk(cmd []byte) error {
 }
 
 // Uploadable reports whether a command of this kind is uploaded in parts when it is too large for one log entry.
-func Uploadable(cmd engine.Command) bool {
-	return cmd.Kind() == engine.CmdCall || cmd.Kind() == engine.CmdKeyDelete
+func Uploadable(cmd proto.Command) bool {
+	return cmd.Kind() == proto.CmdCall || cmd.Kind() == proto.CmdKeyDelete
 }
 
 // ExecRoom is the most bytes that a transaction's commands may take in one log entry. Entries that are uploaded separately do not count.
 const ExecRoom = limits.EntryBytesMax - limits.EntryBytesMax/8
 
 // Exec encodes a transaction, after it has uploaded what does not fit in a log entry. ops are its operations.
-func (s *Stager) Exec(exec *engine.Exec, ops []operation.Op) ([]byte, *Uploads, error) {
+func (s *Stager) Exec(exec *proto.Exec, ops []operation.Op) ([]byte, *Uploads, error) {
 	switch st, err := s.execEntries(ops); {
 	case err != nil:
 		return nil, nil, err
@@ -99,7 +99,7 @@ func (s *Stager) execEntries(ops []operation.Op) (*Uploads, error) {
 	var adds []int
 	for i := range ops {
 		size += ops[i].Size + 64
-		if _, ok := ops[i].Command.(*engine.StreamAdd); ok {
+		if _, ok := ops[i].Command.(*proto.StreamAdd); ok {
 			adds, added = append(adds, i), added+ops[i].Size
 		}
 	}
@@ -113,13 +113,13 @@ func (s *Stager) execEntries(ops []operation.Op) (*Uploads, error) {
 		}
 	}
 	slices.SortStableFunc(adds, func(a, b int) int { return ops[b].Size - ops[a].Size })
-	var large []*engine.StreamAdd
+	var large []*proto.StreamAdd
 	for _, i := range adds {
 		if size <= ExecRoom && ops[i].Size <= limits.FieldsBytesMax {
 			break
 		}
 		size -= ops[i].Size
-		large = append(large, ops[i].Command.(*engine.StreamAdd))
+		large = append(large, ops[i].Command.(*proto.StreamAdd))
 	}
 	if size > ExecRoom || len(large) > stagedMax {
 		if bulk, err := s.cluster.HasLevel(feature.Level5); bulk || err != nil {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tercet.dev/tercet/compat/internal/cluster/clusterstate"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/raft"
@@ -68,12 +68,12 @@ type Uploads struct {
 }
 
 // Entries uploads the fields of each XADD in parts, and changes the XADD to refer to its upload. After an error no entry has been added.
-func (s *Stager) Entries(adds ...*engine.StreamAdd) (*Uploads, error) {
+func (s *Stager) Entries(adds ...*proto.StreamAdd) (*Uploads, error) {
 	if len(adds) > stagedMax {
 		return nil, errs.New(errs.MessageTooLarge, "it has more than %d large entries", stagedMax)
 	}
 	return s.stageWith(len(adds), func(p *partWriter, i int) error {
-		form, err := engine.WriteFields(p, adds[i].Fields)
+		form, err := proto.WriteFields(p, adds[i].Fields)
 		adds[i].Large, adds[i].ContentType, adds[i].Fields = &p.large, form, nil
 		return err
 	})
@@ -101,12 +101,12 @@ func (s *Stager) stageWith(n int, write func(p *partWriter, i int) error) (*Uplo
 }
 
 func (s *Stager) stageOne(st *Uploads, write func(*partWriter) error) error {
-	r, err := s.step(&engine.UploadOpen{})
+	r, err := s.step(&proto.UploadOpen{})
 	if err != nil {
 		return err
 	}
 	st.uploads = append(st.uploads, r.Upload)
-	p := partWriter{s: s, large: engine.Large{Upload: r.Upload}, buf: make([]byte, 0, limits.PartBytes)}
+	p := partWriter{s: s, large: proto.Large{Upload: r.Upload}, buf: make([]byte, 0, limits.PartBytes)}
 	if err := write(&p); err != nil || len(p.buf) == 0 {
 		return err
 	}
@@ -114,7 +114,7 @@ func (s *Stager) stageOne(st *Uploads, write func(*partWriter) error) error {
 }
 
 // step proposes one command of a multi-part upload (open or part) and waits for its result.
-func (s *Stager) step(cmd engine.Command) (raft.Reply, error) {
+func (s *Stager) step(cmd proto.Command) (raft.Reply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
 	defer cancel()
 	r, err := s.backend.Propose(ctx, raft.Proposal{Command: cmd.AppendTo(nil)})
@@ -127,7 +127,7 @@ func (s *Stager) step(cmd engine.Command) (raft.Reply, error) {
 // partWriter sends what is written to it as parts of an upload.
 type partWriter struct {
 	s     *Stager
-	large engine.Large
+	large proto.Large
 	buf   []byte
 }
 
@@ -147,7 +147,7 @@ func (p *partWriter) Write(b []byte) (int, error) {
 }
 
 func (p *partWriter) send() error {
-	if _, err := p.s.step(&engine.UploadPart{Upload: p.large.Upload, Number: p.large.Parts, Data: p.buf}); err != nil {
+	if _, err := p.s.step(&proto.UploadPart{Upload: p.large.Upload, Number: p.large.Parts, Data: p.buf}); err != nil {
 		return err
 	}
 	p.large.Parts++
@@ -173,7 +173,7 @@ func (st *Uploads) End(drop bool) {
 			ctx, cancel := context.WithTimeout(context.Background(), abortTimeout)
 			defer cancel()
 			for _, id := range st.uploads {
-				if _, err := st.s.backend.Propose(ctx, raft.Proposal{Command: (&engine.UploadAbort{Upload: id}).AppendTo(nil)}); err != nil {
+				if _, err := st.s.backend.Propose(ctx, raft.Proposal{Command: (&proto.UploadAbort{Upload: id}).AppendTo(nil)}); err != nil {
 					st.s.log.Debug("cannot abort an upload; it will expire", "error", err)
 					return
 				}

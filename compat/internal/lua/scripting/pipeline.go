@@ -10,7 +10,7 @@ import (
 	"tercet.dev/tercet/compat/internal/conn/replies"
 	"tercet.dev/tercet/compat/internal/pubsub"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -185,7 +185,7 @@ func (q *Pipeline) encode(units []*Pending, encoded []byte, withSources bool) (c
 		request.sources = append(request.sources, s.source)
 	}
 	request.units = encoded[:size]
-	cmd = (&engine.Script{}).AppendTo(make([]byte, 0, size+sources+len(q.rules)+64))
+	cmd = (&proto.Script{}).AppendTo(make([]byte, 0, size+sources+len(q.rules)+64))
 	return request.appendTo(cmd), n
 }
 

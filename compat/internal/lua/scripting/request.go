@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/compat/internal/commands/argv"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -44,7 +44,7 @@ type Unit struct {
 	// PUBLISH. afterPublish is set if a plain PUBLISH lies between the previous unit and this one. They need notify.Level.
 	Logged, afterPublish bool
 	Receipts             []uint64
-	Watches              []engine.Watch
+	Watches              []proto.Watch
 	Steps                []Step
 }
 
@@ -192,7 +192,7 @@ func readScriptUnit(r *codec.Reader, b *unitBuffer) Unit {
 		}
 	}
 	for range r.Count(2) {
-		u.Watches = append(u.Watches, engine.Watch{Key: r.Text(), Version: r.Uvarint()})
+		u.Watches = append(u.Watches, proto.Watch{Key: r.Text(), Version: r.Uvarint()})
 	}
 	n, room := r.Count(5), b.args[:0]
 	u.Steps = slices.Grow(b.steps[:0], n)[:n]
@@ -253,11 +253,11 @@ func abortedUnit(text string) Outcome {
 }
 
 // Results converts the replies of a script or transaction with n commands to engine results. A missing reply becomes "outcome unknown".
-func (o *Outcome) Results(n int) []engine.ExecResult {
-	results := make([]engine.ExecResult, n)
+func (o *Outcome) Results(n int) []proto.ExecResult {
+	results := make([]proto.ExecResult, n)
 	for i := range results {
 		if i < len(o.Replies) {
-			results[i].Result.Stream = &engine.StreamResult{Value: o.Replies[i]}
+			results[i].Result.Stream = &proto.StreamResult{Value: o.Replies[i]}
 		} else {
 			results[i].Result.Code = errs.OutcomeUnknown
 		}

@@ -3,12 +3,12 @@ package scripting
 import (
 	"testing"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 )
 
 func FuzzScriptRequest(f *testing.F) {
-	unit := Unit{Transaction: true, Watches: []engine.Watch{{Key: "k", Version: 1}}, Steps: []Step{{sha: "x", keys: 1, args: [][]byte{{'k'}}}}}
+	unit := Unit{Transaction: true, Watches: []proto.Watch{{Key: "k", Version: 1}}, Steps: []Step{{sha: "x", keys: 1, args: [][]byte{{'k'}}}}}
 	f.Add((&scriptRequest{databases: 16, units: unit.appendTo(nil)}).appendTo(nil))
 	f.Add((&Outcome{Replies: [][]byte{{0}}, Notes: []Note{{Args: [][]byte{{'c'}, {'m'}}}}}).appendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -24,6 +24,7 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -61,8 +62,8 @@ type Runner struct {
 	keyUses []command.KeyUse
 	// request is reused for each script, and result and answer for each stream command.
 	request script.Request
-	result  engine.Result
-	answer  engine.Answer
+	result  proto.Result
+	answer  proto.Answer
 	// micros is the Unix time in microseconds that TIME returns to the running script. See nextMicros.
 	micros int64
 
@@ -93,7 +94,7 @@ func NewRunner(config Config) *Runner {
 	r.keyless, r.functions.r = keyless.NewRunner(log), r
 	r.request = script.Request{Immutable: true, Transient: true, Call: r.callImmutably, Allowed: r.allowed, Log: log}
 	r.request.BulkOnly = func() bool { return !r.Cluster.Reached(feature.Level5) } // older nodes cannot decode them
-	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *engine.Query) (engine.Answer, error) { return r.spec.Query(q) }}
+	r.streams = streamcmd.Parser{Cluster: r.Cluster, Query: func(q *proto.Query) (proto.Answer, error) { return r.spec.Query(q) }}
 	return r
 }
 

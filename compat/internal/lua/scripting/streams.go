@@ -9,8 +9,8 @@ import (
 	"tercet.dev/tercet/compat/internal/commands/render"
 	"tercet.dev/tercet/compat/internal/commands/streamcmd"
 	"tercet.dev/tercet/compat/resp"
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 )
@@ -40,7 +40,7 @@ func NeedsGroupGuard(spec *command.Spec) bool {
 // streamCommand runs a stream command for a script. It never blocks.
 func (r *Runner) streamCommand(cmd streamcmd.Command, spec *command.Spec, args [][]byte) (kv.Value, error) {
 	r.w.B = r.w.B[:0]
-	defer func() { r.result, r.answer = engine.Result{}, engine.Answer{} }()
+	defer func() { r.result, r.answer = proto.Result{}, proto.Answer{} }()
 	if cmd.Help != nil {
 		render.Help(&r.w, args[0], cmd.Help())
 	} else if op, err := cmd.Parse(&r.streams, argv.Qualify(r.db, args, r.keyUses)); err != nil {
@@ -56,10 +56,10 @@ func (r *Runner) streamCommand(cmd streamcmd.Command, spec *command.Spec, args [
 		} else if err != nil {
 			r.result.Code = errs.CodeOf(err)
 		}
-		if _, adds := op.Command.(*engine.StreamAdd); adds && op.Runs && r.result.Code == errs.OK && r.vm.DiscardsReply() {
+		if _, adds := op.Command.(*proto.StreamAdd); adds && op.Runs && r.result.Code == errs.OK && r.vm.DiscardsReply() {
 			return kv.Null, nil // job frameworks add several events per job, and ignore their IDs
 		}
-		render.Outcome(&r.w, func(w *resp.Buffer, res *engine.Result, _ *engine.Answer) { op.Format(w, res, &r.answer) }, &r.result, nil)
+		render.Outcome(&r.w, func(w *resp.Buffer, res *proto.Result, _ *proto.Answer) { op.Format(w, res, &r.answer) }, &r.result, nil)
 	}
 	reply, _ := parseReply(r.w.B)
 	if cmd.Audit != operation.Audited || reply.Type == kv.TypeError {
@@ -70,14 +70,14 @@ func (r *Runner) streamCommand(cmd streamcmd.Command, spec *command.Spec, args [
 }
 
 // apply runs a stream command into r.result.
-func (r *Runner) apply(cmd engine.Command) (err error) {
+func (r *Runner) apply(cmd proto.Command) (err error) {
 	if r.result, err = r.spec.Apply(cmd); err != nil || !streamcmd.DeliveryCut(cmd, &r.result) {
 		return err
 	}
 	room := limits.TransactionBytesMax - render.ContentBytes(r.result.Stream)
-	streamcmd.FinishDelivery(cmd, &r.result, time.Now(), func(rest engine.Command) (page engine.Result) {
+	streamcmd.FinishDelivery(cmd, &r.result, time.Now(), func(rest proto.Command) (page proto.Result) {
 		if room <= 0 {
-			return engine.Result{Code: errs.ReplyTooLarge}
+			return proto.Result{Code: errs.ReplyTooLarge}
 		}
 		if page, err = r.spec.Apply(rest); err != nil {
 			page.Code = errs.CodeOf(err)

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/compat/internal/commands/command"
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Table holds the counters. It is safe for concurrent use.
@@ -41,16 +41,16 @@ func (c *Command) Replied(replies []byte, n int) {
 }
 
 // Answered counts the keys that a read has looked up.
-func (t *Table) Answered(kind engine.QueryKind, a *engine.StreamAnswer) {
+func (t *Table) Answered(kind proto.QueryKind, a *proto.StreamAnswer) {
 	switch kind {
-	case engine.QueryCall:
+	case proto.QueryCall:
 		t.Hits.Add(a.Count)
 		t.Misses.Add(a.Next)
-	case engine.QueryString:
+	case proto.QueryString:
 		t.lookedUp(a.Value != nil)
-	case engine.QueryKeys:
+	case proto.QueryKeys:
 		for i := range a.Keys {
-			t.lookedUp(a.Keys[i].Type != engine.KeyNone)
+			t.lookedUp(a.Keys[i].Type != proto.KeyNone)
 		}
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
 
@@ -12,7 +12,7 @@ import (
 // blocking pop. Its outcome goes to its origin, which is a local session or a forward connection.
 type Op struct {
 	Request
-	Session        engine.IntakeID
+	Session        proto.IntakeID
 	Number, Lowest uint64
 
 	// WaitUntil is when this attempt stops waiting, or zero if it does not wait.
@@ -32,7 +32,7 @@ type Op struct {
 	From Origin
 	// Node is the node that forwarded a waiting command, if what the command takes may never be delivered again. LastOnly is set if that
 	// is so only for a retry. See longpoll.Liveness.
-	Node     engine.NodeID
+	Node     proto.NodeID
 	LastOnly bool
 	// Local is set if the session sent this attempt to its own node, whose reply has no payloads yet.
 	Local bool
@@ -77,7 +77,7 @@ func (o *Op) Claim() bool {
 }
 
 // Consumes implements Workload.
-func (o *Op) Consumes() (consumes, grows bool) { return engine.Consumes(o.Bytes) }
+func (o *Op) Consumes() (consumes, grows bool) { return proto.Consumes(o.Bytes) }
 
 // Origin receives the outcomes of commands, for a local client session or a forwarding node. Finish is called once per op, from any
 // goroutine, and must not block.
@@ -141,5 +141,5 @@ func (f OriginFunc) Finish(o *Op, out Outcome) { f(o, out) }
 
 // OwnOp returns the queue item for one of the leader's own commands. Its outcome is discarded.
 func OwnOp(cmd []byte) *Op {
-	return &Op{Request: Request{Bytes: cmd, Kind: engine.Kind(cmd[0]), Require: Majority}, From: OriginFunc(func(*Op, Outcome) {})}
+	return &Op{Request: Request{Bytes: cmd, Kind: proto.Kind(cmd[0]), Require: Majority}, From: OriginFunc(func(*Op, Outcome) {})}
 }

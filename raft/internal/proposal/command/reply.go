@@ -1,7 +1,7 @@
 package command
 
 import (
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 )
 
@@ -38,7 +38,7 @@ func (q *Request) Durability(r, publishes Require) Require {
 
 // Reply is the result of a proposal.
 type Reply struct {
-	engine.Result
+	proto.Result
 	// Index and Term identify the entry that produced the result. They are zero for an empty receive that needed no entry.
 	Index, Term uint64
 	// Zones is the number of zones that held the entry on disk when the reply was made.

@@ -3,7 +3,7 @@ package command
 import (
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/codec"
@@ -11,7 +11,7 @@ import (
 )
 
 // BytesMax is the size of the largest command that fits in one entry.
-const BytesMax = limits.EntryBytesMax - engine.EntryOverhead - 64
+const BytesMax = limits.EntryBytesMax - proto.EntryOverhead - 64
 
 // PopBytesMax limits the size of one pop, and the total size of the pops in one entry.
 const PopBytesMax = 64 << 10
@@ -20,26 +20,26 @@ const PopBytesMax = 64 << 10
 type Request struct {
 	Bytes []byte
 	// Kind is the command's kind. If sealed is set, it is that of the command inside a seal.Command.
-	Kind   engine.Kind
+	Kind   proto.Kind
 	sealed bool
 	// Stores and WritesKeys say whether the command adds data, and whether it changes Valkey keys.
 	Stores, WritesKeys bool
-	// Pops is engine.CommandInfo.Pops.
+	// Pops is proto.CommandInfo.Pops.
 	Pops bool
-	// manages is engine.CommandInfo.Manages.
+	// manages is proto.CommandInfo.Manages.
 	manages bool
 	// Topic and Group name the command's topic and consumer group. They point into Bytes.
 	Topic, Group []byte
 	// Groups lists the groups that a long poll waits on. The poll is served by whichever group has a message first.
-	Groups []engine.GroupRef
+	Groups []proto.GroupRef
 	// Messages is the number of messages in a publish.
 	Messages int
 	// BatchSize is the most messages that a receive takes.
 	BatchSize int
 	// Receive is the decoded command if it is a receive.
-	Receive *engine.Receive
+	Receive *proto.Receive
 	// PopKeys are the keys that a blocking pop waits for; nil for other commands.
-	PopKeys []engine.PopKey
+	PopKeys []proto.PopKey
 	Require Require
 	// Since is when the command began to wait. It orders the wait queues.
 	Since time.Time
@@ -49,10 +49,10 @@ type Request struct {
 func (q *Request) Is(some trait.Set) bool { return q.Kind.Is(some) }
 
 // IsPop reports whether an encoded command, which is not empty, is a blocking pop.
-func IsPop(cmd []byte) bool { return engine.Kind(cmd[0]) == engine.CmdBlockingCall }
+func IsPop(cmd []byte) bool { return proto.Kind(cmd[0]) == proto.CmdBlockingCall }
 
 // LoggedKind returns the kind that decides which feature level the command needs.
-func (q *Request) LoggedKind() engine.Kind {
+func (q *Request) LoggedKind() proto.Kind {
 	if q.sealed {
 		return seal.CommandKind
 	}
@@ -61,33 +61,33 @@ func (q *Request) LoggedKind() engine.Kind {
 
 // Inspect validates the encoded command and fills in the fields that the leader needs.
 func (q *Request) Inspect() error {
-	info, err := engine.Inspect(q.Bytes)
+	info, err := proto.Inspect(q.Bytes)
 	if err != nil {
 		return err
 	}
 	q.Kind, q.Stores, q.WritesKeys, q.manages = info.Kind, info.Stores, info.WritesKeys, info.Manages
 	q.Pops = info.Pops
 	if inner := seal.Inner(q.Bytes); len(inner) > 0 {
-		q.Kind, q.sealed = engine.Kind(inner[0]), true
+		q.Kind, q.sealed = proto.Kind(inner[0]), true
 	}
 	switch q.Topic, q.Group = info.Topic, info.Group; q.Kind {
-	case engine.CmdPublish, engine.CmdStreamAdd:
+	case proto.CmdPublish, proto.CmdStreamAdd:
 		q.Messages = info.Messages
-	case engine.CmdStreamReadGroup, engine.CmdStreamAutoClaim:
-		if q.Receive = engine.ParkProbe(q.Bytes); q.Receive != nil {
+	case proto.CmdStreamReadGroup, proto.CmdStreamAutoClaim:
+		if q.Receive = proto.ParkProbe(q.Bytes); q.Receive != nil {
 			q.Groups = q.Receive.Refs()
 			q.BatchSize = info.Max
 		}
-	case engine.CmdBlockingCall:
-		if q.PopKeys = engine.PopKeys(q.Bytes); q.PopKeys == nil || len(q.Bytes) > PopBytesMax {
+	case proto.CmdBlockingCall:
+		if q.PopKeys = proto.PopKeys(q.Bytes); q.PopKeys == nil || len(q.Bytes) > PopBytesMax {
 			return codec.ErrMalformed
 		}
-	case engine.CmdReceive:
-		c, err := engine.DecodeCommand(q.Bytes)
+	case proto.CmdReceive:
+		c, err := proto.DecodeCommand(q.Bytes)
 		if err != nil {
 			return err
 		}
-		q.Receive = c.(*engine.Receive)
+		q.Receive = c.(*proto.Receive)
 		q.Groups = q.Receive.Refs()
 		q.BatchSize = info.Max
 	}
@@ -95,12 +95,12 @@ func (q *Request) Inspect() error {
 }
 
 // OwnRequest wraps a command that the node issues itself, not for a client, in a request.
-func OwnRequest(cmd engine.Command) Request {
+func OwnRequest(cmd proto.Command) Request {
 	return Request{Bytes: cmd.AppendTo(nil), Kind: cmd.Kind(), Require: Majority}
 }
 
 // Workload is a command or transaction that reports whether it consumes data, and so may proceed on a nearly full disk (see
-// engine.Consumes). A nil Workload counts as one that only adds data.
+// proto.Consumes). A nil Workload counts as one that only adds data.
 type Workload interface {
 	Consumes() (consumes, grows bool)
 }

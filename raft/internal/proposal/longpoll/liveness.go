@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // pingTimeout is how long a waiter keeps its turn while its node does not answer. It is also the interval between pings to a silent node.
@@ -15,14 +15,14 @@ const pingTimeout = 500 * time.Millisecond
 // for seconds, and so do its waits. Such a delivery therefore needs an answer that the node gave after the data had arrived.
 type Liveness struct {
 	// Ping returns nil once a node has answered a request.
-	Ping func(ctx context.Context, node engine.NodeID) error
+	Ping func(ctx context.Context, node proto.NodeID) error
 	// Spawn runs f on a goroutine, unless this node is stopping.
 	Spawn func(f func()) bool
 	// Changed is called, without a lock held, when a ping has ended.
 	Changed func()
 
 	mu    sync.Mutex
-	nodes map[engine.NodeID]*contact
+	nodes map[proto.NodeID]*contact
 }
 
 type contact struct {
@@ -44,11 +44,11 @@ const (
 	skip
 )
 
-func (l *Liveness) contactLocked(node engine.NodeID) *contact {
+func (l *Liveness) contactLocked(node proto.NodeID) *contact {
 	c := l.nodes[node]
 	if c == nil {
 		if c = new(contact); l.nodes == nil {
-			l.nodes = map[engine.NodeID]*contact{}
+			l.nodes = map[proto.NodeID]*contact{}
 		}
 		l.nodes[node] = c
 	}
@@ -56,7 +56,7 @@ func (l *Liveness) contactLocked(node engine.NodeID) *contact {
 }
 
 // Heard notes that a request has arrived from a node. A busy node thus needs no ping.
-func (l *Liveness) Heard(node engine.NodeID) {
+func (l *Liveness) Heard(node proto.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.contactLocked(node)
@@ -65,7 +65,7 @@ func (l *Liveness) Heard(node engine.NodeID) {
 
 // check decides whether a node may get data that has been there since the given time, and pings it if not. The zero time stands for data
 // in the entry that is being built, which no answer can cover yet. The empty node is the leader itself.
-func (l *Liveness) check(node engine.NodeID, since time.Time) verdict {
+func (l *Liveness) check(node proto.NodeID, since time.Time) verdict {
 	if node == "" {
 		return serve
 	}
@@ -85,7 +85,7 @@ func (l *Liveness) check(node engine.NodeID, since time.Time) verdict {
 	return await
 }
 
-func (l *Liveness) ping(node engine.NodeID, c *contact) {
+func (l *Liveness) ping(node proto.NodeID, c *contact) {
 	ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 	defer cancel()
 	sent := time.Now()

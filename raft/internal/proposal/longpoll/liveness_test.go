@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -15,7 +15,7 @@ import (
 func manualPings(t *testing.T, changed func()) (_ *Liveness, end func(error)) {
 	var pings []func()
 	var result error
-	l := &Liveness{Changed: changed, Ping: func(context.Context, engine.NodeID) error { return result }}
+	l := &Liveness{Changed: changed, Ping: func(context.Context, proto.NodeID) error { return result }}
 	l.Spawn = func(f func()) bool {
 		pings = append(pings, f)
 		return true
@@ -40,7 +40,7 @@ func TestPopNeedsAnAnswerSinceThePush(t *testing.T) {
 	a, b, local := f.arrive("k"), f.arrive("k"), f.arrive("k")
 	a.Node, b.Node = "n2", "n2"
 	f.nextEntry()
-	push := command.OwnOp((&engine.Call{Args: [][]byte{[]byte("lpush"), []byte("k"), []byte("x")}}).AppendTo(nil))
+	push := command.OwnOp((&proto.Call{Args: [][]byte{[]byte("lpush"), []byte("k"), []byte("x")}}).AppendTo(nil))
 	if got := f.TakeForPushes(push.Alone(), nil); len(got) > 0 {
 		t.Fatal("a pop shares the entry of the push")
 	}
@@ -67,23 +67,23 @@ func TestPopNeedsAnAnswerSinceThePush(t *testing.T) {
 
 type deliverable struct{ fakeDues }
 
-func (deliverable) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return false, nil }
+func (deliverable) Park(*proto.Receive, proto.Stamp, func()) (bool, error) { return false, nil }
 
 func TestLastDeliveryNeedsAnAnswer(t *testing.T) {
-	l, ref := NewPolls(func() {}), engine.GroupRef{Topic: "t", Group: "g"}
+	l, ref := NewPolls(func() {}), proto.GroupRef{Topic: "t", Group: "g"}
 	var endPing func(error)
 	l.Liveness, endPing = manualPings(t, l.Resume)
 	l.Open()
 	defer l.Close()
-	add := func(node engine.NodeID, lastOnly bool) *command.Op {
+	add := func(node proto.NodeID, lastOnly bool) *command.Op {
 		o := &command.Op{WaitUntil: time.Now().Add(time.Hour), Node: node, LastOnly: lastOnly}
-		o.Receive, o.Groups = &engine.Receive{}, []engine.GroupRef{ref}
+		o.Receive, o.Groups = &proto.Receive{}, []proto.GroupRef{ref}
 		l.Add(o)
 		return o
 	}
 	nextEntry := func(want ...*command.Op) {
 		t.Helper()
-		if got, _ := l.TakeReady(deliverable{}, engine.Stamp{}, nil); !slices.Equal(got, want) {
+		if got, _ := l.TakeReady(deliverable{}, proto.Stamp{}, nil); !slices.Equal(got, want) {
 			t.Fatalf("the entry takes %d polls, want %d", len(got), len(want))
 		}
 	}

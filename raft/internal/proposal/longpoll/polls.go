@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -45,11 +45,11 @@ type Polls struct {
 
 	// heads and probe are TakeForSettle's buffers.
 	heads []*command.Op
-	probe engine.Receive
+	probe proto.Receive
 
 	mu     sync.Mutex
 	closed bool
-	groups map[engine.GroupRef][]*waitQueue
+	groups map[proto.GroupRef][]*waitQueue
 	topics map[string][]*waitQueue
 	ready  []*waitQueue
 	// paused lists the queues that wait for the end of a ping.
@@ -61,9 +61,9 @@ type Polls struct {
 	size  int
 }
 
-// waitQueue is the queue of one group's long polls that have the same concurrency limit (engine.Receive.Bound).
+// waitQueue is the queue of one group's long polls that have the same concurrency limit (proto.Receive.Bound).
 type waitQueue struct {
-	ref   engine.GroupRef
+	ref   proto.GroupRef
 	bound int
 	// ops holds the long polls, sorted by the start of each wait.
 	ops      []*command.Op
@@ -130,7 +130,7 @@ const dueRetryMs = 20
 func NewPolls(signal func()) *Polls {
 	never := func(string) bool { return false }
 	return &Polls{signal: signal, Expired: func(*command.Op) {}, Deleted: func([]*command.Op) {}, Sealed: never, Held: never, closed: true,
-		groups: make(map[engine.GroupRef][]*waitQueue), topics: make(map[string][]*waitQueue)}
+		groups: make(map[proto.GroupRef][]*waitQueue), topics: make(map[string][]*waitQueue)}
 }
 
 // Placement is the result of an attempt to add a long poll or blocking pop to a wait queue.
@@ -175,7 +175,7 @@ func (l *Polls) Add(o *command.Op) Placement {
 }
 
 // queueLocked returns the group's wait queue for o's concurrency limit, or nil if there is none.
-func (l *Polls) queueLocked(ref engine.GroupRef, o *command.Op) *waitQueue {
+func (l *Polls) queueLocked(ref proto.GroupRef, o *command.Op) *waitQueue {
 	for _, w := range l.groups[ref] {
 		if w.bound == o.Receive.Bound() {
 			return w
@@ -248,7 +248,7 @@ func without[K comparable](lists map[K][]*waitQueue, key K, w *waitQueue) {
 }
 
 // Wake marks a group's long polls to be checked again, because the group may now have a deliverable message.
-func (l *Polls) Wake(ref engine.GroupRef) {
+func (l *Polls) Wake(ref proto.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, w := range l.groups[ref] {
@@ -265,14 +265,14 @@ func (l *Polls) readyLocked(w *waitQueue) {
 }
 
 // Waits reports whether a group has waiting long polls.
-func (l *Polls) Waits(ref engine.GroupRef) bool {
+func (l *Polls) Waits(ref proto.GroupRef) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.groups[ref]) > 0
 }
 
 // Touch records that the time at which a group's next message becomes deliverable must be read again from the engine.
-func (l *Polls) Touch(ref engine.GroupRef) {
+func (l *Polls) Touch(ref proto.GroupRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, w := range l.groups[ref] {
@@ -316,7 +316,7 @@ func (l *Polls) TakeForPublish(topic string, messages, budget int, woken []*comm
 // TakeForSettle appends to woken the first long poll of each of a group's queues that waits at a limit of messages in flight. It can then
 // lease what an acknowledgement or release frees, in the same entry. It leaves to the wake-up the polls that exceed budget bytes, those that
 // need a liveness check, and those that would create the topic if the entry also deletes it. It returns the remaining budget.
-func (l *Polls) TakeForSettle(eng Engine, topic, group string, now engine.Stamp, budget int, woken []*command.Op) ([]*command.Op, int, error) {
+func (l *Polls) TakeForSettle(eng Engine, topic, group string, now proto.Stamp, budget int, woken []*command.Op) ([]*command.Op, int, error) {
 	l.mu.Lock()
 	l.heads = l.heads[:0]
 	for _, w := range l.topics[topic] {
@@ -420,13 +420,13 @@ func (l *Polls) Resume() {
 
 // Engine is the part of the engine that is needed to decide when a long poll can be served.
 type Engine interface {
-	Park(r *engine.Receive, now engine.Stamp, register func()) (bool, error)
+	Park(r *proto.Receive, now proto.Stamp, register func()) (bool, error)
 	NextDue(topic, group string) (int64, bool)
 	HasTopic(name string) bool
 }
 
 // TakeReady appends to woken the long polls of ready groups that have a deliverable message now.
-func (l *Polls) TakeReady(eng Engine, now engine.Stamp, woken []*command.Op) ([]*command.Op, error) {
+func (l *Polls) TakeReady(eng Engine, now proto.Stamp, woken []*command.Op) ([]*command.Op, error) {
 	var held []*waitQueue
 	for {
 		l.mu.Lock()

@@ -8,18 +8,18 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/testing/testenv"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
 // fakeDues answers when groups are due; nothing is ever deliverable.
-type fakeDues map[engine.GroupRef]int64
+type fakeDues map[proto.GroupRef]int64
 
-func (f fakeDues) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return true, nil }
+func (f fakeDues) Park(*proto.Receive, proto.Stamp, func()) (bool, error) { return true, nil }
 
 func (f fakeDues) NextDue(topic, group string) (int64, bool) {
-	due, ok := f[engine.GroupRef{Topic: topic, Group: group}]
+	due, ok := f[proto.GroupRef{Topic: topic, Group: group}]
 	return due, ok
 }
 
@@ -38,13 +38,13 @@ func TestPollsDueTimes(t *testing.T) {
 	var ops []*command.Op
 	now, woken, left := int64(1), 0, 0
 	for step := range steps {
-		ref := engine.GroupRef{Topic: fmt.Sprint("t", rng.IntN(groups)), Group: "g"}
+		ref := proto.GroupRef{Topic: fmt.Sprint("t", rng.IntN(groups)), Group: "g"}
 		switch rng.IntN(4) {
 		case 0:
 			o := &command.Op{WaitUntil: time.Now().Add(time.Hour)}
-			o.Receive, o.Groups = &engine.Receive{MaxConcurrency: rng.IntN(2)}, []engine.GroupRef{ref}
+			o.Receive, o.Groups = &proto.Receive{MaxConcurrency: rng.IntN(2)}, []proto.GroupRef{ref}
 			if rng.IntN(4) == 0 {
-				o.Groups = append(o.Groups, engine.GroupRef{Topic: ref.Topic, Group: "h"})
+				o.Groups = append(o.Groups, proto.GroupRef{Topic: ref.Topic, Group: "h"})
 			}
 			o.Since = time.Unix(int64(step), 0)
 			if got := l.Add(o); got != Waiting {
@@ -90,7 +90,7 @@ func TestPollsDueTimes(t *testing.T) {
 		}
 		// The batcher asks the engine of those that are ready, which finds nothing.
 		woken += len(l.ready)
-		if woken, err := l.TakeReady(dues, engine.Stamp{Cluster: now}, nil); err != nil || len(woken) > 0 {
+		if woken, err := l.TakeReady(dues, proto.Stamp{Cluster: now}, nil); err != nil || len(woken) > 0 {
 			t.Fatalf("step %d: %d receives ride: %v", step, len(woken), err)
 		}
 	}
@@ -109,7 +109,7 @@ func TestPollsDueTimes(t *testing.T) {
 // bounded is an engine in which so many leases run, and something is deliverable.
 type bounded int
 
-func (b bounded) Park(r *engine.Receive, _ engine.Stamp, _ func()) (bool, error) {
+func (b bounded) Park(r *proto.Receive, _ proto.Stamp, _ func()) (bool, error) {
 	return r.Bound() > 0 && int(b) >= r.Bound(), nil
 }
 
@@ -122,11 +122,11 @@ func TestPollsAsksForEachBound(t *testing.T) {
 	l := NewPolls(func() {})
 	l.Open()
 	var ops []*command.Op
-	for i, cmd := range []engine.Command{
-		&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second, MaxConcurrency: 2},
-		&engine.StreamReadGroup{Group: "g", Consumer: "c", Streams: []engine.StreamPosition{{Key: "t", New: true}}},
-		&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second},
-		&engine.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second, MaxConcurrency: 3},
+	for i, cmd := range []proto.Command{
+		&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second, MaxConcurrency: 2},
+		&proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: []proto.StreamPosition{{Key: "t", New: true}}},
+		&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second},
+		&proto.Receive{Topic: "t", Group: "g", Max: 1, Visibility: time.Second, MaxConcurrency: 3},
 	} {
 		o := &command.Op{Request: command.Request{Bytes: cmd.AppendTo(nil), Since: time.Unix(int64(i), 0)}, WaitUntil: time.Now().Add(time.Hour)}
 		if err := o.Inspect(); err != nil {
@@ -139,7 +139,7 @@ func TestPollsAsksForEachBound(t *testing.T) {
 		ops = append(ops, o)
 	}
 	l.Wake(ops[0].Groups[0])
-	woken, err := l.TakeReady(bounded(2), engine.Stamp{}, nil)
+	woken, err := l.TakeReady(bounded(2), proto.Stamp{}, nil)
 	if err != nil || len(woken) != 3 || slices.Contains(woken, ops[0]) || l.Len() != 1 {
 		t.Fatalf("%d ride and %d stay, %v", len(woken), l.Len(), err)
 	}
@@ -151,15 +151,15 @@ type atLimit struct {
 	group string
 }
 
-func (a atLimit) Park(r *engine.Receive, _ engine.Stamp, _ func()) (bool, error) {
+func (a atLimit) Park(r *proto.Receive, _ proto.Stamp, _ func()) (bool, error) {
 	return r.Park || r.Group != a.group, nil
 }
 
 func TestSettleTakesOnePollThatWaitsAtALimit(t *testing.T) {
 	l := NewPolls(func() {})
 	l.Open()
-	add := func(group string, node engine.NodeID) *command.Op {
-		receive := &engine.Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Second, Park: true, Existing: group != "creating"}
+	add := func(group string, node proto.NodeID) *command.Op {
+		receive := &proto.Receive{Topic: "t", Group: group, Max: 1, Visibility: time.Second, Park: true, Existing: group != "creating"}
 		o := &command.Op{Request: command.Request{Bytes: receive.AppendTo(nil)}, WaitUntil: time.Now().Add(time.Hour), Node: node}
 		if err := o.Inspect(); err != nil || l.Add(o) != Waiting {
 			t.Fatalf("adding a receive: %v", err)
@@ -190,7 +190,7 @@ func TestSettleTakesOnePollThatWaitsAtALimit(t *testing.T) {
 		if c.missing > 0 {
 			budget = len(first.Bytes) - c.missing
 		}
-		got, left, err := l.TakeForSettle(atLimit{group: c.limited}, "t", c.settled, engine.Stamp{}, budget, nil)
+		got, left, err := l.TakeForSettle(atLimit{group: c.limited}, "t", c.settled, proto.Stamp{}, budget, nil)
 		if err != nil || !slices.Equal(got, c.want) || left != budget-len(got)*len(first.Bytes) {
 			t.Errorf("%+v: took %d polls and %d bytes, %v", c, len(got), budget-left, err)
 		}
@@ -206,10 +206,10 @@ func BenchmarkPollsRefresh(b *testing.B) {
 			dues := fakeDues{}
 			var ops []*command.Op
 			for i := range n {
-				ref := engine.GroupRef{Topic: fmt.Sprint("t", i), Group: "g"}
+				ref := proto.GroupRef{Topic: fmt.Sprint("t", i), Group: "g"}
 				dues[ref] = 1 << 40
 				o := &command.Op{WaitUntil: time.Now().Add(time.Hour)}
-				o.Receive, o.Groups = &engine.Receive{}, []engine.GroupRef{ref}
+				o.Receive, o.Groups = &proto.Receive{}, []proto.GroupRef{ref}
 				l.Add(o)
 				ops = append(ops, o)
 			}
@@ -230,7 +230,7 @@ func BenchmarkPollsRefresh(b *testing.B) {
 // alwaysDue is an engine whose group has a deliverable message, and its next one at this time.
 type alwaysDue int64
 
-func (alwaysDue) Park(*engine.Receive, engine.Stamp, func()) (bool, error) { return false, nil }
+func (alwaysDue) Park(*proto.Receive, proto.Stamp, func()) (bool, error) { return false, nil }
 
 func (d alwaysDue) NextDue(string, string) (int64, bool) { return int64(d), true }
 
@@ -238,20 +238,20 @@ func (alwaysDue) HasTopic(string) bool { return true }
 
 // A wake-up that finds a message does not postpone the next one, which would cap a group's delivery rate.
 func TestPollsWakeAgainWithoutBackoff(t *testing.T) {
-	l, ref := NewPolls(func() {}), engine.GroupRef{Topic: "t", Group: "g"}
+	l, ref := NewPolls(func() {}), proto.GroupRef{Topic: "t", Group: "g"}
 	l.Open()
 	defer l.Close()
 	var ops []*command.Op
 	for range 2 * WakeBatch {
 		o := &command.Op{WaitUntil: time.Now().Add(time.Hour)}
-		o.Receive, o.Groups = &engine.Receive{}, []engine.GroupRef{ref}
+		o.Receive, o.Groups = &proto.Receive{}, []proto.GroupRef{ref}
 		l.Add(o)
 		ops = append(ops, o)
 	}
 	for now := int64(1); now <= 2; now++ {
 		l.Touch(ref)
 		l.Refresh(alwaysDue(now), now)
-		if woken, err := l.TakeReady(alwaysDue(now), engine.Stamp{Cluster: now}, nil); err != nil || len(woken) != WakeBatch {
+		if woken, err := l.TakeReady(alwaysDue(now), proto.Stamp{Cluster: now}, nil); err != nil || len(woken) != WakeBatch {
 			t.Errorf("at %d ms: %d long polls woken, %v", now, len(woken), err)
 		}
 	}
@@ -264,8 +264,8 @@ func TestPollsWakeAgainWithoutBackoff(t *testing.T) {
 func TestServedReadLeavesEveryLine(t *testing.T) {
 	l := NewPolls(func() {})
 	l.Open()
-	o := &command.Op{WaitUntil: time.Now().Add(time.Hour), Request: command.Request{Receive: &engine.Receive{},
-		Groups: []engine.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}}
+	o := &command.Op{WaitUntil: time.Now().Add(time.Hour), Request: command.Request{Receive: &proto.Receive{},
+		Groups: []proto.GroupRef{{Topic: "a", Group: "g"}, {Topic: "b", Group: "g"}}}}
 	l.Add(o)
 	defer l.Done(o)
 	if woken, _ := l.TakeForPublish("b", 1, AttachedBytesMax, nil); len(woken) != 1 || l.size != 0 || len(l.groups) != 0 || len(l.topics) != 0 {

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
-// Pops holds the leader's blocking pops (engine.BlockingCall), in one queue per key, ordered by arrival. A pop joins its queues even
+// Pops holds the leader's blocking pops (proto.BlockingCall), in one queue per key, ordered by arrival. A pop joins its queues even
 // if a key has elements, and is proposed only from there. While it waits, nothing is written to the log.
 //
 // Order (R13). A proposed pop keeps its place until its entry is applied, and until then no pop behind it is proposed in a later
@@ -25,7 +25,7 @@ type Pops struct {
 	// Signal wakes the batcher.
 	Signal func()
 	// Length returns how many elements a key has now, or -1 if it holds another type.
-	Length func(engine.PopKey) (int, error)
+	Length func(proto.PopKey) (int, error)
 	// Empty ends a blocking pop with an empty result.
 	Empty func(*command.Op)
 	// Liveness decides whether a pop from another node may be served.
@@ -37,7 +37,7 @@ type Pops struct {
 
 	mu     sync.Mutex
 	opened bool
-	queues map[engine.PopKey]*popQueue
+	queues map[proto.PopKey]*popQueue
 	ready  []*popQueue
 	// paused lists the queues that wait for the end of a ping.
 	paused []*popQueue
@@ -51,7 +51,7 @@ type Pops struct {
 
 // popQueue is the queue of pops that wait for one key, in the order in which they began to wait.
 type popQueue struct {
-	key engine.PopKey
+	key proto.PopKey
 	ops []*command.Op
 	// ready is set if the queue must be checked for pops that can be served. wrongType is set if the key held another type at the last
 	// check.
@@ -191,7 +191,7 @@ func (p *Pops) Wake(names []string) {
 	defer p.mu.Unlock()
 	for _, name := range names {
 		for _, sorted := range [...]bool{false, true} {
-			if queue := p.queues[engine.PopKey{Name: name, Sorted: sorted}]; queue != nil {
+			if queue := p.queues[proto.PopKey{Name: name, Sorted: sorted}]; queue != nil {
 				p.readyLocked(queue)
 				p.Signal()
 			}
@@ -240,7 +240,7 @@ func (p *Pops) Take(woken []*command.Op) ([]*command.Op, error) {
 		woken = p.takeLocked(queue, n, true, woken)
 	}
 	for _, o := range arrived {
-		wrongType := func(key engine.PopKey) bool { return p.queues[key].wrongType }
+		wrongType := func(key proto.PopKey) bool { return p.queues[key].wrongType }
 		if o.Wait.Position != command.InQueue {
 			continue
 		}
@@ -263,7 +263,7 @@ func (p *Pops) Take(woken []*command.Op) ([]*command.Op, error) {
 }
 
 // lengthUnlocking asks the engine for a key's length. It releases p.mu meanwhile, because the engine may be blocked by an apply.
-func (p *Pops) lengthUnlocking(key engine.PopKey) (int, error) {
+func (p *Pops) lengthUnlocking(key proto.PopKey) (int, error) {
 	p.mu.Unlock()
 	defer p.mu.Lock()
 	return p.Length(key)
@@ -300,7 +300,7 @@ func (p *Pops) TakeForPushes(ops, woken []*command.Op) []*command.Op {
 		return woken
 	}
 	for _, o := range ops {
-		engine.Pushes(o.Bytes, func(key engine.PopKey, elements int) {
+		proto.Pushes(o.Bytes, func(key proto.PopKey, elements int) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			if queue := p.queues[key]; queue != nil {
@@ -378,7 +378,7 @@ func (p *Pops) Open() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.opened {
-		p.opened, p.queues = true, map[engine.PopKey]*popQueue{}
+		p.opened, p.queues = true, map[proto.PopKey]*popQueue{}
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -21,7 +21,7 @@ type popsFixture struct {
 func newPopsFixture(t *testing.T) *popsFixture {
 	f := &popsFixture{t: t, lengths: map[string]int{}, arrival: time.Now().Add(time.Hour)}
 	f.Signal = func() {}
-	f.Length = func(key engine.PopKey) (int, error) { return f.lengths[key.Name], nil }
+	f.Length = func(key proto.PopKey) (int, error) { return f.lengths[key.Name], nil }
 	f.Empty = func(o *command.Op) { f.ended = append(f.ended, o) }
 	f.Open()
 	t.Cleanup(func() { f.Close() })
@@ -32,7 +32,7 @@ func (f *popsFixture) arrive(keys ...string) *command.Op {
 	f.arrival = f.arrival.Add(time.Millisecond)
 	o := &command.Op{Request: command.Request{Bytes: []byte("pop"), Since: f.arrival}, WaitUntil: time.Now().Add(time.Hour)}
 	for _, key := range keys {
-		o.PopKeys = append(o.PopKeys, engine.PopKey{Name: key})
+		o.PopKeys = append(o.PopKeys, proto.PopKey{Name: key})
 	}
 	f.Add(o)
 	return o

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -31,7 +31,7 @@ type Fence struct {
 	// held lists the commands held back while a script runs. blocked lists the client sessions that have a pipelined command among those,
 	// which their later commands must not overtake (R12).
 	held    []*command.Op
-	blocked []engine.IntakeID
+	blocked []proto.IntakeID
 	// released counts the commands at the head of the queue that were held back while the last batch of scripts ran. The next batch of
 	// scripts may not hold back writes until these have been proposed, so that they do not starve.
 	released int
@@ -42,7 +42,7 @@ type Fence struct {
 	// exceeded the work budget of one log entry. Those sessions are blocked until the goroutine that runs scripts takes the commands over.
 	halted []*command.Op
 	// haltIndex is the index of the last log entry in which the engine left a command unapplied for exceeding its work budget. resume, if
-	// not 0, is a log index that the next entry carries (engine.Fence.Resume), to unblock the client sessions that were blocked that way up
+	// not 0, is a log index that the next entry carries (proto.Fence.Resume), to unblock the client sessions that were blocked that way up
 	// to that index.
 	haltIndex, resume uint64
 	// effects holds the commands that carry scripts' writes, which go first in the next entry.
@@ -92,20 +92,20 @@ func (f *Fence) Hold(o *command.Op) bool {
 	return true
 }
 
-func (f *Fence) block(session engine.IntakeID) {
+func (f *Fence) block(session proto.IntakeID) {
 	if !slices.Contains(f.blocked, session) {
 		f.blocked = append(f.blocked, session)
 	}
 }
 
-// Mark counts a new entry, and prepends an engine.Fence command to its commands while writes are held back for a script, or if client sessions that the
+// Mark counts a new entry, and prepends an proto.Fence command to its commands while writes are held back for a script, or if client sessions that the
 // engine blocked for exceeding its work budget must be unblocked. It prepends nothing below feature level 4.
 func (f *Fence) Mark(ops []*command.Op, level uint32) []*command.Op {
 	f.gathered++
 	if level < feature.Level4 || !f.up && f.resume == 0 {
 		return ops
 	}
-	mark := command.OwnOp((&engine.Fence{Resume: f.resume}).AppendTo(nil))
+	mark := command.OwnOp((&proto.Fence{Resume: f.resume}).AppendTo(nil))
 	f.resume = 0
 	return slices.Insert(ops, 0, mark)
 }
@@ -155,7 +155,7 @@ func (f *Fence) TakeEffects(ops []*command.Op) (_ []*command.Op, size int) {
 		return ops, 0
 	}
 	for _, o := range f.effects {
-		size += len(o.Bytes) + engine.EntryOverhead
+		size += len(o.Bytes) + proto.EntryOverhead
 	}
 	ops, f.effects, f.awaited = append(ops, f.effects...), nil, f.gathered+1
 	return ops, size

@@ -8,6 +8,7 @@ import (
 
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -17,7 +18,7 @@ import (
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
 )
 
-// Func runs the request of an engine.Script command against a speculation, a private overlay of the applied state, and returns its
+// Func runs the request of an proto.Script command against a speculation, a private overlay of the applied state, and returns its
 // reply. Calls do not overlap.
 type Func func(s *engine.Speculation, request []byte) (reply []byte)
 
@@ -38,11 +39,11 @@ type Env struct {
 	Fence  *Fence
 	Pops   *longpoll.Pops
 	// Refuse, Confirm and BytesMax are those of proposal.Env.
-	Refuse   func(kind engine.Kind, w command.Workload, stores bool, require command.Require) *errs.Error
+	Refuse   func(kind proto.Kind, w command.Workload, stores bool, require command.Require) *errs.Error
 	Confirm  func(done func(error))
 	BytesMax int64
 	// Urge proposes one of the leader's own commands ahead of all others.
-	Urge func(cmd engine.Command, done func(applied bool))
+	Urge func(cmd proto.Command, done func(applied bool))
 	// Wait returns a blocking pop that has found nothing to its queues.
 	Wait func(o *command.Op)
 	// Local reports whether a command comes from this node.
@@ -78,7 +79,7 @@ type Runner struct {
 }
 
 // scriptCall is a queued script request, or a command that the engine left unapplied for exceeding a log entry's work budget
-// (engine.Result.Halted). It receives the outcome of the command that replicates its writes.
+// (proto.Result.Halted). It receives the outcome of the command that replicates its writes.
 type scriptCall struct {
 	s         *Runner
 	o         *command.Op
@@ -259,7 +260,7 @@ func (s *Runner) runBatch(calls []*scriptCall) {
 			continue
 		}
 		c.streams = spec.Streams()
-		reply := (*fn)(spec, engine.ScriptRequest(o.Bytes))
+		reply := (*fn)(spec, proto.ScriptRequest(o.Bytes))
 		if spec.Conflict() {
 			conflicted = c
 			continue
@@ -267,13 +268,13 @@ func (s *Runner) runBatch(calls []*scriptCall) {
 		// A script that wrote nothing, after no script of its batch did, needs no log entry. A retry always does: only the log knows
 		// whether an earlier attempt was applied.
 		if !spec.Wrote() && len(effects) == 0 && !o.Repeat {
-			o.Reply.Stream = &engine.StreamResult{Value: reply}
+			o.Reply.Stream = &proto.StreamResult{Value: reply}
 			reads = append(reads, o)
 			spec.Skip()
 			continue
 		}
 		cmd, stores := spec.Commit(reply)
-		if size += len(cmd) + engine.EntryOverhead; size > command.BytesMax && len(effects) > 0 {
+		if size += len(cmd) + proto.EntryOverhead; size > command.BytesMax && len(effects) > 0 {
 			break
 		}
 		effects = append(effects, c.standIn(cmd, stores))
@@ -313,14 +314,14 @@ func sendBack(calls []*scriptCall) {
 
 // standIn returns the command that carries a script's outcome in the log, in place of the script request and under its sequence number.
 func (c *scriptCall) standIn(cmd []byte, stores bool) *command.Op {
-	o, kind := c.o, engine.Kind(cmd[0])
+	o, kind := c.o, proto.Kind(cmd[0])
 	require := o.Require
 	if require == command.AllZones && !stores {
 		require = command.InSyncZones // a script that adds no data must still work while a zone is down, like pops and deletions
 	}
 	// The command that records a script's result must not be rejected as one that adds data, because the transaction's commit precedes it
 	// and is applied regardless.
-	return &command.Op{Request: command.Request{Bytes: cmd, Kind: kind, Stores: stores && kind != engine.CmdTransaction, Pops: o.Pops, Require: require},
+	return &command.Op{Request: command.Request{Bytes: cmd, Kind: kind, Stores: stores && kind != proto.CmdTransaction, Pops: o.Pops, Require: require},
 		Session: o.Session, Number: o.Number, Lowest: o.Lowest, Repeat: o.Repeat, From: c}
 }
 
@@ -330,7 +331,7 @@ func (c *scriptCall) Finish(standIn *command.Op, out command.Outcome) {
 	case out.Kind != command.Replied || standIn.Disposition() == command.Applied:
 		c.o.Reply = standIn.Reply
 		c.end(out)
-	case standIn.Kind == engine.CmdScriptEffects:
+	case standIn.Kind == proto.CmdScriptEffects:
 		// Run the script again, because keys that it read have changed since. At feature level 4, the transaction does that instead.
 		c.retry()
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -59,13 +60,13 @@ func (s *Runner) watch(stop <-chan struct{}) {
 		case t.epoch != s.env.Fence.OpenEpoch():
 			t.Cancel()
 		case wasBusy:
-			s.env.Urge(&engine.Fence{Busy: true}, nil)
+			s.env.Urge(&proto.Fence{Busy: true}, nil)
 		}
 		wasBusy = t != nil
 	}
 }
 
-// runHalted handles the commands that the engine left unapplied for exceeding a log entry's work budget (engine.Result.Halted). It runs the
+// runHalted handles the commands that the engine left unapplied for exceeding a log entry's work budget (proto.Result.Halted). It runs the
 // leading ones in transactions, with other writes held back, and lets the rest be proposed again.
 func (s *Runner) runHalted(stop <-chan struct{}) bool {
 	fence := s.env.Fence
@@ -188,7 +189,7 @@ func (t *transaction) runCalls(calls []*scriptCall) (rest []*scriptCall, err err
 }
 
 // fitsReply reports whether a script's result is small enough to be sent to its caller directly, instead of being stored in parts first.
-func (s *Runner) fitsReply(o *command.Op, res *engine.Result) bool {
+func (s *Runner) fitsReply(o *command.Op, res *proto.Result) bool {
 	return s.env.Local(o) || len(res.Stream.Value) <= limits.EntryBytesMax
 }
 
@@ -239,7 +240,7 @@ func (t *transaction) commit() error {
 }
 
 // proposeOwn proposes the leader's own commands in one entry, ahead of the commands held back for scripts, and returns their results.
-func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
+func (t *transaction) proposeOwn(cmds [][]byte) ([]proto.Result, error) {
 	ops := make([]*command.Op, len(cmds))
 	for i, cmd := range cmds {
 		ops[i] = command.OwnOp(cmd)
@@ -247,7 +248,7 @@ func (t *transaction) proposeOwn(cmds [][]byte) ([]engine.Result, error) {
 	if err := t.propose(ops, true); err != nil {
 		return nil, err
 	}
-	results := make([]engine.Result, len(ops))
+	results := make([]proto.Result, len(ops))
 	for i, o := range ops {
 		results[i] = o.Reply.Result
 	}
@@ -259,7 +260,7 @@ func (t *transaction) propose(ops []*command.Op, keepFence bool) error {
 	// Append an empty command (Tick) whose completion shows that the log entry was applied. The other commands cannot show that, because
 	// they may go on waiting for other zones' disks.
 	applied := make(chan bool, 1)
-	last := &command.Op{Request: command.OwnRequest(&engine.Tick{}), From: command.OriginFunc(func(_ *command.Op, out command.Outcome) { applied <- out.Kind == command.Replied })}
+	last := &command.Op{Request: command.OwnRequest(&proto.Tick{}), From: command.OriginFunc(func(_ *command.Op, out command.Outcome) { applied <- out.Kind == command.Replied })}
 	t.s.env.Fence.ProposeEffects(append(ops, last), t.epoch, keepFence)
 	select {
 	case ok := <-applied:

@@ -10,7 +10,7 @@ import (
 	"context"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -56,7 +56,7 @@ func Read(ctx context.Context, n *network.Network, cell route.Cell, topic, group
 	if !n.Up(cell) {
 		return seal.Rates{}, network.Unavailable(cell)
 	}
-	a, err := n.Query(ctx, cell, engine.Query{Kind: engine.QuerySeal, Topic: topic, Group: group})
+	a, err := n.Query(ctx, cell, proto.Query{Kind: proto.QuerySeal, Topic: topic, Group: group})
 	if err == nil && a.Seal.Rates != nil {
 		return *a.Seal.Rates, nil
 	}

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/memo"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -27,7 +27,7 @@ func Serve(n *network.Network) { askTokens.HandleInCell(n, (&server{net: n}).ser
 type server struct {
 	net *network.Network
 	// Buckets that the node forgets are rebuilt.
-	buckets memo.Map[engine.GroupRef, bucket]
+	buckets memo.Map[proto.GroupRef, bucket]
 }
 
 type bucket struct {
@@ -42,7 +42,7 @@ type bucket struct {
 type tenure struct{ term, epoch, perDay, burst uint64 }
 
 func (s *server) serve(_ context.Context, q request) (Tokens, error) {
-	g, b := q.Group, s.buckets.Get(engine.GroupRef{Topic: q.Topic, Group: q.Group.Group}, func() *bucket { return new(bucket) })
+	g, b := q.Group, s.buckets.Get(proto.GroupRef{Topic: q.Topic, Group: q.Group.Group}, func() *bucket { return new(bucket) })
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r := s.net.View().Route(g.Topic)
@@ -56,7 +56,7 @@ func (s *server) serve(_ context.Context, q request) (Tokens, error) {
 	if rebuild {
 		used = s.usage(r, g)
 	}
-	a, err := s.net.Node().StaleQuery(engine.Query{Kind: engine.QuerySeal, Topic: g.Topic})
+	a, err := s.net.Node().StaleQuery(proto.Query{Kind: proto.QuerySeal, Topic: g.Topic})
 	if err != nil {
 		return Tokens{}, err
 	}
@@ -91,7 +91,7 @@ func (s *server) usage(r *route.Route, g Group) (sum usage) {
 		if err != nil || rates.Idle < 0 {
 			return usage{}, err
 		}
-		a, err := s.net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: g.Topic, Group: g.Group})
+		a, err := s.net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: g.Topic, Group: g.Group})
 		if err != nil {
 			return usage{}, err
 		}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -193,7 +193,7 @@ func (c *Control) restraints(ctx context.Context, r *route.Route) (keys string, 
 		if p.Settings.DepthMax > 0 {
 			return "", refuse("", "its depthMax would apply to each cell separately; move or spread it yourself")
 		}
-		if i := slices.IndexFunc(p.groups, func(g engine.GroupInfo) bool { return Limited(&g.Settings) }); i >= 0 {
+		if i := slices.IndexFunc(p.groups, func(g proto.GroupInfo) bool { return Limited(&g.Settings) }); i >= 0 {
 			return "", refuse("", "group %s has a concurrency or rate limit, and would need two cells to be up; move or spread it yourself", p.groups[i].Name)
 		}
 	}
@@ -236,7 +236,7 @@ type activity struct {
 var askActivity = network.Subject[bool, []activity]{Name: "activity", Repeatable: true}
 
 func (c *Control) serveActivity(ctx context.Context, byBytes bool) ([]activity, error) {
-	count := func(t *engine.TopicStats) uint64 {
+	count := func(t *proto.TopicStats) uint64 {
 		n := t.Published
 		for i := 0; i < len(t.Groups) && !byBytes; i++ {
 			n += t.Groups[i].Delivered
@@ -257,7 +257,7 @@ func (c *Control) serveActivity(ctx context.Context, byBytes bool) ([]activity, 
 		t := &stats[i]
 		n := float64(count(t) - min(before[t.Name], count(t)))
 		if n > 0 && byBytes {
-			if a, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: t.Name}); err == nil {
+			if a, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: t.Name}); err == nil {
 				n *= float64(a.Topics[0].Bytes) / float64(max(a.Topics[0].Published, 1))
 			}
 		}

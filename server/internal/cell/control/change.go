@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -80,7 +80,7 @@ func (c *Control) Pin(ctx context.Context, topic string, pinned bool) (*route.Ro
 			return nil
 		}
 		if e.Unused() {
-			if _, err := c.net.Query(ctx, route.Root, engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
+			if _, err := c.net.Query(ctx, route.Root, proto.Query{Kind: proto.QueryTopic, Topic: topic}); err != nil {
 				return err
 			}
 		}
@@ -282,7 +282,7 @@ func (e *edit) announce(s survey, added []route.Cell, prepare func(route.Cell) e
 func (e *edit) clear(cell route.Cell) error {
 	p, err := e.c.readPart(e.ctx, cell, e.Topic)
 	if err == nil && p != nil && p.empty() {
-		if err = e.manage(cell, &engine.TopicDelete{Topic: e.Topic}); Missing(err) {
+		if err = e.manage(cell, &proto.TopicDelete{Topic: e.Topic}); Missing(err) {
 			return nil
 		}
 	}
@@ -295,7 +295,7 @@ func (e *edit) copyOverrides(cell route.Cell, p *part) error {
 	if p == nil {
 		return nil
 	}
-	return network.Concurrently(slices.Values(p.groups), copyConcurrency, func(g engine.GroupInfo) error {
+	return network.Concurrently(slices.Values(p.groups), copyConcurrency, func(g proto.GroupInfo) error {
 		if g.Layers == nil {
 			return nil
 		}
@@ -306,7 +306,7 @@ func (e *edit) copyOverrides(cell route.Cell, p *part) error {
 		// Cluster times of two cells are unrelated, so a start time is copied as the remaining delay.
 		s := g.Layers.Override
 		s.StartDelay, s.NotBefore = time.Duration(max(s.NotBefore-state.Now, 0))*time.Millisecond, 0
-		if err := e.manage(cell, &engine.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: &s}); !Missing(err) {
+		if err := e.manage(cell, &proto.GroupOverride{Topic: e.Topic, Group: g.Name, Settings: &s}); !Missing(err) {
 			return err
 		}
 		return nil // the override of a removed route does not create its group

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
@@ -83,9 +83,9 @@ func (e *edit) importParts(parts []*part) error {
 
 // configure applies a management command to the desired state. request ends when its client has been
 // answered, and a destructive command is then given up.
-func (e *edit) configure(request context.Context, command engine.Command, implicit bool) (out manageResponse, err error) {
+func (e *edit) configure(request context.Context, command proto.Command, implicit bool) (out manageResponse, err error) {
 	holders := e.Holders()
-	set, isGroup := command.(*engine.GroupSet)
+	set, isGroup := command.(*proto.GroupSet)
 	unknown := isGroup && e.Desired.Group(set.Group) == nil // a subscription may have created it in some holders
 	exists, silent := e.discover(command)
 	if implicit && exists {
@@ -122,12 +122,12 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 			return out, err
 		}
 	}
-	var created []*engine.GroupSet
+	var created []*proto.GroupSet
 	if implicit { // before the ends are read, which must be after their requests began
 		created = e.waitingGroups(set)
 	}
 	var ends desired.Positions
-	if isGroup && set.Start.Kind == engine.StartEnd {
+	if isGroup && set.Start.Kind == proto.StartEnd {
 		ends, err = e.c.updateEnds(e.ctx, e.Topic, e.Holders())
 	}
 	if err = cmp.Or(err, request.Err()); destructive && err != nil {
@@ -142,7 +142,7 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 	}
 	owed := created
 	if unknown && before.Group(set.Group) != nil {
-		owed = append(slices.Clip(created), &engine.GroupSet{Group: set.Group})
+		owed = append(slices.Clip(created), &proto.GroupSet{Group: set.Group})
 	}
 	e.recordMissed(owed, route.Without(holders, e.c.up(holders)...))
 	if err := e.publish(); destructive && overtaken(err) {
@@ -160,8 +160,8 @@ func (e *edit) configure(request context.Context, command engine.Command, implic
 			return out, errs.New(errs.OutcomeUnknown, "a cell refused the change, and undoing it in the others failed").With(err)
 		}
 		network.Each(route.Without(holders, e.pending...), func(cell route.Cell) (any, error) {
-			return nil, network.Concurrently(slices.Values(created), copyConcurrency, func(set *engine.GroupSet) error {
-				return e.manage(cell, &engine.GroupDelete{Topic: e.Topic, Group: set.Group})
+			return nil, network.Concurrently(slices.Values(created), copyConcurrency, func(set *proto.GroupSet) error {
+				return e.manage(cell, &proto.GroupDelete{Topic: e.Topic, Group: set.Group})
 			})
 		})
 		return out, nil
@@ -188,10 +188,10 @@ func addsExclusion(old, changed *desired.Group) bool {
 
 // waitingGroups returns the other new groups of the topic whose first receives wait at this node, and that
 // start where first does. Versions are written one at a time, so they share one.
-func (e *edit) waitingGroups(first *engine.GroupSet) (sets []*engine.GroupSet) {
+func (e *edit) waitingGroups(first *proto.GroupSet) (sets []*proto.GroupSet) {
 	for request := range e.c.creating.Range {
-		command, _ := engine.DecodeCommand(request.(*manageRequest).Command) // its own request reports an error
-		set, ok := command.(*engine.GroupSet)
+		command, _ := proto.DecodeCommand(request.(*manageRequest).Command) // its own request reports an error
+		set, ok := command.(*proto.GroupSet)
 		if !ok || set.Topic != e.Topic || set.Group == first.Group {
 			continue
 		}
@@ -200,18 +200,18 @@ func (e *edit) waitingGroups(first *engine.GroupSet) (sets []*engine.GroupSet) {
 		}
 	}
 	// One that a subscription has created in some holder must be imported instead.
-	missing, _ := network.Each(sets, func(set *engine.GroupSet) (*engine.GroupSet, error) {
-		_, failures := e.ask(e.c.up(e.Holders()), engine.Query{Kind: engine.QueryGroup, Topic: e.Topic, Group: set.Group})
+	missing, _ := network.Each(sets, func(set *proto.GroupSet) (*proto.GroupSet, error) {
+		_, failures := e.ask(e.c.up(e.Holders()), proto.Query{Kind: proto.QueryGroup, Topic: e.Topic, Group: set.Group})
 		if slices.ContainsFunc(failures, func(err error) bool { return !Missing(err) }) {
 			return nil, nil
 		}
 		return set, nil
 	})
-	return slices.DeleteFunc(missing, func(set *engine.GroupSet) bool { return set == nil })
+	return slices.DeleteFunc(missing, func(set *proto.GroupSet) bool { return set == nil })
 }
 
 // addGroups adds new groups to the next version if they fit, and returns those that it has added.
-func (e *edit) addGroups(sets []*engine.GroupSet, ends desired.Positions) (added []*engine.GroupSet) {
+func (e *edit) addGroups(sets []*proto.GroupSet, ends desired.Positions) (added []*proto.GroupSet) {
 	state := e.Desired.Clone()
 	for _, set := range sets {
 		if state.Group(set.Group) == nil && state.Apply(e.Version+1, set, ends) == errs.OK {
@@ -226,24 +226,24 @@ func (e *edit) addGroups(sets []*engine.GroupSet, ends desired.Positions) (added
 }
 
 // ask runs a query in some cells.
-func (e *edit) ask(cells []route.Cell, q engine.Query) ([]engine.Answer, []error) {
+func (e *edit) ask(cells []route.Cell, q proto.Query) ([]proto.Answer, []error) {
 	ctx, cancel := context.WithTimeout(e.ctx, copyTimeout)
 	defer cancel()
-	return network.Each(cells, func(cell route.Cell) (engine.Answer, error) { return e.c.net.Query(ctx, cell, q) })
+	return network.Each(cells, func(cell route.Cell) (proto.Answer, error) { return e.c.net.Query(ctx, cell, q) })
 }
 
 // discover imports the topic or group of a command from the holders that are up, since a publish or a
 // subscription may have created it. It reports whether the desired state and all of them have the group,
 // and which holders have not answered.
-func (e *edit) discover(command engine.Command) (exists bool, silent []route.Cell) {
-	q := engine.Query{Kind: engine.QueryGroup, Topic: e.Topic}
+func (e *edit) discover(command proto.Command) (exists bool, silent []route.Cell) {
+	q := proto.Query{Kind: proto.QueryGroup, Topic: e.Topic}
 	switch c := command.(type) {
-	case *engine.GroupSet:
+	case *proto.GroupSet:
 		q.Group = c.Group
-	case *engine.GroupDelete:
+	case *proto.GroupDelete:
 		q.Group = c.Group
 	default:
-		if q.Kind = engine.QueryTopic; e.Desired.Exists() {
+		if q.Kind = proto.QueryTopic; e.Desired.Exists() {
 			return false, nil
 		}
 	}
@@ -255,7 +255,7 @@ func (e *edit) discover(command engine.Command) (exists bool, silent []route.Cel
 			silent = route.Without(silent, up[i])
 		}
 		if err == nil || errs.CodeOf(err) == errs.GroupNotFound {
-			e.Desired.Import(e.Version+1, engine.TopicSettings{}, answers[i].Groups)
+			e.Desired.Import(e.Version+1, proto.TopicSettings{}, answers[i].Groups)
 		}
 	}
 	return exists && !slices.ContainsFunc(failures, Missing), silent

@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sync/singleflight"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -190,11 +190,11 @@ func (c *Control) checkUp(cells []route.Cell) error {
 }
 
 // deleteWhere deletes the documents of a table in this cell that satisfy a condition.
-func (c *Control) deleteWhere(ctx context.Context, table string, unwanted func(engine.StoredDocument) bool) error {
+func (c *Control) deleteWhere(ctx context.Context, table string, unwanted func(proto.StoredDocument) bool) error {
 	rows, err := documents.Read(c.node.StaleQuery, table, "")
-	return cmp.Or(err, network.Concurrently(slices.Values(rows), copyConcurrency, func(d engine.StoredDocument) (err error) {
+	return cmp.Or(err, network.Concurrently(slices.Values(rows), copyConcurrency, func(d proto.StoredDocument) (err error) {
 		if unwanted(d) {
-			_, err = c.net.Write(ctx, &engine.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
+			_, err = c.net.Write(ctx, &proto.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
 		}
 		return err
 	}))

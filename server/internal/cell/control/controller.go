@@ -3,8 +3,8 @@ package control
 import (
 	"context"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
@@ -14,7 +14,7 @@ import (
 type controller interface {
 	// Steps of an edit.
 	upgrade(e *edit) error
-	manage(request context.Context, e *edit, command engine.Command, implicit bool) (manageResponse, error)
+	manage(request context.Context, e *edit, command proto.Command, implicit bool) (manageResponse, error)
 	addHolders(e *edit, s survey, added []route.Cell) error
 	forgetHolders(e *edit, lost []route.Cell)
 	release(e *edit)

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -191,7 +191,7 @@ func (e *edit) send(cell route.Cell, op seal.Op, number uint64, inner []byte) er
 }
 
 // manage applies a management command in a cell under the route's version.
-func (e *edit) manage(cell route.Cell, inner engine.Command) error {
+func (e *edit) manage(cell route.Cell, inner proto.Command) error {
 	err := e.send(cell, seal.Manage, e.Version, inner.AppendTo(nil))
 	if errs.CodeOf(err) == errs.KeyChanged {
 		return errOvertaken

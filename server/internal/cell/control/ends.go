@@ -7,7 +7,7 @@ import (
 	"maps"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft/documents"
 	"tercet.dev/tercet/server/internal/cell/desired"
@@ -28,7 +28,7 @@ type ends map[string]position
 
 // A position describes a topic's log in one cell.
 type position struct {
-	Last engine.StreamID `json:"last"`
+	Last proto.StreamID `json:"last"`
 	// Next counts all its messages, and Gone those that have expired or were removed.
 	Next uint64 `json:"next"`
 	Gone uint64 `json:"gone"`
@@ -39,12 +39,12 @@ type position struct {
 func (c *Control) updateEnds(ctx context.Context, topic string, cells []route.Cell) (desired.Positions, error) {
 	v, stored, now, out := c.net.View(), ends{}, ends{}, desired.Positions{}
 	revision, err := c.net.Get(ctx, route.Root, endsTable, topic, &stored)
-	answers, failures := network.EachUp(c.net, cells, func(cell route.Cell) (engine.Answer, error) {
+	answers, failures := network.EachUp(c.net, cells, func(cell route.Cell) (proto.Answer, error) {
 		ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 		defer cancel()
-		a, err := c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})
+		a, err := c.net.Query(ctx, cell, proto.Query{Kind: proto.QueryTopic, Topic: topic})
 		if Missing(err) {
-			return engine.Answer{Topics: make([]engine.TopicInfo, 1)}, nil
+			return proto.Answer{Topics: make([]proto.TopicInfo, 1)}, nil
 		}
 		return a, err
 	})
@@ -73,12 +73,12 @@ func (c *Control) recordEnds(ctx context.Context, v *network.View) error {
 		_, err := c.updateEnds(ctx, r.Topic, route.Without(r.Holders(), route.Root))
 		return err // a cell that is down keeps its ends
 	})
-	return c.deleteWhere(ctx, endsTable, func(d engine.StoredDocument) bool { return c.net.View().Routes[d.Key] == nil })
+	return c.deleteWhere(ctx, endsTable, func(d proto.StoredDocument) bool { return c.net.View().Routes[d.Key] == nil })
 }
 
 // recordMissed records the last known positions of new groups in cells that will create them late, so
 // that what expires until then counts as lost. It reports whether it has added any.
-func (e *edit) recordMissed(created []*engine.GroupSet, cells []route.Cell) (added bool) {
+func (e *edit) recordMissed(created []*proto.GroupSet, cells []route.Cell) (added bool) {
 	var known ends
 	if stored, _ := documents.Read(e.c.node.StaleQuery, endsTable, e.Topic); len(stored) > 0 {
 		_ = json.Unmarshal(stored[0].Value, &known) // without them, the count is still an upper bound
@@ -88,11 +88,11 @@ func (e *edit) recordMissed(created []*engine.GroupSet, cells []route.Cell) (add
 		for _, set := range created {
 			g := *e.Desired.Group(set.Group)
 			// Other starts are fenced, so every holder has just been reached.
-			if _, recorded := g.Owed[cell]; recorded || m == nil || g.Start.Kind != engine.StartBeginning {
+			if _, recorded := g.Owed[cell]; recorded || m == nil || g.Start.Kind != proto.StartBeginning {
 				continue
 			}
 			owed := map[route.Cell]uint64{cell: known[m.ClusterID].Gone}
-			if set.Start.Kind == engine.StartEnd {
+			if set.Start.Kind == proto.StartEnd {
 				owed[cell] = known[m.ClusterID].Next
 			}
 			maps.Copy(owed, g.Owed)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -51,7 +51,7 @@ func (c versioned) free(ctx context.Context, v *network.View) error {
 	}
 	defer c.Distribute(ctx, network.RoutesTable, "")
 	return cmp.Or(failure, network.Concurrently(slices.Values(unused), copyConcurrency, func(e *edit) error {
-		_, err := c.net.Write(ctx, &engine.Document{Table: network.RoutesTable, Key: e.Topic, Delete: true, IfRevision: e.stored.Revision})
+		_, err := c.net.Write(ctx, &proto.Document{Table: network.RoutesTable, Key: e.Topic, Delete: true, IfRevision: e.stored.Revision})
 		return err
 	}))
 }

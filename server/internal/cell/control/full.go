@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -62,7 +62,7 @@ func (c *Control) serveDivert(ctx context.Context, q divertRequest) (*route.Rout
 		}
 		_, err := c.restraints(ctx, r)
 		if err == nil && !r.Managed { // the publish may be the topic's first
-			_, err = c.node.Propose(ctx, raft.Proposal{Command: (&engine.TopicSet{Topic: q.Topic, Create: true}).AppendTo(nil)})
+			_, err = c.node.Propose(ctx, raft.Proposal{Command: (&proto.TopicSet{Topic: q.Topic, Create: true}).AppendTo(nil)})
 		}
 		if len(rest) == 0 {
 			rest = room[:1]

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -84,7 +84,7 @@ func (c *Control) identity(ctx context.Context) (*link.Identity, error) {
 		}
 		seed := make([]byte, ed25519.SeedSize)
 		_, _ = rand.Read(seed) // never fails
-		_, err = c.net.Write(ctx, &engine.Document{Table: network.IdentityTable, Key: network.IdentityKey, Value: seed, IfAbsent: true})
+		_, err = c.net.Write(ctx, &proto.Document{Table: network.IdentityTable, Key: network.IdentityKey, Value: seed, IfAbsent: true})
 		if err != nil && errs.CodeOf(err) != errs.Conflict {
 			return nil, err
 		}
@@ -112,7 +112,7 @@ func (c *Control) NewToken(ctx context.Context) (out wire.CellToken, err error) 
 		}
 		_ = c.loadEverywhere(ctx) // a node that is down loads the tables when it returns
 	}
-	_ = c.deleteWhere(ctx, tokenTable, func(d engine.StoredDocument) bool { // the next token tries again
+	_ = c.deleteWhere(ctx, tokenTable, func(d proto.StoredDocument) bool { // the next token tries again
 		var stored storedToken
 		return json.Unmarshal(d.Value, &stored) != nil || time.Now().After(stored.Expires)
 	})
@@ -158,7 +158,7 @@ type joinRequest struct {
 
 var (
 	// askJoin returns the root's table of cells, with a record for the caller.
-	askJoin     = network.Subject[joinRequest, []engine.StoredDocument]{Name: network.SubjectJoin}
+	askJoin     = network.Subject[joinRequest, []proto.StoredDocument]{Name: network.SubjectJoin}
 	askActivate = network.Subject[bool, *network.Member]{Name: "activate", Repeatable: true}
 )
 
@@ -215,7 +215,7 @@ func (c *Control) Join(ctx context.Context, text string) (*network.Member, error
 }
 
 // register presents the token to the first node of the root that responds.
-func register(ctx context.Context, identity *link.Identity, t token, request joinRequest) ([]engine.StoredDocument, error) {
+func register(ctx context.Context, identity *link.Identity, t token, request joinRequest) ([]proto.StoredDocument, error) {
 	var last error
 	for _, address := range t.Peers {
 		client, err := identity.Dial(ctx, address, link.Key(t.Key))
@@ -233,10 +233,10 @@ func register(ctx context.Context, identity *link.Identity, t token, request joi
 }
 
 // enter stores the root's table of cells, copies the other tables, and asks to be made active.
-func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []engine.StoredDocument) (*network.Member, error) {
+func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []proto.StoredDocument) (*network.Member, error) {
 	// The cell's own record makes it a member, so it is written last.
 	var own network.Member
-	i := slices.IndexFunc(cells, func(d engine.StoredDocument) bool {
+	i := slices.IndexFunc(cells, func(d proto.StoredDocument) bool {
 		own = network.Member{}
 		return json.Unmarshal(d.Value, &own) == nil && bytes.Equal(own.Key, identity.Key[:])
 	})
@@ -246,7 +246,7 @@ func (c *Control) enter(ctx context.Context, identity *link.Identity, cells []en
 	var steps []func(context.Context) error
 	for _, d := range slices.Concat(cells[:i], cells[i+1:], cells[i:i+1]) {
 		steps = append(steps, func(ctx context.Context) error {
-			_, err := c.net.Write(ctx, &engine.Document{Table: network.CellsTable, Key: d.Key, Value: d.Value})
+			_, err := c.net.Write(ctx, &proto.Document{Table: network.CellsTable, Key: d.Key, Value: d.Value})
 			return err
 		})
 	}
@@ -291,12 +291,12 @@ func (c *Control) repeatStep(ctx context.Context, step func(context.Context) err
 
 // checkEmpty refuses a cluster whose data would become unreachable in a cell.
 func (c *Control) checkEmpty(ctx context.Context) error {
-	a, err := c.node.Query(ctx, engine.Query{Kind: engine.QueryTopics, Max: 1000})
+	a, err := c.node.Query(ctx, proto.Query{Kind: proto.QueryTopics, Max: 1000})
 	if err != nil {
 		return err
 	}
 	outboxes := len(a.Topics)
-	topics := slices.DeleteFunc(a.Topics, func(t engine.TopicInfo) bool { return strings.HasPrefix(t.Name, limits.OutboxPrefix) })
+	topics := slices.DeleteFunc(a.Topics, func(t proto.TopicInfo) bool { return strings.HasPrefix(t.Name, limits.OutboxPrefix) })
 	schedule, err := c.scheduled(ctx, "")
 	subscriptions, readErr := c.net.Read(ctx, c.net.View().Self, push.Table, "")
 	var what string
@@ -333,7 +333,7 @@ func (c *Control) useToken(ctx context.Context, secret []byte, by link.Key, fres
 	return nil
 }
 
-func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRequest) ([]engine.StoredDocument, error) {
+func (c *Control) serveJoin(ctx context.Context, caller link.Key, request joinRequest) ([]proto.StoredDocument, error) {
 	if c.net.View().Self != route.Root {
 		return nil, refuse("create the token again", "this is not the first cell")
 	}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -55,7 +55,7 @@ func (c level4) copyTable(ctx context.Context, table, key string) error {
 	return c.store(ctx, table, own, theirs, 0)
 }
 
-func (level4) manage(_ context.Context, e *edit, command engine.Command, implicit bool) (manageResponse, error) {
+func (level4) manage(_ context.Context, e *edit, command proto.Command, implicit bool) (manageResponse, error) {
 	code, err := e.record(command, implicit)
 	return manageResponse{Code: code}, err
 }
@@ -107,31 +107,31 @@ func (level4) upgrade(e *edit) error {
 }
 
 // record adds a command to the route and applies it.
-func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) {
+func (e *edit) record(command proto.Command, implicit bool) (errs.Code, error) {
 	up := e.c.up(e.Holders())
 	if down := route.Without(e.Holders(), up...); len(down) > 0 {
 		if !implicit || len(up) == 0 || len(e.Commands) >= commandsMax {
 			return 0, network.Unavailable(down[0])
 		}
 		// The cell might drop the new group's messages before it has the group.
-		a, err := e.c.net.Query(e.ctx, up[0], engine.Query{Kind: engine.QueryTopic, Topic: e.Topic})
+		a, err := e.c.net.Query(e.ctx, up[0], proto.Query{Kind: proto.QueryTopic, Topic: e.Topic})
 		if err != nil && !Missing(err) || err == nil && a.Topics[0].Settings.DropAcknowledged {
 			return 0, network.Unavailable(down[0])
 		}
 	}
 	var last desired.Positions
-	if set, ok := command.(*engine.GroupSet); ok {
-		found, failures := network.Each(up, func(cell route.Cell) (engine.Answer, error) {
-			return e.c.net.Query(e.ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: e.Topic, Group: set.Group})
+	if set, ok := command.(*proto.GroupSet); ok {
+		found, failures := network.Each(up, func(cell route.Cell) (proto.Answer, error) {
+			return e.c.net.Query(e.ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: e.Topic, Group: set.Group})
 		})
 		if implicit && cmp.Or(failures...) == nil {
 			return errs.OK, nil
 		}
-		var after engine.GroupSettings
+		var after proto.GroupSettings
 		if i := slices.Index(failures, nil); i >= 0 {
 			after = found[i].Groups[0].OwnSettings()
 			if implicit { // a restored cell lacks the group, and must not get it with other settings
-				after.NotBefore, set.Settings, set.Start = 0, &after, engine.Start{}
+				after.NotBefore, set.Settings, set.Start = 0, &after, proto.Start{}
 			}
 		}
 		after = desired.Patched(after, set)
@@ -139,12 +139,12 @@ func (e *edit) record(command engine.Command, implicit bool) (errs.Code, error) 
 			return 0, err
 		}
 		// A cell may apply the command late, so the end becomes a fixed position.
-		if set.Start.Kind == engine.StartEnd {
+		if set.Start.Kind == proto.StartEnd {
 			var err error
 			if last, err = e.c.updateEnds(e.ctx, e.Topic, e.Holders()); err != nil && set.Seek {
 				return 0, notDone(err)
 			}
-			set.Start = engine.Start{}
+			set.Start = proto.Start{}
 		}
 	}
 	if new(desired.Topic).Destructive(command) {
@@ -191,15 +191,15 @@ func (e *edit) dropDestructive() error {
 	waiting := len(e.Commands)
 	e.Commands = slices.DeleteFunc(e.Commands, func(c route.Command) bool {
 		var what string
-		command, _ := engine.DecodeCommand(c.Bytes) // the cell reports a malformed command
+		command, _ := proto.DecodeCommand(c.Bytes) // the cell reports a malformed command
 		switch command := command.(type) {
-		case *engine.Purge:
+		case *proto.Purge:
 			what = "purge"
-		case *engine.TopicDelete:
+		case *proto.TopicDelete:
 			what = "deletion"
-		case *engine.GroupDelete:
+		case *proto.GroupDelete:
 			what = "deletion of group " + command.Group
-		case *engine.GroupSet:
+		case *proto.GroupSet:
 			if command.Seek {
 				what = "seek of group " + command.Group
 			}
@@ -256,13 +256,13 @@ func (e *edit) copySettings(cell route.Cell, p *part) error {
 	if p == nil {
 		return nil
 	}
-	if err := e.manage(cell, &engine.TopicSet{Topic: e.Topic, Create: true, Settings: &p.Settings}); err != nil {
+	if err := e.manage(cell, &proto.TopicSet{Topic: e.Topic, Create: true, Settings: &p.Settings}); err != nil {
 		return err
 	}
-	err := network.Concurrently(slices.Values(p.groups), copyConcurrency, func(g engine.GroupInfo) error {
+	err := network.Concurrently(slices.Values(p.groups), copyConcurrency, func(g proto.GroupInfo) error {
 		own := g.OwnSettings()
 		own.NotBefore = 0
-		return e.manage(cell, &engine.GroupSet{Topic: e.Topic, Group: g.Name, Create: true, Settings: &own})
+		return e.manage(cell, &proto.GroupSet{Topic: e.Topic, Group: g.Name, Create: true, Settings: &own})
 	})
 	if err != nil {
 		return err
@@ -345,8 +345,8 @@ func (e *edit) loseSettings() {
 
 // regainSettings undoes loseSettings once a command has configured or deleted the topic.
 func (e *edit) regainSettings(command []byte, code errs.Code) error {
-	kind := engine.Kind(command[0])
-	if !e.SettingsLost || kind != engine.CmdTopicDelete && (kind != engine.CmdTopicSet || code != errs.OK) {
+	kind := proto.Kind(command[0])
+	if !e.SettingsLost || kind != proto.CmdTopicDelete && (kind != proto.CmdTopicSet || code != errs.OK) {
 		return nil
 	}
 	e.SettingsLost = false

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/raft"
@@ -44,9 +44,9 @@ func (c *Control) Manage(ctx context.Context, topic string, command []byte) (err
 
 // CreateGroup creates a group in every cell of a topic, as its first receive would in a single cluster.
 func (c *Control) CreateGroup(ctx context.Context, topic, group string, latest bool) error {
-	create := engine.GroupSet{Topic: topic, Group: group, Create: true}
+	create := proto.GroupSet{Topic: topic, Group: group, Create: true}
 	if latest {
-		create.Start.Kind = engine.StartEnd
+		create.Start.Kind = proto.StartEnd
 	}
 	command := create.AppendTo(nil)
 	_, err, _ := c.refreshes.Do(string(command), func() (any, error) {
@@ -121,7 +121,7 @@ func (c *Control) serveManage(ctx context.Context, request manageRequest) (out m
 }
 
 func (e *edit) manageTopic(request context.Context, q manageRequest) (out manageResponse, err error) {
-	command, err := engine.DecodeCommand(q.Command)
+	command, err := proto.DecodeCommand(q.Command)
 	if err != nil {
 		return out, errs.Of(errs.BadRequest).With(err)
 	}
@@ -145,9 +145,9 @@ func (e *edit) manageTopic(request context.Context, q manageRequest) (out manage
 	return e.controller.manage(request, e, command, q.Implicit)
 }
 
-func (versioned) manage(request context.Context, e *edit, command engine.Command, implicit bool) (out manageResponse, err error) {
+func (versioned) manage(request context.Context, e *edit, command proto.Command, implicit bool) (out manageResponse, err error) {
 	if out, err = e.configure(request, command, implicit); err == nil && out.Code == errs.OK {
-		if set, ok := command.(*engine.GroupSet); ok && e.Desired.Group(set.Group).GroupSettings().MaxConcurrency > 0 {
+		if set, ok := command.(*proto.GroupSet); ok && e.Desired.Group(set.Group).GroupSettings().MaxConcurrency > 0 {
 			e.markIdle(set.Group)
 		}
 	}
@@ -166,7 +166,7 @@ func (e *edit) markIdle(group string) {
 
 // CheckGroup refuses a command that would make a group deliver by key, from messages whose keys are split between cells. s has the
 // settings that the group would get.
-func (c *Control) CheckGroup(ctx context.Context, r *route.Route, set *engine.GroupSet, s *engine.GroupSettings) error {
+func (c *Control) CheckGroup(ctx context.Context, r *route.Route, set *proto.GroupSet, s *proto.GroupSettings) error {
 	if !r.SplitsKeys() || !ByKey(s) && !set.Seek {
 		return nil
 	}
@@ -183,12 +183,12 @@ func (c *Control) CheckGroup(ctx context.Context, r *route.Route, set *engine.Gr
 	exists, was, older := false, false, r.Unsealed() != nil
 	for _, p := range parts {
 		older = older || p.Delayed > 0
-		if i := slices.IndexFunc(p.groups, func(g engine.GroupInfo) bool { return g.Name == set.Group }); i >= 0 {
+		if i := slices.IndexFunc(p.groups, func(g proto.GroupInfo) bool { return g.Name == set.Group }); i >= 0 {
 			g := &p.groups[i]
 			exists, was, older = true, ByKey(&g.Settings), older || g.Parked > 0 || !set.Seek && p.unfinished(g) > 0
 		}
 	}
-	replays := (set.Seek || !exists) && set.Start.Kind != engine.StartEnd
+	replays := (set.Seek || !exists) && set.Start.Kind != proto.StartEnd
 	if replays && (was || ByKey(s)) || older && !was && ByKey(s) {
 		return refuse("start the group at the end while the topic has no delayed messages, or wait until the earlier messages have expired",
 			"the topic's message keys or debounce keys have moved to other cells, so order and limits per key cannot hold for the messages from before")

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/cell/link"
@@ -142,14 +142,14 @@ func (c *Control) copyStamped(ctx context.Context, table string, later *network.
 
 // store writes the differences between two lists of documents. Deletions come last, so that a table of tokens is never empty in between.
 // It fails with errs.Conflict unless fence is 0 or the revision of the table's stamp.
-func (c *Control) store(ctx context.Context, table string, own, root []engine.StoredDocument, fence uint64) error {
-	left := map[string]engine.StoredDocument{}
+func (c *Control) store(ctx context.Context, table string, own, root []proto.StoredDocument, fence uint64) error {
+	left := map[string]proto.StoredDocument{}
 	for _, d := range own {
 		left[d.Key] = d
 	}
 	var writes errgroup.Group
 	writes.SetLimit(copyConcurrency)
-	write := func(d engine.Document) {
+	write := func(d proto.Document) {
 		command := d.AppendTo(nil)
 		if fence != 0 {
 			command = (&seal.Command{Op: seal.Copy, Topic: table, Number: fence, Inner: command}).Encode()
@@ -159,14 +159,14 @@ func (c *Control) store(ctx context.Context, table string, own, root []engine.St
 	for _, d := range root {
 		old, exists := left[d.Key]
 		if delete(left, d.Key); !exists || !bytes.Equal(old.Value, d.Value) {
-			write(engine.Document{Table: table, Key: d.Key, Value: d.Value, IfRevision: old.Revision, IfAbsent: !exists})
+			write(proto.Document{Table: table, Key: d.Key, Value: d.Value, IfRevision: old.Revision, IfAbsent: !exists})
 		}
 	}
 	if err := writes.Wait(); err != nil || table == network.CellsTable {
 		return err
 	}
 	for _, d := range left {
-		write(engine.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
+		write(proto.Document{Table: table, Key: d.Key, Delete: true, IfRevision: d.Revision})
 	}
 	return writes.Wait()
 }
@@ -221,7 +221,7 @@ func (c *Control) returnRoute(ctx context.Context, r *route.Route, revision uint
 	if err != nil {
 		return err
 	}
-	_, err = c.net.Write(ctx, &engine.Document{Table: network.RoutesTable, Key: r.Topic, Delete: true, IfRevision: revision})
+	_, err = c.net.Write(ctx, &proto.Document{Table: network.RoutesTable, Key: r.Topic, Delete: true, IfRevision: revision})
 	return err
 }
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/census"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -19,24 +19,24 @@ func Missing(err error) bool {
 
 // A part is what one cell has of a topic. It is nil if the cell does not have the topic.
 type part struct {
-	engine.TopicInfo
-	groups []engine.GroupInfo
+	proto.TopicInfo
+	groups []proto.GroupInfo
 	cell   route.Cell
 	// restorable names the groups that a new consumer would give a backlog.
 	restorable map[string]bool
 }
 
 func (c *Control) readPart(ctx context.Context, cell route.Cell, topic string) (*part, error) {
-	a, err := c.net.Query(ctx, cell, engine.Query{Kind: engine.QueryTopic, Topic: topic})
+	a, err := c.net.Query(ctx, cell, proto.Query{Kind: proto.QueryTopic, Topic: topic})
 	var p *part
 	if err == nil {
 		p = &part{TopicInfo: a.Topics[0], cell: cell, restorable: map[string]bool{}}
 	}
 	for after, more := "", err == nil; more; more = err == nil && a.More {
 		// A receive can name any deployment, so the backlog must include all of them.
-		q := engine.Query{Kind: engine.QueryBacklogs, Topic: topic, After: after, Max: 1000}
+		q := proto.Query{Kind: proto.QueryBacklogs, Topic: topic, After: after, Max: 1000}
 		if a, err = c.net.Query(ctx, cell, q); errs.CodeOf(err) == errs.BadRequest { // from release 0.5.0 or earlier
-			q.Kind, q.Deployment = engine.QueryGroups, "*"
+			q.Kind, q.Deployment = proto.QueryGroups, "*"
 			a, err = c.net.Query(ctx, cell, q)
 		}
 		for i, restorable := range a.Restorable {
@@ -62,7 +62,7 @@ func (c *Control) readParts(ctx context.Context, cells []route.Cell, topic strin
 }
 
 // unfinished returns a lower bound on the visible messages that one of the part's groups can still deliver.
-func (p *part) unfinished(g *engine.GroupInfo) uint64 {
+func (p *part) unfinished(g *proto.GroupInfo) uint64 {
 	n := g.Ready + uint64(g.Unsettled)
 	if p.restorable[g.Name] {
 		return max(n, 1)
@@ -74,13 +74,13 @@ func (p *part) unfinished(g *engine.GroupInfo) uint64 {
 // just expired counts as ready until its group has parked it.
 func (p *part) empty() bool {
 	return p == nil || p.Next-p.First-p.Dead+p.Delayed == 0 &&
-		!slices.ContainsFunc(p.groups, func(g engine.GroupInfo) bool { return g.Parked+g.Unsettled > 0 || g.Ready > 0 })
+		!slices.ContainsFunc(p.groups, func(g proto.GroupInfo) bool { return g.Parked+g.Unsettled > 0 || g.Ready > 0 })
 }
 
 // ByKey reports whether a group's guarantees need all messages with the same key in one cell.
-func ByKey(s *engine.GroupSettings) bool {
+func ByKey(s *proto.GroupSettings) bool {
 	return s.Ordered || s.KeyConcurrency > 0 || s.Extra.Get("keyRate").N > 0
 }
 
 // Limited reports whether a group has a limit that must hold over all cells of its topic.
-func Limited(s *engine.GroupSettings) bool { return s.MaxConcurrency > 0 || s.Extra.Get("rate").N > 0 }
+func Limited(s *proto.GroupSettings) bool { return s.MaxConcurrency > 0 || s.Extra.Get("rate").N > 0 }

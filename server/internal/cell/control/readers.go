@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/network"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
@@ -30,15 +30,15 @@ func (c *Control) NoteReader(ctx context.Context, topic string) {
 	if now.Sub(time.UnixMilli(noted.Load())) < readerRefresh {
 		return
 	}
-	a, _ := c.node.StaleQuery(engine.Query{Kind: engine.QuerySeal, Topic: topic}) // without an answer, the read is recorded
+	a, _ := c.node.StaleQuery(proto.Query{Kind: proto.QuerySeal, Topic: topic}) // without an answer, the read is recorded
 	if a.Seal != nil && (a.Seal.Streamed || a.Seal.Epoch != 0) {
 		return // it needs no record, until it is deleted and created again
 	}
-	if _, err := c.node.StaleQuery(engine.Query{Kind: engine.QueryTopic, Topic: topic}); err != nil {
+	if _, err := c.node.StaleQuery(proto.Query{Kind: proto.QueryTopic, Topic: topic}); err != nil {
 		return // the read of its first message records it
 	}
 	value, _ := json.Marshal(now) // plain data
-	if _, err := c.net.Write(ctx, &engine.Document{Table: readersTable, Key: topic, Value: value}); err != nil {
+	if _, err := c.net.Write(ctx, &proto.Document{Table: readersTable, Key: topic, Value: value}); err != nil {
 		now = now.Add(time.Second - readerRefresh) // a read in a second tries again
 	}
 	noted.Store(now.UnixMilli())
@@ -56,7 +56,7 @@ func (c *Control) checkReaders(ctx context.Context, topic string) error {
 
 // expireReaders deletes the records that are older than readerLife.
 func (c *Control) expireReaders(ctx context.Context, _ *network.View) error {
-	return c.deleteWhere(ctx, readersTable, func(d engine.StoredDocument) bool {
+	return c.deleteWhere(ctx, readersTable, func(d proto.StoredDocument) bool {
 		var last time.Time
 		return json.Unmarshal(d.Value, &last) == nil && c.node.WallTime().Sub(last) > readerLife
 	})

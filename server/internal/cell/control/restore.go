@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/cell/link"
@@ -35,8 +35,8 @@ func (c versioned) stampBackup(ctx context.Context, v *network.View) error {
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(takeovers, func(a, b engine.StoredDocument) int { return cmp.Compare(a.Revision, b.Revision) })
-	next := 1 + slices.IndexFunc(takeovers, func(d engine.StoredDocument) bool { return d.Key == former.ClusterID })
+	slices.SortFunc(takeovers, func(a, b proto.StoredDocument) int { return cmp.Compare(a.Revision, b.Revision) })
+	next := 1 + slices.IndexFunc(takeovers, func(d proto.StoredDocument) bool { return d.Key == former.ClusterID })
 	var end uint64
 	if next < len(takeovers) {
 		end, _ = strconv.ParseUint(string(takeovers[next].Value), 10, 64) // with 0, any copy is later
@@ -158,7 +158,7 @@ func (c *Control) mergeCells(ctx context.Context, theirs *network.Copy) error {
 		return err
 	}
 	later := theirs.Supersedes(stamp)
-	err = network.Concurrently(slices.Values(theirs.Documents), copyConcurrency, func(d engine.StoredDocument) error {
+	err = network.Concurrently(slices.Values(theirs.Documents), copyConcurrency, func(d proto.StoredDocument) error {
 		if d.Key == network.InstallationKey {
 			// Freed stays, or the routes from after the backup would count as freed.
 			return mergeDocument(ctx, c, d, func(own *network.Installation, other network.Installation) {
@@ -183,7 +183,7 @@ func (c *Control) mergeCells(ctx context.Context, theirs *network.Copy) error {
 }
 
 // mergeDocument merges a document into the root's table of cells. own is zero if the root lacks it.
-func mergeDocument[T any](ctx context.Context, c *Control, d engine.StoredDocument, merge func(own *T, other T)) error {
+func mergeDocument[T any](ctx context.Context, c *Control, d proto.StoredDocument, merge func(own *T, other T)) error {
 	var own, other T
 	revision, err := c.net.Get(ctx, route.Root, network.CellsTable, d.Key, &own)
 	if err = cmp.Or(err, json.Unmarshal(d.Value, &other)); err != nil {

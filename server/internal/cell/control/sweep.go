@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/internal/cell/bucket"
 	"tercet.dev/tercet/server/internal/cell/network"
@@ -83,7 +83,7 @@ func (e *edit) sweep() error {
 		return err
 	}
 	for _, cell := range dropped {
-		if err := e.manage(cell, &engine.TopicDelete{Topic: e.Topic}); err != nil && !Missing(err) {
+		if err := e.manage(cell, &proto.TopicDelete{Topic: e.Topic}); err != nil && !Missing(err) {
 			return err // an empty topic stays behind, which nothing shows
 		}
 		e.step("dropped")
@@ -93,7 +93,7 @@ func (e *edit) sweep() error {
 
 // rateNeeds reports whether the deliveries of an empty cell still count against a group's rate.
 func (e *edit) rateNeeds(cell route.Cell, p *part) bool {
-	return p != nil && slices.ContainsFunc(p.groups, func(g engine.GroupInfo) bool {
+	return p != nil && slices.ContainsFunc(p.groups, func(g proto.GroupInfo) bool {
 		b := bucket.Group{Topic: e.Topic, Group: g.Name, PerDay: g.Settings.Extra.Get("rate").N, Burst: g.Settings.Extra.Get("burst").N}
 		needs := b.Needs(e.ctx, e.c.net, e.Route, cell)
 		if needs {

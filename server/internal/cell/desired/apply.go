@@ -3,8 +3,8 @@ package desired
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -15,12 +15,12 @@ import (
 const tombstonesMax = 64
 
 // Destructive reports whether a command would lose messages if a cell applied it late.
-func (t *Topic) Destructive(command engine.Command) bool {
+func (t *Topic) Destructive(command proto.Command) bool {
 	switch c := command.(type) {
-	case *engine.TopicSet:
+	case *proto.TopicSet:
 		return false
-	case *engine.GroupSet:
-		return c.Seek || t.Group(c.Group) == nil && (c.Start.Kind == engine.StartTime || c.Start.Kind == engine.StartID)
+	case *proto.GroupSet:
+		return c.Seek || t.Group(c.Group) == nil && (c.Start.Kind == proto.StartTime || c.Start.Kind == proto.StartID)
 	default:
 		return true
 	}
@@ -28,11 +28,11 @@ func (t *Topic) Destructive(command engine.Command) bool {
 
 // Apply changes the state as a management command would change an engine. ends has the known ends of the
 // holders' logs. After a code other than OK, t is unchanged.
-func (t *Topic) Apply(version uint64, command engine.Command, ends Positions) (code errs.Code) {
+func (t *Topic) Apply(version uint64, command proto.Command, ends Positions) (code errs.Code) {
 	switch c := command.(type) {
-	case *engine.TopicSet:
+	case *proto.TopicSet:
 		code = t.setTopic(version, c)
-	case *engine.GroupSet:
+	case *proto.GroupSet:
 		code = t.setGroup(version, c, ends)
 	default:
 		code = t.destroy(version, command)
@@ -43,16 +43,16 @@ func (t *Topic) Apply(version uint64, command engine.Command, ends Positions) (c
 	return code
 }
 
-func (t *Topic) destroy(version uint64, command engine.Command) errs.Code {
+func (t *Topic) destroy(version uint64, command proto.Command) errs.Code {
 	if !t.Exists() {
 		return errs.TopicNotFound
 	}
 	switch c := command.(type) {
-	case *engine.TopicDelete:
+	case *proto.TopicDelete:
 		*t = Topic{Mode: t.Mode, Deleted: version, Released: t.Released, Joined: t.Joined}
-	case *engine.Purge:
+	case *proto.Purge:
 		t.Purged = version
-	case *engine.GroupDelete:
+	case *proto.GroupDelete:
 		i, found := t.find(c.Group)
 		if !found {
 			return errs.GroupNotFound
@@ -65,7 +65,7 @@ func (t *Topic) destroy(version uint64, command engine.Command) errs.Code {
 	return errs.OK
 }
 
-func (t *Topic) setTopic(version uint64, c *engine.TopicSet) errs.Code {
+func (t *Topic) setTopic(version uint64, c *proto.TopicSet) errs.Code {
 	s := t.TopicSettings()
 	if c.Settings != nil {
 		if c.Only == 0 && c.Also == "" {
@@ -85,7 +85,7 @@ func (t *Topic) setTopic(version uint64, c *engine.TopicSet) errs.Code {
 }
 
 // Patched returns a group's own settings after a command.
-func Patched(s engine.GroupSettings, c *engine.GroupSet) engine.GroupSettings {
+func Patched(s proto.GroupSettings, c *proto.GroupSet) proto.GroupSettings {
 	if c.Settings != nil && c.Only == 0 && c.Also == "" {
 		return *c.Settings
 	} else if c.Settings != nil {
@@ -94,7 +94,7 @@ func Patched(s engine.GroupSettings, c *engine.GroupSet) engine.GroupSettings {
 	return s
 }
 
-func (t *Topic) setGroup(version uint64, c *engine.GroupSet, ends Positions) errs.Code {
+func (t *Topic) setGroup(version uint64, c *proto.GroupSet, ends Positions) errs.Code {
 	_, existed := t.find(c.Group)
 	switch {
 	case c.Settings != nil && !settings.ValidGroup(feature.Max, c.Settings, c.Also): // the caller checks the cells' level
@@ -111,14 +111,14 @@ func (t *Topic) setGroup(version uint64, c *engine.GroupSet, ends Positions) err
 	case len(t.Groups) >= limits.GroupsPerTopicMax:
 		return errs.TooManyGroups
 	}
-	t.Import(version, engine.TopicSettings{}, []engine.GroupInfo{{Name: c.Group}})
+	t.Import(version, proto.TopicSettings{}, []proto.GroupInfo{{Name: c.Group}})
 	g := *t.Group(c.Group)
 	if c.Seek {
 		g.Sought = version
 	}
 	if c.Seek || !existed {
-		if g.Start, g.After = c.Start, nil; c.Start.Kind == engine.StartEnd {
-			g.Start, g.After = engine.Start{}, ends
+		if g.Start, g.After = c.Start, nil; c.Start.Kind == proto.StartEnd {
+			g.Start, g.After = proto.Start{}, ends
 		}
 	}
 	old := g.GroupSettings()
@@ -133,7 +133,7 @@ func (t *Topic) setGroup(version uint64, c *engine.GroupSet, ends Positions) err
 
 // Import adds a topic and groups that a cell has, unless they are known. They are those from before the
 // route, or were created by a publish or a subscription.
-func (t *Topic) Import(version uint64, s engine.TopicSettings, groups []engine.GroupInfo) {
+func (t *Topic) Import(version uint64, s proto.TopicSettings, groups []proto.GroupInfo) {
 	if !t.Exists() {
 		t.Version, t.Changed, t.Settings = version, version, settings.AppendTopic(nil, &s)
 	}

@@ -3,7 +3,7 @@ package desired
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
 )
 
@@ -20,7 +20,7 @@ type Share struct {
 const sharesMax, groupSharesMax = 64, 2 * limits.GroupsPerTopicMax
 
 // Retire keeps the counters of a cell that leaves the route, as the share with that ID.
-func (t *Topic) Retire(version, id uint64, topic *engine.TopicInfo, groups []engine.GroupInfo) {
+func (t *Topic) Retire(version, id uint64, topic *proto.TopicInfo, groups []proto.GroupInfo) {
 	t.Import(version, topic.Settings, groups)
 	if t.Published, t.Bytes = t.Published+topic.Published, t.Bytes+topic.Bytes; topic.Published > 0 {
 		t.Shares = append(t.Shares[max(len(t.Shares)+1-sharesMax, 0):], Share{id, topic.Published, topic.Bytes})
@@ -45,22 +45,22 @@ func (t *Topic) Reinstate(id uint64) {
 		t.Shares = slices.Delete(t.Shares, i, i+1)
 	}
 	for _, g := range t.Groups {
-		t.setShares(*g, slices.DeleteFunc(g.shares(), func(s engine.GroupInfo) bool { return s.Incarnation == id }))
+		t.setShares(*g, slices.DeleteFunc(g.shares(), func(s proto.GroupInfo) bool { return s.Incarnation == id }))
 	}
 }
 
-func (g *Group) shares() []engine.GroupInfo {
+func (g *Group) shares() []proto.GroupInfo {
 	raw := g.Shares
 	if raw == nil {
 		raw = g.Retired
 	}
-	a, _ := engine.DecodeAnswer(raw) // it is empty, or setShares wrote it
+	a, _ := proto.DecodeAnswer(raw) // it is empty, or setShares wrote it
 	return a.Groups
 }
 
-func (t *Topic) setShares(g Group, shares []engine.GroupInfo) {
+func (t *Topic) setShares(g Group, shares []proto.GroupInfo) {
 	encode := func(groups ...engine.GroupInfo) []byte {
-		return engine.AppendAnswer(nil, &engine.Answer{Groups: groups})
+		return proto.AppendAnswer(nil, &proto.Answer{Groups: groups})
 	}
 	switch g.Retired, g.Shares = nil, nil; {
 	case len(shares) == 1:
@@ -71,7 +71,7 @@ func (t *Topic) setShares(g Group, shares []engine.GroupInfo) {
 	t.Put(g)
 }
 
-func sum(parts ...engine.GroupInfo) (total engine.GroupInfo) {
+func sum(parts ...engine.GroupInfo) (total proto.GroupInfo) {
 	for i := range parts {
 		AddCounters(&total, &parts[i])
 	}
@@ -79,10 +79,10 @@ func sum(parts ...engine.GroupInfo) (total engine.GroupInfo) {
 }
 
 // AddRetired adds the counters of the cells that have left the route to groups.
-func (t *Topic) AddRetired(groups []engine.GroupInfo) {
+func (t *Topic) AddRetired(groups []proto.GroupInfo) {
 	for i := range groups {
 		if g := t.Group(groups[i].Name); g != nil && g.Retired != nil {
-			if a, _ := engine.DecodeAnswer(g.Retired); len(a.Groups) == 1 { // Retire wrote it
+			if a, _ := proto.DecodeAnswer(g.Retired); len(a.Groups) == 1 { // Retire wrote it
 				AddCounters(&groups[i], &a.Groups[0])
 			}
 		}
@@ -90,7 +90,7 @@ func (t *Topic) AddRetired(groups []engine.GroupInfo) {
 }
 
 // AddCounters adds the cumulative counters of one cell's part of a group to g.
-func AddCounters(g, part *engine.GroupInfo) {
+func AddCounters(g, part *proto.GroupInfo) {
 	g.Delivered, g.Redelivered = g.Delivered+part.Delivered, g.Redelivered+part.Redelivered
 	g.Acknowledged += part.Acknowledged
 	g.Lost, g.LostAt = g.Lost.Plus(part.Lost), max(g.LostAt, part.LostAt)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -16,25 +16,25 @@ import (
 	"tercet.dev/tercet/server/servertest"
 )
 
-func randomCommand(rng *rand.Rand, topic string) engine.Command {
+func randomCommand(rng *rand.Rand, topic string) proto.Command {
 	group := fmt.Sprint("g", rng.IntN(3))
-	set := &engine.GroupSet{Topic: topic, Group: group, Start: engine.Start{Kind: engine.StartKind(rng.IntN(2))}}
+	set := &proto.GroupSet{Topic: topic, Group: group, Start: proto.Start{Kind: proto.StartKind(rng.IntN(2))}}
 	switch n := rng.IntN(20); {
 	case n < 1:
-		return &engine.TopicDelete{Topic: topic}
+		return &proto.TopicDelete{Topic: topic}
 	case n < 3:
-		return &engine.Purge{Topic: topic}
+		return &proto.Purge{Topic: topic}
 	case n < 6:
-		return &engine.GroupDelete{Topic: topic, Group: group}
+		return &proto.GroupDelete{Topic: topic, Group: group}
 	case n < 10:
 		hours := func() time.Duration { return time.Duration(rng.IntN(3)) * time.Hour }
-		return &engine.TopicSet{Topic: topic, Create: n%2 == 0, Settings: &engine.TopicSettings{RetentionDefault: hours(), RetentionMax: hours()},
-			Only: []engine.SettingMask{0, engine.OnlyRetentionDefault, engine.OnlyRetentionMax}[rng.IntN(3)]}
+		return &proto.TopicSet{Topic: topic, Create: n%2 == 0, Settings: &proto.TopicSettings{RetentionDefault: hours(), RetentionMax: hours()},
+			Only: []proto.SettingMask{0, proto.OnlyRetentionDefault, proto.OnlyRetentionMax}[rng.IntN(3)]}
 	case n < 12:
 		set.Seek = true
 	default:
-		set.Create, set.Settings = n > 13, &engine.GroupSettings{MaxConcurrency: rng.IntN(3), Park: n%2 == 0}
-		set.Only = []engine.SettingMask{0, engine.OnlyMaxConcurrency, engine.OnlyPark}[rng.IntN(3)]
+		set.Create, set.Settings = n > 13, &proto.GroupSettings{MaxConcurrency: rng.IntN(3), Park: n%2 == 0}
+		set.Only = []proto.SettingMask{0, proto.OnlyMaxConcurrency, proto.OnlyPark}[rng.IntN(3)]
 	}
 	return set
 }
@@ -50,19 +50,19 @@ func TestLateCellEndsLikeASingleCluster(t *testing.T) {
 		}
 		return reply.Code
 	}
-	describe := func(topic string) (text string, end engine.StreamID) {
-		a, _ := node.Query(t.Context(), engine.Query{Kind: engine.QueryTopic, Topic: topic})
+	describe := func(topic string) (text string, end proto.StreamID) {
+		a, _ := node.Query(t.Context(), proto.Query{Kind: proto.QueryTopic, Topic: topic})
 		for _, info := range a.Topics {
 			text, end = fmt.Sprint(info.Settings, info.Next-info.First), info.Last
 		}
-		a, _ = node.Query(t.Context(), engine.Query{Kind: engine.QueryGroups, Topic: topic, Max: 10})
+		a, _ = node.Query(t.Context(), proto.Query{Kind: proto.QueryGroups, Topic: topic, Max: 10})
 		for _, g := range a.Groups {
 			text += fmt.Sprint("; ", g.Name, g.Settings, g.Ready)
 		}
 		return text, end
 	}
 	publish := func(topic string) errs.Code {
-		return propose((&engine.Publish{Topic: topic, Messages: []engine.NewMessage{{Retention: time.Hour}}}).AppendTo(nil))
+		return propose((&proto.Publish{Topic: topic, Messages: []proto.NewMessage{{Retention: time.Hour}}}).AppendTo(nil))
 	}
 	state := &desired.Topic{Mode: seal.Serving}
 	state.SetHolders(1, []uint16{0})
@@ -82,7 +82,7 @@ func TestLateCellEndsLikeASingleCluster(t *testing.T) {
 			converge()
 			state.Version, state.Mode = state.Version+1, seal.Serving
 		}
-		if set, ok := command.(*engine.GroupSet); ok && set.Start.Kind == engine.StartEnd && !set.Seek {
+		if set, ok := command.(*proto.GroupSet); ok && set.Start.Kind == proto.StartEnd && !set.Seek {
 			converge() // as the read of a position does
 		}
 		_, end := describe("late")

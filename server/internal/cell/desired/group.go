@@ -7,7 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/codec"
@@ -24,11 +24,11 @@ type Group struct {
 	Sought  uint64 `json:"sought,omitempty"`
 	Limited uint64 `json:"limited,omitempty"`
 	// Start is where the group begins in the cells that After does not list. It is never the end.
-	Start engine.Start `json:"start,omitzero"`
-	After Positions    `json:"after,omitempty"`
+	Start proto.Start `json:"start,omitzero"`
+	After Positions   `json:"after,omitempty"`
 	// Owed has seal.Step.Owed for each holder that did not confirm the group's creation.
 	Owed map[uint16]uint64 `json:"owed,omitempty"`
-	// Retired has the counters of the cells that have left the route, as an encoded engine.Answer.
+	// Retired has the counters of the cells that have left the route, as an encoded proto.Answer.
 	Retired []byte `json:"retired,omitempty"`
 	// Shares has the terms of Retired in the same form, if there are several. The Incarnation of each is
 	// its Share.ID, or 0 for a sum.
@@ -46,7 +46,7 @@ func (g *Group) UnmarshalJSON(raw []byte) error {
 }
 
 // GroupSettings decodes Settings.
-func (g *Group) GroupSettings() engine.GroupSettings {
+func (g *Group) GroupSettings() proto.GroupSettings {
 	return settings.ReadGroup(&codec.Reader{Rest: g.Settings})
 }
 

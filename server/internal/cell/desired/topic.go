@@ -9,14 +9,14 @@ import (
 	"maps"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/internal/codec"
 )
 
 // Positions has a stream ID for each of some cells.
-type Positions = map[uint16]engine.StreamID
+type Positions = map[uint16]proto.StreamID
 
 // Topic is the desired state of a topic.
 type Topic struct {
@@ -74,9 +74,9 @@ func (t *Topic) Fenced() bool { return t != nil && t.Mode == seal.Fenced }
 func (t *Topic) Exists() bool { return t.Changed != 0 }
 
 // TopicSettings decodes Settings.
-func (t *Topic) TopicSettings() engine.TopicSettings {
+func (t *Topic) TopicSettings() proto.TopicSettings {
 	if !t.Exists() {
-		return engine.TopicSettings{}
+		return proto.TopicSettings{}
 	}
 	return settings.ReadTopic(&codec.Reader{Rest: t.Settings})
 }
@@ -101,7 +101,7 @@ func (t *Topic) Release(version uint64) {
 
 // Steps returns what a cell must apply if it has reached at least the version from.
 func (t *Topic) Steps(topic string, cell uint16, from uint64) (steps []seal.Step) {
-	add := func(version uint64, destructive bool, c engine.Command) {
+	add := func(version uint64, destructive bool, c proto.Command) {
 		if version > from {
 			steps = append(steps, seal.Step{Version: version, Destructive: destructive, Command: c.AppendTo(nil)})
 		}
@@ -110,23 +110,23 @@ func (t *Topic) Steps(topic string, cell uint16, from uint64) (steps []seal.Step
 	if cell != 0 { // the first cell can have a later topic of that name without a route
 		deleted = max(deleted, t.Released)
 	}
-	add(deleted, true, &engine.TopicDelete{Topic: topic})
-	add(t.Purged, true, &engine.Purge{Topic: topic})
+	add(deleted, true, &proto.TopicDelete{Topic: topic})
+	add(t.Purged, true, &proto.Purge{Topic: topic})
 	for _, g := range t.Tombstones {
-		add(g.Version, true, &engine.GroupDelete{Topic: topic, Group: string(g.Name)})
+		add(g.Version, true, &proto.GroupDelete{Topic: topic, Group: string(g.Name)})
 	}
 	joined, holds := t.Joined[cell]
 	if !holds || !t.Exists() {
 		return steps
 	}
-	add(max(t.Changed, joined), false, &engine.TopicSet{Topic: topic, Create: true, Settings: new(t.TopicSettings())})
+	add(max(t.Changed, joined), false, &proto.TopicSet{Topic: topic, Create: true, Settings: new(t.TopicSettings())})
 	for _, g := range t.Groups {
 		if max(g.Changed, joined) <= from {
 			continue
 		}
-		set := engine.GroupSet{Topic: topic, Group: string(g.Name), Start: g.Start, Seek: true}
+		set := proto.GroupSet{Topic: topic, Group: string(g.Name), Start: g.Start, Seek: true}
 		if id, listed := g.After[cell]; listed {
-			set.Start = engine.Start{Kind: engine.StartID, ID: id}
+			set.Start = proto.Start{Kind: proto.StartID, ID: id}
 		}
 		if g.Sought > joined {
 			add(g.Sought, true, &set)

@@ -15,7 +15,7 @@ import (
 	"fmt"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/raft/documents"
@@ -57,7 +57,7 @@ func (g Group) inQuorum(do func(witness route.Cell) bool) bool {
 	return votes > len(g.Route.Open) || votes == len(g.Route.Open) && home
 }
 
-func (g Group) write(ctx context.Context, witness route.Cell, d engine.Document) (raft.Reply, error) {
+func (g Group) write(ctx context.Context, witness route.Cell, d proto.Document) (raft.Reply, error) {
 	d.Table = table
 	return g.Net.Propose(ctx, witness, raft.Proposal{Command: d.AppendTo(nil), Require: raft.Majority})
 }
@@ -71,7 +71,7 @@ func (g Group) Clear(ctx context.Context, cell route.Cell) bool {
 		}
 		marks, err := g.Net.Read(ctx, witness, table, g.key(cell))
 		if len(marks) > 0 {
-			_, err = g.write(ctx, witness, engine.Document{Key: marks[0].Key, Delete: true})
+			_, err = g.write(ctx, witness, proto.Document{Key: marks[0].Key, Delete: true})
 		}
 		return err == nil
 	})
@@ -94,7 +94,7 @@ func (g Group) finished(ctx context.Context, cell route.Cell) bool {
 	if !g.Net.Up(cell) {
 		return false
 	}
-	a, err := g.Net.Query(ctx, cell, engine.Query{Kind: engine.QueryGroup, Topic: g.Route.Topic, Group: g.Name})
+	a, err := g.Net.Query(ctx, cell, proto.Query{Kind: proto.QueryGroup, Topic: g.Route.Topic, Group: g.Name})
 	return err == nil && a.Groups[0].Inflight == 0 && a.Groups[0].Ready == 0
 }
 
@@ -108,14 +108,14 @@ func (g Group) Mark(ctx context.Context, cell route.Cell) {
 }
 
 func (g Group) markAt(ctx context.Context, witness, cell route.Cell) error {
-	mark := engine.Document{Key: g.key(cell), Value: []byte{1}}
+	mark := proto.Document{Key: g.key(cell), Value: []byte{1}}
 	switch marks, err := g.Net.Read(ctx, witness, table, mark.Key); {
 	case err != nil || len(marks) > 0 && len(marks[0].Value) > 0:
 		return err
 	case len(marks) > 0:
 		mark.IfRevision = marks[0].Revision
 	default:
-		reply, err := g.write(ctx, witness, engine.Document{Key: mark.Key, IfAbsent: true})
+		reply, err := g.write(ctx, witness, proto.Document{Key: mark.Key, IfAbsent: true})
 		if mark.IfRevision = reply.Revision; err != nil || reply.Code != errs.OK {
 			return err
 		}
@@ -133,7 +133,7 @@ func Sweep(ctx context.Context, n *network.Network) error {
 	if err != nil {
 		return err
 	}
-	v, unwanted := n.View(), map[string]engine.StoredDocument{}
+	v, unwanted := n.View(), map[string]proto.StoredDocument{}
 	for _, d := range marks {
 		unwanted[d.Key] = d
 	}
@@ -156,7 +156,7 @@ func Sweep(ctx context.Context, n *network.Network) error {
 		}
 	}
 	for key, d := range unwanted {
-		if _, err := n.Write(ctx, &engine.Document{Table: table, Key: key, Delete: true, IfRevision: d.Revision}); err != nil {
+		if _, err := n.Write(ctx, &proto.Document{Table: table, Key: key, Delete: true, IfRevision: d.Revision}); err != nil {
 			return err
 		}
 	}

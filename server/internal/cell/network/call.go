@@ -7,7 +7,7 @@ import (
 	"errors"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -126,37 +126,37 @@ func (n *Network) forward(ctx context.Context, cell route.Cell, p raft.Proposal,
 	}
 	r := codec.Reader{Rest: raw}
 	reply.Index, reply.Term, reply.Zones = r.Uvarint(), r.Uvarint(), int(r.UpTo(1<<16))
-	reply.Result, err = engine.DecodeResult(r.Rest)
+	reply.Result, err = proto.DecodeResult(r.Rest)
 	qualifyResult(cell, &reply.Result)
 	return reply, err
 }
 
 // Query reads a cell's state linearizably. IDs and offsets are treated as in Propose.
-func (n *Network) Query(ctx context.Context, cell route.Cell, q engine.Query) (engine.Answer, error) {
+func (n *Network) Query(ctx context.Context, cell route.Cell, q proto.Query) (proto.Answer, error) {
 	return n.QueryAs(ctx, cell, q, false)
 }
 
 // QueryAs is Query. With stale it reads one node's applied state, which needs no quorum.
-func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q engine.Query, stale bool) (a engine.Answer, err error) {
+func (n *Network) QueryAs(ctx context.Context, cell route.Cell, q proto.Query, stale bool) (a proto.Answer, err error) {
 	if cell == n.View().Self {
 		a, err = n.queryHere(ctx, q, stale)
 	} else {
 		var raw []byte
-		raw, err = n.call(ctx, cell, nil, false, methodQuery, engine.AppendQuery(codec.AppendBool(nil, stale), &q))
+		raw, err = n.call(ctx, cell, nil, false, methodQuery, proto.AppendQuery(codec.AppendBool(nil, stale), &q))
 		if err == nil {
-			a, err = engine.DecodeAnswerTo(&q, raw)
+			a, err = proto.DecodeAnswerTo(&q, raw)
 		}
 	}
 	QualifyAnswer(cell, q.Kind, &a)
 	return a, err
 }
 
-func (n *Network) queryHere(ctx context.Context, q engine.Query, stale bool) (engine.Answer, error) {
+func (n *Network) queryHere(ctx context.Context, q proto.Query, stale bool) (proto.Answer, error) {
 	if stale {
 		return n.node.StaleQuery(q)
 	}
 	if err := n.Converge(ctx, n.View().Route(q.Topic)); err != nil {
-		return engine.Answer{}, err
+		return proto.Answer{}, err
 	}
 	return n.node.Query(ctx, q)
 }
@@ -172,7 +172,7 @@ func (n *Network) Origins(ctx context.Context, cell route.Cell, topic string, or
 }
 
 func (n *Network) sealState(ctx context.Context, cell route.Cell, topic string, r seal.Request) (seal.State, error) {
-	a, err := n.Query(ctx, cell, engine.Query{Kind: engine.QuerySeal, Topic: topic, Seal: &r})
+	a, err := n.Query(ctx, cell, proto.Query{Kind: proto.QuerySeal, Topic: topic, Seal: &r})
 	if err != nil {
 		return seal.State{}, err
 	}
@@ -185,7 +185,7 @@ func (n *Network) sealState(ctx context.Context, cell route.Cell, topic string, 
 type handler func(ctx context.Context, caller link.Key, request []byte) ([]byte, error)
 
 // A Subject names a kind of request between nodes, with the types of its request and response. They travel
-// as JSON, except for []byte and engine.Answer.
+// as JSON, except for []byte and proto.Answer.
 type Subject[In, Out any] struct {
 	Name string
 	// Repeatable is set if the request may be sent again after a connection is lost.
@@ -257,8 +257,8 @@ func encode(value any) []byte {
 	switch v := value.(type) {
 	case []byte:
 		return v
-	case engine.Answer:
-		return engine.AppendAnswer(nil, &v)
+	case proto.Answer:
+		return proto.AppendAnswer(nil, &v)
 	}
 	raw, _ := json.Marshal(value) // subjects and documents are plain data
 	return raw
@@ -271,8 +271,8 @@ func decode[T any](raw []byte, err error) (value T, _ error) {
 	switch v := any(&value).(type) {
 	case *[]byte:
 		*v = raw
-	case *engine.Answer:
-		*v, err = engine.DecodeAnswer(raw)
+	case *proto.Answer:
+		*v, err = proto.DecodeAnswer(raw)
 	default:
 		err = json.Unmarshal(raw, v)
 	}

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -136,7 +136,7 @@ func (n *Network) serveRoute(ctx context.Context, r *route.Route) (errs.Code, er
 	if err := n.Converge(ctx, r); err != nil || !r.Holds(n.View().Self) {
 		return 0, err
 	}
-	s, _, err := sealRecord(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, r.Topic)
+	s, _, err := sealRecord(func(q proto.Query) (proto.Answer, error) { return n.node.Query(ctx, q) }, r.Topic)
 	if s.Number != r.Version {
 		return errs.OK, err
 	}
@@ -163,7 +163,7 @@ func (n *Network) ProposeBy(ctx context.Context, r *route.Route, cell route.Cell
 		reply, err = n.forward(ctx, cell, p, r)
 	}
 	if code := errs.CodeOf(err); code == errBehind || code == errs.Moved {
-		return raft.Reply{Result: engine.Result{Code: errs.Moved}}, nil
+		return raft.Reply{Result: proto.Result{Code: errs.Moved}}, nil
 	}
 	return reply, err
 }

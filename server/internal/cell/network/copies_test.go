@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
@@ -23,7 +23,7 @@ type tokenNode struct {
 func tokensAt(index uint64, names ...string) *Copy {
 	c := &Copy{Stamp: Stamp{"root", index, index, 1}}
 	for _, name := range names {
-		c.Documents = append(c.Documents, engine.StoredDocument{Key: name})
+		c.Documents = append(c.Documents, proto.StoredDocument{Key: name})
 	}
 	return c
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/cell/route"
@@ -72,7 +72,7 @@ func (n *Network) retire(cause error) {
 // recordRetirement waits until the cell is retired, and then stores that.
 func (n *Network) recordRetirement(ctx context.Context) {
 	for retry := n.Await(ctx, Retired); retry; retry = syncutil.Sleep(ctx, retryEvery) {
-		if _, err := n.Write(ctx, &engine.Document{Table: IdentityTable, Key: retiredKey, Value: []byte(n.View().clusterID)}); err == nil {
+		if _, err := n.Write(ctx, &proto.Document{Table: IdentityTable, Key: retiredKey, Value: []byte(n.View().clusterID)}); err == nil {
 			n.log.Info("retirement recorded")
 			return
 		}

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/internal/syncutil"
@@ -177,12 +177,12 @@ func (n *Network) Serve(ctx context.Context, conn net.Conn) {
 
 // Put stores a value as JSON in this cell, if the document is at that revision, which is 0 for a new one. It returns the new revision.
 func (n *Network) Put(ctx context.Context, table, key string, value any, revision uint64) (uint64, error) {
-	reply, err := n.Write(ctx, &engine.Document{Table: table, Key: key, Value: encode(value), IfRevision: revision, IfAbsent: revision == 0})
+	reply, err := n.Write(ctx, &proto.Document{Table: table, Key: key, Value: encode(value), IfRevision: revision, IfAbsent: revision == 0})
 	return reply.Revision, err
 }
 
 // Write applies a command in this cell, and returns a result code other than OK as an error.
-func (n *Network) Write(ctx context.Context, d *engine.Document) (raft.Reply, error) {
+func (n *Network) Write(ctx context.Context, d *proto.Document) (raft.Reply, error) {
 	return n.Apply(ctx, n.View().Self, d.AppendTo(nil))
 }
 
@@ -196,7 +196,7 @@ func (n *Network) Apply(ctx context.Context, cell route.Cell, command []byte) (r
 }
 
 // Read returns the documents of a cell's table, or the one with the key, linearizably.
-func (n *Network) Read(ctx context.Context, cell route.Cell, table, key string) ([]engine.StoredDocument, error) {
+func (n *Network) Read(ctx context.Context, cell route.Cell, table, key string) ([]proto.StoredDocument, error) {
 	return documents.Read(n.Reader(ctx, cell), table, key)
 }
 

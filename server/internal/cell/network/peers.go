@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/syncutil"
@@ -264,8 +264,8 @@ func (n *Network) catchUp(ctx context.Context, m *Member, s *Status, client *lin
 		n.peers.advance(m.ClusterID, s.RoutesIndex)
 		return nil
 	}
-	return n.pullRoutes(m, s.RoutesIndex, func(q engine.Query) (engine.Answer, error) {
-		return decode[engine.Answer](decodeReply(client.Call(ctx, nil, methodQuery, engine.AppendQuery(codec.AppendBool(nil, true), &q))))
+	return n.pullRoutes(m, s.RoutesIndex, func(q proto.Query) (proto.Answer, error) {
+		return decode[proto.Answer](decodeReply(client.Call(ctx, nil, methodQuery, proto.AppendQuery(codec.AppendBool(nil, true), &q))))
 	})
 }
 

@@ -3,20 +3,20 @@ package network
 import (
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
 
 // Every engine is shard 0, so a cluster can become a cell without changing what it has stored. The functions here put the cell's number
 // into the IDs, receipts, offsets and upload IDs that leave a cell, and take it out of those that enter one.
 
-func qualifyResult(cell route.Cell, r *engine.Result) {
+func qualifyResult(cell route.Cell, r *proto.Result) {
 	if cell == route.Root {
 		return
 	}
 	r.Published.Shard = cell
 	r.Deliveries = qualifyDeliveries(cell, r.Deliveries)
-	if r.Original != (engine.MessageID{}) {
+	if r.Original != (proto.MessageID{}) {
 		r.Original.Shard = cell
 	}
 	if r.Upload != 0 {
@@ -28,7 +28,7 @@ func qualifyResult(cell route.Cell, r *engine.Result) {
 }
 
 // qualifyDeliveries returns a copy, because a client session may share the slice.
-func qualifyDeliveries(cell route.Cell, ds []engine.Delivery) []engine.Delivery {
+func qualifyDeliveries(cell route.Cell, ds []proto.Delivery) []proto.Delivery {
 	ds = slices.Clone(ds)
 	for i := range ds {
 		QualifyDelivery(cell, &ds[i])
@@ -37,12 +37,12 @@ func qualifyDeliveries(cell route.Cell, ds []engine.Delivery) []engine.Delivery 
 }
 
 // QualifyDelivery puts a cell's number into a delivery.
-func QualifyDelivery(cell route.Cell, d *engine.Delivery) {
+func QualifyDelivery(cell route.Cell, d *proto.Delivery) {
 	d.ID.Shard, d.Receipt.Shard, d.Receipt.Offset = cell, cell, route.Qualify(cell, d.Receipt.Offset)
 }
 
 // QualifyAnswer puts a cell's number into the answer to a query of that kind.
-func QualifyAnswer(cell route.Cell, kind engine.QueryKind, a *engine.Answer) {
+func QualifyAnswer(cell route.Cell, kind proto.QueryKind, a *proto.Answer) {
 	if cell == route.Root {
 		return
 	}
@@ -55,26 +55,26 @@ func QualifyAnswer(cell route.Cell, kind engine.QueryKind, a *engine.Answer) {
 	}
 	if a.Story != nil {
 		QualifyDelivery(cell, &a.Story.Message)
-		if a.Story.State == engine.StateReplaced {
+		if a.Story.State == proto.StateReplaced {
 			a.Story.ReplacedBy.Shard = cell
 		}
 	}
 	if a.Refusal != nil {
 		qualifyResult(cell, a.Refusal)
 	}
-	if a.Next != 0 && (kind == engine.QueryBrowse || kind == engine.QueryParked || kind == engine.QueryDelayedOf || kind == engine.QueryOverlap) {
+	if a.Next != 0 && (kind == proto.QueryBrowse || kind == proto.QueryParked || kind == proto.QueryDelayedOf || kind == proto.QueryOverlap) {
 		a.Next = route.Qualify(cell, a.Next)
 	}
 }
 
 // LocalID returns a message ID as its cell's engine knows it.
-func LocalID(id engine.MessageID) engine.MessageID {
+func LocalID(id proto.MessageID) proto.MessageID {
 	id.Shard = 0
 	return id
 }
 
 // LocalReceipt returns a receipt as its cell's engine knows it.
-func LocalReceipt(r engine.Receipt) engine.Receipt {
+func LocalReceipt(r proto.Receipt) proto.Receipt {
 	_, r.Offset = route.Split(r.Offset)
 	r.Shard = 0
 	return r

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
 	"tercet.dev/tercet/server/internal/cell/route"
 )
@@ -127,7 +127,7 @@ func (n *Network) pullRoutes(m *Member, index uint64, query reader) error {
 	if index <= from {
 		return nil
 	}
-	changed, _, err := n.readRoutes(func(q engine.Query) (engine.Answer, error) {
+	changed, _, err := n.readRoutes(func(q proto.Query) (proto.Answer, error) {
 		if q.Table == RoutesTable {
 			q.From = from
 		}

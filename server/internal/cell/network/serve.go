@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
@@ -83,15 +83,15 @@ func (n *Network) dispatch(ctx context.Context, from *caller, request link.Reque
 		}
 		reply, err := n.node.Propose(ctx, p)
 		out = binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(out, reply.Index), reply.Term), uint64(reply.Zones))
-		return engine.AppendResult(out, &reply.Result), err
+		return proto.AppendResult(out, &reply.Result), err
 	case methodQuery:
 		stale := r.Bool()
-		q, err := engine.DecodeQuery(r.Rest)
+		q, err := proto.DecodeQuery(r.Rest)
 		if err != nil {
 			return nil, errs.Of(errs.BadRequest).With(err)
 		}
 		a, err := n.queryHere(ctx, q, stale)
-		return engine.AppendAnswer(out, &a), err
+		return proto.AppendAnswer(out, &a), err
 	case methodAsk:
 		if handle := n.handlers[subject]; handle != nil {
 			response, err := handle(ctx, from.key, r.Rest)

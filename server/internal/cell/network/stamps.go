@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/documents"
@@ -33,7 +33,7 @@ type Stamp struct {
 // A Copy is a table as one node has it.
 type Copy struct {
 	Stamp     Stamp
-	Documents []engine.StoredDocument
+	Documents []proto.StoredDocument
 }
 
 // Supersedes reports whether the copy may replace one with the stamp old.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tercet.dev/tercet/engine"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/documents"
@@ -32,8 +32,8 @@ type Stored struct {
 type reader = documents.Query
 
 // Reader returns Query for one cell.
-func (n *Network) Reader(ctx context.Context, cell route.Cell) func(engine.Query) (engine.Answer, error) {
-	return func(q engine.Query) (engine.Answer, error) { return n.Query(ctx, cell, q) }
+func (n *Network) Reader(ctx context.Context, cell route.Cell) func(proto.Query) (proto.Answer, error) {
+	return func(q proto.Query) (proto.Answer, error) { return n.Query(ctx, cell, q) }
 }
 
 // ReadRoutes reads a cell's route of a topic, or with "" all its routes, linearizably.
@@ -74,7 +74,7 @@ func (n *Network) readRoutes(query reader, topic string, newest bool) ([]Stored,
 	return slices.DeleteFunc(routes, func(r Stored) bool { return r.Revision == 0 }), digest(rows), err
 }
 
-func (r *Stored) decode(d engine.StoredDocument, groups ...engine.StoredDocument) error {
+func (r *Stored) decode(d proto.StoredDocument, groups ...engine.StoredDocument) error {
 	*r = Stored{new(route.Route), d.Revision, xxhash.Sum64(d.Value)}
 	err := json.Unmarshal(d.Value, r.Route)
 	for i := 0; i < len(groups) && err == nil; i++ {
@@ -88,7 +88,7 @@ func (r *Stored) decode(d engine.StoredDocument, groups ...engine.StoredDocument
 // revision becomes 0 if the route has been deleted.
 func (r *Stored) readGroups(query reader, base *route.Route) error {
 	for _, base := range []*route.Route{base, route.Default} {
-		a, err := query(engine.Query{Kind: engine.QueryDocuments, Table: seal.GroupsTable, Key: r.Topic, From: base.Version})
+		a, err := query(proto.Query{Kind: proto.QueryDocuments, Table: seal.GroupsTable, Key: r.Topic, From: base.Version})
 		if r.Revision = 0; len(a.Documents) == 0 {
 			return err
 		}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/feature"
+	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/proto/seal"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/raft/documents"
@@ -175,7 +175,7 @@ func (n *Network) Await(ctx context.Context, set Standing) bool {
 
 // Load brings the view of the cells and routes up to date with this cell's log.
 func (n *Network) Load(ctx context.Context) error {
-	return n.reload(func(q engine.Query) (engine.Answer, error) { return n.node.Query(ctx, q) }, true)
+	return n.reload(func(q proto.Query) (proto.Answer, error) { return n.node.Query(ctx, q) }, true)
 }
 
 // followClusterID derives the cell's membership again if the node has learned its cluster ID since the view was made. A node that joins,
@@ -204,7 +204,7 @@ func (n *Network) update(change func(*View) bool) {
 
 // reload reads the cells and routes into the view. current says that query is linearizable.
 func (n *Network) reload(query reader, current bool) error {
-	var identity []engine.StoredDocument
+	var identity []proto.StoredDocument
 	rows, err := documents.Read(query, CellsTable, "")
 	if err == nil && len(rows) > 0 {
 		identity, err = documents.Read(query, IdentityTable, "")
@@ -222,7 +222,7 @@ func (n *Network) reload(query reader, current bool) error {
 	return n.loadRoutes(query)
 }
 
-func digest(documents []engine.StoredDocument) uint64 {
+func digest(documents []proto.StoredDocument) uint64 {
 	h := xxhash.New()
 	for _, d := range documents {
 		_, _ = h.Write(codec.AppendBytes(codec.AppendBytes(nil, d.Key), d.Value))
@@ -231,7 +231,7 @@ func digest(documents []engine.StoredDocument) uint64 {
 }
 
 // setCells derives the cell's membership from its tables. The caller holds viewMu.
-func (n *Network) setCells(v *View, documents, identity []engine.StoredDocument) (err error) {
+func (n *Network) setCells(v *View, documents, identity []proto.StoredDocument) (err error) {
 	var newest uint64
 	for _, d := range documents {
 		newest = max(newest, d.Revision)
