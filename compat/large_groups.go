@@ -5,7 +5,6 @@ import (
 
 	"tercet.dev/tercet/compat/internal/conn/staging"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft"
@@ -17,12 +16,11 @@ func (c *conn) waitsAlone(cmd proto.Command) bool {
 	if cmd == nil || !cmd.Kind().Is(trait.Waits) || c.r.Buffered() > 0 || c.replies.InFlight() {
 		return false
 	}
-	source, ok := c.s.keys.(large.Source)
-	if !ok {
+	if c.s.keys == nil {
 		return false
 	}
 	use, _ := proto.UseOf(cmd)
-	return use.Traits.Has(trait.Waits) && use.AnyTopic(source.LargeTopics().Contains)
+	return use.Traits.Has(trait.Waits) && use.AnyTopic(c.s.keys.LargeTopics().Contains)
 }
 
 // nextAfterSteps is wait.next for XREADGROUP, which a leader keeps beyond its timeout while its group has steps left.

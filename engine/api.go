@@ -4,8 +4,10 @@ import (
 	"tercet.dev/tercet/engine/internal/checkpoint"
 	"tercet.dev/tercet/engine/internal/commands/apply"
 	"tercet.dev/tercet/engine/internal/commands/keys"
+	"tercet.dev/tercet/engine/internal/groups/group"
 	"tercet.dev/tercet/engine/internal/groups/waiter"
 	"tercet.dev/tercet/engine/proto"
+	"tercet.dev/tercet/engine/settings"
 )
 
 // Poppable returns how many elements a key has at a cluster time, or -1 if it holds another type.
@@ -47,17 +49,6 @@ func (e *Engine) Level() uint32 { return e.shard.Store.CurrentLevel() }
 // Durable returns the log position of the last durable checkpoint, or the zero Meta if there is none.
 func (e *Engine) Durable() proto.Meta { return e.shard.Store.DurableMeta() }
 
-// Export copies the durable checkpoint, making one first if there is none. Close deletes the copy. Only one export exists at a time: a
-// previous one that was left open is deleted, so that leaked exports cannot fill the disk.
-func (e *Engine) Export() (*Export, error) {
-	return checkpoint.ExportTo(e.shard, e.shard.Store.ExportDir(), false)
-}
-
-// ExportBackup makes a new checkpoint and exports it. The result can be open at the same time as one from Export.
-func (e *Engine) ExportBackup() (*Export, error) {
-	return checkpoint.ExportTo(e.shard, e.shard.Store.BackupDir(), true)
-}
-
 // StateHash returns the applied index and a hash that must be equal on all replicas at that index. It covers the entries applied so far and
 // the state in memory. It reads a chunk of unacknowledged messages from disk only if a lease or message in it has expired since its
 // eviction.
@@ -68,10 +59,6 @@ func (e *Engine) StateHash() (index uint64, hash uint64) { return checkpoint.Sta
 func (e *Engine) FullHash() (index uint64, hash uint64, err error) {
 	return checkpoint.FullHash(e.shard)
 }
-
-// BeginInstall creates an empty new store directory (a generation) to receive a snapshot. Only one install runs at a time: the remains of
-// an earlier one are removed.
-func (e *Engine) BeginInstall() (*Install, error) { return checkpoint.BeginInstall(e.shard) }
 
 // Load reads the payloads of deliveries returned by Apply or Query. It is safe for concurrent use. Bodies may point into the engine's
 // caches and must not be modified. A message that was deleted in the meantime is marked Gone; Load still loads the others and then returns
@@ -137,4 +124,22 @@ func (e *Engine) Unwrap(r *proto.Result) (proto.Result, error) {
 // any node that has applied the message's entry.
 func (e *Engine) LoadPart(l proto.Large, number uint32) (data []byte, err error) {
 	return e.shard.Uploads.LoadPart(l, number)
+}
+
+// DeliveryLimit returns how often a message that an encoded receive on these groups takes may be delivered, or 0 for
+// no limit. That is 1 for XREADGROUP NOACK, and otherwise the lowest limit among the groups.
+func (e *Engine) DeliveryLimit(receive []byte, groups []proto.GroupRef) (limit uint64) {
+	if proto.NoAckRead(receive) != nil {
+		return 1
+	}
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	for _, ref := range groups {
+		if t := e.shard.Topics.ByName[ref.Topic]; t != nil {
+			if g := group.Of(t).ByName[ref.Group]; g != nil {
+				limit = settings.Strictest(limit, uint64(g.FewestDeliveries()))
+			}
+		}
+	}
+	return limit
 }

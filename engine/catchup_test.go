@@ -26,7 +26,7 @@ const firstPack = firstGeneration + "/pack-000001"
 func catchUp(t *testing.T, from, to *testLog, sources integrity.Sources) (integrity.Transfer, error) {
 	t.Helper()
 	from.checkpoint()
-	x, errExport := from.e.handle.ExportRows()
+	x, errExport := from.e.ExportRows()
 	in, errInstall := to.e.BeginInstall()
 	if err := errors.Join(errExport, errInstall); err != nil {
 		t.Fatal(err)
@@ -43,12 +43,12 @@ func catchUp(t *testing.T, from, to *testLog, sources integrity.Sources) (integr
 		}
 	}
 	if sources.Ask == nil {
-		sources.Ask = from.e.handle.SupplyPayloads
+		sources.Ask = from.e.SupplyPayloads
 	}
 	if sources.Room == nil {
 		sources.Room = func() int64 { return math.MaxInt64 }
 	}
-	moved, err := to.e.handle.CommitRows(in, x.Meta, sources)
+	moved, err := to.e.CommitRows(in, x.Meta, sources)
 	if err != nil {
 		return moved, errors.Join(err, in.Abort())
 	}
@@ -125,7 +125,7 @@ func TestCatchUpOfAnIntactNodeReadsWhatItMissed(t *testing.T) {
 	asked, last := 0, map[progress.Step]progress.CatchUp{}
 	sources := integrity.Sources{Intact: true, Progress: func(p progress.CatchUp) { last[p.Step] = p }, Ask: func(request []byte) ([]byte, error) {
 		asked += len(request)
-		return sender.e.handle.SupplyPayloads(request)
+		return sender.e.SupplyPayloads(request)
 	}}
 	moved, err := catchUp(t, sender, l, sources)
 	if err != nil || moved.FetchedBytes > 520_000 || moved.ReusedBytes < 4_000_000 || asked > 250*30 {
@@ -164,7 +164,7 @@ func TestCatchUpWithoutRoomReadsNoPayloadAndKeepsTheState(t *testing.T) {
 	publishFilled(sender, 'n', 50)
 	room := int64(60_000)
 	sources := integrity.Sources{Room: func() int64 { return room }, Ask: func(request []byte) ([]byte, error) {
-		response, err := sender.e.handle.SupplyPayloads(request)
+		response, err := sender.e.SupplyPayloads(request)
 		want(t, "bytes of a response", len(response), 0)
 		return response, err
 	}}
@@ -278,7 +278,7 @@ func TestCatchUpNeedsRoomOnlyForChangedKeysAndDelayedMessages(t *testing.T) {
 		set(sender, 100, 'n')
 		sender.apply(&proto.Call{Args: fieldsOf("del", "k\x07")})
 		room := int64(4000)
-		sources := integrity.Sources{AskRows: sender.e.handle.SupplyRows, Room: func() int64 { return room }}
+		sources := integrity.Sources{AskRows: sender.e.SupplyRows, Room: func() int64 { return room }}
 		if l.checkpoint(); setAside {
 			l.close()
 			fs.Rename("engine", "aside")
@@ -333,7 +333,7 @@ func powerLossDuringCatchUp(t *testing.T, delta bool) {
 	take()
 	var sources integrity.Sources
 	if delta {
-		sources.AskRows = sender.e.handle.SupplyRows
+		sources.AskRows = sender.e.SupplyRows
 	}
 	if _, err := catchUp(t, sender, l, sources); err != nil {
 		t.Fatal(err)
@@ -363,7 +363,7 @@ func FuzzSupplyPayloads(f *testing.F) {
 	f.Cleanup(func() { _ = e.Close() })
 	f.Add([]byte{0, 9, 1, 0, 0, 0, 1, 0, 20, 2, 0, 1})
 	f.Fuzz(func(t *testing.T, request []byte) {
-		if response, _ := e.handle.SupplyPayloads(request); len(response) > 2*len(request) {
+		if response, _ := e.SupplyPayloads(request); len(response) > 2*len(request) {
 			t.Fatalf("an empty store supplied %x", response)
 		}
 	})

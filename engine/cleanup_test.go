@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
 )
@@ -182,7 +181,7 @@ func TestQueryFirstFoldsAnOverdueGroup(t *testing.T) {
 
 // mustWait reports whether a leader would hold back a lone command on topic "t".
 func (l backlogLog) mustWait(c proto.Command) bool {
-	h := l.e.Integrity().(*handle.Handle)
+	h := l.e
 	use, _ := proto.UseOf(c)
 	return slices.Contains(h.BusyTopics(l.now.Cluster), "t") && h.MustWait(use, l.now.Cluster)
 }

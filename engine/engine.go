@@ -6,23 +6,41 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"tercet.dev/tercet/engine/integrity"
-	"tercet.dev/tercet/engine/internal/handle"
+	"tercet.dev/tercet/engine/internal/scrub"
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/speculation"
+	"tercet.dev/tercet/engine/internal/storage/store"
 	"tercet.dev/tercet/engine/proto"
 )
+
+// Types of the internal packages, which document them.
+type (
+	// Speculation runs a script against a private overlay of the applied state.
+	Speculation = speculation.Speculation
+	// Transaction runs scripts and large commands privately, and replicates the rows that they changed.
+	Transaction = speculation.Transaction
+	// CorruptError reports damage in the store.
+	CorruptError = store.CorruptError
+	// Log is the write-ahead log as a source of payloads.
+	Log = store.Log
+)
+
+// ErrClosed is the error of an engine after Close.
+var ErrClosed = store.ErrClosed
 
 // Engine is the state machine of one shard: see DESIGN.md beside this file.
 type Engine struct {
 	shard        *shard.Shard
 	speculations speculation.Host
-	handle       handle.Handle
-	removeCache  *func() // a pointer, so that Engine stays comparable
+	scrub        scrub.Store
+	removeCache  func()
 }
 
 // Integrity returns the operations with which package raft scrubs and repairs the store.
-// It is not for applications.
-func (e *Engine) Integrity() integrity.Store { return &e.handle }
+func (e *Engine) Integrity() integrity.Store { return &e.scrub }
+
+// ReadGuard returns the operations with which a leader keeps reads from losing messages that it cannot load.
+func (e *Engine) ReadGuard() integrity.ReadGuard { return &e.scrub }
 
 // Applied returns the index and term of the last applied entry.
 func (e *Engine) Applied() (index, term uint64) {
@@ -37,6 +55,27 @@ func (e *Engine) Stamp() proto.Stamp {
 	defer e.shard.Store.Mu.RUnlock()
 	return e.shard.Store.Stamp
 }
+
+// Date returns the date on which the voters agree.
+func (e *Engine) Date() proto.Date {
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return e.shard.Store.Date()
+}
+
+// Chain returns the last applied entry and the rolling hash of all entries up to it, or zeros if the engine has stopped.
+func (e *Engine) Chain() (index, term, chain uint64) {
+	st := e.shard.Store
+	st.Mu.RLock()
+	defer st.Mu.RUnlock()
+	if st.Err() != nil {
+		return 0, 0, 0 // an entry may be half applied
+	}
+	return st.Index, st.Term, st.Chain
+}
+
+// Progress returns a count that rises while the store writes files or builds an index. It takes no lock.
+func (e *Engine) Progress() uint64 { return e.shard.Store.Progress.Load() }
 
 // InSync returns the in-sync set: the nodes whose disks a publish waits for by default.
 func (e *Engine) InSync() proto.InSync {

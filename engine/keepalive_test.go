@@ -26,7 +26,7 @@ func TestBusyReceiverKeepsItsSnapshot(t *testing.T) {
 	})))
 	ask := func(request []byte) ([]byte, error) {
 		requests.Add(1)
-		return sender.e.handle.SupplyPayloads(request)
+		return sender.e.SupplyPayloads(request)
 	}
 	longStep := sync.OnceValue(func() int64 {
 		before := requests.Load()

@@ -10,7 +10,6 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/groups/group"
-	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/internal/storage/spill"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/engine/settings"
@@ -77,7 +76,7 @@ var backlogQueries = []struct {
 
 // prepare applies the command that a leader would propose in place of a receive, and reports whether there was one.
 func (l *testLog) prepare(receive proto.Command) bool {
-	step := l.e.Integrity().(*handle.Handle).Preparation(receive.AppendTo(nil), l.now.Cluster, false)
+	step := l.e.Preparation(receive.AppendTo(nil), l.now.Cluster, false)
 	if step != nil {
 		l.apply(step)
 	}

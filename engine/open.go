@@ -119,19 +119,19 @@ func (e *Engine) Reopen() error {
 func Open(o Options) (*Engine, error) {
 	e := &Engine{shard: shard.New(o.config())}
 	e.shard.Keyspace.Streams, e.speculations.Sh = (*keys.Mirror)(e.shard), e.shard
-	e.handle.Shard = e.shard
+	e.scrub.Shard = e.shard
 	if err := checkpoint.OpenStore(e.shard); err != nil {
 		return nil, err
 	}
 	paged := e.shard.Store.PagedCache(func() int { return e.shard.Groups.Pager.Slots })
 	caches, pages := e.shard.Keyspace.Cache(), headroom.Background(paged)
-	e.removeCache = new(headroom.AddCache(func(p headroom.Pressure) int64 { return caches(p) + pages(p) }))
+	e.removeCache = headroom.AddCache(func(p headroom.Pressure) int64 { return caches(p) + pages(p) })
 	return e, nil
 }
 
 // Close closes the store without a checkpoint. Entries applied since the last checkpoint must be replayed from the log.
 func (e *Engine) Close() error {
-	(*e.removeCache)()
+	e.removeCache()
 	e.shard.Store.CheckpointMu.Lock()
 	defer e.shard.Store.CheckpointMu.Unlock()
 	e.shard.Store.DBMu.Lock()

@@ -21,7 +21,7 @@ var (
 	// plainValues are their types that are arguments or results, not state.
 	plainValues = []string{"Message", "GoneBlocks", "Rank", "SkipBudget"}
 	// lockers are the packages and functions that may take Store.Mu. DESIGN.md gives the reasons.
-	lockers = []string{"engine", "checkpoint", "speculation", "scrub", "handle", "topic.LoadAll", "store.flushAndEvict", "stream.listEntries", "stream.pause",
+	lockers = []string{"engine", "checkpoint", "speculation", "scrub", "topic.LoadAll", "store.flushAndEvict", "stream.listEntries", "stream.pause",
 		"keyspace.Cache", "store.resizePaged"}
 )
 

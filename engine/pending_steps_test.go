@@ -8,7 +8,6 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/commands/stream"
-	"tercet.dev/tercet/engine/internal/handle"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 )
@@ -118,7 +117,7 @@ func TestHoldLeavesARestoreToItsSteps(t *testing.T) {
 func TestRestorePrecedesAStreamRead(t *testing.T) {
 	l := openBacklog(t, feature.Level8, smallChunks, proto.GroupSettings{})
 	setAside(l)
-	h, ref := l.e.Integrity().(*handle.Handle), proto.GroupRef{Topic: "t", Group: "g"}
+	h, ref := l.e, proto.GroupRef{Topic: "t", Group: "g"}
 	if most := l.mostReadsOf(h.Restoration(ref)); most > stepReadsMax {
 		t.Errorf("a step read %d rows", most)
 	}

@@ -16,6 +16,7 @@ import (
 	"tercet.dev/tercet/engine/internal/shard"
 	"tercet.dev/tercet/engine/internal/storage/rowbuf"
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -187,4 +188,11 @@ func answerQueue(ctx context.Context, sh *shard.Shard, q *proto.Query) (a proto.
 		}
 		return st.Err()
 	})
+}
+
+// ReadKeys answers the first n commands of a run at a cluster time, under one lock.
+func (e *Engine) ReadKeys(run *keyread.Run, now int64) int {
+	e.shard.Store.Mu.RLock()
+	defer e.shard.Store.Mu.RUnlock()
+	return keys.ReadRun(e.shard, run, now)
 }

@@ -3,8 +3,6 @@ package raft
 import (
 	"context"
 	"time"
-
-	"tercet.dev/tercet/raft/handle"
 )
 
 // ResetDate declares that the voters' clocks are right, and lowers WallTime to their date if wrong clocks have left it ahead. No stream's
@@ -17,5 +15,5 @@ func (n *Node) ResetDate(ctx context.Context) (reached time.Time, err error) {
 	if err := n.admin(ctx, adminRequest{Do: "reset-date"}); err != nil {
 		return time.Time{}, err
 	}
-	return time.UnixMilli(handle.Of(n.replica.Engine).Date().Reached), nil
+	return time.UnixMilli(n.replica.Engine.Date().Reached), nil
 }

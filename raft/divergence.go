@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/replica"
@@ -146,7 +145,7 @@ func (n *Node) awaitLargeGroups(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	var err error
-	for err == nil && len(handle.Of(n.replica.Engine).BusyTopics(n.replica.Clock.Cluster())) > 0 {
+	for err == nil && len(n.replica.Engine.BusyTopics(n.replica.Clock.Cluster())) > 0 {
 		err = n.tasks.Sleep(ctx, comparePoll)
 	}
 }

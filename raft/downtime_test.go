@@ -12,7 +12,6 @@ import (
 
 	"tercet.dev/tercet/engine/kv"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/raft/handle"
 )
 
 // dated is a cluster whose nodes' dates a test moves.
@@ -150,7 +149,7 @@ func TestOneWrongClockErasesNoKeys(t *testing.T) {
 func TestClockStepIsNoDowntime(t *testing.T) {
 	c := newDated(t)
 	c.write("setex k 600 1")
-	offset := func() int64 { return handle.Of(c.node("n1").replica.Engine).Date().Offset }
+	offset := func() int64 { return c.node("n1").replica.Engine.Date().Offset }
 	c.agree()
 	before := offset()
 	c.eventually("every clock to follow the leader's", func() bool {

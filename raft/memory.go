@@ -5,7 +5,6 @@ import (
 
 	"tercet.dev/tercet/internal/budget"
 	"tercet.dev/tercet/internal/sys/headroom"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 )
 
@@ -23,7 +22,7 @@ func (n *Node) noteMemory() {
 			tightest = v
 		}
 	}
-	if handle.Of(n.replica.Engine).SetTightest(tightest); tightest.Low() {
+	if n.replica.Engine.SetTightest(tightest); tightest.Low() {
 		n.logEvery("memory", "a node is low on memory: new topics and groups are refused", "node", tightest.Node, "held", tightest.Held, "limit", tightest.Limit)
 	}
 }

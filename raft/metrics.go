@@ -5,7 +5,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tercet.dev/tercet/internal/sys/headroom"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/replica"
 )
 
@@ -79,7 +78,7 @@ func newMetrics(n *Node) *metrics {
 			return float64(headroom.Current().Threshold)
 		}),
 		gauge("tercet_spill_bytes", "Disk space of the indexes that exceed their share of memory.", func() float64 {
-			return float64(handle.Of(n.replica.Engine).SpillBytes())
+			return float64(n.replica.Engine.SpillBytes())
 		}),
 		gauge("tercet_disk_free_bytes", "Free bytes of the data directory's file system.", func() float64 {
 			free, _ := n.space()

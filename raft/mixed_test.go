@@ -110,7 +110,7 @@ func TestMixedReleases(t *testing.T) {
 					}
 				}
 				kind := proto.Kind(commands[name][0])
-				if kind == proto.CmdScriptEffects || kind == proto.CmdTransaction || kind == c.all()[0].replica.SetDateKind() { // only a leader proposes these
+				if kind == proto.CmdScriptEffects || kind == proto.CmdTransaction || kind == proto.CmdSetDate { // only a leader proposes these
 					if code != errs.BadRequest {
 						t.Errorf("mixture %d: a client's %s through %s: %v", mixtures, name, via, code)
 					}

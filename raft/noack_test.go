@@ -133,7 +133,7 @@ func TestUnreadableHistoryReleasesTheRestOfALargeDelivery(t *testing.T) {
 	do := func(cmd proto.Command) Reply {
 		return must(t, c.node(c.leader()), Proposal{Command: cmd.AppendTo(nil)})
 	}
-	read := func(streams ...engine.StreamPosition) *proto.StreamReadGroup {
+	read := func(streams ...proto.StreamPosition) *proto.StreamReadGroup {
 		return &proto.StreamReadGroup{Group: "g", Consumer: "c", Streams: streams, RestMiB: 16}
 	}
 	for _, key := range []string{"t", "s"} {

@@ -90,7 +90,7 @@ func (n *Node) newCall(p Proposal) (*proposal.Call, error) {
 	}
 	switch c.Kind() {
 	case proto.CmdInit, proto.CmdOpenIntake, proto.CmdShrink, proto.CmdExpand, proto.CmdLevel, proto.CmdScriptEffects, proto.CmdTransaction,
-		n.replica.SetDateKind():
+		proto.CmdSetDate:
 		return nil, errs.New(errs.BadRequest, "command kind %d is not for clients", c.Kind())
 	case proto.CmdAdvance:
 		if !n.cfg.VirtualClock {

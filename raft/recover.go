@@ -51,7 +51,7 @@ func RecoverStandalone(dir string, force bool) (RecoverReport, error) {
 }
 
 // recoverDir implements Recover. The node applies the commands first before it serves anything.
-func recoverDir(files disk.FS, store vfs.FS, dir string, force bool, first ...engine.Command) (report RecoverReport, err error) {
+func recoverDir(files disk.FS, store vfs.FS, dir string, force bool, first ...proto.Command) (report RecoverReport, err error) {
 	ident, err := datadir.ReadIdentity(files, dir)
 	if err != nil {
 		return report, &StartError{Kind: ErrForeign, Message: fmt.Sprintf("%s is not the data directory of a node", dir), Cause: err}
@@ -172,7 +172,7 @@ func newClusterID() string {
 // appendTakeover appends, in a new term after last, the entries that make self the only member of a cluster with a new ID. voters is the
 // old cluster's number of voters, which stays the number of zones that durability "all" requires.
 func appendTakeover(log *logstore.Store, eng *engine.Engine, last hraft.Log, self hraft.Server, clusterID string, voters int,
-	committed uint64, also ...engine.Command) error {
+	committed uint64, also ...proto.Command) error {
 	current, err := log.GetUint64(replica.CurrentTerm)
 	if err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"strconv"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/server/wire"
 	"tercet.dev/tercet/server/wire/cellhttp"
@@ -31,7 +30,7 @@ func (p *messageHead) addDebounceHeaders() *errs.Error {
 }
 
 func debounced(m proto.NewMessage) bool {
-	return m.Delay > 0 && debounce.In(m.Headers)
+	return m.Delay > 0 && proto.HasDebounce(m.Headers)
 }
 
 // checkDebounce removes a debounce key that can have no effect here, with a warning.
@@ -47,12 +46,12 @@ func (x *exchange) checkDebounce(m *proto.NewMessage) *errs.Error {
 	default:
 		return e
 	}
-	m.Headers = debounce.Strip(m.Headers)
+	m.Headers = proto.WithoutDebounce(m.Headers)
 	return nil
 }
 
 // warnOfCells warns if a stored message may have missed the one that it replaces. Only after the publish is the route known to be current.
-func (x *exchange) warnOfCells(messages ...engine.NewMessage) {
+func (x *exchange) warnOfCells(messages ...proto.NewMessage) {
 	if !slices.ContainsFunc(messages, debounced) {
 		return
 	}

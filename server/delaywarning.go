@@ -14,7 +14,7 @@ import (
 
 // warnOfDelays sets the warning header if a message expires at the moment its delay ends. Retention counts from the publish,
 // and the protocol accepts a delay that equals it.
-func (x *exchange) warnOfDelays(messages ...engine.NewMessage) {
+func (x *exchange) warnOfDelays(messages ...proto.NewMessage) {
 	var topic *proto.TopicSettings
 	var lost int
 	var delay time.Duration

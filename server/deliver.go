@@ -13,7 +13,6 @@ import (
 
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
@@ -307,7 +306,7 @@ func (m *messageWriter) appendHead(b []byte, d *proto.Delivery, eol string) []by
 		b = append(b, eol...)
 	}
 	room := limits.HeaderBytesMax
-	for _, h := range debounce.Strip(d.Headers) {
+	for _, h := range proto.WithoutDebounce(d.Headers) {
 		// Validate the message's headers again on output, because Valkey clients store messages without the HTTP checks.
 		if room -= len(h.Name) + len(h.Value); room >= 0 && request.ValidToken(h.Name) && request.ValidValue(h.Value) && !deliveryHeader(h.Name) {
 			line(h.Name, h.Value)
@@ -335,7 +334,7 @@ func (m *messageWriter) appendLine(b []byte, d *proto.Delivery) []byte {
 	}
 	b = append(b, `","contentType":`...)
 	b = request.AppendJSON(b, request.ContentType(d))
-	if shown := debounce.Strip(d.Headers); len(shown) > 0 {
+	if shown := proto.WithoutDebounce(d.Headers); len(shown) > 0 {
 		b = append(b, `,"headers":{`...)
 		headers := request.HeaderMap(shown)
 		for i, name := range slices.Sorted(maps.Keys(headers)) {

@@ -11,6 +11,7 @@ import (
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/raft/access"
 	"tercet.dev/tercet/server/internal/request"
+	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 // headerCountMax bounds the distinct headers of a request.
@@ -95,7 +96,10 @@ func (x *exchange) serve() {
 	}
 	changes := x.Op == request.OpAdmin && r.Method != http.MethodGet && r.Method != http.MethodHead
 	if changes {
-		x.R = x.R.WithContext(access.WithResponse(x.R.Context(), x.W.Header()))
+		header := x.W.Header()
+		x.R = x.R.WithContext(access.WithPending(x.R.Context(), func(nodes string) {
+			header.Set(cellhttp.HeaderPendingNodes, nodes)
+		}))
 	}
 	if e := handle(x); e != nil {
 		x.fail(e)

@@ -3,23 +3,39 @@ package proto
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"slices"
 	"strconv"
 
 	"tercet.dev/tercet/engine/feature"
-	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/codec"
 )
 
 // DebounceLevel is the feature level from which the debounce headers take effect.
 const DebounceLevel = feature.Level8
 
-// The message headers that debounce a delayed message.
+// The message headers that debounce a delayed message. No delivery has them: a consumer that published the message
+// again with its debounce key would replace a newer one.
 const (
 	// HeaderDebounceKey makes the message replace the one of its topic, deployment and debounce key that is not due yet.
-	HeaderDebounceKey = debounce.HeaderKey
+	HeaderDebounceKey = "tercet-debounce-key"
 	// HeaderDebounceMaxWait bounds the due time, in seconds from the first message of a series of replacements.
-	HeaderDebounceMaxWait = debounce.HeaderMaxWait
+	HeaderDebounceMaxWait = "tercet-debounce-max-wait-seconds"
 )
+
+func (h Header) debounces() bool {
+	return h.Name == HeaderDebounceKey || h.Name == HeaderDebounceMaxWait
+}
+
+// HasDebounce reports whether headers has a debounce header.
+func HasDebounce(headers []Header) bool { return slices.ContainsFunc(headers, Header.debounces) }
+
+// WithoutDebounce returns the other headers, and leaves its argument unchanged.
+func WithoutDebounce(headers []Header) []Header {
+	if !HasDebounce(headers) {
+		return headers
+	}
+	return slices.DeleteFunc(slices.Clone(headers), Header.debounces)
+}
 
 // DebounceKey is 127 bits of the SHA-256 of a deployment and a debounce key. The lowest bit is set, so zero is no key.
 type DebounceKey struct{ Hi, Lo uint64 }

@@ -3,7 +3,4 @@
 // Encoded commands are in the Raft log, and the rest travels between nodes of different releases. Numbers are therefore append-only and
 // a released encoding never changes; testdata/golden.txt has a vector of each. Decoders accept arbitrary bytes, and never allocate what
 // a length field merely claims.
-//
-// Package engine aliases most of these types, so their exported fields and methods are public API. What only the engine needs is a
-// function here, such as SourceOf.
 package proto

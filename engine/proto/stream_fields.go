@@ -12,7 +12,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/limits"
@@ -52,7 +51,7 @@ func (rec *Record) fields() [][]byte {
 	out = append(out, []byte(fieldBody), body, []byte(fieldContentType), rec.contentType)
 	in := NewReader(rec.headerBytes)
 	for range rec.Headers {
-		if name, value := in.Bytes(), in.Bytes(); string(name) != limits.OriginHeader && !debounce.IsHeader(string(name)) {
+		if name, value := in.Bytes(), in.Bytes(); string(name) != limits.OriginHeader && !(Header{Name: string(name)}).debounces() {
 			out = append(out, name, value)
 		}
 	}

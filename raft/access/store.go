@@ -2,10 +2,7 @@ package access
 
 import (
 	"context"
-	"net/http"
 	"strings"
-
-	"tercet.dev/tercet/server/wire/cellhttp"
 )
 
 // Store is implemented by a backend that keeps credentials across restarts, and knows the other nodes.
@@ -26,16 +23,16 @@ func Distribute(ctx context.Context, backend any, table string, revokes bool) {
 	}
 }
 
-type responseKey struct{}
+type pendingKey struct{}
 
-// WithResponse attaches the header of an HTTP response, for NotePending.
-func WithResponse(ctx context.Context, h http.Header) context.Context {
-	return context.WithValue(ctx, responseKey{}, h)
+// WithPending attaches the function that NotePending calls.
+func WithPending(ctx context.Context, note func(nodes string)) context.Context {
+	return context.WithValue(ctx, pendingKey{}, note)
 }
 
-// NotePending sets cellhttp.HeaderPendingNodes in the request's response, unless nodes is empty.
+// NotePending tells the request's client which nodes have not confirmed a revocation, unless there are none.
 func NotePending(ctx context.Context, nodes string) {
-	if h, ok := ctx.Value(responseKey{}).(http.Header); ok && nodes != "" {
-		h.Set(cellhttp.HeaderPendingNodes, nodes)
+	if note, ok := ctx.Value(pendingKey{}).(func(string)); ok && nodes != "" {
+		note(nodes)
 	}
 }

@@ -79,7 +79,7 @@ func (d *Delivery) bisect(key string, entries []proto.StreamEntry) (loaded, dama
 }
 
 // TakeBack gives entries that will not be sent to the next reader, without counting a delivery. A history stays with its consumer.
-func (d *Delivery) TakeBack(pages ...engine.StreamRead) {
+func (d *Delivery) TakeBack(pages ...proto.StreamRead) {
 	undo := proto.StreamNack{Mode: proto.NackSilent, RetryCount: -1}
 	switch cmd := d.Command.(type) {
 	case *proto.StreamClaim:
@@ -118,7 +118,7 @@ func (d *Delivery) nack(undo *proto.StreamNack) {
 
 // Acknowledge completes a read that the leader has logged without its NOACK, so that the stream kept the entries until they were loaded.
 // They are sent even if it fails.
-func (d *Delivery) Acknowledge(pages ...engine.StreamRead) {
+func (d *Delivery) Acknowledge(pages ...proto.StreamRead) {
 	group := d.Command.(*proto.StreamReadGroup).Group
 	for _, page := range pages {
 		if d.IsHistory(&page) {

@@ -12,12 +12,11 @@ import (
 	"tercet.dev/tercet/engine/settings"
 	"tercet.dev/tercet/raft"
 	"tercet.dev/tercet/server"
-	"tercet.dev/tercet/server/api"
 	"tercet.dev/tercet/server/servertest"
 )
 
 // groupsAfter returns the facts about the groups of a node that has applied some commands.
-func groupsAfter(t *testing.T, commands ...engine.Command) *Facts {
+func groupsAfter(t *testing.T, commands ...proto.Command) *Facts {
 	node := servertest.Nodes(t, 1)[0]
 	handler, err := server.New(server.Options{Backend: node})
 	if err != nil {

@@ -17,7 +17,6 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/input/latin1"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
@@ -62,7 +61,7 @@ func (b *batch) event(d *proto.Delivery) batchEvent {
 		Topic: topic, Group: group, MessageID: id, Region: b.d.region, DeliveryCount: d.Count, ExpiresAt: request.FormatTime(d.ExpiresAt),
 		Handoffs: d.Handoffs, Key: latin1.ToUTF8(proto.MessageKey(d.Headers)), ContentType: latin1.ToUTF8(cmp.Or(d.ContentType, wire.MediaOctets)),
 	}
-	if shown := debounce.Strip(d.Headers); len(shown) > 0 {
+	if shown := proto.WithoutDebounce(d.Headers); len(shown) > 0 {
 		headers := make(map[string]string, len(shown))
 		for _, h := range shown {
 			h.Name, h.Value = latin1.ToUTF8(h.Name), latin1.ToUTF8(h.Value)

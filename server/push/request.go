@@ -18,7 +18,6 @@ import (
 	"unicode/utf8"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/debounce"
 	"tercet.dev/tercet/internal/limits"
 	"tercet.dev/tercet/server/internal/request"
 	"tercet.dev/tercet/server/wire"
@@ -143,7 +142,7 @@ func (e *event) signed(ctx context.Context, h http.Header, body []byte) (*http.R
 
 // messageHeaders adds the headers that the message was published with, keeping repeated application headers.
 func (e *event) messageHeaders(to http.Header) {
-	headers, size := debounce.Strip(e.delivery.Headers), 0
+	headers, size := proto.WithoutDebounce(e.delivery.Headers), 0
 	for _, h := range headers {
 		size += len(headerPrefix) + len(h.Name) + len(h.Value) + 4
 	}

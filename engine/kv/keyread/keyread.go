@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"tercet.dev/tercet/engine/kv"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // Command is a data command that only reads, with arguments of the right number.
@@ -44,6 +45,8 @@ type Replica interface {
 	// a command that needs a query: one that is large, fails or meets an expired key, and any while the
 	// node lags or has no leader. ctx may carry a Check.
 	ReadKeys(ctx context.Context, run *Run) (n int)
+	// LargeTopics takes no lock.
+	LargeTopics() proto.LargeTopics
 	// FollowCommits makes a follower apply each entry as soon as it is committed, until ctx ends.
 	FollowCommits(ctx context.Context)
 	// Reported reports whether the changed keys of a log entry have been reported.

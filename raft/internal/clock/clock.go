@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/date"
 )
 
 // Clock estimates the cluster time and the wall time for an entry's timestamp (R9).
@@ -32,7 +31,7 @@ type Clock struct {
 	base int64
 	at   time.Time
 	// applied is the time of the applied state.
-	applied date.State
+	applied proto.Date
 	// term is the newest Raft term whose leader's timestamp this clock has seen.
 	term uint64
 	// stamped is the highest cluster time this node has given to an entry.
@@ -46,7 +45,7 @@ type Clock struct {
 // New returns a clock that continues from the recovered timestamp and its term.
 func New(mono, wall func() time.Time, virtual bool, term uint64, recovered proto.Stamp) *Clock {
 	return &Clock{mono: mono, wall: wall, virtual: virtual, term: term, adopted: term, base: recovered.Cluster, at: mono(),
-		applied: date.State{Cluster: recovered.Cluster, Wall: recovered.Wall}}
+		applied: proto.Date{Cluster: recovered.Cluster, Wall: recovered.Wall}}
 }
 
 // SeeTerm records a term found in the log at start, so that its timestamps are not mistaken for a new leader's.
@@ -65,7 +64,7 @@ func (c *Clock) Follow(term uint64, s proto.Stamp) {
 }
 
 // Applied is Follow for an applied entry or snapshot. It also updates the date.
-func (c *Clock) Applied(term uint64, s date.State) {
+func (c *Clock) Applied(term uint64, s proto.Date) {
 	now := c.mono()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,7 +116,7 @@ func (c *Clock) clusterLocked(now time.Time) int64 { return c.base + now.Sub(c.a
 // stampLocked converts readings of the machine's clocks to an entry's timestamps.
 func (c *Clock) stampLocked(mono time.Time, wall int64) proto.Stamp {
 	cluster := c.clusterLocked(mono)
-	if agreed := cluster + c.applied.Offset; c.applied.Agreed && max(wall-agreed, agreed-wall) > date.SkewMax {
+	if agreed := cluster + c.applied.Offset; c.applied.Agreed && max(wall-agreed, agreed-wall) > proto.DateSkewMax {
 		wall = agreed
 	}
 	if c.virtual {

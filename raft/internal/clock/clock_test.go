@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/date"
 )
 
 // testClock is a pair of clocks that a test moves.
@@ -83,7 +82,7 @@ func TestClusterClockFollower(t *testing.T) {
 	tc := newTestClock()
 	c := New(tc.monoNow, tc.wallNow, false, 1, proto.Stamp{})
 	tc.pass(time.Minute)
-	c.Applied(1, date.State{Cluster: 500_000, Wall: tc.wall.UnixMilli() + 9_000})
+	c.Applied(1, proto.Date{Cluster: 500_000, Wall: tc.wall.UnixMilli() + 9_000})
 	tc.pass(2 * time.Second)
 	s := c.Now()
 	if s.Cluster != 502_000 {
@@ -104,7 +103,7 @@ func TestClusterClockVirtual(t *testing.T) {
 	c := New(tc.monoNow, tc.wallNow, true, 1, proto.Stamp{})
 	s := c.Now()
 	hour := time.Hour.Milliseconds()
-	c.Applied(1, date.State{Cluster: s.Cluster + hour, Wall: s.Wall + hour})
+	c.Applied(1, proto.Date{Cluster: s.Cluster + hour, Wall: s.Wall + hour})
 	tc.pass(time.Second)
 	got := c.Now()
 	if got.Cluster != s.Cluster+hour+1000 || got.Wall != s.Wall+hour+1000 {
@@ -127,7 +126,7 @@ func TestClusterClockNeverFalls(t *testing.T) {
 				t.Fatalf("virtual %v, step %d: %+v after %+v", virtual, i, s, last)
 			}
 			last = s
-			c.Applied(1, date.State{Cluster: s.Cluster, Wall: s.Wall})
+			c.Applied(1, proto.Date{Cluster: s.Cluster, Wall: s.Wall})
 		}
 	}
 }

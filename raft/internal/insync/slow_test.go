@@ -149,7 +149,7 @@ func (w *diskWorld) run(d time.Duration) float64 {
 }
 
 // until runs until the set has those nodes, which must take between least and most.
-func (w *diskWorld) until(least, most time.Duration, want ...engine.NodeID) {
+func (w *diskWorld) until(least, most time.Duration, want ...proto.NodeID) {
 	w.t.Helper()
 	began := w.now
 	for !slices.Equal(slices.Sorted(slices.Values(w.set.Nodes)), want) {

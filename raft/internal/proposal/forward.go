@@ -12,7 +12,6 @@ import (
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/peer"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
@@ -380,7 +379,7 @@ func (l *Leader) Take(r *peer.Request) bool {
 	}
 	return l.env.Spawn(func() {
 		if !o.WaitUntil.IsZero() {
-			if limit := handle.Of(l.env.Engine).DeliveryLimit(o.Bytes, o.Groups); limit > 0 {
+			if limit := l.env.Engine.DeliveryLimit(o.Bytes, o.Groups); limit > 0 {
 				o.Node, o.LastOnly = node, limit > 1
 			}
 		}

@@ -11,7 +11,6 @@ import (
 	"tercet.dev/tercet/engine/proto/trait"
 	"tercet.dev/tercet/internal/errs"
 	"tercet.dev/tercet/internal/sys/pause"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 	"tercet.dev/tercet/raft/internal/proposal/longpoll"
@@ -79,8 +78,8 @@ func NewLeader(env Env) *Leader {
 	l.batcher = newBatcher(batcherEnv{stamp: env.Clock.Stamp, level: env.Engine.Level, propose: env.Propose,
 		pressed: env.Pressed, syncTime: env.SyncTime, refuse: env.Refuse, eng: env.Engine, fatal: env.Fatal}, env.BytesMax)
 	l.acks.replied = l.batcher.callersReplied
-	l.batcher.env.guard = handle.Of(env.Engine)
-	l.batcher.preparer = preparer{indexes: handle.Of(env.Engine), now: env.Clock.Cluster, enqueue: l.batcher.enqueue, wait: l.waitForIndex}
+	l.batcher.env.guard = env.Engine.ReadGuard()
+	l.batcher.preparer = preparer{indexes: env.Engine, now: env.Clock.Cluster, enqueue: l.batcher.enqueue, wait: l.waitForIndex}
 	l.scripts = scripting.NewRunner(scripting.Env{Engine: env.Engine, Clock: env.Clock, Fence: l.batcher.fence,
 		Pops: &l.batcher.pops, Refuse: env.Refuse, Confirm: env.Confirm, BytesMax: env.BytesMax, Urge: l.Urge, Wait: l.wait,
 		Local: func(o *command.Op) bool {

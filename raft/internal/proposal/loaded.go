@@ -3,13 +3,12 @@ package proposal
 import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft/handle"
 )
 
 // CheckLoaded fails if a result has a message or stream entry whose payload was not loaded. A consumer would take it
 // for an empty one and acknowledge it. After the error it stays leased or pending, as if the reply had been lost.
 func (l *Leader) CheckLoaded(r *proto.Result) error {
-	if !r.HasContents() || handle.Of(l.env.Engine).Loaded(r.Deliveries, r.Stream) {
+	if !r.HasContents() || proto.Loaded(r.Deliveries, r.Stream) {
 		return nil
 	}
 	const text = "withheld a message whose payload was not loaded"

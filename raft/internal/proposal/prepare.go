@@ -6,9 +6,7 @@ import (
 	"sync/atomic"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/trait"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -18,11 +16,21 @@ const preparationMax = 2000
 // cleanupWaitMax is how much longer, in ms, a repeated attempt waits if it would finish a cleanup in one step.
 const cleanupWaitMax = 8000
 
+// indexes is the part of the engine that a preparer asks. Package engine documents the methods.
+type indexes interface {
+	LargeTopics() proto.LargeTopics
+	BusyTopics(now int64) []string
+	MayCleanUp(topic []byte) bool
+	MustWait(use trait.Use, at int64) bool
+	Restoration(proto.GroupRef) proto.Command
+	Preparation(receive []byte, now int64, reordered bool) proto.Command
+}
+
 // A preparer keeps a lone command out of the log while its group or index has much work to do, which would hold up all topics. The entry gets
 // one step of that work instead, after which the command is queued again. Only the batcher's goroutine calls it.
 type preparer struct {
-	indexes handle.Indexes // nil holds nothing back
-	now     func() int64   // the cluster time
+	indexes indexes      // nil holds nothing back
+	now     func() int64 // the cluster time
 	enqueue func(*command.Op)
 	// wait returns a long poll to its wait queues, and has them checked again.
 	wait func(*command.Op)
@@ -34,7 +42,7 @@ type preparer struct {
 	changed map[string]uint64
 
 	// These belong to the entry that is being built. steps has the wanted steps by their encoding.
-	large large.Topics
+	large proto.LargeTopics
 	busy  []string // topics
 	held  []*command.Op
 	steps map[string]proto.Command
@@ -63,7 +71,7 @@ func useOf(o *command.Op) trait.Use {
 
 // mayReorder reports whether a command may change the delivery order of many keys.
 func (p *preparer) mayReorder(o *command.Op) bool {
-	return o.Is(trait.Reorders) && (!o.Is(trait.Appends) || p.large.Has(o.Topic, large.Keyed))
+	return o.Is(trait.Reorders) && (!o.Is(trait.Appends) || p.large.Has(o.Topic, proto.LargeKeyed))
 }
 
 // noteChange records a command that is being proposed, if it could begin a cleanup.
@@ -92,7 +100,7 @@ func (p *preparer) stepBefore(o *command.Op) proto.Command {
 	if step := p.restorationBefore(o); step != nil {
 		return step
 	}
-	indexed := (o.Is(trait.Leases) || o.Kind == proto.CmdHold) && p.large.Has(o.Topic, large.Keyed)
+	indexed := (o.Is(trait.Leases) || o.Kind == proto.CmdHold) && p.large.Has(o.Topic, proto.LargeKeyed)
 	if !indexed && len(p.busy) == 0 {
 		return nil
 	}
@@ -123,7 +131,7 @@ func (p *preparer) restorationBefore(o *command.Op) proto.Command {
 		return nil
 	}
 	for _, ref := range o.Groups {
-		if p.large[ref.Topic]&large.Aside == 0 {
+		if p.large[ref.Topic]&proto.LargeAside == 0 {
 			continue
 		}
 		if step := p.indexes.Restoration(ref); step != nil {
@@ -203,7 +211,7 @@ func (l *Leader) noteBusyGroup(o *command.Op) {
 	if o.Receive == nil || o.WaitUntil.IsZero() || o.Ordered {
 		return
 	}
-	indexes, now := handle.Of(l.env.Engine), l.env.Clock.Cluster()
+	indexes, now := l.env.Engine, l.env.Clock.Cluster()
 	if len(indexes.BusyTopics(now)) > 0 && indexes.MustWait(useOf(o), now) {
 		o.PreparedUntil = now + preparationMax
 	}

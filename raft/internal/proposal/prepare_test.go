@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/trait"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/proposal/command"
 )
 
@@ -59,11 +57,11 @@ func TestReceiveWaitsForTheStepsOfItsIndex(t *testing.T) {
 }
 
 // slowIndex is never ready.
-type slowIndex struct{ handle.Indexes }
+type slowIndex struct{ indexes }
 
-var keyedTopics = large.Topics{"": large.Keyed, "t": large.Keyed}
+var keyedTopics = proto.LargeTopics{"": proto.LargeKeyed, "t": proto.LargeKeyed}
 
-func (slowIndex) LargeTopics() large.Topics { return keyedTopics }
+func (slowIndex) LargeTopics() proto.LargeTopics { return keyedTopics }
 func (slowIndex) Preparation(receive []byte, _ int64, _ bool) proto.Command {
 	return &proto.GroupSet{Topic: "t", Group: "g" + string(receive)}
 }
@@ -118,7 +116,7 @@ func (x *lateIndex) Preparation([]byte, int64, bool) proto.Command {
 
 func TestReceiveOutlastsItsSequenceNumbers(t *testing.T) {
 	g := newGroup(t)
-	x := &lateIndex{slowIndex: slowIndex{handle.Of(g.leader.env.Engine)}}
+	x := &lateIndex{slowIndex: slowIndex{g.leader.env.Engine}}
 	replaced := make(chan struct{})
 	g.leader.Urge(&proto.Tick{}, func(bool) { // on the batcher's goroutine
 		g.leader.batcher.preparer.indexes, g.leader.batcher.preparer.now = x, x.now.Load
@@ -174,11 +172,11 @@ func TestCommandsWaitForACleanup(t *testing.T) {
 
 // largeGroup is in topic "t".
 type largeGroup struct {
-	handle.Indexes
+	indexes
 	busy []string
 }
 
-func (*largeGroup) LargeTopics() large.Topics      { return nil }
+func (*largeGroup) LargeTopics() proto.LargeTopics { return nil }
 func (*largeGroup) MayCleanUp(topic []byte) bool   { return string(topic) == "t" }
 func (g *largeGroup) BusyTopics(int64) []string    { return g.busy }
 func (*largeGroup) MustWait(trait.Use, int64) bool { return true }

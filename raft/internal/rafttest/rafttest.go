@@ -26,7 +26,7 @@ func Receive(topic, group string, limit int) []byte {
 }
 
 // Ack makes the acknowledgement of deliveries.
-func Ack(topic, group string, ds ...engine.Delivery) []byte {
+func Ack(topic, group string, ds ...proto.Delivery) []byte {
 	s := &proto.Settle{Topic: topic, Group: group, Op: proto.Acknowledge}
 	for _, d := range ds {
 		s.Receipts = append(s.Receipts, d.Receipt)

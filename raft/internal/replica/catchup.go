@@ -118,9 +118,9 @@ func (s *snapshots) supply(request []byte) (response []byte, err error) {
 	if index := r.Uvarint(); e == nil || e.index != index {
 		return nil, errors.New("the snapshot is no longer being sent")
 	}
-	serve := s.rows.SupplyPayloads
+	serve := s.store.SupplyPayloads
 	if e.version == snapshotDelta && r.Bool() {
-		serve = s.rows.SupplyRows
+		serve = s.store.SupplyRows
 	}
 	err = e.use(func() error {
 		response, err = serve(r.Rest)
@@ -186,7 +186,7 @@ func (k *sink) commit() (integrity.Transfer, error) {
 	if k.version == snapshotDelta {
 		sources.Ask, sources.AskRows = ask(0), ask(1)
 	}
-	return k.s.rows.CommitRows(k.in, k.got, sources)
+	return k.s.store.CommitRows(k.in, k.got, sources)
 }
 
 // shortage records that the snapshot at index was refused, and how much room it needs.

@@ -9,9 +9,7 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/date"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 )
 
@@ -30,11 +28,20 @@ const (
 	dateRetry   = 50 * time.Millisecond
 )
 
+// A dateCause says why the agreed date changes.
+type dateCause uint8
+
+const (
+	// clockStep means that the clocks have changed while cluster time was running.
+	clockStep dateCause = iota
+	// outage means that cluster time has stood still.
+	outage
+)
+
 // dateKeeper replicates the date on which the voters agree. See "The date" in raft/DESIGN.md.
 type dateKeeper struct {
-	r     *Replica
-	store handle.Date
-	busy  atomic.Bool
+	r    *Replica
+	busy atomic.Bool
 	// askedAt is used only by Tick.
 	askedAt time.Time
 }
@@ -44,9 +51,6 @@ func (r *Replica) ServeDate([]byte) ([]byte, error) {
 	return binary.AppendVarint(nil, r.Clock.Date()), nil
 }
 
-// SetDateKind returns the kind of the command that records the date, which package engine does not export.
-func (r *Replica) SetDateKind() proto.Kind { return r.date.store.SetDateKind() }
-
 // ResetDate lowers the replicated wall time to the agreed date. This replica must be serving as leader.
 func (r *Replica) ResetDate(ctx context.Context) error {
 	d := &r.date
@@ -55,15 +59,15 @@ func (r *Replica) ResetDate(ctx context.Context) error {
 			WithHint("upgrade every node, then run tercet cluster finalize")
 	}
 	agreed, ok := d.survey(ctx)
-	if !ok || agreed.High-agreed.Low > 2*date.SkewMax {
+	if !ok || agreed.High-agreed.Low > 2*proto.DateSkewMax {
 		return errs.New(errs.Precondition, "no majority of the nodes agrees on the date").
 			WithHint("start all nodes and correct their clocks; tercet doctor compares them")
 	}
 	// Entries that carry the old date must precede the reset.
-	if err := d.correct(ctx, agreed, date.Step); err != nil {
+	if err := d.correct(ctx, agreed, clockStep); err != nil {
 		return err
 	}
-	return r.Urgently(ctx, d.store.SetDate(d.store.Date().Offset, date.Reset))
+	return r.Urgently(ctx, &proto.SetDate{Offset: r.Engine.Date().Offset, Reset: true})
 }
 
 // bootstrap proposes a cluster's first command, whose timestamp becomes the agreed date. It does not block.
@@ -90,7 +94,7 @@ func (d *dateKeeper) resumed(term uint64) bool {
 		return true
 	}
 	d.start(func() {
-		if d.record(term, date.Outage) { // otherwise watchOpening starts over
+		if d.record(term, outage) { // otherwise watchOpening starts over
 			d.r.Clock.Resume()
 			d.r.opened(term)
 		}
@@ -106,7 +110,7 @@ func (d *dateKeeper) step() {
 	}
 	if _, differs := d.nearest(d.own()); differs || !d.r.cfg.VirtualClock && time.Since(d.askedAt) >= dateIdleEvery {
 		d.askedAt = time.Now()
-		d.start(func() { d.record(term, date.Step) })
+		d.start(func() { d.record(term, clockStep) })
 	}
 }
 
@@ -115,7 +119,7 @@ func (d *dateKeeper) uncounted() int64 {
 	if d.r.Clock.Continuous() || d.r.Engine.Level() < feature.Level6 {
 		return 0
 	}
-	s := d.store.Date()
+	s := d.r.Engine.Date()
 	return max(d.own().Low-s.Offset-s.SetBack, 0)
 }
 
@@ -129,20 +133,20 @@ func (d *dateKeeper) start(attempt func()) {
 }
 
 // record reports whether the replicated date agrees with the voters, after correcting it if necessary.
-func (d *dateKeeper) record(term uint64, cause date.Cause) bool {
+func (d *dateKeeper) record(term uint64, why dateCause) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), dateTimeout)
 	defer cancel()
 	agreed, ok := d.survey(ctx)
-	return ok && d.r.Raft.CurrentTerm() == term && d.correct(ctx, agreed, cause) == nil
+	return ok && d.r.Raft.CurrentTerm() == term && d.correct(ctx, agreed, why) == nil
 }
 
 // correct moves the replicated date into the bounds.
-func (d *dateKeeper) correct(ctx context.Context, agreed clock.Bounds, cause date.Cause) error {
+func (d *dateKeeper) correct(ctx context.Context, agreed clock.Bounds, why dateCause) error {
 	offset, differs := d.nearest(agreed)
 	if !differs {
 		return nil
 	}
-	if err := d.r.Urgently(ctx, d.store.SetDate(offset, cause)); err != nil {
+	if err := d.r.Urgently(ctx, &proto.SetDate{Offset: offset, Outage: why == outage}); err != nil {
 		return err
 	}
 	return d.r.Urgently(ctx, &proto.Tick{}) // reads take the date from the last entry's timestamp
@@ -156,7 +160,7 @@ func (d *dateKeeper) nearest(b clock.Bounds) (offset int64, differs bool) {
 	if d.r.cfg.VirtualClock || d.r.Engine.Level() < feature.Level7 && len(d.r.Voters()) == 1 {
 		b.High = math.MaxInt64
 	}
-	return b.Correct(d.store.Date().Offset)
+	return b.Correct(d.r.Engine.Date().Offset)
 }
 
 // survey reads the voters' clocks.

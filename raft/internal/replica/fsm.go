@@ -86,7 +86,7 @@ func (m *machine) apply(l *hraft.Log) error {
 			return err
 		}
 		m.results, m.hashDue = results, slices.Contains(m.fx.Documents, hashTable)
-		m.r.Clock.Applied(l.Term, m.r.date.store.Date())
+		m.r.Clock.Applied(l.Term, m.r.Engine.Date())
 		m.r.noteEffects(&m.fx)
 		m.r.reportMessages(l.Index, &m.fx)
 		m.r.appliedIndex.Store(l.Index)
@@ -158,7 +158,7 @@ func (m *machine) Restore(rc io.ReadCloser) error {
 	durable := m.r.Engine.Durable()
 	m.r.Log.SetBase(durable.ConfigurationIndex, hraft.DecodeConfiguration(durable.Configuration))
 	_, term := m.r.Engine.Applied()
-	m.r.Clock.Applied(term, m.r.date.store.Date())
+	m.r.Clock.Applied(term, m.r.Engine.Date())
 	m.r.noteEffects(&proto.Effects{InSync: true, Configuration: true})
 	m.r.loadZones()
 	m.r.Watches.signalAll()

@@ -8,7 +8,6 @@ import (
 	"tercet.dev/tercet/engine"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/syncutil"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/divergence"
 	"tercet.dev/tercet/raft/internal/logstore"
 )
@@ -29,7 +28,7 @@ func HashState() proto.Command {
 
 // Head returns an engine's last applied entry.
 func Head(e *engine.Engine) (p divergence.Point) {
-	p.Index, p.Term, p.Chain = handle.Of(e).Chain()
+	p.Index, p.Term, p.Chain = e.Chain()
 	return p
 }
 

@@ -6,14 +6,12 @@ import (
 
 	"tercet.dev/tercet/engine/kv/keyread"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/large"
 	"tercet.dev/tercet/engine/proto/origin"
-	"tercet.dev/tercet/raft/handle"
 )
 
 // ReadKeys implements keyread.Replica.
 func (r *Replica) ReadKeys(ctx context.Context, run *keyread.Run) int {
-	store := handle.Of(r.Engine)
+	store := r.Engine
 	switch leader := r.LeaderNow(); {
 	case run.Stale:
 		return store.ReadKeys(run, r.Clock.Cluster()+r.date.uncounted())
@@ -29,8 +27,8 @@ func (r *Replica) ReadKeys(ctx context.Context, run *keyread.Run) int {
 	return store.ReadKeys(run, r.Clock.Cluster())
 }
 
-// LargeTopics implements large.Source.
-func (r *Replica) LargeTopics() large.Topics { return handle.Of(r.Engine).LargeTopics() }
+// LargeTopics implements keyread.Replica.
+func (r *Replica) LargeTopics() proto.LargeTopics { return r.Engine.LargeTopics() }
 
 // A follower that has learned nothing asks again after a pause, which doubles between these bounds.
 const followPauseMin, followPauseMax = 250 * time.Microsecond, 16 * time.Millisecond

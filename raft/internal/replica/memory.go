@@ -3,7 +3,6 @@ package replica
 import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/errs"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/proposal"
 	"tercet.dev/tercet/raft/internal/proposal/command"
@@ -12,7 +11,7 @@ import (
 // refuseOnLowMemory returns an error if a voter's memory forbids a command. While it is low, nothing may be created that stays in memory.
 // When it is exhausted, only consumers may add data.
 func (r *Replica) refuseOnLowMemory(w proposal.Workload, stores bool) *errs.Error {
-	h := handle.Of(r.Engine)
+	h := r.Engine
 	v := h.Tightest()
 	if !v.Low() {
 		return nil
@@ -38,7 +37,7 @@ func (r *Replica) refuseLargeIndex(w proposal.Workload) *errs.Error {
 	if !ok || o.Kind != proto.CmdGroupSet && o.Kind != proto.CmdGroupOverride {
 		return nil
 	}
-	need := handle.Of(r.Engine).IndexGrowth(o.Bytes)
+	need := r.Engine.IndexGrowth(o.Bytes)
 	for _, id := range r.Voters() {
 		s, _ := r.cfg.Directory.Get(id)
 		if m := s.Memory; m.Limit != 0 && need > max(s.Free-s.Reserve, 0)+max(m.Threshold-m.Held, 0) {

@@ -15,7 +15,6 @@ import (
 	"tercet.dev/tercet/engine/integrity"
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/budget"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/clock"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/insync"
@@ -81,7 +80,7 @@ func open(cfg Config, limit uint64) (*Replica, error) {
 		return nil, errors.Join(damaged(datadir.NameOf(cfg.ID), err), r.Close())
 	}
 	r.Clock = r.recoveredClock()
-	r.date.r, r.date.store = r, handle.Of(eng)
+	r.date.r = r
 	r.buildService()
 	replaying.Store(true)
 	defer replaying.Store(false)
@@ -195,7 +194,7 @@ func (r *Replica) replay(limit uint64) error {
 func (r *Replica) recoveredClock() *clock.Clock {
 	_, term := r.Engine.Applied()
 	c := clock.New(r.cfg.Monotonic, r.cfg.Wall, r.cfg.VirtualClock, term, r.Engine.Stamp())
-	c.Applied(term, handle.Of(r.Engine).Date())
+	c.Applied(term, r.Engine.Date())
 	applied, _ := r.Engine.Applied()
 	var l hraft.Log
 	for index := r.Log.Last(); index > applied; index-- {

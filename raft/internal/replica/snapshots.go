@@ -25,7 +25,6 @@ import (
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/codec"
 	"tercet.dev/tercet/internal/sys/pause"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/catchup"
 	"tercet.dev/tercet/raft/internal/datadir"
 	"tercet.dev/tercet/raft/internal/pin"
@@ -78,7 +77,6 @@ const verifiedFor = time.Hour
 // (decision 2). Nothing is stored here.
 type snapshots struct {
 	store *engine.Engine
-	rows  handle.Snapshots
 	// room returns how many bytes a received snapshot may take.
 	room func() int64
 	// releaseSpares is wal.WAL.ReleaseSpares.
@@ -120,7 +118,7 @@ type snapshots struct {
 }
 
 func newSnapshots(e *engine.Engine, room func() int64, log hclog.Logger) *snapshots {
-	return &snapshots{store: e, rows: handle.Of(e), room: room, log: log, grace: installGrace,
+	return &snapshots{store: e, room: room, log: log, grace: installGrace,
 		releaseSpares: func(bool) {},
 		exports:       make(map[*export]struct{}), sending: make(chan struct{}, 1), verify: func(bool) error { return nil },
 		origin: func() Origin { return Origin{} }, sender: func() string { return "the leader" }}
@@ -204,7 +202,7 @@ func (s *snapshots) export(whole bool) (*engine.Export, error) {
 	if whole {
 		return s.store.Export()
 	}
-	return s.rows.ExportRows()
+	return s.store.ExportRows()
 }
 
 func (r *Replica) leaderName() string {

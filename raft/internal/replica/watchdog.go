@@ -10,7 +10,6 @@ import (
 
 	"tercet.dev/tercet/engine/proto"
 	"tercet.dev/tercet/internal/limits"
-	"tercet.dev/tercet/raft/handle"
 	"tercet.dev/tercet/raft/internal/tasks"
 )
 
@@ -105,7 +104,7 @@ func (r *Replica) watchLoops() {
 			return id != r.cfg.ID && status.Applied >= r.watchdog.applying.Load()
 		})
 		before, earlier := r.Stuck(), progress
-		progress = handle.Of(r.Engine).Progress()
+		progress = r.Engine.Progress()
 		r.watchdog.observe(watchSample{leading: r.sendsHeartbeats(), syncing: waited > 0, syncTime: r.synced.syncDuration(), overtaken: overtaken,
 			storing: progress != earlier})
 		if loop := r.Stuck(); loop != "" && before == "" {

@@ -84,7 +84,7 @@ func (r *rates) showGroup(x *request.Context) (any, *errs.Error) {
 }
 
 // describeTopics converts topics to their JSON form, with sizes if the backend reports them.
-func describeTopics(b request.Backend, topics ...engine.TopicInfo) []wire.Topic {
+func describeTopics(b request.Backend, topics ...proto.TopicInfo) []wire.Topic {
 	out := make([]wire.Topic, len(topics))
 	for i := range topics {
 		out[i] = topicOf(&topics[i])

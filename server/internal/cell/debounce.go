@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/debounce"
 )
 
 // DebounceWarning implements cellhttp.Backend.
@@ -37,7 +36,7 @@ func disarmOvertaken(messages []proto.NewMessage, sent []bool) {
 		if sent[i] {
 			overtaken[series] = true
 		} else if overtaken[series] {
-			messages[i].Headers = debounce.Strip(m.Headers)
+			messages[i].Headers = proto.WithoutDebounce(m.Headers)
 		}
 	}
 }

@@ -145,7 +145,7 @@ func changes(a, b *record) (fields []string) {
 }
 
 // publish returns the publish of the schedule's message for a due time, with extra headers.
-func (r *record) publish(due time.Time, extra ...engine.Header) proto.Publish {
+func (r *record) publish(due time.Time, extra ...proto.Header) proto.Publish {
 	var headers []proto.Header
 	for _, name := range slices.Sorted(maps.Keys(r.Headers)) {
 		headers = append(headers, proto.Header{Name: name, Value: r.Headers[name]})

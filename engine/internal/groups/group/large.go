@@ -6,13 +6,13 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/internal/order"
-	"tercet.dev/tercet/engine/proto/large"
+	"tercet.dev/tercet/engine/proto"
 )
 
 // largeGroups lists the groups whose deferred work could hold up other topics if one command had to do it all. It is local to a node.
 type largeGroups struct {
 	groups []*Group
-	topics atomic.Pointer[large.Topics]
+	topics atomic.Pointer[proto.LargeTopics]
 	// quietUntil is the cluster time before which no group has a cleanup and no large one needs folding, as of the last entry.
 	quietUntil atomic.Int64
 	// unfolded is set if the last entry used up largeFoldMax.
@@ -22,7 +22,7 @@ type largeGroups struct {
 // listing is a group's place in largeGroups. The zero value is that of a small group.
 type listing struct {
 	large  bool
-	traits large.Traits
+	traits proto.LargeTraits
 	topic  string
 }
 
@@ -52,12 +52,12 @@ func (gs *Set) Weigh(g *Group) {
 	gs.large.list(g, l)
 }
 
-func (gs *Set) traitsOf(g *Group) (traits large.Traits) {
+func (gs *Set) traitsOf(g *Group) (traits proto.LargeTraits) {
 	if g.Keyed() {
-		traits |= large.Keyed
+		traits |= proto.LargeKeyed
 	}
 	if gs.RestoresInSteps(g) {
-		traits |= large.Aside
+		traits |= proto.LargeAside
 	}
 	return traits
 }
@@ -72,7 +72,7 @@ func (s *largeGroups) list(g *Group, l listing) {
 		s.groups = append(s.groups, g)
 	}
 	g.listed = l
-	topics := large.Topics{}
+	topics := proto.LargeTopics{}
 	for _, o := range s.groups {
 		topics[o.listed.topic] |= o.listed.traits
 	}
@@ -85,8 +85,8 @@ func (s *largeGroups) clear() {
 	s.quietUntil.Store(0)
 }
 
-// LargeTopics implements large.Source.
-func (gs *Set) LargeTopics() large.Topics {
+// LargeTopics returns the topics with a large group. It takes no lock.
+func (gs *Set) LargeTopics() proto.LargeTopics {
 	if topics := gs.large.topics.Load(); topics != nil {
 		return *topics
 	}

@@ -6,13 +6,12 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/date"
 	"tercet.dev/tercet/internal/codec"
 )
 
 // dateCorrections records how the date has gone back, from feature level 7. It is part of the state row.
 type dateCorrections struct {
-	// setBack and reached are the fields of date.State.
+	// setBack and reached are the fields of proto.Date.
 	setBack, reached int64
 	// resets has the cluster time and the new offset of each reset that lowered wall time. The slice is replaced, never written to.
 	resets wallHistory
@@ -27,8 +26,8 @@ func parseDateCorrections(r *proto.Reader) dateCorrections {
 }
 
 // Date returns the state's times.
-func (s *State) Date() date.State {
-	return date.State{Cluster: s.Stamp.Cluster, Wall: s.Stamp.Wall, Offset: s.DateOffset, Agreed: s.dateAgreed(),
+func (s *State) Date() proto.Date {
+	return proto.Date{Cluster: s.Stamp.Cluster, Wall: s.Stamp.Wall, Offset: s.DateOffset, Agreed: s.dateAgreed(),
 		SetBack: s.corrections.setBack, Reached: s.corrections.reached}
 }
 
@@ -53,7 +52,7 @@ func (s *State) SetDate(c *proto.SetDate) {
 // lowerWall lowers wall time, and the dates of past events, to the agreed date.
 func (s *State) lowerWall() {
 	agreed := s.Stamp.Cluster + s.DateOffset
-	if s.Stamp.Wall <= agreed+date.SkewMax {
+	if s.Stamp.Wall <= agreed+proto.DateSkewMax {
 		return
 	}
 	s.corrections.reached = s.Walls.firstReached(agreed, s.Stamp)
@@ -80,7 +79,7 @@ func (s *State) KeyTime(cluster int64) int64 { return cluster + s.Downtime }
 // after the clocks have gone back, which would make every such deadline a past one.
 func (s *State) KeyWall(at proto.Stamp) int64 {
 	agreed := at.Cluster + s.DateOffset
-	if at.Wall > agreed+date.SkewMax && s.dateAgreed() {
+	if at.Wall > agreed+proto.DateSkewMax && s.dateAgreed() {
 		return agreed
 	}
 	return at.Wall

@@ -7,7 +7,6 @@ import (
 
 	"tercet.dev/tercet/engine/feature"
 	"tercet.dev/tercet/engine/proto"
-	"tercet.dev/tercet/engine/proto/date"
 	"tercet.dev/tercet/internal/codec"
 )
 
@@ -55,7 +54,7 @@ func (h wallHistory) with(s wallStep) wallHistory {
 func (h wallHistory) firstReached(wall int64, last proto.Stamp) int64 {
 	first, end := last.Wall, last.Cluster
 	for _, s := range slices.Backward(h) {
-		if end+s.offset > wall+date.SkewMax {
+		if end+s.offset > wall+proto.DateSkewMax {
 			first = min(first, max(s.from+s.offset, wall))
 		}
 		end = s.from

@@ -59,7 +59,7 @@ func (g *Group) shares() []proto.GroupInfo {
 }
 
 func (t *Topic) setShares(g Group, shares []proto.GroupInfo) {
-	encode := func(groups ...engine.GroupInfo) []byte {
+	encode := func(groups ...proto.GroupInfo) []byte {
 		return proto.AppendAnswer(nil, &proto.Answer{Groups: groups})
 	}
 	switch g.Retired, g.Shares = nil, nil; {
@@ -71,7 +71,7 @@ func (t *Topic) setShares(g Group, shares []proto.GroupInfo) {
 	t.Put(g)
 }
 
-func sum(parts ...engine.GroupInfo) (total proto.GroupInfo) {
+func sum(parts ...proto.GroupInfo) (total proto.GroupInfo) {
 	for i := range parts {
 		AddCounters(&total, &parts[i])
 	}

@@ -74,7 +74,7 @@ func (n *Network) readRoutes(query reader, topic string, newest bool) ([]Stored,
 	return slices.DeleteFunc(routes, func(r Stored) bool { return r.Revision == 0 }), digest(rows), err
 }
 
-func (r *Stored) decode(d proto.StoredDocument, groups ...engine.StoredDocument) error {
+func (r *Stored) decode(d proto.StoredDocument, groups ...proto.StoredDocument) error {
 	*r = Stored{new(route.Route), d.Revision, xxhash.Sum64(d.Value)}
 	err := json.Unmarshal(d.Value, r.Route)
 	for i := 0; i < len(groups) && err == nil; i++ {
